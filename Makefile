@@ -6,6 +6,9 @@ FUZZPKGS ?= ./...
 LDFLAGS := -s -w
 RACEPKGS ?= ./crypto/... ./dataplane/... ./discovery/... ./netstack/... ./sandbox/... ./api/... ./node
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
+RELEASES := 5a7e056 a5526c0
+# Their exported names may change.
+TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
 .PHONY: build packages check test api race lint vulncheck fuzz bench performance goals soak first-hour clean
 
@@ -24,9 +27,11 @@ check: lint api test race ## what has to pass before a change lands
 test:
 	$(GO) test -timeout 40m ./...
 
-api: ## every exported Go name of the released version is still there
-	@$(GO) build -gcflags=-e -tags compat ./compat || { echo "An exported name of the released version is gone or has another type."; \
-	  echo "Keep it, as an alias with a Deprecated: line if it was renamed."; exit 1; }
+api: $(BIN)/apicheck ## every exported Go name of the released versions is still there
+	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
+
+$(BIN)/apicheck: tools/go.mod $(wildcard tools/apicheck/*.go)
+	$(GO) -C tools build -o ../$@ ./apicheck
 
 # Here and by fuzz nothing is vetted: that takes minutes for all dependencies, and
 # lint has done it.
@@ -40,6 +45,7 @@ race: ## the packages that share memory between goroutines, every byte of a flow
 lint: $(BIN)/golangci-lint
 	$(GO) vet ./discovery/records $$($(GO) list -f '{{if .SFiles}}{{.ImportPath}}{{end}}' ./...)
 	$(BIN)/golangci-lint run --allow-parallel-runners ./...
+	$(GO) -C tools test -vet=off ./...
 	$(GO) -C packaging/check test -vet=off ./...
 
 $(BIN)/golangci-lint: tools/go.mod
