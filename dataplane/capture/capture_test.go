@@ -126,6 +126,13 @@ func TestFilterErrors(t *testing.T) {
 		"net 10.0.0.0/99":          "not a network",
 		"portrange 5":              "two ports",
 		"tcp[tcpflags] & x = 1":    "not a TCP flag",
+		"tcpflags:2":               "not an IP address",
+		"tcpflags:":                "not an IP address",
+		"tcpflags:2:equal:2":       "not an IP address",
+		"tcp[13] & (2:x:2) = 2":    "not a TCP flag",
+		"tcp[13] & () = 2":         "not a TCP flag",
+		"tcp[13]&2":                "write it as",
+		"tcp[tcpflags] & 2 > 0":    "write it as",
 		strings.Repeat("(", 99):    "nested",
 		strings.Repeat("x", 1<<13): "at most",
 	} {

@@ -130,19 +130,18 @@ func ParseFilter(text string) (Filter, error) {
 // flagTest is a test of TCP flags: the flags, the comparison and the value.
 var flagTest = regexp.MustCompile(`tcp\s*\[\s*(?:tcpflags|13)\s*\]\s*&\s*(\([^()]*\)|[\w-]+)\s*(==|!=|=)\s*([\w-]+)`)
 
+// operators makes words of the operators.
+var operators = strings.NewReplacer("(", " ( ", ")", " ) ", "&&", " and ", "||", " or ", "!", " not ")
+
 // words splits a filter into words and operators. A test of TCP flags is one word.
-func words(text string) []string {
-	text = flagTest.ReplaceAllStringFunc(text, func(test string) string {
-		m := flagTest.FindStringSubmatch(test)
-		flags := strings.Join(strings.Fields(strings.Trim(m[1], "()")), "")
-		compare := "equal"
-		if m[2] == "!=" {
-			compare = "differ"
-		}
-		return " " + strings.Join([]string{"tcpflags", flags, compare, m[3]}, ":") + " "
-	})
-	text = strings.NewReplacer("(", " ( ", ")", " ) ", "&&", " and ", "||", " or ", "!", " not ").Replace(text)
-	return strings.Fields(text)
+func words(text string) (all []string) {
+	done := 0
+	for _, at := range flagTest.FindAllStringIndex(text, -1) {
+		all = append(all, strings.Fields(operators.Replace(text[done:at[0]]))...)
+		all = append(all, text[at[0]:at[1]])
+		done = at[1]
+	}
+	return append(all, strings.Fields(operators.Replace(text[done:]))...)
 }
 
 // A parser reads a filter by recursive descent.
@@ -273,9 +272,12 @@ func (p *parser) primitive() (matcher, error) {
 		}
 		return func(h *headers) bool { return h.length >= n }, err
 	}
-	if test, ok := strings.CutPrefix(word, "tcpflags:"); ok {
+	if m := flagTest.FindStringSubmatch(word); m != nil {
 		p.at++
-		return parseFlagTest(test)
+		return parseFlagTest(m[1], m[2], m[3])
+	}
+	if strings.HasPrefix(word, "tcp[") {
+		return nil, fmt.Errorf("%q is not a test of TCP flags: write it as tcp[tcpflags] & tcp-syn != 0", word)
 	}
 	if protocol, ok := protocols[word]; ok {
 		p.at++
@@ -286,7 +288,7 @@ func (p *parser) primitive() (matcher, error) {
 
 // isValue reports whether a word is an address, a network or a port.
 func isValue(word string) bool {
-	return word != "" && (strings.Contains("0123456789", word[:1]) || strings.Contains(word, ":") && !strings.HasPrefix(word, "tcpflags:"))
+	return word != "" && (strings.Contains("0123456789", word[:1]) || strings.Contains(word, ":") && !flagTest.MatchString(word))
 }
 
 // tcpFlags are the names of TCP's flags.
@@ -294,18 +296,17 @@ var tcpFlags = map[string]byte{
 	"tcp-fin": 1, "tcp-syn": 2, "tcp-rst": 4, "tcp-push": 8, "tcp-ack": 16, "tcp-urg": 32, "tcp-ece": 64, "tcp-cwr": 128,
 }
 
-// parseFlagTest reads flags, comparison and value.
-func parseFlagTest(test string) (matcher, error) {
-	parts := strings.Split(test, ":")
-	mask, err := parseFlags(parts[0])
+// parseFlagTest reads the three parts of flagTest.
+func parseFlagTest(flags, comparison, want string) (matcher, error) {
+	mask, err := parseFlags(strings.Trim(flags, "()"))
 	if err != nil {
 		return nil, err
 	}
-	value, err := parseFlags(parts[2])
+	value, err := parseFlags(want)
 	if err != nil {
 		return nil, err
 	}
-	equal := parts[1] == "equal" // of IPv4 only, as in tcpdump
+	equal := comparison != "!=" // of IPv4 only, as in tcpdump
 	return func(h *headers) bool {
 		return h.src.Is4() && h.protocol == encap.ProtocolTCP && len(h.transport) > 13 && (h.transport[13]&mask == value) == equal
 	}, nil
@@ -314,6 +315,7 @@ func parseFlagTest(test string) (matcher, error) {
 // parseFlags reads names or numbers, joined by |.
 func parseFlags(text string) (flags byte, err error) {
 	for name := range strings.SplitSeq(text, "|") {
+		name = strings.TrimSpace(name)
 		flag, ok := tcpFlags[name]
 		if !ok {
 			n, err := strconv.ParseUint(name, 0, 8)
