@@ -499,17 +499,48 @@ func TestPathsToOpenFiles(t *testing.T) {
 	}
 }
 
-// TestMachineDevices mounts the machine's /dev in a container, and the folder of a socket.
+// TestMachineDevices mounts the machine's /dev in a container. ovnd creates nothing in it,
+// neither for the link to a socket, nor for a mount below /proc, nor for the stand-in of gosu.
 func TestMachineDevices(t *testing.T) {
-	shared := t.TempDir()
-	write(t, filepath.Join(shared, "socket"), "reached", 0o644)
-	out, code := run(t, testContainer{Args: []string{"sh", "-c", "cat /etc/hosts /run/socket; ls -d /dev/shm"}, Root: container.Root{
-		Layers: []string{rootOf(t, "sh", "cat", "ls")}, Dir: t.TempDir(), Files: []container.File{{Path: "/etc/hosts", Data: []byte("names "), Mode: 0o644}},
-		Mounts: []container.Mount{{Source: "/dev", Target: "/dev"}, {Source: shared, Target: "/run/socket", Entry: "socket"}},
-	}})
-	if !strings.HasPrefix(out, "names reached") || !strings.Contains(out, "/dev/shm") {
-		t.Errorf("exit %d: %q", code, out)
+	own := t.TempDir() // shows a fault also to a user who may not write to /dev
+	write(t, filepath.Join(own, "null"), "", 0o666)
+	write(t, filepath.Join(own, "shm/file"), "", 0o666)
+	for name, dev := range map[string]string{"the test's": own, "the machine's": "/dev"} {
+		t.Run(name, func(t *testing.T) {
+			shared, base := t.TempDir(), rootOf(t, "sh", "cat", "ls", "id")
+			write(t, filepath.Join(shared, "socket"), "reached ", 0o644)
+			write(t, filepath.Join(shared, "uptime"), "mounted ", 0o644)
+			write(t, filepath.Join(base, "usr/local/bin/gosu"), "replaced", 0o755)
+			c := testContainer{Args: []string{"sh", "-c", "cat /etc/hosts /run/socket /proc/uptime; gosu redis id -u; ls -d /dev/shm"}, Root: container.Root{
+				Layers: []string{base}, Dir: t.TempDir(), Files: []container.File{{Path: "/etc/hosts", Data: []byte("names "), Mode: 0o644}},
+				Mounts: []container.Mount{
+					{Source: dev, Target: "/dev"},
+					{Source: shared, Target: "/run/socket", Entry: "socket"},
+					{Source: filepath.Join(shared, "uptime"), Target: "/proc/uptime"},
+				},
+			}}
+			before := hiddenEntries(t, dev)
+			for start := range 2 {
+				if out, code := run(t, c); out != "names reached mounted 999\n/dev/shm\n" {
+					t.Errorf("start %d: exit %d: %q", start, code, out)
+				}
+				if after := hiddenEntries(t, dev); !slices.Equal(after, before) {
+					t.Fatalf("%s had %q, and now has %q", dev, before, after)
+				}
+			}
+		})
 	}
+}
+
+// hiddenEntries returns the names in dir that start with a dot, as ovnd's do. Devices come
+// and go at any time.
+func hiddenEntries(t *testing.T, dir string) []string {
+	t.Helper()
+	names, err := fs.Glob(os.DirFS(dir), ".*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return names
 }
 
 func symlink(t *testing.T, to, path string) {

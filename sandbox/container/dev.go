@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 )
@@ -47,6 +48,43 @@ func (r *Root) mountDev(root string) error {
 		return err
 	}
 	return r.mountIPC(dev)
+}
+
+// spareFolder takes the place of /dev as ownFolder if a mount covers /dev. That mount may
+// be the machine's /dev, which has to stay as it is.
+const spareFolder = "/.ovnd"
+
+// ownFolder returns what the function of this name will return inside of r.
+func (r *Root) ownFolder() string {
+	if slices.ContainsFunc(r.Mounts, func(m Mount) bool { return filepath.Clean(m.Target) == "/dev" }) {
+		return spareFolder
+	}
+	return "/dev"
+}
+
+// mountSpareFolder mounts a file system in memory at spareFolder if it is needed.
+func (r *Root) mountSpareFolder(root string) error {
+	if r.ownFolder() != spareFolder {
+		return nil
+	}
+	dir, err := systemFolder(root, filepath.Base(spareFolder))
+	if err != nil {
+		return err
+	}
+	if err := unix.Mount("tmpfs", dir, "tmpfs", defaultNoExec, "mode=755,size=64k"); err != nil {
+		return fmt.Errorf("mount %s: %w", spareFolder, err)
+	}
+	return nil
+}
+
+// ownFolder returns the folder in which ovnd creates mount points for its own use. Call it
+// inside of the container's root.
+func ownFolder() string {
+	var st unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, spareFolder, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return spareFolder
+	}
+	return "/dev"
 }
 
 // mountIPC mounts the shared memory and message queues of the container's IPC namespace.

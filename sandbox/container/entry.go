@@ -5,24 +5,18 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// entriesDir returns the folder for the folders of mounts that show one entry.
-func (r *Root) entriesDir() string {
-	if slices.ContainsFunc(r.Mounts, func(m Mount) bool { return filepath.Clean(m.Target) == "/dev" }) {
-		return "/run/.entries"
-	}
-	return "/dev/.entries"
-}
+// entriesDir, in ownFolder, has the folders of mounts that show one entry.
+const entriesDir = ".entries"
 
-// attachEntry mounts the folder in m.entries, and makes the target a symbolic link to
+// attachEntry mounts the folder in entriesDir, and makes the target a symbolic link to
 // its entry. If the target is a symbolic link, it is covered, not followed.
 func (m *Mount) attachEntry(source int) error {
-	folder := filepath.Join(m.entries, strings.ReplaceAll(strings.Trim(m.Target, "/"), "/", "-"))
+	folder := filepath.Join(ownFolder(), entriesDir, strings.ReplaceAll(strings.Trim(m.Target, "/"), "/", "-"))
 	if err := makeTarget(folder, true); err != nil {
 		return err
 	}

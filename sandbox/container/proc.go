@@ -13,9 +13,9 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// procMounts has the mounts of the container that belong below /proc, such as files of
-// lxcfs, until the command has its own /proc. Their names are the escaped targets.
-const procMounts = "/dev/.proc"
+// procMounts, in ownFolder, has the mounts of the container that belong below /proc, such
+// as files of lxcfs, until the command has its own /proc. Their names are the escaped targets.
+const procMounts = ".proc"
 
 // stageProcMounts changes the targets of such mounts. It refuses those that belong to a
 // process.
@@ -31,7 +31,7 @@ func (r *Root) stageProcMounts() error {
 		if entry == "self" || entry == "thread-self" || strings.Trim(entry, "0123456789") == "" {
 			return fmt.Errorf("mount on %s: it cannot be mounted because it is inside /proc", m.Target)
 		}
-		m.Target = filepath.Join(procMounts, url.PathEscape("/proc/"+name))
+		m.Target = filepath.Join(ownFolder(), procMounts, url.PathEscape("/proc/"+name))
 	}
 	return nil
 }
@@ -43,10 +43,11 @@ func (c *Confinement) mountProc(l *launch.Launcher) {
 	}
 	mount("mount /proc", "proc", "/proc", "proc", defaultNoExec)
 	c.protectPaths(mount)
-	staged, _ := os.ReadDir(procMounts) // mostly there is none
+	dir := filepath.Join(ownFolder(), procMounts)
+	staged, _ := os.ReadDir(dir) // mostly there is none
 	for _, e := range staged {
 		if target, err := url.PathUnescape(e.Name()); err == nil {
-			mount("mount on "+target, filepath.Join(procMounts, e.Name()), target, "", unix.MS_BIND|unix.MS_REC)
+			mount("mount on "+target, filepath.Join(dir, e.Name()), target, "", unix.MS_BIND|unix.MS_REC)
 		}
 	}
 }

@@ -64,8 +64,7 @@ type Mount struct {
 	// its server.
 	Entry string
 
-	owners  bool   // CopyUp keeps them
-	entries string // for Entry: see entriesDir
+	owners bool // CopyUp keeps them
 }
 
 const (
@@ -100,7 +99,7 @@ func (r *Root) Mount() error {
 	}
 	var programs *replacements
 	if !r.RealIDs {
-		if programs, err = openReplacements(r.Dir); err != nil {
+		if programs, err = openReplacements(r.Dir, r.ownFolder()); err != nil {
 			return fmt.Errorf("stand-in for gosu: %w", err)
 		}
 		defer programs.close()
@@ -112,7 +111,7 @@ func (r *Root) Mount() error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(r.mountProc(root), mountSys(root), r.mountDev(root)); err != nil {
+	if err := errors.Join(r.mountProc(root), mountSys(root), r.mountDev(root), r.mountSpareFolder(root)); err != nil {
 		return err
 	}
 	if err := pivot(root); err != nil {
@@ -174,7 +173,7 @@ func (r *Root) MountFiles() error {
 	if err != nil {
 		return err
 	}
-	if err := pivot(root); err != nil {
+	if err := errors.Join(r.mountSpareFolder(root), pivot(root)); err != nil {
 		return err
 	}
 	return errors.Join(r.attachMounts(sources, private), makeTarget(r.WorkDir, true))
@@ -349,7 +348,7 @@ func closeAll(fds []int) {
 // attachMounts mounts the sources of r.Mounts at their targets.
 func (r *Root) attachMounts(sources []int, private [][]string) error {
 	for i, m := range r.Mounts {
-		m.owners, m.entries = r.RealIDs, r.entriesDir()
+		m.owners = r.RealIDs
 		if err := m.attach(sources[i], private[i]); err != nil {
 			return fmt.Errorf("mount on %s: %w", m.Target, err)
 		}

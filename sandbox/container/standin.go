@@ -49,8 +49,8 @@ type replacements struct {
 }
 
 // openReplacements opens the replacements. Call it while the machine's files are visible.
-// dir is a folder for copies.
-func openReplacements(dir string) (*replacements, error) {
+// dir is a folder for copies, own the container's ownFolder.
+func openReplacements(dir, own string) (*replacements, error) {
 	self, err := openSelf(dir)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func openReplacements(dir string) (*replacements, error) {
 	}
 	r.linked = []detached{self}
 	if err == nil {
-		err = r.openLinked(dir, linker, libraries)
+		err = r.openLinked(dir, own, linker, libraries)
 	}
 	if err != nil {
 		r.close()
@@ -208,7 +208,7 @@ var parsers = map[string]func([]string) (user string, command []string, err erro
 // container, and then does not return. Call it early in main.
 func MaybeStandIn() {
 	args := os.Args
-	if args[0] == linkedProgram && len(args) > 1 {
+	if len(args) > 1 && args[0] == filepath.Join(ownFolder(), linkedFolder, linkedProgram) {
 		args = args[1:]
 	}
 	program := filepath.Base(args[0])

@@ -22,8 +22,8 @@ import (
 //
 //	LINKER --library-path FOLDER FOLDER/ovnd gosu ARG…
 const (
-	linkedFolder  = "/dev/.ovnd"
-	linkedProgram = linkedFolder + "/ovnd"
+	linkedFolder  = ".ovnd" // in ownFolder
+	linkedProgram = "ovnd"
 	linkerName    = "linker"
 )
 
@@ -50,13 +50,13 @@ func dynamicLinking() (linker string, libraries []string, err error) {
 }
 
 // openLinked opens the dynamic linker and the libraries, and a launcher for each program
-// that is replaced.
-func (r *replacements) openLinked(dir, linker string, libraries []string) error {
+// that is replaced. own is the container's ownFolder.
+func (r *replacements) openLinked(dir, own, linker string, libraries []string) error {
 	folders, err := loadedFolders()
 	if err != nil {
 		return err
 	}
-	r.linked[0].name = filepath.Base(linkedProgram)
+	r.linked[0].name = linkedProgram
 	paths := map[string]string{linkerName: linker}
 	for _, name := range libraries {
 		i := slices.IndexFunc(folders, func(folder string) bool { return exists(filepath.Join(folder, name)) })
@@ -72,10 +72,11 @@ func (r *replacements) openLinked(dir, linker string, libraries []string) error 
 		}
 		r.linked = append(r.linked, file)
 	}
+	folder := filepath.Join(own, linkedFolder)
 	for name := range parsers {
 		path := filepath.Join(dir, "stand-in-"+name)
-		l := launch.New(filepath.Join(linkedFolder, linkerName))
-		l.ReplaceArg0(linkerName, "--library-path", linkedFolder, linkedProgram, name)
+		l := launch.New(filepath.Join(folder, linkerName))
+		l.ReplaceArg0(linkerName, "--library-path", folder, filepath.Join(folder, linkedProgram), name)
 		if err := errors.Join(os.MkdirAll(dir, 0o755), writeLauncher(l, path)); err != nil {
 			return err
 		}
@@ -105,7 +106,7 @@ func exists(path string) bool {
 // placeLinked mounts the files of linkedFolder.
 func (r *replacements) placeLinked() error {
 	for _, f := range r.linked {
-		target, err := openTarget(filepath.Join(linkedFolder, f.name), false)
+		target, err := openTarget(filepath.Join(ownFolder(), linkedFolder, f.name), false)
 		if err != nil {
 			return err
 		}
