@@ -373,7 +373,7 @@ func (d *Discovery) wanted() (keys []Key, entries map[string]map[string]entry) {
 			}
 		}
 		// This cannot fail: the record has no text.
-		if applied, err := marshalApplied(n.acks.applied); err == nil {
+		if applied, err := marshalApplied(n.acks.listed); err == nil {
 			m[d.name] = entry{applied: applied, identity: n.identityEntry()}
 		}
 		entries[id] = m

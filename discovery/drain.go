@@ -2,155 +2,86 @@ package discovery
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"fmt"
-	"iter"
 	"slices"
+	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
-
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/discovery/records"
 )
-
-// appliedTable is the NetworkDB table of records.AppliedRecord. Each ovnd node has one
-// entry on each network, under its gossip name.
-const appliedTable = "ovnd_applied_table"
 
 const (
 	// silentTimeout is how long Drain waits for nodes without an entry in appliedTable,
 	// which are Docker's nodes. It is long enough for gossip to reach them.
 	silentTimeout = 2 * time.Second
-	// drainTimeout is how long Drain waits for nodes that have an entry but do not
-	// acknowledge. Nodes that died have left gossip by then.
-	drainTimeout = 8 * time.Second
-	// maxDraining limits the endpoints in one record, so that it fits into a gossip
-	// packet of 1,400 bytes. Further endpoints that drain at the same time wait for
-	// drainTimeout.
-	maxDraining = 128
-	// maxMarks limits the snapshot versions that this node has published but not
-	// applied yet.
-	maxMarks = 32
-	// maxNodes limits the nodes of one network whose records are kept.
-	maxNodes = 1 << 14
+	// drainTimeout is how long Drain waits for a node that has an entry but acknowledges
+	// none of this node's endpoints. Both times begin when gossip has sent the record.
+	drainTimeout = 3 * time.Second
+	// maxDrainTime limits the wait if gossip is busy all the time.
+	maxDrainTime = time.Minute
+	// gossipRate is how many bytes of new records NetworkDB sends in a second on each
+	// network: five packets of 1,400 bytes, which are not full.
+	gossipRate = 5000
+	// recordOverhead is what gossip adds to the value of a record, in bytes.
+	recordOverhead = 140
 )
 
-// acks are the acknowledgements for draining endpoints on one network. Discovery's lock
-// guards it.
-type acks struct {
-	marks   []mark              // published and not applied yet, oldest first
-	applied []uint64            // draining endpoints that this node has applied: its own record
-	version uint64              // that this node has applied; 0: none yet
-	others  map[string][]uint64 // the records of other nodes, by gossip name
+// A drain is one call of Drain. Discovery's lock guards it.
+type drain struct {
+	networkID, endpointID string
+
+	id      uint64 // see drainID
+	version uint64 // of the first snapshot in which the endpoint drains
+	began   time.Time
+	acked   map[string]bool // by gossip name; a node's record may list the endpoint only for a turn
+	sent    time.Time       // when gossip will have sent the endpoint's record, by estimate
 }
 
-// A mark is the set of other nodes' draining endpoints in one snapshot.
-type mark struct {
-	version  uint64
-	draining []uint64
+// note reads the record of a node, and reports whether it has a new acknowledgement.
+func (w *drain) note(node string, draining []uint64) bool {
+	if w.acked[node] || !slices.Contains(draining, w.id) {
+		return false
+	}
+	w.acked[node] = true
+	return true
 }
 
-// drainID returns the number that identifies an endpoint in records.AppliedRecord.
-func drainID(endpointID string) uint64 {
-	sum := sha256.Sum256([]byte(endpointID))
-	return binary.BigEndian.Uint64(sum[:8])
+// within reports whether less than limit has passed since t, and the drain may go on.
+func (w *drain) within(limit time.Duration, t time.Time) bool {
+	return time.Since(t) < limit && time.Since(w.began) < max(limit, maxDrainTime)
 }
 
-// note records the version of a snapshot that was just published, and its draining
-// endpoints.
-func (a *acks) note(version uint64, disabled iter.Seq[*directory.Endpoint], self string) {
-	var draining []uint64
-	for ep := range disabled {
-		if ep.NodeID != self {
-			draining = append(draining, drainID(ep.ID))
+// noteQueued accounts for bytes of records that were added to gossip's queue. NetworkDB does
+// not send in order, so a drain's record has been sent only when the queue is empty.
+func (a *acks) noteQueued(bytes int, now time.Time) {
+	queued := max(a.queueEmpty.Sub(now), 0) + time.Duration(bytes)*time.Second/gossipRate
+	a.queueEmpty = now.Add(min(queued, maxDrainTime))
+	for w := range a.drains {
+		if now.Before(w.sent.Add(lookInterval)) {
+			w.sent = a.queueEmpty
 		}
 	}
-	slices.Sort(draining)
-	draining = draining[:min(len(draining), maxDraining)]
-	last := a.applied
-	if len(a.marks) > 0 {
-		last = a.marks[len(a.marks)-1].draining
-	}
-	if slices.Equal(last, draining) {
-		return
-	}
-	if len(a.marks) == maxMarks {
-		a.marks = slices.Delete(a.marks, 0, 1)
-	}
-	a.marks = append(a.marks, mark{version: version, draining: draining})
-}
-
-// apply records that this node uses version. It reports whether this node's own record
-// has changed.
-func (a *acks) apply(version uint64) (changed bool) {
-	a.version = max(a.version, version)
-	for len(a.marks) > 0 && a.marks[0].version <= version {
-		a.applied, changed = a.marks[0].draining, true
-		a.marks = slices.Delete(a.marks, 0, 1)
-	}
-	return changed
-}
-
-// learn stores the record of a node; value is nil if it was deleted.
-func (a *acks) learn(node string, value []byte) error {
-	delete(a.others, node)
-	if value == nil {
-		return nil
-	}
-	draining, err := parseApplied(value)
-	if err != nil {
-		return err
-	}
-	if len(a.others) >= maxNodes {
-		return fmt.Errorf("applied record: more than %d nodes", maxNodes)
-	}
-	if a.others == nil {
-		a.others = make(map[string][]uint64)
-	}
-	a.others[node] = draining
-	return nil
-}
-
-// parseApplied reads and checks an entry of appliedTable.
-func parseApplied(b []byte) ([]uint64, error) {
-	var r records.AppliedRecord
-	if len(b) > maxRecord {
-		return nil, fmt.Errorf("applied record of %d bytes", len(b))
-	}
-	if err := proto.Unmarshal(b, &r); err != nil {
-		return nil, fmt.Errorf("applied record: %w", err)
-	}
-	if !r.Present || len(r.Draining) > maxDraining {
-		return nil, fmt.Errorf("applied record of %d endpoints, present %t", len(r.Draining), r.Present)
-	}
-	return r.Draining, nil
-}
-
-// marshalApplied encodes this node's entry.
-func marshalApplied(draining []uint64) ([]byte, error) {
-	return proto.Marshal(&records.AppliedRecord{Draining: draining, Present: true})
 }
 
 // Drain marks a local endpoint as Disabled. It returns when all live ovnd nodes on the
 // network, including this one, have applied that, so that no node starts a new
-// connection to the endpoint. It waits at most 2 s for nodes that never acknowledge
-// (Docker's), and 8 s for others. If ctx ends first, Drain returns its error; the
-// endpoint stays Disabled.
+// connection to the endpoint. Any number of endpoints may drain at once; gossip carries
+// about 25 a second on each network. For nodes that never acknowledge (Docker's) Drain waits
+// 2 s longer than that takes.
+//
+// Drain returns an error if a node acknowledges nothing for 3 s, after a minute, and if ctx
+// ends. The endpoint stays Disabled.
 func (d *Discovery) Drain(ctx context.Context, networkID, endpointID string) error {
-	version, err := d.disable(networkID, endpointID)
+	w, err := d.beginDrain(networkID, endpointID)
 	if err != nil {
 		return err
 	}
-	start := time.Now()
+	defer d.endDrain(w)
 	// Neither time nor nodes that leave cause a notification.
 	tick := time.NewTicker(lookInterval)
 	defer tick.Stop()
 	for {
-		waiting, news := d.waitsFor(networkID, endpointID, version, time.Since(start))
-		if !waiting {
-			return nil
+		news, err := d.checkDrain(w)
+		if news == nil {
+			return err
 		}
 		select {
 		case <-news:
@@ -161,62 +92,105 @@ func (d *Discovery) Drain(ctx context.Context, networkID, endpointID string) err
 	}
 }
 
-// disable marks a local endpoint as Disabled and returns the version of the first
-// snapshot with this mark.
-func (d *Discovery) disable(networkID, endpointID string) (version uint64, err error) {
+// beginDrain marks a local endpoint as Disabled and starts to collect acknowledgements.
+func (d *Discovery) beginDrain(networkID, endpointID string) (*drain, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	n, ok := d.networks[networkID]
 	if !ok {
-		return 0, fmt.Errorf("endpoint %s: this node has not joined network %s", endpointID, networkID)
+		return nil, fmt.Errorf("endpoint %s: this node has not joined network %s", endpointID, networkID)
 	}
 	ep, ok := n.local[endpointID]
 	if !ok {
-		return 0, fmt.Errorf("endpoint %s on network %s does not belong to this node", endpointID, networkID)
+		return nil, fmt.Errorf("endpoint %s on network %s does not belong to this node", endpointID, networkID)
 	}
 	ep.Disabled = true
 	if err := n.add(ep); err != nil {
-		return 0, err
+		return nil, err
 	}
 	d.publish(n)
 	signal(d.wake)
-	return d.version, nil
+	w := &drain{
+		networkID: networkID, endpointID: endpointID,
+		id: drainID(endpointID), version: d.version, began: time.Now(), acked: make(map[string]bool),
+	}
+	w.sent = w.began
+	if n.acks.queueEmpty.After(w.sent) {
+		w.sent = n.acks.queueEmpty
+	}
+	for node, draining := range n.acks.others {
+		w.note(node, draining)
+	}
+	if n.acks.drains == nil {
+		n.acks.drains = make(map[*drain]struct{})
+	}
+	n.acks.drains[w] = struct{}{}
+	return w, nil
 }
 
-// waitsFor reports whether a node has not applied yet that an endpoint of this node
-// drains. version is the first version with the draining endpoint, since the time that
-// has passed. news is closed when the result may have changed.
-func (d *Discovery) waitsFor(networkID, endpointID string, version uint64, since time.Duration) (waiting bool, news <-chan struct{}) {
+func (d *Discovery) endDrain(w *drain) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	n, ok := d.networks[networkID]
-	if !ok || since >= d.drainFor {
-		return false, nil
+	if n, ok := d.networks[w.networkID]; ok {
+		delete(n.acks.drains, w)
 	}
-	if n.acks.version > 0 && n.acks.version < version {
-		return true, d.news
+}
+
+// checkDrain returns a channel if Drain has to wait. It is closed when that may have
+// changed. Otherwise the error is Drain's.
+func (d *Discovery) checkDrain(w *drain) (news <-chan struct{}, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	n, ok := d.networks[w.networkID]
+	if !ok {
+		return nil, nil
+	}
+	var missing []string
+	if n.acks.version > 0 && n.acks.version < w.version {
+		if time.Since(w.began) < d.drainFor {
+			return d.news, nil
+		}
+		missing = append(missing, d.name)
 	}
 	// A node that does not know this endpoint's names has nothing to apply.
-	if e := n.entries[endpointID]; e.naming == nil {
-		return false, nil
+	if n.entries[w.endpointID].naming != nil {
+		if d.awaitsSilentLocked(n, w) {
+			return d.news, nil
+		}
+		for name := range n.acks.others {
+			if name == d.name || w.acked[name] {
+				continue
+			}
+			if w.within(d.drainFor, w.sent) || w.within(d.drainFor, n.acks.progress[name]) {
+				return d.news, nil
+			}
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) > 0 {
+		slices.Sort(missing)
+		return nil, fmt.Errorf("network %s: no acknowledgement from %s", n.cfg.Name, strings.Join(missing, ", "))
+	}
+	return nil, nil
+}
+
+// awaitsSilentLocked reports whether gossip may still be on its way to nodes that never
+// acknowledge.
+func (d *Discovery) awaitsSilentLocked(n *network, w *drain) bool {
+	if !w.within(d.silentFor, w.sent) {
+		return false
 	}
 	// The members are updated every lookInterval. They are unknown right after the
 	// start and after joining.
-	if n.members == nil && d.status.Running && since < d.silentFor {
-		return true, d.news
-	}
-	id := drainID(endpointID)
-	for name, draining := range n.acks.others {
-		if name != d.name && !slices.Contains(draining, id) {
-			return true, d.news
-		}
+	if n.members == nil {
+		return d.status.Running
 	}
 	for _, name := range n.members {
-		if _, speaks := n.acks.others[name]; !speaks && name != d.name && since < d.silentFor {
-			return true, d.news
+		if _, speaks := n.acks.others[name]; !speaks && name != d.name {
+			return true
 		}
 	}
-	return false, nil
+	return false
 }
 
 // Applied reports to Discovery that this node's forwarding, load balancer and DNS use
@@ -228,7 +202,7 @@ func (d *Discovery) Applied(networkID string, version uint64) {
 	if !ok {
 		return
 	}
-	if n.acks.apply(version) {
+	if n.acks.apply(version) && n.acks.list(time.Now()) {
 		signal(d.wake)
 	}
 	d.announce()

@@ -6,6 +6,8 @@ import (
 	"iter"
 	"reflect"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -109,6 +111,92 @@ func TestDrain(t *testing.T) {
 				t.Errorf("node %d may still select the endpoint", i)
 			}
 		}
+	}
+}
+
+// Any number of endpoints may drain at once, far more than one record lists, and for longer
+// than the time that a node has for an acknowledgement.
+func TestDrainMany(t *testing.T) {
+	if testing.Short() {
+		t.Skip("gossip needs twenty seconds for so many")
+	}
+	t.Parallel()
+	const first, count = 10, maxDraining + maxListed
+	nodes := startNodes(t, 3)
+	nodes[0].join(0)
+	for host := first; host < first+count; host++ {
+		nodes[0].add(0, host)
+	}
+	for _, n := range nodes {
+		n.join(0)
+		follow(n, 0)
+	}
+	nodes[0].waitSpeakers(2)
+	var all sync.WaitGroup
+	began := time.Now()
+	for host := first; host < first+count; host++ {
+		all.Go(func() {
+			if err := nodes[0].Drain(t.Context(), testNet(0).ID, testEP(0, host).ID); err != nil {
+				t.Errorf("endpoint %d: %v", host, err)
+			}
+			for i, n := range nodes {
+				if ep := n.find(0, host); ep == nil || !ep.Disabled {
+					t.Errorf("node %d does not know that endpoint %d drains", i, host)
+				}
+			}
+		})
+	}
+	all.Wait()
+	t.Logf("%d endpoints drained in %s", count, time.Since(began).Round(time.Millisecond))
+}
+
+// Drain names a node that does not acknowledge.
+func TestDrainTimeout(t *testing.T) {
+	t.Parallel()
+	nodes := threeOnNetwork(t)
+	nodes[0].waitSpeakers(2)
+	nodes[0].drainsWithin(0, 100*time.Millisecond)
+	if _, err := draining(t.Context(), t, nodes[0], 1); err == nil || !strings.Contains(err.Error(), nodes[2].Status().Name) {
+		t.Errorf("error %v does not name %s", err, nodes[2].Status().Name)
+	}
+}
+
+// Endpoints that do not fit into the record take turns, new ones first. Older nodes accept
+// each record.
+func TestAckTurns(t *testing.T) {
+	var a acks
+	for id := range uint64(3 * maxListed) {
+		a.applied = append(a.applied, id)
+	}
+	now, seen := time.Now(), make(map[uint64]bool)
+	for turn := range 3 {
+		if !a.list(now) || a.list(now.Add(turnDuration/2)) {
+			t.Fatalf("turn %d: the record must change once", turn)
+		}
+		record, err := marshalApplied(a.listed)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listed, err := parseApplied(record)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, id := range listed {
+			seen[id] = true
+		}
+		now = now.Add(turnDuration)
+	}
+	if len(seen) != len(a.applied) {
+		t.Errorf("%d of %d endpoints were listed", len(seen), len(a.applied))
+	}
+	const newcomer = 1 << 40
+	a.applied = append(a.applied, newcomer)
+	if a.list(now); !slices.Contains(a.listed, newcomer) {
+		t.Error("a new endpoint does not get the next turn")
+	}
+	a.applied = nil
+	if !a.list(now) || len(a.listed)+len(a.lastTurn) != 0 {
+		t.Errorf("nothing drains, but %d are listed and %d remembered", len(a.listed), len(a.lastTurn))
 	}
 }
 

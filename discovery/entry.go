@@ -104,6 +104,10 @@ func (g *gossip) set(table, id, ep string, old, value []byte) bool {
 		g.log.Warn("cannot gossip an endpoint", "network", id, "endpoint", ep, "table", table, "error", err)
 		return false
 	}
+	// A deletion carries the old value. This node's own record replaces itself in the queue.
+	if m := g.networks[id]; m != nil && table != appliedTable {
+		m.queued += max(len(old), len(value)) + recordOverhead
+	}
 	return true
 }
 

@@ -86,6 +86,7 @@ type membership struct {
 	nodes    []string         // gossip names on the network at the last tick
 	repeatAt []time.Time      // when to repeat the entries
 	newcomer bool             // the first exchange with the other nodes has not ended yet
+	queued   int              // bytes of records that were changed; see [loop.noteQueued]
 
 	leaveAt   time.Time           // when to leave, after the release of its endpoints; zero: the node stays
 	contested map[string]struct{} // entries that another node has changed, by endpoint ID

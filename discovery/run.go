@@ -128,8 +128,21 @@ func (l *loop) reconcile(ctx context.Context) error {
 	}
 	l.gossip.setKeys(keys)
 	l.incomplete = !l.gossip.apply(entries)
+	l.noteQueued()
 	l.learnJoined()
 	return nil
+}
+
+// noteQueued tells each network how much gossip has been given to send since the last call.
+func (l *loop) noteQueued() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, m := range l.gossip.networks {
+		if n, ok := l.networks[id]; ok && m.queued > 0 {
+			n.acks.noteQueued(m.queued, time.Now())
+		}
+		m.queued = 0
+	}
 }
 
 // learnJoined reads the entries of networks that were joined since the last call.
@@ -349,6 +362,9 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 		n, ok := l.networks[id]
 		if !ok {
 			continue
+		}
+		if n.acks.list(time.Now()) {
+			signal(l.wake)
 		}
 		members := l.gossip.members(id)
 		n.noteMembers(members, l.gossip.active, time.Now())
