@@ -173,6 +173,7 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 	c := &Child{pid: proc.Process.Pid, done: make(chan struct{})}
 	go func() {
 		defer close(c.done)
+		awaitExit(c.pid)
 		_ = proc.Wait() // the status says nothing: see Session
 	}()
 	if err := awaitInit(ctx, control, startTimeout); err != nil {

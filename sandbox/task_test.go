@@ -1,11 +1,13 @@
 package sandbox
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -192,6 +194,22 @@ func TestStopWithoutInit(t *testing.T) {
 	}
 	waitFor(t, "the init is killed", s.Done())
 	n.wait("the command ends", func() bool { return errors.Is(syscall.Kill(pid, 0), unix.ESRCH) })
+}
+
+// The process that starts tasks keeps no thread for each of them.
+func TestThreads(t *testing.T) {
+	const tasks = 16
+	n := newFakeNode(t)
+	for i := range tasks {
+		s := startTestTask(t, n, n.spec(3+i), Task{Args: []string{"sleep", "1000"}})
+		waitFor(t, "the task runs", s.Started())
+	}
+	// Threads are never ended, so count those that wait for a child: earlier tests have left others.
+	stacks := make([]byte, 1<<22)
+	stacks = stacks[:runtime.Stack(stacks, true)]
+	if blocked := bytes.Count(stacks, []byte(" [syscall")); blocked >= tasks/2 {
+		t.Errorf("%d goroutines are in system calls beside %d tasks:\n%s", blocked, tasks, stacks)
+	}
 }
 
 func TestExec(t *testing.T) {
