@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/cnmallocator"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // The subnet of a network needs an address for each task, for the virtual IP of each
@@ -200,7 +202,7 @@ func (b *addressBook) nodesToCome(t *swarmapi.Task, use *networkUse) int {
 			continue
 		}
 		if n.Status.State != swarmapi.NodeStatus_DOWN && n.Spec.Availability == swarmapi.NodeAvailabilityActive &&
-			len(candidates([]*swarmapi.Node{n}, t.Spec.Placement)) > 0 {
+			len(spec.Candidates([]*swarmapi.Node{n}, t.Spec.Placement)) > 0 {
 			free++
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 const (
@@ -473,10 +475,10 @@ func (ac *attachmentController) attachment() (Attachment, error) {
 	}
 	na := ac.task.Networks[0]
 	var err error
-	if att.Network, err = networkFromAPI(na.Network); err != nil {
+	if att.Network, err = spec.NetworkFromAPI(na.Network); err != nil {
 		return att, err
 	}
-	if att.Addrs, err = prefixesFromAPI(na.Addresses); err != nil {
+	if att.Addrs, err = spec.PrefixesFromAPI(na.Addresses); err != nil {
 		return att, err
 	}
 	if len(att.Addrs) == 0 {

@@ -28,11 +28,10 @@
 //
 // # Life of a task
 //
-// A manager checks a service (servicespec.go, servicecheck.go, taskcheck.go,
-// nodecheck.go, ports.go), makes tasks of it, allocates their addresses
-// (addresses.go) and assigns each to a node. There the executor translates it to a
-// [Task] (taskspec.go), and a controller (controller.go) runs it through the
-// TaskRunner. Its output returns through a manager's log broker (logs.go).
+// A manager checks a service (package spec), makes tasks of it, allocates their
+// addresses (addresses.go) and assigns each to a node. There the executor translates
+// it to a [Task], and a controller (controller.go) runs it through the TaskRunner. Its
+// output returns through a manager's log broker (logs.go).
 //
 // SwarmKit and libnetwork keep process-wide state (the VXLAN port, logrus,
 // grpclog, the Prometheus registry), so a process runs one Cluster.

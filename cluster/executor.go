@@ -14,26 +14,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/api/genericresource"
 	"golang.org/x/sys/unix"
-)
 
-// Engine labels that every ovnd node has.
-const (
-	// LabelOvnd is "true". In a swarm with Docker nodes, services with the constraint
-	// engine.labels.ovnd!=true run only on those.
-	LabelOvnd = "ovnd"
-	// LabelAddr is the address that the node advertises. Managers record the source
-	// address of a node's connection, which is 127.0.0.1 for all nodes of one machine.
-	LabelAddr = "ovnd.addr"
-	// LabelPortStart is the lowest port that the node may publish:
-	// net.ipv4.ip_unprivileged_port_start, or 0 if that does not apply to it.
-	LabelPortStart = "ovnd.port-start"
-	// LabelUlimits has the node's hard resource limits, which its tasks cannot exceed:
-	// "core=0,nofile=1048576". A limit that is missing there is unlimited.
-	LabelUlimits = "ovnd.ulimits"
-	// LabelCgroup lists the controllers with which the node enforces resource limits,
-	// "cpu,memory,pids"; it is missing if the node's cgroup is not delegated. Package
-	// node sets it.
-	LabelCgroup = "ovnd.cgroup"
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // An executor implements SwarmKit's exec.Executor: the agent describes and configures
@@ -62,9 +44,9 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 		Plugins: []swarmapi.PluginDescription{
 			{Type: "Log", Name: "json-file"},
 			{Type: "Log", Name: "local"},
-			{Type: "Network", Name: bridgeNetwork},
-			{Type: "Network", Name: hostNetwork},
-			{Type: "Network", Name: overlayDriver},
+			{Type: "Network", Name: spec.BridgeNetwork},
+			{Type: "Network", Name: spec.HostNetwork},
+			{Type: "Network", Name: spec.OverlayDriver},
 		},
 	}
 	d.Resources = &swarmapi.Resources{
@@ -98,12 +80,12 @@ func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
 		if na == nil || na.Network == nil || len(na.Addresses) == 0 {
 			continue // not allocated yet: a later message contains it
 		}
-		nw, err := networkFromAPI(na.Network)
+		nw, err := spec.NetworkFromAPI(na.Network)
 		if err != nil {
 			e.c.log.Warn("unsupported network", "error", err)
 			continue
 		}
-		addrs, err := prefixesFromAPI(na.Addresses[:1])
+		addrs, err := spec.PrefixesFromAPI(na.Addresses[:1])
 		if err != nil {
 			return err
 		}
@@ -135,11 +117,11 @@ func (e *executor) SetNetworkBootstrapKeys(keys []*swarmapi.EncryptionKey) error
 // Controller returns the controller of a new task. An error rejects the task. It must
 // not block: the agent holds a lock.
 func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
-	if spec := t.Spec.GetAttachment(); spec != nil {
+	if attachment := t.Spec.GetAttachment(); attachment != nil {
 		return &attachmentController{
 			set:         e.c.attachments,
 			task:        t.Copy(),
-			containerID: spec.ContainerID,
+			containerID: attachment.ContainerID,
 			// It started before the node restarted.
 			restored: t.Status.State >= swarmapi.TaskStateStarting,
 		}, nil
@@ -148,7 +130,7 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 		return nil, fmt.Errorf("this node runs ovnd without tasks: constrain the service with engine.labels.%s!=true", LabelOvnd)
 	}
 	t = t.Copy()
-	task, err := taskFromAPI(t, e.c.nodeDescription())
+	task, err := spec.TaskFromAPI(t, e.c.nodeDescription())
 	if err != nil {
 		return nil, err
 	}

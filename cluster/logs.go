@@ -13,6 +13,8 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // logRate limits the output that one task sends to a manager, which buffers it for slow
@@ -202,9 +204,9 @@ func logMessage(msg *swarmapi.LogMessage) *backend.LogMessage {
 	m := &backend.LogMessage{Line: msg.Data}
 	m.Timestamp, m.Err = gogotypes.TimestampFromProto(msg.Timestamp)
 	where := []backend.LogAttr{
-		{Key: swarmLabelPrefix + "node.id", Value: msg.Context.NodeID},
-		{Key: swarmLabelPrefix + "service.id", Value: msg.Context.ServiceID},
-		{Key: swarmLabelPrefix + "task.id", Value: msg.Context.TaskID},
+		{Key: spec.SwarmLabelPrefix + "node.id", Value: msg.Context.NodeID},
+		{Key: spec.SwarmLabelPrefix + "service.id", Value: msg.Context.ServiceID},
+		{Key: spec.SwarmLabelPrefix + "task.id", Value: msg.Context.TaskID},
 	}
 	for _, a := range msg.Attrs {
 		// Otherwise a task could pretend to be another one.

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/v2/daemon/cluster/convert"
 	"github.com/moby/moby/v2/errdefs"
@@ -18,10 +17,9 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/discovery/directory"
 )
-
-const overlayDriver = "overlay"
 
 // createTimeout limits the allocation of a network. It takes milliseconds, and SwarmKit
 // does not report a failure.
@@ -54,12 +52,12 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		}
 		if _, ok := req.Options[directory.OptionEncrypted]; ok {
 			what := fmt.Sprintf("network %s cannot be encrypted", req.Name)
-			if err := checkAllOvnd(ctx, ctl, what, "create the network without --opt "+directory.OptionEncrypted); err != nil {
+			if err := spec.CheckAllOvnd(ctx, ctl, what, "create the network without --opt "+directory.OptionEncrypted); err != nil {
 				return "", err
 			}
 		}
-		spec := convert.BasicNetworkCreateToGRPC(req)
-		created, err := ctl.CreateNetwork(ctx, &swarmapi.CreateNetworkRequest{Spec: &spec})
+		wanted := convert.BasicNetworkCreateToGRPC(req)
+		created, err := ctl.CreateNetwork(ctx, &swarmapi.CreateNetworkRequest{Spec: &wanted})
 		if err != nil {
 			return "", err
 		}
@@ -179,7 +177,7 @@ func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Insp
 	if err != nil {
 		return network.Inspect{}, err
 	}
-	n, err := pickNetwork(usersOnly(nets), input)
+	n, err := spec.PickNetwork(usersOnly(nets), input)
 	if err != nil {
 		i := slices.IndexFunc(nets, func(n *swarmapi.Network) bool { return n.Spec.Annotations.Name == input })
 		if i < 0 || !isNotFound(err) {
@@ -197,7 +195,7 @@ func (a *networkAPI) RemoveNetwork(ctx context.Context, input string) error {
 		if err != nil {
 			return nil, err
 		}
-		n, err := pickNetwork(usersOnly(resp.Networks), input)
+		n, err := spec.PickNetwork(usersOnly(resp.Networks), input)
 		if err != nil {
 			return nil, err
 		}
@@ -239,7 +237,7 @@ func (a *networkAPI) knownNetworks(ctx context.Context) ([]*swarmapi.Network, er
 	}
 	var nets []*swarmapi.Network
 	for _, n := range a.Networks() {
-		nets = append(nets, networkToAPI(n))
+		nets = append(nets, spec.NetworkToAPI(n))
 	}
 	return nets, nil
 }
@@ -264,57 +262,6 @@ func usersOnly(nets []*swarmapi.Network) []*swarmapi.Network {
 	})
 }
 
-// networkToAPI reverses networkFromAPI, for the networks that a worker knows.
-func networkToAPI(n Network) *swarmapi.Network {
-	out := &swarmapi.Network{
-		ID: n.ID,
-		Spec: swarmapi.NetworkSpec{
-			Annotations: swarmapi.Annotations{Name: n.Name, Labels: n.Labels},
-			Internal:    n.Internal,
-			Attachable:  n.Attachable,
-			Ingress:     n.Ingress,
-		},
-		DriverState: &swarmapi.Driver{Name: overlayDriver, Options: n.Options},
-		IPAM:        &swarmapi.IPAMOptions{Driver: &swarmapi.Driver{Name: "default"}},
-	}
-	out.Meta.CreatedAt, _ = gogotypes.TimestampProto(n.Created)
-	for _, s := range n.Subnets {
-		ic := &swarmapi.IPAMConfig{Subnet: s.Prefix.String()}
-		if s.Gateway.IsValid() {
-			ic.Gateway = s.Gateway.String()
-		}
-		out.IPAM.Configs = append(out.IPAM.Configs, ic)
-	}
-	return out
-}
-
-// pickNetwork finds a network as dockerd does: by ID, else by name, else by ID prefix.
-// Several matches are an error.
-func pickNetwork(nets []*swarmapi.Network, input string) (*swarmapi.Network, error) {
-	var byName, byPrefix []*swarmapi.Network
-	for _, n := range nets {
-		switch {
-		case n.ID == input:
-			return n, nil
-		case n.Spec.Annotations.Name == input:
-			byName = append(byName, n)
-		case input != "" && strings.HasPrefix(n.ID, input):
-			byPrefix = append(byPrefix, n)
-		}
-	}
-	switch {
-	case len(byName) == 1:
-		return byName[0], nil
-	case len(byName) > 1:
-		return nil, invalid("network %s is ambiguous (%d matches found based on name)", input, len(byName))
-	case len(byPrefix) == 1:
-		return byPrefix[0], nil
-	case len(byPrefix) > 1:
-		return nil, invalid("network %s is ambiguous (%d matches found based on ID prefix)", input, len(byPrefix))
-	}
-	return nil, notFound("network", input)
-}
-
 // checkTarget checks an attachment as far as this node can, because the allocator does
 // not report errors. It returns target, or the full ID for an ID prefix, which managers
 // do not accept.
@@ -323,11 +270,11 @@ func (a *networkAPI) checkTarget(ctx context.Context, target string, addrs []str
 	if err != nil {
 		return "", err
 	}
-	n, err := pickNetwork(nets, target)
+	n, err := spec.PickNetwork(nets, target)
 	if err != nil && !isNotFound(err) {
 		return "", err
 	}
-	if n != nil && isEncrypted(n) {
+	if n != nil && spec.IsEncrypted(n) {
 		if err := a.checkPeers(ctx); err != nil {
 			return "", err
 		}
@@ -357,7 +304,7 @@ func (a *networkAPI) checkPeers(ctx context.Context) error {
 	if err != nil {
 		return nil // a worker cannot list the nodes
 	}
-	return checkAllOvnd(ctx, ctl, "it is encrypted", "use a network without --opt "+directory.OptionEncrypted)
+	return spec.CheckAllOvnd(ctx, ctl, "it is encrypted", "use a network without --opt "+directory.OptionEncrypted)
 }
 
 func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, addr netip.Addr) error {
@@ -365,7 +312,7 @@ func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, a
 		return nil
 	}
 	name := n.Spec.Annotations.Name
-	s, err := subnetFromAPI(n.IPAM.Configs[0])
+	s, err := spec.SubnetFromAPI(n.IPAM.Configs[0])
 	if err != nil {
 		return err
 	}

@@ -1,14 +1,14 @@
 package cluster
 
 import (
-	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"strconv"
 	"strings"
 
-	"github.com/moby/moby/v2/errdefs"
+	"github.com/docker/go-units"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"golang.org/x/sys/unix"
 
@@ -40,68 +40,36 @@ func LowestPort() uint16 {
 	return 0 // bound or in use: both mean that the port is permitted
 }
 
-// checkPublished refuses ports that the swarm's nodes cannot publish. It leaves errors
-// that SwarmKit detects to SwarmKit, because users know its messages.
-func (a *serviceAPI) checkPublished(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) error {
-	if e == nil || e.Mode == swarmapi.ResolutionModeDNSRoundRobin && hasIngressPort(e.Ports) {
-		return nil
+// hostPortToAPI converts an open host-mode port for `service ps`.
+func hostPortToAPI(p directory.Port) *swarmapi.PortConfig {
+	return &swarmapi.PortConfig{
+		Name:          p.Name,
+		Protocol:      swarmapi.PortConfig_Protocol(p.Protocol),
+		TargetPort:    uint32(p.Target),
+		PublishedPort: uint32(p.Published),
+		PublishMode:   swarmapi.PublishModeHost,
 	}
-	ports, err := freshPorts(ctx, ctl, e.Ports)
-	if err != nil || len(ports) == 0 {
-		return err
-	}
-	var ingress []directory.Port
-	for _, p := range ports {
-		if p.PublishMode == swarmapi.PublishModeIngress {
-			ingress = append(ingress, portFromAPI(p))
-		}
-	}
-	if a.cfg.CheckPorts == nil || len(ingress) == 0 {
-		return nil
-	}
-	if err := a.cfg.CheckPorts(ingress); err != nil {
-		return errdefs.InvalidParameter(err)
-	}
-	return nil
 }
 
-func hasIngressPort(ports []*swarmapi.PortConfig) bool {
-	for _, p := range ports {
-		if p.PublishMode == swarmapi.PublishModeIngress {
-			return true
-		}
-	}
-	return false
+// ulimitNames are the resource limits that a service may set.
+var ulimitNames = []string{
+	"core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice",
+	"nofile", "nproc", "rss", "rtprio", "rttime", "sigpending", "stack",
 }
 
-// freshPorts returns the given ports that no service publishes on all nodes yet. It
-// omits ports whose number the allocator will choose.
-func freshPorts(ctx context.Context, ctl swarmapi.ControlClient, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig, error) {
-	wanted := make(map[portKey]*swarmapi.PortConfig)
-	for _, p := range ports {
-		if p.PublishedPort != 0 {
-			wanted[portKey{p.PublishedPort, p.Protocol}] = p
+// ownUlimits returns the value of LabelUlimits: this process's hard limits, except
+// unlimited ones.
+func ownUlimits() string {
+	var limits []string
+	for _, name := range ulimitNames {
+		r, err := (&units.Ulimit{Name: name}).GetRlimit()
+		if err != nil {
+			continue
+		}
+		var own unix.Rlimit
+		if err := unix.Getrlimit(r.Type, &own); err == nil && own.Max != unix.RLIM_INFINITY {
+			limits = append(limits, fmt.Sprintf("%s=%d", name, own.Max))
 		}
 	}
-	if len(wanted) == 0 {
-		return nil, nil
-	}
-	resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
-	if err != nil {
-		return nil, err
-	}
-	for _, s := range resp.Services {
-		for _, p := range publishedPorts(s) {
-			if p.PublishMode == swarmapi.PublishModeIngress {
-				delete(wanted, portKey{p.PublishedPort, p.Protocol})
-			}
-		}
-	}
-	fresh := make([]*swarmapi.PortConfig, 0, len(wanted))
-	for _, p := range ports {
-		if _, ok := wanted[portKey{p.PublishedPort, p.Protocol}]; ok {
-			fresh = append(fresh, p)
-		}
-	}
-	return fresh, nil
+	return strings.Join(limits, ",")
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 const (
@@ -74,7 +76,7 @@ func (d downNodes) remove(ctx context.Context, log *slog.Logger, ctl swarmapi.Co
 			continue
 		}
 		delete(d, n.ID)
-		log.Info("removed an ephemeral node and released its addresses", "node", n.ID, "hostname", hostname(n))
+		log.Info("removed an ephemeral node and released its addresses", "node", n.ID, "hostname", spec.Hostname(n))
 	}
 }
 
@@ -118,11 +120,4 @@ func ephemeral(n *swarmapi.Node) string {
 		return ""
 	}
 	return n.Description.Engine.Labels[LabelEphemeral]
-}
-
-func hostname(n *swarmapi.Node) string {
-	if n.Description == nil {
-		return ""
-	}
-	return n.Description.Hostname
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/moby/moby/v2/daemon/cluster/convert"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // serviceAPI manages the swarm's services and their tasks.
@@ -45,7 +47,7 @@ func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.
 			}
 			services = append(services, svc)
 		}
-		if err := showStandIns(ctx, ctl, services); err != nil {
+		if err := spec.ShowStandIns(ctx, ctl, services); err != nil {
 			return nil, err
 		}
 		if opts.Status {
@@ -143,7 +145,7 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 			return svc, err
 		}
 		shown := []swarm.Service{svc}
-		err = showStandIns(ctx, ctl, shown)
+		err = spec.ShowStandIns(ctx, ctl, shown)
 		return shown[0], err
 	})
 }

@@ -11,12 +11,14 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -26,6 +28,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 func TestCheckIPAM(t *testing.T) {
@@ -118,7 +122,7 @@ func FuzzCheckCreate(f *testing.F) {
 		if _, err := checkCreate(&req); err != nil {
 			return
 		}
-		if req.Name == "" || req.Driver != overlayDriver {
+		if req.Name == "" || req.Driver != spec.OverlayDriver {
 			t.Errorf("accepted %+v", req)
 		}
 		if req.IPAM != nil && len(req.IPAM.Config) > 0 {
@@ -137,65 +141,6 @@ func testNetwork(id, name string) *swarmapi.Network {
 		Spec:        swarmapi.NetworkSpec{Annotations: swarmapi.Annotations{Name: name}},
 		DriverState: &swarmapi.Driver{Name: "overlay", Options: map[string]string{"com.docker.network.driver.overlay.vxlanid_list": "4100"}},
 		IPAM:        &swarmapi.IPAMOptions{Configs: []*swarmapi.IPAMConfig{{Subnet: "10.0.4.0/24", Gateway: "10.0.4.1"}}},
-	}
-}
-
-func TestPickNetwork(t *testing.T) {
-	nets := []*swarmapi.Network{testNetwork("abc1", "one"), testNetwork("abc2", "twin"), testNetwork("abd3", "twin"), testNetwork("xyz4", "abc1")}
-	for input, want := range map[string]string{
-		"abc1": "abc1", // an ID has priority over another object's name
-		"one":  "abc1",
-		"abd":  "abd3",
-		"twin": "network twin is ambiguous (2 matches found based on name)",
-		"ab":   "network ab is ambiguous (3 matches found based on ID prefix)",
-		"no":   "network no not found",
-		"":     "network  not found",
-	} {
-		n, err := pickNetwork(nets, input)
-		got := ""
-		if err != nil {
-			got = err.Error()
-		} else {
-			got = n.ID
-		}
-		if got != want {
-			t.Errorf("%q: %q, want %q", input, got, want)
-		}
-	}
-}
-
-// Networks from a manager that cannot be used are refused with a reason.
-func TestNetworkFromAPI(t *testing.T) {
-	ok, err := networkFromAPI(testNetwork("id", "net"))
-	if err != nil || ok.VNI != 4100 || ok.Subnets[0].Gateway.String() != "10.0.4.1" {
-		t.Errorf("%+v, %v", ok, err)
-	}
-	back, err := networkFromAPI(networkToAPI(ok))
-	if err != nil || back.VNI != ok.VNI || back.Subnets[0] != ok.Subnets[0] || back.Name != ok.Name {
-		t.Errorf("round trip: %+v, %v", back, err)
-	}
-	for want, edit := range map[string]func(*swarmapi.Network){
-		"not allocated": func(n *swarmapi.Network) { n.IPAM = nil },
-		"driver":        func(n *swarmapi.Network) { n.DriverState.Name = "macvlan" },
-		"encrypted":     func(n *swarmapi.Network) { n.DriverState.Options["encrypted"] = "maybe" },
-		// If an allocator loses the option, the network is still encrypted.
-		"exclude each other": func(n *swarmapi.Network) {
-			n.Spec.DriverConfig = &swarmapi.Driver{Options: map[string]string{"encrypted": ""}}
-			n.DriverState.Options["ovnd.vtep.a"] = "192.0.2.1,learn"
-		},
-		"2 subnets":       func(n *swarmapi.Network) { n.IPAM.Configs = append(n.IPAM.Configs, n.IPAM.Configs[0]) },
-		"0 VXLAN IDs":     func(n *swarmapi.Network) { n.DriverState.Options = nil },
-		"subnet: netip":   func(n *swarmapi.Network) { n.IPAM.Configs[0].Subnet = "x" },
-		"gateway: ParseA": func(n *swarmapi.Network) { n.IPAM.Configs[0].Gateway = "x" },
-	} {
-		n := testNetwork("id", "net")
-		edit(n)
-		if _, err := networkFromAPI(n); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", want, err)
-		}
-	}
-	if _, err := networkFromAPI(nil); err == nil {
-		t.Error("no network accepted")
 	}
 }
 
@@ -491,5 +436,34 @@ func TestInfoWithoutLeader(t *testing.T) {
 	info := c.Info(ctx)
 	if ctx.Err() != nil || info.NodeID != "n1" || info.Error != errNoLeader.Error() {
 		t.Errorf("%+v, %v", info, ctx.Err())
+	}
+}
+
+func TestNetworkPool(t *testing.T) {
+	if pool, size := networkPool(&startConfig{}); pool != nil || size != 24 {
+		t.Errorf("by default: %q, %d", pool, size)
+	}
+	if pool, size := networkPool(&startConfig{subnetSize: 26}); len(pool) != 1 || size != 26 {
+		t.Errorf("with a size: %q, %d", pool, size)
+	}
+}
+
+func TestLogOptions(t *testing.T) {
+	since := gogotypes.Timestamp{Seconds: 5}
+	o, err := logOptions(swarmapi.LogSubscriptionOptions{Tail: -4, Since: &since, Streams: []swarmapi.LogStream{swarmapi.LogStreamStderr}})
+	if err != nil || o.Tail != 3 || !o.Since.Equal(time.Unix(5, 0)) || o.Stdout || !o.Stderr || o.Follow {
+		t.Errorf("%+v, %v", o, err)
+	}
+	if o, err = logOptions(swarmapi.LogSubscriptionOptions{Follow: true}); err != nil || o.Tail != -1 || !o.Stdout || !o.Stderr || !o.Follow {
+		t.Errorf("%+v, %v", o, err)
+	}
+	if _, err = logOptions(swarmapi.LogSubscriptionOptions{Tail: 4}); err == nil {
+		t.Error("tail from the start was accepted")
+	}
+}
+
+func TestOwnUlimits(t *testing.T) {
+	if own := ownUlimits(); !regexp.MustCompile(`(^|,)nofile=[1-9]\d{0,9}(,|$)`).MatchString(own) {
+		t.Errorf("no limit of open files in %q", own)
 	}
 }

@@ -1,10 +1,9 @@
-package cluster
+package spec
 
 import (
 	"fmt"
 	"math"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strings"
 	"unicode"
@@ -239,76 +238,4 @@ func checkUlimit(u *swarmapi.ContainerSpec_Ulimit) error {
 		return fmt.Errorf("--ulimit %s=%d:%d: the soft limit is above the hard limit", u.Name, u.Soft, u.Hard)
 	}
 	return nil
-}
-
-// stackLabel marks the services of `docker stack deploy`.
-const stackLabel = "com.docker.stack.namespace"
-
-// composeKeys maps the options of `service create` to the keys of a compose file.
-var composeKeys = map[string]string{
-	"--cap-add":           "cap_add",
-	"--config":            "configs",
-	"--constraint":        "deploy.placement.constraints",
-	"--credential-spec":   "credential_spec",
-	"--env":               "environment",
-	"--host":              "extra_hosts",
-	"--hostname":          "hostname",
-	"--isolation":         "isolation",
-	"--limit-cpu":         "deploy.resources.limits.cpus",
-	"--limit-memory":      "deploy.resources.limits.memory",
-	"--limit-pids":        "deploy.resources.limits.pids",
-	"--log-driver":        "logging.driver",
-	"--log-opt":           "logging.options",
-	"--mount":             "volumes",
-	"--network":           "networks",
-	"--read-only":         "read_only",
-	"--reserve-cpu":       "deploy.resources.reservations.cpus",
-	"--secret":            "secrets",
-	"--stop-grace-period": "stop_grace_period",
-	"--stop-signal":       "stop_signal",
-	"--sysctl":            "sysctls",
-	"--ulimit":            "ulimits",
-	"--user":              "user",
-	"--workdir":           "working_dir",
-	"-p":                  "ports",
-}
-
-var flagName = regexp.MustCompile(`\B-(?:-[a-z]+(?:-[a-z]+)*|p)\b`)
-
-// A rewordedError has another text than its cause.
-type rewordedError struct {
-	error
-	text string
-}
-
-func (e rewordedError) Error() string { return e.text }
-func (e rewordedError) Unwrap() error { return e.error }
-
-// inUsersWords replaces options in an error by the keys of a compose file, if the
-// service comes from one.
-func inUsersWords(err error, labels map[string]string) error {
-	if _, ok := labels[stackLabel]; err == nil || !ok {
-		return err
-	}
-	return rewordedError{err, inFlagsOf(err.Error(), labels)}
-}
-
-// inFlagsOf replaces options in a text about a service by the keys of a compose file,
-// if the service comes from one.
-func inFlagsOf(text string, labels map[string]string) string {
-	if _, ok := labels[stackLabel]; !ok {
-		return text
-	}
-	return flagName.ReplaceAllStringFunc(text, func(flag string) string {
-		if key, ok := composeKeys[flag]; ok {
-			return key
-		}
-		return flag
-	})
-}
-
-// swarmScopeOnly returns Docker's error for a service on a network that belongs to one
-// host.
-func swarmScopeOnly(name string) error {
-	return errdefs.Forbidden(fmt.Errorf("The network %s cannot be used with services. Only networks scoped to the swarm can be used, such as those created with the overlay driver.", name)) //nolint:staticcheck,revive // Docker's words
 }

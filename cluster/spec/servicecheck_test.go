@@ -1,10 +1,9 @@
-package cluster
+package spec
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -212,11 +211,7 @@ func TestWarnLimits(t *testing.T) {
 			t.Errorf("%+v: %q, want %q", tt.limits, got, tt.want)
 		}
 	}
-	own := node("own", LabelUlimits, ownUlimits())
-	if limit, known := nodeUlimit(own, "nofile"); !known || limit == 0 || limit > math.MaxInt32 {
-		t.Errorf("this process may open %d files (%v): %s", limit, known, ownUlimits())
-	}
-	if got := candidates([]*swarmapi.Node{low, high}, &swarmapi.Placement{Constraints: []string{"node.hostname==high"}}); len(got) != 1 || got[0] != high {
+	if got := Candidates([]*swarmapi.Node{low, high}, &swarmapi.Placement{Constraints: []string{"node.hostname==high"}}); len(got) != 1 || got[0] != high {
 		t.Errorf("candidates: %v", got)
 	}
 }
@@ -224,12 +219,12 @@ func TestWarnLimits(t *testing.T) {
 // Only new images are pinned to a digest.
 func TestPinImage(t *testing.T) {
 	digest := "@sha256:" + zeros(64)
-	a := &serviceAPI{&member{cfg: Config{PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
+	a := &Manager{PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
 		if r.Image == "private" && r.EncodedRegistryAuth != "me" {
 			return "", "", errors.New("denied")
 		}
 		return r.Image + digest, "was " + r.Current, nil
-	}}}}
+	}}
 	existing := &swarmapi.Service{Spec: *containerService(func(_ *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) { c.Image = "nginx" })}
 	for _, tt := range []struct {
 		image   string
@@ -251,15 +246,6 @@ func TestPinImage(t *testing.T) {
 	}
 	if _, err := a.pinImage(t.Context(), nil, &swarmapi.ContainerSpec{Image: "private"}, nil, "me"); err != nil {
 		t.Errorf("with credentials: %v", err)
-	}
-}
-
-func TestNetworkPool(t *testing.T) {
-	if pool, size := networkPool(&startConfig{}); pool != nil || size != 24 {
-		t.Errorf("by default: %q, %d", pool, size)
-	}
-	if pool, size := networkPool(&startConfig{subnetSize: 26}); len(pool) != 1 || size != 26 {
-		t.Errorf("with a size: %q, %d", pool, size)
 	}
 }
 

@@ -1,11 +1,10 @@
-package cluster
+package spec
 
 import (
 	"context"
 	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/moby/api/types/network"
@@ -82,9 +81,9 @@ func (s *standIns) of(p portKey) (port uint32, nodes []string, all bool) {
 	return 0, nil, false
 }
 
-// warnStandIns returns a warning for each port of a new service for which nodes use a
+// WarnStandIns returns a warning for each port of a new service for which nodes use a
 // stand-in.
-func warnStandIns(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) (warnings []string) {
+func WarnStandIns(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) (warnings []string) {
 	if e == nil || len(e.Ports) == 0 {
 		return nil
 	}
@@ -107,9 +106,9 @@ func warnStandIns(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.E
 	return warnings
 }
 
-// showStandIns adds the stand-ins to the descriptions of services. A stand-in replaces
+// ShowStandIns adds the stand-ins to the descriptions of services. A stand-in replaces
 // the published port if no node may bind that.
-func showStandIns(ctx context.Context, ctl swarmapi.ControlClient, services []swarm.Service) error {
+func ShowStandIns(ctx context.Context, ctl swarmapi.ControlClient, services []swarm.Service) error {
 	low := func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost && p.PublishedPort > 0 && p.PublishedPort < 1024
 	}
@@ -142,14 +141,4 @@ func showStandIns(ctx context.Context, ctl swarmapi.ControlClient, services []sw
 
 func protocolToAPI(p network.IPProtocol) swarmapi.PortConfig_Protocol {
 	return swarmapi.PortConfig_Protocol(swarmapi.PortConfig_Protocol_value[strings.ToUpper(string(p))])
-}
-
-// portStart returns the value of a node's LabelPortStart, and false for Docker nodes
-// and nodes that are down.
-func portStart(n *swarmapi.Node) (uint32, bool) {
-	if n.Status.State != swarmapi.NodeStatus_READY || n.Description == nil || n.Description.Engine == nil {
-		return 0, false
-	}
-	start, err := strconv.ParseUint(n.Description.Engine.Labels[LabelPortStart], 10, 16)
-	return uint32(start), err == nil
 }

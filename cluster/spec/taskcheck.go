@@ -1,4 +1,4 @@
-package cluster
+package spec
 
 import (
 	"encoding/json"
@@ -18,22 +18,6 @@ type refusal struct {
 	flag   string
 	remedy string
 }
-
-// problems collects all errors in a request, so that the user can correct them
-// together.
-type problems []error
-
-func (p *problems) add(err error) {
-	if err != nil {
-		*p = append(*p, err)
-	}
-}
-
-func (p *problems) addf(format string, a ...any) { p.add(fmt.Errorf(format, a...)) }
-
-// err returns nil if there are no problems, and otherwise an error with a line for
-// each.
-func (p problems) err() error { return errors.Join(p...) }
 
 // checkTaskSpec refuses options that this node would have to ignore. The error lists
 // all of them. A manager calls it before it creates a service, and a node for each new

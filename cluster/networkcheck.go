@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 )
@@ -66,12 +67,12 @@ func checkKind(req *network.CreateRequest) error {
 		return errdefs.Forbidden(fmt.Errorf("%s is a pre-defined network and cannot be created", name))
 	}
 	if req.Driver == "" {
-		req.Driver = overlayDriver
+		req.Driver = spec.OverlayDriver
 	}
 	switch {
 	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
 		return errdefs.NotImplemented(errors.New("configuration-only networks are not supported: leave out --config-only and --config-from"))
-	case req.Driver != overlayDriver:
+	case req.Driver != spec.OverlayDriver:
 		return errdefs.NotFound(fmt.Errorf("plugin %q not found: use --driver overlay", req.Driver))
 	case req.Scope == "local":
 		return errdefs.Forbidden(fmt.Errorf("cannot downgrade network scope for %s networks", req.Driver))

@@ -1,4 +1,4 @@
-package cluster
+package spec
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 )
 
-// ErrNoImage is returned by Config.PinImage if neither an image nor a program of that
+// ErrNoImage is returned by Manager.PinImage if neither an image nor a program of that
 // name exists.
 var ErrNoImage = errors.New("No such image") //nolint:staticcheck // Docker's words
 
@@ -20,11 +20,11 @@ type ImageRequest struct {
 	EncodedRegistryAuth string
 }
 
-// pinImage lets Config.PinImage decide the meaning of an image without a digest. It
+// pinImage lets Manager.PinImage decide the meaning of an image without a digest. It
 // does not change the image of an existing service: a program must not become a
 // container when the service is scaled.
-func (a *serviceAPI) pinImage(ctx context.Context, ctl swarmapi.ControlClient, c *swarmapi.ContainerSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
-	if a.cfg.PinImage == nil || isPinned(c.Image) {
+func (m *Manager) pinImage(ctx context.Context, ctl swarmapi.ControlClient, c *swarmapi.ContainerSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
+	if m.PinImage == nil || isPinned(c.Image) {
 		return "", nil
 	}
 	req := ImageRequest{Image: c.Image, EncodedRegistryAuth: encodedAuth}
@@ -37,7 +37,7 @@ func (a *serviceAPI) pinImage(ctx context.Context, ctl swarmapi.ControlClient, c
 			req.EncodedRegistryAuth = old.PullOptions.RegistryAuth
 		}
 	}
-	image, notice, err := a.cfg.PinImage(ctx, req)
+	image, notice, err := m.PinImage(ctx, req)
 	if errors.Is(err, ErrNoImage) || err == nil && image != c.Image && !isPinned(image) {
 		if docker, derr := dockerNodes(ctx, ctl); derr == nil && len(docker) > 0 {
 			return "", nil // Docker's nodes run the image, ovnd's a program of that name

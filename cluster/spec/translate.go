@@ -1,4 +1,4 @@
-package cluster
+package spec
 
 import (
 	"fmt"
@@ -24,16 +24,16 @@ import (
 const (
 	// defaultStopGrace is Docker's default for a service that sets none.
 	defaultStopGrace = 10 * time.Second
-	// bridgeNetwork is a host's own network in Docker. In ovnd it stands for the
+	// BridgeNetwork is a host's own network in Docker. In ovnd it stands for the
 	// gateway bridge, which each sandbox has anyway.
-	bridgeNetwork = "bridge"
-	// hostNetwork is the name of the machine's own network.
-	hostNetwork = "host"
+	BridgeNetwork = "bridge"
+	// HostNetwork is the name of the machine's own network.
+	HostNetwork = "host"
 )
 
-// taskFromAPI converts a task of the swarm, without its secrets and configs. desc
+// TaskFromAPI converts a task of the swarm, without its secrets and configs. desc
 // describes this node. The error says why this node cannot run the task.
-func taskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*Task, error) {
+func TaskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*Task, error) {
 	if err := checkTaskSpec(&t.Spec); err != nil {
 		return nil, err
 	}
@@ -213,13 +213,13 @@ func containerLabels(t *swarmapi.Task, spec *swarmapi.ContainerSpec, name string
 		"service.id":   t.ServiceID,
 		"service.name": t.ServiceAnnotations.Name,
 	} {
-		labels[swarmLabelPrefix+k] = v
+		labels[SwarmLabelPrefix+k] = v
 	}
 	return labels
 }
 
-// swarmLabelPrefix begins the labels that are reserved for Docker.
-const swarmLabelPrefix = "com.docker.swarm."
+// SwarmLabelPrefix begins the labels that are reserved for Docker.
+const SwarmLabelPrefix = "com.docker.swarm."
 
 // logLimits parses the options max-size and max-file of Docker's log drivers.
 func logLimits(d *swarmapi.Driver) (LogLimits, error) {
@@ -262,17 +262,17 @@ func taskNetworks(t *swarmapi.Task) ([]TaskNetwork, error) {
 		}
 		name := na.Network.Spec.Annotations.Name
 		if na.Network.Spec.Annotations.Labels[networkallocator.PredefinedLabel] == "true" {
-			if name == bridgeNetwork || name == hostNetwork {
+			if name == BridgeNetwork || name == HostNetwork {
 				continue
 			}
 			return nil, swarmScopeOnly(name)
 		}
-		nw, err := networkFromAPI(na.Network)
+		nw, err := NetworkFromAPI(na.Network)
 		if err != nil {
 			return nil, err
 		}
 		tn := TaskNetwork{Network: nw, Aliases: na.Aliases, VIP: virtualIP(t.Endpoint, nw.ID)}
-		if tn.Addrs, err = prefixesFromAPI(na.Addresses); err != nil {
+		if tn.Addrs, err = PrefixesFromAPI(na.Addresses); err != nil {
 			return nil, err
 		}
 		if len(tn.Addrs) == 0 {
@@ -294,7 +294,7 @@ func taskNetworks(t *swarmapi.Task) ([]TaskNetwork, error) {
 
 // onHost reports whether an attachment belongs to the machine's own network.
 func onHost(na *swarmapi.NetworkAttachment) bool {
-	return na.Network != nil && na.Network.Spec.Annotations.Name == hostNetwork && na.Network.Spec.Annotations.Labels[networkallocator.PredefinedLabel] == "true"
+	return na.Network != nil && na.Network.Spec.Annotations.Name == HostNetwork && na.Network.Spec.Annotations.Labels[networkallocator.PredefinedLabel] == "true"
 }
 
 // virtualIP returns a service's address on a network, or the zero Addr if it has none.
@@ -332,16 +332,5 @@ func portFromAPI(p *swarmapi.PortConfig) directory.Port {
 		Protocol:  directory.Protocol(p.Protocol),
 		Target:    uint16(p.TargetPort),
 		Published: uint16(p.PublishedPort),
-	}
-}
-
-// hostPortToAPI converts an open host-mode port for `service ps`.
-func hostPortToAPI(p directory.Port) *swarmapi.PortConfig {
-	return &swarmapi.PortConfig{
-		Name:          p.Name,
-		Protocol:      swarmapi.PortConfig_Protocol(p.Protocol),
-		TargetPort:    uint32(p.Target),
-		PublishedPort: uint32(p.Published),
-		PublishMode:   swarmapi.PublishModeHost,
 	}
 }

@@ -1,18 +1,23 @@
-package cluster
+package spec
 
 import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"strings"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/v2/daemon/cluster/convert"
+	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 )
+
+// OverlayDriver is the driver of the swarm's networks.
+const OverlayDriver = "overlay"
 
 // A Network is an allocated overlay network. Receivers must not change its maps.
 type Network struct {
@@ -25,9 +30,9 @@ type Network struct {
 	Created                       time.Time
 }
 
-// networkFromAPI translates an allocated network. It returns an error for one that ovnd
+// NetworkFromAPI translates an allocated network. It returns an error for one that ovnd
 // does not support.
-func networkFromAPI(n *swarmapi.Network) (Network, error) {
+func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
 	if n == nil || n.DriverState == nil || n.IPAM == nil {
 		return Network{}, fmt.Errorf("the swarm has not allocated the network yet")
 	}
@@ -41,7 +46,7 @@ func networkFromAPI(n *swarmapi.Network) (Network, error) {
 		Ingress:    convert.IsIngressNetwork(n),
 	}
 	nw.Created, _ = gogotypes.TimestampFromProto(n.Meta.CreatedAt)
-	if n.DriverState.Name != overlayDriver {
+	if n.DriverState.Name != OverlayDriver {
 		return Network{}, fmt.Errorf("network %s has driver %q: ovnd supports overlay networks only", nw.Name, n.DriverState.Name)
 	}
 	if d := n.Spec.DriverConfig; d != nil {
@@ -55,7 +60,7 @@ func networkFromAPI(n *swarmapi.Network) (Network, error) {
 		return Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
 	}
 	for _, ic := range n.IPAM.Configs {
-		s, err := subnetFromAPI(ic)
+		s, err := SubnetFromAPI(ic)
 		if err != nil {
 			return Network{}, fmt.Errorf("network %s: %w", nw.Name, err)
 		}
@@ -69,7 +74,8 @@ func networkFromAPI(n *swarmapi.Network) (Network, error) {
 	return nw, nil
 }
 
-func subnetFromAPI(ic *swarmapi.IPAMConfig) (directory.Subnet, error) {
+// SubnetFromAPI parses an allocated subnet and its gateway.
+func SubnetFromAPI(ic *swarmapi.IPAMConfig) (directory.Subnet, error) {
 	p, err := netip.ParsePrefix(ic.Subnet)
 	if err != nil {
 		return directory.Subnet{}, fmt.Errorf("subnet: %w", err)
@@ -83,8 +89,8 @@ func subnetFromAPI(ic *swarmapi.IPAMConfig) (directory.Subnet, error) {
 	return s, nil
 }
 
-// prefixesFromAPI parses allocated addresses, which carry their subnet's length.
-func prefixesFromAPI(addrs []string) ([]netip.Prefix, error) {
+// PrefixesFromAPI parses allocated addresses, which carry their subnet's length.
+func PrefixesFromAPI(addrs []string) ([]netip.Prefix, error) {
 	out := make([]netip.Prefix, 0, len(addrs))
 	for _, a := range addrs {
 		p, err := netip.ParsePrefix(a)
@@ -94,4 +100,55 @@ func prefixesFromAPI(addrs []string) ([]netip.Prefix, error) {
 		out = append(out, p)
 	}
 	return out, nil
+}
+
+// NetworkToAPI reverses NetworkFromAPI, for the networks that a worker knows.
+func NetworkToAPI(n Network) *swarmapi.Network {
+	out := &swarmapi.Network{
+		ID: n.ID,
+		Spec: swarmapi.NetworkSpec{
+			Annotations: swarmapi.Annotations{Name: n.Name, Labels: n.Labels},
+			Internal:    n.Internal,
+			Attachable:  n.Attachable,
+			Ingress:     n.Ingress,
+		},
+		DriverState: &swarmapi.Driver{Name: OverlayDriver, Options: n.Options},
+		IPAM:        &swarmapi.IPAMOptions{Driver: &swarmapi.Driver{Name: "default"}},
+	}
+	out.Meta.CreatedAt, _ = gogotypes.TimestampProto(n.Created)
+	for _, s := range n.Subnets {
+		ic := &swarmapi.IPAMConfig{Subnet: s.Prefix.String()}
+		if s.Gateway.IsValid() {
+			ic.Gateway = s.Gateway.String()
+		}
+		out.IPAM.Configs = append(out.IPAM.Configs, ic)
+	}
+	return out
+}
+
+// PickNetwork finds a network as dockerd does: by ID, else by name, else by ID prefix.
+// Several matches are an error.
+func PickNetwork(nets []*swarmapi.Network, input string) (*swarmapi.Network, error) {
+	var byName, byPrefix []*swarmapi.Network
+	for _, n := range nets {
+		switch {
+		case n.ID == input:
+			return n, nil
+		case n.Spec.Annotations.Name == input:
+			byName = append(byName, n)
+		case input != "" && strings.HasPrefix(n.ID, input):
+			byPrefix = append(byPrefix, n)
+		}
+	}
+	switch {
+	case len(byName) == 1:
+		return byName[0], nil
+	case len(byName) > 1:
+		return nil, invalid("network %s is ambiguous (%d matches found based on name)", input, len(byName))
+	case len(byPrefix) == 1:
+		return byPrefix[0], nil
+	case len(byPrefix) > 1:
+		return nil, invalid("network %s is ambiguous (%d matches found based on ID prefix)", input, len(byPrefix))
+	}
+	return nil, errdefs.NotFound(fmt.Errorf("network %s not found", input))
 }

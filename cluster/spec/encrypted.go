@@ -1,4 +1,4 @@
-package cluster
+package spec
 
 import (
 	"context"
@@ -16,9 +16,9 @@ import (
 // IPsec, which needs root. Packets between the two kinds of nodes would be dropped, so
 // requests that would lead to this are refused.
 
-// isEncrypted reports whether a network has the option encrypted, with any value, as
+// IsEncrypted reports whether a network has the option encrypted, with any value, as
 // Docker does.
-func isEncrypted(n *swarmapi.Network) bool {
+func IsEncrypted(n *swarmapi.Network) bool {
 	for _, d := range []*swarmapi.Driver{n.Spec.DriverConfig, n.DriverState} {
 		if d == nil {
 			continue
@@ -30,10 +30,10 @@ func isEncrypted(n *swarmapi.Network) bool {
 	return false
 }
 
-// checkAllOvnd returns an error if the swarm has a Docker node, even one that is down.
+// CheckAllOvnd returns an error if the swarm has a Docker node, even one that is down.
 // The message begins with what, the refused request, and offers remedy as an
 // alternative to removing that node.
-func checkAllOvnd(ctx context.Context, ctl swarmapi.ControlClient, what, remedy string) error {
+func CheckAllOvnd(ctx context.Context, ctl swarmapi.ControlClient, what, remedy string) error {
 	foreign, err := dockerNodes(ctx, ctl)
 	if err != nil || len(foreign) == 0 {
 		return err
@@ -52,11 +52,11 @@ func checkAllOvnd(ctx context.Context, ctl swarmapi.ControlClient, what, remedy 
 func checkServiceNetworks(ctx context.Context, ctl swarmapi.ControlClient, nets []*swarmapi.Network, wanted []swarm.NetworkAttachmentConfig, current *swarmapi.Service) error {
 	for _, n := range nets {
 		asked := slices.ContainsFunc(wanted, func(w swarm.NetworkAttachmentConfig) bool { return w.Target == n.ID })
-		if !asked || !isEncrypted(n) || onNetwork(current, n.ID) {
+		if !asked || !IsEncrypted(n) || onNetwork(current, n.ID) {
 			continue
 		}
 		name := n.Spec.Annotations.Name
-		return checkAllOvnd(ctx, ctl, fmt.Sprintf("network %s is encrypted", name), "use a network without --opt "+directory.OptionEncrypted)
+		return CheckAllOvnd(ctx, ctl, fmt.Sprintf("network %s is encrypted", name), "use a network without --opt "+directory.OptionEncrypted)
 	}
 	return nil
 }

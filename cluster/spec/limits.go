@@ -1,4 +1,4 @@
-package cluster
+package spec
 
 import (
 	"context"
@@ -27,14 +27,14 @@ func resourceLimits(t *swarmapi.TaskSpec) ResourceLimits {
 	return l
 }
 
-// warnLimits returns a warning for each kind of limit that a node cannot enforce or
+// WarnLimits returns a warning for each kind of limit that a node cannot enforce or
 // grant. It checks the nodes that may get a task.
-func warnLimits(ctx context.Context, ctl swarmapi.ControlClient, s *swarmapi.ServiceSpec) (warnings []string) {
+func WarnLimits(ctx context.Context, ctl swarmapi.ControlClient, s *swarmapi.ServiceSpec) (warnings []string) {
 	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
 	if err != nil {
 		return nil // the service was created: a missing warning is no error
 	}
-	nodes := candidates(resp.Nodes, s.Task.Placement)
+	nodes := Candidates(resp.Nodes, s.Task.Placement)
 	add := func(warning string) {
 		if warning != "" {
 			warnings = append(warnings, inFlagsOf(warning, s.Annotations.Labels))
@@ -68,7 +68,7 @@ func warnResources(l ResourceLimits, nodes []*swarmapi.Node) string {
 		}
 		has := strings.Split(n.Description.Engine.Labels[LabelCgroup], ",")
 		if slices.ContainsFunc(controllers, func(c string) bool { return !slices.Contains(has, c) }) {
-			without = append(without, hostname(n))
+			without = append(without, Hostname(n))
 		}
 	}
 	if len(without) == 0 {
@@ -77,32 +77,13 @@ func warnResources(l ResourceLimits, nodes []*swarmapi.Node) string {
 	return fmt.Sprintf("%s: not enforced on %s, where no cgroup is delegated to ovnd ('ovnd doctor' there says how)", strings.Join(flags, ", "), someNodes(without))
 }
 
-// someNodes lists the names of nodes, shortened if there are many.
-func someNodes(names []string) string {
-	slices.Sort(names)
-	what := "node "
-	if len(names) > 1 {
-		what = "nodes "
-	}
-	return what + firstNames(names)
-}
-
-// firstNames lists the first names, and the number of the others.
-func firstNames(names []string) string {
-	const most = 3
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
-}
-
 // warnUlimit returns a warning that names the nodes whose own hard limit is below the
 // service's.
 func warnUlimit(u *swarmapi.ContainerSpec_Ulimit, nodes []*swarmapi.Node) string {
 	least, on := uint64(u.Hard), []string{}
 	for _, n := range nodes {
 		if limit, known := nodeUlimit(n, u.Name); known && uint64(u.Hard) > limit {
-			least, on = min(least, limit), append(on, hostname(n))
+			least, on = min(least, limit), append(on, Hostname(n))
 		}
 	}
 	if len(on) == 0 {

@@ -1,11 +1,10 @@
-package cluster
+package spec
 
 import (
 	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/api/types/swarm"
@@ -136,7 +135,7 @@ func TestContainerImageSpec(t *testing.T) {
 	if err := checkTaskSpec(spec("nginx:1")); err == nil || strings.Count(err.Error(), "\n") != 3 {
 		t.Errorf("a program: %v, want four problems", err)
 	}
-	task, err := taskFromAPI(&swarmapi.Task{Spec: *spec(pinned)}, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}})
+	task, err := TaskFromAPI(&swarmapi.Task{Spec: *spec(pinned)}, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +183,7 @@ func TestTaskFromAPIRefuses(t *testing.T) {
 			ServiceAnnotations: swarmapi.Annotations{Name: "web"},
 		}
 		edit(task, c)
-		if _, err := taskFromAPI(task, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := TaskFromAPI(task, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
@@ -195,7 +194,7 @@ func TestTaskFromAPIRefuses(t *testing.T) {
 func TestTaskOfTheMachine(t *testing.T) {
 	host := testNetwork("h", "host")
 	host.Spec.Annotations.Labels = map[string]string{"com.docker.swarm.predefined": "true"}
-	task, err := taskFromAPI(&swarmapi.Task{
+	task, err := TaskFromAPI(&swarmapi.Task{
 		Spec:                     swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "nginx"}}},
 		AssignedGenericResources: genericresource.NewSet("gpu", "A1", "B2"),
 		Networks:                 []*swarmapi.NetworkAttachment{{Network: host}},
@@ -245,27 +244,9 @@ func TestStandIns(t *testing.T) {
 	}
 }
 
-func TestLogOptions(t *testing.T) {
-	since := gogotypes.Timestamp{Seconds: 5}
-	o, err := logOptions(swarmapi.LogSubscriptionOptions{Tail: -4, Since: &since, Streams: []swarmapi.LogStream{swarmapi.LogStreamStderr}})
-	if err != nil || o.Tail != 3 || !o.Since.Equal(time.Unix(5, 0)) || o.Stdout || !o.Stderr || o.Follow {
-		t.Errorf("%+v, %v", o, err)
-	}
-	if o, err = logOptions(swarmapi.LogSubscriptionOptions{Follow: true}); err != nil || o.Tail != -1 || !o.Stdout || !o.Stderr || !o.Follow {
-		t.Errorf("%+v, %v", o, err)
-	}
-	if _, err = logOptions(swarmapi.LogSubscriptionOptions{Tail: 4}); err == nil {
-		t.Error("tail from the start was accepted")
-	}
-}
-
 // No request body makes the checks of a service or its translation panic.
 func FuzzServiceSpec(f *testing.F) {
-	seed, err := json.Marshal(testService("web", "nginx", 3, "-g", "daemon off;"))
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(seed)
+	f.Add([]byte(`{"Name":"web","TaskTemplate":{"ContainerSpec":{"Image":"nginx","Args":["-g","daemon off;"]},"RestartPolicy":{"Condition":"any","Delay":50000000}},"Mode":{"Replicated":{"Replicas":3}},"UpdateConfig":{"Parallelism":1}}`))
 	f.Add([]byte(`{"Name":"a","TaskTemplate":{"ContainerSpec":{"Image":"b","Env":["A={{.Task.Slot}}","{{"],"Mounts":[{"Type":"bind","Source":"/a","Target":"/b"}],"Healthcheck":{"Test":["CMD"]}},"LogDriver":{"Options":{"max-size":"1k"}}},"EndpointSpec":{"Mode":"dnsrr","Ports":[{"TargetPort":1,"Protocol":"udp"}]}}`))
 	f.Add([]byte(`{"TaskTemplate":{"ContainerSpec":{"Secrets":[null],"Configs":[null],"Ulimits":[null]},"Networks":[{}]},"Mode":{"Global":{}}}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -282,7 +263,7 @@ func FuzzServiceSpec(f *testing.F) {
 		}
 		_ = serviceName(spec.TaskTemplate.ContainerSpec.Image)
 		task := &swarmapi.Task{ID: "t", Spec: s.Task, Slot: 1, Endpoint: &swarmapi.Endpoint{Spec: s.Endpoint}}
-		if got, err := taskFromAPI(task, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}}); err == nil && got.StopGrace < 0 {
+		if got, err := TaskFromAPI(task, &swarmapi.NodeDescription{Platform: &swarmapi.Platform{}}); err == nil && got.StopGrace < 0 {
 			t.Errorf("stop grace %v", got.StopGrace)
 		}
 	})

@@ -1,0 +1,76 @@
+package spec
+
+import (
+	"context"
+
+	"github.com/moby/moby/v2/errdefs"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+)
+
+// checkPublished refuses ports that the swarm's nodes cannot publish. It leaves errors
+// that SwarmKit detects to SwarmKit, because users know its messages.
+func (m *Manager) checkPublished(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) error {
+	if e == nil || e.Mode == swarmapi.ResolutionModeDNSRoundRobin && hasIngressPort(e.Ports) {
+		return nil
+	}
+	ports, err := freshPorts(ctx, ctl, e.Ports)
+	if err != nil || len(ports) == 0 {
+		return err
+	}
+	var ingress []directory.Port
+	for _, p := range ports {
+		if p.PublishMode == swarmapi.PublishModeIngress {
+			ingress = append(ingress, portFromAPI(p))
+		}
+	}
+	if m.CheckPorts == nil || len(ingress) == 0 {
+		return nil
+	}
+	if err := m.CheckPorts(ingress); err != nil {
+		return errdefs.InvalidParameter(err)
+	}
+	return nil
+}
+
+func hasIngressPort(ports []*swarmapi.PortConfig) bool {
+	for _, p := range ports {
+		if p.PublishMode == swarmapi.PublishModeIngress {
+			return true
+		}
+	}
+	return false
+}
+
+// freshPorts returns the given ports that no service publishes on all nodes yet. It
+// omits ports whose number the allocator will choose.
+func freshPorts(ctx context.Context, ctl swarmapi.ControlClient, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig, error) {
+	wanted := make(map[portKey]*swarmapi.PortConfig)
+	for _, p := range ports {
+		if p.PublishedPort != 0 {
+			wanted[portKey{p.PublishedPort, p.Protocol}] = p
+		}
+	}
+	if len(wanted) == 0 {
+		return nil, nil
+	}
+	resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range resp.Services {
+		for _, p := range publishedPorts(s) {
+			if p.PublishMode == swarmapi.PublishModeIngress {
+				delete(wanted, portKey{p.PublishedPort, p.Protocol})
+			}
+		}
+	}
+	fresh := make([]*swarmapi.PortConfig, 0, len(wanted))
+	for _, p := range ports {
+		if _, ok := wanted[portKey{p.PublishedPort, p.Protocol}]; ok {
+			fresh = append(fresh, p)
+		}
+	}
+	return fresh, nil
+}
