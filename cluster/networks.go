@@ -43,16 +43,17 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		return "", "", err
 	}
 	id, err = onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
-		resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
+		sw := spec.NewSwarm(ctx, ctl)
+		nets, err := sw.Networks()
 		if err != nil {
 			return "", err
 		}
-		if err := checkAgainst(&req, resp.Networks); err != nil {
+		if err := checkAgainst(&req, nets); err != nil {
 			return "", err
 		}
 		if _, ok := req.Options[directory.OptionEncrypted]; ok {
 			what := fmt.Sprintf("network %s cannot be encrypted", req.Name)
-			if err := spec.CheckAllOvnd(ctx, ctl, what, "create the network without --opt "+directory.OptionEncrypted); err != nil {
+			if err := sw.CheckAllOvnd(what, "create the network without --opt "+directory.OptionEncrypted); err != nil {
 				return "", err
 			}
 		}
@@ -65,7 +66,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		if err != nil {
 			return "", err
 		}
-		warnings = append(warnings, hidesNodes(ctx, ctl, n)...)
+		warnings = append(warnings, hidesNodes(sw, n)...)
 		if req.Ingress {
 			if err := attachNodes(ctx, ctl); err != nil {
 				warnings = append(warnings, fmt.Sprintf("some nodes serve published ports only after a restart: %v", err))
@@ -97,14 +98,14 @@ func attachNodes(ctx context.Context, ctl swarmapi.ControlClient) error {
 
 // hidesNodes returns a warning if a node's own address is in the network's subnet. The
 // allocator takes subnets from 10.0.0.0/8 without checking the machines' addresses.
-func hidesNodes(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Network) []string {
-	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+func hidesNodes(sw *spec.Swarm, n *swarmapi.Network) []string {
+	nodes, err := sw.Nodes()
 	if err != nil {
 		return nil
 	}
 	for _, ic := range n.IPAM.Configs {
 		subnet, _ := netip.ParsePrefix(ic.Subnet)
-		for _, node := range resp.Nodes {
+		for _, node := range nodes {
 			if addr, err := netip.ParseAddr(node.Status.Addr); err == nil && subnet.Contains(addr) && node.Description != nil {
 				return []string{fmt.Sprintf("subnet %s contains the address %s of node %s: tasks on network %s cannot reach the machines there",
 					subnet, addr, node.Description.Hostname, n.Spec.Annotations.Name)}
@@ -228,11 +229,7 @@ func (a *networkAPI) Networks() []Network {
 func (a *networkAPI) knownNetworks(ctx context.Context) ([]*swarmapi.Network, error) {
 	if _, err := a.controlClient(); err == nil {
 		return onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]*swarmapi.Network, error) {
-			resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
-			if err != nil {
-				return nil, err
-			}
-			return resp.Networks, nil
+			return spec.NewSwarm(ctx, ctl).Networks()
 		})
 	}
 	var nets []*swarmapi.Network
@@ -304,7 +301,7 @@ func (a *networkAPI) checkPeers(ctx context.Context) error {
 	if err != nil {
 		return nil // a worker cannot list the nodes
 	}
-	return spec.CheckAllOvnd(ctx, ctl, "it is encrypted", "use a network without --opt "+directory.OptionEncrypted)
+	return spec.NewSwarm(ctx, ctl).CheckAllOvnd("it is encrypted", "use a network without --opt "+directory.OptionEncrypted)
 }
 
 func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, addr netip.Addr) error {

@@ -47,7 +47,7 @@ func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.
 			}
 			services = append(services, svc)
 		}
-		if err := spec.ShowStandIns(ctx, ctl, services); err != nil {
+		if err := spec.NewSwarm(ctx, ctl).ShowStandIns(services); err != nil {
 			return nil, err
 		}
 		if opts.Status {
@@ -145,7 +145,7 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 			return svc, err
 		}
 		shown := []swarm.Service{svc}
-		err = spec.ShowStandIns(ctx, ctl, shown)
+		err = spec.NewSwarm(ctx, ctl).ShowStandIns(shown)
 		return shown[0], err
 	})
 }

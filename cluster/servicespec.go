@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"context"
-	"reflect"
-	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
@@ -16,7 +14,7 @@ import (
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
 	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
-		s, notices, err := a.serviceSpec(ctx, ctl, wanted, nil, encodedAuth)
+		s, warnings, err := a.serviceSpec(ctx, ctl, spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
 			return nil, err
 		}
@@ -24,9 +22,7 @@ func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string,
 		if err != nil {
 			return nil, err
 		}
-		return &swarm.ServiceCreateResponse{
-			ID: resp.Service.ID, Warnings: slices.Concat(notices, spec.WarnStandIns(ctx, ctl, s.Endpoint), spec.WarnMixed(ctx, ctl, s), spec.WarnLimits(ctx, ctl, s)),
-		}, nil
+		return &swarm.ServiceCreateResponse{ID: resp.Service.ID, Warnings: warnings}, nil
 	})
 }
 
@@ -46,12 +42,9 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		if err != nil {
 			return nil, err
 		}
-		s, notices, err := a.serviceSpec(ctx, ctl, wanted, current, opts.EncodedRegistryAuth)
+		s, warnings, err := a.serviceSpec(ctx, ctl, spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom})
 		if err != nil {
 			return nil, err
-		}
-		if c := s.Task.GetContainer(); c.PullOptions == nil {
-			c.PullOptions = spec.FormerPullOptions(current, opts.RegistryAuthFrom)
 		}
 		_, err = ctl.UpdateService(ctx, &swarmapi.UpdateServiceRequest{
 			ServiceID:      current.ID,
@@ -62,18 +55,12 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		if err != nil {
 			return nil, err
 		}
-		if !reflect.DeepEqual(current.Spec.Task, s.Task) {
-			notices = append(notices, spec.WarnLimits(ctx, ctl, s)...)
-		}
-		if !reflect.DeepEqual(s.Endpoint, current.Spec.Endpoint) {
-			notices = append(notices, spec.WarnStandIns(ctx, ctl, s.Endpoint)...)
-		}
-		return &swarm.ServiceUpdateResponse{Warnings: notices}, nil
+		return &swarm.ServiceUpdateResponse{Warnings: warnings}, nil
 	})
 }
 
 // serviceSpec converts and checks the spec of a service.
-func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, wanted swarm.ServiceSpec, current *swarmapi.Service, encodedAuth string) (*swarmapi.ServiceSpec, []string, error) {
+func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
 	if a.cfg.Tasks == nil {
 		return nil, nil, errNoServices
 	}
@@ -81,5 +68,5 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 		NodeID: a.NodeID(), Node: a.nodeDescription(),
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
 	}
-	return m.Service(ctx, ctl, wanted, current, encodedAuth)
+	return m.Service(ctx, spec.NewSwarm(ctx, ctl), req)
 }

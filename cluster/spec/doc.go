@@ -4,6 +4,7 @@
 // On a manager, [Manager.Service] turns a client's request into SwarmKit's spec, or
 // into one error that lists all problems:
 //
+//	swarm.go         one view of the swarm for the request
 //	service.go       the steps, and the service's networks
 //	image.go         what the image's name means
 //	taskcheck.go     options of a task that ovnd does not support

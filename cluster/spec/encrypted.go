@@ -1,11 +1,9 @@
 package spec
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
@@ -33,8 +31,8 @@ func IsEncrypted(n *swarmapi.Network) bool {
 // CheckAllOvnd returns an error if the swarm has a Docker node, even one that is down.
 // The message begins with what, the refused request, and offers remedy as an
 // alternative to removing that node.
-func CheckAllOvnd(ctx context.Context, ctl swarmapi.ControlClient, what, remedy string) error {
-	foreign, err := dockerNodes(ctx, ctl)
+func (sw *Swarm) CheckAllOvnd(what, remedy string) error {
+	foreign, err := sw.dockerNodes()
 	if err != nil || len(foreign) == 0 {
 		return err
 	}
@@ -46,26 +44,23 @@ func CheckAllOvnd(ctx context.Context, ctl swarmapi.ControlClient, what, remedy 
 		what, name, foreign[0].ID, more, remedy))
 }
 
-// checkServiceNetworks refuses to put a service on an encrypted network while the swarm
-// has a Docker node. It ignores networks that the service already uses, so that the
-// service can still be changed.
-func checkServiceNetworks(ctx context.Context, ctl swarmapi.ControlClient, nets []*swarmapi.Network, wanted []swarm.NetworkAttachmentConfig, current *swarmapi.Service) error {
+// checkEncrypted refuses to put a service on an encrypted network while the swarm has a
+// Docker node. It ignores networks that the service already uses, so that the service
+// can still be changed.
+func checkEncrypted(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) error {
+	nets, err := sw.Networks()
+	if err != nil {
+		return err
+	}
 	for _, n := range nets {
-		asked := slices.ContainsFunc(wanted, func(w swarm.NetworkAttachmentConfig) bool { return w.Target == n.ID })
-		if !asked || !IsEncrypted(n) || onNetwork(current, n.ID) {
-			continue
+		if IsEncrypted(n) && onNetwork(s, n.ID) && (current == nil || !onNetwork(&current.Spec, n.ID)) {
+			return sw.CheckAllOvnd("network "+n.Spec.Annotations.Name+" is encrypted", "use a network without --opt "+directory.OptionEncrypted)
 		}
-		name := n.Spec.Annotations.Name
-		return CheckAllOvnd(ctx, ctl, fmt.Sprintf("network %s is encrypted", name), "use a network without --opt "+directory.OptionEncrypted)
 	}
 	return nil
 }
 
-// onNetwork reports whether s, which may be nil, is on the network.
-func onNetwork(s *swarmapi.Service, id string) bool {
-	if s == nil {
-		return false
-	}
+func onNetwork(s *swarmapi.ServiceSpec, id string) bool {
 	on := func(n *swarmapi.NetworkAttachmentConfig) bool { return n.Target == id }
-	return slices.ContainsFunc(s.Spec.Task.Networks, on) || slices.ContainsFunc(s.Spec.Networks, on)
+	return slices.ContainsFunc(s.Task.Networks, on) || slices.ContainsFunc(s.Networks, on)
 }

@@ -23,7 +23,7 @@ type ImageRequest struct {
 // pinImage lets Manager.PinImage decide the meaning of an image without a digest. It
 // does not change the image of an existing service: a program must not become a
 // container when the service is scaled.
-func (m *Manager) pinImage(ctx context.Context, ctl swarmapi.ControlClient, c *swarmapi.ContainerSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
+func (m *Manager) pinImage(ctx context.Context, sw *Swarm, c *swarmapi.ContainerSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
 	if m.PinImage == nil || isPinned(c.Image) {
 		return "", nil
 	}
@@ -39,7 +39,7 @@ func (m *Manager) pinImage(ctx context.Context, ctl swarmapi.ControlClient, c *s
 	}
 	image, notice, err := m.PinImage(ctx, req)
 	if errors.Is(err, ErrNoImage) || err == nil && image != c.Image && !isPinned(image) {
-		if docker, derr := dockerNodes(ctx, ctl); derr == nil && len(docker) > 0 {
+		if docker, derr := sw.dockerNodes(); derr == nil && len(docker) > 0 {
 			return "", nil // Docker's nodes run the image, ovnd's a program of that name
 		}
 	}

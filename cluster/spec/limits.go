@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,14 +26,14 @@ func resourceLimits(t *swarmapi.TaskSpec) ResourceLimits {
 	return l
 }
 
-// WarnLimits returns a warning for each kind of limit that a node cannot enforce or
+// warnLimits returns a warning for each kind of limit that a node cannot enforce or
 // grant. It checks the nodes that may get a task.
-func WarnLimits(ctx context.Context, ctl swarmapi.ControlClient, s *swarmapi.ServiceSpec) (warnings []string) {
-	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+func warnLimits(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
+	nodes, err := sw.Nodes()
 	if err != nil {
-		return nil // the service was created: a missing warning is no error
+		return nil
 	}
-	nodes := Candidates(resp.Nodes, s.Task.Placement)
+	nodes = Candidates(nodes, s.Task.Placement)
 	add := func(warning string) {
 		if warning != "" {
 			warnings = append(warnings, inFlagsOf(warning, s.Annotations.Labels))
@@ -63,7 +62,7 @@ func warnResources(l ResourceLimits, nodes []*swarmapi.Node) string {
 	}
 	var without []string
 	for _, n := range nodes {
-		if n.Description == nil || n.Description.Engine == nil || n.Description.Engine.Labels[LabelOvnd] != "true" {
+		if !isOvnd(n) {
 			continue // Docker's nodes run as root
 		}
 		has := strings.Split(n.Description.Engine.Labels[LabelCgroup], ",")

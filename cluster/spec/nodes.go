@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -32,27 +31,37 @@ const (
 	LabelCgroup = "ovnd.cgroup"
 )
 
-// dockerNodes returns the swarm's nodes that do not run ovnd, up or down.
-func dockerNodes(ctx context.Context, ctl swarmapi.ControlClient) ([]*swarmapi.Node, error) {
-	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
-	if err != nil {
-		return nil, err
+// engineLabel returns an engine label of a node, and whether the node has it.
+func engineLabel(n *swarmapi.Node, name string) (string, bool) {
+	if n.Description == nil || n.Description.Engine == nil {
+		return "", false
 	}
-	return slices.DeleteFunc(resp.Nodes, func(n *swarmapi.Node) bool {
-		// A node without a description has just joined and runs nothing yet.
-		return n.Description == nil || n.Description.Engine != nil && n.Description.Engine.Labels[LabelOvnd] == "true"
-	}), nil
+	value, ok := n.Description.Engine.Labels[name]
+	return value, ok
 }
 
-// WarnMixed returns a warning for a service without constraints in a swarm with Docker
+func isOvnd(n *swarmapi.Node) bool {
+	value, _ := engineLabel(n, LabelOvnd)
+	return value == "true"
+}
+
+// dockerNodes returns the swarm's nodes that do not run ovnd, up or down.
+func (sw *Swarm) dockerNodes() ([]*swarmapi.Node, error) {
+	nodes, err := sw.Nodes()
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *swarmapi.Node) bool {
+		return n.Description == nil || isOvnd(n) // without a description it has just joined and runs nothing yet
+	}), err
+}
+
+// warnMixed returns a warning for a service without constraints in a swarm with Docker
 // nodes: these run the image, but ovnd nodes run the program of that name.
-func WarnMixed(ctx context.Context, ctl swarmapi.ControlClient, s *swarmapi.ServiceSpec) []string {
+func warnMixed(sw *Swarm, s *swarmapi.ServiceSpec) []string {
 	if s.Task.Placement != nil && len(s.Task.Placement.Constraints) > 0 || isPinned(s.Task.GetContainer().Image) {
 		return nil
 	}
-	docker, err := dockerNodes(ctx, ctl)
+	docker, err := sw.dockerNodes()
 	if err != nil || len(docker) == 0 {
-		return nil // the service was created: a missing warning is no error
+		return nil
 	}
 	return []string{fmt.Sprintf("node %s is a Docker node and runs the image %s, but ovnd's nodes run a program of that name: keep the service on ovnd's nodes with --constraint engine.labels.%s==true, or on Docker's with !=true",
 		docker[0].Description.Hostname, s.Task.GetContainer().Image, LabelOvnd)}
@@ -74,10 +83,7 @@ func Candidates(nodes []*swarmapi.Node, placement *swarmapi.Placement) []*swarma
 // nodeUlimit returns a node's hard limit. known is false for Docker nodes and earlier
 // versions of ovnd.
 func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
-	if n.Description == nil || n.Description.Engine == nil {
-		return 0, false
-	}
-	label, known := n.Description.Engine.Labels[LabelUlimits]
+	label, known := engineLabel(n, LabelUlimits)
 	if !known {
 		return 0, false
 	}
@@ -93,11 +99,9 @@ func nodeUlimit(n *swarmapi.Node, name string) (limit uint64, known bool) {
 // portStart returns the value of a node's LabelPortStart, and false for Docker nodes
 // and nodes that are down.
 func portStart(n *swarmapi.Node) (uint32, bool) {
-	if n.Status.State != swarmapi.NodeStatus_READY || n.Description == nil || n.Description.Engine == nil {
-		return 0, false
-	}
-	start, err := strconv.ParseUint(n.Description.Engine.Labels[LabelPortStart], 10, 16)
-	return uint32(start), err == nil
+	label, _ := engineLabel(n, LabelPortStart)
+	start, err := strconv.ParseUint(label, 10, 16)
+	return uint32(start), err == nil && n.Status.State == swarmapi.NodeStatus_READY
 }
 
 // Hostname returns a node's host name, or "" if it has not described itself yet.

@@ -1,14 +1,14 @@
 package spec
 
 import (
-	"errors"
+	"context"
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/v2/daemon/cluster/convert"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/options"
@@ -98,13 +98,7 @@ func TestCheckedServiceOptions(t *testing.T) {
 // answers returns the errors and warnings for a new service on a node that enforces no
 // limits.
 func answers(spec *swarm.ServiceSpec) string {
-	if err := checkRuntime(spec); err != nil {
-		return err.Error()
-	}
-	s, err := convert.ServiceSpecToGRPC(*spec)
-	if err = errors.Join(err, checkOptions(spec), checkServiceSpec(&s)); err != nil {
-		return err.Error()
-	}
-	node := &swarmapi.Node{Description: &swarmapi.NodeDescription{Hostname: "n1", Engine: &swarmapi.EngineDescription{Labels: map[string]string{LabelOvnd: "true"}}}}
-	return warnResources(resourceLimits(&s.Task), []*swarmapi.Node{node})
+	ctl := &fakeControl{networks: []*swarmapi.Network{testNetwork("id", "n")}, nodes: []*swarmapi.Node{testNode("n1", "0")}}
+	_, warnings, err := new(Manager).Service(context.Background(), NewSwarm(context.Background(), ctl), Request{Spec: *spec})
+	return fmt.Sprint(err, warnings)
 }

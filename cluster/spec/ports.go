@@ -1,8 +1,6 @@
 package spec
 
 import (
-	"context"
-
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
@@ -11,11 +9,11 @@ import (
 
 // checkPublished refuses ports that the swarm's nodes cannot publish. It leaves errors
 // that SwarmKit detects to SwarmKit, because users know its messages.
-func (m *Manager) checkPublished(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) error {
+func (m *Manager) checkPublished(sw *Swarm, e *swarmapi.EndpointSpec) error {
 	if e == nil || e.Mode == swarmapi.ResolutionModeDNSRoundRobin && hasIngressPort(e.Ports) {
 		return nil
 	}
-	ports, err := freshPorts(ctx, ctl, e.Ports)
+	ports, err := freshPorts(sw, e.Ports)
 	if err != nil || len(ports) == 0 {
 		return err
 	}
@@ -45,7 +43,7 @@ func hasIngressPort(ports []*swarmapi.PortConfig) bool {
 
 // freshPorts returns the given ports that no service publishes on all nodes yet. It
 // omits ports whose number the allocator will choose.
-func freshPorts(ctx context.Context, ctl swarmapi.ControlClient, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig, error) {
+func freshPorts(sw *Swarm, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig, error) {
 	wanted := make(map[portKey]*swarmapi.PortConfig)
 	for _, p := range ports {
 		if p.PublishedPort != 0 {
@@ -55,11 +53,11 @@ func freshPorts(ctx context.Context, ctl swarmapi.ControlClient, ports []*swarma
 	if len(wanted) == 0 {
 		return nil, nil
 	}
-	resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
+	services, err := sw.Services()
 	if err != nil {
 		return nil, err
 	}
-	for _, s := range resp.Services {
+	for _, s := range services {
 		for _, p := range publishedPorts(s) {
 			if p.PublishMode == swarmapi.PublishModeIngress {
 				delete(wanted, portKey{p.PublishedPort, p.Protocol})

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -31,8 +32,97 @@ type Manager struct {
 	HostNetwork func(target string) bool
 }
 
-// FormerPullOptions returns the service's previous credentials for its registry.
-func FormerPullOptions(s *swarmapi.Service, from swarm.RegistryAuthSource) *swarmapi.ContainerSpec_PullOptions {
+// A Request asks for a new service or for a change of one.
+type Request struct {
+	Spec    swarm.ServiceSpec // with networks by name or ID
+	Current *swarmapi.Service // the service to change; nil for a new one
+	// EncodedRegistryAuth is as in Docker's API. If it is empty, a service keeps the
+	// credentials of the spec that AuthFrom names.
+	EncodedRegistryAuth string
+	AuthFrom            swarm.RegistryAuthSource
+}
+
+// Service converts and checks a request. The error lists all problems, and the warnings
+// are for the user.
+func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarmapi.ServiceSpec, warnings []string, err error) {
+	if s, err = m.convert(sw, req); err != nil {
+		return nil, nil, err
+	}
+	c := s.Task.GetContainer()
+	if !forOthers(s) {
+		notice, err := m.pinImage(ctx, sw, c, req.Current, req.EncodedRegistryAuth)
+		if err != nil {
+			return nil, nil, err
+		}
+		if notice != "" {
+			warnings = append(warnings, notice)
+		}
+		if err := m.check(sw, s, req); err != nil {
+			return nil, nil, inUsersWords(err, s.Annotations.Labels)
+		}
+	}
+	if req.Current != nil && c.PullOptions == nil {
+		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
+	}
+	return s, append(warnings, warn(sw, s, req.Current)...), nil
+}
+
+// convert returns SwarmKit's form of the request, with a name and the IDs of its networks.
+func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error) {
+	spec := req.Spec
+	if err := checkRuntime(&spec); err != nil {
+		return nil, errdefs.InvalidParameter(err)
+	}
+	nets, err := sw.Networks()
+	if err != nil {
+		return nil, err
+	}
+	if spec.TaskTemplate.Networks, err = m.resolveNetworks(nets, spec.TaskTemplate.Networks); err != nil {
+		return nil, err
+	}
+	if spec.Name == "" {
+		spec.Name = serviceName(spec.TaskTemplate.ContainerSpec.Image)
+	}
+	s, err := convert.ServiceSpecToGRPC(spec)
+	if err != nil {
+		return nil, errdefs.InvalidParameter(err)
+	}
+	if req.EncodedRegistryAuth != "" {
+		s.Task.GetContainer().PullOptions = &swarmapi.ContainerSpec_PullOptions{RegistryAuth: req.EncodedRegistryAuth}
+	}
+	return &s, nil
+}
+
+// check returns all reasons why this swarm cannot run s.
+func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
+	unsupported := checkTaskSpec(&s.Task)
+	var p problems
+	p.add(errdefs.InvalidParameter(errors.Join(checkOptions(&req.Spec), unsupported, checkServiceSpec(s))))
+	p.add(checkEncrypted(sw, s, req.Current))
+	if unsupported == nil {
+		p.add(m.checkNodes(sw, s, req.Current))
+	}
+	p.add(m.checkPublished(sw, s.Endpoint))
+	return p.err()
+}
+
+// warn returns the warnings for a new service, or for the parts of current that change.
+// If the swarm cannot be read, a warning is left out: it would not stop the request.
+func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
+	if current == nil || !reflect.DeepEqual(current.Spec.Endpoint, s.Endpoint) {
+		warnings = warnStandIns(sw, s.Endpoint, current)
+	}
+	if current == nil {
+		warnings = append(warnings, warnMixed(sw, s)...)
+	}
+	if current == nil || !reflect.DeepEqual(current.Spec.Task, s.Task) {
+		warnings = append(warnings, warnLimits(sw, s)...)
+	}
+	return warnings
+}
+
+// formerPullOptions returns the service's previous credentials for its registry.
+func formerPullOptions(s *swarmapi.Service, from swarm.RegistryAuthSource) *swarmapi.ContainerSpec_PullOptions {
 	spec := &s.Spec
 	if from == swarm.RegistryAuthFromPreviousSpec {
 		spec = s.PreviousSpec
@@ -41,49 +131,6 @@ func FormerPullOptions(s *swarmapi.Service, from swarm.RegistryAuthSource) *swar
 		return nil
 	}
 	return spec.Task.GetContainer().PullOptions
-}
-
-// Service converts and checks the spec of a service. current is the service to
-// change, or nil. The notices are for the user.
-func (m *Manager) Service(ctx context.Context, ctl swarmapi.ControlClient, spec swarm.ServiceSpec, current *swarmapi.Service, encodedAuth string) (translated *swarmapi.ServiceSpec, notices []string, err error) {
-	if err := checkRuntime(&spec); err != nil {
-		return nil, nil, errdefs.InvalidParameter(err)
-	}
-	nets, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
-	if err != nil {
-		return nil, nil, err
-	}
-	spec.TaskTemplate.Networks, err = m.resolveNetworks(nets.Networks, spec.TaskTemplate.Networks)
-	if err != nil {
-		return nil, nil, err
-	}
-	if spec.Name == "" {
-		spec.Name = serviceName(spec.TaskTemplate.ContainerSpec.Image)
-	}
-	s, err := convert.ServiceSpecToGRPC(spec)
-	if err != nil {
-		return nil, nil, errdefs.InvalidParameter(err)
-	}
-	if encodedAuth != "" {
-		s.Task.GetContainer().PullOptions = &swarmapi.ContainerSpec_PullOptions{RegistryAuth: encodedAuth}
-	}
-	if forOthers(&s) {
-		return &s, nil, nil
-	}
-	notice, err := m.pinImage(ctx, ctl, s.Task.GetContainer(), current, encodedAuth)
-	if err != nil {
-		return nil, nil, err
-	}
-	if notice != "" {
-		notices = append(notices, notice)
-	}
-	err = errors.Join(
-		checkOptions(&spec),
-		checkServiceSpec(&s),
-		checkServiceNetworks(ctx, ctl, nets.Networks, spec.TaskTemplate.Networks, current),
-		m.checkNodes(ctx, ctl, &s, current),
-		m.checkPublished(ctx, ctl, s.Endpoint))
-	return &s, notices, inUsersWords(err, s.Annotations.Labels)
 }
 
 // checkOptions refuses what moby's conversion would leave out or replace.
@@ -101,23 +148,7 @@ func checkOptions(spec *swarm.ServiceSpec) error {
 			}
 		}
 	}
-	if err := p.err(); err != nil {
-		return errdefs.InvalidParameter(err)
-	}
-	return nil
-}
-
-// checkWay refuses unknown values of the label ovnd.vip.
-func checkWay(labels map[string]string) error {
-	value, asked := labels[directory.LabelWay]
-	way, err := directory.ParseWay(value)
-	if err == nil && asked && way == directory.DefaultWay {
-		err = fmt.Errorf("label %s is empty: want %s or %s", directory.LabelWay, directory.Proxied, directory.Direct)
-	}
-	if err != nil {
-		return errdefs.InvalidParameter(err)
-	}
-	return nil
+	return p.err()
 }
 
 // checkRuntime refuses services that are not containers, and specs that would crash

@@ -10,10 +10,11 @@ import (
 
 	"github.com/docker/go-units"
 	gogotypes "github.com/gogo/protobuf/types"
-	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"github.com/moby/swarmkit/v2/template"
+
+	"github.com/ovnd/ovnd/discovery/directory"
 )
 
 // Limits of a service. Nodes would refuse each task of a service that exceeds them.
@@ -36,11 +37,10 @@ const (
 	commandImage = "host"
 )
 
-// checkServiceSpec refuses a service that no node could run as specified. The error
-// lists all problems.
+// checkServiceSpec refuses values that no node could accept. The error lists all
+// problems.
 func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	var p problems
-	p.add(checkTaskSpec(&s.Task))
 	p.add(checkEndpointSpec(s.Endpoint))
 	p.add(checkWay(s.Annotations.Labels))
 	if s.Task.Placement != nil {
@@ -72,10 +72,17 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 			p.add(checkUlimit(u))
 		}
 	}
-	if err := p.err(); err != nil {
-		return errdefs.InvalidParameter(err)
+	return p.err()
+}
+
+// checkWay refuses unknown values of the label ovnd.vip.
+func checkWay(labels map[string]string) error {
+	value, asked := labels[directory.LabelWay]
+	way, err := directory.ParseWay(value)
+	if err == nil && asked && way == directory.DefaultWay {
+		err = fmt.Errorf("label %s is empty: want %s or %s", directory.LabelWay, directory.Proxied, directory.Direct)
 	}
-	return nil
+	return err
 }
 
 // constraintKeys are the keys of constraints that SwarmKit knows.

@@ -27,6 +27,11 @@ func containerService(edit func(*swarmapi.ServiceSpec, *swarmapi.ContainerSpec))
 	return s
 }
 
+// check returns a manager's objections to a new service in an empty swarm.
+func check(s *swarmapi.ServiceSpec) error {
+	return new(Manager).check(NewSwarm(context.Background(), &fakeControl{}), s, Request{})
+}
+
 // Settings that no node can ever accept are refused when the service is created.
 func TestCheckServiceSpec(t *testing.T) {
 	type edit = func(*swarmapi.ServiceSpec, *swarmapi.ContainerSpec)
@@ -98,7 +103,7 @@ func TestCheckServiceSpec(t *testing.T) {
 		{"host with a command", func(_ *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) { c.Image, c.Args = "host", []string{"/bin/x"} }, ""},
 		{"zero byte", func(_ *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) { c.Args = []string{"a\x00b"} }, "has a zero byte"},
 	} {
-		err := checkServiceSpec(containerService(tt.edit))
+		err := check(containerService(tt.edit))
 		if (tt.want == "") != (err == nil) || err != nil && (!strings.Contains(err.Error(), tt.want) || !cerrdefs.IsInvalidArgument(err)) {
 			t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 		}
@@ -116,7 +121,7 @@ func TestAllProblemsAtOnce(t *testing.T) {
 		c.Mounts = []swarmapi.Mount{{Source: "s", Target: "/t"}, {Type: swarmapi.MountTypeTmpfs, Target: "/u"}}
 		c.Env = []string{"A={{.B}}"}
 	})
-	err := checkServiceSpec(s)
+	err := check(s)
 	for _, want := range []string{"--memory-swappiness", "--sysctl", "--log-opt tag", "--log-opt labels", "-p 2:1/sctp", "--hostname", "bind mount source", "target=/u", "--env A="} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("no %s in %v", want, err)

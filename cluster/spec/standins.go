@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"context"
 	"fmt"
 	"math"
 	"slices"
@@ -27,22 +26,30 @@ type standIns struct {
 	published map[portKey]bool // by services
 }
 
-func loadStandIns(ctx context.Context, ctl swarmapi.ControlClient) (*standIns, error) {
-	nodes, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+// standIns returns the swarm's stand-ins, without the ports of the service replaced,
+// which may be nil.
+func (sw *Swarm) standIns(replaced *swarmapi.Service) (*standIns, error) {
+	nodes, err := sw.Nodes()
 	if err != nil {
 		return nil, err
 	}
-	services, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
+	services, err := sw.Services()
 	if err != nil {
 		return nil, err
 	}
-	s := &standIns{nodes: nodes.Nodes, published: make(map[portKey]bool)}
-	for _, svc := range services.Services {
-		for _, p := range publishedPorts(svc) {
-			s.published[portKey{p.PublishedPort, p.Protocol}] = true
+	s := &standIns{nodes: nodes, published: make(map[portKey]bool)}
+	for _, svc := range services {
+		if replaced == nil || svc.ID != replaced.ID {
+			s.publish(publishedPorts(svc))
 		}
 	}
 	return s, nil
+}
+
+func (s *standIns) publish(ports []*swarmapi.PortConfig) {
+	for _, p := range ports {
+		s.published[portKey{p.PublishedPort, p.Protocol}] = true
+	}
 }
 
 // publishedPorts returns the ports that a service publishes, including ports that the
@@ -81,16 +88,17 @@ func (s *standIns) of(p portKey) (port uint32, nodes []string, all bool) {
 	return 0, nil, false
 }
 
-// WarnStandIns returns a warning for each port of a new service for which nodes use a
-// stand-in.
-func WarnStandIns(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.EndpointSpec) (warnings []string) {
+// warnStandIns returns a warning for each port for which nodes will use a stand-in.
+// current is the service that gets the ports, or nil for a new one.
+func warnStandIns(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Service) (warnings []string) {
 	if e == nil || len(e.Ports) == 0 {
 		return nil
 	}
-	s, err := loadStandIns(ctx, ctl)
+	s, err := sw.standIns(current)
 	if err != nil {
-		return nil // the service was created: a missing warning is no error
+		return nil
 	}
+	s.publish(e.Ports)
 	for _, p := range e.Ports {
 		port, nodes, all := s.of(portKey{p.PublishedPort, p.Protocol})
 		if port == 0 {
@@ -108,14 +116,14 @@ func WarnStandIns(ctx context.Context, ctl swarmapi.ControlClient, e *swarmapi.E
 
 // ShowStandIns adds the stand-ins to the descriptions of services. A stand-in replaces
 // the published port if no node may bind that.
-func ShowStandIns(ctx context.Context, ctl swarmapi.ControlClient, services []swarm.Service) error {
+func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	low := func(p swarm.PortConfig) bool {
 		return p.PublishMode != swarm.PortConfigPublishModeHost && p.PublishedPort > 0 && p.PublishedPort < 1024
 	}
 	if !slices.ContainsFunc(services, func(s swarm.Service) bool { return slices.ContainsFunc(s.Endpoint.Ports, low) }) {
 		return nil
 	}
-	known, err := loadStandIns(ctx, ctl)
+	known, err := sw.standIns(nil)
 	if err != nil {
 		return err
 	}

@@ -19,13 +19,15 @@ type refusal struct {
 	remedy string
 }
 
+var errNoContainer = errors.New("this service has no container to run: plugins and other runtimes need Docker nodes")
+
 // checkTaskSpec refuses options that this node would have to ignore. The error lists
 // all of them. A manager calls it before it creates a service, and a node for each new
 // task, because a Docker manager may have created it.
 func checkTaskSpec(t *swarmapi.TaskSpec) error {
 	c := t.GetContainer()
 	if c == nil {
-		return errors.New("this service has no container to run: plugins and other runtimes need Docker nodes")
+		return errNoContainer
 	}
 	var p problems
 	refusals := append(resourceRefusals(t, c), privilegeRefusals(c)...)

@@ -34,13 +34,33 @@ const (
 // TaskFromAPI converts a task of the swarm, without its secrets and configs. desc
 // describes this node. The error says why this node cannot run the task.
 func TaskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*Task, error) {
-	if err := checkTaskSpec(&t.Spec); err != nil {
-		return nil, err
-	}
-	spec, err := template.ExpandContainerSpec(desc, t)
+	t, err := expand(t, desc)
 	if err != nil {
 		return nil, err
 	}
+	if err := checkTaskSpec(&t.Spec); err != nil {
+		return nil, err
+	}
+	return translate(t)
+}
+
+// expand returns a shallow copy of t with its templates expanded.
+func expand(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*swarmapi.Task, error) {
+	if t.Spec.GetContainer() == nil {
+		return nil, errNoContainer
+	}
+	c, err := template.ExpandContainerSpec(desc, t)
+	if err != nil {
+		return nil, err
+	}
+	expanded := *t
+	expanded.Spec.Runtime = &swarmapi.TaskSpec_Container{Container: c}
+	return &expanded, nil
+}
+
+// translate converts a task that has been expanded and checked.
+func translate(t *swarmapi.Task) (_ *Task, err error) {
+	spec := t.Spec.GetContainer()
 	task := &Task{
 		ID:            t.ID,
 		Name:          naming.Task(t),
@@ -80,9 +100,6 @@ func TaskFromAPI(t *swarmapi.Task, desc *swarmapi.NodeDescription) (*Task, error
 		task.DNS, task.DNSSearch, task.DNSOptions = dns.Nameservers, dns.Search, dns.Options
 	}
 	for _, m := range spec.Mounts {
-		if err := checkMount(&m, isPinned(spec.Image)); err != nil { // again, after expansion
-			return nil, err
-		}
 		task.Mounts = append(task.Mounts, mountFromAPI(&m))
 	}
 	for _, u := range spec.Ulimits {

@@ -258,7 +258,7 @@ func FuzzServiceSpec(f *testing.F) {
 			return
 		}
 		s, err := convert.ServiceSpecToGRPC(spec)
-		if err != nil || checkServiceSpec(&s) != nil {
+		if err != nil || check(&s) != nil {
 			return
 		}
 		_ = serviceName(spec.TaskTemplate.ContainerSpec.Image)

@@ -1,0 +1,97 @@
+package spec
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+)
+
+// fakeControl is a manager's control API with fixed lists.
+type fakeControl struct {
+	swarmapi.ControlClient
+	networks []*swarmapi.Network
+	nodes    []*swarmapi.Node
+	services []*swarmapi.Service
+	asked    []string
+}
+
+func (c *fakeControl) ListNetworks(context.Context, *swarmapi.ListNetworksRequest, ...grpc.CallOption) (*swarmapi.ListNetworksResponse, error) {
+	c.asked = append(c.asked, "networks")
+	return &swarmapi.ListNetworksResponse{Networks: c.networks}, nil
+}
+
+func (c *fakeControl) ListNodes(context.Context, *swarmapi.ListNodesRequest, ...grpc.CallOption) (*swarmapi.ListNodesResponse, error) {
+	c.asked = append(c.asked, "nodes")
+	return &swarmapi.ListNodesResponse{Nodes: c.nodes}, nil
+}
+
+func (c *fakeControl) ListServices(context.Context, *swarmapi.ListServicesRequest, ...grpc.CallOption) (*swarmapi.ListServicesResponse, error) {
+	c.asked = append(c.asked, "services")
+	return &swarmapi.ListServicesResponse{Services: c.services}, nil
+}
+
+// testNode returns an ovnd node that is ready, and may publish ports from portStart on.
+func testNode(name, portStart string) *swarmapi.Node {
+	labels := map[string]string{LabelOvnd: "true", LabelPortStart: portStart}
+	return &swarmapi.Node{
+		ID:          name,
+		Status:      swarmapi.NodeStatus{State: swarmapi.NodeStatus_READY},
+		Description: &swarmapi.NodeDescription{Hostname: name, Engine: &swarmapi.EngineDescription{Labels: labels}},
+	}
+}
+
+// publishing returns a service that publishes the ports.
+func publishing(ports ...uint32) swarm.ServiceSpec {
+	s := swarm.ServiceSpec{TaskTemplate: swarm.TaskSpec{ContainerSpec: &swarm.ContainerSpec{Image: "nginx"}}, EndpointSpec: &swarm.EndpointSpec{}}
+	for _, p := range ports {
+		s.EndpointSpec.Ports = append(s.EndpointSpec.Ports, swarm.PortConfig{TargetPort: 80, PublishedPort: p})
+	}
+	return s
+}
+
+// All checks and warnings of a request share one answer for each list.
+func TestOneViewOfTheSwarm(t *testing.T) {
+	encrypted := testNetwork("id", "net")
+	encrypted.DriverState.Options[directory.OptionEncrypted] = ""
+	ctl := &fakeControl{networks: []*swarmapi.Network{encrypted}, nodes: []*swarmapi.Node{testNode("n1", "1024")}}
+	req := Request{Spec: publishing(80)}
+	req.Spec.TaskTemplate.Networks = []swarm.NetworkAttachmentConfig{{Target: "net"}}
+	req.Spec.TaskTemplate.Resources = &swarm.ResourceRequirements{Limits: &swarm.Limit{Pids: 5}}
+	checked := 0
+	m := Manager{NodeID: "n1", CheckTask: func(*Task) error { checked++; return nil }}
+	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)
+	if err != nil || s.Task.Networks[0].Target != "id" || len(warnings) != 2 || checked != 1 {
+		t.Fatalf("%v: warnings %q, %d checks of the task, error %v", s, warnings, checked, err)
+	}
+	if want := []string{"networks", "nodes", "services"}; !slices.Equal(ctl.asked, want) {
+		t.Errorf("the manager was asked for %q, want %q", ctl.asked, want)
+	}
+}
+
+// The warning names the stand-in that will be free after the request.
+func TestStandInOfRequest(t *testing.T) {
+	at8080 := &swarmapi.Service{ID: "s", Spec: swarmapi.ServiceSpec{Endpoint: &swarmapi.EndpointSpec{Ports: []*swarmapi.PortConfig{{PublishedPort: 8080}}}}}
+	for name, tt := range map[string]struct {
+		services []*swarmapi.Service
+		req      Request
+		want     string
+	}{
+		"free":               {nil, Request{Spec: publishing(80)}, "at port 8080"},
+		"of another service": {[]*swarmapi.Service{at8080}, Request{Spec: publishing(80)}, "at port 18080"},
+		"of the new service": {nil, Request{Spec: publishing(80, 8080)}, "at port 18080"},
+		"given up":           {[]*swarmapi.Service{at8080}, Request{Spec: publishing(80), Current: at8080}, "at port 8080"},
+	} {
+		ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "1024")}, services: tt.services}
+		_, warnings, err := new(Manager).Service(t.Context(), NewSwarm(t.Context(), ctl), tt.req)
+		if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], tt.want) {
+			t.Errorf("%s: %q, %v, want %q", name, warnings, err, tt.want)
+		}
+	}
+}

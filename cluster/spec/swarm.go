@@ -1,0 +1,43 @@
+package spec
+
+import (
+	"context"
+	"sync"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+)
+
+// A Swarm is the view of the swarm for one request. Each function asks the manager at
+// most once, so that all checks see the same. Callers must not change the results.
+type Swarm struct {
+	Networks func() ([]*swarmapi.Network, error)
+	Nodes    func() ([]*swarmapi.Node, error)
+	Services func() ([]*swarmapi.Service, error)
+}
+
+// NewSwarm returns a view that reads through ctl until ctx ends.
+func NewSwarm(ctx context.Context, ctl swarmapi.ControlClient) *Swarm {
+	return &Swarm{
+		Networks: sync.OnceValues(func() ([]*swarmapi.Network, error) {
+			resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
+			if err != nil {
+				return nil, err
+			}
+			return resp.Networks, nil
+		}),
+		Nodes: sync.OnceValues(func() ([]*swarmapi.Node, error) {
+			resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+			if err != nil {
+				return nil, err
+			}
+			return resp.Nodes, nil
+		}),
+		Services: sync.OnceValues(func() ([]*swarmapi.Service, error) {
+			resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
+			if err != nil {
+				return nil, err
+			}
+			return resp.Services, nil
+		}),
+	}
+}
