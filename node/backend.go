@@ -50,21 +50,6 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem, error) {
 	}), nil
 }
 
-// openProxy opens the proxy of `up --proxy`, if there is one. The returned function
-// serves it until ctx ends.
-func (n *Node) openProxy() (serve func(ctx context.Context), err error) {
-	if n.cfg.ProxyAddr == "" {
-		return func(context.Context) {}, nil
-	}
-	p := n.proxies
-	hosts := p.shared(n.cfg.ProxyNetworks)
-	s, err := p.serveProxy(hosts, n.cfg.ProxyAddr, false)
-	if err != nil {
-		return nil, fmt.Errorf("--proxy: %w", err)
-	}
-	return func(ctx context.Context) { p.serveOwn(ctx, s, hosts) }, nil
-}
-
 // followEvents publishes the swarm's events.
 func (n *Node) followEvents(ctx context.Context) {
 	for m := range n.cluster.WatchEvents(ctx) {
@@ -209,3 +194,12 @@ var (
 	_ api.SwarmNetworkBackend = networkBackend{}
 	_ api.SwarmBackend        = swarmBackend{}
 )
+
+// Sealing implements api.NetworkBackend.
+func (b networkBackend) Sealing(id string) *types.NetworkSealing {
+	m, snap := b.node.current(), b.node.store.Load(id)
+	if m == nil || snap == nil || !snap.Encrypted {
+		return nil
+	}
+	return m.sealing.network(snap, m.sw.Stats())
+}

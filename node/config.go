@@ -257,3 +257,10 @@ func ParseAddr(flag, s string) (netip.AddrPort, error) {
 	}
 	return ap, nil
 }
+
+// What a node does on a machine that allows no sandboxes.
+const (
+	TUNAuto    = "auto"    // run tasks as ordinary processes
+	TUNRequire = "require" // refuse to start
+	TUNNever   = "never"   // run tasks as ordinary processes on every machine
+)

@@ -9,11 +9,9 @@ import (
 	"strconv"
 
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -73,23 +71,6 @@ func (a *containerAPI) describeTaskLocked(c *api.Container, st *sandboxState) {
 		host, _ := a.stored.networks.find(network.NetworkHost) // every node has it
 		c.Networks = []api.ContainerNetwork{{Name: host.Name, NetworkID: host.ID}}
 	}
-}
-
-// mountPoint describes a mount of a task.
-func (im *images) mountPoint(m cluster.TaskMount) container.MountPoint {
-	out := container.MountPoint{Type: mount.TypeBind, Source: m.Source, Destination: m.Target, RW: !m.ReadOnly}
-	switch m.Type {
-	case cluster.MountVolume:
-		out.Type, out.Name, out.Driver, out.Mode = mount.TypeVolume, m.Source, "local", "z"
-		if v, err := im.volumes.get(m.Source); err == nil {
-			out.Source = v.Mountpoint
-		}
-	case cluster.MountTmpfs:
-		out.Type, out.Source = mount.TypeTmpfs, ""
-	default:
-		out.Propagation = mount.PropagationRPrivate
-	}
-	return out
 }
 
 // publishedAt returns the address at which this node serves published ports.

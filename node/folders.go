@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -10,6 +11,9 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // ErrRunning reports that another process runs the node of this state folder.
@@ -166,4 +170,48 @@ func installationID(path string) (string, error) {
 		return "", fmt.Errorf("state folder: %w", err)
 	}
 	return id, nil
+}
+
+// imageDir returns the folder for images. Below Config.ImageDir it is a folder of the
+// node's own, because nodes of several machines may share a state folder or image
+// folder.
+func (n *Node) imageDir() string {
+	if n.cfg.ImageDir == "" {
+		return n.stateDir
+	}
+	return filepath.Join(n.cfg.ImageDir, "ovnd-"+n.installation[:12])
+}
+
+// ownImageDir creates the node's folder below Config.ImageDir, or checks that it belongs to
+// this user. Others may enter folders such as /var/tmp.
+func ownImageDir(dir string) error {
+	err := os.MkdirAll(filepath.Dir(dir), 0o755)
+	if err == nil {
+		err = os.Mkdir(dir, 0o700)
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("--image-dir: %w", err)
+	}
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return fmt.Errorf("--image-dir: %w", err)
+	}
+	if st, ok := info.Sys().(*syscall.Stat_t); !info.IsDir() || !ok || int(st.Uid) != os.Geteuid() {
+		return fmt.Errorf("--image-dir: %s is not a folder of this user: remove it, or choose another --image-dir", dir)
+	}
+	return os.Chmod(dir, 0o700)
+}
+
+// removeEphemeral removes the state of an ephemeral node, including files that belong
+// to other users of its containers.
+func (n *Node) removeEphemeral() error {
+	var users image.Users
+	if ids, err := container.FindIDs(); err == nil {
+		users = ids
+	}
+	err := image.RemoveTreeOf(users, n.paths.ephemeralDir())
+	if n.cfg.Ephemeral && n.cfg.ImageDir != "" && n.installation != "" { // not at the start
+		err = errors.Join(err, image.RemoveTreeOf(users, n.imageDir()))
+	}
+	return err
 }

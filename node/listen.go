@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -42,15 +41,6 @@ func listenLocal(listen string) (net.Listener, error) {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return ln, nil
-}
-
-// family returns "tcp4" or "udp4" for an IPv4 address, and network for any other.
-// Otherwise Go would listen at all IPv6 addresses too when the address is 0.0.0.0.
-func family(network, addr string) string {
-	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
-		return network + "4"
-	}
-	return network
 }
 
 // removeStaleSocket removes a socket at which no process listens.

@@ -177,3 +177,35 @@ func (n *Node) gossipBind(advertise netip.Addr) netip.Addr {
 	}
 	return cluster.BindAddr(advertise)
 }
+
+// hasCurrentAddrs reports whether a member uses the node's current addresses. `swarm
+// init --force-new-cluster` changes them while the node runs.
+func (n *Node) hasCurrentAddrs(m *member) bool {
+	_, advertise, dataPath := n.cluster.Addrs()
+	return !dataPath.IsValid() || m.addrs == [2]netip.Addr{advertise.Addr(), dataPath}
+}
+
+// publishServices tells the other nodes which services the swarm has, if this node
+// is a manager. list is a new pointer for each change.
+func (m *member) publishServices(list *[]cluster.ServiceNames) error {
+	if list == nil || list == m.services {
+		return nil
+	}
+	m.services = list
+	if *list == nil {
+		return m.disc.PublishServices(nil)
+	}
+	out := make([]discovery.ServiceNames, len(*list))
+	for i, s := range *list {
+		out[i] = discovery.ServiceNames(s)
+	}
+	return m.disc.PublishServices(out)
+}
+
+func gossipKeys(keys []cluster.Key) []discovery.Key {
+	out := make([]discovery.Key, len(keys))
+	for i, k := range keys {
+		out[i] = discovery.Key(k)
+	}
+	return out
+}

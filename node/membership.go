@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"os"
 	"sync"
 	"time"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery"
 )
 
 // swarmHooks receives the swarm's decisions and passes them to the goroutine that runs
@@ -186,13 +184,6 @@ func (n *Node) setMember(m *member) {
 	n.memberChanged = make(chan struct{})
 }
 
-// hasCurrentAddrs reports whether a member uses the node's current addresses. `swarm
-// init --force-new-cluster` changes them while the node runs.
-func (n *Node) hasCurrentAddrs(m *member) bool {
-	_, advertise, dataPath := n.cluster.Addrs()
-	return !dataPath.IsValid() || m.addrs == [2]netip.Addr{advertise.Addr(), dataPath}
-}
-
 // waitMember waits until the node has a member at its current addresses (want), or
 // has none.
 func (n *Node) waitMember(want bool) error {
@@ -274,23 +265,6 @@ func (n *Node) applyChanges(ctx context.Context, m *member, change swarmChanges)
 	return nil
 }
 
-// publishServices tells the other nodes which services the swarm has, if this node
-// is a manager. list is a new pointer for each change.
-func (m *member) publishServices(list *[]cluster.ServiceNames) error {
-	if list == nil || list == m.services {
-		return nil
-	}
-	m.services = list
-	if *list == nil {
-		return m.disc.PublishServices(nil)
-	}
-	out := make([]discovery.ServiceNames, len(*list))
-	for i, s := range *list {
-		out[i] = discovery.ServiceNames(s)
-	}
-	return m.disc.PublishServices(out)
-}
-
 // adopt releases an address of an earlier run unless a sandbox claims it in time.
 func (n *Node) adopt(ctx context.Context, taskID string) {
 	time.AfterFunc(reconnectTimeout, func() {
@@ -302,12 +276,4 @@ func (n *Node) adopt(ctx context.Context, taskID string) {
 			n.log.Info("address not released yet", "task", taskID, "error", err)
 		}
 	})
-}
-
-func gossipKeys(keys []cluster.Key) []discovery.Key {
-	out := make([]discovery.Key, len(keys))
-	for i, k := range keys {
-		out[i] = discovery.Key(k)
-	}
-	return out
 }

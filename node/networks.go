@@ -2,8 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -381,12 +379,4 @@ func networkConfig(net cluster.Network) discovery.NetworkConfig {
 		Options: net.Options, Labels: net.Labels,
 		Internal: net.Internal, Attachable: net.Attachable, Ingress: net.Ingress, Created: net.Created,
 	}
-}
-
-// randomID returns 64 hexadecimal digits, the form of Docker's container and
-// endpoint IDs.
-func randomID() string {
-	var b [32]byte
-	_, _ = rand.Read(b[:]) // never fails (crypto/rand)
-	return hex.EncodeToString(b[:])
 }

@@ -266,13 +266,6 @@ func (e *nodeEndpoints) use(network string) *nodeEndpoint {
 	return nil
 }
 
-// refersTo reports whether a user's term means a network: its name, its ID or the start of
-// that. A term of less than the 12 digits that `network ls` shows may be the name of
-// another network.
-func refersTo(term, id, name string) bool {
-	return term == name || term == id || len(term) >= 12 && strings.HasPrefix(id, term)
-}
-
 // releaser returns a function that ends one use of a shared endpoint.
 func (e *nodeEndpoints) releaser(ep *nodeEndpoint) func() {
 	return sync.OnceFunc(func() {

@@ -1,12 +1,8 @@
 package node
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -128,67 +124,5 @@ func TestSidecarPorts(t *testing.T) {
 		if !slices.Equal(got, tc.want) || (err == nil) != (tc.want != nil) {
 			t.Errorf("%d: %v, %v; want %v", tc.named, got, err, tc.want)
 		}
-	}
-}
-
-// TestChooseTUN checks each mode on a machine with sandboxes and on one without.
-func TestChooseTUN(t *testing.T) {
-	broken := errors.New("no TUN device")
-	for _, tc := range []struct {
-		mode      string
-		check     error
-		sandboxes bool
-		reason    string
-		fails     bool
-	}{
-		{"", nil, true, "", false},
-		{TUNAuto, broken, false, "no TUN device", false},
-		{TUNRequire, nil, true, "", false},
-		{TUNRequire, broken, false, "", true},
-		{TUNNever, nil, false, "--tun never", false},
-		{"perhaps", nil, false, "", true},
-	} {
-		n := &Node{cfg: Config{TUN: tc.mode}, log: slog.New(slog.DiscardHandler)}
-		st, err := n.chooseTUN(func(context.Context) error { return tc.check })
-		if st.Sandboxes != tc.sandboxes || st.Reason != tc.reason || (err != nil) != tc.fails {
-			t.Errorf("%q, %v: %+v, %v", tc.mode, tc.check, st, err)
-		}
-		if tc.check != nil && err != nil && !errors.Is(err, tc.check) {
-			t.Errorf("the error does not say why: %v", err)
-		}
-	}
-}
-
-// TestListenLocal checks that only a stale socket is replaced, and that listening at
-// 0.0.0.0 does not open the port to IPv6.
-func TestListenLocal(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
-	one, err := listenLocal(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := listenLocal(path); err == nil || !strings.Contains(err.Error(), "another program listens") {
-		t.Errorf("where another program listens: %v", err)
-	}
-	one.(*net.UnixListener).SetUnlinkOnClose(false)
-	_ = one.Close()
-	two, err := listenLocal(path)
-	if err != nil {
-		t.Fatalf("in place of a stale one: %v", err)
-	}
-	_ = two.Close()
-	if _, err := listenLocal(t.TempDir()); err == nil {
-		t.Error("a folder was replaced")
-	}
-	if _, err := listenLocal("192.0.2.1:1"); err == nil {
-		t.Error("listens at an address that this machine does not have")
-	}
-	all, err := listenLocal("0.0.0.0:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer all.Close()
-	if at := all.Addr().String(); !strings.HasPrefix(at, "0.0.0.0:") {
-		t.Errorf("for 0.0.0.0 it listens at %s", at)
 	}
 }

@@ -350,16 +350,6 @@ func connectError(err error) error {
 	return cerrdefs.ErrUnavailable.WithMessage(err.Error())
 }
 
-// ProxyEnv implements api.ProxyBackend.
-func (p *proxies) ProxyEnv() (types.ProxyEnv, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.own == nil {
-		return types.ProxyEnv{}, cerrdefs.ErrNotFound.WithMessage("this node has no proxy: start it with \"ovnd up --proxy 1080\", or run \"ovnd proxy\" beside it")
-	}
-	return types.ProxyEnv{Listen: p.own.state.Listen, Networks: p.own.networks(), Env: p.own.env}, nil
-}
-
 // states describes the sessions, for status.
 func (p *proxies) states() []types.ProxyState {
 	p.mu.Lock()
@@ -377,69 +367,6 @@ func (p *proxies) states() []types.ProxyState {
 		return cmp.Or(strings.Compare(a.Kind, b.Kind), strings.Compare(a.Listen, b.Listen))
 	})
 	return list
-}
-
-// serveOwn runs the proxy of `up --proxy` until ctx ends. Its networks may be
-// created later. If none was named, it is on the swarm's only network, and only
-// while it is in use: it must not prevent the removal of a network that the user
-// did not name.
-func (p *proxies) serveOwn(ctx context.Context, s *proxySession, hosts *sharedHosts) {
-	p.mu.Lock()
-	p.own = s
-	p.mu.Unlock()
-	if hosts.auto {
-		p.releaseIdle(ctx, s, hosts)
-	} else {
-		p.attachOwn(ctx, hosts)
-	}
-	select {
-	case <-ctx.Done():
-	case <-s.gone:
-	}
-	p.mu.Lock()
-	p.own = nil
-	p.mu.Unlock()
-	s.Close()
-}
-
-// releaseIdle releases the endpoints of the node's own proxy whenever it has had
-// no connection for a while.
-func (p *proxies) releaseIdle(ctx context.Context, s *proxySession, hosts *sharedHosts) {
-	tick := time.NewTicker(proxyIdleInterval)
-	defer tick.Stop()
-	for idle := true; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.gone:
-			return
-		case <-tick.C:
-		}
-		used := hosts.used.Swap(false) || s.active() > 0
-		if idle && !used {
-			hosts.release()
-		}
-		idle = !used
-	}
-}
-
-// attachOwn attaches the node's own proxy to its networks as soon as they exist.
-func (p *proxies) attachOwn(ctx context.Context, hosts *sharedHosts) {
-	told := ""
-	for ctx.Err() == nil {
-		_, err := hosts.list(ctx)
-		if err == nil {
-			return
-		}
-		if text := err.Error(); text != told {
-			told = text
-			p.log.Warn("the proxy of --proxy cannot reach its networks yet", "error", text)
-		}
-		select {
-		case <-time.After(proxyRetryInterval):
-		case <-ctx.Done():
-		}
-	}
 }
 
 // invalidProxy returns an error about the request.

@@ -140,15 +140,6 @@ func dockerSessions(snap *directory.Snapshot) (list []types.Session) {
 	return list
 }
 
-// Sealing implements api.NetworkBackend.
-func (b networkBackend) Sealing(id string) *types.NetworkSealing {
-	m, snap := b.node.current(), b.node.store.Load(id)
-	if m == nil || snap == nil || !snap.Encrypted {
-		return nil
-	}
-	return m.sealing.network(snap, m.sw.Stats())
-}
-
 // network describes the state of an encrypted network on this node.
 func (s *sealing) network(snap *directory.Snapshot, stats dataplane.Stats) *types.NetworkSealing {
 	policy := dataplane.PolicyOf(snap.Cipher)

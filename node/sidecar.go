@@ -17,17 +17,6 @@ import (
 	"github.com/ovnd/ovnd/sandbox/health"
 )
 
-// imageSidecar is the image of sidecars. A sidecar is a task that represents an
-// application which already runs in the node's network namespace, usually that of a
-// container. The node starts only an idle process for it. If the node may create a TUN
-// device in that namespace, the application uses the device; otherwise the node
-// forwards the endpoint's ports to the application.
-const imageSidecar = "ovnd/sidecar"
-
-// labelService, followed by the name of a service, is the engine label of nodes that
-// run the service's application.
-const labelService = "ovnd.service."
-
 // sidecarHealth is the health check for an application whose service has none: the
 // application must accept connections. There is no limit on when it starts.
 var sidecarHealth = health.Config{

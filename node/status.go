@@ -1,9 +1,7 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"maps"
 	"net/netip"
 	"os"
 	"slices"
@@ -12,10 +10,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/netstack"
 )
 
 // Status implements api.OvndBackend.
@@ -57,25 +51,6 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	return st, nil
 }
 
-// addPublished adds the published ports that in serves to the status. in may be nil.
-func addPublished(st *types.Status, in *netstack.Ingress) {
-	if in == nil {
-		return
-	}
-	for _, p := range in.Ports() {
-		port := types.PublishedPort{
-			Port: p.Port.Published, Protocol: p.Port.Protocol.String(), Service: p.ServiceName, Addrs: p.Addrs,
-		}
-		if p.Number != p.Port.Published {
-			port.At = p.Number
-		}
-		if p.Err != nil {
-			port.Error = p.Err.Error()
-		}
-		st.Published = append(st.Published, port)
-	}
-}
-
 func (n *Node) addAddresses(a *types.Addresses, manager bool) {
 	listen, advertise, dataPath := n.cluster.Addrs()
 	a.Advertise = advertise.Addr()
@@ -87,54 +62,6 @@ func (n *Node) addAddresses(a *types.Addresses, manager bool) {
 	}
 }
 
-// ledger converts the data plane's packet totals. It leaves out packets that are
-// waiting for a link address.
-func ledger(l dataplane.Ledger) types.Ledger {
-	return types.Ledger{
-		Sent:      l.PortIn.Packets + l.WireIn.Packets + l.Originated.Packets - l.Held,
-		Delivered: l.PortOut.Packets + l.WireOut.Packets + l.Consumed.Packets,
-		Dropped:   l.Dropped(),
-	}
-}
-
-// addStackDrops adds the packets that network stacks dropped. The switch had
-// delivered them to a stack, except those that came to published ports from
-// outside.
-func addStackDrops(st *types.Status, drops *netstack.Drops) {
-	byReason, outside := drops.Counts()
-	var sum uint64
-	for reason, n := range byReason {
-		st.Drops[reason] += n
-		sum += n
-	}
-	st.Ledger.Dropped += sum
-	st.Ledger.Sent += outside
-	st.Ledger.Delivered -= sum - outside
-}
-
-func (n *Node) addNetworks(st *types.Status, stats dataplane.Stats) {
-	drops := make(map[string]map[string]uint64)
-	for _, s := range stats.Networks {
-		drops[s.ID] = s.Ledger.Drops
-	}
-	for _, snap := range n.store.Networks() {
-		state := types.NetworkState{
-			ID: snap.ID, Name: snap.Name, VNI: uint32(snap.VNI), MTU: snap.MTU,
-			Encrypted: snap.Encrypted,
-			Endpoints: snap.Endpoints.Len(), Peers: max(len(snap.Peers)-1, 0), Drops: drops[snap.ID],
-		}
-		for _, sub := range snap.Subnets {
-			state.Subnets = append(state.Subnets, sub.Prefix)
-		}
-		for _, ep := range snap.Endpoints.All() {
-			if ep.VTEP == n.vtep() && ep.Kind == directory.Task {
-				state.LocalEndpoints++
-			}
-		}
-		st.Networks = append(st.Networks, state)
-	}
-}
-
 // vtep returns this node's VTEP address in gossip; not valid outside a swarm.
 func (n *Node) vtep() netip.Addr {
 	if m := n.current(); m != nil {
@@ -143,62 +70,28 @@ func (n *Node) vtep() netip.Addr {
 	return netip.Addr{}
 }
 
-func (n *Node) addPeers(st *types.Status, stats dataplane.Stats, sealing *sealing, sessions crypto.Stats) {
-	peers := make(map[netip.Addr]*types.PeerState)
-	find := func(addr netip.Addr) *types.PeerState {
-		if peers[addr] == nil {
-			peers[addr] = &types.PeerState{IP: addr, Networks: []string{}}
-		}
-		return peers[addr]
+// Counters implements api.CounterBackend. Each worker of the data plane has its own
+// counters; this call adds them up.
+func (n *Node) Counters() types.Counters {
+	c := types.Counters{
+		Time: time.Now(), StartedAt: n.started, NodeID: n.cluster.NodeID(), Hostname: n.cfg.Hostname,
+		Networks: []types.NetworkCounters{}, Services: []types.ServiceCounters{},
+		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
+	}
+	m := n.current()
+	if m == nil {
+		return c
+	}
+	stats := m.sw.Stats()
+	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
+	stacks, _ := m.drops.Counts()
+	for why, count := range stacks {
+		c.Drops[why] += count
 	}
 	hostnames := n.hostnames()
-	for _, snap := range n.store.Networks() {
-		for addr, name := range snap.Peers {
-			if addr != n.vtep() {
-				p := find(addr)
-				p.Name, p.Hostname = name, hostnames[addr]
-				p.Networks = append(p.Networks, snap.Name)
-			}
-		}
-		for _, v := range snap.StaticVTEPs {
-			p := find(v.VTEP)
-			p.Name = v.Name
-			p.Networks = append(p.Networks, snap.Name)
-		}
-	}
-	for _, s := range stats.Peers {
-		find(s.VTEP).Traffic = types.Traffic{
-			RxPackets: s.In.Packets, RxBytes: s.In.Bytes, TxPackets: s.Out.Packets, TxBytes: s.Out.Bytes,
-		}
-	}
-	n.addSessions(find, sealing, sessions)
-	for addr, p := range peers {
-		p.Path, p.RoundTrip = n.pathTo(addr, hostnames)
-	}
-	for _, addr := range slices.SortedFunc(maps.Keys(peers), netip.Addr.Compare) {
-		p := peers[addr]
-		p.Networks = slices.Compact(p.Networks)
-		st.Peers = append(st.Peers, *p)
-	}
-}
-
-func (n *Node) addPorts(st *types.Status, stats dataplane.Stats) {
-	for _, p := range stats.Ports {
-		port := types.PortState{
-			Name: p.Name, NetworkID: p.NetworkID, EndpointID: p.EndpointID, Addresses: p.Addrs,
-			Traffic: types.Traffic{
-				RxPackets: p.In.Packets, RxBytes: p.In.Bytes, TxPackets: p.Out.Packets, TxBytes: p.Out.Bytes,
-			},
-		}
-		if snap := n.store.Load(p.NetworkID); snap != nil {
-			port.Network = snap.Name
-			if ep, ok := snap.Lookup(p.Addrs[0]); ok {
-				port.MacAddress = ep.MAC.String()
-			}
-		}
-		st.Ports = append(st.Ports, port)
-	}
-	slices.SortStableFunc(st.Ports, func(a, b types.PortState) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Network, b.Network))
-	})
+	c.Tasks = n.sandboxes.counters(stats)
+	c.Services = m.networks.serviceCounters(hostnames, c.Tasks)
+	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
+	c.Peers = n.peerCounters(stats, m.disc.RoundTrips(), hostnames)
+	return c
 }

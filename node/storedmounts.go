@@ -267,15 +267,6 @@ func parseTmpfs(target, options string) (storedMount, error) {
 	return m, nil
 }
 
-// checkVolumeDriver refuses other drivers than Docker's "local". The error is not of class
-// not found: the docker CLI would pull the image.
-func checkVolumeDriver(name string) error {
-	if name == "" || name == "local" {
-		return nil
-	}
-	return invalidMount("error looking up volume plugin %s: plugin %q not found: ovnd supports only the driver local", name, name)
-}
-
 // mountsFrom returns the volumes and bind mounts of another container: NAME[:ro].
 func (c *storedContainers) mountsFrom(spec string) ([]storedMount, error) {
 	name, mode, _ := strings.Cut(spec, ":")

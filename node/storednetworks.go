@@ -58,28 +58,6 @@ func (c *storedContainers) nameNetworks(ctx context.Context, rec *storedRecord) 
 	rec.Networks = networks
 }
 
-// networkName returns the name of the network that a term means: its ID, its name or the
-// start of its ID. names are the networks' names by ID. An unknown or ambiguous term is
-// returned unchanged.
-func networkName(names map[string]string, term string) string {
-	if name := names[term]; name != "" {
-		return name
-	}
-	var found []string
-	for id, name := range names {
-		if name == term {
-			return name
-		}
-		if strings.HasPrefix(id, term) {
-			found = append(found, name)
-		}
-	}
-	if term != "" && len(found) == 1 {
-		return found[0]
-	}
-	return term
-}
-
 // networkOrder returns the networks in the order of the interfaces. The network of
 // --network comes first.
 func (s *storedContainer) networkOrder() []string {

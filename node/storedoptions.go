@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -151,20 +150,6 @@ func cpuList(text string) (list []int, err error) {
 		}
 	}
 	return list, nil
-}
-
-// oomScore returns the nearest value to --oom-score-adj that the node may give to a
-// process: only root may go below its own.
-func oomScore(wanted int) (value int, warnings []string) {
-	if wanted == 0 {
-		return 0, nil
-	}
-	text, _ := os.ReadFile("/proc/self/oom_score_adj") // without it the value is 0
-	own, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	if wanted < own {
-		return 0, []string{fmt.Sprintf("Only root may protect processes from the kernel when memory is short: --oom-score-adj %d has no effect, the container has %d.", wanted, own)}
-	}
-	return wanted, nil
 }
 
 // setSecurity sets what --security-opt means for a task. It skips options that return an

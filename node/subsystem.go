@@ -52,3 +52,12 @@ func anyEnded(list ...*subsystem) chan struct{} {
 	}
 	return ended
 }
+
+func closed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"os/exec"
 	"os/user"
 	"path"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,17 +20,8 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// Images that do not name a program of the node.
-const (
-	imageHost   = "host"        // the command itself
-	imageWhoami = "ovnd/whoami" // built in
-)
-
 // whoamiName is the name under which this program runs as the built-in server.
 const whoamiName = "ovnd-whoami"
-
-// extraPath has the folders of system services, which a user's PATH may lack.
-const extraPath = "/usr/local/sbin:/usr/sbin:/sbin"
 
 // command returns what the sandbox of a task runs.
 func (t *taskRunner) command(task *cluster.Task) (sandbox.Task, error) {
@@ -162,21 +151,6 @@ func (t *taskRunner) mustFind(name string) error {
 		return nil
 	}
 	return fmt.Errorf("No such image: %s, and node %s has no program %q on its PATH. For the image: ovnd image pull %s, then create the service again. For the program: install it there, or constrain the service to nodes that have it, Docker's with engine.labels.ovnd!=true", name, t.hostname, name, name) //nolint:staticcheck // Docker's words
-}
-
-// onPath reports whether this node has a program on the PATH of tasks.
-func onPath(name string) bool {
-	for _, dir := range filepath.SplitList(taskPath()) {
-		if _, err := exec.LookPath(filepath.Join(dir, name)); err == nil && filepath.IsAbs(dir) {
-			return true
-		}
-	}
-	return false
-}
-
-// taskPath returns the PATH of tasks: the node's and extraPath.
-func taskPath() string {
-	return strings.Trim(os.Getenv("PATH")+":"+extraPath, ":")
 }
 
 // taskEnv returns a task's whole environment. Of the node's own variables it has

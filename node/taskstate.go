@@ -73,15 +73,6 @@ func (t *taskState) finish() { t.once.gone.Do(func() { close(t.gone) }) }
 
 func (t *taskState) finished() bool { return closed(t.gone) }
 
-func closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
-
 // taskLocked returns the sandbox of a task, or nil.
 func (s *sandboxes) taskLocked(taskID string) *sandboxState {
 	for _, st := range s.byID {

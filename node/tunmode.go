@@ -17,22 +17,6 @@ import (
 // too early on a busy machine runs its tasks without TUN until its next start.
 const checkTimeout = time.Minute
 
-// What a node does on a machine that allows no sandboxes.
-const (
-	TUNAuto    = "auto"    // run tasks as ordinary processes
-	TUNRequire = "require" // refuse to start
-	TUNNever   = "never"   // run tasks as ordinary processes on every machine
-)
-
-// Engine labels. labelTUN says whether a node's tasks run in sandboxes, labelContainers
-// whether the node runs container images, and labelEphemeral marks nodes that do not
-// return.
-const (
-	labelTUN        = "ovnd.tun"
-	labelContainers = "ovnd.containers"
-	labelEphemeral  = "ovnd.ephemeral"
-)
-
 // chooseTUN decides whether tasks get TUN devices and namespaces. check returns an
 // error if this machine allows no sandboxes.
 func (n *Node) chooseTUN(check func(context.Context) error) (types.TUNState, error) {

@@ -236,3 +236,12 @@ func (v volumes) list() ([]volume.Volume, error) {
 	slices.SortFunc(list, func(a, b volume.Volume) int { return strings.Compare(a.Name, b.Name) })
 	return list, nil
 }
+
+// checkVolumeDriver refuses other drivers than Docker's "local". The error is not of class
+// not found: the docker CLI would pull the image.
+func checkVolumeDriver(name string) error {
+	if name == "" || name == "local" {
+		return nil
+	}
+	return invalidMount("error looking up volume plugin %s: plugin %q not found: ovnd supports only the driver local", name, name)
+}

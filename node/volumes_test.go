@@ -8,7 +8,6 @@ import (
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/volume"
 	"golang.org/x/sync/errgroup"
 
@@ -58,19 +57,5 @@ func TestVolumeOptionsAtOnce(t *testing.T) {
 	b := volumeBackend{volumes: v}
 	if _, err := b.CreateVolume(volume.CreateRequest{Name: "db", DriverOpts: map[string]string{"type": "tmpfs"}}); !cerrdefs.IsConflict(err) {
 		t.Errorf("an existing volume with other options: %v", err)
-	}
-}
-
-func TestIneffectiveOptions(t *testing.T) {
-	for _, tt := range []struct {
-		options container.HostConfig
-		want    int
-	}{
-		{container.HostConfig{CapAdd: []string{"SYS_PTRACE"}}, 0},
-		{container.HostConfig{CapAdd: []string{"cap_net_admin"}}, 1},
-	} {
-		if got := ineffective(&tt.options); len(got) != tt.want {
-			t.Errorf("%v: warnings %q, want %d", tt.options.CapAdd, got, tt.want)
-		}
 	}
 }

@@ -1,0 +1,99 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// ProxyEnv implements api.ProxyBackend.
+func (p *proxies) ProxyEnv() (types.ProxyEnv, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.own == nil {
+		return types.ProxyEnv{}, cerrdefs.ErrNotFound.WithMessage("this node has no proxy: start it with \"ovnd up --proxy 1080\", or run \"ovnd proxy\" beside it")
+	}
+	return types.ProxyEnv{Listen: p.own.state.Listen, Networks: p.own.networks(), Env: p.own.env}, nil
+}
+
+// serveOwn runs the proxy of `up --proxy` until ctx ends. Its networks may be
+// created later. If none was named, it is on the swarm's only network, and only
+// while it is in use: it must not prevent the removal of a network that the user
+// did not name.
+func (p *proxies) serveOwn(ctx context.Context, s *proxySession, hosts *sharedHosts) {
+	p.mu.Lock()
+	p.own = s
+	p.mu.Unlock()
+	if hosts.auto {
+		p.releaseIdle(ctx, s, hosts)
+	} else {
+		p.attachOwn(ctx, hosts)
+	}
+	select {
+	case <-ctx.Done():
+	case <-s.gone:
+	}
+	p.mu.Lock()
+	p.own = nil
+	p.mu.Unlock()
+	s.Close()
+}
+
+// releaseIdle releases the endpoints of the node's own proxy whenever it has had
+// no connection for a while.
+func (p *proxies) releaseIdle(ctx context.Context, s *proxySession, hosts *sharedHosts) {
+	tick := time.NewTicker(proxyIdleInterval)
+	defer tick.Stop()
+	for idle := true; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.gone:
+			return
+		case <-tick.C:
+		}
+		used := hosts.used.Swap(false) || s.active() > 0
+		if idle && !used {
+			hosts.release()
+		}
+		idle = !used
+	}
+}
+
+// attachOwn attaches the node's own proxy to its networks as soon as they exist.
+func (p *proxies) attachOwn(ctx context.Context, hosts *sharedHosts) {
+	told := ""
+	for ctx.Err() == nil {
+		_, err := hosts.list(ctx)
+		if err == nil {
+			return
+		}
+		if text := err.Error(); text != told {
+			told = text
+			p.log.Warn("the proxy of --proxy cannot reach its networks yet", "error", text)
+		}
+		select {
+		case <-time.After(proxyRetryInterval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// openProxy opens the proxy of `up --proxy`, if there is one. The returned function
+// serves it until ctx ends.
+func (n *Node) openProxy() (serve func(ctx context.Context), err error) {
+	if n.cfg.ProxyAddr == "" {
+		return func(context.Context) {}, nil
+	}
+	p := n.proxies
+	hosts := p.shared(n.cfg.ProxyNetworks)
+	s, err := p.serveProxy(hosts, n.cfg.ProxyAddr, false)
+	if err != nil {
+		return nil, fmt.Errorf("--proxy: %w", err)
+	}
+	return func(ctx context.Context) { p.serveOwn(ctx, s, hosts) }, nil
+}
