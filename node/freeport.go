@@ -7,11 +7,6 @@ import (
 	"strconv"
 )
 
-// On a machine without sandboxes, a task is an ordinary process without a TUN
-// device. The node forwards connections to the task's addresses to 127.0.0.1.
-// Each port of the service is mapped to a port of the machine, a different one
-// for each task, so that several tasks fit on one machine. The variable PORT
-// tells the task its port.
 const (
 	// localPortFirst and localPorts are the range of these ports. It lies below the
 	// ports that the swarm publishes (from 30000) and the kernel's ephemeral ports

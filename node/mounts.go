@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
 
 // mountPoint describes a mount of a task.
@@ -56,7 +57,7 @@ func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Cle
 // mounts returns a container's mounts: binds, volumes and tmpfs. It creates a named
 // volume on first use. Anonymous volumes are in the folder own, which is removed with
 // the container.
-func (im *images) mounts(own string, wanted []cluster.TaskMount) (list []container.Mount, err error) {
+func (im *images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
 		copyUp := m.Type == cluster.MountVolume && !m.NoCopy && m.Subpath == ""
 		if m.Type == cluster.MountVolume {
@@ -64,7 +65,7 @@ func (im *images) mounts(own string, wanted []cluster.TaskMount) (list []contain
 				return nil, err
 			}
 		}
-		mount := container.Mount{Source: m.Source, Subpath: m.Subpath, Target: m.Target, ReadOnly: m.ReadOnly, CopyUp: copyUp}
+		mount := rootfs.Mount{Source: m.Source, Subpath: m.Subpath, Target: m.Target, ReadOnly: m.ReadOnly, CopyUp: copyUp}
 		switch m.Type {
 		case cluster.MountVolume:
 		case cluster.MountTmpfs:

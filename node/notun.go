@@ -12,6 +12,12 @@ import (
 	"github.com/ovnd/ovnd/discovery/directory"
 )
 
+// On a machine without sandboxes, a task is an ordinary process without a TUN
+// device. The node forwards connections to the task's addresses to 127.0.0.1.
+// Each port of the service is mapped to a port of the machine, a different one
+// for each task, so that several tasks fit on one machine. The variable PORT
+// tells the task its port.
+
 // A localPort maps a port at a task's overlay addresses to a port of the machine.
 type localPort struct {
 	Protocol directory.Protocol
