@@ -74,14 +74,14 @@ func TestAPISocketReturns(t *testing.T) {
 func TestAPISocketTriesAgain(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "s")
-	if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(sharedSocketFolder(path), nil, 0o600)); err != nil {
+	if err := errors.Join(os.Chmod(dir, 0o700), os.WriteFile(filepath.Join(dir, "docker"), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if ln, err := openAPISocket(path); err == nil {
 		ln.Close()
 		t.Fatal("the folder that tasks see is a file, and there is no error")
 	}
-	if err := os.Remove(sharedSocketFolder(path)); err != nil {
+	if err := os.Remove(filepath.Join(dir, "docker")); err != nil {
 		t.Fatal(err)
 	}
 	ln, err := openAPISocket(path)

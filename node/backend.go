@@ -23,7 +23,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem, error) {
 	srv, err := api.New(api.Config{
 		Networks: networkBackend{n.cluster, n}, Swarm: swarmBackend{n.cluster, n},
 		Containers: &containerAPI{n.sandboxes, n.tasks, n.stored}, Stored: n.stored,
-		System: n, Ovnd: n, Counters: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Images: n.images, Volumes: volumeBackend{n.images.volumes, n.sandboxes, n.stored}, Events: n.events, DockerDriver: n.dockerDriver(), Log: n.log,
+		System: n, Ovnd: n, Counters: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Images: n.images, Volumes: n.images.VolumeBackend(n.events, n.stored.allVolumeUsers), Events: n.events, DockerDriver: n.dockerDriver(), Log: n.log,
 	})
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := n.openProxy()
+	own, err := n.proxies.OpenOwn(n.cfg.ProxyAddr, n.cfg.ProxyNetworks)
 	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
@@ -67,7 +67,7 @@ type swarmBackend struct {
 // Init implements api.SwarmBackend.
 func (b swarmBackend) Init(req swarm.InitRequest) (string, error) {
 	if !req.ForceNewCluster {
-		req.DefaultAddrPool = b.node.newSwarmPool(req.DefaultAddrPool)
+		req.DefaultAddrPool = b.node.overlay.newSwarmPool(req.DefaultAddrPool)
 	}
 	id, err := b.Cluster.Init(req)
 	if err == nil {
@@ -104,7 +104,7 @@ func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, err
 	if err != nil && b.node.current() == nil {
 		err = nil // in no swarm: the node has its own networks
 	}
-	local := b.node.localNetworks.list()
+	local := b.node.overlay.Local.list()
 	out := make([]network.Network, 0, len(list)+len(local))
 	for i := range list {
 		out = append(out, list[i].Network)
@@ -119,7 +119,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateReq
 		if warning, err = checkLocalNetwork(&req); err != nil {
 			return "", "", err
 		}
-		id, err = b.node.localNetworks.create(req)
+		id, err = b.node.overlay.Local.create(req)
 		return id, warning, err
 	}
 	if req.Driver == "host" || req.Driver == "null" {
@@ -131,7 +131,7 @@ func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateReq
 // RemoveNetwork implements api.NetworkBackend.
 func (b networkBackend) RemoveNetwork(ctx context.Context, id string) error {
 	if isLocalNetwork(id) {
-		return b.node.localNetworks.remove(id)
+		return b.node.overlay.Local.remove(id)
 	}
 	return b.Cluster.RemoveNetwork(ctx, id)
 }
@@ -139,13 +139,13 @@ func (b networkBackend) RemoveNetwork(ctx context.Context, id string) error {
 // Snapshot implements api.NetworkBackend.
 func (b networkBackend) Snapshot(id string) (*directory.Snapshot, string) {
 	if isLocalNetwork(id) {
-		return b.node.store.Load(id), "" // its endpoints name no node
+		return b.node.overlay.Store.Load(id), "" // its endpoints name no node
 	}
 	m := b.node.current()
 	if m == nil {
 		return nil, ""
 	}
-	return b.node.store.Load(id), m.disc.Name()
+	return b.node.overlay.Store.Load(id), m.GossipName()
 }
 
 // Attach implements api.OvndBackend.
@@ -162,8 +162,16 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 
 // isHostNetwork reports whether target is the name or ID of one of this node's own networks.
 func (n *Node) isHostNetwork(target string) bool {
-	_, found := n.localNetworks.find(target)
+	_, found := n.overlay.Local.find(target)
 	return found
+}
+
+// checkPorts returns an error if this node cannot publish the ports.
+func (n *Node) checkPorts(ports []directory.Port) error {
+	if m := n.current(); m != nil {
+		return m.CheckPorts(ports)
+	}
+	return nil
 }
 
 // Release implements api.OvndBackend.
@@ -176,7 +184,7 @@ func (n *Node) System() api.System {
 	version, commit, buildTime := Build()
 	sys := api.System{
 		Controllers: n.cgroup.Controllers(), Registries: n.cfg.Registries,
-		ID: n.installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
+		ID: n.folders.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
 		Version: version, Commit: commit, BuildTime: buildTime,
 		Running: n.sandboxes.running(),
 	}
@@ -197,9 +205,9 @@ var (
 
 // Sealing implements api.NetworkBackend.
 func (b networkBackend) Sealing(id string) *types.NetworkSealing {
-	m, snap := b.node.current(), b.node.store.Load(id)
-	if m == nil || snap == nil || !snap.Encrypted {
+	m := b.node.current()
+	if m == nil {
 		return nil
 	}
-	return m.sealing.network(snap, m.sw.Stats())
+	return m.NetworkSealing(id)
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 
+	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
@@ -66,7 +67,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, store *directory.Store, s
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
 		HostLoopback: hostLoopback, VXLANPort: sw.UnderlayAddr().Port(), Log: log, Drops: drops,
-		Local: sockets.from(log, bridgeID, sw, &b.wire), Refuse: (&overlays{store: store}).contains,
+		Local: sockets.from(log, bridgeID, sw, &b.wire), Refuse: (&overlayAddrs{store: store}).contains,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gateway bridge: %w", err)
@@ -114,4 +115,36 @@ func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Inter
 		Addrs: []netip.Prefix{netip.PrefixFrom(addr, b.subnet.Bits())}, MAC: encap.EndpointMAC(addr),
 		MTU: bridgeMTU, Queues: queues, Gateway: b.gateway(),
 	}
+}
+
+func (o *Overlay) openBridge(sw *dataplane.Switch, drops *netstack.Drops, keep bool) (*bridge, error) {
+	used, err := addrpool.MachineRoutes()
+	if err != nil {
+		return nil, fmt.Errorf("gateway bridge: %w", err)
+	}
+	used = append(used, o.Local.subnets()...)
+	subnet, err := chooseBridge(o.bridgeFile(), used, keep)
+	if err != nil {
+		return nil, err
+	}
+	return newBridge(o.log, sw, o.Store, subnet, o.cfg.HostLoopback, drops, &o.sockets)
+}
+
+// BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that
+// is not in taken.
+func (m *member) BridgeInterface(name string, taken map[netip.Addr]bool) (sandbox.Interface, error) {
+	addr, err := m.bridge.address(taken)
+	if err != nil {
+		return sandbox.Interface{}, err
+	}
+	return m.bridge.connect(name, addr, m.sw.Workers()), nil
+}
+
+// HostAddr returns the address at which sandboxes reach servers of the machine.
+func (m *member) HostAddr() netip.Addr { return m.bridge.hostAddr(m.addrs[1]) }
+
+// Permits reports whether sandboxes may reach an address outside, and returns the address
+// that the machine connects to for them.
+func (m *member) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
+	return m.bridge.Permits(protocol, to)
 }

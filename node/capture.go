@@ -43,14 +43,14 @@ func (n *Node) Capture(req types.CaptureRequest) (func(context.Context, io.Write
 	if err := n.captureTarget(m, req, &cfg); err != nil {
 		return nil, err
 	}
-	tap, err := m.sw.AddTap(cfg)
+	tap, err := m.Switch().AddTap(cfg)
 	if err != nil {
 		return nil, cerrdefs.ErrUnavailable.WithMessage(err.Error())
 	}
-	c := &capturer{node: n, tap: tap, local: m.sw.UnderlayAddr()}
+	c := &capturer{node: n, tap: tap, local: m.Switch().UnderlayAddr()}
 	return func(ctx context.Context, w io.Writer) error {
 		defer tap.Close()
-		return c.run(ctx, w, m.ended)
+		return c.run(ctx, w, m.Ended())
 	}, nil
 }
 
@@ -59,13 +59,13 @@ func (n *Node) captureTarget(m *member, req types.CaptureRequest, cfg *dataplane
 	if req.Target == "" {
 		return nil
 	}
-	for _, snap := range n.store.Networks() {
+	for _, snap := range n.overlay.Store.Networks() {
 		if snap.Name == req.Target || snap.ID == req.Target {
 			cfg.NetworkID = snap.ID
 			return nil
 		}
 	}
-	for _, p := range m.sw.Stats().Ports {
+	for _, p := range m.Switch().Stats().Ports {
 		if p.Name == req.Target || strings.HasPrefix(p.Name, req.Target+".") {
 			cfg.EndpointIDs = append(cfg.EndpointIDs, p.EndpointID)
 			cfg.Addrs = append(cfg.Addrs, p.Addrs...)
@@ -74,7 +74,7 @@ func (n *Node) captureTarget(m *member, req types.CaptureRequest, cfg *dataplane
 	if len(cfg.EndpointIDs) > 0 {
 		return nil
 	}
-	for _, snap := range n.store.Networks() {
+	for _, snap := range n.overlay.Store.Networks() {
 		for _, ep := range snap.Endpoints.All() {
 			if ep.Name == req.Target || strings.HasPrefix(ep.Name, req.Target+".") {
 				return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s runs on node %s: run the capture there", req.Target, snap.Peers[ep.VTEP]))
@@ -154,7 +154,7 @@ func (c *capturer) run(ctx context.Context, w io.Writer, ended <-chan struct{}) 
 // and why it was dropped.
 func (c *capturer) describe(t *dataplane.TappedPacket) capture.Packet {
 	p := capture.Packet{Interface: t.Port, Time: t.Time, Data: t.Data, Length: t.Length, Sent: t.Sent}
-	snap := c.node.store.Load(t.NetworkID)
+	snap := c.node.overlay.Store.Load(t.NetworkID)
 	inner := t.Data
 	var notes []string
 	switch {

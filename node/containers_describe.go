@@ -76,10 +76,10 @@ func (a *containerAPI) describeTaskLocked(c *api.Container, st *sandboxState) {
 // publishedAt returns the address at which this node serves published ports.
 func (a *containerAPI) publishedAt() netip.Addr {
 	m := a.sandboxes.member
-	if m == nil || len(m.networks.publish) == 0 {
+	if m == nil {
 		return netip.Addr{}
 	}
-	return m.networks.publish[0]
+	return m.PublishAddr()
 }
 
 // containerPorts returns the ports of a task. Ports in ingress mode have no

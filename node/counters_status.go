@@ -15,15 +15,32 @@ import (
 	"github.com/ovnd/ovnd/netstack"
 )
 
+// AddCounters adds the counters of networks, services and peers to c. tasks describes the
+// tasks of this node by the counters of their ports.
+func (m *member) AddCounters(c *types.Counters, tasks func(dataplane.Stats) []types.TaskCounters) {
+	stats := m.sw.Stats()
+	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
+	stacks, _ := m.drops.Counts()
+	for why, count := range stacks {
+		c.Drops[why] += count
+	}
+	hostnames := m.hostnames()
+	c.Tasks = tasks(stats)
+	c.Services = m.serviceCounters(hostnames, c.Tasks)
+	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
+	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
+}
+
 // hostnames returns the host names of the swarm's nodes by address. Only managers know
 // them.
-func (n *Node) hostnames() map[netip.Addr]string {
-	_, advertise, _ := n.cluster.Addrs()
-	names := map[netip.Addr]string{advertise.Addr(): n.cfg.Hostname}
-	if !n.cluster.IsManager() {
+func (m *member) hostnames() map[netip.Addr]string {
+	swarm := m.overlay.Swarm
+	_, advertise, _ := swarm.Addrs()
+	names := map[netip.Addr]string{advertise.Addr(): m.hostname}
+	if !swarm.IsManager() {
 		return names
 	}
-	nodes, err := n.cluster.GetNodes(swarmbackend.NodeListOptions{})
+	nodes, err := swarm.GetNodes(swarmbackend.NodeListOptions{})
 	if err != nil {
 		return names // the swarm has no leader at this moment
 	}
@@ -36,10 +53,12 @@ func (n *Node) hostnames() map[netip.Addr]string {
 	return names
 }
 
+// trafficOf converts the data plane's counts of both directions.
 func trafficOf(in, out dataplane.Count) types.Traffic {
 	return types.Traffic{RxPackets: in.Packets, RxBytes: in.Bytes, TxPackets: out.Packets, TxBytes: out.Bytes}
 }
 
+// addTraffic adds t to a sum.
 func addTraffic(to *types.Traffic, t types.Traffic) {
 	to.RxPackets += t.RxPackets
 	to.RxBytes += t.RxBytes
@@ -126,20 +145,20 @@ func serviceTraffic(service, network string, tasks []types.TaskCounters) (sum ty
 	return sum
 }
 
-func (n *Node) peerCounters(stats dataplane.Stats, roundTrips map[netip.Addr]time.Duration, hostnames map[netip.Addr]string) []types.PeerCounters {
+func (m *member) peerCounters(stats dataplane.Stats, roundTrips map[netip.Addr]time.Duration, hostnames map[netip.Addr]string) []types.PeerCounters {
 	list := make([]types.PeerCounters, 0, len(stats.Peers))
 	for _, p := range stats.Peers {
-		if p.VTEP == n.vtep() {
+		if p.VTEP == m.vtep {
 			continue
 		}
 		c := types.PeerCounters{
 			IP: p.VTEP, Hostname: hostnames[p.VTEP], Networks: []string{},
 			Traffic: trafficOf(p.In, p.Out), RoundTrip: roundTrips[p.VTEP].Seconds(),
 		}
-		if path, trip := n.pathTo(p.VTEP, hostnames); path != "" {
+		if path, trip := m.pathTo(p.VTEP, hostnames); path != "" {
 			c.Path, c.RoundTrip = path, trip
 		}
-		for _, snap := range n.store.Networks() {
+		for _, snap := range m.store.Networks() {
 			if _, on := snap.Peers[p.VTEP]; on {
 				c.Networks = append(c.Networks, snap.Name)
 			}

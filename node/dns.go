@@ -19,7 +19,7 @@ func (n *Node) openNames(ctx context.Context) (*subsystem, error) {
 		return net.ListenUDP(family("udp", addr.String()), net.UDPAddrFromAddrPort(addr))
 	}
 	udp, err := listen()
-	if m := n.current(); errors.Is(err, unix.EADDRINUSE) && m != nil && m.sw.ReleaseUDPPort(addr.Port()) {
+	if m := n.current(); errors.Is(err, unix.EADDRINUSE) && m != nil && m.Switch().ReleaseUDPPort(addr.Port()) {
 		udp, err = listen()
 	}
 	if err != nil {
@@ -30,6 +30,6 @@ func (n *Node) openNames(ctx context.Context) (*subsystem, error) {
 		return nil, errors.Join(fmt.Errorf("--dns %s: %w: choose another address or port", addr, err), udp.Close())
 	}
 	return startSubsystem(ctx, "names", func(ctx context.Context) error {
-		return n.names.Serve(ctx, resolver.Scope{All: true}, udp, tcp)
+		return n.overlay.Names.Serve(ctx, resolver.Scope{All: true}, udp, tcp)
 	}), nil
 }

@@ -1,18 +1,47 @@
 package node
 
 import (
+	"context"
 	"net/netip"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/ovnd/ovnd/nat"
 )
+
+// drainTimeout bounds how long a stopping task waits until the other nodes send it no new
+// connections.
+const drainTimeout = 3 * time.Second
+
+// Drain takes a task's endpoints, given by network ID, out of the names and load balancers
+// of all nodes. It returns when the task gets no new connections, or an error if a node has
+// not answered in time.
+func (m *member) Drain(ctx context.Context, endpoints map[string]string) error {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	var g errgroup.Group
+	var longest time.Duration // round trip to a node that may have begun a connection
+	for networkID, endpointID := range endpoints {
+		longest = max(longest, m.longestRoundTrip(networkID))
+		g.Go(func() error { return m.disc.Drain(ctx, networkID, endpointID) })
+	}
+	err := g.Wait()
+	// A client's SYN may be on its way since just before its node knew: until its handshake is
+	// complete, the kernel would refuse it when the task closes its socket.
+	select {
+	case <-time.After(min(longest*3/2, maxHandshake)):
+	case <-ctx.Done():
+	}
+	return err
+}
 
 // maxHandshake limits the wait for handshakes with a task that stops.
 const maxHandshake = time.Second
 
 // longestRoundTrip returns the longest known round trip to another node on a network.
 func (m *member) longestRoundTrip(networkID string) time.Duration {
-	snap := m.networks.store.Load(networkID)
+	snap := m.store.Load(networkID)
 	if snap == nil {
 		return 0
 	}

@@ -6,124 +6,93 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
+	"slices"
 	"strings"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
-// ErrRunning reports that another process runs the node of this state folder.
-var ErrRunning = errors.New("a node is already running")
-
-// lockFile in the state folder is locked while a node runs there.
-const lockFile = "lock"
-
-// folders are the node's folders while it runs, locked against a second node.
-type folders struct {
+// Folders are the folders of a running node.
+type Folders struct {
 	Paths
-	lock *os.File
+	// RunDir has the state of this run. It is StateDir, or a folder below it for an
+	// ephemeral node.
+	RunDir string
+	// ImageDir has the images and the files of containers. Below Config.ImageDir it is a
+	// folder of the node's own, because nodes of several machines may share that one.
+	ImageDir string
+	// Installation is an ID that is the same for all runs over one state folder.
+	Installation string
+
+	cfg  *Config
+	lock *stateLock
+	user userFolders // private folders of all nodes of this user
 }
 
-// openFolders creates the node's folders and locks them. The kernel releases the
-// lock when the process ends.
-func openFolders(p Paths) (*folders, error) {
-	if err := p.Prepare(); err != nil {
+// OpenFolders creates and locks the node's folders, and hides them from tasks. If cfg has
+// no host name or labels, it sets those of the last run. The caller must call Close.
+func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
+	last := p.OtherMachine()
+	lock, err := lockFolders(p)
+	if err != nil {
 		return nil, err
 	}
-	lock, err := os.OpenFile(filepath.Join(p.StateDir, lockFile), os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("state folder %s: %w: choose another with --state-dir", p.StateDir, err)
+	if last != "" {
+		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home folder, give each machine its own state folder with --state-dir", "machine", last)
 	}
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		_ = lock.Close() // only read from
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, runningError(p)
-		}
-		return nil, fmt.Errorf("state folder %s: cannot be locked: %w", p.StateDir, err)
-	}
-	f := &folders{Paths: p, lock: lock}
-	if err := errors.Join(lock.Truncate(0), f.sign(), saveMachine(p)); err != nil {
-		f.close()
-		return nil, fmt.Errorf("state folder %s: %w", p.StateDir, err)
+	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: openUserFolders()}
+	if err := f.prepare(); err != nil {
+		f.Close()
+		return nil, err
 	}
 	return f, nil
 }
 
-// runningError returns an error that names the node which has locked the folders.
-func runningError(p Paths) error {
-	if other := p.OtherMachine(); other != "" {
-		return fmt.Errorf("%w on another machine, %s, with the same state folder %s: give this machine a folder of its own with --state-dir", ErrRunning, other, p.StateDir)
+func (f *Folders) prepare() (err error) {
+	// An ephemeral node that was killed has left its state behind.
+	if err := removeTrees(f.ephemeralDir()); err != nil {
+		return err
 	}
-	pid, _ := lockHolder(p.StateDir)
-	return fmt.Errorf("%w in state folder %s (pid %s): stop it with \"ovnd down\", or choose another folder with --state-dir", ErrRunning, p.StateDir, pid)
-}
-
-// sign writes the process ID and the folder of the sockets into the lock file.
-func (f *folders) sign() error {
-	_, err := fmt.Fprintf(f.lock, "%d\n%s\n", os.Getpid(), f.RuntimeDir)
-	return err
-}
-
-// lockHolder reads the lock file of a state folder. It is empty after a node has
-// stopped. After a crash it names the last node, so that the next one uses the
-// same folder for its sockets, where the sandboxes expect them.
-func lockHolder(stateDir string) (pid, runtimeDir string) {
-	data, _ := os.ReadFile(filepath.Join(stateDir, lockFile)) // none: no node has run here
-	pid, rest, _ := strings.Cut(string(data), "\n")
-	return pid, strings.TrimSpace(rest)
-}
-
-// Holder returns a pidfd of the process that runs the node of these folders, even
-// if its sockets are gone. The caller closes it. The error wraps [os.ErrNotExist]
-// if no node runs.
-func (p Paths) Holder() (pidfd int, err error) {
-	text, _ := lockHolder(p.StateDir)
-	pid, err := strconv.Atoi(text)
-	if err != nil || pid <= 0 {
-		return -1, fmt.Errorf("no node runs in state folder %s: %w", p.StateDir, os.ErrNotExist)
+	if f.Installation, err = installationID(filepath.Join(f.StateDir, "id")); err != nil {
+		return err
 	}
-	if pidfd, err = unix.PidfdOpen(pid, 0); err != nil {
-		return -1, fmt.Errorf("process %d, the node of state folder %s: %w", pid, p.StateDir, os.ErrNotExist)
-	}
-	// Check the lock after opening the process: before, another process could have got
-	// its PID.
-	if !holdsLock(pid, filepath.Join(p.StateDir, lockFile)) {
-		return -1, errors.Join(fmt.Errorf("no node runs in state folder %s: %w", p.StateDir, os.ErrNotExist), unix.Close(pidfd))
-	}
-	return pidfd, nil
-}
-
-// holdsLock reports whether the file at path is locked and the process has it
-// open.
-func holdsLock(pid int, path string) bool {
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = f.Close() }()
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
-		return false
-	}
-	want, err := f.Stat()
-	if err != nil {
-		return false
-	}
-	open, _ := filepath.Glob(filepath.Join("/proc", strconv.Itoa(pid), "fd", "*"))
-	for _, fd := range open {
-		if got, err := os.Stat(fd); err == nil && os.SameFile(got, want) {
-			return true
+	if f.cfg.ImageDir != "" {
+		dir := filepath.Join(f.cfg.ImageDir, "ovnd-"+f.Installation[:12])
+		if err := ownImageDir(dir); err != nil {
+			return err
 		}
+		f.ImageDir = dir
 	}
-	return false
+	f.protect()
+	return f.loadIdentity()
 }
 
-func (f *folders) close() {
-	_ = f.lock.Truncate(0)
-	_ = f.lock.Close()
+// Close unlocks the folders. It removes the state of an ephemeral node.
+func (f *Folders) Close() {
+	if f.cfg.Ephemeral {
+		_ = removeTrees(f.RunDir, f.ImageDir) // the next start tries again
+	}
+	f.lock.close()
+}
+
+// ClusterDir returns the folder of the control plane.
+func (f *Folders) ClusterDir() string { return clusterDir(f.RunDir) }
+
+// Private returns the folders that tasks must not see, inner ones first.
+func (f *Folders) Private() []string { return f.user.private(f.Paths) }
+
+// removeTrees removes folders, including files that belong to other users of containers.
+func removeTrees(dirs ...string) (err error) {
+	var users image.Users
+	if ids, err := container.FindIDs(); err == nil {
+		users = ids
+	}
+	for _, dir := range slices.Compact(dirs) {
+		err = errors.Join(err, image.RemoveTreeOf(users, dir))
+	}
+	return err
 }
 
 // isOwn reports whether dir is a folder of this user.
@@ -172,16 +141,6 @@ func installationID(path string) (string, error) {
 	return id, nil
 }
 
-// imageDir returns the folder for images. Below Config.ImageDir it is a folder of the
-// node's own, because nodes of several machines may share a state folder or image
-// folder.
-func (n *Node) imageDir() string {
-	if n.cfg.ImageDir == "" {
-		return n.stateDir
-	}
-	return filepath.Join(n.cfg.ImageDir, "ovnd-"+n.installation[:12])
-}
-
 // ownImageDir creates the node's folder below Config.ImageDir, or checks that it belongs to
 // this user. Others may enter folders such as /var/tmp.
 func ownImageDir(dir string) error {
@@ -200,18 +159,4 @@ func ownImageDir(dir string) error {
 		return fmt.Errorf("--image-dir: %s is not a folder of this user: remove it, or choose another --image-dir", dir)
 	}
 	return os.Chmod(dir, 0o700)
-}
-
-// removeEphemeral removes the state of an ephemeral node, including files that belong
-// to other users of its containers.
-func (n *Node) removeEphemeral() error {
-	var users image.Users
-	if ids, err := container.FindIDs(); err == nil {
-		users = ids
-	}
-	err := image.RemoveTreeOf(users, n.paths.ephemeralDir())
-	if n.cfg.Ephemeral && n.cfg.ImageDir != "" && n.installation != "" { // not at the start
-		err = errors.Join(err, image.RemoveTreeOf(users, n.imageDir()))
-	}
-	return err
 }

@@ -43,15 +43,15 @@ func testPaths(t *testing.T) Paths {
 // TestFoldersAreLocked checks that only one node at a time can use a state folder.
 func TestFoldersAreLocked(t *testing.T) {
 	p := testPaths(t)
-	f, err := openFolders(p)
+	f, err := lockFolders(p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openFolders(p); !errors.Is(err, ErrRunning) {
+	if _, err := lockFolders(p); !errors.Is(err, ErrRunning) {
 		t.Errorf("a second node: %v, want ErrRunning", err)
 	}
 	f.close()
-	f, err = openFolders(p)
+	f, err = lockFolders(p)
 	if err != nil {
 		t.Fatalf("after the first node: %v", err)
 	}
@@ -65,7 +65,7 @@ func TestHolder(t *testing.T) {
 	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("before the first start: %v", err)
 	}
-	f, err := openFolders(p)
+	f, err := lockFolders(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestHolder(t *testing.T) {
 // machine.
 func TestOtherMachine(t *testing.T) {
 	p := testPaths(t)
-	f, err := openFolders(p)
+	f, err := lockFolders(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func TestOtherMachine(t *testing.T) {
 		if got := p.OtherMachine(); got != tc.other {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.other)
 		}
-		_, err := openFolders(p)
+		_, err := lockFolders(p)
 		if !errors.Is(err, ErrRunning) || strings.Contains(err.Error(), "another machine, other,") != (tc.other != "") {
 			t.Errorf("%s: %v", tc.name, err)
 		}

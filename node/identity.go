@@ -46,27 +46,27 @@ func freeName(host string, taken []string) string {
 
 // loadIdentity sets the host name and labels of the last run if the configuration has
 // none.
-func (n *Node) loadIdentity() error {
-	file := filepath.Join(n.stateDir, identityFile)
+func (f *Folders) loadIdentity() error {
+	file := filepath.Join(f.RunDir, identityFile)
 	var last identity
 	if err := loadJSON(file, &last); err != nil {
-		n.log.Warn("cannot load the host name and labels of the last run", "error", err)
+		f.cfg.Log.Warn("cannot load the host name and labels of the last run", "error", err)
 	}
-	if n.cfg.Hostname == "" {
-		n.cfg.Hostname = last.Hostname
+	if f.cfg.Hostname == "" {
+		f.cfg.Hostname = last.Hostname
 	}
-	if n.cfg.Hostname == "" {
+	if f.cfg.Hostname == "" {
 		host, err := os.Hostname()
 		if err != nil {
 			return errors.New("this machine has no host name: give one with --hostname")
 		}
-		n.cfg.Hostname = freeName(host, n.userFolders.hostnames(n.paths))
+		f.cfg.Hostname = freeName(host, f.user.hostnames(f.Paths))
 	}
-	if n.cfg.Labels == nil {
-		n.cfg.Labels = last.Labels
+	if f.cfg.Labels == nil {
+		f.cfg.Labels = last.Labels
 	}
-	if err := os.MkdirAll(n.stateDir, 0o700); err != nil { // an ephemeral node's is new
+	if err := os.MkdirAll(f.RunDir, 0o700); err != nil { // an ephemeral node's is new
 		return err
 	}
-	return saveJSON(file, identity{n.cfg.Hostname, n.cfg.Labels})
+	return saveJSON(file, identity{f.cfg.Hostname, f.cfg.Labels})
 }

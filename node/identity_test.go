@@ -17,11 +17,11 @@ func TestNamesOnOneMachine(t *testing.T) {
 	folders := userFolders{t.TempDir()}
 	for i, want := range []string{host, host + "-2", host + "-3"} {
 		dir := t.TempDir()
-		n := &Node{log: slog.New(slog.DiscardHandler), stateDir: dir, paths: Paths{StateDir: dir, RuntimeDir: dir}, userFolders: folders}
+		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: folders}
 		if err := os.WriteFile(filepath.Join(dir, lockFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := folders.add(n.paths, ""); err != nil {
+		if err := folders.add(n.Paths, ""); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // also after a restart
@@ -36,20 +36,20 @@ func TestNamesOnOneMachine(t *testing.T) {
 // TestIdentityIsKept checks that host name and labels survive a restart without flags.
 func TestIdentityIsKept(t *testing.T) {
 	dir := t.TempDir()
-	settle := func(hostname string, labels map[string]string) *Node {
+	start := func(hostname string, labels map[string]string) *Folders {
 		t.Helper()
-		n := &Node{cfg: Config{Hostname: hostname, Labels: labels}, log: slog.New(slog.DiscardHandler), stateDir: dir}
+		n := &Folders{cfg: &Config{Hostname: hostname, Labels: labels, Log: slog.New(slog.DiscardHandler)}, RunDir: dir}
 		if err := n.loadIdentity(); err != nil {
 			t.Fatal(err)
 		}
 		return n
 	}
-	settle("w2", map[string]string{"zone": "a"})
-	if n := settle("", nil); n.cfg.Hostname != "w2" || n.cfg.Labels["zone"] != "a" {
+	start("w2", map[string]string{"zone": "a"})
+	if n := start("", nil); n.cfg.Hostname != "w2" || n.cfg.Labels["zone"] != "a" {
 		t.Errorf("after a restart: %q, %v", n.cfg.Hostname, n.cfg.Labels)
 	}
-	settle("w3", map[string]string{})
-	if n := settle("", nil); n.cfg.Hostname != "w3" || !maps.Equal(n.cfg.Labels, map[string]string{}) {
+	start("w3", map[string]string{})
+	if n := start("", nil); n.cfg.Hostname != "w3" || !maps.Equal(n.cfg.Labels, map[string]string{}) {
 		t.Errorf("after a change: %q, %v", n.cfg.Hostname, n.cfg.Labels)
 	}
 }

@@ -3,17 +3,12 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/google/go-containerregistry/pkg/authn"
-
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/sandbox"
@@ -21,36 +16,24 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
 
-// prepare fetches the task's image if the node lacks it, and configures cmd to run from
+// prepareImage fetches the task's image if the node lacks it, and configures cmd to run from
 // it. The image's configuration supplies what the service does not set. After an error the
 // image is not in use.
-func (im *images) prepare(ctx context.Context, id string, task *cluster.Task, cmd *sandbox.Task) (err error) {
+func (t *taskRunner) prepareImage(ctx context.Context, id string, task *cluster.Task, cmd *sandbox.Task) (err error) {
 	defer func() {
 		if err != nil {
-			im.remove(id)
+			t.images.remove(id)
 		}
 	}()
-	img, err := im.Get(task.Image)
-	if errors.Is(err, image.ErrNotFound) {
-		im.log.Info("pulling image", "image", task.Image, "task", task.Name)
-		var auth *authn.AuthConfig
-		if auth, err = api.RegistryAuth(task.RegistryAuth); err != nil {
-			return err
-		}
-		img, err = im.PullPinned(ctx, task.Image, im.peers(), image.PullOptions{Auth: auth})
-		if err != nil {
-			name, _, _ := strings.Cut(task.Image, "@")
-			return fmt.Errorf("No such image: %s: %w. To bring it: \"ovnd image pull %s\" or \"ovnd image load\" on any node", name, err, name) //nolint:staticcheck // Docker's words
-		}
-	}
+	img, err := t.images.Fetch(ctx, task)
 	if err != nil {
 		return err
 	}
-	return im.prepareFrom(ctx, id, img, task, cmd)
+	return t.prepareFrom(ctx, id, img, task, cmd)
 }
 
-// prepareFrom is like prepare, for an image that the node has.
-func (im *images) prepareFrom(ctx context.Context, id string, img *image.Image, task *cluster.Task, cmd *sandbox.Task) error {
+// prepareFrom is like prepareImage, for an image that the node has.
+func (t *taskRunner) prepareFrom(ctx context.Context, id string, img *image.Image, task *cluster.Task, cmd *sandbox.Task) error {
 	if err := img.Runnable(); err != nil {
 		return fmt.Errorf("%s: %w", task.Image, err)
 	}
@@ -74,28 +57,12 @@ func (im *images) prepareFrom(ctx context.Context, id string, img *image.Image, 
 	score, _ := oomScore(task.OOMScoreAdj) // the node's own may have changed
 	confinement.Attributes = container.Attributes{NoNewPrivileges: task.NoNewPrivileges, OOMScoreAdj: score, CPUs: task.CPUs}
 	confinement.Init = task.Init
-	layers, release, err := im.Unpack(ctx, img)
+	c, err := t.images.OpenRoot(ctx, id, img, task)
 	if err != nil {
 		return err
 	}
-	im.hold(id, heldImage{img, release})
-	dir := filepath.Join(im.dir, id)
-	wanted, err := withImageVolumes(task, img)
-	if err != nil {
-		return err
-	}
-	mounts, err := im.mounts(filepath.Join(dir, "volumes"), wanted)
-	if err != nil {
-		return err
-	}
-	cmd.Path, cmd.Args, cmd.Env, cmd.Dir, cmd.Mounts = "", argv, containerEnv(task, img), task.Dir, nil
-	cmd.Container = &sandbox.Container{
-		Root:        container.Root{Layers: layers, Dir: dir, ReadOnly: task.ReadOnly, WorkDir: task.Dir, Mounts: mounts},
-		User:        task.User,
-		Groups:      task.Groups,
-		Confinement: confinement,
-	}
-	im.fit(cmd.Container)
+	c.User, c.Groups, c.Confinement = task.User, task.Groups, confinement
+	cmd.Path, cmd.Args, cmd.Env, cmd.Dir, cmd.Mounts, cmd.Container = "", argv, containerEnv(task, img), task.Dir, nil, c
 	return nil
 }
 

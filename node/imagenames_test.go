@@ -28,6 +28,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/image"
 )
 
@@ -66,8 +67,7 @@ func TestWhatNamesMean(t *testing.T) {
 		}
 	}
 	open := func(order string, mirrors ...string) *images {
-		dir := t.TempDir()
-		im, err := openImages(dir, dir, &Config{Images: order, Registries: image.Registries{Mirrors: mirrors, Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)})
+		im, err := openImages(&Config{Images: order, Registries: image.Registries{Mirrors: mirrors, Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestWhatNamesMean(t *testing.T) {
 	if got, _, err := online.PinImage(t.Context(), cluster.ImageRequest{Image: "both", Current: "host/both"}); err != nil || !strings.HasPrefix(got, "both:latest"+pinned) {
 		t.Errorf("with the image here: %s, %v", got, err)
 	}
-	if _, err := openImages(t.TempDir(), t.TempDir(), &Config{Images: "any"}); err == nil || !strings.Contains(err.Error(), ProgramsFirst) {
+	if _, err := openImages(&Config{Images: "any"}, testFolders(t)); err == nil || !strings.Contains(err.Error(), ProgramsFirst) {
 		t.Errorf("an unknown order: %v", err)
 	}
 }
@@ -178,17 +178,23 @@ func TestNamesOfOtherNodes(t *testing.T) {
 	defer registry.Close()
 	host := strings.TrimPrefix(registry.URL, "http://")
 	ofManager, ofWorker := host+"/team/manager:1", host+"/team/worker:1"
-	dir := t.TempDir()
-	im, err := openImages(dir, dir, &Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)})
+	im, err := openImages(&Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	ca := testCA(t)
+	ca, err := swarmtest.New("testcluster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	worker, err := ca.Worker("w1")
+	if err != nil {
+		t.Fatal(err)
+	}
 	manager, err := ca.Manager("m1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	im.sharing = otherNodes{otherNode(t, worker(t, ca, "w1"), ofManager, ofWorker), otherNode(t, manager, ofManager)}
+	im.sharing = otherNodes{otherNode(t, worker, ofManager, ofWorker), otherNode(t, manager, ofManager)}
 	pulls := func(name string) (img *image.Image, said string, err error) {
 		img, err = im.Pull(t.Context(), name, image.PullOptions{Progress: func(p image.Progress) { said += p.Status + "\n" }})
 		return img, said, err
@@ -212,4 +218,9 @@ func TestNamesOfOtherNodes(t *testing.T) {
 	if img, _, err := pulls(pinned); err != nil || img.Config.Author != "w1" {
 		t.Errorf("%q: %+v, %v", pinned, img, err)
 	}
+}
+
+func testFolders(t *testing.T) *Folders {
+	dir := t.TempDir()
+	return &Folders{RunDir: dir, ImageDir: dir}
 }

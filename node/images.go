@@ -8,18 +8,22 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // resolveTimeout limits how long a registry may take to resolve a name.
 const resolveTimeout = 15 * time.Second
 
-// images runs tasks from container images. It implements api.ImageBackend.
+// images holds the images and volumes of a node, and the files that its containers wrote.
+// It implements api.ImageBackend.
 type images struct {
 	*image.Store
 	log     *slog.Logger
@@ -50,13 +54,6 @@ func (im *images) of(containerID string) *image.Image {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	return im.held[containerID].Image
-}
-
-// share lets the node fetch images from other nodes too.
-func (im *images) share(s *imageSharing) {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	im.sharing = s
 }
 
 func (im *images) peers() []image.Peer {
@@ -123,6 +120,53 @@ func (im *images) pullShared(ctx context.Context, pinned string, peers []image.P
 	return img, nil
 }
 
+// Fetch returns a task's image. If the node lacks it, Fetch pulls it from another node or
+// from its registry.
+func (im *images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, error) {
+	img, err := im.Get(task.Image)
+	if !errors.Is(err, image.ErrNotFound) {
+		return img, err
+	}
+	im.log.Info("pulling image", "image", task.Image, "task", task.Name)
+	auth, err := api.RegistryAuth(task.RegistryAuth)
+	if err != nil {
+		return nil, err
+	}
+	img, err = im.PullPinned(ctx, task.Image, im.peers(), image.PullOptions{Auth: auth})
+	if err != nil {
+		name, _, _ := strings.Cut(task.Image, "@")
+		return nil, fmt.Errorf("No such image: %s: %w. To bring it: \"ovnd image pull %s\" or \"ovnd image load\" on any node", name, err, name) //nolint:staticcheck // Docker's words
+	}
+	return img, nil
+}
+
+// OpenRoot unpacks an image, and returns the file system of the container id that runs a
+// task from it. The container uses the image until RemoveFiles, also after an error.
+func (im *images) OpenRoot(ctx context.Context, id string, img *image.Image, task *cluster.Task) (*sandbox.Container, error) {
+	layers, release, err := im.Unpack(ctx, img)
+	if err != nil {
+		return nil, err
+	}
+	im.hold(id, heldImage{img, release})
+	wanted, err := withImageVolumes(task, img)
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := im.mounts(filepath.Join(im.FilesDir(id), "volumes"), wanted)
+	if err != nil {
+		return nil, err
+	}
+	c := &sandbox.Container{Root: container.Root{Layers: layers, Dir: im.FilesDir(id), ReadOnly: task.ReadOnly, WorkDir: task.Dir, Mounts: mounts}}
+	im.fit(c)
+	return c, nil
+}
+
+// FilesDir returns the folder with the files that a container wrote.
+func (im *images) FilesDir(id string) string { return filepath.Join(im.dir, id) }
+
+// Use keeps the image of a container in the store until RemoveFiles.
+func (im *images) Use(id string, img *image.Image) { im.hold(id, heldImage{img, im.Hold(img)}) }
+
 // restore keeps the image of a container that survived an earlier run of the node.
 func (im *images) restore(id string, task *cluster.Task) {
 	if !isImage(task) {
@@ -133,15 +177,15 @@ func (im *images) restore(id string, task *cluster.Task) {
 		im.log.Warn("the image of a running container is gone from the store", "container", id, "error", err)
 		return
 	}
-	im.hold(id, heldImage{img, im.Hold(img)})
+	im.Use(id, img)
 }
 
 func (im *images) hold(id string, held heldImage) {
 	im.mu.Lock()
-	before, again := im.held[id]
+	before, had := im.held[id]
 	im.held[id] = held
 	im.mu.Unlock()
-	if again {
+	if had {
 		before.release() // of an earlier run of a container
 	}
 }
@@ -156,7 +200,7 @@ func (im *images) remove(id string) {
 		return
 	}
 	held.release()
-	if err := im.RemoveTree(filepath.Join(im.dir, id)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := im.RemoveTree(im.FilesDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		im.log.Warn("cannot remove the files of a container", "container", id, "error", err)
 	}
 }

@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/image"
 )
@@ -36,25 +35,32 @@ const (
 // imageSharing serves this node's images to the other nodes of its swarm, and fetches
 // theirs. Both ends authenticate with certificates of the swarm.
 type imageSharing struct {
-	log         *slog.Logger
-	images      *images
-	networks    *networks
-	credentials func() (crypto.Credentials, error)
-	removed     func(nodeID string) bool
+	log    *slog.Logger
+	member *member
+}
+
+// Share fetches missing images from the other nodes of a swarm from now on. The returned
+// function serves this node's images to them until its context ends.
+func (im *images) Share(m *member) (serve func(context.Context) error) {
+	s := &imageSharing{log: im.log, member: m}
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	im.sharing = s
+	return func(ctx context.Context) error { return s.run(ctx, im.Handler()) }
 }
 
 // run serves the images until ctx ends.
-func (s *imageSharing) run(ctx context.Context) error {
-	srv := &http.Server{Handler: s.images.Handler(), ReadHeaderTimeout: imageDialTimeout, IdleTimeout: imageStallTimeout, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)}
+func (s *imageSharing) run(ctx context.Context, images http.Handler) error {
+	srv := &http.Server{Handler: images, ReadHeaderTimeout: imageDialTimeout, IdleTimeout: imageStallTimeout, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug)}
 	defer srv.Close() //nolint:errcheck // its listener has ended
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	for {
-		if b, _ := s.networks.ingressBalancer(); b != nil {
+		if b, _ := s.member.ingressBalancer(); b != nil {
 			ln, err := b.Listen("tcp", imagePort)
 			if err == nil {
 				err = srv.Serve(tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-					return s.tlsConfig()
+					return s.member.TLSConfig()
 				}}))
 			}
 			if errors.Is(err, http.ErrServerClosed) {
@@ -101,28 +107,18 @@ func (c impatientConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// tlsConfig returns the TLS configuration for both ends: each requires the other's
-// swarm certificate.
-func (s *imageSharing) tlsConfig() (*tls.Config, error) {
-	c, err := s.credentials()
-	if err != nil {
-		return nil, err
-	}
-	return c.TLS(s.removed), nil
-}
-
 // peers returns the other nodes on the ingress network.
 func (s *imageSharing) peers() (list []image.Peer) {
-	b, snap := s.networks.ingressBalancer()
+	b, snap := s.member.ingressBalancer()
 	if b == nil {
 		return nil
 	}
-	cfg, err := s.tlsConfig()
+	cfg, err := s.member.TLSConfig()
 	if err != nil {
 		return nil
 	}
 	for addr, ep := range snap.Endpoints.All() {
-		if ep.Kind != directory.LoadBalancer || ep.VTEP == s.networks.vtep {
+		if ep.Kind != directory.LoadBalancer || ep.VTEP == s.member.VTEP() {
 			continue
 		}
 		list = append(list, image.Peer{

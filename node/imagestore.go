@@ -14,24 +14,26 @@ import (
 // imagesEnv sets how images are unpacked, for tests: see image.ParseKind.
 const imagesEnv = "OVND_IMAGE_KIND"
 
-// openImages opens the node's images and volumes. imageDir contains images and
-// containers' files, and may differ from stateDir.
-func openImages(stateDir, imageDir string, cfg *Config) (*images, error) {
+// openImages opens the node's images and volumes.
+func openImages(cfg *Config, f *Folders) (*images, error) {
 	first := cfg.Images == ProgramsFirst
 	if !first && cfg.Images != "" && cfg.Images != ImagesFirst {
 		return nil, fmt.Errorf("--images: %q is neither %q nor %q", cfg.Images, ImagesFirst, ProgramsFirst)
 	}
-	store, err := image.Open(filepath.Join(imageDir, "images"), cfg.Registries)
+	store, err := image.Open(filepath.Join(f.ImageDir, "images"), cfg.Registries)
 	if err != nil {
 		return nil, err
 	}
-	im := &images{Store: store, programsFirst: first, log: cfg.Log, dir: filepath.Join(imageDir, "containers"), held: make(map[string]heldImage)}
+	im := &images{
+		Store: store, programsFirst: first, log: cfg.Log, dir: filepath.Join(f.ImageDir, "containers"),
+		api: sharedSocketFolder(f.APISocket), held: make(map[string]heldImage),
+	}
 	if im.ids, err = container.FindIDs(); err == nil {
 		store.SetUsers(im.ids)
 	} else {
 		im.log.Debug("containers have one user ID", "error", err)
 	}
-	im.volumes = volumes{dir: filepath.Join(stateDir, "volumes"), remove: store.RemoveTree}
+	im.volumes = volumes{dir: filepath.Join(f.RunDir, "volumes"), removeTree: store.RemoveTree}
 	if name := os.Getenv(imagesEnv); name != "" {
 		kind, err := image.ParseKind(name)
 		if err != nil {

@@ -34,20 +34,20 @@ func (st *sandboxState) connected() bool {
 // addInterface adds the interface of an attachment to a sandbox that is being
 // created, and joins its network.
 func (s *sandboxes) addInterface(m *member, st *sandboxState, att attachment) error {
-	snap, err := m.networks.acquire(att.Network)
+	snap, err := m.acquire(att.Network)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.byID[st.Spec.ID] != st {
-		m.networks.release(att.Network.ID)
-		return errLeftSwarm
+		m.release(att.Network.ID)
+		return ErrLeftSwarm
 	}
 	s.addDeviceLocked(st, &att, sandbox.Interface{
 		Name:      st.nextDevice(),
 		NetworkID: att.Network.ID, NetworkName: att.Network.Name, EndpointID: randomID(),
-		Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()), MTU: snap.MTU, Queues: m.sw.Workers(),
+		Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()), MTU: snap.MTU, Queues: m.Switch().Workers(),
 		Ingress: att.Network.Ingress,
 	})
 	return nil
@@ -77,17 +77,17 @@ func (s *sandboxes) complete(m *member, st *sandboxState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.byID[st.Spec.ID] != st {
-		return errLeftSwarm
+		return ErrLeftSwarm
 	}
 	if st.Spec.Bare {
 		return nil // it uses the machine's, and a proxy
 	}
 	if !st.internal() {
-		addr, err := m.bridge.address(s.bridgeAddrsLocked())
+		in, err := m.BridgeInterface(st.nextDevice(), s.bridgeAddrsLocked())
 		if err != nil {
 			return err
 		}
-		s.addDeviceLocked(st, nil, m.bridge.connect(st.nextDevice(), addr, m.sw.Workers()))
+		s.addDeviceLocked(st, nil, in)
 	}
 	st.Spec.Resolver = true
 	st.Spec.ResolvConf = s.resolvConf(st).Sandbox()
@@ -187,32 +187,15 @@ func (s *sandboxes) connectDeviceLocked(st *sandboxState, in *networkInterface, 
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: st.Spec.Name,
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: st.aliasOf(in),
 	}
-	port, err := s.openPortLocked(in, cfg)
+	port, err := s.member.ConnectDevice(cfg, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)
 	}
-	s.sockets.add(in, localEnd{session: session, port: port, alias: st.aliasOf(in)})
+	in.port = port
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
 	return s.announceEndpointLocked(st, in)
-}
-
-// openPortLocked connects the queues of an interface to the switch.
-func (s *sandboxes) openPortLocked(in *networkInterface, cfg dataplane.PortConfig) (*dataplane.Port, error) {
-	if !in.Veth {
-		port, err := s.member.sw.AddPort(cfg)
-		if err == nil {
-			in.port = port
-		}
-		return port, err
-	}
-	port, err := startVethPort(s.log, s.member, cfg)
-	if err != nil {
-		return nil, err
-	}
-	in.port = port
-	return port.wire.port.Load().Port(), nil
 }
 
 // aliasOf returns the task's address on the application's network. Servers that listen
@@ -233,7 +216,7 @@ func (st *sandboxState) aliasOf(in *networkInterface) netip.Addr {
 
 // announceEndpointLocked announces an interface to the other nodes.
 func (s *sandboxes) announceEndpointLocked(st *sandboxState, in *networkInterface) error {
-	if err := s.member.networks.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
+	if err := s.member.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.Addrs[0].Addr(), err)
 	}
 	s.publishNetworkEvent(events.ActionConnect, in, st)
@@ -244,7 +227,7 @@ func (s *sandboxes) announceEndpointLocked(st *sandboxState, in *networkInterfac
 func (s *sandboxes) endpointLocked(st *sandboxState, in *networkInterface) directory.Endpoint {
 	ep := directory.Endpoint{
 		ID: in.EndpointID, Name: st.Spec.Name, SandboxID: st.Spec.ID,
-		Addr: in.Addrs[0].Addr(), MAC: in.MAC, VTEP: s.member.networks.vtep, Kind: directory.Task,
+		Addr: in.Addrs[0].Addr(), MAC: in.MAC, VTEP: s.member.VTEP(), Kind: directory.Task,
 		// As in Docker, the first digits of a container's ID are one of its names.
 		TaskAliases: append(slices.Clone(in.attachment.Aliases), st.Spec.ID[:12]),
 	}
@@ -283,10 +266,9 @@ func (s *sandboxes) disconnectLocked(st *sandboxState) {
 		if in.port == nil {
 			continue
 		}
-		s.sockets.remove(in)
 		// Withdraw the record first, so that nobody sends packets that would be dropped.
 		if in.attachment != nil {
-			if err := s.member.networks.removeEndpoint(in.NetworkID, in.EndpointID); err != nil {
+			if err := s.member.removeEndpoint(in.NetworkID, in.EndpointID); err != nil {
 				s.log.Warn("cannot withdraw an endpoint", "sandbox", st.Spec.Name, "network", in.NetworkName, "error", err)
 			}
 			s.publishNetworkEvent(events.ActionDisconnect, in, st)

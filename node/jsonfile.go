@@ -8,6 +8,9 @@ import (
 	"os"
 )
 
+// jsonSuffix ends the names of these files.
+const jsonSuffix = ".json"
+
 // saveJSON replaces the file at path, with mode 0600. After a crash of the node the
 // file has the old or the new content. It is not synced to disk, because after a power
 // cut the swarm and the user supply the content again, and the sandboxes are gone.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/options"
@@ -15,16 +16,16 @@ import (
 // support, and a warning for those that have no effect.
 func checkLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 	if _, err := options.LocalNetwork.Check(req, nil); err != nil {
-		return "", invalidOption("%v", err)
+		return "", invalidNetwork("%v", err)
 	}
 	if req.Scope != "" && req.Scope != scopeLocal {
-		return "", invalidOption("invalid scope %q: a network of driver bridge has scope local", req.Scope)
+		return "", invalidNetwork("invalid scope %q: a network of driver bridge has scope local", req.Scope)
 	}
 	var ignored []string
 	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
 		switch {
 		case name == "com.docker.network.bridge.enable_icc" && req.Options[name] != "true":
-			return "", invalidOption("option %s=%s is not supported: containers of a network reach each other; give each a network of its own", name, req.Options[name])
+			return "", invalidNetwork("option %s=%s is not supported: containers of a network reach each other; give each a network of its own", name, req.Options[name])
 		case strings.HasPrefix(name, "com.docker.network.") && name != optionMTU && name != "com.docker.network.bridge.enable_icc":
 			ignored = append(ignored, name)
 		}
@@ -33,4 +34,8 @@ func checkLocalNetwork(req *network.CreateRequest) (warning string, err error) {
 		warning = fmt.Sprintf("These options have no effect, because the machine has no bridge device for the network: %s", strings.Join(ignored, ", "))
 	}
 	return warning, nil
+}
+
+func invalidNetwork(format string, args ...any) error {
+	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
 }

@@ -5,12 +5,11 @@ import (
 	"testing"
 
 	"github.com/moby/moby/api/types/network"
-	"github.com/moby/moby/api/types/volume"
 
 	"github.com/ovnd/ovnd/options"
 )
 
-// Clients get an answer for each option of a local network or volume that has no effect.
+// Clients get an answer for each option of a local network that has no effect.
 func TestCheckedNetworkOptions(t *testing.T) {
 	no := false
 	l := &localNetworks{}
@@ -36,16 +35,6 @@ func TestCheckedNetworkOptions(t *testing.T) {
 		}
 		if s.want == "" || !strings.Contains(got, s.want) {
 			t.Errorf("%s: %q, want %q", name, got, s.want)
-		}
-	}
-	b := volumeBackend{volumes: volumes{dir: t.TempDir()}}
-	for _, name := range options.Volume.Checked() {
-		req, want := volume.CreateRequest{Name: "v", DriverOpts: map[string]string{"type": "nfs"}}, "type=nfs is not supported"
-		if name == "volume.CreateRequest.Driver" {
-			req, want = volume.CreateRequest{Name: "v", Driver: "far"}, `plugin "far" not found`
-		}
-		if _, err := b.CreateVolume(req); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, want %q", name, err, want)
 		}
 	}
 }

@@ -37,22 +37,22 @@ type localEnd struct {
 	alias   netip.Addr // see dataplane.PortConfig
 }
 
-func (l *localSockets) add(in *networkInterface, end localEnd) {
+// add registers a port of the switch, and returns a function that removes it.
+func (l *localSockets) add(networkID string, addrs []netip.Addr, end localEnd) (remove func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.at == nil {
 		l.at = make(map[localAddr]localEnd)
 	}
-	for _, a := range in.Addrs {
-		l.at[localAddr{in.NetworkID, a.Addr()}] = end
+	for _, a := range addrs {
+		l.at[localAddr{networkID, a}] = end
 	}
-}
-
-func (l *localSockets) remove(in *networkInterface) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, a := range in.Addrs {
-		delete(l.at, localAddr{in.NetworkID, a.Addr()})
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, a := range addrs {
+			delete(l.at, localAddr{networkID, a})
+		}
 	}
 }
 

@@ -2,15 +2,14 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
-	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"time"
 
-	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/netstack"
@@ -19,75 +18,70 @@ import (
 // How long each subsystem may take to stop. Afterwards the node continues
 // without it.
 const (
-	sandboxTimeout   = 12 * time.Second // processes get ten seconds from SIGTERM to SIGKILL
 	discoveryTimeout = 11 * time.Second // it takes ten at most
 	dataplaneTimeout = 5 * time.Second
 )
 
+// StopTimeout is how long a membership may take to stop.
+const StopTimeout = discoveryTimeout + dataplaneTimeout
+
 // A member is the node's membership of one swarm: data plane, gossip and networks. It
-// ends when the node leaves the swarm; joining another swarm creates a new member.
+// ends when the node leaves the swarm; joining another swarm starts a new one.
 type member struct {
+	*networks
+	overlay  *Overlay
 	addrs    [2]netip.Addr // advertised, and of the data path
-	sw       *dataplane.Switch
-	disc     *discovery.Discovery
 	sealing  *sealing
-	networks *networks
 	bridge   *bridge
-	sharing  *imageSharing
 	traverse *traversal
-	drops    *netstack.Drops         // of all network stacks
 	services *[]cluster.ServiceNames // last published; nil: none yet
 
 	// The subsystems, in the order of their start.
-	dataPath, sessions, gossip, directory, gateway, images, relay, paths *subsystem
+	dataPath, relay, paths, sessions, gossip, directory, gateway *subsystem
 
 	ended chan struct{} // closed when one of them has ended
 }
 
-// startMember binds data path and gossip to the node's addresses in its swarm.
-func (n *Node) startMember(ctx context.Context) (*member, error) {
-	_, advertise, dataPath := n.cluster.Addrs()
-	underlay := netip.AddrPortFrom(cluster.BindAddr(dataPath), n.cluster.DataPathPort())
+// StartMembership binds data path and gossip to the node's addresses in its swarm. With
+// keepBridge the gateway bridge keeps its subnet, because running tasks use it.
+func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*member, error) {
+	_, advertise, dataPath := o.Swarm.Addrs()
+	underlay := netip.AddrPortFrom(cluster.BindAddr(dataPath), o.Swarm.DataPathPort())
 	if underlay.Addr() != dataPath {
-		n.log.Info("this machine does not have the node's address: a router has to forward TCP 2377 and 7946, UDP 7946 and the data path port",
+		o.log.Info("this machine does not have the node's address: a router has to forward TCP 2377 and 7946, UDP 7946 and the data path port",
 			"address", dataPath, "to", underlay)
 	}
-	sealing, err := n.newSealing()
+	sealing, err := o.newSealing()
 	if err != nil {
 		return nil, err
 	}
-	gossip, vtep := n.gossipAddrs(ctx, advertise.Addr(), dataPath)
+	gossip, vtep := o.gossipAddrs(ctx, advertise.Addr(), dataPath)
 	var disc *discovery.Discovery
-	traverse := n.newTraversal(gossip, underlay, sealing.isRemoved, func() *discovery.Discovery { return disc })
-	sw, err := dataplane.New(dataplane.Config{Underlay: underlay, VTEP: dataPath, Sessions: sealing.engine, Traversal: traverse, Log: n.log})
+	traverse := o.newTraversal(gossip, underlay, sealing.isRemoved, func() *discovery.Discovery { return disc })
+	sw, err := dataplane.New(dataplane.Config{Underlay: underlay, VTEP: dataPath, Sessions: sealing.engine, Traversal: traverse, Log: o.log})
 	if err != nil {
 		return nil, err
 	}
 	traverse.Connect(sw, traverse.relay)
 	sealing.crosses = traverse.Crosses
-	disc, err = n.openDiscovery(n.gossipBind(advertise.Addr()), gossip, vtep, traverse)
+	disc, err = o.openDiscovery(o.gossipBind(advertise.Addr()), gossip, vtep, traverse)
 	if err != nil {
 		sw.Close()
 		return nil, err
 	}
 	drops := new(netstack.Drops)
-	bridge, err := n.openBridge(sw, drops)
+	bridge, err := o.openBridge(sw, drops, keepBridge)
 	if err != nil {
 		sw.Close()
 		return nil, err
 	}
-	sealing.connect(sw, disc, n.cluster.Credentials)
+	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &member{
-		addrs: [2]netip.Addr{advertise.Addr(), dataPath},
-		sw:    sw, disc: disc, sealing: sealing, traverse: traverse, bridge: bridge, drops: drops,
-		networks: newNetworks(n, disc, sw, vtep, drops, func() { sealing.meet(); traverse.update() }),
+		overlay: o, addrs: [2]netip.Addr{advertise.Addr(), dataPath}, sealing: sealing, traverse: traverse, bridge: bridge,
+		networks: newNetworks(o, disc, sw, vtep, drops, func() { sealing.meet(); traverse.update() }),
 	}
-	m.sharing = &imageSharing{
-		log: n.log, images: n.images, networks: m.networks, credentials: n.cluster.Credentials, removed: sealing.isRemoved,
-	}
-	n.images.share(m.sharing)
 	m.start(ctx)
-	m.networks.restore()
+	m.restoreBalancers()
 	return m, nil
 }
 
@@ -98,18 +92,20 @@ func (m *member) start(ctx context.Context) {
 	m.paths = startSubsystem(ctx, "NAT traversal", m.traverse.run)
 	m.sessions = startSubsystem(ctx, "sessions", m.sealing.engine.Run)
 	m.gossip = startSubsystem(ctx, "discovery", m.disc.Run)
-	m.directory = startSubsystem(ctx, "directory", m.networks.follow)
+	m.directory = startSubsystem(ctx, "directory", m.follow)
 	m.gateway = startSubsystem(ctx, "gateway bridge", m.bridge.run)
-	m.images = startSubsystem(ctx, "images for other nodes", m.sharing.run)
 	m.ended = anyEnded(m.dataPath, m.sessions, m.gossip, m.directory, m.gateway)
 }
 
-// stop stops the subsystems and returns their errors. Gossip stops first, so that
+// Ended returns a channel that is closed when an essential subsystem has ended.
+func (m *member) Ended() <-chan struct{} { return m.ended }
+
+// Stop stops the subsystems and returns their errors. Gossip stops first, so that
 // the other nodes stop sending while the data plane still delivers.
-func (m *member) stop() error {
-	err := errors.Join(m.images.stop(dataplaneTimeout), m.gossip.stop(discoveryTimeout))
-	m.networks.close()
-	defer m.networks.forget()
+func (m *member) Stop() error {
+	err := m.gossip.stop(discoveryTimeout)
+	m.close()
+	defer m.forget()
 	return errors.Join(
 		err,
 		m.directory.stop(dataplaneTimeout),
@@ -121,68 +117,74 @@ func (m *member) stop() error {
 	)
 }
 
-// bridgeFile keeps the subnet of the gateway bridge.
-func (n *Node) bridgeFile() string { return filepath.Join(n.stateDir, "bridge.json") }
-
-// takenSubnets returns the subnets that a new local network must not overlap: those of
-// the machine, of the gateway bridge and of the swarm's networks on this node.
-func (n *Node) takenSubnets() []netip.Prefix {
-	used, err := addrpool.MachineRoutes()
-	if err != nil {
-		n.log.Warn("a local network may get a subnet that this machine uses itself", "error", err)
-	}
-	var bridge netip.Prefix
-	if loadJSON(n.bridgeFile(), &bridge) == nil && bridge.IsValid() {
-		used = append(used, bridge)
-	}
-	for _, snap := range n.store.Networks() {
-		for _, s := range snap.Subnets {
-			used = append(used, s.Prefix)
-		}
-	}
-	return used
+// HasCurrentAddrs reports whether the membership uses the node's current addresses. `swarm
+// init --force-new-cluster` changes them while the node runs.
+func (m *member) HasCurrentAddrs() bool {
+	_, advertise, dataPath := m.overlay.Swarm.Addrs()
+	return !dataPath.IsValid() || m.addrs == [2]netip.Addr{advertise.Addr(), dataPath}
 }
 
-func (n *Node) openBridge(sw *dataplane.Switch, drops *netstack.Drops) (*bridge, error) {
-	used, err := addrpool.MachineRoutes()
-	if err != nil {
-		return nil, fmt.Errorf("gateway bridge: %w", err)
-	}
-	used = append(used, n.localNetworks.subnets()...)
-	subnet, err := chooseBridge(n.bridgeFile(), used, n.sandboxes.files.useBridge(n.log))
+// Switch returns the data plane.
+func (m *member) Switch() *dataplane.Switch { return m.sw }
+
+// VTEP returns this node's VTEP address in gossip.
+func (m *member) VTEP() netip.Addr { return m.vtep }
+
+// TLSConfig returns the configuration for both ends of a connection to another node. Each
+// end requires the other's certificate of the swarm.
+func (m *member) TLSConfig() (*tls.Config, error) {
+	c, err := m.overlay.Swarm.Credentials()
 	if err != nil {
 		return nil, err
 	}
-	return newBridge(n.log, sw, n.store, subnet, n.cfg.HostLoopback, drops, &n.sandboxes.sockets)
+	return c.TLS(m.sealing.isRemoved), nil
 }
 
-// gossipDir is the folder for the keys and the last peers of the node's swarm.
-func (n *Node) gossipDir() string { return filepath.Join(n.stateDir, "discovery") }
+// Decisions are the swarm's latest decisions about the networks. A pointer is new for each
+// change, and nil if there is no decision yet.
+type Decisions struct {
+	Keys        []cluster.Key
+	State       *cluster.NodeState
+	Credentials *crypto.Credentials
+	Removed     map[string]time.Time // IDs of removed nodes, with the end of their certificates
+	Services    *[]cluster.ServiceNames
+}
 
-func (n *Node) openDiscovery(bind, advertise, vtep netip.Addr, link discovery.Link) (*discovery.Discovery, error) {
-	if err := os.MkdirAll(n.gossipDir(), 0o700); err != nil {
+// Apply applies the swarm's decisions, except the keys of gossip. Only one goroutine may
+// call it.
+func (m *member) Apply(d Decisions) {
+	if len(d.Keys) > 0 {
+		m.sealing.setKeys(d.Keys)
+	}
+	m.sealing.renewCredentials(d.Credentials)
+	m.sealing.setRemoved(d.Removed)
+	m.disc.Join(m.overlay.Swarm.Remotes())
+	m.traverse.setManagers(m.overlay.Swarm.Remotes())
+	if err := m.publishServices(d.Services); err != nil {
+		m.log.Warn("other nodes may send queries for services without tasks to outside name servers", "error", err)
+	}
+	if d.State != nil {
+		m.setLoadBalancers(d.State.LoadBalancers)
+	}
+}
+
+func (o *Overlay) openDiscovery(bind, advertise, vtep netip.Addr, link discovery.Link) (*discovery.Discovery, error) {
+	if err := os.MkdirAll(o.gossipDir(), 0o700); err != nil {
 		return nil, err
 	}
 	return discovery.New(discovery.Config{
-		Hostname: n.cfg.Hostname, BindAddr: bind, AdvertiseAddr: advertise, Port: DefaultGossipPort,
-		VTEP: vtep, Link: link, StateDir: n.gossipDir(), Store: n.store, Log: n.log,
+		Hostname: o.cfg.Hostname, BindAddr: bind, AdvertiseAddr: advertise, Port: DefaultGossipPort,
+		VTEP: vtep, Link: link, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
 	})
 }
 
 // gossipBind returns the address at which gossip listens: the address of --listen-addr
 // if it is set, otherwise the advertised address, or the machine's own if a router forwards ports.
-func (n *Node) gossipBind(advertise netip.Addr) netip.Addr {
-	if listen := n.cfg.ListenAddr.Addr(); listen.IsValid() {
+func (o *Overlay) gossipBind(advertise netip.Addr) netip.Addr {
+	if listen := o.cfg.ListenAddr.Addr(); listen.IsValid() {
 		return listen
 	}
 	return cluster.BindAddr(advertise)
-}
-
-// hasCurrentAddrs reports whether a member uses the node's current addresses. `swarm
-// init --force-new-cluster` changes them while the node runs.
-func (n *Node) hasCurrentAddrs(m *member) bool {
-	_, advertise, dataPath := n.cluster.Addrs()
-	return !dataPath.IsValid() || m.addrs == [2]netip.Addr{advertise.Addr(), dataPath}
 }
 
 // publishServices tells the other nodes which services the swarm has, if this node
@@ -202,10 +204,14 @@ func (m *member) publishServices(list *[]cluster.ServiceNames) error {
 	return m.disc.PublishServices(out)
 }
 
-func gossipKeys(keys []cluster.Key) []discovery.Key {
-	out := make([]discovery.Key, len(keys))
-	for i, k := range keys {
-		out[i] = discovery.Key(k)
+// SetGossipKeys gives gossip the swarm's keys, and waits until they are on disk.
+func (m *member) SetGossipKeys(keys []cluster.Key) error {
+	if len(keys) == 0 {
+		return nil
 	}
-	return out
+	list := make([]discovery.Key, len(keys))
+	for i, k := range keys {
+		list[i] = discovery.Key(k)
+	}
+	return m.disc.SetKeys(list)
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"os"
 	"sync"
 	"time"
 
@@ -18,28 +17,28 @@ import (
 // the node's membership. It implements cluster.Hooks, cluster.TrustHooks and
 // cluster.ServiceHooks, and never blocks.
 type swarmHooks struct {
-	settled chan struct{} // closed when the first member runs, or when the node stays outside of any swarm
-	changed chan struct{} // has an element if a field below has changed
+	joined  chan struct{} // closed when the first member runs, or when the node stays outside of any swarm
+	changed chan struct{} // has an element if pending has changed
 
 	mu      sync.Mutex
-	keys    []cluster.Key
-	state   *cluster.NodeState // nil: not configured yet, or left
-	left    bool               // the node has left its swarm since the last take
-	orphans []string           // task IDs of attachments that an earlier run has made
-	removed []string           // task IDs of attachments that the swarm took away
+	pending swarmChanges
+}
 
-	credentials *crypto.Credentials     // a new pointer for each change
-	nodes       map[string]time.Time    // removed from the swarm
-	services    *[]cluster.ServiceNames // a new pointer for each change
+// swarmChanges are the swarm's latest decisions, and the events since the last take.
+type swarmChanges struct {
+	Decisions
+	left    bool     // the node has left its swarm
+	orphans []string // task IDs of attachments that an earlier run has made
+	removed []string // task IDs of attachments that the swarm took away
 }
 
 func newSwarmHooks() *swarmHooks {
-	return &swarmHooks{settled: make(chan struct{}), changed: make(chan struct{}, 1)}
+	return &swarmHooks{joined: make(chan struct{}), changed: make(chan struct{}, 1)}
 }
 
-func (h *swarmHooks) update(f func()) {
+func (h *swarmHooks) update(f func(*swarmChanges)) {
 	h.mu.Lock()
-	f()
+	f(&h.pending)
 	h.mu.Unlock()
 	select {
 	case h.changed <- struct{}{}:
@@ -48,66 +47,52 @@ func (h *swarmHooks) update(f func()) {
 }
 
 // Keys implements cluster.Hooks.
-func (h *swarmHooks) Keys(keys []cluster.Key) { h.update(func() { h.keys = keys }) }
+func (h *swarmHooks) Keys(keys []cluster.Key) { h.update(func(c *swarmChanges) { c.Keys = keys }) }
 
 // NodeConfigured implements cluster.Hooks.
 func (h *swarmHooks) NodeConfigured(state cluster.NodeState) {
-	h.update(func() { h.state = &state })
+	h.update(func(c *swarmChanges) { c.State = &state })
 }
 
 // AttachmentAssigned implements cluster.Hooks. Only attachments of an earlier run
 // matter here: AttachNetwork returns the new ones.
 func (h *swarmHooks) AttachmentAssigned(a cluster.Attachment) {
 	if a.Restored {
-		h.update(func() { h.orphans = append(h.orphans, a.TaskID) })
+		h.update(func(c *swarmChanges) { c.orphans = append(c.orphans, a.TaskID) })
 	}
 }
 
 // AttachmentRemoved implements cluster.Hooks.
 func (h *swarmHooks) AttachmentRemoved(taskID string) {
-	h.update(func() { h.removed = append(h.removed, taskID) })
+	h.update(func(c *swarmChanges) { c.removed = append(c.removed, taskID) })
 }
 
 // Left implements cluster.Hooks.
 func (h *swarmHooks) Left() {
-	h.update(func() { h.left, h.state, h.keys, h.credentials, h.nodes, h.services = true, nil, nil, nil, nil, nil })
+	h.update(func(c *swarmChanges) { c.left, c.Decisions = true, Decisions{} })
 }
 
 // CredentialsChanged implements cluster.TrustHooks.
-func (h *swarmHooks) CredentialsChanged(c crypto.Credentials) {
-	h.update(func() { h.credentials = &c })
+func (h *swarmHooks) CredentialsChanged(cred crypto.Credentials) {
+	h.update(func(c *swarmChanges) { c.Credentials = &cred })
 }
 
 // NodesRemoved implements cluster.TrustHooks.
 func (h *swarmHooks) NodesRemoved(nodes map[string]time.Time) {
-	h.update(func() { h.nodes = nodes })
+	h.update(func(c *swarmChanges) { c.Removed = nodes })
 }
 
 // ServicesChanged implements cluster.ServiceHooks.
 func (h *swarmHooks) ServicesChanged(list []cluster.ServiceNames) {
-	h.update(func() { h.services = &list })
+	h.update(func(c *swarmChanges) { c.Services = &list })
 }
 
-// swarmChanges are the swarm's latest decisions.
-type swarmChanges struct {
-	keys             []cluster.Key
-	state            *cluster.NodeState
-	left             bool
-	orphans, removed []string
-	credentials      *crypto.Credentials
-	nodes            map[string]time.Time
-	services         *[]cluster.ServiceNames
-}
-
-// take returns the latest decisions, and resets those that are events.
+// take returns the latest decisions, and resets the events.
 func (h *swarmHooks) take() swarmChanges {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := swarmChanges{
-		keys: h.keys, state: h.state, left: h.left, orphans: h.orphans, removed: h.removed,
-		credentials: h.credentials, nodes: h.nodes, services: h.services,
-	}
-	h.left, h.orphans, h.removed = false, nil, nil
+	c := h.pending
+	h.pending = swarmChanges{Decisions: c.Decisions}
 	return c
 }
 
@@ -119,9 +104,9 @@ func (n *Node) runMembership(ctx context.Context) error {
 	inSwarm := false
 	var orphans []string // received before there was a member
 	for {
-		var ended chan struct{}
+		var ended <-chan struct{}
 		if m := n.current(); m != nil {
-			ended = m.ended
+			ended = m.Ended()
 		}
 		select {
 		case <-ctx.Done():
@@ -131,7 +116,7 @@ func (n *Node) runMembership(ctx context.Context) error {
 		case <-ready:
 			ready, inSwarm = nil, n.cluster.Status() != string(swarm.LocalNodeStateInactive)
 			if !inSwarm { // it has left its last one
-				n.swarm.settle()
+				n.swarm.markJoined()
 			}
 		case <-n.swarm.changed:
 		}
@@ -144,12 +129,12 @@ func (n *Node) runMembership(ctx context.Context) error {
 				n.log.Warn("cannot clean up after leaving the swarm", "error", err)
 			}
 		}
-		if m := n.current(); m != nil && !n.hasCurrentAddrs(m) {
+		if m := n.current(); m != nil && !m.HasCurrentAddrs() {
 			if err := n.endMember(); err != nil {
 				n.log.Warn("cannot stop the data path at the old address", "error", err)
 			}
 		}
-		inSwarm = inSwarm || change.state != nil
+		inSwarm = inSwarm || change.State != nil
 		if inSwarm && n.current() == nil {
 			if err := n.beginMember(ctx); err != nil {
 				return err
@@ -167,7 +152,7 @@ func (n *Node) runMembership(ctx context.Context) error {
 // forgetSwarm removes the state of a swarm that the node has left, including the
 // records of sandboxes that an earlier run left on its networks.
 func (n *Node) forgetSwarm() error {
-	return errors.Join(n.sandboxes.disown(), os.RemoveAll(n.gossipDir()))
+	return errors.Join(n.sandboxes.disown(), n.overlay.ForgetSwarm())
 }
 
 func (n *Node) current() *member {
@@ -191,7 +176,7 @@ func (n *Node) waitMember(want bool) error {
 		n.mu.Lock()
 		m, changed := n.member, n.memberChanged
 		n.mu.Unlock()
-		if want && m != nil && n.hasCurrentAddrs(m) || !want && m == nil {
+		if want && m != nil && m.HasCurrentAddrs() || !want && m == nil {
 			return nil
 		}
 		select {
@@ -203,22 +188,24 @@ func (n *Node) waitMember(want bool) error {
 }
 
 func (n *Node) beginMember(ctx context.Context) error {
-	m, err := n.startMember(ctx)
+	m, err := n.overlay.StartMembership(ctx, n.sandboxes.files.useBridge(n.log))
 	if err != nil {
 		return err
 	}
+	n.sharing = startSubsystem(ctx, "images for other nodes", n.images.Share(m))
 	n.setMember(m)
+	n.proxies.Join(m)
 	n.sandboxes.join(m)
-	n.swarm.settle()
+	n.swarm.markJoined()
 	return nil
 }
 
-// settle lets waitStarted return. Only runMembership calls it, also through beginMember.
-func (h *swarmHooks) settle() {
+// markJoined lets waitStarted return. Only runMembership calls it, also through beginMember.
+func (h *swarmHooks) markJoined() {
 	select {
-	case <-h.settled:
+	case <-h.joined:
 	default:
-		close(h.settled)
+		close(h.joined)
 	}
 }
 
@@ -230,49 +217,33 @@ func (n *Node) endMember() error {
 		return nil
 	}
 	n.sandboxes.leave(n.sandboxd)
-	n.endpoints.closeAll()
-	n.proxies.closeTasks()
+	n.proxies.Leave()
 	n.setMember(nil)
-	return m.stop()
+	return errors.Join(n.sharing.stop(apiTimeout), m.Stop())
 }
 
 // applyChanges applies the swarm's decisions to the member.
 func (n *Node) applyChanges(ctx context.Context, m *member, change swarmChanges) error {
-	if len(change.keys) > 0 {
-		m.sealing.setKeys(change.keys)
-	}
-	m.sealing.renewCredentials(change.credentials)
-	m.sealing.setRemoved(change.nodes)
-	m.disc.Join(n.cluster.Remotes())
-	m.traverse.setManagers(n.cluster.Remotes())
-	if err := m.publishServices(change.services); err != nil {
-		n.log.Warn("other nodes may send queries for services without tasks to outside name servers", "error", err)
-	}
-	if change.state != nil {
-		m.networks.setLoadBalancers(change.state.LoadBalancers)
-	}
+	m.Apply(change.Decisions)
 	for _, taskID := range change.orphans {
 		n.adopt(ctx, taskID)
 	}
 	for _, taskID := range change.removed {
-		if !n.endpoints.lost(taskID) {
+		if !n.proxies.Lost(taskID) {
 			n.sandboxes.lost(taskID, n.sandboxd)
 		}
 	}
-	if len(change.keys) > 0 {
-		return m.disc.SetKeys(gossipKeys(change.keys)) // last: it waits for the disk
-	}
-	return nil
+	return m.SetGossipKeys(change.Keys) // last: it waits for the disk
 }
 
 // adopt releases an address of an earlier run unless a sandbox claims it in time.
 func (n *Node) adopt(ctx context.Context, taskID string) {
 	time.AfterFunc(reconnectTimeout, func() {
 		_, owned := n.sandboxes.owner(taskID)
-		if owned || n.endpoints.owner(taskID) != nil || ctx.Err() != nil {
+		if owned || n.proxies.Owns(taskID) || ctx.Err() != nil {
 			return
 		}
-		if err := n.sandboxes.releaseAddress(taskID); err != nil {
+		if err := n.overlay.ReleaseAddress(taskID); err != nil {
 			n.log.Info("address not released yet", "task", taskID, "error", err)
 		}
 	})

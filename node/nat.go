@@ -23,11 +23,11 @@ import (
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
-// observeTimeout limits the question to the managers whether NAT lies between, and observeAgain the
+// observeTimeout limits the question to the managers whether NAT lies between, and recheckTimeout the
 // same if the last run's answer is likely to hold.
 const (
 	observeTimeout = 3 * time.Second
-	observeAgain   = time.Second
+	recheckTimeout = time.Second
 )
 
 // A natState is what the last run learned about the machine's network.
@@ -38,34 +38,34 @@ type natState struct {
 
 // gossipAddrs returns the addresses that other nodes use for gossip and VXLAN. Behind NAT both
 // are made from the node's ID.
-func (n *Node) gossipAddrs(ctx context.Context, advertise, dataPath netip.Addr) (gossip, vtep netip.Addr) {
-	if n.cluster.IsManager() || n.cluster.ChoseAddr() || !n.behindNAT(ctx, advertise) {
+func (o *Overlay) gossipAddrs(ctx context.Context, advertise, dataPath netip.Addr) (gossip, vtep netip.Addr) {
+	if o.Swarm.IsManager() || o.Swarm.ChoseAddr() || !o.behindNAT(ctx, advertise) {
 		return advertise, dataPath
 	}
-	addr := encap.NodeAddr(n.cluster.NodeID())
-	n.log.Info("NAT lies between this node and the managers: others reach it by relays or directly, as their networks allow")
+	addr := encap.NodeAddr(o.Swarm.NodeID())
+	o.log.Info("NAT lies between this node and the managers: others reach it by relays or directly, as their networks allow")
 	return addr, addr
 }
 
 // behindNAT asks the managers whether this node's connections reach them from its own address. If
 // none answers, the last run's result counts while the machine has the same address. A node with an
 // IPv6 address in a swarm over IPv4 counts as behind NAT, too: others cannot send to its address.
-func (n *Node) behindNAT(ctx context.Context, local netip.Addr) bool {
-	file := filepath.Join(n.gossipDir(), "nat.json")
+func (o *Overlay) behindNAT(ctx context.Context, local netip.Addr) bool {
+	file := filepath.Join(o.gossipDir(), "nat.json")
 	var saved natState
 	if err := loadJSON(file, &saved); err != nil {
-		n.log.Warn("cannot load whether this node is behind NAT", "error", err)
+		o.log.Warn("cannot load whether this node is behind NAT", "error", err)
 	}
 	timeout := observeTimeout
 	if saved.Local == local {
-		timeout = observeAgain
+		timeout = recheckTimeout
 	}
-	cred, err := n.cluster.Credentials()
+	cred, err := o.Swarm.Credentials()
 	if err == nil {
-		if behind, ok := observeAny(ctx, timeout, gossipPorts(n.cluster.Remotes()), cred, local); ok {
-			err := os.MkdirAll(n.gossipDir(), 0o700)
+		if behind, ok := observeAny(ctx, timeout, gossipPorts(o.Swarm.Remotes()), cred, local); ok {
+			err := os.MkdirAll(o.gossipDir(), 0o700)
 			if err = errors.Join(err, saveJSON(file, natState{Local: local, Behind: behind})); err != nil {
-				n.log.Warn("cannot save whether this node is behind NAT", "error", err)
+				o.log.Warn("cannot save whether this node is behind NAT", "error", err)
 			}
 			return behind
 		}
@@ -118,15 +118,15 @@ type traversal struct {
 	managers []netip.AddrPort
 }
 
-func (n *Node) newTraversal(gossip netip.Addr, data netip.AddrPort, removed func(nodeID string) bool, disc func() *discovery.Discovery) *traversal {
-	t := &traversal{store: n.store, self: gossip, data: data, log: n.log}
+func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed func(nodeID string) bool, disc func() *discovery.Discovery) *traversal {
+	t := &traversal{store: o.Store, self: gossip, data: data, log: o.log}
 	t.Traversal = nat.New(nat.Config{
-		Self: gossip, Data: data, NoRelay: n.cfg.NoRelay, Log: n.log,
+		Self: gossip, Data: data, NoRelay: o.cfg.NoRelay, Log: o.log,
 		Gossip: func(from netip.Addr, packet []byte) { disc().ReceiveLink(from, packet) },
 	})
 	t.relay = relay.New(relay.Config{
-		Addr: gossip, Credentials: n.cluster.Credentials, Removed: removed, Receive: t.Receive,
-		Serve: !encap.IsNodeAddr(gossip) && !n.cfg.NoRelay, Log: n.log,
+		Addr: gossip, Credentials: o.Swarm.Credentials, Removed: removed, Receive: t.Receive,
+		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Log: o.log,
 	})
 	return t
 }
@@ -198,13 +198,9 @@ var _ discovery.Link = (*traversal)(nil)
 
 // pathTo describes the path to the node of a VTEP, with its round trip in seconds. Both are empty if
 // no NAT lies between. names are the known host names by address.
-func (n *Node) pathTo(vtep netip.Addr, names map[netip.Addr]string) (text string, roundTrip float64) {
-	m := n.current()
-	if m == nil {
-		return "", 0
-	}
+func (m *member) pathTo(vtep netip.Addr, names map[netip.Addr]string) (text string, roundTrip float64) {
 	path, ok := m.traverse.Path(vtep)
-	why := unreachable(n.store.Networks(), vtep)
+	why := unreachable(m.store.Networks(), vtep)
 	switch {
 	case !ok:
 		return "", 0
@@ -240,8 +236,8 @@ func unreachable(networks []*directory.Snapshot, vtep netip.Addr) string {
 }
 
 // mayManage returns an error if a node cannot be a manager, because the others cannot reach it.
-func (n *Node) mayManage(nodeID string) error {
-	for _, snap := range n.store.Networks() {
+func (o *Overlay) mayManage(nodeID string) error {
+	for _, snap := range o.Store.Networks() {
 		if encap.IsNodeAddr(snap.Identities[nodeID].VTEP) {
 			return fmt.Errorf("node %s is behind NAT, where the other managers cannot reach it: forward TCP 2377, TCP and UDP 7946 and UDP 4789 of its router to it, and start it with --advertise-addr and the router's address", nodeID)
 		}

@@ -66,11 +66,11 @@ type joinedNetwork struct {
 // sameNode reports whether a node has the same key and address.
 func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.VTEP == b.VTEP }
 
-func newNetworks(n *Node, disc *discovery.Discovery, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, meet func()) *networks {
-	publish, all := n.publishAddrs()
+func newNetworks(o *Overlay, disc *discovery.Discovery, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, meet func()) *networks {
+	publish, all := o.publishAddrs()
 	return &networks{
-		log: n.log, store: n.store, disc: disc, local: n.localNetworks, sw: sw, vtep: vtep, hostname: n.cfg.Hostname, meet: meet,
-		publish: publish, publishAll: all, drops: drops, sockets: &n.sandboxes.sockets, file: filepath.Join(n.gossipDir(), "networks.json"),
+		log: o.log, store: o.Store, disc: disc, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, meet: meet,
+		publish: publish, publishAll: all, drops: drops, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
 		joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -128,12 +128,24 @@ func (n *networks) releaseLocked(id string) {
 
 // releaseFor ends a sandbox's use of a network. On a local network it also frees the
 // sandbox's address.
-func (n *networks) releaseFor(in *networkInterface, sandboxID string) {
-	if isLocalNetwork(in.NetworkID) {
-		n.local.release(in.NetworkID, sandboxID)
+func (n *networks) releaseFor(id, sandboxID string) {
+	if isLocalNetwork(id) {
+		n.local.release(id, sandboxID)
 		return
 	}
-	n.release(in.NetworkID)
+	n.release(id)
+}
+
+// Restore is like Acquire for a sandbox that survived a restart of the node. On a local
+// network it also takes the sandbox's addresses. The caller must call ReleaseFor once.
+func (n *networks) Restore(att cluster.Attachment, sandboxID string) error {
+	if isLocalNetwork(att.Network.ID) {
+		if _, err := n.local.restore(att.Network.ID, sandboxID, att.Addrs); err != nil {
+			return err
+		}
+	}
+	_, err := n.acquire(att.Network)
+	return err
 }
 
 // addEndpoint announces an endpoint or its new state. Other nodes learn of it if they
@@ -207,9 +219,9 @@ func (n *networks) setLoadBalancers(list []cluster.LoadBalancer) {
 	}
 }
 
-// restore starts the load balancers of the last run, so that the node can work
+// restoreBalancers starts the load balancers of the last run, so that the node can work
 // before a manager answers.
-func (n *networks) restore() {
+func (n *networks) restoreBalancers() {
 	var saved []ownBalancer
 	if err := loadJSON(n.file, &saved); err != nil {
 		n.log.Warn("cannot load the addresses of this node's load balancers: services wait for a manager", "error", err)

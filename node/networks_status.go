@@ -13,6 +13,25 @@ import (
 	"github.com/ovnd/ovnd/netstack"
 )
 
+// AddStatus adds the node's addresses, networks, peers and packets to its status.
+func (m *member) AddStatus(st *types.Status, manager bool) {
+	m.overlay.addAddresses(&st.Addresses, manager)
+	stats := m.sw.Stats()
+	st.Drops = stats.Total.Drops
+	st.Ledger = ledger(stats.Total)
+	addStackDrops(st, m.drops)
+	sessions := m.sealing.engine.Stats()
+	st.Sealing = m.sealing.status(sessions)
+	m.addNetworks(st, stats)
+	m.addPeers(st, stats, sessions)
+	m.addPorts(st, stats)
+	m.addServices(st, stats)
+	addPublished(st, m.ingress())
+}
+
+// GossipName returns this node's name in gossip.
+func (m *member) GossipName() string { return m.disc.Name() }
+
 // addPublished adds the published ports that in serves to the status. in may be nil.
 func addPublished(st *types.Status, in *netstack.Ingress) {
 	if in == nil {
@@ -57,12 +76,12 @@ func addStackDrops(st *types.Status, drops *netstack.Drops) {
 	st.Ledger.Delivered -= sum - outside
 }
 
-func (n *Node) addNetworks(st *types.Status, stats dataplane.Stats) {
+func (m *member) addNetworks(st *types.Status, stats dataplane.Stats) {
 	drops := make(map[string]map[string]uint64)
 	for _, s := range stats.Networks {
 		drops[s.ID] = s.Ledger.Drops
 	}
-	for _, snap := range n.store.Networks() {
+	for _, snap := range m.store.Networks() {
 		state := types.NetworkState{
 			ID: snap.ID, Name: snap.Name, VNI: uint32(snap.VNI), MTU: snap.MTU,
 			Encrypted: snap.Encrypted,
@@ -72,7 +91,7 @@ func (n *Node) addNetworks(st *types.Status, stats dataplane.Stats) {
 			state.Subnets = append(state.Subnets, sub.Prefix)
 		}
 		for _, ep := range snap.Endpoints.All() {
-			if ep.VTEP == n.vtep() && ep.Kind == directory.Task {
+			if ep.VTEP == m.vtep && ep.Kind == directory.Task {
 				state.LocalEndpoints++
 			}
 		}
@@ -80,7 +99,7 @@ func (n *Node) addNetworks(st *types.Status, stats dataplane.Stats) {
 	}
 }
 
-func (n *Node) addPeers(st *types.Status, stats dataplane.Stats, sealing *sealing, sessions crypto.Stats) {
+func (m *member) addPeers(st *types.Status, stats dataplane.Stats, sessions crypto.Stats) {
 	peers := make(map[netip.Addr]*types.PeerState)
 	find := func(addr netip.Addr) *types.PeerState {
 		if peers[addr] == nil {
@@ -88,10 +107,10 @@ func (n *Node) addPeers(st *types.Status, stats dataplane.Stats, sealing *sealin
 		}
 		return peers[addr]
 	}
-	hostnames := n.hostnames()
-	for _, snap := range n.store.Networks() {
+	hostnames := m.hostnames()
+	for _, snap := range m.store.Networks() {
 		for addr, name := range snap.Peers {
-			if addr != n.vtep() {
+			if addr != m.vtep {
 				p := find(addr)
 				p.Name, p.Hostname = name, hostnames[addr]
 				p.Networks = append(p.Networks, snap.Name)
@@ -104,13 +123,11 @@ func (n *Node) addPeers(st *types.Status, stats dataplane.Stats, sealing *sealin
 		}
 	}
 	for _, s := range stats.Peers {
-		find(s.VTEP).Traffic = types.Traffic{
-			RxPackets: s.In.Packets, RxBytes: s.In.Bytes, TxPackets: s.Out.Packets, TxBytes: s.Out.Bytes,
-		}
+		find(s.VTEP).Traffic = trafficOf(s.In, s.Out)
 	}
-	n.addSessions(find, sealing, sessions)
+	m.sealing.addSessions(find, sessions)
 	for addr, p := range peers {
-		p.Path, p.RoundTrip = n.pathTo(addr, hostnames)
+		p.Path, p.RoundTrip = m.pathTo(addr, hostnames)
 	}
 	for _, addr := range slices.SortedFunc(maps.Keys(peers), netip.Addr.Compare) {
 		p := peers[addr]
@@ -119,15 +136,13 @@ func (n *Node) addPeers(st *types.Status, stats dataplane.Stats, sealing *sealin
 	}
 }
 
-func (n *Node) addPorts(st *types.Status, stats dataplane.Stats) {
+func (m *member) addPorts(st *types.Status, stats dataplane.Stats) {
 	for _, p := range stats.Ports {
 		port := types.PortState{
 			Name: p.Name, NetworkID: p.NetworkID, EndpointID: p.EndpointID, Addresses: p.Addrs,
-			Traffic: types.Traffic{
-				RxPackets: p.In.Packets, RxBytes: p.In.Bytes, TxPackets: p.Out.Packets, TxBytes: p.Out.Bytes,
-			},
+			Traffic: trafficOf(p.In, p.Out),
 		}
-		if snap := n.store.Load(p.NetworkID); snap != nil {
+		if snap := m.store.Load(p.NetworkID); snap != nil {
 			port.Network = snap.Name
 			if ep, ok := snap.Lookup(p.Addrs[0]); ok {
 				port.MacAddress = ep.MAC.String()
@@ -138,4 +153,15 @@ func (n *Node) addPorts(st *types.Status, stats dataplane.Stats) {
 	slices.SortStableFunc(st.Ports, func(a, b types.PortState) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Network, b.Network))
 	})
+}
+
+func (o *Overlay) addAddresses(a *types.Addresses, manager bool) {
+	listen, advertise, dataPath := o.Swarm.Addrs()
+	a.Advertise = advertise.Addr()
+	a.Gossip = netip.AddrPortFrom(o.gossipBind(advertise.Addr()), DefaultGossipPort)
+	a.DataPath = netip.AddrPortFrom(dataPath, o.Swarm.DataPathPort())
+	a.DNS = o.cfg.DNSAddr
+	if manager {
+		a.Control = listen
+	}
 }

@@ -24,8 +24,6 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -33,37 +31,31 @@ import (
 const (
 	apiTimeout     = 5 * time.Second
 	clusterTimeout = 20 * time.Second
+	sandboxTimeout = 12 * time.Second // processes get ten seconds from SIGTERM to SIGKILL
 )
 
 // A Node is one member of a swarm, or a node that waits to become one.
 type Node struct {
-	cfg      Config
-	log      *slog.Logger
-	paths    Paths
-	stateDir string // of this run: below paths.StateDir for an ephemeral node
-	started  time.Time
-	// installation is the same for all runs over one state folder.
-	installation string
-	userFolders  userFolders // private folders of all nodes of this user
+	cfg     Config
+	log     *slog.Logger
+	paths   Paths
+	started time.Time
 
-	store     *directory.Store
+	folders   *Folders
+	overlay   *Overlay
 	cluster   *cluster.Cluster
 	tun       types.TUNState
 	sandboxes *sandboxes
 	tasks     *taskRunner
-	endpoints *nodeEndpoints
 	proxies   *proxies
 	images    *images
 	cgroup    *cgroup.Group
-	// localNetworks are networks of this node alone, unknown to the swarm.
-	localNetworks *localNetworks
-	stored        *storedContainers
-	sandboxd      *sandbox.Server // the sandboxes' socket
+	stored    *storedContainers
+	sandboxd  *sandbox.Server // the sandboxes' socket
 
-	names      *resolver.Server
-	resolvConf *resolver.HostConf
-	events     *api.EventLog
-	swarm      *swarmHooks
+	events  *api.EventLog
+	swarm   *swarmHooks
+	sharing *subsystem // serves images to other nodes; only runMembership uses it
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
@@ -85,9 +77,8 @@ func New(cfg Config) (*Node, error) {
 		cfg.Log = slog.Default()
 	}
 	return &Node{
-		cfg: cfg, log: cfg.Log, paths: paths, stateDir: cfg.runDir(paths),
-		store: directory.NewStore(), events: api.NewEventLog(),
-		stopping: make(chan struct{}), swarm: newSwarmHooks(), userFolders: openUserFolders(),
+		cfg: cfg, log: cfg.Log, paths: paths, events: api.NewEventLog(),
+		stopping: make(chan struct{}), swarm: newSwarmHooks(),
 		memberless: make(chan struct{}), memberChanged: make(chan struct{}),
 	}, nil
 }
@@ -100,34 +91,12 @@ func (n *Node) Down() { n.stopOnce.Do(func() { close(n.stopping) }) }
 // socket; a node that has left its swarm stays outside. Run may be called only once.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.started = time.Now()
-	last := n.paths.OtherMachine()
-	folders, err := openFolders(n.paths)
+	folders, err := OpenFolders(&n.cfg, n.paths)
 	if err != nil {
 		return err
 	}
-	defer folders.close()
-	if last != "" {
-		n.log.Warn("this node ran on another machine before: if that one uses the same home folder, give each machine its own state folder with --state-dir", "machine", last)
-	}
-	// An ephemeral node that was killed has left its state behind.
-	if err := n.removeEphemeral(); err != nil {
-		return err
-	}
-	if n.cfg.Ephemeral {
-		defer n.removeEphemeral() //nolint:errcheck // the next start tries again
-	}
-	if n.installation, err = installationID(filepath.Join(n.paths.StateDir, "id")); err != nil {
-		return err
-	}
-	if n.cfg.ImageDir != "" {
-		if err := ownImageDir(n.imageDir()); err != nil {
-			return err
-		}
-	}
-	n.protectFolders()
-	if err := n.loadIdentity(); err != nil {
-		return err
-	}
+	defer folders.Close()
+	n.folders = folders
 	if err := n.build(); err != nil {
 		return err
 	}
@@ -144,66 +113,58 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	pool := n.cfg.DefaultAddrPool
-	if n.cfg.JoinAddr == "" && !cluster.HasState(clusterDir(n.stateDir)) {
-		pool = n.newSwarmPool(pool)
+	if n.cfg.JoinAddr == "" && !cluster.HasState(n.folders.ClusterDir()) {
+		pool = n.overlay.newSwarmPool(pool)
 	}
 	version, _, _ := Build()
 	n.cluster, err = cluster.New(cluster.Config{
-		StateDir: clusterDir(n.stateDir), ControlSocket: n.paths.SwarmSocket,
+		StateDir: n.folders.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface,
 		DataPathAddr:       n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
-		Tasks: n.tasks, MayManage: n.mayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
+		Tasks: n.tasks, MayManage: n.overlay.mayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
 		CheckTask: n.tasks.checkNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
 	})
 	if err != nil {
 		return err
 	}
-	n.sandboxes.swarm = n.cluster
+	n.overlay.Swarm = n.cluster
+	n.sandboxes.hasTask = n.cluster.HasTask
 	n.sandboxd, err = sandbox.NewServer(n.paths.SandboxSocket, n.sandboxes, n.log)
 	return err
 }
 
 // buildSandboxes creates the parts that run sandboxes and connect them.
 func (n *Node) buildSandboxes() (err error) {
-	files := recordFiles{dir: filepath.Join(n.stateDir, "sandboxes")}
+	files := recordFiles{dir: filepath.Join(n.folders.RunDir, "sandboxes")}
 	if err := os.MkdirAll(files.logDir(), 0o700); err != nil {
 		return fmt.Errorf("state folder: %w", err)
 	}
-	n.resolvConf = resolver.NewHostConf(resolvConfPath, n.log)
-	n.resolvConf.Original = sandbox.OriginalResolv
-	n.names = resolver.New(resolver.Config{
-		Store: n.store, Upstreams: n.resolvConf.Upstreams, Search: n.resolvConf.Search,
-		Hosts: resolver.NewHostsFile("/etc/hosts", n.log), Log: n.log,
-	})
+	if n.overlay, err = openOverlay(&n.cfg, n.folders.RunDir, n.events); err != nil {
+		return err
+	}
 	n.sandboxes = &sandboxes{
-		log: n.log, events: n.events, socket: n.paths.SandboxSocket, files: files,
-		resolver: n.names, hostConf: n.resolvConf, store: n.store, byID: make(map[string]*sandboxState),
-		withoutTUN: !n.tun.Sandboxes,
+		log: n.log, overlay: n.overlay, events: n.events, socket: n.paths.SandboxSocket, files: files,
+		byID: make(map[string]*sandboxState), withoutTUN: !n.tun.Sandboxes,
 	}
-	n.localNetworks, err = openLocalNetworks(n.log, n.store, n.events, filepath.Join(n.stateDir, "localnetworks.json"), n.takenSubnets)
-	if err != nil {
+	if n.proxies, err = newProxies(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
 		return err
 	}
-	n.endpoints = newNodeEndpoints(n.log, n.sandboxes, n.cfg.Hostname)
-	if n.proxies, err = newProxies(n.log, n.sandboxes, n.endpoints, n.stateDir); err != nil {
-		return err
-	}
-	if n.images, err = openImages(n.stateDir, n.imageDir(), &n.cfg); err != nil {
+	n.proxies.TaskHosts = n.sandboxes.taskHosts
+	if n.images, err = openImages(&n.cfg, n.folders); err != nil {
 		return err
 	}
 	n.images.UnpackEarly()
-	n.images.api = sharedSocketFolder(n.paths.APISocket)
 	n.cgroup = cgroup.Find("/proc/self")
 	n.tasks = &taskRunner{
 		log: n.log, images: n.images, cgroup: n.cgroup, sandboxes: n.sandboxes, proxies: n.proxies, hostname: n.cfg.Hostname,
-		private: func() []string { return n.userFolders.private(n.paths) }, tun: n.tun, services: n.cfg.Services,
+		private: n.folders.Private, tun: n.tun, services: n.cfg.Services,
 		starting: make(chan struct{}, maxStarting()),
 	}
-	n.stored, err = openStored(n.log, filepath.Join(n.stateDir, "stored"), n.sandboxes, n.tasks, n.images, n.localNetworks)
+	n.stored, err = openStored(n.log, filepath.Join(n.folders.RunDir, "stored"), n.sandboxes, n.tasks, n.images, n.overlay.Local)
 	if err != nil {
 		return err
 	}

@@ -42,21 +42,21 @@ type nodeEndpoint struct {
 // nodeEndpoints holds the endpoints of this node itself. They are closed when the
 // node leaves its swarm or when nobody uses them.
 type nodeEndpoints struct {
-	log       *slog.Logger
-	sandboxes *sandboxes // for the swarm that the node is in
-	hostname  string
+	log      *slog.Logger
+	overlay  *Overlay
+	hostname string
 
 	opening sync.Mutex // held while a shared endpoint is opened, so that there is one per network
 
 	mu     sync.Mutex
-	epoch  int // incremented by closeAll
+	member *member // nil: in no swarm
 	all    map[*nodeEndpoint]bool
 	shared map[string]*nodeEndpoint // by network ID
 }
 
-func newNodeEndpoints(log *slog.Logger, s *sandboxes, hostname string) *nodeEndpoints {
+func newNodeEndpoints(log *slog.Logger, o *Overlay, hostname string) *nodeEndpoints {
 	return &nodeEndpoints{
-		log: log, sandboxes: s, hostname: hostname,
+		log: log, overlay: o, hostname: hostname,
 		all: make(map[*nodeEndpoint]bool), shared: make(map[string]*nodeEndpoint),
 	}
 }
@@ -70,31 +70,28 @@ type endpointConfig struct {
 
 // open attaches the node to a network with a new endpoint.
 func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndpoint, error) {
-	m, err := e.sandboxes.inSwarm()
+	m, err := e.membership()
 	if err != nil {
 		return nil, err
 	}
-	e.mu.Lock()
-	epoch := e.epoch
-	e.mu.Unlock()
 	containerID := randomID()
-	att, err := e.sandboxes.swarm.AttachNetwork(ctx, containerID, cfg.network, nil)
+	att, err := e.overlay.Swarm.AttachNetwork(ctx, containerID, cfg.network, nil)
 	if err != nil {
 		return nil, err
 	}
 	ep := &nodeEndpoint{member: m, att: att, name: cfg.name, id: randomID(), gone: make(chan struct{})}
 	if err := e.start(ep, containerID, cfg.target); err != nil {
-		return nil, errors.Join(err, e.sandboxes.releaseAddress(att.TaskID))
+		return nil, errors.Join(err, e.overlay.ReleaseAddress(att.TaskID))
 	}
 	e.mu.Lock()
-	current := e.epoch == epoch
+	current := e.member == m
 	if current {
 		e.all[ep] = true
 	}
 	e.mu.Unlock()
 	if !current {
 		e.stop(ep)
-		return nil, errLeftSwarm
+		return nil, ErrLeftSwarm
 	}
 	return ep, nil
 }
@@ -102,24 +99,24 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 // start creates the endpoint's network stack and announces the endpoint.
 func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target portTarget) error {
 	m, net := ep.member, ep.att.Network
-	snap, err := m.networks.acquire(net)
+	snap, err := m.acquire(net)
 	if err != nil {
 		return err
 	}
-	ep.stackHost, err = startHost(e.log, m.sw, hostConfig{
-		networkID: net.ID, endpointID: ep.id, name: ep.name, addr: ep.att.Addrs[0], mtu: snap.MTU, drops: m.drops, sockets: &e.sandboxes.sockets, target: target,
+	ep.stackHost, err = m.startHost(hostConfig{
+		networkID: net.ID, endpointID: ep.id, name: ep.name, addr: ep.att.Addrs[0], mtu: snap.MTU, target: target,
 	})
 	if err == nil {
-		err = m.disc.AddEndpoint(net.ID, directory.Endpoint{
+		err = m.addEndpoint(net.ID, directory.Endpoint{
 			ID: ep.id, Name: ep.name, SandboxID: containerID, Addr: ep.Addr(), MAC: encap.EndpointMAC(ep.Addr()),
-			VTEP: m.networks.vtep, Kind: directory.Task, TaskAliases: []string{containerID[:12]},
+			VTEP: m.VTEP(), Kind: directory.Task, TaskAliases: []string{containerID[:12]},
 		})
 		if err != nil {
 			err = errors.Join(err, ep.Close())
 		}
 	}
 	if err != nil {
-		m.networks.release(net.ID)
+		m.release(net.ID)
 		return fmt.Errorf("network %s: %w", net.Name, err)
 	}
 	return nil
@@ -129,14 +126,14 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target portT
 func (e *nodeEndpoints) stop(ep *nodeEndpoint) {
 	close(ep.gone)
 	m, net := ep.member, ep.att.Network
-	if err := m.disc.RemoveEndpoint(net.ID, ep.id); err != nil {
+	if err := m.removeEndpoint(net.ID, ep.id); err != nil {
 		e.log.Warn("cannot withdraw an endpoint", "endpoint", ep.name, "network", net.Name, "error", err)
 	}
 	if err := ep.Close(); err != nil {
 		e.log.Warn("cannot close an endpoint", "endpoint", ep.name, "network", net.Name, "error", err)
 	}
-	m.networks.release(net.ID)
-	if err := e.sandboxes.releaseAddress(ep.att.TaskID); err != nil {
+	m.release(net.ID)
+	if err := e.overlay.ReleaseAddress(ep.att.TaskID); err != nil {
 		e.log.Info("address not released yet", "endpoint", ep.name, "network", net.Name, "error", err)
 	}
 }
@@ -144,7 +141,7 @@ func (e *nodeEndpoints) stop(ep *nodeEndpoint) {
 // close closes an endpoint. Closing it again does nothing.
 func (e *nodeEndpoints) close(ep *nodeEndpoint) {
 	e.mu.Lock()
-	open := e.forget(ep)
+	open := e.forgetLocked(ep)
 	e.mu.Unlock()
 	if open {
 		e.stop(ep)
@@ -160,7 +157,7 @@ func (e *nodeEndpoints) closeIdle(ep *nodeEndpoint) {
 	case ep.Dialed() > 0:
 		ep.idle.Reset(endpointIdleTimeout)
 	default:
-		open = e.forget(ep)
+		open = e.forgetLocked(ep)
 	}
 	e.mu.Unlock()
 	if open {
@@ -168,9 +165,9 @@ func (e *nodeEndpoints) closeIdle(ep *nodeEndpoint) {
 	}
 }
 
-// forget removes an endpoint before it is stopped, so that use does not return it again.
-// It reports whether the endpoint was open. The caller holds e.mu.
-func (e *nodeEndpoints) forget(ep *nodeEndpoint) bool {
+// forgetLocked removes an endpoint before it is stopped, so that use does not return it again.
+// It reports whether the endpoint was open.
+func (e *nodeEndpoints) forgetLocked(ep *nodeEndpoint) bool {
 	open := e.all[ep]
 	delete(e.all, ep)
 	if e.shared[ep.att.Network.ID] == ep {
@@ -182,11 +179,28 @@ func (e *nodeEndpoints) forget(ep *nodeEndpoint) bool {
 	return open
 }
 
-// closeAll closes all endpoints, including those that are being opened. Call it
-// once sandboxes.leave has returned, so that no other can be opened.
-func (e *nodeEndpoints) closeAll() {
+// join allows endpoints on the networks of a swarm.
+func (e *nodeEndpoints) join(m *member) {
 	e.mu.Lock()
-	e.epoch++
+	defer e.mu.Unlock()
+	e.member = m
+}
+
+// membership returns the swarm that the node is in.
+func (e *nodeEndpoints) membership() (*member, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.member == nil {
+		return nil, ErrNoSwarm
+	}
+	return e.member, nil
+}
+
+// leave closes all endpoints, including those that are being opened. No other can be
+// opened until the next join.
+func (e *nodeEndpoints) leave() {
+	e.mu.Lock()
+	e.member = nil
 	all := make([]*nodeEndpoint, 0, len(e.all))
 	for ep := range e.all {
 		all = append(all, ep)
@@ -195,18 +209,6 @@ func (e *nodeEndpoints) closeAll() {
 	for _, ep := range all {
 		e.close(ep)
 	}
-}
-
-// lost closes the endpoint that had this attachment, because the swarm may give
-// the address to another one now. It reports whether there was such an endpoint.
-func (e *nodeEndpoints) lost(taskID string) bool {
-	ep := e.owner(taskID)
-	if ep == nil {
-		return false
-	}
-	e.log.Warn("closing an endpoint of this node: the swarm took its address away", "endpoint", ep.name, "network", ep.att.Network.Name)
-	e.close(ep)
-	return true
 }
 
 // owner returns the endpoint that has this attachment, or nil.
@@ -241,7 +243,7 @@ func (e *nodeEndpoints) share(ctx context.Context, network string) (ep *nodeEndp
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.all[ep] {
-		return nil, nil, errLeftSwarm
+		return nil, nil, ErrLeftSwarm
 	}
 	ep.refs++
 	e.shared[ep.att.Network.ID] = ep
@@ -281,7 +283,7 @@ func (e *nodeEndpoints) releaser(ep *nodeEndpoint) func() {
 // onlyNetwork returns the swarm's only attachable network, for calls that name
 // none.
 func (e *nodeEndpoints) onlyNetwork(ctx context.Context) (string, error) {
-	swarm := e.sandboxes.swarm
+	swarm := e.overlay.Swarm
 	list, err := swarm.GetNetworks(ctx)
 	if err != nil {
 		return "", cerrdefs.ErrInvalidArgument.WithMessage("which network? Name it with --network")

@@ -31,7 +31,7 @@ func TestIdleTimerTooLate(t *testing.T) {
 		t.Error("closed an endpoint in use")
 	}
 	release := e.releaser(ep)
-	e.forget(ep)
+	e.forgetLocked(ep)
 	release()
 	e.closeIdle(ep) // would use the timer, which is gone
 }

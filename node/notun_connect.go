@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -23,8 +22,6 @@ const listenWarnDelay = 10 * time.Second
 const taskUserPrefix = "task-"
 
 func taskUser(st *sandboxState) string { return taskUserPrefix + st.Spec.ID[:12] }
-
-var errNotConnected = errors.New("the task is not on its networks")
 
 // prepareWithoutTUN gives a task without TUN its ports and its environment.
 func (t *taskRunner) prepareWithoutTUN(st *sandboxState) error {
@@ -62,9 +59,9 @@ func (s *sandboxes) connectWithoutTUNLocked(st *sandboxState, a sandbox.Attachme
 		return errors.New("a task without TUN has sent devices")
 	}
 	for _, in := range st.interfaces {
-		h, err := startHost(s.log, s.member.sw, hostConfig{
+		h, err := s.member.startHost(hostConfig{
 			networkID: in.NetworkID, endpointID: in.EndpointID, name: st.Spec.Name,
-			addr: in.Addrs[0], mtu: in.MTU, drops: s.member.drops, sockets: &s.sockets, target: st.Task.localTarget, refused: s.warnNotListening(st),
+			addr: in.Addrs[0], mtu: in.MTU, target: st.Task.localTarget, refused: s.warnNotListening(st),
 		})
 		if err != nil {
 			return fmt.Errorf("interface %s: %w", in.Name, err)
@@ -94,9 +91,9 @@ func (s *sandboxes) warnNotListening(st *sandboxState) func(port uint16) {
 	}
 }
 
-// taskDialer returns a dialer for the networks of the task without TUN that has
+// taskHosts returns the endpoints of the task without TUN that has
 // this proxy user name, or nil.
-func (s *sandboxes) taskDialer(user string) proxy.Dialer {
+func (s *sandboxes) taskHosts(user string) HostsFunc {
 	id, ok := strings.CutPrefix(user, taskUserPrefix)
 	if !ok || id == "" {
 		return nil
@@ -105,7 +102,7 @@ func (s *sandboxes) taskDialer(user string) proxy.Dialer {
 	defer s.mu.Unlock()
 	for _, st := range s.byID {
 		if st.Spec.Bare && strings.HasPrefix(st.Spec.ID, id) && !st.ended() {
-			return &overlayDialer{s: s, hosts: func(context.Context) ([]dialHost, error) { return s.dialHosts(st) }}
+			return func(context.Context) ([]dialHost, error) { return s.dialHosts(st) }
 		}
 	}
 	return nil
@@ -116,7 +113,7 @@ func (s *sandboxes) dialHosts(st *sandboxState) ([]dialHost, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !st.connected() {
-		return nil, errNotConnected
+		return nil, ErrNotConnected
 	}
 	var list []dialHost
 	for _, in := range st.attachments() {

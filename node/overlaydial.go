@@ -32,11 +32,13 @@ const (
 // from the machine itself, under the rules of the gateway bridge. It implements
 // proxy.Dialer.
 type overlayDialer struct {
-	s *sandboxes
-	// hosts returns the endpoints to connect from, one per network, in the order of
-	// name lookups. An endpoint stays open as long as it has connections.
-	hosts func(ctx context.Context) ([]dialHost, error)
+	endpoints *nodeEndpoints
+	hosts     HostsFunc
 }
+
+// A HostsFunc returns the endpoints to connect from, one per network, in the order of name
+// lookups. An endpoint stays open as long as it has connections.
+type HostsFunc func(ctx context.Context) ([]dialHost, error)
 
 // A dialHost is an endpoint to connect from.
 type dialHost struct {
@@ -96,7 +98,7 @@ func (c *dialRequest) String() string { return net.JoinHostPort(c.name, strconv.
 // must not leave in clear text.
 func (c *dialRequest) dialAddr(ctx context.Context, ip netip.Addr) (net.Conn, error) {
 	for _, h := range c.hosts {
-		snap := c.d.s.store.Load(h.networkID)
+		snap := c.d.endpoints.overlay.Store.Load(h.networkID)
 		if snap == nil {
 			return nil, fmt.Errorf("%s: the proxy is joining or leaving a network: try again", c)
 		}
@@ -163,7 +165,7 @@ func (c *dialRequest) lookup() (addrs []netip.Addr, at dialHost, known bool) {
 	for i, h := range c.hosts {
 		ids[i] = h.networkID
 	}
-	addrs, id, known := c.d.s.resolver.Lookup(resolver.Scope{Networks: ids}, c.name)
+	addrs, id, known := c.d.endpoints.overlay.Names.Lookup(resolver.Scope{Networks: ids}, c.name)
 	if i := slices.Index(ids, id); i >= 0 {
 		at = c.hosts[i]
 	}
@@ -174,7 +176,7 @@ func (c *dialRequest) lookup() (addrs []netip.Addr, at dialHost, known bool) {
 // names.
 func (c *dialRequest) young() bool {
 	return slices.ContainsFunc(c.hosts, func(h dialHost) bool {
-		snap := c.d.s.store.Load(h.networkID)
+		snap := c.d.endpoints.overlay.Store.Load(h.networkID)
 		return snap != nil && snap.Young()
 	})
 }
@@ -189,7 +191,7 @@ func (c *dialRequest) lookupOutside(ctx context.Context) ([]netip.Addr, error) {
 	if c.internal() {
 		return nil, c.unknown(false)
 	}
-	if slices.ContainsFunc(c.hosts, func(h dialHost) bool { return c.d.s.store.Load(h.networkID) == nil }) {
+	if slices.ContainsFunc(c.hosts, func(h dialHost) bool { return c.d.endpoints.overlay.Store.Load(h.networkID) == nil }) {
 		return nil, fmt.Errorf("%s: the proxy is joining or leaving a network: try again", c) // it may know the name
 	}
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", c.name)
@@ -230,7 +232,7 @@ func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial fun
 // dialOutside connects from the machine to an address that sandboxes may reach,
 // too.
 func (c *dialRequest) dialOutside(ctx context.Context, addrs []netip.Addr) (net.Conn, error) {
-	m, err := c.d.s.inSwarm()
+	m, err := c.d.endpoints.membership()
 	if err != nil {
 		return nil, err
 	}
@@ -242,14 +244,14 @@ func (c *dialRequest) dialOutside(ctx context.Context, addrs []netip.Addr) (net.
 		protocol = encap.ProtocolUDP
 	}
 	permitted := slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
-		_, ok := m.bridge.Permits(protocol, netip.AddrPortFrom(a.Unmap(), c.port))
+		_, ok := m.Permits(protocol, netip.AddrPortFrom(a.Unmap(), c.port))
 		return !ok
 	})
 	if len(permitted) == 0 {
 		return nil, fmt.Errorf("%s: %w: it is neither an address of %s nor one outside that the proxy may reach", c, proxy.ErrForbidden, c.networks())
 	}
 	return c.dialEach(ctx, permitted, func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
-		target, _ := m.bridge.Permits(protocol, to) // it was permitted
+		target, _ := m.Permits(protocol, to) // it was permitted
 		return new(net.Dialer).DialContext(ctx, network, target.String())
 	})
 }

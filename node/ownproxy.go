@@ -83,15 +83,14 @@ func (p *proxies) attachOwn(ctx context.Context, hosts *sharedHosts) {
 	}
 }
 
-// openProxy opens the proxy of `up --proxy`, if there is one. The returned function
+// OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
 // serves it until ctx ends.
-func (n *Node) openProxy() (serve func(ctx context.Context), err error) {
-	if n.cfg.ProxyAddr == "" {
+func (p *proxies) OpenOwn(addr string, networks []string) (serve func(ctx context.Context), err error) {
+	if addr == "" {
 		return func(context.Context) {}, nil
 	}
-	p := n.proxies
-	hosts := p.shared(n.cfg.ProxyNetworks)
-	s, err := p.serveProxy(hosts, n.cfg.ProxyAddr, false)
+	hosts := p.shared(networks)
+	s, err := p.serveProxy(hosts, addr, false)
 	if err != nil {
 		return nil, fmt.Errorf("--proxy: %w", err)
 	}

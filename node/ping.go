@@ -17,8 +17,6 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/encap"
@@ -48,36 +46,36 @@ func pingSizes(mtu int) []int {
 	return sizes
 }
 
-// Ping implements api.CounterBackend.
-func (n *Node) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
-	m := n.current()
-	if m == nil {
-		return types.PingResponse{}, errNoSwarm
+// Ping measures the paths to the endpoints that have a name or address.
+func (p *proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
+	m, err := p.endpoints.membership()
+	if err != nil {
+		return types.PingResponse{}, err
 	}
-	from, host, release, err := n.pingSource(ctx, m, req)
+	from, host, release, err := p.pingSource(ctx, m, req)
 	if err != nil {
 		return types.PingResponse{}, err
 	}
 	defer release()
-	addrs, err := n.resolvePing(ctx, host, req.Name)
+	addrs, err := p.resolvePing(ctx, host, req.Name)
 	if err != nil {
 		return types.PingResponse{}, err
 	}
-	snap := n.store.Load(host.networkID)
+	snap := p.endpoints.overlay.Store.Load(host.networkID)
 	if snap == nil {
-		return types.PingResponse{}, errLeftSwarm
+		return types.PingResponse{}, ErrLeftSwarm
 	}
 	out := types.PingResponse{Network: snap.Name, MTU: snap.MTU, From: from.Addr(), Endpoints: []types.PingEndpoint{}}
 	endpoints := pinged(snap, addrs, &out)
 	out.Endpoints = make([]types.PingEndpoint, len(endpoints))
-	p := pinger{n: n, m: m, from: from, snap: snap, hostnames: n.hostnames(), sessions: m.sealing.engine.Stats().Peers}
+	paths := pinger{m: m, from: from, snap: snap, hostnames: m.hostnames()}
 	var work sync.WaitGroup
 	turns := make(chan struct{}, pingAtOnce)
 	for i, ep := range endpoints {
 		work.Go(func() {
 			turns <- struct{}{}
 			defer func() { <-turns }()
-			out.Endpoints[i] = p.measure(ctx, ep)
+			out.Endpoints[i] = paths.measure(ctx, ep)
 		})
 	}
 	work.Wait()
@@ -92,24 +90,24 @@ type pingSource interface {
 
 // pingSource returns the address to ping from: the node's load balancer if the node is
 // on the network, or else an endpoint that the node attaches for this purpose.
-func (n *Node) pingSource(ctx context.Context, m *member, req types.PingRequest) (from pingSource, host dialHost, release func(), err error) {
+func (p *proxies) pingSource(ctx context.Context, m *member, req types.PingRequest) (from pingSource, host dialHost, release func(), err error) {
 	id := req.Network
 	if id == "" {
-		id = n.networkOf(req.Name)
+		id = p.networkOf(req.Name)
 	}
-	for _, snap := range n.store.Networks() {
-		if b := m.networks.balancerOf(snap.ID); b != nil && refersTo(id, snap.ID, snap.Name) {
+	for _, snap := range p.endpoints.overlay.Store.Networks() {
+		if b := m.balancerOf(snap.ID); b != nil && refersTo(id, snap.ID, snap.Name) {
 			return b, dialHost{networkID: snap.ID, network: snap.Name}, func() {}, nil
 		}
 	}
-	if own, found := n.localNetworks.find(id); found {
+	if own, found := p.endpoints.overlay.Local.find(id); found {
 		id = own.Name // for the error
 	}
-	names, err := n.proxies.orOnly(ctx, slices.DeleteFunc([]string{id}, func(s string) bool { return s == "" }))
+	names, err := p.orOnly(ctx, slices.DeleteFunc([]string{id}, func(s string) bool { return s == "" }))
 	if err != nil {
 		return nil, host, nil, err
 	}
-	hosts, err := n.proxies.attached(ctx, names)
+	hosts, err := p.attached(ctx, names)
 	if err != nil {
 		return nil, host, nil, err
 	}
@@ -123,19 +121,19 @@ func (n *Node) pingSource(ctx context.Context, m *member, req types.PingRequest)
 
 // networkOf returns the ID of a network of this node that has this name or address, or
 // "".
-func (n *Node) networkOf(name string) string {
+func (p *proxies) networkOf(name string) string {
 	if addr, err := netip.ParseAddr(name); err == nil {
-		for _, snap := range n.store.Networks() {
+		for _, snap := range p.endpoints.overlay.Store.Networks() {
 			if snap.ID != bridgeID && snap.Contains(addr) {
 				return snap.ID
 			}
 		}
 		return ""
 	}
-	if _, id, _ := n.names.Lookup(resolver.Scope{All: true}, name); id != "" {
+	if _, id, _ := p.endpoints.overlay.Names.Lookup(resolver.Scope{All: true}, name); id != "" {
 		return id
 	}
-	for _, snap := range n.store.Networks() {
+	for _, snap := range p.endpoints.overlay.Store.Networks() {
 		if !snap.Ingress && taskNamed(snap, name) != nil {
 			return snap.ID
 		}
@@ -155,15 +153,15 @@ func taskNamed(snap *directory.Snapshot, name string) *directory.Endpoint {
 
 // resolvePing returns the addresses of a name. On a network that was just joined it waits
 // until the names are known.
-func (n *Node) resolvePing(ctx context.Context, host dialHost, name string) ([]netip.Addr, error) {
+func (p *proxies) resolvePing(ctx context.Context, host dialHost, name string) ([]netip.Addr, error) {
 	if addr, err := netip.ParseAddr(name); err == nil {
 		return []netip.Addr{addr.Unmap()}, nil
 	}
-	c := dialRequest{d: &overlayDialer{s: n.sandboxes}, hosts: []dialHost{host}, name: name}
+	c := dialRequest{d: &overlayDialer{endpoints: p.endpoints}, hosts: []dialHost{host}, name: name}
 	for {
 		young := c.young()
 		addrs, _, known := c.lookup()
-		if snap := n.store.Load(host.networkID); snap != nil && len(addrs) == 0 {
+		if snap := p.endpoints.overlay.Store.Load(host.networkID); snap != nil && len(addrs) == 0 {
 			if ep := taskNamed(snap, name); ep != nil {
 				return []netip.Addr{ep.Addr}, nil
 			}
@@ -208,20 +206,18 @@ func pinged(snap *directory.Snapshot, addrs []netip.Addr, out *types.PingRespons
 
 // A pinger measures the paths to the endpoints of one network.
 type pinger struct {
-	n         *Node
 	m         *member
 	from      pingSource
 	snap      *directory.Snapshot
 	hostnames map[netip.Addr]string
-	sessions  []crypto.PeerStats
 }
 
 func (p *pinger) measure(ctx context.Context, ep *directory.Endpoint) types.PingEndpoint {
 	out := types.PingEndpoint{
-		Name: ep.Name, Address: ep.Addr, IP: ep.VTEP, Node: p.hostnames[ep.VTEP], Local: ep.VTEP == p.m.networks.vtep,
+		Name: ep.Name, Address: ep.Addr, IP: ep.VTEP, Node: p.hostnames[ep.VTEP], Local: ep.VTEP == p.m.VTEP(),
 	}
 	if !out.Local && ep.VTEP.IsValid() {
-		out.Path, out.NodeRoundTrip = p.n.pathTo(ep.VTEP, p.hostnames)
+		out.Path, out.NodeRoundTrip = p.m.pathTo(ep.VTEP, p.hostnames)
 		if out.Path == "" {
 			to := netip.AddrPortFrom(ep.VTEP, DefaultGossipPort)
 			out.NodeRoundTrip = min(handshake(ctx, to), handshake(ctx, to)).Seconds() // the first one may wake an idle machine
@@ -279,13 +275,7 @@ func (p *pinger) session(ep *directory.Endpoint) string {
 	if !p.snap.Encrypted {
 		return ""
 	}
-	policy := dataplane.PolicyOf(p.snap.Cipher)
-	i := slices.IndexFunc(p.sessions, func(s crypto.PeerStats) bool { return s.Node == ep.Owner && s.Policy == policy })
-	state := crypto.PeerStats{Node: ep.Owner, Policy: policy}
-	if i >= 0 {
-		state = p.sessions[i]
-	}
-	s := p.m.sealing.sessionOf(state)
+	s := p.m.Session(p.snap, ep.Owner)
 	return cmp.Or(s.Cipher, "none: "+s.Reason)
 }
 

@@ -47,10 +47,12 @@ const (
 // its user's programs outside of sandboxes. It implements api.ProxyBackend.
 type proxies struct {
 	log       *slog.Logger
-	sandboxes *sandboxes
 	endpoints *nodeEndpoints
 	file      string // of savedProxy
 	savedProxy
+	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
+	// Set it before the first connection.
+	TaskHosts func(user string) HostsFunc
 
 	mu       sync.Mutex
 	sessions map[*proxySession]bool
@@ -65,13 +67,40 @@ type savedProxy struct {
 }
 
 // newProxies loads the secret of the last run, so that passwords stay valid.
-func newProxies(log *slog.Logger, s *sandboxes, endpoints *nodeEndpoints, stateDir string) (*proxies, error) {
-	p := &proxies{log: log, sandboxes: s, endpoints: endpoints, file: filepath.Join(stateDir, "proxy.json"), sessions: make(map[*proxySession]bool)}
+func newProxies(cfg *Config, o *Overlay, stateDir string) (*proxies, error) {
+	p := &proxies{
+		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname),
+		file: filepath.Join(stateDir, "proxy.json"), sessions: make(map[*proxySession]bool),
+	}
 	if err := loadJSON(p.file, &p.savedProxy); err != nil || p.Secret == "" {
 		p.savedProxy = savedProxy{Secret: randomID()}
 		return p, saveJSON(p.file, p.savedProxy)
 	}
 	return p, nil
+}
+
+// Join allows connections to the networks of a swarm.
+func (p *proxies) Join(m *member) { p.endpoints.join(m) }
+
+// Leave closes the node's endpoints and the proxy for tasks, which must have ended.
+func (p *proxies) Leave() {
+	p.endpoints.leave()
+	p.closeTasks()
+}
+
+// Owns reports whether an endpoint of the node has this attachment.
+func (p *proxies) Owns(taskID string) bool { return p.endpoints.owner(taskID) != nil }
+
+// Lost closes the endpoint that had this attachment, because the swarm may give the address
+// to another one now. It reports whether there was such an endpoint.
+func (p *proxies) Lost(taskID string) bool {
+	ep := p.endpoints.owner(taskID)
+	if ep == nil {
+		return false
+	}
+	p.log.Warn("closing an endpoint of this node: the swarm took its address away", "endpoint", ep.name, "network", ep.att.Network.Name)
+	p.endpoints.close(ep)
+	return true
 }
 
 // tasksAt returns the address of the proxy for tasks without TUN. The first call
@@ -134,7 +163,10 @@ func (p *proxies) authenticate(own proxy.Dialer) func(user, password string) pro
 		if user == proxyUser {
 			return own
 		}
-		return p.sandboxes.taskDialer(user)
+		if hosts := p.TaskHosts(user); hosts != nil {
+			return &overlayDialer{endpoints: p.endpoints, hosts: hosts}
+		}
+		return nil
 	}
 }
 
@@ -181,8 +213,8 @@ func (s *proxySession) Done() <-chan struct{} { return s.gone }
 
 // Err implements api.ProxySession.
 func (s *proxySession) Err() error {
-	if s.server != nil && closed(s.server.done) && s.server.err != nil {
-		return s.server.err
+	if s.server != nil && s.server.Err() != nil {
+		return s.server.Err()
 	}
 	return errors.New("the node left its swarm, or the swarm took the address away")
 }
@@ -234,7 +266,7 @@ func (p *proxies) serveProxy(hosts *sharedHosts, listen string, anybody bool) (*
 	if err != nil {
 		return nil, err
 	}
-	dialer := &overlayDialer{s: p.sandboxes, hosts: hosts.list}
+	dialer := &overlayDialer{endpoints: p.endpoints, hosts: hosts.list}
 	server := proxy.New(proxy.Config{Authenticate: p.authenticate(dialer), Own: dialer, Anybody: anybody, Log: p.log})
 	s := &proxySession{
 		p: p, active: server.Active, release: hosts.close, networks: hosts.names,
@@ -244,7 +276,7 @@ func (p *proxies) serveProxy(hosts *sharedHosts, listen string, anybody bool) (*
 		s.env = p.proxyEnv(at.AddrPort(), proxyUser)
 	}
 	s.server = startSubsystem(context.Background(), "proxy at "+s.state.Listen, func(ctx context.Context) error { return server.Serve(ctx, ln) })
-	s.gone = s.server.done
+	s.gone = s.server.Done()
 	return p.add(s), nil
 }
 
@@ -265,7 +297,7 @@ func (p *proxies) OpenForward(ctx context.Context, req types.ForwardRequest) (ty
 		hosts.close()
 		return types.ProxySession{}, nil, err
 	}
-	dialer := &overlayDialer{s: p.sandboxes, hosts: hosts.list}
+	dialer := &overlayDialer{endpoints: p.endpoints, hosts: hosts.list}
 	notices := make(chan string, maxNotices)
 	f := &proxy.Forward{
 		Dial:    func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", req.Target) },
@@ -282,7 +314,7 @@ func (p *proxies) OpenForward(ctx context.Context, req types.ForwardRequest) (ty
 		state: types.ProxyState{Kind: "forward", Listen: ln.Addr().String(), Target: req.Target, Networks: hosts.names()},
 	}
 	s.server = startSubsystem(context.Background(), "forward at "+s.state.Listen, func(ctx context.Context) error { return f.Serve(ctx, ln) })
-	s.gone = s.server.done
+	s.gone = s.server.Done()
 	p.add(s)
 	return s.answer(), s, nil
 }
@@ -325,7 +357,7 @@ func (p *proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (type
 // Connect implements api.ProxyBackend.
 func (p *proxies) Connect(ctx context.Context, req types.ConnectRequest) (api.ProxyStream, error) {
 	hosts := p.shared(req.Networks)
-	dialer := &overlayDialer{s: p.sandboxes, hosts: hosts.list}
+	dialer := &overlayDialer{endpoints: p.endpoints, hosts: hosts.list}
 	far, err := dialer.DialContext(ctx, "tcp", req.Target)
 	if err != nil {
 		hosts.close()

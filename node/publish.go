@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"time"
@@ -17,12 +18,12 @@ const ingressTimeout = 10 * time.Second
 
 // publishAddrs returns the machine's addresses at which this node serves published
 // ports, its own first. With all it serves them at every other address, too.
-func (n *Node) publishAddrs() (addrs []netip.Addr, all bool) {
-	if len(n.cfg.PublishAddrs) > 0 {
-		return n.cfg.PublishAddrs, false
+func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
+	if len(o.cfg.PublishAddrs) > 0 {
+		return o.cfg.PublishAddrs, false
 	}
-	_, advertise, _ := n.cluster.Addrs()
-	own := n.gossipBind(advertise.Addr())
+	_, advertise, _ := o.Swarm.Addrs()
+	own := o.gossipBind(advertise.Addr())
 	addrs = []netip.Addr{own}
 	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
 		if loopback != own && !own.IsUnspecified() {
@@ -30,23 +31,6 @@ func (n *Node) publishAddrs() (addrs []netip.Addr, all bool) {
 		}
 	}
 	return addrs, !own.IsLoopback()
-}
-
-// checkPorts returns an error if this node cannot publish the ports.
-func (n *Node) checkPorts(ports []directory.Port) error {
-	m := n.current()
-	if m == nil {
-		return nil
-	}
-	in := m.networks.ingress()
-	if in == nil {
-		return nil
-	}
-	release, err := in.Reserve(ports)
-	if err == nil {
-		release()
-	}
-	return err
 }
 
 // waitIngress returns the server of published ports, once the swarm has given
@@ -66,21 +50,76 @@ func (n *networks) waitIngress(ctx context.Context) (*netstack.Ingress, error) {
 	}
 }
 
-// A taskAddr is an address of a task on one of its networks.
-type taskAddr struct {
-	networkID string
-	addr      netip.Addr
+// CheckPorts returns an error if this node cannot publish the ports in ingress mode.
+func (m *member) CheckPorts(ports []directory.Port) error {
+	in := m.ingress()
+	if in == nil {
+		return nil
+	}
+	release, err := in.Reserve(ports)
+	if err == nil {
+		release()
+	}
+	return err
 }
 
-// dialTask connects a client outside to a task.
-func (m *member) dialTask(ctx context.Context, network string, client netip.AddrPort, to taskAddr, port uint16) (net.Conn, error) {
-	target := netip.AddrPortFrom(to.addr, port)
-	if to.networkID == bridgeID {
-		return m.bridge.DialFrom(ctx, network, client, target)
+// ReservePorts binds ports in ingress mode until release is called.
+func (m *member) ReservePorts(ctx context.Context, ports []directory.Port) (release func(), err error) {
+	ingress, err := m.waitIngress(ctx)
+	if err != nil {
+		return nil, err
 	}
-	b := m.networks.balancerOf(to.networkID)
+	return ingress.Reserve(ports)
+}
+
+// PublishAddr returns the first address at which this node serves published ports.
+func (m *member) PublishAddr() netip.Addr {
+	if len(m.publish) == 0 {
+		return netip.Addr{}
+	}
+	return m.publish[0]
+}
+
+// A Forward is a port of the machine that leads to one task.
+type Forward struct {
+	*netstack.PortForward
+	serving *subsystem
+}
+
+// A DialFunc connects a client outside to a task.
+type DialFunc = func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
+
+// Forward serves a port at an address of the machine. If the address is unspecified or zero,
+// it uses those of all published ports.
+func (m *member) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	addrs, all := m.publish, m.publishAll
+	if at.IsValid() && !at.IsUnspecified() {
+		addrs, all = []netip.Addr{at}, false
+	}
+	f, err := netstack.NewPortForward(netstack.PortForwardConfig{
+		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
+		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.hostPorts, DialFrom: dial,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &Forward{f, startSubsystem(context.Background(), fmt.Sprintf("port %d", f.Number()), f.Run)}, nil
+}
+
+// Close closes the port and its connections.
+func (f *Forward) Close() error { return f.serving.stop(stackTimeout) }
+
+// ErrNotConnected reports that a task has no interface for a connection.
+var ErrNotConnected = errors.New("the task is not on its networks")
+
+// DialTask connects a client outside to a task's address on a network.
+func (m *member) DialTask(ctx context.Context, network string, client netip.AddrPort, networkID string, to netip.AddrPort) (net.Conn, error) {
+	if networkID == bridgeID {
+		return m.bridge.DialFrom(ctx, network, client, to)
+	}
+	b := m.balancerOf(networkID)
 	if b == nil {
-		return nil, errNotConnected
+		return nil, ErrNotConnected
 	}
-	return b.DialContext(ctx, network, target)
+	return b.DialContext(ctx, network, to)
 }

@@ -121,9 +121,7 @@ func (s *savedRecord) record() (record, error) {
 // the subfolder logs.
 type recordFiles struct{ dir string }
 
-const recordSuffix = ".json"
-
-func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+recordSuffix) }
+func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+jsonSuffix) }
 
 func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
@@ -180,7 +178,7 @@ func readRecord(path string) (record, error) {
 	if err := loadJSON(path, &saved); err != nil {
 		return record{}, err
 	}
-	if id := saved.Spec.ID; id+recordSuffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
+	if id := saved.Spec.ID; id+jsonSuffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
 		return record{}, errors.New("the ID in the file differs from its name")
 	}
 	return saved.record()

@@ -18,30 +18,30 @@ func overlapsAny(p netip.Prefix, list []netip.Prefix) bool {
 }
 
 // newSwarmPool returns the address pool of a new swarm if the user named none.
-func (n *Node) newSwarmPool(given []netip.Prefix) []netip.Prefix {
+func (o *Overlay) newSwarmPool(given []netip.Prefix) []netip.Prefix {
 	if len(given) > 0 {
 		return given
 	}
 	used, err := addrpool.MachineRoutes()
 	if err != nil {
-		n.log.Warn("cannot read this machine's routes: subnets of new networks may overlap with them", "error", err)
+		o.log.Warn("cannot read this machine's routes: subnets of new networks may overlap with them", "error", err)
 		return nil
 	}
 	pool, ok := addrpool.Choose(used)
 	switch {
 	case !ok:
-		n.log.Warn("the machine uses all address pools itself: subnets of new networks overlap with its routes: choose a pool with --default-addr-pool")
+		o.log.Warn("the machine uses all address pools itself: subnets of new networks overlap with its routes: choose a pool with --default-addr-pool")
 		return nil
 	case pool == addrpool.Default:
 		return nil
 	}
-	n.log.Info("new networks use another address pool, because this machine uses Docker's default pool itself", "pool", pool)
+	o.log.Info("new networks use another address pool, because this machine uses Docker's default pool itself", "pool", pool)
 	return []netip.Prefix{pool}
 }
 
-// overlays knows which addresses belong only to overlay networks. It is safe for
+// overlayAddrs knows which addresses belong only to overlay networks. It is safe for
 // concurrent use.
-type overlays struct {
+type overlayAddrs struct {
 	store *directory.Store
 
 	mu     sync.Mutex
@@ -51,7 +51,7 @@ type overlays struct {
 
 // contains reports whether a belongs to an overlay network and not also to a network of
 // the machine. Traffic to such an address must not leave through the machine.
-func (o *overlays) contains(a netip.Addr) bool {
+func (o *overlayAddrs) contains(a netip.Addr) bool {
 	for _, snap := range o.store.Networks() {
 		if snap.Contains(a) && !o.machineReaches(a, snap) {
 			return true
@@ -62,7 +62,7 @@ func (o *overlays) contains(a netip.Addr) bool {
 
 // machineReaches reports whether the machine has a route to a other than a route to the
 // overlay network itself, for example through a sidecar's device.
-func (o *overlays) machineReaches(a netip.Addr, snap *directory.Snapshot) bool {
+func (o *overlayAddrs) machineReaches(a netip.Addr, snap *directory.Snapshot) bool {
 	o.mu.Lock()
 	if time.Since(o.read) > routesTTL {
 		if routes, err := addrpool.MachineRoutes(); err == nil {

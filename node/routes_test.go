@@ -52,7 +52,7 @@ func TestMachineReaches(t *testing.T) {
 		{"an office", prefixes("10.0.0.0/24", "10.0.0.51/32"), true},
 		{"the device of a sidecar", prefixes("10.0.0.0/24", "10.0.0.7/32"), false},
 	} {
-		o := &overlays{routes: tc.routes}
+		o := &overlayAddrs{routes: tc.routes}
 		o.read = o.read.AddDate(3000, 0, 0) // cached
 		if got := o.machineReaches(addr, snap); got != tc.want {
 			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)

@@ -21,7 +21,7 @@ type subsystems struct {
 func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	fresh := !cluster.HasState(clusterDir(n.stateDir))
+	fresh := !cluster.HasState(n.folders.ClusterDir())
 	if fresh {
 		if err := n.forgetSwarm(); err != nil {
 			return err
@@ -49,10 +49,10 @@ func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 // first, or if a subsystem ends, whose error stop returns.
 func (n *Node) waitStarted(ctx context.Context, s *subsystems) bool {
 	select {
-	case <-n.swarm.settled:
+	case <-n.swarm.joined:
 		return true
-	case <-s.swarm.done:
-	case <-s.membership.done:
+	case <-s.swarm.Done():
+	case <-s.membership.Done():
 	case <-n.stopping:
 	case <-ctx.Done():
 	}
@@ -101,7 +101,7 @@ func (s *subsystems) running() []*subsystem {
 // undoJoin leaves a swarm that the node has joined but whose networks it cannot serve,
 // so that the next start joins again.
 func (n *Node) undoJoin(swarm *subsystem) {
-	if closed(swarm.done) {
+	if closed(swarm.Done()) {
 		return // never joined
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
@@ -126,7 +126,7 @@ func (n *Node) stop(s *subsystems) error {
 		}
 		errs = append(errs, socket.stop(apiTimeout))
 	}
-	errs = append(errs, s.membership.stop(sandboxTimeout+discoveryTimeout+dataplaneTimeout))
+	errs = append(errs, s.membership.stop(sandboxTimeout+StopTimeout))
 	if n.cfg.Ephemeral {
 		n.undoJoin(s.swarm)
 	}

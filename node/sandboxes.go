@@ -13,13 +13,11 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
-	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -31,23 +29,7 @@ const (
 	// once a second.
 	reconnectTimeout = 15 * time.Second
 	aliveTimeout     = time.Minute
-	// detachTimeout bounds one request to release an address.
-	detachTimeout = 5 * time.Second
 )
-
-// errLeftSwarm reports that a sandbox ended while it was being created.
-var errLeftSwarm = errors.New("the node left its swarm meanwhile")
-
-var errNoSwarm = cerrdefs.ErrUnavailable.WithMessage(`this node is not part of a swarm: "ovnd swarm init" or "ovnd swarm join" first`)
-
-// An attacher allocates and releases addresses of the swarm's networks.
-type attacher interface {
-	AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (cluster.Attachment, error)
-	DetachNetwork(ctx context.Context, taskID string) error
-	GetNetworks(ctx context.Context) ([]network.Inspect, error)
-	IsManager() bool
-	HasTask(id string) bool
-}
 
 // An attachment is a sandbox's endpoint on a network of the swarm.
 type attachment struct {
@@ -84,15 +66,12 @@ type sandboxState struct {
 // sandboxes holds the sandboxes of this node, from the allocation of their
 // addresses until these are released. It implements sandbox.Handler.
 type sandboxes struct {
-	log      *slog.Logger
-	swarm    attacher
-	events   *api.EventLog
-	files    recordFiles
-	socket   string // of the sandbox server
-	resolver *resolver.Server
-	hostConf *resolver.HostConf
-	store    *directory.Store
-	sockets  localSockets
+	log     *slog.Logger
+	overlay *Overlay
+	hasTask func(id string) bool // reports whether the swarm has assigned a task to this node
+	events  *api.EventLog
+	files   recordFiles
+	socket  string // of the sandbox server
 	// withoutTUN is set if sandboxes get veth pairs.
 	withoutTUN bool
 	// restoreTask is called, with mu held, for each task that an earlier run of
@@ -173,16 +152,9 @@ func (s *sandboxes) restoreLocked(rec record) {
 func (s *sandboxes) acquireNetworksLocked(st *sandboxState) error {
 	list := st.attachments()
 	for i, in := range list {
-		var err error
-		if isLocalNetwork(in.NetworkID) {
-			_, err = s.member.networks.local.restore(in.NetworkID, st.Spec.ID, in.Addrs)
-		}
-		if err == nil {
-			_, err = s.member.networks.acquire(in.attachment.Network)
-		}
-		if err != nil {
+		if err := s.member.Restore(in.attachment.Attachment, st.Spec.ID); err != nil {
 			for _, acquired := range list[:i] {
-				s.member.networks.releaseFor(acquired, st.Spec.ID)
+				s.member.releaseFor(acquired.NetworkID, st.Spec.ID)
 			}
 			return err
 		}
@@ -249,7 +221,7 @@ func (s *sandboxes) inSwarm() (*member, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.member == nil {
-		return nil, errNoSwarm
+		return nil, ErrNoSwarm
 	}
 	return s.member, nil
 }
@@ -259,7 +231,7 @@ func (s *sandboxes) reserve(id string, rec record) (*sandboxState, *member, erro
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.member == nil {
-		return nil, nil, errNoSwarm
+		return nil, nil, ErrNoSwarm
 	}
 	if s.byID[id] != nil {
 		return nil, nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("sandbox %s exists already", id))
@@ -285,12 +257,12 @@ func (s *sandboxes) attachNetwork(ctx context.Context, m *member, st *sandboxSta
 	if want.IP.IsValid() {
 		addrs = []string{want.IP.String()}
 	}
-	att, err := s.swarm.AttachNetwork(ctx, st.Spec.ID, want.Target, addrs)
+	att, err := s.overlay.Swarm.AttachNetwork(ctx, st.Spec.ID, want.Target, addrs)
 	if err != nil {
 		return err
 	}
 	if err := s.addInterface(m, st, attachment{Attachment: att, Aliases: want.Aliases}); err != nil {
-		return errors.Join(err, s.releaseAddress(att.TaskID))
+		return errors.Join(err, s.overlay.ReleaseAddress(att.TaskID))
 	}
 	return nil
 }
@@ -331,7 +303,7 @@ func (s *sandboxes) end(id string, condition func(*sandboxState) bool) bool {
 	s.disconnectLocked(st)
 	if m := s.member; m != nil {
 		for _, in := range st.attachments() {
-			m.networks.releaseFor(in, st.Spec.ID)
+			m.releaseFor(in.NetworkID, st.Spec.ID)
 		}
 	}
 	if st.task != nil {
@@ -342,7 +314,7 @@ func (s *sandboxes) end(id string, condition func(*sandboxState) bool) bool {
 	s.mu.Unlock()
 	s.announce(st, events.ActionDie, nil)
 	for _, in := range st.attachments() {
-		if err := s.releaseAddress(in.attachment.TaskID); err != nil {
+		if err := s.overlay.ReleaseAddress(in.attachment.TaskID); err != nil {
 			s.log.Info("address not released yet", "sandbox", st.Spec.Name, "network", in.NetworkName, "error", err)
 		}
 	}
@@ -357,12 +329,6 @@ func (st *sandboxState) stopDeadline() {
 		st.deadline.Stop()
 		st.deadline = nil
 	}
-}
-
-func (s *sandboxes) releaseAddress(taskID string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
-	defer cancel()
-	return s.swarm.DetachNetwork(ctx, taskID)
 }
 
 // leave removes all sandboxes, because the data plane is about to stop. No sandbox can

@@ -52,7 +52,7 @@ func (s *sandboxes) startResolverLocked(st *sandboxState, socks *sandbox.Resolve
 		s.log.Warn("cannot close the resolver's sockets", "sandbox", st.Spec.Name, "error", err)
 	}
 	st.names = startSubsystem(context.Background(), "resolver of "+st.Spec.Name, func(ctx context.Context) error {
-		return s.resolver.Serve(ctx, scope, udp, tcp)
+		return s.overlay.Names.Serve(ctx, scope, udp, tcp)
 	})
 	return nil
 }
@@ -74,13 +74,10 @@ func (s *sandboxes) renewResolverLocked(st *sandboxState) error {
 // host, and those of the task's service, which take precedence.
 func (s *sandboxes) resolvConf(st *sandboxState) resolver.Conf {
 	if st.Task == nil {
-		return s.hostConf.Conf()
+		return s.overlay.HostConf.Conf()
 	}
-	return withDNSOf(&st.Task.Task, s.hostConf.Conf())
+	return withDNSOf(&st.Task.Task, s.overlay.HostConf.Conf())
 }
-
-// resolvConfPath is the machine's file.
-const resolvConfPath = "/etc/resolv.conf"
 
 // machineNames returns the resolv.conf of a task that has no resolver of the node,
 // because it uses the machine's network or none: the machine's file at path, changed by

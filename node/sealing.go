@@ -56,13 +56,13 @@ type savedEpoch struct {
 
 // newSealing generates the node's keys for this run. Sessions begin after connect,
 // when the engine runs.
-func (n *Node) newSealing() (*sealing, error) {
+func (o *Overlay) newSealing() (*sealing, error) {
 	keys, err := crypto.NewKeys()
 	if err != nil {
 		return nil, fmt.Errorf("encrypted networks: %w", err)
 	}
 	s := &sealing{
-		log: n.log, store: n.store, file: filepath.Join(n.gossipDir(), "sealing.json"), keys: keys,
+		log: o.log, store: o.Store, file: filepath.Join(o.gossipDir(), "sealing.json"), keys: keys,
 		signed: make(map[string]crypto.Revocation), removed: make(map[string]bool), warned: make(map[string]bool),
 		crosses: func(netip.Addr) bool { return false },
 	}
@@ -70,7 +70,7 @@ func (n *Node) newSealing() (*sealing, error) {
 		Identity: s.identity.Load,
 		Send:     func(to netip.Addr, b []byte) { s.sw.SendControl(to, b) },
 		Changed:  func(string) { s.sw.SessionsChanged() },
-		Log:      n.log,
+		Log:      o.log,
 	})
 	return s, err
 }

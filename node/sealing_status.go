@@ -97,15 +97,15 @@ func (s *sealing) reason(p crypto.PeerStats) string {
 }
 
 // addSessions adds to each peer its node ID and its sessions.
-func (n *Node) addSessions(find func(netip.Addr) *types.PeerState, s *sealing, stats crypto.Stats) {
+func (s *sealing) addSessions(find func(netip.Addr) *types.PeerState, stats crypto.Stats) {
 	nodes := make(map[string]netip.Addr)
-	for _, snap := range n.store.Networks() {
+	for _, snap := range s.store.Networks() {
 		for id, identity := range snap.Identities {
 			nodes[id] = identity.VTEP
 		}
-		for _, s := range dockerSessions(snap) {
-			if p := find(s.IP); !slices.Contains(p.Sessions, s) {
-				p.Sessions = append(p.Sessions, s)
+		for _, docker := range dockerSessions(snap) {
+			if p := find(docker.IP); !slices.Contains(p.Sessions, docker) {
+				p.Sessions = append(p.Sessions, docker)
 			}
 		}
 	}
@@ -148,12 +148,7 @@ func (s *sealing) network(snap *directory.Snapshot, stats dataplane.Stats) *type
 	}
 	peers := s.engine.Stats().Peers
 	for _, id := range slices.Sorted(maps.Keys(snap.Identities)) {
-		i := slices.IndexFunc(peers, func(p crypto.PeerStats) bool { return p.Node == id && p.Policy == policy })
-		state := crypto.PeerStats{Node: id, Policy: policy} // no session was needed yet
-		if i >= 0 {
-			state = peers[i]
-		}
-		out.Sessions = append(out.Sessions, s.sessionOf(state))
+		out.Sessions = append(out.Sessions, s.sessionWith(peers, id, policy))
 	}
 	out.Sessions = append(out.Sessions, dockerSessions(snap)...)
 	for _, n := range stats.Networks {
@@ -162,4 +157,28 @@ func (s *sealing) network(snap *directory.Snapshot, stats dataplane.Stats) *type
 		}
 	}
 	return out
+}
+
+// NetworkSealing describes the state of an encrypted network on this node. It returns nil
+// for any other network.
+func (m *member) NetworkSealing(id string) *types.NetworkSealing {
+	snap := m.store.Load(id)
+	if snap == nil || !snap.Encrypted {
+		return nil
+	}
+	return m.sealing.network(snap, m.sw.Stats())
+}
+
+// Session describes the session with a node on an encrypted network.
+func (m *member) Session(snap *directory.Snapshot, nodeID string) types.Session {
+	return m.sealing.sessionWith(m.sealing.engine.Stats().Peers, nodeID, dataplane.PolicyOf(snap.Cipher))
+}
+
+// sessionWith describes the session with a node, which need not be among peers.
+func (s *sealing) sessionWith(peers []crypto.PeerStats, nodeID string, policy crypto.Policy) types.Session {
+	i := slices.IndexFunc(peers, func(p crypto.PeerStats) bool { return p.Node == nodeID && p.Policy == policy })
+	if i < 0 {
+		return s.sessionOf(crypto.PeerStats{Node: nodeID, Policy: policy}) // no session was needed yet
+	}
+	return s.sessionOf(peers[i])
 }

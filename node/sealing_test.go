@@ -24,7 +24,7 @@ import (
 // testSealing returns the sealing of a member whose subsystems are not running.
 func testSealing(t *testing.T, dir string, cred crypto.Credentials) *sealing {
 	t.Helper()
-	n := &Node{log: slog.New(slog.DiscardHandler), stateDir: dir, store: directory.NewStore()}
+	n := &Overlay{log: slog.New(slog.DiscardHandler), stateDir: dir, Store: directory.NewStore()}
 	if err := os.MkdirAll(n.gossipDir(), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func testSealing(t *testing.T, dir string, cred crypto.Credentials) *sealing {
 	}
 	t.Cleanup(sw.Close)
 	disc, err := discovery.New(discovery.Config{
-		Hostname: "test", AdvertiseAddr: loopback, Port: freePort(t), StateDir: n.gossipDir(), Store: n.store, Log: n.log,
+		Hostname: "test", AdvertiseAddr: loopback, Port: freePort(t), StateDir: n.gossipDir(), Store: n.Store, Log: n.log,
 	})
 	if err != nil {
 		t.Fatal(err)

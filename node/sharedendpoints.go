@@ -28,7 +28,7 @@ type heldEndpoint struct {
 
 func (p *proxies) shared(networks []string) *sharedHosts {
 	h := &sharedHosts{endpoints: p.endpoints, auto: len(networks) == 0, networks: networks}
-	h.show()
+	h.shown.Store(new(append([]string{}, networks...)))
 	return h
 }
 
@@ -71,19 +71,19 @@ func (h *sharedHosts) list(ctx context.Context) ([]dialHost, error) {
 	}
 	out := make([]dialHost, len(h.held))
 	for i := range h.held {
-		if err := h.hold(ctx, i); err != nil {
+		if err := h.holdLocked(ctx, i); err != nil {
 			return nil, err
 		}
 		ep := h.held[i].nodeEndpoint
 		nw := &ep.att.Network
 		out[i] = dialHost{stackHost: ep.stackHost, networkID: nw.ID, network: nw.Name, internal: nw.Internal}
 	}
-	h.show()
+	h.showLocked()
 	return out, nil
 }
 
-// hold opens the endpoint on network i if it is missing. The caller holds h.mu.
-func (h *sharedHosts) hold(ctx context.Context, i int) error {
+// holdLocked opens the endpoint on network i if it is missing.
+func (h *sharedHosts) holdLocked(ctx context.Context, i int) error {
 	held := &h.held[i]
 	if held.nodeEndpoint != nil && !closed(held.gone) {
 		return nil
@@ -103,8 +103,8 @@ func (h *sharedHosts) hold(ctx context.Context, i int) error {
 // names returns the names of the networks as far as they are known. It never blocks.
 func (h *sharedHosts) names() []string { return *h.shown.Load() }
 
-// show updates the result of names. The caller holds h.mu.
-func (h *sharedHosts) show() {
+// showLocked updates the result of names.
+func (h *sharedHosts) showLocked() {
 	names := append([]string{}, h.networks...)
 	for i := range h.held {
 		if ep := h.held[i].nodeEndpoint; ep != nil {
@@ -134,5 +134,5 @@ func (h *sharedHosts) release() {
 	if h.auto {
 		h.networks = nil
 	}
-	h.show()
+	h.showLocked()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 
 	"github.com/ovnd/ovnd/dataplane"
@@ -30,24 +29,23 @@ type hostConfig struct {
 	networkID, endpointID, name string
 	addr                        netip.Prefix
 	mtu                         int
-	drops                       *netstack.Drops
-	sockets                     *localSockets
 	target                      portTarget        // nil: all ports are closed
 	refused                     func(port uint16) // is called when a connection was refused; may be nil
 }
 
-func startHost(log *slog.Logger, sw *dataplane.Switch, cfg hostConfig) (*stackHost, error) {
+// startHost connects a new network stack to the switch.
+func (m *member) startHost(cfg hostConfig) (*stackHost, error) {
 	h := &stackHost{}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
-		Addr: cfg.addr, MTU: cfg.mtu, Send: h.wire.send, Target: cfg.target, Refused: cfg.refused, Log: log, Drops: cfg.drops,
-		Local: cfg.sockets.from(log, cfg.networkID, sw, &h.wire),
+		Addr: cfg.addr, MTU: cfg.mtu, Send: h.wire.send, Target: cfg.target, Refused: cfg.refused, Log: m.log, Drops: m.drops,
+		Local: m.sockets.from(m.log, cfg.networkID, m.sw, &h.wire),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.name, err)
 	}
 	h.stack = startSubsystem(context.Background(), "endpoint "+cfg.name, h.Run)
-	err = h.wire.connect(sw, dataplane.StackPortConfig{
+	err = h.wire.connect(m.sw, dataplane.StackPortConfig{
 		NetworkID: cfg.networkID, EndpointID: cfg.endpointID, Name: cfg.name, MAC: encap.EndpointMAC(cfg.addr.Addr()),
 		Addrs: []netip.Addr{cfg.addr.Addr()}, MTU: cfg.mtu, Deliver: h.Deliver,
 	})

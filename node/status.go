@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"net/netip"
 	"os"
 	"slices"
 	"time"
@@ -36,38 +35,8 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	if info.ControlAvailable || info.LocalNodeState == swarm.LocalNodeStateLocked { // no worker is ever locked
 		st.Role = "manager"
 	}
-	n.addAddresses(&st.Addresses, info.ControlAvailable)
-	stats := m.sw.Stats()
-	st.Drops = stats.Total.Drops
-	st.Ledger = ledger(stats.Total)
-	addStackDrops(&st, m.drops)
-	sessions := m.sealing.engine.Stats()
-	st.Sealing = m.sealing.status(sessions)
-	n.addNetworks(&st, stats)
-	n.addPeers(&st, stats, m.sealing, sessions)
-	n.addPorts(&st, stats)
-	m.networks.addServices(&st, stats)
-	addPublished(&st, m.networks.ingress())
+	m.AddStatus(&st, info.ControlAvailable)
 	return st, nil
-}
-
-func (n *Node) addAddresses(a *types.Addresses, manager bool) {
-	listen, advertise, dataPath := n.cluster.Addrs()
-	a.Advertise = advertise.Addr()
-	a.Gossip = netip.AddrPortFrom(n.gossipBind(advertise.Addr()), DefaultGossipPort)
-	a.DataPath = netip.AddrPortFrom(dataPath, n.cluster.DataPathPort())
-	a.DNS = n.cfg.DNSAddr
-	if manager {
-		a.Control = listen
-	}
-}
-
-// vtep returns this node's VTEP address in gossip; not valid outside a swarm.
-func (n *Node) vtep() netip.Addr {
-	if m := n.current(); m != nil {
-		return m.networks.vtep
-	}
-	return netip.Addr{}
 }
 
 // Counters implements api.CounterBackend. Each worker of the data plane has its own
@@ -78,20 +47,13 @@ func (n *Node) Counters() types.Counters {
 		Networks: []types.NetworkCounters{}, Services: []types.ServiceCounters{},
 		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
 	}
-	m := n.current()
-	if m == nil {
-		return c
+	if m := n.current(); m != nil {
+		m.AddCounters(&c, n.sandboxes.counters)
 	}
-	stats := m.sw.Stats()
-	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
-	stacks, _ := m.drops.Counts()
-	for why, count := range stacks {
-		c.Drops[why] += count
-	}
-	hostnames := n.hostnames()
-	c.Tasks = n.sandboxes.counters(stats)
-	c.Services = m.networks.serviceCounters(hostnames, c.Tasks)
-	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
-	c.Peers = n.peerCounters(stats, m.disc.RoundTrips(), hostnames)
 	return c
+}
+
+// Ping implements api.CounterBackend.
+func (n *Node) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
+	return n.proxies.Ping(ctx, req)
 }

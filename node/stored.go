@@ -120,7 +120,7 @@ func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *i
 		return nil, fmt.Errorf("state folder: %w", err)
 	}
 	for _, e := range entries {
-		id, ok := strings.CutSuffix(e.Name(), recordSuffix)
+		id, ok := strings.CutSuffix(e.Name(), jsonSuffix)
 		if !ok {
 			continue
 		}
@@ -131,7 +131,7 @@ func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *i
 		}
 		c.byID[id] = newStored(rec)
 		if img, err := im.ByManifest(rec.Manifest); err == nil {
-			im.hold(id, heldImage{img, im.Hold(img)})
+			im.Use(id, img)
 		} else {
 			log.Warn("the image of a container is gone from the store", "container", rec.Name, "error", err)
 		}
@@ -139,7 +139,7 @@ func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *i
 	return c, nil
 }
 
-func (c *storedContainers) recordFile(id string) string { return filepath.Join(c.dir, id+recordSuffix) }
+func (c *storedContainers) recordFile(id string) string { return filepath.Join(c.dir, id+jsonSuffix) }
 
 func (c *storedContainers) saveLocked(s *storedContainer) {
 	if c.byID[s.ID] != s {
@@ -244,7 +244,7 @@ func (c *storedContainers) CreateContainer(ctx context.Context, req api.CreateCo
 	}
 	warnings = append(warnings, c.warnTmpfs(rec.Mounts)...)
 	s := newStored(rec)
-	c.images.hold(id, heldImage{img, c.images.Hold(img)})
+	c.images.Use(id, img)
 	if err := c.register(s); err != nil {
 		c.images.remove(id)
 		c.removeAnonymous(s)
@@ -318,7 +318,7 @@ func (s *sandboxes) renameStored(st *sandboxState, name string) {
 		return
 	}
 	for _, in := range st.attachments() {
-		if err := s.member.networks.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
+		if err := s.member.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
 			s.log.Warn("cannot announce the new name of a container", "container", name, "network", in.NetworkName, "error", err)
 		}
 	}

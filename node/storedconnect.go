@@ -134,7 +134,7 @@ func (s *sandboxes) connectLate(st *sandboxState, in *networkInterface, dev sand
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.member == nil {
-		return errLeftSwarm
+		return ErrLeftSwarm
 	}
 	if err := s.connectDeviceLocked(st, in, dev, st.session); err != nil {
 		return err
@@ -149,17 +149,16 @@ func (s *sandboxes) removeInterface(st *sandboxState, in *networkInterface) {
 	m := s.member
 	var err error
 	if in.port != nil && m != nil {
-		s.sockets.remove(in)
-		err = errors.Join(m.networks.removeEndpoint(in.NetworkID, in.EndpointID), in.port.Close())
+		err = errors.Join(m.removeEndpoint(in.NetworkID, in.EndpointID), in.port.Close())
 		in.port = nil
 	}
 	if !st.ended() && m != nil {
 		err = errors.Join(err, s.renewResolverLocked(st))
-		m.networks.releaseFor(in, st.Spec.ID)
+		m.releaseFor(in.NetworkID, st.Spec.ID)
 	}
 	s.mu.Unlock()
 	if in.attachment.TaskID != "" {
-		err = errors.Join(err, s.releaseAddress(in.attachment.TaskID))
+		err = errors.Join(err, s.overlay.ReleaseAddress(in.attachment.TaskID))
 	}
 	if err != nil {
 		s.log.Warn("cannot remove an interface from a sandbox", "sandbox", st.Spec.Name, "network", in.NetworkName, "error", err)

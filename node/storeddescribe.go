@@ -118,7 +118,7 @@ func describeRun(c *api.Container, st *sandboxState) {
 
 // sizes returns the size of the files that a container wrote, and of all its files.
 func (c *storedContainers) sizes(id string) (written, all int64) {
-	written = api.FolderSize(filepath.Join(c.filesDir(id), "upper"))
+	written = api.FolderSize(filepath.Join(c.images.FilesDir(id), "upper"))
 	all = written
 	if s := c.get(id); s != nil {
 		if img, err := c.images.ByManifest(s.Manifest); err == nil {

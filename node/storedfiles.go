@@ -93,7 +93,7 @@ func (c *storedContainers) stoppedFiles(s *storedContainer) (root *containerfs.R
 			mounts = append(mounts, rootfs.Mount{Source: m.Source, Subpath: m.Task.Subpath, Target: m.Destination, ReadOnly: !m.RW})
 		}
 	}
-	of := sandbox.Container{Root: rootfs.Root{Layers: layers, Dir: c.filesDir(s.ID), Mounts: mounts, WorkDir: s.Config.WorkingDir}}
+	of := sandbox.Container{Root: rootfs.Root{Layers: layers, Dir: c.images.FilesDir(s.ID), Mounts: mounts, WorkDir: s.Config.WorkingDir}}
 	c.images.fit(&of)
 	mounted, err := sandbox.OpenFiles(of.Root, of.IDs)
 	if err != nil {
@@ -209,7 +209,7 @@ func (c *storedContainers) overlay(id string) (o *containerfs.Overlay, img *imag
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	upper := filepath.Join(c.filesDir(id), "upper")
+	upper := filepath.Join(c.images.FilesDir(id), "upper")
 	if err := os.MkdirAll(upper, 0o755); err != nil { // it has not run yet
 		release()
 		return nil, nil, nil, err

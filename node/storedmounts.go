@@ -302,6 +302,3 @@ func (c *storedContainers) named(term string) *storedContainer {
 	}
 	return found
 }
-
-// filesDir returns the folder with the files that a container wrote.
-func (c *storedContainers) filesDir(id string) string { return filepath.Join(c.images.dir, id) }

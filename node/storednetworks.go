@@ -28,7 +28,7 @@ func (s *storedContainer) isolated() bool {
 // network of --network.
 func (c *storedContainers) nameNetworks(ctx context.Context, rec *storedRecord) {
 	names := make(map[string]string)
-	if list, err := c.sandboxes.swarm.GetNetworks(ctx); err == nil {
+	if list, err := c.sandboxes.overlay.Swarm.GetNetworks(ctx); err == nil {
 		for _, n := range list {
 			names[n.ID] = n.Name
 		}
@@ -219,11 +219,7 @@ func (c *storedContainers) openPort(m *member, st *sandboxState, p api.Container
 	case "sctp":
 		return 0, errors.New("only TCP and UDP ports can be published")
 	}
-	at, all := []netip.Addr{p.HostIP}, false
-	if p.HostIP.IsUnspecified() {
-		at, all = m.networks.publish, m.networks.publishAll
-	}
-	forward, release, err := c.tasks.forwardPort(m, st, directory.Port{Protocol: protocol, Target: p.Target, Published: p.Published}, at, all)
+	forward, release, err := c.tasks.forwardPort(m, st, directory.Port{Protocol: protocol, Target: p.Target, Published: p.Published}, p.HostIP)
 	if err != nil {
 		return 0, err
 	}
@@ -231,7 +227,7 @@ func (c *storedContainers) openPort(m *member, st *sandboxState, p api.Container
 	defer c.sandboxes.mu.Unlock()
 	if st.ended() {
 		release()
-		return 0, errLeftSwarm
+		return 0, ErrLeftSwarm
 	}
 	st.task.ports = append(st.task.ports, release)
 	return forward.Number(), nil

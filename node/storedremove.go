@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -78,7 +77,7 @@ func (c *storedContainers) removeAnonymous(s *storedContainer) {
 		if !m.Anonymous || len(used[m.Name]) > 0 {
 			continue
 		}
-		if err := c.images.volumes.remove(filepath.Join(c.images.volumes.dir, m.Name)); err != nil {
+		if err := c.images.volumes.Remove(m.Name); err != nil {
 			c.log.Warn("cannot remove a volume", "volume", m.Name, "error", err)
 		}
 	}
@@ -96,6 +95,24 @@ func (c *storedContainers) volumeUsers() map[string][]string {
 		for _, m := range c.byID[id].Mounts {
 			if m.Task.Type == cluster.MountVolume {
 				users[m.Name] = append(users[m.Name], id)
+			}
+		}
+	}
+	return users
+}
+
+// allVolumeUsers returns the IDs of the containers and tasks that use each volume.
+func (c *storedContainers) allVolumeUsers() map[string][]string {
+	users := c.volumeUsers()
+	c.sandboxes.mu.Lock()
+	defer c.sandboxes.mu.Unlock()
+	for id, st := range c.sandboxes.byID {
+		if st.Task == nil || st.Task.Stored {
+			continue
+		}
+		for _, m := range st.Task.Task.Mounts {
+			if m.Type == cluster.MountVolume && m.Source != "" {
+				users[m.Source] = append(users[m.Source], id)
 			}
 		}
 	}

@@ -53,7 +53,7 @@ func (c *storedContainers) StartContainer(ctx context.Context, id string) error 
 func (c *storedContainers) needSwarm() error {
 	c.joining.Lock()
 	defer c.joining.Unlock()
-	if _, err := c.sandboxes.inSwarm(); !errors.Is(err, errNoSwarm) {
+	if _, err := c.sandboxes.inSwarm(); !errors.Is(err, ErrNoSwarm) {
 		return err
 	}
 	c.log.Info("starting a swarm, because a container needs networks")
@@ -170,7 +170,7 @@ func (c *storedContainers) run(ctx context.Context, s *storedContainer) error {
 	}
 	size := s.HostConfig.ConsoleSize
 	cmd.Rows, cmd.Columns = uint16(min(size[0], math.MaxUint16)), uint16(min(size[1], math.MaxUint16))
-	if err := c.images.prepareFrom(ctx, s.ID, img, task, &cmd); err != nil {
+	if err := c.tasks.prepareFrom(ctx, s.ID, img, task, &cmd); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, storedStartTimeout)
@@ -293,7 +293,7 @@ func (c *storedContainers) forget(s *storedContainer, st *sandboxState) {
 	err := errors.Join(c.sandboxes.files.remove(s.ID), c.tasks.cgroup.Remove(s.ID))
 	for _, in := range attached {
 		if in.attachment.TaskID != "" {
-			err = errors.Join(err, c.sandboxes.releaseAddress(in.attachment.TaskID))
+			err = errors.Join(err, c.sandboxes.overlay.ReleaseAddress(in.attachment.TaskID))
 		}
 	}
 	if err != nil {

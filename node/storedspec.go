@@ -67,7 +67,7 @@ func (c *storedContainers) taskOf(s *storedContainer) (*cluster.Task, sandbox.Sp
 	if err != nil {
 		return nil, sandbox.Spec{}, err
 	}
-	spec, err := taskSpec(task, m.bridge.hostAddr(m.addrs[1]))
+	spec, err := taskSpec(task, m.HostAddr())
 	if err != nil {
 		return nil, spec, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
@@ -82,7 +82,7 @@ func (c *storedContainers) shareNetwork(s *storedContainer, task *cluster.Task, 
 	if !mode.IsContainer() {
 		spec.HostNetwork = mode == network.NetworkHost
 		if s.isolated() {
-			spec.ResolvConf, err = machineNames(resolvConfPath, task)
+			spec.ResolvConf, err = machineNames(ResolvConfPath, task)
 		}
 		return err
 	}

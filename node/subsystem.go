@@ -29,6 +29,17 @@ func startSubsystem(ctx context.Context, name string, run func(context.Context) 
 	return s
 }
 
+// Done returns a channel that is closed when the subsystem has ended.
+func (s *subsystem) Done() <-chan struct{} { return s.done }
+
+// Err returns the error with which the subsystem has ended, or nil while it runs.
+func (s *subsystem) Err() error {
+	if !closed(s.done) {
+		return nil
+	}
+	return s.err
+}
+
 // stop ends the subsystem, waits for it and returns its error.
 func (s *subsystem) stop(timeout time.Duration) error {
 	s.cancel()
@@ -53,6 +64,7 @@ func anyEnded(list ...*subsystem) chan struct{} {
 	return ended
 }
 
+// closed reports whether c is closed.
 func closed(c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -18,11 +18,7 @@ func (t *taskRunner) reservePorts(ctx context.Context, m *member, st *sandboxSta
 	var forwards []*netstack.PortForward
 	task := &st.Task.Task
 	if ports := ingressPorts(task); len(ports) > 0 {
-		ingress, err := m.networks.waitIngress(ctx)
-		if err != nil {
-			return err
-		}
-		release, err := ingress.Reserve(ports)
+		release, err := m.ReservePorts(ctx, ports)
 		if err != nil {
 			return err
 		}
@@ -32,7 +28,7 @@ func (t *taskRunner) reservePorts(ctx context.Context, m *member, st *sandboxSta
 		if !p.HostMode {
 			continue
 		}
-		forward, release, err := t.forwardPort(m, st, p.Port, m.networks.publish, m.networks.publishAll)
+		forward, release, err := t.forwardPort(m, st, p.Port, netip.Addr{})
 		if err != nil {
 			releaseAll(releases)
 			return err
@@ -43,7 +39,7 @@ func (t *taskRunner) reservePorts(ctx context.Context, m *member, st *sandboxSta
 	defer t.sandboxes.mu.Unlock()
 	if st.ended() {
 		releaseAll(releases)
-		return errLeftSwarm
+		return ErrLeftSwarm
 	}
 	st.task.ports, st.task.forwards, st.Task.HostPorts = releases, forwards, hostPorts
 	return nil
@@ -71,33 +67,33 @@ func releaseAll(releases []func()) {
 	}
 }
 
-// forwardPort serves a port that the task publishes in host mode, at the addresses at and,
-// with all, at every other address. The forward must not need the mutex of sandboxes,
-// which is held when the port is released.
-func (t *taskRunner) forwardPort(m *member, st *sandboxState, p directory.Port, at []netip.Addr, all bool) (*netstack.PortForward, func(), error) {
-	forward, err := netstack.NewPortForward(netstack.PortForwardConfig{
-		Addrs: at, AllAddrs: all, Port: p, Node: t.hostname, Log: t.log, Drops: m.drops,
-		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.networks.hostPorts,
-		DialFrom: func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
-			if st.Spec.Bare {
-				return st.Task.dialLocal(ctx, network, p)
-			}
-			to := st.task.hostModeAddr.Load()
-			if to == nil {
-				return nil, errNotConnected
-			}
-			return m.dialTask(ctx, network, client, *to, p.Target)
-		},
+// forwardPort serves a port that the task publishes in host mode. The forward must not need
+// the mutex of sandboxes, which is held when the port is released.
+func (t *taskRunner) forwardPort(m *member, st *sandboxState, p directory.Port, at netip.Addr) (*netstack.PortForward, func(), error) {
+	forward, err := m.Forward(p, at, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+		if st.Spec.Bare {
+			return st.Task.dialLocal(ctx, network, p)
+		}
+		to := st.task.hostModeAddr.Load()
+		if to == nil {
+			return nil, ErrNotConnected
+		}
+		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, p.Target))
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	serving := startSubsystem(context.Background(), "port of "+st.Spec.Name, forward.Run)
-	return forward, func() {
-		if err := serving.stop(stackTimeout); err != nil {
+	return forward.PortForward, func() {
+		if err := forward.Close(); err != nil {
 			t.log.Warn("cannot close a published port", "task", st.Spec.Name, "error", err)
 		}
 	}, nil
+}
+
+// A taskAddr is an address of a task on one of its networks.
+type taskAddr struct {
+	networkID string
+	addr      netip.Addr
 }
 
 // hostModeAddr returns the address to which a task's ports in host mode lead: on
@@ -118,7 +114,7 @@ func (r *record) hostModeAddr() *taskAddr {
 func (t *taskRunner) restorePortsLocked(st *sandboxState) {
 	for _, p := range st.Task.HostPorts {
 		m := t.sandboxes.member
-		forward, release, err := t.forwardPort(m, st, p, m.networks.publish, m.networks.publishAll)
+		forward, release, err := t.forwardPort(m, st, p, netip.Addr{})
 		if err != nil {
 			t.log.Error("cannot publish a port of a restored task", "task", st.Spec.Name, "error", err)
 			continue

@@ -16,14 +16,6 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// fakeSwarm is a swarm with a fixed set of tasks.
-type fakeSwarm struct {
-	attacher
-	tasks map[string]bool
-}
-
-func (s fakeSwarm) HasTask(id string) bool { return s.tasks[id] }
-
 // TestRestoredFinishedTask checks that the log of a finished task survives a restart of
 // the node, until the swarm removes the task.
 func TestRestoredFinishedTask(t *testing.T) {
@@ -32,7 +24,7 @@ func TestRestoredFinishedTask(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &sandboxes{
 				log: slog.New(slog.DiscardHandler), events: api.NewEventLog(), files: recordFiles{dir: dir},
-				swarm: fakeSwarm{tasks: map[string]bool{"t1": listed}}, byID: map[string]*sandboxState{},
+				hasTask: func(id string) bool { return id == "t1" && listed }, byID: map[string]*sandboxState{},
 			}
 			runner := &taskRunner{log: s.log, sandboxes: s, images: new(images)}
 			s.restoreTask = runner.restoreLocked

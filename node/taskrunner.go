@@ -19,9 +19,6 @@ import (
 )
 
 const (
-	// drainTimeout bounds how long a stopping task waits until the other nodes
-	// send it no new connections.
-	drainTimeout = 3 * time.Second
 	// killTimeout is how long a sandbox may take to end after SIGKILL.
 	killTimeout = 5 * time.Second
 	// taskConnectTimeout is how long the init of a new task may take to connect. It is
@@ -108,7 +105,7 @@ func (t *taskRunner) claimLater(st *sandboxState) {
 		t.sandboxes.mu.Lock()
 		kept := t.sandboxes.byID[st.Spec.ID] == st
 		t.sandboxes.mu.Unlock()
-		if !kept || t.sandboxes.swarm.HasTask(st.Task.Task.ID) {
+		if !kept || t.sandboxes.hasTask(st.Task.Task.ID) {
 			return
 		}
 		t.log.Info("removing task: no longer in the swarm", "task", st.Spec.Name)
@@ -133,7 +130,7 @@ func (t *taskRunner) PrepareTask(ctx context.Context, task *cluster.Task) error 
 	}
 	id := randomID()
 	if isImage(task) {
-		if err := t.images.prepare(ctx, id, task, &cmd); err != nil {
+		if err := t.prepareImage(ctx, id, task, &cmd); err != nil {
 			return err
 		}
 	}
@@ -167,7 +164,7 @@ func (t *taskRunner) prepare(task *cluster.Task) (spec sandbox.Spec, cmd sandbox
 	if err != nil {
 		return spec, cmd, err
 	}
-	if spec, err = taskSpec(task, m.bridge.hostAddr(m.addrs[1])); err != nil {
+	if spec, err = taskSpec(task, m.HostAddr()); err != nil {
 		return spec, cmd, err
 	}
 	if isImage(task) {
@@ -181,7 +178,7 @@ func (t *taskRunner) prepare(task *cluster.Task) (spec sandbox.Spec, cmd sandbox
 		if spec.Hostname == "" {
 			spec.Hostname, _ = os.Hostname() // if it is unknown, the container's ID
 		}
-		if spec.ResolvConf, err = machineNames(resolvConfPath, task); err != nil {
+		if spec.ResolvConf, err = machineNames(ResolvConfPath, task); err != nil {
 			return spec, cmd, err
 		}
 	}
@@ -350,7 +347,7 @@ func (t *taskRunner) publishWhenReady(ctx context.Context, st *sandboxState) err
 	_, started := st.session.Command()
 	st.Task.Ready, st.Task.Started = true, started
 	for _, in := range st.attachments() {
-		if err := t.sandboxes.member.networks.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
+		if err := t.sandboxes.member.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
 			return fmt.Errorf("announce the task: %w", err)
 		}
 	}

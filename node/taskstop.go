@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/events"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox"
@@ -61,7 +60,7 @@ func (t *taskRunner) withdraw(st *sandboxState) {
 		if in.port == nil || in.attachment.Service == nil {
 			continue
 		}
-		if err := m.networks.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
+		if err := m.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
 			t.log.Warn("cannot withdraw an ended task", "task", st.Spec.Name, "network", in.NetworkName, "error", err)
 		}
 	}
@@ -78,24 +77,14 @@ func (t *taskRunner) drain(ctx context.Context, st *sandboxState) {
 	if !ready {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
-	var g errgroup.Group
-	var longest time.Duration // round trip to a node that may have begun a connection
+	endpoints := make(map[string]string)
 	for _, in := range st.attachments() {
 		if in.attachment.Service != nil {
-			longest = max(longest, m.longestRoundTrip(in.NetworkID))
-			g.Go(func() error { return m.disc.Drain(ctx, in.NetworkID, in.EndpointID) })
+			endpoints[in.NetworkID] = in.EndpointID
 		}
 	}
-	if err := g.Wait(); err != nil {
+	if err := m.Drain(ctx, endpoints); err != nil {
 		t.log.Info("a task stops before all nodes know", "task", st.Spec.Name, "error", err)
-	}
-	// A client's SYN may be on its way since just before its node knew: until its handshake is
-	// complete, the kernel would refuse it when the task closes its socket.
-	select {
-	case <-time.After(min(longest*3/2, maxHandshake)):
-	case <-ctx.Done():
 	}
 }
 

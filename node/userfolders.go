@@ -43,13 +43,13 @@ func (u userFolders) add(p Paths, images string) error {
 		return err
 	}
 	sum := sha256.Sum256([]byte(p.StateDir))
-	return saveJSON(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+recordSuffix), nodeFolders{p.StateDir, p.RuntimeDir, images})
+	return saveJSON(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonSuffix), nodeFolders{p.StateDir, p.RuntimeDir, images})
 }
 
 // list returns the folders of all nodes. It forgets nodes whose state folder was
 // deleted or is used for something else now.
 func (u userFolders) list() []nodeFolders {
-	files, _ := filepath.Glob(filepath.Join(u.dir, "*"+recordSuffix))
+	files, _ := filepath.Glob(filepath.Join(u.dir, "*"+jsonSuffix))
 	var list []nodeFolders
 	for _, file := range files {
 		var f nodeFolders
@@ -88,21 +88,21 @@ func (u userFolders) private(own Paths) []string {
 	})
 }
 
-// protectFolders hides the node's folders from the tasks of all nodes of this
+// protect hides the node's folders from the tasks of all nodes of this
 // user: from later ones by the list, from those that run already by a mount.
-func (n *Node) protectFolders() {
-	hidden, images := []string{n.paths.RuntimeDir, n.paths.StateDir}, ""
-	if n.cfg.ImageDir != "" {
-		images = n.imageDir()
+func (f *Folders) protect() {
+	hidden, images := []string{f.RuntimeDir, f.StateDir}, ""
+	if f.cfg.ImageDir != "" {
+		images = f.ImageDir
 		hidden = append(hidden, images)
 	}
-	if err := n.userFolders.add(n.paths, images); err != nil {
-		n.log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("folder %s: %w", n.userFolders.dir, err))
+	if err := f.user.add(f.Paths, images); err != nil {
+		f.cfg.Log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("folder %s: %w", f.user.dir, err))
 		return
 	}
-	for _, task := range tasksWithout(n.userFolders.dir) {
+	for _, task := range tasksWithout(f.user.dir) {
 		if err := task.hide(hidden...); err != nil {
-			n.log.Warn("a task of another node may read this node's keys: restart its service", "pid", task.pid, "error", err)
+			f.cfg.Log.Warn("a task of another node may read this node's keys: restart its service", "pid", task.pid, "error", err)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func newTestFolders(t *testing.T, dir string) Paths {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := openFolders(p)
+	f, err := lockFolders(p)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,14 +17,21 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/volume"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 )
 
-// volumeBackend implements api.VolumeBackend.
+// A volumeBackend implements api.VolumeBackend.
 type volumeBackend struct {
 	volumes
-	sandboxes *sandboxes
-	stored    *storedContainers
+	events *api.EventLog
+	users  func() map[string][]string
+}
+
+// VolumeBackend returns the volumes for Docker's API. users returns the IDs of the containers
+// that use each volume.
+func (im *images) VolumeBackend(events *api.EventLog, users func() map[string][]string) api.VolumeBackend {
+	return volumeBackend{im.volumes, events, users}
 }
 
 // ListVolumes implements api.VolumeBackend.
@@ -54,7 +61,7 @@ func (b volumeBackend) CreateVolume(req volume.CreateRequest) (*volume.Volume, e
 }
 
 func (b volumeBackend) announce(name string, action events.Action) {
-	b.sandboxes.events.Publish(events.Message{
+	b.events.Publish(events.Message{
 		Type: events.VolumeEventType, Action: action, Actor: events.Actor{ID: name, Attributes: map[string]string{"driver": "local"}},
 	})
 }
@@ -74,7 +81,7 @@ func (b volumeBackend) RemoveVolume(name string) error {
 	if users := b.VolumeUsers()[name]; len(users) > 0 {
 		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("remove %s: volume is in use - [%s]", name, strings.Join(users, ", ")))
 	}
-	if err := b.remove(filepath.Join(b.dir, name)); err != nil {
+	if err := b.Remove(name); err != nil {
 		return err
 	}
 	b.announce(name, events.ActionDestroy)
@@ -82,28 +89,13 @@ func (b volumeBackend) RemoveVolume(name string) error {
 }
 
 // VolumeUsers implements api.VolumeBackend.
-func (b volumeBackend) VolumeUsers() map[string][]string {
-	users := b.stored.volumeUsers()
-	b.sandboxes.mu.Lock()
-	defer b.sandboxes.mu.Unlock()
-	for id, st := range b.sandboxes.byID {
-		if st.Task == nil || st.Task.Stored {
-			continue
-		}
-		for _, m := range st.Task.Task.Mounts {
-			if m.Type == cluster.MountVolume && m.Source != "" {
-				users[m.Source] = append(users[m.Source], id)
-			}
-		}
-	}
-	return users
-}
+func (b volumeBackend) VolumeUsers() map[string][]string { return b.users() }
 
 // volumes are the node's named volumes: folders that outlive the containers which
 // use them, and the node.
 type volumes struct {
-	dir    string
-	remove func(dir string) error // also files of other users of containers
+	dir        string
+	removeTree func(dir string) error // also files of other users of containers
 }
 
 // Each volume is a folder with these entries.
@@ -205,6 +197,9 @@ func checkSameOptions(v *volume.Volume, options map[string]string) error {
 	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("volume %s exists with other options: remove it with 'docker volume rm %s', which deletes its files, or choose another name", v.Name, v.Name))
 }
 
+// Remove deletes a volume with its files.
+func (v volumes) Remove(name string) error { return v.removeTree(filepath.Join(v.dir, name)) }
+
 // get describes a volume.
 func (v volumes) get(name string) (*volume.Volume, error) {
 	dir := filepath.Join(v.dir, name, volumeData)
@@ -243,5 +238,5 @@ func checkVolumeDriver(name string) error {
 	if name == "" || name == "local" {
 		return nil
 	}
-	return invalidMount("error looking up volume plugin %s: plugin %q not found: ovnd supports only the driver local", name, name)
+	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("error looking up volume plugin %s: plugin %q not found: ovnd supports only the driver local", name, name))
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/options"
 )
 
 // TestVolumeCreated: a volume keeps its time of creation when files are added.
@@ -57,5 +59,19 @@ func TestVolumeOptionsAtOnce(t *testing.T) {
 	b := volumeBackend{volumes: v}
 	if _, err := b.CreateVolume(volume.CreateRequest{Name: "db", DriverOpts: map[string]string{"type": "tmpfs"}}); !cerrdefs.IsConflict(err) {
 		t.Errorf("an existing volume with other options: %v", err)
+	}
+}
+
+// Clients get an answer for each option of a volume that has no effect.
+func TestCheckedVolumeOptions(t *testing.T) {
+	b := volumeBackend{volumes: volumes{dir: t.TempDir()}}
+	for _, name := range options.Volume.Checked() {
+		req, want := volume.CreateRequest{Name: "v", DriverOpts: map[string]string{"type": "nfs"}}, "type=nfs is not supported"
+		if name == "volume.CreateRequest.Driver" {
+			req, want = volume.CreateRequest{Name: "v", Driver: "far"}, `plugin "far" not found`
+		}
+		if _, err := b.CreateVolume(req); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", name, err, want)
+		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 // again. None of the attempts may keep the image.
 func TestFailedTaskReleasesImage(t *testing.T) {
 	dir := t.TempDir()
-	t.Setenv(imagesEnv, "copy")
-	im, err := openImages(dir, dir, &Config{Log: slog.New(slog.DiscardHandler)})
+	t.Setenv("OVND_IMAGE_KIND", "copy")
+	im, err := openImages(&Config{Log: slog.New(slog.DiscardHandler)}, &Folders{RunDir: dir, ImageDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,13 +38,13 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 	task := &cluster.Task{Image: "img", Mounts: []cluster.TaskMount{
 		{Type: cluster.MountVolume, Target: "/data"}, {Source: filepath.Join(dir, "missing"), Target: "/mnt"},
 	}}
-	if err := im.prepare(t.Context(), "c1", task, new(sandbox.Task)); err == nil {
+	if err := (&taskRunner{images: im}).prepareImage(t.Context(), "c1", task, new(sandbox.Task)); err == nil {
 		t.Fatal("a task with a missing mount was prepared")
 	}
-	if len(im.held) != 0 {
-		t.Errorf("images in use: %v, want none", im.held)
+	if im.of("c1") != nil {
+		t.Error("the image is still in use")
 	}
-	if _, err := os.Stat(filepath.Join(im.dir, "c1")); !os.IsNotExist(err) {
+	if _, err := os.Stat(im.FilesDir("c1")); !os.IsNotExist(err) {
 		t.Errorf("the container's folder is left: %v", err)
 	}
 	if removed, _, err := im.Prune(func(*image.Image) bool { return true }); err != nil || len(removed) == 0 {
