@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/images"
 )
 
 // socketCheckInterval is the time between two checks whether the API's socket is
@@ -43,7 +44,7 @@ func openAPISocket(path string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := shareSocket(path); err != nil {
+	if err := images.ShareSocket(path); err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return ln, nil

@@ -15,10 +15,12 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // openAPI serves Docker's API and ovnd's own calls at the node's socket.
-func (n *Node) openAPI(ctx context.Context) (*subsystem, error) {
+func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	metrics := n.metrics()
 	srv, err := api.New(api.Config{
 		Networks: networkBackend{n.cluster, n}, Swarm: swarmBackend{n.cluster, n},
@@ -40,7 +42,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem, error) {
 	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
-	return startSubsystem(ctx, "api", func(ctx context.Context) error {
+	return subsystem.Start(ctx, "api", func(ctx context.Context) error {
 		go n.followEvents(ctx)
 		var serving sync.WaitGroup
 		defer serving.Wait()
@@ -67,7 +69,7 @@ type swarmBackend struct {
 // Init implements api.SwarmBackend.
 func (b swarmBackend) Init(req swarm.InitRequest) (string, error) {
 	if !req.ForceNewCluster {
-		req.DefaultAddrPool = b.node.overlay.newSwarmPool(req.DefaultAddrPool)
+		req.DefaultAddrPool = b.node.overlay.NewSwarmPool(req.DefaultAddrPool)
 	}
 	id, err := b.Cluster.Init(req)
 	if err == nil {
@@ -104,7 +106,7 @@ func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, err
 	if err != nil && b.node.current() == nil {
 		err = nil // in no swarm: the node has its own networks
 	}
-	local := b.node.overlay.Local.list()
+	local := b.node.overlay.Local.List()
 	out := make([]network.Network, 0, len(list)+len(local))
 	for i := range list {
 		out = append(out, list[i].Network)
@@ -115,11 +117,11 @@ func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, err
 // CreateNetwork implements api.NetworkBackend. As in Docker, a network is a bridge of
 // this node unless the request names another driver.
 func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateRequest) (id, warning string, err error) {
-	if (req.Driver == "" || req.Driver == driverBridge) && req.Scope != "swarm" && !req.Ingress {
-		if warning, err = checkLocalNetwork(&req); err != nil {
+	if (req.Driver == "" || req.Driver == overlay.DriverBridge) && req.Scope != "swarm" && !req.Ingress {
+		if warning, err = overlay.CheckLocalNetwork(&req); err != nil {
 			return "", "", err
 		}
-		id, err = b.node.overlay.Local.create(req)
+		id, err = b.node.overlay.Local.Create(req)
 		return id, warning, err
 	}
 	if req.Driver == "host" || req.Driver == "null" {
@@ -130,15 +132,15 @@ func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateReq
 
 // RemoveNetwork implements api.NetworkBackend.
 func (b networkBackend) RemoveNetwork(ctx context.Context, id string) error {
-	if isLocalNetwork(id) {
-		return b.node.overlay.Local.remove(id)
+	if overlay.IsLocalNetwork(id) {
+		return b.node.overlay.Local.Remove(id)
 	}
 	return b.Cluster.RemoveNetwork(ctx, id)
 }
 
 // Snapshot implements api.NetworkBackend.
 func (b networkBackend) Snapshot(id string) (*directory.Snapshot, string) {
-	if isLocalNetwork(id) {
+	if overlay.IsLocalNetwork(id) {
 		return b.node.overlay.Store.Load(id), "" // its endpoints name no node
 	}
 	m := b.node.current()
@@ -162,7 +164,7 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 
 // isHostNetwork reports whether target is the name or ID of one of this node's own networks.
 func (n *Node) isHostNetwork(target string) bool {
-	_, found := n.overlay.Local.find(target)
+	_, found := n.overlay.Local.Find(target)
 	return found
 }
 

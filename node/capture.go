@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/capture"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 const (
@@ -55,7 +56,7 @@ func (n *Node) Capture(req types.CaptureRequest) (func(context.Context, io.Write
 }
 
 // captureTarget limits a tap to the target of the request.
-func (n *Node) captureTarget(m *member, req types.CaptureRequest, cfg *dataplane.TapConfig) error {
+func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cfg *dataplane.TapConfig) error {
 	if req.Target == "" {
 		return nil
 	}

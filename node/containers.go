@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -73,11 +74,11 @@ func (c *containerAPI) running(id string) (*sandboxState, *sandbox.Session, erro
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case session == nil && st.ended(), session != nil && closed(session.Exited()):
+	case session == nil && st.ended(), session != nil && subsystem.Closed(session.Exited()):
 		return nil, nil, notRunning(id)
-	case session == nil || closed(session.Done()):
+	case session == nil || subsystem.Closed(session.Done()):
 		return nil, nil, cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("container %s is not connected to its node: try again", id))
-	case !closed(session.Started()):
+	case !subsystem.Closed(session.Started()):
 		return nil, nil, notRunning(id)
 	}
 	return st, session, nil
@@ -247,7 +248,7 @@ func (c *containerAPI) waitEnd(ctx context.Context, st *sandboxState, session *s
 	select {
 	case <-session.Exited():
 	case <-session.Done():
-		if !closed(session.Exited()) {
+		if !subsystem.Closed(session.Exited()) {
 			return api.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
 		}
 	case <-ctx.Done():

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -36,7 +37,7 @@ func (a *containerAPI) describeLocked(st *sandboxState) api.Container {
 func (a *containerAPI) describeTaskLocked(c *api.Container, st *sandboxState) {
 	task := &st.Task.Task
 	c.Image, c.Labels, c.Dir, c.User = task.Image, task.Labels, task.Dir, task.User
-	if img := a.tasks.images.of(st.Spec.ID); img != nil {
+	if img := a.tasks.images.Of(st.Spec.ID); img != nil {
 		c.ImageID, c.Args, c.Env = img.ID, commandLine(task, img), containerEnv(task, img)
 	} else {
 		c.Args, _, _ = a.tasks.program(task) // the arguments are correct even if the program has been removed since
@@ -53,7 +54,7 @@ func (a *containerAPI) describeTaskLocked(c *api.Container, st *sandboxState) {
 		}
 	}
 	for _, m := range task.Mounts {
-		c.Mounts = append(c.Mounts, a.tasks.images.mountPoint(m))
+		c.Mounts = append(c.Mounts, a.tasks.images.MountPoint(m))
 	}
 	c.Host = &container.HostConfig{CapAdd: task.CapAdd, CapDrop: task.CapDrop, GroupAdd: task.Groups, Sysctls: task.Sysctls, OomScoreAdj: task.OOMScoreAdj}
 	if c.ImageID != "" {
@@ -68,7 +69,7 @@ func (a *containerAPI) describeTaskLocked(c *api.Container, st *sandboxState) {
 	}
 	c.Ports = st.containerPorts(a.publishedAt())
 	if st.Spec.HostNetwork && a.stored != nil {
-		host, _ := a.stored.networks.find(network.NetworkHost) // every node has it
+		host, _ := a.stored.networks.Find(network.NetworkHost) // every node has it
 		c.Networks = []api.ContainerNetwork{{Name: host.Name, NetworkID: host.ID}}
 	}
 }
@@ -116,9 +117,9 @@ func (st *sandboxState) containerState() api.ContainerState {
 	}
 	pid, started := st.session.Command()
 	switch {
-	case closed(st.session.Exited()):
+	case subsystem.Closed(st.session.Exited()):
 		s.Status, s.StartedAt, s.ExitStatus = container.StateExited, started, exitStatus(st.session.ExitStatus())
-	case closed(st.session.Started()):
+	case subsystem.Closed(st.session.Started()):
 		s.Status, s.StartedAt, s.PID = container.StateRunning, started, pid
 	}
 	return s

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"io"
+	"log/slog"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -23,12 +24,16 @@ import (
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/overlay/overlaytest"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
 
 func newContainerAPI(s *sandboxes) *containerAPI {
-	return &containerAPI{sandboxes: s, tasks: &taskRunner{sandboxes: s, images: new(images)}}
+	return &containerAPI{sandboxes: s, tasks: &taskRunner{sandboxes: s, images: new(images.Images)}}
 }
 
 // testTask returns a task with interfaces on one network and the gateway bridge.
@@ -45,7 +50,7 @@ func testTask() *sandboxState {
 					Interface:  sandbox.Interface{NetworkID: "net1", NetworkName: "ngx_net", EndpointID: "ep1", Addrs: []netip.Prefix{addr}, MAC: encap.EndpointMAC(addr.Addr())},
 					attachment: &attachment{Attachment: cluster.Attachment{Addrs: []netip.Prefix{addr}}, Aliases: []string{"www"}},
 				},
-				{Interface: sandbox.Interface{NetworkID: bridgeID}},
+				{Interface: sandbox.Interface{NetworkID: overlay.BridgeID}},
 			},
 			Task: &taskRecord{Task: cluster.Task{
 				Image: "nginx:latest", Command: "nginx", Args: []string{"-g", "daemon off;"}, Env: []string{"A=b"},
@@ -65,7 +70,8 @@ func testTask() *sandboxState {
 func TestDescribe(t *testing.T) {
 	st := testTask()
 	st.Task.HostPorts = []directory.Port{{Protocol: directory.UDP, Target: 53, Published: 32768}}
-	s := &sandboxes{member: &member{networks: &networks{publish: []netip.Addr{netip.MustParseAddr("192.0.2.11")}}}, byID: map[string]*sandboxState{st.Spec.ID: st}}
+	_, m, _ := overlaytest.Start(t, api.NewEventLog())
+	s := &sandboxes{member: m, byID: map[string]*sandboxState{st.Spec.ID: st}}
 	got := newContainerAPI(s).Containers()[0]
 	if got.State.Status != container.StateCreated || got.Hostname != "box" || got.StopSignal != "SIGQUIT" || got.Health.Retries != 2 || got.LogPath == "" {
 		t.Errorf("%+v", got)
@@ -78,7 +84,7 @@ func TestDescribe(t *testing.T) {
 	}
 	wantPorts := []api.ContainerPort{
 		{Protocol: "tcp", Target: 80},
-		{Protocol: "udp", Target: 53, Published: 32768, HostIP: netip.MustParseAddr("192.0.2.11")},
+		{Protocol: "udp", Target: 53, Published: 32768, HostIP: m.PublishAddr()},
 	}
 	if !slices.Equal(got.Ports, wantPorts) {
 		t.Errorf("ports %+v, want %+v", got.Ports, wantPorts)
@@ -110,7 +116,8 @@ func TestDescribeImageTask(t *testing.T) {
 	st := testTask()
 	a := newContainerAPI(&sandboxes{byID: map[string]*sandboxState{st.Spec.ID: st}})
 	img := &image.Image{ID: "sha256:1", Config: &v1.ConfigFile{Config: v1.Config{Entrypoint: []string{"/entry.sh"}, Env: []string{"A=a", "C=d"}}}}
-	a.tasks.images.held = map[string]heldImage{st.Spec.ID: {Image: img}}
+	a.tasks.images = testImages(t)
+	a.tasks.images.Use(st.Spec.ID, img)
 	got := a.Containers()[0]
 	if command := strings.Join(got.Args, " "); got.ImageID != img.ID || command != "/entry.sh -g daemon off;" {
 		t.Errorf("image %s, command %q", got.ImageID, command)
@@ -326,4 +333,14 @@ func TestPTY(t *testing.T) {
 	if out, err := io.ReadAll(terminalReader{master}); err != nil || string(out) != "last words" {
 		t.Errorf("read %q, %v", out, err)
 	}
+}
+
+func testImages(t *testing.T) *images.Images {
+	t.Helper()
+	dir := t.TempDir()
+	im, err := images.Open(&config.Config{Log: slog.New(slog.DiscardHandler)}, &config.Folders{RunDir: dir, ImageDir: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return im
 }

@@ -186,7 +186,7 @@ func (s *sandboxes) rename(id, name string, aliases []string) error {
 		if in.port == nil {
 			continue // announced when it is connected
 		}
-		if err := s.member.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
+		if err := s.member.AddEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
 			return err
 		}
 	}

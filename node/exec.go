@@ -11,6 +11,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -66,7 +67,7 @@ func (c *containerAPI) ContainerExec(ctx context.Context, id string, e api.ExecC
 func (s *sandboxes) terminalPID(id string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st := s.byID[id]; st != nil && st.Task != nil && (st.Task.Stored || isImage(&st.Task.Task)) {
+	if st := s.byID[id]; st != nil && st.Task != nil && (st.Task.Stored || images.RunsImage(&st.Task.Task)) {
 		return st.Init.PID
 	}
 	return 0

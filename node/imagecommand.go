@@ -22,7 +22,7 @@ import (
 func (t *taskRunner) prepareImage(ctx context.Context, id string, task *cluster.Task, cmd *sandbox.Task) (err error) {
 	defer func() {
 		if err != nil {
-			t.images.remove(id)
+			t.images.RemoveFiles(id)
 		}
 	}()
 	img, err := t.images.Fetch(ctx, task)

@@ -11,6 +11,8 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -19,7 +21,7 @@ import (
 func TestFailedTaskReleasesImage(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("OVND_IMAGE_KIND", "copy")
-	im, err := openImages(&Config{Log: slog.New(slog.DiscardHandler)}, &Folders{RunDir: dir, ImageDir: dir})
+	im, err := images.Open(&config.Config{Log: slog.New(slog.DiscardHandler)}, &config.Folders{RunDir: dir, ImageDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +43,7 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 	if err := (&taskRunner{images: im}).prepareImage(t.Context(), "c1", task, new(sandbox.Task)); err == nil {
 		t.Fatal("a task with a missing mount was prepared")
 	}
-	if im.of("c1") != nil {
+	if im.Of("c1") != nil {
 		t.Error("the image is still in use")
 	}
 	if _, err := os.Stat(im.FilesDir("c1")); !os.IsNotExist(err) {

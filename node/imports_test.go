@@ -29,6 +29,9 @@ var mayImportOutside = map[string]string{
 	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor lab sandbox sandbox/sockets",
 }
 
+// trees are the packages in mayImportOutside that stand for the packages below them too.
+var trees = []string{"cluster", "node"}
+
 // mayImport reads the import policy inside this module from the table in
 // docs/architecture.md. Imports that are not in the table are errors.
 func mayImport(t *testing.T) map[string][]string {
@@ -79,7 +82,8 @@ func checkEdge(t *testing.T, policy map[string][]string, pkg, imported string) {
 		return
 	}
 	for prefix, allowed := range mayImportOutside {
-		if strings.HasPrefix(imported, prefix) && !slices.Contains(strings.Fields(allowed), pkg) {
+		inTree := func(root string) bool { return pkg == root || slices.Contains(trees, root) && strings.HasPrefix(pkg, root+"/") }
+		if strings.HasPrefix(imported, prefix) && !slices.ContainsFunc(strings.Fields(allowed), inTree) {
 			t.Errorf("%s imports %s, which only %s may", pkg, imported, allowed)
 		}
 	}

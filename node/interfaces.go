@@ -13,6 +13,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -33,20 +35,20 @@ func (st *sandboxState) connected() bool {
 
 // addInterface adds the interface of an attachment to a sandbox that is being
 // created, and joins its network.
-func (s *sandboxes) addInterface(m *member, st *sandboxState, att attachment) error {
-	snap, err := m.acquire(att.Network)
+func (s *sandboxes) addInterface(m *overlay.Membership, st *sandboxState, att attachment) error {
+	snap, err := m.Acquire(att.Network)
 	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.byID[st.Spec.ID] != st {
-		m.release(att.Network.ID)
-		return ErrLeftSwarm
+		m.Release(att.Network.ID)
+		return overlay.ErrLeftSwarm
 	}
 	s.addDeviceLocked(st, &att, sandbox.Interface{
 		Name:      st.nextDevice(),
-		NetworkID: att.Network.ID, NetworkName: att.Network.Name, EndpointID: randomID(),
+		NetworkID: att.Network.ID, NetworkName: att.Network.Name, EndpointID: randomid.New(),
 		Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()), MTU: snap.MTU, Queues: m.Switch().Workers(),
 		Ingress: att.Network.Ingress,
 	})
@@ -73,11 +75,11 @@ func (st *sandboxState) nextDevice() string {
 
 // complete adds the interface on the gateway bridge and the resolver, and saves
 // the sandbox's record.
-func (s *sandboxes) complete(m *member, st *sandboxState) error {
+func (s *sandboxes) complete(m *overlay.Membership, st *sandboxState) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.byID[st.Spec.ID] != st {
-		return ErrLeftSwarm
+		return overlay.ErrLeftSwarm
 	}
 	if st.Spec.Bare {
 		return nil // it uses the machine's, and a proxy
@@ -216,7 +218,7 @@ func (st *sandboxState) aliasOf(in *networkInterface) netip.Addr {
 
 // announceEndpointLocked announces an interface to the other nodes.
 func (s *sandboxes) announceEndpointLocked(st *sandboxState, in *networkInterface) error {
-	if err := s.member.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
+	if err := s.member.AddEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.Addrs[0].Addr(), err)
 	}
 	s.publishNetworkEvent(events.ActionConnect, in, st)
@@ -247,7 +249,7 @@ func (s *sandboxes) endpointLocked(st *sandboxState, in *networkInterface) direc
 // sandbox keeps its addresses.
 func (s *sandboxes) disconnectLocked(st *sandboxState) {
 	if st.names != nil {
-		if err := st.names.stop(resolverTimeout); err != nil {
+		if err := st.names.Stop(resolverTimeout); err != nil {
 			s.log.Warn("cannot stop a resolver", "sandbox", st.Spec.Name, "error", err)
 		}
 		st.names = nil
@@ -268,7 +270,7 @@ func (s *sandboxes) disconnectLocked(st *sandboxState) {
 		}
 		// Withdraw the record first, so that nobody sends packets that would be dropped.
 		if in.attachment != nil {
-			if err := s.member.removeEndpoint(in.NetworkID, in.EndpointID); err != nil {
+			if err := s.member.RemoveEndpoint(in.NetworkID, in.EndpointID); err != nil {
 				s.log.Warn("cannot withdraw an endpoint", "sandbox", st.Spec.Name, "network", in.NetworkName, "error", err)
 			}
 			s.publishNetworkEvent(events.ActionDisconnect, in, st)
@@ -282,8 +284,8 @@ func (s *sandboxes) disconnectLocked(st *sandboxState) {
 
 func (s *sandboxes) publishNetworkEvent(action events.Action, in *networkInterface, st *sandboxState) {
 	driver := "overlay"
-	if isLocalNetwork(in.NetworkID) {
-		driver = driverBridge
+	if overlay.IsLocalNetwork(in.NetworkID) {
+		driver = overlay.DriverBridge
 	}
 	s.events.Publish(events.Message{
 		Type: events.NetworkEventType, Action: action,

@@ -11,12 +11,13 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/proxies"
 )
 
 // TestUntilListening checks that a task without TUN waits until its program listens
 // at PORT, and that the error names the port.
 func TestUntilListening(t *testing.T) {
-	port, err := freeLocalPort(nil)
+	port, err := proxies.FreeLocalPort(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +60,7 @@ func TestUntilListening(t *testing.T) {
 // TestUntilSandboxListens checks that a task in a sandbox counts as started once its
 // program listens at one of its ports, without a connection to the program.
 func TestUntilSandboxListens(t *testing.T) {
-	port, err := freeLocalPort(nil)
+	port, err := proxies.FreeLocalPort(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

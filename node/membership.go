@@ -11,6 +11,8 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // swarmHooks receives the swarm's decisions and passes them to the goroutine that runs
@@ -26,7 +28,7 @@ type swarmHooks struct {
 
 // swarmChanges are the swarm's latest decisions, and the events since the last take.
 type swarmChanges struct {
-	Decisions
+	overlay.Decisions
 	left    bool     // the node has left its swarm
 	orphans []string // task IDs of attachments that an earlier run has made
 	removed []string // task IDs of attachments that the swarm took away
@@ -69,7 +71,7 @@ func (h *swarmHooks) AttachmentRemoved(taskID string) {
 
 // Left implements cluster.Hooks.
 func (h *swarmHooks) Left() {
-	h.update(func(c *swarmChanges) { c.left, c.Decisions = true, Decisions{} })
+	h.update(func(c *swarmChanges) { c.left, c.Decisions = true, overlay.Decisions{} })
 }
 
 // CredentialsChanged implements cluster.TrustHooks.
@@ -155,13 +157,13 @@ func (n *Node) forgetSwarm() error {
 	return errors.Join(n.sandboxes.disown(), n.overlay.ForgetSwarm())
 }
 
-func (n *Node) current() *member {
+func (n *Node) current() *overlay.Membership {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.member
 }
 
-func (n *Node) setMember(m *member) {
+func (n *Node) setMember(m *overlay.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.member = m
@@ -192,7 +194,7 @@ func (n *Node) beginMember(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.sharing = startSubsystem(ctx, "images for other nodes", n.images.Share(m))
+	n.sharing = subsystem.Start(ctx, "images for other nodes", n.images.Share(m))
 	n.setMember(m)
 	n.proxies.Join(m)
 	n.sandboxes.join(m)
@@ -219,11 +221,11 @@ func (n *Node) endMember() error {
 	n.sandboxes.leave(n.sandboxd)
 	n.proxies.Leave()
 	n.setMember(nil)
-	return errors.Join(n.sharing.stop(apiTimeout), m.Stop())
+	return errors.Join(n.sharing.Stop(apiTimeout), m.Stop())
 }
 
 // applyChanges applies the swarm's decisions to the member.
-func (n *Node) applyChanges(ctx context.Context, m *member, change swarmChanges) error {
+func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change swarmChanges) error {
 	m.Apply(change.Decisions)
 	for _, taskID := range change.orphans {
 		n.adopt(ctx, taskID)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/metrics"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // metricsTimeout limits how long a client may take to send its request.
@@ -27,7 +28,7 @@ func (n *Node) openMetrics(handler http.Handler) (serve func(ctx context.Context
 		return func(context.Context) {}, nil
 	}
 	addr := n.cfg.MetricsAddr.String()
-	ln, err := net.Listen(family("tcp", addr), addr)
+	ln, err := net.Listen(config.Family("tcp", addr), addr)
 	if err != nil {
 		return nil, fmt.Errorf("--metrics: %w: choose another address or port", err)
 	}

@@ -24,6 +24,11 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -36,26 +41,26 @@ const (
 
 // A Node is one member of a swarm, or a node that waits to become one.
 type Node struct {
-	cfg     Config
+	cfg     config.Config
 	log     *slog.Logger
-	paths   Paths
+	paths   config.Paths
 	started time.Time
 
-	folders   *Folders
-	overlay   *Overlay
+	folders   *config.Folders
+	overlay   *overlay.Overlay
 	cluster   *cluster.Cluster
 	tun       types.TUNState
 	sandboxes *sandboxes
 	tasks     *taskRunner
-	proxies   *proxies
-	images    *images
+	proxies   *proxies.Proxies
+	images    *images.Images
 	cgroup    *cgroup.Group
 	stored    *storedContainers
 	sandboxd  *sandbox.Server // the sandboxes' socket
 
 	events  *api.EventLog
 	swarm   *swarmHooks
-	sharing *subsystem // serves images to other nodes; only runMembership uses it
+	sharing *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
@@ -63,13 +68,13 @@ type Node struct {
 	memberless chan struct{} // closed when the node will join no swarm any more
 
 	mu            sync.Mutex
-	member        *member       // nil: in no swarm
-	memberChanged chan struct{} // closed and replaced with each change
+	member        *overlay.Membership // nil: in no swarm
+	memberChanged chan struct{}       // closed and replaced with each change
 }
 
 // New prepares a node; nothing runs and nothing is bound before Run.
-func New(cfg Config) (*Node, error) {
-	paths, err := ResolvePaths(cfg.StateDir)
+func New(cfg config.Config) (*Node, error) {
+	paths, err := config.ResolvePaths(cfg.StateDir)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +96,7 @@ func (n *Node) Down() { n.stopOnce.Do(func() { close(n.stopping) }) }
 // socket; a node that has left its swarm stays outside. Run may be called only once.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.started = time.Now()
-	folders, err := OpenFolders(&n.cfg, n.paths)
+	folders, err := config.OpenFolders(&n.cfg, n.paths)
 	if err != nil {
 		return err
 	}
@@ -114,7 +119,7 @@ func (n *Node) build() (err error) {
 	}
 	pool := n.cfg.DefaultAddrPool
 	if n.cfg.JoinAddr == "" && !cluster.HasState(n.folders.ClusterDir()) {
-		pool = n.overlay.newSwarmPool(pool)
+		pool = n.overlay.NewSwarmPool(pool)
 	}
 	version, _, _ := Build()
 	n.cluster, err = cluster.New(cluster.Config{
@@ -125,7 +130,7 @@ func (n *Node) build() (err error) {
 		DataPathAddr:       n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
-		Tasks: n.tasks, MayManage: n.overlay.mayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
+		Tasks: n.tasks, MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
 		CheckTask: n.tasks.checkNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
 	})
 	if err != nil {
@@ -143,18 +148,18 @@ func (n *Node) buildSandboxes() (err error) {
 	if err := os.MkdirAll(files.logDir(), 0o700); err != nil {
 		return fmt.Errorf("state folder: %w", err)
 	}
-	if n.overlay, err = openOverlay(&n.cfg, n.folders.RunDir, n.events); err != nil {
+	if n.overlay, err = overlay.Open(&n.cfg, n.folders.RunDir, n.events); err != nil {
 		return err
 	}
 	n.sandboxes = &sandboxes{
 		log: n.log, overlay: n.overlay, events: n.events, socket: n.paths.SandboxSocket, files: files,
 		byID: make(map[string]*sandboxState), withoutTUN: !n.tun.Sandboxes,
 	}
-	if n.proxies, err = newProxies(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
+	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
 		return err
 	}
 	n.proxies.TaskHosts = n.sandboxes.taskHosts
-	if n.images, err = openImages(&n.cfg, n.folders); err != nil {
+	if n.images, err = images.Open(&n.cfg, n.folders); err != nil {
 		return err
 	}
 	n.images.UnpackEarly()

@@ -10,6 +10,9 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/proxies"
 )
 
 // On a machine without sandboxes, a task is an ordinary process without a TUN
@@ -34,7 +37,7 @@ var whoamiPorts = []directory.Port{
 // this node has none.
 func checkWithoutTUN(task *cluster.Task, reason string) error {
 	refuse := func(what string) error {
-		return fmt.Errorf("this node has no sandboxes (%s) and cannot run a task with %s: constrain the service to nodes with sandboxes: --constraint engine.labels.%s==true", reason, what, labelTUN)
+		return fmt.Errorf("this node has no sandboxes (%s) and cannot run a task with %s: constrain the service to nodes with sandboxes: --constraint engine.labels.%s==true", reason, what, config.LabelTUN)
 	}
 	switch {
 	case len(task.Files) > 0:
@@ -79,7 +82,7 @@ func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 		}
 		add(p.Port)
 	}
-	if task.Command == imageWhoami {
+	if task.Command == images.Whoami {
 		for _, p := range whoamiPorts {
 			add(p)
 		}
@@ -98,7 +101,7 @@ func (t *taskRunner) assignPorts(st *sandboxState, targets []directory.Port) err
 		local := byTarget[p.Target]
 		if local == 0 {
 			var err error
-			if local, err = freeLocalPort(taken); err != nil {
+			if local, err = proxies.FreeLocalPort(taken); err != nil {
 				return err
 			}
 			taken[local], byTarget[p.Target] = true, local

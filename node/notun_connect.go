@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -26,14 +29,14 @@ func taskUser(st *sandboxState) string { return taskUserPrefix + st.Spec.ID[:12]
 // prepareWithoutTUN gives a task without TUN its ports and its environment.
 func (t *taskRunner) prepareWithoutTUN(st *sandboxState) error {
 	task := &st.Task.Task
-	if task.Command == imageSidecar {
+	if task.Command == images.Sidecar {
 		return t.prepareSidecar(st)
 	}
 	targets, err := targetPorts(task)
 	if err != nil {
 		return err
 	}
-	at, err := t.proxies.tasksAt()
+	at, err := t.proxies.TasksAt()
 	if err != nil {
 		return err
 	}
@@ -41,7 +44,7 @@ func (t *taskRunner) prepareWithoutTUN(st *sandboxState) error {
 		return err
 	}
 	env := st.Task.Command.Env
-	st.Task.Command.Env = envWithoutTUN(env, task.Command == imageWhoami, st.Task.Local, t.proxies.proxyEnv(at, taskUser(st)))
+	st.Task.Command.Env = envWithoutTUN(env, task.Command == images.Whoami, st.Task.Local, t.proxies.Env(at, taskUser(st)))
 	return nil
 }
 
@@ -59,9 +62,9 @@ func (s *sandboxes) connectWithoutTUNLocked(st *sandboxState, a sandbox.Attachme
 		return errors.New("a task without TUN has sent devices")
 	}
 	for _, in := range st.interfaces {
-		h, err := s.member.startHost(hostConfig{
-			networkID: in.NetworkID, endpointID: in.EndpointID, name: st.Spec.Name,
-			addr: in.Addrs[0], mtu: in.MTU, target: st.Task.localTarget, refused: s.warnNotListening(st),
+		h, err := s.member.StartHost(overlay.HostConfig{
+			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: st.Spec.Name,
+			Addr: in.Addrs[0], MTU: in.MTU, Target: st.Task.localTarget, Refused: s.warnNotListening(st),
 		})
 		if err != nil {
 			return fmt.Errorf("interface %s: %w", in.Name, err)
@@ -82,7 +85,7 @@ func (s *sandboxes) warnNotListening(st *sandboxState) func(port uint16) {
 	began := time.Now()
 	return func(port uint16) {
 		to, ok := st.Task.localTarget(directory.TCP, port)
-		if !ok || time.Since(began) < listenWarnDelay || st.Task.Task.Command == imageSidecar {
+		if !ok || time.Since(began) < listenWarnDelay || st.Task.Task.Command == images.Sidecar {
 			return
 		}
 		once.Do(func() {
@@ -93,7 +96,7 @@ func (s *sandboxes) warnNotListening(st *sandboxState) func(port uint16) {
 
 // taskHosts returns the endpoints of the task without TUN that has
 // this proxy user name, or nil.
-func (s *sandboxes) taskHosts(user string) HostsFunc {
+func (s *sandboxes) taskHosts(user string) proxies.HostsFunc {
 	id, ok := strings.CutPrefix(user, taskUserPrefix)
 	if !ok || id == "" {
 		return nil
@@ -102,24 +105,24 @@ func (s *sandboxes) taskHosts(user string) HostsFunc {
 	defer s.mu.Unlock()
 	for _, st := range s.byID {
 		if st.Spec.Bare && strings.HasPrefix(st.Spec.ID, id) && !st.ended() {
-			return func(context.Context) ([]dialHost, error) { return s.dialHosts(st) }
+			return func(context.Context) ([]proxies.DialHost, error) { return s.dialHosts(st) }
 		}
 	}
 	return nil
 }
 
 // dialHosts returns the endpoints from which a task without TUN connects.
-func (s *sandboxes) dialHosts(st *sandboxState) ([]dialHost, error) {
+func (s *sandboxes) dialHosts(st *sandboxState) ([]proxies.DialHost, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !st.connected() {
-		return nil, ErrNotConnected
+		return nil, overlay.ErrNotConnected
 	}
-	var list []dialHost
+	var list []proxies.DialHost
 	for _, in := range st.attachments() {
 		nw := &in.attachment.Network
-		if h, ok := in.port.(*stackHost); ok && !nw.Ingress {
-			list = append(list, dialHost{stackHost: h, networkID: nw.ID, network: nw.Name, internal: nw.Internal})
+		if h, ok := in.port.(*overlay.StackHost); ok && !nw.Ingress {
+			list = append(list, proxies.DialHost{StackHost: h, NetworkID: nw.ID, Network: nw.Name, Internal: nw.Internal})
 		}
 	}
 	return list, nil

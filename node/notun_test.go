@@ -2,13 +2,14 @@ package node
 
 import (
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
 )
 
 func published(target uint16, p directory.Protocol) cluster.TaskPort {
@@ -25,7 +26,7 @@ func TestTargetPorts(t *testing.T) {
 		{"none", cluster.Task{Command: "nginx"}, ""},
 		{"published, in order", cluster.Task{Ports: []cluster.TaskPort{published(443, directory.TCP), published(80, directory.TCP), published(443, directory.TCP)}}, "tcp443 tcp80"},
 		{"its own PORT goes first", cluster.Task{Env: []string{"A=b", "PORT=8000"}, Ports: []cluster.TaskPort{published(80, directory.UDP), published(8000, directory.TCP)}}, "tcp8000 udp80"},
-		{"built in", cluster.Task{Command: imageWhoami}, "tcp80 tcp7 udp7"},
+		{"built in", cluster.Task{Command: images.Whoami}, "tcp80 tcp7 udp7"},
 		{"no port", cluster.Task{Env: []string{"PORT=http"}}, "want 1 to 65535"},
 		{"zero", cluster.Task{Env: []string{"PORT=0"}}, "want 1 to 65535"},
 		{"SCTP", cluster.Task{Ports: []cluster.TaskPort{published(80, directory.SCTP)}}, "sctp"},
@@ -63,7 +64,7 @@ func TestAssignPorts(t *testing.T) {
 	for i := range 20 {
 		st := &sandboxState{task: newTaskState(), record: record{Task: &taskRecord{}}}
 		s.byID[fmt.Sprint(i)] = st
-		if err := (&taskRunner{sandboxes: s, images: new(images)}).assignPorts(st, targets); err != nil {
+		if err := (&taskRunner{sandboxes: s, images: new(images.Images)}).assignPorts(st, targets); err != nil {
 			t.Fatal(err)
 		}
 		l := st.Task.Local
@@ -77,14 +78,6 @@ func TestAssignPorts(t *testing.T) {
 		if _, ok := st.Task.localTarget(directory.UDP, 80); ok {
 			t.Error("a port of TCP is open to UDP")
 		}
-	}
-	ln, err := net.Listen("tcp", ":0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	if port := uint16(ln.Addr().(*net.TCPAddr).Port); canListen(port) {
-		t.Errorf("port %d, which is taken, is free", port)
 	}
 }
 
@@ -102,7 +95,7 @@ func TestCheckWithoutTUN(t *testing.T) {
 		{cluster.Task{DNS: []string{"10.0.0.1"}}, false},
 	} {
 		err := checkWithoutTUN(&tc.task, "why")
-		if (err == nil) != tc.ok || err != nil && (!strings.Contains(err.Error(), "(why)") || !strings.Contains(err.Error(), labelTUN)) {
+		if (err == nil) != tc.ok || err != nil && (!strings.Contains(err.Error(), "(why)") || !strings.Contains(err.Error(), config.LabelTUN)) {
 			t.Errorf("%+v: %v", tc.task, err)
 		}
 	}

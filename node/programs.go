@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
 )
 
 // programSignals are the stop signals of programs whose graceful stop needs another
@@ -21,7 +22,7 @@ var programSignals = map[string]string{
 // namedProgram returns the arguments of the program that a task's image names. With
 // host/NAME the command may begin with NAME, as in stack files for container images.
 func namedProgram(name string, task *cluster.Task) []string {
-	if strings.HasPrefix(task.Command, imageHost+"/") && len(task.Args) > 0 && task.Args[0] == name {
+	if strings.HasPrefix(task.Command, images.Host+"/") && len(task.Args) > 0 && task.Args[0] == name {
 		return task.Args
 	}
 	return slices.Concat([]string{name}, task.Args)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -121,13 +122,13 @@ func (s *savedRecord) record() (record, error) {
 // the subfolder logs.
 type recordFiles struct{ dir string }
 
-func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+jsonSuffix) }
+func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+jsonfile.Suffix) }
 
 func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return fmt.Errorf("state folder: %w", err)
 	}
-	return saveJSON(f.path(rec.Spec.ID), rec.saved())
+	return jsonfile.Save(f.path(rec.Spec.ID), rec.saved())
 }
 
 func (f recordFiles) remove(id string) error {
@@ -175,10 +176,10 @@ func (f recordFiles) useBridge(log *slog.Logger) bool {
 
 func readRecord(path string) (record, error) {
 	var saved savedRecord
-	if err := loadJSON(path, &saved); err != nil {
+	if err := jsonfile.Load(path, &saved); err != nil {
 		return record{}, err
 	}
-	if id := saved.Spec.ID; id+jsonSuffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
+	if id := saved.Spec.ID; id+jsonfile.Suffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
 		return record{}, errors.New("the ID in the file differs from its name")
 	}
 	return saved.record()

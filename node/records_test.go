@@ -10,16 +10,18 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
 func testRecord() record {
 	return record{
-		Spec: sandbox.Spec{ID: randomID(), Name: "a", Token: randomID(), NodeSocket: "/run/x"},
+		Spec: sandbox.Spec{ID: randomid.New(), Name: "a", Token: randomid.New(), NodeSocket: "/run/x"},
 		interfaces: []*networkInterface{
 			{
 				Interface: sandbox.Interface{
-					Name: "eth0", NetworkID: "n1", EndpointID: randomID(), MTU: 1450, Queues: 1,
+					Name: "eth0", NetworkID: "n1", EndpointID: randomid.New(), MTU: 1450, Queues: 1,
 					Addrs: []netip.Prefix{netip.MustParsePrefix("10.10.0.3/16")},
 				},
 				attachment: &attachment{
@@ -28,7 +30,7 @@ func testRecord() record {
 				},
 			},
 			{Interface: sandbox.Interface{
-				Name: "eth1", NetworkID: bridgeID, EndpointID: randomID(), MTU: 1500, Queues: 1,
+				Name: "eth1", NetworkID: overlay.BridgeID, EndpointID: randomid.New(), MTU: 1500, Queues: 1,
 				Addrs: []netip.Prefix{netip.MustParsePrefix("172.18.0.2/16")},
 			}},
 		},

@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // subsystems are the subsystems that run as long as the process.
 type subsystems struct {
-	swarm, membership *subsystem
+	swarm, membership *subsystem.Subsystem
 	// The subsystems to which clients connect; nil: not started.
-	sandboxes, names, api *subsystem
+	sandboxes, names, api *subsystem.Subsystem
 }
 
 // runSubsystems starts the subsystems in order, waits, and stops them in the
@@ -28,8 +30,8 @@ func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 		}
 	}
 	s := &subsystems{
-		swarm:      startSubsystem(ctx, "swarm", n.cluster.Run),
-		membership: startSubsystem(ctx, "membership", n.runMembership),
+		swarm:      subsystem.Start(ctx, "swarm", n.cluster.Run),
+		membership: subsystem.Start(ctx, "membership", n.runMembership),
 	}
 	started := n.waitStarted(ctx, s)
 	var err error
@@ -63,7 +65,7 @@ func (n *Node) waitStarted(ctx context.Context, s *subsystems) bool {
 // manager can answer requests for the swarm, which may be later than its first task needs
 // the node.
 func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
-	ended := anyEnded(s.running()...)
+	ended := subsystem.AnyEnded(s.running()...)
 	select {
 	case <-n.cluster.Ready():
 	case <-ctx.Done():
@@ -77,8 +79,8 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 	if err := releaseInitPages(); err != nil {
 		n.log.Debug("cannot release the memory that only the start needed", "error", err)
 	}
-	address := startSubsystem(ctx, "address", n.watchAddress)
-	defer address.stop(apiTimeout) //nolint:errcheck // it returns none
+	address := subsystem.Start(ctx, "address", n.watchAddress)
+	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)
 	select {
 	case <-ctx.Done():
@@ -88,9 +90,9 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 }
 
 // running returns the subsystems that were started.
-func (s *subsystems) running() []*subsystem {
-	var list []*subsystem
-	for _, one := range []*subsystem{s.swarm, s.membership, s.sandboxes, s.names, s.api} {
+func (s *subsystems) running() []*subsystem.Subsystem {
+	var list []*subsystem.Subsystem
+	for _, one := range []*subsystem.Subsystem{s.swarm, s.membership, s.sandboxes, s.names, s.api} {
 		if one != nil {
 			list = append(list, one)
 		}
@@ -100,8 +102,8 @@ func (s *subsystems) running() []*subsystem {
 
 // undoJoin leaves a swarm that the node has joined but whose networks it cannot serve,
 // so that the next start joins again.
-func (n *Node) undoJoin(swarm *subsystem) {
-	if closed(swarm.Done()) {
+func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
+	if subsystem.Closed(swarm.Done()) {
 		return // never joined
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
@@ -117,20 +119,20 @@ func (n *Node) stop(s *subsystems) error {
 	n.log.Info("node is stopping")
 	n.endTasks()
 	var errs []error
-	for _, socket := range []*subsystem{s.api, s.names, s.sandboxes} {
+	for _, socket := range []*subsystem.Subsystem{s.api, s.names, s.sandboxes} {
 		if socket == nil {
 			continue
 		}
 		if socket == s.sandboxes {
 			n.sandboxd.Goodbye()
 		}
-		errs = append(errs, socket.stop(apiTimeout))
+		errs = append(errs, socket.Stop(apiTimeout))
 	}
-	errs = append(errs, s.membership.stop(sandboxTimeout+StopTimeout))
+	errs = append(errs, s.membership.Stop(sandboxTimeout+overlay.StopTimeout))
 	if n.cfg.Ephemeral {
 		n.undoJoin(s.swarm)
 	}
-	errs = append(errs, s.swarm.stop(clusterTimeout))
+	errs = append(errs, s.swarm.Stop(clusterTimeout))
 	return errors.Join(errs...)
 }
 
@@ -146,7 +148,7 @@ func (n *Node) endTasks() {
 
 // openSockets opens the sockets for clients and sandboxes.
 func (n *Node) openSockets(ctx context.Context, s *subsystems) (err error) {
-	s.sandboxes = startSubsystem(ctx, "sandboxes", n.sandboxd.Run)
+	s.sandboxes = subsystem.Start(ctx, "sandboxes", n.sandboxd.Run)
 	go n.stored.resumeAll(ctx)
 	if n.cfg.DNSAddr.IsValid() {
 		if s.names, err = n.openNames(ctx); err != nil {

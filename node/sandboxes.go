@@ -18,6 +18,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -53,10 +56,10 @@ type serviceBinding struct {
 // A sandboxState is a sandbox of this node. The mutex of sandboxes guards it.
 type sandboxState struct {
 	record
-	deadline *time.Timer       // for the init to connect; nil after that, or after the sandbox's end
-	session  *sandbox.Session  // nil until the init has connected
-	names    *subsystem        // its resolver; nil: none
-	sockets  *sandbox.Resolver // for starting names again; only for stored containers
+	deadline *time.Timer          // for the init to connect; nil after that, or after the sandbox's end
+	session  *sandbox.Session     // nil until the init has connected
+	names    *subsystem.Subsystem // its resolver; nil: none
+	sockets  *sandbox.Resolver    // for starting names again; only for stored containers
 	// restoreNames restores the resolv.conf of the node's own container; nil: it
 	// was not replaced.
 	restoreNames func()
@@ -67,7 +70,7 @@ type sandboxState struct {
 // addresses until these are released. It implements sandbox.Handler.
 type sandboxes struct {
 	log     *slog.Logger
-	overlay *Overlay
+	overlay *overlay.Overlay
 	hasTask func(id string) bool // reports whether the swarm has assigned a task to this node
 	events  *api.EventLog
 	files   recordFiles
@@ -79,14 +82,14 @@ type sandboxes struct {
 	restoreTask func(*sandboxState)
 
 	mu     sync.Mutex
-	member *member       // nil: in no swarm
-	joined chan struct{} // closed by join; nil: nobody waits
+	member *overlay.Membership // nil: in no swarm
+	joined chan struct{}       // closed by join; nil: nobody waits
 	byID   map[string]*sandboxState
 }
 
 // join sets the swarm to which sandboxes are attached, and restores the sandboxes of an
 // earlier run.
-func (s *sandboxes) join(m *member) {
+func (s *sandboxes) join(m *overlay.Membership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.member = m
@@ -154,7 +157,7 @@ func (s *sandboxes) acquireNetworksLocked(st *sandboxState) error {
 	for i, in := range list {
 		if err := s.member.Restore(in.attachment.Attachment, st.Spec.ID); err != nil {
 			for _, acquired := range list[:i] {
-				s.member.releaseFor(acquired.NetworkID, st.Spec.ID)
+				s.member.ReleaseFor(acquired.NetworkID, st.Spec.ID)
 			}
 			return err
 		}
@@ -182,12 +185,12 @@ func (st *sandboxState) ended() bool { return st.task != nil && st.task.finished
 // exited reports whether the command of an `ovnd run` has ended. The sandbox may still
 // be delivering its last data.
 func (st *sandboxState) exited() bool {
-	return st.task == nil && st.session != nil && closed(st.session.Exited())
+	return st.task == nil && st.session != nil && subsystem.Closed(st.session.Exited())
 }
 
 // create allocates addresses for a sandbox that is about to start.
 func (s *sandboxes) create(ctx context.Context, req types.AttachRequest) (sandbox.Spec, error) {
-	id := cmp.Or(req.ID, randomID())
+	id := cmp.Or(req.ID, randomid.New())
 	if req.Name == "" {
 		req.Name = id[:12]
 	}
@@ -217,21 +220,21 @@ func (s *sandboxes) create(ctx context.Context, req types.AttachRequest) (sandbo
 }
 
 // inSwarm returns the swarm that the node is in.
-func (s *sandboxes) inSwarm() (*member, error) {
+func (s *sandboxes) inSwarm() (*overlay.Membership, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.member == nil {
-		return nil, ErrNoSwarm
+		return nil, overlay.ErrNoSwarm
 	}
 	return s.member, nil
 }
 
 // reserve registers a sandbox with this record, whose name must be free.
-func (s *sandboxes) reserve(id string, rec record) (*sandboxState, *member, error) {
+func (s *sandboxes) reserve(id string, rec record) (*sandboxState, *overlay.Membership, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.member == nil {
-		return nil, nil, ErrNoSwarm
+		return nil, nil, overlay.ErrNoSwarm
 	}
 	if s.byID[id] != nil {
 		return nil, nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("sandbox %s exists already", id))
@@ -241,7 +244,7 @@ func (s *sandboxes) reserve(id string, rec record) (*sandboxState, *member, erro
 			return nil, nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The name %q is already in use by sandbox %s: choose another with --name", rec.Spec.Name, other.Spec.ID[:12]))
 		}
 	}
-	rec.Spec.ID, rec.Spec.NodeSocket, rec.Spec.Token = id, s.socket, randomID()
+	rec.Spec.ID, rec.Spec.NodeSocket, rec.Spec.Token = id, s.socket, randomid.New()
 	rec.Created = time.Now()
 	st := &sandboxState{record: rec}
 	if rec.Task != nil {
@@ -252,7 +255,7 @@ func (s *sandboxes) reserve(id string, rec record) (*sandboxState, *member, erro
 }
 
 // attachNetwork adds an interface to a sandbox that is being created.
-func (s *sandboxes) attachNetwork(ctx context.Context, m *member, st *sandboxState, want types.AttachNetwork) error {
+func (s *sandboxes) attachNetwork(ctx context.Context, m *overlay.Membership, st *sandboxState, want types.AttachNetwork) error {
 	var addrs []string
 	if want.IP.IsValid() {
 		addrs = []string{want.IP.String()}
@@ -303,7 +306,7 @@ func (s *sandboxes) end(id string, condition func(*sandboxState) bool) bool {
 	s.disconnectLocked(st)
 	if m := s.member; m != nil {
 		for _, in := range st.attachments() {
-			m.releaseFor(in.NetworkID, st.Spec.ID)
+			m.ReleaseFor(in.NetworkID, st.Spec.ID)
 		}
 	}
 	if st.task != nil {

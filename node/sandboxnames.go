@@ -14,6 +14,8 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -51,7 +53,7 @@ func (s *sandboxes) startResolverLocked(st *sandboxState, socks *sandbox.Resolve
 	} else if err := socks.Close(); err != nil {
 		s.log.Warn("cannot close the resolver's sockets", "sandbox", st.Spec.Name, "error", err)
 	}
-	st.names = startSubsystem(context.Background(), "resolver of "+st.Spec.Name, func(ctx context.Context) error {
+	st.names = subsystem.Start(context.Background(), "resolver of "+st.Spec.Name, func(ctx context.Context) error {
 		return s.overlay.Names.Serve(ctx, scope, udp, tcp)
 	})
 	return nil
@@ -63,7 +65,7 @@ func (s *sandboxes) renewResolverLocked(st *sandboxState) error {
 	if st.names == nil || st.sockets == nil {
 		return nil
 	}
-	if err := st.names.stop(resolverTimeout); err != nil {
+	if err := st.names.Stop(resolverTimeout); err != nil {
 		return err
 	}
 	st.names = nil
@@ -132,7 +134,7 @@ func (s *sandboxes) resolverScope(st *sandboxState) resolver.Scope {
 	}
 	for _, in := range st.attachments() {
 		// As in Docker, containers on the default bridge have no names for each other.
-		if in.attachment.Network.Ingress || isLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
+		if in.attachment.Network.Ingress || overlay.IsLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
 			continue
 		}
 		sc.Networks = append(sc.Networks, in.NetworkID)

@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -28,7 +29,7 @@ var sidecarHealth = health.Config{
 // beside this node.
 func (t *taskRunner) checkSidecar(task *cluster.Task) error {
 	if _, ok := t.services[task.ServiceName]; !ok {
-		return fmt.Errorf("node %s runs beside no application of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", t.hostname, task.ServiceName, task.ServiceName, labelService, task.ServiceName)
+		return fmt.Errorf("node %s runs beside no application of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", t.hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
 	}
 	return nil
 }
@@ -62,7 +63,7 @@ func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
 func (t *taskRunner) prepareSidecar(st *sandboxState) error {
 	named := t.services[st.Task.Task.ServiceName]
 	ports, portsErr := sidecarPorts(&st.Task.Task, named)
-	device := t.tun.Mode != TUNNever && named == 0
+	device := t.tun.Mode != config.TUNNever && named == 0
 	if device {
 		if err := sandbox.OwnDevices(); err != nil {
 			device = false

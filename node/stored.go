@@ -21,6 +21,10 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/options"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -39,8 +43,8 @@ type storedContainers struct {
 	dir       string
 	sandboxes *sandboxes
 	tasks     *taskRunner
-	images    *images
-	networks  *localNetworks
+	images    *images.Images
+	networks  *overlay.LocalNetworks
 	newSwarm  func() error // starts a swarm on this node
 	joining   sync.Mutex   // held while newSwarm runs
 
@@ -110,7 +114,7 @@ func newStored(rec storedRecord) *storedContainer {
 }
 
 // openStored loads the containers of earlier runs of the node.
-func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *images, l *localNetworks) (*storedContainers, error) {
+func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *images.Images, l *overlay.LocalNetworks) (*storedContainers, error) {
 	c := &storedContainers{log: log, dir: dir, sandboxes: s, tasks: t, images: im, networks: l, byID: make(map[string]*storedContainer)}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("state folder: %w", err)
@@ -120,12 +124,12 @@ func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *i
 		return nil, fmt.Errorf("state folder: %w", err)
 	}
 	for _, e := range entries {
-		id, ok := strings.CutSuffix(e.Name(), jsonSuffix)
+		id, ok := strings.CutSuffix(e.Name(), jsonfile.Suffix)
 		if !ok {
 			continue
 		}
 		var rec storedRecord
-		if err := loadJSON(filepath.Join(dir, e.Name()), &rec); err != nil || rec.ID != id || rec.Config == nil || rec.HostConfig == nil {
+		if err := jsonfile.Load(filepath.Join(dir, e.Name()), &rec); err != nil || rec.ID != id || rec.Config == nil || rec.HostConfig == nil {
 			log.Warn("ignoring the unreadable record of a container", "file", e.Name(), "error", err)
 			continue
 		}
@@ -139,13 +143,15 @@ func openStored(log *slog.Logger, dir string, s *sandboxes, t *taskRunner, im *i
 	return c, nil
 }
 
-func (c *storedContainers) recordFile(id string) string { return filepath.Join(c.dir, id+jsonSuffix) }
+func (c *storedContainers) recordFile(id string) string {
+	return filepath.Join(c.dir, id+jsonfile.Suffix)
+}
 
 func (c *storedContainers) saveLocked(s *storedContainer) {
 	if c.byID[s.ID] != s {
 		return // removed meanwhile
 	}
-	if err := saveJSON(c.recordFile(s.ID), &s.storedRecord); err != nil {
+	if err := jsonfile.Save(c.recordFile(s.ID), &s.storedRecord); err != nil {
 		c.log.Warn("cannot save the record of a container", "container", s.Name, "error", err)
 	}
 }
@@ -220,7 +226,7 @@ func (c *storedContainers) CreateContainer(ctx context.Context, req api.CreateCo
 		}
 		return "", nil, cerrdefs.ErrNotFound.WithMessage("No such image: " + name)
 	}
-	id = randomID()
+	id = randomid.New()
 	rec := storedRecord{
 		ID: id, Created: time.Now(), Image: req.Config.Image, ImageID: img.ID, Manifest: img.Manifest,
 		Config: req.Config, HostConfig: req.HostConfig, Networks: req.Networks,
@@ -246,7 +252,7 @@ func (c *storedContainers) CreateContainer(ctx context.Context, req api.CreateCo
 	s := newStored(rec)
 	c.images.Use(id, img)
 	if err := c.register(s); err != nil {
-		c.images.remove(id)
+		c.images.RemoveFiles(id)
 		c.removeAnonymous(s)
 		return "", nil, err
 	}
@@ -263,7 +269,7 @@ func (c *storedContainers) register(s *storedContainer) error {
 	if len(c.byID) >= maxStoredContainers {
 		return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("this node already has %d containers: remove some with 'docker container prune'", maxStoredContainers))
 	}
-	if err := saveJSON(c.recordFile(s.ID), &s.storedRecord); err != nil {
+	if err := jsonfile.Save(c.recordFile(s.ID), &s.storedRecord); err != nil {
 		return err
 	}
 	c.byID[s.ID] = s
@@ -318,7 +324,7 @@ func (s *sandboxes) renameStored(st *sandboxState, name string) {
 		return
 	}
 	for _, in := range st.attachments() {
-		if err := s.member.addEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
+		if err := s.member.AddEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
 			s.log.Warn("cannot announce the new name of a container", "container", name, "network", in.NetworkName, "error", err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -52,7 +53,7 @@ func (c *storedContainers) ConnectContainer(ctx context.Context, nw network.Netw
 	mode := s.HostConfig.NetworkMode
 	c.mu.Unlock()
 	switch {
-	case mode == network.NetworkHost || nw.Name == network.NetworkHost && nw.Scope == scopeLocal:
+	case mode == network.NetworkHost || nw.Name == network.NetworkHost && nw.Scope == overlay.ScopeLocal:
 		return cerrdefs.ErrInvalidArgument.WithMessage("container cannot be connected to host network or disconnected from it: create it with --network host")
 	case mode.IsContainer():
 		return cerrdefs.ErrInvalidArgument.WithMessage("container sharing network namespace with another container or host cannot be connected to any other network")
@@ -122,7 +123,7 @@ func (c *storedContainers) updateHosts(ctx context.Context, s *storedContainer, 
 	root, err := containerfs.Open(pid)
 	if err == nil {
 		defer root.Close() //nolint:errcheck // a folder's descriptor
-		err = c.images.fileWorker().Edit(ctx, root, file, spec.UpdateHosts)
+		err = c.images.FileWorker().Edit(ctx, root, file, spec.UpdateHosts)
 	}
 	if err != nil {
 		c.log.Warn("the hosts file of a container has its old addresses", "container", s.Name, "error", err)
@@ -134,7 +135,7 @@ func (s *sandboxes) connectLate(st *sandboxState, in *networkInterface, dev sand
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if st.ended() || s.member == nil {
-		return ErrLeftSwarm
+		return overlay.ErrLeftSwarm
 	}
 	if err := s.connectDeviceLocked(st, in, dev, st.session); err != nil {
 		return err
@@ -149,12 +150,12 @@ func (s *sandboxes) removeInterface(st *sandboxState, in *networkInterface) {
 	m := s.member
 	var err error
 	if in.port != nil && m != nil {
-		err = errors.Join(m.removeEndpoint(in.NetworkID, in.EndpointID), in.port.Close())
+		err = errors.Join(m.RemoveEndpoint(in.NetworkID, in.EndpointID), in.port.Close())
 		in.port = nil
 	}
 	if !st.ended() && m != nil {
 		err = errors.Join(err, s.renewResolverLocked(st))
-		m.releaseFor(in.NetworkID, st.Spec.ID)
+		m.ReleaseFor(in.NetworkID, st.Spec.ID)
 	}
 	s.mu.Unlock()
 	if in.attachment.TaskID != "" {

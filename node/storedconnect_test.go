@@ -6,13 +6,15 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // TestConnectDuringStart: a container that is connected to a network while it starts gets
 // the interface when it runs. Here it runs without a resolver, so that this is an error.
 func TestConnectDuringStart(t *testing.T) {
 	s := &storedContainer{storedRecord: storedRecord{ID: "c", HostConfig: &container.HostConfig{}, Networks: map[string]*network.EndpointSettings{}}}
-	c := &storedContainers{sandboxes: &sandboxes{member: &member{}}, byID: map[string]*storedContainer{"c": s}, dir: t.TempDir()}
+	c := &storedContainers{sandboxes: &sandboxes{member: &overlay.Membership{}}, byID: map[string]*storedContainer{"c": s}, dir: t.TempDir()}
 	s.op.Lock() // as a start does
 	connected := make(chan error, 1)
 	go func() {

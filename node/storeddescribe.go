@@ -87,7 +87,7 @@ func (c *storedContainers) describeLocked(s *storedContainer) api.Container {
 	slices.SortStableFunc(out.Ports, func(a, b api.ContainerPort) int { return int(a.Target) - int(b.Target) })
 	for _, name := range s.networkOrder() {
 		n := api.ContainerNetwork{Name: name}
-		if nw, ok := c.networks.find(name); ok {
+		if nw, ok := c.networks.Find(name); ok {
 			n.NetworkID = nw.ID
 		}
 		out.Networks = append(out.Networks, n)

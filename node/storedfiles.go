@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
@@ -89,12 +90,12 @@ func (c *storedContainers) stoppedFiles(s *storedContainer) (root *containerfs.R
 	}
 	mounts := make([]rootfs.Mount, 0, len(s.Mounts))
 	for _, m := range s.Mounts {
-		if m.Source != "" && !ofDocker(m.Source) {
+		if m.Source != "" && !images.IsDockerPath(m.Source) {
 			mounts = append(mounts, rootfs.Mount{Source: m.Source, Subpath: m.Task.Subpath, Target: m.Destination, ReadOnly: !m.RW})
 		}
 	}
 	of := sandbox.Container{Root: rootfs.Root{Layers: layers, Dir: c.images.FilesDir(s.ID), Mounts: mounts, WorkDir: s.Config.WorkingDir}}
-	c.images.fit(&of)
+	c.images.Adapt(&of)
 	mounted, err := sandbox.OpenFiles(of.Root, of.IDs)
 	if err != nil {
 		release()
@@ -144,7 +145,7 @@ func (c *storedContainers) StatFile(id, path string) (container.PathStat, error)
 	defer done()
 	st, err := root.Stat(path)
 	if errors.Is(err, fs.ErrPermission) {
-		st, err = c.images.fileWorker().Stat(context.Background(), root, path)
+		st, err = c.images.FileWorker().Stat(context.Background(), root, path)
 	}
 	return container.PathStat{Name: st.Name, Size: st.Size, Mode: st.Mode, Mtime: st.Modified, LinkTarget: st.Target}, c.fileError(err, id, path)
 }
@@ -156,7 +157,7 @@ func (c *storedContainers) ArchiveFiles(ctx context.Context, id, path string, w 
 		return err
 	}
 	defer done()
-	return c.fileError(c.images.fileWorker().Archive(ctx, root, path, w), id, path)
+	return c.fileError(c.images.FileWorker().Archive(ctx, root, path, w), id, path)
 }
 
 // ExtractFiles implements api.StoredContainers.
@@ -169,7 +170,7 @@ func (c *storedContainers) ExtractFiles(ctx context.Context, id, path string, r 
 		return err
 	}
 	defer done()
-	return c.fileError(c.images.fileWorker().Extract(ctx, root, path, r, keepKind), id, path)
+	return c.fileError(c.images.FileWorker().Extract(ctx, root, path, r, keepKind), id, path)
 }
 
 // onMount reports whether a path is on a writable mount.
@@ -189,14 +190,14 @@ func (c *storedContainers) ExportFiles(ctx context.Context, id string, w io.Writ
 		return err
 	}
 	defer done()
-	return c.images.fileWorker().Export(ctx, root, w)
+	return c.images.FileWorker().Export(ctx, root, w)
 }
 
 // overlay returns the overlay's folders for a container that runs from an image.
 func (c *storedContainers) overlay(id string) (o *containerfs.Overlay, img *image.Image, release func(), err error) {
 	if s := c.get(id); s != nil {
 		img, err = c.images.ByManifest(s.Manifest)
-	} else if img = c.images.of(id); img == nil {
+	} else if img = c.images.Of(id); img == nil {
 		err = cerrdefs.ErrNotImplemented.WithMessage("this container runs a program of the machine: it has no file system of its own")
 	}
 	if err != nil {
@@ -224,7 +225,7 @@ func (c *storedContainers) ChangedFiles(id string) ([]container.FilesystemChange
 		return nil, err
 	}
 	defer release()
-	changes, err := c.images.fileWorker().Changes(context.Background(), o)
+	changes, err := c.images.FileWorker().Changes(context.Background(), o)
 	list := make([]container.FilesystemChange, len(changes))
 	for i, ch := range changes {
 		list[i] = container.FilesystemChange{Path: ch.Path, Kind: container.ChangeType(ch.Kind)}
@@ -259,7 +260,7 @@ func (c *storedContainers) CommitContainer(ctx context.Context, id string, req a
 	}
 	layer, written := io.Pipe()
 	defer layer.Close() //nolint:errcheck // never fails
-	go func() { written.CloseWithError(c.images.fileWorker().WriteLayer(ctx, o, written)) }()
+	go func() { written.CloseWithError(c.images.FileWorker().WriteLayer(ctx, o, written)) }()
 	made, err := c.images.AddLayer(ctx, img, config, layer, name)
 	if err != nil {
 		return "", fmt.Errorf("commit: %w", err)
@@ -294,7 +295,7 @@ func (c *storedContainers) committedConfig(id string, img *image.Image, req api.
 		}
 		mergeCommit(&config.Config, &given)
 	}
-	if err := applyInstructions(&config.Config, req.Changes); err != nil {
+	if err := images.ApplyInstructions(&config.Config, req.Changes); err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
 	config.History = append(config.History, v1.History{Author: req.Author, Created: v1.Time{Time: now}, Comment: req.Comment, CreatedBy: strings.Join(config.Config.Cmd, " ")})
@@ -332,6 +333,6 @@ func mergeCommit(c, given *v1.Config) {
 		c.Labels[name] = value
 	}
 	for _, kv := range given.Env {
-		c.Env = setVariable(c.Env, kv)
+		c.Env = images.SetVariable(c.Env, kv)
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
 func invalidMount(format string, args ...any) error {
@@ -22,7 +24,7 @@ func invalidMount(format string, args ...any) error {
 // of options, and an unnamed volume for each volume folder of the image.
 func (c *storedContainers) resolveMounts(rec *storedRecord) ([]storedMount, error) {
 	hc := rec.HostConfig
-	if err := checkVolumeDriver(hc.VolumeDriver); err != nil {
+	if err := images.CheckVolumeDriver(hc.VolumeDriver); err != nil {
 		return nil, err
 	}
 	var list []storedMount
@@ -92,14 +94,14 @@ func (c *storedContainers) makeSources(list []storedMount) error {
 			m.Task.New = &cluster.NewVolume{}
 		}
 		if m.Anonymous {
-			m.Task.New.Labels = anonymousLabels(m.Task.New.Labels)
+			m.Task.New.Labels = images.AnonymousLabels(m.Task.New.Labels)
 		}
-		if v, err := c.images.volumes.get(m.Name); err == nil {
-			if err := checkSameOptions(v, m.Task.New.Options); err != nil {
+		if v, err := c.images.Volumes.Get(m.Name); err == nil {
+			if err := images.CheckSameOptions(v, m.Task.New.Options); err != nil {
 				return err
 			}
 		}
-		content, err := c.images.volumes.mount(m.Task)
+		content, err := c.images.Volumes.Mount(m.Task)
 		if err != nil {
 			return err
 		}
@@ -122,7 +124,7 @@ func (c *storedContainers) warnTmpfs(list []storedMount) (warnings []string) {
 func volumeMount(name, target string, writable, noCopy bool) storedMount {
 	m := storedMount{Anonymous: name == ""}
 	if m.Name = name; m.Anonymous {
-		m.Name = randomID()
+		m.Name = randomid.New()
 	}
 	m.Type, m.Destination, m.Driver, m.Mode, m.RW = mount.TypeVolume, target, "local", "z", writable
 	m.Task = cluster.TaskMount{Type: cluster.MountVolume, Source: m.Name, ReadOnly: !writable, NoCopy: noCopy}
@@ -168,12 +170,12 @@ func parseBind(spec string) (storedMount, error) {
 		}
 	}
 	if !path.IsAbs(source) {
-		if source != "" && !volumeName.MatchString(source) {
+		if source != "" && !images.VolumeName.MatchString(source) {
 			return storedMount{}, invalidMount("create %s: %q includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path", source, source)
 		}
 		return volumeMount(source, target, writable, noCopy), nil
 	}
-	if _, err := os.Stat(source); err != nil && !ofDocker(source) {
+	if _, err := os.Stat(source); err != nil && !images.IsDockerPath(source) {
 		if err := os.MkdirAll(source, 0o755); err != nil {
 			return storedMount{}, invalidMount("error while creating mount source path '%s': %v", source, err)
 		}
@@ -200,7 +202,7 @@ func (c *storedContainers) mountOf(m mount.Mount) (storedMount, error) {
 		if !path.IsAbs(m.Source) {
 			return problem(fmt.Sprintf("invalid mount path: '%s' mount path must be absolute", m.Source))
 		}
-		if _, err := os.Stat(m.Source); err != nil && !ofDocker(m.Source) {
+		if _, err := os.Stat(m.Source); err != nil && !images.IsDockerPath(m.Source) {
 			if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
 				return problem("bind source path does not exist: " + m.Source)
 			}
@@ -210,7 +212,7 @@ func (c *storedContainers) mountOf(m mount.Mount) (storedMount, error) {
 		}
 		return bindMount(m.Source, m.Target, "", !m.ReadOnly), nil
 	case mount.TypeVolume:
-		if m.Source != "" && !volumeName.MatchString(m.Source) {
+		if m.Source != "" && !images.VolumeName.MatchString(m.Source) {
 			return problem(fmt.Sprintf("%q is not a valid volume name", m.Source))
 		}
 		out := volumeMount(m.Source, m.Target, !m.ReadOnly, false)
@@ -224,7 +226,7 @@ func (c *storedContainers) mountOf(m mount.Mount) (storedMount, error) {
 		out.Task.NoCopy, out.Task.Subpath, out.Task.New = o.NoCopy, o.Subpath, &cluster.NewVolume{Labels: o.Labels}
 		if d := o.DriverConfig; d != nil {
 			out.Task.New.Options = d.Options
-			return out, checkVolumeDriver(d.Name)
+			return out, images.CheckVolumeDriver(d.Name)
 		}
 		return out, nil
 	case mount.TypeTmpfs:

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // isolated reports whether the container has no network, or shares one.
@@ -33,10 +34,10 @@ func (c *storedContainers) nameNetworks(ctx context.Context, rec *storedRecord) 
 			names[n.ID] = n.Name
 		}
 	}
-	for _, n := range c.networks.list() {
+	for _, n := range c.networks.List() {
 		names[n.ID] = n.Name
 	}
-	known := func(term string) string { return networkName(names, term) }
+	known := func(term string) string { return overlay.NetworkName(names, term) }
 	networks := make(map[string]*network.EndpointSettings, len(rec.Networks)+1)
 	for term, settings := range rec.Networks {
 		networks[known(term)] = settings
@@ -80,7 +81,7 @@ func compareFirst(a, b, first string) int {
 }
 
 // attachNetworks adds a container's interfaces and published ports.
-func (c *storedContainers) attachNetworks(ctx context.Context, m *member, s *storedContainer, st *sandboxState) error {
+func (c *storedContainers) attachNetworks(ctx context.Context, m *overlay.Membership, s *storedContainer, st *sandboxState) error {
 	if s.isolated() {
 		return nil
 	}
@@ -99,19 +100,19 @@ func (c *storedContainers) attachNetworks(ctx context.Context, m *member, s *sto
 }
 
 // attachNetwork adds an interface on a local network or a network of the swarm.
-func (c *storedContainers) attachNetwork(ctx context.Context, m *member, st *sandboxState, name string, settings *network.EndpointSettings) error {
+func (c *storedContainers) attachNetwork(ctx context.Context, m *overlay.Membership, st *sandboxState, name string, settings *network.EndpointSettings) error {
 	var want, want6 netip.Addr
 	if settings.IPAMConfig != nil {
 		want, want6 = settings.IPAMConfig.IPv4Address, settings.IPAMConfig.IPv6Address
 	}
-	nw, local := c.networks.find(name)
+	nw, local := c.networks.Find(name)
 	var err error
 	switch {
 	case !local && want6.IsValid():
 		return cerrdefs.ErrInvalidArgument.WithMessage("networks of the swarm have only IPv4 addresses: leave --ip6 out, or use a network of driver bridge with --ipv6")
 	case !local:
 		err = c.sandboxes.attachNetwork(ctx, m, st, types.AttachNetwork{Target: name, IP: want, Aliases: settings.Aliases})
-	case nw.Driver != driverBridge:
+	case nw.Driver != overlay.DriverBridge:
 		return cerrdefs.ErrInvalidArgument.WithMessage("container cannot be connected to multiple networks with one of the networks in private (none) mode")
 	case (want.IsValid() || want6.IsValid()) && name == network.NetworkBridge:
 		return cerrdefs.ErrInvalidArgument.WithMessage("invalid endpoint settings:\nuser specified IP address is supported on user defined networks only")
@@ -144,20 +145,20 @@ func linkNames(links []string) map[string]string {
 	return names
 }
 
-func (c *storedContainers) attachLocal(m *member, st *sandboxState, id string, want []netip.Addr, aliases []string) error {
-	att, err := c.networks.acquire(id, st.Spec.ID, want...)
+func (c *storedContainers) attachLocal(m *overlay.Membership, st *sandboxState, id string, want []netip.Addr, aliases []string) error {
+	att, err := c.networks.Acquire(id, st.Spec.ID, want...)
 	if err != nil {
 		return err
 	}
 	if err := c.sandboxes.addInterface(m, st, attachment{Attachment: att, Aliases: aliases}); err != nil {
-		c.networks.release(id, st.Spec.ID)
+		c.networks.Release(id, st.Spec.ID)
 		return err
 	}
 	return nil
 }
 
 // publishPorts opens the published ports of a container.
-func (c *storedContainers) publishPorts(m *member, s *storedContainer, st *sandboxState) error {
+func (c *storedContainers) publishPorts(m *overlay.Membership, s *storedContainer, st *sandboxState) error {
 	var open []api.ContainerPort
 	bindings := maps.Clone(s.HostConfig.PortBindings)
 	if s.HostConfig.PublishAllPorts {
@@ -185,7 +186,7 @@ func (c *storedContainers) publishPorts(m *member, s *storedContainer, st *sandb
 
 // publishPort opens one published port: the requested one, one of a range, or any free
 // one.
-func (c *storedContainers) publishPort(m *member, st *sandboxState, port network.Port, b network.PortBinding) (p api.ContainerPort, err error) {
+func (c *storedContainers) publishPort(m *overlay.Membership, st *sandboxState, port network.Port, b network.PortBinding) (p api.ContainerPort, err error) {
 	p = api.ContainerPort{Protocol: string(port.Proto()), Target: port.Num(), HostIP: b.HostIP}
 	if !p.HostIP.IsValid() {
 		p.HostIP = netip.IPv4Unspecified()
@@ -211,7 +212,7 @@ func (c *storedContainers) publishPort(m *member, st *sandboxState, port network
 
 // openPort serves a published port until the container ends. It returns the port's
 // number, which differs from the requested one if this user may not open that.
-func (c *storedContainers) openPort(m *member, st *sandboxState, p api.ContainerPort) (published uint16, err error) {
+func (c *storedContainers) openPort(m *overlay.Membership, st *sandboxState, p api.ContainerPort) (published uint16, err error) {
 	protocol := directory.TCP
 	switch p.Protocol {
 	case "udp":
@@ -227,7 +228,7 @@ func (c *storedContainers) openPort(m *member, st *sandboxState, p api.Container
 	defer c.sandboxes.mu.Unlock()
 	if st.ended() {
 		release()
-		return 0, ErrLeftSwarm
+		return 0, overlay.ErrLeftSwarm
 	}
 	st.task.ports = append(st.task.ports, release)
 	return forward.Number(), nil

@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/options"
 )
 
@@ -61,8 +62,8 @@ func TestCheckedOptions(t *testing.T) {
 			t.Errorf("%s has no sample", name)
 			continue
 		}
-		c := &storedContainers{tasks: &taskRunner{}, images: &images{volumes: volumes{dir: t.TempDir()}}}
-		rec := &storedRecord{ID: randomID(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
+		c := &storedContainers{tasks: &taskRunner{}, images: testImages(t)}
+		rec := &storedRecord{ID: randomid.New(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 		s.edit(rec)
 		answers, err := c.complete(rec)
 		if err == nil {

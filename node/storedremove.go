@@ -52,7 +52,7 @@ func (c *storedContainers) delete(s *storedContainer, volumes bool) {
 	s.op.Lock() // wait for a start that has just failed
 	defer s.op.Unlock()
 	s.console.end()
-	c.images.remove(s.ID)
+	c.images.RemoveFiles(s.ID)
 	if err := sandbox.RemoveLogs(c.sandboxes.files.logConfig(s.ID, logLimits(s.HostConfig.LogConfig))); err != nil {
 		c.log.Warn("cannot remove the log of a container", "container", s.Name, "error", err)
 	}
@@ -77,7 +77,7 @@ func (c *storedContainers) removeAnonymous(s *storedContainer) {
 		if !m.Anonymous || len(used[m.Name]) > 0 {
 			continue
 		}
-		if err := c.images.volumes.Remove(m.Name); err != nil {
+		if err := c.images.Volumes.Remove(m.Name); err != nil {
 			c.log.Warn("cannot remove a volume", "volume", m.Name, "error", err)
 		}
 	}

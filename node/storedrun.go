@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -53,7 +55,7 @@ func (c *storedContainers) StartContainer(ctx context.Context, id string) error 
 func (c *storedContainers) needSwarm() error {
 	c.joining.Lock()
 	defer c.joining.Unlock()
-	if _, err := c.sandboxes.inSwarm(); !errors.Is(err, ErrNoSwarm) {
+	if _, err := c.sandboxes.inSwarm(); !errors.Is(err, overlay.ErrNoSwarm) {
 		return err
 	}
 	c.log.Info("starting a swarm, because a container needs networks")
@@ -265,7 +267,7 @@ func (c *storedContainers) waitStarted(ctx context.Context, st *sandboxState) er
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !closed(st.task.attached) {
+	if !subsystem.Closed(st.task.attached) {
 		return startFailure(c.tasks.exitOf(st))
 	}
 	select {
@@ -275,7 +277,7 @@ func (c *storedContainers) waitStarted(ctx context.Context, st *sandboxState) er
 		_ = st.session.Stop(unix.SIGKILL, 0) // it may have gone
 		return ctx.Err()
 	}
-	if !closed(st.session.Started()) {
+	if !subsystem.Closed(st.session.Started()) {
 		return startFailure(c.tasks.exitOf(st))
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -82,7 +83,7 @@ func (c *storedContainers) shareNetwork(s *storedContainer, task *cluster.Task, 
 	if !mode.IsContainer() {
 		spec.HostNetwork = mode == network.NetworkHost
 		if s.isolated() {
-			spec.ResolvConf, err = machineNames(ResolvConfPath, task)
+			spec.ResolvConf, err = machineNames(overlay.ResolvConfPath, task)
 		}
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // counters describes the sandboxes that run.
@@ -45,9 +46,9 @@ func (st *sandboxState) counters(ports map[string]*dataplane.PortStats) types.Ta
 			continue
 		}
 		nw := types.TaskNetCounters{
-			ID: in.NetworkID, Name: in.NetworkName, Address: in.Addrs[0].Addr(), Traffic: trafficOf(p.In, p.Out), Drops: p.Drops,
+			ID: in.NetworkID, Name: in.NetworkName, Address: in.Addrs[0].Addr(), Traffic: overlay.TrafficOf(p.In, p.Out), Drops: p.Drops,
 		}
-		addTraffic(&c.Traffic, nw.Traffic)
+		overlay.AddTraffic(&c.Traffic, nw.Traffic)
 		c.Networks = append(c.Networks, nw)
 	}
 	return c

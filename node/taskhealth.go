@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -34,7 +36,7 @@ func (t *taskRunner) watchHealth(st *sandboxState) bool {
 	if st.task.health != nil || st.ended() {
 		return true
 	}
-	st.task.health = startSubsystem(context.Background(), "health of "+st.Spec.Name, func(ctx context.Context) error {
+	st.task.health = subsystem.Start(context.Background(), "health of "+st.Spec.Name, func(ctx context.Context) error {
 		return health.Run(ctx, cfg, check, func(state health.State) { t.healthChanged(st, state) })
 	})
 	return true
@@ -61,7 +63,7 @@ func (t *taskRunner) waitHealthy(ctx context.Context, st *sandboxState) error {
 func healthCheck(st *sandboxState) (cfg health.Config, check func(context.Context) (int, string, error), ok bool) {
 	h := st.Task.Task.Health
 	if h == nil {
-		return sidecarHealth, sidecarProbe(st.Task), st.Task.Task.Command == imageSidecar
+		return sidecarHealth, sidecarProbe(st.Task), st.Task.Task.Command == images.Sidecar
 	}
 	args, ok, err := health.Command(h.Test)
 	if err != nil || !ok {

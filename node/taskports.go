@@ -8,11 +8,12 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // reservePorts binds the published ports of a task on this node, so that a port
 // that is taken is an error before the task starts.
-func (t *taskRunner) reservePorts(ctx context.Context, m *member, st *sandboxState) error {
+func (t *taskRunner) reservePorts(ctx context.Context, m *overlay.Membership, st *sandboxState) error {
 	var releases []func()
 	var hostPorts []directory.Port
 	var forwards []*netstack.PortForward
@@ -39,7 +40,7 @@ func (t *taskRunner) reservePorts(ctx context.Context, m *member, st *sandboxSta
 	defer t.sandboxes.mu.Unlock()
 	if st.ended() {
 		releaseAll(releases)
-		return ErrLeftSwarm
+		return overlay.ErrLeftSwarm
 	}
 	st.task.ports, st.task.forwards, st.Task.HostPorts = releases, forwards, hostPorts
 	return nil
@@ -69,14 +70,14 @@ func releaseAll(releases []func()) {
 
 // forwardPort serves a port that the task publishes in host mode. The forward must not need
 // the mutex of sandboxes, which is held when the port is released.
-func (t *taskRunner) forwardPort(m *member, st *sandboxState, p directory.Port, at netip.Addr) (*netstack.PortForward, func(), error) {
+func (t *taskRunner) forwardPort(m *overlay.Membership, st *sandboxState, p directory.Port, at netip.Addr) (*netstack.PortForward, func(), error) {
 	forward, err := m.Forward(p, at, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if st.Spec.Bare {
 			return st.Task.dialLocal(ctx, network, p)
 		}
 		to := st.task.hostModeAddr.Load()
 		if to == nil {
-			return nil, ErrNotConnected
+			return nil, overlay.ErrNotConnected
 		}
 		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, p.Target))
 	})

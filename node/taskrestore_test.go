@@ -13,6 +13,9 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -26,9 +29,9 @@ func TestRestoredFinishedTask(t *testing.T) {
 				log: slog.New(slog.DiscardHandler), events: api.NewEventLog(), files: recordFiles{dir: dir},
 				hasTask: func(id string) bool { return id == "t1" && listed }, byID: map[string]*sandboxState{},
 			}
-			runner := &taskRunner{log: s.log, sandboxes: s, images: new(images)}
+			runner := &taskRunner{log: s.log, sandboxes: s, images: new(images.Images)}
 			s.restoreTask = runner.restoreLocked
-			rec := record{Spec: sandbox.Spec{ID: randomID()}, Task: &taskRecord{Task: cluster.Task{ID: "t1"}, Exit: &sandbox.ExitStatus{}}}
+			rec := record{Spec: sandbox.Spec{ID: randomid.New()}, Task: &taskRecord{Task: cluster.Task{ID: "t1"}, Exit: &sandbox.ExitStatus{}}}
 			if err := os.Mkdir(s.files.logDir(), 0o700); err != nil {
 				t.Fatal(err)
 			}
@@ -39,7 +42,7 @@ func TestRestoredFinishedTask(t *testing.T) {
 			if err := s.files.save(&rec); err != nil {
 				t.Fatal(err)
 			}
-			s.join(&member{networks: &networks{}})
+			s.join(new(overlay.Membership))
 			time.Sleep(2 * claimTimeout)
 			synctest.Wait()
 			if _, err := os.Stat(log); (err == nil) != listed {

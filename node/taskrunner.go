@@ -14,6 +14,11 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -42,8 +47,8 @@ var errUnknownTask = cerrdefs.ErrNotFound.WithMessage("this node knows no such t
 type taskRunner struct {
 	log       *slog.Logger
 	sandboxes *sandboxes
-	proxies   *proxies
-	images    *images
+	proxies   *proxies.Proxies
+	images    *images.Images
 	cgroup    *cgroup.Group
 	hostname  string
 	private   func() []string // folders that tasks must not see, inner ones first
@@ -75,7 +80,7 @@ func (t *taskRunner) find(taskID string) (*sandboxState, error) {
 // restoreLocked takes back a task of an earlier run. The mutex of sandboxes is
 // held.
 func (t *taskRunner) restoreLocked(st *sandboxState) {
-	t.images.restore(st.Spec.ID, &st.Task.Task)
+	t.images.Restore(st.Spec.ID, &st.Task.Task)
 	if !st.ended() {
 		// Limits end with the controllers, which the unit switches off between two runs.
 		if _, err := t.cgroup.Create(st.Spec.ID, cgroup.Limits(st.Task.Task.Limits)); err != nil {
@@ -87,7 +92,7 @@ func (t *taskRunner) restoreLocked(st *sandboxState) {
 		return
 	}
 	if st.Spec.Bare {
-		if _, err := t.proxies.tasksAt(); err != nil {
+		if _, err := t.proxies.TasksAt(); err != nil {
 			t.log.Error("a task without TUN has lost its proxy, and with it its networks", "task", st.Spec.Name, "error", err)
 		}
 	}
@@ -128,14 +133,14 @@ func (t *taskRunner) PrepareTask(ctx context.Context, task *cluster.Task) error 
 	if err != nil {
 		return err
 	}
-	id := randomID()
-	if isImage(task) {
+	id := randomid.New()
+	if images.RunsImage(task) {
 		if err := t.prepareImage(ctx, id, task, &cmd); err != nil {
 			return err
 		}
 	}
 	if cmd.Cgroup, err = t.cgroup.Create(id, cgroup.Limits(task.Limits)); err != nil {
-		t.images.remove(id)
+		t.images.RemoveFiles(id)
 		return err
 	}
 	cmd.Log = t.sandboxes.files.logConfig(id, task.Log)
@@ -143,7 +148,7 @@ func (t *taskRunner) PrepareTask(ctx context.Context, task *cluster.Task) error 
 	rec.Task.Files = nil
 	st, m, err := t.sandboxes.reserve(id, record{Spec: spec, Task: rec})
 	if err != nil {
-		t.images.remove(id)
+		t.images.RemoveFiles(id)
 		return errors.Join(err, t.cgroup.Remove(id))
 	}
 	if err := t.attachNetworks(ctx, m, st); err != nil {
@@ -167,23 +172,23 @@ func (t *taskRunner) prepare(task *cluster.Task) (spec sandbox.Spec, cmd sandbox
 	if spec, err = taskSpec(task, m.HostAddr()); err != nil {
 		return spec, cmd, err
 	}
-	if isImage(task) {
+	if images.RunsImage(task) {
 		if err := t.checkContainers(); err != nil {
 			return spec, cmd, err
 		}
 	}
-	sandboxed := t.tun.Sandboxes || isImage(task)
+	sandboxed := t.tun.Sandboxes || images.RunsImage(task)
 	if task.HostNetwork && sandboxed {
 		spec.HostNetwork = true
 		if spec.Hostname == "" {
 			spec.Hostname, _ = os.Hostname() // if it is unknown, the container's ID
 		}
-		if spec.ResolvConf, err = machineNames(ResolvConfPath, task); err != nil {
+		if spec.ResolvConf, err = machineNames(overlay.ResolvConfPath, task); err != nil {
 			return spec, cmd, err
 		}
 	}
 	reason := t.tun.Reason
-	if spec.Bare = !sandboxed; task.Command == imageSidecar {
+	if spec.Bare = !sandboxed; task.Command == images.Sidecar {
 		if err := t.checkSidecar(task); err != nil {
 			return spec, cmd, err
 		}
@@ -201,11 +206,11 @@ func (t *taskRunner) checkContainers() error {
 	if t.tun.NoContainers == "" {
 		return nil
 	}
-	return fmt.Errorf("node %s cannot run container images: %s. To use other nodes: --constraint engine.labels.%s==true", t.hostname, t.tun.NoContainers, labelContainers)
+	return fmt.Errorf("node %s cannot run container images: %s. To use other nodes: --constraint engine.labels.%s==true", t.hostname, t.tun.NoContainers, config.LabelContainers)
 }
 
 // attachNetworks gives a task its ports and interfaces.
-func (t *taskRunner) attachNetworks(ctx context.Context, m *member, st *sandboxState) error {
+func (t *taskRunner) attachNetworks(ctx context.Context, m *overlay.Membership, st *sandboxState) error {
 	if st.Spec.HostNetwork {
 		return nil // its ports are the machine's
 	}
@@ -347,7 +352,7 @@ func (t *taskRunner) publishWhenReady(ctx context.Context, st *sandboxState) err
 	_, started := st.session.Command()
 	st.Task.Ready, st.Task.Started = true, started
 	for _, in := range st.attachments() {
-		if err := t.sandboxes.member.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
+		if err := t.sandboxes.member.AddEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
 			return fmt.Errorf("announce the task: %w", err)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -27,7 +28,7 @@ const whoamiName = "ovnd-whoami"
 func (t *taskRunner) command(task *cluster.Task) (sandbox.Task, error) {
 	var argv []string
 	var file string
-	if !isImage(task) { // what an image says is known once it is there: see images.prepare
+	if !images.RunsImage(task) { // what an image says is known once it is there: see images.prepare
 		var err error
 		if argv, file, err = t.program(task); err != nil {
 			return sandbox.Task{}, err
@@ -44,7 +45,7 @@ func (t *taskRunner) command(task *cluster.Task) (sandbox.Task, error) {
 	for _, m := range task.Mounts {
 		mount := sandbox.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly}
 		var err error
-		if mount.Source, mount.Entry, err = t.images.replaceSource(m.Source); err != nil {
+		if mount.Source, mount.Entry, err = t.images.ReplaceSource(m.Source); err != nil {
 			return cmd, err
 		}
 		cmd.Mounts = append(cmd.Mounts, mount)
@@ -59,7 +60,7 @@ func (t *taskRunner) command(task *cluster.Task) (sandbox.Task, error) {
 // running its tasks.
 func (t *taskRunner) checkNew(task *cluster.Task) error {
 	err := t.check(task)
-	if !isImage(task) {
+	if !images.RunsImage(task) {
 		_, _, missing := t.program(task)
 		err = errors.Join(missing, err)
 	}
@@ -70,13 +71,13 @@ func (t *taskRunner) checkNew(task *cluster.Task) error {
 // program aside.
 func (t *taskRunner) check(task *cluster.Task) error {
 	errs := []error{sandbox.CheckUlimits(taskUlimits(task))}
-	if isImage(task) { // an image has its own users and folders
+	if images.RunsImage(task) { // an image has its own users and folders
 		errs = append(errs, t.checkContainers())
 	} else {
 		errs = append(errs, checkUser(task.User), t.checkDir(task))
 	}
 	for _, m := range task.Mounts {
-		if m.Type != cluster.MountBind || ofDocker(m.Source) {
+		if m.Type != cluster.MountBind || images.IsDockerPath(m.Source) {
 			continue
 		}
 		if _, err := os.Stat(m.Source); err != nil {
@@ -124,14 +125,14 @@ func (t *taskRunner) program(task *cluster.Task) (argv []string, file string, er
 		return argv, "", t.mustFind(argv[0])
 	}
 	switch {
-	case task.Command == imageWhoami:
+	case task.Command == images.Whoami:
 		return slices.Concat([]string{whoamiName}, task.Args), "/proc/self/exe", nil
-	case task.Command == imageSidecar:
+	case task.Command == images.Sidecar:
 		file, argv = sandbox.Waiter(task.Name)
 		return argv, file, nil
-	case task.Command == imageHost && len(task.Args) == 0:
+	case task.Command == images.Host && len(task.Args) == 0:
 		return nil, "", errors.New("image host needs a command: service create … host COMMAND")
-	case task.Command == imageHost:
+	case task.Command == images.Host:
 		return task.Args, "", t.mustFind(task.Args[0])
 	}
 	name := path.Base(task.Command)
@@ -147,7 +148,7 @@ func (t *taskRunner) mustFind(name string) error {
 		}
 		return nil
 	}
-	if onPath(name) {
+	if images.OnPath(name) {
 		return nil
 	}
 	return fmt.Errorf("No such image: %s, and node %s has no program %q on its PATH. For the image: ovnd image pull %s, then create the service again. For the program: install it there, or constrain the service to nodes that have it, Docker's with engine.labels.ovnd!=true", name, t.hostname, name, name) //nolint:staticcheck // Docker's words
@@ -157,7 +158,7 @@ func (t *taskRunner) mustFind(name string) error {
 // only PATH, HOME, USER and LANG.
 func taskEnv(task *cluster.Task, node string) []string {
 	env := []string{
-		"PATH=" + taskPath(),
+		"PATH=" + images.TaskPath(),
 		"OVND_NODE_NAME=" + node,
 		"OVND_SERVICE_NAME=" + task.ServiceName,
 		"OVND_TASK_ID=" + task.ID,

@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
@@ -55,7 +56,7 @@ type taskState struct {
 
 	// The mutex of sandboxes guards these.
 	draining bool
-	health   *subsystem
+	health   *subsystem.Subsystem
 	ports    []func()                // release its published ports
 	forwards []*netstack.PortForward // of those in host mode
 
@@ -71,7 +72,7 @@ func newTaskState() *taskState {
 
 func (t *taskState) finish() { t.once.gone.Do(func() { close(t.gone) }) }
 
-func (t *taskState) finished() bool { return closed(t.gone) }
+func (t *taskState) finished() bool { return subsystem.Closed(t.gone) }
 
 // taskLocked returns the sandbox of a task, or nil.
 func (s *sandboxes) taskLocked(taskID string) *sandboxState {
@@ -86,12 +87,12 @@ func (s *sandboxes) taskLocked(taskID string) *sandboxState {
 // endTaskLocked records how a task ended. It is disconnected already.
 func (s *sandboxes) endTaskLocked(st *sandboxState) {
 	exit := sandbox.ExitStatus{Error: "its init has gone", FinishedAt: time.Now(), Code: sandbox.ExitFailure}
-	if st.session != nil && closed(st.session.Exited()) {
+	if st.session != nil && subsystem.Closed(st.session.Exited()) {
 		exit = st.session.ExitStatus()
 	}
 	st.Task.Exit = &exit
 	if st.task.health != nil {
-		if err := st.task.health.stop(resolverTimeout); err != nil {
+		if err := st.task.health.Stop(resolverTimeout); err != nil {
 			s.log.Warn("cannot stop a health check", "task", st.Spec.Name, "error", err)
 		}
 	}

@@ -60,7 +60,7 @@ func (t *taskRunner) withdraw(st *sandboxState) {
 		if in.port == nil || in.attachment.Service == nil {
 			continue
 		}
-		if err := m.addEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
+		if err := m.AddEndpoint(in.NetworkID, t.sandboxes.endpointLocked(st, in)); err != nil {
 			t.log.Warn("cannot withdraw an ended task", "task", st.Spec.Name, "network", in.NetworkName, "error", err)
 		}
 	}
@@ -131,7 +131,7 @@ func (t *taskRunner) remove(st *sandboxState) error {
 	t.sandboxes.mu.Unlock()
 	st.task.once.removed.Do(func() { close(st.task.removed) })
 	t.sandboxes.announce(st, events.ActionDestroy, nil)
-	t.images.remove(st.Spec.ID)
+	t.images.RemoveFiles(st.Spec.ID)
 	if err := t.cgroup.Remove(st.Spec.ID); err != nil {
 		t.log.Warn("cannot remove the cgroup of a task", "task", st.Spec.Name, "error", err)
 	}

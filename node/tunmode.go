@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // checkTimeout is how long the attempt to create a sandbox may take. A node that gives up
@@ -32,14 +33,14 @@ func (n *Node) chooseTUN(check func(context.Context) error) (types.TUNState, err
 }
 
 func (n *Node) checkTUN(check func(context.Context) error) (types.TUNState, error) {
-	st := types.TUNState{Mode: cmp.Or(n.cfg.TUN, TUNAuto)}
+	st := types.TUNState{Mode: cmp.Or(n.cfg.TUN, config.TUNAuto)}
 	switch st.Mode {
-	case TUNNever:
+	case config.TUNNever:
 		st.Reason = "--tun never"
 		return st, nil
-	case TUNAuto, TUNRequire:
+	case config.TUNAuto, config.TUNRequire:
 	default:
-		return st, fmt.Errorf("--tun %q: want %s, %s or %s", st.Mode, TUNAuto, TUNRequire, TUNNever)
+		return st, fmt.Errorf("--tun %q: want %s, %s or %s", st.Mode, config.TUNAuto, config.TUNRequire, config.TUNNever)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
@@ -47,8 +48,8 @@ func (n *Node) checkTUN(check func(context.Context) error) (types.TUNState, erro
 	switch {
 	case err == nil:
 		st.Sandboxes = true
-	case st.Mode == TUNRequire:
-		return st, fmt.Errorf("--tun %s: this machine allows no sandboxes: %w", TUNRequire, err)
+	case st.Mode == config.TUNRequire:
+		return st, fmt.Errorf("--tun %s: this machine allows no sandboxes: %w", config.TUNRequire, err)
 	default:
 		st.Reason = err.Error()
 	}
@@ -76,13 +77,13 @@ func (n *Node) engineLabels() map[string]string {
 		labels = make(map[string]string)
 	}
 	for name := range n.cfg.Services {
-		labels[labelService+name] = "true"
+		labels[config.LabelService+name] = "true"
 	}
 	if n.cfg.Ephemeral {
-		labels[labelEphemeral] = "true"
+		labels[config.LabelEphemeral] = "true"
 	}
 	labels[cluster.LabelCgroup] = strings.Join(n.cgroup.Controllers(), ",")
-	labels[labelTUN] = strconv.FormatBool(n.tun.Sandboxes)
-	labels[labelContainers] = strconv.FormatBool(n.tun.NoContainers == "")
+	labels[config.LabelTUN] = strconv.FormatBool(n.tun.Sandboxes)
+	labels[config.LabelContainers] = strconv.FormatBool(n.tun.NoContainers == "")
 	return labels
 }

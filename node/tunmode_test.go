@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+
+	"github.com/ovnd/ovnd/node/config"
 )
 
 // TestChooseTUN checks each mode on a machine with sandboxes and on one without.
@@ -18,13 +20,13 @@ func TestChooseTUN(t *testing.T) {
 		fails     bool
 	}{
 		{"", nil, true, "", false},
-		{TUNAuto, broken, false, "no TUN device", false},
-		{TUNRequire, nil, true, "", false},
-		{TUNRequire, broken, false, "", true},
-		{TUNNever, nil, false, "--tun never", false},
+		{config.TUNAuto, broken, false, "no TUN device", false},
+		{config.TUNRequire, nil, true, "", false},
+		{config.TUNRequire, broken, false, "", true},
+		{config.TUNNever, nil, false, "--tun never", false},
 		{"perhaps", nil, false, "", true},
 	} {
-		n := &Node{cfg: Config{TUN: tc.mode}, log: slog.New(slog.DiscardHandler)}
+		n := &Node{cfg: config.Config{TUN: tc.mode}, log: slog.New(slog.DiscardHandler)}
 		st, err := n.chooseTUN(func(context.Context) error { return tc.check })
 		if st.Sandboxes != tc.sandboxes || st.Reason != tc.reason || (err != nil) != tc.fails {
 			t.Errorf("%q, %v: %+v, %v", tc.mode, tc.check, st, err)

@@ -1,0 +1,163 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/sandbox/container"
+)
+
+// Folders are the folders of a running node.
+type Folders struct {
+	Paths
+	// RunDir has the state of this run. It is StateDir, or a folder below it for an
+	// ephemeral node.
+	RunDir string
+	// ImageDir has the images and the files of containers. Below Config.ImageDir it is a
+	// folder of the node's own, because nodes of several machines may share that one.
+	ImageDir string
+	// Installation is an ID that is the same for all runs over one state folder.
+	Installation string
+
+	cfg  *Config
+	lock *stateLock
+	user userFolders // private folders of all nodes of this user
+}
+
+// OpenFolders creates and locks the node's folders, and hides them from tasks. If cfg has
+// no host name or labels, it sets those of the last run. The caller must call Close.
+func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
+	last := p.OtherMachine()
+	lock, err := lockFolders(p)
+	if err != nil {
+		return nil, err
+	}
+	if last != "" {
+		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home folder, give each machine its own state folder with --state-dir", "machine", last)
+	}
+	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: openUserFolders()}
+	if err := f.prepare(); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+func (f *Folders) prepare() (err error) {
+	// An ephemeral node that was killed has left its state behind.
+	if err := removeTrees(f.ephemeralDir()); err != nil {
+		return err
+	}
+	if f.Installation, err = installationID(filepath.Join(f.StateDir, "id")); err != nil {
+		return err
+	}
+	if f.cfg.ImageDir != "" {
+		dir := filepath.Join(f.cfg.ImageDir, "ovnd-"+f.Installation[:12])
+		if err := ownImageDir(dir); err != nil {
+			return err
+		}
+		f.ImageDir = dir
+	}
+	f.protect()
+	return f.loadIdentity()
+}
+
+// Close unlocks the folders. It removes the state of an ephemeral node.
+func (f *Folders) Close() {
+	if f.cfg.Ephemeral {
+		_ = removeTrees(f.RunDir, f.ImageDir) // the next start tries again
+	}
+	f.lock.close()
+}
+
+// ClusterDir returns the folder of the control plane.
+func (f *Folders) ClusterDir() string { return clusterDir(f.RunDir) }
+
+// Private returns the folders that tasks must not see, inner ones first.
+func (f *Folders) Private() []string { return f.user.private(f.Paths) }
+
+// removeTrees removes folders, including files that belong to other users of containers.
+func removeTrees(dirs ...string) (err error) {
+	var users image.Users
+	if ids, err := container.FindIDs(); err == nil {
+		users = ids
+	}
+	for _, dir := range slices.Compact(dirs) {
+		err = errors.Join(err, image.RemoveTreeOf(users, dir))
+	}
+	return err
+}
+
+// isOwn reports whether dir is a folder of this user.
+func isOwn(dir string) bool {
+	info, err := os.Stat(dir)
+	if err != nil || !info.IsDir() {
+		return false
+	}
+	st, ok := info.Sys().(*syscall.Stat_t)
+	return ok && int(st.Uid) == os.Geteuid()
+}
+
+// privateDir creates dir with mode 0700, or checks that no other user may enter it.
+func privateDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("folder %s: %w: choose another with --state-dir", dir, err)
+	}
+	info, err := os.Stat(dir)
+	if err != nil {
+		return fmt.Errorf("folder %s: %w", dir, err)
+	}
+	if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
+		return fmt.Errorf("folder %s belongs to user %d: choose another with --state-dir", dir, st.Uid)
+	}
+	if info.Mode().Perm()&0o077 == 0 {
+		return nil
+	}
+	// Do not change the mode of a folder with other contents (/tmp, a home): that would
+	// break other programs.
+	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
+		return fmt.Errorf("folder %s is open to other users and not empty: chmod 700 it, or choose another with --state-dir", dir)
+	}
+	return os.Chmod(dir, 0o700)
+}
+
+// installationID reads the ID in a file, or generates one and writes it.
+func installationID(path string) (string, error) {
+	data, err := os.ReadFile(path)
+	if err == nil && len(data) > 0 {
+		return strings.TrimSpace(string(data)), nil
+	}
+	id := randomid.New()[:32]
+	if err := os.WriteFile(path, []byte(id+"\n"), 0o600); err != nil {
+		return "", fmt.Errorf("state folder: %w", err)
+	}
+	return id, nil
+}
+
+// ownImageDir creates the node's folder below Config.ImageDir, or checks that it belongs to
+// this user. Others may enter folders such as /var/tmp.
+func ownImageDir(dir string) error {
+	err := os.MkdirAll(filepath.Dir(dir), 0o755)
+	if err == nil {
+		err = os.Mkdir(dir, 0o700)
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("--image-dir: %w", err)
+	}
+	info, err := os.Lstat(dir)
+	if err != nil {
+		return fmt.Errorf("--image-dir: %w", err)
+	}
+	if st, ok := info.Sys().(*syscall.Stat_t); !info.IsDir() || !ok || int(st.Uid) != os.Geteuid() {
+		return fmt.Errorf("--image-dir: %s is not a folder of this user: remove it, or choose another --image-dir", dir)
+	}
+	return os.Chmod(dir, 0o700)
+}

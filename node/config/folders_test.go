@@ -1,0 +1,162 @@
+package config
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+)
+
+func TestResolvePaths(t *testing.T) {
+	t.Setenv("XDG_STATE_HOME", "/home/u/state")
+	t.Setenv("XDG_RUNTIME_DIR", "/run/user/1000")
+	p, err := ResolvePaths("/srv/n2")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p.StateDir != "/srv/n2" || p.APISocket != "/srv/n2/run/ovnd.sock" {
+		t.Errorf("with --state-dir: %+v", p)
+	}
+	if os.Geteuid() != 0 {
+		if p, err = ResolvePaths(""); err != nil || p.StateDir != "/home/u/state/ovnd" || p.APISocket != "/run/user/1000/ovnd/ovnd.sock" {
+			t.Errorf("default: %+v, %v", p, err)
+		}
+	}
+	if _, err := ResolvePaths("/" + strings.Repeat("long/", 30)); err == nil || !strings.Contains(err.Error(), "--state-dir") {
+		t.Errorf("a socket path of more than %d bytes: %v", maxSocketPath, err)
+	}
+}
+
+// testPaths returns the paths of a node in a new temporary folder.
+func testPaths(t *testing.T) Paths {
+	t.Helper()
+	p, err := ResolvePaths(filepath.Join(t.TempDir(), "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// TestFoldersAreLocked checks that only one node at a time can use a state folder.
+func TestFoldersAreLocked(t *testing.T) {
+	p := testPaths(t)
+	f, err := lockFolders(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := lockFolders(p); !errors.Is(err, ErrRunning) {
+		t.Errorf("a second node: %v, want ErrRunning", err)
+	}
+	f.close()
+	f, err = lockFolders(p)
+	if err != nil {
+		t.Fatalf("after the first node: %v", err)
+	}
+	f.close()
+}
+
+// TestHolder checks that a node is found without its sockets, and that no other process
+// is taken for it.
+func TestHolder(t *testing.T) {
+	p := testPaths(t)
+	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("before the first start: %v", err)
+	}
+	f, err := lockFolders(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pidfd, err := p.Holder()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.PidfdSendSignal(pidfd, 0, nil, 0); err != nil {
+		t.Errorf("the holder does not run: %v", err)
+	}
+	_ = unix.Close(pidfd)
+	f.close()
+	// A killed node leaves a file with its process ID, which another process may now
+	// have.
+	if err := os.WriteFile(filepath.Join(p.StateDir, lockFile), []byte("1\n/run\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("after a crash: %v", err)
+	}
+}
+
+// TestOtherMachine checks when a user is told that a state folder belongs to another
+// machine.
+func TestOtherMachine(t *testing.T) {
+	p := testPaths(t)
+	f, err := lockFolders(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.close()
+	here := thisMachine()
+	for _, tc := range []struct {
+		name  string
+		last  machine
+		other string
+	}{
+		{"this one", here, ""},
+		{"another host name", machine{"other", here.ID, here.PIDNamespace}, ""},
+		{"another process namespace", machine{here.Hostname, here.ID, "pid:[1]"}, ""},
+		{"another container", machine{"other", here.ID, "pid:[1]"}, "other"},
+		{"another machine", machine{"other", here.ID + "1", here.PIDNamespace}, "other"},
+	} {
+		if err := jsonfile.Save(machineFile(p.StateDir), tc.last); err != nil {
+			t.Fatal(err)
+		}
+		if got := p.OtherMachine(); got != tc.other {
+			t.Errorf("%s: %q, want %q", tc.name, got, tc.other)
+		}
+		_, err := lockFolders(p)
+		if !errors.Is(err, ErrRunning) || strings.Contains(err.Error(), "another machine, other,") != (tc.other != "") {
+			t.Errorf("%s: %v", tc.name, err)
+		}
+	}
+}
+
+func TestPrivateDir(t *testing.T) {
+	dir := t.TempDir()
+	open := filepath.Join(dir, "open")
+	if err := os.Mkdir(open, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := privateDir(open); err != nil {
+		t.Errorf("an empty folder: %v", err)
+	}
+	if info, _ := os.Stat(open); info.Mode().Perm() != 0o700 {
+		t.Errorf("mode is %v, want 0700", info.Mode().Perm())
+	}
+	if err := os.WriteFile(filepath.Join(open, "x"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chmod(open, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := privateDir(open); err == nil {
+		t.Error("a folder with files that is open to others was accepted")
+	}
+	if info, _ := os.Stat(open); info.Mode().Perm() != 0o755 {
+		t.Error("the mode of a folder with files was changed")
+	}
+}
+
+func TestInstallationID(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "id")
+	first, err := installationID(path)
+	if err != nil || len(first) != 32 {
+		t.Fatalf("%q, %v", first, err)
+	}
+	if again, err := installationID(path); err != nil || again != first {
+		t.Errorf("second run: %q, %v, want %q", again, err, first)
+	}
+}

@@ -1,0 +1,142 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A taskView is the mount namespace of a running task, named by one of its
+// processes.
+type taskView struct{ pid int }
+
+// tasksWithout returns the mount namespaces in which the folder dir is hidden, at its own
+// path or in a bind mount: those of this user's tasks. Commands of `ovnd run` see dir and
+// are not among them, nor are containers of other engines.
+func tasksWithout(dir string) []taskView {
+	var own unix.Stat_t
+	if err := unix.Stat(dir, &own); err != nil {
+		return nil
+	}
+	seen := map[string]bool{namespace("self", "mnt"): true, "": true}
+	entries, _ := os.ReadDir("/proc")
+	var list []taskView
+	for _, e := range entries {
+		pid, err := strconv.Atoi(e.Name())
+		if err != nil {
+			continue
+		}
+		ns := namespace(e.Name(), "mnt") // empty for processes of other users
+		if seen[ns] {
+			continue
+		}
+		seen[ns] = true
+		hidden := func(path string) bool {
+			var theirs unix.Stat_t
+			return unix.Stat(filepath.Join("/proc", e.Name(), "root", path), &theirs) == nil && theirs.Dev != own.Dev
+		}
+		if v := (taskView{pid}); slices.ContainsFunc(v.placesOf(dir), hidden) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+func namespace(pid, kind string) string {
+	name, _ := os.Readlink(filepath.Join("/proc", pid, "ns", kind))
+	return name
+}
+
+// hide puts an empty file system over each of the folders, inner ones first,
+// wherever the task sees them.
+func (v taskView) hide(dirs ...string) error {
+	proc := filepath.Join("/proc", strconv.Itoa(v.pid))
+	var fds [3]int // of the user namespace, the mount namespace and the root folder
+	for i, name := range []string{"ns/user", "ns/mnt", "root"} {
+		fd, err := unix.Open(filepath.Join(proc, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		if err != nil {
+			return &os.PathError{Op: "open", Path: filepath.Join(proc, name), Err: err}
+		}
+		defer unix.Close(fd) //nolint:errcheck // nothing was written
+		fds[i] = fd
+	}
+	var paths []*byte
+	for _, dir := range dirs {
+		for _, path := range v.pathsOf(dir) {
+			p, err := unix.BytePtrFromString(strings.TrimPrefix(path, "/"))
+			if err != nil {
+				return err
+			}
+			paths = append(paths, p)
+		}
+	}
+	if len(paths) == 0 {
+		return nil
+	}
+	return mountInNamespaces(fds, paths)
+}
+
+// pathsOf returns the paths by which the task sees a folder: bind mounts may show
+// it at several places.
+func (v taskView) pathsOf(dir string) []string {
+	want, err := os.Stat(dir)
+	if err != nil {
+		return nil
+	}
+	var paths []string
+	seen := make(map[string]bool)
+	for _, path := range v.placesOf(dir) {
+		got, err := os.Stat(filepath.Join("/proc", strconv.Itoa(v.pid), "root", path))
+		if err == nil && os.SameFile(got, want) && !seen[path] {
+			seen[path] = true
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// placesOf returns the paths at which the task has a folder, unless another mount covers it.
+func (v taskView) placesOf(dir string) []string {
+	device, inner := locate(readMounts("self"), dir)
+	places := []string{dir}
+	for _, m := range readMounts(strconv.Itoa(v.pid)) {
+		if rest, ok := strings.CutPrefix(inner+"/", strings.TrimSuffix(m.root, "/")+"/"); ok && m.device == device {
+			places = append(places, filepath.Join(m.point, rest))
+		}
+	}
+	return places
+}
+
+// A mountEntry is a line of mountinfo, proc_pid_mountinfo(5).
+type mountEntry struct{ device, root, point string }
+
+func readMounts(pid string) []mountEntry {
+	text, _ := os.ReadFile(filepath.Join("/proc", pid, "mountinfo")) // the process may have ended
+	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+	var list []mountEntry
+	for line := range strings.Lines(string(text)) {
+		if f := strings.Fields(line); len(f) > 4 {
+			list = append(list, mountEntry{f[2], unescape.Replace(f[3]), unescape.Replace(f[4])})
+		}
+	}
+	return list
+}
+
+// locate returns the device that holds dir, and the path of dir there.
+func locate(mounts []mountEntry, dir string) (device, inner string) {
+	longest := -1
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	for _, m := range mounts {
+		rest, ok := strings.CutPrefix(dir+"/", strings.TrimSuffix(m.point, "/")+"/")
+		if ok && len(m.point) >= longest { // of two mounts on one path the later one is visible
+			longest, device, inner = len(m.point), m.device, filepath.Join(m.root, rest)
+		}
+	}
+	return device, inner
+}

@@ -1,0 +1,110 @@
+package config
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+)
+
+// maxUserNodes bounds how many nodes of one user hide their folders from tasks.
+const maxUserNodes = 128
+
+// A userFolders is a folder with one file for each node of this user. It names the
+// folders of the node: they hold keys and sockets, which no task may use, whichever
+// node runs it.
+type userFolders struct{ dir string }
+
+// nodeFolders are the private folders of one node. Images is empty unless they lie outside of
+// the state folder.
+type nodeFolders struct{ StateDir, RuntimeDir, Images string }
+
+// openUserFolders uses the same folder for all nodes of this user, whatever their
+// environment says about XDG folders.
+func openUserFolders() userFolders {
+	if os.Geteuid() == 0 {
+		return userFolders{"/var/lib/ovnd-nodes"}
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return userFolders{DefaultStateDir() + "-nodes"}
+	}
+	return userFolders{filepath.Join(home, ".local", "state", "ovnd-nodes")}
+}
+
+// add registers the folders of a node.
+func (u userFolders) add(p Paths, images string) error {
+	if err := os.MkdirAll(u.dir, 0o700); err != nil {
+		return err
+	}
+	sum := sha256.Sum256([]byte(p.StateDir))
+	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), nodeFolders{p.StateDir, p.RuntimeDir, images})
+}
+
+// list returns the folders of all nodes. It forgets nodes whose state folder was
+// deleted or is used for something else now.
+func (u userFolders) list() []nodeFolders {
+	files, _ := filepath.Glob(filepath.Join(u.dir, "*"+jsonfile.Suffix))
+	var list []nodeFolders
+	for _, file := range files {
+		var f nodeFolders
+		if err := jsonfile.Load(file, &f); err != nil || !filepath.IsAbs(f.StateDir) || !filepath.IsAbs(f.RuntimeDir) {
+			continue
+		}
+		if _, err := os.Lstat(filepath.Join(f.StateDir, lockFile)); errors.Is(err, os.ErrNotExist) {
+			_ = os.Remove(file) // the next call tries again
+			continue
+		}
+		if list = append(list, f); len(list) == maxUserNodes {
+			break
+		}
+	}
+	return list
+}
+
+// private returns the folders that tasks must not see, inner ones first: those of
+// the node itself, of the user's other nodes, and the list of them.
+func (u userFolders) private(own Paths) []string {
+	nodes := u.list()
+	all := append(make([]string, 0, 3*len(nodes)+3), own.RuntimeDir, own.StateDir)
+	for _, f := range nodes {
+		all = append(all, f.RuntimeDir, f.StateDir)
+		if filepath.IsAbs(f.Images) {
+			all = append(all, f.Images)
+		}
+	}
+	all = append(all, u.dir)
+	slices.SortFunc(all, func(a, b string) int {
+		return cmp.Or(strings.Count(b, "/")-strings.Count(a, "/"), strings.Compare(a, b))
+	})
+	return slices.DeleteFunc(slices.Compact(all), func(dir string) bool {
+		info, err := os.Stat(dir)
+		return err != nil || !info.IsDir()
+	})
+}
+
+// protect hides the node's folders from the tasks of all nodes of this
+// user: from later ones by the list, from those that run already by a mount.
+func (f *Folders) protect() {
+	hidden, images := []string{f.RuntimeDir, f.StateDir}, ""
+	if f.cfg.ImageDir != "" {
+		images = f.ImageDir
+		hidden = append(hidden, images)
+	}
+	if err := f.user.add(f.Paths, images); err != nil {
+		f.cfg.Log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("folder %s: %w", f.user.dir, err))
+		return
+	}
+	for _, task := range tasksWithout(f.user.dir) {
+		if err := task.hide(hidden...); err != nil {
+			f.cfg.Log.Warn("a task of another node may read this node's keys: restart its service", "pid", task.pid, "error", err)
+		}
+	}
+}

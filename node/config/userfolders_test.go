@@ -1,0 +1,132 @@
+package config
+
+import (
+	"bufio"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/ovnd/ovnd/lab"
+)
+
+// newTestFolders returns the folders of a node that has run before.
+func newTestFolders(t *testing.T, dir string) Paths {
+	t.Helper()
+	p, err := ResolvePaths(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := lockFolders(p)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+	return p
+}
+
+// TestUserFolders checks which folders tasks must not see.
+func TestUserFolders(t *testing.T) {
+	dir := t.TempDir()
+	u := userFolders{filepath.Join(dir, "nodes")}
+	own, other := newTestFolders(t, filepath.Join(dir, "n1")), newTestFolders(t, filepath.Join(dir, "n2"))
+	removed, reused := newTestFolders(t, filepath.Join(dir, "n3")), newTestFolders(t, filepath.Join(dir, "n4"))
+	images := filepath.Join(dir, "images")
+	if err := errors.Join(os.Mkdir(images, 0o755), ownImageDir(images)); err != nil {
+		t.Fatal(err)
+	}
+	if st, err := os.Stat(images); err != nil || st.Mode().Perm() != 0o700 {
+		t.Errorf("the folder for images is %v, %v", st.Mode(), err)
+	}
+	link := filepath.Join(dir, "link")
+	if err := errors.Join(os.Symlink(images, link), ownImageDir(link)); err == nil {
+		t.Error("the folder for images may be a link")
+	}
+	for _, p := range []Paths{own, other, removed, reused} {
+		if err := u.add(p, map[string]string{other.StateDir: images}[p.StateDir]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.RemoveAll(removed.StateDir); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Remove(filepath.Join(reused.StateDir, lockFile)); err != nil {
+		t.Fatal(err)
+	}
+	want := []string{own.RuntimeDir, other.RuntimeDir, images, own.StateDir, other.StateDir, u.dir}
+	if got := u.private(own); !slices.Equal(got, want) {
+		t.Errorf("private folders are %v, want %v", got, want)
+	}
+	if n := len(u.list()); n != 2 {
+		t.Errorf("%d nodes are listed, want 2", n)
+	}
+}
+
+// TestHideFromRunningTask hides a folder from a process in namespaces like those of a
+// task, even if a bind mount shows it a second time, or only that.
+func TestHideFromRunningTask(t *testing.T) {
+	lab.SkipShort(t)
+	for name, script := range map[string]string{
+		"program of the machine": `mount -t tmpfs none nodes && mount --bind home above && echo ready && read go; ls home/n2 above/n2; echo end; read go`,
+		"container":              `mount --bind "$0" /mnt && mount -t tmpfs none /mnt/nodes && mount -t tmpfs none "$0" && echo ready && read go; ls /mnt/home/n2; echo end; read go`,
+	} {
+		t.Run(name, func(t *testing.T) { testHide(t, script) })
+	}
+}
+
+func testHide(t *testing.T, script string) {
+	dir := t.TempDir()
+	for _, sub := range []string{"nodes", "home/n2", "above"} {
+		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	state := filepath.Join(dir, "home", "n2")
+	if err := os.WriteFile(filepath.Join(state, "key"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	task := exec.Command("sh", "-c", `cd "$0" && `+script, dir)
+	task.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
+		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
+		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
+	}
+	in, inErr := task.StdinPipe()
+	out, outErr := task.StdoutPipe()
+	if inErr != nil || outErr != nil {
+		t.Fatal(inErr, outErr)
+	}
+	if err := task.Start(); err != nil {
+		t.Skipf("this machine allows no user namespaces: %v", err)
+	}
+	defer func() { _ = task.Wait() }()
+	defer func() { _ = in.Close() }()
+	lines := bufio.NewScanner(out)
+	if !lines.Scan() || lines.Text() != "ready" {
+		t.Fatalf("the task has not mounted its folders: %q", lines.Text())
+	}
+	tasks := tasksWithout(filepath.Join(dir, "nodes"))
+	if len(tasks) != 1 || tasks[0].pid != task.Process.Pid {
+		t.Fatalf("found tasks %v, want process %d", tasks, task.Process.Pid)
+	}
+	if err := tasks[0].hide(state); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(state, "key")); err != nil {
+		t.Errorf("the folder is hidden here too: %v", err)
+	}
+	if _, err := in.Write([]byte("go\n")); err != nil {
+		t.Fatal(err)
+	}
+	var seen []string
+	for lines.Scan() && lines.Text() != "end" {
+		seen = append(seen, lines.Text())
+	}
+	if strings.Contains(strings.Join(seen, " "), "key") || lines.Text() != "end" {
+		t.Errorf("the task sees %q", seen)
+	}
+}

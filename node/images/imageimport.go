@@ -1,0 +1,27 @@
+package images
+
+import (
+	"context"
+	"io"
+	"runtime"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/image"
+)
+
+// Import implements api.ImageBackend.
+func (im *Images) Import(ctx context.Context, files io.Reader, req api.ImportImage) (*image.Image, error) {
+	now := v1.Time{Time: time.Now().UTC()}
+	config := &v1.ConfigFile{
+		Created: now, OS: "linux", Architecture: runtime.GOARCH,
+		History: []v1.History{{Created: now, Comment: req.Comment}},
+	}
+	if err := ApplyInstructions(&config.Config, req.Changes); err != nil {
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	return im.AddLayer(ctx, nil, config, files, req.Name)
+}

@@ -1,0 +1,227 @@
+package images
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/crypto/swarmtest"
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/config"
+)
+
+// loopbackOnly is a transport that can only reach this machine's loopback addresses.
+var loopbackOnly = &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+	if to, err := netip.ParseAddrPort(addr); err != nil || !to.Addr().IsLoopback() {
+		return nil, fmt.Errorf("%s is out of reach", addr)
+	}
+	return new(net.Dialer).DialContext(ctx, network, addr)
+}}
+
+// TestWhatNamesMean uses a mirror instead of Docker Hub, which cannot be reached.
+func TestWhatNamesMean(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	bin := t.TempDir()
+	t.Setenv("PATH", bin)
+	for _, program := range []string{"web", "both", "whoami"} {
+		if err := os.WriteFile(filepath.Join(bin, program), []byte("#!/bin/sh\n"), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	hub := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	defer hub.Close()
+	host := strings.TrimPrefix(hub.URL, "http://")
+	for _, repo := range []string{"library/both", "library/only", "team/app"} {
+		ref, err := name.ParseReference(host + "/" + repo)
+		if err != nil {
+			t.Fatal(err)
+		}
+		img, err := random.Image(10, 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := remote.Write(ref, img); err != nil {
+			t.Fatal(err)
+		}
+	}
+	open := func(order string, mirrors ...string) *Images {
+		im, err := Open(&config.Config{Images: order, Registries: image.Registries{Mirrors: mirrors, Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return im
+	}
+	const pinned = "@sha256:"
+	old := "only:latest" + pinned + strings.Repeat("0", 64)
+	online, offline := open("", host), open("")
+	for _, tt := range []struct {
+		im             *Images
+		image, current string
+		want, notice   string
+	}{
+		{online, "host:latest", "", "host:latest", ""},
+		{online, "host/both:latest", "", "host/both:latest", ""},
+		{online, "ovnd/whoami:latest", "", "ovnd/whoami:latest", ""},
+		{online, "only:latest", "", "only:latest" + pinned, ""},
+		{online, "team/app", "", "team/app:latest" + pinned, ""},
+		{online, "both:latest", "", "both:latest" + pinned, "write host/both"},
+		{online, "both", "host/both", "host/both", ""}, // deployed again
+		{online, "web:1", "", "host/web", "no such image"},
+		{open(config.ProgramsFirst, host), "both", "", "host/both", ""},
+		{open(config.ProgramsFirst, host), "only", "", "only:latest" + pinned, ""},
+		{offline, "both", "", "host/both", "Docker Hub cannot be reached"},
+		{offline, "nothing", "", "nothing", "ovnd image pull nothing"}, // other nodes may have the program
+		{offline, "only", old, old, ""},
+		{offline, "traefik/whoami", "", "", ""},
+	} {
+		got, notice, err := tt.im.PinImage(t.Context(), cluster.ImageRequest{Image: tt.image, Current: tt.current})
+		if tt.want == "" {
+			if !errors.Is(err, cluster.ErrNoImage) || !strings.Contains(err.Error(), "ovnd image pull traefik/whoami") {
+				t.Errorf("%s: %s, %v, want an error with its remedy", tt.image, got, err)
+			}
+			continue
+		}
+		if match := got == tt.want || strings.HasSuffix(tt.want, pinned) && strings.HasPrefix(got, tt.want); err != nil || !match {
+			t.Errorf("%s: %s, %v, want %s", tt.image, got, err, tt.want)
+		}
+		if (notice == "") != (tt.notice == "") || !strings.Contains(notice, tt.notice) {
+			t.Errorf("%s: notice %q, want %q", tt.image, notice, tt.notice)
+		}
+	}
+
+	// A registry that cannot answer now may have the image that the user means.
+	busy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v2/" {
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}))
+	defer busy.Close()
+	if got, _, err := open("", strings.TrimPrefix(busy.URL, "http://")).PinImage(t.Context(), cluster.ImageRequest{Image: "both"}); err == nil || !strings.Contains(err.Error(), "write host/both") {
+		t.Errorf("with a busy registry: %s, %v", got, err)
+	}
+
+	// An image on this node has priority over a program, even for a service that has
+	// run the program.
+	if _, err := online.Pull(context.Background(), "both", image.PullOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if got, _, err := online.PinImage(t.Context(), cluster.ImageRequest{Image: "both", Current: "host/both"}); err != nil || !strings.HasPrefix(got, "both:latest"+pinned) {
+		t.Errorf("with the image here: %s, %v", got, err)
+	}
+	if _, err := Open(&config.Config{Images: "any"}, testFolders(t)); err == nil || !strings.Contains(err.Error(), config.ProgramsFirst) {
+		t.Errorf("an unknown order: %v", err)
+	}
+}
+
+// otherNodes are nodes of the same swarm.
+type otherNodes []image.Peer
+
+func (o otherNodes) peers() []image.Peer { return o }
+
+// otherNode returns a node that has an image with some names.
+func otherNode(t *testing.T, cred crypto.Credentials, names ...string) image.Peer {
+	t.Helper()
+	store, err := image.Open(t.TempDir(), image.Registries{Transport: loopbackOnly})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		var files bytes.Buffer
+		_ = tar.NewWriter(&files).Close() // in memory
+		config := &v1.ConfigFile{OS: "linux", Author: cred.NodeID}
+		if _, err := store.AddLayer(t.Context(), nil, config, &files, name); err != nil {
+			t.Fatal(err)
+		}
+	}
+	srv := httptest.NewUnstartedServer(store.Handler())
+	srv.TLS = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{{Certificate: cred.Chain, PrivateKey: cred.Key}}}
+	srv.StartTLS()
+	t.Cleanup(srv.Close)
+	return image.Peer{Host: "node-" + cred.NodeID + ".swarm:5000", Transport: &http.Transport{DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", srv.Listener.Addr().String()) //nolint:gosec // the test's own server
+	}}}
+}
+
+// TestNamesOfOtherNodes: a manager may decide what a name means if the registry lacks the
+// image or cannot be reached. A worker may not.
+func TestNamesOfOtherNodes(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("PATH", "")
+	var status atomic.Int32
+	registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v2/" {
+			w.WriteHeader(int(status.Load()))
+		}
+	}))
+	defer registry.Close()
+	host := strings.TrimPrefix(registry.URL, "http://")
+	ofManager, ofWorker := host+"/team/manager:1", host+"/team/worker:1"
+	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ca, err := swarmtest.New("testcluster")
+	if err != nil {
+		t.Fatal(err)
+	}
+	worker, err := ca.Worker("w1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	manager, err := ca.Manager("m1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	im.sharing = otherNodes{otherNode(t, worker, ofManager, ofWorker), otherNode(t, manager, ofManager)}
+	pulls := func(name string) (img *image.Image, said string, err error) {
+		img, err = im.Pull(t.Context(), name, image.PullOptions{Progress: func(p image.Progress) { said += p.Status + "\n" }})
+		return img, said, err
+	}
+	status.Store(http.StatusForbidden)
+	if _, _, err := pulls(ofManager); err == nil || !strings.Contains(err.Error(), "docker login") || !strings.Contains(err.Error(), "Manager m1") {
+		t.Errorf("a registry that asks for a login: %v", err)
+	}
+	status.Store(http.StatusNotFound)
+	if img, said, err := pulls(ofManager); err != nil || img.Config.Author != "m1" || !strings.Contains(said, "manager m1") {
+		t.Errorf("the manager's image: %+v, %v, %s", img, err, said)
+	}
+	if _, _, err := pulls(ofWorker); err == nil {
+		t.Error("a worker's image is pulled by its name")
+	}
+	_, _, err = im.PinImage(t.Context(), cluster.ImageRequest{Image: ofWorker})
+	if err == nil {
+		t.Fatal("a service gets a worker's image by its name")
+	}
+	_, pinned, _ := strings.Cut(err.Error(), "Worker w1 has an image of that name. To use it: ")
+	if img, _, err := pulls(pinned); err != nil || img.Config.Author != "w1" {
+		t.Errorf("%q: %+v, %v", pinned, img, err)
+	}
+}
+
+func testFolders(t *testing.T) *config.Folders {
+	dir := t.TempDir()
+	return &config.Folders{RunDir: dir, ImageDir: dir}
+}

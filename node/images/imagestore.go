@@ -1,0 +1,71 @@
+package images
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/container"
+)
+
+// imagesEnv sets how images are unpacked, for tests: see image.ParseKind.
+const imagesEnv = "OVND_IMAGE_KIND"
+
+// Open opens the node's images and volumes.
+func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
+	first := cfg.Images == config.ProgramsFirst
+	if !first && cfg.Images != "" && cfg.Images != config.ImagesFirst {
+		return nil, fmt.Errorf("--images: %q is neither %q nor %q", cfg.Images, config.ImagesFirst, config.ProgramsFirst)
+	}
+	store, err := image.Open(filepath.Join(f.ImageDir, "images"), cfg.Registries)
+	if err != nil {
+		return nil, err
+	}
+	im := &Images{
+		Store: store, programsFirst: first, log: cfg.Log, dir: filepath.Join(f.ImageDir, "containers"),
+		api: sharedSocketFolder(f.APISocket), held: make(map[string]heldImage),
+	}
+	if im.ids, err = container.FindIDs(); err == nil {
+		store.SetUsers(im.ids)
+	} else {
+		im.log.Debug("containers have one user ID", "error", err)
+	}
+	im.Volumes = Volumes{dir: filepath.Join(f.RunDir, "volumes"), removeTree: store.RemoveTree}
+	if name := os.Getenv(imagesEnv); name != "" {
+		kind, err := image.ParseKind(name)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", imagesEnv, err)
+		}
+		store.SetKind(kind)
+	}
+	return im, nil
+}
+
+// Adapt adapts a container to the way in which the store has unpacked its layers.
+func (im *Images) Adapt(c *sandbox.Container) {
+	kind, err := im.Kind()
+	im.kindOnce.Do(func() {
+		if err != nil {
+			im.log.Warn("containers start slowly or have one user ID", "layers", kind, "error", err)
+		}
+	})
+	switch kind {
+	case image.ManyUsers:
+		c.IDs = im.ids
+	case image.Copied:
+		c.Root.Copy = true
+	}
+}
+
+// FileWorker returns a worker that may read and write the files of all users of a
+// container.
+func (im *Images) FileWorker() containerfs.Child {
+	if kind, _ := im.Kind(); kind != image.ManyUsers || im.ids == nil {
+		return containerfs.Child{}
+	}
+	return containerfs.Child{Users: im.ids}
+}

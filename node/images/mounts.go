@@ -1,0 +1,122 @@
+package images
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/mount"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/image"
+	rootfs "github.com/ovnd/ovnd/sandbox/container"
+)
+
+// MountPoint describes a mount of a task.
+func (im *Images) MountPoint(m cluster.TaskMount) container.MountPoint {
+	out := container.MountPoint{Type: mount.TypeBind, Source: m.Source, Destination: m.Target, RW: !m.ReadOnly}
+	switch m.Type {
+	case cluster.MountVolume:
+		out.Type, out.Name, out.Driver, out.Mode = mount.TypeVolume, m.Source, "local", "z"
+		if v, err := im.Volumes.Get(m.Source); err == nil {
+			out.Source = v.Mountpoint
+		}
+	case cluster.MountTmpfs:
+		out.Type, out.Source = mount.TypeTmpfs, ""
+	default:
+		out.Propagation = mount.PropagationRPrivate
+	}
+	return out
+}
+
+// withImageVolumes returns a task's mounts, plus an anonymous volume for each VOLUME of
+// its image that the task does not mount.
+func withImageVolumes(task *cluster.Task, img *image.Image) ([]cluster.TaskMount, error) {
+	list := slices.Clone(task.Mounts)
+	for target := range img.Config.Config.Volumes {
+		if !path.IsAbs(target) {
+			return nil, fmt.Errorf("image %s: volume %q is not an absolute path", task.Image, target)
+		}
+		if !slices.ContainsFunc(list, func(m cluster.TaskMount) bool { return path.Clean(m.Target) == path.Clean(target) }) {
+			list = append(list, cluster.TaskMount{Type: cluster.MountVolume, Target: target})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b cluster.TaskMount) int { return cmp.Compare(depth(a.Target), depth(b.Target)) })
+	return list, nil
+}
+
+// depth returns the number of folders above a path. Outer mounts come first.
+func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Clean(target), "/"), "/") }
+
+// mounts returns a container's mounts: binds, volumes and tmpfs. It creates a named
+// volume on first use. Anonymous volumes are in the folder own, which is removed with
+// the container.
+func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
+	for _, m := range wanted {
+		copyUp := m.Type == cluster.MountVolume && !m.NoCopy && m.Subpath == ""
+		if m.Type == cluster.MountVolume {
+			if m, err = im.openVolume(own, m); err != nil {
+				return nil, err
+			}
+		}
+		mount := rootfs.Mount{Source: m.Source, Subpath: m.Subpath, Target: m.Target, ReadOnly: m.ReadOnly, CopyUp: copyUp}
+		switch m.Type {
+		case cluster.MountVolume:
+		case cluster.MountTmpfs:
+			mount.Source, mount.Exec = "", m.Exec
+			mount.Options = im.tmpfsOptions(m)
+		default:
+			if mount.Source, mount.Entry, err = im.ReplaceSource(m.Source); err != nil {
+				return nil, err
+			}
+			if _, err := os.Stat(mount.Source); err != nil {
+				return nil, fmt.Errorf("invalid mount config for type \"bind\": bind source path does not exist: %s", m.Source)
+			}
+		}
+		list = append(list, mount)
+	}
+	return list, nil
+}
+
+// openVolume returns the mount that has a volume's content. A volume without a name is a
+// folder in own.
+func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount, error) {
+	if m.Source != "" {
+		if v, err := im.Volumes.Get(m.Source); err == nil && m.New != nil && CheckSameOptions(v, m.New.Options) != nil {
+			im.log.Warn("a volume exists with other options than the service has: the container uses it as it is", "volume", m.Source, "options", v.Options, "wanted", m.New.Options)
+		}
+		return im.Volumes.Mount(m)
+	}
+	dir := filepath.Join(own, url.PathEscape(path.Clean(m.Target)))
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return m, err
+	}
+	if m.New == nil {
+		m.New = &cluster.NewVolume{}
+	}
+	return mountContent(m, dir, m.New.Options)
+}
+
+// tmpfsOptions returns the mount options of a tmpfs.
+func (im *Images) tmpfsOptions(m cluster.TaskMount) string {
+	var options []string
+	if m.Mode != 0 {
+		options = append(options, fmt.Sprintf("mode=%o", m.Mode))
+	}
+	if m.Size > 0 {
+		options = append(options, fmt.Sprintf("size=%d", m.Size))
+	}
+	kind, _ := im.Kind()
+	for option := range strings.SplitSeq(m.Tmpfs, ",") {
+		if option != "" && (kind == image.ManyUsers || strings.HasPrefix(option, "nr_")) { // else all files belong to one user
+			options = append(options, option)
+		}
+	}
+	return strings.Join(options, ",")
+}

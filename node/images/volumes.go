@@ -1,0 +1,244 @@
+package images
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/volume"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+)
+
+// A volumeBackend implements api.VolumeBackend.
+type volumeBackend struct {
+	Volumes
+	events *api.EventLog
+	users  func() map[string][]string
+}
+
+// VolumeBackend returns the volumes for Docker's API. users returns the IDs of the containers
+// that use each volume.
+func (im *Images) VolumeBackend(events *api.EventLog, users func() map[string][]string) api.VolumeBackend {
+	return volumeBackend{im.Volumes, events, users}
+}
+
+// ListVolumes implements api.VolumeBackend.
+func (b volumeBackend) ListVolumes() ([]volume.Volume, error) { return b.list() }
+
+// GetVolume implements api.VolumeBackend.
+func (b volumeBackend) GetVolume(name string) (*volume.Volume, error) { return b.Get(name) }
+
+// CreateVolume implements api.VolumeBackend.
+func (b volumeBackend) CreateVolume(req volume.CreateRequest) (*volume.Volume, error) {
+	if err := CheckVolumeDriver(req.Driver); err != nil {
+		return nil, cerrdefs.ErrNotFound.WithMessage(err.Error())
+	}
+	if v, err := b.Get(req.Name); err == nil {
+		return v, CheckSameOptions(v, req.DriverOpts)
+	}
+	name := cmp.Or(req.Name, randomid.New())
+	labels := maps.Clone(req.Labels)
+	if req.Name == "" {
+		labels = AnonymousLabels(labels)
+	}
+	if err := b.create(name, labels, req.DriverOpts); err != nil {
+		return nil, err
+	}
+	b.announce(name, events.ActionCreate)
+	return b.Get(name)
+}
+
+func (b volumeBackend) announce(name string, action events.Action) {
+	b.events.Publish(events.Message{
+		Type: events.VolumeEventType, Action: action, Actor: events.Actor{ID: name, Attributes: map[string]string{"driver": "local"}},
+	})
+}
+
+// AnonymousLabels adds Docker's label for volumes that nobody has given a name.
+func AnonymousLabels(labels map[string]string) map[string]string {
+	out := map[string]string{"com.docker.volume.anonymous": ""}
+	maps.Copy(out, labels)
+	return out
+}
+
+// RemoveVolume implements api.VolumeBackend.
+func (b volumeBackend) RemoveVolume(name string) error {
+	if _, err := b.Get(name); err != nil {
+		return err
+	}
+	if users := b.VolumeUsers()[name]; len(users) > 0 {
+		return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("remove %s: volume is in use - [%s]", name, strings.Join(users, ", ")))
+	}
+	if err := b.Remove(name); err != nil {
+		return err
+	}
+	b.announce(name, events.ActionDestroy)
+	return nil
+}
+
+// VolumeUsers implements api.VolumeBackend.
+func (b volumeBackend) VolumeUsers() map[string][]string { return b.users() }
+
+// Volumes are the node's named volumes: folders that outlive the containers which
+// use them, and the node.
+type Volumes struct {
+	dir        string
+	removeTree func(dir string) error // also files of other users of containers
+}
+
+// Each volume is a folder with these entries.
+const (
+	volumeData    = "_data" // its files, or a link to the folder that is mounted
+	volumeLabels  = "labels.json"
+	volumeOptions = "options.json"
+)
+
+// VolumeName is Docker's rule for names.
+var VolumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
+
+// create makes a volume with labels and options of Docker's driver "local". An existing
+// volume stays as it is.
+func (v Volumes) create(name string, labels, options map[string]string) error {
+	if !VolumeName.MatchString(name) || len(name) > 255 {
+		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %q includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path", name, name))
+	}
+	content, err := cluster.LocalVolume(options)
+	if err != nil {
+		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("create %s: %v", name, err))
+	}
+	dir := filepath.Join(v.dir, name)
+	if _, err := os.Stat(dir); err == nil {
+		return nil
+	}
+	// The volume appears complete, because other containers may use it at once.
+	draft := filepath.Join(v.dir, "."+randomid.New())
+	defer os.RemoveAll(draft) //nolint:errcheck // it has been renamed
+	if err := os.MkdirAll(draft, 0o755); err != nil {
+		return fmt.Errorf("volume %s: %w", name, err)
+	}
+	if content.Type == cluster.MountBind {
+		err = os.Symlink(content.Source, filepath.Join(draft, volumeData))
+	} else {
+		err = os.Mkdir(filepath.Join(draft, volumeData), 0o755)
+	}
+	if err == nil && len(labels) > 0 {
+		err = jsonfile.Save(filepath.Join(draft, volumeLabels), labels)
+	}
+	if err == nil && len(options) > 0 {
+		err = jsonfile.Save(filepath.Join(draft, volumeOptions), options)
+	}
+	if err == nil {
+		err = os.Rename(draft, dir)
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) { // another container created it meanwhile
+		return fmt.Errorf("volume %s: %w", name, err)
+	}
+	return nil
+}
+
+// Mount returns a mount that has the content of a volume: a bind of its folder, or a
+// tmpfs. It creates the volume if there is none.
+func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
+	if m.New == nil {
+		m.New = &cluster.NewVolume{}
+	}
+	if err := v.create(m.Source, m.New.Labels, m.New.Options); err != nil {
+		return m, err
+	}
+	vol, err := v.Get(m.Source)
+	if err != nil {
+		return m, err
+	}
+	return mountContent(m, vol.Mountpoint, vol.Options)
+}
+
+// mountContent returns a volume's mount as a bind or tmpfs. dir is the folder of a
+// volume without options.
+func mountContent(m cluster.TaskMount, dir string, options map[string]string) (cluster.TaskMount, error) {
+	content, err := cluster.LocalVolume(options)
+	if err != nil {
+		return m, fmt.Errorf("volume %s: %w", m.Source, err)
+	}
+	switch content.Type {
+	case cluster.MountVolume:
+		content.Source = dir
+	case cluster.MountBind:
+		if st, err := os.Stat(content.Source); err != nil || !st.IsDir() {
+			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s: this node has no folder %s, which the volume's option device names: create it, or choose another", m.Source, content.Source))
+		}
+	case cluster.MountTmpfs:
+		if m.Subpath != "" {
+			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s is a tmpfs, which is empty at first: leave subpath %s out", m.Source, m.Subpath))
+		}
+	}
+	content.Target, content.NoCopy, content.Subpath = m.Target, m.NoCopy, m.Subpath
+	content.ReadOnly = content.ReadOnly || m.ReadOnly
+	return content, nil
+}
+
+// CheckSameOptions returns an error if a client wants an existing volume with other
+// options.
+func CheckSameOptions(v *volume.Volume, options map[string]string) error {
+	if len(options) == 0 || maps.Equal(options, v.Options) {
+		return nil
+	}
+	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("volume %s exists with other options: remove it with 'docker volume rm %s', which deletes its files, or choose another name", v.Name, v.Name))
+}
+
+// Remove deletes a volume with its files.
+func (v Volumes) Remove(name string) error { return v.removeTree(filepath.Join(v.dir, name)) }
+
+// Get describes a volume.
+func (v Volumes) Get(name string) (*volume.Volume, error) {
+	dir := filepath.Join(v.dir, name, volumeData)
+	st, err := os.Stat(filepath.Dir(dir)) // new files in the volume do not change its time
+	if !VolumeName.MatchString(name) || err != nil {
+		return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("get %s: no such volume", name))
+	}
+	labels, options := map[string]string{}, map[string]string{}
+	if err := errors.Join(jsonfile.Load(filepath.Join(v.dir, name, volumeLabels), &labels), jsonfile.Load(filepath.Join(v.dir, name, volumeOptions), &options)); err != nil {
+		return nil, fmt.Errorf("volume %s: %w", name, err)
+	}
+	return &volume.Volume{
+		Name: name, Driver: "local", Mountpoint: dir, Scope: "local", CreatedAt: st.ModTime().Format(time.RFC3339),
+		Labels: labels, Options: options,
+	}, nil
+}
+
+func (v Volumes) list() ([]volume.Volume, error) {
+	entries, err := os.ReadDir(v.dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	list := []volume.Volume{}
+	for _, e := range entries {
+		if vol, err := v.Get(e.Name()); err == nil {
+			list = append(list, *vol)
+		}
+	}
+	slices.SortFunc(list, func(a, b volume.Volume) int { return strings.Compare(a.Name, b.Name) })
+	return list, nil
+}
+
+// CheckVolumeDriver refuses other drivers than Docker's "local". The error is not of class
+// not found: the docker CLI would pull the image.
+func CheckVolumeDriver(name string) error {
+	if name == "" || name == "local" {
+		return nil
+	}
+	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("error looking up volume plugin %s: plugin %q not found: ovnd supports only the driver local", name, name))
+}

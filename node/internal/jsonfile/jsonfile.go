@@ -1,0 +1,41 @@
+// Package jsonfile saves and loads the small files of a state folder.
+package jsonfile
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+)
+
+// Suffix ends the names of these files.
+const Suffix = ".json"
+
+// Save replaces the file at path, with mode 0600. After a crash of the node the
+// file has the old or the new content. It is not synced to disk, because after a power
+// cut the swarm and the user supply the content again, and the sandboxes are gone.
+func Save(path string, v any) error {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	tmp := path + ".tmp"
+	if err := os.WriteFile(tmp, data, 0o600); err != nil {
+		return fmt.Errorf("state folder: %w: free space there", err)
+	}
+	return os.Rename(tmp, path)
+}
+
+// Load reads a file that Save wrote. If there is no file, it leaves v
+// unchanged.
+func Load(path string, v any) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, v)
+}

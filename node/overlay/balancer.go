@@ -1,0 +1,107 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+)
+
+// stackTimeout is how long a network stack may take to stop.
+const stackTimeout = 3 * time.Second
+
+// A stackWire carries packets from a network stack to the switch. It drops packets
+// that the stack sends before connect.
+type stackWire struct {
+	port atomic.Pointer[dataplane.StackPort]
+}
+
+func (w *stackWire) send(frames [][]byte) {
+	if p := w.port.Load(); p != nil {
+		p.Inject(frames)
+	}
+}
+
+// connect connects the stack to a new port of the switch.
+func (w *stackWire) connect(sw *dataplane.Switch, cfg dataplane.StackPortConfig) error {
+	p, err := sw.AddStackPort(cfg)
+	if err != nil {
+		return err
+	}
+	w.port.Store(p)
+	return nil
+}
+
+func (w *stackWire) close() error {
+	if p := w.port.Swap(nil); p != nil {
+		return p.Close()
+	}
+	return nil
+}
+
+// A Balancer is this node's lb-<network> endpoint: the load balancer for the VIPs of
+// one network. On the ingress network it also serves the published ports.
+type Balancer struct {
+	*netstack.Balancer
+	wire    stackWire
+	stack   *subsystem.Subsystem
+	ingress *netstack.Ingress    // nil except on the ingress network
+	ports   *subsystem.Subsystem // of ingress
+}
+
+// startBalancer starts a load balancer with the endpoint lb on the network of snap.
+func startBalancer(log *slog.Logger, sw *dataplane.Switch, snap *directory.Snapshot, lb *directory.Endpoint, addr netip.Prefix, drops *netstack.Drops, sockets *localSockets) (*Balancer, error) {
+	b := &Balancer{}
+	var err error
+	b.Balancer, err = netstack.NewBalancer(netstack.BalancerConfig{
+		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: log, Drops: drops,
+		Local: sockets.from(log, snap.ID, sw, &b.wire),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("balancer of network %s: %w", snap.Name, err)
+	}
+	b.stack = subsystem.Start(context.Background(), "balancer of "+snap.Name, b.Run)
+	err = b.wire.connect(sw, dataplane.StackPortConfig{
+		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
+		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Rewrite: b.Rewrite,
+	})
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("balancer of network %s: %w", snap.Name, err), b.stack.Stop(stackTimeout))
+	}
+	b.Update(snap)
+	return b, nil
+}
+
+// publishPorts makes b serve the published ports of the swarm.
+func (b *Balancer) publishPorts(cfg netstack.IngressConfig, snap *directory.Snapshot) {
+	b.ingress = netstack.NewIngress(cfg)
+	b.ports = subsystem.Start(context.Background(), "published ports", b.ingress.Run)
+	b.ingress.Update(snap)
+}
+
+// update applies a new snapshot of the network.
+func (b *Balancer) update(snap *directory.Snapshot) {
+	b.Update(snap)
+	if b.ingress != nil {
+		b.ingress.Update(snap)
+	}
+}
+
+func (b *Balancer) stop() error {
+	var errs []error
+	if b.ports != nil {
+		errs = append(errs, b.ports.Stop(stackTimeout))
+	}
+	// The stack first: its last packets, resets, leave through the port.
+	errs = append(errs, b.stack.Stop(stackTimeout), b.wire.close())
+	return errors.Join(errs...)
+}

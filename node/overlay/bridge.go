@@ -1,0 +1,152 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// The gateway bridge is the network by which sandboxes reach the outside world.
+// It has the name of Docker's docker_gwbridge, but it exists only inside this
+// node. Sandboxes on it can reach only its gateway, which opens connections from
+// the host on their behalf.
+const (
+	BridgeID  = "docker_gwbridge"
+	bridgeMTU = 1500
+)
+
+// bridgePools returns the subnets that the bridge may have, in the order of
+// Docker's default pools.
+func bridgePools() []netip.Prefix {
+	var pools []netip.Prefix
+	for second := byte(18); second < 32; second++ {
+		pools = append(pools, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 0, 0}), 16))
+	}
+	return pools
+}
+
+// chooseBridge returns the bridge's subnet: the first one that the machine does not
+// use. The choice is saved in a file. While running sandboxes have addresses in the
+// subnet (inUse), it does not change, even if a VPN starts to use the same subnet.
+func chooseBridge(file string, used []netip.Prefix, inUse bool) (netip.Prefix, error) {
+	var kept netip.Prefix
+	if err := jsonfile.Load(file, &kept); err == nil && kept.IsValid() && (inUse || !overlapsAny(kept, used)) {
+		return kept, nil
+	}
+	pools := bridgePools()
+	chosen := pools[0] // if the machine uses all of them
+	for _, p := range pools {
+		if !overlapsAny(p, used) {
+			chosen = p
+			break
+		}
+	}
+	return chosen, jsonfile.Save(file, chosen)
+}
+
+// A bridge is the gateway bridge of this node.
+type bridge struct {
+	*netstack.Egress
+	subnet       netip.Prefix
+	hostLoopback bool // forward connections to the gateway to the machine's 127.0.0.1
+	wire         stackWire
+}
+
+func newBridge(log *slog.Logger, sw *dataplane.Switch, store *directory.Store, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
+	b := &bridge{subnet: subnet, hostLoopback: hostLoopback}
+	var err error
+	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
+		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
+		HostLoopback: hostLoopback, VXLANPort: sw.UnderlayAddr().Port(), Log: log, Drops: drops,
+		Local: sockets.from(log, BridgeID, sw, &b.wire), Refuse: (&overlayAddrs{store: store}).contains,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("gateway bridge: %w", err)
+	}
+	sw.SetNetwork(&directory.Snapshot{
+		ID: BridgeID, Name: BridgeID, MTU: bridgeMTU,
+		Subnets: []directory.Subnet{{Prefix: subnet, Gateway: b.gateway()}},
+	})
+	return b, b.wire.connect(sw, dataplane.StackPortConfig{
+		NetworkID: BridgeID, EndpointID: BridgeID, Name: "gateway", MAC: encap.EndpointMAC(b.gateway()),
+		Addrs: []netip.Addr{b.gateway()}, Hub: true, MTU: bridgeMTU, Deliver: b.Deliver,
+	})
+}
+
+func (b *bridge) gateway() netip.Addr { return b.subnet.Addr().Next() }
+
+// hostAddr returns the address at which sandboxes reach services of the machine: the
+// gateway's address if it is forwarded to 127.0.0.1, or else the machine's own.
+func (b *bridge) hostAddr(own netip.Addr) netip.Addr {
+	if b.hostLoopback || own.IsLoopback() {
+		return b.gateway()
+	}
+	return own
+}
+
+// run serves until ctx ends.
+func (b *bridge) run(ctx context.Context) error {
+	return errors.Join(b.Run(ctx), b.wire.close())
+}
+
+// address returns an address of the bridge that is not in taken.
+func (b *bridge) address(taken map[netip.Addr]bool) (netip.Addr, error) {
+	for a := b.gateway().Next(); b.subnet.Contains(a); a = a.Next() {
+		if !taken[a] {
+			return a, nil
+		}
+	}
+	return netip.Addr{}, fmt.Errorf("gateway bridge: no address left in %s", b.subnet)
+}
+
+// connect returns the interface of a sandbox whose address on the bridge is addr.
+func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Interface {
+	return sandbox.Interface{
+		Name: name, NetworkID: BridgeID, NetworkName: BridgeID, EndpointID: randomid.New(),
+		Addrs: []netip.Prefix{netip.PrefixFrom(addr, b.subnet.Bits())}, MAC: encap.EndpointMAC(addr),
+		MTU: bridgeMTU, Queues: queues, Gateway: b.gateway(),
+	}
+}
+
+func (o *Overlay) openBridge(sw *dataplane.Switch, drops *netstack.Drops, keep bool) (*bridge, error) {
+	used, err := addrpool.MachineRoutes()
+	if err != nil {
+		return nil, fmt.Errorf("gateway bridge: %w", err)
+	}
+	used = append(used, o.Local.subnets()...)
+	subnet, err := chooseBridge(o.bridgeFile(), used, keep)
+	if err != nil {
+		return nil, err
+	}
+	return newBridge(o.log, sw, o.Store, subnet, o.cfg.HostLoopback, drops, &o.sockets)
+}
+
+// BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that
+// is not in taken.
+func (m *Membership) BridgeInterface(name string, taken map[netip.Addr]bool) (sandbox.Interface, error) {
+	addr, err := m.bridge.address(taken)
+	if err != nil {
+		return sandbox.Interface{}, err
+	}
+	return m.bridge.connect(name, addr, m.sw.Workers()), nil
+}
+
+// HostAddr returns the address at which sandboxes reach servers of the machine.
+func (m *Membership) HostAddr() netip.Addr { return m.bridge.hostAddr(m.addrs[1]) }
+
+// Permits reports whether sandboxes may reach an address outside, and returns the address
+// that the machine connects to for them.
+func (m *Membership) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
+	return m.bridge.Permits(protocol, to)
+}

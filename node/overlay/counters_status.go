@@ -1,0 +1,175 @@
+package overlay
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack"
+)
+
+// AddCounters adds the counters of networks, services and peers to c. tasks describes the
+// tasks of this node by the counters of their ports.
+func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) []types.TaskCounters) {
+	stats := m.sw.Stats()
+	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
+	stacks, _ := m.drops.Counts()
+	for why, count := range stacks {
+		c.Drops[why] += count
+	}
+	hostnames := m.Hostnames()
+	c.Tasks = tasks(stats)
+	c.Services = m.serviceCounters(hostnames, c.Tasks)
+	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
+	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
+}
+
+// Hostnames returns the host names of the swarm's nodes by address. Only managers know
+// them.
+func (m *Membership) Hostnames() map[netip.Addr]string {
+	swarm := m.overlay.Swarm
+	_, advertise, _ := swarm.Addrs()
+	names := map[netip.Addr]string{advertise.Addr(): m.hostname}
+	if !swarm.IsManager() {
+		return names
+	}
+	nodes, err := swarm.GetNodes(swarmbackend.NodeListOptions{})
+	if err != nil {
+		return names // the swarm has no leader at this moment
+	}
+	for i := range nodes {
+		names[encap.NodeAddr(nodes[i].ID)] = nodes[i].Description.Hostname
+		if addr, err := netip.ParseAddr(nodes[i].Status.Addr); err == nil {
+			names[addr] = nodes[i].Description.Hostname
+		}
+	}
+	return names
+}
+
+// TrafficOf converts the data plane's counts of both directions.
+func TrafficOf(in, out dataplane.Count) types.Traffic {
+	return types.Traffic{RxPackets: in.Packets, RxBytes: in.Bytes, TxPackets: out.Packets, TxBytes: out.Bytes}
+}
+
+// AddTraffic adds t to a sum.
+func AddTraffic(to *types.Traffic, t types.Traffic) {
+	to.RxPackets += t.RxPackets
+	to.RxBytes += t.RxBytes
+	to.TxPackets += t.TxPackets
+	to.TxBytes += t.TxBytes
+}
+
+func networkCounters(stats dataplane.Stats, services []types.ServiceCounters, outside netstack.EgressStats) []types.NetworkCounters {
+	list := make([]types.NetworkCounters, 0, len(stats.Networks))
+	for _, s := range stats.Networks {
+		c := types.NetworkCounters{
+			ID: s.ID, Name: s.Name, Drops: s.Ledger.Drops,
+			Traffic: TrafficOf(s.Ledger.PortOut, s.Ledger.PortIn), Wire: TrafficOf(s.Ledger.WireIn, s.Ledger.WireOut),
+		}
+		for i := range services {
+			if services[i].Network == s.Name {
+				c.Connections += services[i].Connections
+			}
+		}
+		if s.ID == BridgeID {
+			c.Connections = outside.Active + outside.ActiveFlows
+		}
+		list = append(list, c)
+	}
+	return list
+}
+
+// serviceCounters describes the services that this node balances. tasks are those of
+// this node.
+func (n *networks) serviceCounters(hostnames map[netip.Addr]string, tasks []types.TaskCounters) []types.ServiceCounters {
+	list := []types.ServiceCounters{}
+	n.mu.Lock()
+	for id, j := range n.joined {
+		snap := n.store.Load(id)
+		if j.balancer == nil || snap == nil {
+			continue
+		}
+		for _, s := range j.balancer.Stats().Services {
+			c := serviceCounters(snap, s, hostnames)
+			c.Traffic = serviceTraffic(s.ID, id, tasks)
+			list = append(list, c)
+		}
+	}
+	n.mu.Unlock()
+	slices.SortFunc(list, func(a, b types.ServiceCounters) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Network, b.Network))
+	})
+	return list
+}
+
+func serviceCounters(snap *directory.Snapshot, s netstack.ServiceStats, hostnames map[netip.Addr]string) types.ServiceCounters {
+	c := types.ServiceCounters{
+		ID: s.ID, Name: s.Name, Network: snap.Name, VIP: s.VIP,
+		Opened: s.Connections, Failed: s.Failures, Backends: make([]types.BackendCounters, 0, len(s.Backends)),
+	}
+	for _, b := range s.Backends {
+		backend := types.BackendCounters{
+			Name: b.Name, Address: b.Addr, Draining: b.Draining, Connections: b.Active, RoundTrip: b.RoundTrip.Seconds(),
+		}
+		if ep := snap.Endpoints.At(b.Addr); ep != nil {
+			backend.IP, backend.Node = ep.VTEP, hostnames[ep.VTEP]
+		}
+		c.Connections += b.Active
+		if r := backend.RoundTrip; r > 0 && (c.RoundTrip == 0 || r < c.RoundTrip) {
+			c.RoundTrip = r
+		}
+		c.Backends = append(c.Backends, backend)
+	}
+	return c
+}
+
+// serviceTraffic sums up the traffic of a service's tasks on a network.
+func serviceTraffic(service, network string, tasks []types.TaskCounters) (sum types.Traffic) {
+	for i := range tasks {
+		if tasks[i].ServiceID != service {
+			continue
+		}
+		for _, nw := range tasks[i].Networks {
+			if nw.ID == network {
+				AddTraffic(&sum, nw.Traffic)
+			}
+		}
+	}
+	return sum
+}
+
+func (m *Membership) peerCounters(stats dataplane.Stats, roundTrips map[netip.Addr]time.Duration, hostnames map[netip.Addr]string) []types.PeerCounters {
+	list := make([]types.PeerCounters, 0, len(stats.Peers))
+	for _, p := range stats.Peers {
+		if p.VTEP == m.vtep {
+			continue
+		}
+		c := types.PeerCounters{
+			IP: p.VTEP, Hostname: hostnames[p.VTEP], Networks: []string{},
+			Traffic: TrafficOf(p.In, p.Out), RoundTrip: roundTrips[p.VTEP].Seconds(),
+		}
+		if path, trip := m.PathTo(p.VTEP, hostnames); path != "" {
+			c.Path, c.RoundTrip = path, trip
+		}
+		for _, snap := range m.store.Networks() {
+			if _, on := snap.Peers[p.VTEP]; on {
+				c.Networks = append(c.Networks, snap.Name)
+			}
+			for id, identity := range snap.Identities {
+				if identity.VTEP == p.VTEP {
+					c.NodeID = id
+				}
+			}
+		}
+		slices.Sort(c.Networks)
+		list = append(list, c)
+	}
+	return list
+}

@@ -1,0 +1,41 @@
+package overlay
+
+import (
+	"io"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// A devicePort connects a sandbox's TUN device or veth pair to the switch.
+type devicePort struct {
+	port       io.Closer
+	unregister func() // ends new connections by sockets of the kernel
+}
+
+// ConnectDevice connects the queues of a sandbox's device to the switch, until the result
+// is closed. session opens sockets inside the sandbox.
+func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
+	end := localEnd{session: session, alias: cfg.Alias}
+	var closer io.Closer
+	if isVeth {
+		p, err := startVethPort(m.log, m, cfg)
+		if err != nil {
+			return nil, err
+		}
+		closer, end.port = p, p.wire.port.Load().Port()
+	} else {
+		p, err := m.sw.AddPort(cfg)
+		if err != nil {
+			return nil, err
+		}
+		closer, end.port = p, p
+	}
+	return devicePort{closer, m.sockets.add(cfg.NetworkID, cfg.Addrs, end)}, nil
+}
+
+// Close implements [io.Closer].
+func (p devicePort) Close() error {
+	p.unregister()
+	return p.port.Close()
+}

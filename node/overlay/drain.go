@@ -1,0 +1,64 @@
+package overlay
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/nat"
+)
+
+// drainTimeout bounds how long a stopping task waits until the other nodes send it no new
+// connections.
+const drainTimeout = 3 * time.Second
+
+// Drain takes a task's endpoints, given by network ID, out of the names and load balancers
+// of all nodes. It returns when the task gets no new connections, or an error if a node has
+// not answered in time.
+func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) error {
+	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+	defer cancel()
+	var g errgroup.Group
+	var longest time.Duration // round trip to a node that may have begun a connection
+	for networkID, endpointID := range endpoints {
+		longest = max(longest, m.longestRoundTrip(networkID))
+		g.Go(func() error { return m.disc.Drain(ctx, networkID, endpointID) })
+	}
+	err := g.Wait()
+	// A client's SYN may be on its way since just before its node knew: until its handshake is
+	// complete, the kernel would refuse it when the task closes its socket.
+	select {
+	case <-time.After(min(longest*3/2, maxHandshake)):
+	case <-ctx.Done():
+	}
+	return err
+}
+
+// maxHandshake limits the wait for handshakes with a task that stops.
+const maxHandshake = time.Second
+
+// longestRoundTrip returns the longest known round trip to another node on a network.
+func (m *Membership) longestRoundTrip(networkID string) time.Duration {
+	snap := m.store.Load(networkID)
+	if snap == nil {
+		return 0
+	}
+	return longestOf(snap.Peers, m.disc.RoundTrips(), m.traverse.Path)
+}
+
+// longestOf returns the longest round trip to a peer, by the measured ones or, if NAT lies between, by
+// the path.
+func longestOf(peers map[netip.Addr]string, trips map[netip.Addr]time.Duration, pathTo func(netip.Addr) (nat.Path, bool)) (longest time.Duration) {
+	for addr := range peers {
+		trip := trips[addr]
+		if path, ok := pathTo(addr); ok {
+			if trip = path.RTT; !path.Direct.IsValid() {
+				trip *= 2 // from the relay to the node it may take as long
+			}
+		}
+		longest = max(longest, trip)
+	}
+	return longest
+}

@@ -1,0 +1,41 @@
+package overlay
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/options"
+)
+
+// CheckLocalNetwork returns an error for options of a new local network that ovnd does not
+// support, and a warning for those that have no effect.
+func CheckLocalNetwork(req *network.CreateRequest) (warning string, err error) {
+	if _, err := options.LocalNetwork.Check(req, nil); err != nil {
+		return "", invalidNetwork("%v", err)
+	}
+	if req.Scope != "" && req.Scope != ScopeLocal {
+		return "", invalidNetwork("invalid scope %q: a network of driver bridge has scope local", req.Scope)
+	}
+	var ignored []string
+	for _, name := range slices.Sorted(maps.Keys(req.Options)) {
+		switch {
+		case name == "com.docker.network.bridge.enable_icc" && req.Options[name] != "true":
+			return "", invalidNetwork("option %s=%s is not supported: containers of a network reach each other; give each a network of its own", name, req.Options[name])
+		case strings.HasPrefix(name, "com.docker.network.") && name != optionMTU && name != "com.docker.network.bridge.enable_icc":
+			ignored = append(ignored, name)
+		}
+	}
+	if len(ignored) > 0 {
+		warning = fmt.Sprintf("These options have no effect, because the machine has no bridge device for the network: %s", strings.Join(ignored, ", "))
+	}
+	return warning, nil
+}
+
+func invalidNetwork(format string, args ...any) error {
+	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
+}

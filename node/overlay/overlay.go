@@ -1,0 +1,117 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// detachTimeout bounds one request to release an address.
+const detachTimeout = 5 * time.Second
+
+// ErrLeftSwarm reports that the node left its swarm during a call.
+var ErrLeftSwarm = errors.New("the node left its swarm meanwhile")
+
+// ErrNoSwarm reports that a call needs a swarm.
+var ErrNoSwarm = cerrdefs.ErrUnavailable.WithMessage(`this node is not part of a swarm: "ovnd swarm init" or "ovnd swarm join" first`)
+
+// ResolvConfPath is the machine's file.
+const ResolvConfPath = "/etc/resolv.conf"
+
+// A Swarm is the control plane: *cluster.Cluster, which documents the methods.
+type Swarm interface {
+	NodeID() string
+	IsManager() bool
+	Credentials() (crypto.Credentials, error)
+	Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr)
+	ChoseAddr() bool
+	DataPathPort() uint16
+	Remotes() []string
+	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
+
+	GetNetworks(ctx context.Context) ([]network.Inspect, error)
+	AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (cluster.Attachment, error)
+	DetachNetwork(ctx context.Context, taskID string) error
+}
+
+// An Overlay is the part of a node's networks that outlives its memberships of swarms.
+type Overlay struct {
+	Store    *directory.Store
+	Local    *LocalNetworks     // the node's own networks
+	Names    *resolver.Server   // answers for the names in Store
+	HostConf *resolver.HostConf // the machine's resolv.conf
+	Swarm    Swarm              // set it before the first membership
+
+	log      *slog.Logger
+	cfg      *config.Config
+	stateDir string
+	sockets  localSockets
+}
+
+// Open loads the node's own networks from its state folder.
+func Open(cfg *config.Config, stateDir string, events *api.EventLog) (*Overlay, error) {
+	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, stateDir: stateDir}
+	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
+	o.HostConf.Original = sandbox.OriginalResolv
+	o.Names = resolver.New(resolver.Config{
+		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search,
+		Hosts: resolver.NewHostsFile("/etc/hosts", o.log), Log: o.log,
+	})
+	var err error
+	o.Local, err = openLocalNetworks(o.log, o.Store, events, filepath.Join(stateDir, "localnetworks.json"), o.takenSubnets)
+	return o, err
+}
+
+// ReleaseAddress gives the address of an attachment back to the swarm.
+func (o *Overlay) ReleaseAddress(taskID string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
+	defer cancel()
+	return o.Swarm.DetachNetwork(ctx, taskID)
+}
+
+// ForgetSwarm removes the keys and peers of a swarm that the node has left.
+func (o *Overlay) ForgetSwarm() error { return os.RemoveAll(o.gossipDir()) }
+
+// gossipDir is the folder for the keys and the last peers of the node's swarm.
+func (o *Overlay) gossipDir() string { return filepath.Join(o.stateDir, "discovery") }
+
+// bridgeFile keeps the subnet of the gateway bridge.
+func (o *Overlay) bridgeFile() string { return filepath.Join(o.stateDir, "bridge.json") }
+
+// takenSubnets returns the subnets that a new local network must not overlap: those of
+// the machine, of the gateway bridge and of the swarm's networks on this node.
+func (o *Overlay) takenSubnets() []netip.Prefix {
+	used, err := addrpool.MachineRoutes()
+	if err != nil {
+		o.log.Warn("a local network may get a subnet that this machine uses itself", "error", err)
+	}
+	var bridge netip.Prefix
+	if jsonfile.Load(o.bridgeFile(), &bridge) == nil && bridge.IsValid() {
+		used = append(used, bridge)
+	}
+	for _, snap := range o.Store.Networks() {
+		for _, s := range snap.Subnets {
+			used = append(used, s.Prefix)
+		}
+	}
+	return used
+}

@@ -1,0 +1,126 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+)
+
+// ingressTimeout is how long a task waits until the swarm has given this node
+// its address on the ingress network.
+const ingressTimeout = 10 * time.Second
+
+// publishAddrs returns the machine's addresses at which this node serves published
+// ports, its own first. With all it serves them at every other address, too.
+func (o *Overlay) publishAddrs() (addrs []netip.Addr, all bool) {
+	if len(o.cfg.PublishAddrs) > 0 {
+		return o.cfg.PublishAddrs, false
+	}
+	_, advertise, _ := o.Swarm.Addrs()
+	own := o.gossipBind(advertise.Addr())
+	addrs = []netip.Addr{own}
+	for _, loopback := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
+		if loopback != own && !own.IsUnspecified() {
+			addrs = append(addrs, loopback)
+		}
+	}
+	return addrs, !own.IsLoopback()
+}
+
+// waitIngress returns the server of published ports, once the swarm has given
+// this node an address on the ingress network.
+func (n *networks) waitIngress(ctx context.Context) (*netstack.Ingress, error) {
+	ctx, cancel := context.WithTimeout(ctx, ingressTimeout)
+	defer cancel()
+	for {
+		if in := n.ingress(); in != nil {
+			return in, nil
+		}
+		select {
+		case <-time.After(20 * time.Millisecond):
+		case <-ctx.Done():
+			return nil, errors.New("the swarm has given this node no address on the ingress network")
+		}
+	}
+}
+
+// CheckPorts returns an error if this node cannot publish the ports in ingress mode.
+func (m *Membership) CheckPorts(ports []directory.Port) error {
+	in := m.ingress()
+	if in == nil {
+		return nil
+	}
+	release, err := in.Reserve(ports)
+	if err == nil {
+		release()
+	}
+	return err
+}
+
+// ReservePorts binds ports in ingress mode until release is called.
+func (m *Membership) ReservePorts(ctx context.Context, ports []directory.Port) (release func(), err error) {
+	ingress, err := m.waitIngress(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return ingress.Reserve(ports)
+}
+
+// PublishAddr returns the first address at which this node serves published ports.
+func (m *Membership) PublishAddr() netip.Addr {
+	if len(m.publish) == 0 {
+		return netip.Addr{}
+	}
+	return m.publish[0]
+}
+
+// A Forward is a port of the machine that leads to one task.
+type Forward struct {
+	*netstack.PortForward
+	serving *subsystem.Subsystem
+}
+
+// A DialFunc connects a client outside to a task.
+type DialFunc = func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
+
+// Forward serves a port at an address of the machine. If the address is unspecified or zero,
+// it uses those of all published ports.
+func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	addrs, all := m.publish, m.publishAll
+	if at.IsValid() && !at.IsUnspecified() {
+		addrs, all = []netip.Addr{at}, false
+	}
+	f, err := netstack.NewPortForward(netstack.PortForwardConfig{
+		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
+		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.hostPorts, DialFrom: dial,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &Forward{f, subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Number()), f.Run)}, nil
+}
+
+// Close closes the port and its connections.
+func (f *Forward) Close() error { return f.serving.Stop(stackTimeout) }
+
+// ErrNotConnected reports that a task has no interface for a connection.
+var ErrNotConnected = errors.New("the task is not on its networks")
+
+// DialTask connects a client outside to a task's address on a network.
+func (m *Membership) DialTask(ctx context.Context, network string, client netip.AddrPort, networkID string, to netip.AddrPort) (net.Conn, error) {
+	if networkID == BridgeID {
+		return m.bridge.DialFrom(ctx, network, client, to)
+	}
+	b := m.BalancerOf(networkID)
+	if b == nil {
+		return nil, ErrNotConnected
+	}
+	return b.DialContext(ctx, network, to)
+}

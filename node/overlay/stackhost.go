@@ -1,0 +1,63 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+)
+
+// A PortTarget returns the address of this machine to which connections to an
+// endpoint's port are forwarded; ok is false if the port is closed.
+type PortTarget func(p directory.Protocol, port uint16) (to netip.AddrPort, ok bool)
+
+// A StackHost is an endpoint without a TUN device: a network stack in this process that
+// is connected to a port of the switch.
+type StackHost struct {
+	*netstack.Host
+	wire  stackWire
+	stack *subsystem.Subsystem
+}
+
+// A HostConfig describes the endpoint of a StackHost.
+type HostConfig struct {
+	NetworkID, EndpointID, Name string
+	Addr                        netip.Prefix
+	MTU                         int
+	Target                      PortTarget        // nil: all ports are closed
+	Refused                     func(port uint16) // is called when a connection was refused; may be nil
+}
+
+// StartHost connects a new network stack to the switch.
+func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
+	h := &StackHost{}
+	var err error
+	h.Host, err = netstack.NewHost(netstack.HostConfig{
+		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
+		Local: m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("endpoint %s: %w", cfg.Name, err)
+	}
+	h.stack = subsystem.Start(context.Background(), "endpoint "+cfg.Name, h.Run)
+	err = h.wire.connect(m.sw, dataplane.StackPortConfig{
+		NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name, MAC: encap.EndpointMAC(cfg.Addr.Addr()),
+		Addrs: []netip.Addr{cfg.Addr.Addr()}, MTU: cfg.MTU, Deliver: h.Deliver,
+	})
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("endpoint %s: %w", cfg.Name, err), h.stack.Stop(stackTimeout))
+	}
+	return h, nil
+}
+
+// Close implements [io.Closer]. It resets open connections.
+func (h *StackHost) Close() error {
+	// The stack first: its last packets, resets, leave through the port.
+	return errors.Join(h.stack.Stop(stackTimeout), h.wire.close())
+}
