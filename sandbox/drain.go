@@ -4,7 +4,6 @@ import (
 	"os"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -31,9 +30,8 @@ const (
 	lastDrainCheck  = 200 * time.Millisecond
 )
 
-// unfinished are the states of TCP sockets that still have to deliver data or their FIN
-// (include/net/tcp_states.h).
-var unfinished = map[uint64]bool{4: true /* FIN_WAIT1 */, 9: true /* LAST_ACK */, 11: true /* CLOSING */}
+// unfinished are the states of TCP sockets that still have to deliver data or their FIN.
+var unfinished = map[uint64]bool{tcpFinWait1: true, tcpLastAck: true, tcpClosing: true}
 
 // A backlog is the data that programs of a sandbox have sent and the kernel has not
 // delivered yet.
@@ -51,16 +49,10 @@ func (r *resident) backlog() (b backlog) {
 	if r.cfg.Spec.Bare {
 		return b // the machine's network continues to exist
 	}
-	if fs, err := procfs.NewFS("/proc"); err == nil {
-		v4, _ := fs.NetTCP()  //nolint:staticcheck // netlink needs the module tcp_diag, which may be missing
-		v6, _ := fs.NetTCP6() //nolint:staticcheck // the same
-		for _, sockets := range []procfs.NetTCP{v4, v6} {
-			for _, s := range sockets {
-				if unfinished[s.St] && !s.RemAddr.IsLoopback() {
-					b.sockets++
-					b.bytes += s.TxQueue
-				}
-			}
+	for _, s := range tcpSockets("/proc") {
+		if unfinished[s.St] && !s.RemAddr.IsLoopback() {
+			b.sockets++
+			b.bytes += s.TxQueue
 		}
 	}
 	b.packets = readable(r.link.queues)

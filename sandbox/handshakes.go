@@ -1,0 +1,113 @@
+package sandbox
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"github.com/prometheus/procfs"
+)
+
+// A server that closes its listener resets the connections that it has not accepted, and most
+// servers that stop close those on which no request has arrived. Their clients have had a
+// SYN-ACK, so no balancer can take them to another backend. A stop signal therefore waits for
+// them.
+
+const (
+	// maxHandshakeTime limits the wait. It covers a SYN-ACK that is repeated after 1 s and 3 s.
+	maxHandshakeTime = 5 * time.Second
+	// firstRequestTime is how long a new connection that stays open gets for its first request.
+	firstRequestTime = time.Second
+	// handshakeInterval is the time between two looks at the sockets.
+	handshakeInterval = 50 * time.Millisecond
+)
+
+// States of TCP sockets (include/net/tcp_states.h).
+const (
+	tcpEstablished = 1
+	tcpSynReceived = 3
+	tcpFinWait1    = 4
+	tcpLastAck     = 9
+	tcpListen      = 10
+	tcpClosing     = 11
+)
+
+// tcpSockets returns the TCP sockets of a process's network namespace; dir is its folder in
+// /proc. There are none if they cannot be read.
+func tcpSockets(dir string) procfs.NetTCP {
+	fs, err := procfs.NewFS(dir)
+	if err != nil {
+		return nil
+	}
+	v4, _ := fs.NetTCP()  //nolint:staticcheck // netlink needs the module tcp_diag, which may be missing
+	v6, _ := fs.NetTCP6() //nolint:staticcheck // the same
+	return append(v4, v6...)
+}
+
+// Handshakes follows the TCP connections that clients open to the servers of a sandbox. It is
+// not safe for concurrent use.
+type Handshakes struct {
+	dir string
+	// opened has the time at which each connection was first seen established. It is zero for
+	// those that were established at the beginning.
+	opened map[inbound]time.Time
+}
+
+// An inbound connection leads from a client to a port of the sandbox.
+type inbound struct {
+	client netip.AddrPort
+	port   uint64
+}
+
+// WatchHandshakes notes which connections to the sandbox exist. Call it before the sandbox
+// drains, and only for a sandbox with a network namespace of its own.
+func (s *Session) WatchHandshakes() *Handshakes {
+	h := &Handshakes{dir: fmt.Sprintf("/proc/%d", s.init)}
+	h.pending(time.Time{})
+	return h
+}
+
+// Wait returns when the sandbox's servers have accepted all connections, and those that are
+// new since WatchHandshakes have ended or had a second for their first request. It waits for
+// five seconds at most, and until ctx ends.
+func (h *Handshakes) Wait(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, maxHandshakeTime)
+	defer cancel()
+	for ctx.Err() == nil && h.pending(time.Now()) {
+		pause(ctx, handshakeInterval)
+	}
+}
+
+// pending reads the sockets, and reports whether Wait has to go on.
+func (h *Handshakes) pending(now time.Time) (pending bool) {
+	sockets := tcpSockets(h.dir)
+	listening := make(map[uint64]bool)
+	for _, s := range sockets {
+		if s.St == tcpListen {
+			listening[s.LocalPort] = true
+			pending = pending || s.RxQueue > 0 // of a listener: connections to accept
+		}
+	}
+	opened := make(map[inbound]time.Time)
+	for _, s := range sockets {
+		if !listening[s.LocalPort] || s.RemAddr.IsLoopback() {
+			continue
+		}
+		switch s.St {
+		case tcpSynReceived:
+			pending = true
+		case tcpEstablished:
+			client, _ := netip.AddrFromSlice(s.RemAddr) // it has 4 or 16 bytes
+			c := inbound{netip.AddrPortFrom(client, uint16(s.RemPort)), s.LocalPort}
+			since, known := h.opened[c]
+			if !known {
+				since = now
+			}
+			opened[c] = since
+			pending = pending || now.Sub(since) < firstRequestTime
+		}
+	}
+	h.opened = opened
+	return pending
+}
