@@ -3,6 +3,7 @@ package container
 import (
 	"cmp"
 	"encoding/binary"
+	"fmt"
 	"os"
 	"slices"
 	"syscall"
@@ -33,8 +34,8 @@ type Confinement struct {
 
 // program returns a file to execute in place of path: it enters the container, applies the
 // confinement and then executes path.
-func (c *Confinement) program(id Identity, limits []Limit, path, dir string, terminal bool) (*os.File, error) {
-	l := launch.New(path)
+func (c *Confinement) program(id Identity, limits []Limit, path string, attr *syscall.ProcAttr) (*os.File, error) {
+	l, terminal := launch.New(path), attr.Sys.Setctty
 	filters := c.Filters
 	if id.Namespace != 0 {
 		filters = filters[min(1, len(filters)):]
@@ -45,13 +46,18 @@ func (c *Confinement) program(id Identity, limits []Limit, path, dir string, ter
 	id.enterNamespaces(l, terminal)
 	switch beside := id.Beside; {
 	case beside == nil:
+		if terminal {
+			if err := mountConsole(l, attr.Files[0]); err != nil {
+				return nil, fmt.Errorf("%s: %w", console, err)
+			}
+		}
 		c.mountProc(l)
 	case id.Namespace == 0 && (id.UID != beside.UID || id.GID != beside.GID):
 		id.enter(l, beside.UID, beside.GID)
 	}
 	// Do this while the process has all capabilities, because the folder may belong to
 	// another user.
-	enterFolder(l, dir)
+	enterFolder(l, attr.Dir)
 	for i, name := range Capabilities {
 		if !slices.Contains(c.Capabilities, name) && i <= lastCapability() {
 			l.Call("give up capability "+name, unix.SYS_PRCTL, unix.PR_CAPBSET_DROP, i)
@@ -128,7 +134,7 @@ func (c *Confinement) StartFirst(id Identity, limits []Limit, path string, argv 
 }
 
 func (c *Confinement) start(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr, begin func(pid int) error) (pid int, err error) {
-	program, err := c.program(id, limits, path, attr.Dir, attr.Sys.Setctty)
+	program, err := c.program(id, limits, path, attr)
 	if err != nil {
 		return 0, err
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
 // deviceTUN exists only while the sandbox's network is being set up.
@@ -137,6 +139,28 @@ func bindDevice(dev, name string) error {
 		return err
 	}
 	return unix.Mount(source, target, "", unix.MS_BIND, "")
+}
+
+// console is the terminal of a container's command, if it has one. Init systems and
+// syslog write to it.
+const console = "/dev/console"
+
+// mountConsole makes a launcher mount a terminal at console. A /dev or a console that the
+// user has mounted stays as it is.
+func mountConsole(l *launch.Launcher, terminal uintptr) error {
+	if ownFolder() != "/dev" {
+		return nil
+	}
+	path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", terminal))
+	if err != nil {
+		return err
+	}
+	err = unix.Mknod(console, unix.S_IFREG|0o600, 0)
+	if errors.Is(err, unix.EEXIST) {
+		return nil
+	}
+	l.Call("mount "+console, unix.SYS_MOUNT, []byte(path+"\x00"), []byte(console+"\x00"), 0, unix.MS_BIND, 0)
+	return err
 }
 
 // HideTUN removes /dev/net/tun after the network's devices have been created.
