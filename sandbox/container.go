@@ -39,6 +39,12 @@ func (cfg *initConfig) ownIPC() bool {
 	return c != nil && !c.Root.HostIPC
 }
 
+// realIDs reports whether the command runs in a container with several user IDs.
+func (cfg *initConfig) realIDs() bool {
+	c := cfg.container()
+	return c != nil && c.IDs != nil
+}
+
 // setupCapabilities returns the capabilities that the first stage of the init needs.
 func (cfg *initConfig) setupCapabilities() []uintptr {
 	caps := []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_NET_ADMIN, unix.CAP_SETPCAP}
@@ -54,8 +60,8 @@ func (cfg *initConfig) setupCapabilities() []uintptr {
 // openUsers creates the user namespace for a container's commands if the container has
 // several user IDs.
 func (cfg *initConfig) openUsers() ([]*os.File, error) {
-	if c := cfg.container(); c != nil && c.IDs != nil {
-		f, err := c.IDs.CommandNamespace()
+	if cfg.realIDs() {
+		f, err := cfg.container().IDs.CommandNamespace()
 		return []*os.File{f}, err
 	}
 	return nil, nil

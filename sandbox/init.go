@@ -116,7 +116,7 @@ func setup() (cfg initConfig, fds []int, err error) {
 	if fds, err = takeDescriptors(slices.Concat(files, users, cgroup)); err != nil {
 		return cfg, nil, err
 	}
-	if err = dropCapabilities(); err == nil && cfg.Check {
+	if err = dropCapabilities(cfg.realIDs()); err == nil && cfg.Check {
 		err = errChecked
 	}
 	return cfg, fds, err

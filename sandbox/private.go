@@ -36,8 +36,10 @@ func useNodeFolder(cfg *initConfig, fds []int) []int {
 	return fds[:last:last]
 }
 
-// covers reports whether there are folders that the sandbox must not see.
-func (c *initConfig) covers() bool { return c.Task != nil && !c.Spec.Bare && len(c.Task.Private) > 0 }
+// covers reports whether there are folders that the sandbox does not see.
+func (c *initConfig) covers() bool {
+	return c.Task != nil && !c.Spec.Bare && (len(c.Task.Private) > 0 || c.Task.Container != nil)
+}
 
 // cover mounts empty folders over the nodes' private folders. Processes in the sandbox
 // have no capability to unmount them. In new namespaces they cannot do it either,

@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
@@ -48,6 +49,7 @@ type testContainer struct {
 // program is started as one of them.
 func TestMain(m *testing.M) {
 	container.MaybeStandIn()
+	sandbox.MaybeInit()
 	if os.Args[0] == initName {
 		code, err := contain(os.Stdin)
 		if err != nil {

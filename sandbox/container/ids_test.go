@@ -14,11 +14,18 @@ import (
 
 const idsEnv = "OVND_TEST_IDS"
 
-// TestRealIDs runs a container as a user with subordinate IDs. The user gets them in
+// TestRealIDs runs a container as a user with subordinate IDs.
+func TestRealIDs(t *testing.T) { withSubordinateIDs(t, testRealIDs) }
+
+// withSubordinateIDs runs a test again, as a user with subordinate IDs. The user gets them in
 // the test's own mount namespace.
-func TestRealIDs(t *testing.T) {
+func withSubordinateIDs(t *testing.T, test func(*testing.T, *container.IDs)) {
 	if os.Getenv(idsEnv) != "" {
-		testRealIDs(t)
+		ids, err := container.FindIDs()
+		if err != nil {
+			t.Fatal(err)
+		}
+		test(t, ids)
 		return
 	}
 	if _, err := exec.LookPath("newuidmap"); os.Geteuid() != 0 || err != nil {
@@ -35,19 +42,15 @@ func TestRealIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 	script := `for f in /etc/subuid /etc/subgid; do [ -e $f ] || touch $f; mount --bind "$0/subid" $f; done
-exec setpriv --reuid nobody --regid nogroup --clear-groups "$0/test" -test.run '^TestRealIDs$' -test.v`
-	cmd := exec.Command("unshare", "-m", "--propagation", "private", "sh", "-c", script, dir)
+exec setpriv --reuid nobody --regid nogroup --clear-groups "$0/test" -test.run "^$1\$" -test.v`
+	cmd := exec.Command("unshare", "-m", "--propagation", "private", "sh", "-c", script, dir, t.Name())
 	cmd.Env = append(os.Environ(), idsEnv+"=1", "HOME=/", "TMPDIR="+filepath.Join(dir, "tmp"))
 	if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
-func testRealIDs(t *testing.T) {
-	ids, err := container.FindIDs()
-	if err != nil {
-		t.Fatal(err)
-	}
+func testRealIDs(t *testing.T, ids *container.IDs) {
 	base, data := rootOf(t, "sh", "id", "stat", "chown", "touch", "cat"), t.TempDir()
 	write(t, filepath.Join(base, "home/redis/.keep"), "", 0o644)
 	script := `id -u; id -g; stat -c %u:%g /key; touch /data/$0; stat -c %u:%g /data/$0; chown 1 /data/$0 2>/dev/null || echo refused; echo x >/dev/stdout; cat /key`
