@@ -142,8 +142,8 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 		backends: newBackendTable(),
 		done:     make(chan struct{}),
 	}
-	synacks := newSYNACKQueue(cfg.Send)
-	b.link = NewLink(cfg.MTU, synacks.send)
+	queue := newSendQueue(cfg.MTU, cfg.Send)
+	b.link = queue.link
 	b.work.Add(1)
 	b.pool = newPool(&b.work)
 	b.snap.Store(&directory.Snapshot{})
@@ -170,7 +170,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	})
 	b.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, b.handleTCP)
 	b.stack.SetTransportProtocolHandler(udp.ProtocolNumber, b.handleUDP)
-	b.work.Go(func() { synacks.run(b.done) })
+	b.work.Go(func() { queue.run(b.done) })
 	return b, nil
 }
 

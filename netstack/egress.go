@@ -99,7 +99,7 @@ type Egress struct {
 	log     *slog.Logger
 	gateway netip.Addr
 	link    *Link
-	synacks *synackQueue
+	queue   *sendQueue
 	stack   *stack.Stack
 	syns    *tcp.Forwarder
 	inward  stackDialer // to sandboxes
@@ -173,13 +173,13 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	}
 	e := &Egress{
 		cfg: cfg, log: cfg.Log, gateway: cfg.Gateway.Addr(),
-		synacks: newSYNACKQueue(cfg.Send),
+		queue:   newSendQueue(cfg.MTU, cfg.Send),
 		open:    openDatagram,
 		errors:  rate.NewLimiter(rate.Every(errorInterval), errorBurst),
 		warning: rate.Sometimes{Interval: shortageInterval},
 		refusal: rate.Sometimes{Interval: refusalInterval},
 	}
-	e.link = NewLink(cfg.MTU, e.synacks.send)
+	e.link = e.queue.link
 	e.pool = newPool(&e.work)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.local.open = cfg.Local
@@ -218,7 +218,7 @@ func (e *Egress) handle() {
 	e.syns = tcp.NewForwarder(e.stack, tcpBufferDefault, 2*e.cfg.MaxDials, func(r *tcp.ForwarderRequest) {
 		e.pool.start(&egressRequest{e, r})
 	})
-	e.work.Go(func() { e.synacks.run(e.ctx.Done()) })
+	e.work.Go(func() { e.queue.run(e.ctx.Done()) })
 	e.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, e.handleTCP)
 	e.stack.SetTransportProtocolHandler(udp.ProtocolNumber, e.handleUDP)
 	e.stack.SetTransportProtocolHandler(icmp.ProtocolNumber4, e.handlePing)

@@ -85,6 +85,9 @@ func (l *Link) count(packets int) {
 	l.stats.out.Add(uint64(packets))
 }
 
+// uncount takes back the count of a packet of the stack that was joined to another.
+func (l *Link) uncount() { l.stats.out.Add(^uint64(0)) }
+
 // Deliver copies one super-packet, after its virtio metadata, to the stack. packets is
 // the number of wire packets that it stands for. Deliver does nothing if the link is
 // closed or not attached.

@@ -16,19 +16,11 @@ const maxSYN = 128
 // would pass such a SYN to a listening endpoint. There is none here, so the client
 // would wait a second before it repeats the SYN.
 func endTimeWait(s *stack.Stack, packet []byte) {
-	const protocolAt4, nextAt6 = 9, 6 // bytes into the header
-	if len(packet) > maxSYN || len(packet) < encap.IPv4HeaderLen+encap.TCPHeaderLen {
+	if len(packet) > maxSYN {
 		return
 	}
-	if packet[0]>>4 == 4 && packet[protocolAt4] != encap.ProtocolTCP || packet[0]>>4 == 6 && packet[nextAt6] != encap.ProtocolTCP {
-		return
-	}
-	ip, err := encap.ParseIP(packet)
-	if err != nil || ip.IsFragment() {
-		return
-	}
-	segment, err := encap.ParseTCP(ip.Payload())
-	if err != nil || segment.Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) != encap.TCPFlagSYN {
+	ip, segment, ok := parseSegment(packet)
+	if !ok || segment.Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) != encap.TCPFlagSYN {
 		return
 	}
 	id := stack.TransportEndpointID{
