@@ -86,6 +86,7 @@ type Balancer struct {
 	udp   udpNAT
 	vips  vipTable
 	late  lateTries
+	waits timeWaits
 
 	updating sync.Mutex // one Update at a time
 
@@ -155,6 +156,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	if b.stack, err = newStack(b.link); err != nil {
 		return nil, err
 	}
+	b.waits.stack = b.stack
 	b.dialer = stackDialer{stack: b.stack, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
 	if err := addAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
 		b.stack.Destroy()
@@ -184,7 +186,7 @@ func (b *Balancer) Deliver(frame []byte, packets int) {
 			return
 		}
 		b.refusedUDP(packet)
-		endTimeWait(b.stack, packet)
+		b.waits.received(packet)
 	}
 	b.link.Deliver(frame, packets)
 }
@@ -226,6 +228,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 			b.late.settle(now)
 			b.removeVIPs()
 			b.local.count()
+			b.waits.tick()
 		}
 	}
 }

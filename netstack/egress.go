@@ -102,6 +102,7 @@ type Egress struct {
 	queue   *sendQueue
 	stack   *stack.Stack
 	syns    *tcp.Forwarder
+	waits   timeWaits
 	inward  stackDialer // to sandboxes
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
@@ -192,7 +193,7 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	if e.stack, err = newStack(e.link); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
-	e.inward.stack = e.stack
+	e.inward.stack, e.waits.stack = e.stack, e.stack
 	if err := addAddr(e.stack, e.gateway, true); err != nil {
 		e.stack.Destroy()
 		return nil, fmt.Errorf("egress: %w", err)
@@ -230,7 +231,7 @@ func (e *Egress) handle() {
 // for.
 func (e *Egress) Deliver(frame []byte, packets int) {
 	if len(frame) > pkt.MetaLen {
-		endTimeWait(e.stack, frame[pkt.MetaLen:])
+		e.waits.received(frame[pkt.MetaLen:])
 	}
 	e.link.Deliver(frame, packets)
 }
@@ -249,6 +250,7 @@ func (e *Egress) Run(ctx context.Context) error {
 			e.flows.Expire(now)
 			e.local.count()
 			e.probe()
+			e.waits.tick()
 		}
 	}
 }

@@ -1,34 +1,79 @@
 package netstack
 
 import (
+	"sync"
+	"time"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
 )
 
-// maxSYN is the largest size of a SYN without data, in bytes: IPv6 header, TCP header
-// and options.
-const maxSYN = 128
+// maxTimeWaits is the number of connections a second that may enter TIME-WAIT. Further
+// ones close at once, as in Linux beyond tcp_max_tw_buckets: a peer that repeats its FIN
+// then gets a reset instead of an acknowledgment. gVisor keeps the whole endpoint in
+// TIME-WAIT, some kilobytes.
+const maxTimeWaits = 256
 
-// endTimeWait ends a connection of s in TIME-WAIT if packet is a SYN with which the
-// client opens a new connection from the same port (RFC 9293 §3.6.1 allows it). gVisor
-// would pass such a SYN to a listening endpoint. There is none here, so the client
-// would wait a second before it repeats the SYN.
-func endTimeWait(s *stack.Stack, packet []byte) {
-	if len(packet) > maxSYN {
-		return
-	}
+// timeWaits manages the connections of a stack that are in TIME-WAIT.
+type timeWaits struct {
+	stack *stack.Stack
+
+	mu   sync.Mutex
+	fins int // received since the last tick
+}
+
+// received looks at an IP packet before the stack gets it.
+func (w *timeWaits) received(packet []byte) {
 	ip, segment, ok := parseSegment(packet)
-	if !ok || segment.Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) != encap.TCPFlagSYN {
+	if !ok {
 		return
 	}
-	id := stack.TransportEndpointID{
-		LocalAddress: toAddr(ip.Dst()), LocalPort: segment.DstPort(),
-		RemoteAddress: toAddr(ip.Src()), RemotePort: segment.SrcPort(),
+	switch flags := segment.Flags(); {
+	case flags&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) == encap.TCPFlagSYN:
+		w.reopen(ip, segment)
+	case flags&encap.TCPFlagFIN != 0:
+		w.countFIN()
 	}
-	ep, ok := s.FindTransportEndpoint(protocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
+}
+
+// reopen ends a connection in TIME-WAIT if the client opens a new one from the same port
+// (RFC 9293 §3.6.1 allows it). gVisor would pass such a SYN to a listening endpoint. There
+// is none here, so the client would wait a second before it repeats the SYN.
+func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
+	id := stack.TransportEndpointID{
+		LocalAddress: toAddr(ip.Dst()), LocalPort: syn.DstPort(),
+		RemoteAddress: toAddr(ip.Src()), RemotePort: syn.SrcPort(),
+	}
+	ep, ok := w.stack.FindTransportEndpoint(protocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
 	if ok && ep.EndpointState() == tcp.StateTimeWait {
 		ep.Abort()
 	}
+}
+
+// countFIN turns TIME-WAIT off until the next tick when too many connections have ended.
+func (w *timeWaits) countFIN() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.fins++; w.fins == maxTimeWaits+1 {
+		w.set(0)
+	}
+}
+
+// tick turns TIME-WAIT on again. Call it every second.
+func (w *timeWaits) tick() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.fins > maxTimeWaits {
+		w.set(timeWait)
+	}
+	w.fins = 0
+}
+
+// set sets how long connections that end from now on stay in TIME-WAIT.
+func (w *timeWaits) set(d time.Duration) {
+	option := tcpip.TCPTimeWaitTimeoutOption(d)
+	_ = w.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &option) // accepts every value
 }

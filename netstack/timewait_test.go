@@ -1,15 +1,22 @@
 package netstack
 
 import (
+	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
+	"golang.org/x/sys/unix"
+	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
 )
 
 // TestEgressEndsTimeWait: a sandbox can reuse a port at once while the old connection is in
@@ -51,4 +58,70 @@ func hasTimeWait(s *stack.Stack) bool {
 		c, ok := ep.(*tcp.Endpoint)
 		return ok && c.EndpointState() == tcp.StateTimeWait
 	})
+}
+
+// TestTimeWaitIsLimited: connections beyond the limit of a second skip TIME-WAIT, and those
+// of the next second enter it again.
+func TestTimeWaitIsLimited(t *testing.T) {
+	s, err := newStack(NewLink(1500, func([][]byte) {}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Destroy()
+	w := &timeWaits{stack: s}
+	expect := func(when string, want time.Duration) {
+		t.Helper()
+		var got tcpip.TCPTimeWaitTimeoutOption
+		if err := s.TransportProtocolOption(tcp.ProtocolNumber, &got); err != nil || time.Duration(got) != want {
+			t.Errorf("%s: TIME-WAIT lasts %v (error %v), want %v", when, time.Duration(got), err, want)
+		}
+	}
+	fin := testSegment{flags: encap.TCPFlagFIN}.frame()[pkt.MetaLen:]
+	for range 2 {
+		for range maxTimeWaits {
+			w.received(fin)
+			w.received(testSegment{}.frame()[pkt.MetaLen:])
+		}
+		expect("at the limit", timeWait)
+		w.received(fin)
+		expect("beyond the limit", 0)
+		w.tick()
+	}
+}
+
+// TestReadAfterTimeWait: a connection that skips TIME-WAIT keeps the data that the server has
+// not read yet.
+func TestReadAfterTimeWait(t *testing.T) {
+	o := newOutlet(t, EgressConfig{HostLoopback: true})
+	o.waits.set(0)
+	read, got := make(chan struct{}), make(chan int64)
+	c, err := o.dial(serve(t, func(c *net.TCPConn) {
+		defer c.Close()
+		_ = c.CloseWrite()
+		<-read
+		n, _ := io.Copy(io.Discard, c)
+		got <- n
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _ = io.ReadAll(c)
+	eventually(t, "the connection is open", func() bool { return o.Stats().Active == 1 })
+	o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
+		raw, _ := c.far.SyscallConn()
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<10) })
+	})
+	const size = 300 << 10 // more than the kernel takes, less than the stack does
+	if _, err := c.Write(make([]byte, size)); err != nil {
+		t.Fatal(err)
+	}
+	_ = c.CloseWrite()
+	eventually(t, "the stack has closed its end", func() bool { return len(o.stack.RegisteredEndpoints()) == 0 })
+	if o.Stats().Active != 1 {
+		t.Skip("the kernel has taken all data")
+	}
+	close(read)
+	if n := <-got; n != size {
+		t.Errorf("the server read %d of %d bytes", n, size)
+	}
 }
