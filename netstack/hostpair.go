@@ -35,12 +35,15 @@ func (d *directions) end() (last bool) { return d.ended.Add(1) == 2 }
 // before it was reset.
 const resetDelay = 2 * time.Second
 
+// readEvents signal that a Read of an endpoint would not block.
+const readEvents = waiter.ReadableEvents | waiter.EventErr | waiter.EventHUp
+
 var errReset = errors.New("the stack's end reset the connection")
 
 // upload copies from the stack's end to the host's. It returns nil at the end of that
 // direction, otherwise the error that broke the connection.
 func (c *hostPair) upload(raw syscall.RawConn) error {
-	entry, readable := waiter.NewChannelEntry(waiter.ReadableEvents | waiter.EventErr | waiter.EventHUp)
+	entry, readable := waiter.NewChannelEntry(readEvents)
 	c.queue.EventRegister(&entry)
 	defer c.queue.EventUnregister(&entry)
 	// While the host's socket is full, a reset of the stack's end would go unnoticed.
@@ -167,12 +170,7 @@ func (c *hostPair) download(raw syscall.RawConn) error {
 // pendingBytes returns how many bytes can be read from a socket without waiting. If
 // there are none, ended reports whether the far end has closed its direction.
 func pendingBytes(fd int) (n int, ended bool, err error) {
-	if n, err = unix.IoctlGetInt(fd, unix.TIOCINQ); err != nil || n > 0 {
-		return n, false, err
-	}
-	var b [1]byte
-	n, _, err = unix.Recvfrom(fd, b[:], unix.MSG_PEEK|unix.MSG_DONTWAIT)
-	switch {
+	switch n, err = rawPeek(fd); {
 	case err == nil:
 		return n, n == 0, nil
 	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):

@@ -28,9 +28,8 @@ var (
 // A hostSocket is a TCP socket of the kernel. Opening one takes a third of the system
 // calls of a [net.Dialer], which sets options that short connections do not need.
 type hostSocket struct {
-	*os.File // non-blocking, and in Go's poller
-	raw      syscall.RawConn
-	to       netip.AddrPort
+	raw lazyFile
+	to  netip.AddrPort
 }
 
 // dialHost connects from the machine. Its error wraps a [syscall.Errno], or is the
@@ -84,35 +83,21 @@ var errConnecting = unix.EALREADY
 // nil if the connection is already open, as with a far end on this machine, and
 // errConnecting if the caller must call wait.
 func startConnect(fd int, to netip.AddrPort) (s *hostSocket, err error) {
-	addr := sockaddrOf(to)
-	if err = unix.Connect(fd, addr); errors.Is(err, unix.EINPROGRESS) {
-		err = connected(fd, addr) // a second connect returns the result
+	if err = rawConnect(fd, to); errors.Is(err, unix.EINPROGRESS) {
+		err = connected(fd, to) // a second connect returns the result
 	}
 	if err != nil && !errors.Is(err, errConnecting) {
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("connect", err)
 	}
-	s = &hostSocket{File: os.NewFile(uintptr(fd), "tcp"), to: to}
-	var rerr error
-	if s.raw, rerr = s.File.SyscallConn(); rerr != nil {
-		_ = s.Close()
-		return nil, rerr
-	}
-	return s, err
-}
-
-func sockaddrOf(a netip.AddrPort) unix.Sockaddr {
-	if a.Addr().Is4() {
-		return &unix.SockaddrInet4{Addr: a.Addr().As4(), Port: int(a.Port())}
-	}
-	return &unix.SockaddrInet6{Addr: a.Addr().As16(), Port: int(a.Port())}
+	return &hostSocket{raw: lazyFile{fd: fd}, to: to}, err
 }
 
 // connected returns nil if fd is connected, errConnecting if it is still connecting,
 // and otherwise the error of the connection.
-func connected(fd int, addr unix.Sockaddr) error {
+func connected(fd int, to netip.AddrPort) error {
 	for {
-		switch err := unix.Connect(fd, addr); {
+		switch err := rawConnect(fd, to); {
 		case errors.Is(err, unix.EISCONN):
 			return nil
 		case errors.Is(err, unix.EINTR):
@@ -128,10 +113,9 @@ func (s *hostSocket) wait(ctx context.Context, timeout time.Duration) error {
 	err := s.SetWriteDeadline(time.Now().Add(timeout))
 	if err == nil {
 		stop := context.AfterFunc(ctx, func() { _ = s.SetWriteDeadline(time.Unix(1, 0)) })
-		addr := sockaddrOf(s.to)
 		var result error
 		err = s.raw.Write(func(fd uintptr) bool {
-			result = connected(int(fd), addr)
+			result = connected(int(fd), s.to)
 			return !errors.Is(result, errConnecting)
 		})
 		if err == nil {
@@ -154,7 +138,43 @@ func (s *hostSocket) wait(ctx context.Context, timeout time.Duration) error {
 }
 
 // SyscallConn implements hostEnd.
-func (s *hostSocket) SyscallConn() (syscall.RawConn, error) { return s.raw, nil }
+func (s *hostSocket) SyscallConn() (syscall.RawConn, error) { return &s.raw, nil }
+
+// Read implements [net.Conn].
+func (s *hostSocket) Read(b []byte) (int, error) {
+	file, _, err := s.raw.polled()
+	if err != nil {
+		return 0, err
+	}
+	return file.Read(b)
+}
+
+// Write implements [net.Conn].
+func (s *hostSocket) Write(b []byte) (int, error) {
+	file, _, err := s.raw.polled()
+	if err != nil {
+		return 0, err
+	}
+	return file.Write(b)
+}
+
+// SetDeadline implements [net.Conn].
+func (s *hostSocket) SetDeadline(t time.Time) error {
+	return s.raw.setDeadline((*os.File).SetDeadline, t)
+}
+
+// SetReadDeadline implements [net.Conn].
+func (s *hostSocket) SetReadDeadline(t time.Time) error {
+	return s.raw.setDeadline((*os.File).SetReadDeadline, t)
+}
+
+// SetWriteDeadline implements [net.Conn].
+func (s *hostSocket) SetWriteDeadline(t time.Time) error {
+	return s.raw.setDeadline((*os.File).SetWriteDeadline, t)
+}
+
+// Close implements [net.Conn].
+func (s *hostSocket) Close() error { return s.raw.close() }
 
 // CloseWrite closes the connection for writing (half-close).
 func (s *hostSocket) CloseWrite() error {

@@ -1,0 +1,77 @@
+package netstack
+
+import (
+	"errors"
+	"io"
+	"net"
+	"syscall"
+	"testing"
+)
+
+// TestServerEndsFirst: a client that is silent until the server has closed its direction
+// can still send, and its reset arrives as a reset.
+func TestServerEndsFirst(t *testing.T) {
+	o := newOutlet(t, EgressConfig{HostLoopback: true})
+	type result struct {
+		data []byte
+		err  error
+	}
+	results := make(chan result)
+	at := serve(t, func(c *net.TCPConn) {
+		defer c.Close()
+		_, _ = c.Write([]byte("hello"))
+		_ = c.CloseWrite()
+		data, err := io.ReadAll(c)
+		results <- result{data, err}
+	})
+	for _, reset := range []bool{false, true} {
+		c, err := o.dial(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := io.ReadAll(c); string(got) != "hello" || err != nil {
+			t.Fatalf("the client read %q and %v", got, err)
+		}
+		want := result{data: []byte("late")}
+		if reset {
+			want = result{err: syscall.ECONNRESET}
+			for _, ep := range o.sandbox.RegisteredEndpoints() {
+				ep.Abort()
+			}
+		} else {
+			_, _ = c.Write(want.data)
+			_ = c.Close()
+		}
+		if got := <-results; string(got.data) != string(want.data) || !errors.Is(got.err, want.err) {
+			t.Errorf("the server read %q and %v, want %q and %v", got.data, got.err, want.data, want.err)
+		}
+		eventually(t, "no connection is open", func() bool { return o.Stats().Active == 0 })
+	}
+}
+
+// TestPendingBytes: data, an empty buffer, the end and a reset are told apart, and no data
+// is consumed.
+func TestPendingBytes(t *testing.T) {
+	pending := func(c *net.TCPConn) (n int, ended bool, err error) {
+		raw, _ := c.SyscallConn()
+		_ = raw.Control(func(fd uintptr) { n, ended, err = pendingBytes(int(fd)) })
+		return n, ended, err
+	}
+	c, peer := hostPairOf(t)
+	if n, ended, err := pending(c); n != 0 || ended || err != nil {
+		t.Errorf("empty socket: %d bytes, ended %t, error %v", n, ended, err)
+	}
+	_, _ = peer.Write([]byte("ab"))
+	_, _ = peer.Write([]byte("c"))
+	_ = peer.CloseWrite()
+	eventually(t, "three bytes are pending", func() bool { n, ended, _ := pending(c); return n == 3 && !ended })
+	if got, err := io.ReadAll(c); string(got) != "abc" || err != nil {
+		t.Errorf("read %q and %v", got, err)
+	}
+	if n, ended, err := pending(c); n != 0 || !ended || err != nil {
+		t.Errorf("at the end: %d bytes, ended %t, error %v", n, ended, err)
+	}
+	c, peer = hostPairOf(t)
+	resetFar(peer)
+	eventually(t, "the reset is reported", func() bool { _, _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
+}

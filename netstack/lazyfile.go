@@ -1,0 +1,126 @@
+package netstack
+
+import (
+	"os"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// A lazyFile is a non-blocking descriptor that joins Go's poller only when a caller has
+// to wait for it. Joining and leaving take three system calls and wake the poller's
+// thread, and a short connection to a server of this machine may never wait.
+//
+// It implements [syscall.RawConn] for the descriptor. All methods are safe for concurrent
+// use.
+type lazyFile struct {
+	fd int
+
+	mu     sync.Mutex
+	file   *os.File        // owns fd; nil until it is in the poller
+	raw    syscall.RawConn // of file
+	users  int             // calls that use fd without file
+	closed bool            // the last of the users closes fd
+}
+
+// Control implements [syscall.RawConn].
+func (f *lazyFile) Control(do func(fd uintptr)) error {
+	f.mu.Lock()
+	if f.closed {
+		f.mu.Unlock()
+		return os.ErrClosed
+	}
+	f.users++
+	f.mu.Unlock()
+
+	do(uintptr(f.fd)) // without the lock, because it may call other methods
+
+	f.mu.Lock()
+	f.users--
+	last := f.closed && f.users == 0
+	f.mu.Unlock()
+	if last {
+		_ = f.release()
+	}
+	return nil
+}
+
+// Read implements [syscall.RawConn].
+func (f *lazyFile) Read(try func(fd uintptr) (done bool)) error {
+	raw, err := f.tryFirst(try)
+	if raw == nil {
+		return err
+	}
+	return raw.Read(try)
+}
+
+// Write implements [syscall.RawConn].
+func (f *lazyFile) Write(try func(fd uintptr) (done bool)) error {
+	raw, err := f.tryFirst(try)
+	if raw == nil {
+		return err
+	}
+	return raw.Write(try)
+}
+
+// tryFirst calls try once if the descriptor is not in the poller. It returns the
+// connection on which to wait, or nil if try is done or the descriptor closed.
+func (f *lazyFile) tryFirst(try func(fd uintptr) bool) (syscall.RawConn, error) {
+	f.mu.Lock()
+	polled := f.file != nil
+	f.mu.Unlock()
+	if !polled {
+		var done bool
+		if err := f.Control(func(fd uintptr) { done = try(fd) }); done || err != nil {
+			return nil, err
+		}
+	}
+	_, raw, err := f.polled()
+	return raw, err
+}
+
+// polled adds the descriptor to the poller unless it is there.
+func (f *lazyFile) polled() (*os.File, syscall.RawConn, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.closed {
+		return nil, nil, os.ErrClosed
+	}
+	if f.file == nil {
+		f.file = os.NewFile(uintptr(f.fd), "tcp")
+		f.raw, _ = f.file.SyscallConn() // fails only for a nil file
+	}
+	return f.file, f.raw, nil
+}
+
+// setDeadline calls one of the deadline methods of [os.File].
+func (f *lazyFile) setDeadline(set func(*os.File, time.Time) error, t time.Time) error {
+	file, _, err := f.polled()
+	if err != nil {
+		return err
+	}
+	return set(file, t)
+}
+
+// close closes the descriptor, which ends all waiting calls.
+func (f *lazyFile) close() error {
+	f.mu.Lock()
+	closed, inUse := f.closed, f.users > 0
+	f.closed = true
+	f.mu.Unlock()
+	switch {
+	case closed:
+		return os.ErrClosed
+	case inUse:
+		return nil
+	}
+	return f.release()
+}
+
+// release closes the descriptor after its last use. No field changes any more.
+func (f *lazyFile) release() error {
+	if f.file != nil {
+		return f.file.Close()
+	}
+	return os.NewSyscallError("close", rawClose(f.fd))
+}

@@ -1,0 +1,88 @@
+package netstack
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// lazyPair returns a socket that is not in the poller, and its peer.
+func lazyPair(t *testing.T) (*hostSocket, net.Conn) {
+	t.Helper()
+	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, peer := &hostSocket{raw: lazyFile{fd: ends[0]}}, &hostSocket{raw: lazyFile{fd: ends[1]}}
+	t.Cleanup(func() { _, _ = s.Close(), peer.Close() })
+	_ = peer.SetDeadline(time.Now().Add(testTimeout))
+	return s, peer
+}
+
+func (f *lazyFile) isPolled() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.file != nil
+}
+
+// readByte is a function for [lazyFile.Read].
+func readByte(fd uintptr) (done bool) {
+	_, err := unix.Read(int(fd), make([]byte, 1))
+	return !errors.Is(err, unix.EAGAIN)
+}
+
+// TestLazyFileWaits: a descriptor joins the poller with the first call that has to wait.
+// Data, a deadline and Close each end the wait.
+func TestLazyFileWaits(t *testing.T) {
+	for name, test := range map[string]struct {
+		end   func(s *hostSocket, peer net.Conn)
+		fails bool
+	}{
+		"data":     {func(_ *hostSocket, peer net.Conn) { _, _ = peer.Write([]byte{2}) }, false},
+		"deadline": {func(s *hostSocket, _ net.Conn) { _ = s.SetReadDeadline(time.Now()) }, true},
+		"close":    {func(s *hostSocket, _ net.Conn) { _ = s.Close() }, true},
+	} {
+		s, peer := lazyPair(t)
+		_, _ = peer.Write([]byte{1})
+		if err := s.raw.Read(readByte); err != nil || s.raw.isPolled() {
+			t.Fatalf("%s: reading waiting data: error %v, in the poller: %t", name, err, s.raw.isPolled())
+		}
+		result := make(chan error)
+		go func() { result <- s.raw.Read(readByte) }()
+		eventually(t, "the descriptor is in the poller", s.raw.isPolled)
+		test.end(s, peer)
+		if err := <-result; (err != nil) != test.fails {
+			t.Errorf("%s: Read returned %v", name, err)
+		}
+	}
+}
+
+// TestLazyFileClosesAfterUse: a running call keeps its descriptor, whose number another
+// connection could get otherwise.
+func TestLazyFileClosesAfterUse(t *testing.T) {
+	for _, polled := range []bool{false, true} {
+		s, peer := lazyPair(t)
+		err := s.raw.Write(func(fd uintptr) bool {
+			if polled {
+				_ = s.SetWriteDeadline(time.Time{})
+			}
+			_ = s.Close()
+			_, _ = unix.Write(int(fd), []byte("x"))
+			return false
+		})
+		if !errors.Is(err, os.ErrClosed) {
+			t.Errorf("polled %t: Write returned %v, want %v", polled, err, os.ErrClosed)
+		}
+		if got, err := io.ReadAll(peer); string(got) != "x" || err != nil {
+			t.Errorf("polled %t: the peer read %q and %v, want the byte and the end", polled, got, err)
+		}
+		if err := s.raw.Control(func(uintptr) { t.Error("Control used a closed descriptor") }); err == nil {
+			t.Error("Control succeeded after Close")
+		}
+	}
+}
