@@ -34,10 +34,6 @@ func invalid(format string, a ...any) error {
 	return errdefs.InvalidParameter(fmt.Errorf(format, a...))
 }
 
-func notFound(kind, input string) error {
-	return errdefs.NotFound(fmt.Errorf("%s %s not found", kind, input))
-}
-
 // isNotFound recognises both the errdefs class and SwarmKit's gRPC status.
 func isNotFound(err error) bool {
 	return cerrdefs.IsNotFound(err) || status.Code(err) == codes.NotFound

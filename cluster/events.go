@@ -23,40 +23,27 @@ func (a *eventAPI) WatchEvents(ctx context.Context) <-chan events.Message {
 	out := make(chan events.Message)
 	go func() {
 		defer close(out)
-		for {
-			r, changed := a.current()
-			if conn := r.snapshot().conn; conn != nil {
-				a.forwardEvents(ctx, conn, out)
-			}
-			select {
-			case <-ctx.Done():
-				return
-			case <-changed:
-			case <-time.After(time.Second): // only the stream broke: try again
-			}
-		}
+		a.whileManager(ctx, "events", func(ctx context.Context, conn *grpc.ClientConn) error { return forwardEvents(ctx, conn, out) }, nil)
 	}()
 	return out
 }
 
 // forwardEvents forwards events until the stream breaks or ctx ends.
-func (a *eventAPI) forwardEvents(ctx context.Context, conn *grpc.ClientConn, out chan<- events.Message) {
+func forwardEvents(ctx context.Context, conn *grpc.ClientConn, out chan<- events.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	const all = swarmapi.WatchActionKindCreate | swarmapi.WatchActionKindUpdate | swarmapi.WatchActionKindRemove
 	req := &swarmapi.WatchRequest{IncludeOldObject: true}
 	for _, kind := range []string{"node", "service", "network", "secret", "config"} {
-		req.Entries = append(req.Entries, &swarmapi.WatchRequest_WatchEntry{Kind: kind, Action: all})
+		req.Entries = append(req.Entries, &swarmapi.WatchRequest_WatchEntry{Kind: kind, Action: onCreate | onUpdate | onRemove})
 	}
 	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, req)
 	if err != nil {
-		a.log.Debug("cannot watch the swarm's events", "error", err)
-		return
+		return err
 	}
 	for {
 		msg, err := stream.Recv()
 		if err != nil {
-			return
+			return err
 		}
 		for _, ev := range msg.Events {
 			m, ok := eventMessage(ev, time.Now())
@@ -66,7 +53,7 @@ func (a *eventAPI) forwardEvents(ctx context.Context, conn *grpc.ClientConn, out
 			select {
 			case out <- m:
 			case <-ctx.Done():
-				return
+				return ctx.Err()
 			}
 		}
 	}
@@ -132,12 +119,7 @@ func nodeActor(n, old *swarmapi.Node) events.Actor {
 	noteChange(a, "role", old.Role, n.Role, lower[swarmapi.NodeRole])
 	noteChange(a, "state", old.Status.State, n.Status.State, lower[swarmapi.NodeStatus_State])
 	if was, is := old.ManagerStatus, n.ManagerStatus; was != nil && is != nil {
-		noteChange(a, "leader", was.Leader, is.Leader, func(b bool) string {
-			if b {
-				return "true"
-			}
-			return "false"
-		})
+		noteChange(a, "leader", was.Leader, is.Leader, strconv.FormatBool)
 		noteChange(a, "reachability", was.Reachability, is.Reachability, lower[swarmapi.RaftMemberStatus_Reachability])
 	}
 	return a

@@ -22,47 +22,19 @@ type heartbeatWatcher struct{ *swarmAPI }
 
 // run adapts the period while this node is a manager, until ctx ends.
 func (w *heartbeatWatcher) run(ctx context.Context) {
-	for {
-		r, changed := w.current()
-		if conn := r.snapshot().conn; conn != nil {
-			if err := w.follow(ctx, conn); err != nil && ctx.Err() == nil {
-				w.log.Debug("cannot adapt the heartbeat period", "error", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-time.After(time.Second): // another manager has changed the settings, or the stream broke
-		}
-	}
+	w.whileManager(ctx, "heartbeat period", w.follow, nil)
 }
 
 // follow adapts the period until an error.
 func (w *heartbeatWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, &swarmapi.WatchRequest{
-		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: "node", Action: swarmapi.WatchActionKindCreate | swarmapi.WatchActionKindRemove}},
-	})
-	if err != nil {
-		return err
-	}
-	for {
-		// The first message is empty. It means that all later changes will be delivered.
-		if _, err := stream.Recv(); err != nil {
-			return err
-		}
-		for attempt := 1; ; attempt++ { // another change may come between
-			err := w.adapt(ctx, swarmapi.NewControlClient(conn))
-			if err == nil {
+	return onChanges(ctx, conn, "node", onCreate|onRemove, func(ctl swarmapi.ControlClient) (err error) {
+		for range 5 { // another change of the settings may come between
+			if err = w.adapt(ctx, ctl); err == nil {
 				break
 			}
-			if attempt == 5 {
-				return err
-			}
 		}
-	}
+		return err
+	})
 }
 
 func (w *heartbeatWatcher) adapt(ctx context.Context, ctl swarmapi.ControlClient) error {

@@ -149,7 +149,7 @@ func subscription(o *backend.ContainerLogsOptions) (*swarmapi.LogSubscriptionOpt
 func logSelector(ctx context.Context, ctl swarmapi.ControlClient, sel *backend.LogSelector) (*swarmapi.LogSelector, error) {
 	out := &swarmapi.LogSelector{}
 	for _, input := range sel.Services {
-		s, err := findService(ctx, ctl, input)
+		s, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return nil, err
 		}
@@ -159,7 +159,7 @@ func logSelector(ctx context.Context, ctl swarmapi.ControlClient, sel *backend.L
 		out.ServiceIDs = append(out.ServiceIDs, s.ID)
 	}
 	for _, input := range sel.Tasks {
-		t, err := findTask(ctx, ctl, input)
+		t, err := taskKind.find(ctx, ctl, input)
 		if err != nil {
 			return nil, err
 		}

@@ -58,13 +58,7 @@ func (a *nodeAPI) GetNodes(opts swarmbackend.NodeListOptions) ([]swarm.Node, err
 
 // GetNode returns the node with this ID, name or unique ID prefix.
 func (a *nodeAPI) GetNode(input string) (swarm.Node, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Node, error) {
-		n, err := findNode(ctx, ctl, input)
-		if err != nil {
-			return swarm.Node{}, err
-		}
-		return nodeFromAPI(n), nil
-	})
+	return getOne(a.member, nodeKind, input, nodeFromAPI)
 }
 
 // nodeFromAPI converts a node. If the node's connection comes from loopback, the result
@@ -86,11 +80,7 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 	if err != nil {
 		return errdefs.InvalidParameter(err)
 	}
-	_, err = onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateNodeResponse, error) {
-		n, err := findNode(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
+	return nodeKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) (any, error) {
 		if promoted := s.DesiredRole == swarmapi.NodeRoleManager && n.Spec.DesiredRole != s.DesiredRole; promoted && a.cfg.MayManage != nil {
 			if err := a.cfg.MayManage(n.ID); err != nil {
 				return nil, errdefs.InvalidParameter(err)
@@ -102,20 +92,14 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 			NodeVersion: &swarmapi.Version{Index: version},
 		})
 	})
-	return err
 }
 
 // RemoveNode removes a node and releases its addresses. A node that is not down needs
 // force.
 func (a *nodeAPI) RemoveNode(input string, force bool) error {
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveNodeResponse, error) {
-		n, err := findNode(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.RemoveNode(ctx, &swarmapi.RemoveNodeRequest{NodeID: n.ID, Force: force})
+	return nodeKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
+		return ctl.RemoveNode(ctx, &swarmapi.RemoveNodeRequest{NodeID: found.ID, Force: force})
 	})
-	return err
 }
 
 // managerCounts counts the swarm's managers and reports whether this node is a reachable
@@ -136,9 +120,4 @@ func managerCounts(ctx context.Context, ctl swarmapi.ControlClient, self string)
 		}
 	}
 	return active, reachable, unreachable, nil
-}
-
-func cutLabel(s string) (key, value string) {
-	key, value, _ = strings.Cut(s, "=")
-	return key, value
 }

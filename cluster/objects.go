@@ -16,27 +16,10 @@ type objectAPI struct{ *member }
 
 // GetSecrets lists secrets, without their data.
 func (a *objectAPI) GetSecrets(opts swarmbackend.SecretListOptions) ([]swarm.Secret, error) {
-	accepted := map[string]bool{"names": true, "name": true, "id": true, "label": true}
-	if err := opts.Filters.Validate(accepted); err != nil {
+	if err := opts.Filters.Validate(map[string]bool{"names": true, "name": true, "id": true, "label": true}); err != nil {
 		return nil, err
 	}
-	f := &swarmapi.ListSecretsRequest_Filters{
-		Names:        opts.Filters.Get("names"),
-		NamePrefixes: opts.Filters.Get("name"),
-		IDPrefixes:   opts.Filters.Get("id"),
-		Labels:       labelFilters(opts.Filters.Get("label")),
-	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Secret, error) {
-		resp, err := ctl.ListSecrets(ctx, &swarmapi.ListSecretsRequest{Filters: f})
-		if err != nil {
-			return nil, err
-		}
-		out := make([]swarm.Secret, 0, len(resp.Secrets))
-		for _, s := range resp.Secrets {
-			out = append(out, convert.SecretFromGRPC(s))
-		}
-		return out, nil
-	})
+	return getAll(a.member, secretKind, objectFilter(opts.Filters.Get), convert.SecretFromGRPC)
 }
 
 // CreateSecret stores a secret and returns its ID.
@@ -53,74 +36,31 @@ func (a *objectAPI) CreateSecret(spec swarm.SecretSpec) (string, error) {
 
 // RemoveSecret removes the secret with this ID, name or unique ID prefix.
 func (a *objectAPI) RemoveSecret(input string) error {
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveSecretResponse, error) {
-		s, err := findSecret(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.RemoveSecret(ctx, &swarmapi.RemoveSecretRequest{SecretID: s.ID})
+	return secretKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
+		return ctl.RemoveSecret(ctx, &swarmapi.RemoveSecretRequest{SecretID: found.ID})
 	})
-	return err
 }
 
 // GetSecret returns a secret, without its data.
 func (a *objectAPI) GetSecret(input string) (swarm.Secret, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Secret, error) {
-		s, err := findSecret(ctx, ctl, input)
-		if err != nil {
-			return swarm.Secret{}, err
-		}
-		return convert.SecretFromGRPC(s), nil
-	})
+	return getOne(a.member, secretKind, input, convert.SecretFromGRPC)
 }
 
 // UpdateSecret changes a secret's labels; its data cannot change.
 func (a *objectAPI) UpdateSecret(input string, version uint64, spec swarm.SecretSpec) error {
-	sp := convert.SecretSpecToGRPC(spec)
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateSecretResponse, error) {
-		s, err := findSecret(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.UpdateSecret(ctx, &swarmapi.UpdateSecretRequest{
-			SecretID:      s.ID,
-			SecretVersion: &swarmapi.Version{Index: version},
-			Spec:          &sp,
-		})
+	s := convert.SecretSpecToGRPC(spec)
+	err := secretKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
+		return ctl.UpdateSecret(ctx, &swarmapi.UpdateSecretRequest{SecretID: found.ID, SecretVersion: &swarmapi.Version{Index: version}, Spec: &s})
 	})
 	return explainFixed("secret", err)
 }
 
-// explainFixed adds a remedy to SwarmKit's refusal to change the data of a secret or config.
-func explainFixed(kind string, err error) error {
-	if message := status.Convert(err).Message(); strings.HasSuffix(message, "only updates to Labels are allowed") {
-		return invalid("%s: for other data create a %s with another name, and let the service use that", message, kind)
-	}
-	return err
-}
-
 // GetConfigs lists configs.
 func (a *objectAPI) GetConfigs(opts swarmbackend.ConfigListOptions) ([]swarm.Config, error) {
-	accepted := map[string]bool{"name": true, "id": true, "label": true}
-	if err := opts.Filters.Validate(accepted); err != nil {
+	if err := opts.Filters.Validate(map[string]bool{"name": true, "id": true, "label": true}); err != nil {
 		return nil, err
 	}
-	f := &swarmapi.ListConfigsRequest_Filters{
-		NamePrefixes: opts.Filters.Get("name"),
-		IDPrefixes:   opts.Filters.Get("id"),
-		Labels:       labelFilters(opts.Filters.Get("label")),
-	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Config, error) {
-		resp, err := ctl.ListConfigs(ctx, &swarmapi.ListConfigsRequest{Filters: f})
-		if err != nil {
-			return nil, err
-		}
-		out := make([]swarm.Config, 0, len(resp.Configs))
-		for _, s := range resp.Configs {
-			out = append(out, convert.ConfigFromGRPC(s))
-		}
-		return out, nil
-	})
+	return getAll(a.member, configKind, objectFilter(opts.Filters.Get), convert.ConfigFromGRPC)
 }
 
 // CreateConfig stores a config and returns its ID.
@@ -137,40 +77,34 @@ func (a *objectAPI) CreateConfig(spec swarm.ConfigSpec) (string, error) {
 
 // RemoveConfig removes the config with this ID, name or unique ID prefix.
 func (a *objectAPI) RemoveConfig(input string) error {
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveConfigResponse, error) {
-		s, err := findConfig(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.RemoveConfig(ctx, &swarmapi.RemoveConfigRequest{ConfigID: s.ID})
+	return configKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
+		return ctl.RemoveConfig(ctx, &swarmapi.RemoveConfigRequest{ConfigID: found.ID})
 	})
-	return err
 }
 
 // GetConfig returns a config.
 func (a *objectAPI) GetConfig(input string) (swarm.Config, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Config, error) {
-		s, err := findConfig(ctx, ctl, input)
-		if err != nil {
-			return swarm.Config{}, err
-		}
-		return convert.ConfigFromGRPC(s), nil
-	})
+	return getOne(a.member, configKind, input, convert.ConfigFromGRPC)
 }
 
 // UpdateConfig changes a config's labels; its data cannot change.
 func (a *objectAPI) UpdateConfig(input string, version uint64, spec swarm.ConfigSpec) error {
-	sp := convert.ConfigSpecToGRPC(spec)
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateConfigResponse, error) {
-		s, err := findConfig(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.UpdateConfig(ctx, &swarmapi.UpdateConfigRequest{
-			ConfigID:      s.ID,
-			ConfigVersion: &swarmapi.Version{Index: version},
-			Spec:          &sp,
-		})
+	s := convert.ConfigSpecToGRPC(spec)
+	err := configKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
+		return ctl.UpdateConfig(ctx, &swarmapi.UpdateConfigRequest{ConfigID: found.ID, ConfigVersion: &swarmapi.Version{Index: version}, Spec: &s})
 	})
 	return explainFixed("config", err)
+}
+
+// objectFilter converts the filters of a request, whose values get returns by name.
+func objectFilter(get func(string) []string) filter {
+	return filter{Names: get("names"), NamePrefixes: get("name"), IDPrefixes: get("id"), Labels: labelFilters(get("label"))}
+}
+
+// explainFixed adds a remedy to SwarmKit's refusal to change the data of a secret or config.
+func explainFixed(kind string, err error) error {
+	if message := status.Convert(err).Message(); strings.HasSuffix(message, "only updates to Labels are allowed") {
+		return invalid("%s: for other data create a %s with another name, and let the service use that", message, kind)
+	}
+	return err
 }

@@ -39,58 +39,18 @@ type serviceWatcher struct {
 
 // run reports services while this node is a manager, until ctx ends.
 func (w *serviceWatcher) run(ctx context.Context) {
-	for {
-		r, changed := w.current()
-		if conn := r.snapshot().conn; conn != nil {
-			if err := w.follow(ctx, conn); err != nil && ctx.Err() == nil {
-				w.log.Debug("cannot watch the swarm's services", "error", err)
-			}
-		} else if w.told != nil {
+	w.whileManager(ctx, "services", w.follow, func() {
+		if w.told != nil {
 			w.told = nil
 			w.cfg.Services.ServicesChanged(nil)
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-time.After(time.Second): // only the stream broke: try again
-		}
-	}
+	})
 }
 
 // follow reports services until the stream of the swarm's changes breaks.
 func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, &swarmapi.WatchRequest{
-		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: "service", Action: swarmapi.WatchActionKindCreate | swarmapi.WatchActionKindUpdate | swarmapi.WatchActionKindRemove}},
-	})
-	if err != nil {
-		return err
-	}
-	events := make(chan struct{}, 1) // has an element after a change
-	broken := make(chan error, 1)
-	go func() {
-		for {
-			// The first message is empty. It means that all later changes will be
-			// delivered.
-			if _, err := stream.Recv(); err != nil {
-				broken <- err
-				return
-			}
-			select {
-			case events <- struct{}{}:
-			default:
-			}
-		}
-	}()
-	for {
-		select {
-		case err := <-broken:
-			return err
-		case <-events:
-		}
-		services, err := serviceNames(ctx, swarmapi.NewControlClient(conn))
+	return onChanges(ctx, conn, "service", onCreate|onUpdate|onRemove, func(ctl swarmapi.ControlClient) error {
+		services, err := serviceNames(ctx, ctl)
 		if err != nil {
 			return err
 		}
@@ -99,11 +59,11 @@ func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) erro
 			w.whileMember(func() { w.cfg.Services.ServicesChanged(slices.Clone(services)) })
 		}
 		select {
-		case err := <-broken:
-			return err
+		case <-ctx.Done():
 		case <-time.After(servicesInterval):
 		}
-	}
+		return nil
+	})
 }
 
 // serviceNames returns the names of all services. The result is never nil.

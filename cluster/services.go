@@ -129,7 +129,7 @@ func subtractLost(ctx context.Context, ctl swarmapi.ControlClient, ids []string,
 // GetService returns the service with this ID, name or unique ID prefix.
 func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Service, error) {
 	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Service, error) {
-		s, err := findService(ctx, ctl, input)
+		s, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return swarm.Service{}, err
 		}
@@ -152,14 +152,9 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 
 // RemoveService removes the service with this ID, name or unique ID prefix.
 func (a *serviceAPI) RemoveService(input string) error {
-	_, err := onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveServiceResponse, error) {
-		s, err := findService(ctx, ctl, input)
-		if err != nil {
-			return nil, err
-		}
-		return ctl.RemoveService(ctx, &swarmapi.RemoveServiceRequest{ServiceID: s.ID})
+	return serviceKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Service) (any, error) {
+		return ctl.RemoveService(ctx, &swarmapi.RemoveServiceRequest{ServiceID: found.ID})
 	})
-	return err
 }
 
 // GetTasks lists the tasks of services. Like Docker it omits network attachments.
@@ -214,14 +209,14 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 // addIDs adds services and nodes, given by name or ID, to the filter by ID.
 func addIDs(ctx context.Context, ctl swarmapi.ControlClient, f *swarmapi.ListTasksRequest_Filters, services, nodes []string) error {
 	for _, input := range services {
-		s, err := findService(ctx, ctl, input)
+		s, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return err
 		}
 		f.ServiceIDs = append(f.ServiceIDs, s.ID)
 	}
 	for _, input := range nodes {
-		n, err := findNode(ctx, ctl, input)
+		n, err := nodeKind.find(ctx, ctl, input)
 		if err != nil {
 			return err
 		}
@@ -233,7 +228,7 @@ func addIDs(ctx context.Context, ctl swarmapi.ControlClient, f *swarmapi.ListTas
 // GetTask returns the task with this ID, name or unique ID prefix.
 func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Task, error) {
-		t, err := findTask(ctx, ctl, input)
+		t, err := taskKind.find(ctx, ctl, input)
 		if err == nil {
 			err = explainWaiting(ctx, ctl, []*swarmapi.Task{t})
 		}

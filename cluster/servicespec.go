@@ -38,7 +38,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		return nil, invalid("unrecognized rollback option %s", opts.Rollback)
 	}
 	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceUpdateResponse, error) {
-		current, err := findService(ctx, ctl, input)
+		current, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return nil, err
 		}

@@ -30,49 +30,21 @@ type removedWatcher struct{ *member }
 
 // run reports removed nodes while this node is a manager, until ctx ends.
 func (w *removedWatcher) run(ctx context.Context) {
-	for {
-		r, changed := w.current()
-		if st := r.snapshot(); st.conn != nil {
-			if err := w.follow(ctx, st.conn); err != nil && ctx.Err() == nil {
-				w.log.Debug("cannot watch removed nodes", "error", err)
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-time.After(time.Second): // only the stream broke: try again
-		}
-	}
+	w.whileManager(ctx, "removed nodes", w.follow, nil)
 }
 
 // follow reports removed nodes until the stream of the swarm's changes breaks.
 func (w *removedWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, &swarmapi.WatchRequest{
-		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: "cluster", Action: swarmapi.WatchActionKindCreate | swarmapi.WatchActionKindUpdate}},
-	})
-	if err != nil {
-		return err
-	}
 	var reported map[string]time.Time
-	for {
-		// The first message is empty. It means that all later changes will be
-		// delivered.
-		if _, err := stream.Recv(); err != nil {
+	return onChanges(ctx, conn, "cluster", onCreate|onUpdate, func(ctl swarmapi.ControlClient) error {
+		removed, err := removedNodes(ctx, ctl)
+		if err != nil || maps.Equal(removed, reported) {
 			return err
-		}
-		removed, err := removedNodes(ctx, swarmapi.NewControlClient(conn))
-		if err != nil {
-			return err
-		}
-		if maps.Equal(removed, reported) {
-			continue
 		}
 		reported = maps.Clone(removed)
 		w.whileMember(func() { w.cfg.Trust.NodesRemoved(removed) })
-	}
+		return nil
+	})
 }
 
 // removedNodes returns the nodes whose certificates the swarm has revoked.
