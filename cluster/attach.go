@@ -61,7 +61,7 @@ type attachResult struct {
 // attachments manages the network-attachment tasks of this node. They survive a
 // restart of the SwarmKit node.
 type attachments struct {
-	*member
+	*localNode
 	networks *networkAPI
 
 	table   sync.Mutex // guards the maps
@@ -72,15 +72,15 @@ type attachments struct {
 	pending chan struct{} // has an element when release grew
 }
 
-func newAttachments(m *member) *attachments {
+func newAttachments(l *localNode) *attachments {
 	a := &attachments{
-		member:  m,
-		waiting: make(map[waitKey]*waiter),
-		running: make(map[string]Attachment),
-		release: make(map[string]struct{}),
-		pending: make(chan struct{}, 1),
+		localNode: l,
+		waiting:   make(map[waitKey]*waiter),
+		running:   make(map[string]Attachment),
+		release:   make(map[string]struct{}),
+		pending:   make(chan struct{}, 1),
 	}
-	a.networks = &networkAPI{m, a}
+	a.networks = &networkAPI{l, a}
 	return a
 }
 
@@ -99,8 +99,8 @@ func (a *attachments) AttachNetwork(ctx context.Context, containerID, target str
 }
 
 // isHostNetwork reports whether target is a network of this machine alone.
-func (m *member) isHostNetwork(target string) bool {
-	return m.cfg.HostNetwork != nil && m.cfg.HostNetwork(target)
+func (l *localNode) isHostNetwork(target string) bool {
+	return l.cfg.HostNetwork != nil && l.cfg.HostNetwork(target)
 }
 
 func (a *attachments) attachNetwork(ctx context.Context, containerID, target string, addrs []string) (Attachment, error) {

@@ -31,8 +31,8 @@ func (a *swarmAPI) GetUnlockKey() (string, error) {
 
 // askUnlockKey requests the key that encrypts this manager's TLS key from the managers.
 // It is nil without autolock.
-func (m *member) askUnlockKey(timeout time.Duration) ([]byte, error) {
-	r, _ := m.current()
+func (l *localNode) askUnlockKey(timeout time.Duration) ([]byte, error) {
+	r, _ := l.current()
 	conn := r.snapshot().conn
 	if conn == nil {
 		return nil, errManagerNotReady

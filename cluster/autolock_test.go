@@ -27,7 +27,7 @@ func TestAutolock(t *testing.T) {
 	})
 	n.stop()
 
-	n = n.again().ready()
+	n = n.restarted().ready()
 	if err := n.call(request{Op: "swarm"}, nil); !strings.HasPrefix(err, "Swarm is encrypted and needs to be unlocked") {
 		t.Errorf("inspect of a locked swarm: %q", err)
 	}

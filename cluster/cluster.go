@@ -163,7 +163,7 @@ type LoadBalancer struct {
 // A Cluster is a node's control plane. Its methods are safe for concurrent use once
 // Run has been called.
 type Cluster struct {
-	*member
+	*localNode
 	// The API by subject.
 	*swarmAPI
 	*nodeAPI
@@ -184,25 +184,21 @@ type Cluster struct {
 	// control serialises starts and stops of the SwarmKit node.
 	control sync.Mutex
 	// left has the node's addresses in the last swarm that it left, and Left is set if
-	// there is one. Guarded by control.
+	// there is one.
 	left startConfig
-
-	// Guarded by the member's mu.
-	askedCtx context.Context // of Run's caller; nil before Run
-	runCtx   context.Context // ends after the shutdown that the end of askedCtx starts; nil before and after
 }
 
-// compose returns a Cluster around m.
-func compose(m *member) *Cluster {
-	a := newAttachments(m)
+// compose returns a Cluster around l.
+func compose(l *localNode) *Cluster {
+	a := newAttachments(l)
 	return &Cluster{
-		member:      m,
-		swarmAPI:    &swarmAPI{m},
-		nodeAPI:     &nodeAPI{m},
+		localNode:   l,
+		swarmAPI:    &swarmAPI{l},
+		nodeAPI:     &nodeAPI{l},
 		networkAPI:  a.networks,
-		serviceAPI:  &serviceAPI{m},
-		objectAPI:   &objectAPI{m},
-		eventAPI:    &eventAPI{m},
+		serviceAPI:  &serviceAPI{l},
+		objectAPI:   &objectAPI{l},
+		eventAPI:    &eventAPI{l},
 		attachments: a,
 		ready:       make(chan struct{}),
 		secrets:     secrets.NewManager(),
@@ -256,7 +252,7 @@ func newCluster(cfg Config) (*Cluster, error) {
 	// Its default interval of two seconds is too long for a user with a wrong token. If
 	// the manager is absent, the runner retries anyway.
 	ca.GetCertRetryInterval = certRetryInterval
-	c := compose(&member{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
+	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
 	routeLogs(cfg.Log, c.sessionFailed)
 	return c, nil
 }
@@ -288,15 +284,15 @@ func (c *Cluster) Run(ctx context.Context) error {
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() { c.releaseLoop(runCtx) })
-	wg.Go(func() { (&reaper{c.member}).run(runCtx) })
-	wg.Go(func() { (&addressRecord{member: c.member}).run(runCtx) })
-	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.member}}).run(runCtx) })
+	wg.Go(func() { (&reaper{c.localNode}).run(runCtx) })
+	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
+	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
 	if c.cfg.Trust != nil {
-		wg.Go(func() { (&credentialsWatcher{member: c.member}).run(runCtx) })
-		wg.Go(func() { (&removedWatcher{member: c.member}).run(runCtx) })
+		wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
+		wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })
 	}
 	if c.cfg.Services != nil {
-		wg.Go(func() { (&serviceWatcher{member: c.member}).run(runCtx) })
+		wg.Go(func() { (&serviceWatcher{localNode: c.localNode}).run(runCtx) })
 	}
 
 	c.mu.Lock()

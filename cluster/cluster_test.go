@@ -80,12 +80,12 @@ func TestSingleNode(t *testing.T) {
 
 	// The node restarts with the same state.
 	start = time.Now()
-	n = n.again().ready()
+	n = n.restarted().ready()
 	t.Logf("restarted after %v", time.Since(start))
-	var again swarm.Info
-	n.must(request{Op: "info"}, &again)
-	if again.NodeID != info.NodeID {
-		t.Errorf("node ID %s after restart, was %s", again.NodeID, info.NodeID)
+	var restarted swarm.Info
+	n.must(request{Op: "info"}, &restarted)
+	if restarted.NodeID != info.NodeID {
+		t.Errorf("node ID %s after restart, was %s", restarted.NodeID, info.NodeID)
 	}
 	n.must(request{Op: "create", Create: network.CreateRequest{Name: "second"}}, nil)
 }
@@ -289,7 +289,7 @@ func TestRestartWithoutManager(t *testing.T) {
 		t.Errorf("attach without a manager: %q", err)
 	}
 	w.kill()
-	w = w.again().ready()
+	w = w.restarted().ready()
 	for range 2 {
 		var got Attachment
 		msg := w.event("assigned")
@@ -313,7 +313,7 @@ func TestRestartWithoutManager(t *testing.T) {
 		t.Errorf("detach without a manager: %q", err)
 	}
 
-	m = m.again().ready()
+	m = m.restarted().ready()
 	w.await("removal of what was given back meanwhile", func(m message) bool {
 		return m.Event == "removed" && strings.Contains(string(m.Data), b.TaskID)
 	})
@@ -478,7 +478,7 @@ func TestLeftStaysOutside(t *testing.T) {
 	}
 	w.must(request{Op: "leave"}, nil)
 	w.stop()
-	w = w.again().ready()
+	w = w.restarted().ready()
 	expect("inactive")
 	w.stop()
 	bad := cfg
@@ -486,11 +486,11 @@ func TestLeftStaysOutside(t *testing.T) {
 	if err := startChild(t, bad).exited(); !strings.HasPrefix(err, "invalid join token: ") {
 		t.Errorf("join with a bad token: %q", err)
 	}
-	w = w.again().ready()
+	w = w.restarted().ready()
 	expect("inactive")
 	w.must(request{Op: "join", Join: swarm.JoinRequest{RemoteAddrs: []string{cfg.JoinAddr}, JoinToken: cfg.JoinToken}}, nil)
 	w.stop()
-	w = w.again().ready()
+	w = w.restarted().ready()
 	expect("active/worker")
 	w.must(request{Op: "leave"}, nil)
 
@@ -505,7 +505,7 @@ func TestLeftStaysOutside(t *testing.T) {
 		return status != "inactive"
 	})
 	w.stop()
-	w = w.again().ready()
+	w = w.restarted().ready()
 	expect("inactive")
 	w.stop()
 	w = startChild(t, cfg).ready()

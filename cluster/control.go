@@ -10,8 +10,8 @@ import (
 
 // controlClient returns the control API of the local manager, or Docker's error
 // message if there is none.
-func (m *member) controlClient() (swarmapi.ControlClient, error) {
-	r, _ := m.current()
+func (l *localNode) controlClient() (swarmapi.ControlClient, error) {
+	r, _ := l.current()
 	st := r.snapshot()
 	switch {
 	case st.control != nil:
@@ -29,8 +29,8 @@ func (m *member) controlClient() (swarmapi.ControlClient, error) {
 
 // onManager calls f with the control API of the local manager and a context that
 // ends after requestTimeout.
-func onManager[T any](ctx context.Context, m *member, f func(context.Context, swarmapi.ControlClient) (T, error)) (T, error) {
-	ctl, err := m.controlClient()
+func onManager[T any](ctx context.Context, l *localNode, f func(context.Context, swarmapi.ControlClient) (T, error)) (T, error) {
+	ctl, err := l.controlClient()
 	if err != nil {
 		var zero T
 		return zero, err
@@ -38,7 +38,7 @@ func onManager[T any](ctx context.Context, m *member, f func(context.Context, sw
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	out, err := f(ctx, ctl)
-	if err != nil && strings.Contains(err.Error(), "dial unix "+m.cfg.ControlSocket) {
+	if err != nil && strings.Contains(err.Error(), "dial unix "+l.cfg.ControlSocket) {
 		err = errManagerNotReady // the manager is starting, or the node was demoted
 	}
 	return out, err

@@ -136,7 +136,7 @@ type (
 
 // A credentialsWatcher reports this node's credentials to TrustHooks.
 type credentialsWatcher struct {
-	*member
+	*localNode
 	told   keptCredentials
 	seen   certStamp
 	failed string // the last error

@@ -35,7 +35,7 @@ func dockerMain(ctx context.Context, cfg Config, write func(int, string, error, 
 			return err
 		}
 		defer c.Close()
-		sc, _, err := c.firstConfig()
+		sc, _, err := c.firstConfigLocked()
 		if err != nil {
 			return err
 		}

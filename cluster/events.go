@@ -13,7 +13,7 @@ import (
 )
 
 // eventAPI reports the swarm's events.
-type eventAPI struct{ *member }
+type eventAPI struct{ *localNode }
 
 // WatchEvents returns a channel of the swarm's events, as in Docker's /events: nodes,
 // services, networks, secrets and configs that are created, updated or removed. Only

@@ -59,9 +59,9 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 }
 
 // nodeDescription returns the node properties that a task's templates can use.
-func (m *member) nodeDescription() *swarmapi.NodeDescription {
+func (l *localNode) nodeDescription() *swarmapi.NodeDescription {
 	return &swarmapi.NodeDescription{
-		Hostname: m.cfg.Hostname,
+		Hostname: l.cfg.Hostname,
 		Platform: &swarmapi.Platform{Architecture: machine(), OS: runtime.GOOS},
 	}
 }

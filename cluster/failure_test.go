@@ -104,12 +104,12 @@ func TestRemoveDeadNode(t *testing.T) {
 	var a Attachment
 	w.must(request{Op: "attach", Container: "c1", Target: "net", Addrs: []string{"10.0.1.50"}}, &a)
 	w.kill()
-	again := request{Op: "attach", Container: "c2", Target: "net", Addrs: []string{"10.0.1.50"}}
-	if err := m.call(again, nil); !strings.Contains(err, "is in use on network net by container c1") {
+	sameAddr := request{Op: "attach", Container: "c2", Target: "net", Addrs: []string{"10.0.1.50"}}
+	if err := m.call(sameAddr, nil); !strings.Contains(err, "is in use on network net by container c1") {
 		t.Errorf("attach: %q", err)
 	}
 	m.must(request{Op: "rmnode", Target: "node-3", Force: true}, nil)
-	eventually(t, "address free", func() bool { return m.call(again, nil) == "" })
+	eventually(t, "address free", func() bool { return m.call(sameAddr, nil) == "" })
 }
 
 // Many simultaneous attachments get one address each. A second request for a pending
@@ -146,7 +146,7 @@ func TestAttachMany(t *testing.T) {
 	if err, _ := m.stop(); err != "" {
 		t.Errorf("stop: %s", err)
 	}
-	m = m.again().ready()
+	m = m.restarted().ready()
 	var atts []Attachment
 	if m.must(request{Op: "attachments"}, &atts); len(atts) != 0 {
 		t.Errorf("%d attachments after a graceful stop", len(atts))

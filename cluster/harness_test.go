@@ -372,8 +372,8 @@ func (c *child) exited() string {
 	return m.Err
 }
 
-// again starts the node again with its state.
-func (c *child) again() *child {
+// restarted starts the node again with its state.
+func (c *child) restarted() *child {
 	c.t.Helper()
 	<-c.gone
 	cfg := c.cfg

@@ -88,8 +88,8 @@ func (k kind[T]) find(ctx context.Context, ctl swarmapi.ControlClient, input str
 }
 
 // change finds an object on the local manager and calls f with it.
-func (k kind[T]) change(m *member, input string, f func(context.Context, swarmapi.ControlClient, T) (any, error)) error {
-	_, err := onManager(context.Background(), m, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
+func (k kind[T]) change(l *localNode, input string, f func(context.Context, swarmapi.ControlClient, T) (any, error)) error {
+	_, err := onManager(context.Background(), l, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
 		obj, err := k.find(ctx, ctl, input)
 		if err != nil {
 			return nil, err
@@ -100,8 +100,8 @@ func (k kind[T]) change(m *member, input string, f func(context.Context, swarmap
 }
 
 // getOne finds an object on the local manager and converts it for Docker's API.
-func getOne[T object, Out any](m *member, k kind[T], input string, convert func(T) Out) (Out, error) {
-	return onManager(context.Background(), m, func(ctx context.Context, ctl swarmapi.ControlClient) (out Out, err error) {
+func getOne[T object, Out any](l *localNode, k kind[T], input string, convert func(T) Out) (Out, error) {
+	return onManager(context.Background(), l, func(ctx context.Context, ctl swarmapi.ControlClient) (out Out, err error) {
 		obj, err := k.find(ctx, ctl, input)
 		if err != nil {
 			return out, err
@@ -111,8 +111,8 @@ func getOne[T object, Out any](m *member, k kind[T], input string, convert func(
 }
 
 // getAll lists objects on the local manager and converts them for Docker's API.
-func getAll[T object, Out any](m *member, k kind[T], f filter, convert func(T) Out) ([]Out, error) {
-	return onManager(context.Background(), m, func(ctx context.Context, ctl swarmapi.ControlClient) ([]Out, error) {
+func getAll[T object, Out any](l *localNode, k kind[T], f filter, convert func(T) Out) ([]Out, error) {
+	return onManager(context.Background(), l, func(ctx context.Context, ctl swarmapi.ControlClient) ([]Out, error) {
 		objects, err := k.list(ctx, ctl, f)
 		if err != nil {
 			return nil, err

@@ -96,7 +96,7 @@ func (a *serviceAPI) ServiceLogs(ctx context.Context, sel *backend.LogSelector, 
 	if err != nil {
 		return nil, err
 	}
-	selector, err := onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.LogSelector, error) {
+	selector, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.LogSelector, error) {
 		return logSelector(ctx, ctl, sel)
 	})
 	if err != nil {

@@ -117,7 +117,7 @@ func isLocal(a netip.Addr) bool {
 // records the address with which a manager joined; after a restart with another one,
 // workers would still be sent to the old address.
 type addressRecord struct {
-	*member
+	*localNode
 	known netip.AddrPort // what the managers know, as far as they told this one
 }
 
@@ -178,7 +178,7 @@ func (a *addressRecord) correct(ctx context.Context) error {
 
 // recorded returns the address of this manager that the managers have on record.
 func (a *addressRecord) recorded(ctx context.Context) (string, error) {
-	return onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
+	return onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		resp, err := ctl.GetNode(ctx, &swarmapi.GetNodeRequest{NodeID: a.NodeID()})
 		if err != nil || resp.Node.ManagerStatus == nil {
 			return "", err

@@ -28,7 +28,7 @@ const createTimeout = 5 * time.Second
 // networkAPI manages the swarm's networks. A worker knows only the networks of its
 // tasks and attachments.
 type networkAPI struct {
-	*member
+	*localNode
 	attachments *attachments
 }
 
@@ -42,7 +42,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	if err != nil {
 		return "", "", err
 	}
-	id, err = onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
+	id, err = onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		sw := spec.NewSwarm(ctx, ctl)
 		nets, err := sw.Networks()
 		if err != nil {
@@ -191,7 +191,7 @@ func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Insp
 
 // RemoveNetwork removes the network with this ID, name or ID prefix.
 func (a *networkAPI) RemoveNetwork(ctx context.Context, input string) error {
-	_, err := onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveNetworkResponse, error) {
+	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.RemoveNetworkResponse, error) {
 		resp, err := ctl.ListNetworks(ctx, &swarmapi.ListNetworksRequest{})
 		if err != nil {
 			return nil, err
@@ -228,7 +228,7 @@ func (a *networkAPI) Networks() []Network {
 // knownNetworks returns the networks known here, with SwarmKit's placeholders.
 func (a *networkAPI) knownNetworks(ctx context.Context) ([]*swarmapi.Network, error) {
 	if _, err := a.controlClient(); err == nil {
-		return onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]*swarmapi.Network, error) {
+		return onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) ([]*swarmapi.Network, error) {
 			return spec.NewSwarm(ctx, ctl).Networks()
 		})
 	}

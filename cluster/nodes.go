@@ -14,7 +14,7 @@ import (
 )
 
 // nodeAPI manages the swarm's nodes.
-type nodeAPI struct{ *member }
+type nodeAPI struct{ *localNode }
 
 // GetNodes lists the swarm's nodes. Filters: name and id (prefixes), label,
 // node.label, role, membership.
@@ -43,7 +43,7 @@ func (a *nodeAPI) GetNodes(opts swarmbackend.NodeListOptions) ([]swarm.Node, err
 		}
 		f.Memberships = append(f.Memberships, swarmapi.NodeSpec_Membership(m))
 	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Node, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Node, error) {
 		resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{Filters: f})
 		if err != nil {
 			return nil, err
@@ -58,7 +58,7 @@ func (a *nodeAPI) GetNodes(opts swarmbackend.NodeListOptions) ([]swarm.Node, err
 
 // GetNode returns the node with this ID, name or unique ID prefix.
 func (a *nodeAPI) GetNode(input string) (swarm.Node, error) {
-	return getOne(a.member, nodeKind, input, nodeFromAPI)
+	return getOne(a.localNode, nodeKind, input, nodeFromAPI)
 }
 
 // nodeFromAPI converts a node. If the node's connection comes from loopback, the result
@@ -80,7 +80,7 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 	if err != nil {
 		return errdefs.InvalidParameter(err)
 	}
-	return nodeKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) (any, error) {
+	return nodeKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) (any, error) {
 		if promoted := s.DesiredRole == swarmapi.NodeRoleManager && n.Spec.DesiredRole != s.DesiredRole; promoted && a.cfg.MayManage != nil {
 			if err := a.cfg.MayManage(n.ID); err != nil {
 				return nil, errdefs.InvalidParameter(err)
@@ -97,7 +97,7 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 // RemoveNode removes a node and releases its addresses. A node that is not down needs
 // force.
 func (a *nodeAPI) RemoveNode(input string, force bool) error {
-	return nodeKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
+	return nodeKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
 		return ctl.RemoveNode(ctx, &swarmapi.RemoveNodeRequest{NodeID: found.ID, Force: force})
 	})
 }

@@ -12,20 +12,20 @@ import (
 )
 
 // objectAPI manages the swarm's secrets and configs.
-type objectAPI struct{ *member }
+type objectAPI struct{ *localNode }
 
 // GetSecrets lists secrets, without their data.
 func (a *objectAPI) GetSecrets(opts swarmbackend.SecretListOptions) ([]swarm.Secret, error) {
 	if err := opts.Filters.Validate(map[string]bool{"names": true, "name": true, "id": true, "label": true}); err != nil {
 		return nil, err
 	}
-	return getAll(a.member, secretKind, objectFilter(opts.Filters.Get), convert.SecretFromGRPC)
+	return getAll(a.localNode, secretKind, objectFilter(opts.Filters.Get), convert.SecretFromGRPC)
 }
 
 // CreateSecret stores a secret and returns its ID.
 func (a *objectAPI) CreateSecret(spec swarm.SecretSpec) (string, error) {
 	s := convert.SecretSpecToGRPC(spec)
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		resp, err := ctl.CreateSecret(ctx, &swarmapi.CreateSecretRequest{Spec: &s})
 		if err != nil {
 			return "", err
@@ -36,20 +36,20 @@ func (a *objectAPI) CreateSecret(spec swarm.SecretSpec) (string, error) {
 
 // RemoveSecret removes the secret with this ID, name or unique ID prefix.
 func (a *objectAPI) RemoveSecret(input string) error {
-	return secretKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
+	return secretKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
 		return ctl.RemoveSecret(ctx, &swarmapi.RemoveSecretRequest{SecretID: found.ID})
 	})
 }
 
 // GetSecret returns a secret, without its data.
 func (a *objectAPI) GetSecret(input string) (swarm.Secret, error) {
-	return getOne(a.member, secretKind, input, convert.SecretFromGRPC)
+	return getOne(a.localNode, secretKind, input, convert.SecretFromGRPC)
 }
 
 // UpdateSecret changes a secret's labels; its data cannot change.
 func (a *objectAPI) UpdateSecret(input string, version uint64, spec swarm.SecretSpec) error {
 	s := convert.SecretSpecToGRPC(spec)
-	err := secretKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
+	err := secretKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Secret) (any, error) {
 		return ctl.UpdateSecret(ctx, &swarmapi.UpdateSecretRequest{SecretID: found.ID, SecretVersion: &swarmapi.Version{Index: version}, Spec: &s})
 	})
 	return explainFixed("secret", err)
@@ -60,13 +60,13 @@ func (a *objectAPI) GetConfigs(opts swarmbackend.ConfigListOptions) ([]swarm.Con
 	if err := opts.Filters.Validate(map[string]bool{"name": true, "id": true, "label": true}); err != nil {
 		return nil, err
 	}
-	return getAll(a.member, configKind, objectFilter(opts.Filters.Get), convert.ConfigFromGRPC)
+	return getAll(a.localNode, configKind, objectFilter(opts.Filters.Get), convert.ConfigFromGRPC)
 }
 
 // CreateConfig stores a config and returns its ID.
 func (a *objectAPI) CreateConfig(spec swarm.ConfigSpec) (string, error) {
 	s := convert.ConfigSpecToGRPC(spec)
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		resp, err := ctl.CreateConfig(ctx, &swarmapi.CreateConfigRequest{Spec: &s})
 		if err != nil {
 			return "", err
@@ -77,20 +77,20 @@ func (a *objectAPI) CreateConfig(spec swarm.ConfigSpec) (string, error) {
 
 // RemoveConfig removes the config with this ID, name or unique ID prefix.
 func (a *objectAPI) RemoveConfig(input string) error {
-	return configKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
+	return configKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
 		return ctl.RemoveConfig(ctx, &swarmapi.RemoveConfigRequest{ConfigID: found.ID})
 	})
 }
 
 // GetConfig returns a config.
 func (a *objectAPI) GetConfig(input string) (swarm.Config, error) {
-	return getOne(a.member, configKind, input, convert.ConfigFromGRPC)
+	return getOne(a.localNode, configKind, input, convert.ConfigFromGRPC)
 }
 
 // UpdateConfig changes a config's labels; its data cannot change.
 func (a *objectAPI) UpdateConfig(input string, version uint64, spec swarm.ConfigSpec) error {
 	s := convert.ConfigSpecToGRPC(spec)
-	err := configKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
+	err := configKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Config) (any, error) {
 		return ctl.UpdateConfig(ctx, &swarmapi.UpdateConfigRequest{ConfigID: found.ID, ConfigVersion: &swarmapi.Version{Index: version}, Spec: &s})
 	})
 	return explainFixed("config", err)

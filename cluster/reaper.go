@@ -29,7 +29,7 @@ var (
 )
 
 // A reaper cleans up after nodes that have gone.
-type reaper struct{ *member }
+type reaper struct{ *localNode }
 
 // run removes ephemeral workers that have left or stay down, while this node is the
 // leader, until ctx ends. Otherwise their addresses would never be released. It does not
@@ -49,7 +49,7 @@ func (r *reaper) run(ctx context.Context) {
 			log = compactor{}
 			continue
 		}
-		_, err := onManager(ctx, r.member, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
+		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
 			resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
 			if err != nil {
 				return struct{}{}, err

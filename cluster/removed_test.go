@@ -29,7 +29,7 @@ func TestExpelled(t *testing.T) {
 		t.Errorf("attachments: %+v", atts)
 	}
 	w.stop()
-	if err := w.again().exited(); !strings.Contains(err, "was removed from its swarm") || !strings.Contains(err, startFile) {
+	if err := w.restarted().exited(); !strings.Contains(err, "was removed from its swarm") || !strings.Contains(err, startFile) {
 		t.Errorf("started again: %q", err)
 	}
 	w = startChild(t, cfg).ready()
@@ -42,7 +42,7 @@ func TestExpelled(t *testing.T) {
 	w.must(request{Op: "attach", Container: "c1", Target: "net"}, nil)
 	w.kill()
 	m.remove("node-3")
-	if err := w.again().exited(); !strings.Contains(err, "was removed from its swarm") {
+	if err := w.restarted().exited(); !strings.Contains(err, "was removed from its swarm") {
 		t.Errorf("removed while it was down: %q", err)
 	}
 

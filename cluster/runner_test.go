@@ -39,7 +39,7 @@ func TestReadyManagerHasConnection(t *testing.T) {
 	defer conn.Close()
 	node := &lateNode{ready: make(chan struct{}), conn: conn}
 	close(node.ready)
-	c := compose(&member{log: slog.New(slog.DiscardHandler), state: &stateDir{path: t.TempDir()}, changed: make(chan struct{})})
+	c := compose(&localNode{log: slog.New(slog.DiscardHandler), state: &stateDir{path: t.TempDir()}, changed: make(chan struct{})})
 	r := newRunner(c, startConfig{})
 	c.runner = r
 	ctx, cancel := context.WithCancel(t.Context())

@@ -33,7 +33,7 @@ const servicesInterval = 200 * time.Millisecond
 
 // A serviceWatcher reports the swarm's services to ServiceHooks.
 type serviceWatcher struct {
-	*member
+	*localNode
 	told []ServiceNames
 }
 

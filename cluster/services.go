@@ -13,7 +13,7 @@ import (
 )
 
 // serviceAPI manages the swarm's services and their tasks.
-type serviceAPI struct{ *member }
+type serviceAPI struct{ *localNode }
 
 // GetServices lists services. Filters: name and id (prefixes), label, mode, runtime.
 func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
@@ -31,7 +31,7 @@ func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.
 		Labels:       labelFilters(opts.Filters.Get("label")),
 		Runtimes:     runtimes,
 	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Service, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Service, error) {
 		resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{Filters: f})
 		if err != nil {
 			return nil, err
@@ -128,7 +128,7 @@ func subtractLost(ctx context.Context, ctl swarmapi.ControlClient, ids []string,
 
 // GetService returns the service with this ID, name or unique ID prefix.
 func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Service, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Service, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Service, error) {
 		s, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return swarm.Service{}, err
@@ -152,7 +152,7 @@ func (a *serviceAPI) GetService(input string, insertDefaults bool) (swarm.Servic
 
 // RemoveService removes the service with this ID, name or unique ID prefix.
 func (a *serviceAPI) RemoveService(input string) error {
-	return serviceKind.change(a.member, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Service) (any, error) {
+	return serviceKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Service) (any, error) {
 		return ctl.RemoveService(ctx, &swarmapi.RemoveServiceRequest{ServiceID: found.ID})
 	})
 }
@@ -183,7 +183,7 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		}
 		f.DesiredStates = append(f.DesiredStates, swarmapi.TaskState(state))
 	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Task, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) ([]swarm.Task, error) {
 		if err := addIDs(ctx, ctl, f, opts.Filters.Get("service"), opts.Filters.Get("node")); err != nil {
 			return nil, err
 		}
@@ -227,7 +227,7 @@ func addIDs(ctx context.Context, ctl swarmapi.ControlClient, f *swarmapi.ListTas
 
 // GetTask returns the task with this ID, name or unique ID prefix.
 func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Task, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Task, error) {
 		t, err := taskKind.find(ctx, ctl, input)
 		if err == nil {
 			err = explainWaiting(ctx, ctl, []*swarmapi.Task{t})

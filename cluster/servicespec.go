@@ -13,7 +13,7 @@ import (
 // CreateService creates a service. Networks are given by name or ID. [Config.PinImage]
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
 		s, warnings, err := a.serviceSpec(ctx, ctl, spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
 			return nil, err
@@ -37,7 +37,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 	default:
 		return nil, invalid("unrecognized rollback option %s", opts.Rollback)
 	}
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceUpdateResponse, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceUpdateResponse, error) {
 		current, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {
 			return nil, err

@@ -14,45 +14,45 @@ func (c *Cluster) startFirst(ctx context.Context) error {
 	c.control.Lock()
 	defer c.control.Unlock()
 
-	if c.staysOutside() {
+	if c.staysOutsideLocked() {
 		c.log.Info("this node is in no swarm, because it has left its last one")
 		return nil
 	}
-	sc, restored, err := c.firstConfig()
+	sc, restored, err := c.firstConfigLocked()
 	if err != nil {
 		return err
 	}
 	if restored {
-		err := c.startRestored(ctx, sc)
+		err := c.startRestoredLocked(ctx, sc)
 		if !errors.Is(err, errRemoved) || c.cfg.JoinAddr == "" {
 			return err
 		}
-		if sc, _, err = c.firstConfig(); err != nil { // start as a new node
+		if sc, _, err = c.firstConfigLocked(); err != nil { // start as a new node
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, joinTimeout, joinTimeoutError(sc.joinAddr))
 	defer cancel()
-	r, err := c.start(ctx, sc)
+	r, err := c.startLocked(ctx, sc)
 	if err != nil {
 		return err
 	}
 	if err := r.waitReady(ctx); err != nil {
-		return errors.Join(err, c.abandon(r))
+		return errors.Join(err, c.abandonLocked(r))
 	}
 	if sc.joinAddr != "" {
 		return nil
 	}
 	spec := swarm.Spec{Dispatcher: swarm.DispatcherConfig{HeartbeatPeriod: singleHeartbeat}}
 	if err := c.applySpec(ctx, spec); err != nil {
-		return errors.Join(err, c.abandon(r))
+		return errors.Join(err, c.abandonLocked(r))
 	}
 	return nil
 }
 
-// staysOutside reports whether this node has left its swarm before the restart and is not
+// staysOutsideLocked reports whether this node has left its swarm before the restart and is not
 // told to join another. It reads left from the state folder.
-func (c *Cluster) staysOutside() bool {
+func (c *Cluster) staysOutsideLocked() bool {
 	last, err := c.state.load() // firstConfig reports errors
 	if err != nil || !last.Left || HasState(c.state.path) {
 		return false
@@ -61,10 +61,10 @@ func (c *Cluster) staysOutside() bool {
 	return c.cfg.JoinAddr == ""
 }
 
-// firstConfig returns the configuration for startFirst, and whether it comes from
+// firstConfigLocked returns the configuration for startFirst, and whether it comes from
 // the state folder.
-func (c *Cluster) firstConfig() (sc startConfig, restored bool, err error) {
-	restored, err = c.state.member()
+func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error) {
+	restored, err = c.state.hasMembership()
 	if err != nil {
 		return sc, false, fmt.Errorf("state folder: %w", err)
 	}
@@ -87,7 +87,7 @@ func (c *Cluster) firstConfig() (sc startConfig, restored bool, err error) {
 			return sc, false, fmt.Errorf("%w. To start a new swarm, remove %s", errRemoved, c.state.file(startFile))
 		}
 		// Remove what an interrupted first start left behind.
-		if err := c.clearState(); err != nil {
+		if err := c.clearStateLocked(); err != nil {
 			return sc, false, fmt.Errorf("state folder: %w", err)
 		}
 		sc.joinToken = c.cfg.JoinToken
@@ -105,8 +105,8 @@ func (c *Cluster) firstConfig() (sc startConfig, restored bool, err error) {
 	return sc, restored, sc.completeAddrs()
 }
 
-func (c *Cluster) startRestored(ctx context.Context, sc startConfig) error {
-	r, err := c.start(ctx, sc)
+func (c *Cluster) startRestoredLocked(ctx context.Context, sc startConfig) error {
+	r, err := c.startLocked(ctx, sc)
 	if err != nil {
 		return err
 	}
@@ -134,26 +134,26 @@ func (c *Cluster) startContext(timeout error) (context.Context, context.CancelFu
 	parent := c.askedCtx
 	c.mu.RUnlock()
 	if parent == nil {
-		parent = context.Background() // start returns an error then
+		parent = context.Background() // startLocked returns an error then
 	}
 	return context.WithTimeoutCause(parent, joinTimeout, timeout)
 }
 
-// start starts a SwarmKit node with the given configuration.
-func (c *Cluster) start(ctx context.Context, sc startConfig) (*runner, error) {
+// startLocked starts a SwarmKit node with the given configuration.
+func (c *Cluster) startLocked(ctx context.Context, sc startConfig) (*runner, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	member, err := c.state.member()
+	isMember, err := c.state.hasMembership()
 	if err != nil {
 		return nil, fmt.Errorf("state folder: %w", err)
 	}
-	if becomesManager := sc.joinAddr == "" && !member; becomesManager {
+	if becomesManager := sc.joinAddr == "" && !isMember; becomesManager {
 		if err := c.state.checkSpace(); err != nil {
 			return nil, err
 		}
 	}
-	if !member {
+	if !isMember {
 		sc.Left = c.left.Left // until it is ready
 	}
 	c.mu.Lock()
@@ -169,15 +169,15 @@ func (c *Cluster) start(ctx context.Context, sc startConfig) (*runner, error) {
 	return c.runner, nil
 }
 
-// abandon stops a node whose first start or join failed, and empties its state
+// abandonLocked stops a node whose first start or join failed, and empties its state
 // folder for the next attempt.
-func (c *Cluster) abandon(r *runner) error {
-	return errors.Join(c.stopRunner(r), c.clearState())
+func (c *Cluster) abandonLocked(r *runner) error {
+	return errors.Join(c.stopRunner(r), c.clearStateLocked())
 }
 
-// clearState deletes the membership from the state folder. It keeps that this node has left
+// clearStateLocked deletes the membership from the state folder. It keeps that this node has left
 // a swarm.
-func (c *Cluster) clearState() error {
+func (c *Cluster) clearStateLocked() error {
 	err := c.state.clear()
 	if c.left.Left {
 		err = errors.Join(err, c.state.save(func() startConfig { return c.left }))

@@ -130,8 +130,8 @@ func (d *stateDir) close() { d.lock.Close() }
 
 func (d *stateDir) file(name string) string { return filepath.Join(d.path, name) }
 
-// member reports whether the folder contains a membership of a swarm.
-func (d *stateDir) member() (bool, error) {
+// hasMembership reports whether the folder contains a membership of a swarm.
+func (d *stateDir) hasMembership() (bool, error) {
 	_, err := os.Stat(d.file(nodeCert))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -204,11 +204,11 @@ func (d *stateDir) save(latest func() startConfig) error {
 	if err != nil {
 		return err
 	}
-	return d.write(startFile, data)
+	return d.writeLocked(startFile, data)
 }
 
-// write replaces a file atomically. The caller holds writing.
-func (d *stateDir) write(name string, data []byte) error {
+// writeLocked replaces a file atomically. The caller holds writing.
+func (d *stateDir) writeLocked(name string, data []byte) error {
 	tmp := d.file(tmpFile)
 	if err := os.WriteFile(tmp, data, 0o600); err != nil {
 		return err
@@ -271,7 +271,7 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 	if err != nil {
 		return err
 	}
-	return d.write(peersFile, data)
+	return d.writeLocked(peersFile, data)
 }
 
 // clear deletes the membership, but no other files in the folder.

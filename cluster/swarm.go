@@ -26,9 +26,9 @@ func (c *Cluster) Init(req swarm.InitRequest) (string, error) {
 		if !req.ForceNewCluster {
 			return "", errSwarmExists
 		}
-		return c.forceNewCluster(r, &req)
+		return c.forceNewClusterLocked(r, &req)
 	}
-	sc, err := c.requestAddrs(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, "")
+	sc, err := c.requestAddrsLocked(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, "")
 	if err != nil {
 		return "", err
 	}
@@ -38,12 +38,12 @@ func (c *Cluster) Init(req swarm.InitRequest) (string, error) {
 
 	ctx, cancel := c.startContext(joinTimeoutError(""))
 	defer cancel()
-	r, err := c.start(ctx, sc)
+	r, err := c.startLocked(ctx, sc)
 	if err != nil {
 		return "", err
 	}
 	if err := r.waitReady(ctx); err != nil {
-		return "", errors.Join(err, c.abandon(r))
+		return "", errors.Join(err, c.abandonLocked(r))
 	}
 	if req.Spec.Dispatcher.HeartbeatPeriod == 0 {
 		req.Spec.Dispatcher.HeartbeatPeriod = singleHeartbeat
@@ -51,10 +51,10 @@ func (c *Cluster) Init(req swarm.InitRequest) (string, error) {
 	return r.nodeID(), c.applySpec(ctx, req.Spec)
 }
 
-// forceNewCluster restarts the swarm from this manager's state, with this node as the
+// forceNewClusterLocked restarts the swarm from this manager's state, with this node as the
 // only manager. It checks the request before it stops anything. If the restart fails
 // the node stays a member and keeps its state.
-func (c *Cluster) forceNewCluster(r *runner, req *swarm.InitRequest) (string, error) {
+func (c *Cluster) forceNewClusterLocked(r *runner, req *swarm.InitRequest) (string, error) {
 	if r.snapshot().control == nil && !c.wasManager() {
 		return "", errWorker
 	}
@@ -68,7 +68,7 @@ func (c *Cluster) forceNewCluster(r *runner, req *swarm.InitRequest) (string, er
 	}
 	ctx, cancel := c.startContext(joinTimeoutError(""))
 	defer cancel()
-	if r, err = c.start(ctx, sc); err != nil {
+	if r, err = c.startLocked(ctx, sc); err != nil {
 		return "", err
 	}
 	if err := r.waitReady(ctx); err != nil {
@@ -124,13 +124,13 @@ func (c *Cluster) wasManager() bool {
 	return c.state.has("raft")
 }
 
-// requestAddrs returns the addresses for a new swarm or a join. It prefers the
+// requestAddrsLocked returns the addresses for a new swarm or a join. It prefers the
 // addresses of the request, then those of this process's configuration. For a new swarm,
 // and for a join between nodes of one machine, it then takes the addresses that the node
 // had in its last swarm. Without a chosen listen address a manager listens only at its
 // advertised address, as after `ovnd up`. If this machine does not have that address, as
 // behind a NAT gateway, it listens on all addresses.
-func (c *Cluster) requestAddrs(listen, advertise, dataPath, joinAddr string) (startConfig, error) {
+func (c *Cluster) requestAddrsLocked(listen, advertise, dataPath, joinAddr string) (startConfig, error) {
 	sc := startConfig{joinAddr: joinAddr}
 	c.overrideAddrs(&sc)
 	nowhere := !sc.ListenAddr.Addr().IsValid() && !sc.AdvertiseAddr.Addr().IsValid() &&
@@ -211,7 +211,7 @@ func (c *Cluster) Join(req swarm.JoinRequest) error {
 	if err := checkToken(req.JoinToken); err != nil {
 		return err
 	}
-	sc, err := c.requestAddrs(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, ManagerAddr(req.RemoteAddrs[0]))
+	sc, err := c.requestAddrsLocked(req.ListenAddr, req.AdvertiseAddr, req.DataPathAddr, ManagerAddr(req.RemoteAddrs[0]))
 	if err != nil {
 		return err
 	}
@@ -220,7 +220,7 @@ func (c *Cluster) Join(req swarm.JoinRequest) error {
 
 	ctx, cancel := c.startContext(errJoinTimeout)
 	defer cancel()
-	r, err := c.start(ctx, sc)
+	r, err := c.startLocked(ctx, sc)
 	if err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (c *Cluster) Join(req swarm.JoinRequest) error {
 	case errors.Is(err, errJoinTimeout):
 		return err // the attempt continues in the background
 	case err != nil:
-		return errors.Join(err, c.abandon(r))
+		return errors.Join(err, c.abandonLocked(r))
 	}
 	return nil
 }
@@ -278,7 +278,7 @@ func (c *Cluster) leave(ctx context.Context, force, remember bool) error {
 	c.nodeState = NodeState{}
 	c.mu.Unlock()
 	c.waitHooks()
-	err := c.clearState()
+	err := c.clearStateLocked()
 	c.cfg.Hooks.Left()
 	return err
 }

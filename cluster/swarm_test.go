@@ -13,7 +13,7 @@ func TestRequestAddrs(t *testing.T) {
 	loopback := Config{AdvertiseAddr: ap("127.0.0.2:0")}
 	both := Config{ListenAddr: ap("127.0.0.3:99"), AdvertiseAddr: ap("127.0.0.2:0")}
 	left := startConfig{ListenAddr: ap("127.0.0.7:2377"), AdvertiseAddr: ap("127.0.0.7:2377")}
-	elsewhere := startConfig{ListenAddr: ap("[::1]:2377"), AdvertiseAddr: ap("[::1]:2377")}
+	otherAddr := startConfig{ListenAddr: ap("[::1]:2377"), AdvertiseAddr: ap("[::1]:2377")}
 	gone := startConfig{ListenAddr: ap("192.0.2.9:2377"), AdvertiseAddr: ap("192.0.2.9:2377")}
 	for _, tt := range []struct {
 		name                       string
@@ -33,28 +33,28 @@ func TestRequestAddrs(t *testing.T) {
 		{name: "behind NAT with a port", listen: dockerListenAddr, advertise: "192.0.2.1:99", wantListen: "0.0.0.0:99", wantAdvertise: "192.0.2.1:99"},
 		{name: "as the swarm that was left", left: left, listen: dockerListenAddr, wantListen: "127.0.0.7:2377", wantAdvertise: "127.0.0.7:2377"},
 		{name: "join after leaving, on one machine", left: left, listen: dockerListenAddr, manager: "127.0.0.1:2377", wantListen: "127.0.0.7:2377", wantAdvertise: "127.0.0.7:2377"},
-		{name: "join after leaving, elsewhere", left: elsewhere, listen: dockerListenAddr, manager: "127.0.0.1:2377", wantListen: "127.0.0.1:2377", wantAdvertise: "127.0.0.1:2377"},
+		{name: "join after leaving, at another address", left: otherAddr, listen: dockerListenAddr, manager: "127.0.0.1:2377", wantListen: "127.0.0.1:2377", wantAdvertise: "127.0.0.1:2377"},
 		{name: "new address after leaving", left: left, listen: dockerListenAddr, advertise: "127.0.0.5", wantListen: "127.0.0.5:2377", wantAdvertise: "127.0.0.5:2377"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			c := compose(&member{cfg: tt.cfg})
+			c := compose(&localNode{cfg: tt.cfg})
 			c.left = tt.left
-			sc, err := c.requestAddrs(tt.listen, tt.advertise, "", tt.manager)
+			sc, err := c.requestAddrsLocked(tt.listen, tt.advertise, "", tt.manager)
 			if err != nil || sc.ListenAddr.String() != tt.wantListen || sc.AdvertiseAddr.String() != tt.wantAdvertise {
 				t.Errorf("listen %s, advertise %s, %v, want %s, %s", sc.ListenAddr, sc.AdvertiseAddr, err, tt.wantListen, tt.wantAdvertise)
 			}
 		})
 	}
-	c := compose(&member{})
+	c := compose(&localNode{})
 	c.left = gone
-	if sc, err := c.requestAddrs(dockerListenAddr, "", "", ""); err != nil || sc.ListenAddr == gone.ListenAddr || sc.ListenAddr.Addr().IsUnspecified() {
+	if sc, err := c.requestAddrsLocked(dockerListenAddr, "", "", ""); err != nil || sc.ListenAddr == gone.ListenAddr || sc.ListenAddr.Addr().IsUnspecified() {
 		t.Errorf("after the machine lost the address: %+v, %v", sc, err)
 	}
 }
 
 // A node outside of any swarm has nothing to undo, which is no error.
 func TestUndoOutside(t *testing.T) {
-	c := compose(&member{})
+	c := compose(&localNode{})
 	if err := c.Undo(t.Context()); err != nil {
 		t.Error(err)
 	}

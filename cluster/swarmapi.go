@@ -18,11 +18,11 @@ import (
 )
 
 // swarmAPI describes and changes the swarm as a whole.
-type swarmAPI struct{ *member }
+type swarmAPI struct{ *localNode }
 
 // applySpec merges the user's spec into the spec of the new swarm.
 func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
-	_, err := onManager(ctx, a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
+	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
 		cl, err := waitSwarm(ctx, ctl)
 		if err != nil {
 			return nil, err
@@ -72,7 +72,7 @@ func getSwarm(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.Cluste
 
 // Inspect returns the swarm's description, with its join tokens.
 func (a *swarmAPI) Inspect() (swarm.Swarm, error) {
-	return onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Swarm, error) {
+	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (swarm.Swarm, error) {
 		cl, err := getSwarm(ctx, ctl)
 		if err != nil {
 			return swarm.Swarm{}, err
@@ -96,7 +96,7 @@ func (a *swarmAPI) Update(version uint64, spec swarm.Spec, flags swarmbackend.Up
 	if err != nil {
 		return errdefs.InvalidParameter(err)
 	}
-	_, err = onManager(context.Background(), a.member, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
+	_, err = onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
 		cl, err := getSwarm(ctx, ctl)
 		if err != nil {
 			return nil, err

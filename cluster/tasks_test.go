@@ -131,7 +131,7 @@ func letters(r rune) rune {
 func TestStartPreparesAgain(t *testing.T) {
 	var ops []string
 	runner := newFakeRunner(t.TempDir(), func(_ string, data any) { ops = append(ops, data.(taskEvent).Op) })
-	c := compose(&member{cfg: Config{Tasks: runner}})
+	c := compose(&localNode{cfg: Config{Tasks: runner}})
 	for state, want := range map[swarmapi.TaskState]string{
 		swarmapi.TaskStateAccepted: "prepare start",
 		swarmapi.TaskStateReady:    "prepare start",
@@ -165,7 +165,7 @@ func TestFailedTaskEnds(t *testing.T) {
 	} {
 		var ops []string
 		runner := newFakeRunner(t.TempDir(), func(_ string, data any) { ops = append(ops, data.(taskEvent).Op) })
-		tc, err := (&executor{c: compose(&member{cfg: Config{Tasks: runner}, log: slog.Default()})}).Controller(&swarmapi.Task{
+		tc, err := (&executor{c: compose(&localNode{cfg: Config{Tasks: runner}, log: slog.Default()})}).Controller(&swarmapi.Task{
 			ID: image, Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: image}}},
 		})
 		if err != nil {
@@ -186,7 +186,7 @@ func TestFailedTaskEnds(t *testing.T) {
 // A restarted node does not know the tasks that ended before. Their status keeps its ports
 // and its time, which `service ps` shows.
 func TestEndedTaskKeepsStatus(t *testing.T) {
-	c := compose(&member{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
+	c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
 	task := &swarmapi.Task{
 		ID: "t1", DesiredState: swarmapi.TaskStateShutdown,
 		Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}},
@@ -207,7 +207,7 @@ func TestEndedTaskKeepsStatus(t *testing.T) {
 
 // A task belongs to the swarm until the swarm removes it, finished or not.
 func TestHasTask(t *testing.T) {
-	c := compose(&member{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
+	c := compose(&localNode{cfg: Config{Tasks: newFakeRunner(t.TempDir(), func(string, any) {})}, log: slog.Default()})
 	task := &swarmapi.Task{ID: "t1", Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}}}
 	task.Status.State = swarmapi.TaskStateCompleted
 	tc, err := (&executor{c: c}).Controller(task)
@@ -220,7 +220,7 @@ func TestHasTask(t *testing.T) {
 }
 
 func TestWaitAttached(t *testing.T) {
-	c := &member{changed: make(chan struct{})}
+	c := &localNode{changed: make(chan struct{})}
 	nets := []TaskNetwork{{Network: Network{ID: "a", Name: "net"}}, {Network: Network{ID: "b"}}}
 	c.nodeState.LoadBalancers = []LoadBalancer{{Network: Network{ID: "b"}}}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -304,7 +304,7 @@ func TestTasksSurviveNode(t *testing.T) {
 	}
 	w3.kill()
 	time.Sleep(3 * time.Second)
-	w3 = w3.again().ready()
+	w3 = w3.restarted().ready()
 	for _, tid := range mine {
 		eventually(t, "task "+tid+" is waited for", func() bool { return w3.ops(tid) == "prepare wait" })
 		if got := w3.prepared(tid); !got.Restored || got.Networks[0].Addrs[0] != w3.prepared(tid).Networks[0].Addrs[0] || got.Name != "web."+string('0'+rune(before[tid].Slot))+"."+tid {
@@ -323,7 +323,7 @@ func TestTasksSurviveNode(t *testing.T) {
 	w3.kill()
 	runner := newFakeRunner(tasksDir(w3.cfg), func(string, any) {})
 	removeFile(t, runner.file(mine[0]))
-	w3 = w3.again().ready()
+	w3 = w3.restarted().ready()
 	m.awaitTasks("six again", id, 6, running)
 	eventually(t, "the dead task is replaced", func() bool { return len(m.tasks(id, nil)) == 7 })
 	dead := m.tasks(id, inState(swarm.TaskStateFailed))[mine[0]]
@@ -350,7 +350,7 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 		m.must(request{Op: "services"}, &services)
 		return services[0].ServiceStatus.RunningTasks == 3
 	})
-	w3 = w3.again().ready()
+	w3 = w3.restarted().ready()
 	eventually(t, "the old process ends", func() bool { return len(filesIn(t, tasksDir(w3.cfg))) == 0 })
 	for tid := range before {
 		if got := w3.ops(tid); got != "" && got != "prepare shutdown" && got != "prepare wait shutdown" {
@@ -373,7 +373,7 @@ func TestTasksSurviveManager(t *testing.T) {
 			t.Errorf("without a manager: %s", got)
 		}
 	}
-	m = m.again().ready()
+	m = m.restarted().ready()
 	eventually(t, "the manager answers", func() bool { return m.call(request{Op: "tasks"}, nil) == "" })
 	time.Sleep(2 * time.Second) // time for unwanted changes
 	after := m.awaitTasks("still running", id, 6, running)
@@ -427,7 +427,7 @@ func TestGracefulStopEndsTasks(t *testing.T) {
 			t.Errorf("calls: %s", got)
 		}
 	}
-	w3.again().ready()
+	w3.restarted().ready()
 	m.awaitTasks("running again", id, 1, running)
 	m.awaitTasks("running again", webID, 3, running)
 }

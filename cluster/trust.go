@@ -26,7 +26,7 @@ type TrustHooks interface {
 }
 
 // A removedWatcher reports removed nodes to TrustHooks.
-type removedWatcher struct{ *member }
+type removedWatcher struct{ *localNode }
 
 // run reports removed nodes while this node is a manager, until ctx ends.
 func (w *removedWatcher) run(ctx context.Context) {

@@ -224,7 +224,7 @@ func TestNodesRemoved(t *testing.T) {
 
 	c.stop()
 	a.must(request{Op: "rmnode", Target: second, Force: true}, nil)
-	c = c.again().ready()
+	c = c.restarted().ready()
 	eventually(t, "a manager that was away is told", func() bool {
 		got := c.removed()
 		return !got[first].IsZero() && !got[second].IsZero()

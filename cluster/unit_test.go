@@ -333,7 +333,7 @@ func TestManagerGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	c := &swarmAPI{&member{cfg: Config{ControlSocket: socket}, runner: &runner{st: runnerState{control: swarmapi.NewControlClient(conn)}}}}
+	c := &swarmAPI{&localNode{cfg: Config{ControlSocket: socket}, runner: &runner{st: runnerState{control: swarmapi.NewControlClient(conn)}}}}
 	if _, err := c.Inspect(); !errors.Is(err, errManagerNotReady) {
 		t.Error(err)
 	}
@@ -430,7 +430,7 @@ func (leaderless) ListClusters(ctx context.Context, _ *swarmapi.ListClustersRequ
 
 // Information about the node itself does not depend on a leader.
 func TestInfoWithoutLeader(t *testing.T) {
-	c := compose(&member{runner: &runner{st: runnerState{id: "n1", control: leaderless{}}}})
+	c := compose(&localNode{runner: &runner{st: runnerState{id: "n1", control: leaderless{}}}})
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // the timeout of `ovnd up`
 	defer cancel()
 	info := c.Info(ctx)

@@ -18,12 +18,12 @@ const (
 // whileManager calls follow with the connection to the local manager, and again after
 // follow has returned, until ctx ends. While this node is no manager it calls otherwise
 // instead, which may be nil. subject names what follow watches, for the log.
-func (m *member) whileManager(ctx context.Context, subject string, follow func(context.Context, *grpc.ClientConn) error, otherwise func()) {
+func (l *localNode) whileManager(ctx context.Context, subject string, follow func(context.Context, *grpc.ClientConn) error, otherwise func()) {
 	for {
-		r, changed := m.current()
+		r, changed := l.current()
 		if conn := r.snapshot().conn; conn != nil {
 			if err := follow(ctx, conn); err != nil && ctx.Err() == nil {
-				m.log.Debug("cannot watch the swarm", "subject", subject, "error", err)
+				l.log.Debug("cannot watch the swarm", "subject", subject, "error", err)
 			}
 		} else if otherwise != nil {
 			otherwise()
