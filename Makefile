@@ -9,8 +9,10 @@ RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 RELEASES := 5a7e056 a5526c0
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
+# Packages that do not follow the conventions for locks yet, as a regular expression.
+LOCKSKIP ?= node.*|netstack.*|image.*|api|bench|cmd/ovnd|crypto|dataplane|discovery.*|nat/relay|sandbox.*
 
-.PHONY: build packages check test api race lint vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build packages check test api race lint locks vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -30,8 +32,8 @@ test:
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
-$(BIN)/apicheck: tools/go.mod $(wildcard tools/apicheck/*.go)
-	$(GO) -C tools build -o ../$@ ./apicheck
+$(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
+	$(GO) -C tools build -o ../$@ ./$(@F)
 
 # Here and by fuzz nothing is vetted: that takes minutes for all dependencies, and
 # lint has done it.
@@ -42,11 +44,14 @@ race: ## the packages that share memory between goroutines, every byte of a flow
 
 # golangci-lint vets too, but says nothing of assembly and of generated code. The last
 # command checks the files for Kubernetes, goreleaser and nfpm against those programs' types.
-lint: $(BIN)/golangci-lint
+lint: $(BIN)/golangci-lint locks
 	$(GO) vet ./discovery/records $$($(GO) list -f '{{if .SFiles}}{{.ImportPath}}{{end}}' ./...)
 	$(BIN)/golangci-lint run --allow-parallel-runners ./...
 	$(GO) -C tools test -vet=off ./...
 	$(GO) -C packaging/check test -vet=off ./...
+
+locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions that need one end in Locked
+	$(BIN)/lockcheck -test=false $$($(GO) list ./... | grep -Ev '^github.com/ovnd/ovnd/($(LOCKSKIP))$$')
 
 $(BIN)/golangci-lint: tools/go.mod
 	$(GO) -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
