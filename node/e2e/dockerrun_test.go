@@ -16,16 +16,6 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// mustDocker runs the stock docker command against the node, and returns its output.
-func (n *node) mustDocker(args ...string) string {
-	n.t.Helper()
-	r := dockerCLI(n, args...)
-	if r.code != 0 {
-		n.t.Fatalf("docker %s: exit %d: %s%s", strings.Join(args, " "), r.code, r.stdout, r.stderr)
-	}
-	return strings.TrimSpace(r.stdout)
-}
-
 // TestContainerRestarts stops, restarts and removes containers that have a restart
 // policy or --rm.
 func TestContainerRestarts(t *testing.T) {

@@ -92,7 +92,9 @@ type node struct {
 	log      string
 	began    int64    // offset in the log at which the last run begins
 	env      []string // further environment of its commands
+	exe      string   // the program of its commands
 	process  *lab.Process
+	owner    *lab.Process // keeps the user namespace of byOwner
 }
 
 // newNode prepares a node without starting it.
@@ -102,7 +104,7 @@ func newNode(t *testing.T, host *lab.Host, name, addr string) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &node{t: t, host: host, name: name, addr: addr, stateDir: filepath.Join(dir, "s"), log: filepath.Join(dir, "log")}
+	n := &node{t: t, host: host, name: name, addr: addr, exe: ovndPath, stateDir: filepath.Join(dir, "s"), log: filepath.Join(dir, "log")}
 	t.Cleanup(func() {
 		n.killTasks()
 		_ = os.RemoveAll(dir)
@@ -216,7 +218,7 @@ func (n *node) tryStatus() (types.Status, error) { return askNode(n, (*client.Cl
 
 // command returns an ovnd command of this node's user.
 func (n *node) command(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, ovndPath, args...)
+	cmd := exec.CommandContext(ctx, n.exe, args...)
 	home := filepath.Dir(n.stateDir)
 	cmd.Dir = home
 	cmd.Env = append(os.Environ(), "OVND_STATE_DIR="+n.stateDir, "HOME="+home, "XDG_RUNTIME_DIR=", "OVND_HOST=")
@@ -266,6 +268,46 @@ func (n *node) must(args ...string) string {
 		n.t.Fatal(err)
 	}
 	return strings.TrimRight(out, "\n")
+}
+
+// soaking reports whether the long forms of the tests run. They expect an idle machine, and
+// check durations too.
+func soaking() bool { return os.Getenv("OVND_SOAK") != "" }
+
+// tolerateAbsence makes the swarm wait longer than any test for a node that does not answer,
+// instead of eleven seconds. Tasks then stay however slowly their node restarts. Call it on
+// the manager before others join. The long forms keep the default.
+func (n *node) tolerateAbsence() *node {
+	n.t.Helper()
+	if !soaking() {
+		n.must("swarm", "update", "--dispatcher-heartbeat", "10m")
+	}
+	return n
+}
+
+// waitPrints repeats a command until it prints want.
+func (n *node) waitPrints(want string, args ...string) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("ovnd %s prints %q", strings.Join(args, " "), want), func() error {
+		out, err := n.try(args...)
+		if err == nil && strings.TrimSpace(out) != want {
+			err = fmt.Errorf("it prints %q", out)
+		}
+		return err
+	})
+}
+
+// A subtest is one subject of a test whose subjects share a node.
+type subtest struct {
+	name string
+	run  func(*testing.T, *node)
+}
+
+// runSubtests runs subtests one after the other.
+func (n *node) runSubtests(tests ...subtest) {
+	for _, test := range tests {
+		n.t.Run(test.name, func(t *testing.T) { test.run(t, n.of(t)) })
+	}
 }
 
 // brief replaces SwarmKit's default delays of some seconds: before new tasks count as

@@ -48,6 +48,9 @@ func saveImage(t *testing.T, ref, arch string) (path string) {
 	}
 	l.copy("bin/ovnd-whoami", ovndPath)
 	l.add(&tar.Header{Typeflag: tar.TypeLink, Name: "bin/ovnd", Linkname: "bin/ovnd-whoami", Mode: 0o755}, strings.NewReader(""))
+	if !l.seen["bin/sh"] { // health checks use it
+		l.add(&tar.Header{Typeflag: tar.TypeSymlink, Name: "bin/sh", Linkname: "/usr/bin/sh"}, strings.NewReader(""))
+	}
 	l.text("usr/bin/gosu", "replaced by a stand-in", 0o755)
 	l.text("entrypoint", entrypoint, 0o755)
 	l.text("data/.keep", "", 0o644)

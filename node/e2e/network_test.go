@@ -3,8 +3,6 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -49,17 +47,6 @@ func TestFirstCommand(t *testing.T) {
 			n.down()
 		})
 	}
-}
-
-// dockerCLI runs the stock CLI against the node's socket.
-func dockerCLI(n *node, args ...string) result {
-	n.t.Helper()
-	cmd := exec.Command("docker", append([]string{"-H", "unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")}, args...)...)
-	var stdout, stderr lockedBuffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	ordinaryUser(cmd)
-	_ = cmd.Run() // the exit code says it
-	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
 }
 
 func testFirstCommand(t *testing.T, name string, do func(args ...string) result) {

@@ -1,61 +1,72 @@
 package e2e
 
 import (
-	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
-// released is the commit of the first release.
-const released = "5a7e056"
+// The commits of the releases.
+const (
+	firstRelease  = "5a7e056"
+	secondRelease = "a5526c0" // the first with images and containers
+)
 
-// TestUpgrade replaces the nodes of a swarm one by one, while a task and a connection
-// continue. With `make soak` it begins with the first release, otherwise with a copy of
-// this version.
+// releasesEnv names a folder with the programs of the releases, as ovnd-COMMIT.
+const releasesEnv = "OVND_RELEASES"
+
+// TestUpgrade replaces the nodes of a swarm one by one, while tasks, commands of `ovnd run`
+// and a connection continue.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
+	fromEarlier(t, []string{firstRelease, secondRelease}, upgradeSwarm)
+}
+
+func upgradeSwarm(t *testing.T, earlier string) {
 	hosts, addrs := oneMachine(t)
-	before := earlierProgram(t)
-	m, w := newNode(t, hosts[0], "n1", addrs[0]), newNode(t, hosts[1], "n2", addrs[1])
-	for i, n := range []*node{m, w} {
-		args := []string{"up", "--hostname", n.name, "--advertise-addr", n.addr}
-		if i > 0 {
-			args = append(args, "--join", m.token("worker"), hostPort(addrs[0], 2377))
-		}
-		n.byOwner(before, args...)
-		t.Cleanup(n.killByPID)
-	}
+	m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, "--join", m.token("worker"), hostPort(m.addr, 2377))
 	m.must("network", "create", "--attachable", "net")
-	m.must("service", "create", "--detach", "--name", "web", "--replicas", "2", "--network", "net", "ovnd/whoami")
+	m.serve("web", "--replicas", "2", "--network", "net", "-p", "8080:80", "ovnd/whoami")
+	m.serve("talk", "--constraint", "node.hostname==n2", "--env", "WORD=hello", "host", "sh", "-c", "echo $WORD; exec sleep 10000")
 	here, there := m.startAgent("--network", "net", "--name", "here"), w.startAgent("--network", "net", "--name", "there")
+	outside := startHostAgent(m)
 	here.waitFetch("http://web/", 2)
 	here.open(there.addr())
 	here.mustAsk(nil, "exchange")
 	tasks := func() string {
-		return sortLines(m.must("service", "ps", "web", "--format", "{{.ID}} {{.DesiredState}}"))
+		return sortLines(m.must("service", "ps", "web", "talk", "--format", "{{.ID}} {{.DesiredState}}")) + "\n" + taskPIDs(m) + "\n" + taskPIDs(w)
 	}
-	running := tasks()
+	before := tasks()
+
 	for _, n := range []*node{w, m} {
-		n.byOwner(ovndPath, "upgrade")
-		if pid := n.must("status", "--format", "{{.PID}}"); programOf(t, pid) != ovndPath {
-			t.Errorf("%s runs %s", n.name, programOf(t, pid))
-		}
+		n.upgrade()
 		here.mustAsk(nil, "exchange")
 		here.waitFetch("http://web/", 2)
+		outside.waitFetch("http://"+n.addr+":8080/", 2)
 	}
-	m.eventually("both nodes are ready", func() error {
-		if out := m.must("node", "ls", "--format", "{{.Status}}"); out != "Ready\nReady" {
-			return errors.New(out)
-		}
-		return nil
-	})
-	if now := tasks(); now != running {
-		t.Errorf("the tasks were\n%s\nand are\n%s", running, now)
+	m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
+	if after := tasks(); after != before {
+		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
+	}
+
+	m.waitPrints("hello", "service", "logs", "--raw", "talk")
+	if got := w.must("exec", "talk.1", "sh", "-c", "echo $WORD"); got != "hello" {
+		t.Errorf("exec in a task of the earlier version prints %q", got)
+	}
+	m.must("service", "update", "-q", "--force", "web")
+	here.waitFetch("http://web/", 2)
+	m.must("service", "rm", "web", "talk")
+	for _, n := range []*node{m, w} {
+		n.waitPrints("", "ps", "-q", "--filter", "label=com.docker.swarm.task")
 	}
 }
 
@@ -64,9 +75,8 @@ func TestUpgrade(t *testing.T) {
 func TestUpgradeOutside(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
-	m, w := newNode(t, hosts[0], "n1", addrs[0]).up(), newNode(t, hosts[1], "n2", addrs[1])
-	w.byOwner(ovndPath, "up", "--advertise-addr", w.addr, "--join", m.token("worker"), hostPort(m.addr, 2377))
-	t.Cleanup(w.killByPID)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(ovndPath, "--join", m.token("worker"), hostPort(m.addr, 2377))
 	w.must("swarm", "leave")
 	w.byOwner(ovndPath, "upgrade")
 	if state := w.must("status", "--format", "{{.State}}"); state != "inactive" {
@@ -82,29 +92,48 @@ func TestUpgradeOutside(t *testing.T) {
 	}
 }
 
-// killByPID kills a node in the background, which is not a child process of the test.
+// upInBackground starts a node as a user does, with a program that its commands use too.
+func (n *node) upInBackground(program string, args ...string) *node {
+	n.t.Helper()
+	n.exe = program
+	n.byOwner(program, append([]string{"up", "--hostname", n.name, "--advertise-addr", n.addr}, args...)...)
+	n.t.Cleanup(n.killByPID)
+	return n
+}
+
+// upgrade replaces a node in the background by the program under test.
+func (n *node) upgrade() {
+	n.t.Helper()
+	n.exe = ovndPath
+	n.byOwner(ovndPath, "upgrade")
+	if path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", n.status().PID)); path != ovndPath {
+		n.t.Fatalf("after the upgrade %s runs %q: %v", n.name, path, err)
+	}
+}
+
+// killByPID kills a node in the background, which is not a child process of the test. If the
+// test has failed, the node's log becomes part of the test's.
 func (n *node) killByPID() {
-	if pid, err := strconv.Atoi(n.must("status", "--format", "{{.PID}}")); err == nil {
-		_ = syscall.Kill(pid, syscall.SIGKILL)
+	if s, err := n.tryStatus(); err == nil && s.PID > 0 {
+		_ = syscall.Kill(s.PID, syscall.SIGKILL) // it may have ended
+	}
+	if log, err := os.ReadFile(filepath.Join(n.stateDir, "ovnd.log")); err == nil {
+		_ = os.WriteFile(n.log, log, 0o600) // for checkLog
 	}
 }
 
-func programOf(t *testing.T, pid string) string {
-	t.Helper()
-	path, err := os.Readlink("/proc/" + pid + "/exe")
-	if err != nil {
-		t.Error(err)
-	}
-	return path
-}
-
-// byOwner runs a program in the test's user namespace, like all commands of a user.
+// byOwner runs a program in the same user namespace each time, like all commands of a user.
 // Other commands in this package have separate ones, and may not inspect each other's
 // processes.
 func (n *node) byOwner(program string, args ...string) {
 	n.t.Helper()
-	cmd := n.command(n.t.Context(), args...)
-	cmd.Path, cmd.SysProcAttr = program, nil
+	if n.owner == nil {
+		keep := exec.Command("sleep", "infinity")
+		ordinaryUser(keep)
+		n.owner = n.host.Start(keep)
+	}
+	cmd := n.command(n.t.Context(), append([]string{"--user", "--preserve-credentials", "--target", strconv.Itoa(n.owner.Pid()), program}, args...)...)
+	cmd.Path, cmd.SysProcAttr = lab.Program(n.t, "nsenter"), nil
 	out, err := os.Create(n.log)
 	if err != nil {
 		n.t.Fatal(err)
@@ -120,30 +149,46 @@ func (n *node) byOwner(program string, args ...string) {
 	}
 }
 
-// earlierProgram returns an ovnd in another file than the one under test.
-func earlierProgram(t *testing.T) string {
+// withReleases reports whether tests use the programs of the releases.
+func withReleases() bool { return soaking() || os.Getenv(releasesEnv) != "" }
+
+// fromEarlier runs a test with the program of each release. The short form runs it once, with
+// a copy of the program under test, unless releasesEnv is set.
+func fromEarlier(t *testing.T, releases []string, test func(t *testing.T, program string)) {
+	lab.SkipShort(t)
+	if !withReleases() {
+		releases = []string{"copy"}
+	}
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) { test(t, earlierProgram(t, release)) })
+	}
+}
+
+// makingProgram is held while earlierProgram makes a file that tests share.
+var makingProgram sync.Mutex
+
+// earlierProgram returns the program of a release, or for "copy" the one under test in
+// another file.
+func earlierProgram(t *testing.T, release string) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "ovnd-earlier-") //nolint:usetesting // another user must be able to run it
-	if err != nil {
-		t.Fatal(err)
+	if dir := os.Getenv(releasesEnv); dir != "" {
+		return filepath.Join(dir, "ovnd-"+release)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // for the other user
-		t.Fatal(err)
-	}
-	program := filepath.Join(dir, "ovnd")
-	if os.Getenv("OVND_SOAK") != "" {
-		build := exec.Command("sh", "-ec", `git archive "$0" | tar x -C "$1" && cd "$1" && go build -o ovnd ./cmd/ovnd`, released, dir)
-		build.Dir = "../.." // git archive only contains the current folder
-		if out, err := build.CombinedOutput(); err != nil {
-			t.Fatalf("build %s: %v: %s", released, err, out)
-		}
+	makingProgram.Lock()
+	defer makingProgram.Unlock()
+	program := ovndPath + "-" + release // which is removed after the last test
+	if _, err := os.Stat(program); err == nil {
 		return program
 	}
 	// By another process: one that this one starts at the same time would keep the file
 	// open for writing, and it could not be executed.
-	if out, err := exec.Command("cp", ovndPath, program).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	cmd := exec.Command("cp", ovndPath, program)
+	if release != "copy" {
+		cmd = exec.Command("sh", "-ec", `git archive "$0" | tar x --no-same-owner -C "$1" && cd "$1" && go build -o "$2" ./cmd/ovnd`, release, t.TempDir(), program)
+		cmd.Dir = "../.." // git archive only contains the current folder
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("make the program of %s: %v: %s\nThe lab has no network: run \"go mod download\" in that commit, or set %s", release, err, out, releasesEnv)
 	}
 	return program
 }
