@@ -1,6 +1,7 @@
 package image
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -9,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestParseRegistries(t *testing.T) {
@@ -88,25 +88,17 @@ func TestResolveSoon(t *testing.T) {
 	if _, err := s.ResolveSoon(t.Context(), r.host+"/nothing", PullOptions{}); err == nil || errors.Is(err, ErrUnreachable) {
 		t.Errorf("an image that the registry lacks: %v", err)
 	}
-	silent, err := net.Listen("tcp4", "127.0.0.1:0") // whose backlog is full
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	s.transport.(*http.Transport).DialContext = nil
-	s.transport.(*http.Transport).Dial = func(string, string) (net.Conn, error) { //nolint:staticcheck // it cannot be cancelled, which is the point
-		time.Sleep(10 * reachTimeout)
+	s.transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+		<-t.Context().Done() // ResolveSoon must not wait for this
 		return nil, errors.New("no answer")
 	}
-	gone := silent.Addr().String() + "/app"
-	for _, most := range []time.Duration{3 * reachTimeout, reachTimeout / 2} {
-		start := time.Now()
-		if _, err := s.ResolveSoon(t.Context(), gone, PullOptions{}); !errors.Is(err, ErrUnreachable) {
-			t.Errorf("a registry without an answer: %v", err)
-		}
-		if took := time.Since(start); took > most {
-			t.Errorf("it took %v, want %v at most", took, most)
-		}
+	const gone = "127.0.0.1:1/app" // never dialled
+	if _, err := s.ResolveSoon(t.Context(), gone, PullOptions{}); !errors.Is(err, ErrUnreachable) {
+		t.Errorf("a registry without an answer: %v", err)
+	}
+	// Only a request that is not even tried has no cause besides ErrUnreachable.
+	if _, err := s.ResolveSoon(t.Context(), gone, PullOptions{}); !errors.Is(err, ErrUnreachable) || strings.Contains(err.Error(), "no connection within") {
+		t.Errorf("the same registry again: %v, want no new attempt", err)
 	}
 }
 
