@@ -13,10 +13,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-func (s *Store) hasBlob(d v1.Hash) bool {
-	_, err := os.Stat(s.blobPath(d))
-	return err == nil
-}
+func (s *Store) hasBlob(d v1.Hash) bool { return exists(s.blobPath(d)) }
 
 // An ingest is a blob that is being written to the store.
 type ingest struct {
@@ -84,7 +81,7 @@ func (in *ingest) commit(want v1.Hash) error {
 	got := in.digest()
 	if got != want {
 		in.abort()
-		return fmt.Errorf("content has digest %s, and %s was expected: the source or the connection changed it", got, want)
+		return wrongDigest(got, want)
 	}
 	if err := errors.Join(in.file.Sync(), in.file.Close()); err != nil {
 		os.Remove(in.file.Name())
@@ -95,6 +92,10 @@ func (in *ingest) commit(want v1.Hash) error {
 		return err
 	}
 	return nil
+}
+
+func wrongDigest(got, want v1.Hash) error {
+	return fmt.Errorf("content has digest %s, and %s was expected: the source or the connection changed it", got, want)
 }
 
 // writeBlob stores a small blob.

@@ -35,10 +35,18 @@ func newBudget(dir string) (*budget, error) {
 
 // take subtracts a file.
 func (b *budget) take(h *tar.Header) error {
-	b.size -= h.Size
 	b.files--
+	if err := b.takeBytes(h.Size); err != nil {
+		return fmt.Errorf("%s: %w", h.Name, err)
+	}
+	return nil
+}
+
+// takeBytes subtracts disk space.
+func (b *budget) takeBytes(n int64) error {
+	b.size -= max(n, 0)
 	if b.size < 0 || b.files < 0 {
-		return fmt.Errorf("%s: the layer is too large: it may take %d GiB, %d files, and nine tenths of the free disk space", h.Name, maxLayerSize>>30, maxLayerFiles)
+		return fmt.Errorf("the layer is too large: it may take %d GiB, %d files, and nine tenths of the free disk space", maxLayerSize>>30, maxLayerFiles)
 	}
 	return nil
 }

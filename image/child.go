@@ -3,82 +3,139 @@ package image
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 )
 
-// Tasks of a child process.
 const (
-	taskUnpack = "unpack"
-	taskRemove = "remove"
-	taskTry    = "try"
+	// unpackName is the first argument of a child process.
+	unpackName = "ovnd-unpack"
+	// maxUnpackError limits the length of a child's error message in bytes.
+	maxUnpackError = 4 << 10
 )
 
-// runChild runs this program as root of a user namespace, so that it can fill folders
-// without write permission and create the overlay's marks for deleted files. It returns
-// the output of the task, which for a layer is the diff ID.
-func runChild(ctx context.Context, users Users, kind Kind, input *os.File, task, dir string) (string, error) {
-	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Args = []string{unpackName, task, kind.String(), dir}
-	cmd.Env = []string{"MOBY_DISABLE_PIGZ=1", "PATH=" + os.Getenv("PATH")} // xz is an external program
-	if input != nil {
-		cmd.Stdin = input
+// Tasks of a child process. The first argument of each is a folder.
+const (
+	taskExtract   = "extract"
+	taskReceive   = "receive"
+	taskUnpackAny = "unpack"
+	taskAssemble  = "assemble" // also has the recipe and an offset
+	taskRemove    = "remove"
+	taskTry       = "try"
+)
+
+// A child is this program as root of a user namespace, so that it can use files whatever
+// their mode is, and create the overlay's marks for deleted files.
+type child struct {
+	users  Users
+	kind   Kind
+	input  *os.File  // may be nil
+	output io.Writer // nil: the output is returned
+}
+
+// run runs a task and returns its output.
+func (c child) run(ctx context.Context, task string, args ...string) (string, error) {
+	wait, err := c.start(ctx, task, args...)
+	if err != nil {
+		return "", err
 	}
+	return wait()
+}
+
+// start starts a task. wait returns its output, and may be called again.
+func (c child) start(ctx context.Context, task string, args ...string) (wait func() (string, error), err error) {
+	cmd := exec.CommandContext(ctx, "/proc/self/exe")
+	cmd.Args = append([]string{unpackName, task, c.kind.String()}, args...)
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // xz is an external program
 	var out, problem bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problem
+	if c.input != nil {
+		cmd.Stdin = c.input
+	}
+	if c.output != nil {
+		cmd.Stdout = c.output
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}},
 		Pdeathsig:   syscall.SIGKILL,
 	}
-	start := cmd.Start
-	if kind == ManyUsers && users != nil {
-		start = func() error { return users.Start(cmd) }
+	if c.kind == ManyUsers && c.users != nil {
+		err = c.users.Start(cmd)
+	} else {
+		err = cmd.Start()
 	}
-	err := start()
-	if err == nil {
-		err = cmd.Wait()
+	if err != nil {
+		return nil, childError(ctx, err, "")
 	}
-	if err == nil {
-		return strings.TrimSpace(out.String()), nil
+	return sync.OnceValues(func() (string, error) {
+		if err := cmd.Wait(); err != nil {
+			return "", childError(ctx, err, strings.TrimSpace(problem.String()))
+		}
+		return out.String(), nil
+	}), nil
+}
+
+// childError explains why a child that has printed text has failed.
+func childError(ctx context.Context, err error, text string) error {
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case text == "":
+		return fmt.Errorf("%w (does this machine allow user namespaces? see ovnd doctor)", err)
 	}
-	if ctx.Err() != nil {
-		return "", context.Cause(ctx)
-	}
-	text := strings.TrimSpace(problem.String())
-	if text == "" {
-		return "", fmt.Errorf("%w (does this machine allow user namespaces? see ovnd doctor)", err)
-	}
-	return "", errors.New(text[:min(len(text), maxUnpackError)])
+	return errors.New(text[:min(len(text), maxUnpackError)])
 }
 
 // MaybeUnpack unpacks a layer if this process was started to do so, and then
 // does not return. It must be called early in main, and in the TestMain of tests
 // that use Store.Unpack.
 func MaybeUnpack() {
-	if len(os.Args) != 4 || os.Args[0] != unpackName {
+	if len(os.Args) < 4 || os.Args[0] != unpackName {
 		return
 	}
 	kind, err := ParseKind(os.Args[2])
-	said, dir := "", os.Args[3]
-	switch {
-	case err != nil:
-	case os.Args[1] == taskRemove:
-		err = RemoveTree(dir)
-	case os.Args[1] == taskTry:
-		err = tryOverlay(kind, dir)
-	default:
-		said, err = unpackStream(os.Stdin, kind, dir)
+	if err == nil {
+		err = runTask(os.Args[1], kind, os.Args[3], os.Args[4:])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	fmt.Println(said)
 	os.Exit(0)
+}
+
+func runTask(task string, kind Kind, dir string, args []string) error {
+	unpack := map[string]func(io.Reader, Kind, stagingDir) (unpacked, error){
+		taskExtract: extractLayer, taskReceive: receiveLayer, taskUnpackAny: unpackAny,
+	}[task]
+	switch {
+	case unpack != nil:
+		syscall.Umask(0)
+		u, err := unpack(os.Stdin, kind, stagingDir(dir))
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(os.Stdout).Encode(u)
+	case task == taskAssemble && len(args) == 2:
+		offset, err := strconv.ParseInt(args[1], 10, 64)
+		if err != nil {
+			return err
+		}
+		return assemble(os.Stdout, args[0], dir, offset)
+	case task == taskRemove:
+		return RemoveTree(dir)
+	case task == taskTry:
+		return tryOverlay(kind, dir)
+	}
+	return fmt.Errorf("unknown task %q", task)
 }

@@ -8,14 +8,19 @@
 //
 // # On disk
 //
-//	blobs/sha256/HEX     manifests, configurations and layers as downloaded
+//	blobs/sha256/HEX     manifests, configurations, and layers that cannot be written again
 //	layers/HEX/          an unpacked layer, by its diff ID, for one user ID
 //	layers-users/HEX/    the same with the owners that the image has
 //	layers-copy/HEX/     the same for machines without overlay mounts: see [Kind]
+//	recipes/KIND/HEX     what a layer's tar archive has besides the contents of its files
 //	ingest/              incomplete downloads, which the next pull continues
 //	references.json      names, each with the digest of a manifest
 //
-// A blob or layer gets its name when it is complete and its digest was verified.
+// A layer with a recipe needs no blob for its tar archive: the store writes that again
+// for other nodes, [Store.Save] and [Store.Push]. The blob of a compressed layer stays
+// if a manifest names it, because nodes check it by that digest.
+//
+// A blob or layer gets its name when it is on the disk and its digest was verified.
 // [Store.Remove] and [Store.Prune] remove blobs and layers that no reference needs.
 //
 // Only one process may use a store at a time. Its methods are safe for concurrent

@@ -32,13 +32,13 @@ func remains(t *testing.T, s *Store) []string {
 		t.Fatal(err)
 	}
 	var found []string
-	for _, dir := range []string{dirBlobs, dirLayers, dirIngest} {
+	for _, dir := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes()} {
 		entries, err := os.ReadDir(s.path(dir))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, e := range entries {
-			if dir == dirBlobs && blobs[e.Name()] || dir == dirLayers && layers[e.Name()] {
+			if dir == dirBlobs && blobs[e.Name()] || (dir == dirLayers || dir == OneUser.recipes()) && layers[e.Name()] {
 				continue
 			}
 			found = append(found, filepath.Join(dir, e.Name()))

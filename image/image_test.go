@@ -47,14 +47,16 @@ type file struct {
 	link       string
 	uid        int
 	time       time.Time
+	pax        map[string]string
 }
 
-func layer(t *testing.T, files ...file) v1.Layer {
+// tarOf returns a tar archive.
+func tarOf(t testing.TB, files ...file) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w := tar.NewWriter(&b)
 	for _, f := range files {
-		h := &tar.Header{Name: f.name, Mode: f.mode, Size: int64(len(f.text)), Typeflag: f.kind, Linkname: f.link, Uid: f.uid, Gid: f.uid, ModTime: f.time}
+		h := &tar.Header{Name: f.name, Mode: f.mode, Size: int64(len(f.text)), Typeflag: f.kind, Linkname: f.link, Uid: f.uid, Gid: f.uid, ModTime: f.time, PAXRecords: f.pax}
 		if !f.time.IsZero() {
 			h.Format = tar.FormatPAX
 		}
@@ -71,7 +73,14 @@ func layer(t *testing.T, files ...file) v1.Layer {
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
-	l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil })
+	return b.Bytes()
+}
+
+// layer returns a compressed layer.
+func layer(t *testing.T, files ...file) v1.Layer {
+	t.Helper()
+	b := tarOf(t, files...)
+	l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -483,7 +492,7 @@ func TestSaveAndLoad(t *testing.T) {
 	if _, err := cut.Load(t.Context(), bytes.NewReader(b.Bytes()[:b.Len()/2])); err == nil {
 		t.Error("truncated archive was accepted")
 	}
-	if left, _ := filepath.Glob(cut.path("*", "*", "*")); len(left) > 0 {
+	if left := remains(t, cut); len(left) > 0 {
 		t.Errorf("truncated archive left %v", left)
 	}
 	if _, err := cut.Load(t.Context(), strings.NewReader("no archive")); err == nil {
@@ -561,7 +570,7 @@ func TestRemove(t *testing.T) {
 	if _, freed, err := s.Prune(func(*Image) bool { return true }); err != nil || freed == 0 {
 		t.Errorf("Prune freed %d bytes, error %v", freed, err)
 	}
-	for _, dir := range []string{dirBlobs, dirLayers, dirIngest} {
+	for _, dir := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes()} {
 		if e, err := os.ReadDir(s.path(dir)); err != nil || len(e) > 0 {
 			t.Errorf("%s still has %d entries, error %v", dir, len(e), err)
 		}

@@ -45,6 +45,9 @@ func ParseKind(name string) (Kind, error) {
 // as in the first version.
 func (k Kind) folder() string { return []string{dirLayers, "layers-users", "layers-copy"}[k] }
 
+// recipes returns the folder for the recipes of these layers.
+func (k Kind) recipes() string { return filepath.Join("recipes", k.String()) }
+
 // Users start processes as root of a user namespace with many IDs.
 type Users interface {
 	// Start starts cmd, whose SysProcAttr.Cloneflags have CLONE_NEWUSER.
@@ -87,7 +90,7 @@ func (s *Store) try(k Kind) error {
 	if err != nil {
 		return nil // a full disk does not mean that the machine forbids overlays
 	}
-	_, err = runChild(context.Background(), s.users, k, nil, taskTry, dir)
+	_, err = child{users: s.users, kind: k}.run(context.Background(), taskTry, dir)
 	return errors.Join(err, s.RemoveTree(dir))
 }
 

@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"path"
 	"slices"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/moby/go-archive/compression"
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -24,6 +24,8 @@ const (
 	ociIndex    = "index.json"    // of an OCI layout
 	// maxArchiveFiles limits the number of files in an archive.
 	maxArchiveFiles = 10_000
+	// parallelCommits limits the files of an archive that wait for the disk.
+	parallelCommits = 32
 	// copyBuffer is the number of bytes that are read from an archive at once.
 	copyBuffer = 256 << 10
 )
@@ -35,38 +37,42 @@ type savedImage struct {
 	Layers   []string
 }
 
-// An imageArchive holds the files that Load has read. Each is stored as a blob and
-// known by its name in the archive.
+// An imageArchive holds the files that Load has read. Each is stored as a blob or
+// unpacked, and known by its name in the archive.
 type imageArchive struct {
 	store *Store
 	files map[string]v1.Descriptor
 	links map[string]string
-	// unpacking are the layers that are being unpacked.
-	unpacking []*layerUnpacker
+	// plain has the tar archives of compressed layers that were unpacked, by the digest of
+	// the compressed ones.
+	plain map[v1.Hash]v1.Descriptor
+	// commits wait for the disk while the next files are read.
+	commits errgroup.Group
 }
 
 // Load stores the images of an archive written by `docker save`, `podman save`,
 // buildx or skopeo, compressed or not. It returns their names, and the IDs of
 // images without a name.
 func (s *Store) Load(ctx context.Context, r io.Reader) (loaded []string, err error) {
-	plain, err := compression.DecompressStream(r)
+	plain, err := decompress(r)
 	if err != nil {
 		return nil, fmt.Errorf("read the archive: %w", err)
 	}
 	defer plain.Close() //nolint:errcheck // it was read to the end
-	a := &imageArchive{store: s, files: make(map[string]v1.Descriptor), links: make(map[string]string)}
+	a := &imageArchive{store: s, files: make(map[string]v1.Descriptor), links: make(map[string]string), plain: make(map[v1.Hash]v1.Descriptor)}
+	a.commits.SetLimit(parallelCommits)
 	s.loading.RLock() // protects blobs without a reference from Prune
 	err = a.read(ctx, tar.NewReader(plain))
-	for _, u := range a.unpacking {
-		<-u.done
-	}
-	if err == nil {
+	if err = errors.Join(err, a.commits.Wait()); err == nil {
 		loaded, err = a.images()
 	}
 	s.loading.RUnlock()
 	if err != nil {
 		_, serr := s.sweep() // images that are complete have names
 		return nil, fmt.Errorf("load images: %w", errors.Join(err, serr))
+	}
+	if len(a.plain) > 0 {
+		_, _ = s.sweep() // compressed layers that no manifest names; else the next sweep removes them
 	}
 	return loaded, nil
 }
@@ -89,7 +95,7 @@ func (a *imageArchive) read(ctx context.Context, t *tar.Reader) error {
 		name := path.Clean(h.Name)
 		switch h.Typeflag {
 		case tar.TypeReg:
-			if err := a.add(ctx, name, t); err != nil {
+			if err := a.add(name, contextReader{ctx, t}); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
 		case tar.TypeSymlink: // older engines use links for a layer that several images share
@@ -100,29 +106,61 @@ func (a *imageArchive) read(ctx context.Context, t *tar.Reader) error {
 	}
 }
 
-func (a *imageArchive) add(ctx context.Context, name string, r io.Reader) error {
-	in, err := a.store.newIngest()
+// A contextReader fails when its context has ended.
+type contextReader struct {
+	ctx context.Context
+	r   io.Reader
+}
+
+func (c contextReader) Read(b []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.r.Read(b)
+}
+
+// add stores a file of the archive.
+func (a *imageArchive) add(name string, r io.Reader) error {
+	s, file := a.store, bufio.NewReaderSize(r, tarBlock)
+	if named, err := v1.NewHash("sha256:" + path.Base(name)); err == nil && s.early {
+		if kind, _ := s.Kind(); s.hasRecipe(kind, named) {
+			return a.skip(name, named, file)
+		}
+	}
+	blob, err := s.newIngest()
 	if err != nil {
 		return err
 	}
-	file, to := bufio.NewReaderSize(r, copyBuffer), io.Writer(in)
-	if head, _ := file.Peek(tarBlock); a.store.early && looksLikeLayer(head) && !a.store.hasLayer(name) {
-		u := a.store.unpackStored(ctx)
-		defer u.close()
-		a.unpacking = append(a.unpacking, u)
-		to = io.MultiWriter(in, u)
+	in := newReceiver(blob)
+	head, _ := file.Peek(tarBlock) // an error occurs again
+	mediaType := layerType(head)
+	if s.early && (isTar(head) || compression.Detect(head) != compression.None) {
+		in.unpack(!isTar(head), v1.Hash{})
 	}
-	if _, err := io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{file}, make([]byte, copyBuffer)); err != nil {
+	if err := copyData(in, file); err != nil {
 		in.abort()
 		return err
 	}
-	d := in.digest()
-	a.files[name] = v1.Descriptor{Digest: d, Size: in.size}
-	if a.store.hasBlob(d) {
-		in.abort()
-		return nil
+	d, err := in.finish()
+	if err != nil {
+		return err
 	}
-	return in.commit(d)
+	a.files[name] = v1.Descriptor{MediaType: mediaType, Digest: d, Size: in.size}
+	if l := in.layer; l != nil && !in.only {
+		a.plain[d] = v1.Descriptor{MediaType: types.OCIUncompressedLayer, Digest: l.diff(), Size: l.Size}
+	}
+	a.commits.Go(in.commit)
+	return nil
+}
+
+// skip checks a layer that the archive names by its digest, and that the store has unpacked.
+func (a *imageArchive) skip(name string, want v1.Hash, r io.Reader) error {
+	got, size, err := v1.SHA256(r)
+	if err == nil && got != want {
+		err = wrongDigest(got, want)
+	}
+	a.files[name] = v1.Descriptor{MediaType: types.OCIUncompressedLayer, Digest: got, Size: size}
+	return err
 }
 
 // file returns the blob of a file in the archive.
@@ -187,7 +225,7 @@ func (a *imageArchive) images() (loaded []string, err error) {
 }
 
 // saved stores an image written by `docker save`. It creates the manifest, which
-// such archives lack.
+// such archives lack. That names unpacked layers by their diff IDs, so that they need no blobs.
 func (a *imageArchive) saved(img savedImage) ([]string, error) {
 	config, err := a.file(img.Config)
 	if err != nil {
@@ -206,8 +244,8 @@ func (a *imageArchive) saved(img savedImage) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if l.MediaType, err = a.layerType(l.Digest); err != nil {
-			return nil, err
+		if plain, ok := a.plain[l.Digest]; ok {
+			l = plain
 		}
 		m.Layers = append(m.Layers, l)
 	}
@@ -233,25 +271,15 @@ func (a *imageArchive) nameExisting(img *Image, names []string) ([]string, error
 	return a.name(manifest, names)
 }
 
-// layerType returns the media type of a layer, which depends on its compression.
-func (a *imageArchive) layerType(d v1.Hash) (types.MediaType, error) {
-	f, err := os.Open(a.store.blobPath(d))
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	head := make([]byte, 10)
-	n, err := io.ReadFull(f, head)
-	if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
-		return "", err
-	}
-	switch compression.Detect(head[:n]) {
+// layerType returns the media type of a layer that begins with head.
+func layerType(head []byte) types.MediaType {
+	switch compression.Detect(head) {
 	case compression.Gzip:
-		return types.OCILayer, nil
+		return types.OCILayer
 	case compression.Zstd:
-		return types.OCILayerZStd, nil
+		return types.OCILayerZStd
 	}
-	return types.OCIUncompressedLayer, nil
+	return types.OCIUncompressedLayer
 }
 
 // fromLayout stores an image of an OCI layout, whose manifest is already a blob.
@@ -305,7 +333,7 @@ func (a *imageArchive) name(manifest v1.Hash, names []string) ([]string, error) 
 		return nil, err
 	}
 	for _, l := range img.Layers {
-		if !a.store.hasBlob(l.Digest) {
+		if !a.store.hasLayer(l.Digest) {
 			return nil, fmt.Errorf("the archive lacks layer %s: it is not complete", l.Digest)
 		}
 	}

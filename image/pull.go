@@ -184,9 +184,10 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	}
 	for i, l := range m.Layers {
 		downloads.Go(func() error {
-			err := s.fetchLayer(downloading, r, l, o)
-			if err == nil && s.early && checked.Runnable() == nil {
-				unpacking.Go(func() error { return s.unpackFetched(ctx, l, checked.Config.RootFS.DiffIDs[i], o) })
+			want := wantedLayer{Descriptor: l, diff: checked.Config.RootFS.DiffIDs[i], unpack: s.early && checked.Runnable() == nil}
+			err := s.fetchLayer(downloading, r, want, o)
+			if err == nil && want.unpack {
+				unpacking.Go(func() error { return s.unpackFetched(ctx, want, o) })
 			}
 			return err
 		})
@@ -204,8 +205,15 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	return s.writeBlob(raw, digest)
 }
 
-func (s *Store) fetchLayer(ctx context.Context, r *repository, l v1.Descriptor, o *PullOptions) error {
-	if s.hasBlob(l.Digest) {
+// A wantedLayer is a layer of an image that is being pulled.
+type wantedLayer struct {
+	v1.Descriptor
+	diff   v1.Hash
+	unpack bool // as it arrives
+}
+
+func (s *Store) fetchLayer(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
+	if s.hasLayer(l.Digest) {
 		o.tell(Progress{ID: short(l.Digest), Status: "Already exists"})
 		return nil
 	}
@@ -218,11 +226,10 @@ func (s *Store) fetchLayer(ctx context.Context, r *repository, l v1.Descriptor, 
 	return err
 }
 
-// unpackFetched unpacks a layer while others are downloaded.
-func (s *Store) unpackFetched(ctx context.Context, l v1.Descriptor, diff v1.Hash, o *PullOptions) error {
-	kind, _ := s.Kind()
+// unpackFetched unpacks a layer, unless its download has done that.
+func (s *Store) unpackFetched(ctx context.Context, l wantedLayer, o *PullOptions) error {
 	o.tell(Progress{ID: short(l.Digest), Status: "Extracting"})
-	err := s.unpacking.do(ctx, diff.Hex, func(ctx context.Context) error { return s.unpackLayer(ctx, kind, l.Digest, diff) })
+	err := s.unpackLayer(ctx, l.Digest, l.diff)
 	if err == nil {
 		o.tell(Progress{ID: short(l.Digest), Status: "Pull complete"})
 	}

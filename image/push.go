@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
@@ -129,5 +128,6 @@ func (l storedLayer) Digest() (v1.Hash, error)            { return l.desc.Digest
 func (l storedLayer) Size() (int64, error)                { return l.desc.Size, nil }
 func (l storedLayer) MediaType() (types.MediaType, error) { return l.desc.MediaType, nil }
 func (l storedLayer) Compressed() (io.ReadCloser, error) {
-	return os.Open(l.store.blobPath(l.desc.Digest))
+	r, _, err := l.store.openBlob(l.desc.Digest)
+	return r, err
 }

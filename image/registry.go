@@ -171,17 +171,24 @@ func (r *repository) reference(n Name) name.Reference {
 }
 
 // download stores a layer. It continues after interruptions.
-func (s *Store) download(ctx context.Context, r *repository, l v1.Descriptor, o *PullOptions) error {
-	in, err := s.resumeIngest(l.Digest)
+func (s *Store) download(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
+	if s.hasLayer(l.Digest) { // another download has just ended
+		return nil
+	}
+	blob, err := s.resumeIngest(l.Digest)
 	if err != nil {
 		return err
+	}
+	in := newReceiver(blob)
+	if l.unpack && !s.isUnpacked(l.diff) {
+		in.unpack(l.Digest != l.diff, l.diff)
 	}
 	delay := retryDelay
 	for failed := 0; ; {
 		before := in.size
-		err := fetchRest(ctx, r, l, in, o)
+		err := fetchRest(ctx, r, l.Descriptor, in, o)
 		if err == nil {
-			return in.commit(l.Digest)
+			return commitDownload(in, l.Digest)
 		}
 		if in.size > before {
 			failed, delay = 0, retryDelay
@@ -202,8 +209,21 @@ func (s *Store) download(ctx context.Context, r *repository, l v1.Descriptor, o 
 	}
 }
 
+// commitDownload adds a complete download to the store, if it has the digest want.
+func commitDownload(in *receiver, want v1.Hash) error {
+	got, err := in.finish()
+	if err != nil {
+		return fmt.Errorf("layer %s: %w", short(want), err)
+	}
+	if got != want {
+		in.abort()
+		return wrongDigest(got, want)
+	}
+	return in.commit()
+}
+
 // fetchRest downloads the part of a layer that in lacks.
-func fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *ingest, o *PullOptions) error {
+func fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *receiver, o *PullOptions) error {
 	if in.size > l.Size {
 		if err := in.restart(); err != nil {
 			return err
@@ -240,7 +260,7 @@ func fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *ingest, 
 	})
 	defer stalled.Stop()
 	body := &meter{r: io.LimitReader(resp.Body, l.Size-in.size+1), alive: func() { stalled.Reset(stallTimeout) }, layer: l, done: in.size, tell: o.tell}
-	if _, err := io.Copy(in, body); err != nil {
+	if err := copyData(in, body); err != nil {
 		return errors.Join(err, context.Cause(ctx))
 	}
 	switch {
@@ -259,7 +279,7 @@ func worthRetry(err error) bool {
 	if te, ok := transportError(err); ok {
 		return te.StatusCode >= 500 || te.StatusCode == http.StatusTooManyRequests || te.StatusCode == http.StatusRequestTimeout
 	}
-	return !errors.Is(err, errTooLong) && !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT)
+	return !errors.Is(err, errTooLong) && !errors.Is(err, errUnpack) && !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT)
 }
 
 func transportError(err error) (*transport.Error, bool) { return errors.AsType[*transport.Error](err) }

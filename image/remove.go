@@ -1,6 +1,7 @@
 package image
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
 // ingestLife is how long an incomplete download is kept.
@@ -180,7 +183,27 @@ func (s *Store) Prune(selected func(*Image) bool) (removed []Removed, freed int6
 		removed = append(removed, more...)
 	}
 	freed, err = s.sweep()
-	return removed, freed, err
+	return removed, freed + s.addRecipes(), err
+}
+
+// addRecipes removes the blobs of layers that earlier versions have unpacked without a
+// recipe, and returns the number of bytes freed. It needs the space of one more layer. A
+// blob stays after an error.
+func (s *Store) addRecipes() (freed int64) {
+	if !s.early {
+		return 0
+	}
+	s.loading.RLock()
+	defer s.loading.RUnlock()
+	entries, _ := os.ReadDir(s.path(dirBlobs))
+	for _, e := range entries {
+		d := v1.Hash{Algorithm: "sha256", Hex: e.Name()}
+		info, err := e.Info()
+		if err == nil && s.isUnpacked(d) && s.unpackBlob(context.Background(), taskExtract, d, d) == nil && !s.hasBlob(d) {
+			freed += info.Size()
+		}
+	}
+	return freed
 }
 
 // sweep removes blobs and layers that are not used by any image or running
@@ -195,17 +218,38 @@ func (s *Store) sweep() (freed int64, err error) {
 		return 0, err
 	}
 	freed, err = s.sweepFolder(dirBlobs, func(e fs.DirEntry) bool { return !blobs[e.Name()] })
-	lerr := s.eachLayer(func(dir string) error {
-		if layers[strings.TrimSuffix(filepath.Base(dir), partialSuffix)] { // it may be unpacked now
-			return nil
-		}
-		return s.RemoveTree(dir)
-	})
+	unpacked, lerr := s.sweepLayers(layers)
 	more, ierr := s.sweepFolder(dirIngest, func(e fs.DirEntry) bool {
 		info, err := e.Info()
 		return err == nil && time.Since(info.ModTime()) > ingestLife
 	})
-	return freed + more, errors.Join(err, lerr, ierr)
+	return freed + unpacked + more, errors.Join(err, lerr, ierr)
+}
+
+// sweepLayers removes unpacked layers and their recipes, except those with a used diff ID.
+// A layer counts as freed with the size of its archive.
+func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
+	err = s.eachLayer(func(k Kind, dir string) error {
+		diff, _, partial := strings.Cut(filepath.Base(dir), ".")
+		if used[diff] { // it may be unpacked now
+			return nil
+		}
+		if partial {
+			return s.RemoveTree(dir)
+		}
+		size, _ := recipeSize(s.path(k.recipes(), diff)) // there may be none
+		freed += size
+		// After a crash no part of a layer may have the layer's name.
+		if err := errors.Join(s.RemoveTree(dir+partialSuffix), renameDurably(dir, dir+partialSuffix)); err != nil {
+			return err
+		}
+		return s.RemoveTree(dir + partialSuffix)
+	})
+	for _, k := range kinds {
+		_, rerr := s.sweepFolder(k.recipes(), func(e fs.DirEntry) bool { return !used[e.Name()] })
+		err = errors.Join(err, rerr)
+	}
+	return freed, err
 }
 
 func (s *Store) sweepFolder(dir string, unused func(fs.DirEntry) bool) (freed int64, err error) {
@@ -250,7 +294,7 @@ func (s *Store) reachable() (blobs, layers map[string]bool, err error) {
 		blobs[strings.TrimPrefix(m, "sha256:")] = true
 		blobs[strings.TrimPrefix(img.ID, "sha256:")] = true
 		for i, l := range img.Layers {
-			blobs[l.Digest.Hex] = true
+			blobs[l.Digest.Hex], layers[l.Digest.Hex] = true, true
 			layers[img.Config.RootFS.DiffIDs[i].Hex] = true
 		}
 	}

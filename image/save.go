@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"time"
 
@@ -120,20 +119,15 @@ func (a *archiveWriter) blob(d v1.Hash) error {
 		return nil
 	}
 	a.written[d] = true
-	f, err := os.Open(a.store.blobPath(d))
+	f, size, err := a.store.openBlob(d)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	st, err := f.Stat()
-	if err != nil {
+	defer f.Close() //nolint:errcheck // it was only read
+	if err := a.header(archivePath(d), size); err != nil {
 		return err
 	}
-	if err := a.header(archivePath(d), st.Size()); err != nil {
-		return err
-	}
-	_, err = io.Copy(a.tar, f)
-	return err
+	return copyData(a.tar, f)
 }
 
 func (a *archiveWriter) json(name string, v any) error {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -68,16 +67,16 @@ func manifestType(b []byte) types.MediaType {
 
 func (s *Store) serveBlob(w http.ResponseWriter, r *http.Request) {
 	d, err := v1.NewHash(r.PathValue("digest"))
-	if err != nil || !s.hasBlob(d) {
+	if err != nil || !s.hasLayer(d) {
 		http.Error(w, "no such blob", http.StatusNotFound)
 		return
 	}
-	f, err := os.Open(s.blobPath(d))
+	f, _, err := s.openBlob(d)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	defer f.Close()
+	defer f.Close() //nolint:errcheck // it was only read
 	w.Header().Set("Content-Type", "application/octet-stream")
 	http.ServeContent(w, r, "", time.Time{}, f) // supports ranges
 }

@@ -40,6 +40,7 @@ type Store struct {
 	inUse map[string]*use   // images of containers and running operations, by the manifest's digest
 
 	loading sync.RWMutex // read-locked while blobs without a reference are added
+	naming  sync.Mutex   // held while a layer and its recipe get their names
 	users   Users        // nil: containers have one user
 	kind    func() (Kind, error)
 	early   bool // unpack layers as they arrive
@@ -60,7 +61,7 @@ type target struct {
 // Open opens the store in dir and creates it if necessary. It removes layers that
 // an earlier process has not unpacked completely.
 func Open(dir string, registries Registries) (*Store, error) {
-	for _, d := range []string{dirBlobs, dirLayers, dirIngest} {
+	for _, d := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes(), ManyUsers.recipes(), Copied.recipes()} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
 			return nil, fmt.Errorf("make the image store: %w", err)
 		}
@@ -145,7 +146,7 @@ func replaceFile(path string, b []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), path)
+	return renameDurably(f.Name(), path)
 }
 
 // A use counts the users of an image.

@@ -1,33 +1,25 @@
 package image
 
 import (
-	"archive/tar"
+	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/moby/go-archive"
-	"github.com/moby/go-archive/compression"
 	"golang.org/x/sync/errgroup"
 )
 
-const (
-	unpackName    = "ovnd-unpack"
-	partialSuffix = ".partial"
-	// maxUnpackError limits the length of a child's error message in bytes.
-	maxUnpackError = 4 << 10
-)
+// partialSuffix ends the names of layers that are being unpacked or removed.
+const partialSuffix = ".partial"
 
 // Unpack returns the folders of an image's layers, the top one first, for an
 // overlay mount in a user namespace (userxattr). It unpacks layers that are new. A
@@ -36,18 +28,16 @@ const (
 func (s *Store) Unpack(ctx context.Context, img *Image) (folders []string, release func(), err error) {
 	release = s.Hold(img)
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(parallelLayers)
+	group.SetLimit(runtime.NumCPU())
 	kind, _ := s.Kind()
 	for i, l := range slices.Backward(img.Layers) {
 		diff := img.Config.RootFS.DiffIDs[i]
-		dir := s.path(kind.folder(), diff.Hex)
+		dir := s.layerPath(kind, diff)
 		if slices.Contains(folders, dir) {
 			continue // the same layer above hides this one, and an overlay refuses a folder that it has already
 		}
 		folders = append(folders, dir)
-		group.Go(func() error {
-			return s.unpacking.do(ctx, diff.Hex, func(ctx context.Context) error { return s.unpackLayer(ctx, kind, l.Digest, diff) })
-		})
+		group.Go(func() error { return s.unpackLayer(ctx, l.Digest, diff) })
 	}
 	if err := group.Wait(); err != nil {
 		release()
@@ -56,113 +46,61 @@ func (s *Store) Unpack(ctx context.Context, img *Image) (folders []string, relea
 	return folders, release, nil
 }
 
-// unpackLayer unpacks a layer if that was not done before.
-func (s *Store) unpackLayer(ctx context.Context, kind Kind, blob, diff v1.Hash) error {
-	dir := s.path(kind.folder(), diff.Hex)
-	if _, err := os.Stat(dir); err == nil {
-		return nil
-	}
-	f, err := os.Open(s.blobPath(blob))
-	if err != nil {
-		return fmt.Errorf("layer %s: %w", short(blob), err)
-	}
-	defer f.Close()
-	partial := dir + partialSuffix
-	if err := errors.Join(s.RemoveTree(partial), os.MkdirAll(s.path(kind.folder()), 0o700), os.Mkdir(partial, 0o755)); err != nil {
-		return err
-	}
-	got, err := runChild(ctx, s.users, kind, f, taskUnpack, partial)
-	if err == nil && got != diff.Hex {
-		err = fmt.Errorf("it has diff ID %s, and the image's configuration says %s", got, diff.Hex)
-	}
-	if err == nil {
-		err = os.Rename(partial, dir)
-	}
-	if err != nil {
-		return fmt.Errorf("unpack layer %s: %w", short(blob), errors.Join(err, s.RemoveTree(partial)))
-	}
-	return nil
+// isUnpacked reports whether containers can use a layer.
+func (s *Store) isUnpacked(diff v1.Hash) bool {
+	kind, _ := s.Kind()
+	return exists(s.layerPath(kind, diff))
 }
 
-// unpackStream unpacks a layer, compressed or not, and returns its diff ID.
-func unpackStream(layer io.Reader, kind Kind, dir string) (diffID string, err error) {
-	syscall.Umask(0)
-	plain, err := compression.DecompressStream(layer)
-	if err != nil {
-		return "", err
-	}
-	defer plain.Close() //nolint:errcheck // it was read to the end
-	hash := sha256.New()
-	tee := io.TeeReader(plain, hash)
-	options := &archive.TarOptions{NoLchown: kind != ManyUsers, InUserNS: true, BestEffortXattrs: true}
-	if kind != Copied {
-		options.WhiteoutFormat = archive.OverlayWhiteoutFormat
-	}
-	left, err := newBudget(dir)
-	if err != nil {
-		return "", err
-	}
-	err = archive.Unpack(adapted(tee, kind, left), dir, options)
-	if err != nil {
-		return "", err
-	}
-	if _, err := io.Copy(io.Discard, tee); err != nil { // data after the last entry
-		return "", err
-	}
-	return hex.EncodeToString(hash.Sum(nil)), nil
-}
-
-// adapted returns a layer's tar stream without devices, except those with which some tools
-// mark a deleted file. If containers have one user ID, all files in it belong to root.
-func adapted(r io.Reader, kind Kind, left *budget) io.Reader {
-	pr, pw := io.Pipe()
-	go func() { pw.CloseWithError(adapt(pw, r, kind, left)) }()
-	return pr
-}
-
-func adapt(w io.Writer, r io.Reader, kind Kind, left *budget) error {
-	in, out := tar.NewReader(r), tar.NewWriter(w)
-	for {
-		h, err := in.Next()
-		if errors.Is(err, io.EOF) {
-			return out.Close()
+// unpackLayer unpacks a layer of the store if that was not done before.
+func (s *Store) unpackLayer(ctx context.Context, blob, diff v1.Hash) error {
+	return s.unpacking.do(ctx, diff.Hex, func(ctx context.Context) error {
+		if s.isUnpacked(diff) {
+			return nil
+		}
+		err := s.unpackBlob(ctx, taskExtract, blob, diff)
+		if errors.Is(err, errIrregular) {
+			err = s.unpackBlob(ctx, taskUnpackAny, blob, diff)
 		}
 		if err != nil {
-			return err
+			return fmt.Errorf("unpack layer %s: %w", short(blob), err)
 		}
-		if err := left.take(h); err != nil {
-			return err
-		}
-		device := h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock
-		if device && (h.Devmajor != 0 || h.Devminor != 0) {
-			continue
-		}
-		if device && kind == Copied {
-			dir, name := path.Split(h.Name)
-			h.Name, h.Typeflag = dir+".wh."+name, tar.TypeReg
-		}
-		h.Uname, h.Gname = "", ""
-		if kind != ManyUsers {
-			h.Uid, h.Gid = 0, 0
-		}
-		h.Format = tar.FormatPAX // others round times
-		if h.Typeflag == tar.TypeGNUSparse {
-			h.Typeflag = tar.TypeReg // the reader has filled the holes
-		}
-		for key := range h.PAXRecords {
-			// The writer derives these records from the fields, and refuses them
-			// here.
-			if !strings.HasPrefix(key, "SCHILY.xattr.") {
-				delete(h.PAXRecords, key)
-			}
-		}
-		if err := out.WriteHeader(h); err != nil {
-			return fmt.Errorf("%s: %w", h.Name, err)
-		}
-		if _, err := io.Copy(out, in); err != nil {
-			return err
-		}
+		return nil
+	})
+}
+
+// unpackBlob gives a blob to a child process with a task, and commits the layer.
+func (s *Store) unpackBlob(ctx context.Context, task string, blob, diff v1.Hash) error {
+	from, _, err := s.openBlob(blob)
+	if err != nil {
+		return err
 	}
+	defer from.Close() //nolint:errcheck // it was only read
+	l, err := s.stage(task, diff)
+	if err != nil {
+		return err
+	}
+	defer l.discard()
+	defer context.AfterFunc(ctx, l.kill)()
+	err = copyData(l, from)
+	if errors.Is(err, syscall.EPIPE) { // the process has ended, and finish tells why
+		err = nil
+	}
+	switch err = cmp.Or(err, l.finish()); {
+	case err != nil:
+		return err
+	case l.Irregular:
+		return errIrregular
+	case l.diff() != diff:
+		return fmt.Errorf("it has diff ID %s, and the image's configuration says %s", l.DiffID, diff.Hex)
+	}
+	return l.commit()
+}
+
+// copyData is like io.Copy, with a larger buffer.
+func copyData(w io.Writer, r io.Reader) error {
+	_, err := io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, make([]byte, copyBuffer))
+	return err
 }
 
 // removePartialLayers removes layers that a killed process has not unpacked
@@ -172,7 +110,7 @@ func (s *Store) removePartialLayers() error {
 	for _, dir := range tries {
 		_ = s.RemoveTree(dir) // the next start tries again
 	}
-	return s.eachLayer(func(dir string) error {
+	return s.eachLayer(func(_ Kind, dir string) error {
 		if !strings.HasSuffix(dir, partialSuffix) {
 			return nil
 		}
@@ -181,14 +119,14 @@ func (s *Store) removePartialLayers() error {
 }
 
 // eachLayer calls f for all unpacked layers, of each kind.
-func (s *Store) eachLayer(f func(dir string) error) (err error) {
+func (s *Store) eachLayer(f func(k Kind, dir string) error) (err error) {
 	for _, k := range kinds {
 		entries, rerr := os.ReadDir(s.path(k.folder()))
 		if rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
 		for _, e := range entries {
-			err = errors.Join(err, f(s.path(k.folder(), e.Name())))
+			err = errors.Join(err, f(k, s.path(k.folder(), e.Name())))
 		}
 	}
 	return err
@@ -203,7 +141,7 @@ func RemoveTreeOf(users Users, dir string) error {
 	if err == nil || users == nil || !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	_, err = runChild(context.Background(), users, ManyUsers, nil, taskRemove, dir)
+	_, err = child{users: users, kind: ManyUsers}.run(context.Background(), taskRemove, dir)
 	return err
 }
 

@@ -1,0 +1,199 @@
+package image
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"golang.org/x/sys/unix"
+)
+
+// pipeSize is the size of the pipe to the process that unpacks a layer.
+const pipeSize = 1 << 20
+
+// A stagingDir is the folder in which a child process unpacks a layer.
+type stagingDir string
+
+func (d stagingDir) files() string   { return filepath.Join(string(d), "files") }
+func (d stagingDir) recipe() string  { return filepath.Join(string(d), "recipe") }
+func (d stagingDir) archive() string { return filepath.Join(string(d), "archive") }
+
+// A stagedLayer is a layer that is being unpacked. Its user writes the layer to it, calls
+// finish and perhaps commit, and in any case discard.
+type stagedLayer struct {
+	unpacked // valid after finish
+	store    *Store
+	kind     Kind
+	dir      stagingDir
+	input    *os.File
+	kill     context.CancelFunc
+	wait     func() (string, error)
+}
+
+// stage starts a child process with a task that unpacks a layer. The diff ID protects the
+// folder from a sweep; if it is not known, the caller must hold s.loading.
+func (s *Store) stage(task string, diff v1.Hash) (_ *stagedLayer, err error) {
+	kind, _ := s.Kind()
+	if err := os.MkdirAll(s.path(kind.folder()), 0o700); err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp(s.path(kind.folder()), diff.Hex+".*"+partialSuffix)
+	if err != nil {
+		return nil, err
+	}
+	ctx, kill := context.WithCancel(context.Background())
+	l := &stagedLayer{store: s, kind: kind, dir: stagingDir(dir), kill: kill}
+	defer func() {
+		if err != nil {
+			l.discard()
+		}
+	}()
+	if err := errors.Join(os.Mkdir(l.dir.files(), 0o755), os.Chmod(l.dir.files(), 0o755)); err != nil {
+		return nil, err
+	}
+	var pipe [2]int // os.Pipe would poll, which costs more system calls
+	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
+		return nil, os.NewSyscallError("pipe2", err)
+	}
+	_, _ = unix.FcntlInt(uintptr(pipe[1]), unix.F_SETPIPE_SZ, pipeSize) // a smaller one is slower
+	output := os.NewFile(uintptr(pipe[0]), "layer")
+	defer output.Close()
+	l.input = os.NewFile(uintptr(pipe[1]), "layer")
+	l.wait, err = child{users: s.users, kind: kind, input: output}.start(ctx, task, dir)
+	return l, err
+}
+
+// Write implements io.Writer. After an error, finish tells why the process has ended.
+func (l *stagedLayer) Write(b []byte) (int, error) { return l.input.Write(b) }
+
+// finish ends the input and waits for the process.
+func (l *stagedLayer) finish() error {
+	_ = l.input.Close() // a pipe
+	said, err := l.wait()
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(said), &l.unpacked)
+}
+
+// discard ends the process, and removes what commit has not taken.
+func (l *stagedLayer) discard() {
+	l.kill()
+	_ = l.input.Close() // it may be closed or nil
+	if l.wait != nil {
+		_, _ = l.wait()
+	}
+	_ = l.store.RemoveTree(string(l.dir)) // the next sweep removes the rest
+}
+
+func (l *stagedLayer) diff() v1.Hash { return v1.Hash{Algorithm: "sha256", Hex: l.DiffID} }
+
+// commit adds the layer to the store. Its files are on the disk before they get their name,
+// and the name before the blob is removed, so that a power failure cuts nothing.
+func (l *stagedLayer) commit() error {
+	s, diff := l.store, l.diff()
+	if l.Irregular {
+		return s.keepArchive(l.dir.archive(), diff)
+	}
+	if s.hasRecipe(l.kind, diff) && !s.hasBlob(diff) {
+		return nil
+	}
+	if err := withFile(s.dir, func(f *os.File) error { return unix.Syncfs(int(f.Fd())) }); err != nil {
+		return fmt.Errorf("write the layer to the disk: %w", err)
+	}
+	s.naming.Lock()
+	defer s.naming.Unlock()
+	dir, recipe := s.layerPath(l.kind, diff), s.recipePath(l.kind, diff)
+	var err error
+	switch {
+	case s.hasRecipe(l.kind, diff):
+	case !exists(l.dir.recipe()) && exists(dir):
+		return nil
+	case !exists(l.dir.recipe()):
+		if err := os.Remove(recipe); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return renameDurably(l.dir.files(), dir)
+	case !exists(dir):
+		if err = renameDurably(l.dir.recipe(), recipe); err == nil {
+			err = renameDurably(l.dir.files(), dir)
+		}
+	case l.writeArchive(io.Discard, dir) == nil: // of an earlier version; containers may use it
+		err = renameDurably(l.dir.recipe(), recipe)
+	default: // these files have changed
+		return l.commitArchive()
+	}
+	if err != nil {
+		return err
+	}
+	return s.removeBlob(diff)
+}
+
+// removeBlob removes a blob if it exists.
+func (s *Store) removeBlob(d v1.Hash) error {
+	if err := os.Remove(s.blobPath(d)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// writeArchive writes the layer from its new recipe and the files in dir.
+func (l *stagedLayer) writeArchive(w io.Writer, dir string) error {
+	from := recipeSource{users: l.store.users, kind: l.kind, recipe: l.dir.recipe(), dir: dir, diff: l.diff(), size: l.Size}
+	return from.writeTo(w, 0)
+}
+
+// commitArchive stores the layer as a blob.
+func (l *stagedLayer) commitArchive() error {
+	if l.store.hasBlob(l.diff()) {
+		return nil
+	}
+	in, err := l.store.newIngest()
+	if err != nil {
+		return err
+	}
+	if err := l.writeArchive(in, l.dir.files()); err != nil {
+		in.abort()
+		return err
+	}
+	return in.commit(l.diff())
+}
+
+// keepArchive makes a file with the digest d a blob.
+func (s *Store) keepArchive(path string, d v1.Hash) error {
+	if err := withFile(path, (*os.File).Sync); err != nil {
+		return err
+	}
+	return renameDurably(path, s.blobPath(d))
+}
+
+// renameDurably returns when the new name is on the disk.
+func renameDurably(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+	if err := withFile(filepath.Dir(to), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync folders
+		return err
+	}
+	return nil
+}
+
+func withFile(path string, use func(*os.File) error) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return use(f)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
