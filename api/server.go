@@ -13,10 +13,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/common"
-	"github.com/moby/moby/v2/daemon/server"
 	"github.com/moby/moby/v2/daemon/server/httpstatus"
 	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/middleware"
 	"github.com/moby/moby/v2/daemon/server/router"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 )
@@ -80,15 +78,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	streams, endStreams := context.WithCancel(context.Background())
 	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: grace}
-	version, err := middleware.NewVersionMiddleware(cfg.System.System().Version, APIVersion, MinAPIVersion)
-	if err != nil {
-		return nil, fmt.Errorf("api: %w", err)
-	}
-	var srv server.Server
-	srv.UseMiddleware(version)
-	srv.UseMiddleware(middleware.NewExperimentalMiddleware(false))
-	srv.UseMiddleware(errorAnswers{cfg.Log}) // outermost
-	mux := srv.CreateMux(context.Background(),
+	mux := newMux(cfg.Log, cfg.System.System().Version,
 		routes(systemRoutes(cfg, streams.Done())),
 		routes(usageRoutes(cfg)),
 		routes(networkRoutes(cfg)),
@@ -186,32 +176,22 @@ type routes []router.Route
 
 func (r routes) Routes() []router.Route { return r }
 
-// errorAnswers is the middleware that sends error responses. Moby's server would do so
-// too, but logs every status 5xx as its own failure in another format. Here "not
-// implemented" and "not a manager" are ordinary responses.
-type errorAnswers struct{ log *slog.Logger }
-
-func (e errorAnswers) WrapHandler(next func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error) func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
-	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
-		err := next(ctx, w, r, vars)
-		if err == nil {
-			return nil
-		}
-		if r.Context().Err() != nil {
-			e.log.Debug("api client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
-			return nil
-		}
-		if _, ok := errors.AsType[incompleteError](err); ok {
-			e.log.Error("api response is incomplete", "method", r.Method, "path", r.URL.Path, "error", err)
-			panic(http.ErrAbortHandler) // closes the connection, so that the client notices
-		}
-		status := errorStatus(err)
-		if status == http.StatusInternalServerError {
-			e.log.Error("api request failed", "method", r.Method, "path", r.URL.Path, "error", err)
-		}
-		writeError(w, status, err.Error())
-		return nil
+// answerError sends the error of a route. "Not implemented" and "not a manager" are
+// ordinary responses: only status 500 is logged as a failure.
+func answerError(log *slog.Logger, w http.ResponseWriter, r *http.Request, err error) {
+	if r.Context().Err() != nil {
+		log.Debug("api client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
+		return
 	}
+	if _, ok := errors.AsType[incompleteError](err); ok {
+		log.Error("api response is incomplete", "method", r.Method, "path", r.URL.Path, "error", err)
+		panic(http.ErrAbortHandler) // closes the connection, so that the client notices
+	}
+	status := errorStatus(err)
+	if status == http.StatusInternalServerError {
+		log.Error("api request failed", "method", r.Method, "path", r.URL.Path, "error", err)
+	}
+	writeError(w, status, err.Error())
 }
 
 // An incompleteError is an error after the body of the response has begun.

@@ -1,0 +1,75 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gorilla/mux"
+	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
+	"github.com/moby/moby/v2/errdefs"
+)
+
+// versionPrefix may stand in front of each route's path.
+const versionPrefix = "/v{version:[0-9.]+}"
+
+// newMux serves the routes with the paths, headers and version checks of dockerd.
+// Moby's own server would link the daemon's configuration, BuildKit's and their
+// exporters for traces.
+func newMux(log *slog.Logger, engineVersion string, routers ...router.Router) http.Handler {
+	m := mux.NewRouter()
+	for _, r := range routers {
+		for _, route := range r.Routes() {
+			serve := withVersion(engineVersion, route.Handler())
+			handler := func(w http.ResponseWriter, r *http.Request) {
+				log.Debug("api request", "method", r.Method, "path", r.URL.Path)
+				if err := serve(r.Context(), w, r, mux.Vars(r)); err != nil {
+					answerError(log, w, r, err)
+				}
+			}
+			m.Path(versionPrefix + route.Path()).Methods(route.Method()).HandlerFunc(handler)
+			m.Path(route.Path()).Methods(route.Method()).HandlerFunc(handler)
+		}
+	}
+	notFound := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeError(w, http.StatusNotFound, "page not found") })
+	m.NotFoundHandler, m.MethodNotAllowedHandler = notFound, notFound
+	return m
+}
+
+// withVersion refuses API versions that are not supported, and tells next the request's.
+func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		w.Header().Set("Server", "Docker/"+engineVersion+" ("+runtime.GOOS+")")
+		w.Header().Set("Api-Version", APIVersion)
+		w.Header().Set("Ostype", runtime.GOOS)
+		w.Header().Set("Docker-Experimental", "false")
+		version := vars["version"]
+		switch {
+		case version == "":
+			version = APIVersion
+		case compareVersions(version, MinAPIVersion) < 0:
+			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, MinAPIVersion))
+		case compareVersions(version, APIVersion) > 0:
+			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too new. Maximum supported API version is %s", version, APIVersion))
+		}
+		return next(context.WithValue(ctx, httputils.APIVersionKey{}, version), w, r, vars)
+	}
+}
+
+// compareVersions compares numbers with dots between them. Missing ones are zero.
+func compareVersions(a, b string) int {
+	parse := func(version string) []int {
+		numbers := make([]int, 1+max(strings.Count(a, "."), strings.Count(b, ".")))
+		for i, s := range strings.Split(version, ".") {
+			numbers[i], _ = strconv.Atoi(s)
+		}
+		return numbers
+	}
+	return slices.Compare(parse(a), parse(b))
+}
