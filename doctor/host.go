@@ -23,8 +23,7 @@ func newHost(cfg Config) *host {
 	return h
 }
 
-// maxRead limits the bytes that are read of a file. Only /proc/net/tcp of a busy host
-// comes near it.
+// maxRead limits the bytes that are read of a file.
 const maxRead = 4 << 20
 
 // read returns a file's text without surrounding white space, or "" if it cannot be

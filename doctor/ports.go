@@ -3,8 +3,6 @@ package doctor
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -13,8 +11,8 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
-	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -117,21 +115,16 @@ func (o owner) String() string {
 
 // owner returns the program that listens at an address, or at all addresses.
 func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) owner {
-	for _, table := range []string{protocol, protocol + "6"} {
-		for line := range strings.Lines(h.read("proc/net/" + table)) {
-			s, valid := parseSocket(line)
-			if !valid || s.local.Port() != at.Port() || protocol == "tcp" && s.state != tcpListen {
-				continue
-			}
-			if a := s.local.Addr(); a != at.Addr() && !a.IsUnspecified() {
-				continue
-			}
-			o := owner{uid: s.uid, everywhere: s.local.Addr().IsUnspecified()}
-			if o.pid, o.command = h.holder(ctx, s.inode); o.pid == 0 && protocol == "udp" {
-				o.device = vxlanAt(at.Port())
-			}
-			return o
+	for _, s := range h.listeners(protocol) {
+		addr, _ := netip.AddrFromSlice(s.LocalAddr) // it has 4 or 16 bytes
+		if addr = addr.Unmap(); s.LocalPort != uint64(at.Port()) || addr != at.Addr() && !addr.IsUnspecified() {
+			continue
 		}
+		o := owner{uid: strconv.FormatUint(s.UID, 10), everywhere: addr.IsUnspecified()}
+		if o.pid, o.command = h.holder(ctx, s.Inode); o.pid == 0 && protocol == "udp" {
+			o.device = vxlanAt(at.Port())
+		}
+		return o
 	}
 	return owner{}
 }
@@ -139,45 +132,31 @@ func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) ow
 // tcpListen is TCP_LISTEN of the kernel's include/net/tcp_states.h.
 const tcpListen = 0x0a
 
-// A socket is a line of /proc/net/tcp, udp, tcp6 or udp6.
-type socket struct {
-	local      netip.AddrPort
-	state      uint64
-	uid, inode string
-}
-
-// parseSocket reads a line. It returns false for the table's heading.
-func parseSocket(line string) (s socket, valid bool) {
-	f := strings.Fields(line)
-	if len(f) < 10 {
-		return s, false
-	}
-	address, port, found := strings.Cut(f[1], ":")
-	raw, err := hex.DecodeString(address)
-	if !found || err != nil || len(raw) != 4 && len(raw) != 16 {
-		return s, false
-	}
-	for word := range len(raw) / 4 { // each 32 bits in the host's order
-		b := raw[4*word:][:4]
-		binary.NativeEndian.PutUint32(b, binary.BigEndian.Uint32(b))
-	}
-	addr, _ := netip.AddrFromSlice(raw)
-	number, err := strconv.ParseUint(port, 16, 16)
+// listeners returns the UDP sockets or the listening TCP sockets, as far as they can be read.
+func (h *host) listeners(protocol string) (found procfs.NetIPSocket) {
+	fs, err := procfs.NewFS(filepath.Join(h.root, "proc"))
 	if err != nil {
-		return s, false
+		return nil
 	}
-	if s.state, err = strconv.ParseUint(f[3], 16, 8); err != nil {
-		return s, false
+	if protocol == "udp" {
+		v4, _ := fs.NetUDP()
+		v6, _ := fs.NetUDP6()
+		return procfs.NetIPSocket(append(v4, v6...))
 	}
-	s.local = netip.AddrPortFrom(addr.Unmap(), uint16(number))
-	s.uid, s.inode = f[7], f[9]
-	return s, true
+	v4, _ := fs.NetTCP()  //nolint:staticcheck // netlink needs the module tcp_diag, which may be missing
+	v6, _ := fs.NetTCP6() //nolint:staticcheck // the same
+	for _, s := range append(v4, v6...) {
+		if s.St == tcpListen {
+			found = append(found, s)
+		}
+	}
+	return found
 }
 
 // holder returns the process that has a socket open, if this user may list its
 // descriptors.
-func (h *host) holder(ctx context.Context, inode string) (pid int, command string) {
-	want := "socket:[" + inode + "]"
+func (h *host) holder(ctx context.Context, inode uint64) (pid int, command string) {
+	want := fmt.Sprintf("socket:[%d]", inode)
 	processes, err := filepath.Glob(filepath.Join(h.root, "proc/[0-9]*"))
 	if err != nil {
 		return 0, ""

@@ -219,20 +219,6 @@ func TestAddressPool(t *testing.T) {
 	}
 }
 
-func TestParseSocket(t *testing.T) {
-	const udp6 = "  10: 00000000000000000000000000000000:12B5 00000000000000000000000000000000:0000 07 00000000:00000000 00:00000000 00000000  1000        0 12345 2 0 0"
-	const tcp = "   1: 020000C0:0947 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 777 1 0 100 0 0 10 0"
-	if s, valid := parseSocket(udp6); !valid || s.local != netip.MustParseAddrPort("[::]:4789") || s.uid != "1000" || s.inode != "12345" {
-		t.Errorf("%+v, %v", s, valid)
-	}
-	if s, valid := parseSocket(tcp); !valid || s.local != netip.MustParseAddrPort("192.0.0.2:2375") || s.state != tcpListen {
-		t.Errorf("%+v, %v", s, valid)
-	}
-	if _, valid := parseSocket("  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode"); valid {
-		t.Error("the heading is no socket")
-	}
-}
-
 func TestClock(t *testing.T) {
 	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	h := tree(t, Config{Built: now.Add(-time.Hour)}, nil)
@@ -245,14 +231,4 @@ func TestClock(t *testing.T) {
 	judgeCertificate("clock", "set it", cert, now).want(t, OK, "90 more days", "")
 	judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)).want(t, Fail, "at least 2h0m0s ahead", "set it")
 	judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)).want(t, Fail, "expired 240h0m0s ago", "set it")
-}
-
-func FuzzParseSocket(f *testing.F) {
-	f.Add("   1: 020000C0:0947 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 777 1 0 100 0 0 10 0")
-	f.Add("  10: 00000000000000000000000000000000:12B5 0:0 07 0:0 0:0 0 1000 0 1 2")
-	f.Fuzz(func(t *testing.T, line string) {
-		if s, valid := parseSocket(line); valid && (!s.local.Addr().IsValid() || s.inode == "") {
-			t.Errorf("%q: %+v", line, s)
-		}
-	})
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -120,18 +121,17 @@ func hasOwnRoot(proc string) bool {
 // firstProcess returns the process with the lowest PID in a network namespace, among
 // those whose folder in /proc is accepted.
 func firstProcess(netns *os.File, accept func(proc string) bool) (pidfd *os.File, first int, err error) {
-	entries, err := os.ReadDir("/proc")
+	all, err := procfs.AllProcs()
 	if err != nil {
 		return nil, 0, err
 	}
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil || first != 0 && pid > first {
+	for _, p := range all {
+		if first != 0 && p.PID > first {
 			continue
 		}
-		proc := filepath.Join("/proc", e.Name())
+		proc := filepath.Join("/proc", strconv.Itoa(p.PID))
 		if same, err := sameFile(netns, filepath.Join(proc, "ns/net")); err == nil && same && accept(proc) {
-			first = pid
+			first = p.PID
 		}
 	}
 	if first == 0 {

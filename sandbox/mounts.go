@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -66,7 +67,7 @@ func ignoreSetuid() error {
 	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NOSUID}
 	err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, &attr)
 	if errors.Is(err, unix.ENOSYS) { // before Linux 5.12
-		return remountNosuid("/proc/self/mounts")
+		return remountNosuid()
 	}
 	if err != nil {
 		return fmt.Errorf("make mounts nosuid: %w", err)
@@ -74,25 +75,19 @@ func ignoreSetuid() error {
 	return nil
 }
 
-// remountNosuid remounts each mount that can be reached. table is in the format of
-// fstab(5).
-func remountNosuid(table string) error {
-	b, err := os.ReadFile(table)
+// remountNosuid remounts each mount that can be reached.
+func remountNosuid() error {
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return fmt.Errorf("list mounts: %w", err)
 	}
-	octal := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	for line := range strings.Lines(string(b)) {
-		fields := strings.Fields(line)
-		if len(fields) < 4 {
-			continue
-		}
+	for _, m := range mounts {
 		flags := uintptr(unix.MS_REMOUNT | unix.MS_BIND | unix.MS_NOSUID)
-		for opt := range strings.SplitSeq(fields[3], ",") {
+		for opt := range strings.SplitSeq(m.Options, ",") {
 			flags |= lockedFlags[opt]
 		}
 		// Fails for covered or locked mounts, which stay unchanged.
-		_ = unix.Mount("", octal.Replace(fields[1]), "", flags, "")
+		_ = unix.Mount("", m.Mountpoint, "", flags, "")
 	}
 	return nil
 }

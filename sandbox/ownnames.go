@@ -2,8 +2,8 @@ package sandbox
 
 import (
 	"errors"
-	"os"
-	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // resolvPath is the file from which the C library reads the name servers.
@@ -18,11 +18,11 @@ var ErrOthersNames = errors.New(resolvPath + " is no mount of its own, as contai
 // original; the caller closes the sockets. OwnNames does not change the machine's own
 // file, but returns ErrOthersNames.
 func OwnNames(conf []byte) (r *Resolver, restore func(), err error) {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.GetMounts(mountinfo.SingleEntryFilter(resolvPath))
 	if err != nil {
 		return nil, nil, err
 	}
-	if !mounted(string(mounts), resolvPath) {
+	if len(mounts) == 0 {
 		return nil, nil, ErrOthersNames
 	}
 	return ownNamesAt(conf, resolvPath)
@@ -38,17 +38,6 @@ func ownNamesAt(conf []byte, path string) (*Resolver, func(), error) {
 		return nil, nil, err
 	}
 	return &Resolver{UDP: sockets[0], TCP: sockets[1]}, f.restore, nil
-}
-
-// mounted reports whether mountinfo (proc_pid_mountinfo(5)) has a mount at path.
-func mounted(mountinfo, path string) bool {
-	for line := range strings.Lines(mountinfo) {
-		const mountPoint = 4
-		if fields := strings.Fields(line); len(fields) > mountPoint && fields[mountPoint] == path {
-			return true
-		}
-	}
-	return false
 }
 
 // OriginalResolv returns the original of a resolv.conf that OwnNames or Attach

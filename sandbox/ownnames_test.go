@@ -7,18 +7,6 @@ import (
 )
 
 // A container's resolv.conf is a separate mount, a machine's is not.
-func TestMounted(t *testing.T) {
-	const info = `22 1 0:19 / / rw,relatime - overlay overlay rw
-31 22 8:1 /var/lib/docker/containers/x/resolv.conf /etc/resolv.conf rw,relatime - ext4 /dev/sda1 rw
-32 22 8:1 /var/lib/docker/containers/x/hosts /etc/hosts rw,relatime - ext4 /dev/sda1 rw
-`
-	for path, want := range map[string]bool{"/etc/resolv.conf": true, "/etc/hosts": true, "/etc": false, "/etc/resolv": false, "8:1": false} {
-		if mounted(info, path) != want {
-			t.Errorf("%s: %t", path, !want)
-		}
-	}
-}
-
 // The file names the resolver while the resolver runs. Its original content can be
 // restored from it, also after a kill.
 func TestOwnNames(t *testing.T) {

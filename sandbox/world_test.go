@@ -268,7 +268,7 @@ func namespaced(t *testing.T, name string) *exec.Cmd {
 }
 
 func nosuidHelper([]string) error {
-	if err := remountNosuid("/proc/self/mounts"); err != nil {
+	if err := remountNosuid(); err != nil {
 		return err
 	}
 	var st unix.Statfs_t

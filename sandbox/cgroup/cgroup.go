@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -89,14 +90,11 @@ func ofProcess(proc string) string {
 	if own == "" {
 		return ""
 	}
-	for line := range strings.Lines(readText(filepath.Join(proc, "mountinfo"))) {
-		mount, kind, _ := strings.Cut(line, " - ")
-		f := strings.Fields(mount)
-		if !strings.HasPrefix(kind, "cgroup2 ") || len(f) < 5 {
-			continue
-		}
-		if rel, err := filepath.Rel(f[3], own); err == nil && !strings.HasPrefix(rel, "..") {
-			return filepath.Join(f[4], rel)
+	table := strings.NewReader(readText(filepath.Join(proc, "mountinfo")))
+	mounts, _ := mountinfo.GetMountsFromReader(table, mountinfo.FSTypeFilter("cgroup2")) // none if it is malformed
+	for _, m := range mounts {
+		if rel, err := filepath.Rel(m.Root, own); err == nil && !strings.HasPrefix(rel, "..") {
+			return filepath.Join(m.Mountpoint, rel)
 		}
 	}
 	return ""

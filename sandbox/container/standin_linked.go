@@ -1,7 +1,6 @@
 package container
 
 import (
-	"bufio"
 	"debug/elf"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container/launch"
@@ -120,19 +120,15 @@ func (r *replacements) placeLinked() error {
 // loadedFolders returns the folders of the files that this process has mapped, among them
 // its libraries.
 func loadedFolders() (folders []string, err error) {
-	f, err := os.Open("/proc/self/maps")
+	self, err := procfs.Self()
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
-	seen := make(map[string]bool)
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
-		_, path, ok := strings.Cut(lines.Text(), "/")
-		if folder := filepath.Dir("/" + path); ok && !seen[folder] {
-			seen[folder] = true
+	mapped, err := self.ProcMaps()
+	for _, m := range mapped {
+		if folder := filepath.Dir(m.Pathname); filepath.IsAbs(folder) && !slices.Contains(folders, folder) {
 			folders = append(folders, folder)
 		}
 	}
-	return folders, lines.Err()
+	return folders, err
 }

@@ -3,16 +3,16 @@ package demo
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // A process is identified by its PID and its start time in clock ticks since boot,
@@ -94,39 +94,17 @@ func (c census) end(ctx context.Context) error {
 
 // processes returns all visible processes.
 func processes() map[int]process {
-	all := make(map[int]process)
-	files, err := filepath.Glob("/proc/[0-9]*/stat")
+	list, err := procfs.AllProcs()
 	if err != nil {
-		return nil // the pattern is right
+		return nil
 	}
-	for _, file := range files {
-		stat, err := os.ReadFile(file)
-		if err != nil {
-			continue // it is gone
-		}
-		pid, pidErr := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-		p, err := parseStat(string(stat))
-		if err == nil && pidErr == nil {
-			all[pid] = p
+	all := make(map[int]process)
+	for _, p := range list {
+		if stat, err := p.Stat(); err == nil { // otherwise it is gone
+			all[p.PID] = process{parent: stat.PPID, started: stat.Starttime, zombie: stat.State == "Z"}
 		}
 	}
 	return all
-}
-
-// parseStat parses /proc/PID/stat (proc_pid_stat(5)). The name, in parentheses, may
-// contain any character.
-func parseStat(stat string) (p process, err error) {
-	// Fields behind the name, from 0: 0 state, 1 parent, 19 start time.
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-	if len(fields) < 20 {
-		return p, errors.New("too short")
-	}
-	if p.parent, err = strconv.Atoi(fields[1]); err != nil {
-		return p, err
-	}
-	p.started, err = strconv.ParseUint(fields[19], 10, 64)
-	p.zombie = fields[0] == "Z"
-	return p, err
 }
 
 // marked returns the processes with the demo's variable in their environment: its nodes

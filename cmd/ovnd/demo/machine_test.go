@@ -182,25 +182,6 @@ func TestCensus(t *testing.T) {
 	}
 }
 
-func TestParseStat(t *testing.T) {
-	const rest = " S 7 1 1 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4242 1 1"
-	for _, name := range []string{"(sh)", "(a b) (c)", "(:-)"} {
-		if p, err := parseStat("12 " + name + rest); err != nil || p != (process{parent: 7, started: 4242}) {
-			t.Errorf("%s: %+v, %v", name, p, err)
-		}
-	}
-	for _, bad := range []string{"", "12 (sh) S 7", "12 (sh) S x" + rest} {
-		if p, err := parseStat(bad); err == nil {
-			t.Errorf("%q is %+v", bad, p)
-		}
-	}
-}
-
-func FuzzParseStat(f *testing.F) {
-	f.Add("12 (sh) S 7 1 1 0 -1 4194560 1 0 0 0 0 0 0 0 20 0 1 0 4242 1 1")
-	f.Fuzz(func(_ *testing.T, stat string) { _, _ = parseStat(stat) })
-}
-
 func TestPlaces(t *testing.T) {
 	w := &walk{dir: "/tmp/ovnd-demo-1"}
 	if err := w.chooseAddresses(); err != nil {
