@@ -164,7 +164,7 @@ func (a *containerAPI) list(_ context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return err
 	}
-	if q.images, err = descendants(a.images, q.filters["ancestor"]); err != nil {
+	if q.images, err = derivedImages(a.images, q.filters["ancestor"]); err != nil {
 		return err
 	}
 	list, err := q.choose(a.backend.Containers())

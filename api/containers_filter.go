@@ -145,7 +145,7 @@ func (q listQuery) matcher() func(Container) bool {
 		return (q.all || q.limit > 0 || c.active()) &&
 			(name(c.Name) || name("/"+c.Name)) && id(c.ID) && f.labels("label", c.Labels) && f.labels("annotation", c.Annotations) &&
 			f.exact("status", string(c.State.Status)) && f.exact("health", string(healthStatus(c.State.Health))) &&
-			(q.images[c.ImageID] || f.some("ancestor", func(term string) bool { return c.ImageID == "" && isImage(c.Image, term) })) &&
+			(q.images[c.ImageID] || f.some("ancestor", func(term string) bool { return c.ImageID == "" && matchesProgram(c.Image, term) })) &&
 			f.some("network", func(term string) bool { return onNetwork(c, term) }) &&
 			f.some("volume", func(term string) bool { return hasMount(c, term) }) &&
 			(q.task == nil || *q.task == c.isTask()) &&
@@ -156,8 +156,8 @@ func (q listQuery) matcher() func(Container) bool {
 	}
 }
 
-// descendants returns the IDs of the images that terms name, and of those built on them.
-func descendants(images ImageBackend, terms []string) (map[string]bool, error) {
+// derivedImages returns the IDs of the images that terms name, and of those built on them.
+func derivedImages(images ImageBackend, terms []string) (map[string]bool, error) {
 	if images == nil || len(terms) == 0 {
 		return nil, nil
 	}
@@ -182,9 +182,9 @@ func descendants(images ImageBackend, terms []string) (map[string]bool, error) {
 	return ids, nil
 }
 
-// isImage reports whether term is the name, with or without its tag, by which a
+// matchesProgram reports whether term is the name, with or without its tag, by which a
 // container runs a program of the machine.
-func isImage(image, term string) bool {
+func matchesProgram(image, term string) bool {
 	untagged := func(s string) string {
 		s, _, _ = strings.Cut(s, "@")
 		if i := strings.LastIndexByte(s, ':'); i > strings.LastIndexByte(s, '/') {

@@ -356,8 +356,8 @@ func TestIsImage(t *testing.T) {
 		{"host:5000/a/nginx:1@sha256:ab", "host:5000/a/nginx", true},
 		{"nginx", "ngin", false},
 	} {
-		if got := isImage(tt.image, tt.term); got != tt.want {
-			t.Errorf("isImage(%q, %q) = %t", tt.image, tt.term, got)
+		if got := matchesProgram(tt.image, tt.term); got != tt.want {
+			t.Errorf("matchesProgram(%q, %q) = %t", tt.image, tt.term, got)
 		}
 	}
 }

@@ -25,12 +25,12 @@ const (
 // execs is the table of commands that clients have started in containers.
 type execs struct {
 	// ctx ends when the server must end its streams.
-	ctx context.Context
-
-	mu      sync.Mutex
-	byID    map[string]*execution
+	ctx     context.Context
 	streams sync.WaitGroup // goroutines that serve clients; they end with ctx
-	closed  bool
+
+	mu     sync.Mutex
+	byID   map[string]*execution
+	closed bool
 }
 
 // An execution is one command in the table.

@@ -169,7 +169,7 @@ func TestAncestor(t *testing.T) {
 	} {
 		q := listQuery{all: true, filters: filters{"ancestor": {term}}}
 		var err error
-		if q.images, err = descendants(images, q.filters["ancestor"]); err != nil {
+		if q.images, err = derivedImages(images, q.filters["ancestor"]); err != nil {
 			t.Fatal(err)
 		}
 		found, err := q.choose(list)

@@ -54,9 +54,9 @@ func (a *containerAPI) logs(ctx context.Context, w http.ResponseWriter, r *http.
 		a.copyLogs(ctx, c, opts, prefix, w)
 		return nil
 	}
-	late := &lateWriter{w: w, flush: flush}
-	defer late.close()
-	a.copyLogs(ctx, c, opts, prefix, late)
+	out := &flushWriter{w: w, flush: flush}
+	defer out.close()
+	a.copyLogs(ctx, c, opts, prefix, out)
 	return nil
 }
 

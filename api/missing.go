@@ -39,7 +39,8 @@ const needsBuildKit = "image builds of its own: start a builder once with `docke
 // missingRoutes covers the parts of Docker's API that ovnd does not have. `docker
 // inspect NAME` tries one kind of object after another and stops at any status but "not
 // found", so it gets that here. `docker ps` gets an empty list if there are no
-// containers.
+// containers. A node has all backends, but other callers of New may leave out those that
+// Config calls optional: these routes answer in their place.
 func missingRoutes() []router.Route {
 	methods := []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete}
 	list := slices.Grow([]router.Route{

@@ -103,7 +103,7 @@ func TestManyRevocations(t *testing.T) {
 		t.Fatal(err)
 	}
 	d.mu.Lock()
-	_, err = d.takeRevocation(last+".manager", b)
+	_, err = d.takeRevocationLocked(last+".manager", b)
 	d.mu.Unlock()
 	if err != nil {
 		t.Fatal(err)
@@ -144,7 +144,7 @@ func TestPendingRevocationsFull(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := worker.takeRevocation(id+".x", b); err == nil {
+		if _, err := worker.takeRevocationLocked(id+".x", b); err == nil {
 			t.Fatal("unverifiable revocation was accepted")
 		}
 	}

@@ -143,7 +143,7 @@ func (l *loop) saveNews() {
 	l.dirtyPeers = false
 	state := savedPeers{
 		Name:       l.saved.Name,
-		Nodes:      l.savedNodes(),
+		Nodes:      l.savedNodesLocked(),
 		Networks:   make(map[string]map[string]savedEndpoint),
 		Identities: make(map[string]map[string][]byte),
 	}
@@ -168,13 +168,13 @@ func (l *loop) saveNews() {
 func (l *loop) peersChanged() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return !slices.Equal(l.savedNodes(), l.savedAddrs)
+	return !slices.Equal(l.savedNodesLocked(), l.savedAddrs)
 }
 
-// savedNodes returns the addresses to join after a restart: those of the nodes in
+// savedNodesLocked returns the addresses to join after a restart: those of the nodes in
 // gossip or, if there are none, those of the last run. Nodes behind NAT come last,
-// because nothing leads to them right after a start. The caller holds the lock.
-func (l *loop) savedNodes() []string {
+// because nothing leads to them right after a start.
+func (l *loop) savedNodesLocked() []string {
 	var addrs, behindNAT []string
 	for _, n := range l.status.Nodes {
 		switch {

@@ -81,8 +81,8 @@ func (n *network) delayDelete(table, id string, active func(name string) bool, f
 		stand /= 4
 	}
 	if at, ok := n.departed[vtep]; !ok || now.Sub(at) > n.deleteDelay {
-		name, member := n.members[vtep]
-		if !member || active(name) {
+		name, onNetwork := n.members[vtep]
+		if !onNetwork || active(name) {
 			return false
 		}
 		n.departed[vtep] = now
@@ -170,9 +170,9 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 	}
 }
 
-// delaysDelete reports whether an event is a deletion that has to wait; see
-// [network.delayDelete]. The caller holds the lock.
-func (l *loop) delaysDelete(n *network, ev networkdb.WatchEvent) bool {
+// delaysDeleteLocked reports whether an event is a deletion that has to wait; see
+// [network.delayDelete].
+func (l *loop) delaysDeleteLocked(n *network, ev networkdb.WatchEvent) bool {
 	if ev.Value != nil {
 		return false
 	}

@@ -190,7 +190,7 @@ func (d *Discovery) rename(name string) {
 	d.name = name
 	for _, n := range d.networks {
 		n.rename(name)
-		d.publish(n)
+		d.publishLocked(n)
 	}
 }
 
@@ -273,7 +273,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	}
 	d.networks[cfg.ID] = n
 	n.serviceNames = d.services.names(map[string]*network{cfg.ID: n})[cfg.ID]
-	d.publish(n)
+	d.publishLocked(n)
 	signal(d.wake)
 	return nil
 }
@@ -306,7 +306,7 @@ func (d *Discovery) AddEndpoint(networkID string, ep directory.Endpoint) error {
 	if err := n.add(ep); err != nil {
 		return err
 	}
-	d.publish(n)
+	d.publishLocked(n)
 	signal(d.wake)
 	return nil
 }
@@ -320,7 +320,7 @@ func (d *Discovery) RemoveEndpoint(networkID, endpointID string) error {
 	if !ok || !n.remove(endpointID) {
 		return fmt.Errorf("endpoint %s on network %s does not belong to this node", endpointID, networkID)
 	}
-	d.publish(n)
+	d.publishLocked(n)
 	signal(d.wake)
 	return nil
 }
@@ -341,9 +341,8 @@ func (d *Discovery) Status() Status {
 	return s
 }
 
-// publish makes and publishes the next snapshot of a network. The caller holds the
-// lock.
-func (d *Discovery) publish(n *network) {
+// publishLocked makes and publishes the next snapshot of a network.
+func (d *Discovery) publishLocked(n *network) {
 	d.version++
 	snap, conflicts := n.snapshot(d.version)
 	if conflicts > 0 && conflicts != d.conflicts[n.cfg.ID] {
@@ -363,8 +362,8 @@ func (d *Discovery) wanted() (keys []Key, entries map[string]map[string]entry) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	entries = make(map[string]map[string]entry, len(d.networks)+1)
-	entries[swarmNetwork] = d.revocationEntries()
-	d.serviceEntries(entries[swarmNetwork])
+	entries[swarmNetwork] = d.revocationEntriesLocked()
+	d.serviceEntriesLocked(entries[swarmNetwork])
 	for id, n := range d.networks {
 		m := maps.Clone(n.entries)
 		for ep, e := range n.entries {

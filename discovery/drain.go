@@ -108,7 +108,7 @@ func (d *Discovery) beginDrain(networkID, endpointID string) (*drain, error) {
 	if err := n.add(ep); err != nil {
 		return nil, err
 	}
-	d.publish(n)
+	d.publishLocked(n)
 	signal(d.wake)
 	w := &drain{
 		networkID: networkID, endpointID: endpointID,
@@ -205,11 +205,11 @@ func (d *Discovery) Applied(networkID string, version uint64) {
 	if n.acks.apply(version) && n.acks.list(time.Now()) {
 		signal(d.wake)
 	}
-	d.announce()
+	d.notifyLocked()
 }
 
-// announce wakes the goroutines that wait for news. The caller holds the lock.
-func (d *Discovery) announce() {
+// notifyLocked wakes the goroutines that wait for news.
+func (d *Discovery) notifyLocked() {
 	close(d.news)
 	d.news = make(chan struct{})
 }

@@ -401,14 +401,14 @@ func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 	for _, n := range nodes {
 		go func() { answers <- g.join([]string{n}, cfg.Port) == nil }()
 	}
-	late := time.After(formerTimeout)
+	timeout := time.After(formerTimeout)
 	for range nodes {
 		select {
 		case reached := <-answers:
 			if !reached {
 				continue
 			}
-		case <-late:
+		case <-timeout:
 		}
 		break
 	}

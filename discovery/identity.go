@@ -357,7 +357,7 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 		if err := n.resign(); err != nil {
 			return err
 		}
-		d.publish(n)
+		d.publishLocked(n)
 	}
 	signal(d.wake)
 	return nil

@@ -135,14 +135,14 @@ func (l *loop) reannounce() {
 		}
 	}
 	if time.Since(l.deletedRead) >= deletedInterval {
-		l.learnReleases()
+		l.learnReleasesLocked()
 	}
 }
 
-// learnReleases finds released endpoints among those whose claims are in force without
+// learnReleasesLocked finds released endpoints among those whose claims are in force without
 // an entry in gossip. NetworkDB keeps a deleted entry with its last value for half an
-// hour, but reports the deletion without the value. The caller holds the lock.
-func (l *loop) learnReleases() {
+// hour, but reports the deletion without the value.
+func (l *loop) learnReleasesLocked() {
 	l.deletedRead, l.deletions = time.Now(), false
 	orphans := make(map[string]map[string]bool)
 	for id, n := range l.networks {

@@ -66,12 +66,12 @@ func (d *Discovery) OnRevocations(verify func(crypto.Revocation) (signer string,
 	d.mu.Lock()
 	d.revoked.verify, d.revoked.revoked = verify, revoked
 	for key, b := range maps.Clone(d.revoked.pending) {
-		if _, err := d.takeRevocation(key, b); err == nil {
+		if _, err := d.takeRevocationLocked(key, b); err == nil {
 			delete(d.revoked.pending, key)
 		}
 	}
 	ids := slices.Sorted(maps.Keys(d.revoked.known))
-	d.saveRevocations()
+	d.saveRevocationsLocked()
 	d.revoked.reread = true
 	d.mu.Unlock()
 	if len(ids) > 0 {
@@ -106,7 +106,7 @@ func (d *Discovery) PublishRevocations(list []crypto.Revocation) error {
 	}
 	revoked := d.revoked.revoked
 	if len(news) > 0 {
-		d.saveRevocations()
+		d.saveRevocationsLocked()
 	}
 	signal(d.wake)
 	d.mu.Unlock()
@@ -123,9 +123,8 @@ func (d *Discovery) Revoked() []string {
 	return slices.Sorted(maps.Keys(d.revoked.known))
 }
 
-// revocationEntries returns the revocations that this node publishes. The caller holds
-// the lock.
-func (d *Discovery) revocationEntries() map[string]entry {
+// revocationEntriesLocked returns the revocations that this node publishes.
+func (d *Discovery) revocationEntriesLocked() map[string]entry {
 	entries := make(map[string]entry, len(d.revoked.mine))
 	if signer := d.trust.own.NodeID; signer != "" {
 		for id, b := range d.revoked.mine {
@@ -135,9 +134,9 @@ func (d *Discovery) revocationEntries() map[string]entry {
 	return entries
 }
 
-// takeRevocation stores an entry of revocationTable. It returns the ID of the removed
-// node, or "" if it was known already. The caller holds the lock.
-func (d *Discovery) takeRevocation(key string, b []byte) (nodeID string, err error) {
+// takeRevocationLocked stores an entry of revocationTable. It returns the ID of the removed
+// node, or "" if it was known already.
+func (d *Discovery) takeRevocationLocked(key string, b []byte) (nodeID string, err error) {
 	r, err := parseRevocation(key, b)
 	if err != nil {
 		return "", err
@@ -202,8 +201,8 @@ func parseRevocation(key string, b []byte) (crypto.Revocation, error) {
 	return r, nil
 }
 
-// saveRevocations writes the known revocations to disk. The caller holds the lock.
-func (d *Discovery) saveRevocations() {
+// saveRevocationsLocked writes the known revocations to disk.
+func (d *Discovery) saveRevocationsLocked() {
 	if err := save(d.path(revocationsFile), d.revoked.known, false); err != nil {
 		d.cfg.Log.Warn("cannot save the list of removed nodes for the next start", "error", err)
 	}
@@ -220,7 +219,7 @@ func (l *loop) learnRevocation(ev networkdb.WatchEvent) {
 		return
 	}
 	l.mu.Lock()
-	id, err := l.takeRevocation(ev.Key, ev.Value)
+	id, err := l.takeRevocationLocked(ev.Key, ev.Value)
 	l.mu.Unlock()
 	if err != nil && !errors.Is(err, errNoVerifier) {
 		l.refused(swarmNetwork, ev.Key, err)
@@ -233,7 +232,7 @@ func (l *loop) learnRevocation(ev networkdb.WatchEvent) {
 // tellRevoked saves and reports removed nodes.
 func (l *loop) tellRevoked(ids ...string) {
 	l.mu.Lock()
-	l.saveRevocations()
+	l.saveRevocationsLocked()
 	revoked := l.revoked.revoked
 	l.mu.Unlock()
 	l.cfg.Log.Info("nodes removed from the swarm: their sessions end", "nodes", ids)
@@ -254,7 +253,7 @@ func (l *loop) rereadRevocations() {
 	var ids []string
 	_ = l.gossip.db.WalkTable(revocationTable, func(network, key string, value []byte, _ bool) bool {
 		if network == swarmNetwork {
-			if id, err := l.takeRevocation(key, value); err == nil && id != "" {
+			if id, err := l.takeRevocationLocked(key, value); err == nil && id != "" {
 				ids = append(ids, id)
 			}
 		}

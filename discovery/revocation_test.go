@@ -115,7 +115,7 @@ func TestBadRevocations(t *testing.T) {
 	take := func(key string, b []byte) (string, error) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return d.takeRevocation(key, b)
+		return d.takeRevocationLocked(key, b)
 	}
 	for what, tc := range map[string]struct {
 		key string

@@ -241,7 +241,7 @@ func (l *loop) learn(ev networkdb.WatchEvent) {
 	if n.opts.Encrypted && ev.Table == peerTable && ev.Value == nil {
 		l.deletions = true
 	}
-	if l.delaysDelete(n, ev) {
+	if l.delaysDeleteLocked(n, ev) {
 		return
 	}
 	changed, err := n.learn(ev.Table, ev.Key, ev.Value)
@@ -249,7 +249,7 @@ func (l *loop) learn(ev networkdb.WatchEvent) {
 		l.refused(n.cfg.Name, ev.Key, err)
 	}
 	if ev.Table == appliedTable {
-		l.announce()
+		l.notifyLocked()
 	}
 	if !changed {
 		return
@@ -277,7 +277,7 @@ func (l *loop) publishDirty() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.deletions && l.gossip != nil {
-		l.learnReleases()
+		l.learnReleasesLocked()
 	}
 	for id := range l.dirty {
 		n, ok := l.networks[id]
@@ -286,7 +286,7 @@ func (l *loop) publishDirty() {
 		}
 		delete(l.dirty, id)
 		if ok {
-			l.publish(n)
+			l.publishLocked(n)
 		}
 	}
 	if len(l.dirty) > 0 {
@@ -376,7 +376,7 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 			l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)
 			l.dirtyPeers, changed = true, true
 		}
-		if !n.learningUntil.IsZero() && !l.searches(m) && n.isLearned() {
+		if !n.learningUntil.IsZero() && !l.searchesLocked(m) && n.isLearned() {
 			n.learningUntil, changed = time.Time{}, true
 		}
 		if changed {
@@ -386,9 +386,9 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 	return usurpers, true
 }
 
-// searches reports whether this node was alone when it joined a network, but has
-// started so recently that it may still find other nodes. The caller holds the lock.
-func (l *loop) searches(m *membership) bool {
+// searchesLocked reports whether this node was alone when it joined a network, but has
+// started so recently that it may still find other nodes.
+func (l *loop) searchesLocked(m *membership) bool {
 	return m.alone && len(l.managers)+len(l.saved.Nodes) > 0 && time.Since(l.began) < learningTimeout
 }
 

@@ -113,9 +113,8 @@ func parseService(b []byte) (*records.ServiceRecord, error) {
 	return r, nil
 }
 
-// serviceEntries adds the entries that this node publishes on swarmNetwork. The
-// caller holds the lock.
-func (d *Discovery) serviceEntries(entries map[string]entry) {
+// serviceEntriesLocked adds the entries that this node publishes on swarmNetwork.
+func (d *Discovery) serviceEntriesLocked(entries map[string]entry) {
 	for id, b := range d.services.own {
 		entries[id+"."+d.name] = entry{service: b}
 	}

@@ -169,9 +169,9 @@ func exchange(ctx context.Context, p prober, first int, sizes []int, wait time.D
 	a := attempt{sizes: sizes, answered: make([]bool, len(sizes))}
 	began := time.Now()
 	var rtt time.Duration
-	for again := range 2 {
+	for round := range 2 {
 		for i, size := range sizes {
-			if a.answered[i] || again > 0 && p.batch() < maxBatch {
+			if a.answered[i] || round > 0 && p.batch() < maxBatch {
 				continue
 			}
 			// A device returns EMSGSIZE or ENOBUFS when it drops a packet.
@@ -179,7 +179,7 @@ func exchange(ctx context.Context, p prober, first int, sizes []int, wait time.D
 				return a, 0, fmt.Errorf("probe of %d bytes: %w", size, err)
 			}
 		}
-		deadline := began.Add(time.Duration(again+1) * wait / 2)
+		deadline := began.Add(time.Duration(round+1) * wait / 2)
 		for slices.Contains(a.answered, false) {
 			if ctx.Err() != nil {
 				return a, 0, fmt.Errorf("not measured in time: %w", ctx.Err())

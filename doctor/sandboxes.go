@@ -122,7 +122,7 @@ func (h *host) ids() Finding {
 func (h *host) namespaces(ctx context.Context, t trial, err error) (findings []Finding, possible bool) {
 	pid := true
 	if refused(err) {
-		if less, again := try(ctx, lessNamespaces); again == nil {
+		if less, lessErr := try(ctx, lessNamespaces); lessErr == nil {
 			t, err, pid = less, nil, false
 		}
 	}

@@ -22,11 +22,12 @@ type Console struct {
 
 // A taskConsole is the console in the init.
 type taskConsole struct {
+	once bool // see Task.StdinOnce
+
 	mu       sync.Mutex
 	out      map[Stream]*os.File
 	stdin    io.WriteCloser // the command's; nil: /dev/null
 	terminal *os.File       // nil: it has none
-	once     bool
 }
 
 // takeConsole takes over the standard files with which this process was started.
@@ -94,7 +95,10 @@ func (c *taskConsole) input(from *os.File, to io.WriteCloser) {
 		return
 	}
 	_, err := io.Copy(to, from)
-	if err == nil && c.once && c.terminal == nil {
+	c.mu.Lock()
+	terminal := c.terminal != nil
+	c.mu.Unlock()
+	if err == nil && c.once && !terminal {
 		_ = to.Close() // the command reads end of file
 	}
 }

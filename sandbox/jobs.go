@@ -16,21 +16,22 @@ const (
 	// jobGrace is the time between SIGTERM and SIGKILL for background jobs.
 	jobGrace = time.Second
 	// A daemon's parent ends before the daemon has created its session. So processes
-	// get time for that: settleCheck if they sleep, settleTimeout if they are busy.
-	settleCheck   = 20 * time.Millisecond
-	settleTimeout = 2 * time.Second
+	// get time for that: daemonInterval if they sleep, daemonTimeout if they are busy.
+	daemonInterval = 20 * time.Millisecond
+	daemonTimeout  = 2 * time.Second
 )
 
-// awaitDaemon starts to watch the processes that the command left: see settle.
+// awaitDaemon starts to watch the processes that the command left: see
+// endJobsWithoutDaemon.
 func (r *resident) awaitDaemon() {
-	if r.settled == nil {
-		r.settleBy, r.settled = time.Now().Add(settleTimeout), time.After(settleCheck)
+	if r.daemonCheck == nil {
+		r.daemonDeadline, r.daemonCheck = time.Now().Add(daemonTimeout), time.After(daemonInterval)
 	}
 }
 
-// settle ends the background jobs unless one of the processes is a daemon.
-func (r *resident) settle() {
-	r.settled = nil
+// endJobsWithoutDaemon ends the background jobs unless one of the processes is a daemon.
+func (r *resident) endJobsWithoutDaemon() {
+	r.daemonCheck = nil
 	if r.ending {
 		return
 	}
@@ -39,8 +40,8 @@ func (r *resident) settle() {
 	if err != nil || slices.ContainsFunc(left, func(p process) bool { return p.session != own }) {
 		return
 	}
-	if slices.ContainsFunc(left, process.busy) && time.Now().Before(r.settleBy) {
-		r.settled = time.After(settleCheck)
+	if slices.ContainsFunc(left, process.busy) && time.Now().Before(r.daemonDeadline) {
+		r.daemonCheck = time.After(daemonInterval)
 		return
 	}
 	r.killAfter(jobGrace)

@@ -43,11 +43,11 @@ type resident struct {
 	kill    <-chan time.Time // fires when the remaining processes are killed
 	killAt  time.Time        // that time
 	orphan  <-chan time.Time // when a task without a node is killed
-	// settled fires when it is time to look for daemons; settleBy is the latest time
+	// daemonCheck fires when it is time to look for daemons; daemonDeadline is the latest time
 	// for that.
-	settled  <-chan time.Time
-	settleBy time.Time
-	execs    map[int]uint64 // what Exec started, by process ID
+	daemonCheck    <-chan time.Time
+	daemonDeadline time.Time
+	execs          map[int]uint64 // what Exec started, by process ID
 	// sessions are the IDs of sessions that Exec's processes created and that still
 	// have processes.
 	sessions map[int]bool
@@ -222,8 +222,8 @@ func (r *resident) attend(children <-chan childEvent, orders <-chan controlMessa
 		case <-r.kill:
 			signalAll(unix.SIGKILL)
 			r.kill = time.After(killAgain)
-		case <-r.settled:
-			r.settle()
+		case <-r.daemonCheck:
+			r.endJobsWithoutDaemon()
 		case <-r.orphan:
 			r.orphan = nil
 			r.killAll()

@@ -46,6 +46,7 @@ type Session struct {
 	exited    chan struct{}
 	done      chan struct{}
 	sockets   *sockets.Pool
+	init      int // its process ID
 
 	mu        sync.Mutex
 	pid       int // of the command
@@ -53,7 +54,6 @@ type Session struct {
 	status    ExitStatus
 	lastExec  uint64
 	execs     map[uint64]*Process
-	init      int // its process ID
 }
 
 func newSession(conn *packetConn, log *slog.Logger) *Session {

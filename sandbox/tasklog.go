@@ -137,13 +137,13 @@ func newLogWriter(cfg LogConfig, dir *os.File) (*logWriter, error) {
 	}
 	if numbers := w.cfg.numbers(names); len(numbers) > 0 {
 		w.number = numbers[len(numbers)-1]
-		return w, w.resume()
+		return w, w.reopenLocked()
 	}
-	return w, w.next()
+	return w, w.nextFileLocked()
 }
 
-// resume opens the newest file again.
-func (w *logWriter) resume() error {
+// reopenLocked opens the newest file again.
+func (w *logWriter) reopenLocked() error {
 	name := filepath.Base(w.cfg.file(w.number))
 	fd, err := unix.Openat(int(w.dir.Fd()), name, unix.O_APPEND|unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -167,8 +167,8 @@ func openLogFolder(cfg LogConfig) (*os.File, error) {
 	return f, nil
 }
 
-// next starts a new file, and removes the oldest if there are too many.
-func (w *logWriter) next() error {
+// nextFileLocked starts a new file, and removes the oldest if there are too many.
+func (w *logWriter) nextFileLocked() error {
 	name := filepath.Base(w.cfg.file(w.number + 1))
 	fd, err := unix.Openat(int(w.dir.Fd()), name, unix.O_CREAT|unix.O_EXCL|unix.O_APPEND|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -212,7 +212,7 @@ func (w *logWriter) write(line []byte, s Stream) {
 		_ = w.file.Close() // was only appended to
 		w.file = nil
 	}
-	if w.file == nil && w.next() != nil {
+	if w.file == nil && w.nextFileLocked() != nil {
 		return // no space, or no descriptor: the next line tries again
 	}
 	n, _ := w.file.Write(b) // a full disk must not stop the task

@@ -59,15 +59,15 @@ func (p *benchProgress) left(done, of int) string {
 
 func (p *benchProgress) draw(figures string) {
 	if p.line {
-		fmt.Fprint(p.w, overwrite, p.fit(figures))
+		fmt.Fprint(p.w, overwrite, p.truncate(figures))
 		p.drawn = true
 	} else if figures == "" {
 		fmt.Fprintln(p.w, p.now)
 	}
 }
 
-// fit cuts the line to the terminal's width. It keeps the figures and cuts the names.
-func (p *benchProgress) fit(figures string) string {
+// truncate cuts the line to the terminal's width. It keeps the figures and cuts the names.
+func (p *benchProgress) truncate(figures string) string {
 	_, width := outStream(p.w).GetTtySize()
 	now, after, wide := []rune(p.now), []rune(figures), int(width)-1 // the last column would wrap
 	if wide <= 0 || len(now)+len(after) <= wide {

@@ -81,7 +81,7 @@ func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOpt
 // ServiceUpdate implements client.ServiceAPIClient.
 func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
 	o.QueryRegistry = false
-	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && !isImage(spec.Image) {
+	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && !isImageReference(spec.Image) {
 		old, err := s.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
 		if err != nil {
 			return client.ServiceUpdateResult{}, err
@@ -134,7 +134,7 @@ func (s *apiClient) serviceName(ctx context.Context, id string) string {
 	return res.Service.Spec.Name
 }
 
-func isImage(name string) bool {
+func isImageReference(name string) bool {
 	_, err := reference.ParseNormalizedNamed(name)
 	return err == nil
 }
@@ -144,7 +144,7 @@ func isImage(name string) bool {
 // because tasks start in another folder. If the old spec also has the image `host` and
 // its arguments were kept, the new program replaces the old one in them.
 func programImage(spec, old *swarm.ContainerSpec) {
-	if spec.Image == "" || isImage(spec.Image) {
+	if spec.Image == "" || isImageReference(spec.Image) {
 		return
 	}
 	program := spec.Image

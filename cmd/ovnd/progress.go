@@ -43,7 +43,7 @@ func (p *progressWriter) Write(b []byte) (int, error) {
 		}
 		line := string(p.partial[:i+1])
 		p.partial = p.partial[i+1:]
-		if !p.news(line) {
+		if !p.isNewLocked(line) {
 			continue
 		}
 		if _, err := io.WriteString(p.w, line); err != nil {
@@ -52,8 +52,8 @@ func (p *progressWriter) Write(b []byte) (int, error) {
 	}
 }
 
-// news reports whether a line differs from the last one with the same prefix.
-func (p *progressWriter) news(line string) bool {
+// isNewLocked reports whether a line differs from the last one with the same prefix.
+func (p *progressWriter) isNewLocked(line string) bool {
 	what, state, found := strings.Cut(strings.TrimSpace(line), ": ")
 	if !found {
 		return !strings.HasSuffix(what, ":") // a task that nothing is known of yet

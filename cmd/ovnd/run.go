@@ -58,7 +58,7 @@ its proxies may be out of reach: -e HTTP_PROXY passes one on.`,
 				return &exitError{code, "ovnd: " + text + c.suggestName(cmd.Context(), text) + "\n\nRun 'ovnd run --help' for more information"}
 			case err != nil:
 				hint := ""
-				if code == exitNotFound && isImage(args[0]) {
+				if code == exitNotFound && isImageReference(args[0]) {
 					hint = fmt.Sprintf("\nFor the container image %s: ovnd container run", args[0])
 				}
 				return &exitError{code, "ovnd: " + err.Error() + hint}

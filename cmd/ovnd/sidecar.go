@@ -30,7 +30,7 @@ func parseSidecars(list []string) (map[string]uint16, error) {
 		if !serviceName.MatchString(name) {
 			return nil, fmt.Errorf("--service %q: %q is not the name of a service", s, name)
 		}
-		if _, again := services[name]; again {
+		if _, twice := services[name]; twice {
 			return nil, fmt.Errorf("--service %q: service %s is given twice, and a node can have one application of a service", s, name)
 		}
 		var port uint16

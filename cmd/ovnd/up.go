@@ -342,7 +342,7 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		if len(given) > 0 {
 			fmt.Fprintf(c.err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), c.program())
 		}
-		return c.elsewhere(paths, cfg, join, status)
+		return c.checkSameSwarm(paths, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
 	}
@@ -366,7 +366,7 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		c.tellUp("up", status)
 		fmt.Fprintf(c.err, "WARNING: this node ran on machine %s before. If that machine uses the same home folder, give each machine a folder of its own with --state-dir.\n", other)
 	}
-	return c.elsewhere(paths, cfg, join, status)
+	return c.checkSameSwarm(paths, cfg, join, status)
 }
 
 // start starts the node in the background with the options of this command line.
@@ -441,10 +441,10 @@ func describe(s types.Status) string {
 	}
 }
 
-// elsewhere returns an error if the running node is not in the swarm that cfg names.
+// checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
 // The error says how to move the node there. If cfg names none and the node has none,
-// elsewhere prints how to start one.
-func (c *cli) elsewhere(paths node.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
+// it prints how to start one.
+func (c *cli) checkSameSwarm(paths node.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
 	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
 		fmt.Fprintf(c.out, "To start one: %s swarm init\n", c.program())
 	}

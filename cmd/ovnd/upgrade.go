@@ -176,19 +176,19 @@ func (n *runningNode) replace(ctx context.Context, paths node.Paths) error {
 	if err := n.kill(); err != nil {
 		return err
 	}
-	err := runInBackground(ctx, n.again("/proc/self/exe", paths), paths)
+	err := runInBackground(ctx, n.restartCommand("/proc/self/exe", paths), paths)
 	if err == nil {
 		return nil
 	}
-	previous := n.again(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths)
+	previous := n.restartCommand(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths)
 	if wrong := runInBackground(context.WithoutCancel(ctx), previous, paths); wrong != nil {
 		return fmt.Errorf("%w\nThe previous version does not start either: %w", err, wrong)
 	}
 	return fmt.Errorf("%w\nThe previous version runs again", err)
 }
 
-// again returns the node's command line for another program.
-func (n *runningNode) again(program string, paths node.Paths) *exec.Cmd {
+// restartCommand returns the node's command line for another program.
+func (n *runningNode) restartCommand(program string, paths node.Paths) *exec.Cmd {
 	args := slices.Clone(n.args[1:])
 	// The folder may be relative to a working directory that this process does not
 	// know.

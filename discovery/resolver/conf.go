@@ -159,7 +159,7 @@ func NewHostConf(path string, log *slog.Logger) *HostConf {
 func (h *HostConf) Conf() Conf {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refresh()
+	h.refreshLocked()
 	return h.conf
 }
 
@@ -168,7 +168,7 @@ func (h *HostConf) Conf() Conf {
 func (h *HostConf) Upstreams() []netip.AddrPort {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refresh()
+	h.refreshLocked()
 	return h.upstreams
 }
 
@@ -176,7 +176,7 @@ func (h *HostConf) Upstreams() []netip.AddrPort {
 // not change the slice.
 func (h *HostConf) Search() []string { return h.Conf().Search }
 
-func (h *HostConf) refresh() {
+func (h *HostConf) refreshLocked() {
 	file, changed, err := h.file.poll()
 	if !changed {
 		return

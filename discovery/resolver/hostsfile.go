@@ -38,7 +38,7 @@ func NewHostsFile(path string, log *slog.Logger) *HostsFile {
 func (h *HostsFile) Lookup(name string) []netip.Addr {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refresh()
+	h.refreshLocked()
 	return h.addrs[name]
 }
 
@@ -46,11 +46,11 @@ func (h *HostsFile) Lookup(name string) []netip.Addr {
 func (h *HostsFile) Name(addr netip.Addr) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.refresh()
+	h.refreshLocked()
 	return h.names[addr]
 }
 
-func (h *HostsFile) refresh() {
+func (h *HostsFile) refreshLocked() {
 	content, changed, err := h.file.poll()
 	if !changed {
 		return

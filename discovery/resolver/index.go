@@ -24,8 +24,9 @@ const (
 // immutable.
 type indexes struct {
 	store *directory.Store
-	mu    sync.Mutex                        // one writer at a time
 	byID  atomic.Pointer[map[string]*index] // updates replace the whole map
+
+	mu sync.Mutex // one writer of byID at a time
 }
 
 func newIndexes(store *directory.Store) *indexes {
@@ -159,13 +160,13 @@ func (c *changes) endpoint(was, now *directory.Endpoint) {
 			}
 		}
 		if ep.ServiceID != "" {
-			c.member(ep, ep == now)
+			c.noteServiceMember(ep, ep == now)
 		}
 	}
 }
 
-// member records that an endpoint of a service was added or removed.
-func (c *changes) member(ep *directory.Endpoint, added bool) {
+// noteServiceMember records that an endpoint of a service was added or removed.
+func (c *changes) noteServiceMember(ep *directory.Endpoint, added bool) {
 	for _, name := range append([]string{ep.ServiceName}, ep.Aliases...) {
 		if name == "" {
 			continue

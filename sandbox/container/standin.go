@@ -164,11 +164,11 @@ func (d *detached) replace(targets []int) error {
 			}
 			continue
 		}
-		again, err := unix.OpenTree(d.fd, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
+		clone, err := unix.OpenTree(d.fd, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
 		if err != nil {
 			return os.NewSyscallError("open_tree", err)
 		}
-		if err := errors.Join(mountOn(target, again), unix.Close(again)); err != nil {
+		if err := errors.Join(mountOn(target, clone), unix.Close(clone)); err != nil {
 			return err
 		}
 	}

@@ -208,7 +208,7 @@ func (p *Pool) add(fds []int) {
 	if p.idle == nil {
 		p.idle = time.AfterFunc(idleTimeout, p.closeFree)
 	}
-	p.wake()
+	p.wakeLocked()
 }
 
 func (p *Pool) lacksSockets() bool {
@@ -217,8 +217,8 @@ func (p *Pool) lacksSockets() bool {
 	return p.none && p.err == nil
 }
 
-// wake makes take check again. p.mu is held.
-func (p *Pool) wake() {
+// wakeLocked makes take check again.
+func (p *Pool) wakeLocked() {
 	if p.coming != nil {
 		close(p.coming)
 		p.coming = nil
@@ -241,7 +241,7 @@ func (p *Pool) Fail(err error) {
 	}
 	closeAll(p.free)
 	p.free = nil
-	p.wake()
+	p.wakeLocked()
 }
 
 // prepare allows a socket to bind to any address, and marks its packets.

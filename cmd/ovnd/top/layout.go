@@ -49,8 +49,8 @@ const (
 	networkName = 16
 )
 
-// fit returns the columns for a width, and the widths of name and network.
-func fit(width int) (shown []column, name, network int) {
+// columnsFor returns the columns for a width, and the widths of name and network.
+func columnsFor(width int) (shown []column, name, network int) {
 	shown = append(shown, columns...)
 	if width >= networkAt {
 		network = networkName + min(max(width-100, 0)/3, 24)

@@ -48,7 +48,7 @@ func (v *view) render(before, after *types.Counters, problem string, width, heig
 		v.offset = max(min(v.offset, need[v.only]-(height-2-heads)), 0)
 		by[v.only] = by[v.only][v.offset:]
 	}
-	shown, name, network := fit(width)
+	shown, name, network := columnsFor(width)
 	for s, n := range share(height-2-heads, need) {
 		if n = min(n, len(by[s])); n == 0 {
 			continue
