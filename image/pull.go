@@ -37,6 +37,9 @@ type PullOptions struct {
 	// Progress is called for each step, possibly from several goroutines. It may be
 	// nil.
 	Progress func(Progress)
+	// Summary is called with one line about the whole pull, such as "downloading: 40 of
+	// 140 MB" or [Unpacking]. It may be nil, and must not block.
+	Summary func(string)
 
 	once bool // does not repeat requests that fail
 }
@@ -173,6 +176,7 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	if err != nil {
 		return err
 	}
+	o = s.withSummary(o, m.Layers)
 	downloads, downloading := errgroup.WithContext(ctx)
 	downloads.SetLimit(parallelLayers)
 	var unpacking errgroup.Group
@@ -214,14 +218,14 @@ type wantedLayer struct {
 
 func (s *Store) fetchLayer(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
 	if s.hasLayer(l.Digest) {
-		o.tell(Progress{ID: short(l.Digest), Status: "Already exists"})
+		o.tell(Progress{ID: short(l.Digest), Status: statusExists})
 		return nil
 	}
-	err := s.downloads.do(ctx, l.Digest.String(), func(ctx context.Context) error {
-		return s.download(ctx, r, l, o)
-	})
+	stop := s.watchDownload(l.Descriptor, o)
+	err := s.downloads.do(ctx, l.Digest.String(), func(ctx context.Context) error { return s.download(ctx, r, l) })
+	stop()
 	if err == nil {
-		o.tell(Progress{ID: short(l.Digest), Status: "Download complete"})
+		o.tell(Progress{ID: short(l.Digest), Status: statusDownloaded})
 	}
 	return err
 }

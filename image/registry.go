@@ -30,8 +30,6 @@ const (
 	retryDelay = 200 * time.Millisecond
 	// stallTimeout ends a download that receives no data.
 	stallTimeout = 30 * time.Second
-	// progressStep is the number of bytes between two progress reports.
-	progressStep = 512 << 10
 )
 
 // Registries are the settings for registries. [ParseRegistries] checks them.
@@ -171,7 +169,7 @@ func (r *repository) reference(n Name) name.Reference {
 }
 
 // download stores a layer. It continues after interruptions.
-func (s *Store) download(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
+func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) error {
 	if s.hasLayer(l.Digest) { // another download has just ended
 		return nil
 	}
@@ -179,6 +177,7 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer, o *P
 	if err != nil {
 		return err
 	}
+	defer s.received.Delete(l.Digest)
 	in := newReceiver(blob)
 	if l.unpack && !s.isUnpacked(l.diff) {
 		in.unpack(l.Digest != l.diff, l.diff)
@@ -186,7 +185,7 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer, o *P
 	delay := retryDelay
 	for failed := 0; ; {
 		before := in.size
-		err := fetchRest(ctx, r, l.Descriptor, in, o)
+		err := s.fetchRest(ctx, r, l.Descriptor, in)
 		if err == nil {
 			return commitDownload(in, l.Digest)
 		}
@@ -223,7 +222,7 @@ func commitDownload(in *receiver, want v1.Hash) error {
 }
 
 // fetchRest downloads the part of a layer that in lacks.
-func fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *receiver, o *PullOptions) error {
+func (s *Store) fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *receiver) error {
 	if in.size > l.Size {
 		if err := in.restart(); err != nil {
 			return err
@@ -259,7 +258,10 @@ func fetchRest(ctx context.Context, r *repository, l v1.Descriptor, in *receiver
 		cancel(fmt.Errorf("no data received for %s", stallTimeout))
 	})
 	defer stalled.Stop()
-	body := &meter{r: io.LimitReader(resp.Body, l.Size-in.size+1), alive: func() { stalled.Reset(stallTimeout) }, layer: l, done: in.size, tell: o.tell}
+	body := &meter{r: io.LimitReader(resp.Body, l.Size-in.size+1), done: in.size, arrived: func(done int64) {
+		stalled.Reset(stallTimeout)
+		s.received.Store(l.Digest, done)
+	}}
 	if err := copyData(in, body); err != nil {
 		return errors.Join(err, context.Cause(ctx))
 	}
@@ -284,24 +286,18 @@ func worthRetry(err error) bool {
 
 func transportError(err error) (*transport.Error, bool) { return errors.AsType[*transport.Error](err) }
 
-// A meter reports the progress of a download.
+// A meter counts the bytes of a download.
 type meter struct {
-	r              io.Reader
-	alive          func()
-	layer          v1.Descriptor
-	done, reported int64
-	tell           func(Progress)
+	r       io.Reader
+	done    int64
+	arrived func(done int64)
 }
 
 func (m *meter) Read(b []byte) (int, error) {
 	n, err := m.r.Read(b)
 	if n > 0 {
-		m.alive()
-	}
-	m.done += int64(n)
-	if m.done-m.reported >= progressStep {
-		m.reported = m.done
-		m.tell(Progress{ID: short(m.layer.Digest), Status: "Downloading", Current: m.done, Total: m.layer.Size})
+		m.done += int64(n)
+		m.arrived(m.done)
 	}
 	return n, err
 }

@@ -45,8 +45,9 @@ type Store struct {
 	kind    func() (Kind, error)
 	early   bool // unpack layers as they arrive
 
-	downloads flights // by digest
-	unpacking flights // by diff ID
+	downloads flights  // by digest
+	received  sync.Map // bytes that each running download has, an int64 by v1.Hash
+	unpacking flights  // by diff ID
 
 	unreachable hostMemory // registries
 }
