@@ -105,7 +105,13 @@ func (tc *taskController) unlock() { <-tc.busy }
 func (tc *taskController) Update(context.Context, *swarmapi.Task) error { return nil }
 
 // Prepare implements exec.Controller.
-func (tc *taskController) Prepare(ctx context.Context) error { return tc.do(ctx, tc.prepare) }
+func (tc *taskController) Prepare(ctx context.Context) error {
+	return tc.do(ctx, func(ctx context.Context) error {
+		ctx, stop := tc.reportActivities(ctx)
+		defer stop()
+		return tc.prepare(ctx)
+	})
+}
 
 func (tc *taskController) prepare(ctx context.Context) error {
 	if err := tc.e.c.waitAttached(ctx, tc.task.Networks); err != nil {

@@ -22,6 +22,7 @@ var withTasks = map[string]string{"test.tasks": "fake"}
 // says:
 //
 //	reject   cannot be prepared
+//	await    is prepared when the file Args[0] exists
 //	broken   cannot be started
 //	slow     does not start in time
 //	sick     never gets healthy
@@ -82,11 +83,18 @@ func (r *fakeRunner) enter(op, id string, task *Task) (*fakeTask, func()) {
 
 func (r *fakeRunner) file(id string) string { return filepath.Join(r.dir, id) }
 
-func (r *fakeRunner) PrepareTask(_ context.Context, task *Task) error {
+func (r *fakeRunner) PrepareTask(ctx context.Context, task *Task) error {
 	_, leave := r.enter("prepare", task.ID, task)
 	defer leave()
 	if task.Command == "reject" {
 		return errors.New(`program "reject" is not on the PATH of this node`)
+	}
+	for task.Command == "await" && ctx.Err() == nil {
+		if _, err := os.Stat(task.Args[0]); err == nil {
+			break
+		}
+		ReportActivity(ctx, "waiting for "+task.Args[0])
+		time.Sleep(10 * time.Millisecond)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
