@@ -106,6 +106,7 @@ func (s *apiClient) TaskList(ctx context.Context, o client.TaskListOptions) (cli
 	if err != nil {
 		return res, err
 	}
+	showActivities(res.Items)
 	if _, waiting := o.Filters["_up-to-date"]; !waiting {
 		return res, nil
 	}

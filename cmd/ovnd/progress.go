@@ -96,6 +96,16 @@ func failure(t swarm.Task) string {
 	return fmt.Sprintf("task %d: %s", t.Slot, why)
 }
 
+// showActivities shows what tasks wait for, such as "downloading: 40 of 140 MB", in place of an
+// error: Docker's tables and progress bars leave out the status message.
+func showActivities(tasks []swarm.Task) {
+	for i, t := range tasks {
+		if s := t.Status; s.State == swarm.TaskStatePreparing && s.Err == "" && s.Message != string(s.State) {
+			tasks[i].Status.Err = s.Message
+		}
+	}
+}
+
 // showFailures adds the error of the previous attempt to tasks that are starting: on a
 // terminal, Docker's progress bars show errors nowhere else.
 func showFailures(tasks []swarm.Task) {
