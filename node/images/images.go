@@ -132,7 +132,10 @@ func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, 
 	if err != nil {
 		return nil, err
 	}
-	img, err = im.PullPinned(ctx, task.Image, im.peers(), image.PullOptions{Auth: auth})
+	report := func(text string) { cluster.ReportActivity(ctx, text) }
+	defer report("")
+	report("looking for the image")
+	img, err = im.PullPinned(ctx, task.Image, im.peers(), image.PullOptions{Auth: auth, Summary: report})
 	if err != nil {
 		name, _, _ := strings.Cut(task.Image, "@")
 		return nil, fmt.Errorf("No such image: %s: %w. To bring it: \"ovnd image pull %s\" or \"ovnd image load\" on any node", name, err, name) //nolint:staticcheck // Docker's words
@@ -143,7 +146,9 @@ func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, 
 // OpenRoot unpacks an image, and returns the file system of the container id that runs a
 // task from it. The container uses the image until RemoveFiles, also after an error.
 func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, task *cluster.Task) (*sandbox.Container, error) {
+	cluster.ReportActivity(ctx, image.Unpacking)
 	layers, release, err := im.Unpack(ctx, img)
+	cluster.ReportActivity(ctx, "")
 	if err != nil {
 		return nil, err
 	}
