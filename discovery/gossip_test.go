@@ -171,6 +171,9 @@ func TestRememberedDropped(t *testing.T) {
 	worker.waitNodes(3) // both are saved, including the one that stays
 	worker.stop()
 	nodes[1].stop()
+	// Otherwise the first node may still tell the worker about the endpoint.
+	nodes[0].waitNodes(1)
+	nodes[0].waitGone(testTimeout, 0, 2)
 
 	worker = startNode(t, worker.addr(), dir, func(d *Discovery) {
 		d.unconfirmedFor = 3 * time.Second

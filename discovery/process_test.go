@@ -329,9 +329,7 @@ func TestRestartKeepsEndpoints(t *testing.T) {
 	t.Parallel()
 	_, worker, c := threeNodes(t)
 	former := worker.find(0, 2).NodeID
-	worker.mu.Lock()
-	worker.networks[testNet(0).ID].deleteDelay = 12 * time.Second // a busy machine may restart it slowly
-	worker.mu.Unlock()
+	worker.setDeleteDelay(0, time.Hour) // a busy machine may restart it slowly
 	missed := make(chan int)
 	done := make(chan struct{})
 	go func() { // counts the snapshots without the endpoint
@@ -366,5 +364,18 @@ func TestRestartKeepsEndpoints(t *testing.T) {
 	if count := <-missed; count > 0 {
 		t.Errorf("%d snapshots lack the endpoint of the restarting node", count)
 	}
+	worker.setDeleteDelay(0, deleteDelay)
 	worker.waitGone(testTimeout, 0, 2)
+}
+
+// setDeleteDelay changes how long a network keeps the records of nodes that have left,
+// including the records that it keeps already.
+func (n *testNode) setDeleteDelay(i int, delay time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	nw := n.networks[testNet(i).ID]
+	for id, until := range nw.delayedDeletes {
+		nw.delayedDeletes[id] = until.Add(delay - nw.deleteDelay)
+	}
+	nw.deleteDelay = delay
 }
