@@ -81,7 +81,7 @@ func serveEngineNames() error {
 func TestAttachedContainer(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
 	m.must("network", "create", "--attachable", "net")
 	m.must("network", "create", "--attachable", "--opt", "encrypted", "sec")

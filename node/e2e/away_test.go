@@ -14,7 +14,7 @@ func TestTaskWithoutNode(t *testing.T) {
 	m, other := newNode(t, hosts[0], "n1", addrs[0]), newNode(t, hosts[1], "n2", addrs[1])
 	home := "HOME=" + t.TempDir() // nodes of one user share the home folder
 	m.env, other.env = append(m.env, home), append(other.env, home)
-	m.up()
+	m.up().tolerateAbsence()
 	other.up("--join", m.token("worker"), hostPort(addrs[0], 2377))
 	other.down()
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
@@ -31,7 +31,7 @@ func TestTaskWithoutNode(t *testing.T) {
 	}
 
 	m.kill()
-	time.Sleep(15 * time.Second) // a restart takes longer on a busy machine
+	time.Sleep(15 * time.Second) // the absence is the subject; a longer one must do no harm
 	m.up()
 	client.mustAsk(nil, "exchange")
 	if now := m.must("ps", "-q", "--no-trunc", "--filter", "name=echo"); now != container {

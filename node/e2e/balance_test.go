@@ -19,7 +19,7 @@ func whoami(m *node, name string, replicas int, args ...string) {
 
 // requests returns how many requests each client sends in these tests.
 func requests() int {
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		return 100_000
 	}
 	return 1_500
@@ -206,7 +206,7 @@ func returns(t *testing.T, m *node, client *sandbox, killed *node, args ...strin
 func TestTasksOutliveTheirNode(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
-	nodes := threeNodes(t, hosts, addrs)
+	nodes := threeTolerantNodes(t, hosts, addrs)
 	m, w := nodes[0], nodes[1]
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	m.serve("web", "--network", "net", "--constraint", "node.hostname==n2", "--replicas", "2",
@@ -229,7 +229,8 @@ func TestTasksOutliveTheirNode(t *testing.T) {
 		}
 		return nil
 	})
-	time.Sleep(3 * time.Second) // the swarm's manager confirms them
+	// A node that runs a new task has got the manager's list of its old ones.
+	m.serve("new", "--constraint", "node.hostname==n2", "ovnd/whoami")
 	client.mustAsk(nil, "exchange")
 	if out := m.must("service", "ps", "web", "--format", "{{.Name}} {{.CurrentState}}"); strings.Contains(out, "Failed") || strings.Contains(out, `\_`) {
 		t.Errorf("a task was replaced:\n%s", out)

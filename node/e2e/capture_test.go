@@ -3,16 +3,16 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // checkPage checks the page of `ovnd ui`.
 func checkPage(t *testing.T, n *node) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	cmd := n.command(ctx, "ui", "--no-browser")
 	out, err := cmd.StdoutPipe()
@@ -46,7 +46,7 @@ func TestCapture(t *testing.T) {
 	client.waitFetch("http://web/", 1)
 
 	file := filepath.Join(n.stateDir, "web.pcapng")
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	cmd := n.command(ctx, "capture", "--write", file, "--count", "4", "web.1", "tcp", "port", "80")
 	var said lockedBuffer
@@ -76,11 +76,15 @@ func TestCapture(t *testing.T) {
 		t.Errorf("a capture of nobody.1: %+v", r)
 	}
 	n.must("network", "create", "unused")
-	short, stop := context.WithTimeout(ctx, time.Second)
-	defer stop()
-	early := n.command(short, "capture", "-w", file, "unused")
-	if err := n.host.Do(early.Run); err == nil || early.ProcessState.Exited() {
-		t.Errorf("a capture on a network without tasks does not wait for them: %v", early.ProcessState)
+	file = filepath.Join(n.stateDir, "unused.pcapng")
+	early := n.attend(n.command(ctx, "capture", "-w", file, "unused"))
+	n.eventually("the capture has begun", func() error {
+		_, err := os.Stat(file)
+		return err
+	})
+	n.must("network", "inspect", "unused")
+	if early.ended() {
+		t.Errorf("a capture on a network without tasks does not wait for them: %s", early.out.String())
 	}
 	if r := n.run("capture", "my_net", "vlan", "3"); r.code == 0 || !strings.Contains(r.stderr, `unknown keyword "vlan"`) {
 		t.Errorf("a capture with an unknown filter: %+v", r)

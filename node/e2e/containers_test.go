@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/creack/pty"
 
@@ -89,7 +88,7 @@ func (c containerTest) execs() {
 
 // docker returns the stock CLI as this node's user, with its streams not yet connected.
 func (c containerTest) docker(args ...string) *exec.Cmd {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	c.n.t.Cleanup(cancel)
 	cmd := exec.CommandContext(ctx, "docker", append([]string{"-H", "unix://" + filepath.Join(c.n.stateDir, "run", "ovnd.sock")}, args...)...)
 	cmd.Env = append(os.Environ(), "TERM=xterm")

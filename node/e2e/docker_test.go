@@ -12,7 +12,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -129,7 +128,7 @@ func testTools(t *testing.T, n *node) {
 
 func checkCalls(t *testing.T, n *node, calls []engineCall) {
 	t.Helper()
-	client := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	client := &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(n.stateDir, "run", "ovnd.sock"))
 	}}}
 	defer client.CloseIdleConnections()
@@ -245,9 +244,7 @@ func testDockerRun(t *testing.T, n *node) {
 			t.Errorf("docker %s: %+v; want exit code %d and %q", c.args, r, c.code, c.want)
 		}
 	}
-	if r := n.program(nil, "curl", "-sS", "-m5", "--noproxy", "*", "http://127.0.0.2:8077/"); !strings.Contains(r.stdout, "header Host") {
-		t.Errorf("at its published port the container answers %+v", r)
-	}
+	n.waitAnswer("http://127.0.0.2:8077/")
 	n.down()
 	n.up()
 	n.eventually("the container runs again", func() error {
@@ -298,11 +295,9 @@ func testCompose(t *testing.T, n *node) {
 	}
 	compose("", "up", "-d")
 	compose("Up (healthy)", "ps")
-	compose("prepared", "logs", "web")
 	compose("prepared", "exec", "-T", "database", "cat", "/run/state")
-	if r := n.program(nil, "curl", "-sS", "-m5", "--noproxy", "*", "http://127.0.0.2:8078/"); !strings.Contains(r.stdout, "header Host") {
-		t.Errorf("the web server answers %+v", r)
-	}
+	n.waitAnswer("http://127.0.0.2:8078/")
+	compose("prepared", "logs", "web")
 	compose("", "down", "-v", "-t", "1")
 	if r := dockerCLI(n, "ps", "-aq"); r.stdout != "" {
 		t.Errorf("left behind: %+v", r)

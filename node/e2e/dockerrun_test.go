@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -68,10 +67,9 @@ func TestContainerRestarts(t *testing.T) {
 	}
 
 	n.mustDocker("run", "-d", "--restart", "always", "--name", "failing", "--entrypoint", "sh", "team/app:1", "-c", "exit 3")
-	waited := make(chan result, 1)
-	go func() { waited <- dockerCLI(n, "wait", "failing") }()
+	n.expectDocker("3", "wait", "failing") // ends with a run, although others follow
 	n.eventually("the container was restarted twice", func() error {
-		if got := n.mustDocker("inspect", "-f", "{{.RestartCount}}", "failing"); got < "2" {
+		if got := n.mustDocker("inspect", "-f", "{{.RestartCount}}", "failing"); got == "0" || got == "1" {
 			return fmt.Errorf("restarted %s times", got)
 		}
 		return nil
@@ -81,14 +79,6 @@ func TestContainerRestarts(t *testing.T) {
 	state := n.mustDocker("inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", "failing")
 	if state != "exited 3" && state != "exited 143" {
 		t.Errorf("after stop the container is %s", state)
-	}
-	select {
-	case r := <-waited:
-		if r.stdout != "3\n" {
-			t.Errorf("wait for the first run says %q %s", r.stdout, r.stderr)
-		}
-	case <-time.After(10 * time.Second):
-		t.Error("wait does not end with the first run")
 	}
 
 	n.mustDocker("start", "failing")

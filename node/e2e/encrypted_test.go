@@ -157,7 +157,7 @@ func TestCreateEncrypted(t *testing.T) {
 func TestEncryptedCrash(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	nodes := threeNodes(t, hosts, addrs)
+	nodes := threeTolerantNodes(t, hosts, addrs)
 	m := nodes[0]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	var agents [3]*sandbox
@@ -205,7 +205,7 @@ func TestEncryptedRootRotation(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "docker")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	nodes := threeNodes(t, hosts, addrs)
+	nodes := threeTolerantNodes(t, hosts, addrs)
 	m, w := nodes[0], nodes[1]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed")

@@ -96,7 +96,7 @@ func (e *engine) stop() {
 	_ = e.process.Signal(syscall.SIGTERM) // it may have ended
 	select {
 	case <-e.process.Done():
-	case <-time.After(time.Minute):
+	case <-time.After(patience):
 		e.t.Error("dockerd does not end")
 	}
 }
@@ -106,7 +106,7 @@ func (e *engine) client(ctx context.Context, args ...string) *exec.Cmd {
 }
 
 func (e *engine) docker(args ...string) result {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var stdout, stderr lockedBuffer
 	cmd := e.client(ctx, args...)

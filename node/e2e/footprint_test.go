@@ -11,13 +11,16 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// Maximum resident memory of a node, in MB: a manager with ten endpoints, a worker with
-// one.
+// The most memory that a node has of its own, in MB: a manager with ten endpoints, a worker
+// with one. The pages of the program come on top. All nodes of a machine share them, and the
+// kernel's page cache decides how many of them count as resident.
 const (
-	managerMemory = 96
-	workerMemory  = 80 // 60 on an idle machine; on a busy one the garbage collector is late
+	managerMemory = 45
+	workerMemory  = 30
 )
 
+// TestFootprint bounds the memory of nodes. The long form also prints their processor time
+// while they are idle.
 func TestFootprint(t *testing.T) {
 	h := lab.New(t).Host("machine")
 	m := newNode(t, h, "n1", "127.0.0.2")
@@ -35,13 +38,16 @@ func TestFootprint(t *testing.T) {
 		*node
 		limit int
 	}{{m, managerMemory}, {w, workerMemory}} {
-		got := n.residentMB()
-		t.Logf("%s: %d MB resident", n.name, got)
-		if got > n.limit {
-			t.Errorf("%s takes %d MB, want at most %d", n.name, got, n.limit)
-		}
+		// An idle program collects its garbage every two minutes.
+		n.eventuallyWithin(2*time.Minute+patience, n.name+" has little memory of its own", func() error {
+			if got := n.memoryMB("RssAnon"); got > n.limit {
+				return fmt.Errorf("%d MB, want at most %d", got, n.limit)
+			}
+			return nil
+		})
+		t.Logf("%s: %d MB of its own, %d MB resident", n.name, n.memoryMB("RssAnon"), n.residentMB())
 	}
-	if os.Getenv("OVND_SOAK") == "" {
+	if !soaking() {
 		return
 	}
 	before := []time.Duration{m.cpu(), w.cpu()}
@@ -62,8 +68,11 @@ func (n *node) cpu() time.Duration {
 	return used
 }
 
-// residentMB returns VmRSS of the node's process.
-func (n *node) residentMB() int {
+// residentMB returns the node's resident memory, including the program's pages.
+func (n *node) residentMB() int { return n.memoryMB("VmRSS") }
+
+// memoryMB returns a field of the status of the node's process; see proc_pid_status(5).
+func (n *node) memoryMB(field string) int {
 	n.t.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Pid()))
 	if err != nil {
@@ -71,10 +80,10 @@ func (n *node) residentMB() int {
 	}
 	for line := range strings.Lines(string(status)) {
 		var kb int
-		if _, err := fmt.Sscanf(line, "VmRSS: %d kB", &kb); err == nil {
+		if _, err := fmt.Sscanf(line, field+": %d kB", &kb); err == nil {
 			return kb / 1024
 		}
 	}
-	n.t.Fatal("no VmRSS")
+	n.t.Fatal("no " + field)
 	return 0
 }

@@ -203,7 +203,7 @@ func (n *node) waitReady() {
 // askNode calls the node's API directly. Starting a command takes a tenth of a second
 // of processor time, which is too much for tests that check a condition repeatedly.
 func askNode[T any](n *node, call func(*client.Client, context.Context) (T, error)) (T, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	api, err := client.New("unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock"))
 	if err != nil {
@@ -236,7 +236,7 @@ type result struct {
 // run runs a command and waits for its end.
 func (n *node) run(args ...string) result {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	var stdout, stderr bytes.Buffer
 	cmd := n.command(ctx, args...)
@@ -291,6 +291,18 @@ func (n *node) waitPrints(want string, args ...string) {
 	n.eventually(fmt.Sprintf("ovnd %s prints %q", strings.Join(args, " "), want), func() error {
 		out, err := n.try(args...)
 		if err == nil && strings.TrimSpace(out) != want {
+			err = fmt.Errorf("it prints %q", out)
+		}
+		return err
+	})
+}
+
+// waitMentions repeats a command until its output contains text.
+func (n *node) waitMentions(text string, args ...string) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("ovnd %s mentions %q", strings.Join(args, " "), text), func() error {
+		out, err := n.try(args...)
+		if err == nil && !strings.Contains(out, text) {
 			err = fmt.Errorf("it prints %q", out)
 		}
 		return err

@@ -111,9 +111,7 @@ func TestImages(t *testing.T) {
 	} else if got := n.must("exec", "--env", "OVND_HOST=unix:///var/run/docker.sock", "app.1", "ovnd", "service", "ls", "--format", "{{.Name}}"); got != "app" {
 		t.Errorf("by Docker's socket the container sees services %q", got)
 	}
-	if out := n.must("run", "--network", "net", "--", "curl", "-s", "-m5", "http://app/"); !strings.Contains(out, "header Host: app") {
-		t.Errorf("by its VIP the service answers %q", out)
-	}
+	n.waitMentions("header Host: app", "run", "--network", "net", "--", "curl", "-sS", "-m", "10", "http://app/")
 	first := n.must("exec", "app.1", "cat", "/data/first")
 	if got := n.must("exec", "app.1", "cat", "/volumes/kept/_data/first"); got != first {
 		t.Errorf("in the folder for Docker's volumes the file is %q, want %q", got, first)

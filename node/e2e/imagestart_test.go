@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -36,7 +35,7 @@ func saveClock(t *testing.T, size int) (path string) {
 // with `docker run`, in turn with ovnd and Docker's engine, and the disk space of
 // replicas. It prints the results, and fails if they are out of proportion.
 func TestStartOfImages(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
+	if !soaking() {
 		t.Skip("it measures, on an idle machine: OVND_SOAK=1 does")
 	}
 	hosts, addrs := oneMachine(t)

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,7 +16,7 @@ const longest = 2 * time.Second
 // soak skips a test that only `make soak` has.
 func soak(t *testing.T) {
 	t.Helper()
-	if os.Getenv("OVND_SOAK") == "" {
+	if !soaking() {
 		t.Skip("of make soak")
 	}
 	t.Parallel()

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +12,7 @@ import (
 
 // transferSize returns how many bytes the transfer tests send in each direction.
 func transferSize() string {
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		return strconv.Itoa(1 << 30)
 	}
 	return strconv.Itoa(32 << 20)
@@ -22,12 +21,19 @@ func transferSize() string {
 // threeNodes starts a manager and two workers on the given hosts and addresses.
 func threeNodes(t *testing.T, hosts [3]*lab.Host, addrs [3]string) [3]*node {
 	t.Helper()
-	var nodes [3]*node
-	nodes[0] = newNode(t, hosts[0], "n1", addrs[0]).up()
-	join := []string{"--join", nodes[0].token("worker"), hostPort(addrs[0], 2377)}
-	nodes[1] = newNode(t, hosts[1], "n2", addrs[1]).up(join...)
-	nodes[2] = newNode(t, hosts[2], "n3", addrs[2]).up(join...)
-	return nodes
+	return withTwoWorkers(newNode(t, hosts[0], "n1", addrs[0]).up(), hosts, addrs)
+}
+
+// threeTolerantNodes is threeNodes for tests that restart nodes; see tolerateAbsence.
+func threeTolerantNodes(t *testing.T, hosts [3]*lab.Host, addrs [3]string) [3]*node {
+	t.Helper()
+	return withTwoWorkers(newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence(), hosts, addrs)
+}
+
+func withTwoWorkers(m *node, hosts [3]*lab.Host, addrs [3]string) [3]*node {
+	m.t.Helper()
+	join := []string{"--join", m.token("worker"), hostPort(m.addr, 2377)}
+	return [3]*node{m, newNode(m.t, hosts[1], "n2", addrs[1]).up(join...), newNode(m.t, hosts[2], "n3", addrs[2]).up(join...)}
 }
 
 func hostPort(addr string, port int) string {

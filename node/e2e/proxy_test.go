@@ -29,7 +29,7 @@ const proxyAt = "127.0.0.1:1080"
 // program runs a program on the machine as the node's user, with the given input.
 func (n *node) program(stdin io.Reader, name string, args ...string) result {
 	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Env = append(os.Environ(), "HOME="+filepath.Dir(n.stateDir))
@@ -313,9 +313,9 @@ func (s *sandbox) waitUDP(t *testing.T, name string) {
 func (p *proxied) dialProxy() (c *net.TCPConn, err error) {
 	_ = p.nodes[0].host.Do(func() error {
 		var conn net.Conn
-		if conn, err = net.DialTimeout("tcp", proxyAt, 10*time.Second); err == nil {
+		if conn, err = net.DialTimeout("tcp", proxyAt, dialPatience); err == nil {
 			c = conn.(*net.TCPConn)
-			err = c.SetDeadline(time.Now().Add(time.Minute))
+			err = c.SetDeadline(time.Now().Add(patience))
 		}
 		return nil
 	})
@@ -396,7 +396,7 @@ func (p *proxied) thousand(t *testing.T) {
 	for i, c := range conns {
 		all.Go(func() {
 			text := fmt.Sprintf("this is %d", i)
-			_ = c.SetDeadline(time.Now().Add(time.Minute)) // a new deadline, since opening them may have taken long
+			_ = c.SetDeadline(time.Now().Add(patience)) // a new deadline, since opening them may have taken long
 			_, err := io.WriteString(c, text)
 			err = errors.Join(err, c.CloseWrite())
 			got, rerr := io.ReadAll(c)

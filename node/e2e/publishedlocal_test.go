@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 )
 
 var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)
@@ -60,7 +59,7 @@ func TestPublishedToOwnTask(t *testing.T) {
 	})
 
 	file := filepath.Join(n.stateDir, "ingress.pcapng")
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	cmd := n.command(ctx, "capture", "--write", file, "--count", "4", "ingress", "tcp", "port", "80")
 	var said lockedBuffer

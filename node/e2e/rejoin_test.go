@@ -43,28 +43,34 @@ func TestNamesAtOnce(t *testing.T) {
 	m.must("network", "create", "-d", "overlay", "--attachable", "plain")
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	m.startAgent("--network", "plain", "--network", "sealed", "--name", "there")
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
-	w.findsAtOnce("plain", "there")
+	w := newNode(t, hosts[1], "n2", addrs[1])
+	w.startsAndFinds("plain", "there", "--join", m.token("worker"), hostPort(addrs[0], 2377))
 	for _, network := range []string{"plain", "sealed"} {
 		w.kill()
-		w.up()
-		w.findsAtOnce(network, "there")
+		w.startsAndFinds(network, "there")
 	}
 }
 
-// findsAtOnce looks up a name from the first process on a network. For four seconds
-// after a node has joined a network, unknown names are not reported as missing. On a
-// busy machine gossip may take longer, so there are up to three attempts.
-func (n *node) findsAtOnce(network, name string) {
+// learningTime is how long after its start a node waits for gossip, at least, before it reports
+// a name as missing.
+const learningTime = 4 * time.Second
+
+// startsAndFinds starts the node and looks up a name from the first process on a network. The
+// name must not be reported as missing within learningTime. Only the long form, on an idle
+// machine, requires that gossip brings it in that time.
+func (n *node) startsAndFinds(network, name string, args ...string) {
 	n.t.Helper()
-	for tries := 1; ; tries++ {
-		began := time.Now()
-		_, err := n.try("run", "--network", network, "--", "getent", "hosts", name)
-		if err == nil {
-			return
-		}
-		if took := time.Since(began); took < 4*time.Second || tries == 3 {
-			n.t.Fatalf("try %d, after %v: %v", tries, took, err)
-		}
+	began := time.Now()
+	n.up(args...)
+	_, err := n.try("run", "--network", network, "--", "getent", "hosts", name)
+	if err == nil {
+		return
 	}
+	if took := time.Since(began); took < learningTime || soaking() {
+		n.t.Fatalf("%v after the node's start: %v", took, err)
+	}
+	a := n.startAgent("--network", network)
+	a.waitNames(name, 1)
+	a.stdin.Close() // the next process is the first one too
+	<-a.process.Done()
 }

@@ -3,7 +3,6 @@ package e2e
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,10 +14,10 @@ import (
 // removalLimit is the time in which the others must close their sessions with a removed
 // node. Only `make soak` checks the real limit, because a busy machine may take longer.
 func removalLimit() time.Duration {
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		return 5 * time.Second
 	}
-	return time.Minute
+	return patience
 }
 
 // TestRemovedNode removes a node by force while it cannot reach its manager. The
@@ -61,8 +60,8 @@ func TestRemovedNode(t *testing.T) {
 
 	away.host.Up("ens3")
 	began = time.Now()
-	away.eventuallyWithin(time.Minute, "who was away hears of it", func() error { return closed(away, removed, id) })
-	t.Logf("closed by who was away %v after it was back", time.Since(began).Round(10*time.Millisecond))
+	away.eventually("the disconnected node learns of the removal", func() error { return closed(away, removed, id) })
+	t.Logf("closed by the disconnected node %v after it was back", time.Since(began).Round(10*time.Millisecond))
 	away.eventually("those who stay talk", func() error { return exchange(0, 1) })
 
 	// It has new keys and its old certificate.

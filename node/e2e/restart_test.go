@@ -16,7 +16,7 @@ import (
 func TestCrash(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
-	nodes := threeNodes(t, hosts, addrs)
+	nodes := threeTolerantNodes(t, hosts, addrs)
 	m, w2, w3 := nodes[0], nodes[1], nodes[2]
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	a1 := m.startAgent("--network", "net", "--name", "a1")

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -11,7 +10,7 @@ import (
 // idleTime is how long a connection stays idle. With `make soak` it is twenty minutes,
 // which is longer than the timeout of IPVS.
 func idleTime() time.Duration {
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		return 20 * time.Minute
 	}
 	return 3 * time.Second
@@ -77,7 +76,7 @@ func TestKilledTask(t *testing.T) {
 // TestManyServices creates fifty services with three tasks each, and prints how many
 // resources they use.
 func TestManyServices(t *testing.T) {
-	if os.Getenv("OVND_SOAK") == "" {
+	if !soaking() {
 		t.Skip("of make soak")
 	}
 	hosts, addrs := oneMachine(t)

@@ -2,13 +2,12 @@ package e2e
 
 import (
 	"math/rand/v2"
-	"os"
 	"testing"
 )
 
 // rounds returns how often a test repeats its steps: once, or n times with `make soak`.
 func rounds(n int) int {
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		return n
 	}
 	return 1
@@ -19,7 +18,7 @@ func rounds(n int) int {
 func TestRestartRounds(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	nodes := threeNodes(t, hosts, addrs)
+	nodes := threeTolerantNodes(t, hosts, addrs)
 	nodes[0].must("network", "create", "-d", "overlay", "--attachable", "net")
 	var agents [3]*sandbox
 	for i, n := range nodes {

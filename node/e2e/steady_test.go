@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -82,7 +81,7 @@ func (l *steadyLoad) stop() steadyResult {
 // killed. None may fail. That none takes longer than steadyLimit is only checked by
 // `make soak` on an idle machine.
 func TestSteadyLoad(t *testing.T) { // alone: a node waits three seconds at most for others to know that a task stops
-	soak := os.Getenv("OVND_SOAK") != ""
+	soak := soaking()
 	nodes, cut := steadyNodes(t, soak)
 	m, last := nodes[0], nodes[len(nodes)-1]
 	others := make([]string, 0, len(nodes))
@@ -115,13 +114,19 @@ func TestSteadyLoad(t *testing.T) { // alone: a node waits three seconds at most
 	check("updated", func() { m.must("service", "update", "-q", "--force", "web") })
 	check("a node drained", func() {
 		m.must("node", "update", "--availability", "drain", last.name)
-		m.eventually("six tasks run elsewhere", func() error { return m.running("web", 6, others...) })
+		m.eventually("six tasks run on the other nodes", func() error { return m.running("web", 6, others...) })
 		m.must("node", "update", "--availability", "active", last.name)
 	})
 	m.must("service", "update", "-q", "--force", "web") // tasks on all nodes
 	check("a node killed", func() {
 		last.kill()
-		time.Sleep(3 * time.Second) // too short for a replacement
+		// Each task has several turns, also those that cannot answer.
+		for a, url := range loads {
+			var got fetched
+			if a.mustAsk(&got, "fetch", url, "24", "24"); got.Failed > 0 {
+				t.Errorf("%s while a node is dead: %+v", url, got)
+			}
+		}
 		last.up()
 	})
 	if soak {
@@ -143,7 +148,7 @@ func steadyNodes(t *testing.T, five bool) (nodes []*node, cut func()) {
 	t.Helper()
 	if !five {
 		hosts, addrs := oneMachine(t)
-		three := threeNodes(t, hosts, addrs)
+		three := threeTolerantNodes(t, hosts, addrs)
 		return three[:], nil
 	}
 	l := lab.New(t)

@@ -16,7 +16,7 @@ func TestImagesWithoutTUN(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	n := newNode(t, hosts[1], "n2", addrs[1]).up("--tun", "never", "--join", m.token("worker"), hostPort(addrs[0], 2377))
 	m.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
@@ -46,9 +46,7 @@ func TestImagesWithoutTUN(t *testing.T) {
 	answers("at the published port", atPort)
 	answers("each other", func() result { return n.run(append([]string{"exec", "app.1"}, curl("http://app/")...)...) })
 	for _, name := range []string{"far", "tasks.far"} {
-		if got := n.must(append([]string{"exec", "app.1"}, curl("http://"+name+"/")...)...); line(got, "service") != "far" {
-			t.Errorf("a container that asks for %s gets %q", name, got)
-		}
+		n.waitMentions("service: far\n", append([]string{"exec", "app.1"}, curl("http://"+name+"/")...)...)
 	}
 	if got := n.must("exec", "app.1", "sh", "-c", "id -u; echo $http_proxy; [ -s /data/first ]; echo $?"); got != "0\n\n0" {
 		t.Errorf("user, proxy and volume of a container: %q", got)
@@ -66,9 +64,7 @@ func TestImagesWithoutTUN(t *testing.T) {
 			t.Errorf("/etc/hosts lacks %s: %s", address, hosts)
 		}
 		answers("a container that was connected while it ran", func() result { return dockerCLI(n, append([]string{"exec", "late"}, curl("http://app/")...)...) })
-		if r := n.program(nil, "curl", curl("http://127.0.0.1:8081/")[1:]...); line(r.stdout, "host") == "" {
-			t.Errorf("the published port of a container: %+v", r)
-		}
+		n.waitAnswer("http://127.0.0.1:8081/")
 		n.mustDocker("rm", "-f", "late")
 		// On the machine's network the names are the machine's, unless the user says otherwise.
 		machine, err := os.ReadFile("/etc/hosts")

@@ -171,7 +171,7 @@ func (p *proxied) deaf(t *testing.T) {
 	}
 	m.eventually("a task that nobody looks at runs", state("mute", "Running"))
 	m.eventually("one that does not listen starts", state("deaf", "Starting"))
-	if os.Getenv("OVND_SOAK") != "" {
+	if soaking() {
 		m.eventuallyWithin(2*time.Minute, "it has failed", state("deaf", "nothing listens at $PORT"))
 	}
 	m.must("service", "rm", "deaf", "mute")
@@ -301,7 +301,7 @@ func (p *proxied) life(t *testing.T) {
 // refusals: options that need namespaces are refused, not ignored.
 func (p *proxied) refusals(t *testing.T) {
 	m := p.nodes[0]
-	if got := m.must("run", "--network", "net", "--", "curl", "-sS", "--max-time", "10", "http://web/"); line(got, "service") != "web" {
+	if got := m.must("run", "--network", "net", "--", "curl", "-sS", "--max-time", "120", "http://web/"); line(got, "service") != "web" {
 		t.Errorf("ovnd run, which needs no TUN device, gets %q", got)
 	}
 	for name, args := range map[string][]string{

@@ -42,7 +42,7 @@ func testKernelVTEP(t *testing.T, option string) {
 		MTU: 1450, MAC: net.HardwareAddr{2, 0, 0, 0, 0, 0xc8}, Addrs: []string{"10.10.0.200/16"},
 	})
 
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	addr := netip.MustParseAddr(a.addr())
 	if err := kernel.Ping(ctx, addr, lab.Ping{Size: 1450, DF: true}); err != nil {
@@ -74,7 +74,7 @@ func kernelEcho(h *lab.Host, to netip.Addr) error {
 		return err
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(time.Minute))
+	_ = c.SetDeadline(time.Now().Add(patience))
 	want := bytes.Repeat([]byte("0123456789abcdef"), 4<<20/16)
 	sent := make(chan error, 1)
 	go func() {

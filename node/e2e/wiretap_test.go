@@ -104,7 +104,7 @@ func (w *wiretap) count(name string) (frames, all int) {
 // works.
 func (w *wiretap) expectSeen(name string) {
 	w.t.Helper()
-	deadline := time.Now().Add(time.Minute)
+	deadline := time.Now().Add(patience)
 	for {
 		seen, all := w.count(name)
 		if seen > 0 {
