@@ -3,6 +3,7 @@ package spec
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -18,12 +19,16 @@ type ImageRequest struct {
 	Current string // the service's present image; empty for a new service
 	// EncodedRegistryAuth is as in Docker's API.
 	EncodedRegistryAuth string
+	// AllowUnknown accepts a name that may be a program although this node has none of
+	// that name: the service has an entrypoint, or runs only on other nodes.
+	AllowUnknown bool
 }
 
 // pinImage lets Manager.PinImage decide the meaning of an image without a digest. It
 // does not change the image of an existing service: a program must not become a
 // container when the service is scaled.
-func (m *Manager) pinImage(ctx context.Context, sw *Swarm, c *swarmapi.ContainerSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
+func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec, current *swarmapi.Service, encodedAuth string) (notice string, err error) {
+	c := t.GetContainer()
 	if m.PinImage == nil || isPinned(c.Image) {
 		return "", nil
 	}
@@ -37,6 +42,11 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, c *swarmapi.Container
 			req.EncodedRegistryAuth = old.PullOptions.RegistryAuth
 		}
 	}
+	runsHere, err := m.mayRun(sw, t)
+	if err != nil {
+		return "", err
+	}
+	req.AllowUnknown = len(c.Command) > 0 || !runsHere
 	image, notice, err := m.PinImage(ctx, req)
 	if errors.Is(err, ErrNoImage) || err == nil && image != c.Image && !isPinned(image) {
 		if docker, derr := sw.dockerNodes(); derr == nil && len(docker) > 0 {
@@ -48,4 +58,12 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, c *swarmapi.Container
 	}
 	c.Image = image
 	return notice, nil
+}
+
+// mayRun reports whether this node can get a task with this placement.
+func (m *Manager) mayRun(sw *Swarm, t *swarmapi.TaskSpec) (bool, error) {
+	nodes, err := sw.Nodes()
+	return slices.ContainsFunc(Candidates(nodes, t.Placement), func(n *swarmapi.Node) bool {
+		return n.ID == m.NodeID && n.Spec.Availability == swarmapi.NodeAvailabilityActive
+	}), err
 }

@@ -48,9 +48,8 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if s, err = m.convert(sw, req); err != nil {
 		return nil, nil, err
 	}
-	c := s.Task.GetContainer()
 	if !forOthers(s) {
-		notice, err := m.pinImage(ctx, sw, c, req.Current, req.EncodedRegistryAuth)
+		notice, err := m.pinImage(ctx, sw, &s.Task, req.Current, req.EncodedRegistryAuth)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -61,7 +60,7 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 			return nil, nil, inUsersWords(err, s.Annotations.Labels)
 		}
 	}
-	if req.Current != nil && c.PullOptions == nil {
+	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
 	return s, append(warnings, warn(sw, s, req.Current)...), nil

@@ -2,6 +2,7 @@ package spec
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -92,6 +93,36 @@ func TestStandInOfRequest(t *testing.T) {
 		_, warnings, err := new(Manager).Service(t.Context(), NewSwarm(t.Context(), ctl), tt.req)
 		if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], tt.want) {
 			t.Errorf("%s: %q, %v, want %q", name, warnings, err, tt.want)
+		}
+	}
+}
+
+// A name that the manager does not know is refused, unless the manager's programs do not matter.
+func TestUnknownName(t *testing.T) {
+	m := Manager{NodeID: "manager", PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
+		if !r.AllowUnknown {
+			return "", "", ErrNoImage
+		}
+		return r.Image, "", nil
+	}}
+	constrain := func(c string) func(*swarm.TaskSpec, *fakeControl) {
+		return func(t *swarm.TaskSpec, _ *fakeControl) { t.Placement = &swarm.Placement{Constraints: []string{c}} }
+	}
+	for name, tt := range map[string]struct {
+		edit func(*swarm.TaskSpec, *fakeControl)
+		want error
+	}{
+		"all nodes":       {func(*swarm.TaskSpec, *fakeControl) {}, ErrNoImage},
+		"the manager too": {constrain("engine.labels.ovnd==true"), ErrNoImage},
+		"only the worker": {constrain("node.hostname==worker"), nil},
+		"entrypoint":      {func(t *swarm.TaskSpec, _ *fakeControl) { t.ContainerSpec.Command = []string{"/bin/x"} }, nil},
+		"drained manager": {func(_ *swarm.TaskSpec, c *fakeControl) { c.nodes[0].Spec.Availability = swarmapi.NodeAvailabilityDrain }, nil},
+		"a Docker node":   {func(_ *swarm.TaskSpec, c *fakeControl) { c.nodes[1].Description.Engine.Labels = nil }, nil},
+	} {
+		ctl, req := &fakeControl{nodes: []*swarmapi.Node{testNode("manager", "0"), testNode("worker", "0")}}, Request{Spec: publishing()}
+		tt.edit(&req.Spec.TaskTemplate, ctl)
+		if _, _, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req); !errors.Is(err, tt.want) {
+			t.Errorf("%s: %v, want %v", name, err, tt.want)
 		}
 	}
 }

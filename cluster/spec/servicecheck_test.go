@@ -230,6 +230,10 @@ func TestPinImage(t *testing.T) {
 		}
 		return r.Image + digest, "was " + r.Current, nil
 	}}
+	pin := func(c *swarmapi.ContainerSpec, current *swarmapi.Service, auth string) (string, error) {
+		task := &swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: c}}
+		return a.pinImage(t.Context(), NewSwarm(t.Context(), &fakeControl{}), task, current, auth)
+	}
 	existing := &swarmapi.Service{Spec: *containerService(func(_ *swarmapi.ServiceSpec, c *swarmapi.ContainerSpec) { c.Image = "nginx" })}
 	for _, tt := range []struct {
 		image   string
@@ -242,14 +246,14 @@ func TestPinImage(t *testing.T) {
 		{"redis" + digest, nil, "redis" + digest},
 	} {
 		c := &swarmapi.ContainerSpec{Image: tt.image}
-		if _, err := a.pinImage(t.Context(), nil, c, tt.current, ""); err != nil || c.Image != tt.want {
+		if _, err := pin(c, tt.current, ""); err != nil || c.Image != tt.want {
 			t.Errorf("%s: %s, %v, want %s", tt.image, c.Image, err, tt.want)
 		}
 	}
-	if _, err := a.pinImage(t.Context(), nil, &swarmapi.ContainerSpec{Image: "private"}, nil, ""); !cerrdefs.IsInvalidArgument(err) {
+	if _, err := pin(&swarmapi.ContainerSpec{Image: "private"}, nil, ""); !cerrdefs.IsInvalidArgument(err) {
 		t.Errorf("without credentials: %v", err)
 	}
-	if _, err := a.pinImage(t.Context(), nil, &swarmapi.ContainerSpec{Image: "private"}, nil, "me"); err != nil {
+	if _, err := pin(&swarmapi.ContainerSpec{Image: "private"}, nil, "me"); err != nil {
 		t.Errorf("with credentials: %v", err)
 	}
 }

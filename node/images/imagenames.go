@@ -73,7 +73,7 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 	case n.program != "":
 		return Host + "/" + n.program, fmt.Sprintf("%s: no such image here, and %s. The service runs the program %s of its nodes: %s/%s.",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.program, Host, n.program), nil
-	case strings.HasPrefix(n.Repository, officialImages):
+	case strings.HasPrefix(n.Repository, officialImages) && req.AllowUnknown:
 		return req.Image, fmt.Sprintf("%s: no such image here, and %s. Only nodes with a program of that name can run the service. %s",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), howToGet(n.String())), nil
 	}
@@ -88,6 +88,9 @@ func (n *namedImage) remedy() string {
 		return fmt.Sprintf("Worker %s has an image of that name. To use it: %s", nodeOf(&n.workers[0]), n.pinned(n.workers[0].Digest))
 	case n.program != "":
 		return fmt.Sprintf("For the program of this machine write %s/%s.", Host, n.program)
+	}
+	if program, plain := strings.CutPrefix(n.Repository, officialImages); plain {
+		return fmt.Sprintf("This manager has no program %q either: for a program of other nodes write %s/%s. %s", program, Host, program, howToGet(n.String()))
 	}
 	return howToGet(n.String())
 }

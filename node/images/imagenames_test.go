@@ -93,7 +93,6 @@ func TestWhatNamesMean(t *testing.T) {
 		{open(config.ProgramsFirst, host), "both", "", "host/both", ""},
 		{open(config.ProgramsFirst, host), "only", "", "only:latest" + pinned, ""},
 		{offline, "both", "", "host/both", "Docker Hub cannot be reached"},
-		{offline, "nothing", "", "nothing", "ovnd image pull nothing"}, // other nodes may have the program
 		{offline, "only", old, old, ""},
 		{offline, "traefik/whoami", "", "", ""},
 	} {
@@ -110,6 +109,14 @@ func TestWhatNamesMean(t *testing.T) {
 		if (notice == "") != (tt.notice == "") || !strings.Contains(notice, tt.notice) {
 			t.Errorf("%s: notice %q, want %q", tt.image, notice, tt.notice)
 		}
+	}
+
+	// A mistyped name is refused, unless other nodes are to run the service.
+	if got, _, err := offline.PinImage(t.Context(), cluster.ImageRequest{Image: "nothing"}); !errors.Is(err, cluster.ErrNoImage) || !strings.Contains(err.Error(), "write host/nothing") {
+		t.Errorf("a mistyped name: %s, %v", got, err)
+	}
+	if got, notice, err := offline.PinImage(t.Context(), cluster.ImageRequest{Image: "nothing", AllowUnknown: true}); got != "nothing" || !strings.Contains(notice, "ovnd image pull nothing") {
+		t.Errorf("a program of other nodes: %s, %q, %v", got, notice, err)
 	}
 
 	// A registry that cannot answer now may have the image that the user means.
