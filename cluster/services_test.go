@@ -127,7 +127,7 @@ func checkMyTest(t *testing.T, got *Task, task swarm.Task) {
 	if got.Labels["mine"] != "yes" || got.Labels["com.docker.swarm.task.name"] != got.Name || got.ServiceLabels["tier"] != "front" {
 		t.Errorf("labels: %q, %q", got.Labels, got.ServiceLabels)
 	}
-	if len(got.Ulimits) != 1 || got.Ulimits[0] != (Ulimit{"nofile", 100, 200}) {
+	if len(got.Ulimits) != 1 || got.Ulimits[0] != (Ulimit{Name: "nofile", Soft: 100, Hard: 200}) {
 		t.Errorf("ulimits: %+v", got.Ulimits)
 	}
 	if len(got.Networks) != 2 || !got.Networks[0].Network.Ingress || got.Networks[1].Network.Name != "ngx_net" {

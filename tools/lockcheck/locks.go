@@ -47,7 +47,7 @@ func (a locks) without(b locks) locks {
 }
 
 func (a locks) String() string {
-	var names []string
+	names := make([]string, 0, len(a))
 	for mu := range a {
 		names = append(names, mu.Name())
 	}
