@@ -31,14 +31,14 @@ func (t *clients) add(c *conn, now int64) bool {
 	t.addrs[c.addr] = c
 	if c.claimed.IsValid() {
 		if owner := t.addrs[c.claimed]; owner == nil || owner.node == c.node || owner.suspect(now) {
-			t.give(c.claimed, c)
+			t.giveLocked(c.claimed, c)
 		}
 	}
 	return true
 }
 
-// give makes c the connection of a real address.
-func (t *clients) give(addr netip.Addr, c *conn) {
+// giveLocked makes c the connection of a real address.
+func (t *clients) giveLocked(addr netip.Addr, c *conn) {
 	if owner := t.addrs[addr]; owner != nil && owner.node != c.node {
 		owner.owns.Store(false)
 	}
@@ -65,14 +65,14 @@ func (t *clients) remove(c *conn) {
 	}
 	if c.claimed.IsValid() && t.addrs[c.claimed] == c {
 		delete(t.addrs, c.claimed)
-		if heir := t.claimant(c.claimed); heir != nil {
-			t.give(c.claimed, heir)
+		if heir := t.claimantLocked(c.claimed); heir != nil {
+			t.giveLocked(c.claimed, heir)
 		}
 	}
 }
 
-// claimant returns the newest connection that announced a real address, or nil.
-func (t *clients) claimant(addr netip.Addr) (newest *conn) {
+// claimantLocked returns the newest connection that announced a real address, or nil.
+func (t *clients) claimantLocked(addr netip.Addr) (newest *conn) {
 	for _, list := range t.nodes {
 		for _, c := range list {
 			if c.claimed == addr && (newest == nil || c.opened > newest.opened) {

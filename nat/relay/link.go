@@ -36,17 +36,17 @@ type link struct {
 	check  chan struct{} // the connection has stopped answering
 }
 
-// gossipPort returns the TCP address of a reachable node's gossip port.
-func (r *Relay) gossipPort(addr netip.Addr) netip.AddrPort {
+// gossipPortLocked returns the TCP address of a reachable node's gossip port.
+func (r *Relay) gossipPortLocked(addr netip.Addr) netip.AddrPort {
 	if port, ok := r.ports[addr]; ok {
 		return netip.AddrPortFrom(addr, port)
 	}
 	return netip.AddrPortFrom(addr, defaultPort)
 }
 
-// link returns the link to an address, and creates it if needed. It records now as the time
+// linkLocked returns the link to an address, and creates it if needed. It records now as the time
 // at which the link was last needed. It returns nil if there are too many.
-func (r *Relay) link(addr netip.AddrPort, now int64) *link {
+func (r *Relay) linkLocked(addr netip.AddrPort, now int64) *link {
 	l := r.links[addr]
 	if l == nil {
 		if len(r.links) >= maxLinks {
@@ -62,8 +62,8 @@ func (r *Relay) link(addr netip.AddrPort, now int64) *link {
 	return l
 }
 
-// plan opens connections to the first relays that answer, if this node needs relays.
-func (r *Relay) plan(now int64) {
+// planLocked opens connections to the first relays that answer, if this node needs relays.
+func (r *Relay) planLocked(now int64) {
 	if r.isClient() {
 		r.useRelays = now
 	}
@@ -75,16 +75,16 @@ func (r *Relay) plan(now int64) {
 		if good == relayCount || i == maxTried {
 			break
 		}
-		l := r.link(a, r.useRelays)
+		l := r.linkLocked(a, r.useRelays)
 		if l != nil && !l.failed && (l.conn == nil || !l.conn.suspect(now)) {
 			good++
 		}
 	}
 }
 
-// rank orders the relays by round-trip time. The first one stays until another is clearly
+// rankLocked orders the relays by round-trip time. The first one stays until another is clearly
 // faster.
-func (r *Relay) rank() {
+func (r *Relay) rankLocked() {
 	var first *link
 	if len(r.order) > 0 {
 		first = r.order[0]
@@ -114,10 +114,10 @@ func (l *link) idle(now int64) bool {
 	return now-used > int64(idleTime)
 }
 
-// checkLinks closes connections that are no longer wanted. It has those replaced that have
+// checkLinksLocked closes connections that are no longer wanted. It has those replaced that have
 // stopped answering, since a router may have forgotten them, and those whose certificates
 // end soon.
-func (r *Relay) checkLinks(now int64) {
+func (r *Relay) checkLinksLocked(now int64) {
 	for _, l := range r.links {
 		switch {
 		case l.conn == nil:
@@ -254,7 +254,7 @@ func (r *Relay) use(l *link, c *conn) {
 	defer r.mu.Unlock()
 	if l.conn == c {
 		l.conn = nil
-		r.rank()
+		r.rankLocked()
 	}
 	r.changed()
 }

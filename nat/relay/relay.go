@@ -53,8 +53,10 @@ type Relay struct {
 	wake       chan struct{} // for maintain
 	tasks      sync.WaitGroup
 
+	// ctx is that of Run, and nil before. Run sets it once, with mu, before it starts goroutines.
+	ctx context.Context
+
 	mu         sync.Mutex
-	ctx        context.Context // of Run; nil before
 	ended      bool
 	relays     []netip.AddrPort
 	ports      map[netip.Addr]uint16 // of relays
@@ -172,10 +174,10 @@ func (r *Relay) round() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	r.plan(now)
-	r.rank()
-	r.checkLinks(now)
-	r.sendWaiting(now)
+	r.planLocked(now)
+	r.rankLocked()
+	r.checkLinksLocked(now)
+	r.sendWaitingLocked(now)
 	for key, at := range r.missing {
 		if now-at > int64(missingTime) {
 			delete(r.missing, key)
@@ -237,7 +239,7 @@ func (r *Relay) Reaches(to netip.Addr) (by netip.Addr, rtt time.Duration, ok boo
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	to = to.Unmap()
-	c, _ := r.lookup(to, r.now())
+	c, _ := r.lookupLocked(to, r.now())
 	if c == nil {
 		return netip.Addr{}, 0, false
 	}

@@ -41,18 +41,18 @@ func (r *Relay) Send(to netip.Addr, kind Kind, b []byte) bool {
 	r.touch(now)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.route(to.Unmap(), kind, b, now)
+	return r.routeLocked(to.Unmap(), kind, b, now)
 }
 
-// route sends a packet, or lets it wait for a connection. kind includes the attempts.
-func (r *Relay) route(to netip.Addr, kind Kind, b []byte, now int64) bool {
+// routeLocked sends a packet, or lets it wait for a connection. kind includes the attempts.
+func (r *Relay) routeLocked(to netip.Addr, kind Kind, b []byte, now int64) bool {
 	if to == r.cfg.Addr || r.ended {
 		r.stats.noRoute.Add(1)
 		return false
 	}
 	if r.waitingFor[to] == 0 { // else it would overtake them
-		r.want(to, now)
-		c, hope := r.lookup(to, now)
+		r.wantLocked(to, now)
+		c, hope := r.lookupLocked(to, now)
 		if c != nil {
 			return r.enqueue(c, to, kind, b)
 		}
@@ -84,28 +84,28 @@ func (r *Relay) enqueue(c *conn, to netip.Addr, kind Kind, b []byte) bool {
 	return true
 }
 
-// want opens the connections that packets to this address need.
-func (r *Relay) want(to netip.Addr, now int64) {
+// wantLocked opens the connections that packets to this address need.
+func (r *Relay) wantLocked(to netip.Addr, now int64) {
 	if c := r.clients.find(to); c != nil && !c.suspect(now) {
 		return
 	}
 	if !encap.IsNodeAddr(to) {
-		l := r.link(r.gossipPort(to), now)
+		l := r.linkLocked(r.gossipPortLocked(to), now)
 		if l != nil && !l.failed && (l.conn == nil || !l.conn.suspect(now)) {
 			return
 		}
 	}
 	if r.useRelays == 0 || now-r.useRelays > int64(time.Second) {
 		r.useRelays = now
-		r.plan(now)
+		r.planLocked(now)
 	}
 }
 
-// lookup returns the best connection for packets to this address: one with that node, or
+// lookupLocked returns the best connection for packets to this address: one with that node, or
 // with a relay that has not returned packets for it. Without one, hope tells whether a
 // connection that may lead there is being made. If it is not, relays that returned packets
 // are tried again, and finally connections that have stopped answering.
-func (r *Relay) lookup(to netip.Addr, now int64) (c *conn, hope bool) {
+func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, hope bool) {
 	var suspect *conn
 	usable := func(c *conn) bool {
 		if c == nil || !c.suspect(now) {
@@ -118,7 +118,7 @@ func (r *Relay) lookup(to netip.Addr, now int64) (c *conn, hope bool) {
 		return c, false
 	}
 	if !encap.IsNodeAddr(to) {
-		if l := r.links[r.gossipPort(to)]; l != nil {
+		if l := r.links[r.gossipPortLocked(to)]; l != nil {
 			if usable(l.conn) {
 				return l.conn, false
 			}
@@ -140,7 +140,7 @@ func (r *Relay) lookup(to netip.Addr, now int64) (c *conn, hope bool) {
 		}
 	}
 	switch {
-	case hope || r.connecting() || r.ctx == nil:
+	case hope || r.connectingLocked() || r.ctx == nil:
 		return nil, true
 	case again != nil:
 		return again, false
@@ -149,8 +149,8 @@ func (r *Relay) lookup(to netip.Addr, now int64) (c *conn, hope bool) {
 	}
 }
 
-// connecting reports whether a connection to a relay is being made for the first time.
-func (r *Relay) connecting() bool {
+// connectingLocked reports whether a connection to a relay is being made for the first time.
+func (r *Relay) connectingLocked() bool {
 	for _, a := range r.relays[:min(len(r.relays), maxTried)] {
 		if l := r.links[a]; l != nil && l.conn == nil && !l.failed {
 			return true
@@ -177,17 +177,17 @@ func (r *Relay) returned(l *link, to netip.Addr, b []byte) {
 		r.stats.noRoute.Add(1)
 		return
 	}
-	r.search(to, now)
-	r.route(to, kind+attempt, b[1:], now)
+	r.searchLocked(to, now)
+	r.routeLocked(to, kind+attempt, b[1:], now)
 }
 
-// search connects to one more relay if all to which this node is connected have returned
+// searchLocked connects to one more relay if all to which this node is connected have returned
 // packets for an address: the node behind it may keep connections to others.
-func (r *Relay) search(to netip.Addr, now int64) {
+func (r *Relay) searchLocked(to netip.Addr, now int64) {
 	for _, a := range r.relays[:min(len(r.relays), maxSearched)] {
 		switch l := r.links[a]; {
 		case l == nil:
-			r.link(a, now)
+			r.linkLocked(a, now)
 			return
 		case l.failed || l.conn != nil && l.conn.suspect(now):
 		case r.missing[missingKey{to, a}] == 0:
@@ -196,8 +196,8 @@ func (r *Relay) search(to netip.Addr, now int64) {
 	}
 }
 
-// sendWaiting sends the packets that waited for a connection, and drops expired ones.
-func (r *Relay) sendWaiting(now int64) {
+// sendWaitingLocked sends the packets that waited for a connection, and drops expired ones.
+func (r *Relay) sendWaitingLocked(now int64) {
 	if len(r.waiting) == 0 {
 		return
 	}
@@ -210,7 +210,7 @@ func (r *Relay) sendWaiting(now int64) {
 			continue
 		}
 		if r.waitingFor[p.to] == 0 {
-			if c, hope := r.lookup(p.to, now); c != nil {
+			if c, hope := r.lookupLocked(p.to, now); c != nil {
 				r.enqueue(c, p.to, p.kind, p.b)
 				continue
 			} else if !hope {
