@@ -32,8 +32,10 @@ var missing = map[string]string{
 	"volumes":      "volumes",
 }
 
-// needsBuildKit says what to do instead of a build.
-const needsBuildKit = "image builds of its own: start a builder once with `docker buildx create --use`, then `docker build --load …`; or build elsewhere, then `docker save IMAGE | ovnd image load`. " +
+// needsBuildKit says what to do instead of a build. Without the registry in the name,
+// Podman would call the image localhost/my/app.
+const needsBuildKit = "image builds of its own: build with another engine and load the result, as in " +
+	"`podman build -t docker.io/my/app . && podman save docker.io/my/app | ovnd image load`; or install the docker CLI's plugin buildx, then `docker build --load -t my/app .`. " +
 	"If a program or a test wants to build, build its image that way before, and give it the image's name instead of the Dockerfile"
 
 // missingRoutes covers the parts of Docker's API that ovnd does not have. `docker
