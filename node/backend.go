@@ -24,8 +24,9 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	metrics := n.metrics()
 	srv, err := api.New(api.Config{
 		Networks: networkBackend{n.cluster, n}, Swarm: swarmBackend{n.cluster, n},
-		Containers: &containerAPI{n.sandboxes, n.tasks, n.stored}, Stored: n.stored,
-		System: n, Ovnd: n, Counters: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Images: n.images, Volumes: n.images.VolumeBackend(n.events, n.stored.allVolumeUsers), Events: n.events, DockerDriver: n.dockerDriver(), Log: n.log,
+		Containers: n.containers, Stored: n.containers, Images: n.images,
+		System: n, Ovnd: n, Counters: n, Metrics: metrics, Proxies: n.proxies, Capture: n,
+		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
 	})
 	if err != nil {
 		return nil, err
@@ -155,7 +156,7 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 	if n.tun.NoContainers != "" && !req.Elsewhere {
 		return types.AttachResponse{}, cerrdefs.ErrFailedPrecondition.WithMessage(fmt.Sprintf("this node has no sandboxes (%s). Programs of this machine can connect to its networks with \"ovnd proxy\", \"ovnd forward\" and \"ovnd nc\", and accept connections with \"ovnd expose\"", n.tun.NoContainers))
 	}
-	spec, err := n.sandboxes.create(ctx, req)
+	spec, err := n.tasks.PrepareCommand(ctx, req)
 	if err != nil {
 		return types.AttachResponse{}, err
 	}
@@ -178,7 +179,7 @@ func (n *Node) checkPorts(ports []directory.Port) error {
 
 // Release implements api.OvndBackend.
 func (n *Node) Release(req types.ReleaseRequest) error {
-	return n.sandboxes.release(req.ID, req.Token)
+	return n.tasks.ReleaseCommand(req.ID, req.Token)
 }
 
 // System implements api.SystemBackend.
@@ -188,7 +189,7 @@ func (n *Node) System() api.System {
 		Controllers: n.cgroup.Controllers(), Registries: n.cfg.Registries,
 		ID: n.folders.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
 		Version: version, Commit: commit, BuildTime: buildTime,
-		Running: n.sandboxes.running(),
+		Running: n.tasks.Running(),
 	}
 	for name, value := range n.engineLabels() {
 		sys.Labels = append(sys.Labels, name+"="+value)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
@@ -22,20 +21,20 @@ import (
 // A dockerContainers connects containers of this user's dockerd, for which the node is
 // a network driver. It implements plugin.DockerBackend.
 type dockerContainers struct {
-	node *Node
+	runner *Runner
 }
 
 // dockerResolver is the address of Docker's own resolver in its containers.
 var dockerResolver = sandbox.ResolverAddr.Addr()
 
-// dockerDriver returns the handler for the calls of a dockerd.
-func (n *Node) dockerDriver() *plugin.Docker {
-	return &plugin.Docker{Backend: dockerContainers{n}, Engine: api.PeerPID, Log: n.log}
+// DockerDriver returns the handler for the calls of a dockerd.
+func (r *Runner) DockerDriver() *plugin.Docker {
+	return &plugin.Docker{Backend: dockerContainers{r}, Engine: api.PeerPID, Log: r.log}
 }
 
 // Reserve implements plugin.DockerBackend.
 func (d dockerContainers) Reserve(ctx context.Context, r plugin.Request) (plugin.Endpoint, error) {
-	spec, err := d.node.sandboxes.create(ctx, types.AttachRequest{
+	spec, err := d.runner.PrepareCommand(ctx, types.AttachRequest{
 		ID: r.ID, Elsewhere: true, Networks: []types.AttachNetwork{{Target: r.Network}},
 	})
 	if err != nil {
@@ -47,10 +46,13 @@ func (d dockerContainers) Reserve(ctx context.Context, r plugin.Request) (plugin
 
 // Join implements plugin.DockerBackend.
 func (d dockerContainers) Join(ctx context.Context, id string, engine int, netns string) error {
-	spec, ok := d.node.sandboxes.spec(id)
-	if !ok {
+	t := d.runner.Task(id)
+	if t == nil {
 		return cerrdefs.ErrNotFound.WithMessage("the endpoint has been released: start the container again")
 	}
+	t.mu.Lock()
+	spec := t.sandboxLocked()
+	t.mu.Unlock()
 	f, err := openNetns(engine, netns)
 	if err == nil {
 		return d.connect(ctx, spec, f, false)
@@ -67,7 +69,7 @@ func (d dockerContainers) Join(ctx context.Context, id string, engine int, netns
 			err = d.connect(ctx, spec, f, true)
 		}
 		if err != nil {
-			d.node.log.Warn("cannot connect a container of Docker", "sandbox", id, "error", err)
+			d.runner.log.Warn("cannot connect a container of Docker", "sandbox", id, "error", err)
 			d.Release(id)
 		}
 	}()
@@ -87,7 +89,7 @@ func (d dockerContainers) connect(ctx context.Context, spec sandbox.Spec, netns 
 		if err == nil {
 			defer resume()
 		} else {
-			d.node.log.Warn("a container of Docker may start before it is connected", "sandbox", spec.ID, "error", err)
+			d.runner.log.Warn("a container of Docker may start before it is connected", "sandbox", spec.ID, "error", err)
 		}
 	}
 	into.Servers = append(into.Servers[:0], dockerResolver)
@@ -135,60 +137,21 @@ func waitNetns(ctx context.Context, pid int, path string) (*os.File, error) {
 	}
 }
 
-// Rename implements plugin.DockerBackend.
+// Rename implements plugin.DockerBackend. If another task has the name, it becomes an alias.
 func (d dockerContainers) Rename(id, name string, aliases []string) error {
-	return d.node.sandboxes.rename(id, name, aliases)
+	t := d.runner.Task(id)
+	if t == nil {
+		return nil // it has ended
+	}
+	if other := d.runner.Named(name); other != nil && other != t {
+		return t.Rename(t.Name(), append(aliases, name)...)
+	}
+	return t.Rename(name, aliases...)
 }
 
 // Release implements plugin.DockerBackend.
 func (d dockerContainers) Release(id string) {
-	d.node.sandboxd.End(id, "Docker disconnected the container from the network")
-	d.node.sandboxes.Detach(id)
-}
-
-// spec returns the full spec of a sandbox.
-func (s *sandboxes) spec(id string) (sandbox.Spec, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	st := s.byID[id]
-	if st == nil {
-		return sandbox.Spec{}, false
+	if t := d.runner.Task(id); t != nil {
+		t.expel("Docker disconnected the container from the network")
 	}
-	return st.fullSpec(), true
-}
-
-// nameTakenLocked reports whether a sandbox other than st has the name.
-func (s *sandboxes) nameTakenLocked(name string, st *sandboxState) bool {
-	for _, other := range s.byID {
-		if other != st && other.Spec.Name == name && !other.exited() {
-			return true
-		}
-	}
-	return false
-}
-
-// rename changes the name of a sandbox and adds aliases on its networks. If another
-// sandbox has the name, it becomes an alias.
-func (s *sandboxes) rename(id, name string, aliases []string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	st := s.byID[id]
-	if st == nil || s.member == nil {
-		return nil // it has ended
-	}
-	if taken := s.nameTakenLocked(name, st); taken {
-		aliases = append(aliases, name)
-	} else {
-		st.Spec.Name = name
-	}
-	for _, in := range st.attachments() {
-		in.attachment.Aliases = slices.Concat(in.attachment.Aliases, aliases)
-		if in.port == nil {
-			continue // announced when it is connected
-		}
-		if err := s.member.AddEndpoint(in.NetworkID, s.endpointLocked(st, in)); err != nil {
-			return err
-		}
-	}
-	return s.files.save(&st.record)
 }

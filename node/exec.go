@@ -32,27 +32,27 @@ type streams struct {
 }
 
 // ContainerExec implements api.ContainerBackend.
-func (c *containerAPI) ContainerExec(ctx context.Context, id string, e api.ExecConfig) (api.ExecProcess, error) {
-	_, session, err := c.waitRunning(ctx, id)
+func (b Backend) ContainerExec(ctx context.Context, id string, e api.ExecConfig) (api.ExecProcess, error) {
+	t, err := b.running(ctx, id)
 	if err != nil {
 		return nil, err
 	}
 	x := &execution{}
 	spec := sandbox.Exec{Args: e.Args, Env: e.Env, Dir: e.Dir, TTY: e.TTY, User: e.User}
 	if e.TTY {
-		err = x.openTerminal(c.sandboxes.terminalPID(id), &spec, e)
+		err = x.openTerminal(t.terminalPID(), &spec, e)
 	} else {
 		err = x.openPipes(&spec, e)
 	}
 	if err == nil {
-		x.process, err = session.Exec(ctx, spec)
+		x.process, err = t.initSession().Exec(ctx, spec)
 	}
 	closeCommandEnds(&spec)
 	if err != nil {
 		_ = x.Close() // nothing was written yet
 		switch {
 		case errors.Is(err, sandbox.ErrEnded):
-			return nil, notRunning(id)
+			return nil, NotRunning(id)
 		case errors.Is(err, sandbox.ErrDetached):
 			return nil, cerrdefs.ErrUnavailable.WithMessage(err.Error())
 		}
@@ -61,16 +61,26 @@ func (c *containerAPI) ContainerExec(ctx context.Context, id string, e api.ExecC
 	return x, nil
 }
 
-// terminalPID returns the process in whose /dev/pts a container's terminals are, or 0 if it
-// has the machine's files. Terminals of images never are in the machine's: their init may let
-// all users open them.
-func (s *sandboxes) terminalPID(id string) int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if st := s.byID[id]; st != nil && st.Task != nil && (st.Task.Stored || images.RunsImage(&st.Task.Task)) {
-		return st.Init.PID
+// terminalPID returns the process in whose /dev/pts a task's terminals are, or 0 if it has
+// the machine's files. Terminals of images never are in the machine's: their init may let all
+// users open them.
+func (t *Task) terminalPID() int {
+	if t.owner == ownerCommand || t.owner == ownerService && !images.RunsImage(t.spec) {
+		return 0
 	}
-	return 0
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.init.PID
+}
+
+// ConnectConsole gives the init of a restored task new streams for clients.
+func (t *Task) ConnectConsole(console *sandbox.Console) error {
+	return t.tell(context.Background(), func(init *sandbox.Session) error { return init.Connect(*console) })
+}
+
+// Resize sets the size of the task's terminal.
+func (t *Task) Resize(ctx context.Context, rows, columns uint16) error {
+	return t.tell(ctx, func(init *sandbox.Session) error { return init.Resize(rows, columns) })
 }
 
 // openTerminal creates a pseudo terminal for the command, in the /dev/pts of process pid.
@@ -94,21 +104,21 @@ func (x *execution) openTerminal(pid int, spec *sandbox.Exec, e api.ExecConfig) 
 func (x *execution) openPipes(spec *sandbox.Exec, e api.ExecConfig) (err error) {
 	if e.Stdin {
 		var ours *os.File
-		if spec.Stdin, ours, err = inputPipe(); err != nil {
+		if spec.Stdin, ours, err = InputPipe(); err != nil {
 			return err
 		}
 		x.stdin, x.ours = ours, append(x.ours, ours)
 	}
 	if e.Stdout {
 		var ours *os.File
-		if ours, spec.Stdout, err = outputPipe(); err != nil {
+		if ours, spec.Stdout, err = OutputPipe(); err != nil {
 			return err
 		}
 		x.stdout, x.ours = ours, append(x.ours, ours)
 	}
 	if e.Stderr {
 		var ours *os.File
-		if ours, spec.Stderr, err = outputPipe(); err != nil {
+		if ours, spec.Stderr, err = OutputPipe(); err != nil {
 			return err
 		}
 		x.stderr, x.ours = ours, append(x.ours, ours)

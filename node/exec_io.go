@@ -15,8 +15,8 @@ import (
 // so that closing it interrupts a read. os.Pipe sets O_NONBLOCK on both ends, so these
 // functions do not use it.
 
-// outputPipe returns a pipe that a command writes to.
-func outputPipe() (ours, theirs *os.File, err error) {
+// OutputPipe returns a pipe that a command writes to.
+func OutputPipe() (ours, theirs *os.File, err error) {
 	var fds [2]int
 	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
 		return nil, nil, fmt.Errorf("pipe: %w", err)
@@ -24,8 +24,8 @@ func outputPipe() (ours, theirs *os.File, err error) {
 	return ownEnd(fds[0], fds[1])
 }
 
-// inputPipe returns a pipe that a command reads from.
-func inputPipe() (theirs, ours *os.File, err error) {
+// InputPipe returns a pipe that a command reads from.
+func InputPipe() (theirs, ours *os.File, err error) {
 	var fds [2]int
 	if err := unix.Pipe2(fds[:], unix.O_CLOEXEC); err != nil {
 		return nil, nil, fmt.Errorf("pipe: %w", err)

@@ -82,7 +82,9 @@ func checkEdge(t *testing.T, policy map[string][]string, pkg, imported string) {
 		return
 	}
 	for prefix, allowed := range mayImportOutside {
-		inTree := func(root string) bool { return pkg == root || slices.Contains(trees, root) && strings.HasPrefix(pkg, root+"/") }
+		inTree := func(root string) bool {
+			return pkg == root || slices.Contains(trees, root) && strings.HasPrefix(pkg, root+"/")
+		}
 		if strings.HasPrefix(imported, prefix) && !slices.ContainsFunc(strings.Fields(allowed), inTree) {
 			t.Errorf("%s imports %s, which only %s may", pkg, imported, allowed)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
 )
@@ -35,28 +36,32 @@ const tcpListen = 10
 // waitListening waits until a task's program listens, so that the first connection to a
 // new task is not refused. It does nothing for a service with a health check or with
 // --no-healthcheck.
-func (t *taskRunner) waitListening(ctx context.Context, st *sandboxState) error {
-	task := &st.Task.Task
-	if task.Health != nil || task.HostNetwork {
+func (t *Task) waitListening(ctx context.Context) error {
+	if t.spec.Health != nil || t.spec.HostNetwork {
 		return nil
 	}
-	if !st.Spec.Bare {
-		if pid, _ := st.session.Command(); pid != 0 {
-			untilSandboxListens(ctx, pid, task, st.task.gone)
+	if !t.bare {
+		if pid, _ := t.initSession().Command(); pid != 0 {
+			patience, cancel := context.WithTimeout(ctx, sandboxListenTimeout)
+			defer cancel()
+			untilSandboxListens(patience, pid, t.spec, t.ended)
 		}
 		return ctx.Err()
 	}
+	t.mu.Lock()
+	local := t.local
+	t.mu.Unlock()
 	patience, cancel := context.WithTimeout(ctx, listenTimeout)
 	defer cancel()
-	err := untilListening(patience, st.Task.Local, st.task.gone)
+	err := untilListening(patience, local, t.ended)
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return errors.Join(err, t.ShutdownTask(ctx, task.ID))
+	return errors.Join(err, t.shutDown(ctx, api.StopOptions{}))
 }
 
 // untilSandboxListens returns when a process in the network namespace of pid listens at one
-// of the task's TCP ports, gone is closed, or sandboxListenTimeout has passed. It opens
+// of the task's TCP ports, gone is closed, or ctx ends. It opens
 // no connection, which the program would notice.
 func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone <-chan struct{}) {
 	ports, _ := targetPorts(task) // an error concerns nodes without TUN only
@@ -65,8 +70,6 @@ func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone 
 	if err != nil || len(ports) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, sandboxListenTimeout)
-	defer cancel()
 	for wait := listenFirst; !listens(fs, ports); wait = min(2*wait, listenInterval) {
 		select {
 		case <-time.After(wait):

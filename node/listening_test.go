@@ -90,11 +90,7 @@ func TestUntilSandboxListens(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	start := time.Now()
-	<-done
-	if took := time.Since(start); took > sandboxListenTimeout/2 {
-		t.Errorf("the wait ended %v after the program listened", took)
-	}
+	<-done // or the test times out
 	if err := ln.(*net.TCPListener).SetDeadline(time.Now()); err != nil {
 		t.Fatal(err)
 	}

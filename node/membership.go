@@ -154,7 +154,7 @@ func (n *Node) runMembership(ctx context.Context) error {
 // forgetSwarm removes the state of a swarm that the node has left, including the
 // records of sandboxes that an earlier run left on its networks.
 func (n *Node) forgetSwarm() error {
-	return errors.Join(n.sandboxes.disown(), n.overlay.ForgetSwarm())
+	return errors.Join(n.tasks.ForgetSwarm(), n.overlay.ForgetSwarm())
 }
 
 func (n *Node) current() *overlay.Membership {
@@ -190,14 +190,14 @@ func (n *Node) waitMember(want bool) error {
 }
 
 func (n *Node) beginMember(ctx context.Context) error {
-	m, err := n.overlay.StartMembership(ctx, n.sandboxes.files.useBridge(n.log))
+	m, err := n.overlay.StartMembership(ctx, n.tasks.UsesBridge())
 	if err != nil {
 		return err
 	}
 	n.sharing = subsystem.Start(ctx, "images for other nodes", n.images.Share(m))
-	n.setMember(m)
 	n.proxies.Join(m)
-	n.sandboxes.join(m)
+	n.tasks.Join(m, n.containers.Adopt)
+	n.setMember(m) // last: calls that wait for it may start tasks at once
 	n.swarm.markJoined()
 	return nil
 }
@@ -218,7 +218,7 @@ func (n *Node) endMember() error {
 	if m == nil {
 		return nil
 	}
-	n.sandboxes.leave(n.sandboxd)
+	n.tasks.Leave()
 	n.proxies.Leave()
 	n.setMember(nil)
 	return errors.Join(n.sharing.Stop(apiTimeout), m.Stop())
@@ -232,7 +232,7 @@ func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change s
 	}
 	for _, taskID := range change.removed {
 		if !n.proxies.Lost(taskID) {
-			n.sandboxes.lost(taskID, n.sandboxd)
+			n.tasks.Lost(taskID)
 		}
 	}
 	return m.SetGossipKeys(change.Keys) // last: it waits for the disk
@@ -240,9 +240,8 @@ func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change s
 
 // adopt releases an address of an earlier run unless a sandbox claims it in time.
 func (n *Node) adopt(ctx context.Context, taskID string) {
-	time.AfterFunc(reconnectTimeout, func() {
-		_, owned := n.sandboxes.owner(taskID)
-		if owned || n.proxies.Owns(taskID) || ctx.Err() != nil {
+	time.AfterFunc(ReconnectTimeout, func() {
+		if n.tasks.Owns(taskID) || n.proxies.Owns(taskID) || ctx.Err() != nil {
 			return
 		}
 		if err := n.overlay.ReleaseAddress(taskID); err != nil {

@@ -5,16 +5,19 @@
 // plane (cluster); data path, gossip and networks, while the node is in a swarm
 // (member); the sandboxes' socket; the API.
 //
-// Sandboxes have three layers: sandboxes holds their records and the lock on
-// them, taskRunner runs the tasks that the swarm assigns, and containerAPI
-// presents both to Docker's API.
+// Its parts are packages of their own. Each imports only those above it:
+//
+//	config      settings, folders
+//	overlay     networks, addresses, routes, keys
+//	proxies     SOCKS, HTTP and forwarded ports
+//	images      images, volumes, sharing between nodes
+//	workload    running tasks, their interfaces, ports and health
+//	containers  what clients of Docker's API created
 package node
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -46,21 +49,21 @@ type Node struct {
 	paths   config.Paths
 	started time.Time
 
-	folders   *config.Folders
-	overlay   *overlay.Overlay
-	cluster   *cluster.Cluster
-	tun       types.TUNState
-	sandboxes *sandboxes
-	tasks     *taskRunner
-	proxies   *proxies.Proxies
-	images    *images.Images
-	cgroup    *cgroup.Group
-	stored    *storedContainers
-	sandboxd  *sandbox.Server // the sandboxes' socket
+	events *api.EventLog
+	swarm  *swarmHooks
 
-	events  *api.EventLog
-	swarm   *swarmHooks
-	sharing *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
+	// Run creates these.
+	folders    *config.Folders
+	tun        types.TUNState
+	cgroup     *cgroup.Group
+	overlay    *overlay.Overlay
+	proxies    *proxies.Proxies
+	images     *images.Images
+	tasks      *Runner
+	containers *Store
+	cluster    *cluster.Cluster
+	sandboxd   *sandbox.Server      // the socket for the tasks' inits
+	sharing    *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
@@ -114,7 +117,7 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	n.checkContainers(sandbox.CheckContainers)
-	if err := n.buildSandboxes(); err != nil {
+	if err := n.buildParts(); err != nil {
 		return err
 	}
 	pool := n.cfg.DefaultAddrPool
@@ -130,59 +133,45 @@ func (n *Node) build() (err error) {
 		DataPathAddr:       n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
-		Tasks: n.tasks, MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
-		CheckTask: n.tasks.checkNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
+		Tasks: n.tasks.Services(), MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
+		CheckTask: n.tasks.CheckNew, PinImage: n.images.PinImage, Hooks: n.swarm, Trust: n.swarm, Services: n.swarm, Log: n.log,
 	})
 	if err != nil {
 		return err
 	}
 	n.overlay.Swarm = n.cluster
-	n.sandboxes.hasTask = n.cluster.HasTask
-	n.sandboxd, err = sandbox.NewServer(n.paths.SandboxSocket, n.sandboxes, n.log)
+	n.sandboxd, err = n.tasks.Listen()
 	return err
 }
 
-// buildSandboxes creates the parts that run sandboxes and connect them.
-func (n *Node) buildSandboxes() (err error) {
-	files := recordFiles{dir: filepath.Join(n.folders.RunDir, "sandboxes")}
-	if err := os.MkdirAll(files.logDir(), 0o700); err != nil {
-		return fmt.Errorf("state folder: %w", err)
-	}
+// buildParts opens the node's parts, each after those that it uses.
+func (n *Node) buildParts() (err error) {
+	n.cgroup = cgroup.Find("/proc/self")
 	if n.overlay, err = overlay.Open(&n.cfg, n.folders.RunDir, n.events); err != nil {
 		return err
-	}
-	n.sandboxes = &sandboxes{
-		log: n.log, overlay: n.overlay, events: n.events, socket: n.paths.SandboxSocket, files: files,
-		byID: make(map[string]*sandboxState), withoutTUN: !n.tun.Sandboxes,
 	}
 	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
 		return err
 	}
-	n.proxies.TaskHosts = n.sandboxes.taskHosts
 	if n.images, err = images.Open(&n.cfg, n.folders); err != nil {
 		return err
 	}
 	n.images.UnpackEarly()
-	n.cgroup = cgroup.Find("/proc/self")
-	n.tasks = &taskRunner{
-		log: n.log, images: n.images, cgroup: n.cgroup, sandboxes: n.sandboxes, proxies: n.proxies, hostname: n.cfg.Hostname,
-		private: n.folders.Private, tun: n.tun, services: n.cfg.Services,
-		starting: make(chan struct{}, maxStarting()),
-	}
-	n.stored, err = openStored(n.log, filepath.Join(n.folders.RunDir, "stored"), n.sandboxes, n.tasks, n.images, n.overlay.Local)
+	n.tasks, err = NewRunner(RunnerConfig{
+		Node: &n.cfg, Folders: n.folders, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
+		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
+	})
 	if err != nil {
 		return err
 	}
-	n.stored.newSwarm = func() error {
-		_, err := swarmBackend{n.cluster, n}.Init(swarm.InitRequest{})
-		return err
-	}
-	n.sandboxes.restoreTask = func(st *sandboxState) {
-		if st.Task.Stored {
-			n.stored.adoptLocked(st)
-		} else {
-			n.tasks.restoreLocked(st)
-		}
-	}
-	return nil
+	n.proxies.TaskHosts = n.tasks.ProxyHosts
+	n.containers, err = OpenStore(StoreConfig{
+		Dir: filepath.Join(n.folders.RunDir, "stored"), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
+		Cgroup: n.cgroup, Events: n.events, Log: n.log,
+		NewSwarm: func() error {
+			_, err := swarmBackend{n.cluster, n}.Init(swarm.InitRequest{})
+			return err
+		},
+	})
+	return err
 }

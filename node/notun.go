@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -12,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/proxies"
 )
 
 // On a machine without sandboxes, a task is an ordinary process without a TUN
@@ -26,6 +27,28 @@ type localPort struct {
 	Protocol directory.Protocol
 	Target   uint16 // on the networks
 	Local    uint16 // of 127.0.0.1
+}
+
+// localPorts are the ports of a task without TUN.
+type localPorts []localPort
+
+// target returns the machine's address that stands for a port on the task's networks.
+func (l localPorts) target(p directory.Protocol, port uint16) (netip.AddrPort, bool) {
+	for _, own := range l {
+		if own.Protocol == p && own.Target == port {
+			return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), own.Local), true
+		}
+	}
+	return netip.AddrPort{}, false
+}
+
+// dial connects to the machine's port that stands for port p.
+func (l localPorts) dial(ctx context.Context, network string, p directory.Port) (net.Conn, error) {
+	to, ok := l.target(p.Protocol, p.Target)
+	if !ok {
+		return nil, fmt.Errorf("port %d of the task is closed", p.Target)
+	}
+	return new(net.Dialer).DialContext(ctx, network, to.String())
 }
 
 // whoamiPorts are those of the built-in server.
@@ -88,52 +111,6 @@ func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 		}
 	}
 	return ports, nil
-}
-
-// assignPorts maps a task's ports to free ports of the machine. TCP and UDP ports
-// of the same number are mapped to the same number.
-func (t *taskRunner) assignPorts(st *sandboxState, targets []directory.Port) error {
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	taken := t.sandboxes.localPortsLocked()
-	byTarget := make(map[uint16]uint16)
-	for _, p := range targets {
-		local := byTarget[p.Target]
-		if local == 0 {
-			var err error
-			if local, err = proxies.FreeLocalPort(taken); err != nil {
-				return err
-			}
-			taken[local], byTarget[p.Target] = true, local
-		}
-		st.Task.Local = append(st.Task.Local, localPort{p.Protocol, p.Target, local})
-	}
-	return nil
-}
-
-// localPortsLocked returns the machine's ports that are assigned to tasks without TUN.
-func (s *sandboxes) localPortsLocked() map[uint16]bool {
-	taken := make(map[uint16]bool)
-	for _, st := range s.byID {
-		if st.Task == nil || st.ended() {
-			continue
-		}
-		for _, p := range st.Task.Local {
-			taken[p.Local] = true
-		}
-	}
-	return taken
-}
-
-// localTarget returns the machine's address that stands for a port of a task
-// without TUN.
-func (r *taskRecord) localTarget(p directory.Protocol, port uint16) (netip.AddrPort, bool) {
-	for _, l := range r.Local {
-		if l.Protocol == p && l.Target == port {
-			return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), l.Local), true
-		}
-	}
-	return netip.AddrPort{}, false
 }
 
 // envWithoutTUN adds to a task's environment the ports to listen at and the proxy

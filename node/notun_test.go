@@ -58,24 +58,22 @@ func TestEnvWithoutTUN(t *testing.T) {
 // TestAssignPorts checks that each task gets its own free ports, the same number for
 // TCP and UDP.
 func TestAssignPorts(t *testing.T) {
-	s := &sandboxes{byID: map[string]*sandboxState{}}
+	var c claims
 	targets := []directory.Port{{Protocol: directory.TCP, Target: 53}, {Protocol: directory.UDP, Target: 53}, {Protocol: directory.TCP, Target: 80}}
 	seen := map[uint16]bool{}
 	for i := range 20 {
-		st := &sandboxState{task: newTaskState(), record: record{Task: &taskRecord{}}}
-		s.byID[fmt.Sprint(i)] = st
-		if err := (&taskRunner{sandboxes: s, images: new(images.Images)}).assignPorts(st, targets); err != nil {
+		l, err := c.takeLocalPorts(targets)
+		if err != nil {
 			t.Fatal(err)
 		}
-		l := st.Task.Local
 		if len(l) != 3 || l[0].Local != l[1].Local || l[2].Local == l[0].Local || seen[l[0].Local] || seen[l[2].Local] {
 			t.Fatalf("task %d has %v", i, l)
 		}
 		seen[l[0].Local], seen[l[2].Local] = true, true
-		if to, ok := st.Task.localTarget(directory.UDP, 53); !ok || to.Port() != l[0].Local || !to.Addr().IsLoopback() {
+		if to, ok := l.target(directory.UDP, 53); !ok || to.Port() != l[0].Local || !to.Addr().IsLoopback() {
 			t.Errorf("UDP port 53 leads to %v, %t", to, ok)
 		}
-		if _, ok := st.Task.localTarget(directory.UDP, 80); ok {
+		if _, ok := l.target(directory.UDP, 80); ok {
 			t.Error("a port of TCP is open to UDP")
 		}
 	}

@@ -8,111 +8,122 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// A record is the node's data about a sandbox. It is saved, so that the next run of the
-// node can take the sandbox over.
+// A record is a task in the state folder, so that the next run of the node can take it over.
+// Tasks of earlier versions depend on its format.
 type record struct {
-	Spec       sandbox.Spec // without its Interfaces: see fullSpec
-	interfaces []*networkInterface
-	Created    time.Time
-	Init       process     // zero until it has connected
-	Task       *taskRecord // nil: the sandbox belongs to `ovnd run`
-	// elsewhere is set if the devices are in a namespace that ovnd did not create.
-	elsewhere bool
-}
-
-// fullSpec returns the sandbox's spec with its interfaces.
-func (r *record) fullSpec() sandbox.Spec {
-	spec := r.Spec
-	spec.Interfaces = make([]sandbox.Interface, 0, len(r.interfaces))
-	for _, in := range r.interfaces {
-		if !in.late {
-			spec.Interfaces = append(spec.Interfaces, in.Interface)
-		}
-	}
-	return spec
-}
-
-// attachments returns the interfaces on networks of the swarm, which excludes
-// the gateway bridge.
-func (r *record) attachments() []*networkInterface {
-	list := make([]*networkInterface, 0, len(r.interfaces))
-	for _, in := range r.interfaces {
-		if in.attachment != nil {
-			list = append(list, in)
-		}
-	}
-	return list
-}
-
-// gateway returns the address by which the sandbox reaches the outside, or the zero Addr.
-func (r *record) gateway() netip.Addr {
-	for _, in := range r.interfaces {
-		if in.attachment == nil {
-			return in.Gateway
-		}
-	}
-	return netip.Addr{}
-}
-
-// bridgeAddr returns the sandbox's address on the gateway bridge, or the zero
-// Addr if it is not on it.
-func (r *record) bridgeAddr() netip.Addr {
-	for _, in := range r.interfaces {
-		if in.attachment == nil {
-			return in.Addrs[0].Addr()
-		}
-	}
-	return netip.Addr{}
-}
-
-// A savedRecord is the file format of a record.
-type savedRecord struct {
 	Spec        sandbox.Spec
 	Attachments []attachment // in the order of Spec.Interfaces
 	Bridge      netip.Addr   // its interface is the last one; zero: not on the gateway bridge
 	Created     time.Time
 	Init        process     `json:",omitzero"`
-	Task        *taskRecord `json:",omitempty"`
+	Task        *taskRecord `json:",omitempty"` // nil for ownerCommand
 }
 
-func (r *record) saved() savedRecord {
-	out := savedRecord{Spec: r.fullSpec(), Bridge: r.bridgeAddr(), Created: r.Created, Init: r.Init, Task: r.Task}
-	for _, in := range r.attachments() {
-		if !in.late {
-			out.Attachments = append(out.Attachments, *in.attachment)
+// A taskRecord is the part of a record that tasks of services and containers have.
+type taskRecord struct {
+	Task     cluster.Task
+	Launched bool // always set; earlier versions start the init without it
+	Started  time.Time
+	Ready    bool
+	// HostPorts are a service's ports in host mode. A container records its own.
+	HostPorts []directory.Port `json:",omitempty"`
+	Local     localPorts       `json:",omitempty"`
+	Device    bool             `json:",omitempty"`
+	Stored    bool             `json:",omitempty"` // ownerContainer
+	Exit      *sandbox.ExitStatus
+}
+
+// saveLocked writes the task's record. A task that was never launched need not be restored.
+func (t *Task) saveLocked() error {
+	if t.state == statePreparing || t.state == stateRemoved {
+		return nil
+	}
+	return t.runner.files.save(t.recordLocked())
+}
+
+func (t *Task) recordLocked() *record {
+	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.bridgeAddr(), Created: t.created, Init: t.init}
+	for _, in := range t.interfaces.attached() {
+		if !in.hotplugged {
+			rec.Attachments = append(rec.Attachments, *in.attachment)
 		}
 	}
-	return out
+	if t.spec == nil {
+		return rec
+	}
+	rec.Task = &taskRecord{
+		Task: *t.spec, Launched: true, Started: t.started, Ready: t.state.wasReady(),
+		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
+	}
+	if t.owner == ownerService {
+		for _, p := range t.ports {
+			rec.Task.HostPorts = append(rec.Task.HostPorts, p.Port)
+		}
+	}
+	if !t.state.live() {
+		rec.Task.Exit = new(t.exit)
+	}
+	return rec
 }
 
-func (s *savedRecord) record() (record, error) {
-	rec := record{Spec: s.Spec, Created: s.Created, Init: s.Init, Task: s.Task}
-	rec.Spec.Interfaces = nil
-	want := len(s.Attachments)
-	if s.Bridge.IsValid() {
+// task returns the task of a record, which is on no network yet.
+func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
+	owner, spec, saved := ownerCommand, (*cluster.Task)(nil), rec.Task
+	if saved != nil {
+		if owner, spec = ownerService, &saved.Task; saved.Stored {
+			owner = ownerContainer
+		}
+	}
+	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.init = rec.Init
+	for i, in := range rec.Spec.Interfaces {
+		t.interfaces = append(t.interfaces, &networkInterface{Interface: in})
+		if i < len(rec.Attachments) {
+			t.interfaces[i].attachment = &rec.Attachments[i]
+		}
+	}
+	if saved != nil {
+		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
+		for _, p := range saved.HostPorts {
+			t.ports = append(t.ports, hostPort{Port: p})
+		}
+	}
+	t.becomeRestoredLocked(saved)
+	return t
+}
+
+// readRecord reads the record in a file, and checks it.
+func readRecord(path string) (*record, error) {
+	rec := new(record)
+	if err := jsonfile.Load(path, rec); err != nil {
+		return nil, err
+	}
+	if id := rec.Spec.ID; id+jsonfile.Suffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
+		return nil, errors.New("the ID in the file differs from its name")
+	}
+	want := len(rec.Attachments)
+	if rec.Bridge.IsValid() {
 		want++
 	}
-	if want != len(s.Spec.Interfaces) {
-		return rec, fmt.Errorf("%d interfaces, want %d", len(s.Spec.Interfaces), want)
+	if want != len(rec.Spec.Interfaces) {
+		return nil, fmt.Errorf("%d interfaces, want %d", len(rec.Spec.Interfaces), want)
 	}
-	for i, in := range s.Spec.Interfaces {
+	for _, in := range rec.Spec.Interfaces {
 		if len(in.Addrs) == 0 {
-			return rec, fmt.Errorf("interface %q has no address", in.Name)
+			return nil, fmt.Errorf("interface %q has no address", in.Name)
 		}
-		next := &networkInterface{Interface: in}
-		if i < len(s.Attachments) {
-			next.attachment = &s.Attachments[i]
-		}
-		rec.interfaces = append(rec.interfaces, next)
 	}
 	return rec, nil
 }
@@ -128,7 +139,7 @@ func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return fmt.Errorf("state folder: %w", err)
 	}
-	return jsonfile.Save(f.path(rec.Spec.ID), rec.saved())
+	return jsonfile.Save(f.path(rec.Spec.ID), rec)
 }
 
 func (f recordFiles) remove(id string) error {
@@ -141,7 +152,7 @@ func (f recordFiles) remove(id string) error {
 
 // load reads all records. It logs and removes unreadable ones; their addresses
 // can still be released, because the swarm has a record of them too.
-func (f recordFiles) load(log *slog.Logger) []record {
+func (f recordFiles) load(log *slog.Logger) []*record {
 	entries, err := os.ReadDir(f.dir)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -149,7 +160,7 @@ func (f recordFiles) load(log *slog.Logger) []record {
 		}
 		return nil
 	}
-	var list []record
+	var list []*record
 	for _, e := range entries {
 		if e.IsDir() {
 			continue // the logs
@@ -166,36 +177,5 @@ func (f recordFiles) load(log *slog.Logger) []record {
 	return list
 }
 
-// useBridge reports whether a recorded sandbox that may still run has an address on
-// the gateway bridge.
-func (f recordFiles) useBridge(log *slog.Logger) bool {
-	return slices.ContainsFunc(f.load(log), func(r record) bool {
-		return r.bridgeAddr().IsValid() && (r.Task == nil || r.Task.Exit == nil) && !r.Init.ended()
-	})
-}
-
-func readRecord(path string) (record, error) {
-	var saved savedRecord
-	if err := jsonfile.Load(path, &saved); err != nil {
-		return record{}, err
-	}
-	if id := saved.Spec.ID; id+jsonfile.Suffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
-		return record{}, errors.New("the ID in the file differs from its name")
-	}
-	return saved.record()
-}
-
-// disown removes records and logs of sandboxes that were not restored: they belong to a
-// swarm that the node has left. Their processes end when they reconnect, because the
-// node does not know them.
-func (s *sandboxes) disown() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var errs []error
-	for _, rec := range s.files.load(s.log) {
-		if s.byID[rec.Spec.ID] == nil {
-			errs = append(errs, s.files.remove(rec.Spec.ID), sandbox.RemoveLogs(s.files.logConfig(rec.Spec.ID, cluster.LogLimits{})))
-		}
-	}
-	return errors.Join(errs...)
-}
+// logDir is the folder of the containers' logs.
+func (f recordFiles) logDir() string { return filepath.Join(f.dir, "logs") }

@@ -9,42 +9,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/node/internal/randomid"
-	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/sandbox"
 )
-
-func testRecord() record {
-	return record{
-		Spec: sandbox.Spec{ID: randomid.New(), Name: "a", Token: randomid.New(), NodeSocket: "/run/x"},
-		interfaces: []*networkInterface{
-			{
-				Interface: sandbox.Interface{
-					Name: "eth0", NetworkID: "n1", EndpointID: randomid.New(), MTU: 1450, Queues: 1,
-					Addrs: []netip.Prefix{netip.MustParsePrefix("10.10.0.3/16")},
-				},
-				attachment: &attachment{
-					Attachment: cluster.Attachment{TaskID: "t1", Network: cluster.Network{ID: "n1", Name: "net", VNI: 4097}},
-					Aliases:    []string{"db"},
-				},
-			},
-			{Interface: sandbox.Interface{
-				Name: "eth1", NetworkID: overlay.BridgeID, EndpointID: randomid.New(), MTU: 1500, Queues: 1,
-				Addrs: []netip.Prefix{netip.MustParsePrefix("172.18.0.2/16")},
-			}},
-		},
-		Created: time.Now().UTC().Round(0),
-	}
-}
 
 func TestRecordFiles(t *testing.T) {
 	files := recordFiles{dir: filepath.Join(t.TempDir(), "sandboxes")}
 	if got := files.load(slog.Default()); len(got) != 0 {
 		t.Errorf("records without a folder: %v", got)
 	}
-	rec := testRecord()
-	if err := files.save(&rec); err != nil {
+	rec := serviceRecord()
+	if err := files.save(rec); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := os.Stat(files.path(rec.Spec.ID)); err != nil || info.Mode().Perm() != 0o600 {
@@ -77,20 +52,44 @@ func TestRecordFormat(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(rec.interfaces) != 2 || len(rec.attachments()) != 1 || rec.attachments()[0].attachment.Aliases[0] != "db" || rec.bridgeAddr() != netip.MustParseAddr("172.18.0.2") {
+	task := addTask(testRunner(t), rec)
+	task.mu.Lock()
+	defer task.mu.Unlock()
+	if l := task.interfaces; len(l) != 2 || len(l.attached()) != 1 || l[0].attachment.Aliases[0] != "db" || l.bridgeAddr() != netip.MustParseAddr("172.18.0.2") {
 		t.Errorf("read %+v", rec)
 	}
-	if again := rec.saved(); len(again.Spec.Interfaces) != 2 || len(again.Attachments) != 1 || again.Bridge != rec.bridgeAddr() {
-		t.Errorf("written again: %+v", again)
+	if saved := task.recordLocked(); !reflect.DeepEqual(saved, rec) {
+		t.Errorf("saved %+v\nwant %+v", saved, rec)
+	}
+}
+
+// TestRecordOfTask: a task saves what its record had, in each state and for each owner.
+func TestRecordOfTask(t *testing.T) {
+	for name, edit := range map[string]func(*taskRecord){
+		"starting":    func(*taskRecord) {},
+		"ready":       func(r *taskRecord) { r.Ready, r.Started = true, time.Unix(7, 0) },
+		"ended":       func(r *taskRecord) { r.Exit = &sandbox.ExitStatus{Code: 3} },
+		"container":   func(r *taskRecord) { r.Stored, r.Ready = true, true },
+		"host ports":  func(r *taskRecord) { r.HostPorts = []directory.Port{{Target: 53, Published: 32768}} },
+		"without TUN": func(r *taskRecord) { r.Local, r.Device = localPorts{{directory.TCP, 80, 20001}}, true },
+	} {
+		want := serviceRecord()
+		edit(want.Task)
+		task := addTask(testRunner(t), want)
+		task.mu.Lock()
+		if got := task.recordLocked(); !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: saved %+v\nwant %+v", name, got.Task, want.Task)
+		}
+		task.mu.Unlock()
 	}
 }
 
 // FuzzReadRecord checks that files damaged by a crash or by hand are harmless.
 func FuzzReadRecord(f *testing.F) {
 	dir := f.TempDir()
-	rec := testRecord()
+	rec := serviceRecord()
 	files := recordFiles{dir: dir}
-	if err := files.save(&rec); err != nil {
+	if err := files.save(rec); err != nil {
 		f.Fatal(err)
 	}
 	data, err := os.ReadFile(files.path(rec.Spec.ID))
@@ -106,7 +105,7 @@ func FuzzReadRecord(f *testing.F) {
 			t.Fatal(err)
 		}
 		got, err := readRecord(path)
-		if err == nil && (got.Spec.ID != rec.Spec.ID || len(got.interfaces) < len(got.attachments())) {
+		if err == nil && (got.Spec.ID != rec.Spec.ID || len(got.Spec.Interfaces) < len(got.Attachments)) {
 			t.Errorf("accepted %+v", got)
 		}
 	})

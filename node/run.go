@@ -141,7 +141,7 @@ func (n *Node) endTasks() {
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	var all sync.WaitGroup
-	all.Go(func() { n.stored.stopAll(ctx) })
+	all.Go(func() { n.containers.StopAll(ctx) })
 	n.cluster.EndTasks(ctx)
 	all.Wait()
 }
@@ -149,7 +149,7 @@ func (n *Node) endTasks() {
 // openSockets opens the sockets for clients and sandboxes.
 func (n *Node) openSockets(ctx context.Context, s *subsystems) (err error) {
 	s.sandboxes = subsystem.Start(ctx, "sandboxes", n.sandboxd.Run)
-	go n.stored.resumeAll(ctx)
+	go n.containers.Resume(ctx)
 	if n.cfg.DNSAddr.IsValid() {
 		if s.names, err = n.openNames(ctx); err != nil {
 			return err

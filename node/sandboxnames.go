@@ -19,11 +19,34 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// resolverTimeout is how long a sandbox's resolver may take to stop.
-const resolverTimeout = time.Second
+// helperTimeout is how long a task's resolver or health check may take to stop.
+const helperTimeout = time.Second
+
+// A taskResolver answers a task's queries. The zero value has stopped.
+type taskResolver struct {
+	server  *subsystem.Subsystem
+	sockets *sandbox.Resolver // for starting server again; only for tasks of containers
+	// restoreFile restores the resolv.conf of the node's own container; nil: it was not
+	// replaced.
+	restoreFile func()
+}
+
+func (r *taskResolver) close() (err error) {
+	if r.server != nil {
+		err = r.server.Stop(helperTimeout)
+	}
+	if r.sockets != nil {
+		err = errors.Join(err, r.sockets.Close())
+	}
+	if r.restoreFile != nil {
+		r.restoreFile()
+	}
+	*r = taskResolver{}
+	return err
+}
 
 // startResolverLocked answers the sandbox's queries at 127.0.0.11.
-func (s *sandboxes) startResolverLocked(st *sandboxState, socks *sandbox.Resolver) error {
+func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
 	if socks == nil {
 		return errors.New("the init sent no sockets for the resolver")
 	}
@@ -35,7 +58,7 @@ func (s *sandboxes) startResolverLocked(st *sandboxState, socks *sandbox.Resolve
 	if err != nil {
 		return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close())
 	}
-	scope := s.resolverScope(st)
+	scope := t.resolverScopeLocked()
 	if socks.Inside != nil {
 		conn, err := net.FilePacketConn(socks.Inside)
 		if err != nil {
@@ -48,37 +71,38 @@ func (s *sandboxes) startResolverLocked(st *sandboxState, socks *sandbox.Resolve
 	}
 	// These connections are duplicates. Keep the originals of a container whose
 	// networks may change.
-	if st.Task != nil && st.Task.Stored {
-		st.sockets = socks
-	} else if err := socks.Close(); err != nil {
-		s.log.Warn("cannot close the resolver's sockets", "sandbox", st.Spec.Name, "error", err)
+	if t.owner == ownerContainer {
+		t.resolver.sockets = socks
+	} else {
+		t.warn("close the resolver's sockets", socks.Close())
 	}
-	st.names = subsystem.Start(context.Background(), "resolver of "+st.Spec.Name, func(ctx context.Context) error {
-		return s.overlay.Names.Serve(ctx, scope, udp, tcp)
+	t.resolver.server = subsystem.Start(context.Background(), "resolver of "+t.Name(), func(ctx context.Context) error {
+		return t.runner.cfg.Overlay.Names.Serve(ctx, scope, udp, tcp)
 	})
 	return nil
 }
 
-// renewResolverLocked restarts the resolver of a stored container with the container's
-// current networks.
-func (s *sandboxes) renewResolverLocked(st *sandboxState) error {
-	if st.names == nil || st.sockets == nil {
+// renewResolverLocked restarts the resolver of a container's task with its current networks.
+func (t *Task) renewResolverLocked() error {
+	r := &t.resolver
+	if r.server == nil || r.sockets == nil {
 		return nil
 	}
-	if err := st.names.Stop(resolverTimeout); err != nil {
+	if err := r.server.Stop(helperTimeout); err != nil {
 		return err
 	}
-	st.names = nil
-	return s.startResolverLocked(st, st.sockets)
+	r.server = nil
+	return t.startResolverLocked(r.sockets)
 }
 
-// resolvConf returns the settings for the sandbox's resolv.conf: those of the
-// host, and those of the task's service, which take precedence.
-func (s *sandboxes) resolvConf(st *sandboxState) resolver.Conf {
-	if st.Task == nil {
-		return s.overlay.HostConf.Conf()
+// resolvConf returns the settings for the task's resolv.conf: the machine's, and the task's
+// own, which take precedence.
+func (t *Task) resolvConf() resolver.Conf {
+	conf := t.runner.cfg.Overlay.HostConf.Conf()
+	if t.spec == nil {
+		return conf
 	}
-	return withDNSOf(&st.Task.Task, s.overlay.HostConf.Conf())
+	return withDNSOf(t.spec, conf)
 }
 
 // machineNames returns the resolv.conf of a task that has no resolver of the node,
@@ -114,27 +138,27 @@ func withDNSOf(task *cluster.Task, conf resolver.Conf) resolver.Conf {
 	return conf
 }
 
-// resolverScope returns the names that the sandbox can look up: those of its
+// resolverScopeLocked returns the names that the sandbox can look up: those of its
 // networks, in the order of its interfaces, without the ingress network.
-func (s *sandboxes) resolverScope(st *sandboxState) resolver.Scope {
-	conf := s.resolvConf(st)
+func (t *Task) resolverScopeLocked() resolver.Scope {
+	conf := t.resolvConf()
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
-	sc := resolver.Scope{Internal: st.internal(), NdotsSet: conf.NdotsSet() && st.restoreNames == nil}
-	if st.Task != nil && len(st.Task.Task.DNS) > 0 {
+	sc := resolver.Scope{Internal: t.interfaces.internal(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil}
+	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams = conf.Upstreams()
 	}
-	if st.Task != nil && len(st.Task.Task.DNSSearch) > 0 {
+	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
 		sc.Search = conf.Search
 	}
-	for _, in := range st.interfaces {
+	for _, in := range t.interfaces {
 		for _, addr := range in.Addrs {
 			sc.Subnets = append(sc.Subnets, addr.Masked())
 		}
 	}
-	for _, in := range st.attachments() {
+	for _, in := range t.interfaces.own() {
 		// As in Docker, containers on the default bridge have no names for each other.
-		if in.attachment.Network.Ingress || overlay.IsLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
+		if overlay.IsLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
 			continue
 		}
 		sc.Networks = append(sc.Networks, in.NetworkID)

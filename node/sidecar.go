@@ -2,9 +2,9 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -27,9 +27,9 @@ var sidecarHealth = health.Config{
 
 // checkSidecar returns an error if the application of the task's service does not run
 // beside this node.
-func (t *taskRunner) checkSidecar(task *cluster.Task) error {
-	if _, ok := t.services[task.ServiceName]; !ok {
-		return fmt.Errorf("node %s runs beside no application of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", t.hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
+func (r *Runner) checkSidecar(task *cluster.Task) error {
+	if _, ok := r.cfg.Node.Services[task.ServiceName]; !ok {
+		return fmt.Errorf("node %s runs beside no application of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", r.cfg.Node.Hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
 	}
 	return nil
 }
@@ -60,41 +60,46 @@ func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
 // prepareSidecar decides how the application is reached. It gets a device if the node
 // may create one in its namespace, no other task has one there, and the application
 // listens at the service's port. Otherwise the node forwards connections to 127.0.0.1.
-func (t *taskRunner) prepareSidecar(st *sandboxState) error {
-	named := t.services[st.Task.Task.ServiceName]
-	ports, portsErr := sidecarPorts(&st.Task.Task, named)
-	device := t.tun.Mode != config.TUNNever && named == 0
+func (t *Task) prepareSidecar() error {
+	r := t.runner
+	named := r.cfg.Node.Services[t.spec.ServiceName]
+	ports, portsErr := sidecarPorts(t.spec, named)
+	device := r.cfg.TUN.Mode != config.TUNNever && named == 0
 	if device {
 		if err := sandbox.OwnDevices(); err != nil {
 			device = false
-			t.log.Info("an application beside this node gets no device: connections are forwarded to 127.0.0.1", "service", st.Task.Task.ServiceName, "reason", err)
+			r.log.Info("an application beside this node gets no device: connections are forwarded to 127.0.0.1", "service", t.spec.ServiceName, "reason", err)
 		}
 	}
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	st.Task.Local = ports
-	if st.Task.Device = device && !t.sandboxes.hasDeviceLocked(); st.Task.Device {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.local = ports
+	if t.ownDevice = device && t.state.live() && r.claims.takeOwnDevice(); t.ownDevice {
 		return nil // a device has all ports
 	}
 	return portsErr
 }
 
-// sidecarStates describes the applications that run beside this node.
-func (t *taskRunner) sidecarStates() []types.SidecarState {
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	list := make([]types.SidecarState, 0, len(t.services))
-	for _, name := range slices.Sorted(maps.Keys(t.services)) {
+// giveUpDevice records that a sidecar's init could not create its devices.
+func (t *Task) giveUpDevice(reason error) {
+	t.runner.log.Warn("an application beside this node gets no device: its ports are reached at 127.0.0.1", "task", t.Name(), "error", reason)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.state.live() {
+		t.runner.claims.release(netip.Addr{}, nil, t.ownDevice)
+	}
+	t.ownDevice = false
+	t.warn("save its record", t.saveLocked())
+}
+
+// Sidecars describes the applications that run beside this node.
+func (r *Runner) Sidecars() []types.SidecarState {
+	list := make([]types.SidecarState, 0, len(r.cfg.Node.Services))
+	for _, name := range slices.Sorted(maps.Keys(r.cfg.Node.Services)) {
 		state := types.SidecarState{Service: name}
-		for _, st := range t.sandboxes.byID {
-			if st.Task == nil || st.ended() || st.Task.Task.ServiceName != name {
-				continue
-			}
-			state.Task, state.Ready = st.Spec.Name, st.Task.Ready
-			if st.Task.Device {
-				state.Listens = "its own device"
-			} else if len(st.Task.Local) > 0 {
-				state.Listens = fmt.Sprintf("127.0.0.1:%d", st.Task.Local[0].Local)
+		for _, t := range r.all() {
+			if t.owner == ownerService && t.spec.ServiceName == name && !t.hasEnded() {
+				state = t.sidecarState()
 			}
 		}
 		list = append(list, state)
@@ -102,58 +107,44 @@ func (t *taskRunner) sidecarStates() []types.SidecarState {
 	return list
 }
 
-// withoutDevice records that a sidecar has no device.
-func (t *taskRunner) withoutDevice(st *sandboxState) {
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	st.Task.Device = false
-	if err := t.sandboxes.files.save(&st.record); err != nil {
-		t.log.Warn("cannot save the record of a task", "task", st.Spec.Name, "error", err)
+func (t *Task) sidecarState() types.SidecarState {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady()}
+	if t.ownDevice {
+		state.Listens = "its own device"
+	} else if len(t.local) > 0 {
+		state.Listens = fmt.Sprintf("127.0.0.1:%d", t.local[0].Local)
 	}
+	return state
 }
 
-// hasDeviceLocked reports whether a task has devices in the node's own namespace. A
-// second device on the same network would not work, because answers would leave through
-// the first.
-func (s *sandboxes) hasDeviceLocked() bool {
-	for _, st := range s.byID {
-		if st.Task != nil && st.Task.Device && !st.ended() {
-			return true
+// probe is a health check that connects to a sidecar's application.
+func (l localPorts) probe(ctx context.Context) (code int, output string, err error) {
+	for _, p := range l {
+		if p.Protocol != directory.TCP {
+			continue
 		}
-	}
-	return false
-}
-
-// sidecarProbe returns a health check that connects to the application.
-func sidecarProbe(r *taskRecord) func(ctx context.Context) (code int, output string, err error) {
-	return func(ctx context.Context) (int, string, error) {
-		for _, p := range r.Local {
-			if p.Protocol != directory.TCP {
-				continue
-			}
-			to := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), p.Local)
-			c, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
-			if err != nil {
-				return 1, err.Error(), nil //nolint:nilerr // the result of the check, not a failure of it
-			}
-			return 0, "port " + strconv.Itoa(int(p.Local)) + " is open", c.Close()
+		c, err := l.dial(ctx, "tcp", directory.Port{Protocol: p.Protocol, Target: p.Target})
+		if err != nil {
+			return 1, err.Error(), nil //nolint:nilerr // the result of the check, not a failure of it
 		}
-		return 0, "no TCP port to check", nil
+		return 0, "port " + strconv.Itoa(int(p.Local)) + " is open", c.Close()
 	}
+	return 0, "no TCP port to check", nil
 }
 
 // startSidecarResolverLocked lets an application with a device resolve the names of its
 // networks, if the container's resolv.conf is writable.
-func (s *sandboxes) startSidecarResolverLocked(st *sandboxState) {
-	socks, restore, err := sandbox.OwnNames(s.resolvConf(st).Sandbox())
+func (t *Task) startSidecarResolverLocked() {
+	socks, restore, err := sandbox.OwnNames(t.resolvConf().Sandbox())
 	if err == nil {
-		st.restoreNames = restore
-		if err = s.startResolverLocked(st, socks); err != nil {
-			restore()
-			st.restoreNames = nil
+		t.resolver.restoreFile = restore
+		if err = t.startResolverLocked(socks); err != nil {
+			err = errors.Join(err, t.resolver.close())
 		}
 	}
 	if err != nil {
-		s.log.Info("an application beside this node can use addresses of its networks but no names: the node cannot change its resolv.conf", "task", st.Spec.Name, "reason", err)
+		t.runner.log.Info("an application beside this node can use addresses of its networks but no names: the node cannot change its resolv.conf", "task", t.Name(), "reason", err)
 	}
 }

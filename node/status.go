@@ -21,7 +21,7 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 		StateDir: n.paths.StateDir, Addresses: types.Addresses{API: n.paths.APISocket},
 		Networks: []types.NetworkState{}, Peers: []types.PeerState{}, Ports: []types.PortState{},
 		Drops: map[string]uint64{}, Published: []types.PublishedPort{}, Services: []types.ServiceState{},
-		TUN: n.tun, Proxies: n.proxies.States(), Sidecars: n.tasks.sidecarStates(),
+		TUN: n.tun, Proxies: n.proxies.States(), Sidecars: n.tasks.Sidecars(),
 	}
 	for _, m := range info.RemoteManagers {
 		st.Managers = append(st.Managers, m.Addr)
@@ -48,7 +48,7 @@ func (n *Node) Counters() types.Counters {
 		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
 	}
 	if m := n.current(); m != nil {
-		m.AddCounters(&c, n.sandboxes.counters)
+		m.AddCounters(&c, n.tasks.Counters)
 	}
 	return c
 }

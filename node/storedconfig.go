@@ -3,18 +3,14 @@ package node
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"os"
 	"path"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/docker/go-units"
-	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
@@ -22,78 +18,8 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
-
-// mergeImageConfig sets the options that a container's configuration leaves to its
-// image, as Docker does.
-func mergeImageConfig(c *container.Config, from *image.Image) error {
-	img := &from.Config.Config
-	c.User = cmp.Or(c.User, img.User)
-	c.WorkingDir = cmp.Or(c.WorkingDir, img.WorkingDir)
-	c.StopSignal = cmp.Or(c.StopSignal, img.StopSignal)
-	for name := range img.ExposedPorts {
-		port, err := network.ParsePort(name)
-		if err != nil {
-			continue // of an old tool
-		}
-		if c.ExposedPorts == nil {
-			c.ExposedPorts = network.PortSet{}
-		}
-		c.ExposedPorts[port] = struct{}{}
-	}
-	for _, kv := range img.Env {
-		name, _, _ := strings.Cut(kv, "=")
-		if !slices.ContainsFunc(c.Env, func(own string) bool { n, _, _ := strings.Cut(own, "="); return n == name }) {
-			c.Env = append(c.Env, kv)
-		}
-	}
-	labels := maps.Clone(img.Labels)
-	if labels == nil {
-		labels = map[string]string{}
-	}
-	maps.Copy(labels, c.Labels)
-	c.Labels = labels
-	for dir := range img.Volumes {
-		if c.Volumes == nil {
-			c.Volumes = map[string]struct{}{}
-		}
-		c.Volumes[dir] = struct{}{}
-	}
-	if len(c.Entrypoint) == 0 {
-		if len(c.Cmd) == 0 {
-			c.Cmd = img.Cmd
-		}
-		if c.Entrypoint == nil {
-			c.Entrypoint = img.Entrypoint
-		}
-	}
-	if len(c.Entrypoint) == 1 && c.Entrypoint[0] == "" { // --entrypoint ""
-		c.Entrypoint = nil
-	}
-	mergeHealth(c, img.Healthcheck, from.StartInterval)
-	if len(c.Entrypoint)+len(c.Cmd) == 0 {
-		return cerrdefs.ErrInvalidArgument.WithMessage("no command specified")
-	}
-	return nil
-}
-
-func mergeHealth(c *container.Config, img *v1.HealthConfig, startInterval time.Duration) {
-	if img == nil || len(img.Test) == 0 {
-		return
-	}
-	if c.Healthcheck == nil {
-		c.Healthcheck = &container.HealthConfig{}
-	}
-	h := c.Healthcheck
-	if len(h.Test) == 0 {
-		h.Test = img.Test
-	}
-	h.Interval, h.Timeout = cmp.Or(h.Interval, img.Interval), cmp.Or(h.Timeout, img.Timeout)
-	h.StartPeriod, h.StartInterval = cmp.Or(h.StartPeriod, img.StartPeriod), cmp.Or(h.StartInterval, startInterval)
-	h.Retries = cmp.Or(h.Retries, img.Retries)
-}
 
 // logDrivers are the accepted names of log drivers. All mean the same log; with "none"
 // clients cannot read it.
@@ -101,9 +27,9 @@ var logDrivers = []string{"json-file", "local", "none"}
 
 // complete sets the defaults that `inspect` shows, and checks the options that Docker's
 // clients leave to the engine. The warnings name options that have no effect.
-func (c *storedContainers) complete(rec *storedRecord) (warnings []string, err error) {
+func (s *Store) complete(rec *containerRecord) (warnings []string, err error) {
 	cfg, hc := rec.Config, rec.HostConfig
-	if warnings, err = c.checkOptions(rec); err != nil {
+	if warnings, err = s.checkOptions(rec); err != nil {
 		return nil, err
 	}
 	if cfg.Hostname == "" && !hc.NetworkMode.IsContainer() {
@@ -222,55 +148,6 @@ func isNetAdmin(capability string) bool {
 	return strings.TrimPrefix(strings.ToUpper(capability), "CAP_") == "NET_ADMIN"
 }
 
-// capabilities returns what a container's processes get and lose. A privileged one has
-// all that its user namespace has.
-func capabilities(hc *container.HostConfig) (add, drop []string) {
-	if hc.Privileged {
-		return []string{"ALL"}, nil
-	}
-	return hc.CapAdd, hc.CapDrop
-}
-
-func limitsOf(r *container.Resources) cluster.ResourceLimits {
-	l := cluster.ResourceLimits{NanoCPUs: r.NanoCPUs, Memory: r.Memory, Swap: r.MemorySwap, Reserved: r.MemoryReservation, Shares: r.CPUShares}
-	if r.CPUQuota > 0 && l.NanoCPUs == 0 {
-		l.NanoCPUs = r.CPUQuota * 1e9 / cmp.Or(r.CPUPeriod, 100_000)
-	}
-	if r.PidsLimit != nil && *r.PidsLimit > 0 {
-		l.PIDs = *r.PidsLimit
-	}
-	return l
-}
-
-// updateResources copies the limits that are set in by to r, and reports whether there
-// are any.
-func updateResources(r, by *container.Resources) (changed bool) {
-	set := func(to *int64, v int64) {
-		if v != 0 {
-			*to = v
-			changed = true
-		}
-	}
-	set(&r.CPUShares, by.CPUShares)
-	set(&r.Memory, by.Memory)
-	set(&r.NanoCPUs, by.NanoCPUs)
-	set(&r.CPUPeriod, by.CPUPeriod)
-	set(&r.CPUQuota, by.CPUQuota)
-	set(&r.CPURealtimePeriod, by.CPURealtimePeriod)
-	set(&r.CPURealtimeRuntime, by.CPURealtimeRuntime)
-	set(&r.MemoryReservation, by.MemoryReservation)
-	set(&r.MemorySwap, by.MemorySwap)
-	if by.CpusetCpus != "" {
-		r.CpusetCpus, changed = by.CpusetCpus, true
-	}
-	r.CpusetMems, r.BlkioWeight = cmp.Or(by.CpusetMems, r.CpusetMems), cmp.Or(by.BlkioWeight, r.BlkioWeight)
-	if by.PidsLimit != nil {
-		r.PidsLimit = by.PidsLimit
-		changed = true
-	}
-	return changed
-}
-
 // Limits of a container's log without --log-opt max-size. Docker keeps all.
 const (
 	storedLogSize  = 64 << 20
@@ -285,25 +162,4 @@ func logLimits(l container.LogConfig) (limits cluster.LogLimits) {
 	}
 	limits.MaxFiles, _ = strconv.Atoi(l.Config["max-file"]) // 0: the default
 	return limits
-}
-
-// Words for generated container names.
-var (
-	nameMoods  = strings.Fields("able amber bold brave breezy bright brisk calm clear clever cosy crisp deft eager early fair fast fleet fond frank fresh gentle glad golden grand green happy hardy honest humble jolly keen kind light lively loyal lucky mellow merry mild modest neat nimble noble patient placid plain polite proud quick quiet ready robust rosy serene sharp silent simple smart smooth snug solid sound spry steady stout sunny swift tidy tranquil true trusty upbeat vivid warm wise witty young zesty")
-	nameThings = strings.Fields("alder anchor ash badger barge beacon birch bridge brook canal cedar cliff clover comet compass crane creek cricket delta dove dune elm falcon fern ferry finch fjord forest fox gull harbor hare hazel heron hill ibis island ivy kestrel lagoon lake lantern lark lighthouse lynx magpie maple marsh meadow moss newt oak orbit otter owl pebble pine plover pond poplar raven reed ridge river robin rowan sail sparrow spruce starling stone stork swan swift thistle thrush trail valley willow wren")
-)
-
-// chooseName returns a name that no container has.
-func (c *storedContainers) chooseName() string {
-	for {
-		name := nameMoods[rand.IntN(len(nameMoods))] + "_" + nameThings[rand.IntN(len(nameThings))]
-		if _, err := c.checkName(name); err == nil {
-			return name
-		}
-		if name += strconv.Itoa(rand.IntN(1 << 16)); rand.IntN(4) == 0 { // most names are taken
-			if _, err := c.checkName(name); err == nil {
-				return name
-			}
-		}
-	}
 }

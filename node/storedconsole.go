@@ -39,16 +39,16 @@ func newConsole(cfg *container.Config) *console {
 func (c *console) begin() (files *sandbox.Console, done <-chan struct{}, err error) {
 	var ours [2]*os.File
 	files = &sandbox.Console{}
-	if ours[0], files.Stdout, err = outputPipe(); err != nil {
+	if ours[0], files.Stdout, err = OutputPipe(); err != nil {
 		return nil, nil, err
 	}
-	if ours[1], files.Stderr, err = outputPipe(); err != nil {
+	if ours[1], files.Stderr, err = OutputPipe(); err != nil {
 		closeConsole(files)
 		_ = ours[0].Close() // nothing was read
 		return nil, nil, err
 	}
 	var stdin *os.File
-	if files.Stdin, stdin, err = inputPipe(); err != nil {
+	if files.Stdin, stdin, err = InputPipe(); err != nil {
 		closeConsole(files)
 		return nil, nil, errors.Join(err, ours[0].Close(), ours[1].Close())
 	}

@@ -22,7 +22,7 @@ func invalidMount(format string, args ...any) error {
 
 // resolveMounts returns the mounts of a new container: those from Docker's four kinds
 // of options, and an unnamed volume for each volume folder of the image.
-func (c *storedContainers) resolveMounts(rec *storedRecord) ([]storedMount, error) {
+func (s *Store) resolveMounts(rec *containerRecord) ([]storedMount, error) {
 	hc := rec.HostConfig
 	if err := images.CheckVolumeDriver(hc.VolumeDriver); err != nil {
 		return nil, err
@@ -46,7 +46,7 @@ func (c *storedContainers) resolveMounts(rec *storedRecord) ([]storedMount, erro
 		}
 	}
 	for _, m := range hc.Mounts {
-		if err := add(c.mountOf(m)); err != nil {
+		if err := add(s.mountOf(m)); err != nil {
 			return nil, err
 		}
 	}
@@ -59,7 +59,7 @@ func (c *storedContainers) resolveMounts(rec *storedRecord) ([]storedMount, erro
 		return slices.ContainsFunc(list, func(m storedMount) bool { return m.Destination == path.Clean(target) })
 	}
 	for _, from := range hc.VolumesFrom {
-		more, err := c.mountsFrom(from)
+		more, err := s.mountsFrom(from)
 		if err != nil {
 			return nil, err
 		}
@@ -79,12 +79,12 @@ func (c *storedContainers) resolveMounts(rec *storedRecord) ([]storedMount, erro
 			}
 		}
 	}
-	return list, c.makeSources(list)
+	return list, s.makeSources(list)
 }
 
 // makeSources creates the volumes, so that they exist before the container runs, and
 // completes their description for clients.
-func (c *storedContainers) makeSources(list []storedMount) error {
+func (s *Store) makeSources(list []storedMount) error {
 	for i := range list {
 		m := &list[i]
 		if m.Task.Type != cluster.MountVolume {
@@ -96,12 +96,12 @@ func (c *storedContainers) makeSources(list []storedMount) error {
 		if m.Anonymous {
 			m.Task.New.Labels = images.AnonymousLabels(m.Task.New.Labels)
 		}
-		if v, err := c.images.Volumes.Get(m.Name); err == nil {
+		if v, err := s.cfg.Images.Volumes.Get(m.Name); err == nil {
 			if err := images.CheckSameOptions(v, m.Task.New.Options); err != nil {
 				return err
 			}
 		}
-		content, err := c.images.Volumes.Mount(m.Task)
+		content, err := s.cfg.Images.Volumes.Mount(m.Task)
 		if err != nil {
 			return err
 		}
@@ -111,8 +111,8 @@ func (c *storedContainers) makeSources(list []storedMount) error {
 }
 
 // warnTmpfs returns a warning for each volume in memory that another container uses too.
-func (c *storedContainers) warnTmpfs(list []storedMount) (warnings []string) {
-	users := c.volumeUsers()
+func (s *Store) warnTmpfs(list []storedMount) (warnings []string) {
+	users := s.VolumeUsers()
 	for _, m := range list {
 		if m.Task.Type == cluster.MountVolume && m.Source == "" && len(users[m.Name]) > 0 {
 			warnings = append(warnings, fmt.Sprintf("Volume %s is a tmpfs: each container has one of its own, so they do not share files.", m.Name))
@@ -184,7 +184,7 @@ func parseBind(spec string) (storedMount, error) {
 }
 
 // mountOf converts a mount of --mount.
-func (c *storedContainers) mountOf(m mount.Mount) (storedMount, error) {
+func (s *Store) mountOf(m mount.Mount) (storedMount, error) {
 	problem := func(text string) (storedMount, error) {
 		return storedMount{}, invalidMount("invalid mount config for type %q: %s", m.Type, text)
 	}
@@ -270,37 +270,20 @@ func parseTmpfs(target, options string) (storedMount, error) {
 }
 
 // mountsFrom returns the volumes and bind mounts of another container: NAME[:ro].
-func (c *storedContainers) mountsFrom(spec string) ([]storedMount, error) {
+func (s *Store) mountsFrom(spec string) ([]storedMount, error) {
 	name, mode, _ := strings.Cut(spec, ":")
 	if mode != "" && mode != "ro" && mode != "rw" && mode != "z" {
 		return nil, invalidMount("invalid mode for volumes-from: %s", mode)
 	}
-	from := c.named(name)
+	from := s.named(name)
 	if from == nil {
 		return nil, invalidMount("No such container: %s", name) // not of class not found: the docker CLI would pull the image
 	}
-	list := slices.Clone(from.Mounts)
+	list := slices.Clone(from.record().Mounts)
 	for i := range list {
 		if mode == "ro" {
 			list[i].RW, list[i].Task.ReadOnly = false, true
 		}
 	}
 	return list, nil
-}
-
-// named returns the stored container with this name, ID or ID prefix, or nil.
-func (c *storedContainers) named(term string) *storedContainer {
-	term = strings.TrimPrefix(term, "/")
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var found *storedContainer
-	for _, s := range c.byID {
-		if s.Name == term || s.ID == term {
-			return s
-		}
-		if term != "" && strings.HasPrefix(s.ID, term) {
-			found = s
-		}
-	}
-	return found
 }

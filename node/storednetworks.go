@@ -3,38 +3,32 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
-	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // isolated reports whether the container has no network, or shares one.
-func (s *storedContainer) isolated() bool {
-	mode := s.HostConfig.NetworkMode
-	return mode == network.NetworkHost || mode == network.NetworkNone || mode.IsContainer() || s.Config.NetworkDisabled || len(s.Networks) == 0
+func (rec *containerRecord) isolated() bool {
+	mode := rec.HostConfig.NetworkMode
+	return mode == network.NetworkHost || mode == network.NetworkNone || mode.IsContainer() || rec.Config.NetworkDisabled || len(rec.Networks) == 0
 }
 
 // nameNetworks replaces the IDs of a new container's networks by names, and adds the
 // network of --network.
-func (c *storedContainers) nameNetworks(ctx context.Context, rec *storedRecord) {
+func (s *Store) nameNetworks(ctx context.Context, rec *containerRecord) {
 	names := make(map[string]string)
-	if list, err := c.sandboxes.overlay.Swarm.GetNetworks(ctx); err == nil {
+	if list, err := s.cfg.Overlay.Swarm.GetNetworks(ctx); err == nil {
 		for _, n := range list {
 			names[n.ID] = n.Name
 		}
 	}
-	for _, n := range c.networks.List() {
+	for _, n := range s.cfg.Overlay.Local.List() {
 		names[n.ID] = n.Name
 	}
 	known := func(term string) string { return overlay.NetworkName(names, term) }
@@ -61,11 +55,11 @@ func (c *storedContainers) nameNetworks(ctx context.Context, rec *storedRecord) 
 
 // networkOrder returns the networks in the order of the interfaces. The network of
 // --network comes first.
-func (s *storedContainer) networkOrder() []string {
-	names := slices.Sorted(maps.Keys(s.Networks))
-	first := string(s.HostConfig.NetworkMode)
+func (rec *containerRecord) networkOrder() []string {
+	names := slices.Sorted(maps.Keys(rec.Networks))
+	first := string(rec.HostConfig.NetworkMode)
 	slices.SortStableFunc(names, func(a, b string) int {
-		return cmp.Or(cmp.Compare(s.Networks[b].GwPriority, s.Networks[a].GwPriority), compareFirst(a, b, first))
+		return cmp.Or(cmp.Compare(rec.Networks[b].GwPriority, rec.Networks[a].GwPriority), compareFirst(a, b, first))
 	})
 	return names
 }
@@ -80,208 +74,68 @@ func compareFirst(a, b, first string) int {
 	return 0
 }
 
-// attachNetworks adds a container's interfaces and published ports.
-func (c *storedContainers) attachNetworks(ctx context.Context, m *overlay.Membership, s *storedContainer, st *sandboxState) error {
-	if s.isolated() {
-		return nil
+// ConnectContainer implements api.StoredContainers.
+func (s *Store) ConnectContainer(ctx context.Context, nw network.Network, id string, settings *network.EndpointSettings) error {
+	c, err := s.find(id)
+	if err != nil {
+		return err
 	}
-	c.mu.Lock()
-	names, networks := s.networkOrder(), maps.Clone(s.Networks)
-	c.mu.Unlock()
-	for _, name := range names {
-		if err := c.attachNetwork(ctx, m, st, name, networks[name]); err != nil {
+	if _, err := interfaceName(settings); err != nil {
+		return err
+	}
+	c.op.Lock() // a start has already read its networks
+	defer c.op.Unlock()
+	rec, t := c.snapshot()
+	switch mode := rec.HostConfig.NetworkMode; {
+	case mode == network.NetworkHost || nw.Name == network.NetworkHost && nw.Scope == overlay.ScopeLocal:
+		return cerrdefs.ErrInvalidArgument.WithMessage("container cannot be connected to host network or disconnected from it: create it with --network host")
+	case mode.IsContainer():
+		return cerrdefs.ErrInvalidArgument.WithMessage("container sharing network namespace with another container or host cannot be connected to any other network")
+	case t != nil && rec.Networks[nw.Name] != nil:
+		return cerrdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("endpoint with name %s already exists in network %s", rec.Name, nw.Name))
+	case t != nil:
+		if err := t.Connect(ctx, networkRequest(nw.Name, settings)); err != nil {
 			return err
-		}
-	}
-	if err := c.sandboxes.complete(m, st); err != nil {
-		return err
-	}
-	return c.publishPorts(m, s, st)
-}
-
-// attachNetwork adds an interface on a local network or a network of the swarm.
-func (c *storedContainers) attachNetwork(ctx context.Context, m *overlay.Membership, st *sandboxState, name string, settings *network.EndpointSettings) error {
-	var want, want6 netip.Addr
-	if settings.IPAMConfig != nil {
-		want, want6 = settings.IPAMConfig.IPv4Address, settings.IPAMConfig.IPv6Address
-	}
-	nw, local := c.networks.Find(name)
-	var err error
-	switch {
-	case !local && want6.IsValid():
-		return cerrdefs.ErrInvalidArgument.WithMessage("networks of the swarm have only IPv4 addresses: leave --ip6 out, or use a network of driver bridge with --ipv6")
-	case !local:
-		err = c.sandboxes.attachNetwork(ctx, m, st, types.AttachNetwork{Target: name, IP: want, Aliases: settings.Aliases})
-	case nw.Driver != overlay.DriverBridge:
-		return cerrdefs.ErrInvalidArgument.WithMessage("container cannot be connected to multiple networks with one of the networks in private (none) mode")
-	case (want.IsValid() || want6.IsValid()) && name == network.NetworkBridge:
-		return cerrdefs.ErrInvalidArgument.WithMessage("invalid endpoint settings:\nuser specified IP address is supported on user defined networks only")
-	default:
-		err = c.attachLocal(m, st, nw.ID, []netip.Addr{want, want6}, settings.Aliases)
-	}
-	if err != nil {
-		return err
-	}
-	c.sandboxes.mu.Lock()
-	defer c.sandboxes.mu.Unlock()
-	in := st.interfaces[len(st.interfaces)-1]
-	in.attachment.Links = linkNames(settings.Links)
-	if name, err := interfaceName(settings); err == nil && name != "" {
-		in.Name = name
-	}
-	if len(settings.MacAddress) == len(in.MAC) {
-		copy(in.MAC[:], settings.MacAddress)
-	}
-	return nil
-}
-
-// linkNames returns the names in links, with the containers that they refer to.
-func linkNames(links []string) map[string]string {
-	names := make(map[string]string, len(links))
-	for _, l := range links {
-		name, alias := splitLink(l)
-		names[alias] = name
-	}
-	return names
-}
-
-func (c *storedContainers) attachLocal(m *overlay.Membership, st *sandboxState, id string, want []netip.Addr, aliases []string) error {
-	att, err := c.networks.Acquire(id, st.Spec.ID, want...)
-	if err != nil {
-		return err
-	}
-	if err := c.sandboxes.addInterface(m, st, attachment{Attachment: att, Aliases: aliases}); err != nil {
-		c.networks.Release(id, st.Spec.ID)
-		return err
-	}
-	return nil
-}
-
-// publishPorts opens the published ports of a container.
-func (c *storedContainers) publishPorts(m *overlay.Membership, s *storedContainer, st *sandboxState) error {
-	var open []api.ContainerPort
-	bindings := maps.Clone(s.HostConfig.PortBindings)
-	if s.HostConfig.PublishAllPorts {
-		for port := range s.Config.ExposedPorts {
-			if _, ok := bindings[port]; !ok {
-				bindings[port] = []network.PortBinding{{}}
-			}
-		}
-	}
-	ports := slices.SortedFunc(maps.Keys(bindings), func(a, b network.Port) int { return strings.Compare(a.String(), b.String()) })
-	for _, port := range ports {
-		for _, b := range bindings[port] {
-			p, err := c.publishPort(m, st, port, b)
-			if err != nil {
-				return err
-			}
-			open = append(open, p)
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.Ports = open
+	networks := maps.Clone(c.rec.Networks)
+	if networks[nw.Name] = settings; len(networks) > 1 {
+		delete(networks, network.NetworkNone)
+	}
+	hc := *c.rec.HostConfig
+	if hc.NetworkMode == network.NetworkNone {
+		hc.NetworkMode = "" // from now on it has networks
+	}
+	c.rec.Networks, c.rec.HostConfig = networks, &hc
+	c.saveLocked()
 	return nil
 }
 
-// publishPort opens one published port: the requested one, one of a range, or any free
-// one.
-func (c *storedContainers) publishPort(m *overlay.Membership, st *sandboxState, port network.Port, b network.PortBinding) (p api.ContainerPort, err error) {
-	p = api.ContainerPort{Protocol: string(port.Proto()), Target: port.Num(), HostIP: b.HostIP}
-	if !p.HostIP.IsValid() {
-		p.HostIP = netip.IPv4Unspecified()
-	}
-	wanted := []uint16{0}
-	if b.HostPort != "" {
-		r, err := network.ParsePortRange(b.HostPort)
-		if err != nil {
-			return p, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid port specification: %q", b.HostPort))
-		}
-		wanted = nil
-		for one := range r.All() {
-			wanted = append(wanted, one.Num())
-		}
-	}
-	for _, p.Published = range wanted {
-		if p.Published, err = c.openPort(m, st, p); err == nil {
-			return p, nil
-		}
-	}
-	return p, cerrdefs.ErrUnknown.WithMessage(fmt.Sprintf("failed to set up container networking: driver failed programming external connectivity: %v", err))
-}
-
-// openPort serves a published port until the container ends. It returns the port's
-// number, which differs from the requested one if this user may not open that.
-func (c *storedContainers) openPort(m *overlay.Membership, st *sandboxState, p api.ContainerPort) (published uint16, err error) {
-	protocol := directory.TCP
-	switch p.Protocol {
-	case "udp":
-		protocol = directory.UDP
-	case "sctp":
-		return 0, errors.New("only TCP and UDP ports can be published")
-	}
-	forward, release, err := c.tasks.forwardPort(m, st, directory.Port{Protocol: protocol, Target: p.Target, Published: p.Published}, p.HostIP)
+// DisconnectContainer implements api.StoredContainers.
+func (s *Store) DisconnectContainer(ctx context.Context, nw network.Network, id string) error {
+	c, err := s.find(id)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	c.sandboxes.mu.Lock()
-	defer c.sandboxes.mu.Unlock()
-	if st.ended() {
-		release()
-		return 0, overlay.ErrLeftSwarm
+	c.op.Lock()
+	defer c.op.Unlock()
+	rec, t := c.snapshot()
+	switch {
+	case rec.Networks[nw.Name] == nil:
+		return cerrdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("container %s is not connected to network %s", id, nw.Name))
+	case rec.HostConfig.NetworkMode == network.NetworkHost:
+		return cerrdefs.ErrInvalidArgument.WithMessage("cannot disconnect container from host network - container was created in host network mode")
 	}
-	st.task.ports = append(st.task.ports, release)
-	return forward.Number(), nil
-}
-
-// republish opens the published ports of a container that survived an earlier run of
-// the node.
-func (c *storedContainers) republish(s *storedContainer, st *sandboxState) {
-	m, err := c.sandboxes.inSwarm()
-	if err != nil {
-		return // it ends with the membership
-	}
-	for _, p := range s.Ports {
-		if _, err := c.openPort(m, st, p); err != nil {
-			c.log.Error("cannot publish a port of a container again", "container", s.Name, "port", p.Published, "error", err)
-		}
-	}
-}
-
-// links returns the environment variables and the lines of /etc/hosts for a container's
-// links on the default network, which has no DNS names. The linked containers must run.
-func (c *storedContainers) links(s *storedContainer) (env, hosts []string, err error) {
-	if s.HostConfig.NetworkMode != network.NetworkBridge {
-		return nil, nil, nil // on other networks the resolver knows the links
-	}
-	for _, l := range s.HostConfig.Links {
-		name, alias := splitLink(l)
-		to := c.named(name)
-		if to == nil {
-			return nil, nil, cerrdefs.ErrNotFound.WithMessage("could not get container for " + name + ": No such container: " + name)
-		}
-		addr := c.firstAddress(to)
-		if !addr.IsValid() {
-			return nil, nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Cannot link to a non running container: /%s AS /%s/%s", to.Name, s.Name, alias))
-		}
-		hosts = append(hosts, strings.Join(slices.Compact([]string{addr.String(), alias, to.ID[:12], to.Name}), " "))
-		env = append(env, linkEnv(alias, s.Name, to, addr.String())...)
-	}
-	return env, hosts, nil
-}
-
-// firstAddress returns a container's address on its first network.
-func (c *storedContainers) firstAddress(s *storedContainer) netip.Addr {
+	networks := maps.Clone(rec.Networks)
+	delete(networks, nw.Name)
 	c.mu.Lock()
-	st := s.st
+	c.rec.Networks = networks
+	c.saveLocked()
 	c.mu.Unlock()
-	if st == nil {
-		return netip.Addr{}
+	if t == nil {
+		return nil
 	}
-	c.sandboxes.mu.Lock()
-	defer c.sandboxes.mu.Unlock()
-	if attached := st.attachments(); len(attached) > 0 {
-		return attached[0].Addrs[0].Addr()
-	}
-	return netip.Addr{}
+	return t.Disconnect(ctx, nw.ID)
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/options"
-	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
 
 func invalidOption(format string, args ...any) error {
@@ -24,9 +23,9 @@ func invalidOption(format string, args ...any) error {
 
 // checkOptions returns an error for options of a new container that ovnd does not
 // support, and a warning for each that has no effect here.
-func (c *storedContainers) checkOptions(rec *storedRecord) (warnings []string, err error) {
+func (s *Store) checkOptions(rec *containerRecord) (warnings []string, err error) {
 	request := container.CreateRequest{Config: rec.Config, HostConfig: rec.HostConfig}
-	warnings, err = options.Container.Check(&request, c.tasks.cgroup.Controllers())
+	warnings, err = options.Container.Check(&request, s.cfg.Cgroup.Controllers())
 	if err != nil {
 		return nil, invalidOption("%v", err)
 	}
@@ -44,7 +43,7 @@ func (c *storedContainers) checkOptions(rec *storedRecord) (warnings []string, e
 			return nil, err
 		}
 	}
-	if err := c.checkReferences(hc); err != nil {
+	if err := s.checkReferences(hc); err != nil {
 		return nil, err
 	}
 	task := &cluster.Task{}
@@ -52,15 +51,11 @@ func (c *storedContainers) checkOptions(rec *storedRecord) (warnings []string, e
 	if err != nil {
 		return nil, err
 	}
-	rights, err := confine.Docker(capabilities(hc))
-	if err == nil && task.Seccomp != "" {
-		_, err = confine.WithProfile(rights, task.Seccomp)
-	}
-	if err != nil {
+	if _, err := Confinement(task); err != nil {
 		return nil, invalidOption("%v", err)
 	}
-	_, late := oomScore(hc.OomScoreAdj)
-	return slices.Concat(warnings, more, late), nil
+	_, score := OOMScore(hc.OomScoreAdj)
+	return slices.Concat(warnings, more, score), nil
 }
 
 // checkModes refuses modes of namespaces that Docker refuses.
@@ -80,82 +75,25 @@ func checkModes(hc *container.HostConfig) error {
 
 // checkReferences returns an error if a container that an option names does not exist. It
 // is not of class not found: the docker CLI would pull the image.
-func (c *storedContainers) checkReferences(hc *container.HostConfig) error {
+func (s *Store) checkReferences(hc *container.HostConfig) error {
 	for _, l := range hc.Links {
-		if name, _ := splitLink(l); c.named(name) == nil && hc.NetworkMode == network.NetworkBridge { // elsewhere it may come later
+		if name, _ := splitLink(l); s.named(name) == nil && hc.NetworkMode == network.NetworkBridge { // on other networks it may come later
 			return invalidOption("could not get container for %s: No such container: %s", name, name)
 		}
 	}
-	if hc.PidMode.IsContainer() && c.named(hc.PidMode.Container()) == nil {
+	if hc.PidMode.IsContainer() && s.named(hc.PidMode.Container()) == nil {
 		return invalidOption("No such container: %s", hc.PidMode.Container())
 	}
 	return nil
 }
 
-// minMemory is Docker's smallest limit of memory.
-const minMemory = 6 << 20
-
-// checkResources refuses limits that Docker refuses, in its words.
-func checkResources(hc *container.HostConfig) error {
-	r := &hc.Resources
-	switch {
-	case r.Memory != 0 && r.Memory < minMemory:
-		return invalidOption("Minimum memory limit allowed is 6MB")
-	case r.Memory > 0 && r.MemorySwap > 0 && r.MemorySwap < r.Memory:
-		return invalidOption("Minimum memoryswap limit should be larger than memory limit, see usage")
-	case r.Memory == 0 && r.MemorySwap > 0:
-		return invalidOption("You should always set the Memory limit when using Memoryswap limit, see usage")
-	case r.MemoryReservation > 0 && r.MemoryReservation < minMemory:
-		return invalidOption("Minimum memory reservation allowed is 6MB")
-	case r.Memory > 0 && r.Memory < r.MemoryReservation:
-		return invalidOption("Minimum memory limit can not be less than memory reservation limit, see usage")
-	case r.NanoCPUs > 0 && r.CPUPeriod > 0:
-		return invalidOption("Conflicting options: Nano CPUs and CPU Period cannot both be set")
-	case r.NanoCPUs > 0 && r.CPUQuota > 0:
-		return invalidOption("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
-	case r.CPUPeriod != 0 && (r.CPUPeriod < 1000 || r.CPUPeriod > 1000000):
-		return invalidOption("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
-	case r.CPUQuota > 0 && r.CPUQuota < 1000:
-		return invalidOption("CPU cfs quota can not be less than 1ms (i.e. 1000)")
-	}
-	_, err := cpuList(r.CpusetCpus)
-	return err
-}
-
-// cpuList reads the processors of --cpuset-cpus, such as "0-2,5". The node must be allowed
-// to use them.
-func cpuList(text string) (list []int, err error) {
-	if text == "" {
-		return nil, nil
-	}
-	var own unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &own); err != nil {
-		return nil, fmt.Errorf("processors of this node: %w", err)
-	}
-	for part := range strings.SplitSeq(text, ",") {
-		from, to, isRange := strings.Cut(part, "-")
-		if !isRange {
-			to = from
-		}
-		first, err := strconv.ParseUint(from, 10, 10)
-		last, wrong := strconv.ParseUint(to, 10, 10)
-		if err != nil || wrong != nil || last < first {
-			return nil, invalidOption("Invalid value %s for cpuset cpus", text)
-		}
-		for cpu := int(first); cpu <= int(last); cpu++ {
-			if !own.IsSet(cpu) {
-				return nil, invalidOption("Requested CPUs are not available - requested %s, but this node has no processor %d", text, cpu)
-			}
-			list = append(list, cpu)
-		}
-	}
-	return list, nil
-}
-
-// setSecurity sets what --security-opt means for a task. It skips options that return an
-// error: containers of earlier versions may have them.
+// setSecurity sets the capabilities of a task, and what --security-opt means for it. It skips
+// options that return an error: containers of earlier versions may have them.
 func setSecurity(task *cluster.Task, hc *container.HostConfig) (warnings []string, err error) {
-	task.Unconfined = hc.Privileged
+	task.CapAdd, task.CapDrop, task.Unconfined = hc.CapAdd, hc.CapDrop, hc.Privileged
+	if hc.Privileged {
+		task.CapAdd, task.CapDrop = []string{"ALL"}, nil // all that its user namespace has
+	}
 	for _, option := range hc.SecurityOpt {
 		warning, problem := setSecurityOption(task, option)
 		if warning != "" {

@@ -16,18 +16,18 @@ import (
 // Each option of which the node refuses some values, or warns about them, has a sample
 // here, and the client gets the answer when the container is created.
 func TestCheckedOptions(t *testing.T) {
-	host := func(edit func(*container.HostConfig)) func(*storedRecord) {
-		return func(rec *storedRecord) { edit(rec.HostConfig) }
+	host := func(edit func(*container.HostConfig)) func(*containerRecord) {
+		return func(rec *containerRecord) { edit(rec.HostConfig) }
 	}
-	mounts := func(m mount.Mount) func(*storedRecord) {
+	mounts := func(m mount.Mount) func(*containerRecord) {
 		m.Target = "/m"
 		return host(func(hc *container.HostConfig) { hc.Mounts = []mount.Mount{m} })
 	}
-	driver := func(d mount.Driver) func(*storedRecord) {
+	driver := func(d mount.Driver) func(*containerRecord) {
 		return mounts(mount.Mount{Type: mount.TypeVolume, VolumeOptions: &mount.VolumeOptions{DriverConfig: &d}})
 	}
 	samples := map[string]struct {
-		edit func(*storedRecord)
+		edit func(*containerRecord)
 		want string // part of an error or a warning
 	}{
 		"container.HostConfig.VolumeDriver": {host(func(hc *container.HostConfig) { hc.VolumeDriver = "far" }), `plugin "far" not found`},
@@ -52,7 +52,7 @@ func TestCheckedOptions(t *testing.T) {
 		"mount.Driver.Name":              {driver(mount.Driver{Name: "far"}), `plugin "far" not found`},
 		"mount.Driver.Options":           {driver(mount.Driver{Options: map[string]string{"type": "nfs"}}), "type=nfs is not supported"},
 		"mount.TmpfsOptions.Options":     {mounts(mount.Mount{Type: mount.TypeTmpfs, TmpfsOptions: &mount.TmpfsOptions{Options: [][]string{{"mpol", "bind"}}}}), `"mpol=bind"`},
-		"network.EndpointSettings.DriverOpts": {func(rec *storedRecord) {
+		"network.EndpointSettings.DriverOpts": {func(rec *containerRecord) {
 			rec.Networks = map[string]*network.EndpointSettings{"bridge": {DriverOpts: map[string]string{"com.docker.network.endpoint.sysctls": "x"}}}
 		}, "com.docker.network.endpoint.sysctls is not supported"},
 	}
@@ -62,8 +62,8 @@ func TestCheckedOptions(t *testing.T) {
 			t.Errorf("%s has no sample", name)
 			continue
 		}
-		c := &storedContainers{tasks: &taskRunner{}, images: testImages(t)}
-		rec := &storedRecord{ID: randomid.New(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
+		c := &Store{cfg: StoreConfig{Images: testRunner(t).cfg.Images}}
+		rec := &containerRecord{ID: randomid.New(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 		s.edit(rec)
 		answers, err := c.complete(rec)
 		if err == nil {

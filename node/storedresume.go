@@ -4,113 +4,117 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
-// resumeAll starts the containers whose restart policies demand it, once the node is in
-// a swarm. It removes containers of --rm that ended during an earlier run.
-func (c *storedContainers) resumeAll(ctx context.Context) {
-	if c.sandboxes.waitJoined(ctx) != nil {
+// Adopt takes back the task of a container that survived an earlier run of the node. It does
+// not block.
+func (s *Store) Adopt(t *Task) {
+	c := s.get(t.ID())
+	if c == nil {
+		go func() { // its init ends the command when it connects
+			t.Abort()
+			_ = t.Remove() // the next start tries again
+		}()
 		return
 	}
 	c.mu.Lock()
-	var start, remove []*storedContainer
-	for _, s := range c.byID {
-		switch p := s.HostConfig.RestartPolicy; {
-		case s.st != nil:
-		case s.HostConfig.AutoRemove && !s.StartedAt.IsZero():
-			s.removing = true
-			remove = append(remove, s)
-		case p.IsAlways() && !s.StartedAt.IsZero(), s.Up && !s.Stopped && (p.IsUnlessStopped() || p.IsOnFailure() && s.Exit.Code != 0):
-			s.again, s.Stopped = true, false
-			start = append(start, s)
-		}
-	}
+	c.becomeRunningLocked(t)
+	rec := c.rec
 	c.mu.Unlock()
-	for _, s := range remove {
-		c.delete(s, true)
+	if !subsystem.Closed(t.Ended()) {
+		c.restoreTask(t, &rec)
 	}
-	slices.SortFunc(start, func(a, b *storedContainer) int { return a.StartedAt.Compare(b.StartedAt) })
-	for _, s := range start {
-		c.restart(s)
+	go func() { c.supervise(t, c.reattach(t)) }()
+}
+
+// restoreTask gives a restored task what only the container's record has.
+func (c *Container) restoreTask(t *Task, rec *containerRecord) {
+	t.DetectPause()
+	_, err := t.SetLimits(limitsOf(&rec.HostConfig.Resources)) // a client may have updated them
+	c.warn("enforce its limits again", err)
+	for _, p := range rec.Ports {
+		protocol, _ := portProtocol(p.Protocol) // it was open before
+		err := t.OpenPort(Port{Protocol: protocol, Target: p.Target, First: p.Published, Last: p.Published, HostIP: p.HostIP})
+		if err != nil {
+			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.Published, "error", err)
+		}
 	}
 }
 
-// stopAll stops all containers because the node stops.
-func (c *storedContainers) stopAll(ctx context.Context) {
-	c.mu.Lock()
-	c.stopping = true
-	var running []*storedContainer
-	for _, s := range c.byID {
-		c.cancelRetryLocked(s)
-		if s.st != nil {
-			running = append(running, s)
+// reattach waits for the init of a restored task. It then connects the console, and the
+// networks that were added while the task ran. output is nil without a console.
+func (c *Container) reattach(t *Task) (output <-chan struct{}) {
+	if t.WaitRunning(context.Background()) != nil {
+		return nil // its exit status has the reason
+	}
+	files, output, err := c.console.begin()
+	if err == nil {
+		err = t.ConnectConsole(files)
+		closeConsole(files)
+	}
+	c.warn("let clients attach again", err)
+	c.op.Lock()
+	defer c.op.Unlock()
+	rec, has := c.record(), t.Networks()
+	if rec.isolated() {
+		return output
+	}
+	for _, name := range rec.networkOrder() {
+		if !slices.ContainsFunc(has, func(n api.ContainerNetwork) bool { return n.Name == name }) {
+			c.warn("connect it again to "+name, t.Connect(context.Background(), networkRequest(name, rec.Networks[name])))
 		}
 	}
-	c.mu.Unlock()
+	return output
+}
+
+// Resume starts the containers whose restart policies demand it, once the node is in a swarm.
+// It removes containers of --rm that ended during an earlier run.
+func (s *Store) Resume(ctx context.Context) {
+	if s.cfg.Runner.WaitJoined(ctx) != nil {
+		return
+	}
+	var start []*Container
+	for _, c := range s.all() {
+		c.mu.Lock()
+		remove := c.state == stateStopped && c.rec.HostConfig.AutoRemove && !c.rec.StartedAt.IsZero() && c.beginRemovalLocked()
+		if c.becomeResumedLocked() {
+			start = append(start, c)
+		}
+		c.mu.Unlock()
+		if remove {
+			c.delete(true)
+		}
+	}
+	slices.SortFunc(start, func(a, b *Container) int { return a.record().StartedAt.Compare(b.record().StartedAt) })
+	for _, c := range start {
+		c.restart()
+	}
+}
+
+// StopAll stops all containers because the node stops. Their restart policies apply at its
+// next start.
+func (s *Store) StopAll(ctx context.Context) {
+	s.stopping.Store(true)
 	var all sync.WaitGroup
-	for _, s := range running {
+	for _, c := range s.all() {
 		all.Go(func() {
-			c.mu.Lock()
-			st, exited := s.st, s.exited
-			c.mu.Unlock()
-			if st == nil {
+			t, run, _ := c.current(ctx)
+			if t == nil {
 				return
 			}
-			sig, grace, err := stopOptions(st, api.StopOptions{})
-			if err == nil {
-				err = tell(ctx, st, func(init *sandbox.Session) error { return init.Stop(sig, max(grace, 0)) })
+			var opts api.StopOptions
+			if timeout := c.record().Config.StopTimeout; timeout != nil && *timeout < 0 {
+				opts.Grace = new(time.Duration(0)) // the node cannot wait for ever
 			}
-			c.resume(s)
-			if err != nil {
-				c.log.Info("cannot stop a container", "container", s.Name, "error", err)
+			if err := t.Stop(ctx, opts); err != nil {
+				s.log.Info("cannot stop a container", "container", t.Name(), "error", err)
 			}
-			select {
-			case <-exited.done:
-			case <-ctx.Done():
-			}
+			_, _ = run.wait(ctx) // the node stops in any case
 		})
 	}
 	all.Wait()
-}
-
-// adoptLocked restores a container that survived an earlier run of the node. The caller
-// holds the mutex of sandboxes.
-func (c *storedContainers) adoptLocked(st *sandboxState) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.byID[st.Spec.ID]
-	if s == nil {
-		go c.sandboxes.Detach(st.Spec.ID) // it has no record: the init ends when it connects
-		return
-	}
-	if st.ended() {
-		go c.forget(s, st)
-		return
-	}
-	s.st = st
-	st.task.hostModeAddr.Store(st.hostModeAddr())
-	go c.adopted(s, st)
-}
-
-// adopted completes adoptLocked for a container once its init has connected.
-func (c *storedContainers) adopted(s *storedContainer, st *sandboxState) {
-	var output <-chan struct{}
-	if c.waitStarted(context.Background(), st) == nil { // otherwise supervise reports the reason
-		files, done, err := s.console.begin()
-		if err == nil {
-			err = st.session.Connect(*files)
-			closeConsole(files)
-			output = done
-		}
-		if err != nil {
-			c.log.Warn("clients can no longer attach to a container", "container", s.Name, "error", err)
-		}
-		c.republish(s, st)
-		c.reconnect(s, st)
-		c.tasks.watchHealth(st)
-	}
-	c.supervise(s, st, output)
 }

@@ -23,79 +23,84 @@ const maxProbeOutput = 4096
 // probeOutputTimeout limits the wait for the output of a health command that has ended.
 const probeOutputTimeout = time.Second
 
-// watchHealth starts the health check of a task unless it runs already. It
-// reports whether the task has one.
-func (t *taskRunner) watchHealth(st *sandboxState) bool {
-	cfg, check, ok := healthCheck(st)
-	if !ok {
-		return false
+// A checkFunc runs one health check.
+type checkFunc = func(context.Context) (code int, output string, err error)
+
+// startHealthCheckLocked starts the health check of a running task, if it has one that does
+// not run yet.
+func (t *Task) startHealthCheckLocked() {
+	cfg, check := t.healthCheckLocked()
+	if check == nil || t.checker != nil || !t.state.live() {
+		return
 	}
-	_, cfg.Started = st.session.Command() // so that a restart of the node does not begin the start period again
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	if st.task.health != nil || st.ended() {
-		return true
-	}
-	st.task.health = subsystem.Start(context.Background(), "health of "+st.Spec.Name, func(ctx context.Context) error {
-		return health.Run(ctx, cfg, check, func(state health.State) { t.healthChanged(st, state) })
+	cfg.Started = t.started // so that a restart of the node does not begin the start period again
+	t.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
+		return health.Run(ctx, cfg, check, t.healthChanged)
 	})
-	return true
 }
 
-// waitHealthy waits until a task may get traffic.
-func (t *taskRunner) waitHealthy(ctx context.Context, st *sandboxState) error {
-	if !t.watchHealth(st) {
-		return t.waitListening(ctx, st)
-	}
-	select {
-	case <-st.task.healthy:
-		return nil
-	case <-st.task.unhealthy:
-		return cluster.ErrUnhealthy
-	case <-st.task.gone:
-		return t.exitOf(st).Err()
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// healthCheck returns the health check of a task; ok is false if it has none.
-func healthCheck(st *sandboxState) (cfg health.Config, check func(context.Context) (int, string, error), ok bool) {
-	h := st.Task.Task.Health
+// healthCheckLocked returns the task's health check; check is nil if it has none.
+func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
+	h := t.spec.Health
 	if h == nil {
-		return sidecarHealth, sidecarProbe(st.Task), st.Task.Task.Command == images.Sidecar
+		if t.spec.Command == images.Sidecar {
+			return sidecarHealth, t.local.probe
+		}
+		return cfg, nil
 	}
 	args, ok, err := health.Command(h.Test)
 	if err != nil || !ok {
-		return cfg, nil, false // refused where the service was created, or switched off
+		return cfg, nil // refused where the service was created, or switched off
 	}
 	cfg = health.Config{
 		Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod,
 		StartInterval: h.StartInterval, Retries: h.Retries,
 	}
-	session := st.session
-	return cfg, func(ctx context.Context) (int, string, error) { return probe(ctx, session, args) }, true
+	session := t.session
+	return cfg, func(ctx context.Context) (int, string, error) { return probe(ctx, session, args) }
 }
 
-// healthChanged records the result of each check.
-func (t *taskRunner) healthChanged(st *sandboxState, now health.State) {
-	before := st.task.checks.Swap(&now)
+// healthChanged records the result of each check. Only the checker's goroutine calls it.
+func (t *Task) healthChanged(now health.State) {
+	before := t.health.Swap(&now)
 	if before != nil && before.Status == now.Status {
 		return
 	}
-	switch now.Status {
-	case health.Healthy:
-		st.task.once.healthy.Do(func() { close(st.task.healthy) })
-		t.sandboxes.announce(st, events.ActionHealthStatusHealthy, nil)
-	case health.Unhealthy:
-		st.task.once.unhealthy.Do(func() { close(st.task.unhealthy) })
-		t.sandboxes.announce(st, events.ActionHealthStatusUnhealthy, nil)
+	reached, action := t.healthy, events.ActionHealthStatusHealthy
+	if now.Status == health.Unhealthy {
+		reached, action = t.unhealthy, events.ActionHealthStatusUnhealthy
+	} else if now.Status != health.Healthy {
+		return
+	}
+	if !subsystem.Closed(reached) {
+		close(reached)
+	}
+	t.publish(action, nil)
+}
+
+// waitHealthy waits until a running task may get traffic.
+func (t *Task) waitHealthy(ctx context.Context) error {
+	t.mu.Lock()
+	_, check := t.healthCheckLocked()
+	t.mu.Unlock()
+	if check == nil {
+		return t.waitListening(ctx)
+	}
+	select {
+	case <-t.healthy:
+		return nil
+	case <-t.unhealthy:
+		return cluster.ErrUnhealthy
+	case <-t.ended:
+		return t.Exit().Err()
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 
 // probe runs a health command in a sandbox.
 func probe(ctx context.Context, session *sandbox.Session, args []string) (code int, output string, err error) {
-	r, w, err := outputPipe()
+	r, w, err := OutputPipe()
 	if err != nil {
 		return 0, "", err
 	}

@@ -1,125 +1,158 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
-	"slices"
 
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
-// reservePorts binds the published ports of a task on this node, so that a port
-// that is taken is an error before the task starts.
-func (t *taskRunner) reservePorts(ctx context.Context, m *overlay.Membership, st *sandboxState) error {
-	var releases []func()
-	var hostPorts []directory.Port
-	var forwards []*netstack.PortForward
-	task := &st.Task.Task
-	if ports := ingressPorts(task); len(ports) > 0 {
-		release, err := m.ReservePorts(ctx, ports)
+// A Port is a port of the machine that leads to one task.
+type Port struct {
+	Protocol directory.Protocol
+	Target   uint16
+	// The task gets the first free port from First to Last. Zero means any free port.
+	First, Last uint16
+	HostIP      netip.Addr // unspecified or zero: the addresses of all published ports
+}
+
+// A PortError reports that a task cannot have a port of the machine.
+type PortError struct{ error }
+
+// Unwrap returns the cause.
+func (e PortError) Unwrap() error { return e.error }
+
+// A hostPort is a Port with the number that was chosen.
+type hostPort struct {
+	directory.Port
+	hostIP  netip.Addr
+	forward *overlay.Forward // nil: closed
+}
+
+// open returns the port with the number at which it is open: another than the published one
+// if this node may not bind that.
+func (p hostPort) open() directory.Port {
+	if p.forward != nil {
+		p.Published = p.forward.Number()
+	}
+	return p.Port
+}
+
+// openPorts binds the published ports of a task on this node, so that a port that is taken is
+// an error before the task starts.
+func (t *Task) openPorts(ctx context.Context, ports []Port) error {
+	if ingress := ingressPorts(t.spec); len(ingress) > 0 {
+		release, err := t.member.ReservePorts(ctx, ingress)
 		if err != nil {
 			return err
 		}
-		releases = append(releases, release)
-	}
-	for _, p := range task.Ports {
-		if !p.HostMode {
-			continue
+		t.mu.Lock()
+		if t.unreserve = release; !t.state.live() {
+			t.closePortsLocked()
 		}
-		forward, release, err := t.forwardPort(m, st, p.Port, netip.Addr{})
-		if err != nil {
-			releaseAll(releases)
+		t.mu.Unlock()
+	}
+	for _, p := range ports {
+		if err := t.OpenPort(p); err != nil {
 			return err
 		}
-		hostPorts, forwards, releases = append(hostPorts, forward.Port()), append(forwards, forward), append(releases, release)
 	}
-	t.sandboxes.mu.Lock()
-	defer t.sandboxes.mu.Unlock()
-	if st.ended() {
-		releaseAll(releases)
-		return overlay.ErrLeftSwarm
-	}
-	st.task.ports, st.task.forwards, st.Task.HostPorts = releases, forwards, hostPorts
 	return nil
 }
 
-// openHostPorts returns the task's ports in host mode with the numbers at which they are
-// open: another than the published one if this node may not bind that. The caller holds
-// the mutex of sandboxes.
-func (st *sandboxState) openHostPorts() []directory.Port {
-	ports := slices.Clone(st.Task.HostPorts)
-	for i := range ports {
-		for _, f := range st.task.forwards {
-			if f.Port() == ports[i] {
-				ports[i].Published = f.Number()
-				break
-			}
+// OpenPort serves a port of the machine until the task ends. If none of the wanted ports is
+// free, the error is a PortError.
+func (t *Task) OpenPort(p Port) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() {
+		return overlay.ErrLeftSwarm
+	}
+	for number := p.First; ; number++ {
+		port := hostPort{Port: directory.Port{Protocol: p.Protocol, Target: p.Target, Published: number}, hostIP: p.HostIP}
+		err := t.forwardLocked(&port)
+		if err == nil {
+			t.ports = append(t.ports, port)
+			return nil
+		}
+		if number >= p.Last {
+			return PortError{err}
 		}
 	}
-	return ports
 }
 
-func releaseAll(releases []func()) {
-	for _, release := range releases {
-		release()
-	}
-}
-
-// forwardPort serves a port that the task publishes in host mode. The forward must not need
-// the mutex of sandboxes, which is held when the port is released.
-func (t *taskRunner) forwardPort(m *overlay.Membership, st *sandboxState, p directory.Port, at netip.Addr) (*netstack.PortForward, func(), error) {
-	forward, err := m.Forward(p, at, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
-		if st.Spec.Bare {
-			return st.Task.dialLocal(ctx, network, p)
+// forwardLocked opens a port. Its connections do not need the mutex, which is held when the
+// port is closed.
+func (t *Task) forwardLocked(p *hostPort) (err error) {
+	local, port := t.local, p.Port
+	p.forward, err = t.member.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+		if t.bare {
+			return local.dial(ctx, network, port)
 		}
-		to := st.task.hostModeAddr.Load()
+		to := t.hostAddr.Load()
 		if to == nil {
 			return nil, overlay.ErrNotConnected
 		}
-		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, p.Target))
+		return t.member.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
 	})
-	if err != nil {
-		return nil, nil, err
+	if err == nil {
+		p.Port = p.forward.Port()
 	}
-	return forward.PortForward, func() {
-		if err := forward.Close(); err != nil {
-			t.log.Warn("cannot close a published port", "task", st.Spec.Name, "error", err)
-		}
-	}, nil
+	return err
 }
 
-// A taskAddr is an address of a task on one of its networks.
-type taskAddr struct {
-	networkID string
-	addr      netip.Addr
-}
-
-// hostModeAddr returns the address to which a task's ports in host mode lead: on
-// the gateway bridge or, if all networks are internal, on the first of these. It is
-// nil if the task has no interface.
-func (r *record) hostModeAddr() *taskAddr {
-	var found *taskAddr
-	for _, in := range r.interfaces {
-		if in.attachment == nil || found == nil && !in.attachment.Network.Ingress {
-			found = &taskAddr{in.NetworkID, in.Addrs[0].Addr()}
+// reopenPorts serves the recorded ports of a restored task again, with the same numbers.
+func (t *Task) reopenPorts() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.ports {
+		if err := t.forwardLocked(&t.ports[i]); err != nil {
+			t.runner.log.Error("cannot publish a port of a restored task", "task", t.Name(), "error", err)
 		}
 	}
-	return found
 }
 
-// restorePortsLocked serves the host-mode ports of a restored task again, with
-// the same numbers.
-func (t *taskRunner) restorePortsLocked(st *sandboxState) {
-	for _, p := range st.Task.HostPorts {
-		m := t.sandboxes.member
-		forward, release, err := t.forwardPort(m, st, p, netip.Addr{})
-		if err != nil {
-			t.log.Error("cannot publish a port of a restored task", "task", st.Spec.Name, "error", err)
-			continue
-		}
-		st.task.ports, st.task.forwards = append(st.task.ports, release), append(st.task.forwards, forward)
+func (t *Task) closePortsLocked() {
+	if t.unreserve != nil {
+		t.unreserve()
+		t.unreserve = nil
 	}
+	for i, p := range t.ports {
+		if p.forward != nil {
+			t.warn("close a published port", p.forward.Close())
+			t.ports[i].forward = nil
+		}
+	}
+}
+
+// Ports returns the ports of the machine that lead to the task.
+func (t *Task) Ports() []api.ContainerPort {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.portsLocked()
+}
+
+func (t *Task) portsLocked() (list []api.ContainerPort) {
+	for _, p := range t.ports {
+		list = append(list, api.ContainerPort{
+			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.member.PublishAddr()),
+		})
+	}
+	return list
+}
+
+// ingressPorts returns the ports that a task's service publishes on every node.
+func ingressPorts(task *cluster.Task) []directory.Port {
+	var ports []directory.Port
+	for _, p := range task.Ports {
+		if !p.HostMode {
+			ports = append(ports, p.Port)
+		}
+	}
+	return ports
 }
