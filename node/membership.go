@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/workload"
 )
 
 // swarmHooks receives the swarm's decisions and passes them to the goroutine that runs
@@ -240,7 +241,7 @@ func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change s
 
 // adopt releases an address of an earlier run unless a sandbox claims it in time.
 func (n *Node) adopt(ctx context.Context, taskID string) {
-	time.AfterFunc(ReconnectTimeout, func() {
+	time.AfterFunc(workload.ReconnectTimeout, func() {
 		if n.tasks.Owns(taskID) || n.proxies.Owns(taskID) || ctx.Err() != nil {
 			return
 		}

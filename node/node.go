@@ -28,10 +28,12 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/containers"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
+	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
 )
@@ -59,8 +61,8 @@ type Node struct {
 	overlay    *overlay.Overlay
 	proxies    *proxies.Proxies
 	images     *images.Images
-	tasks      *Runner
-	containers *Store
+	tasks      *workload.Runner
+	containers *containers.Store
 	cluster    *cluster.Cluster
 	sandboxd   *sandbox.Server      // the socket for the tasks' inits
 	sharing    *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
@@ -157,7 +159,7 @@ func (n *Node) buildParts() (err error) {
 		return err
 	}
 	n.images.UnpackEarly()
-	n.tasks, err = NewRunner(RunnerConfig{
+	n.tasks, err = workload.New(workload.Config{
 		Node: &n.cfg, Folders: n.folders, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
 		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
 	})
@@ -165,7 +167,7 @@ func (n *Node) buildParts() (err error) {
 		return err
 	}
 	n.proxies.TaskHosts = n.tasks.ProxyHosts
-	n.containers, err = OpenStore(StoreConfig{
+	n.containers, err = containers.Open(containers.Config{
 		Dir: filepath.Join(n.folders.RunDir, "stored"), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
 		Cgroup: n.cgroup, Events: n.events, Log: n.log,
 		NewSwarm: func() error {

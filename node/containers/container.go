@@ -1,0 +1,124 @@
+package containers
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/workload"
+)
+
+// A record is the part of a container that is saved in the state folder. Containers of
+// earlier versions depend on its format. What its pointers, maps and slices refer to never
+// changes: a change replaces them, so that copies can be read without a lock.
+type record struct {
+	ID, Name   string
+	Created    time.Time
+	Image      string // as the client named it
+	ImageID    string
+	Manifest   string // digest of the image in the store, even if it has no name
+	Config     *container.Config
+	HostConfig *container.HostConfig
+	Networks   map[string]*network.EndpointSettings // as requested, by name
+	Mounts     []mountRecord
+	Ports      []api.ContainerPort // published while it runs
+
+	RestartCount          int
+	StartedAt, FinishedAt time.Time
+	Exit                  api.ExitStatus
+	Stopped               bool // by a user: do not restart it
+	Up                    bool // it was running or about to restart when the record was saved
+}
+
+// A mountRecord is a mount in the form for API clients and in the form for tasks.
+type mountRecord struct {
+	container.MountPoint
+	Task      cluster.TaskMount
+	Anonymous bool // a volume without a name: it may be removed with the container
+}
+
+// A Container has a configuration, files and a log, from its creation until its removal. Each
+// start runs a new task with the container's ID.
+type Container struct {
+	store   *Store
+	id      string
+	console *console
+	removed chan struct{} // closed when it is removed
+
+	op sync.Mutex // one start, removal or change of networks at a time
+
+	mu       sync.Mutex
+	rec      record
+	state    state
+	removal  removal
+	task     *workload.Task // in stateRunning
+	starting chan struct{}  // in stateStarting and stateRestarting: closed when it leaves them
+	timer    *time.Timer    // in stateRestartPlanned; nil if the node is about to resume it
+	delay    time.Duration  // before the last restart
+	restarts int            // by clients, in progress
+	run      *run           // the current or next one
+}
+
+// A run is the time from a container's start until its end.
+type run struct {
+	done chan struct{}
+	exit api.ExitStatus // valid once done is closed
+}
+
+func newRun() *run { return &run{done: make(chan struct{})} }
+
+func (r *run) wait(ctx context.Context) (api.ExitStatus, error) {
+	select {
+	case <-r.done:
+		return r.exit, nil
+	case <-ctx.Done():
+		return api.ExitStatus{}, context.Cause(ctx)
+	}
+}
+
+// snapshot returns a copy of the container's record, and its task if it runs.
+func (c *Container) snapshot() (*record, *workload.Task) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return new(c.rec), c.task
+}
+
+// record returns a copy of the container's record.
+func (c *Container) record() *record {
+	rec, _ := c.snapshot()
+	return rec
+}
+
+func (c *Container) saveLocked() {
+	if c.removal == removalDone {
+		return
+	}
+	if err := jsonfile.Save(c.store.recordFile(c.id), &c.rec); err != nil {
+		c.store.log.Warn("cannot save the record of a container", "container", c.rec.Name, "error", err)
+	}
+}
+
+func (c *Container) publish(action events.Action, attributes map[string]string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.publishLocked(action, attributes)
+}
+
+func (c *Container) publishLocked(action events.Action, attributes map[string]string) {
+	d := api.Container{ID: c.id, Name: c.rec.Name, Image: c.rec.Image, Labels: c.rec.Config.Labels}
+	c.store.cfg.Events.Publish(api.ContainerEvent(d, action, attributes))
+}
+
+// warn logs an error that the container survives. It does nothing if err is nil.
+func (c *Container) warn(action string, err error) {
+	if err != nil {
+		c.store.log.Warn("a step of a container failed", "container", c.record().Name, "step", action, "error", err)
+	}
+}

@@ -1,0 +1,182 @@
+package containers
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/docker/go-units"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/options"
+)
+
+func invalidOption(format string, args ...any) error {
+	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
+}
+
+// checkOptions returns an error for options of a new container that ovnd does not
+// support, and a warning for each that has no effect here.
+func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
+	request := container.CreateRequest{Config: rec.Config, HostConfig: rec.HostConfig}
+	warnings, err = options.Container.Check(&request, s.cfg.Cgroup.Controllers())
+	if err != nil {
+		return nil, invalidOption("%v", err)
+	}
+	for _, settings := range rec.Networks {
+		if _, err := options.Container.Check(settings, nil); err != nil {
+			return nil, invalidOption("%v", err)
+		}
+		if _, err := interfaceName(settings); err != nil {
+			return nil, err
+		}
+	}
+	hc := rec.HostConfig
+	for _, check := range []func(*container.HostConfig) error{checkModes, checkResources, checkLogOptions} {
+		if err := check(hc); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.checkReferences(hc); err != nil {
+		return nil, err
+	}
+	task := &cluster.Task{}
+	more, err := setSecurity(task, hc)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := workload.Confinement(task); err != nil {
+		return nil, invalidOption("%v", err)
+	}
+	_, score := workload.OOMScore(hc.OomScoreAdj)
+	return slices.Concat(warnings, more, score), nil
+}
+
+// checkModes refuses modes of namespaces that Docker refuses.
+func checkModes(hc *container.HostConfig) error {
+	switch {
+	case !hc.PidMode.Valid():
+		return invalidOption("invalid PID mode: %s", hc.PidMode)
+	case !hc.UTSMode.Valid():
+		return invalidOption("invalid UTS mode: %s", hc.UTSMode)
+	case !hc.UsernsMode.Valid():
+		return invalidOption("invalid user namespace mode: %s", hc.UsernsMode)
+	case !hc.CgroupnsMode.Valid():
+		return invalidOption("invalid cgroup namespace mode: %s", hc.CgroupnsMode)
+	}
+	return checkIPC(hc.IpcMode)
+}
+
+// checkReferences returns an error if a container that an option names does not exist. It
+// is not of class not found: the docker CLI would pull the image.
+func (s *Store) checkReferences(hc *container.HostConfig) error {
+	for _, l := range hc.Links {
+		if name, _ := splitLink(l); s.named(name) == nil && hc.NetworkMode == network.NetworkBridge { // on other networks it may come later
+			return invalidOption("could not get container for %s: No such container: %s", name, name)
+		}
+	}
+	if hc.PidMode.IsContainer() && s.named(hc.PidMode.Container()) == nil {
+		return invalidOption("No such container: %s", hc.PidMode.Container())
+	}
+	return nil
+}
+
+// setSecurity sets the capabilities of a task, and what --security-opt means for it. It skips
+// options that return an error: containers of earlier versions may have them.
+func setSecurity(task *cluster.Task, hc *container.HostConfig) (warnings []string, err error) {
+	task.CapAdd, task.CapDrop, task.Unconfined = hc.CapAdd, hc.CapDrop, hc.Privileged
+	if hc.Privileged {
+		task.CapAdd, task.CapDrop = []string{"ALL"}, nil // all that its user namespace has
+	}
+	for _, option := range hc.SecurityOpt {
+		warning, problem := setSecurityOption(task, option)
+		if warning != "" {
+			warnings = append(warnings, warning)
+		}
+		err = cmp.Or(err, problem)
+	}
+	return warnings, err
+}
+
+// setSecurityOption reads one option. Docker accepts "=" and ":" between name and value.
+func setSecurityOption(task *cluster.Task, option string) (warning string, err error) {
+	name, value, ok := option, "", false
+	if i := strings.IndexAny(option, "=:"); i >= 0 {
+		name, value, ok = option[:i], option[i+1:], true
+	}
+	switch {
+	case name == "no-new-privileges":
+		on, err := strconv.ParseBool(cmp.Or(value, strconv.FormatBool(!ok)))
+		if err != nil {
+			return "", invalidOption("invalid --security-opt: %q", option)
+		}
+		task.NoNewPrivileges = on
+	case name == "seccomp" && (value == "unconfined" || value == "builtin"):
+		task.Unconfined, task.Seccomp = value == "unconfined", ""
+	case name == "seccomp" && ok:
+		task.Seccomp = value
+	case option == "disable", name == "label" && value == "disable", name == "apparmor" && value == "unconfined":
+		// Containers have no label of SELinux and no profile of AppArmor.
+	case name == "label" && ok:
+		return fmt.Sprintf("Containers have no SELinux label of their own: --security-opt %s has no effect.", option), nil
+	case name == "apparmor" && ok:
+		return "", invalidOption("--security-opt %s is not supported: only root may apply a profile of AppArmor; use apparmor=unconfined, or a seccomp profile", option)
+	case name == "writable-cgroups":
+		return "", invalidOption("--security-opt %s is not supported: leave it out", option)
+	default:
+		return "", invalidOption("invalid --security-opt: %q", option)
+	}
+	return "", nil
+}
+
+// logOptions are the options of Docker's json-file driver that have an effect here, or
+// none that anybody sees.
+var logOptions = []string{"max-size", "max-file", "compress", "mode", "max-buffer-size"}
+
+func checkLogOptions(hc *container.HostConfig) error {
+	l := hc.LogConfig
+	if l.Type != "" && !slices.Contains(logDrivers, l.Type) {
+		return invalidOption("logger: no log driver named '%s' is registered", l.Type)
+	}
+	for name, value := range l.Config {
+		var err error
+		switch {
+		case name == "max-size":
+			_, err = units.RAMInBytes(value)
+		case name == "max-file":
+			_, err = strconv.ParseUint(value, 10, 31)
+		case !slices.Contains(logOptions, name):
+			return invalidOption("--log-opt %s is not supported: use max-size and max-file", name)
+		}
+		if err != nil {
+			return invalidOption("--log-opt %s=%s: want a positive number, of bytes with k, m or g for max-size", name, value)
+		}
+	}
+	return nil
+}
+
+// optionDeviceName is the driver option for the name of a container's interface.
+const optionDeviceName = "com.docker.network.endpoint.ifname"
+
+// interfaceName returns the name that a container's interface on a network shall have, or
+// "". Other options of Docker's drivers are refused.
+func interfaceName(settings *network.EndpointSettings) (name string, err error) {
+	for option, value := range settings.DriverOpts {
+		switch {
+		case option == optionDeviceName:
+			if name = value; name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t") || name == "lo" {
+				return "", invalidOption("%s=%s: want a name of at most 15 characters", option, value)
+			}
+		case strings.HasPrefix(option, "com.docker.network."):
+			return "", invalidOption("network option %s is not supported: leave it out", option)
+		}
+	}
+	return name, nil
+}

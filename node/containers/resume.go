@@ -1,0 +1,121 @@
+package containers
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/workload"
+)
+
+// Adopt takes back the task of a container that survived an earlier run of the node. It does
+// not block.
+func (s *Store) Adopt(t *workload.Task) {
+	c := s.get(t.ID())
+	if c == nil {
+		go func() { // its init ends the command when it connects
+			t.Abort()
+			_ = t.Remove() // the next start tries again
+		}()
+		return
+	}
+	c.mu.Lock()
+	c.becomeRunningLocked(t)
+	rec := c.rec
+	c.mu.Unlock()
+	if !subsystem.Closed(t.Ended()) {
+		c.restoreTask(t, &rec)
+	}
+	go func() { c.supervise(t, c.reattach(t)) }()
+}
+
+// restoreTask gives a restored task what only the container's record has.
+func (c *Container) restoreTask(t *workload.Task, rec *record) {
+	t.DetectPause()
+	_, err := t.SetLimits(limitsOf(&rec.HostConfig.Resources)) // a client may have updated them
+	c.warn("enforce its limits again", err)
+	for _, p := range rec.Ports {
+		protocol, _ := portProtocol(p.Protocol) // it was open before
+		err := t.OpenPort(workload.Port{Protocol: protocol, Target: p.Target, First: p.Published, Last: p.Published, HostIP: p.HostIP})
+		if err != nil {
+			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.Published, "error", err)
+		}
+	}
+}
+
+// reattach waits for the init of a restored task. It then connects the console, and the
+// networks that were added while the task ran. output is nil without a console.
+func (c *Container) reattach(t *workload.Task) (output <-chan struct{}) {
+	if t.WaitRunning(context.Background()) != nil {
+		return nil // its exit status has the reason
+	}
+	files, output, err := c.console.begin()
+	if err == nil {
+		err = t.ConnectConsole(files)
+		closeConsole(files)
+	}
+	c.warn("let clients attach again", err)
+	c.op.Lock()
+	defer c.op.Unlock()
+	rec, has := c.record(), t.Networks()
+	if rec.isolated() {
+		return output
+	}
+	for _, name := range rec.networkOrder() {
+		if !slices.ContainsFunc(has, func(n api.ContainerNetwork) bool { return n.Name == name }) {
+			c.warn("connect it again to "+name, t.Connect(context.Background(), networkRequest(name, rec.Networks[name])))
+		}
+	}
+	return output
+}
+
+// Resume starts the containers whose restart policies demand it, once the node is in a swarm.
+// It removes containers of --rm that ended during an earlier run.
+func (s *Store) Resume(ctx context.Context) {
+	if s.cfg.Runner.WaitJoined(ctx) != nil {
+		return
+	}
+	var start []*Container
+	for _, c := range s.all() {
+		c.mu.Lock()
+		remove := c.state == stateStopped && c.rec.HostConfig.AutoRemove && !c.rec.StartedAt.IsZero() && c.beginRemovalLocked()
+		if c.becomeResumedLocked() {
+			start = append(start, c)
+		}
+		c.mu.Unlock()
+		if remove {
+			c.delete(true)
+		}
+	}
+	slices.SortFunc(start, func(a, b *Container) int { return a.record().StartedAt.Compare(b.record().StartedAt) })
+	for _, c := range start {
+		c.restart()
+	}
+}
+
+// StopAll stops all containers because the node stops. Their restart policies apply at its
+// next start.
+func (s *Store) StopAll(ctx context.Context) {
+	s.stopping.Store(true)
+	var all sync.WaitGroup
+	for _, c := range s.all() {
+		all.Go(func() {
+			t, run, _ := c.current(ctx)
+			if t == nil {
+				return
+			}
+			var opts api.StopOptions
+			if timeout := c.record().Config.StopTimeout; timeout != nil && *timeout < 0 {
+				opts.Grace = new(time.Duration(0)) // the node cannot wait for ever
+			}
+			if err := t.Stop(ctx, opts); err != nil {
+				s.log.Info("cannot stop a container", "container", t.Name(), "error", err)
+			}
+			_, _ = run.wait(ctx) // the node stops in any case
+		})
+	}
+	all.Wait()
+}

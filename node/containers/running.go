@@ -1,0 +1,82 @@
+package containers
+
+import (
+	"context"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/workload"
+)
+
+// running returns the task of a container that must be running.
+func (s *Store) running(id string) (*workload.Task, error) {
+	c, err := s.find(id)
+	if err != nil {
+		return nil, err
+	}
+	if _, t := c.snapshot(); t != nil {
+		return t, nil
+	}
+	return nil, workload.NotRunning(id)
+}
+
+// PauseContainer implements api.StoredContainers.
+func (s *Store) PauseContainer(id string) error {
+	t, err := s.running(id)
+	if cerrdefs.IsNotFound(err) {
+		return cerrdefs.ErrConflict.WithMessage("tasks of services cannot be paused: scale the service, or stop the process")
+	}
+	if err != nil {
+		return err
+	}
+	return t.Pause()
+}
+
+// UnpauseContainer implements api.StoredContainers.
+func (s *Store) UnpauseContainer(id string) error {
+	t, err := s.running(id)
+	if err == nil {
+		t.Unpause()
+	}
+	return err
+}
+
+// ResizeContainer implements api.StoredContainers.
+func (s *Store) ResizeContainer(id string, rows, columns uint16) error {
+	t, err := s.running(id)
+	if err != nil {
+		return err
+	}
+	return t.Resize(context.Background(), rows, columns)
+}
+
+// AttachContainer implements api.StoredContainers.
+func (s *Store) AttachContainer(id string) (api.ContainerStreams, error) {
+	c, err := s.find(id)
+	if err != nil {
+		return nil, err
+	}
+	return c.console.attach(), nil
+}
+
+// ContainerExec implements api.ContainerBackend.
+func (s *Store) ContainerExec(ctx context.Context, id string, e api.ExecConfig) (api.ExecProcess, error) {
+	return s.tasks.ContainerExec(ctx, id, e)
+}
+
+// ContainerProcesses implements api.ContainerBackend.
+func (s *Store) ContainerProcesses(id string) ([]int, error) { return s.tasks.ContainerProcesses(id) }
+
+// ContainerLogs implements api.ContainerBackend. A container's log has the lines of all its runs.
+func (s *Store) ContainerLogs(ctx context.Context, id string, o api.LogOptions, each func(api.LogLine) error) error {
+	c := s.get(id)
+	if c == nil {
+		return s.tasks.ContainerLogs(ctx, id, o, each)
+	}
+	c.mu.Lock()
+	end, limits := c.run.done, logLimits(c.rec.HostConfig.LogConfig)
+	o.Follow = o.Follow && c.state == stateRunning
+	c.mu.Unlock()
+	return s.cfg.Runner.Logs(ctx, id, limits, o, end, each)
+}

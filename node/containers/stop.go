@@ -1,0 +1,151 @@
+package containers
+
+import (
+	"context"
+	"errors"
+	"syscall"
+
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/workload"
+)
+
+// ContainerStop implements api.ContainerBackend.
+func (s *Store) ContainerStop(ctx context.Context, id string, opts api.StopOptions) error {
+	if c := s.get(id); c != nil {
+		return c.stop(ctx, opts)
+	}
+	return s.tasks.ContainerStop(ctx, id, opts)
+}
+
+// RestartContainer implements api.StoredContainers. The restart continues if the client
+// disconnects.
+func (s *Store) RestartContainer(ctx context.Context, id string, opts api.StopOptions) error {
+	c, err := s.find(id)
+	if err != nil {
+		return err
+	}
+	c.countRestart(1)
+	err = c.stop(context.WithoutCancel(ctx), opts)
+	c.countRestart(-1)
+	if err != nil {
+		return err
+	}
+	return s.StartContainer(ctx, id)
+}
+
+// countRestart counts the restarts in progress. A restart does not remove a container of --rm.
+func (c *Container) countRestart(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.restarts += n
+}
+
+// stop stops a container without a restart.
+func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
+	t, run, err := c.preventStarts(ctx)
+	if t == nil {
+		return err
+	}
+	if err := t.Stop(ctx, opts); err != nil {
+		return err
+	}
+	if _, err := run.wait(ctx); err != nil {
+		return err
+	}
+	c.publish(events.ActionStop, nil)
+	return nil
+}
+
+// preventStarts records that a client wants the container to end, and returns as current does.
+func (c *Container) preventStarts(ctx context.Context) (*workload.Task, *run, error) {
+	c.mu.Lock()
+	c.becomeUnwantedLocked()
+	c.mu.Unlock()
+	return c.current(ctx)
+}
+
+// current waits for a start in progress, and returns the container's task with its run. The
+// task is nil if the container does not run.
+func (c *Container) current(ctx context.Context) (*workload.Task, *run, error) {
+	c.mu.Lock()
+	starting := c.starting
+	c.mu.Unlock()
+	if starting != nil {
+		select {
+		case <-starting:
+		case <-ctx.Done():
+			return nil, nil, ctx.Err()
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.task, c.run, nil
+}
+
+// ContainerKill implements api.ContainerBackend.
+func (s *Store) ContainerKill(ctx context.Context, id string, sig syscall.Signal) error {
+	c := s.get(id)
+	if c == nil {
+		return s.tasks.ContainerKill(ctx, id, sig)
+	}
+	c.mu.Lock()
+	t, restarts, stopSignal := c.task, c.state.restarts(), c.rec.Config.StopSignal
+	c.mu.Unlock()
+	own, _ := workload.StopSignal(stopSignal) // an invalid one matches no signal
+	switch {
+	case t == nil && !restarts:
+		return workload.NotRunning(id)
+	case sig == unix.SIGKILL || sig == own:
+		return c.kill(ctx, sig)
+	case t == nil:
+		return nil
+	}
+	return t.Kill(ctx, sig)
+}
+
+// kill sends a signal that is meant to end the container, which therefore ends restarts too.
+// After SIGKILL it waits for the end.
+func (c *Container) kill(ctx context.Context, sig syscall.Signal) error {
+	t, run, err := c.preventStarts(ctx)
+	if t == nil {
+		return err
+	}
+	if err := t.Kill(ctx, sig); err != nil || sig != unix.SIGKILL {
+		t.Unpause() // otherwise it would not handle the signal
+		return err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, workload.KillTimeout, errors.New("it did not end within "+workload.KillTimeout.String()))
+	defer cancel()
+	_, err = run.wait(ctx)
+	return err
+}
+
+// ContainerWait implements api.ContainerBackend.
+func (s *Store) ContainerWait(id string, condition container.WaitCondition) (func(context.Context) (api.ExitStatus, error), error) {
+	c := s.get(id)
+	if c == nil {
+		return s.tasks.ContainerWait(id, condition)
+	}
+	c.mu.Lock()
+	run, active := c.run, c.state == stateRunning || c.state.restarts()
+	c.mu.Unlock()
+	return func(ctx context.Context) (api.ExitStatus, error) {
+		switch {
+		case condition == container.WaitConditionRemoved:
+			select {
+			case <-c.removed:
+			case <-ctx.Done():
+				return api.ExitStatus{}, ctx.Err()
+			}
+		case active || condition != container.WaitConditionNotRunning:
+			return run.wait(ctx) // as in Docker, this is the end even if it restarts
+		}
+		exit := c.record().Exit
+		exit.Error = "" // a failed start was reported to the client that asked for it
+		return exit, nil
+	}, nil
+}

@@ -1,0 +1,139 @@
+package containers
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/sandbox/cgroup"
+)
+
+// maxContainers limits the number of containers that clients create.
+const maxContainers = 4096
+
+// Config has the parts of a node that containers need.
+type Config struct {
+	Dir     string // for the records
+	Runner  *workload.Runner
+	Overlay *overlay.Overlay
+	Images  *images.Images
+	Cgroup  *cgroup.Group
+	Events  *api.EventLog
+	// NewSwarm starts a swarm on this node, and returns when tasks can run.
+	NewSwarm func() error
+	Log      *slog.Logger
+}
+
+// A Store holds the containers that clients of Docker's API create. It implements
+// api.StoredContainers, and api.ContainerBackend for all containers and tasks of the node.
+//
+// Lock order: Container.op, Store.mu, Container.mu, then the locks of package workload.
+type Store struct {
+	cfg      Config
+	log      *slog.Logger
+	tasks    workload.Backend
+	stopping atomic.Bool // the node is stopping: no container may start
+
+	joining sync.Mutex // held while NewSwarm runs
+
+	mu     sync.Mutex
+	byID   map[string]*Container
+	byName map[string]*Container
+}
+
+var (
+	_ api.StoredContainers = (*Store)(nil)
+	_ api.ContainerBackend = (*Store)(nil)
+)
+
+// Open loads the containers of earlier runs of the node.
+func Open(cfg Config) (*Store, error) {
+	s := &Store{cfg: cfg, log: cfg.Log, tasks: cfg.Runner.Backend(), byID: make(map[string]*Container), byName: make(map[string]*Container)}
+	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+		return nil, fmt.Errorf("state folder: %w", err)
+	}
+	entries, err := os.ReadDir(cfg.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("state folder: %w", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range entries {
+		id, ok := strings.CutSuffix(e.Name(), jsonfile.Suffix)
+		if !ok {
+			continue
+		}
+		var rec record
+		if err := jsonfile.Load(s.recordFile(id), &rec); err != nil || rec.ID != id || rec.Config == nil || rec.HostConfig == nil {
+			s.log.Warn("ignoring the unreadable record of a container", "file", e.Name(), "error", err)
+			continue
+		}
+		s.addLocked(rec)
+		if img, err := cfg.Images.ByManifest(rec.Manifest); err == nil {
+			cfg.Images.Use(id, img)
+		} else {
+			s.log.Warn("the image of a container is gone from the store", "container", rec.Name, "error", err)
+		}
+	}
+	return s, nil
+}
+
+func (s *Store) recordFile(id string) string { return filepath.Join(s.cfg.Dir, id+jsonfile.Suffix) }
+
+func (s *Store) addLocked(rec record) *Container {
+	c := &Container{store: s, id: rec.ID, console: newConsole(rec.Config), removed: make(chan struct{}), rec: rec, run: newRun()}
+	s.byID[rec.ID], s.byName[rec.Name] = c, c
+	return c
+}
+
+// get returns the container with this ID, or nil.
+func (s *Store) get(id string) *Container {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byID[id]
+}
+
+// find is like get, with an error for clients.
+func (s *Store) find(id string) (*Container, error) {
+	if c := s.get(id); c != nil {
+		return c, nil
+	}
+	return nil, cerrdefs.ErrNotFound.WithMessage("No such container: " + id)
+}
+
+// named returns the container with this name, ID or ID prefix, or nil.
+func (s *Store) named(term string) *Container {
+	term = strings.TrimPrefix(term, "/")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := cmp.Or(s.byID[term], s.byName[term]); c != nil || term == "" {
+		return c
+	}
+	for id, c := range s.byID {
+		if strings.HasPrefix(id, term) {
+			return c
+		}
+	}
+	return nil
+}
+
+// all returns the containers in the order of their IDs.
+func (s *Store) all() []*Container {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.SortedFunc(maps.Values(s.byID), func(a, b *Container) int { return strings.Compare(a.id, b.id) })
+}

@@ -1,0 +1,59 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// connectTimeout is how long the init of `ovnd run` may take to connect.
+const connectTimeout = 30 * time.Second
+
+// PrepareCommand allocates addresses for a sandbox whose init the client starts: `ovnd run`,
+// or the attachment of another engine's container.
+func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (sandbox.Spec, error) {
+	id := cmp.Or(req.ID, randomid.New())
+	if req.Name == "" {
+		req.Name = id[:12]
+	}
+	t, err := r.reserve(id, sandbox.Spec{Name: req.Name, Hostname: req.Hostname}, ownerCommand, nil)
+	if err != nil {
+		return sandbox.Spec{}, err
+	}
+	t.mu.Lock()
+	t.foreign = req.Elsewhere
+	t.mu.Unlock()
+	networks := make([]Network, len(req.Networks))
+	for i, nw := range req.Networks {
+		networks[i] = Network{Target: nw.Target, IP: nw.IP, Aliases: nw.Aliases}
+	}
+	var box sandbox.Spec
+	if err = t.attachAll(ctx, networks); err == nil {
+		_, box, err = t.beginLaunch(connectTimeout)
+	}
+	if err == nil && t.hasEnded() {
+		err = overlay.ErrLeftSwarm
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil { // the client may have gone
+		t.end()
+		return sandbox.Spec{}, err
+	}
+	return box, nil
+}
+
+// ReleaseCommand removes a sandbox of PrepareCommand whose init has not connected.
+func (r *Runner) ReleaseCommand(id, token string) error {
+	t := r.Task(id)
+	if t == nil || !t.endIf(func() bool { return t.expectsInitLocked() && t.hasTokenLocked(token) }) {
+		return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no sandbox %s waits for its process", id))
+	}
+	return nil
+}

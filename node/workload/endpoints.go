@@ -1,0 +1,148 @@
+package workload
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+
+	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// connectLocked connects the devices of an init to the switch, and starts its resolver.
+func (t *Task) connectLocked(a sandbox.Attachment) error {
+	if t.bare && !t.ownDevice {
+		return t.connectWithoutTUNLocked(a)
+	}
+	if len(a.Devices) != len(t.interfaces) {
+		return fmt.Errorf("%d devices for %d interfaces", len(a.Devices), len(t.interfaces))
+	}
+	for i, in := range t.interfaces {
+		if err := t.connectDeviceLocked(in, a.Devices[i], a.Session); err != nil {
+			return err
+		}
+	}
+	switch {
+	case t.ownDevice:
+		t.startSidecarResolverLocked()
+	case t.box.Resolver:
+		return t.startResolverLocked(a.Resolver)
+	}
+	return nil
+}
+
+// connectDeviceLocked connects a device to the switch and announces its address. The
+// addresses come from the node's own record, never from the init.
+func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
+	if dev.Interface.Name != in.Name {
+		return fmt.Errorf("device %q, want %s", dev.Interface.Name, in.Name)
+	}
+	addrs := make([]netip.Addr, len(in.Addrs))
+	for i, p := range in.Addrs {
+		addrs[i] = p.Addr()
+	}
+	port, err := t.member.ConnectDevice(dataplane.PortConfig{
+		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
+		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
+	}, in.Veth, session)
+	if err != nil {
+		return fmt.Errorf("interface %s: %w", in.Name, err)
+	}
+	return t.announceLocked(in, port)
+}
+
+// announceLocked records an interface's port, and announces the interface to the other nodes.
+func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
+	in.port = port
+	if in.attachment == nil {
+		return nil // the gateway bridge: other nodes do not know it
+	}
+	if err := t.member.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.addr(), err)
+	}
+	t.publishNetworkEvent(events.ActionConnect, in)
+	return nil
+}
+
+// reannounceLocked tells the other nodes of the task's new name or state, and saves it.
+// Interfaces that are not connected yet are announced when they are.
+func (t *Task) reannounceLocked() error {
+	for _, in := range t.interfaces.attached() {
+		if in.port == nil {
+			continue
+		}
+		if err := t.member.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+			return fmt.Errorf("announce the task on network %s: %w", in.NetworkName, err)
+		}
+	}
+	return t.saveLocked()
+}
+
+// endpointLocked returns an interface's record for the other nodes.
+func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
+	ep := directory.Endpoint{
+		ID: in.EndpointID, Name: t.Name(), SandboxID: t.id,
+		Addr: in.addr(), MAC: in.MAC, VTEP: t.member.VTEP(), Kind: directory.Task,
+		Pending: !t.state.wasReady(), Disabled: t.state.stopping(),
+		// As in Docker, the first digits of a container's ID are one of its names.
+		TaskAliases: append(slices.Clone(in.attachment.Aliases), t.id[:12]),
+	}
+	if t.box.Hostname != "" {
+		ep.TaskAliases = append(ep.TaskAliases, t.box.Hostname)
+	}
+	if b := in.attachment.Service; b != nil {
+		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
+	}
+	return ep
+}
+
+// Rename changes the task's name, and adds aliases on all its networks.
+func (t *Task) Rename(name string, aliases ...string) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.name.Store(&name)
+	for _, in := range t.interfaces.attached() {
+		in.attachment.Aliases = slices.Concat(in.attachment.Aliases, aliases)
+	}
+	return t.reannounceLocked()
+}
+
+// disconnectLocked stops the resolver, and disconnects the interfaces from their networks.
+// The task keeps its addresses.
+func (t *Task) disconnectLocked() {
+	t.warn("stop its resolver", t.resolver.close())
+	for _, in := range t.interfaces {
+		if in.port != nil && in.attachment != nil {
+			t.publishNetworkEvent(events.ActionDisconnect, in)
+		}
+		t.disconnectDeviceLocked(in)
+	}
+}
+
+func (t *Task) disconnectDeviceLocked(in *networkInterface) {
+	if in.port == nil {
+		return
+	}
+	// Withdraw the record first, so that no node sends packets that would be dropped.
+	if in.attachment != nil {
+		t.warn("withdraw its endpoint on "+in.NetworkName, t.member.RemoveEndpoint(in.NetworkID, in.EndpointID))
+	}
+	t.warn("close its port on "+in.NetworkName, in.port.Close())
+	in.port = nil
+}
+
+func (t *Task) publishNetworkEvent(action events.Action, in *networkInterface) {
+	driver := "overlay"
+	if overlay.IsLocalNetwork(in.NetworkID) {
+		driver = overlay.DriverBridge
+	}
+	t.runner.cfg.Events.Publish(events.Message{
+		Type: events.NetworkEventType, Action: action,
+		Actor: events.Actor{ID: in.NetworkID, Attributes: map[string]string{"container": t.id, "name": in.NetworkName, "type": driver}},
+	})
+}

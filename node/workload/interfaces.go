@@ -1,0 +1,134 @@
+package workload
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"slices"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// An attachment is a sandbox's endpoint on a network of the swarm.
+type attachment struct {
+	cluster.Attachment
+	Aliases []string // of this sandbox alone
+	// Links are names that this sandbox alone has for others on the network: the name that
+	// each stands for.
+	Links   map[string]string `json:",omitempty"`
+	Service *serviceBinding   `json:",omitempty"`
+}
+
+// A serviceBinding makes an endpoint a backend of a service.
+type serviceBinding struct {
+	ID, Name string
+	VIP      netip.Addr
+	Way      directory.Way
+	Aliases  []string
+	Ports    []directory.Port // on the ingress network
+}
+
+// A networkInterface is one network interface of a task. Only the task's methods use it.
+type networkInterface struct {
+	sandbox.Interface
+	attachment *attachment // nil: on the gateway bridge
+	port       io.Closer   // of the switch; nil until the init has connected
+	// hotplugged marks an interface that was added while the task ran. Its init does not
+	// know it, so a restarted node has to add it again.
+	hotplugged bool
+}
+
+func (in *networkInterface) addr() netip.Addr { return in.Addrs[0].Addr() }
+
+func (in *networkInterface) onIngress() bool {
+	return in.attachment != nil && in.attachment.Network.Ingress
+}
+
+// An interfaceList has a task's interfaces in the order of their creation.
+type interfaceList []*networkInterface
+
+// attached returns the interfaces without that on the gateway bridge.
+func (l interfaceList) attached() interfaceList {
+	return slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return in.attachment == nil })
+}
+
+// own returns the interfaces on the user's networks: neither ingress nor the gateway bridge.
+func (l interfaceList) own() interfaceList {
+	return slices.DeleteFunc(l.attached(), (*networkInterface).onIngress)
+}
+
+// bridge returns the interface on the gateway bridge, or nil.
+func (l interfaceList) bridge() *networkInterface {
+	for _, in := range l {
+		if in.attachment == nil {
+			return in
+		}
+	}
+	return nil
+}
+
+// bridgeAddr returns the address on the gateway bridge, or the zero Addr.
+func (l interfaceList) bridgeAddr() netip.Addr {
+	if in := l.bridge(); in != nil {
+		return in.addr()
+	}
+	return netip.Addr{}
+}
+
+// connected reports whether the data plane serves the interfaces.
+func (l interfaceList) connected() bool {
+	return slices.ContainsFunc(l, func(in *networkInterface) bool { return in.port != nil })
+}
+
+// internal reports whether the task must not reach the outside: all its own networks are
+// --internal.
+func (l interfaceList) internal() bool {
+	own := l.own()
+	return len(own) > 0 && !slices.ContainsFunc(own, func(in *networkInterface) bool { return !in.attachment.Network.Internal })
+}
+
+// nextDevice returns the first device name that is free.
+func (l interfaceList) nextDevice() string {
+	for i := 0; ; i++ {
+		name := fmt.Sprintf("eth%d", i)
+		if !slices.ContainsFunc(l, func(in *networkInterface) bool { return in.Name == name }) {
+			return name
+		}
+	}
+}
+
+// aliasOf returns the task's address on the application's network. Servers that listen
+// at that address must be reachable through published ports too. Only the interface on
+// the ingress network has an alias.
+func (l interfaceList) aliasOf(in *networkInterface) netip.Addr {
+	if !in.onIngress() {
+		return netip.Addr{}
+	}
+	for _, other := range l.own() {
+		if other.addr().Is4() == in.addr().Is4() {
+			return other.addr()
+		}
+	}
+	return netip.Addr{}
+}
+
+// A taskAddr is an address of a task on one of its networks.
+type taskAddr struct {
+	networkID string
+	addr      netip.Addr
+}
+
+// hostAddr returns the address to which ports in host mode lead: on the gateway bridge or, if
+// all networks are internal, on the first of these. It is nil if there is no such interface.
+func (l interfaceList) hostAddr() *taskAddr {
+	in := l.bridge()
+	if own := l.own(); in == nil && len(own) > 0 {
+		in = own[0]
+	}
+	if in == nil {
+		return nil
+	}
+	return &taskAddr{in.NetworkID, in.addr()}
+}

@@ -1,0 +1,127 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// listenWarnDelay is the time after a task's start from which refused connections are
+// logged. It applies to tasks without TUN.
+const listenWarnDelay = 10 * time.Second
+
+// taskUserPrefix and the first digits of a task's container ID are the user name
+// by which the task's programs use the proxy.
+const taskUserPrefix = "task-"
+
+// prepareWithoutTUN gives a task without TUN its ports and its environment.
+func (t *Task) prepareWithoutTUN() error {
+	if t.spec.Command == images.Sidecar {
+		return t.prepareSidecar()
+	}
+	targets, err := targetPorts(t.spec)
+	if err != nil {
+		return err
+	}
+	proxy := t.runner.cfg.Proxies
+	at, err := proxy.TasksAt()
+	if err != nil {
+		return err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() {
+		return overlay.ErrLeftSwarm
+	}
+	if t.local, err = t.runner.claims.takeLocalPorts(targets); err != nil {
+		return err
+	}
+	t.command.Env = envWithoutTUN(t.command.Env, t.spec.Command == images.Whoami, t.local, proxy.Env(at, taskUserPrefix+t.id[:12]))
+	return nil
+}
+
+// claimedPortsLocked returns the ports that the node has chosen for the task. Those of a
+// sidecar are its application's.
+func (t *Task) claimedPortsLocked() localPorts {
+	if t.spec == nil || t.spec.Command == images.Sidecar {
+		return nil
+	}
+	return t.local
+}
+
+// connectWithoutTUNLocked creates a network stack for each interface of a task without TUN,
+// and announces its addresses.
+func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
+	if len(a.Devices) > 0 || a.Resolver != nil {
+		return errors.New("a task without TUN has sent devices")
+	}
+	for _, in := range t.interfaces {
+		h, err := t.member.StartHost(overlay.HostConfig{
+			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
+			Addr: in.Addrs[0], MTU: in.MTU, Target: t.local.target, Refused: t.warnNotListening(t.local),
+		})
+		if err != nil {
+			return fmt.Errorf("interface %s: %w", in.Name, err)
+		}
+		if err := t.announceLocked(in, h); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warnNotListening returns a callback for refused connections. It logs once that
+// a task's program does not listen at the port that its environment names. The
+// health check reports this for sidecars.
+func (t *Task) warnNotListening(ports localPorts) func(port uint16) {
+	var once sync.Once
+	began := time.Now()
+	return func(port uint16) {
+		to, ok := ports.target(directory.TCP, port)
+		if !ok || time.Since(began) < listenWarnDelay || t.spec.Command == images.Sidecar {
+			return
+		}
+		once.Do(func() {
+			t.runner.log.Warn("a task without TUN does not listen at the port that its environment names", "task", t.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
+		})
+	}
+}
+
+// ProxyHosts returns the endpoints of the task without TUN that has this proxy user name, or
+// nil.
+func (r *Runner) ProxyHosts(user string) proxies.HostsFunc {
+	id, ok := strings.CutPrefix(user, taskUserPrefix)
+	if !ok || id == "" {
+		return nil
+	}
+	for _, t := range r.all() {
+		if t.bare && strings.HasPrefix(t.id, id) && !t.hasEnded() {
+			return t.dialHosts
+		}
+	}
+	return nil
+}
+
+// dialHosts returns the endpoints from which a task without TUN connects.
+func (t *Task) dialHosts(context.Context) (list []proxies.DialHost, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.interfaces.connected() {
+		return nil, overlay.ErrNotConnected
+	}
+	for _, in := range t.interfaces.own() {
+		if h, ok := in.port.(*overlay.StackHost); ok {
+			list = append(list, proxies.DialHost{StackHost: h, NetworkID: in.NetworkID, Network: in.NetworkName, Internal: in.attachment.Network.Internal})
+		}
+	}
+	return list, nil
+}

@@ -1,0 +1,158 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/overlay"
+)
+
+// A Port is a port of the machine that leads to one task.
+type Port struct {
+	Protocol directory.Protocol
+	Target   uint16
+	// The task gets the first free port from First to Last. Zero means any free port.
+	First, Last uint16
+	HostIP      netip.Addr // unspecified or zero: the addresses of all published ports
+}
+
+// A PortError reports that a task cannot have a port of the machine.
+type PortError struct{ error }
+
+// Unwrap returns the cause.
+func (e PortError) Unwrap() error { return e.error }
+
+// A hostPort is a Port with the number that was chosen.
+type hostPort struct {
+	directory.Port
+	hostIP  netip.Addr
+	forward *overlay.Forward // nil: closed
+}
+
+// open returns the port with the number at which it is open: another than the published one
+// if this node may not bind that.
+func (p hostPort) open() directory.Port {
+	if p.forward != nil {
+		p.Published = p.forward.Number()
+	}
+	return p.Port
+}
+
+// openPorts binds the published ports of a task on this node, so that a port that is taken is
+// an error before the task starts.
+func (t *Task) openPorts(ctx context.Context, ports []Port) error {
+	if ingress := ingressPorts(t.spec); len(ingress) > 0 {
+		release, err := t.member.ReservePorts(ctx, ingress)
+		if err != nil {
+			return err
+		}
+		t.mu.Lock()
+		if t.unreserve = release; !t.state.live() {
+			t.closePortsLocked()
+		}
+		t.mu.Unlock()
+	}
+	for _, p := range ports {
+		if err := t.OpenPort(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OpenPort serves a port of the machine until the task ends. If none of the wanted ports is
+// free, the error is a PortError.
+func (t *Task) OpenPort(p Port) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() {
+		return overlay.ErrLeftSwarm
+	}
+	for number := p.First; ; number++ {
+		port := hostPort{Port: directory.Port{Protocol: p.Protocol, Target: p.Target, Published: number}, hostIP: p.HostIP}
+		err := t.forwardLocked(&port)
+		if err == nil {
+			t.ports = append(t.ports, port)
+			return nil
+		}
+		if number >= p.Last {
+			return PortError{err}
+		}
+	}
+}
+
+// forwardLocked opens a port. Its connections do not need the mutex, which is held when the
+// port is closed.
+func (t *Task) forwardLocked(p *hostPort) (err error) {
+	local, port := t.local, p.Port
+	p.forward, err = t.member.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+		if t.bare {
+			return local.dial(ctx, network, port)
+		}
+		to := t.hostAddr.Load()
+		if to == nil {
+			return nil, overlay.ErrNotConnected
+		}
+		return t.member.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
+	})
+	if err == nil {
+		p.Port = p.forward.Port()
+	}
+	return err
+}
+
+// reopenPorts serves the recorded ports of a restored task again, with the same numbers.
+func (t *Task) reopenPorts() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.ports {
+		if err := t.forwardLocked(&t.ports[i]); err != nil {
+			t.runner.log.Error("cannot publish a port of a restored task", "task", t.Name(), "error", err)
+		}
+	}
+}
+
+func (t *Task) closePortsLocked() {
+	if t.unreserve != nil {
+		t.unreserve()
+		t.unreserve = nil
+	}
+	for i, p := range t.ports {
+		if p.forward != nil {
+			t.warn("close a published port", p.forward.Close())
+			t.ports[i].forward = nil
+		}
+	}
+}
+
+// Ports returns the ports of the machine that lead to the task.
+func (t *Task) Ports() []api.ContainerPort {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.portsLocked()
+}
+
+func (t *Task) portsLocked() (list []api.ContainerPort) {
+	for _, p := range t.ports {
+		list = append(list, api.ContainerPort{
+			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.member.PublishAddr()),
+		})
+	}
+	return list
+}
+
+// ingressPorts returns the ports that a task's service publishes on every node.
+func ingressPorts(task *cluster.Task) []directory.Port {
+	var ports []directory.Port
+	for _, p := range task.Ports {
+		if !p.HostMode {
+			ports = append(ports, p.Port)
+		}
+	}
+	return ports
+}

@@ -1,0 +1,200 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/cgroup"
+)
+
+// attachTimeout limits the wait for a task's addresses and ports.
+const attachTimeout = time.Minute
+
+// A Request describes a task of a service or of a container.
+type Request struct {
+	ID       string        // of its container
+	Spec     *cluster.Task // Prepare completes it by the image, and keeps a copy
+	Networks []Network     // in the order of the interfaces
+	Ports    []Port        // of this machine, which lead to this task alone
+	// Container is nil for a task of a service.
+	Container *ContainerOptions
+}
+
+// ContainerOptions are the options that only containers of Docker's clients have.
+type ContainerOptions struct {
+	Image  *image.Image
+	Domain string
+	// NoNetwork leaves the task without interfaces and resolver. It uses the machine's
+	// network with Spec.HostNetwork, or that of JoinNetwork if that is not nil.
+	NoNetwork   bool
+	JoinNetwork *Task
+
+	StdinOnce     bool
+	Rows, Columns uint16
+
+	MaskedPaths, ReadonlyPaths []string
+	ShmSize                    int64
+	HostIPC, NoShm             bool
+}
+
+func (req *Request) owner() owner {
+	if req.Container != nil {
+		return ownerContainer
+	}
+	return ownerService
+}
+
+func (req *Request) runsImage() bool { return req.Container != nil || images.RunsImage(req.Spec) }
+
+// Prepare makes a task ready to start: it unpacks the image, opens the ports and attaches
+// the networks. After a success the caller must call Remove.
+func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
+	box, err := r.sandboxOf(&req)
+	if err != nil {
+		return nil, err
+	}
+	cmd, err := r.commandOf(ctx, &req, box.Bare)
+	if err != nil {
+		return nil, r.undoCommand(&req, err)
+	}
+	spec := *req.Spec
+	spec.Files = nil
+	t, err := r.reserve(req.ID, box, req.owner(), &spec)
+	if err != nil {
+		return nil, r.undoCommand(&req, err)
+	}
+	t.mu.Lock()
+	t.command = cmd
+	t.mu.Unlock()
+	if err = t.createCgroup(); err == nil {
+		err = t.openNetworks(ctx, &req)
+	}
+	if err != nil {
+		t.end()
+		return nil, errors.Join(err, t.Remove())
+	}
+	return t, nil
+}
+
+// undoCommand releases the image of a task that failed with err before it was registered.
+func (r *Runner) undoCommand(req *Request, err error) error {
+	if req.owner() == ownerService {
+		r.cfg.Images.RemoveFiles(req.ID)
+	}
+	return err
+}
+
+// createCgroup enforces the task's limits, if it has any and the node can.
+func (t *Task) createCgroup() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	dir, err := t.runner.cfg.Cgroup.Create(t.id, cgroup.Limits(t.spec.Limits))
+	if t.hasCgroup = dir != ""; t.command != nil {
+		t.command.Cgroup = dir
+	}
+	return err
+}
+
+// openNetworks gives a task its ports and interfaces. Ports come first: one that is taken is
+// the more common error, and the task then joins no network.
+func (t *Task) openNetworks(ctx context.Context, req *Request) error {
+	if req.Spec.HostNetwork && !t.bare || req.Container != nil && req.Container.NoNetwork {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
+	defer cancel()
+	if t.bare {
+		if err := t.prepareWithoutTUN(); err != nil {
+			return err
+		}
+	}
+	if err := t.openPorts(ctx, req.Ports); err != nil {
+		return err
+	}
+	return t.attachAll(ctx, req.Networks)
+}
+
+// sandboxOf returns the sandbox of a task, without interfaces. It refuses a task that this
+// node cannot run.
+func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
+	if err := r.checkRequest(req); err != nil {
+		return box, err
+	}
+	m, err := r.Membership()
+	if err != nil {
+		return box, err
+	}
+	spec, options := req.Spec, req.Container
+	box = sandbox.Spec{Name: spec.Name, Hostname: spec.Hostname}
+	if box.Hosts, err = hostEntries(spec.Hosts, m.HostAddr()); err != nil {
+		return box, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	if reason, bare := r.withoutSandbox(req); bare {
+		box.Bare = true
+		return box, checkWithoutTUN(spec, reason)
+	}
+	if box.HostNetwork = spec.HostNetwork; box.HostNetwork && box.Hostname == "" {
+		box.Hostname, _ = os.Hostname() // if it is unknown, the container's ID
+	}
+	if options != nil {
+		box.Domain = options.Domain
+	}
+	switch {
+	case options != nil && options.JoinNetwork != nil:
+		options.JoinNetwork.shareNetwork(&box)
+	case box.HostNetwork, options != nil && options.NoNetwork:
+		box.ResolvConf, err = machineNames(overlay.ResolvConfPath, spec)
+	}
+	return box, err
+}
+
+// withoutSandbox reports whether a task runs as an ordinary process, and why.
+func (r *Runner) withoutSandbox(req *Request) (reason string, bare bool) {
+	if req.Spec.Command == images.Sidecar {
+		return "a sidecar's application runs outside of the node's control", true
+	}
+	return r.cfg.TUN.Reason, !r.cfg.TUN.Sandboxes && !req.runsImage()
+}
+
+// shareNetwork lets another sandbox use the task's network, host name and names.
+func (t *Task) shareNetwork(box *sandbox.Spec) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own := t.sandboxLocked()
+	box.ResolvConf, box.Hostname, box.HostNetwork = own.ResolvConf, own.Hostname, own.HostNetwork
+	box.Hosts = append(own.HostEntries(), box.Hosts...)
+	if !own.HostNetwork {
+		box.JoinNetwork = t.init.PID
+	}
+}
+
+// hostEntries parses lines for /etc/hosts. host is the address by which sandboxes reach the
+// machine.
+func hostEntries(lines []string, host netip.Addr) (list []sandbox.HostEntry, err error) {
+	for _, line := range lines {
+		fields := strings.Fields(line)
+		if len(fields) < 2 {
+			return nil, fmt.Errorf("--host %q: want an address and names", line)
+		}
+		addr := host
+		if fields[0] != cluster.HostGateway {
+			if addr, err = netip.ParseAddr(fields[0]); err != nil {
+				return nil, fmt.Errorf("--host %q: %w", line, err)
+			}
+		}
+		list = append(list, sandbox.HostEntry{Addr: addr, Names: fields[1:]})
+	}
+	return list, nil
+}

@@ -1,0 +1,64 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/prometheus/procfs"
+)
+
+// A process identifies a process even after its end: the kernel reuses PIDs, but not
+// with the same start time.
+type process struct {
+	PID   int
+	Start uint64 // in clock ticks since boot
+}
+
+func processOf(pid int) process {
+	stat, _ := processStat(pid) // it may have ended
+	return process{pid, stat.Starttime}
+}
+
+// ended reports whether the process has certainly ended.
+func (p process) ended() bool {
+	return p.Start != 0 && processOf(p.PID).Start != p.Start
+}
+
+func processStat(pid int) (procfs.ProcStat, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return procfs.ProcStat{}, err
+	}
+	return proc.Stat()
+}
+
+// processes returns the task's processes without its init.
+func (t *Task) processes() ([]procfs.ProcStat, error) {
+	t.mu.Lock()
+	init := t.init
+	t.mu.Unlock()
+	if init.PID == 0 || init.ended() {
+		return nil, nil
+	}
+	return descendants(init.PID)
+}
+
+// descendants returns all processes below root. root must be a subreaper or PID 1 of its
+// namespace, so that orphans are its children.
+func descendants(root int) ([]procfs.ProcStat, error) {
+	all, err := procfs.AllProcs()
+	if err != nil {
+		return nil, fmt.Errorf("list processes: %w", err)
+	}
+	children := make(map[int][]procfs.ProcStat)
+	for _, proc := range all {
+		if stat, err := proc.Stat(); err == nil { // otherwise it has ended
+			children[stat.PPID] = append(children[stat.PPID], stat)
+		}
+	}
+	list := slices.Clone(children[root])
+	for i := 0; i < len(list); i++ {
+		list = append(list, children[list[i].PID]...)
+	}
+	return list, nil
+}

@@ -1,0 +1,77 @@
+package workload
+
+import (
+	"errors"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// programSignals are the stop signals of programs whose graceful stop needs another
+// signal than SIGTERM. Their official images set the same signals.
+var programSignals = map[string]string{
+	"apache2":  "SIGWINCH",
+	"haproxy":  "SIGUSR1",
+	"httpd":    "SIGWINCH",
+	"nginx":    "SIGQUIT",
+	"php-fpm":  "SIGQUIT",
+	"postgres": "SIGINT",
+}
+
+// namedProgram returns the arguments of the program that a task's image names. With
+// host/NAME the command may begin with NAME, as in stack files for container images.
+func namedProgram(name string, task *cluster.Task) []string {
+	if strings.HasPrefix(task.Command, images.Host+"/") && len(task.Args) > 0 && task.Args[0] == name {
+		return task.Args
+	}
+	return slices.Concat([]string{name}, task.Args)
+}
+
+// whoamiName is the name under which this program runs as the built-in server.
+const whoamiName = "ovnd-whoami"
+
+// taskEnv returns a task's whole environment. Of the node's own variables it has
+// only PATH, HOME, USER and LANG.
+func taskEnv(task *cluster.Task, node string) []string {
+	env := []string{
+		"PATH=" + images.TaskPath(),
+		"OVND_NODE_NAME=" + node,
+		"OVND_SERVICE_NAME=" + task.ServiceName,
+		"OVND_TASK_ID=" + task.ID,
+		"OVND_TASK_NAME=" + task.Name,
+		"OVND_TASK_SLOT=" + strconv.FormatUint(task.Slot, 10),
+	}
+	for _, name := range []string{"HOME", "USER", "LANG"} {
+		if v, ok := os.LookupEnv(name); ok {
+			env = append(env, name+"="+v)
+		}
+	}
+	return overrideEnv(env, task.Env)
+}
+
+// program returns the arguments to execute for a task's image. file is the program, or empty
+// if it is argv[0] on the PATH. If the node lacks the program, argv is valid despite the error.
+func (r *Runner) program(spec *cluster.Task) (argv []string, file string, err error) {
+	switch {
+	case len(spec.Program) > 0:
+		argv = slices.Concat(spec.Program, spec.Args)
+	case spec.Command == images.Whoami:
+		return slices.Concat([]string{whoamiName}, spec.Args), "/proc/self/exe", nil
+	case spec.Command == images.Sidecar:
+		file, argv = sandbox.Waiter(spec.Name)
+		return argv, file, nil
+	case spec.Command == images.Host && len(spec.Args) == 0:
+		return nil, "", errors.New("image host needs a command: service create … host COMMAND")
+	case spec.Command == images.Host:
+		argv = spec.Args
+	default:
+		argv = namedProgram(path.Base(spec.Command), spec)
+	}
+	return argv, "", r.checkProgram(argv[0])
+}

@@ -1,0 +1,181 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// A record is a task in the state folder, so that the next run of the node can take it over.
+// Tasks of earlier versions depend on its format.
+type record struct {
+	Spec        sandbox.Spec
+	Attachments []attachment // in the order of Spec.Interfaces
+	Bridge      netip.Addr   // its interface is the last one; zero: not on the gateway bridge
+	Created     time.Time
+	Init        process     `json:",omitzero"`
+	Task        *taskRecord `json:",omitempty"` // nil for ownerCommand
+}
+
+// A taskRecord is the part of a record that tasks of services and containers have.
+type taskRecord struct {
+	Task     cluster.Task
+	Launched bool // always set; earlier versions start the init without it
+	Started  time.Time
+	Ready    bool
+	// HostPorts are a service's ports in host mode. A container records its own.
+	HostPorts []directory.Port `json:",omitempty"`
+	Local     localPorts       `json:",omitempty"`
+	Device    bool             `json:",omitempty"`
+	Stored    bool             `json:",omitempty"` // ownerContainer
+	Exit      *sandbox.ExitStatus
+}
+
+// saveLocked writes the task's record. A task that was never launched need not be restored.
+func (t *Task) saveLocked() error {
+	if t.state == statePreparing || t.state == stateRemoved {
+		return nil
+	}
+	return t.runner.files.save(t.recordLocked())
+}
+
+func (t *Task) recordLocked() *record {
+	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.bridgeAddr(), Created: t.created, Init: t.init}
+	for _, in := range t.interfaces.attached() {
+		if !in.hotplugged {
+			rec.Attachments = append(rec.Attachments, *in.attachment)
+		}
+	}
+	if t.spec == nil {
+		return rec
+	}
+	rec.Task = &taskRecord{
+		Task: *t.spec, Launched: true, Started: t.started, Ready: t.state.wasReady(),
+		Local: t.local, Device: t.ownDevice, Stored: t.owner == ownerContainer,
+	}
+	if t.owner == ownerService {
+		for _, p := range t.ports {
+			rec.Task.HostPorts = append(rec.Task.HostPorts, p.Port)
+		}
+	}
+	if !t.state.live() {
+		rec.Task.Exit = new(t.exit)
+	}
+	return rec
+}
+
+// task returns the task of a record, which is on no network yet.
+func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
+	owner, spec, saved := ownerCommand, (*cluster.Task)(nil), rec.Task
+	if saved != nil {
+		if owner, spec = ownerService, &saved.Task; saved.Stored {
+			owner = ownerContainer
+		}
+	}
+	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.init = rec.Init
+	for i, in := range rec.Spec.Interfaces {
+		t.interfaces = append(t.interfaces, &networkInterface{Interface: in})
+		if i < len(rec.Attachments) {
+			t.interfaces[i].attachment = &rec.Attachments[i]
+		}
+	}
+	if saved != nil {
+		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
+		for _, p := range saved.HostPorts {
+			t.ports = append(t.ports, hostPort{Port: p})
+		}
+	}
+	t.becomeRestoredLocked(saved)
+	return t
+}
+
+// readRecord reads the record in a file, and checks it.
+func readRecord(path string) (*record, error) {
+	rec := new(record)
+	if err := jsonfile.Load(path, rec); err != nil {
+		return nil, err
+	}
+	if id := rec.Spec.ID; id+jsonfile.Suffix != filepath.Base(path) || strings.ContainsRune(id, filepath.Separator) {
+		return nil, errors.New("the ID in the file differs from its name")
+	}
+	want := len(rec.Attachments)
+	if rec.Bridge.IsValid() {
+		want++
+	}
+	if want != len(rec.Spec.Interfaces) {
+		return nil, fmt.Errorf("%d interfaces, want %d", len(rec.Spec.Interfaces), want)
+	}
+	for _, in := range rec.Spec.Interfaces {
+		if len(in.Addrs) == 0 {
+			return nil, fmt.Errorf("interface %q has no address", in.Name)
+		}
+	}
+	return rec, nil
+}
+
+// recordFiles stores records in a folder, one file for each sandbox. The files have
+// mode 0600: the token in a file is enough to impersonate the sandbox. Task logs are in
+// the subfolder logs.
+type recordFiles struct{ dir string }
+
+func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+jsonfile.Suffix) }
+
+func (f recordFiles) save(rec *record) error {
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return fmt.Errorf("state folder: %w", err)
+	}
+	return jsonfile.Save(f.path(rec.Spec.ID), rec)
+}
+
+func (f recordFiles) remove(id string) error {
+	err := os.Remove(f.path(id))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // never saved
+	}
+	return err
+}
+
+// load reads all records. It logs and removes unreadable ones; their addresses
+// can still be released, because the swarm has a record of them too.
+func (f recordFiles) load(log *slog.Logger) []*record {
+	entries, err := os.ReadDir(f.dir)
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) {
+			log.Warn("cannot read the records of sandboxes", "error", err)
+		}
+		return nil
+	}
+	var list []*record
+	for _, e := range entries {
+		if e.IsDir() {
+			continue // the logs
+		}
+		path := filepath.Join(f.dir, e.Name())
+		rec, err := readRecord(path)
+		if err != nil {
+			log.Warn("removing the unreadable record of a sandbox", "file", path, "error", err)
+			_ = os.Remove(path) // the next start tries again
+			continue
+		}
+		list = append(list, rec)
+	}
+	return list
+}
+
+// logDir is the folder of the containers' logs.
+func (f recordFiles) logDir() string { return filepath.Join(f.dir, "logs") }

@@ -1,0 +1,104 @@
+package workload
+
+import (
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// Abort ends a task whose start has failed, without waiting for its processes.
+func (t *Task) Abort() {
+	if session := t.initSession(); session != nil {
+		_ = session.Stop(unix.SIGKILL, 0) // it may have gone
+	}
+	t.end()
+}
+
+// expel ends a task that may no longer use its addresses. Its init ends the processes, and
+// gives them the reason.
+func (t *Task) expel(reason string) {
+	t.runner.server.End(t.id, reason)
+	t.end()
+}
+
+// end takes a live task off its networks and records its exit status. An init that connects
+// afterwards ends its command.
+func (t *Task) end() { t.endIf(func() bool { return true }) }
+
+// endIf is like end if condition holds, which is called with the mutex held. It reports
+// whether this call has ended the task.
+func (t *Task) endIf(condition func() bool) bool {
+	t.mu.Lock()
+	ends := t.state.live() && condition()
+	if ends {
+		t.endLocked()
+	}
+	t.mu.Unlock()
+	if ends && t.owner == ownerCommand {
+		t.warn("remove its record", t.Remove())
+	}
+	return ends
+}
+
+func (t *Task) endLocked() {
+	t.stopDeadlineLocked()
+	t.disconnectLocked()
+	for _, in := range t.interfaces.attached() {
+		t.member.ReleaseFor(in.NetworkID, t.id)
+	}
+	if t.checker != nil {
+		t.warn("stop its health check", t.checker.Stop(helperTimeout))
+	}
+	t.closePortsLocked()
+	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
+	exit := sandbox.ExitStatus{Error: "its init has gone", FinishedAt: time.Now(), Code: sandbox.ExitFailure}
+	if t.session != nil && subsystem.Closed(t.session.Exited()) {
+		exit = t.session.ExitStatus()
+	}
+	if t.owner == ownerCommand {
+		t.publish(events.ActionDie, nil)
+		t.becomeEndedLocked(exit)
+		return
+	}
+	t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)}) // before a waiter publishes a stop
+	t.becomeEndedLocked(exit)
+	t.warn("record its end", t.saveLocked())
+}
+
+// Remove deletes the record of a task that has ended, and gives its addresses back to the
+// swarm. A service's task also loses its files and log. Further calls do nothing.
+func (t *Task) Remove() error {
+	t.mu.Lock()
+	first := t.becomeRemovedLocked()
+	t.mu.Unlock()
+	if !first {
+		return nil
+	}
+	defer close(t.removed)
+	r := t.runner
+	err := r.files.remove(t.id) // first, so that Join does not restore it
+	r.forget(t)
+	if t.spec != nil {
+		t.warn("remove its cgroup", r.cfg.Cgroup.Remove(t.id))
+	}
+	t.releaseAddresses(t.attachmentIDs()...)
+	if t.owner != ownerService {
+		return err
+	}
+	t.publish(events.ActionDestroy, nil)
+	return errors.Join(err, r.RemoveFiles(t.id, t.spec.Log))
+}
+
+// RemoveFiles deletes the log of a container and the files that it wrote, and releases its
+// image.
+func (r *Runner) RemoveFiles(id string, log cluster.LogLimits) error {
+	r.cfg.Images.RemoveFiles(id)
+	return sandbox.RemoveLogs(r.files.logConfig(id, log))
+}

@@ -1,0 +1,173 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// helperTimeout is how long a task's resolver or health check may take to stop.
+const helperTimeout = time.Second
+
+// A taskResolver answers a task's queries. The zero value has stopped.
+type taskResolver struct {
+	server  *subsystem.Subsystem
+	sockets *sandbox.Resolver // for starting server again; only for tasks of containers
+	// restoreFile restores the resolv.conf of the node's own container; nil: it was not
+	// replaced.
+	restoreFile func()
+}
+
+func (r *taskResolver) close() (err error) {
+	if r.server != nil {
+		err = r.server.Stop(helperTimeout)
+	}
+	if r.sockets != nil {
+		err = errors.Join(err, r.sockets.Close())
+	}
+	if r.restoreFile != nil {
+		r.restoreFile()
+	}
+	*r = taskResolver{}
+	return err
+}
+
+// startResolverLocked answers the sandbox's queries at 127.0.0.11.
+func (t *Task) startResolverLocked(socks *sandbox.Resolver) error {
+	if socks == nil {
+		return errors.New("the init sent no sockets for the resolver")
+	}
+	udp, err := net.FilePacketConn(socks.UDP)
+	if err != nil {
+		return fmt.Errorf("resolver: %w", err)
+	}
+	tcp, err := net.FileListener(socks.TCP)
+	if err != nil {
+		return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close())
+	}
+	scope := t.resolverScopeLocked()
+	if socks.Inside != nil {
+		conn, err := net.FilePacketConn(socks.Inside)
+		if err != nil {
+			return errors.Join(fmt.Errorf("resolver: %w", err), udp.Close(), tcp.Close())
+		}
+		scope.Inside = &resolver.Inside{Conn: conn}
+		for _, server := range socks.Servers {
+			scope.Inside.Servers = append(scope.Inside.Servers, netip.AddrPortFrom(server, sandbox.ResolverAddr.Port()))
+		}
+	}
+	// These connections are duplicates. Keep the originals of a container whose
+	// networks may change.
+	if t.owner == ownerContainer {
+		t.resolver.sockets = socks
+	} else {
+		t.warn("close the resolver's sockets", socks.Close())
+	}
+	t.resolver.server = subsystem.Start(context.Background(), "resolver of "+t.Name(), func(ctx context.Context) error {
+		return t.runner.cfg.Overlay.Names.Serve(ctx, scope, udp, tcp)
+	})
+	return nil
+}
+
+// renewResolverLocked restarts the resolver of a container's task with its current networks.
+func (t *Task) renewResolverLocked() error {
+	r := &t.resolver
+	if r.server == nil || r.sockets == nil {
+		return nil
+	}
+	if err := r.server.Stop(helperTimeout); err != nil {
+		return err
+	}
+	r.server = nil
+	return t.startResolverLocked(r.sockets)
+}
+
+// resolvConf returns the settings for the task's resolv.conf: the machine's, and the task's
+// own, which take precedence.
+func (t *Task) resolvConf() resolver.Conf {
+	conf := t.runner.cfg.Overlay.HostConf.Conf()
+	if t.spec == nil {
+		return conf
+	}
+	return withDNSOf(t.spec, conf)
+}
+
+// machineNames returns the resolv.conf of a task that has no resolver of the node,
+// because it uses the machine's network or none: the machine's file at path, changed by
+// the DNS settings of the task. It is nil if there is neither.
+func machineNames(path string, task *cluster.Task) ([]byte, error) {
+	file, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	if err != nil || len(task.DNS)+len(task.DNSSearch)+len(task.DNSOptions) == 0 {
+		return file, err
+	}
+	return withDNSOf(task, resolver.ParseConf(file)).File(), nil
+}
+
+// withDNSOf returns conf with the DNS settings of a task, which take precedence.
+func withDNSOf(task *cluster.Task, conf resolver.Conf) resolver.Conf {
+	if len(task.DNS) > 0 {
+		conf.Servers = nil
+	}
+	for _, server := range task.DNS {
+		if addr, err := netip.ParseAddr(server); err == nil { // checked with the service
+			conf.Servers = append(conf.Servers, addr)
+		}
+	}
+	if len(task.DNSSearch) > 0 {
+		conf.Search = task.DNSSearch
+	}
+	if len(task.DNSOptions) > 0 {
+		conf.Options = task.DNSOptions
+	}
+	return conf
+}
+
+// resolverScopeLocked returns the names that the sandbox can look up: those of its
+// networks, in the order of its interfaces, without the ingress network.
+func (t *Task) resolverScopeLocked() resolver.Scope {
+	conf := t.resolvConf()
+	// If the file of the node's own container was replaced, the resolver in the
+	// original file knows names without a dot.
+	sc := resolver.Scope{Internal: t.interfaces.internal(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil}
+	if t.spec != nil && len(t.spec.DNS) > 0 {
+		sc.Upstreams = conf.Upstreams()
+	}
+	if t.spec != nil && len(t.spec.DNSSearch) > 0 {
+		sc.Search = conf.Search
+	}
+	for _, in := range t.interfaces {
+		for _, addr := range in.Addrs {
+			sc.Subnets = append(sc.Subnets, addr.Masked())
+		}
+	}
+	for _, in := range t.interfaces.own() {
+		// As in Docker, containers on the default bridge have no names for each other.
+		if overlay.IsLocalNetwork(in.NetworkID) && in.NetworkName == network.NetworkBridge {
+			continue
+		}
+		sc.Networks = append(sc.Networks, in.NetworkID)
+		for alias, name := range in.attachment.Links {
+			if sc.Aliases == nil {
+				sc.Aliases = make(map[string]string)
+			}
+			sc.Aliases[alias] = name
+		}
+	}
+	return sc
+}

@@ -1,0 +1,118 @@
+package workload
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+const (
+	// ReconnectTimeout is how long a restarted node waits for the init of an earlier task. If
+	// the init is known to run, the node waits for aliveTimeout. Inits try once a second.
+	ReconnectTimeout = 15 * time.Second
+	aliveTimeout     = time.Minute
+)
+
+// Join lets tasks use the networks of a swarm, and restores the tasks of an earlier run of
+// the node. It calls adopt for each task of a container, which may have ended.
+func (r *Runner) Join(m *overlay.Membership, adopt func(*Task)) {
+	for _, t := range r.restoreAll(m) {
+		if t.spec != nil && !t.hasEnded() {
+			// Limits end with the controllers, which the unit switches off between two runs.
+			t.warn("enforce its limits again", t.createCgroup())
+		}
+		switch t.owner {
+		case ownerService:
+			r.adoptServiceTask(t)
+		case ownerContainer:
+			adopt(t)
+		}
+		t.expectReconnect()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.member = m
+	close(r.joined)
+}
+
+// restoreAll registers the recorded tasks that the runner lacks.
+func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, rec := range r.files.load(r.log) {
+		if r.byID[rec.Spec.ID] != nil {
+			continue
+		}
+		t := rec.task(r, m)
+		if err := t.rejoinNetworks(); err != nil {
+			r.log.Warn("cannot restore a sandbox", "sandbox", t.Name(), "error", err)
+			continue
+		}
+		r.addLocked(t)
+		list = append(list, t)
+	}
+	return list
+}
+
+// rejoinNetworks joins the networks of a restored task, all or none.
+func (t *Task) rejoinNetworks() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() {
+		return nil // kept so that its exit status and log can be read
+	}
+	list := t.interfaces.attached()
+	for i, in := range list {
+		if err := t.member.Restore(in.attachment.Attachment, t.id); err != nil {
+			for _, joined := range list[:i] {
+				t.member.ReleaseFor(joined.NetworkID, t.id)
+			}
+			return err
+		}
+	}
+	t.runner.claims.restore(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
+	t.hostAddr.Store(t.interfaces.hostAddr())
+	return nil
+}
+
+// expectReconnect ends a restored task unless its init reconnects in time.
+func (t *Task) expectReconnect() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case !t.state.live():
+	case t.init.ended(): // report the end at once, so that the owner replaces the task
+		t.expectInitLocked(0)
+	case t.init != process{}:
+		t.expectInitLocked(aliveTimeout)
+	default:
+		t.expectInitLocked(ReconnectTimeout)
+	}
+}
+
+// UsesBridge reports whether a recorded task that may still run has an address on the gateway
+// bridge.
+func (r *Runner) UsesBridge() bool {
+	return slices.ContainsFunc(r.files.load(r.log), func(rec *record) bool {
+		return rec.Bridge.IsValid() && (rec.Task == nil || rec.Task.Exit == nil) && !rec.Init.ended()
+	})
+}
+
+// ForgetSwarm removes records and logs of tasks that were not restored: they belong to a
+// swarm that the node has left. Their processes end when they reconnect, because the node
+// does not know them.
+func (r *Runner) ForgetSwarm() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var errs []error
+	for _, rec := range r.files.load(r.log) {
+		if id := rec.Spec.ID; r.byID[id] == nil {
+			errs = append(errs, r.files.remove(id), sandbox.RemoveLogs(r.files.logConfig(id, cluster.LogLimits{})))
+		}
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,253 @@
+package workload
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/cgroup"
+)
+
+// Config has the parts of a node that tasks need.
+type Config struct {
+	Node    *config.Config
+	Folders *config.Folders
+	TUN     types.TUNState
+	Overlay *overlay.Overlay
+	Images  *images.Images
+	Proxies *proxies.Proxies
+	Cgroup  *cgroup.Group
+	Events  *api.EventLog
+	// Assigned reports whether the swarm has assigned a task to this node.
+	Assigned func(taskID string) bool
+}
+
+// A Runner holds the tasks of this node. It implements sandbox.Handler.
+//
+// Lock order: Runner.mu, then Task.mu, then claims.mu.
+type Runner struct {
+	cfg    Config
+	log    *slog.Logger
+	files  recordFiles
+	server *sandbox.Server // nil before Listen
+	claims claims
+	// starting has an element for each task that is being started. The limit leaves
+	// processors to the data path.
+	starting chan struct{}
+
+	mu       sync.Mutex
+	member   *overlay.Membership // nil: in no swarm
+	joined   chan struct{}       // closed by Join, replaced by Leave
+	byID     map[string]*Task
+	byTaskID map[string]*Task // tasks of services, by the swarm's ID
+}
+
+// New returns a runner without tasks. Join restores those of an earlier run.
+func New(cfg Config) (*Runner, error) {
+	r := &Runner{
+		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: filepath.Join(cfg.Folders.RunDir, "sandboxes")},
+		starting: make(chan struct{}, max(1, runtime.NumCPU()/2)), joined: make(chan struct{}),
+		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
+	}
+	if err := os.MkdirAll(r.files.logDir(), 0o700); err != nil {
+		return nil, fmt.Errorf("state folder: %w", err)
+	}
+	return r, nil
+}
+
+// Listen opens the socket to which inits connect. The caller runs the server.
+func (r *Runner) Listen() (_ *sandbox.Server, err error) {
+	r.server, err = sandbox.NewServer(r.cfg.Folders.SandboxSocket, r, r.log)
+	return r.server, err
+}
+
+// Membership returns the swarm that the node is in, or overlay.ErrNoSwarm.
+func (r *Runner) Membership() (*overlay.Membership, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.member == nil {
+		return nil, overlay.ErrNoSwarm
+	}
+	return r.member, nil
+}
+
+// WaitJoined waits until the node is in a swarm and has restored its earlier tasks.
+// SwarmKit asks for them as soon as it starts.
+func (r *Runner) WaitJoined(ctx context.Context) error {
+	r.mu.Lock()
+	joined := r.joined
+	r.mu.Unlock()
+	if subsystem.Closed(joined) {
+		return nil
+	}
+	select {
+	case <-joined:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Leave ends all tasks, because the data plane is about to stop. No task can be prepared
+// until the next Join.
+func (r *Runner) Leave() {
+	r.mu.Lock()
+	if r.member != nil {
+		r.member, r.joined = nil, make(chan struct{})
+	}
+	r.mu.Unlock()
+	for _, t := range r.all() {
+		t.expel("the node left its swarm")
+	}
+}
+
+// Task returns the task with this container ID, or nil.
+func (r *Runner) Task(id string) *Task {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byID[id]
+}
+
+// all returns the tasks, including those that have ended.
+func (r *Runner) all() []*Task {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.byID))
+}
+
+// Named returns the task that has this name, or nil.
+func (r *Runner) Named(name string) *Task {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.namedLocked(name)
+}
+
+func (r *Runner) namedLocked(name string) *Task {
+	for _, t := range r.byID {
+		if t.Name() == name && !t.commandExited() {
+			return t
+		}
+	}
+	return nil
+}
+
+// reserve registers a new task, whose ID and name must be free.
+func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster.Task) (*Task, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.member == nil {
+		return nil, overlay.ErrNoSwarm
+	}
+	if r.byID[id] != nil {
+		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("sandbox %s exists already", id))
+	}
+	if other := r.namedLocked(box.Name); other != nil {
+		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The name %q is already in use by sandbox %s: choose another with --name", box.Name, other.id[:12]))
+	}
+	box.ID, box.NodeSocket, box.Token = id, r.cfg.Folders.SandboxSocket, randomid.New()
+	t := newTask(r, r.member, box, owner, spec, time.Now())
+	r.addLocked(t)
+	return t, nil
+}
+
+func (r *Runner) addLocked(t *Task) {
+	r.byID[t.id] = t
+	if t.owner == ownerService {
+		r.byTaskID[t.spec.ID] = t
+	}
+}
+
+// forget takes a task out of the table.
+func (r *Runner) forget(t *Task) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.byID, t.id)
+	if t.owner == ownerService {
+		delete(r.byTaskID, t.spec.ID)
+	}
+}
+
+// Attach implements sandbox.Handler. An init presents its devices when it starts, and again
+// after a restart of the node.
+func (r *Runner) Attach(_ context.Context, a sandbox.Attachment) error {
+	t := r.Task(a.ID)
+	if t == nil {
+		return errReleased
+	}
+	return t.connectInit(a)
+}
+
+// Detach implements sandbox.Handler: the init has ended, and with it the task.
+func (r *Runner) Detach(id string) {
+	if t := r.Task(id); t != nil {
+		t.end()
+	}
+}
+
+// Owns reports whether a task has the address of this attachment.
+func (r *Runner) Owns(attachmentID string) bool { return r.holder(attachmentID) != nil }
+
+// Lost ends the task that had this attachment, because the swarm may give the address to
+// another one now.
+func (r *Runner) Lost(attachmentID string) {
+	if t := r.holder(attachmentID); t != nil { // otherwise this node has released it
+		r.log.Warn("ending a sandbox: the swarm took its address away", "sandbox", t.id[:12])
+		t.expel("the swarm took its address away")
+	}
+}
+
+func (r *Runner) holder(attachmentID string) *Task {
+	for _, t := range r.all() {
+		if slices.Contains(t.attachmentIDs(), attachmentID) {
+			return t
+		}
+	}
+	return nil
+}
+
+// Running counts the tasks whose interfaces the data plane serves.
+func (r *Runner) Running() (n int) {
+	for _, t := range r.all() {
+		t.mu.Lock()
+		if t.interfaces.connected() {
+			n++
+		}
+		t.mu.Unlock()
+	}
+	return n
+}
+
+// VolumeUsers returns the container IDs of the services' tasks that use each volume.
+func (r *Runner) VolumeUsers() map[string][]string {
+	users := make(map[string][]string)
+	for _, t := range r.all() {
+		if t.owner != ownerService {
+			continue
+		}
+		for _, m := range t.spec.Mounts {
+			if m.Type == cluster.MountVolume && m.Source != "" {
+				users[m.Source] = append(users[m.Source], t.id)
+			}
+		}
+	}
+	return users
+}

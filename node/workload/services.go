@@ -1,0 +1,225 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/events"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/randomid"
+)
+
+// claimTimeout is how long after a restart the swarm may take to assign a restored task
+// again. Afterwards the task is removed.
+const claimTimeout = time.Minute
+
+var errUnknownTask = cerrdefs.ErrNotFound.WithMessage("this node knows no such task: it ended with the node")
+
+// Services runs the tasks that the swarm assigns. It implements cluster.TaskRunner.
+type Services struct{ runner *Runner }
+
+var _ cluster.TaskRunner = Services{}
+
+// Services returns the runner as the swarm uses it.
+func (r *Runner) Services() Services { return Services{r} }
+
+// find returns the task with this ID of the swarm, or nil.
+func (s Services) find(taskID string) *Task {
+	s.runner.mu.Lock()
+	defer s.runner.mu.Unlock()
+	return s.runner.byTaskID[taskID]
+}
+
+// PrepareTask implements cluster.TaskRunner.
+func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
+	if err := s.runner.WaitJoined(ctx); err != nil {
+		return err
+	}
+	switch {
+	case s.find(spec.ID) != nil:
+		return nil
+	case spec.Restored:
+		return errUnknownTask
+	}
+	t, err := s.runner.Prepare(ctx, serviceRequest(spec))
+	if err == nil {
+		t.publish(events.ActionCreate, nil)
+	}
+	return err
+}
+
+// serviceRequest returns the request for a service's task, whose addresses the swarm has
+// chosen.
+func serviceRequest(spec *cluster.Task) Request {
+	req := Request{ID: randomid.New(), Spec: spec}
+	for _, nw := range spec.Networks {
+		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
+		if nw.Network.Ingress {
+			b.Ports = ingressPorts(spec)
+		}
+		att := cluster.Attachment{TaskID: spec.ID, Network: nw.Network, Addrs: nw.Addrs}
+		req.Networks = append(req.Networks, Network{assigned: &attachment{Attachment: att, Service: b}})
+	}
+	for _, p := range spec.Ports {
+		if p.HostMode {
+			req.Ports = append(req.Ports, Port{Protocol: p.Protocol, Target: p.Target, First: p.Published, Last: p.Published})
+		}
+	}
+	return req
+}
+
+// StartTask implements cluster.TaskRunner. The other nodes send to the task once it is healthy.
+func (s Services) StartTask(ctx context.Context, taskID string) error {
+	t := s.find(taskID)
+	if t == nil {
+		return errUnknownTask
+	}
+	if err := t.Start(ctx, nil); err != nil {
+		if failed, ok := errors.AsType[*StartError](err); ok {
+			return failed.Exit.Err()
+		}
+		return err
+	}
+	t.publish(events.ActionStart, nil)
+	if err := t.waitHealthy(ctx); err != nil {
+		return err
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.becomeReadyLocked() {
+		return nil
+	}
+	return t.reannounceLocked()
+}
+
+// WaitTask implements cluster.TaskRunner. It starts the health check of a restored task, for
+// which StartTask is not called. It returns only when the task's last data is delivered,
+// because the swarm reuses the address then.
+func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit, error) {
+	t := s.find(taskID)
+	if t == nil {
+		return cluster.TaskExit{}, errUnknownTask
+	}
+	var exited <-chan struct{}
+	if t.WaitRunning(ctx) == nil { // otherwise the reason follows below
+		exited = t.initSession().Exited()
+	}
+	for {
+		select {
+		case <-exited:
+			exited = nil
+			t.withdraw()
+		case <-t.ended:
+			return t.Exit(), nil
+		case <-t.unhealthy:
+			return cluster.TaskExit{}, cluster.ErrUnhealthy
+		case <-ctx.Done():
+			return cluster.TaskExit{}, ctx.Err()
+		}
+	}
+}
+
+// withdraw takes a task whose processes have ended out of its service, without waiting for
+// the other nodes.
+func (t *Task) withdraw() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.becomeStoppingLocked() {
+		t.warn("leave its service", t.reannounceLocked())
+	}
+}
+
+// ShutdownTask implements cluster.TaskRunner.
+func (s Services) ShutdownTask(ctx context.Context, taskID string) error {
+	t := s.find(taskID)
+	if t == nil {
+		return nil // removed already
+	}
+	return t.shutDown(ctx, api.StopOptions{Grace: new(max(t.spec.StopGrace, 0))})
+}
+
+// shutDown is like Stop, and publishes the event that follows a stop.
+func (t *Task) shutDown(ctx context.Context, opts api.StopOptions) error {
+	if t.hasEnded() {
+		return nil
+	}
+	err := t.Stop(ctx, opts)
+	if err == nil {
+		t.publish(events.ActionStop, nil)
+	}
+	return err
+}
+
+// TerminateTask implements cluster.TaskRunner.
+func (s Services) TerminateTask(ctx context.Context, taskID string) error {
+	if t := s.find(taskID); t != nil {
+		return t.terminate(ctx, unix.SIGKILL, 0)
+	}
+	return nil
+}
+
+// RemoveTask implements cluster.TaskRunner.
+func (s Services) RemoveTask(ctx context.Context, taskID string) error {
+	t := s.find(taskID)
+	if t == nil {
+		return nil
+	}
+	if err := t.terminate(ctx, unix.SIGKILL, 0); err != nil {
+		return err
+	}
+	return t.Remove()
+}
+
+// TaskStatus implements cluster.TaskRunner.
+func (s Services) TaskStatus(taskID string) (cluster.TaskStatus, bool) {
+	t := s.find(taskID)
+	if t == nil {
+		return cluster.TaskStatus{}, false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	status := cluster.TaskStatus{ContainerID: t.id, ExitCode: t.exit.Code}
+	if t.session != nil && t.state.live() {
+		status.PID, _ = t.session.Command()
+	}
+	for _, p := range t.ports {
+		status.Ports = append(status.Ports, p.open())
+	}
+	return status, true
+}
+
+// TaskLogs implements cluster.TaskRunner.
+func (s Services) TaskLogs(ctx context.Context, taskID string, o cluster.LogOptions, each func(cluster.LogMessage) error) error {
+	t := s.find(taskID)
+	if t == nil {
+		return errUnknownTask
+	}
+	return s.runner.Logs(ctx, t.id, t.spec.Log, o, t.ended, each)
+}
+
+// adoptServiceTask takes back a task of an earlier run. It removes the task unless the swarm
+// assigns it again: then it was taken away while the node was down.
+func (r *Runner) adoptServiceTask(t *Task) {
+	r.cfg.Images.Restore(t.id, t.spec)
+	time.AfterFunc(claimTimeout, func() {
+		if r.Task(t.id) != t || r.cfg.Assigned(t.spec.ID) {
+			return
+		}
+		r.log.Info("removing task: no longer in the swarm", "task", t.Name())
+		t.warn("remove it", r.Services().RemoveTask(context.Background(), t.spec.ID))
+	})
+	if t.hasEnded() {
+		return
+	}
+	if t.bare {
+		if _, err := r.cfg.Proxies.TasksAt(); err != nil {
+			r.log.Error("a task without TUN has lost its proxy, and with it its networks", "task", t.Name(), "error", err)
+		}
+	}
+	t.reopenPorts()
+}

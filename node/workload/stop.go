@@ -1,0 +1,203 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"syscall"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/sys/signal"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+const (
+	// DefaultGrace is the time from the stop signal to SIGKILL, as in Docker.
+	DefaultGrace = 10 * time.Second
+	// KillTimeout is how long a task may take after SIGKILL to end and deliver its last data.
+	KillTimeout = 5*time.Second + sandbox.DrainTimeout
+	// ReconnectWait is how long a call waits for an init that has not reconnected to a
+	// restarted node yet. Inits try once a second.
+	ReconnectWait = 2 * time.Second
+)
+
+// NotRunning returns the error for a call that needs a running container.
+func NotRunning(id string) error {
+	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("container %s is not running", id))
+}
+
+// NotConnected returns the error for a container whose init has not reconnected.
+func NotConnected(id string) error {
+	return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("container %s is not connected to its node: try again", id))
+}
+
+// Stop takes the task out of its service, sends the stop signal and, after the grace period,
+// SIGKILL. It returns when the task has ended. After the end of ctx the stop continues.
+func (t *Task) Stop(ctx context.Context, opts api.StopOptions) error {
+	sig, grace, err := stopOptions(t.spec, opts)
+	if err != nil {
+		return err
+	}
+	t.drain(ctx)
+	if t.hasEnded() {
+		return nil
+	}
+	t.publishKill(sig)
+	return t.terminate(ctx, sig, grace)
+}
+
+// Kill sends a signal to the task's command. SIGKILL ends every process, as the kernel does
+// when it kills the first process of a PID namespace; Kill then waits for the task's end.
+func (t *Task) Kill(ctx context.Context, sig syscall.Signal) error {
+	t.publishKill(sig)
+	if sig == unix.SIGKILL {
+		return t.terminate(ctx, sig, 0)
+	}
+	return t.tell(ctx, func(init *sandbox.Session) error { return init.Signal(sig) })
+}
+
+func (t *Task) publishKill(sig syscall.Signal) {
+	t.publish(events.ActionKill, map[string]string{"signal": strconv.Itoa(int(sig))})
+}
+
+// stopOptions returns a task's stop signal and the time until SIGKILL; a negative time means
+// no SIGKILL. spec may be nil.
+func stopOptions(spec *cluster.Task, opts api.StopOptions) (sig syscall.Signal, grace time.Duration, err error) {
+	sig, grace = unix.SIGTERM, DefaultGrace
+	if spec != nil {
+		grace = spec.StopGrace
+		sig, err = StopSignal(spec.StopSignal)
+	}
+	if opts.Signal != 0 {
+		sig, err = opts.Signal, nil
+	}
+	if opts.Grace != nil {
+		grace = *opts.Grace
+	}
+	return sig, grace, err
+}
+
+// StopSignal parses the name or number of a stop signal. The empty name is SIGTERM.
+func StopSignal(name string) (syscall.Signal, error) {
+	s, err := signal.ParseSignal(cmp.Or(name, "TERM"))
+	if err != nil {
+		return 0, fmt.Errorf("--stop-signal: %w", err)
+	}
+	return s, nil
+}
+
+// drain takes a task out of its service's names and load balancers, on all nodes.
+func (t *Task) drain(ctx context.Context) {
+	t.mu.Lock()
+	endpoints := make(map[string]string)
+	if t.becomeStoppingLocked() && t.state == stateDraining {
+		for _, in := range t.interfaces.attached() {
+			endpoints[in.NetworkID] = in.EndpointID
+		}
+	}
+	t.mu.Unlock()
+	if err := t.member.Drain(ctx, endpoints); err != nil {
+		t.runner.log.Info("a task stops before all nodes know", "task", t.Name(), "error", err)
+	}
+}
+
+// terminate sends sig and, after grace unless that is negative, SIGKILL. It returns when the
+// task has ended.
+func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Duration) error {
+	if t.endIf(func() bool { return t.state == statePreparing }) {
+		return nil
+	}
+	err := t.tell(ctx, func(init *sandbox.Session) error {
+		if grace < 0 {
+			return init.Signal(sig)
+		}
+		return init.Stop(sig, grace)
+	})
+	if cerrdefs.IsUnavailable(err) && t.owner == ownerService {
+		t.end() // the swarm does not ask again; the init ends its command when it connects
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	t.Unpause() // otherwise it would not handle the signal
+	if limit := grace + KillTimeout; grace >= 0 && limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("task %s did not end within %v", t.Name(), limit))
+		defer cancel()
+	}
+	_, err = t.Wait(ctx)
+	return err
+}
+
+// tell calls the task's init. After a restart of the node it waits for the init to
+// reconnect. It does nothing if the task has ended.
+func (t *Task) tell(ctx context.Context, call func(init *sandbox.Session) error) error {
+	select {
+	case <-t.connected:
+		err := call(t.initSession())
+		if !errors.Is(err, sandbox.ErrDetached) {
+			return err
+		}
+	case <-t.ended:
+		return nil
+	case <-time.After(ReconnectWait):
+		return NotConnected(t.id)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select { // the connection has ended, so the task does in a moment
+	case <-t.ended:
+		return nil
+	case <-time.After(ReconnectWait):
+		return NotConnected(t.id)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Wait waits until the task has ended. For `ovnd run` it waits only for the processes,
+// since the sandbox may deliver its last data for a minute.
+func (t *Task) Wait(ctx context.Context) (api.ExitStatus, error) {
+	session := t.initSession()
+	if t.owner != ownerCommand || session == nil {
+		select {
+		case <-t.ended:
+			return t.Exit(), nil
+		case <-ctx.Done():
+			return api.ExitStatus{}, context.Cause(ctx)
+		}
+	}
+	select {
+	case <-session.Exited():
+	case <-session.Done():
+		if !subsystem.Closed(session.Exited()) {
+			return api.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
+		}
+	case <-ctx.Done():
+		return api.ExitStatus{}, context.Cause(ctx)
+	}
+	return exitStatus(session.ExitStatus()), nil
+}
+
+// Exit returns how the task has ended. OOMKilled is known only before Remove.
+func (t *Task) Exit() api.ExitStatus {
+	t.mu.Lock()
+	exit := exitStatus(t.exit)
+	t.mu.Unlock()
+	exit.OOMKilled = t.runner.cfg.Cgroup.OOMKilled(t.id)
+	return exit
+}
+
+func exitStatus(e sandbox.ExitStatus) api.ExitStatus {
+	return api.ExitStatus{Code: e.Code, Error: e.Error, FinishedAt: e.FinishedAt}
+}

@@ -1,0 +1,54 @@
+package workload
+
+import (
+	"errors"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+func TestStopOptions(t *testing.T) {
+	forever, short := -time.Second, time.Second
+	spec := &serviceRecord().Task.Task
+	for _, tt := range []struct {
+		spec  *cluster.Task
+		opts  api.StopOptions
+		sig   syscall.Signal
+		grace time.Duration
+	}{
+		{spec, api.StopOptions{}, unix.SIGQUIT, 3 * time.Second},
+		{spec, api.StopOptions{Signal: unix.SIGINT, Grace: &short}, unix.SIGINT, short},
+		{spec, api.StopOptions{Grace: &forever}, unix.SIGQUIT, forever},
+		{&cluster.Task{}, api.StopOptions{}, unix.SIGTERM, 0},
+		{nil, api.StopOptions{}, unix.SIGTERM, DefaultGrace},
+	} {
+		sig, grace, err := stopOptions(tt.spec, tt.opts)
+		if sig != tt.sig || grace != tt.grace || err != nil {
+			t.Errorf("%+v: %v, %v, %v; want %v, %v", tt.opts, sig, grace, err, tt.sig, tt.grace)
+		}
+	}
+}
+
+// TestStopWhileEnding stops a task whose command has just ended by itself.
+func TestStopWhileEnding(t *testing.T) {
+	r := testRunner(t)
+	synctest.Test(t, func(t *testing.T) {
+		task := addTask(r, serviceRecord())
+		close(task.connected)
+		refused := errors.New("refused")
+		if err := task.tell(t.Context(), func(*sandbox.Session) error { return refused }); !errors.Is(err, refused) {
+			t.Errorf("a running task: %v", err)
+		}
+		time.AfterFunc(10*time.Millisecond, func() { finish(task, 0) })
+		if err := task.tell(t.Context(), func(*sandbox.Session) error { return sandbox.ErrDetached }); err != nil {
+			t.Errorf("its init has disconnected: %v", err)
+		}
+	})
+}

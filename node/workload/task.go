@@ -1,0 +1,165 @@
+package workload
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/cgroup"
+	"github.com/ovnd/ovnd/sandbox/health"
+)
+
+// An owner decides when a task starts and stops, and what happens after its end.
+type owner uint8
+
+const (
+	// ownerCommand is `ovnd run`, or another engine. It starts the init itself, and the task
+	// is removed as soon as it ends.
+	ownerCommand owner = iota
+	// ownerService is the swarm. The task gets traffic only while it is ready. Its files and
+	// log remain until the swarm removes it.
+	ownerService
+	// ownerContainer is a container of Docker's clients, which keeps files and log for its
+	// next task.
+	ownerContainer
+)
+
+// A Task is one run of a command in a sandbox, from the allocation of its addresses until
+// its removal. All methods are safe for concurrent use.
+type Task struct {
+	runner  *Runner
+	member  *overlay.Membership // runs at least until the task has ended
+	id      string              // of its container
+	owner   owner
+	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
+	bare    bool          // it has no namespaces: see sandbox.Spec
+	created time.Time
+
+	// Health checks and published ports use these. They must not wait for the mutex, which
+	// is held while they are stopped.
+	name     atomic.Pointer[string]
+	health   atomic.Pointer[health.State] // nil before the first check
+	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
+
+	connected chan struct{} // closed when its init has connected
+	healthy   chan struct{} // closed when its health check has succeeded
+	unhealthy chan struct{} // closed when its health check has failed for good
+	ended     chan struct{} // closed by becomeEndedLocked
+	removed   chan struct{} // closed by Remove
+
+	mu      sync.Mutex
+	state   state
+	box     sandbox.Spec  // without Name and Interfaces: see sandboxLocked
+	command *sandbox.Task // nil after the launch
+	// foreign is set if the devices are in a namespace that ovnd did not create.
+	foreign    bool
+	hasCgroup  bool
+	interfaces interfaceList
+	ports      []hostPort
+	unreserve  func()      // releases its ports in ingress mode; nil: none
+	local      localPorts  // of a task without TUN
+	ownDevice  bool        // a sidecar has devices in the node's own network namespace
+	deadline   *time.Timer // for the init to connect; nil if none is expected
+	init       process
+	session    *sandbox.Session // nil until the init has connected
+	resolver   taskResolver
+	checker    *subsystem.Subsystem // runs the health check; nil: not started
+	paused     bool
+	started    time.Time          // of its command; zero before
+	exit       sandbox.ExitStatus // once it has ended
+}
+
+func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {
+	t := &Task{
+		runner: r, member: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, created: created, box: box,
+		connected: make(chan struct{}), healthy: make(chan struct{}), unhealthy: make(chan struct{}),
+		ended: make(chan struct{}), removed: make(chan struct{}),
+	}
+	t.name.Store(&box.Name)
+	return t
+}
+
+// ID returns the ID of the task's container.
+func (t *Task) ID() string { return t.id }
+
+// Name returns the name of the task's container.
+func (t *Task) Name() string { return *t.name.Load() }
+
+// Ended returns a channel that is closed when the task has ended and left its networks.
+func (t *Task) Ended() <-chan struct{} { return t.ended }
+
+func (t *Task) hasEnded() bool { return subsystem.Closed(t.ended) }
+
+// commandExited reports whether the command of an `ovnd run` has ended. Its sandbox may still
+// be delivering its last data.
+func (t *Task) commandExited() bool {
+	if t.owner != ownerCommand {
+		return false
+	}
+	session := t.initSession()
+	return t.hasEnded() || session != nil && subsystem.Closed(session.Exited())
+}
+
+// initSession returns the connection to the task's init, or nil before it has connected.
+func (t *Task) initSession() *sandbox.Session {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.session
+}
+
+// InitPID returns the PID of the task's init, or 0 if it is not connected.
+func (t *Task) InitPID() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.session == nil || !t.state.live() {
+		return 0
+	}
+	return t.init.PID
+}
+
+// sandboxLocked returns the task's sandbox with the interfaces that its init knows.
+func (t *Task) sandboxLocked() sandbox.Spec {
+	box := t.box
+	box.Name, box.Interfaces = t.Name(), make([]sandbox.Interface, 0, len(t.interfaces))
+	for _, in := range t.interfaces {
+		if !in.hotplugged {
+			box.Interfaces = append(box.Interfaces, in.Interface)
+		}
+	}
+	return box
+}
+
+// publish publishes an event of the task's container.
+func (t *Task) publish(action events.Action, attributes map[string]string) {
+	c := api.Container{ID: t.id, Name: t.Name()}
+	if t.spec != nil {
+		c.Image, c.Labels = t.spec.Image, t.spec.Labels
+	}
+	t.runner.cfg.Events.Publish(api.ContainerEvent(c, action, attributes))
+}
+
+// warn logs an error that the task survives. It does nothing if err is nil.
+func (t *Task) warn(action string, err error) {
+	if err != nil {
+		t.runner.log.Warn("a step of a task failed", "task", t.Name(), "step", action, "error", err)
+	}
+}
+
+// SetLimits changes the limits of a running task. It reports false if the task was started
+// without limits, and so has no cgroup.
+func (t *Task) SetLimits(limits cluster.ResourceLimits) (applied bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.hasCgroup || !t.state.live() {
+		return false, nil
+	}
+	_, err = t.runner.cfg.Cgroup.Create(t.id, cgroup.Limits(limits))
+	return true, err
+}
