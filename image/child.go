@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -38,16 +39,16 @@ type child struct {
 	users  Users
 	kind   Kind
 	input  *os.File  // may be nil
-	output io.Writer // nil: the output is returned
+	output io.Writer // nil: wait returns the output
 }
 
-// run runs a task and returns its output.
-func (c child) run(ctx context.Context, task string, args ...string) (string, error) {
+// run runs a task to its end.
+func (c child) run(ctx context.Context, task string, args ...string) error {
 	wait, err := c.start(ctx, task, args...)
-	if err != nil {
-		return "", err
+	if err == nil {
+		_, err = wait()
 	}
-	return wait()
+	return err
 }
 
 // start starts a task. wait returns its output, and may be called again.
@@ -69,16 +70,26 @@ func (c child) start(ctx context.Context, task string, args ...string) (wait fun
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}},
 		Pdeathsig:   syscall.SIGKILL,
 	}
+	start := cmd.Start
 	if c.kind == ManyUsers && c.users != nil {
-		err = c.users.Start(cmd)
-	} else {
-		err = cmd.Start()
+		start = func() error { return c.users.Start(cmd) }
 	}
-	if err != nil {
+	result := make(chan error, 1) // of the start, then of the end
+	go func() {
+		// Pdeathsig kills the child when this thread ends, which another goroutine could
+		// otherwise cause.
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := start()
+		if result <- err; err == nil {
+			result <- cmd.Wait()
+		}
+	}()
+	if err := <-result; err != nil {
 		return nil, childError(ctx, err, "")
 	}
 	return sync.OnceValues(func() (string, error) {
-		if err := cmd.Wait(); err != nil {
+		if err := <-result; err != nil {
 			return "", childError(ctx, err, strings.TrimSpace(problem.String()))
 		}
 		return out.String(), nil

@@ -90,7 +90,7 @@ func (s *Store) try(k Kind) error {
 	if err != nil {
 		return nil // a full disk does not mean that the machine forbids overlays
 	}
-	_, err = child{users: s.users, kind: k}.run(context.Background(), taskTry, dir)
+	err = child{users: s.users, kind: k}.run(context.Background(), taskTry, dir)
 	return errors.Join(err, s.RemoveTree(dir))
 }
 

@@ -80,7 +80,7 @@ func (from recipeSource) writeTo(w io.Writer, offset int64) error {
 	}
 	err := assemble(out, from.recipe, from.dir, offset)
 	if out.err == nil && errors.Is(err, fs.ErrPermission) {
-		_, err = child{users: from.users, kind: from.kind, output: out}.run(context.Background(), taskAssemble, from.dir, from.recipe, strconv.FormatInt(out.at, 10))
+		err = child{users: from.users, kind: from.kind, output: out}.run(context.Background(), taskAssemble, from.dir, from.recipe, strconv.FormatInt(out.at, 10))
 	}
 	switch {
 	case out.err != nil:

@@ -131,7 +131,7 @@ func (ownUsers) Start(cmd *exec.Cmd) error {
 
 // testKinds returns the kinds that this user can have.
 func testKinds() []Kind {
-	if _, err := (child{users: ownUsers{}, kind: ManyUsers}).run(context.Background(), taskRemove, ""); err != nil {
+	if err := (child{users: ownUsers{}, kind: ManyUsers}).run(context.Background(), taskRemove, ""); err != nil {
 		return []Kind{OneUser, Copied}
 	}
 	return kinds

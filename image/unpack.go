@@ -141,7 +141,7 @@ func RemoveTreeOf(users Users, dir string) error {
 	if err == nil || users == nil || !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	_, err = child{users: users, kind: ManyUsers}.run(context.Background(), taskRemove, dir)
+	err = child{users: users, kind: ManyUsers}.run(context.Background(), taskRemove, dir)
 	return err
 }
 
