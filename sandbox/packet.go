@@ -31,15 +31,11 @@ var (
 // receives.
 type packetConn struct {
 	*net.UnixConn
-	buf, oob []byte
+	oob []byte
 }
 
 func newPacketConn(c *net.UnixConn) *packetConn {
-	return &packetConn{
-		UnixConn: c,
-		buf:      make([]byte, maxMessage),
-		oob:      make([]byte, unix.CmsgSpace(maxDescriptors*4)),
-	}
+	return &packetConn{UnixConn: c, oob: make([]byte, unix.CmsgSpace(maxDescriptors*4))}
 }
 
 // inheritedConn returns a packetConn for descriptor fd, which it closes.
@@ -115,9 +111,14 @@ func (c *packetConn) sendInTime(m any, fds ...int) error {
 }
 
 // receive returns the next message and its descriptors. The caller closes the
-// descriptors; they are close-on-exec. b is valid until the next call.
+// descriptors; they are close-on-exec.
 func (c *packetConn) receive() (b []byte, fds []int, err error) {
-	n, oobn, flags, _, err := c.ReadMsgUnix(c.buf, c.oob)
+	size, err := c.awaitMessage()
+	if err != nil {
+		return nil, nil, err
+	}
+	b = make([]byte, min(max(size, 1), maxMessage))
+	n, oobn, flags, _, err := c.ReadMsgUnix(b, c.oob)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -132,7 +133,26 @@ func (c *packetConn) receive() (b []byte, fds []int, err error) {
 		closeAll(fds)
 		return nil, nil, err
 	}
-	return c.buf[:n], fds, nil
+	return b[:n], fds, nil
+}
+
+// awaitMessage returns the size of the next message when it has arrived. A node has a
+// connection for each task, and they are idle most of the time, so they wait without a
+// buffer.
+func (c *packetConn) awaitMessage() (size int, err error) {
+	raw, err := c.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	var peekErr error
+	err = raw.Read(func(fd uintptr) bool {
+		size, _, peekErr = unix.Recvfrom(int(fd), nil, unix.MSG_PEEK|unix.MSG_TRUNC|unix.MSG_DONTWAIT)
+		return !errors.Is(peekErr, unix.EAGAIN)
+	})
+	if err != nil {
+		return 0, err
+	}
+	return size, os.NewSyscallError("recvfrom", peekErr)
 }
 
 // receiveInto decodes the next message into m. It returns an error if the message has
