@@ -384,10 +384,7 @@ func ping(dst string, size int, patience time.Duration) error {
 // startAgent runs an agent in a sandbox of the node and waits until it answers.
 func (n *node) startAgent(runArgs ...string) *sandbox {
 	n.t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	exe := testProgram(n.t)
 	s := n.sandbox(append(runArgs, "--env", agentEnv+"=1"), exe)
 	s.waitOutput("agent ready")
 	return s

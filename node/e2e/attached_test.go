@@ -34,10 +34,7 @@ const engineServer = "127.0.0.53"
 // startContainer starts an agent in namespaces that ovnd did not create.
 func (n *node) startContainer(how string, args ...string) *sandbox {
 	n.t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	exe := testProgram(n.t)
 	conf := filepath.Join(filepath.Dir(n.stateDir), "resolv.conf")
 	server := engineServer
 	if how == byCNI {
@@ -82,7 +79,7 @@ func TestAttachedContainer(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "--attachable", "net")
 	m.must("network", "create", "--attachable", "--opt", "encrypted", "sec")
 	c := w.startContainer(byCommand, "--network", "name=net,alias=also", "--network", "sec", "--name", "box")
@@ -114,13 +111,7 @@ func TestAttachedContainer(t *testing.T) {
 	}
 
 	c.stdin.Close() // ends the agent, and with it the container
-	w.eventually("the address is free again", func() error {
-		r := m.run("run", "--network", "net", "--ip", addr, "--", "true")
-		if r.code != 0 {
-			return fmt.Errorf("exit %d: %s", r.code, r.stderr)
-		}
-		return nil
-	})
+	m.waitAddressFree("net", addr)
 	r := w.run("attach", "--pid", "1", "--network", "net")
 	expectError(t, r, 1, "--pid")
 	cniPlugin(t, m, a)
@@ -137,10 +128,7 @@ func cniPlugin(t *testing.T, m *node, a *sandbox) {
 	}
 	c.mustAsk(nil, "send", c.waitNames("a.net", 1)[0], "100000")
 	c.stdin.Close()
-	m.eventually("the address is free again", func() error {
-		_, err := m.try("run", "--network", "net", "--ip", addr, "--", "true")
-		return err
-	})
+	m.waitAddressFree("net", addr)
 	m.must("plugin", "remove", "cni")
 }
 

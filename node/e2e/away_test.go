@@ -15,7 +15,7 @@ func TestTaskWithoutNode(t *testing.T) {
 	home := "HOME=" + t.TempDir() // nodes of one user share the home folder
 	m.env, other.env = append(m.env, home), append(other.env, home)
 	m.up().tolerateAbsence()
-	other.up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	other.up(m.joinArgs()...)
 	other.down()
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	m.serve("echo", "--network", "net", "--env", agentEnv+"=1", "host", testProgram(t), "serve")

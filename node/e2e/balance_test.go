@@ -45,24 +45,12 @@ func TestRoundRobin(t *testing.T) {
 	}
 }
 
-// takePart waits until this number of tasks answer a client in turn, without failures.
-func takePart(from *sandbox, tasks int, url string) {
-	from.node.t.Helper()
-	from.node.eventually(fmt.Sprintf("%d tasks take part", tasks), func() error {
-		var got fetched
-		if err := from.ask(&got, "fetch", url, fmt.Sprint(2*tasks), "1"); err != nil || len(got.Who) != tasks || got.Failed > 0 {
-			return fmt.Errorf("%v, %+v", err, got)
-		}
-		return nil
-	})
-}
-
 // countTurns waits until all tasks answer, and makes a client send requests through the
 // balancer of a node. If a turn fails, for example because a task answers too late on a
 // busy machine, the next task gets the request.
 func countTurns(t *testing.T, balancer *node, from *sandbox, tasks int, what, url string) {
 	t.Helper()
-	takePart(from, tasks, url)
+	from.waitFetch(url, tasks)
 	n, failed := requests(), balancer.failedTurns()
 	var got fetched
 	begin := time.Now()
@@ -108,7 +96,7 @@ func TestBackendDies(t *testing.T) {
 // sends requests.
 func backendDies(t *testing.T, m *node, client *sandbox, requests int) {
 	t.Helper()
-	takePart(client, 3, "http://web/")
+	client.waitFetch("http://web/", 3)
 	before := client.node.connections("web")
 	counted := make(chan fetched, 1)
 	go func() {
@@ -130,7 +118,7 @@ func backendDies(t *testing.T, m *node, client *sandbox, requests int) {
 	if got.Failed > 16 || len(got.Who) < 3 {
 		t.Errorf("%d of %d requests failed: %s; answered by %v", got.Failed, requests, got.Error, got.Who)
 	}
-	takePart(client, 3, "http://web/") // it is replaced
+	client.waitFetch("http://web/", 3) // it is replaced
 	if out := m.must("service", "ps", "web"); !strings.Contains(out, `\_ web.`) || !strings.Contains(out, "task: non-zero exit (137)") {
 		t.Errorf("service ps shows no history of the killed task:\n%s", out)
 	}
@@ -179,15 +167,15 @@ func TestNodeDies(t *testing.T) {
 		return nil
 	})
 	t.Logf("out of the names after %v", time.Since(since).Round(100*time.Millisecond))
-	returns(t, m, client, nodes[2])
+	returnsAfterReplacement(t, m, client, nodes[2])
 	client.waitNames("tasks.web", 3)
 }
 
-// returns waits until a killed node's task of web, which has three tasks, is replaced,
-// and restarts the node only then.
-func returns(t *testing.T, m *node, client *sandbox, killed *node, args ...string) {
+// returnsAfterReplacement waits until a killed node's task of web, which has three tasks, is
+// replaced, and restarts the node only then.
+func returnsAfterReplacement(t *testing.T, m *node, client *sandbox, killed *node, args ...string) {
 	t.Helper()
-	takePart(client, 3, "http://web/") // on two nodes
+	client.waitFetch("http://web/", 3) // on two nodes
 	killed.up(args...)
 	m.eventually("three tasks, no more", func() error {
 		if out := m.must("service", "ls", "--filter", "name=web", "--format", "{{.Replicas}}"); out != "3/3" {
@@ -198,7 +186,7 @@ func returns(t *testing.T, m *node, client *sandbox, killed *node, args ...strin
 		}
 		return nil
 	})
-	takePart(client, 3, "http://web/")
+	client.waitFetch("http://web/", 3)
 }
 
 // TestTasksOutliveTheirNode kills a node and restarts it at once. Its tasks keep their
@@ -251,8 +239,7 @@ func taskPIDs(n *node) string {
 // they open another one.
 func TestPublishedPortRefused(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	r := m.run("service", "create", "--update-monitor", brief, "--name", "low", "-p", "80:80", "ovnd/whoami")
 	if r.code != 0 || !strings.Contains(r.stderr, "Port 80/tcp answers at port 8080: node n1") || !strings.Contains(r.stderr, "ip_unprivileged_port_start") {
 		t.Errorf("port 80 of an ordinary user: exit %d, %q", r.code, r.stderr)
@@ -267,12 +254,7 @@ func TestPublishedPortRefused(t *testing.T) {
 	<-taken.process.Done()
 	whoami(m, "free", 1, "-p", "7000:80")
 	m.must("service", "rm", "free")
-	m.eventually("no service is left", func() error {
-		if out := m.must("ps", "-q"); out != "" {
-			return errors.New(out)
-		}
-		return nil
-	})
+	m.waitPrints("", "ps", "-q")
 }
 
 // TestPort80 publishes port 80 on a machine where the user may bind it.

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -38,46 +39,54 @@ func checkPage(t *testing.T, n *node) {
 // reads them with tcpdump.
 func TestCapture(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.must("network", "create", "--attachable", "--opt", "encrypted", "my_net")
 	whoami(n, "web", 1, "--network", "my_net")
 	client := n.startAgent("--network", "my_net", "--name", "client")
 	client.waitFetch("http://web/", 1)
-
-	file := filepath.Join(n.stateDir, "web.pcapng")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	cmd := n.command(ctx, "capture", "--write", file, "--count", "4", "web.1", "tcp", "port", "80")
-	var said lockedBuffer
-	cmd.Stderr = &said
-	done := make(chan error, 1)
-	go func() { done <- n.host.Do(cmd.Run) }()
-	for ended := false; !ended; {
-		select {
-		case err := <-done:
-			if err != nil {
-				t.Fatalf("%v: %s", err, said.String())
-			}
-			ended = true
-		default:
-			client.waitFetch("http://web/", 1)
+	run := subtests(t, n)
+	run("packets", func(t *testing.T) {
+		file := n.captureFour("web.1", func() { client.waitFetch("http://web/", 1) })
+		out := n.program(nil, "tcpdump", "-n", "-r", file)
+		if lines := strings.Count(out.stdout, "\n"); out.code != 0 || lines != 4 || !strings.Contains(out.stdout, ".80") {
+			t.Errorf("tcpdump reads %d packets: %s%s", lines, out.stdout, out.stderr)
 		}
+	})
+	n.runSubtests(subtest{"page", checkPage}, subtest{"errors", testCaptureErrors}, subtest{"unused network", testCaptureWaits})
+}
+
+// captureFour captures four packets of port 80 at a task or on a network, and repeats request
+// until it has them. It returns the capture's file.
+func (n *node) captureFour(target string, request func()) (file string) {
+	n.t.Helper()
+	file = filepath.Join(n.stateDir, "four.pcapng")
+	capture := n.attend(n.command(n.t.Context(), "capture", "--write", file, "--count", "4", target, "tcp", "port", "80"))
+	n.eventually("the capture ends", func() error {
+		request()
+		if !capture.ended() {
+			return errors.New("it runs")
+		}
+		return nil
+	})
+	if err := capture.process.Wait(); err != nil || !strings.HasPrefix(capture.out.String(), "4 packets captured, 0 missed") {
+		n.t.Errorf("capture: %v: %s", err, capture.out.String())
 	}
-	if !strings.HasPrefix(said.String(), "4 packets captured, 0 missed") {
-		t.Errorf("capture says %q", said.String())
-	}
-	out := n.program(nil, "tcpdump", "-n", "-r", file)
-	if lines := strings.Count(out.stdout, "\n"); out.code != 0 || lines != 4 || !strings.Contains(out.stdout, ".80") {
-		t.Errorf("tcpdump reads %d packets: %s%s", lines, out.stdout, out.stderr)
-	}
-	checkPage(t, n)
+	return file
+}
+
+func testCaptureErrors(t *testing.T, n *node) {
 	if r := n.run("capture", "nobody.1"); r.code == 0 || !strings.Contains(r.stderr, "is called nobody.1") {
 		t.Errorf("a capture of nobody.1: %+v", r)
 	}
+	if r := n.run("capture", "my_net", "vlan", "3"); r.code == 0 || !strings.Contains(r.stderr, `unknown keyword "vlan"`) {
+		t.Errorf("a capture with an unknown filter: %+v", r)
+	}
+}
+
+func testCaptureWaits(t *testing.T, n *node) {
 	n.must("network", "create", "unused")
-	file = filepath.Join(n.stateDir, "unused.pcapng")
-	early := n.attend(n.command(ctx, "capture", "-w", file, "unused"))
+	file := filepath.Join(n.stateDir, "unused.pcapng")
+	early := n.attend(n.command(t.Context(), "capture", "-w", file, "unused"))
 	n.eventually("the capture has begun", func() error {
 		_, err := os.Stat(file)
 		return err
@@ -85,8 +94,5 @@ func TestCapture(t *testing.T) {
 	n.must("network", "inspect", "unused")
 	if early.ended() {
 		t.Errorf("a capture on a network without tasks does not wait for them: %s", early.out.String())
-	}
-	if r := n.run("capture", "my_net", "vlan", "3"); r.code == 0 || !strings.Contains(r.stderr, `unknown keyword "vlan"`) {
-		t.Errorf("a capture with an unknown filter: %+v", r)
 	}
 }

@@ -20,7 +20,7 @@ func TestClearFramesAreRefused(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	for _, tc := range []struct {
 		network, option string
 		heard           bool

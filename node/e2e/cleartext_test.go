@@ -225,7 +225,7 @@ func newClearSwarm(t *testing.T, count int, before bool) *clearSwarm {
 	}
 	join := func() {
 		for i := 1; i < count; i++ {
-			s.nodes = append(s.nodes, newNode(t, hosts[i], fmt.Sprintf("n%d", i+1), addrs[i]).up("--join", m.token("worker"), hostPort(addrs[0], 2377)))
+			s.nodes = append(s.nodes, newNode(t, hosts[i], fmt.Sprintf("n%d", i+1), addrs[i]).up(m.joinArgs()...))
 		}
 	}
 	if before {

@@ -17,22 +17,30 @@ import (
 func TestDockerCLI(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "docker")
-	h := lab.New(t).Host("machine")
-	m := newNode(t, h, "n1", "127.0.0.2").up()
-	w := newNode(t, h, "n2", "127.0.0.3").up("--join", m.token("worker"), "127.0.0.2:2377")
-	// The CLI sends back the object that it has read. If the swarm has changed the node
-	// in between, which happens shortly after a node has joined, it must try again.
-	change := func(args ...string) {
-		t.Helper()
-		m.eventually(strings.Join(args, " "), func() error {
-			r := dockerCLI(m, append([]string{"node"}, args...)...)
-			if r.code != 0 && !strings.Contains(r.stderr, "update out of sequence") {
-				t.Fatalf("docker node %s: %+v", strings.Join(args, " "), r)
-			}
-			return succeeded(r)
-		})
-	}
-	change("update", "--label-add", "zone=a", "n2")
+	m, w := managerAndWorker(t)
+	run := subtests(t, m, w)
+	run("commands", func(t *testing.T) { testSwarmCommands(t, m) })
+	run("events", func(t *testing.T) { testNetworkEvents(t, m) })
+	run("promote and demote", func(t *testing.T) { testPromoteAndDemote(t, m, w) })
+	run("leave and join", func(t *testing.T) { testLeaveAndJoin(t, m, w) })
+}
+
+// changeNode runs a `docker node` command. The CLI sends back the object that it has read. If
+// the swarm has changed the node in between, which happens shortly after a node has joined, it
+// must try again.
+func (n *node) changeNode(args ...string) {
+	n.t.Helper()
+	n.eventually(strings.Join(args, " "), func() error {
+		r := dockerCLI(n, append([]string{"node"}, args...)...)
+		if r.code != 0 && !strings.Contains(r.stderr, "update out of sequence") {
+			n.t.Fatalf("docker node %s: %+v", strings.Join(args, " "), r)
+		}
+		return succeeded(r)
+	})
+}
+
+func testSwarmCommands(t *testing.T, m *node) {
+	m.changeNode("update", "--label-add", "zone=a", "n2")
 	for _, tc := range []struct {
 		args string
 		want string // part of standard output
@@ -54,16 +62,10 @@ func TestDockerCLI(t *testing.T) {
 			t.Errorf("docker %s: exit %d, stdout %q, stderr %q", tc.args, r.code, r.stdout, r.stderr)
 		}
 	}
-	change("promote", "n2")
-	w.eventually("n2 is a manager", func() error { return succeeded(dockerCLI(w, "node", "ls")) })
-	m.eventually("n2 is demoted", func() error { return succeeded(dockerCLI(m, "node", "demote", "n2")) })
-	w.eventually("n2 is a worker", func() error {
-		if r := dockerCLI(w, "node", "ls"); r.code != 1 || !strings.Contains(r.stderr, "This node is not a swarm manager.") {
-			return fmt.Errorf("%+v", r)
-		}
-		return nil
-	})
-	expectError(t, dockerCLI(m, "swarm", "leave"), 1, "Use `--force`")
+}
+
+// testNetworkEvents finds the events of the network of testSwarmCommands.
+func testNetworkEvents(_ *testing.T, m *node) {
 	// The CLI sends whole seconds, so anything that happened in the present second is
 	// too new.
 	m.eventually("the network's events", func() error {
@@ -73,6 +75,22 @@ func TestDockerCLI(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func testPromoteAndDemote(_ *testing.T, m, w *node) {
+	m.changeNode("promote", "n2")
+	w.eventually("n2 is a manager", func() error { return succeeded(dockerCLI(w, "node", "ls")) })
+	m.eventually("n2 is demoted", func() error { return succeeded(dockerCLI(m, "node", "demote", "n2")) })
+	w.eventually("n2 is a worker", func() error {
+		if r := dockerCLI(w, "node", "ls"); r.code != 1 || !strings.Contains(r.stderr, "This node is not a swarm manager.") {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+}
+
+func testLeaveAndJoin(t *testing.T, m, w *node) {
+	expectError(t, dockerCLI(m, "swarm", "leave"), 1, "Use `--force`")
 	if r := dockerCLI(w, "swarm", "leave"); r.code != 0 || !strings.Contains(r.stdout, "Node left the swarm.") {
 		t.Errorf("swarm leave: %+v", r)
 	}
@@ -196,12 +214,7 @@ func TestEphemeral(t *testing.T) {
 	addr := a.addr()
 	w.down()
 	m.must("run", "--network", "net", "--ip", addr, "--", "true") // the address is free
-	m.eventually("the node is gone", func() error {
-		if nodes := m.must("node", "ls", "--format", "{{.Hostname}}"); nodes != "n1" {
-			return errors.New(nodes)
-		}
-		return nil
-	})
+	m.waitPrints("n1", "node", "ls", "--format", "{{.Hostname}}")
 	err := filepath.WalkDir(w.stateDir, func(path string, d os.DirEntry, err error) error {
 		if err == nil && strings.Contains(path, "certificates") {
 			t.Errorf("left behind: %s", path)

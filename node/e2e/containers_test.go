@@ -23,8 +23,7 @@ import (
 func TestContainers(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "docker")
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.must("network", "create", "-d", "overlay", "--attachable", "net")
 	n.serve("talk", "--network", "net", "--env", "A=b", "--stop-signal", "INT",
 		"host", "sh", "-c", "trap 'exit 5' INT; echo hello; echo trouble >&2; while :; do sleep 0.05; done")

@@ -31,7 +31,7 @@ func TestCounters(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up("--metrics", "9323")
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "--attachable", "web_net")
 	m.must("service", "create", "--detach", "--replicas", "2", "--name", "web", "--network", "web_net", "ovnd/whoami")
 	here, there := m.startAgent("--network", "web_net", "--name", "here"), w.startAgent("--network", "web_net", "--name", "there")

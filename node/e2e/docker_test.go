@@ -2,18 +2,13 @@ package e2e
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"testing"
-
-	"github.com/ovnd/ovnd/lab"
 )
 
 // An engineCall is a request of Docker's API and what it answers.
@@ -76,15 +71,12 @@ var engineCalls = []engineCall{
 // TestContainersOfClients uses a node with Docker's clients like an engine.
 func TestContainersOfClients(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
-	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
-	for _, test := range []struct {
-		name string
-		run  func(*testing.T, *node)
-	}{{"API", testDockerAPI}, {"compose", testCompose}, {"CLI", testDockerRun}, {"tools", testTools}} {
-		t.Run(test.name, func(t *testing.T) { test.run(t, n.of(t)) })
-	}
+	nodeWithImage(t).runSubtests(
+		subtest{"API", testDockerAPI},
+		subtest{"compose", testCompose},
+		subtest{"CLI", testDockerRun},
+		subtest{"tools", testTools},
+	)
 }
 
 // testDockerAPI compares the node's responses with those of Docker's engine.
@@ -117,12 +109,7 @@ var toolCalls = []engineCall{
 
 // testTools asks what other programs ask, beside the containers of testDockerRun.
 func testTools(t *testing.T, n *node) {
-	n.eventually("the service runs", func() error {
-		if got := n.must("service", "ls", "--format", "{{.Replicas}}"); got != "1/1" {
-			return errors.New(got)
-		}
-		return nil
-	})
+	n.waitPrints("1/1", "service", "ls", "--format", "{{.Replicas}}")
 	checkCalls(t, n, toolCalls)
 }
 
@@ -148,168 +135,4 @@ func checkCalls(t *testing.T, n *node, calls []engineCall) {
 			t.Errorf("%s %s: %d %.300s, %v; want %d and %q", c.method, c.path, resp.StatusCode, body, err, c.status, c.want)
 		}
 	}
-}
-
-// testDockerRun tests `docker run` of the stock CLI and typical commands for its
-// containers.
-func testDockerRun(t *testing.T, n *node) {
-	lab.Program(t, "docker")
-	n.must("network", "create", "-d", "overlay", "--attachable", "swarm")
-	n.serve("my-test", "--network", "swarm", "team/app:1")
-	file := filepath.Join(filepath.Dir(n.stateDir), "sub", "file")
-	if err := os.Mkdir(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // the node's user must be able to read it
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, []byte("copied\n"), 0o644); err != nil { //nolint:gosec // the node's user must be able to read it
-		t.Fatal(err)
-	}
-	profile := filepath.Join(filepath.Dir(file), "seccomp.json")
-	if err := os.WriteFile(profile, []byte(`{"defaultAction":"SCMP_ACT_ALLOW","syscalls":[{"names":["chdir"],"action":"SCMP_ACT_ERRNO"}]}`), 0o644); err != nil { //nolint:gosec // likewise
-		t.Fatal(err)
-	}
-	const sh = "--rm --entrypoint sh team/app:1 -c "
-	for _, c := range []struct {
-		args string // the words after " -c " are one argument
-		code int
-		want string // part of standard output or standard error
-	}{
-		{"run " + sh + "exit 7", 7, ""},
-		{"run --rm --entrypoint /etc team/app:1", 126, "permission denied"},
-		{"run --rm --entrypoint nosuch team/app:1", 127, "executable file not found in $PATH"},
-		{"run --log-driver none " + sh + "echo seen", 0, "seen\n"},
-		{"run --security-opt seccomp=" + profile + " --cpuset-cpus 0 " + sh + "cd /etc || cat /proc/self/status", 0, "Cpus_allowed_list:\t0\n"},
-		{"run --oom-score-adj 321 " + sh + "cat /proc/self/oom_score_adj", 0, "321\n"},
-		{"run --platform linux/s390x --pull never " + sh + "true", 125, "does not match the specified platform"},
-		{"run --network nosuch " + sh + "true", 125, "network nosuch not found"},
-		{"run -e WORD=hello --hostname box -w /etc --user app " + sh + "echo $WORD; hostname; cat passwd; id -u", 0, "hello\nbox\nroot:x:0:0::/root:/bin/sh\napp:x:999:998::/data:/bin/sh\n999\n"},
-		{"run --network swarm " + sh + "getent hosts my-test", 0, "my-test"},
-		{"run --read-only --tmpfs /scratch " + sh + "echo x >/scratch/x && echo x >/x", 2, "Read-only file system"},
-		{"network create local", 0, ""},
-		{"run -d --name server --network local --network-alias web -p 127.0.0.2:8077:80 --restart always -v kept:/kept --entrypoint ovnd-whoami team/app:1", 0, ""},
-		{"run --network local " + sh + "getent hosts web; getent hosts server", 0, "server"},
-		{"run --network container:server " + sh + "hostname >/dev/null; getent hosts web", 0, "web"},
-		{"port server", 0, "80/tcp -> 127.0.0.2:8077"},
-		{"cp " + file + " server:/kept/file", 0, ""},
-		{"exec server sh -c cat /kept/file", 0, "copied\n"},
-		{"exec -t server sh -c test -c /dev/pts/0", 0, ""}, // a terminal of the container
-		{"restart -t 1 server", 0, "server"},
-		{"exec server sh -c cat /kept/file", 0, "copied\n"},
-		{"logs server", 0, ""},
-		{"diff server", 0, ""},
-		{"commit server team/other:1", 0, "sha256:"},
-		{"run --rm --entrypoint cat team/other:1 /etc/group", 0, "app:x:998:"},
-		{"inspect -f {{.Parent}} team/other:1", 0, "sha256:"},
-		// Links are names of one container, for others that need not run yet.
-		{"run -d --name linked --network local --link later:db --entrypoint sleep team/app:1 1000", 0, ""},
-		{"exec linked getent hosts db", 2, ""},
-		{"run -d --name later --network local --entrypoint sleep team/app:1 1000", 0, ""},
-		{"exec linked getent hosts db", 0, "db"},
-		{"exec later getent hosts db", 2, ""},
-		{"rm -f linked later", 0, ""},
-		{"network create --ipv6 --subnet 2001:db8:1::/64 six", 0, ""},
-		{"create --name six --network six --ip6 2001:db8:1::f00d --mac-address 02:42:ac:11:00:99 --entrypoint ovnd-whoami team/app:1", 0, ""},
-		{"inspect -f {{.NetworkSettings.Networks.six.MacAddress}} six", 0, "02:42:ac:11:00:99"},
-		{"start six", 0, ""},
-		{"inspect -f {{.NetworkSettings.Networks.six.GlobalIPv6Address}}/{{.NetworkSettings.Networks.six.MacAddress}} six", 0, "2001:db8:1::f00d/02:42:ac:11:00:99"},
-		{"run --rm --network six --entrypoint ovnd team/app:1 demo-probe dns six AAAA", 0, `["2001:db8:1::f00d"]`},
-		{"run --rm --network six --entrypoint ovnd team/app:1 demo-probe dial [2001:db8:1::f00d]:80", 0, `{"Error":""}`},
-		{"network inspect six", 0, `"IPv6Address": "2001:db8:1::f00d/64"`},
-		{"rm -f six", 0, ""},
-		{"network rm six", 0, ""},
-		// Files that nobody but root may read.
-		{"exec server sh -c umask 777; echo hidden >/kept/closed", 0, ""},
-		{"cp server:/kept/closed -", 0, "hidden"},
-		{"cp " + filepath.Dir(file) + " server:/kept/", 0, ""},
-		{"run --rm --mount type=volume,source=kept,target=/part,volume-subpath=sub --entrypoint cat team/app:1 /part/file", 0, "copied\n"},
-		{"run --rm --mount type=volume,source=kept,target=/part,volume-subpath=../.. --entrypoint cat team/app:1 /part/file", 125, "within the volume"},
-		{"create --name checked --health-cmd true -w /new/folder/ team/app:1", 0, ""},
-		{"inspect -f {{.State.Health.Status}}{{.Config.WorkingDir}} checked", 0, "starting/new/folder\n"},
-		{"cp " + file + " checked:/new/folder/copy", 0, ""},
-		{"rm -f checked", 0, ""},
-		{"volume create -o type=none -o o=bind -o device=" + filepath.Dir(file) + " folder", 0, ""},
-		{"run --rm -v folder:/mine --entrypoint cat team/app:1 /mine/" + filepath.Base(file), 0, "copied\n"},
-		{"run --rm --mount type=volume,target=/m,volume-opt=type=tmpfs,volume-opt=o=size=1m --entrypoint cat team/app:1 /proc/mounts", 0, "size=1024k"},
-		{"volume rm folder", 0, ""},
-		{"run --rm --mount type=volume,source=far,target=/m,volume-opt=type=nfs,volume-opt=device=:/x team/app:1", 125, "type=nfs is not supported"},
-		{"run --rm --volume-driver far -v far:/m team/app:1", 125, "supports only the driver local"},
-		{"ps --format {{.Names}}", 0, "server\n"},
-	} {
-		before, script, found := strings.Cut(c.args, " -c ")
-		args := strings.Fields(before)
-		if found {
-			args = append(args, "-c", script)
-		}
-		r := dockerCLI(n, args...)
-		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
-			t.Errorf("docker %s: %+v; want exit code %d and %q", c.args, r, c.code, c.want)
-		}
-	}
-	n.waitAnswer("http://127.0.0.2:8077/")
-	n.down()
-	n.up()
-	n.eventually("the container runs again", func() error {
-		if r := dockerCLI(n, "exec", "server", "cat", "/kept/file"); r.stdout != "copied\n" {
-			return fmt.Errorf("%+v", r)
-		}
-		return nil
-	})
-}
-
-// shop is a web server that needs a database and a cache.
-const shop = `version: "3.9"
-services:
-  web:
-    image: team/app:1
-    entrypoint: [sh, -c, "getent hosts database && getent hosts cache && cat /run/state && exec ovnd-whoami"]
-    depends_on:
-      database: {condition: service_healthy}
-      cache: {condition: service_started}
-    ports: ["127.0.0.2:8078:80"]
-    volumes: ["state:/run:ro"]
-  database:
-    image: team/app:1
-    entrypoint: [sh, -c, "sleep 1; echo prepared >/run/state; exec ovnd-whoami"]
-    volumes: ["state:/run"]
-    healthcheck: {test: [CMD, cat, /run/state], interval: 1s, retries: 30}
-  cache:
-    image: team/app:1
-    environment: {PORT: "6379"}
-volumes:
-  state:
-`
-
-// testCompose starts services that depend on each other with the stock docker-compose.
-func testCompose(t *testing.T, n *node) {
-	lab.Program(t, "docker-compose")
-	file := filepath.Join(filepath.Dir(n.stateDir), "shop.yaml")
-	if err := os.WriteFile(file, []byte(shop), 0o644); err != nil { //nolint:gosec // the node's user must be able to read it
-		t.Fatal(err)
-	}
-	compose := func(want string, args ...string) {
-		t.Helper()
-		socket := "unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")
-		r := n.program(nil, "docker-compose", append([]string{"-H", socket, "-p", "shop", "-f", file}, args...)...)
-		if r.code != 0 || !strings.Contains(r.stdout, want) {
-			t.Errorf("docker-compose %s: %+v; want %q", strings.Join(args, " "), r, want)
-		}
-	}
-	compose("", "up", "-d")
-	compose("Up (healthy)", "ps")
-	compose("prepared", "exec", "-T", "database", "cat", "/run/state")
-	n.waitAnswer("http://127.0.0.2:8078/")
-	compose("prepared", "logs", "web")
-	compose("", "down", "-v", "-t", "1")
-	if r := dockerCLI(n, "ps", "-aq"); r.stdout != "" {
-		t.Errorf("left behind: %+v", r)
-	}
-	if r := dockerCLI(n, "volume", "ls", "-q"); r.stdout != "" {
-		t.Errorf("left behind: %+v", r)
-	}
-	compose("", "up", "-d", "cache")
-	if err := os.WriteFile(file, []byte(strings.Replace(shop, "6379", "6380", 1)), 0o644); err != nil { //nolint:gosec // as above
-		t.Fatal(err)
-	}
-	compose("", "up", "-d", "-t", "1", "cache") // replaces the container
-	compose("6380", "exec", "-T", "cache", "sh", "-c", "echo $PORT")
-	compose("", "down", "-v", "-t", "1")
 }

@@ -18,8 +18,7 @@ import (
 // routing mesh, which is not encrypted, and eth1 on the encrypted network.
 func TestEncryptedTask(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "--subnet", "10.10.19.0/16", "ngx_net")
 	got := inspect(t, m.must("network", "inspect", "ngx_net"))
 	if v, ok := got.Options["encrypted"]; !ok || v != "" {
@@ -142,8 +141,7 @@ func checkVerbose(t *testing.T, n *node, network string, want types.Session) {
 // them.
 func TestCreateEncrypted(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	for i, value := range []string{"encrypted", "encrypted=", "encrypted=true", "encrypted=chacha20-poly1305", "encrypted=aes-256-gcm"} {
 		m.must("network", "create", "-d", "overlay", "--opt", value, fmt.Sprintf("net%d", i))
 	}

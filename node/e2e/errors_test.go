@@ -33,11 +33,23 @@ func expectError(t *testing.T, r result, code int, words ...string) {
 	}
 }
 
+// TestNetworkErrors gives bad input to the commands for networks.
 func TestNetworkErrors(t *testing.T) {
 	t.Parallel()
-	n := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2").up()
+	n := singleNode(t)
 	n.must("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.10.0.0/16", "net")
 	n.must("network", "create", "-d", "overlay", "plain")
+	n.startAgent("--network", "net", "--name", "a")
+	n.runSubtests(
+		subtest{"create", testBadNetworkOptions},
+		subtest{"use", testBadNetworkUse},
+		subtest{"inspect", testInspectMissingNetwork},
+		subtest{"network of this node", testLocalNetworkMisuse},
+		subtest{"exit status", testRunExitStatus},
+	)
+}
+
+func testBadNetworkOptions(t *testing.T, n *node) {
 	for _, tc := range []struct {
 		name  string
 		args  []string
@@ -60,52 +72,53 @@ func TestNetworkErrors(t *testing.T) {
 			expectError(t, n.run(append(args, "other")...), 1, tc.words...)
 		})
 	}
-	t.Run("duplicate name", func(t *testing.T) {
-		expectError(t, n.run("network", "create", "-d", "overlay", "net"), 1, "network with name net already exists")
-	})
-	t.Run("in use", func(t *testing.T) {
-		n.startAgent("--network", "net", "--name", "a")
-		expectError(t, n.run("network", "rm", "net"), 1, "is in use")
-	})
-	t.Run("name in use", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "net", "--name", "a", "--", "true"), 125, "Conflict", "--name")
-	})
-	t.Run("address in use", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "net", "--ip", "10.10.0.1", "--", "true"), 125, "10.10.0.1")
-	})
-	t.Run("address outside", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "net", "--ip", "10.99.0.1", "--", "true"), 125, "10.99.0.1")
-	})
-	t.Run("no such network", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "nosuch", "--", "true"), 125, "nosuch", "not found")
-		expectError(t, n.run("network", "rm", "nosuch"), 1, "network nosuch not found")
-		r := n.run("network", "inspect", "nosuch")
-		expectError(t, r, 1, "network nosuch not found")
-		if strings.TrimSpace(r.stdout) != "[]" {
-			t.Errorf("inspect prints %q, want []", r.stdout)
+}
+
+func testBadNetworkUse(t *testing.T, n *node) {
+	for _, tc := range []struct {
+		name, args string
+		code       int
+		words      []string
+	}{
+		{"duplicate name", "network create -d overlay net", 1, []string{"network with name net already exists"}},
+		{"in use", "network rm net", 1, []string{"is in use"}},
+		{"remove a missing network", "network rm nosuch", 1, []string{"network nosuch not found"}},
+		{"name in use", "run --network net --name a -- true", 125, []string{"Conflict", "--name"}},
+		{"address in use", "run --network net --ip 10.10.0.1 -- true", 125, []string{"10.10.0.1"}},
+		{"address outside", "run --network net --ip 10.99.0.1 -- true", 125, []string{"10.99.0.1"}},
+		{"no such network", "run --network nosuch -- true", 125, []string{"nosuch", "not found"}},
+		{"not attachable", "run --network plain -- true", 125, []string{"network plain not manually attachable"}},
+		{"no such program", "run --network net -- no-such-program", 127, []string{"no-such-program", "ovnd container run"}},
+		{"not a program", "run --network net -- /etc/passwd", 126, []string{"/etc/passwd"}},
+	} {
+		t.Run(tc.name, func(t *testing.T) { expectError(t, n.run(strings.Fields(tc.args)...), tc.code, tc.words...) })
+	}
+}
+
+func testInspectMissingNetwork(t *testing.T, n *node) {
+	r := n.run("network", "inspect", "nosuch")
+	expectError(t, r, 1, "network nosuch not found")
+	if strings.TrimSpace(r.stdout) != "[]" {
+		t.Errorf("inspect prints %q, want []", r.stdout)
+	}
+}
+
+func testLocalNetworkMisuse(t *testing.T, n *node) {
+	id := n.must("network", "create", "-d", "bridge", "own")
+	for _, args := range []string{"run --network own -- true", "proxy --network own", "ping --network own 172.18.0.2", "ping --network " + strings.TrimSpace(id) + " 172.18.0.2"} {
+		r := n.run(strings.Fields(args)...)
+		expectError(t, r, r.code, "network own: it is this node's own", "ovnd network create -d overlay --attachable")
+		if r.code == 0 || strings.Contains(r.stderr, "Did you mean") {
+			t.Errorf("%s: exit %d, %s", args, r.code, r.stderr)
 		}
-	})
-	t.Run("not attachable", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "plain", "--", "true"), 125, "network plain not manually attachable")
-	})
-	t.Run("network of this node", func(t *testing.T) {
-		id := n.must("network", "create", "-d", "bridge", "own")
-		for _, args := range []string{"run --network own -- true", "proxy --network own", "ping --network own 172.18.0.2", "ping --network " + strings.TrimSpace(id) + " 172.18.0.2"} {
-			r := n.run(strings.Fields(args)...)
-			expectError(t, r, r.code, "network own: it is this node's own", "ovnd network create -d overlay --attachable")
-			if r.code == 0 || strings.Contains(r.stderr, "Did you mean") {
-				t.Errorf("%s: exit %d, %s", args, r.code, r.stderr)
-			}
-		}
-		expectError(t, n.run("service", "create", "--network", "own", "ovnd/whoami"), 1, "own is a network of this node")
-	})
-	t.Run("program", func(t *testing.T) {
-		expectError(t, n.run("run", "--network", "net", "--", "no-such-program"), 127, "no-such-program", "ovnd container run")
-		expectError(t, n.run("run", "--network", "net", "--", "/etc/passwd"), 126, "/etc/passwd")
-		if r := n.run("run", "--network", "net", "--", "sh", "-c", "exit 42"); r.code != 42 {
-			t.Errorf("exit %d, want 42", r.code)
-		}
-	})
+	}
+	expectError(t, n.run("service", "create", "--network", "own", "ovnd/whoami"), 1, "own is a network of this node")
+}
+
+func testRunExitStatus(t *testing.T, n *node) {
+	if r := n.run("run", "--network", "net", "--", "sh", "-c", "exit 42"); r.code != 42 {
+		t.Errorf("exit %d, want 42", r.code)
+	}
 }
 
 // A subnet that the machines use is accepted with a warning.
@@ -224,10 +237,7 @@ func breakMain(what string) {
 func (n *node) runBroken(what string, args ...string) result {
 	n.t.Helper()
 	cmd := n.command(context.Background(), args...)
-	exe, err := os.Executable()
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	exe := testProgram(n.t)
 	cmd.Args = append([]string{exe, cmd.Path}, args...)
 	cmd.Path = exe
 	cmd.Env = append(cmd.Env, breakEnv+"="+what)
@@ -235,13 +245,7 @@ func (n *node) runBroken(what string, args ...string) result {
 	// The command is root in its own namespace, so that it may change things there.
 	cmd.SysProcAttr.UidMappings[0].ContainerID = 0
 	cmd.SysProcAttr.GidMappings[0].ContainerID = 0
-	var stdout, stderr lockedBuffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := n.host.Do(cmd.Start); err != nil {
-		n.t.Fatal(err)
-	}
-	_ = cmd.Wait() // the exit code says it
-	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
+	return n.resultOf(cmd)
 }
 
 func TestHostLacks(t *testing.T) {
@@ -262,9 +266,6 @@ func TestHostLacks(t *testing.T) {
 	})
 	t.Run("addresses went back", func(t *testing.T) {
 		// The failed commands above must not keep an address or the network.
-		n.eventually("the network can go", func() error {
-			_, err := n.try("network", "rm", "net")
-			return err
-		})
+		n.waitSucceeds("network", "rm", "net")
 	})
 }

@@ -12,8 +12,7 @@ import (
 // next tasks fail for the same reason, and not because the port is in use.
 func TestFailedStart(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	logs := filepath.Join(m.stateDir, "sandboxes", "logs")
 	if err := os.Rename(logs, logs+".away"); err != nil {
 		t.Fatal(err)
@@ -32,10 +31,5 @@ func TestFailedStart(t *testing.T) {
 	if err := os.Rename(logs+".away", logs); err != nil {
 		t.Fatal(err)
 	}
-	m.eventually("the service runs", func() error {
-		if out := m.must("service", "ls", "--format", "{{.Replicas}}"); out != "1/1" {
-			return errors.New(out)
-		}
-		return nil
-	})
+	m.waitPrints("1/1", "service", "ls", "--format", "{{.Replicas}}")
 }

@@ -29,15 +29,15 @@ func TestForgedEndpoint(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	nodes := threeNodes(t, hosts, addrs)
-	m, w, member := nodes[0], nodes[1], nodes[2]
+	m, w, insider := nodes[0], nodes[1], nodes[2]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "--subnet", "10.10.0.0/16", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed", "--name", "there")
 	m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })
 	endpoint := w.must("network", "inspect", "--format", `{{range .Containers}}{{if eq .Name "there"}}{{.EndpointID}}{{end}}{{end}}`, "sealed")
 
-	member.kill()
-	f := hostAgent(member)
-	f.mustAsk(nil, "forger", member.stateDir, member.addr, m.must("network", "inspect", "--format", "{{.ID}}", "sealed"))
+	insider.kill()
+	f := hostAgent(insider)
+	f.mustAsk(nil, "forger", insider.stateDir, insider.addr, m.must("network", "inspect", "--format", "{{.ID}}", "sealed"))
 	diverted := func() (n int) { f.mustAsk(&n, "diverted"); return n }
 	const free = "10.10.77.7"
 	f.mustAsk(nil, "claim", "made-up", free)

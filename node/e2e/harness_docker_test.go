@@ -3,9 +3,11 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
@@ -15,8 +17,7 @@ import (
 // nodeWithImage starts a single node that has the image team/app:1 of saveImage.
 func nodeWithImage(t *testing.T) *node {
 	t.Helper()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
 	return n
 }
@@ -73,4 +74,20 @@ func (n *node) waitAnswer(url string) {
 		}
 		return nil
 	})
+}
+
+// runIdle starts a container of team/app:1 that does nothing.
+func (n *node) runIdle(name string, args ...string) {
+	n.t.Helper()
+	n.mustDocker(slices.Concat([]string{"run", "-d", "--name", name}, args, []string{"--entrypoint", "sleep", "team/app:1", "10000"})...)
+}
+
+// readableFile creates a file in a new folder, and returns its path.
+func readableFile(t *testing.T, name, content string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil { //nolint:gosec // users of containers read it
+		t.Fatal(err)
+	}
+	return path
 }

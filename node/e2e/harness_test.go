@@ -17,7 +17,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -129,7 +128,7 @@ func (n *node) killTasks() {
 	}
 }
 
-// of returns the node for a subtest, which fails if the node reports an error.
+// of returns the node for a parallel subtest, which fails if the node reports an error.
 func (n *node) of(t *testing.T) *node {
 	here := *n
 	here.t = t
@@ -236,14 +235,37 @@ type result struct {
 // run runs a command and waits for its end.
 func (n *node) run(args ...string) result {
 	n.t.Helper()
+	return n.runWith(nil, args...)
+}
+
+// runWith is run with standard input.
+func (n *node) runWith(stdin io.Reader, args ...string) result {
+	n.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	var stdout, stderr bytes.Buffer
 	cmd := n.command(ctx, args...)
+	cmd.Stdin = stdin
+	return n.resultOf(cmd)
+}
+
+// program runs a program on the machine as the node's user, with the given input.
+func (n *node) program(stdin io.Reader, name string, args ...string) result {
+	n.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env, cmd.Stdin = append(os.Environ(), "HOME="+filepath.Dir(n.stateDir)), stdin
+	ordinaryUser(cmd)
+	return n.resultOf(cmd)
+}
+
+// resultOf runs cmd on the node's machine and waits for its end.
+func (n *node) resultOf(cmd *exec.Cmd) result {
+	n.t.Helper()
+	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	err := n.host.Do(func() error { return cmd.Start() })
-	if err != nil {
-		n.t.Fatalf("%s: %v", args, err)
+	if err := n.host.Do(cmd.Start); err != nil {
+		n.t.Fatalf("%s: %v", cmd.Args, err)
 	}
 	_ = cmd.Wait() // the exit code says it
 	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
@@ -285,43 +307,6 @@ func (n *node) tolerateAbsence() *node {
 	return n
 }
 
-// waitPrints repeats a command until it prints want.
-func (n *node) waitPrints(want string, args ...string) {
-	n.t.Helper()
-	n.eventually(fmt.Sprintf("ovnd %s prints %q", strings.Join(args, " "), want), func() error {
-		out, err := n.try(args...)
-		if err == nil && strings.TrimSpace(out) != want {
-			err = fmt.Errorf("it prints %q", out)
-		}
-		return err
-	})
-}
-
-// waitMentions repeats a command until its output contains text.
-func (n *node) waitMentions(text string, args ...string) {
-	n.t.Helper()
-	n.eventually(fmt.Sprintf("ovnd %s mentions %q", strings.Join(args, " "), text), func() error {
-		out, err := n.try(args...)
-		if err == nil && !strings.Contains(out, text) {
-			err = fmt.Errorf("it prints %q", out)
-		}
-		return err
-	})
-}
-
-// A subtest is one subject of a test whose subjects share a node.
-type subtest struct {
-	name string
-	run  func(*testing.T, *node)
-}
-
-// runSubtests runs subtests one after the other.
-func (n *node) runSubtests(tests ...subtest) {
-	for _, test := range tests {
-		n.t.Run(test.name, func(t *testing.T) { test.run(t, n.of(t)) })
-	}
-}
-
 // brief replaces SwarmKit's default delays of some seconds: before new tasks count as
 // stable, and before an ended task is replaced.
 const brief = "100ms"
@@ -330,35 +315,6 @@ const brief = "100ms"
 func (n *node) serve(name string, args ...string) {
 	n.t.Helper()
 	n.must(append([]string{"service", "create", "-q", "--update-monitor", brief, "--restart-delay", brief, "--name", name}, args...)...)
-}
-
-// patience is the timeout for events that, on an idle machine, take some seconds, or at
-// most a minute after a node has died.
-const patience = 3 * time.Minute
-
-// eventually waits for a condition. It checks often, so that a fast machine does not
-// wait longer than necessary.
-func (n *node) eventually(what string, cond func() error) {
-	n.t.Helper()
-	n.eventuallyWithin(patience, what, cond)
-}
-
-// eventuallyWithin is eventually with another timeout.
-func (n *node) eventuallyWithin(patience time.Duration, what string, cond func() error) {
-	n.t.Helper()
-	deadline := time.Now().Add(patience)
-	pause := 5 * time.Millisecond
-	for {
-		err := cond()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("not within %v: %s: %v", patience, what, err)
-		}
-		time.Sleep(pause)
-		pause = min(2*pause, 200*time.Millisecond)
-	}
 }
 
 // kill ends the node like a crash.
@@ -451,10 +407,7 @@ func (s *sandbox) waitOutput(text string) {
 // environment variables.
 func hostAgent(n *node, env ...string) *sandbox {
 	n.t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	exe := testProgram(n.t)
 	cmd := exec.Command(exe)
 	cmd.Env = append(append(os.Environ(), agentEnv+"=1"), env...)
 	return n.attend(cmd)

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -47,12 +46,7 @@ func TestBehindHTTPProxy(t *testing.T) {
 		t.Errorf("the log of the task behind the proxy: %q", out)
 	}
 	n.down()
-	m.eventually("the node has left", func() error {
-		if out := m.must("node", "ls", "--format", "{{.Hostname}}"); out != "server" {
-			return errors.New(out)
-		}
-		return nil
-	})
+	m.waitPrints("server", "node", "ls", "--format", "{{.Hostname}}")
 	for _, want := range []string{"198.51.100.1:2377", "198.51.100.1:7946"} {
 		if !slices.Contains(proxy.asked(), want) {
 			t.Errorf("the proxy was asked for %q, not for %s", proxy.asked(), want)

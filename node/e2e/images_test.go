@@ -68,28 +68,43 @@ func saveImage(t *testing.T, ref, arch string) (path string) {
 	return path
 }
 
-// TestImages runs a service from a container image, as an ordinary user with one user
-// ID, with a volume that survives the task.
+// TestImages runs services from a container image, as an ordinary user with one user ID.
 func TestImages(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n, worker := managerAndWorker(t)
 	archive := saveImage(t, "team/app:1", runtime.GOARCH)
 	if out := n.must("image", "load", "-i", archive); !strings.Contains(out, "Loaded image: team/app:1") {
 		t.Errorf("load says %q", out)
 	}
-	// The other node gets the image from this node.
-	other := newNode(t, hosts[1], "n2", addrs[1]).up("--join", n.token("worker"), hostPort(addrs[0], 2377))
 	n.must("network", "create", "-d", "overlay", "--attachable", "net")
-	n.serve("far", "--network", "net", "--constraint", "node.hostname==n2", "--read-only", "--mount", "type=volume,target=/anonymous", "team/app:1")
-	if got := other.must("exec", "far.1", "sh", "-c", "echo $FROM >/kept/a && cat /kept/a >/anonymous/b && cat /anonymous/b; echo >/a 2>/dev/null || echo read-only"); got != "image\nread-only" {
-		t.Errorf("on the other node the image says %q", got)
-	}
-	n.must("service", "rm", "far")
+	run := subtests(t, n, worker)
+	run("from another node", func(t *testing.T) { testImageFromPeer(t, n, worker) })
+
 	n.serve("app", "--network", "net", "--constraint", "node.hostname==n1", "-p", "8080:80", "--env", "MORE=service",
 		"--mount", "type=volume,source=kept,target=/data", "--mount", "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock",
 		"--mount", "type=bind,source=/var/lib/docker/volumes,target=/volumes",
 		"--mount", "type=tmpfs,target=/scratch,tmpfs-size=65536,tmpfs-mode=700", "--sysctl", "net.ipv4.ip_default_ttl=77", "team/app:1")
+	n.runSubtests(
+		subtest{"environment", testImageEnvironment},
+		subtest{"Docker's socket", testDockerSocketInTask},
+		subtest{"VIP", testImageByVIP},
+		subtest{"volume", testTaskVolume},
+		subtest{"removal", testImageInUse},
+	)
+	run("registry", func(t *testing.T) { testPrivateRegistry(t, n, worker, archive) })
+	run("a worker's image", func(t *testing.T) { testImageOfWorker(t, n, worker, archive) })
+	n.runSubtests(subtest{"wrong architecture", testWrongArchitecture})
+}
+
+func testImageFromPeer(t *testing.T, n, worker *node) {
+	n.serve("far", "--network", "net", "--constraint", "node.hostname==n2", "--read-only", "--mount", "type=volume,target=/anonymous", "team/app:1")
+	if got := worker.must("exec", "far.1", "sh", "-c", "echo $FROM >/kept/a && cat /kept/a >/anonymous/b && cat /anonymous/b; echo >/a 2>/dev/null || echo read-only"); got != "image\nread-only" {
+		t.Errorf("on the other node the image says %q", got)
+	}
+	n.must("service", "rm", "far")
+}
+
+func testImageEnvironment(t *testing.T, n *node) {
 	for command, want := range map[string]string{
 		"id":                        "uid=0(root) gid=0(root) groups=0(root)",
 		`echo "$FROM $MORE $HOME"`:  "image service /root",
@@ -100,6 +115,9 @@ func TestImages(t *testing.T) {
 			t.Errorf("%s: %q, want %q", command, got, want)
 		}
 	}
+}
+
+func testDockerSocketInTask(t *testing.T, n *node) {
 	// This must be the same file as the node's socket. Do not connect before that is
 	// certain, because the machine may have a socket with this name.
 	own, err := os.Stat(filepath.Join(n.stateDir, "run/ovnd.sock"))
@@ -111,7 +129,14 @@ func TestImages(t *testing.T) {
 	} else if got := n.must("exec", "--env", "OVND_HOST=unix:///var/run/docker.sock", "app.1", "ovnd", "service", "ls", "--format", "{{.Name}}"); got != "app" {
 		t.Errorf("by Docker's socket the container sees services %q", got)
 	}
+}
+
+func testImageByVIP(_ *testing.T, n *node) {
 	n.waitMentions("header Host: app", "run", "--network", "net", "--", "curl", "-sS", "-m", "10", "http://app/")
+}
+
+// testTaskVolume: a volume is where Docker has it, and outlives its task.
+func testTaskVolume(t *testing.T, n *node) {
 	first := n.must("exec", "app.1", "cat", "/data/first")
 	if got := n.must("exec", "app.1", "cat", "/volumes/kept/_data/first"); got != first {
 		t.Errorf("in the folder for Docker's volumes the file is %q, want %q", got, first)
@@ -120,29 +145,23 @@ func TestImages(t *testing.T) {
 		t.Errorf("the task's container has %q", got)
 	}
 	n.must("service", "update", "-q", "--force", "app")
-	if again := n.must("exec", "app.1", "cat", "/data/first"); again != first || first == "" {
-		t.Errorf("the volume held %q, and %q after an update", first, again)
+	if after := n.must("exec", "app.1", "cat", "/data/first"); after != first || first == "" {
+		t.Errorf("the volume held %q, and %q after an update", first, after)
 	}
+}
+
+func testImageInUse(t *testing.T, n *node) {
 	if _, err := n.try("image", "rm", "team/app:1"); err == nil {
 		t.Error("an image in use is removed")
 	}
 	n.must("service", "rm", "app")
-	n.eventually("the image is free again", func() error {
-		_, err := n.try("image", "rm", "team/app:1")
-		return err
-	})
+	n.waitSucceeds("image", "rm", "team/app:1")
+}
 
-	checkRegistry(n, other, archive)
-
+func testWrongArchitecture(t *testing.T, n *node) {
 	foreign := filepath.Join(t.TempDir(), "image.tar")
 	newLayer(t).save(foreign, "s390x", map[string]v1.Config{"team/other:1": {Entrypoint: []string{"/entrypoint"}}})
 	n.must("image", "load", "-i", foreign)
 	n.must("service", "create", "-d", "--name", "other", "--restart-condition", "none", "team/other:1")
-	n.eventually("the wrong architecture is named", func() error {
-		out := n.must("service", "ps", "--no-trunc", "--format", "{{.Error}}", "other")
-		if !strings.Contains(out, "s390x") {
-			return fmt.Errorf("service ps says %q", out)
-		}
-		return nil
-	})
+	n.waitMentions("s390x", "service", "ps", "--no-trunc", "--format", "{{.Error}}", "other")
 }

@@ -6,8 +6,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/ovnd/ovnd/lab"
 )
 
 // transferSize returns how many bytes the transfer tests send in each direction.
@@ -16,58 +14,6 @@ func transferSize() string {
 		return strconv.Itoa(1 << 30)
 	}
 	return strconv.Itoa(32 << 20)
-}
-
-// threeNodes starts a manager and two workers on the given hosts and addresses.
-func threeNodes(t *testing.T, hosts [3]*lab.Host, addrs [3]string) [3]*node {
-	t.Helper()
-	return withTwoWorkers(newNode(t, hosts[0], "n1", addrs[0]).up(), hosts, addrs)
-}
-
-// threeTolerantNodes is threeNodes for tests that restart nodes; see tolerateAbsence.
-func threeTolerantNodes(t *testing.T, hosts [3]*lab.Host, addrs [3]string) [3]*node {
-	t.Helper()
-	return withTwoWorkers(newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence(), hosts, addrs)
-}
-
-func withTwoWorkers(m *node, hosts [3]*lab.Host, addrs [3]string) [3]*node {
-	m.t.Helper()
-	join := []string{"--join", m.token("worker"), hostPort(m.addr, 2377)}
-	return [3]*node{m, newNode(m.t, hosts[1], "n2", addrs[1]).up(join...), newNode(m.t, hosts[2], "n3", addrs[2]).up(join...)}
-}
-
-func hostPort(addr string, port int) string {
-	if strings.Contains(addr, ":") {
-		addr = "[" + addr + "]"
-	}
-	return fmt.Sprintf("%s:%d", addr, port)
-}
-
-// oneMachine returns three loopback addresses of one host.
-func oneMachine(t *testing.T) ([3]*lab.Host, [3]string) {
-	h := lab.New(t).Host("machine")
-	return [3]*lab.Host{h, h, h}, [3]string{"127.0.0.2", "127.0.0.3", "127.0.0.4"}
-}
-
-// threeMachines returns three hosts on one Ethernet. format creates addresses from the
-// numbers 11, 12 and 13.
-func threeMachines(t *testing.T, format string, bits int) ([3]*lab.Host, [3]string) {
-	l := lab.New(t)
-	lan := l.Host("lan")
-	var hosts [3]*lab.Host
-	var addrs [3]string
-	var ports []string
-	for i := range hosts {
-		hosts[i] = l.Host(fmt.Sprintf("m%d", i+1))
-		addrs[i] = fmt.Sprintf(format, 11+i)
-		port := fmt.Sprintf("port%d", i+1)
-		l.Veth(1500,
-			lab.End{Host: hosts[i], Name: "ens3", Addrs: []string{fmt.Sprintf("%s/%d", addrs[i], bits)}},
-			lab.End{Host: lan, Name: port})
-		ports = append(ports, port)
-	}
-	lan.Bridge("br0", ports...)
-	return hosts, addrs
 }
 
 func TestOverlayOnOneMachine(t *testing.T) {
@@ -130,10 +76,7 @@ func testOverlay(t *testing.T, nodes [3]*node, mtu int, options ...string) {
 		a.stdin.Close()
 		<-a.process.Done()
 	}
-	m.eventually("addresses are back and the network can go", func() error {
-		_, err := m.try("network", "rm", "ngx_net")
-		return err
-	})
+	m.waitSucceeds("network", "rm", "ngx_net")
 }
 
 func sortLines(s string) string {

@@ -3,45 +3,21 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net"
-	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/lab"
 )
 
 // proxyAt is the address of the nodes' proxies in these tests.
 const proxyAt = "127.0.0.1:1080"
-
-// program runs a program on the machine as the node's user, with the given input.
-func (n *node) program(stdin io.Reader, name string, args ...string) result {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Env = append(os.Environ(), "HOME="+filepath.Dir(n.stateDir))
-	ordinaryUser(cmd)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
-	if err := n.host.Do(cmd.Start); err != nil {
-		n.t.Fatalf("%s: %v", name, err)
-	}
-	_ = cmd.Wait() // the exit code says it
-	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
-}
 
 // curl fetches a URL through a proxy.
 func (n *node) curl(proxy, url string, args ...string) result {
@@ -75,7 +51,6 @@ func line(body, key string) string {
 
 // A proxied consists of three nodes with services. The first node has a proxy.
 type proxied struct {
-	t     *testing.T
 	nodes [3]*node
 }
 
@@ -88,9 +63,9 @@ func newProxied(t *testing.T, args [3][]string) *proxied {
 	for _, h := range hosts {
 		h.Up("lo")
 	}
-	p := &proxied{t: t}
+	p := &proxied{}
 	p.nodes[0] = newNode(t, hosts[0], "n1", addrs[0]).up(append([]string{"--proxy", "127.0.0.1"}, args[0]...)...)
-	join := []string{"--join", p.nodes[0].token("worker"), hostPort(addrs[0], 2377)}
+	join := p.nodes[0].joinArgs()
 	for i := 1; i < 3; i++ {
 		p.nodes[i] = newNode(t, hosts[i], fmt.Sprintf("n%d", i+1), addrs[i]).up(slices.Concat(args[i], join)...)
 	}
@@ -106,18 +81,20 @@ func newProxied(t *testing.T, args [3][]string) *proxied {
 func TestProxies(t *testing.T) {
 	t.Parallel()
 	p := newProxied(t, [3][]string{})
-	t.Run("names", p.names)
-	t.Run("errors", p.errors)
-	t.Run("nc", p.nc)
-	t.Run("forward and expose", p.forwardAndExpose)
-	t.Run("datagrams", p.datagrams)
-	t.Run("a thousand connections", p.thousand)
-	t.Run("who may", p.whoMay)
-	t.Run("internal", p.internal)
+	run := subtests(t, p.nodes[:]...)
+	run("names", p.names)
+	run("errors", p.errors)
+	run("nc", p.nc)
+	run("forward", p.forward)
+	run("expose", p.expose)
+	run("datagrams", p.datagrams)
+	run("a thousand connections", p.thousand)
+	run("credentials", p.credentials)
+	run("internal", p.internal)
 	for _, n := range p.nodes {
 		checkStatus(t, n)
 	}
-	t.Run("a node stands still", p.standsStill)
+	run("a node stands still", p.standsStill)
 }
 
 // names: curl reaches VIPs, tasks and dnsrr names over both protocols, on all nodes.
@@ -209,23 +186,9 @@ func (p *proxied) nc(t *testing.T) {
 	}
 }
 
-// runWith is run with standard input.
-func (n *node) runWith(stdin io.Reader, args ...string) result {
-	n.t.Helper()
-	cmd := n.command(context.Background(), args...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &stdout, &stderr
-	if err := n.host.Do(cmd.Start); err != nil {
-		n.t.Fatalf("%s: %v", args, err)
-	}
-	_ = cmd.Wait() // the exit code says it
-	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
-}
-
-// forwardAndExpose: a service gets a port on a machine, and a program on a machine
-// becomes an endpoint, until the commands end. Then the address is released.
-func (p *proxied) forwardAndExpose(t *testing.T) {
-	n, m := p.nodes[2], p.nodes[0]
+// forward: a service gets a port on a machine, until the command ends.
+func (p *proxied) forward(t *testing.T) {
+	n := p.nodes[2]
 	path := filepath.Join(filepath.Dir(n.stateDir), "web.sock")
 	tcp := n.attend(n.command(context.Background(), "forward", "--network", "net", "9000", "web:80"))
 	unix := n.attend(n.command(context.Background(), "forward", "--network", "net", path, "tasks.rr:80"))
@@ -248,9 +211,20 @@ func (p *proxied) forwardAndExpose(t *testing.T) {
 		t.Errorf("a forward to nowhere: %+v", r)
 	}
 	astray.waitOutput("nowhere:80: no such name on network net")
+	n.expectInStatus("127.0.0.1:9000", path, "web:80")
+	terminateAll(t, tcp, unix, astray)
+	n.eventually("the forward's socket is gone", func() error {
+		if _, err := os.Stat(path); err == nil {
+			return errors.New("it is still there")
+		}
+		return nil
+	})
+}
 
-	agent := hostAgent(n) // its echo server is at 127.0.0.1:7001
-	agent.waitOutput("agent ready")
+// expose: a program on a machine becomes an endpoint, until the command ends.
+func (p *proxied) expose(t *testing.T) {
+	n, m := p.nodes[2], p.nodes[0]
+	startHostAgent(n) // its echo server is at 127.0.0.1:7001
 	stream := n.attend(n.command(context.Background(), "expose", "--network", "net", "lab:77", "7001"))
 	stream.waitOutput("lab:77 (10.10.")
 	datagrams := n.attend(n.command(context.Background(), "expose", "--network", "net", "labdns:53/udp", "127.0.0.1:7000"))
@@ -267,30 +241,36 @@ func (p *proxied) forwardAndExpose(t *testing.T) {
 	if r := m.run("nc", "--network", "net", "lab", "78"); r.code != 1 || !strings.Contains(r.stderr, "refused") {
 		t.Errorf("another port of the exposed program: %+v", r)
 	}
-	status := n.must("status")
-	for _, want := range []string{"lab (10.10.", "127.0.0.1:9000", path, "web:80"} {
-		if !strings.Contains(status, want) {
-			t.Errorf("status has no %q:\n%s", want, status)
-		}
-	}
-	for _, s := range []*sandbox{tcp, unix, astray, stream, datagrams} {
-		_ = s.process.Signal(syscall.SIGTERM)
-		if err := s.process.Wait(); err != nil {
-			t.Errorf("after SIGTERM: %v, %s", err, s.out.String())
-		}
-	}
-	m.eventually("the name of what was exposed is gone", func() error {
+	n.expectInStatus("lab (10.10.")
+	terminateAll(t, stream, datagrams)
+	m.eventually("the exposed name is gone", func() error {
 		if r := m.run("nc", "--network", "net", "lab", "77"); !strings.Contains(r.stderr, "no such name") {
 			return fmt.Errorf("%+v", r)
 		}
 		return nil
 	})
-	n.eventually("the forward's socket is gone", func() error {
-		if _, err := os.Stat(path); err == nil {
-			return errors.New("it is still there")
+}
+
+// expectInStatus checks that `ovnd status` prints these texts.
+func (n *node) expectInStatus(texts ...string) {
+	n.t.Helper()
+	status := n.must("status")
+	for _, want := range texts {
+		if !strings.Contains(status, want) {
+			n.t.Errorf("status has no %q:\n%s", want, status)
 		}
-		return nil
-	})
+	}
+}
+
+// terminateAll sends SIGTERM to commands, which have to end without an error.
+func terminateAll(t *testing.T, commands ...*sandbox) {
+	t.Helper()
+	for _, s := range commands {
+		_ = s.process.Signal(syscall.SIGTERM)
+		if err := s.process.Wait(); err != nil {
+			t.Errorf("after SIGTERM: %v, %s", err, s.out.String())
+		}
+	}
 }
 
 // waitUDP waits until a datagram to port 53 of a name is echoed.
@@ -309,117 +289,8 @@ func (s *sandbox) waitUDP(t *testing.T, name string) {
 	})
 }
 
-// dialProxy connects to the first node's proxy from its machine.
-func (p *proxied) dialProxy() (c *net.TCPConn, err error) {
-	_ = p.nodes[0].host.Do(func() error {
-		var conn net.Conn
-		if conn, err = net.DialTimeout("tcp", proxyAt, dialPatience); err == nil {
-			c = conn.(*net.TCPConn)
-			err = c.SetDeadline(time.Now().Add(patience))
-		}
-		return nil
-	})
-	return c, err
-}
-
-// socks sends a request for a name and returns the address in the reply.
-func socks(c net.Conn, command byte, name string, port uint16) (netip.AddrPort, error) {
-	b := append([]byte{5, 1, 0, 5, command, 0, 3, byte(len(name))}, name...)
-	if _, err := c.Write(binary.BigEndian.AppendUint16(b, port)); err != nil {
-		return netip.AddrPort{}, err
-	}
-	answer := make([]byte, 2+10)
-	if _, err := io.ReadFull(c, answer); err != nil {
-		return netip.AddrPort{}, err
-	}
-	if answer[1] != 0 || answer[3] != 0 {
-		return netip.AddrPort{}, fmt.Errorf("refused: % x", answer)
-	}
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(answer[6:10])), binary.BigEndian.Uint16(answer[10:])), nil
-}
-
-// datagrams: UDP ASSOCIATE reaches VIPs and tasks by name.
-func (p *proxied) datagrams(t *testing.T) {
-	c, err := p.dialProxy()
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	relay, err := socks(c, 3, "0.0.0.0", 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var u net.Conn
-	if err := p.nodes[0].host.Do(func() (err error) { u, err = net.Dial("udp", relay.String()); return err }); err != nil {
-		t.Fatal(err)
-	}
-	defer u.Close()
-	for _, name := range []string{"web", "rr", "tasks.web"} {
-		request := append([]byte{0, 0, 0, 3, byte(len(name))}, name...)
-		request = append(request, 0, 7)
-		request = append(request, "hello "+name...)
-		p.nodes[0].eventually("a datagram to "+name+" comes back", func() error {
-			if _, err := u.Write(request); err != nil {
-				return err
-			}
-			_ = u.SetReadDeadline(time.Now().Add(time.Second))
-			b := make([]byte, 1500)
-			k, err := u.Read(b)
-			if err != nil {
-				return err
-			}
-			if got := string(b[:k]); !strings.HasSuffix(got, "hello "+name) {
-				return fmt.Errorf("%q came back", got)
-			}
-			return nil
-		})
-	}
-}
-
-// thousand opens a thousand connections, and then uses each of them.
-func (p *proxied) thousand(t *testing.T) {
-	const count = 1000
-	conns := make([]*net.TCPConn, count)
-	for i := range conns {
-		c, err := p.dialProxy()
-		if err != nil {
-			t.Fatalf("connection %d: %v", i, err)
-		}
-		defer c.Close()
-		if _, err := socks(c, 1, "web", 7); err != nil {
-			t.Fatalf("connection %d: %v", i, err)
-		}
-		conns[i] = c
-	}
-	var all sync.WaitGroup
-	errs := make(chan error, count)
-	for i, c := range conns {
-		all.Go(func() {
-			text := fmt.Sprintf("this is %d", i)
-			_ = c.SetDeadline(time.Now().Add(patience)) // a new deadline, since opening them may have taken long
-			_, err := io.WriteString(c, text)
-			err = errors.Join(err, c.CloseWrite())
-			got, rerr := io.ReadAll(c)
-			if err = errors.Join(err, rerr); err == nil && !strings.HasSuffix(string(got), "\n"+text) {
-				err = fmt.Errorf("%q came back", got)
-			}
-			if err != nil {
-				errs <- fmt.Errorf("connection %d: %w", i, err)
-			}
-		})
-	}
-	all.Wait()
-	close(errs)
-	for err := range errs {
-		t.Fatal(err)
-	}
-	if !strings.Contains(p.nodes[0].must("status", "--format", "{{json .Proxies}}"), `"Kind":"proxy"`) {
-		t.Error("status has no proxy")
-	}
-}
-
-// whoMay: only correct credentials work.
-func (p *proxied) whoMay(t *testing.T) {
+// credentials: only correct credentials work.
+func (p *proxied) credentials(t *testing.T) {
 	m := p.nodes[0]
 	env := m.must("env")
 	for l := range strings.Lines(env) {
@@ -449,10 +320,7 @@ func (p *proxied) whoMay(t *testing.T) {
 func (p *proxied) internal(t *testing.T) {
 	m := p.nodes[0]
 	m.must("network", "create", "-d", "overlay", "--attachable", "--internal", "closed")
-	defer m.eventually("the internal network can go", func() error {
-		_, err := m.try("network", "rm", "closed")
-		return err
-	})
+	defer m.waitSucceeds("network", "rm", "closed")
 	s := m.attend(m.command(context.Background(), "proxy", "--network", "closed", "--listen", "1081"))
 	s.waitOutput("proxy at 127.0.0.1:1081 for closed")
 	outside := startHostAgent(p.nodes[1])

@@ -1,12 +1,9 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -18,8 +15,7 @@ var clientLine = regexp.MustCompile(`(?m)^client: +(\S+)$`)
 // capture shows them, because connections use the switch while one is running.
 func TestPublishedToOwnTask(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.serve("web", "-p", "7000:80", "host", "bash", "-c", `sleep 0.7 && exec -a ovnd-whoami "$0"`, ovndPath)
 	seen := func() netip.Addr {
 		t.Helper()
@@ -58,25 +54,9 @@ func TestPublishedToOwnTask(t *testing.T) {
 		return nil
 	})
 
-	file := filepath.Join(n.stateDir, "ingress.pcapng")
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	cmd := n.command(ctx, "capture", "--write", file, "--count", "4", "ingress", "tcp", "port", "80")
-	var said lockedBuffer
-	cmd.Stderr = &said
-	done := make(chan error, 1)
-	go func() { done <- n.host.Do(cmd.Run) }()
-	for {
-		select {
-		case err := <-done:
-			if err != nil || !strings.HasPrefix(said.String(), "4 packets captured") {
-				t.Errorf("capture: %v: %s", err, said.String())
-			}
-			return
-		default:
-			if by := seen(); by != direct {
-				t.Fatalf("the task sees %s as its client, and %s while packets are captured", direct, by)
-			}
+	n.captureFour("ingress", func() {
+		if by := seen(); by != direct {
+			t.Fatalf("the task sees %s as its client, and %s while packets are captured", direct, by)
 		}
-	}
+	})
 }

@@ -87,58 +87,43 @@ func privateRegistry(t *testing.T, host *lab.Host, archive string) (ref string, 
 	return ref, sent
 }
 
-// checkRegistry: a worker pulls an image with the credentials of the manager's user,
-// and the manager gets it from the worker. The service's port 80 is open as 8080 until
-// the machine allows its users port 80.
-func checkRegistry(n, worker *node, archive string) {
-	n.t.Helper()
-	ref, sent := privateRegistry(n.t, n.host, archive)
+// testPrivateRegistry: a worker pulls an image with the credentials of the manager's user,
+// and the manager gets it from the worker.
+func testPrivateRegistry(t *testing.T, n, worker *node, archive string) {
+	ref, sent := privateRegistry(t, n.host, archive)
 	if r := n.run("service", "create", "-d", "--name", "denied", ref); r.code != 1 || !strings.Contains(r.stderr, "No such image") || !strings.Contains(r.stderr, "docker login") {
-		n.t.Errorf("without credentials: %+v", r)
+		t.Errorf("without credentials: %+v", r)
 	}
 	config := filepath.Join(filepath.Dir(n.stateDir), ".docker/config.json")
 	if err := os.Mkdir(filepath.Dir(config), 0o755); err != nil {
-		n.t.Fatal(err)
+		t.Fatal(err)
 	}
 	// bWU6c2VjcmV0 is the base64 of me:secret.
 	if err := os.WriteFile(config, []byte(`{"auths":{"127.0.0.9:5001":{"auth":"bWU6c2VjcmV0"}}}`), 0o644); err != nil {
-		n.t.Fatal(err)
+		t.Fatal(err)
 	}
 	r := n.run("service", "create", "-d", "--with-registry-auth", "--name", "first", "--constraint", "node.hostname=="+worker.name, "-p", "80:80", ref)
 	if r.code != 0 || !strings.Contains(r.stderr, "Port 80/tcp answers at port 8080") {
-		n.t.Fatalf("with credentials: %+v", r)
+		t.Fatalf("with credentials: %+v", r)
 	}
-	runs := func(service string) {
-		n.t.Helper()
-		n.eventually(service+" runs", func() error {
-			if out := n.must("service", "ls", "--format", "{{.Replicas}}", "--filter", "name="+service); out != "1/1" {
-				return errors.New(out + n.must("service", "ps", "--no-trunc", service))
-			}
-			return nil
-		})
-	}
-	runs("first")
+	n.waitOneTask("first")
 	n.must("service", "create", "-d", "--with-registry-auth", "--name", "second", "--constraint", "node.hostname=="+n.name, ref)
-	runs("second")
+	n.waitOneTask("second")
 	if got := sent.Load(); got != 1 {
-		n.t.Errorf("the registry has sent the layer %d times for two nodes", got)
+		t.Errorf("the registry has sent the layer %d times for two nodes", got)
 	}
-	if out := n.must("service", "ls", "--format", "{{.Ports}}", "--filter", "name=first"); out != "*:8080->80/tcp" {
-		n.t.Errorf("service ls shows the ports %q", out)
-	}
-	// Only the worker has this image. The error tells how to use it.
-	worker.must("image", "load", "-i", archive)
-	r = n.run("service", "create", "-d", "--name", "late", "team/app:1")
-	_, pinned, ok := strings.Cut(strings.TrimSpace(r.stderr), "To use it: ")
-	if r.code == 0 || !ok {
-		n.t.Fatalf("a name that only a worker knows: %+v", r)
-	}
-	n.must("service", "create", "-d", "--name", "late", "--constraint", "node.hostname=="+n.name, pinned)
-	runs("late")
+	checkStandIn(t, n, worker)
+}
 
+// checkStandIn: port 80 of the service "first" is open as 8080 until the machine allows its
+// users port 80.
+func checkStandIn(t *testing.T, n, worker *node) {
+	if out := n.must("service", "ls", "--format", "{{.Ports}}", "--filter", "name=first"); out != "*:8080->80/tcp" {
+		t.Errorf("service ls shows the ports %q", out)
+	}
 	outside := startHostAgent(n)
 	answers := func(port int) {
-		n.t.Helper()
+		t.Helper()
 		for _, at := range []*node{n, worker} {
 			n.eventually(fmt.Sprintf("port %d of %s answers", port, at.name), func() error {
 				return outside.ask(nil, "dial", fmt.Sprintf("%s:%d", at.addr, port))
@@ -148,4 +133,27 @@ func checkRegistry(n, worker *node, archive string) {
 	answers(8080)
 	n.host.Sysctl("net.ipv4.ip_unprivileged_port_start", "80")
 	answers(80)
+}
+
+// testImageOfWorker: only the worker has the name of an image. The error tells how to use it.
+func testImageOfWorker(t *testing.T, n, worker *node, archive string) {
+	worker.must("image", "load", "-i", archive)
+	r := n.run("service", "create", "-d", "--name", "pinned", "team/app:1")
+	_, pinned, ok := strings.Cut(strings.TrimSpace(r.stderr), "To use it: ")
+	if r.code == 0 || !ok {
+		t.Fatalf("a name that only a worker knows: %+v", r)
+	}
+	n.must("service", "create", "-d", "--name", "pinned", "--constraint", "node.hostname=="+n.name, pinned)
+	n.waitOneTask("pinned")
+}
+
+// waitOneTask waits until the only task of a service runs.
+func (n *node) waitOneTask(service string) {
+	n.t.Helper()
+	n.eventually(service+" runs", func() error {
+		if out := n.must("service", "ls", "--format", "{{.Replicas}}", "--filter", "name="+service); out != "1/1" {
+			return errors.New(out + n.must("service", "ps", "--no-trunc", service))
+		}
+		return nil
+	})
 }

@@ -30,7 +30,7 @@ func TestRemovedNode(t *testing.T) {
 	nodes := threeNodes(t, hosts, addrs)
 	m, away, removed := nodes[0], nodes[1], nodes[2]
 	hosts[0].Addr("ens3", "192.0.2.14/24")
-	near := newNode(t, hosts[0], "n4", "192.0.2.14").up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	near := newNode(t, hosts[0], "n4", "192.0.2.14").up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	m.must("network", "create", "-d", "overlay", "--attachable", "plain")
 	var agents [4]*sandbox
@@ -114,7 +114,7 @@ func TestExpelledWorker(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
-	join := []string{"--join", m.token("worker"), hostPort(addrs[0], 2377)}
+	join := m.joinArgs()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(join...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "plain")
 	here := m.startAgent("--network", "plain")

@@ -28,7 +28,8 @@ func TestCrash(t *testing.T) {
 	a2.mustAsk(nil, "exchange")
 	a3.mustAsk(nil, "exchange")
 
-	t.Run("worker", func(t *testing.T) {
+	run := subtests(t, m, w2, w3)
+	run("worker", func(t *testing.T) {
 		// The other nodes lose nothing in the meantime.
 		others := a3.background("udp", addr1, "3000", "200")
 		w2.kill()
@@ -39,7 +40,7 @@ func TestCrash(t *testing.T) {
 			t.Errorf("address was %s and is %s", addr2, got)
 		}
 	})
-	t.Run("manager away", func(t *testing.T) {
+	run("manager away", func(t *testing.T) {
 		m.kill()
 		a2.mustAsk(nil, "exchange")
 		w2.kill()
@@ -56,7 +57,7 @@ func TestCrash(t *testing.T) {
 			t.Errorf("run without a manager: exit %d, %q", r.code, r.stderr)
 		}
 	})
-	t.Run("manager", func(t *testing.T) {
+	run("manager", func(t *testing.T) {
 		m.up()
 		a3.mustAsk(nil, "exchange") // with a1 on the manager
 		if got := a1.addr(); got != addr1 {
@@ -73,16 +74,10 @@ func TestCrash(t *testing.T) {
 		a4.mustAsk(nil, "send", addr2, "1000000")
 		a2.mustAsk(nil, "exchange")
 	})
-	t.Run("addresses go back", func(t *testing.T) {
+	run("addresses go back", func(t *testing.T) {
 		a2.stdin.Close()
 		a2.process.Kill() // the command is killed, like by closing its terminal
-		w2.eventually("the address is free again", func() error {
-			r := w3.run("run", "--network", "net", "--ip", addr2, "--", "true")
-			if r.code != 0 {
-				return fmt.Errorf("exit %d: %s", r.code, r.stderr)
-			}
-			return nil
-		})
+		w3.waitAddressFree("net", addr2)
 	})
 	for _, n := range nodes {
 		if line := regexp.MustCompile(".*claim the same address.*").FindString(n.said()); line != "" {
@@ -112,24 +107,19 @@ func (n *node) knowsPeer(other *node) {
 // addresses are released.
 func TestNodeGone(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	a := m.startAgent("--network", "net", "--name", "a")
 	addr := a.addr()
 	m.kill()
 	a.process.Kill()
 	m.up()
-	m.eventually("the address is free again", func() error {
-		_, err := m.try("run", "--network", "net", "--ip", addr, "--", "true")
-		return err
-	})
+	m.waitAddressFree("net", addr)
 }
 
 func TestDownEndsSandboxes(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	a := m.startAgent("--network", "net", "--name", "a")
 	m.down()

@@ -22,7 +22,7 @@ func TestRestoredFolder(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed")
 	m.eventually("they know each other", func() error { return here.ask(nil, "canary", there.addr(), canary) })

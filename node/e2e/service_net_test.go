@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -12,9 +11,7 @@ import (
 // services on one network each, and one on both.
 func TestServicesOnTwoNetworks(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	m, w := managerAndWorker(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.10.0.0/24", "red")
 	m.must("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.20.0.0/24", "blue")
 	whoami(m, "on-red", 1, "--network", "red")
@@ -107,73 +104,80 @@ func TestWayOut(t *testing.T) {
 // missing program, and ports in host mode.
 func TestServiceLife(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
+	m.runSubtests(
+		subtest{"logs", testServiceLogs},
+		subtest{"missing program", testServiceWithoutProgram},
+		subtest{"health", testServiceHealth},
+		subtest{"update and rollback", testServiceRollback},
+		subtest{"host port", testServiceHostPort},
+		subtest{"global", testGlobalService},
+	)
+}
 
-	t.Run("logs", func(t *testing.T) {
-		m.serve("talk", "--env", "SLOT={{.Task.Slot}}", "host", "sh", "-c", "echo slot $SLOT; echo trouble >&2; exec sleep 1000")
-		m.eventually("the service's logs", func() error {
-			r := m.run("service", "logs", "talk")
-			if !strings.Contains(r.stdout, "| slot 1") || !strings.Contains(r.stderr, "| trouble") {
-				return fmt.Errorf("%+v", r)
-			}
-			return nil
-		})
-		m.must("service", "rm", "talk")
-	})
-	t.Run("missing program", func(t *testing.T) {
-		// The only node refuses it at once, instead of rejecting its tasks for ever.
-		if r := m.run("service", "create", "-d", "--name", "lost", "no-such-program"); r.code == 0 || !strings.Contains(r.stderr, `no program "no-such-program"`) {
-			t.Errorf("%+v", r)
+func testServiceLogs(_ *testing.T, m *node) {
+	m.serve("talk", "--env", "SLOT={{.Task.Slot}}", "host", "sh", "-c", "echo slot $SLOT; echo trouble >&2; exec sleep 1000")
+	m.eventually("the service's logs", func() error {
+		r := m.run("service", "logs", "talk")
+		if !strings.Contains(r.stdout, "| slot 1") || !strings.Contains(r.stderr, "| trouble") {
+			return fmt.Errorf("%+v", r)
 		}
+		return nil
 	})
-	t.Run("health", func(t *testing.T) {
-		client := m.startAgent("--network", "net")
-		ready := t.TempDir() + "/ready"
-		m.must("service", "create", "-d", "--name", "sick", "--network", "net",
-			"--health-cmd", "test -e "+ready, "--health-interval", "100ms", "--health-retries", "1000", "ovnd/whoami")
-		m.eventually("the task starts", func() error {
-			if out := m.must("service", "ps", "sick"); !strings.Contains(out, "Starting") {
-				return errors.New(out)
-			}
-			return nil
-		})
-		if err := client.ask(nil, "lookup", "sick"); err == nil {
-			t.Error("a service without a healthy task resolves")
-		}
-		writeFile(t, ready)
-		m.eventually("the service resolves", func() error { return client.ask(nil, "lookup", "sick") })
-		m.must("service", "rm", "sick")
-	})
-	t.Run("update and rollback", func(t *testing.T) {
-		m.serve("up", "--network", "net", "--replicas", "2", "--env", "V=1", "--rollback-monitor", brief, "ovnd/whoami")
-		m.must("service", "update", "-q", "--env-add", "V=2", "--update-order", "start-first", "up")
-		if out := m.must("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "up"); out != "[V=2]" {
-			t.Errorf("environment after the update: %s", out)
-		}
-		m.must("service", "rollback", "-q", "up")
-		if out := m.must("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "up"); out != "[V=1]" {
-			t.Errorf("environment after the rollback: %s", out)
-		}
-		m.must("service", "rm", "up")
-	})
-	t.Run("host port", func(t *testing.T) {
-		m.serve("near", "--publish", "mode=host,published=8090,target=80", "ovnd/whoami")
-		outside := startHostAgent(m)
-		outside.waitFetch("http://"+m.addr+":8090/", 1)
-		var got fetched
-		outside.mustAsk(&got, "fetch", "http://"+m.addr+":8090/", "3", "1")
-		if got.Failed > 0 || len(got.Who) != 1 {
-			t.Errorf("%+v", got)
-		}
-		m.must("service", "rm", "near")
-	})
-	t.Run("global", func(t *testing.T) {
-		m.serve("everywhere", "--mode", "global", "ovnd/whoami")
-		if out := m.must("service", "ls", "--format", "{{.Mode}} {{.Replicas}}"); out != "global 1/1" {
-			t.Errorf("service ls: %s", out)
-		}
-		m.must("service", "rm", "everywhere")
-	})
+	m.must("service", "rm", "talk")
+}
+
+func testServiceWithoutProgram(t *testing.T, m *node) {
+	// The only node refuses it at once, instead of rejecting its tasks for ever.
+	if r := m.run("service", "create", "-d", "--name", "lost", "no-such-program"); r.code == 0 || !strings.Contains(r.stderr, `no program "no-such-program"`) {
+		t.Errorf("%+v", r)
+	}
+}
+
+func testServiceHealth(t *testing.T, m *node) {
+	client := m.startAgent("--network", "net")
+	ready := t.TempDir() + "/ready"
+	m.must("service", "create", "-d", "--name", "sick", "--network", "net",
+		"--health-cmd", "test -e "+ready, "--health-interval", "100ms", "--health-retries", "1000", "ovnd/whoami")
+	m.waitMentions("Starting", "service", "ps", "sick")
+	if err := client.ask(nil, "lookup", "sick"); err == nil {
+		t.Error("a service without a healthy task resolves")
+	}
+	writeFile(t, ready)
+	m.eventually("the service resolves", func() error { return client.ask(nil, "lookup", "sick") })
+	m.must("service", "rm", "sick")
+}
+
+func testServiceRollback(t *testing.T, m *node) {
+	m.serve("up", "--network", "net", "--replicas", "2", "--env", "V=1", "--rollback-monitor", brief, "ovnd/whoami")
+	m.must("service", "update", "-q", "--env-add", "V=2", "--update-order", "start-first", "up")
+	if out := m.must("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "up"); out != "[V=2]" {
+		t.Errorf("environment after the update: %s", out)
+	}
+	m.must("service", "rollback", "-q", "up")
+	if out := m.must("service", "inspect", "--format", "{{.Spec.TaskTemplate.ContainerSpec.Env}}", "up"); out != "[V=1]" {
+		t.Errorf("environment after the rollback: %s", out)
+	}
+	m.must("service", "rm", "up")
+}
+
+func testServiceHostPort(t *testing.T, m *node) {
+	m.serve("near", "--publish", "mode=host,published=8090,target=80", "ovnd/whoami")
+	outside := startHostAgent(m)
+	outside.waitFetch("http://"+m.addr+":8090/", 1)
+	var got fetched
+	outside.mustAsk(&got, "fetch", "http://"+m.addr+":8090/", "3", "1")
+	if got.Failed > 0 || len(got.Who) != 1 {
+		t.Errorf("%+v", got)
+	}
+	m.must("service", "rm", "near")
+}
+
+func testGlobalService(t *testing.T, m *node) {
+	m.serve("everywhere", "--mode", "global", "ovnd/whoami")
+	if out := m.must("service", "ls", "--format", "{{.Mode}} {{.Replicas}}"); out != "global 1/1" {
+		t.Errorf("service ls: %s", out)
+	}
+	m.must("service", "rm", "everywhere")
 }

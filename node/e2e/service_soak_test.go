@@ -20,9 +20,7 @@ func idleTime() time.Duration {
 // idle, and then uses them again.
 func TestIdleConnection(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	m, w := managerAndWorker(t)
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	m.serve("echo", "--network", "net", "--replicas", "2", "-p", "7101:7001", "-p", "7100:7000/udp",
 		"--env", agentEnv+"=1", "host", testProgram(t), "serve")

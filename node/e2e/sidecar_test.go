@@ -41,6 +41,12 @@ func (n *node) upAsRoot(args ...string) *node {
 	return n
 }
 
+// sidecars are a manager with a proxy, and two workers beside which an application runs.
+type sidecars struct {
+	m, byPort, byDevice *node
+	atPort, atDevice    *lab.Process // the applications
+}
+
 // TestSidecar: applications that run next to their nodes are the tasks of a service.
 // One is behind a device in its own namespace, and one at a port of its machine's
 // 127.0.0.1. Missing applications get no traffic.
@@ -49,95 +55,123 @@ func TestSidecar(t *testing.T) {
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up("--proxy", "127.0.0.1")
-	join := []string{"--join", m.token("worker"), hostPort(addrs[0], 2377)}
-	byPort := newNode(t, hosts[1], "n2", addrs[1]).up(slices.Concat([]string{"--service", "app=8081"}, join)...)
-	byDevice := newNode(t, hosts[2], "n3", addrs[2]).upAsRoot(slices.Concat([]string{"--service", "app"}, join)...)
-	if out := byPort.must("status"); !strings.Contains(out, "service create --sidecar --name app") {
-		t.Errorf("the service is not there, and status says:\n%s", out)
+	s := &sidecars{
+		m:        m,
+		byPort:   newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs("--service", "app=8081")...),
+		byDevice: newNode(t, hosts[2], "n3", addrs[2]).upAsRoot(m.joinArgs("--service", "app")...),
 	}
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
-	expectError(t, m.run("service", "create", "--sidecar", "--network", "net"), 1, "--name")
-	expectError(t, m.run("service", "create", "--sidecar", "--name", "app", "--replicas", "2"), 1, "--replicas")
-	expectError(t, m.run("service", "create", "--sidecar", "--name", "app", "nginx"), 1, "--sidecar", `leave out "nginx"`)
-	m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network", "net", "-p", "8080:80")
+	run := subtests(t, m, s.byPort, s.byDevice)
+	run("no service", s.noService)
+	run("wrong options", s.wrongOptions)
+	run("no applications", s.noApplications)
+	run("traffic", s.traffic)
+	run("applications end", s.applicationsEnd)
+	run("device", s.device)
+	run("health check", func(t *testing.T) {
+		m.must("service", "rm", "app")
+		ownHealth(t, m, s.byPort)
+	})
+	run("a node without the option", s.stray)
+}
 
-	m.eventually("both tasks wait for their applications", func() error {
-		out := m.must("service", "ps", "app", "--format", "{{.Node}} {{.CurrentState}}")
+// answeredBy waits until these applications answer in turn.
+func (s *sidecars) answeredBy(want ...string) {
+	s.m.t.Helper()
+	s.m.eventually(fmt.Sprintf("app is answered by %v", want), func() error {
+		got := map[string]int{}
+		for range 2 * len(want) {
+			r := s.m.curl("socks5h://"+proxyAt, "http://app/")
+			server := line(r.stdout, "server")
+			if strings.HasPrefix(server, "10.") {
+				server = "device"
+			}
+			got[server]++
+		}
+		for _, w := range want {
+			if got[w] != 2 {
+				return fmt.Errorf("answered: %v", got)
+			}
+		}
+		return nil
+	})
+}
+
+func (s *sidecars) noService(t *testing.T) {
+	if out := s.byPort.must("status"); !strings.Contains(out, "service create --sidecar --name app") {
+		t.Errorf("the service is not there, and status says:\n%s", out)
+	}
+}
+
+func (s *sidecars) wrongOptions(t *testing.T) {
+	expectError(t, s.m.run("service", "create", "--sidecar", "--network", "net"), 1, "--name")
+	expectError(t, s.m.run("service", "create", "--sidecar", "--name", "app", "--replicas", "2"), 1, "--replicas")
+	expectError(t, s.m.run("service", "create", "--sidecar", "--name", "app", "nginx"), 1, "--sidecar", `leave out "nginx"`)
+}
+
+func (s *sidecars) noApplications(t *testing.T) {
+	s.m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network", "net", "-p", "8080:80")
+	s.m.eventually("both tasks wait for their applications", func() error {
+		out := s.m.must("service", "ps", "app", "--format", "{{.Node}} {{.CurrentState}}")
 		if strings.Count(out, "Starting") != 2 || strings.Contains(out, "n1") {
 			return errors.New(out)
 		}
 		return nil
 	})
-	if out := byPort.must("status"); !strings.Contains(out, "waiting for the application") {
+	if out := s.byPort.must("status"); !strings.Contains(out, "waiting for the application") {
 		t.Errorf("the application is not there, and status says:\n%s", out)
 	}
-	if r := m.curl("http://"+proxyAt, "http://app/", "-w", "%{http_code}"); !strings.HasSuffix(r.stdout, "503") {
+	if r := s.m.curl("http://"+proxyAt, "http://app/", "-w", "%{http_code}"); !strings.HasSuffix(r.stdout, "503") {
 		t.Errorf("a service whose applications do not run: %+v", r)
 	}
-	one, two := startApp(byPort, "8081", false), startApp(byDevice, "80", true)
-	answers := func(url string, want ...string) {
-		t.Helper()
-		m.eventually(fmt.Sprintf("%s is answered by %v", url, want), func() error {
-			got := map[string]int{}
-			for range 2 * len(want) {
-				r := m.curl("socks5h://"+proxyAt, url)
-				server := line(r.stdout, "server")
-				if strings.HasPrefix(server, "10.") {
-					server = "device"
-				}
-				got[server]++
-			}
-			for _, w := range want {
-				if got[w] != 2 {
-					return fmt.Errorf("answered: %v", got)
-				}
-			}
-			return nil
-		})
-	}
-	answers("http://app/", "127.0.0.1:8081", "device")
-	for n, at := range map[*node]string{byPort: "127.0.0.1:8081", byDevice: "its own device"} {
+}
+
+func (s *sidecars) traffic(t *testing.T) {
+	s.atPort, s.atDevice = startApp(s.byPort, "8081", false), startApp(s.byDevice, "80", true)
+	s.answeredBy("127.0.0.1:8081", "device")
+	for n, at := range map[*node]string{s.byPort: "127.0.0.1:8081", s.byDevice: "its own device"} {
 		if out := n.must("status"); !strings.Contains(out, at+"   takes traffic") {
 			t.Errorf("the application has traffic, and status says:\n%s", out)
 		}
 	}
-	for _, n := range []*node{m, byPort, byDevice} {
+	for _, n := range []*node{s.m, s.byPort, s.byDevice} {
 		n.eventually("the published port of "+n.name+" answers", func() error {
-			if r := m.program(nil, "curl", "-sS", "--noproxy", "*", "http://"+n.addr+":8080/"); line(r.stdout, "server") == "" {
+			if r := s.m.program(nil, "curl", "-sS", "--noproxy", "*", "http://"+n.addr+":8080/"); line(r.stdout, "server") == "" {
 				return fmt.Errorf("%+v", r)
 			}
 			return nil
 		})
 	}
-	if names := interfaceNames(t, hosts[2]); !slices.Contains(names, "ovnd0") {
+}
+
+func (s *sidecars) applicationsEnd(_ *testing.T) {
+	s.atPort.Kill()
+	s.answeredBy("device")
+	s.atPort = startApp(s.byPort, "8081", false)
+	s.answeredBy("127.0.0.1:8081", "device")
+	s.atDevice.Kill()
+	s.answeredBy("127.0.0.1:8081")
+}
+
+// device: only the node that may add a device has one, until it stops.
+func (s *sidecars) device(t *testing.T) {
+	if names := interfaceNames(t, s.byDevice.host); !slices.Contains(names, "ovnd0") {
 		t.Errorf("the third machine has the devices %v, none of the node's", names)
 	}
-	if names := interfaceNames(t, hosts[1]); slices.Contains(names, "ovnd0") {
+	if names := interfaceNames(t, s.byPort.host); slices.Contains(names, "ovnd0") {
 		t.Errorf("the second machine has the devices %v", names)
 	}
-
-	one.Kill()
-	answers("http://app/", "device")
-	one = startApp(byPort, "8081", false)
-	answers("http://app/", "127.0.0.1:8081", "device")
-	two.Kill()
-	answers("http://app/", "127.0.0.1:8081")
-
-	byDevice.down()
-	if names := interfaceNames(t, hosts[2]); slices.Contains(names, "ovnd0") {
+	s.byDevice.down()
+	if names := interfaceNames(t, s.byDevice.host); slices.Contains(names, "ovnd0") {
 		t.Errorf("after the node's end its machine has the devices %v", names)
 	}
-	m.must("service", "rm", "app")
-	ownHealth(t, m, byPort)
-	one.Kill()
-	// A node that was not configured for an application does not become its sidecar.
-	m.must("service", "create", "-d", "--name", "stray", "--network", "net", "--env", "PORT=80", "ovnd/sidecar")
-	m.eventually("the stray sidecar is rejected", func() error {
-		if out := m.must("service", "ps", "--no-trunc", "stray"); !strings.Contains(out, `ovnd up --service stray`) {
-			return errors.New(out)
-		}
-		return nil
-	})
+}
+
+// stray: a node that was not configured for an application does not become its sidecar.
+func (s *sidecars) stray(_ *testing.T) {
+	s.atPort.Kill()
+	s.m.must("service", "create", "-d", "--name", "stray", "--network", "net", "--env", "PORT=80", "ovnd/sidecar")
+	s.m.waitMentions(`ovnd up --service stray`, "service", "ps", "--no-trunc", "stray")
 }
 
 // ownHealth: a service's own health check runs on the node's machine. While it fails
@@ -154,12 +188,7 @@ func ownHealth(t *testing.T, m, beside *node) {
 	ready := filepath.Join(filepath.Dir(beside.stateDir), "ready")
 	m.must("service", "create", "-d", "--sidecar", "--name", "app", "--network", "net", "-p", "8080:80",
 		"--health-cmd", "test -e "+ready, "--health-interval", "100ms", "--health-retries", "1000")
-	m.eventually("the check has begun", func() error {
-		if out := m.must("service", "ps", "app"); !strings.Contains(out, "Starting") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	m.waitMentions("Starting", "service", "ps", "app")
 	if err := refused(); err != nil {
 		t.Errorf("an application that its service's check does not find healthy: %v", err)
 	}
@@ -199,7 +228,7 @@ func TestTwoSidecarsOnOneNode(t *testing.T) {
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up("--proxy", "127.0.0.1", "--proxy-network", "front,back")
-	join := []string{"--join", m.token("worker"), hostPort(addrs[0], 2377)}
+	join := m.joinArgs()
 	m.must("network", "create", "-d", "overlay", "--attachable", "front")
 	m.must("network", "create", "-d", "overlay", "--attachable", "back")
 	m.must("service", "create", "-d", "--sidecar", "--name", "web", "--network", "front", "-p", "8080:80")

@@ -74,7 +74,7 @@ func socketsNow(t *testing.T, pid int) (list []socket, strange string) {
 		s, ok := tables[strings.TrimSuffix(inode, "]")]
 		if !ok {
 			// It may have been closed while the tables were read.
-			if again, err := os.Readlink(link); err == nil && again == target {
+			if current, err := os.Readlink(link); err == nil && current == target {
 				strange = target
 			}
 			continue
@@ -255,7 +255,7 @@ func TestSocketTable(t *testing.T) {
 	m := newNode(t, hosts[0], "n1", addrs[0])
 	m.env = []string{"NOTIFY_SOCKET=" + serviceManager(t, m)}
 	m.up("--dns", tableDNS, "--metrics", tableMetrics)
-	w := newNode(t, hosts[1], "n2", addrs[1]).up("--join", m.token("worker"), hostPort(addrs[0], 2377))
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "net")
 	m.serve("echo", "--network", "net", "-p", "7101:7001", "-p", "7101:7000/udp",
 		"--constraint", "node.hostname==n1", "--dns", addrs[2], "--env", agentEnv+"=1", "host", testProgram(t), "serve")

@@ -14,8 +14,7 @@ import (
 func TestStack(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "docker")
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := singleNode(t)
 	deploy := func(replicas int) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "compose.yaml")

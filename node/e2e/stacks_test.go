@@ -82,8 +82,7 @@ var publicStacks = []publicStack{
 // docker CLI and with ovnd.
 func TestPublicStacks(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.must("image", "load", "-i", savePublicImages(t))
 	_, err := exec.LookPath("docker")
 	for round := range rounds(20) {
@@ -100,12 +99,9 @@ func TestPublicStacks(t *testing.T) {
 			}
 		})
 	}
-	n.eventually("nothing is left but volumes", func() error {
-		if out := n.must("service", "ls", "-q") + n.must("config", "ls", "-q") + n.must("secret", "ls", "-q"); out != "" {
-			return errors.New(out)
-		}
-		return nil
-	})
+	for _, kind := range []string{"service", "config", "secret"} {
+		n.waitPrints("", kind, "ls", "-q")
+	}
 	if out := n.must("volume", "ls", "-q"); !strings.Contains(out, "wordpress_db") {
 		t.Errorf("volumes: %q", out)
 	}

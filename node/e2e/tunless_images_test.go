@@ -17,73 +17,104 @@ func TestImagesWithoutTUN(t *testing.T) {
 	lab.Program(t, "curl")
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-	n := newNode(t, hosts[1], "n2", addrs[1]).up("--tun", "never", "--join", m.token("worker"), hostPort(addrs[0], 2377))
+	n := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs("--tun", "never")...)
 	m.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	m.serve("far", "--network", "net", "--constraint", "node.hostname==n1", "ovnd/whoami")
 	m.serve("app", "--network", "net", "--constraint", "engine.labels.ovnd.tun==false", "--constraint", "engine.labels.ovnd.containers==true",
 		"--replicas", "2", "-p", "8080:80", "--mount", "type=volume,source=kept,target=/data", "team/app:1")
-
-	curl := func(url string) []string { return []string{"curl", "-sS", "--max-time", "10", url} }
-	answers := func(who string, ask func() result) {
-		t.Helper()
-		hosts := make(map[string]bool)
-		n.eventually("both replicas answer "+who, func() error {
-			r := ask()
-			if host := line(r.stdout, "host"); host != "" {
-				hosts[host] = true
-			}
-			if len(hosts) != 2 {
-				return fmt.Errorf("%v, %+v", hosts, r)
-			}
-			return nil
+	subtests(t, m, n)("from another node", func(*testing.T) {
+		n.waitBothReplicas("another node's sandbox", func() result {
+			return m.run(curlAfter("http://app/", "run", "--network", "net", "--")...)
 		})
-	}
-	atPort := func() result { return n.program(nil, "curl", curl("http://" + n.addr + ":8080/")[1:]...) }
-	answers("another node's sandbox", func() result {
-		return m.run(append([]string{"run", "--network", "net", "--"}, curl("http://app/")...)...)
 	})
-	answers("at the published port", atPort)
-	answers("each other", func() result { return n.run(append([]string{"exec", "app.1"}, curl("http://app/")...)...) })
+	n.runSubtests(
+		subtest{"connections", testTunlessConnections},
+		subtest{"environment", testTunlessEnvironment},
+		subtest{"network connect", testTunlessConnect},
+		subtest{"the machine's network", testTunlessHostNetwork},
+		subtest{"restart of the node", testTunlessRestart},
+	)
+	checkStatus(t, n)
+}
+
+// curlAfter returns a command line that ends with curl for a URL.
+func curlAfter(url string, command ...string) []string {
+	return append(command, "curl", "-sS", "--max-time", "10", url)
+}
+
+// fetchAtPort asks the service app at its published port.
+func (n *node) fetchAtPort() result {
+	return n.program(nil, "curl", "-sS", "--max-time", "10", "http://"+n.addr+":8080/")
+}
+
+// waitBothReplicas repeats a request until both tasks of app have answered it.
+func (n *node) waitBothReplicas(who string, ask func() result) {
+	n.t.Helper()
+	hosts := make(map[string]bool)
+	n.eventually("both replicas answer "+who, func() error {
+		r := ask()
+		if host := line(r.stdout, "host"); host != "" {
+			hosts[host] = true
+		}
+		if len(hosts) != 2 {
+			return fmt.Errorf("%v, %+v", hosts, r)
+		}
+		return nil
+	})
+}
+
+func testTunlessConnections(_ *testing.T, n *node) {
+	n.waitBothReplicas("at the published port", n.fetchAtPort)
+	n.waitBothReplicas("each other", func() result { return n.run(curlAfter("http://app/", "exec", "app.1")...) })
 	for _, name := range []string{"far", "tasks.far"} {
-		n.waitMentions("service: far\n", append([]string{"exec", "app.1"}, curl("http://"+name+"/")...)...)
+		n.waitMentions("service: far\n", curlAfter("http://"+name+"/", "exec", "app.1")...)
 	}
+}
+
+func testTunlessEnvironment(t *testing.T, n *node) {
 	if got := n.must("exec", "app.1", "sh", "-c", "id -u; echo $http_proxy; [ -s /data/first ]; echo $?"); got != "0\n\n0" {
 		t.Errorf("user, proxy and volume of a container: %q", got)
 	}
+}
 
-	t.Run("docker run", func(t *testing.T) {
-		lab.Program(t, "docker")
-		// The node gets the image's name from the other node, because there is no
-		// registry.
-		n.mustDocker("run", "-d", "--name", "late", "-p", "8081:80", "team/app:1")
-		n.mustDocker("network", "connect", "net", "late")
-		// The host name stands for the present addresses.
-		address := n.mustDocker("inspect", "-f", `{{(index .NetworkSettings.Networks "net").IPAddress}}`, "late")
-		if hosts := n.mustDocker("exec", "late", "cat", "/etc/hosts"); !strings.Contains(hosts, address+"\t") {
-			t.Errorf("/etc/hosts lacks %s: %s", address, hosts)
-		}
-		answers("a container that was connected while it ran", func() result { return dockerCLI(n, append([]string{"exec", "late"}, curl("http://app/")...)...) })
-		n.waitAnswer("http://127.0.0.1:8081/")
-		n.mustDocker("rm", "-f", "late")
-		// On the machine's network the names are the machine's, unless the user says otherwise.
-		machine, err := os.ReadFile("/etc/hosts")
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := n.mustDocker("run", "--rm", "--network", "host", "--dns", "192.0.2.5", "team/app:1", "cat", "/etc/resolv.conf", "/etc/hosts")
-		if want := "nameserver 192.0.2.5\n" + strings.TrimSpace(string(machine)); got != want {
-			t.Errorf("names on the machine's network:\n%s\nwant\n%s", got, want)
-		}
-	})
+func testTunlessConnect(t *testing.T, n *node) {
+	lab.Program(t, "docker")
+	// The node gets the image's name from the other node, because there is no
+	// registry.
+	n.mustDocker("run", "-d", "--name", "joiner", "-p", "8081:80", "team/app:1")
+	n.mustDocker("network", "connect", "net", "joiner")
+	// The host name stands for the present addresses.
+	address := n.mustDocker("inspect", "-f", `{{(index .NetworkSettings.Networks "net").IPAddress}}`, "joiner")
+	if hosts := n.mustDocker("exec", "joiner", "cat", "/etc/hosts"); !strings.Contains(hosts, address+"\t") {
+		t.Errorf("/etc/hosts lacks %s: %s", address, hosts)
+	}
+	n.waitBothReplicas("a container that was connected while it ran", func() result { return dockerCLI(n, curlAfter("http://app/", "exec", "joiner")...) })
+	n.waitAnswer("http://127.0.0.1:8081/")
+	n.mustDocker("rm", "-f", "joiner")
+}
 
+// testTunlessHostNetwork: on the machine's network the names are the machine's, unless the user
+// says otherwise.
+func testTunlessHostNetwork(t *testing.T, n *node) {
+	lab.Program(t, "docker")
+	machine, err := os.ReadFile("/etc/hosts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := n.mustDocker("run", "--rm", "--network", "host", "--dns", "192.0.2.5", "team/app:1", "cat", "/etc/resolv.conf", "/etc/hosts")
+	if want := "nameserver 192.0.2.5\n" + strings.TrimSpace(string(machine)); got != want {
+		t.Errorf("names on the machine's network:\n%s\nwant\n%s", got, want)
+	}
+}
+
+func testTunlessRestart(t *testing.T, n *node) {
 	before := n.must("exec", "app.1", "cat", "/proc/1/stat")
 	n.kill()
 	n.up("--tun", "never")
-	answers("after a restart of their node", atPort)
+	n.waitBothReplicas("after a restart of their node", n.fetchAtPort)
 	after := n.must("exec", "app.1", "cat", "/proc/1/stat")
 	if began := 21; strings.Fields(after)[began] != strings.Fields(before)[began] {
 		t.Error("the container was started again")
 	}
-	checkStatus(t, n)
 }

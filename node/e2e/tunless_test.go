@@ -23,35 +23,40 @@ var noTUN = []string{"--tun", "never"}
 func TestWithoutTUN(t *testing.T) {
 	t.Parallel()
 	p := newProxied(t, [3][]string{noTUN, noTUN, noTUN})
-	t.Run("names", p.names)
-	t.Run("errors", p.errors)
-	t.Run("nc", p.nc)
-	t.Run("datagrams", p.datagrams)
-	t.Run("a thousand connections", p.thousand)
-	t.Run("published ports", p.published)
-	t.Run("a task's surroundings", p.surroundings)
-	t.Run("life", p.life)
-	t.Run("refusals", p.refusals)
-	t.Run("a program that does not listen", p.deaf)
-	t.Run("restart", p.restart)
-	t.Run("load and a dead task", p.load)
-	t.Run("a dead node", p.deadNode)
-	t.Run("two networks", p.twoNetworks)
+	run := subtests(t, p.nodes[:]...)
+	run("names", p.names)
+	run("errors", p.errors)
+	run("nc", p.nc)
+	run("datagrams", p.datagrams)
+	run("a thousand connections", p.thousand)
+	run("published ports", p.published)
+	run("a task's surroundings", p.surroundings)
+	run("health", p.health)
+	run("exit code and log", p.exitAndLog)
+	run("update", p.update)
+	run("refusals", p.refusals)
+	run("a program that does not listen", p.deaf)
+	run("restart", p.restart)
+	run("load and a dead task", p.load)
+	run("a dead node", p.deadNode)
+	run("two networks", p.twoNetworks)
 	for _, n := range p.nodes {
 		checkStatus(t, n)
 	}
-	t.Run("end", p.end)
+	run("end", p.end)
 }
 
 // TestMixedTUN tests a swarm with both kinds of nodes.
 func TestMixedTUN(t *testing.T) {
 	t.Parallel()
 	p := newProxied(t, [3][]string{nil, noTUN, {"--tun", "require"}})
-	t.Run("names", p.names)
-	t.Run("published ports", p.published)
-	t.Run("forward and expose", p.forwardAndExpose)
-	t.Run("load and a dead task", p.load)
-	t.Run("sandboxes", func(t *testing.T) {
+	run := subtests(t, p.nodes[:]...)
+	run("names", p.names)
+	run("published ports", p.published)
+	run("forward", p.forward)
+	run("expose", p.expose)
+	run("load and a dead task", p.load)
+	run("sandboxes", func(t *testing.T) {
 		for _, n := range []*node{p.nodes[0], p.nodes[2]} {
 			client := n.startAgent("--network", "net")
 			for _, name := range []string{"web", "rr"} {
@@ -65,7 +70,7 @@ func TestMixedTUN(t *testing.T) {
 			client.stdin.Close()
 		}
 	})
-	t.Run("modes", func(t *testing.T) {
+	run("modes", func(t *testing.T) {
 		m := p.nodes[0]
 		for i, want := range []string{"true", "false", "true"} {
 			got := m.must("node", "inspect", p.nodes[i].name, "--format", `{{index .Description.Engine.Labels "ovnd.tun"}}`)
@@ -120,7 +125,7 @@ func (p *proxied) deadNode(t *testing.T) {
 	client := p.byProxy()
 	defer client.stdin.Close()
 	p.nodes[1].kill()
-	returns(t, p.nodes[0], client, p.nodes[1], noTUN...)
+	returnsAfterReplacement(t, p.nodes[0], client, p.nodes[1], noTUN...)
 }
 
 // twoNetworks: a name refers only to the services of its network. A service on two
@@ -225,19 +230,13 @@ func (p *proxied) surroundings(t *testing.T) {
 	m.must("service", "rm", "many")
 }
 
-// life: logs, health, updates, signals and exit codes work like for any other task.
-func (p *proxied) life(t *testing.T) {
+// health: a task gets requests once it is healthy.
+func (p *proxied) health(t *testing.T) {
 	m := p.nodes[0]
-	dir := filepath.Dir(m.stateDir)
-	ready := filepath.Join(dir, "ready")
+	ready := filepath.Join(filepath.Dir(m.stateDir), "ready")
 	m.must("service", "create", "-d", "--name", "sick", "--network", "net", "--constraint", "node.hostname==n1", "--env", "PORT=80",
 		"--health-cmd", "test -e "+ready, "--health-interval", "100ms", "--health-retries", "1000", "ovnd/whoami")
-	m.eventually("the task starts", func() error {
-		if out := m.must("service", "ps", "sick"); !strings.Contains(out, "Starting") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	m.waitMentions("Starting", "service", "ps", "sick")
 	if r := m.curl("http://"+proxyAt, "http://sick/", "-w", "%{http_code}"); !strings.HasSuffix(r.stdout, "503") {
 		t.Errorf("a task that is not healthy yet gets requests: %+v", r)
 	}
@@ -250,6 +249,12 @@ func (p *proxied) life(t *testing.T) {
 		}
 		return nil
 	})
+	m.must("service", "rm", "sick")
+}
+
+// exitAndLog: the swarm learns a task's exit code and output.
+func (p *proxied) exitAndLog(_ *testing.T) {
+	m := p.nodes[0]
 	m.must("service", "create", "-d", "--name", "short", "--restart-condition", "none", "--constraint", "node.hostname==n1", "host", "sh", "-c", "echo said; exit 3")
 	m.eventually("the task's end and words are known", func() error {
 		out := m.must("service", "ps", "--no-trunc", "short")
@@ -261,7 +266,12 @@ func (p *proxied) life(t *testing.T) {
 		}
 		return nil
 	})
-	// No request fails while all tasks are replaced.
+	m.must("service", "rm", "short")
+}
+
+// update: no request fails while all tasks are replaced.
+func (p *proxied) update(t *testing.T) {
+	m := p.nodes[0]
 	stop := make(chan struct{})
 	failed := make(chan error, 1)
 	go func() {
@@ -295,7 +305,6 @@ func (p *proxied) life(t *testing.T) {
 			return nil
 		})
 	}
-	m.must("service", "rm", "sick", "short")
 }
 
 // refusals: options that need namespaces are refused, not ignored.
@@ -428,8 +437,7 @@ func TestTUNAuto(t *testing.T) {
 // network can be removed.
 func TestProxyAddressReturns(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n := singleNode(t)
 	n.must("network", "create", "-d", "overlay", "--attachable", "net")
 	s := n.attend(n.command(context.Background(), "expose", "--network", "net", "lab:80", "9"))
 	s.waitOutput("leads to")
@@ -437,8 +445,5 @@ func TestProxyAddressReturns(t *testing.T) {
 		t.Fatal("a network in use was removed")
 	}
 	_ = s.process.Signal(syscall.SIGKILL)
-	n.eventually("the network can go", func() error {
-		_, err := n.try("network", "rm", "net")
-		return err
-	})
+	n.waitSucceeds("network", "rm", "net")
 }

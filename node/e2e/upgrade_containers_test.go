@@ -207,8 +207,5 @@ func testKeptRemoval(_ *testing.T, n *node) {
 	n.waitDocker("appdata", "volume", "rm", "appdata")
 	n.waitDocker("local", "network", "rm", "local")
 	n.waitDocker("net", "network", "rm", "net")
-	n.eventually("the image can be removed", func() error {
-		_, err := n.try("image", "rm", "team/app:1")
-		return err
-	})
+	n.waitSucceeds("image", "rm", "team/app:1")
 }
