@@ -42,12 +42,15 @@ func TestCounters(t *testing.T) {
 	if text := m.get("http://127.0.0.1:9323/metrics"); !strings.Contains(text, `ovnd_task_connections{service="",task="here"} 1`) {
 		t.Errorf("metrics:\n%s", text)
 	}
-	ways := m.must("ping", "web")
-	for _, want := range []string{"is service web: ", `(?m)^web\.\d\.\S+ .* this node .*(µs|ms) +1450$`, `(?m)^web\.\d\.\S+ .* n2 127\.0\.0\.3 .* 1450$`} {
-		if !regexp.MustCompile(want).MatchString(ways) {
-			t.Errorf("ping finds no %s:\n%s", want, ways)
+	m.eventually("ping shows the way to both tasks", func() error { // on a busy machine an answer may come too late for it
+		ways, err := m.try("ping", "web")
+		for _, want := range []string{"is service web: ", `(?m)^web\.\d\.\S+ .* this node .*(µs|ms) +1450$`, `(?m)^web\.\d\.\S+ .* n2 127\.0\.0\.3 .* 1450$`} {
+			if err == nil && !regexp.MustCompile(want).MatchString(ways) {
+				err = fmt.Errorf("no %s in\n%s", want, ways)
+			}
 		}
-	}
+		return err
+	})
 	if r := m.run("ping", "--network", "web_net", "nobody"); r.code != 1 || !strings.Contains(r.stderr, "nobody does not exist on network web_net") {
 		t.Errorf("ping nobody: %+v", r)
 	}

@@ -51,8 +51,8 @@ func startEngine(t *testing.T, host *lab.Host, name, addr string) *engine {
 	for _, program := range []string{"docker", "dockerd", "containerd", "runc", "iptables", "nsenter"} {
 		lab.Program(t, program)
 	}
-	if m, err := os.ReadFile("/proc/self/uid_map"); err != nil || strings.Fields(string(m))[1] != "0" {
-		lab.Lacking(t, "no Docker engine can be started here: control groups are root's")
+	if lab.User() != 0 {
+		t.Skip("only root can start a Docker engine, which needs control groups")
 	}
 	e := &engine{node: newNode(t, host, name, addr)}
 	e.dir = filepath.Dir(e.stateDir)

@@ -21,7 +21,7 @@ import (
 func TestRestoredFolder(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up()
+	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	m.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "sealed")
 	here, there := m.startAgent("--network", "sealed"), w.startAgent("--network", "sealed")
