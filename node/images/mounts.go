@@ -59,7 +59,7 @@ func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Cle
 // the container.
 func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
-		copyUp := m.Type == cluster.MountVolume && !m.NoCopy && m.Subpath == ""
+		copyUp := m.Type == cluster.MountVolume && !m.NoCopy
 		if m.Type == cluster.MountVolume {
 			if m, err = im.openVolume(own, m); err != nil {
 				return nil, err

@@ -603,3 +603,19 @@ func TestImageWithoutCLibrary(t *testing.T) {
 		}
 	}
 }
+
+// Only the part of a volume that is mounted has to be empty to get the image's files.
+func TestCopyUpToSubpath(t *testing.T) {
+	base, volume := rootOf(t, "sh", "cat"), t.TempDir()
+	write(t, filepath.Join(base, "site/index.html"), "of the image", 0o644)
+	write(t, filepath.Join(volume, "other"), "", 0o644)
+	if err := os.Mkdir(filepath.Join(volume, "part"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	out, code := run(t, testContainer{Args: []string{"cat", "/site/index.html"}, Root: container.Root{
+		Layers: []string{base}, Dir: t.TempDir(), Mounts: []container.Mount{{Source: volume, Subpath: "part", Target: "/site", CopyUp: true}},
+	}})
+	if _, err := os.Stat(filepath.Join(volume, "part/index.html")); out != "of the image" || err != nil {
+		t.Errorf("exit %d: %q, %v", code, out, err)
+	}
+}
