@@ -41,6 +41,9 @@ func (t *Task) describeSpec(c *api.Container) {
 	spec, r := t.spec, t.runner
 	c.Image, c.Labels, c.Dir, c.User = spec.Image, spec.Labels, spec.Dir, spec.User
 	c.Host = &container.HostConfig{CapAdd: spec.CapAdd, CapDrop: spec.CapDrop, GroupAdd: spec.Groups, Sysctls: spec.Sysctls, OomScoreAdj: spec.OOMScoreAdj}
+	if spec.Init {
+		c.Host.Init = new(true)
+	}
 	if img := r.cfg.Images.Of(t.id); img != nil {
 		all := withImageDefaults(spec, img)
 		c.ImageID, c.Args, c.Env = img.ID, slices.Concat(all.Entrypoint, all.Cmd), containerEnv(spec, img)

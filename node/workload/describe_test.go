@@ -24,6 +24,7 @@ func TestDescribe(t *testing.T) {
 	r, rec := joinedRunner(t), serviceRecord()
 	m, _ := r.Membership()
 	rec.Task.HostPorts = []directory.Port{{Protocol: directory.UDP, Target: 53, Published: 32768}}
+	rec.Task.Task.Init = true
 	addTask(r, rec)
 	got := r.Backend().Containers()[0]
 	if got.State.Status != container.StateCreated || got.Hostname != "box" || got.StopSignal != "SIGQUIT" || got.Health.Retries != 2 || got.LogPath == "" {
@@ -34,6 +35,9 @@ func TestDescribe(t *testing.T) {
 	}
 	if !slices.Contains(got.Env, "A=b") || len(got.Mounts) != 1 || got.Mounts[0].RW {
 		t.Errorf("environment %q, mounts %+v", got.Env, got.Mounts)
+	}
+	if init := got.Host.Init; init == nil || !*init {
+		t.Error("Init is missing")
 	}
 	wantPorts := []api.ContainerPort{
 		{Protocol: "tcp", Target: 80},
