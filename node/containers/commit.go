@@ -23,7 +23,7 @@ import (
 
 // ownFiles are those that every container gets, rather than writes.
 var ownFiles = []string{
-	"/.dockerenv", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/apt/apt.conf.d/90one-user", "/dev", "/proc", "/sys",
+	"/.dockerenv", "/.ovnd", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/apt/apt.conf.d/90one-user", "/dev", "/proc", "/sys",
 }
 
 // overlay returns the overlay's folders for a container that runs from an image.
