@@ -8,6 +8,7 @@ import (
 	"runtime/debug"
 	"slices"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container"
@@ -75,6 +76,16 @@ func MaybeInit() {
 		os.Exit(ExitFailure)
 	}
 	os.Exit(0)
+}
+
+// IsInit reports whether a process is the init of a sandbox, of any version.
+func IsInit(pid int) bool {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return false
+	}
+	args, err := proc.CmdLine()
+	return err == nil && len(args) > 0 && args[0] == initName
 }
 
 // dupCloexec returns a close-on-exec duplicate of fd, -1 on failure.

@@ -10,16 +10,10 @@ import (
 	"github.com/ovnd/ovnd/nat"
 )
 
-// drainTimeout bounds how long a stopping task waits until the other nodes send it no new
-// connections.
-const drainTimeout = 3 * time.Second
-
 // Drain takes a task's endpoints, given by network ID, out of the names and load balancers
 // of all nodes. It returns when the task gets no new connections, or an error if a node has
 // not answered in time.
 func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) error {
-	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
-	defer cancel()
 	var g errgroup.Group
 	var longest time.Duration // round trip to a node that may have begun a connection
 	for networkID, endpointID := range endpoints {
@@ -27,8 +21,8 @@ func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) err
 		g.Go(func() error { return m.disc.Drain(ctx, networkID, endpointID) })
 	}
 	err := g.Wait()
-	// A client's SYN may be on its way since just before its node knew: until its handshake is
-	// complete, the kernel would refuse it when the task closes its socket.
+	// A client's SYN may be on its way since just before its node knew: only when it has
+	// arrived does the task's sandbox show the handshake.
 	select {
 	case <-time.After(min(longest*3/2, maxHandshake)):
 	case <-ctx.Done():
@@ -36,7 +30,7 @@ func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) err
 	return err
 }
 
-// maxHandshake limits the wait for handshakes with a task that stops.
+// maxHandshake limits the wait for SYNs to a task that stops.
 const maxHandshake = time.Second
 
 // longestRoundTrip returns the longest known round trip to another node on a network.

@@ -2,9 +2,12 @@ package workload
 
 import (
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 // A process identifies a process even after its end: the kernel reuses PIDs, but not
@@ -22,6 +25,17 @@ func processOf(pid int) process {
 // ended reports whether the process has certainly ended.
 func (p process) ended() bool {
 	return p.Start != 0 && processOf(p.PID).Start != p.Start
+}
+
+// killIfInit kills the process if it still runs and is the init of a sandbox: a record may be
+// older than the last boot. It reports whether it did.
+func (p process) killIfInit() bool {
+	handle, err := os.FindProcess(p.PID) // a pidfd, so that the signal goes to the process that is checked
+	if err != nil {
+		return false
+	}
+	defer func() { _ = handle.Release() }()
+	return p.Start != 0 && !p.ended() && sandbox.IsInit(p.PID) && handle.Kill() == nil
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {

@@ -103,6 +103,7 @@ func (t *Task) expectInitLocked(timeout time.Duration) {
 	t.deadline = time.AfterFunc(timeout, func() {
 		if t.endIf(t.expectsInitLocked) { // the init may have connected while the timer fired
 			t.runner.log.Info("removing a sandbox: its init did not connect", "sandbox", t.Name(), "after", timeout)
+			t.killSilentInit() // nothing else would end it
 		}
 	})
 }

@@ -95,7 +95,8 @@ func StopSignal(name string) (syscall.Signal, error) {
 	return s, nil
 }
 
-// drain takes a task out of its service's names and load balancers, on all nodes.
+// drain takes a task out of its service's names and load balancers, on all nodes. It then waits
+// for the connections that clients have begun before.
 func (t *Task) drain(ctx context.Context) {
 	t.mu.Lock()
 	endpoints := make(map[string]string)
@@ -104,7 +105,12 @@ func (t *Task) drain(ctx context.Context) {
 			endpoints[in.NetworkID] = in.EndpointID
 		}
 	}
+	session, ownNetwork := t.session, !t.bare && !t.box.HostNetwork
 	t.mu.Unlock()
+	if len(endpoints) > 0 && session != nil && ownNetwork {
+		handshakes := session.WatchHandshakes()
+		defer handshakes.Wait(ctx)
+	}
 	if err := t.member.Drain(ctx, endpoints); err != nil {
 		t.runner.log.Info("a task stops before all nodes know", "task", t.Name(), "error", err)
 	}
@@ -122,6 +128,9 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 		}
 		return init.Stop(sig, grace)
 	})
+	if cerrdefs.IsUnavailable(err) && grace >= 0 && t.hasSilentInit() {
+		return t.terminateSilent(ctx, sig, grace)
+	}
 	if cerrdefs.IsUnavailable(err) && t.owner == ownerService {
 		t.end() // the swarm does not ask again; the init ends its command when it connects
 		return nil
@@ -137,6 +146,39 @@ func (t *Task) terminate(ctx context.Context, sig syscall.Signal, grace time.Dur
 	}
 	_, err = t.Wait(ctx)
 	return err
+}
+
+// hasSilentInit reports whether the task's init ran before a restart of the node, and has not
+// reconnected. It may be blocked.
+func (t *Task) hasSilentInit() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.owner != ownerCommand && t.session == nil && t.init != process{}
+}
+
+// terminateSilent is terminate for a silent init, which gets the grace period to reconnect.
+func (t *Task) terminateSilent(ctx context.Context, sig syscall.Signal, grace time.Duration) error {
+	select {
+	case <-t.connected:
+		return t.terminate(ctx, sig, grace)
+	case <-t.ended:
+	case <-time.After(grace):
+		t.killSilentInit()
+		t.end()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	return nil
+}
+
+// killSilentInit kills a silent init, and with it the task's processes.
+func (t *Task) killSilentInit() {
+	t.mu.Lock()
+	init := t.init
+	t.mu.Unlock()
+	if t.hasSilentInit() && init.killIfInit() {
+		t.runner.log.Warn("killed the init of a sandbox: it did not reconnect", "task", t.Name(), "pid", init.PID)
+	}
 }
 
 // tell calls the task's init. After a restart of the node it waits for the init to

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"os/exec"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -51,4 +52,34 @@ func TestStopWhileEnding(t *testing.T) {
 			t.Errorf("its init has disconnected: %v", err)
 		}
 	})
+}
+
+// An init that was blocked when the node restarted never reconnects. A stop kills it, but no
+// other program that has its process ID.
+func TestStopSilentInit(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]syscall.Signal{"ovnd-init": unix.SIGKILL, "sleep": unix.SIGTERM} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			init := exec.Command("sh", "-c", "read line")
+			init.Args[0] = name
+			if _, err := init.StdinPipe(); err != nil {
+				t.Fatal(err)
+			}
+			if err := init.Start(); err != nil {
+				t.Fatal(err)
+			}
+			rec := serviceRecord()
+			rec.Init, rec.Task.Ready = processOf(init.Process.Pid), true
+			task := addTask(joinedRunner(t), rec)
+			if err := task.Stop(t.Context(), api.StopOptions{Grace: new(time.Millisecond)}); err != nil || !task.hasEnded() {
+				t.Errorf("stop: %v; ended: %t", err, task.hasEnded())
+			}
+			_ = init.Process.Signal(unix.SIGTERM) // it may have been killed
+			_ = init.Wait()                       // the signal is an error
+			if got := init.ProcessState.Sys().(syscall.WaitStatus).Signal(); got != want {
+				t.Errorf("the process was ended by %v, want %v", got, want)
+			}
+		})
+	}
 }
