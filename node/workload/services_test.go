@@ -1,0 +1,165 @@
+package workload_test
+
+import (
+	"errors"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/overlay/overlaytest"
+	"github.com/ovnd/ovnd/node/workload/workloadtest"
+)
+
+func TestMain(m *testing.M) { workloadtest.Main(m) }
+
+var taskAddr = netip.MustParseAddr("10.10.0.200")
+
+// serviceTask returns a service's task that runs a script in the test image.
+func serviceTask(t *testing.T, n *workloadtest.Node, script string) *cluster.Task {
+	img, err := n.Images.Get(workloadtest.Image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &cluster.Task{
+		ID: "t1", Name: "web.1.t1", ServiceID: "s1", ServiceName: "web", Image: "busybox@" + img.Digest(),
+		Args: []string{"sh", "-c", script}, StopGrace: time.Minute,
+		Networks: []cluster.TaskNetwork{{Network: overlaytest.Network, Addrs: []netip.Prefix{netip.PrefixFrom(taskAddr, 24)}}},
+	}
+}
+
+// endpoint returns the record that other nodes have of the task, or nil.
+func endpoint(n *workloadtest.Node) *directory.Endpoint {
+	if snap := n.Overlay.Store.Load(overlaytest.Network.ID); snap != nil {
+		return snap.Endpoints.At(taskAddr)
+	}
+	return nil
+}
+
+// touch creates a file in a running task.
+func touch(t *testing.T, n *workloadtest.Node, file string) {
+	t.Helper()
+	status, _ := n.Runner.Services().TaskStatus("t1")
+	p, err := n.Runner.Backend().ContainerExec(t.Context(), status.ContainerID, api.ExecConfig{Args: []string{"touch", file}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.Close() })
+}
+
+// A service's task gets traffic when it is healthy, and none while it handles its stop signal.
+func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	spec := serviceTask(t, n, `trap 'trap "exit 7" USR1' TERM; touch /up; while :; do sleep 0.01; done`)
+	spec.Health = &cluster.HealthConfig{Test: []string{"CMD", "test", "-e", "/up", "-a", "-e", "/healthy"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
+	if err := s.PrepareTask(t.Context(), spec); err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan error, 1)
+	go func() { done <- s.StartTask(t.Context(), "t1") }()
+	workloadtest.Eventually(t, "the command runs", func() bool { status, _ := s.TaskStatus("t1"); return status.PID != 0 && endpoint(n) != nil })
+	if !endpoint(n).Pending {
+		t.Error("the task gets traffic before it is healthy")
+	}
+	touch(t, n, "/healthy")
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	workloadtest.Eventually(t, "the task gets traffic", func() bool { return !endpoint(n).Pending })
+
+	go func() { done <- s.ShutdownTask(t.Context(), "t1") }()
+	workloadtest.Eventually(t, "the task drains", func() bool { return endpoint(n).Disabled })
+	status, _ := s.TaskStatus("t1")
+	workloadtest.Eventually(t, "the command ends", func() bool {
+		_ = n.Runner.Backend().ContainerKill(t.Context(), status.ContainerID, unix.SIGUSR1) // ignored before the stop signal
+		return len(done) > 0
+	})
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	if exit, err := s.WaitTask(t.Context(), "t1"); err != nil || exit.Code != 7 {
+		t.Errorf("exit %+v, %v; want the code of the signal's handler", exit, err)
+	}
+	workloadtest.Eventually(t, "the endpoint is withdrawn", func() bool { return endpoint(n) == nil })
+}
+
+// The log and the files of a task that has ended stay until the swarm removes it.
+func TestServiceTaskIsKeptUntilRemoved(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	if err := s.PrepareTask(t.Context(), serviceTask(t, n, "echo done")); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.StartTask(t.Context(), "t1"); err != nil {
+		t.Fatal(err)
+	}
+	if exit, err := s.WaitTask(t.Context(), "t1"); err != nil || exit.Err() != nil {
+		t.Fatalf("exit %+v, %v", exit, err)
+	}
+	var log string
+	err := s.TaskLogs(t.Context(), "t1", cluster.LogOptions{Stdout: true, Tail: -1}, func(l cluster.LogMessage) error { log += string(l.Data); return nil })
+	if err != nil || log != "done\n" {
+		t.Errorf("log %q, %v", log, err)
+	}
+	status, _ := s.TaskStatus("t1")
+	if err := s.RemoveTask(t.Context(), "t1"); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{n.Runner.LogPath(status.ContainerID), n.Images.FilesDir(status.ContainerID)} {
+		if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("%s is left: %v", path, err)
+		}
+	}
+	if _, known := s.TaskStatus("t1"); known {
+		t.Error("the task is still known")
+	}
+}
+
+// A task that the swarm takes back before its start has no init to wait for.
+func TestServiceTaskStopsBeforeItsStart(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	spec := serviceTask(t, n, "exit 0")
+	spec.Ports = []cluster.TaskPort{{Port: directory.Port{Protocol: directory.TCP, Target: 80, Published: 28081}, HostMode: true}}
+	if err := errors.Join(s.PrepareTask(t.Context(), spec), s.ShutdownTask(t.Context(), "t1")); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.StartTask(t.Context(), "t1"); err == nil {
+		t.Error("the task has started after its end")
+	}
+	ln, err := net.Listen("tcp", netip.AddrPortFrom(n.Member.PublishAddr(), 28081).String())
+	if err != nil {
+		t.Fatalf("its port is not free: %v", err)
+	}
+	ln.Close()
+}
+
+// `ovnd run` may fail between asking for addresses and starting its init.
+func TestCommandReleasesAddresses(t *testing.T) {
+	n := workloadtest.Start(t)
+	req := types.AttachRequest{Name: "shell", Networks: []types.AttachNetwork{{Target: overlaytest.Network.Name}, {Target: "nosuch"}}}
+	if _, err := n.Runner.PrepareCommand(t.Context(), req); !cerrdefs.IsNotFound(err) || n.Swarm.Attached() != 0 {
+		t.Errorf("an unknown network: error %v, %d addresses in use", err, n.Swarm.Attached())
+	}
+	req.Networks = req.Networks[:1]
+	box, err := n.Runner.PrepareCommand(t.Context(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Runner.ReleaseCommand(box.ID, "wrong"); err == nil || n.Swarm.Attached() != 1 {
+		t.Errorf("a wrong token: error %v, %d addresses in use", err, n.Swarm.Attached())
+	}
+	if err := n.Runner.ReleaseCommand(box.ID, box.Token); err != nil || n.Swarm.Attached() != 0 || n.Runner.Named("shell") != nil {
+		t.Errorf("released: error %v, %d addresses in use", err, n.Swarm.Attached())
+	}
+}
