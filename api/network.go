@@ -17,6 +17,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/discovery/directory"
 )
 
 // errConnect is the error of `docker network connect` for a task or a process of `ovnd
@@ -153,28 +155,14 @@ func (a *networkAPI) find(ctx context.Context, term string) (network.Network, er
 }
 
 func findNetwork(nets []network.Network, term string) (network.Network, error) {
-	var named, prefixed []network.Network
-	for _, n := range nets {
-		switch {
-		case n.ID == term:
-			return n, nil
-		case n.Name == term:
-			named = append(named, n)
-		case term != "" && strings.HasPrefix(n.ID, term):
-			prefixed = append(prefixed, n)
-		}
-	}
+	n, found, err := directory.FindNetwork(nets, term, func(n network.Network) (id, name string) { return n.ID, n.Name })
 	switch {
-	case len(named) == 1:
-		return named[0], nil
-	case len(named) > 1:
-		return network.Network{}, invalid("network %s is ambiguous (%d matches found based on name)", term, len(named))
-	case len(prefixed) == 1:
-		return prefixed[0], nil
-	case len(prefixed) > 1:
-		return network.Network{}, invalid("network %s is ambiguous (%d matches found based on ID prefix)", term, len(prefixed))
+	case err != nil:
+		return n, invalid("%v", err)
+	case !found:
+		return n, noSuchNetwork(term)
 	}
-	return network.Network{}, noSuchNetwork(term)
+	return n, nil
 }
 
 func noSuchNetwork(term string) error {

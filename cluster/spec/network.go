@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"strings"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
@@ -129,26 +128,12 @@ func NetworkToAPI(n Network) *swarmapi.Network {
 // PickNetwork finds a network as dockerd does: by ID, else by name, else by ID prefix.
 // Several matches are an error.
 func PickNetwork(nets []*swarmapi.Network, input string) (*swarmapi.Network, error) {
-	var byName, byPrefix []*swarmapi.Network
-	for _, n := range nets {
-		switch {
-		case n.ID == input:
-			return n, nil
-		case n.Spec.Annotations.Name == input:
-			byName = append(byName, n)
-		case input != "" && strings.HasPrefix(n.ID, input):
-			byPrefix = append(byPrefix, n)
-		}
-	}
+	n, found, err := directory.FindNetwork(nets, input, func(n *swarmapi.Network) (id, name string) { return n.ID, n.Spec.Annotations.Name })
 	switch {
-	case len(byName) == 1:
-		return byName[0], nil
-	case len(byName) > 1:
-		return nil, invalid("network %s is ambiguous (%d matches found based on name)", input, len(byName))
-	case len(byPrefix) == 1:
-		return byPrefix[0], nil
-	case len(byPrefix) > 1:
-		return nil, invalid("network %s is ambiguous (%d matches found based on ID prefix)", input, len(byPrefix))
+	case err != nil:
+		return nil, invalid("%v", err)
+	case !found:
+		return nil, errdefs.NotFound(fmt.Errorf("network %s not found", input))
 	}
-	return nil, errdefs.NotFound(fmt.Errorf("network %s not found", input))
+	return n, nil
 }

@@ -10,6 +10,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -22,16 +23,15 @@ func (rec *record) isolated() bool {
 // nameNetworks replaces the IDs of a new container's networks by names, and adds the
 // network of --network.
 func (s *Store) nameNetworks(ctx context.Context, rec *record) {
-	names := make(map[string]string)
-	if list, err := s.cfg.Overlay.Swarm.GetNetworks(ctx); err == nil {
-		for _, n := range list {
-			names[n.ID] = n.Name
-		}
+	all := s.cfg.Overlay.Local.List()
+	ofSwarm, _ := s.cfg.Overlay.Swarm.GetNetworks(ctx) // none outside of a swarm
+	for i := range ofSwarm {
+		all = append(all, ofSwarm[i].Network)
 	}
-	for _, n := range s.cfg.Overlay.Local.List() {
-		names[n.ID] = n.Name
+	known := func(term string) string {
+		n, _, _ := directory.FindNetwork(all, term, func(n network.Network) (id, name string) { return n.ID, n.Name })
+		return cmp.Or(n.Name, term) // the start reports a term that is unknown or ambiguous
 	}
-	known := func(term string) string { return overlay.NetworkName(names, term) }
 	networks := make(map[string]*network.EndpointSettings, len(rec.Networks)+1)
 	for term, settings := range rec.Networks {
 		networks[known(term)] = settings

@@ -258,7 +258,7 @@ func (e *nodeEndpoints) use(network string) *nodeEndpoint {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for id, ep := range e.shared {
-		if overlay.RefersTo(network, id, ep.att.Network.Name) {
+		if refersTo(network, id, ep.att.Network.Name) {
 			ep.refs++
 			if ep.idle != nil {
 				ep.idle.Stop()
@@ -306,4 +306,11 @@ func (e *nodeEndpoints) onlyNetwork(ctx context.Context) (string, error) {
 		return names[0], nil
 	}
 	return "", cerrdefs.ErrInvalidArgument.WithMessage("which network? Name it with --network: " + strings.Join(names, ", "))
+}
+
+// refersTo reports whether a user's term means a network: its name, its ID or the start of
+// that. A term of less than the 12 digits that `network ls` shows may be the name of
+// another network.
+func refersTo(term, id, name string) bool {
+	return term == name || term == id || len(term) >= 12 && strings.HasPrefix(id, term)
 }

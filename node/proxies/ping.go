@@ -98,7 +98,7 @@ func (p *Proxies) pingSource(ctx context.Context, m *overlay.Membership, req typ
 		id = p.networkOf(req.Name)
 	}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
-		if b := m.BalancerOf(snap.ID); b != nil && overlay.RefersTo(id, snap.ID, snap.Name) {
+		if b := m.BalancerOf(snap.ID); b != nil && refersTo(id, snap.ID, snap.Name) {
 			return b, DialHost{NetworkID: snap.ID, Network: snap.Name}, func() {}, nil
 		}
 	}
