@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 )
 
@@ -104,38 +105,34 @@ func (v taskView) placesOf(dir string) []string {
 	device, inner := locate(readMounts("self"), dir)
 	places := []string{dir}
 	for _, m := range readMounts(strconv.Itoa(v.pid)) {
-		if rest, ok := strings.CutPrefix(inner+"/", strings.TrimSuffix(m.root, "/")+"/"); ok && m.device == device {
-			places = append(places, filepath.Join(m.point, rest))
+		if rest, ok := strings.CutPrefix(inner+"/", strings.TrimSuffix(m.Root, "/")+"/"); ok && [2]int{m.Major, m.Minor} == device {
+			places = append(places, filepath.Join(m.Mountpoint, rest))
 		}
 	}
 	return places
 }
 
-// A mountEntry is a line of mountinfo, proc_pid_mountinfo(5).
-type mountEntry struct{ device, root, point string }
-
-func readMounts(pid string) []mountEntry {
-	text, _ := os.ReadFile(filepath.Join("/proc", pid, "mountinfo")) // the process may have ended
-	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
-	var list []mountEntry
-	for line := range strings.Lines(string(text)) {
-		if f := strings.Fields(line); len(f) > 4 {
-			list = append(list, mountEntry{f[2], unescape.Replace(f[3]), unescape.Replace(f[4])})
-		}
+// readMounts returns the mounts of a process, or none if it has ended.
+func readMounts(pid string) []*mountinfo.Info {
+	f, err := os.Open(filepath.Join("/proc", pid, "mountinfo"))
+	if err != nil {
+		return nil
 	}
+	defer f.Close()
+	list, _ := mountinfo.GetMountsFromReader(f, nil)
 	return list
 }
 
-// locate returns the device that holds dir, and the path of dir there.
-func locate(mounts []mountEntry, dir string) (device, inner string) {
+// locate returns the numbers of the device that holds dir, and the path of dir there.
+func locate(mounts []*mountinfo.Info, dir string) (device [2]int, inner string) {
 	longest := -1
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
 	}
 	for _, m := range mounts {
-		rest, ok := strings.CutPrefix(dir+"/", strings.TrimSuffix(m.point, "/")+"/")
-		if ok && len(m.point) >= longest { // of two mounts on one path the later one is visible
-			longest, device, inner = len(m.point), m.device, filepath.Join(m.root, rest)
+		rest, ok := strings.CutPrefix(dir+"/", strings.TrimSuffix(m.Mountpoint, "/")+"/")
+		if ok && len(m.Mountpoint) >= longest { // of two mounts on one path the later one is visible
+			longest, device, inner = len(m.Mountpoint), [2]int{m.Major, m.Minor}, filepath.Join(m.Root, rest)
 		}
 	}
 	return device, inner

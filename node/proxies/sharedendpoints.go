@@ -13,12 +13,12 @@ import (
 // of its networks. It replaces an endpoint that was lost.
 type sharedHosts struct {
 	endpoints *nodeEndpoints
+	auto      bool                     // no network was named: use the only one at the time
 	shown     atomic.Pointer[[]string] // networks' names
 	used      atomic.Bool              // since releaseIdle last looked
 
 	mu       sync.Mutex
 	closed   bool
-	auto     bool     // no network was named: use the only one at the time
 	networks []string // as they were named
 	held     []heldEndpoint
 }
