@@ -156,7 +156,7 @@ func TestInstallationID(t *testing.T) {
 	if err != nil || len(first) != 32 {
 		t.Fatalf("%q, %v", first, err)
 	}
-	if again, err := installationID(path); err != nil || again != first {
-		t.Errorf("second run: %q, %v, want %q", again, err, first)
+	if second, err := installationID(path); err != nil || second != first {
+		t.Errorf("second run: %q, %v, want %q", second, err, first)
 	}
 }

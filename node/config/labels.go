@@ -9,6 +9,6 @@ const (
 	LabelEphemeral  = "ovnd.ephemeral"
 )
 
-// LabelService, followed by the name of a service, is the engine label of nodes that
-// run the service's application.
+// LabelService is the start of the engine label of nodes that run a service's application. The
+// service's name follows.
 const LabelService = "ovnd.service."

@@ -24,9 +24,13 @@ import (
 	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
+// Driver and scope of the node's own networks.
 const (
 	DriverBridge = "bridge"
 	ScopeLocal   = "local"
+)
+
+const (
 	// localMTU needs no room for VXLAN, because these packets never leave the node.
 	localMTU = 1500
 	// optionMTU is the driver option for a network's MTU.
@@ -61,6 +65,7 @@ type localNetwork struct {
 	snap *directory.Snapshot         // nil if there is no endpoint
 }
 
+// IsLocalNetwork reports whether an ID belongs to one of the node's own networks.
 func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 
 // openLocalNetworks loads the node's networks, and creates the predefined ones.

@@ -114,11 +114,11 @@ func TestSealingKeepsKeys(t *testing.T) {
 		t.Errorf("%s: mode %v, %v", s.file, info.Mode(), err)
 	}
 	s.setKeys(nil) // sends no keys
-	again := testSealing(t, dir, cred)
-	if st := again.status(again.engine.Stats()); !slices.Equal(st.Epochs, []uint64{11, 12, 13}) || st.Error != "" {
+	restarted := testSealing(t, dir, cred)
+	if st := restarted.status(restarted.engine.Stats()); !slices.Equal(st.Epochs, []uint64{11, 12, 13}) || st.Error != "" {
 		t.Errorf("after a restart: %+v", st)
 	}
-	again.setKeys(swarmKeys(12, 13, 14))
+	restarted.setKeys(swarmKeys(12, 13, 14))
 	if last := testSealing(t, dir, cred); !slices.Equal(last.status(last.engine.Stats()).Epochs, []uint64{12, 13, 14}) {
 		t.Errorf("after a rotation and a restart: %+v", last.epochs)
 	}
@@ -194,8 +194,8 @@ func TestSealingSignsRemovals(t *testing.T) {
 		t.Errorf("published in this order: %q", got)
 	}
 	// After a restart without a manager the removals are still known.
-	again := testSealing(t, dir, worker(t, ca, "n1"))
-	if got := again.status(again.engine.Stats()).Revoked; !slices.Equal(got, []string{"gone", "late", "other"}) {
+	restarted := testSealing(t, dir, worker(t, ca, "n1"))
+	if got := restarted.status(restarted.engine.Stats()).Revoked; !slices.Equal(got, []string{"gone", "late", "other"}) {
 		t.Errorf("after a restart: %q", got)
 	}
 }

@@ -92,7 +92,7 @@ func busybox(tb testing.TB) io.Reader {
 	var files bytes.Buffer
 	w := tar.NewWriter(&files)
 	must(tb, w.WriteHeader(&tar.Header{Name: "bin/", Typeflag: tar.TypeDir, Mode: 0o755}))
-	for _, name := range strings.Fields("sh cat ls sleep test touch httpd") {
+	for name := range strings.FieldsSeq("sh cat ls sleep test touch httpd") {
 		must(tb, w.WriteHeader(&tar.Header{Name: "bin/" + name, Typeflag: tar.TypeSymlink, Linkname: "busybox"}))
 	}
 	must(tb, w.WriteHeader(&tar.Header{Name: "bin/busybox", Mode: 0o755, Size: int64(len(program))}))
