@@ -17,6 +17,14 @@ import (
 // user outside. Children inherit it, since they run in the lab too.
 const insideEnv = "OVND_LAB"
 
+// rootEnv makes the lab keep the rights of the machine's root, who has to start it.
+const rootEnv = "OVND_LAB_ROOT"
+
+// AsRoot reports whether the lab has no user namespace, because OVND_LAB_ROOT is set. Its root is
+// then the machine's, with all user IDs. /run is empty and changes to /var/lib stay in the lab,
+// because root's programs have their default folders there.
+func AsRoot() bool { return os.Getenv(rootEnv) != "" }
+
 // Main runs the tests of m, a *testing.M, inside the lab and exits with their result. It
 // is the whole body of a TestMain. It waits for tests that need the machine to themselves; see
 // [Shared]. In short tests it enters no lab, and [New] skips.
@@ -77,6 +85,12 @@ func reexec() (int, error) {
 			Pdeathsig:   syscall.SIGKILL,
 		},
 	}
+	if AsRoot() {
+		if os.Geteuid() != 0 {
+			return 0, fmt.Errorf("%s is set: run this as root, or unset it", rootEnv)
+		}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+	}
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP)
 	if err := cmd.Start(); err != nil {
@@ -106,10 +120,34 @@ func prepare() error {
 		return fmt.Errorf("the user namespace grants no capabilities (making mounts private: %w): "+
 			"set sysctl kernel.apparmor_restrict_unprivileged_userns to 0 (Ubuntu)", err)
 	}
+	if AsRoot() {
+		if err := hideStateFolders(); err != nil {
+			return err
+		}
+	}
 	tun, err := os.OpenFile("/dev/net/tun", os.O_RDWR, 0)
 	if err != nil {
 		return fmt.Errorf("no TUN devices here (%w): modprobe tun; chmod 0666 /dev/net/tun; "+
 			"in a container, pass --device /dev/net/tun", err)
 	}
 	return tun.Close()
+}
+
+// hideStateFolders covers the folders where programs of root keep sockets and state, unless a
+// parent in the lab has done so.
+func hideStateFolders() error {
+	const hiddenEnv = "OVND_LAB_HIDDEN"
+	if os.Getenv(hiddenEnv) != "" {
+		return nil
+	}
+	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=755"); err != nil {
+		return fmt.Errorf("mount an empty folder on /run: %w", err)
+	}
+	if err := errors.Join(os.Mkdir("/run/upper", 0o755), os.Mkdir("/run/work", 0o700)); err != nil { //nolint:gosec // the mode of /var/lib
+		return err
+	}
+	if err := unix.Mount("overlay", "/var/lib", "overlay", 0, "lowerdir=/var/lib,upperdir=/run/upper,workdir=/run/work"); err != nil {
+		return fmt.Errorf("mount an overlay on /var/lib: %w", err)
+	}
+	return os.Setenv(hiddenEnv, "1")
 }

@@ -114,12 +114,12 @@ func TestAttachedContainer(t *testing.T) {
 	m.waitAddressFree("net", addr)
 	r := w.run("attach", "--pid", "1", "--network", "net")
 	expectError(t, r, 1, "--pid")
-	cniPlugin(t, m, a)
+	subtests(t, m)("CNI plugin", func(t *testing.T) { cniPlugin(t, m, a) })
 }
 
 // cniPlugin connects a container like nerdctl and Kubernetes do.
 func cniPlugin(t *testing.T, m *node, a *sandbox) {
-	t.Helper()
+	needsOrdinaryUser(t, "root cannot install the plugin")
 	m.must("plugin", "install", "cni")
 	c := m.startContainer(byCNI, "net", "cnibox")
 	addr := a.waitNames("cnibox.net", 1)[0]

@@ -238,6 +238,7 @@ func taskPIDs(n *node) string {
 // TestPublishedPortRefused requests ports that nodes cannot open. For one below 1024
 // they open another one.
 func TestPublishedPortRefused(t *testing.T) {
+	needsOrdinaryUser(t, "root may open port 80")
 	t.Parallel()
 	m := singleNode(t)
 	r := m.run("service", "create", "--update-monitor", brief, "--name", "low", "-p", "80:80", "ovnd/whoami")

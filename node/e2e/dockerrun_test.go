@@ -54,6 +54,7 @@ func testConcurrentCreate(t *testing.T, n *node) {
 }
 
 func testContainerPort80(t *testing.T, n *node) {
+	needsOrdinaryUser(t, "root may open port 80")
 	// The node may not open port 80, and a service uses the first alternative port.
 	n.serve("web", "-p", "8080:80", "ovnd/whoami")
 	if r := dockerCLI(n, "create", "--name", "low", "-p", "80:80", "--entrypoint", "sleep", "team/app:1", "1000"); !strings.Contains(r.stderr, "Port 80/tcp is published as port 8080") {
@@ -85,7 +86,7 @@ func testStopEndsRestarts(t *testing.T, n *node) {
 // testForcedRemoval removes the containers of the subtests before it.
 func testForcedRemoval(_ *testing.T, n *node) {
 	n.mustDocker("start", "failing")
-	n.mustDocker("rm", "-f", "failing", "kept", "low")
+	n.mustDocker(append([]string{"rm", "-f"}, strings.Fields(n.mustDocker("ps", "-aq", "--filter", "is-task=false"))...)...)
 	n.expectDocker("", "ps", "-aq", "--filter", "is-task=false")
 }
 

@@ -241,10 +241,8 @@ func (n *node) runBroken(what string, args ...string) result {
 	cmd.Args = append([]string{exe, cmd.Path}, args...)
 	cmd.Path = exe
 	cmd.Env = append(cmd.Env, breakEnv+"="+what)
+	inUserNamespace(cmd, 0) // as root, so that it may change things there
 	cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWNS
-	// The command is root in its own namespace, so that it may change things there.
-	cmd.SysProcAttr.UidMappings[0].ContainerID = 0
-	cmd.SysProcAttr.GidMappings[0].ContainerID = 0
 	return n.resultOf(cmd)
 }
 

@@ -71,14 +71,29 @@ const userID = 1000
 
 // ordinaryUser makes cmd run as userID in a new user namespace. The kernel removes all
 // capabilities when a user other than root executes a program (capabilities(7)). It
-// never had any in the parent's namespaces.
+// never had any in the parent's namespaces. If [lab.AsRoot], cmd runs as root instead.
 func ordinaryUser(cmd *exec.Cmd) {
+	if !lab.AsRoot() {
+		inUserNamespace(cmd, userID)
+	}
+}
+
+// needsOrdinaryUser skips a test of something that is different for root.
+func needsOrdinaryUser(t *testing.T, why string) {
+	t.Helper()
+	if lab.AsRoot() {
+		t.Skip("not with nodes of root: " + why)
+	}
+}
+
+// inUserNamespace makes cmd run as a user of a new user namespace.
+func inUserNamespace(cmd *exec.Cmd, id int) {
 	if cmd.SysProcAttr == nil {
 		cmd.SysProcAttr = &syscall.SysProcAttr{}
 	}
 	cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
-	cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: userID, HostID: os.Getuid(), Size: 1}}
-	cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: userID, HostID: os.Getgid(), Size: 1}}
+	cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: id, HostID: os.Getuid(), Size: 1}}
+	cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: id, HostID: os.Getgid(), Size: 1}}
 }
 
 // A node is an ovnd with its own state folder.

@@ -90,6 +90,7 @@ func privateRegistry(t *testing.T, host *lab.Host, archive string) (ref string, 
 // testPrivateRegistry: a worker pulls an image with the credentials of the manager's user,
 // and the manager gets it from the worker.
 func testPrivateRegistry(t *testing.T, n, worker *node, archive string) {
+	needsOrdinaryUser(t, "root may open port 80")
 	ref, sent := privateRegistry(t, n.host, archive)
 	if r := n.run("service", "create", "-d", "--name", "denied", ref); r.code != 1 || !strings.Contains(r.stderr, "No such image") || !strings.Contains(r.stderr, "docker login") {
 		t.Errorf("without credentials: %+v", r)

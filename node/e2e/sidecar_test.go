@@ -51,6 +51,7 @@ type sidecars struct {
 // One is behind a device in its own namespace, and one at a port of its machine's
 // 127.0.0.1. Missing applications get no traffic.
 func TestSidecar(t *testing.T) {
+	needsOrdinaryUser(t, "one of its nodes must not be allowed to add devices")
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -224,6 +225,7 @@ func interfaceNames(t *testing.T, h *lab.Host) []string {
 // with and without the right to add devices. Each can be reached by its own name, and
 // the second does not take the first one's device.
 func TestTwoSidecarsOnOneNode(t *testing.T) {
+	needsOrdinaryUser(t, "one of its nodes must not be allowed to add devices")
 	t.Parallel()
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)

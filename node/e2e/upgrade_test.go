@@ -127,13 +127,17 @@ func (n *node) killByPID() {
 // processes.
 func (n *node) byOwner(program string, args ...string) {
 	n.t.Helper()
-	if n.owner == nil {
-		keep := exec.Command("sleep", "infinity")
-		ordinaryUser(keep)
-		n.owner = n.host.Start(keep)
+	cmd := n.command(n.t.Context(), args...)
+	cmd.Path, cmd.SysProcAttr = program, nil
+	if !lab.AsRoot() {
+		if n.owner == nil {
+			keep := exec.Command("sleep", "infinity")
+			ordinaryUser(keep)
+			n.owner = n.host.Start(keep)
+		}
+		cmd.Path = lab.Program(n.t, "nsenter")
+		cmd.Args = append([]string{"nsenter", "--user", "--preserve-credentials", "--target", strconv.Itoa(n.owner.Pid()), program}, args...)
 	}
-	cmd := n.command(n.t.Context(), append([]string{"--user", "--preserve-credentials", "--target", strconv.Itoa(n.owner.Pid()), program}, args...)...)
-	cmd.Path, cmd.SysProcAttr = lab.Program(n.t, "nsenter"), nil
 	out, err := os.Create(n.log)
 	if err != nil {
 		n.t.Fatal(err)
