@@ -24,11 +24,15 @@ func lookup(name string) ([]string, error) {
 	return addrs, err
 }
 
+// secondDialDelay is a little less than a balancer waits for a backend's handshake. Then it dials
+// the next backend too, which uses up that one's turn.
+const secondDialDelay = 500 * time.Millisecond
+
 // fetched is the result of many requests.
 type fetched struct {
 	Failed int
 	Error  string         // the first error
-	Slow   int            // took longer than steadyLimit
+	Slow   int            // took longer than secondDialDelay
 	Who    map[string]int // answers by the value of their line "task: …"
 	Sizes  map[int]int    // answers by the size of their body, in bytes
 }
@@ -53,7 +57,7 @@ func fetch(to string, n, clients int) fetched {
 			for range next {
 				began := time.Now()
 				body, err := get(client, to)
-				slow := time.Since(began) > steadyLimit
+				slow := time.Since(began) > secondDialDelay
 				mu.Lock()
 				out.add(body, err)
 				if slow {

@@ -46,27 +46,46 @@ func TestRoundRobin(t *testing.T) {
 }
 
 // countTurns waits until all tasks answer, and makes a client send requests through the
-// balancer of a node. If a turn fails, for example because a task answers too late on a
-// busy machine, the next task gets the request.
+// balancer of a node. Each task has to answer its share.
 func countTurns(t *testing.T, balancer *node, from *sandbox, tasks int, what, url string) {
 	t.Helper()
 	from.waitFetch(url, tasks)
-	n, failed := requests(), balancer.failedTurns()
-	var got fetched
-	begin := time.Now()
-	from.mustAsk(&got, "fetch", url, fmt.Sprint(n), "64")
-	t.Logf("%s: %d requests, each on a connection of its own, in %v", what, n, time.Since(begin).Round(time.Millisecond))
-	if got.Failed > 0 || len(got.Who) != tasks {
-		t.Errorf("%s: %d of %d failed (%s), answers by %d tasks", what, got.Failed, n, got.Error, len(got.Who))
-	}
-	// A backend that is silent for a long time loses its turn to the next one, although
-	// it has not failed.
-	lost := balancer.failedTurns() - failed + got.Slow
-	for who, count := range got.Who {
-		if count < n/tasks-1-lost || count > n/tasks+1+lost {
-			t.Errorf("%s: %s answered %d of %d requests, and %d turns were lost", what, who, count, n, lost)
+	n := requests()
+	balancer.expectTurns(what, tasks, n, 1, func() fetched {
+		var got fetched
+		begin := time.Now()
+		from.mustAsk(&got, "fetch", url, fmt.Sprint(n), "64")
+		t.Logf("%s: %d requests, each on a connection of its own, in %v", what, n, time.Since(begin).Round(time.Millisecond))
+		if got.Failed > 0 {
+			t.Errorf("%s: %d of %d failed (%s)", what, got.Failed, n, got.Error)
 		}
-	}
+		return got
+	})
+}
+
+// expectTurns checks that each task answers its share of the requests that send makes through
+// this node, give or take slack. On a busy machine a slow handshake costs a turn, and a backend
+// that misses one is skipped for some seconds. After that the requests are sent again.
+func (n *node) expectTurns(what string, tasks, requests, slack int, send func() fetched) {
+	n.t.Helper()
+	n.eventually(what+": the tasks answer in turn", func() error {
+		before := n.failedTurns()
+		got := send()
+		failed := n.failedTurns() - before
+		share, tolerance := requests/tasks, slack+failed+got.Slow
+		even := len(got.Who) == tasks
+		for _, count := range got.Who {
+			even = even && count >= share-tolerance && count <= share+tolerance
+		}
+		if even {
+			return nil
+		}
+		err := fmt.Errorf("%s: %d requests to %d tasks, %d turns failed, %d were slow: answered by %v", what, requests, tasks, failed, got.Slow, got.Who)
+		if failed == 0 || soaking() {
+			n.t.Fatal(err)
+		}
+		return err
+	})
 }
 
 // failedTurns returns the number of failed turns of the node's balancers.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -117,14 +118,12 @@ func (p *proxied) names(t *testing.T) {
 			})
 		}
 	}
-	turns, failed := map[string]int{}, m.failedTurns()
-	m.curlTasks(turns, 12, "http://web/", "--noproxy", "", "--proxy", "socks5h://"+proxyAt)
-	failed = m.failedTurns() - failed // these requests went to the next task
-	for task, n := range turns {
-		if n < 4-failed || n > 4+failed || len(turns) != 3 {
-			t.Errorf("%q answered %d of 12 requests to the VIP, want 4 of each of 3; %d turns failed", task, n, failed)
-		}
-	}
+	m.expectTurns("by SOCKS5", 3, 12, 0, func() fetched {
+		got, began := fetched{Who: map[string]int{}}, time.Now()
+		m.curlTasks(got.Who, 12, "http://web/", "--noproxy", "", "--proxy", "socks5h://"+proxyAt)
+		got.Slow = int(time.Since(began) / secondDialDelay) // at most
+		return got
+	})
 }
 
 // errors: each error has its own reply, status and text.

@@ -152,9 +152,7 @@ func testKeptTalker(_ *testing.T, n *node) {
 }
 
 func testKeptPaused(t *testing.T, n *node) {
-	if n.mustDocker("inspect", "-f", "{{.State.Status}}", "paused") == "running" {
-		t.Skip("known fault: a restarted node forgets that a container is paused")
-	}
+	n.waitDocker("paused", "inspect", "-f", "{{.State.Status}}", "paused")
 	if r := dockerCLI(n, "exec", "paused", "id"); !strings.Contains(r.stderr, "paused, unpause") {
 		t.Errorf("exec in a paused container: %+v", r)
 	}
