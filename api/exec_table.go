@@ -87,14 +87,15 @@ func (e *execs) add(x *execution) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	var oldest *execution
+	var oldestSince time.Time
 	for id, other := range e.byID {
 		since, ok := other.idleSince()
 		switch {
 		case !ok:
 		case time.Since(since) > execKept:
 			delete(e.byID, id)
-		case oldest == nil || since.Before(oldest.idle):
-			oldest = other
+		case oldest == nil || since.Before(oldestSince):
+			oldest, oldestSince = other, since
 		}
 	}
 	if len(e.byID) >= maxExecs {
