@@ -43,10 +43,10 @@ func (s *sealer) Relay(vtep netip.Addr, datagram []byte) bool {
 }
 
 // receiveDetour passes on what arrives by the detour until the process ends.
-func (s *sealer) receiveDetour() {
+func (s *sealer) receiveDetour(conn *net.UDPConn) {
 	b := make([]byte, 1<<16)
 	for {
-		n, err := s.detour.conn.Read(b)
+		n, err := conn.Read(b)
 		if err != nil {
 			return
 		}
@@ -117,7 +117,7 @@ func (s *sealer) setDetour(vtep netip.Addr, to netip.AddrPort) (err error) {
 		if s.detour.conn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at)); err != nil {
 			return err
 		}
-		go s.receiveDetour()
+		go s.receiveDetour(s.detour.conn)
 	}
 	s.detour.to[vtep] = netip.AddrPortFrom(to.Addr(), detourPort)
 	return nil

@@ -164,7 +164,7 @@ func (e *Engine) end() {
 	e.stop.Store(true)
 	e.mu.Lock()
 	for _, m := range e.members {
-		e.closeMember(m)
+		e.closeMemberLocked(m)
 	}
 	e.mu.Unlock()
 }
@@ -228,7 +228,7 @@ func (e *Engine) identity() *local {
 func (e *Engine) SetEpochs(epochs []Epoch) {
 	e.mu.Lock()
 	e.epochs = sortEpochs(epochs)
-	for _, p := range e.all() {
+	for _, p := range e.allLocked() {
 		if p.try != nil && p.try.handshake == nil {
 			p.try.again = e.clock() // the missing key may be available now
 		}
@@ -266,12 +266,12 @@ func (e *Engine) SetPeers(infos []PeerInfo) {
 	for id, m := range e.members {
 		if m.info != nil && !named[id] {
 			m.info, e.crowded = nil, false
-			e.closeMember(m)
+			e.closeMemberLocked(m)
 			gone = append(gone, id)
 		}
 	}
 	for _, info := range infos {
-		if m := e.member(info.NodeID); m != nil && info.Addr.IsValid() {
+		if m := e.memberLocked(info.NodeID); m != nil && info.Addr.IsValid() {
 			e.updateInfo(m, info)
 		}
 	}
@@ -320,7 +320,7 @@ func (e *Engine) Revoke(nodeIDs ...string) {
 		e.seen.forget(id)
 		if m := e.members[id]; m != nil {
 			m.verified = nil
-			e.closeMember(m)
+			e.closeMemberLocked(m)
 		}
 	}
 	e.mu.Unlock()
@@ -363,7 +363,7 @@ func (e *Engine) Verified(nodeID string) (Statement, bool) {
 func (e *Engine) Peer(nodeID string, policy Policy) *Peer {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	m := e.member(nodeID)
+	m := e.memberLocked(nodeID)
 	if m == nil || policy >= policies {
 		return &Peer{node: nodeID, policy: policy, member: &member{id: nodeID}}
 	}
@@ -373,20 +373,20 @@ func (e *Engine) Peer(nodeID string, policy Policy) *Peer {
 // Receiving returns the session with an index of this node, or nil.
 func (e *Engine) Receiving(index uint32) *Session { return (*e.receiving.Load())[index] }
 
-// member returns a node's entry, creating it if needed, or nil if the table is full. The
+// memberLocked returns a node's entry, creating it if needed, or nil if the table is full. The
 // caller holds the lock.
-func (e *Engine) member(id string) *member {
+func (e *Engine) memberLocked(id string) *member {
 	m := e.members[id]
-	if m == nil && id != "" && (len(e.members) < maxMembers || e.forgetMembers()) {
+	if m == nil && id != "" && (len(e.members) < maxMembers || e.forgetMembersLocked()) {
 		m = &member{id: id}
 		e.members[id] = m
 	}
 	return m
 }
 
-// forgetMembers makes room in a full table. It removes nodes that gossip no longer names
+// forgetMembersLocked makes room in a full table. It removes nodes that gossip no longer names
 // and that never authenticated. The caller holds the lock.
-func (e *Engine) forgetMembers() (room bool) {
+func (e *Engine) forgetMembersLocked() (room bool) {
 	if e.crowded {
 		return false
 	}
@@ -406,8 +406,8 @@ func (e *Engine) peer(m *member, policy Policy) *Peer {
 	return m.peers[policy]
 }
 
-// all returns every Peer. The caller holds the lock.
-func (e *Engine) all() (list []*Peer) {
+// allLocked returns every Peer. The caller holds the lock.
+func (e *Engine) allLocked() (list []*Peer) {
 	for _, m := range e.members {
 		for _, p := range m.peers {
 			if p != nil {
@@ -418,35 +418,35 @@ func (e *Engine) all() (list []*Peer) {
 	return list
 }
 
-// closeMember ends all attempts and sessions with a node. The caller holds the lock.
-func (e *Engine) closeMember(m *member) {
+// closeMemberLocked ends all attempts and sessions with a node. The caller holds the lock.
+func (e *Engine) closeMemberLocked(m *member) {
 	for _, p := range m.peers {
 		if p == nil {
 			continue
 		}
-		e.cancelAttempt(p)
+		e.cancelAttemptLocked(p)
 		for _, s := range slices.Clone(p.sessions) {
-			e.drop(s)
+			e.dropLocked(s)
 		}
 	}
 }
 
-// cancelAttempt ends the handshake attempt of a Peer, if any. The caller holds the lock.
-func (e *Engine) cancelAttempt(p *Peer) {
+// cancelAttemptLocked ends the handshake attempt of a Peer, if any. The caller holds the lock.
+func (e *Engine) cancelAttemptLocked(p *Peer) {
 	if p.try != nil {
-		e.removePending(p.try.index)
+		e.removePendingLocked(p.try.index)
 		p.try = nil
 	}
 }
 
-// addPending registers index as a pending handshake with p. The caller holds the lock.
-func (e *Engine) addPending(index uint32, p *Peer) {
+// addPendingLocked registers index as a pending handshake with p. The caller holds the lock.
+func (e *Engine) addPendingLocked(index uint32, p *Peer) {
 	e.initiated[index] = p
 	e.pendingByIndex.Store(index, &pendingHandshake{unauthenticated: p.member.verified == nil})
 }
 
-// removePending removes a pending handshake, if there is one. The caller holds the lock.
-func (e *Engine) removePending(index uint32) {
+// removePendingLocked removes a pending handshake, if there is one. The caller holds the lock.
+func (e *Engine) removePendingLocked(index uint32) {
 	if e.initiated[index] != nil {
 		delete(e.initiated, index)
 		e.pendingByIndex.Delete(index)

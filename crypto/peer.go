@@ -144,7 +144,7 @@ func (p *Peer) confirm(s *Session) {
 	ok := !s.closed.Load() && s.pending.CompareAndSwap(true, false)
 	if ok {
 		e.halfOpen--
-		p.establish(s)
+		p.establishLocked(s)
 	}
 	e.mu.Unlock()
 	if ok {
@@ -153,15 +153,15 @@ func (p *Peer) confirm(s *Session) {
 	}
 }
 
-// establish makes s the session to send with, and stores the identity from its handshake. It must
+// establishLocked makes s the session to send with, and stores the identity from its handshake. It must
 // not be stored earlier: an initiation may come from a former run of the peer, held back until
 // now, and then nobody confirms its session.
-func (p *Peer) establish(s *Session) {
+func (p *Peer) establishLocked(s *Session) {
 	p.member.verify(s.who)
 	p.sending.Store(s)
 	p.wanted.Store(false)
 	p.wantedAt, p.renew, p.failure = time.Time{}, false, refusedNot
-	p.engine.cancelAttempt(p)
+	p.engine.cancelAttemptLocked(p)
 }
 
 // pendingSession returns the session that the peer has not confirmed yet.

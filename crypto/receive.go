@@ -186,7 +186,7 @@ func (e *Engine) admit(local *local, p payload, who Statement) (*Peer, uint32, R
 		return nil, 0, RefusedNode
 	}
 	e.seen.enter(who.NodeID, who.Static, p.time)
-	m := e.member(who.NodeID)
+	m := e.memberLocked(who.NodeID)
 	if m == nil {
 		return nil, 0, RefusedHalfOpen
 	}
@@ -197,8 +197,8 @@ func (e *Engine) admit(local *local, p payload, who Statement) (*Peer, uint32, R
 	if e.halfOpen >= maxHalfOpen && peer.pendingSession() == nil {
 		return nil, 0, RefusedHalfOpen
 	}
-	e.cancelAttempt(peer)
-	return peer, e.newIndex(), refusedNot
+	e.cancelAttemptLocked(peer)
+	return peer, e.newIndexLocked(), refusedNot
 }
 
 // crosses reports whether an initiation from the static key theirs crosses an attempt of ours
@@ -218,11 +218,11 @@ func (e *Engine) enter(s *Session, who Statement) bool {
 		return false
 	}
 	if old := s.peer.pendingSession(); old != nil {
-		e.drop(old)
+		e.dropLocked(old)
 	}
 	s.who = who
 	e.halfOpen++
-	e.add(s)
+	e.addLocked(s)
 	e.kick() // to expire it if the peer never confirms
 	return true
 }
@@ -296,8 +296,8 @@ func (e *Engine) complete(peer *Peer, try attempt, who Statement, a agreed) Refu
 		return RefusedUnexpected // SetPeers or Revoke cancelled it
 	}
 	s.who = who
-	e.add(s)
-	peer.establish(s)
+	e.addLocked(s)
+	peer.establishLocked(s)
 	e.mu.Unlock()
 	e.log.Debug("session established", "peer", peer.node, "suite", s.suite, "epoch", s.epoch, "addr", a.addr)
 	e.keepalive(s)
@@ -311,7 +311,7 @@ func (e *Engine) complete(peer *Peer, try attempt, who Statement, a agreed) Refu
 func (e *Engine) fail(peer *Peer, index uint32, r Refusal) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.removePending(index)
+	e.removePendingLocked(index)
 	if peer.try != nil && peer.try.index == index {
 		peer.try.handshake, peer.failure = nil, r
 	}

@@ -31,8 +31,8 @@ func (r *round) by(t time.Time) {
 func (e *Engine) round(ctx context.Context) time.Time {
 	r := &round{now: e.clock()}
 	e.mu.Lock()
-	for _, p := range e.all() {
-		e.check(r, p)
+	for _, p := range e.allLocked() {
+		e.checkLocked(r, p)
 	}
 	e.mu.Unlock()
 	for _, s := range r.keepalives {
@@ -76,11 +76,11 @@ func (e *Engine) handleWaiting(n int) {
 	}
 }
 
-// check adds the tasks that are due for p to r. The caller holds the lock.
-func (e *Engine) check(r *round, p *Peer) {
-	e.expire(r, p)
+// checkLocked adds the tasks that are due for p to r. The caller holds the lock.
+func (e *Engine) checkLocked(r *round, p *Peer) {
+	e.expireLocked(r, p)
 	if !p.needs(r) {
-		e.cancelAttempt(p)
+		e.cancelAttemptLocked(p)
 	} else if p.try == nil || !r.now.Before(p.try.again) {
 		if p.member.verified != nil {
 			r.due = append(r.due, p)
@@ -95,8 +95,8 @@ func (e *Engine) check(r *round, p *Peer) {
 	}
 }
 
-// expire closes sessions that are too old.
-func (e *Engine) expire(r *round, p *Peer) {
+// expireLocked closes sessions that are too old.
+func (e *Engine) expireLocked(r *round, p *Peer) {
 	for _, s := range slices.Clone(p.sessions) {
 		end := s.created.Add(rejectAfter)
 		if s.pending.Load() {
@@ -107,7 +107,7 @@ func (e *Engine) expire(r *round, p *Peer) {
 			continue
 		}
 		confirmed := !s.pending.Load()
-		e.drop(s)
+		e.dropLocked(s)
 		if confirmed {
 			r.ended = append(r.ended, p.node)
 		}
@@ -214,7 +214,7 @@ func (e *Engine) initiate(p *Peer) time.Time {
 	now := e.clock()
 	local := e.identity()
 	e.mu.Lock()
-	again, epoch, r := e.prepare(p, local, now)
+	again, epoch, r := e.prepareLocked(p, local, now)
 	if r != refusedNot || p.member.info == nil {
 		p.failure = r
 		e.mu.Unlock()
@@ -238,7 +238,7 @@ func (e *Engine) initiate(p *Peer) time.Time {
 	ok := p.try != nil && p.try.index == try.index
 	if ok {
 		p.try.handshake = h
-		e.addPending(try.index, p)
+		e.addPendingLocked(try.index, p)
 	}
 	e.mu.Unlock()
 	if ok {
@@ -247,14 +247,14 @@ func (e *Engine) initiate(p *Peer) time.Time {
 	return again
 }
 
-// prepare starts or continues an attempt. It selects the epoch, and the peer's key and address,
+// prepareLocked starts or continues an attempt. It selects the epoch, and the peer's key and address,
 // for the next initiation. The caller holds the lock.
-func (e *Engine) prepare(p *Peer, local *local, now time.Time) (again time.Time, epoch Epoch, r Refusal) {
+func (e *Engine) prepareLocked(p *Peer, local *local, now time.Time) (again time.Time, epoch Epoch, r Refusal) {
 	if p.try == nil {
 		p.try = &attempt{started: now}
 	}
 	t := p.try
-	e.removePending(t.index)
+	e.removePendingLocked(t.index)
 	t.handshake = nil
 	wait := min(maxRetryDelay, minRetryDelay<<min(t.tries, 8)) + rand.N(retryJitter)
 	t.sent, t.again = now, now.Add(wait)
@@ -285,7 +285,7 @@ func (e *Engine) prepare(p *Peer, local *local, now time.Time) (again time.Time,
 	t.addr, turn = addrs[turn%len(addrs)], turn/len(addrs)
 	epoch = epochs[turn%len(epochs)]
 	t.tries++
-	t.index = e.newIndex()
+	t.index = e.newIndexLocked()
 	t.offered = p.policy.offer(aesInHardware())
 	return t.again, epoch, refusedNot
 }

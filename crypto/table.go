@@ -9,8 +9,8 @@ import (
 
 // This file maintains the engine's table of sessions by index.
 
-// add adds a new session, and closes the oldest ones beyond the limit. The caller holds the lock.
-func (e *Engine) add(s *Session) {
+// addLocked adds a new session, and closes the oldest ones beyond the limit. The caller holds the lock.
+func (e *Engine) addLocked(s *Session) {
 	p := s.peer
 	table := maps.Clone(*e.receiving.Load())
 	table[s.local] = s
@@ -18,13 +18,13 @@ func (e *Engine) add(s *Session) {
 	p.sessions = slices.Insert(p.sessions, 0, s)
 	for i := len(p.sessions) - 1; i > 0 && len(p.sessions) > maxSessions; i-- {
 		if old := p.sessions[i]; old != p.sending.Load() {
-			e.drop(old)
+			e.dropLocked(old)
 		}
 	}
 }
 
-// drop closes and removes a session. The caller holds the lock.
-func (e *Engine) drop(s *Session) {
+// dropLocked closes and removes a session. The caller holds the lock.
+func (e *Engine) dropLocked(s *Session) {
 	s.close()
 	p := s.peer
 	i := slices.Index(p.sessions, s)
@@ -48,9 +48,9 @@ func (e *Engine) drop(s *Session) {
 	}
 }
 
-// newIndex returns an unused index other than 0. Only the engine's goroutine calls it, so the index
+// newIndexLocked returns an unused index other than 0. Only the engine's goroutine calls it, so the index
 // stays free until used. The caller holds the lock.
-func (e *Engine) newIndex() uint32 {
+func (e *Engine) newIndexLocked() uint32 {
 	var b [4]byte
 	for {
 		_, _ = rand.Read(b[1:]) // never fails

@@ -21,12 +21,12 @@ type sources struct {
 	routesVia map[*plainPeer]int
 }
 
-// compile builds the forwarding state of snap. It takes over all routes of the
+// compileLocked builds the forwarding state of snap. It takes over all routes of the
 // earlier version old that cannot have changed, so that a changed endpoint costs
 // the same in a large network as in a small one. old may be nil. s.mu is held.
-func (s *Switch) compile(snap *directory.Snapshot, old *network) *network {
+func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network {
 	n := &network{
-		account: s.account(snap.ID),
+		account: s.accountLocked(snap.ID),
 		snap:    snap,
 		star:    isStar(snap),
 		mtu:     snap.MTU,
@@ -36,28 +36,28 @@ func (s *Switch) compile(snap *directory.Snapshot, old *network) *network {
 		n.mtu = encap.DefaultMTU
 	}
 	n.mtu = min(n.mtu, udp.MaxSend-encap.SealedOverhead) // one datagram has to hold it
-	n.addPorts(s)
+	n.addPortsLocked(s)
 	switch {
 	case n.star:
 	case snap.Encrypted:
-		n.addSealedPeers(s)
+		n.addSealedPeersLocked(s)
 	default:
-		n.addMembers(s)
-		n.addSealedPeers(s)
+		n.addMembersLocked(s)
+		n.addSealedPeersLocked(s)
 	}
 	c := compilation{Switch: s, network: n}
 	if old != nil && n.resembles(old) {
-		c.update(old)
+		c.updateLocked(old)
 	} else {
-		c.all()
+		c.allLocked()
 	}
 	n.fib = c.fib.Map()
 	return n
 }
 
-// addPorts records the addresses of this node's ports. If several ports have the same
+// addPortsLocked records the addresses of this node's ports. If several ports have the same
 // address, the last one gets it.
-func (n *network) addPorts(s *Switch) {
+func (n *network) addPortsLocked(s *Switch) {
 	n.from.ports = make(map[netip.Addr]*Port)
 	for _, p := range s.ports {
 		if p == nil || p.cfg.NetworkID != n.snap.ID {
@@ -75,11 +75,11 @@ func (n *network) addPorts(s *Switch) {
 	}
 }
 
-// addMembers adds the VTEPs that may send on a plain network.
-func (n *network) addMembers(s *Switch) {
+// addMembersLocked adds the VTEPs that may send on a plain network.
+func (n *network) addMembersLocked(s *Switch) {
 	for addr, name := range n.snap.Peers {
 		if s.foreign(addr) && !s.crosses(addr) {
-			n.members[addr] = member{peer: s.plainPeer(addr), docker: directory.IsDocker(name)}
+			n.members[addr] = member{peer: s.plainPeerLocked(addr), docker: directory.IsDocker(name)}
 		}
 	}
 	for _, v := range n.snap.StaticVTEPs {
@@ -87,7 +87,7 @@ func (n *network) addMembers(s *Switch) {
 			continue
 		}
 		e := n.members[v.VTEP]
-		e.peer, e.static, e.learn = s.plainPeer(v.VTEP), true, e.learn || v.Learn
+		e.peer, e.static, e.learn = s.plainPeerLocked(v.VTEP), true, e.learn || v.Learn
 		n.members[v.VTEP] = e
 		if v.Learn {
 			n.learn = append(n.learn, e.peer)
@@ -110,53 +110,53 @@ func (n *network) resembles(old *network) bool {
 type compilation struct {
 	*Switch
 	*network
-	fib *directory.Editor[netip.Addr, route]
+	fib *directory.Editor[netip.Addr, route] //lockcheck:ignore a compilation lives within one hold of mu
 }
 
-// all computes all routes.
-func (c *compilation) all() {
+// allLocked computes all routes.
+func (c *compilation) allLocked() {
 	c.fib = directory.NewEditor[netip.Addr, route](c.snap.Endpoints.Len() + c.snap.VIPs.Len())
 	c.from.routesVia = make(map[*plainPeer]int)
 	for addr := range c.snap.Endpoints.All() {
-		c.set(addr)
+		c.setLocked(addr)
 	}
 	for vip := range c.snap.VIPs.All() {
-		c.set(vip)
+		c.setLocked(vip)
 	}
 	for addr := range c.from.ports {
-		c.set(addr)
+		c.setLocked(addr)
 	}
 	for _, sub := range c.snap.Subnets {
 		if b, ok := broadcast(sub.Prefix); ok {
-			c.set(b)
+			c.setLocked(b)
 		}
 	}
 	for _, v := range c.snap.StaticVTEPs {
 		if !v.Learn {
-			c.set(v.Addr)
+			c.setLocked(v.Addr)
 		}
 	}
 }
 
-// update computes the routes that may differ from those of an earlier version.
-func (c *compilation) update(old *network) {
+// updateLocked computes the routes that may differ from those of an earlier version.
+func (c *compilation) updateLocked(old *network) {
 	c.fib = old.fib.Edit()
 	c.from.routesVia = old.from.routesVia
 	for addr := range c.snap.Endpoints.Changes(&old.snap.Endpoints, sameRoute) {
-		c.set(addr)
+		c.setLocked(addr)
 	}
 	anyService := func(_, _ *directory.Service) bool { return true }
 	for vip := range c.snap.VIPs.Changes(&old.snap.VIPs, anyService) {
-		c.set(vip)
+		c.setLocked(vip)
 	}
 	for addr, p := range c.from.ports {
 		if old.from.ports[addr] != p {
-			c.set(addr)
+			c.setLocked(addr)
 		}
 	}
 	for addr := range old.from.ports {
 		if c.from.ports[addr] == nil {
-			c.set(addr)
+			c.setLocked(addr)
 		}
 	}
 }
@@ -166,14 +166,14 @@ func sameRoute(a, b *directory.Endpoint) bool {
 	return a == b || a.VTEP == b.VTEP && a.MAC == b.MAC && a.Owner == b.Owner
 }
 
-// set computes the route to an address, and removes it if there is none.
-func (c *compilation) set(addr netip.Addr) {
+// setLocked computes the route to an address, and removes it if there is none.
+func (c *compilation) setLocked(addr netip.Addr) {
 	if was, ok := c.fib.Get(addr); ok && was.via.vtep != nil {
 		if c.from.routesVia[was.via.vtep]--; c.from.routesVia[was.via.vtep] == 0 {
 			delete(c.from.routesVia, was.via.vtep)
 		}
 	}
-	r, ok := c.route(addr)
+	r, ok := c.routeLocked(addr)
 	if !ok {
 		c.fib.Delete(addr)
 		return
@@ -184,9 +184,9 @@ func (c *compilation) set(addr netip.Addr) {
 	c.fib.Set(addr, r)
 }
 
-// route computes the route to an address. A port of this node has priority over
+// routeLocked computes the route to an address. A port of this node has priority over
 // gossip.
-func (c *compilation) route(addr netip.Addr) (r route, ok bool) {
+func (c *compilation) routeLocked(addr netip.Addr) (r route, ok bool) {
 	if p := c.from.ports[addr]; p != nil {
 		return route{port: p, mac: p.cfg.MAC}, true
 	}
@@ -205,14 +205,14 @@ func (c *compilation) route(addr netip.Addr) (r route, ok bool) {
 		return route{}, false
 	}
 	if ep, ok := c.snap.Endpoints.Get(addr); ok {
-		return c.remoteRoute(ep)
+		return c.remoteRouteLocked(ep)
 	}
-	return c.staticRoute(addr)
+	return c.staticRouteLocked(addr)
 }
 
-// remoteRoute returns the route to an endpoint. An encrypted network has none to an
+// remoteRouteLocked returns the route to an endpoint. An encrypted network has none to an
 // endpoint whose owner is unknown.
-func (c *compilation) remoteRoute(ep *directory.Endpoint) (r route, ok bool) {
+func (c *compilation) remoteRouteLocked(ep *directory.Endpoint) (r route, ok bool) {
 	r.mac = ep.MAC
 	switch {
 	case !c.foreign(ep.VTEP):
@@ -223,19 +223,19 @@ func (c *compilation) remoteRoute(ep *directory.Endpoint) (r route, ok bool) {
 		r.via.node = c.from.behindNAT[ep.VTEP]
 		return r, r.via.node != nil
 	default:
-		r.via.vtep = c.plainPeer(ep.VTEP)
+		r.via.vtep = c.plainPeerLocked(ep.VTEP)
 	}
 	return r, true
 }
 
-// staticRoute returns the route to an address behind a VTEP outside the cluster.
-func (c *compilation) staticRoute(addr netip.Addr) (r route, ok bool) {
+// staticRouteLocked returns the route to an address behind a VTEP outside the cluster.
+func (c *compilation) staticRouteLocked(addr netip.Addr) (r route, ok bool) {
 	if c.snap.Encrypted {
 		return r, false
 	}
 	for _, v := range c.snap.StaticVTEPs {
 		if !v.Learn && v.Addr == addr && c.foreign(v.VTEP) {
-			r, ok = route{via: nextHop{vtep: c.plainPeer(v.VTEP)}, mac: v.MAC}, true
+			r, ok = route{via: nextHop{vtep: c.plainPeerLocked(v.VTEP)}, mac: v.MAC}, true
 		}
 	}
 	return r, ok

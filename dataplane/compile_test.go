@@ -106,7 +106,7 @@ func (c *churn) ports() {
 		if c.IntN(2) == 0 {
 			p.stack = &stackEnd{vips: true}
 		}
-		if c.s.mayAdd(p) == nil {
+		if c.s.mayAddLocked(p) == nil {
 			c.s.ports = append(c.s.ports, p)
 		}
 	case 1:
@@ -136,7 +136,7 @@ func TestUpdateIsACompile(t *testing.T) {
 		for step := range 200 {
 			c.step()
 			s.SetNetwork(c.snap)
-			got, want := s.table.Load().networks["net"], s.compile(c.snap, nil)
+			got, want := s.table.Load().networks["net"], s.compileLocked(c.snap, nil)
 			if a, b := maps.Collect(got.fib.All()), maps.Collect(want.fib.All()); !maps.Equal(a, b) {
 				t.Fatalf("seed %d, step %d: updated table %v\nwant %v", seed, step, a, b)
 			}

@@ -66,9 +66,9 @@ type arpFrame struct {
 	packets int
 }
 
-// peek returns the table's entry for an address. The caller holds t.mu, at least
+// peekLocked returns the table's entry for an address. The caller holds t.mu, at least
 // for reading.
-func (t *neighbours) peek(a netip.Addr) (e neighbour, ok bool) {
+func (t *neighbours) peekLocked(a netip.Addr) (e neighbour, ok bool) {
 	if t.known == nil {
 		return e, false
 	}
@@ -79,7 +79,7 @@ func (t *neighbours) peek(a netip.Addr) (e neighbour, ok bool) {
 func (t *neighbours) lookup(a netip.Addr) (encap.MAC, *plainPeer, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	e, ok := t.peek(a)
+	e, ok := t.peekLocked(a)
 	if !ok || time.Now().Unix()-e.seen > int64(e.ttl/time.Second) {
 		return encap.MAC{}, nil, false
 	}
@@ -92,7 +92,7 @@ func (t *neighbours) lookup(a netip.Addr) (encap.MAC, *plainPeer, bool) {
 func (t *neighbours) learn(a netip.Addr, mac encap.MAC, p *plainPeer, ttl time.Duration) []arpFrame {
 	e := neighbour{mac: mac, peer: p, ttl: ttl, seen: time.Now().Unix()}
 	t.mu.RLock()
-	was, _ := t.peek(a)
+	was, _ := t.peekLocked(a)
 	pending := len(t.pending) > 0
 	t.mu.RUnlock()
 	if was == e && !pending {
@@ -109,7 +109,7 @@ func (t *neighbours) learn(a netip.Addr, mac encap.MAC, p *plainPeer, ttl time.D
 	if q == nil {
 		return nil
 	}
-	t.remove(a, q)
+	t.removeLocked(a, q)
 	return q.frames
 }
 
@@ -121,7 +121,7 @@ func (t *neighbours) enqueue(a, src netip.Addr, mac encap.MAC, frame []byte, pac
 	defer t.mu.Unlock()
 	q := t.pending[a]
 	if q == nil {
-		if len(t.pending) >= maxPendingARP || t.pendingOf(src) >= maxPendingOfSource || t.heldBytes+len(frame) > maxPendingBytes {
+		if len(t.pending) >= maxPendingARP || t.pendingOfLocked(src) >= maxPendingOfSource || t.heldBytes+len(frame) > maxPendingBytes {
 			return false, false
 		}
 		if t.pending == nil {
@@ -140,9 +140,9 @@ func (t *neighbours) enqueue(a, src netip.Addr, mac encap.MAC, frame []byte, pac
 	return true, ask
 }
 
-// pendingOf returns how many addresses were first asked for because of src. t.mu is
+// pendingOfLocked returns how many addresses were first asked for because of src. t.mu is
 // held.
-func (t *neighbours) pendingOf(src netip.Addr) (n int) {
+func (t *neighbours) pendingOfLocked(src netip.Addr) (n int) {
 	for _, q := range t.pending {
 		if q.src == src {
 			n++
@@ -160,7 +160,7 @@ func (t *neighbours) due(now time.Time) (ask map[netip.Addr]*pendingARP, dropped
 		switch {
 		case now.Sub(q.asked) < arpInterval:
 		case q.times >= maxARPRequests:
-			dropped += t.remove(a, q)
+			dropped += t.removeLocked(a, q)
 		default:
 			q.asked, q.times = now, q.times+1
 			if ask == nil {
@@ -172,9 +172,9 @@ func (t *neighbours) due(now time.Time) (ask map[netip.Addr]*pendingARP, dropped
 	return ask, dropped, len(t.pending) > 0
 }
 
-// remove removes an address that was asked for, and returns how many wire packets
+// removeLocked removes an address that was asked for, and returns how many wire packets
 // waited. t.mu is held.
-func (t *neighbours) remove(a netip.Addr, q *pendingARP) (packets int) {
+func (t *neighbours) removeLocked(a netip.Addr, q *pendingARP) (packets int) {
 	for _, f := range q.frames {
 		packets += f.packets
 		t.heldBytes -= len(f.frame)
@@ -189,7 +189,7 @@ func (t *neighbours) clear() (packets int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for a, q := range t.pending {
-		packets += t.remove(a, q)
+		packets += t.removeLocked(a, q)
 	}
 	t.known = nil
 	return packets

@@ -206,7 +206,7 @@ func TestNeighbourTable(t *testing.T) {
 	p := &plainPeer{}
 	addr := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 10, byte(i >> 8), byte(i)}) }
 	ago := func(i int, d time.Duration) {
-		e, _ := table.peek(addr(i))
+		e, _ := table.peekLocked(addr(i))
 		e.seen -= int64(d / time.Second)
 		table.known.Add(addr(i), e)
 	}

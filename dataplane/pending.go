@@ -135,9 +135,9 @@ func (w *inbound) holdUnclaimed(v *verdict, from *sealedPeer, dst, src encap.MAC
 	return DropHoldFull, held
 }
 
-// removePending removes the packets that wait on a network, and returns how many
+// removePendingLocked removes the packets that wait on a network, and returns how many
 // wire packets they stood for. s.mu is held.
-func (s *Switch) removePending(id string) (packets int) {
+func (s *Switch) removePendingLocked(id string) (packets int) {
 	ofNetwork := func(f *sessionFrame) bool { return f.network == id }
 	for _, p := range s.sealedPeers {
 		for _, f := range p.pending.take(ofNetwork) {

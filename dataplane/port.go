@@ -96,29 +96,29 @@ func (s *Switch) AddPort(cfg PortConfig) (_ *Port, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayAdd(p); err != nil {
+	if err := s.mayAddLocked(p); err != nil {
 		return nil, err
 	}
-	s.insert(p)
-	s.publish(cfg.NetworkID)
+	s.insertLocked(p)
+	s.publishLocked(cfg.NetworkID)
 	for i, q := range p.queues {
 		if err := s.reader(p, i).watch(p.slot, i, q); err != nil {
-			s.remove(p)
+			s.removeLocked(p)
 			return nil, fmt.Errorf("data plane: port %s: %w", cfg.Name, err)
 		}
 	}
 	return p, nil
 }
 
-// insert gives p a slot and its writers. s.mu is held.
-func (s *Switch) insert(p *Port) {
+// insertLocked gives p a slot and its writers. s.mu is held.
+func (s *Switch) insertLocked(p *Port) {
 	p.slot = slices.Index(s.ports, nil)
 	if p.slot < 0 {
 		p.slot = len(s.ports)
 		s.ports = append(s.ports, nil)
 	}
 	s.ports[p.slot] = p
-	p.account = s.account(p.cfg.NetworkID)
+	p.account = s.accountLocked(p.cfg.NetworkID)
 	p.traffic = make([]traffic, len(s.epochs))
 	if p.stack == nil {
 		p.flows = s.vips.tables.New(p)
@@ -163,16 +163,16 @@ func (s *Switch) queueOf(p *Port, worker int) int {
 	return ((worker-p.slot)%n + n) % n % len(p.queues)
 }
 
-// remove removes p from the table and waits until no worker uses it. s.mu is held.
-func (s *Switch) remove(p *Port) {
+// removeLocked removes p from the table and waits until no worker uses it. s.mu is held.
+func (s *Switch) removeLocked(p *Port) {
 	for i, q := range p.queues {
 		s.reader(p, i).unwatch(q)
 	}
 	s.ports[p.slot] = nil
-	s.publish(p.cfg.NetworkID)
+	s.publishLocked(p.cfg.NetworkID)
 	s.waitForReaders()
 	p.closeFlows()
-	s.closeAccount(p.cfg.NetworkID)
+	s.closeAccountLocked(p.cfg.NetworkID)
 }
 
 // Close stops forwarding and closes the switch's descriptors of the device.
@@ -184,7 +184,7 @@ func (p *Port) Close() error {
 		if s.closed {
 			return // Switch.Close has closed the port
 		}
-		s.remove(p)
+		s.removeLocked(p)
 		p.closeErr = p.closeQueues()
 		if p.stack != nil {
 			p.stack.queue.close()

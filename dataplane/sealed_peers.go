@@ -59,9 +59,9 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 	return a
 }
 
-// addSealedPeers adds the nodes to which packets are sealed: all nodes of an encrypted network,
+// addSealedPeersLocked adds the nodes to which packets are sealed: all nodes of an encrypted network,
 // and on a plain one those that NAT separates from this node.
-func (n *network) addSealedPeers(s *Switch) {
+func (n *network) addSealedPeersLocked(s *Switch) {
 	n.sealedPeers = make(map[*crypto.Peer]*sealedPeer)
 	n.from.owners = make(map[string]*sealedPeer)
 	n.from.behindNAT = make(map[netip.Addr]*sealedPeer)
@@ -71,7 +71,7 @@ func (n *network) addSealedPeers(s *Switch) {
 		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !crosses {
 			continue
 		}
-		p := s.sealedPeer(id, policy)
+		p := s.sealedPeerLocked(id, policy)
 		p.vtep = identity.VTEP
 		if crosses {
 			path := s.path(identity.VTEP)
@@ -96,8 +96,8 @@ func PolicyOf(c directory.Cipher) crypto.Policy {
 	return crypto.Auto
 }
 
-// sealedPeer returns the node with an ID, for networks with a policy. s.mu is held.
-func (s *Switch) sealedPeer(id string, policy crypto.Policy) *sealedPeer {
+// sealedPeerLocked returns the node with an ID, for networks with a policy. s.mu is held.
+func (s *Switch) sealedPeerLocked(id string, policy crypto.Policy) *sealedPeer {
 	handle := s.sessions.Peer(id, policy)
 	p := s.sealedPeers[handle]
 	if p == nil {
@@ -107,8 +107,8 @@ func (s *Switch) sealedPeer(id string, policy crypto.Policy) *sealedPeer {
 	return p
 }
 
-// removeSealedPeers removes the nodes that are on no network of t. s.mu is held.
-func (s *Switch) removeSealedPeers(t *table) {
+// removeSealedPeersLocked removes the nodes that are on no network of t. s.mu is held.
+func (s *Switch) removeSealedPeersLocked(t *table) {
 	used := make(map[*crypto.Peer]bool, len(s.sealedPeers))
 	for _, n := range t.networks {
 		for handle := range n.sealedPeers {
@@ -158,7 +158,7 @@ func (c *control) send(to netip.Addr, b []byte) {
 // sendTo sends a message to a node behind NAT: to an address, or by a relay if to is nil.
 func (c *control) sendTo(vtep netip.Addr, to *udp.Addr, b []byte) (ok bool) {
 	if to != nil {
-		return c.sendFrom(c.sender.DataPort(), to, b)
+		return c.sendFrom(c.sender.DataPort(), to, b) //lockcheck:ignore the port never changes
 	}
 	l := &c.sw.strays[c.shard]
 	l.originated.add(1, len(b))

@@ -94,17 +94,17 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.mayAdd(p); err != nil {
+	if err := s.mayAddLocked(p); err != nil {
 		return nil, err
 	}
 	p.stack.queue = newStackQueue(cfg.Deliver)
-	s.insert(p)
-	s.publish(cfg.NetworkID)
+	s.insertLocked(p)
+	s.publishLocked(cfg.NetworkID)
 	return &StackPort{port: p}, nil
 }
 
-// mayAdd returns an error if p conflicts with an existing port. s.mu is held.
-func (s *Switch) mayAdd(p *Port) error {
+// mayAddLocked returns an error if p conflicts with an existing port. s.mu is held.
+func (s *Switch) mayAddLocked(p *Port) error {
 	if s.closed {
 		return errClosed
 	}

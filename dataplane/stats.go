@@ -115,7 +115,7 @@ func (s *Switch) Stats() Stats {
 			st.Ports = append(st.Ports, p.stats())
 		}
 	}
-	st.Peers = s.peerStats()
+	st.Peers = s.peerStatsLocked()
 	if !s.closed {
 		st.ReceiveOverflow = s.under.Dropped()
 	}
@@ -139,8 +139,8 @@ func (p *Port) stats() PortStats {
 	return st
 }
 
-// peerStats returns the traffic with each VTEP, plain and sealed. s.mu is held.
-func (s *Switch) peerStats() (list []PeerStats) {
+// peerStatsLocked returns the traffic with each VTEP, plain and sealed. s.mu is held.
+func (s *Switch) peerStatsLocked() (list []PeerStats) {
 	byVTEP := make(map[netip.Addr]*PeerStats, len(s.plainPeers)+len(s.sealedPeers))
 	add := func(vtep netip.Addr, t []traffic) {
 		in, out := traffics(t)

@@ -239,10 +239,10 @@ func (s *Switch) SetNetwork(snap *directory.Snapshot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if was := s.nets[snap.ID]; was != nil && was.Encrypted != snap.Encrypted {
-		s.removeNetwork(snap.ID) // nothing learned in clear text may be used for an encrypted network
+		s.removeNetworkLocked(snap.ID) // nothing learned in clear text may be used for an encrypted network
 	}
 	s.nets[snap.ID] = snap
-	s.publish(snap.ID)
+	s.publishLocked(snap.ID)
 }
 
 // RemoveNetwork removes a network. Its ports stay, and drop all packets.
@@ -250,23 +250,23 @@ func (s *Switch) RemoveNetwork(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.nets[id]; ok {
-		s.removeNetwork(id)
+		s.removeNetworkLocked(id)
 	}
 }
 
-// removeNetwork removes an existing network. s.mu is held.
-func (s *Switch) removeNetwork(id string) {
+// removeNetworkLocked removes an existing network. s.mu is held.
+func (s *Switch) removeNetworkLocked(id string) {
 	delete(s.nets, id)
-	s.publish(id)
+	s.publishLocked(id)
 	s.waitForReaders()
-	a := s.account(id)
-	a.ledgers[0].drop(DropNoNetwork, a.neighbours.clear()+s.removePending(id))
-	s.closeAccount(id)
+	a := s.accountLocked(id)
+	a.ledgers[0].drop(DropNoNetwork, a.neighbours.clear()+s.removePendingLocked(id))
+	s.closeAccountLocked(id)
 }
 
-// publish installs a new table: it compiles the network id again, and takes over
+// publishLocked installs a new table: it compiles the network id again, and takes over
 // the others. s.mu is held.
-func (s *Switch) publish(id string) {
+func (s *Switch) publishLocked(id string) {
 	old := s.table.Load()
 	next := &table{
 		networks: make(map[string]*network, len(s.nets)),
@@ -279,12 +279,12 @@ func (s *Switch) publish(id string) {
 			next.add(n)
 		}
 	}
-	if snap := s.nets[id]; snap != nil && !s.install(next, snap, old.networks[id]) {
+	if snap := s.nets[id]; snap != nil && !s.installLocked(next, snap, old.networks[id]) {
 		s.log.Error("a network waits until another one with its VXLAN ID is removed from this node", "network", snap.Name, "vni", snap.VNI)
 	}
 	for other, snap := range s.nets {
 		if other != id && next.networks[other] == nil { // it has waited for its VNI
-			s.install(next, snap, nil)
+			s.installLocked(next, snap, nil)
 		}
 	}
 	for slot, p := range s.ports {
@@ -293,26 +293,26 @@ func (s *Switch) publish(id string) {
 		}
 	}
 	s.table.Store(next)
-	s.removePlainPeers(next)
-	s.removeSealedPeers(next)
+	s.removePlainPeersLocked(next)
+	s.removeSealedPeersLocked(next)
 	s.vips.checkSoon()
 	if len(s.sealedPeers) > 0 {
 		s.retrier.retrySoon()
 	}
 }
 
-// install adds a network to a table that is being built. old is its earlier version; nil:
+// installLocked adds a network to a table that is being built. old is its earlier version; nil:
 // none. It returns false if another network of the table has the VNI. s.mu is held.
-func (s *Switch) install(t *table, snap *directory.Snapshot, old *network) bool {
+func (s *Switch) installLocked(t *table, snap *directory.Snapshot, old *network) bool {
 	if t.byVNI[snap.VNI] != nil || t.sealed[snap.VNI] != nil {
 		return false
 	}
-	t.add(s.compile(snap, old))
+	t.add(s.compileLocked(snap, old))
 	return true
 }
 
-// account returns the account of a network, and creates it if necessary. s.mu is held.
-func (s *Switch) account(id string) *account {
+// accountLocked returns the account of a network, and creates it if necessary. s.mu is held.
+func (s *Switch) accountLocked(id string) *account {
 	a := s.accounts[id]
 	if a == nil {
 		a = &account{ledgers: make([]ledger, len(s.epochs))}
@@ -332,10 +332,10 @@ func (s *Switch) scratch(shard int) []byte {
 	return s.scratches[shard]
 }
 
-// closeAccount closes the account of a network that was removed, once its last port
+// closeAccountLocked closes the account of a network that was removed, once its last port
 // is closed. Its counters are added to the strays. s.mu is held, and no worker uses
 // the network.
-func (s *Switch) closeAccount(id string) {
+func (s *Switch) closeAccountLocked(id string) {
 	a := s.accounts[id]
 	if a == nil || s.nets[id] != nil {
 		return
@@ -351,8 +351,8 @@ func (s *Switch) closeAccount(id string) {
 	delete(s.accounts, id)
 }
 
-// plainPeer returns the peer at a VTEP address. s.mu is held.
-func (s *Switch) plainPeer(addr netip.Addr) *plainPeer {
+// plainPeerLocked returns the peer at a VTEP address. s.mu is held.
+func (s *Switch) plainPeerLocked(addr netip.Addr) *plainPeer {
 	p := s.plainPeers[addr]
 	if p == nil {
 		p = &plainPeer{
@@ -364,8 +364,8 @@ func (s *Switch) plainPeer(addr netip.Addr) *plainPeer {
 	return p
 }
 
-// removePlainPeers removes the peers that are on no network of t. s.mu is held.
-func (s *Switch) removePlainPeers(t *table) {
+// removePlainPeersLocked removes the peers that are on no network of t. s.mu is held.
+func (s *Switch) removePlainPeersLocked(t *table) {
 	used := make(map[*plainPeer]bool, len(s.plainPeers))
 	for _, n := range t.byVNI {
 		for _, v := range n.members {

@@ -150,13 +150,13 @@ func New(cfg Config) (*Discovery, error) {
 		// Higher than the numbers of any earlier run, which may have used the same key.
 		trust: trust{sequence: uint64(time.Now().UnixNano()), now: time.Now},
 	}
-	d.restore()
+	d.restoreLocked()
 	return d, nil
 }
 
-// restore reads the files of the last run. If a file cannot be read, restore only logs
+// restoreLocked reads the files of the last run. If a file cannot be read, restore only logs
 // that: the managers and gossip will provide its content again.
-func (d *Discovery) restore() {
+func (d *Discovery) restoreLocked() {
 	var keys []Key
 	if err := load(d.path(keysFile), &keys); err != nil {
 		d.cfg.Log.Warn("gossip keys of the last run are lost", "error", err)
@@ -169,7 +169,7 @@ func (d *Discovery) restore() {
 		d.cfg.Log.Warn("endpoints of the last run are lost", "error", err)
 		d.saved = savedPeers{}
 	}
-	d.restoreRevocations()
+	d.restoreRevocationsLocked()
 }
 
 func (d *Discovery) path(file string) string { return filepath.Join(d.cfg.StateDir, file) }

@@ -43,7 +43,7 @@ type revocations struct {
 	mine    map[string][]byte // encoded, by removed node: published by this node
 }
 
-func (d *Discovery) restoreRevocations() {
+func (d *Discovery) restoreRevocationsLocked() {
 	known := make(map[string][]byte)
 	if err := load(d.path(revocationsFile), &known); err != nil {
 		d.cfg.Log.Warn("the list of removed nodes is lost until a manager sends it again", "error", err)

@@ -54,8 +54,8 @@ type loop struct {
 	incomplete  bool            // the last reconcile has to be repeated
 	lastSave    time.Time
 	savedAddrs  []string  // the addresses to join in the last saved file
-	deletedRead time.Time // when the deleted entries were last read
-	deletions   bool      // entries of encrypted networks were deleted since
+	deletedRead time.Time // when the deleted entries were last read //lockcheck:ignore only the loop uses it
+	deletions   bool      // entries of encrypted networks were deleted since //lockcheck:ignore only the loop uses it
 
 	failed map[netip.Addr]bool // nodes that memberlist declared dead, by gossip address
 }

@@ -97,13 +97,13 @@ func (s *Server) Run(ctx context.Context) error {
 	accept := func(from socket) {
 		g.Go(func() error { return s.accept(gctx, served, g, from) })
 	}
-	accept(s.socket)
+	accept(s.currentSocket())
 	g.Go(func() error {
 		s.keepSocket(gctx, accept)
 		// Close the socket first: an init that has lost its connection would connect
 		// again.
 		defer closeServed()
-		return errors.Join(os.Remove(s.path), s.socket.Close())
+		return errors.Join(os.Remove(s.path), s.currentSocket().Close())
 	})
 	err := g.Wait()
 	if ctx.Err() != nil {

@@ -55,7 +55,7 @@ func listen(path string) (s socket, err error) {
 func (s *Server) keepSocket(ctx context.Context, accept func(socket)) {
 	told := false
 	for pause(ctx, socketCheck); ctx.Err() == nil; pause(ctx, socketCheck) {
-		if now, err := os.Stat(s.path); err == nil && os.SameFile(now, s.socket.file) {
+		if now, err := os.Stat(s.path); err == nil && os.SameFile(now, s.currentSocket().file) {
 			continue
 		}
 		_ = os.MkdirAll(filepath.Dir(s.path), 0o700) // listen reports the error
@@ -78,9 +78,11 @@ func (s *Server) keepSocket(ctx context.Context, accept func(socket)) {
 	}
 }
 
-// replaced reports whether the server has another socket now.
-func (s *Server) replaced(old socket) bool {
+func (s *Server) currentSocket() socket {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.socket.UnixListener != old.UnixListener
+	return s.socket
 }
+
+// replaced reports whether the server has another socket now.
+func (s *Server) replaced(old socket) bool { return s.currentSocket().UnixListener != old.UnixListener }

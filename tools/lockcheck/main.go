@@ -103,7 +103,7 @@ func (c *checker) report() {
 	for _, file := range c.Files {
 		for _, group := range file.Comments {
 			for _, comment := range group.List {
-				if strings.HasPrefix(comment.Text, "//lockcheck:ignore ") {
+				if strings.Contains(comment.Text, "//lockcheck:ignore ") {
 					ignored[lineOf(comment.Pos())] = true
 				}
 			}
