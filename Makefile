@@ -10,7 +10,7 @@ RELEASES := 5a7e056 a5526c0
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 # Packages that do not follow the conventions for locks yet, as a regular expression.
-LOCKSKIP ?= image|netstack|netstack/udpflow
+LOCKSKIP ?= netstack|netstack/udpflow
 
 .PHONY: build packages check test api race lint locks vulncheck fuzz bench performance goals soak first-hour clean
 

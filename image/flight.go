@@ -46,7 +46,7 @@ func (fs *flights) join(ctx context.Context, key string, work func(context.Conte
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if f = fs.m[key]; f == nil {
-		f = fs.start(ctx, key, work)
+		f = fs.startLocked(ctx, key, work)
 	}
 	if !f.cancelled {
 		f.waiting++
@@ -63,8 +63,8 @@ func (fs *flights) leave(f *flight) {
 	}
 }
 
-// start runs work in a goroutine. The caller holds fs.mu.
-func (fs *flights) start(ctx context.Context, key string, work func(context.Context) error) *flight {
+// startLocked runs work in a goroutine.
+func (fs *flights) startLocked(ctx context.Context, key string, work func(context.Context) error) *flight {
 	if fs.m == nil {
 		fs.m = make(map[string]*flight)
 	}

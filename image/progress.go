@@ -66,13 +66,13 @@ func (s *Store) withSummary(o *PullOptions, layers []v1.Descriptor) *PullOptions
 		o.tell(p)
 		sum.mu.Lock()
 		defer sum.mu.Unlock()
-		o.Summary(sum.add(p))
+		o.Summary(sum.addLocked(p))
 	}
 	return &both
 }
 
-// add records a step, and returns the text for all layers. The caller holds s.mu.
-func (s *summary) add(p Progress) string {
+// addLocked records a step, and returns the text for all layers.
+func (s *summary) addLocked(p Progress) string {
 	if l, ok := s.layers[p.ID]; ok {
 		switch p.Status {
 		case statusDownloading:

@@ -162,7 +162,7 @@ func (s *Store) unname(img *Image, names []string) (removed []Removed, err error
 	if len(names) == len(img.Names) {
 		removed = append(removed, Removed{Deleted: img.ID})
 	}
-	return removed, s.saveReferences()
+	return removed, s.saveReferencesLocked()
 }
 
 // Prune removes the images that no container uses and for which selected returns true.

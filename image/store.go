@@ -41,9 +41,10 @@ type Store struct {
 
 	loading sync.RWMutex // read-locked while blobs without a reference are added
 	naming  sync.Mutex   // held while a layer and its recipe get their names
-	users   Users        // nil: containers have one user
-	kind    func() (Kind, error)
-	early   bool // unpack layers as they arrive
+
+	users Users // nil: containers have one user
+	kind  func() (Kind, error)
+	early bool // unpack layers as they arrive
 
 	downloads flights  // by digest
 	received  sync.Map // bytes that each running download has, an int64 by v1.Hash
@@ -109,7 +110,7 @@ func (s *Store) setReference(name string, r target) error {
 	if had && !slices.ContainsFunc(slices.Collect(maps.Values(s.refs)), old.same) {
 		s.refs[old.unnamed()] = old
 	}
-	if err := s.saveReferences(); err != nil {
+	if err := s.saveReferencesLocked(); err != nil {
 		s.refs = before
 		return err
 	}
@@ -123,8 +124,8 @@ func (t target) same(other target) bool {
 // unnamed returns the reference to an image without a name.
 func (t target) unnamed() string { return Unnamed + "@" + cmp.Or(t.Index, t.Manifest) }
 
-// saveReferences writes the file with the references. The caller holds s.mu.
-func (s *Store) saveReferences() error {
+// saveReferencesLocked writes the file with the references.
+func (s *Store) saveReferencesLocked() error {
 	b, err := json.MarshalIndent(s.refs, "", "\t")
 	if err != nil {
 		return err
