@@ -42,6 +42,8 @@ type childSpec struct {
 	WireGuard *wireguardSpec    `json:"wireguard,omitempty"`
 	Switch    *switchSpec       `json:"switch,omitempty"`
 	DNS       *dnsSpec          `json:"dns,omitempty"`
+
+	PassThrough *passThroughSpec `json:"pass_through,omitempty"`
 }
 
 // A role is the job of a child process. run works until ctx ends, and calls ready
@@ -70,6 +72,8 @@ func (s childSpec) role() (role, error) {
 		return &switchRole{spec: *s.Switch}, nil
 	case s.DNS != nil:
 		return &dnsRole{spec: *s.DNS}, nil
+	case s.PassThrough != nil:
+		return &passThroughRole{spec: *s.PassThrough}, nil
 	}
 	return nil, errors.New("bench: empty child specification")
 }
@@ -87,6 +91,8 @@ func (s childSpec) name() string {
 		return "ovnd data plane"
 	case s.DNS != nil:
 		return "name server"
+	case s.PassThrough != nil:
+		return PassThrough
 	}
 	return "child"
 }

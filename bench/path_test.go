@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -165,6 +166,24 @@ func TestVerify(t *testing.T) {
 	usual.Verify, usual.Subjects, usual.Baselines = true, bench.Own(), []string{bench.Kernel}
 	usual.Tests = []string{bench.TestTCP, bench.TestTCPMany, bench.TestUDP}
 	checkOrder(t, run(t, usual))
+}
+
+// The baseline of system calls carries every byte on a link that cuts packets, and copies
+// as often as ovnd does: between two TUN devices and two sockets.
+func TestPassThrough(t *testing.T) {
+	lab.SkipShort(t)
+	ring, err := uring.New()
+	if err != nil {
+		t.Skipf("the baseline needs io_uring: %v", err)
+	}
+	ring.Close()
+	cfg := quick()
+	cfg.Verify, cfg.Subjects, cfg.Baselines = true, nil, []string{bench.PassThrough}
+	cfg.Link, cfg.Tests = bench.LinkWire, []string{bench.TestTCPMany, bench.TestRTT}
+	r := run(t, cfg)
+	if copies := r.Benchmarks[0].Results[0].Rounds[0].Values["copies"]; copies < 3.5 {
+		t.Errorf("%.1f copies of each byte, want about 4", copies)
+	}
 }
 
 func checkOrder(t *testing.T, r *report.Report) {

@@ -15,6 +15,7 @@ import (
 const (
 	Veth        = "veth"
 	Kernel      = "kernel"
+	PassThrough = "pass-through"
 	WireGuard   = "wireguard"
 	Slirp4netns = "slirp4netns"
 	Pasta       = "pasta"
@@ -52,6 +53,7 @@ type subjectSpec struct {
 var subjects = []subjectSpec{
 	{Veth, "bare veth", report.KindKernel, false, "", (*plane).buildVeth},
 	{Kernel, "kernel VXLAN", report.KindKernel, false, "", (*plane).buildKernel},
+	{PassThrough, "system calls alone", report.KindPeer, false, "", (*plane).buildPassThrough},
 	{WireGuard, "wireguard-go", report.KindPeer, true, "", (*plane).buildWireGuard},
 	{Nebula, "nebula", report.KindPeer, true, "nebula", (*plane).buildNebula},
 	{Slirp4netns, "slirp4netns", report.KindPeer, false, "slirp4netns", (*plane).buildSlirp},
