@@ -71,9 +71,8 @@ func TestTimeWaitIsLimited(t *testing.T) {
 	w := &timeWaits{stack: s}
 	expect := func(when string, want time.Duration) {
 		t.Helper()
-		var got tcpip.TCPTimeWaitTimeoutOption
-		if err := s.TransportProtocolOption(tcp.ProtocolNumber, &got); err != nil || time.Duration(got) != want {
-			t.Errorf("%s: TIME-WAIT lasts %v (error %v), want %v", when, time.Duration(got), err, want)
+		if got := timeWaitOf(s); got != want {
+			t.Errorf("%s: TIME-WAIT lasts %v, want %v", when, got, want)
 		}
 	}
 	fin := testSegment{flags: encap.TCPFlagFIN}.frame()[pkt.MetaLen:]
@@ -117,11 +116,30 @@ func TestReadAfterTimeWait(t *testing.T) {
 	}
 	_ = c.CloseWrite()
 	eventually(t, "the stack has closed its end", func() bool { return len(o.stack.RegisteredEndpoints()) == 0 })
-	if o.Stats().Active != 1 {
-		t.Skip("the kernel has taken all data")
-	}
 	close(read)
 	if n := <-got; n != size {
 		t.Errorf("the server read %d of %d bytes", n, size)
 	}
+}
+
+// TestStacksLimitTimeWait: egress and balancer count FINs, and start again each second.
+func TestStacksLimitTimeWait(t *testing.T) {
+	t.Parallel() // mostly waiting
+	e, b := newOutlet(t, EgressConfig{}).Egress, newLAN(t).b
+	for s, deliver := range map[*stack.Stack]func([]byte, int){e.stack: e.Deliver, b.stack: b.Deliver} {
+		eventually(t, "TIME-WAIT is off", func() bool {
+			for range maxTimeWaits {
+				deliver(testSegment{to: 2, flags: encap.TCPFlagFIN | encap.TCPFlagRST}.frame(), 1)
+			}
+			return timeWaitOf(s) == 0
+		})
+		eventually(t, "TIME-WAIT is on again", func() bool { return timeWaitOf(s) == timeWait })
+	}
+}
+
+// timeWaitOf returns how long connections of s that end now stay in TIME-WAIT.
+func timeWaitOf(s *stack.Stack) time.Duration {
+	var option tcpip.TCPTimeWaitTimeoutOption
+	_ = s.TransportProtocolOption(tcp.ProtocolNumber, &option)
+	return time.Duration(option)
 }
