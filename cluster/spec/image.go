@@ -22,6 +22,8 @@ type ImageRequest struct {
 	// AllowUnknown accepts a name that may be a program although this node has none of
 	// that name: the service has an entrypoint, or runs only on other nodes.
 	AllowUnknown bool
+	// OtherNodes is the number of the swarm's other nodes, each of which may have the program.
+	OtherNodes int
 }
 
 // pinImage lets Manager.PinImage decide the meaning of an image without a digest. It
@@ -42,11 +44,11 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec,
 			req.EncodedRegistryAuth = old.PullOptions.RegistryAuth
 		}
 	}
-	runsHere, err := m.mayRun(sw, t)
+	nodes, err := sw.Nodes()
 	if err != nil {
 		return "", err
 	}
-	req.AllowUnknown = len(c.Command) > 0 || !runsHere
+	req.AllowUnknown, req.OtherNodes = len(c.Command) > 0 || !m.mayRun(nodes, t), len(nodes)-1
 	image, notice, err := m.PinImage(ctx, req)
 	if errors.Is(err, ErrNoImage) || err == nil && image != c.Image && !isPinned(image) {
 		if docker, derr := sw.dockerNodes(); derr == nil && len(docker) > 0 {
@@ -61,9 +63,8 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec,
 }
 
 // mayRun reports whether this node can get a task with this placement.
-func (m *Manager) mayRun(sw *Swarm, t *swarmapi.TaskSpec) (bool, error) {
-	nodes, err := sw.Nodes()
+func (m *Manager) mayRun(nodes []*swarmapi.Node, t *swarmapi.TaskSpec) bool {
 	return slices.ContainsFunc(Candidates(nodes, t.Placement), func(n *swarmapi.Node) bool {
 		return n.ID == m.NodeID && n.Spec.Availability == swarmapi.NodeAvailabilityActive
-	}), err
+	})
 }

@@ -73,12 +73,19 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 	case n.program != "":
 		return Host + "/" + n.program, fmt.Sprintf("%s: no such image here, and %s. The service runs the program %s of its nodes: %s/%s.",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.program, Host, n.program), nil
-	case strings.HasPrefix(n.Repository, officialImages) && req.AllowUnknown:
+	case im.mayBeProgram(ctx, name, req):
 		return req.Image, fmt.Sprintf("%s: no such image here, and %s. Only nodes with a program of that name can run the service. %s",
 			image.Familiar(n.String()), registryReason(n.Repository, registryErr), howToGet(n.String())), nil
 	}
 	return "", "", fmt.Errorf("%w: %s: no manager has it, and %s. %s", cluster.ErrNoImage,
 		image.Familiar(n.String()), registryReason(n.Repository, registryErr), n.remedy())
+}
+
+// mayBeProgram reports whether a name that this node does not know may be a program of
+// another one.
+func (im *Images) mayBeProgram(ctx context.Context, n image.Name, req cluster.ImageRequest) bool {
+	program, plain := strings.CutPrefix(n.Repository, officialImages)
+	return plain && (req.AllowUnknown || im.countLacking(ctx, program) < req.OtherNodes)
 }
 
 // remedy tells users how to create the service.
@@ -90,7 +97,7 @@ func (n *namedImage) remedy() string {
 		return fmt.Sprintf("For the program of this machine write %s/%s.", Host, n.program)
 	}
 	if program, plain := strings.CutPrefix(n.Repository, officialImages); plain {
-		return fmt.Sprintf("This manager has no program %q either: for a program of other nodes write %s/%s. %s", program, Host, program, howToGet(n.String()))
+		return fmt.Sprintf("For a program of that name write %s/%s. %s", Host, program, howToGet(n.String()))
 	}
 	return howToGet(n.String())
 }

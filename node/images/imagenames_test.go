@@ -232,3 +232,35 @@ func testFolders(t *testing.T) *config.Folders {
 	dir := t.TempDir()
 	return &config.Folders{RunDir: dir, ImageDir: dir}
 }
+
+// A plain name is refused only if every other node says that it lacks the program.
+func TestProgramOfOtherNodes(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("PATH", t.TempDir())
+	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	peer := func(h http.Handler) image.Peer {
+		srv := httptest.NewTLSServer(h)
+		t.Cleanup(srv.Close)
+		return image.Peer{Host: srv.Listener.Addr().String(), Transport: srv.Client().Transport}
+	}
+	lacks, earlier := peer(im.handler()), peer(im.Handler())
+	for _, tt := range []struct {
+		name    string
+		peers   otherNodes
+		others  int
+		refused bool
+	}{
+		{"all lack it", otherNodes{lacks, lacks}, 2, true},
+		{"an earlier version cannot tell", otherNodes{lacks, earlier}, 2, false},
+		{"a node cannot be asked", otherNodes{lacks}, 2, false},
+	} {
+		im.sharing = tt.peers
+		_, _, err := im.PinImage(t.Context(), cluster.ImageRequest{Image: "ngnix", OtherNodes: tt.others})
+		if errors.Is(err, cluster.ErrNoImage) != tt.refused {
+			t.Errorf("%s: %v", tt.name, err)
+		}
+	}
+}

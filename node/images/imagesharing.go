@@ -47,7 +47,7 @@ func (im *Images) Share(m *overlay.Membership) (serve func(context.Context) erro
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.sharing = s
-	return func(ctx context.Context) error { return s.run(ctx, im.Handler()) }
+	return func(ctx context.Context) error { return s.run(ctx, im.handler()) }
 }
 
 // run serves the images until ctx ends.
