@@ -25,6 +25,9 @@ func needDocker(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "docker", "version", "--format", "{{.Server.Version}}").CombinedOutput(); err != nil {
+		if os.Geteuid() != 0 && strings.Contains(string(out), "permission denied") {
+			t.Skip("this user may not use the machine's Docker engine")
+		}
 		lab.Lacking(t, "no Docker engine answers on this machine: %v: %s", err, out)
 	}
 }

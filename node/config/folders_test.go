@@ -14,7 +14,8 @@ import (
 
 func TestResolvePaths(t *testing.T) {
 	t.Setenv("XDG_STATE_HOME", "/home/u/state")
-	t.Setenv("XDG_RUNTIME_DIR", "/run/user/1000")
+	runtime := t.TempDir() // only a folder of this user counts
+	t.Setenv("XDG_RUNTIME_DIR", runtime)
 	p, err := ResolvePaths("/srv/n2")
 	if err != nil {
 		t.Fatal(err)
@@ -23,7 +24,7 @@ func TestResolvePaths(t *testing.T) {
 		t.Errorf("with --state-dir: %+v", p)
 	}
 	if os.Geteuid() != 0 {
-		if p, err = ResolvePaths(""); err != nil || p.StateDir != "/home/u/state/ovnd" || p.APISocket != "/run/user/1000/ovnd/ovnd.sock" {
+		if p, err = ResolvePaths(""); err != nil || p.StateDir != "/home/u/state/ovnd" || p.APISocket != runtime+"/ovnd/ovnd.sock" {
 			t.Errorf("default: %+v, %v", p, err)
 		}
 	}
