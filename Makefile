@@ -9,8 +9,6 @@ RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 RELEASES := 5a7e056 a5526c0
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
-# Packages that do not follow the conventions for locks yet, as a regular expression.
-LOCKSKIP ?= netstack|netstack/udpflow
 
 .PHONY: build packages check test api race lint locks vulncheck fuzz bench performance goals soak first-hour clean
 
@@ -51,7 +49,7 @@ lint: $(BIN)/golangci-lint locks
 	$(GO) -C packaging/check test -vet=off ./...
 
 locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions that need one end in Locked
-	$(BIN)/lockcheck -test=false $$($(GO) list ./... | grep -Ev '^github.com/ovnd/ovnd/($(LOCKSKIP))$$')
+	$(BIN)/lockcheck -test=false ./...
 
 $(BIN)/golangci-lint: tools/go.mod
 	$(GO) -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint

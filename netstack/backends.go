@@ -142,10 +142,10 @@ func (s *backendSet) update(info *directory.Service) {
 	s.info, s.ready, s.known = info, nil, make(map[string]*backend)
 	if info != nil {
 		for _, ep := range info.Backends {
-			s.ready = append(s.ready, s.keep(before, ep))
+			s.ready = append(s.ready, s.keepLocked(before, ep))
 		}
 		for _, ep := range info.Draining {
-			s.keep(before, ep)
+			s.keepLocked(before, ep)
 		}
 	}
 	for id, b := range before {
@@ -157,9 +157,9 @@ func (s *backendSet) update(info *directory.Service) {
 	}
 }
 
-// keep returns the backend for ep. It reuses the previous one if the endpoint's address
+// keepLocked returns the backend for ep. It reuses the previous one if the endpoint's address
 // has not changed.
-func (s *backendSet) keep(before map[string]*backend, ep *directory.Endpoint) *backend {
+func (s *backendSet) keepLocked(before map[string]*backend, ep *directory.Endpoint) *backend {
 	b := before[ep.ID]
 	if b == nil || b.addr != ep.Addr {
 		b = newBackend(ep)

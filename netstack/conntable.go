@@ -71,8 +71,8 @@ func (t *connTable[C]) admit(id stack.TransportEndpointID, seq uint32, work *syn
 	if _, ok := t.pending[id]; ok {
 		return repeated
 	}
-	defer t.tidy(client)
-	u := t.use(client)
+	defer t.tidyLocked(client)
+	u := t.useLocked(client)
 	switch {
 	case t.closed,
 		len(t.pending) >= t.maxPending, u.pending >= udpflow.Share(t.maxPending),
@@ -85,9 +85,9 @@ func (t *connTable[C]) admit(id stack.TransportEndpointID, seq uint32, work *syn
 	return admitted
 }
 
-// use returns the counters of a client. The caller holds t.mu, and calls tidy
+// useLocked returns the counters of a client. The caller calls tidyLocked
 // afterwards.
-func (t *connTable[C]) use(client netip.Addr) *clientUse {
+func (t *connTable[C]) useLocked(client netip.Addr) *clientUse {
 	u := t.perClient[client]
 	if u == nil {
 		u = &clientUse{}
@@ -96,8 +96,8 @@ func (t *connTable[C]) use(client netip.Addr) *clientUse {
 	return u
 }
 
-// tidy removes the counters of a client without connections. The caller holds t.mu.
-func (t *connTable[C]) tidy(client netip.Addr) {
+// tidyLocked removes the counters of a client without connections.
+func (t *connTable[C]) tidyLocked(client netip.Addr) {
 	if u := t.perClient[client]; u != nil && *u == (clientUse{}) {
 		delete(t.perClient, client)
 	}
@@ -130,7 +130,7 @@ func (t *connTable[C]) settle(id stack.TransportEndpointID) (seq uint32) {
 	}
 	delete(t.pending, id)
 	t.perClient[p.client].pending--
-	t.tidy(p.client)
+	t.tidyLocked(p.client)
 	return p.seq
 }
 
@@ -157,7 +157,7 @@ func (t *connTable[C]) add(c C) bool {
 	}
 	t.open[c] = struct{}{}
 	if client := c.sender(); client.IsValid() {
-		t.use(client).open++
+		t.useLocked(client).open++
 	}
 	c.opened()
 	return true
@@ -181,7 +181,7 @@ func (t *connTable[C]) remove(c C) {
 	c.closed()
 	if client := c.sender(); client.IsValid() {
 		t.perClient[client].open--
-		t.tidy(client)
+		t.tidyLocked(client)
 	}
 }
 

@@ -129,7 +129,7 @@ func (i *Ingress) Update(snap *directory.Snapshot) {
 				continue // two services publish it: every node serves the first
 			}
 			published[keyOf(port)] = true
-			p := i.port(port)
+			p := i.portLocked(port)
 			p.port, p.service = port, s
 			inOrder = append(inOrder, p)
 		}
@@ -137,25 +137,25 @@ func (i *Ingress) Update(snap *directory.Snapshot) {
 	for key, p := range i.ports {
 		if !published[key] {
 			p.service = nil
-			i.release(p)
+			i.releaseLocked(p)
 		}
 	}
-	i.openAll(slices.DeleteFunc(inOrder, func(p *ingressPort) bool {
-		i.dropDisplaced(p)
+	i.openAllLocked(slices.DeleteFunc(inOrder, func(p *ingressPort) bool {
+		i.dropDisplacedLocked(p)
 		return p.open != nil || p.err != nil && !errors.Is(p.err, errTooManyPorts)
 	}))
 }
 
-// dropDisplaced removes the stand-in of p if another service needs its port.
-func (i *Ingress) dropDisplaced(p *ingressPort) {
+// dropDisplacedLocked removes the stand-in of p if another service needs its port.
+func (i *Ingress) dropDisplacedLocked(p *ingressPort) {
 	if p.open != nil && p.open.displaced.Load() {
 		i.closing = append(i.closing, p.open)
 		p.open = nil
 	}
 }
 
-// openAll opens published ports in their order, up to the limit.
-func (i *Ingress) openAll(ports []*ingressPort) {
+// openAllLocked opens published ports in their order, up to the limit.
+func (i *Ingress) openAllLocked(ports []*ingressPort) {
 	room := i.maxOpen
 	for _, p := range i.ports {
 		if p.open != nil {
@@ -167,7 +167,7 @@ func (i *Ingress) openAll(ports []*ingressPort) {
 		if room <= 0 {
 			p.err = &PortError{Node: i.cfg.Node, Port: p.port, Err: errTooManyPorts}
 			beyond++
-		} else if err := i.open(p); err != nil {
+		} else if err := i.openLocked(p); err != nil {
 			i.cfg.Log.Error("published port not open", "service", p.service.Name, "error", err)
 		} else {
 			room--
@@ -193,19 +193,19 @@ func (i *Ingress) Reserve(ports []directory.Port) (release func(), err error) {
 	giveUp := func() {
 		for _, p := range held {
 			p.reserved--
-			i.release(p)
+			i.releaseLocked(p)
 		}
 		held = nil
 	}
 	for _, port := range ports { // want all ports first, so that no stand-in uses one of them
-		p := i.port(port)
+		p := i.portLocked(port)
 		p.reserved++
 		held = append(held, p)
 	}
 	for _, p := range held {
-		i.dropDisplaced(p)
+		i.dropDisplacedLocked(p)
 		if p.open == nil {
-			if err := i.open(p); err != nil {
+			if err := i.openLocked(p); err != nil {
 				giveUp()
 				return nil, err
 			}
@@ -220,8 +220,8 @@ func (i *Ingress) Reserve(ports []directory.Port) (release func(), err error) {
 	}, nil
 }
 
-// port returns the entry for port, and creates one if there is none.
-func (i *Ingress) port(port directory.Port) *ingressPort {
+// portLocked returns the entry for port, and creates one if there is none.
+func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 	p := i.ports[keyOf(port)]
 	if p == nil {
 		p = &ingressPort{port: port}
@@ -231,8 +231,8 @@ func (i *Ingress) port(port directory.Port) *ingressPort {
 	return p
 }
 
-// open opens p. If p uses a stand-in, open tries to open a better number.
-func (i *Ingress) open(p *ingressPort) error {
+// openLocked opens p. If p uses a stand-in, open tries to open a better number.
+func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
 		dial: func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p) },
@@ -278,8 +278,8 @@ func (i *Ingress) dial(ctx context.Context, p *ingressPort) (net.Conn, error) {
 	return i.cfg.Balancer.DialService(ctx, service.ID, port)
 }
 
-// release closes p unless it is still published or reserved.
-func (i *Ingress) release(p *ingressPort) {
+// releaseLocked closes p unless it is still published or reserved.
+func (i *Ingress) releaseLocked(p *ingressPort) {
 	if p.service != nil || p.reserved > 0 {
 		return
 	}
@@ -315,12 +315,12 @@ func (i *Ingress) Run(ctx context.Context) error {
 func (i *Ingress) retry() {
 	i.mu.Lock()
 	for _, p := range i.ports {
-		i.dropDisplaced(p)
+		i.dropDisplacedLocked(p)
 		if errors.Is(p.err, errTooManyPorts) {
 			continue
 		}
 		failed := p.err != nil
-		if err := i.open(p); err == nil && failed {
+		if err := i.openLocked(p); err == nil && failed {
 			i.cfg.Log.Info("published port open now", "port", p.port.Published, "protocol", p.port.Protocol.String())
 		} else if err != nil && !failed {
 			i.cfg.Log.Error("published port not open any more", "error", err)

@@ -117,10 +117,13 @@ func (f *lazyFile) close() error {
 	return f.release()
 }
 
-// release closes the descriptor after its last use. No field changes any more.
+// release closes the descriptor after its last use.
 func (f *lazyFile) release() error {
-	if f.file != nil {
-		return f.file.Close()
+	f.mu.Lock()
+	file := f.file
+	f.mu.Unlock()
+	if file != nil {
+		return file.Close()
 	}
 	return os.NewSyscallError("close", rawClose(f.fd))
 }

@@ -123,7 +123,9 @@ func (f *PortForward) Addrs() []netip.Addr {
 
 // Run serves until ctx ends. Then it closes the port and resets its connections.
 func (f *PortForward) Run(ctx context.Context) error {
+	f.mu.Lock()
 	f.open.start()
+	f.mu.Unlock()
 	tick := time.NewTicker(portRetryInterval)
 	defer tick.Stop()
 	for {
@@ -164,9 +166,9 @@ func (f *PortForward) improve() {
 
 func (f *PortForward) shutdown() {
 	f.mu.Lock()
-	all := append(f.closed, f.open)
+	open, all := f.open, append(f.closed, f.open)
 	f.mu.Unlock()
-	f.all.close(f.open)
+	f.all.close(open)
 	f.all.unwant(keyOf(f.cfg.port))
 	for _, h := range all {
 		h.reset()

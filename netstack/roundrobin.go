@@ -40,7 +40,7 @@ type portKind struct {
 	published bool
 }
 
-// A roundRobin uses the backends strictly in turn. It remembers an address instead of
+// A roundRobinLocked uses the backends strictly in turn. It remembers an address instead of
 // an index, so that backends can be added and removed without changing the order of the
 // others.
 type roundRobin struct {
@@ -94,8 +94,8 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 		return nil, netip.AddrPort{}, false
 	}
 	now := time.Now()
-	r := s.roundRobin(a.key)
-	b, port := a.choose(r, now)
+	r := s.roundRobinLocked(a.key)
+	b, port := a.chooseLocked(r, now)
 	switch {
 	case b == nil:
 		return nil, netip.AddrPort{}, false
@@ -110,9 +110,9 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	return b, netip.AddrPortFrom(b.addr, port), false
 }
 
-// choose returns the backend after r.last, and its port. It returns an unresponsive one
-// only if there is no other. The caller holds the set's lock.
-func (a *selection) choose(r *roundRobin, now time.Time) (b *backend, port uint16) {
+// chooseLocked returns the backend after r.last, and its port. It returns an unresponsive one
+// only if there is no other.
+func (a *selection) chooseLocked(r *roundRobin, now time.Time) (b *backend, port uint16) {
 	s := a.from
 	first, _ := slices.BinarySearchFunc(s.ready, r.last, func(b *backend, last netip.Addr) int {
 		// Never equal, so that the search ends after last.
@@ -142,15 +142,14 @@ func (a *selection) port(b *backend) (port uint16, ok bool) {
 	return b.endpoint.Target(a.published)
 }
 
-// roundRobin returns the round robin for key. A new one begins at a random backend, so
-// that the nodes of a swarm do not all begin with the same one. The caller holds s.mu,
-// and there are backends.
-func (s *backendSet) roundRobin(key portKind) *roundRobin {
+// roundRobinLocked returns the round robin for key. A new one begins at a random backend, so
+// that the nodes of a swarm do not all begin with the same one. There must be backends.
+func (s *backendSet) roundRobinLocked(key portKind) *roundRobin {
 	s.clock++
 	r := s.ports[key]
 	if r == nil {
 		if len(s.ports) >= maxRoundRobins {
-			s.forgetOldest()
+			s.forgetOldestLocked()
 		}
 		r = &roundRobin{last: s.ready[rand.IntN(len(s.ready))].addr}
 		s.ports[key] = r
@@ -159,8 +158,8 @@ func (s *backendSet) roundRobin(key portKind) *roundRobin {
 	return r
 }
 
-// forgetOldest removes the least recently used round robin.
-func (s *backendSet) forgetOldest() {
+// forgetOldestLocked removes the least recently used round robin.
+func (s *backendSet) forgetOldestLocked() {
 	oldest := portKind{}
 	used := s.clock
 	for key, r := range s.ports {

@@ -74,7 +74,9 @@ type udpNAT struct {
 
 func (n *udpNAT) init(cfg *BalancerConfig) {
 	n.own = cfg.Addr.Addr()
+	n.mu.Lock()
 	n.byBackend = make(map[backendKey]*flow)
+	n.mu.Unlock()
 	n.Table = udpflow.NewTable[flowKey, *flow](udpflow.Config[flowKey]{
 		Limit: cfg.MaxFlows, ClientOf: flowKey.sender,
 		UnansweredTimeout: cfg.FlowTimeout, IdleTimeout: cfg.FlowIdleTimeout,

@@ -127,7 +127,7 @@ func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool,
 		t.mu.Unlock()
 		return f, false, nil
 	}
-	victim, evict, err := t.makeRoom(key)
+	victim, evict, err := t.makeRoomLocked(key)
 	if err == nil {
 		f, err = open()
 	}
@@ -138,7 +138,7 @@ func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool,
 	var old F
 	if evict {
 		old = t.flows[victim]
-		t.remove(victim)
+		t.removeLocked(victim)
 		t.evicted.Add(1)
 	}
 	f.activity().last.CompareAndSwap(0, time.Now().UnixNano())
@@ -151,8 +151,8 @@ func (t *Table[K, F]) GetOrOpen(key K, open func() (F, error)) (f F, isNew bool,
 	return f, true, nil
 }
 
-// makeRoom chooses the flow to evict for a new flow with key, if the table is full.
-func (t *Table[K, F]) makeRoom(key K) (victim K, evict bool, err error) {
+// makeRoomLocked chooses the flow to evict for a new flow with key, if the table is full.
+func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
 	if t.closed {
 		return victim, false, ErrClosed
 	}
@@ -208,12 +208,12 @@ func (t *Table[K, F]) Remove(key K, f F) bool {
 	if now, ok := t.flows[key]; !ok || now != f {
 		return false
 	}
-	t.remove(key)
+	t.removeLocked(key)
 	return true
 }
 
-// remove removes the flow of key. The caller holds t.mu.
-func (t *Table[K, F]) remove(key K) {
+// removeLocked removes the flow of key.
+func (t *Table[K, F]) removeLocked(key K) {
 	delete(t.flows, key)
 	client := t.client(key)
 	if t.perClient[client]--; t.perClient[client] == 0 {
@@ -235,7 +235,7 @@ func (t *Table[K, F]) CloseFunc(ended func(F) bool) {
 	t.mu.Lock()
 	for key, f := range t.flows {
 		if ended(f) {
-			t.remove(key)
+			t.removeLocked(key)
 			closing = append(closing, f)
 		}
 	}
