@@ -28,7 +28,7 @@ func (t *transmitter) solicit(n *network, src netip.Addr, mac encap.MAC, target 
 // handleARP handles an ARP packet from a VTEP: it learns the sender's address, and
 // answers requests for endpoints of this node. ok is false if the packet is
 // dropped.
-func (t *transmitter) handleARP(n *network, from member, payload []byte) (why Drop, ok bool) {
+func (t *transmitter) handleARP(n *network, from networkVTEP, payload []byte) (why Drop, ok bool) {
 	a, err := encap.ParseARP(payload)
 	if err != nil || a.Op != encap.ARPRequest && a.Op != encap.ARPReply {
 		return DropMalformed, false
@@ -48,7 +48,7 @@ func (t *transmitter) handleARP(n *network, from member, payload []byte) (why Dr
 }
 
 // handleND does the same for a neighbour solicitation or advertisement.
-func (t *transmitter) handleND(n *network, from member, ip encap.IP) (why Drop, ok bool) {
+func (t *transmitter) handleND(n *network, from networkVTEP, ip encap.IP) (why Drop, ok bool) {
 	if na, err := encap.ParseNA(ip); err == nil {
 		return t.learn(n, from, na.Target, na.MAC)
 	}
@@ -82,7 +82,7 @@ func (n *network) answers(r route) bool { return r.port != nil && (!r.vip || n.a
 // learn checks the claim that addr has the MAC mac behind a VTEP. If the directory does
 // not have the address, learn stores it and sends the packets that waited for it. ok is
 // false if the claim is wrong.
-func (t *transmitter) learn(n *network, from member, addr netip.Addr, mac encap.MAC) (why Drop, ok bool) {
+func (t *transmitter) learn(n *network, from networkVTEP, addr netip.Addr, mac encap.MAC) (why Drop, ok bool) {
 	if why, ok := n.mayComeFrom(addr, nextHop{vtep: from.peer}); !ok {
 		return why, false
 	}

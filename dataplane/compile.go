@@ -30,7 +30,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		snap:    snap,
 		star:    isStar(snap),
 		mtu:     snap.MTU,
-		members: make(map[netip.Addr]member, len(snap.Peers)+len(snap.StaticVTEPs)),
+		vteps:   make(map[netip.Addr]networkVTEP, len(snap.Peers)+len(snap.StaticVTEPs)),
 	}
 	if n.mtu <= 0 {
 		n.mtu = encap.DefaultMTU
@@ -79,16 +79,16 @@ func (n *network) addPortsLocked(s *Switch) {
 func (n *network) addMembersLocked(s *Switch) {
 	for addr, name := range n.snap.Peers {
 		if s.foreign(addr) && !s.crosses(addr) {
-			n.members[addr] = member{peer: s.plainPeerLocked(addr), docker: directory.IsDocker(name)}
+			n.vteps[addr] = networkVTEP{peer: s.plainPeerLocked(addr), docker: directory.IsDocker(name)}
 		}
 	}
 	for _, v := range n.snap.StaticVTEPs {
 		if !s.foreign(v.VTEP) {
 			continue
 		}
-		e := n.members[v.VTEP]
+		e := n.vteps[v.VTEP]
 		e.peer, e.static, e.learn = s.plainPeerLocked(v.VTEP), true, e.learn || v.Learn
-		n.members[v.VTEP] = e
+		n.vteps[v.VTEP] = e
 		if v.Learn {
 			n.learn = append(n.learn, e.peer)
 		}

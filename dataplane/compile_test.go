@@ -144,7 +144,7 @@ func TestUpdateIsACompile(t *testing.T) {
 				t.Fatalf("seed %d, step %d: routes by peer %v, want %v", seed, step, got.from.routesVia, want.from.routesVia)
 			}
 			for _, p := range s.plainPeers {
-				if v := got.members[p.addr.AddrPort().Addr()]; v.peer != p && got.from.routesVia[p] == 0 {
+				if v := got.vteps[p.addr.AddrPort().Addr()]; v.peer != p && got.from.routesVia[p] == 0 {
 					t.Fatalf("seed %d, step %d: table keeps a peer without routes", seed, step)
 				}
 			}

@@ -26,7 +26,7 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 		}
 		return verdict{why: DropUnknownVNI}, ip
 	}
-	from, ok := v.net.members[w.run.from]
+	from, ok := v.net.vteps[w.run.from]
 	if !ok {
 		v.why = DropUnknownVTEP
 		return v, ip
@@ -56,7 +56,7 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	return v, ip
 }
 
-func (w *inbound) checkPlainIP(v *verdict, from member, dstMAC, srcMAC encap.MAC, ip encap.IP) {
+func (w *inbound) checkPlainIP(v *verdict, from networkVTEP, dstMAC, srcMAC encap.MAC, ip encap.IP) {
 	if isNeighbourDiscovery(ip) {
 		v.why, v.consumed = w.tx.handleND(v.net, from, ip)
 		return

@@ -33,7 +33,7 @@ func (n *network) toTarget(ip encap.IP) {
 // if it goes to a Docker node. frame is the super-packet with its metadata.
 func (n *network) fromPublished(to *plainPeer, ip encap.IP, frame []byte) {
 	port, _, ok := ip.Ports()
-	if !ok || !n.members[to.addr.AddrPort().Addr()].docker {
+	if !ok || !n.vteps[to.addr.AddrPort().Addr()].docker {
 		return
 	}
 	target := func(p directory.Port) bool { return p.Target == port }

@@ -368,7 +368,7 @@ func (s *Switch) plainPeerLocked(addr netip.Addr) *plainPeer {
 func (s *Switch) removePlainPeersLocked(t *table) {
 	used := make(map[*plainPeer]bool, len(s.plainPeers))
 	for _, n := range t.byVNI {
-		for _, v := range n.members {
+		for _, v := range n.vteps {
 			used[v.peer] = true
 		}
 		for p := range n.from.routesVia {

@@ -32,8 +32,8 @@ type network struct {
 	mtu  int // bytes, inner IP packet
 	// Of plain networks only. An encrypted network has no VTEPs, so there is no
 	// address to which it could be sent in clear text.
-	members map[netip.Addr]member // allowed senders, by underlay address
-	learn   []*plainPeer          // VTEPs behind which addresses are learned
+	vteps map[netip.Addr]networkVTEP // allowed senders, by underlay address
+	learn []*plainPeer               // VTEPs behind which addresses are learned
 	// On plain networks only nodes that NAT separates from this one.
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
@@ -48,8 +48,8 @@ type network struct {
 	from sources // of fib; used to compile the next version
 }
 
-// A member is a VTEP as one plain network knows it.
-type member struct {
+// A networkVTEP is a VTEP as one plain network knows it.
+type networkVTEP struct {
 	peer   *plainPeer
 	learn  bool // addresses behind it are learned
 	static bool // it is outside the cluster

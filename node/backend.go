@@ -74,7 +74,7 @@ func (b swarmBackend) Init(req swarm.InitRequest) (string, error) {
 	}
 	id, err := b.Cluster.Init(req)
 	if err == nil {
-		err = b.node.waitMember(true)
+		err = b.node.waitMembership(true)
 	}
 	return id, err
 }
@@ -84,7 +84,7 @@ func (b swarmBackend) Join(req swarm.JoinRequest) error {
 	if err := b.Cluster.Join(req); err != nil {
 		return err
 	}
-	return b.node.waitMember(true)
+	return b.node.waitMembership(true)
 }
 
 // Leave implements api.SwarmBackend.
@@ -92,7 +92,7 @@ func (b swarmBackend) Leave(ctx context.Context, force bool) error {
 	if err := b.Cluster.Leave(ctx, force); err != nil {
 		return err
 	}
-	return b.node.waitMember(false)
+	return b.node.waitMembership(false)
 }
 
 // networkBackend combines the swarm's networks with this node's view of them.

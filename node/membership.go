@@ -20,7 +20,7 @@ import (
 // the node's membership. It implements cluster.Hooks, cluster.TrustHooks and
 // cluster.ServiceHooks, and never blocks.
 type swarmHooks struct {
-	joined  chan struct{} // closed when the first member runs, or when the node stays outside of any swarm
+	joined  chan struct{} // closed when the first membership runs, or when the node stays outside of any swarm
 	changed chan struct{} // has an element if pending has changed
 
 	mu      sync.Mutex
@@ -99,13 +99,13 @@ func (h *swarmHooks) take() swarmChanges {
 	return c
 }
 
-// runMembership starts a member when the node is in a swarm and stops it when the
-// node leaves. Nothing else starts or stops members.
+// runMembership starts a membership when the node is in a swarm and stops it when the
+// node leaves. Nothing else starts or stops memberships.
 func (n *Node) runMembership(ctx context.Context) error {
-	defer close(n.memberless)
+	defer close(n.membershipOver)
 	ready := n.cluster.Ready()
 	inSwarm := false
-	var orphans []string // received before there was a member
+	var orphans []string // received before there was a membership
 	for {
 		var ended <-chan struct{}
 		if m := n.current(); m != nil {
@@ -113,9 +113,9 @@ func (n *Node) runMembership(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return n.endMember()
+			return n.endMembership()
 		case <-ended:
-			return n.endMember()
+			return n.endMembership()
 		case <-ready:
 			ready, inSwarm = nil, n.cluster.Status() != string(swarm.LocalNodeStateInactive)
 			if !inSwarm { // it has left its last one
@@ -128,18 +128,18 @@ func (n *Node) runMembership(ctx context.Context) error {
 		if change.left {
 			orphans = nil
 			ready, inSwarm = nil, false // the next swarm configures the node
-			if err := errors.Join(n.endMember(), n.forgetSwarm()); err != nil {
+			if err := errors.Join(n.endMembership(), n.forgetSwarm()); err != nil {
 				n.log.Warn("cannot clean up after leaving the swarm", "error", err)
 			}
 		}
 		if m := n.current(); m != nil && !m.HasCurrentAddrs() {
-			if err := n.endMember(); err != nil {
+			if err := n.endMembership(); err != nil {
 				n.log.Warn("cannot stop the data path at the old address", "error", err)
 			}
 		}
 		inSwarm = inSwarm || change.State != nil
 		if inSwarm && n.current() == nil {
-			if err := n.beginMember(ctx); err != nil {
+			if err := n.beginMembership(ctx); err != nil {
 				return err
 			}
 		}
@@ -161,36 +161,36 @@ func (n *Node) forgetSwarm() error {
 func (n *Node) current() *overlay.Membership {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.member
+	return n.membership
 }
 
-func (n *Node) setMember(m *overlay.Membership) {
+func (n *Node) setMembership(m *overlay.Membership) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.member = m
-	close(n.memberChanged)
-	n.memberChanged = make(chan struct{})
+	n.membership = m
+	close(n.membershipChanged)
+	n.membershipChanged = make(chan struct{})
 }
 
-// waitMember waits until the node has a member at its current addresses (want), or
+// waitMembership waits until the node has a membership at its current addresses (want), or
 // has none.
-func (n *Node) waitMember(want bool) error {
+func (n *Node) waitMembership(want bool) error {
 	for {
 		n.mu.Lock()
-		m, changed := n.member, n.memberChanged
+		m, changed := n.membership, n.membershipChanged
 		n.mu.Unlock()
 		if want && m != nil && m.HasCurrentAddrs() || !want && m == nil {
 			return nil
 		}
 		select {
 		case <-changed:
-		case <-n.memberless:
+		case <-n.membershipOver:
 			return cerrdefs.ErrUnavailable.WithMessage("the node is stopping because it cannot join the swarm's networks: see its log")
 		}
 	}
 }
 
-func (n *Node) beginMember(ctx context.Context) error {
+func (n *Node) beginMembership(ctx context.Context) error {
 	m, err := n.overlay.StartMembership(ctx, n.tasks.UsesBridge())
 	if err != nil {
 		return err
@@ -198,12 +198,12 @@ func (n *Node) beginMember(ctx context.Context) error {
 	n.sharing = subsystem.Start(ctx, "images for other nodes", n.images.Share(m))
 	n.proxies.Join(m)
 	n.tasks.Join(m, n.containers.Adopt)
-	n.setMember(m) // last: calls that wait for it may start tasks at once
+	n.setMembership(m) // last: calls that wait for it may start tasks at once
 	n.swarm.markJoined()
 	return nil
 }
 
-// markJoined lets waitStarted return. Only runMembership calls it, also through beginMember.
+// markJoined lets waitStarted return. Only runMembership calls it, also through beginMembership.
 func (h *swarmHooks) markJoined() {
 	select {
 	case <-h.joined:
@@ -212,20 +212,20 @@ func (h *swarmHooks) markJoined() {
 	}
 }
 
-// endMember stops everything that depends on the swarm. The sandbox server tells the
+// endMembership stops everything that depends on the swarm. The sandbox server tells the
 // sandboxes' processes to end.
-func (n *Node) endMember() error {
+func (n *Node) endMembership() error {
 	m := n.current()
 	if m == nil {
 		return nil
 	}
 	n.tasks.Leave()
 	n.proxies.Leave()
-	n.setMember(nil)
+	n.setMembership(nil)
 	return errors.Join(n.sharing.Stop(apiTimeout), m.Stop())
 }
 
-// applyChanges applies the swarm's decisions to the member.
+// applyChanges applies the swarm's decisions to the membership.
 func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change swarmChanges) error {
 	m.Apply(change.Decisions)
 	for _, taskID := range change.orphans {

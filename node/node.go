@@ -3,7 +3,7 @@
 //
 // They start in this order and stop in the reverse order: the swarm's control
 // plane (cluster); data path, gossip and networks, while the node is in a swarm
-// (member); the sandboxes' socket; the API.
+// (membership); the sandboxes' socket; the API.
 //
 // Its parts are packages of their own. Each imports only those above it:
 //
@@ -70,11 +70,11 @@ type Node struct {
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
 
-	memberless chan struct{} // closed when the node will join no swarm any more
+	membershipOver chan struct{} // closed when the node will join no swarm any more
 
-	mu            sync.Mutex
-	member        *overlay.Membership // nil: in no swarm
-	memberChanged chan struct{}       // closed and replaced with each change
+	mu                sync.Mutex
+	membership        *overlay.Membership // nil: in no swarm
+	membershipChanged chan struct{}       // closed and replaced with each change
 }
 
 // New prepares a node; nothing runs and nothing is bound before Run.
@@ -89,7 +89,7 @@ func New(cfg config.Config) (*Node, error) {
 	return &Node{
 		cfg: cfg, log: cfg.Log, paths: paths, events: api.NewEventLog(),
 		stopping: make(chan struct{}), swarm: newSwarmHooks(),
-		memberless: make(chan struct{}), memberChanged: make(chan struct{}),
+		membershipOver: make(chan struct{}), membershipChanged: make(chan struct{}),
 	}, nil
 }
 

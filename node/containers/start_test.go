@@ -41,7 +41,7 @@ func TestRunsShareFilesAndLog(t *testing.T) {
 // A start that fails tells the client why, and leaves neither a task, an address nor a port.
 func TestFailedStart(t *testing.T) {
 	s := newTestStore(t)
-	at := s.node.Member.PublishAddr()
+	at := s.node.Membership.PublishAddr()
 	taken, err := net.Listen("tcp", netip.AddrPortFrom(at, 28083).String())
 	s.must(err)
 	defer taken.Close()
@@ -81,7 +81,7 @@ func TestFailedStart(t *testing.T) {
 // A container gets the first free port of a range, and connections to it reach its server.
 func TestPortOfRange(t *testing.T) {
 	s := newTestStore(t)
-	at := s.node.Member.PublishAddr()
+	at := s.node.Membership.PublishAddr()
 	taken, err := net.Listen("tcp", netip.AddrPortFrom(at, 28084).String())
 	s.must(err)
 	defer taken.Close()

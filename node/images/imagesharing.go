@@ -36,14 +36,14 @@ const (
 // imageSharing serves this node's images to the other nodes of its swarm, and fetches
 // theirs. Both ends authenticate with certificates of the swarm.
 type imageSharing struct {
-	log    *slog.Logger
-	member *overlay.Membership
+	log        *slog.Logger
+	membership *overlay.Membership
 }
 
 // Share fetches missing images from the other nodes of a swarm from now on. The returned
 // function serves this node's images to them until its context ends.
 func (im *Images) Share(m *overlay.Membership) (serve func(context.Context) error) {
-	s := &imageSharing{log: im.log, member: m}
+	s := &imageSharing{log: im.log, membership: m}
 	im.mu.Lock()
 	defer im.mu.Unlock()
 	im.sharing = s
@@ -57,11 +57,11 @@ func (s *imageSharing) run(ctx context.Context, images http.Handler) error {
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
 	for {
-		if b, _ := s.member.IngressBalancer(); b != nil {
+		if b, _ := s.membership.IngressBalancer(); b != nil {
 			ln, err := b.Listen("tcp", imagePort)
 			if err == nil {
 				err = srv.Serve(tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-					return s.member.TLSConfig()
+					return s.membership.TLSConfig()
 				}}))
 			}
 			if errors.Is(err, http.ErrServerClosed) {
@@ -110,16 +110,16 @@ func (c impatientConn) Write(b []byte) (int, error) {
 
 // peers returns the other nodes on the ingress network.
 func (s *imageSharing) peers() (list []image.Peer) {
-	b, snap := s.member.IngressBalancer()
+	b, snap := s.membership.IngressBalancer()
 	if b == nil {
 		return nil
 	}
-	cfg, err := s.member.TLSConfig()
+	cfg, err := s.membership.TLSConfig()
 	if err != nil {
 		return nil
 	}
 	for addr, ep := range snap.Endpoints.All() {
-		if ep.Kind != directory.LoadBalancer || ep.VTEP == s.member.VTEP() {
+		if ep.Kind != directory.LoadBalancer || ep.VTEP == s.membership.VTEP() {
 			continue
 		}
 		list = append(list, image.Peer{

@@ -107,7 +107,7 @@ func gossipPorts(managers []string) (list []netip.AddrPort) {
 	return list
 }
 
-// A traversal connects a member with the nodes that NAT separates from it.
+// A traversal connects a membership with the nodes that NAT separates from it.
 type traversal struct {
 	*nat.Traversal
 	relay *relay.Relay

@@ -20,7 +20,7 @@ import (
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
-// sealing manages the encryption of a member's networks: the node's identity, the
+// sealing manages the encryption of a membership's networks: the node's identity, the
 // swarm's data-plane keys and the sessions with other nodes. While one of them is
 // missing, packets of encrypted networks are dropped, never sent in clear text.
 type sealing struct {

@@ -21,7 +21,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// testSealing returns the sealing of a member whose subsystems are not running.
+// testSealing returns the sealing of a membership whose subsystems are not running.
 func testSealing(t *testing.T, dir string, cred crypto.Credentials) *sealing {
 	t.Helper()
 	n := &Overlay{log: slog.New(slog.DiscardHandler), stateDir: dir, Store: directory.NewStore()}

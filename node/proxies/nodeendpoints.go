@@ -30,11 +30,11 @@ const (
 // of sandboxes use it: their connections come from its address.
 type nodeEndpoint struct {
 	*overlay.StackHost
-	member *overlay.Membership // the membership that it belongs to
-	att    cluster.Attachment
-	name   string
-	id     string        // of the endpoint
-	gone   chan struct{} // closed when the endpoint is closed or the swarm takes it away
+	membership *overlay.Membership // the membership that it belongs to
+	att        cluster.Attachment
+	name       string
+	id         string        // of the endpoint
+	gone       chan struct{} // closed when the endpoint is closed or the swarm takes it away
 
 	// The mutex of nodeEndpoints guards these. Only shared endpoints have them.
 	refs int
@@ -51,7 +51,7 @@ type nodeEndpoints struct {
 	opening sync.Mutex // held while a shared endpoint is opened, so that there is one per network
 
 	mu     sync.Mutex
-	member *overlay.Membership // nil: in no swarm
+	joined *overlay.Membership // nil: in no swarm
 	all    map[*nodeEndpoint]bool
 	shared map[string]*nodeEndpoint // by network ID
 }
@@ -81,12 +81,12 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 	if err != nil {
 		return nil, err
 	}
-	ep := &nodeEndpoint{member: m, att: att, name: cfg.name, id: randomid.New(), gone: make(chan struct{})}
+	ep := &nodeEndpoint{membership: m, att: att, name: cfg.name, id: randomid.New(), gone: make(chan struct{})}
 	if err := e.start(ep, containerID, cfg.target); err != nil {
 		return nil, errors.Join(err, e.overlay.ReleaseAddress(att.TaskID))
 	}
 	e.mu.Lock()
-	current := e.member == m
+	current := e.joined == m
 	if current {
 		e.all[ep] = true
 	}
@@ -100,7 +100,7 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 
 // start creates the endpoint's network stack and announces the endpoint.
 func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overlay.PortTarget) error {
-	m, net := ep.member, ep.att.Network
+	m, net := ep.membership, ep.att.Network
 	snap, err := m.Acquire(net)
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overl
 // stop withdraws the endpoint and releases its address.
 func (e *nodeEndpoints) stop(ep *nodeEndpoint) {
 	close(ep.gone)
-	m, net := ep.member, ep.att.Network
+	m, net := ep.membership, ep.att.Network
 	if err := m.RemoveEndpoint(net.ID, ep.id); err != nil {
 		e.log.Warn("cannot withdraw an endpoint", "endpoint", ep.name, "network", net.Name, "error", err)
 	}
@@ -185,24 +185,24 @@ func (e *nodeEndpoints) forgetLocked(ep *nodeEndpoint) bool {
 func (e *nodeEndpoints) join(m *overlay.Membership) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.member = m
+	e.joined = m
 }
 
 // membership returns the swarm that the node is in.
 func (e *nodeEndpoints) membership() (*overlay.Membership, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.member == nil {
+	if e.joined == nil {
 		return nil, overlay.ErrNoSwarm
 	}
-	return e.member, nil
+	return e.joined, nil
 }
 
 // leave closes all endpoints, including those that are being opened. No other can be
 // opened until the next join.
 func (e *nodeEndpoints) leave() {
 	e.mu.Lock()
-	e.member = nil
+	e.joined = nil
 	all := make([]*nodeEndpoint, 0, len(e.all))
 	for ep := range e.all {
 		all = append(all, ep)

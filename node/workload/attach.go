@@ -46,7 +46,7 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 		return nil // it uses the machine's, and a proxy
 	}
 	if !t.interfaces.internal() {
-		in, err := t.runner.claims.takeBridge(t.member, t.interfaces.nextDevice())
+		in, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
 		if err != nil {
 			return err
 		}
@@ -103,20 +103,20 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 }
 
 func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, error) {
-	snap, err := t.member.Acquire(att.Network)
+	snap, err := t.membership.Acquire(att.Network)
 	if err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.state.live() {
-		t.member.Release(att.Network.ID)
+		t.membership.Release(att.Network.ID)
 		return nil, overlay.ErrLeftSwarm
 	}
 	in := sandbox.Interface{
 		Name: cmp.Or(nw.Device, t.interfaces.nextDevice()), NetworkID: att.Network.ID, NetworkName: att.Network.Name,
 		EndpointID: randomid.New(), Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()),
-		MTU: snap.MTU, Queues: t.member.Switch().Workers(), Ingress: att.Network.Ingress,
+		MTU: snap.MTU, Queues: t.membership.Switch().Workers(), Ingress: att.Network.Ingress,
 	}
 	if len(nw.MAC) == len(in.MAC) {
 		copy(in.MAC[:], nw.MAC)

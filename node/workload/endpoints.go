@@ -46,7 +46,7 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	for i, p := range in.Addrs {
 		addrs[i] = p.Addr()
 	}
-	port, err := t.member.ConnectDevice(dataplane.PortConfig{
+	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
 	}, in.Veth, session)
@@ -62,7 +62,7 @@ func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
-	if err := t.member.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.addr(), err)
 	}
 	t.publishNetworkEvent(events.ActionConnect, in)
@@ -76,7 +76,7 @@ func (t *Task) reannounceLocked() error {
 		if in.port == nil {
 			continue
 		}
-		if err := t.member.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
+		if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
 			return fmt.Errorf("announce the task on network %s: %w", in.NetworkName, err)
 		}
 	}
@@ -87,7 +87,7 @@ func (t *Task) reannounceLocked() error {
 func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	ep := directory.Endpoint{
 		ID: in.EndpointID, Name: t.Name(), SandboxID: t.id,
-		Addr: in.addr(), MAC: in.MAC, VTEP: t.member.VTEP(), Kind: directory.Task,
+		Addr: in.addr(), MAC: in.MAC, VTEP: t.membership.VTEP(), Kind: directory.Task,
 		Pending: !t.state.wasReady(), Disabled: t.state.stopping(),
 		// As in Docker, the first digits of a container's ID are one of its names.
 		TaskAliases: append(slices.Clone(in.attachment.Aliases), t.id[:12]),
@@ -130,7 +130,7 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 	}
 	// Withdraw the record first, so that no node sends packets that would be dropped.
 	if in.attachment != nil {
-		t.warn("withdraw its endpoint on "+in.NetworkName, t.member.RemoveEndpoint(in.NetworkID, in.EndpointID))
+		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}
 	t.warn("close its port on "+in.NetworkName, in.port.Close())
 	in.port = nil

@@ -78,7 +78,7 @@ func (t *Task) unplug(in *networkInterface) {
 	t.disconnectDeviceLocked(in)
 	if t.state.live() {
 		t.warn("restart its resolver", t.renewResolverLocked())
-		t.member.ReleaseFor(in.NetworkID, t.id)
+		t.membership.ReleaseFor(in.NetworkID, t.id)
 	}
 	t.mu.Unlock()
 	if id := in.attachment.TaskID; id != "" {

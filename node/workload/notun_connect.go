@@ -65,7 +65,7 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 		return errors.New("a task without TUN has sent devices")
 	}
 	for _, in := range t.interfaces {
-		h, err := t.member.StartHost(overlay.HostConfig{
+		h, err := t.membership.StartHost(overlay.HostConfig{
 			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 			Addr: in.Addrs[0], MTU: in.MTU, Target: t.local.target, Refused: t.warnNotListening(t.local),
 		})

@@ -47,7 +47,7 @@ func (p hostPort) open() directory.Port {
 // an error before the task starts.
 func (t *Task) openPorts(ctx context.Context, ports []Port) error {
 	if ingress := ingressPorts(t.spec); len(ingress) > 0 {
-		release, err := t.member.ReservePorts(ctx, ingress)
+		release, err := t.membership.ReservePorts(ctx, ingress)
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ func (t *Task) OpenPort(p Port) error {
 // port is closed.
 func (t *Task) forwardLocked(p *hostPort) (err error) {
 	local, port := t.local, p.Port
-	p.forward, err = t.member.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	p.forward, err = t.membership.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port)
 		}
@@ -98,7 +98,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 		if to == nil {
 			return nil, overlay.ErrNotConnected
 		}
-		return t.member.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
+		return t.membership.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
@@ -140,7 +140,7 @@ func (t *Task) Ports() []api.ContainerPort {
 func (t *Task) portsLocked() (list []api.ContainerPort) {
 	for _, p := range t.ports {
 		list = append(list, api.ContainerPort{
-			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.member.PublishAddr()),
+			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.membership.PublishAddr()),
 		})
 	}
 	return list

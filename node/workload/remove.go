@@ -51,7 +51,7 @@ func (t *Task) endLocked() {
 	t.stopDeadlineLocked()
 	t.disconnectLocked()
 	for _, in := range t.interfaces.attached() {
-		t.member.ReleaseFor(in.NetworkID, t.id)
+		t.membership.ReleaseFor(in.NetworkID, t.id)
 	}
 	if t.checker != nil {
 		t.warn("stop its health check", t.checker.Stop(helperTimeout))

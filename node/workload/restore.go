@@ -35,7 +35,7 @@ func (r *Runner) Join(m *overlay.Membership, adopt func(*Task)) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.member = m
+	r.membership = m
 	close(r.joined)
 }
 
@@ -67,9 +67,9 @@ func (t *Task) rejoinNetworks() error {
 	}
 	list := t.interfaces.attached()
 	for i, in := range list {
-		if err := t.member.Restore(in.attachment.Attachment, t.id); err != nil {
+		if err := t.membership.Restore(in.attachment.Attachment, t.id); err != nil {
 			for _, joined := range list[:i] {
-				t.member.ReleaseFor(joined.NetworkID, t.id)
+				t.membership.ReleaseFor(joined.NetworkID, t.id)
 			}
 			return err
 		}

@@ -54,11 +54,11 @@ type Runner struct {
 	// processors to the data path.
 	starting chan struct{}
 
-	mu       sync.Mutex
-	member   *overlay.Membership // nil: in no swarm
-	joined   chan struct{}       // closed by Join, replaced by Leave
-	byID     map[string]*Task
-	byTaskID map[string]*Task // tasks of services, by the swarm's ID
+	mu         sync.Mutex
+	membership *overlay.Membership // nil: in no swarm
+	joined     chan struct{}       // closed by Join, replaced by Leave
+	byID       map[string]*Task
+	byTaskID   map[string]*Task // tasks of services, by the swarm's ID
 }
 
 // New returns a runner without tasks. Join restores those of an earlier run.
@@ -84,10 +84,10 @@ func (r *Runner) Listen() (_ *sandbox.Server, err error) {
 func (r *Runner) Membership() (*overlay.Membership, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.member == nil {
+	if r.membership == nil {
 		return nil, overlay.ErrNoSwarm
 	}
-	return r.member, nil
+	return r.membership, nil
 }
 
 // WaitJoined waits until the node is in a swarm and has restored its earlier tasks.
@@ -111,8 +111,8 @@ func (r *Runner) WaitJoined(ctx context.Context) error {
 // until the next Join.
 func (r *Runner) Leave() {
 	r.mu.Lock()
-	if r.member != nil {
-		r.member, r.joined = nil, make(chan struct{})
+	if r.membership != nil {
+		r.membership, r.joined = nil, make(chan struct{})
 	}
 	r.mu.Unlock()
 	for _, t := range r.all() {
@@ -154,7 +154,7 @@ func (r *Runner) namedLocked(name string) *Task {
 func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster.Task) (*Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.member == nil {
+	if r.membership == nil {
 		return nil, overlay.ErrNoSwarm
 	}
 	if r.byID[id] != nil {
@@ -164,7 +164,7 @@ func (r *Runner) reserve(id string, box sandbox.Spec, owner owner, spec *cluster
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("Conflict. The name %q is already in use by sandbox %s: choose another with --name", box.Name, other.id[:12]))
 	}
 	box.ID, box.NodeSocket, box.Token = id, r.cfg.Folders.SandboxSocket, randomid.New()
-	t := newTask(r, r.member, box, owner, spec, time.Now())
+	t := newTask(r, r.membership, box, owner, spec, time.Now())
 	r.addLocked(t)
 	return t, nil
 }

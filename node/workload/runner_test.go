@@ -82,7 +82,7 @@ func serviceRecord() *record {
 func addTask(r *Runner, rec *record) *Task {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := rec.task(r, cmp.Or(r.member, new(overlay.Membership)))
+	t := rec.task(r, cmp.Or(r.membership, new(overlay.Membership)))
 	r.addLocked(t)
 	return t
 }

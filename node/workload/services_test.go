@@ -137,7 +137,7 @@ func TestServiceTaskStopsBeforeItsStart(t *testing.T) {
 	if err := s.StartTask(t.Context(), "t1"); err == nil {
 		t.Error("the task has started after its end")
 	}
-	ln, err := net.Listen("tcp", netip.AddrPortFrom(n.Member.PublishAddr(), 28081).String())
+	ln, err := net.Listen("tcp", netip.AddrPortFrom(n.Membership.PublishAddr(), 28081).String())
 	if err != nil {
 		t.Fatalf("its port is not free: %v", err)
 	}

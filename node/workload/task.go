@@ -34,13 +34,13 @@ const (
 // A Task is one run of a command in a sandbox, from the allocation of its addresses until
 // its removal. All methods are safe for concurrent use.
 type Task struct {
-	runner  *Runner
-	member  *overlay.Membership // runs at least until the task has ended
-	id      string              // of its container
-	owner   owner
-	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
-	bare    bool          // it has no namespaces: see sandbox.Spec
-	created time.Time
+	runner     *Runner
+	membership *overlay.Membership // runs at least until the task has ended
+	id         string              // of its container
+	owner      owner
+	spec       *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
+	bare       bool          // it has no namespaces: see sandbox.Spec
+	created    time.Time
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
@@ -78,7 +78,7 @@ type Task struct {
 
 func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {
 	t := &Task{
-		runner: r, member: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, created: created, box: box,
+		runner: r, membership: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, created: created, box: box,
 		connected: make(chan struct{}), healthy: make(chan struct{}), unhealthy: make(chan struct{}),
 		ended: make(chan struct{}), removed: make(chan struct{}),
 	}

@@ -41,9 +41,9 @@ func Main(m *testing.M) {
 // A Node is a runner with the parts that it uses.
 type Node struct {
 	workload.Config
-	Runner *workload.Runner
-	Member *overlay.Membership
-	Swarm  *overlaytest.Swarm
+	Runner     *workload.Runner
+	Membership *overlay.Membership
+	Swarm      *overlaytest.Swarm
 }
 
 // Start returns a node that has Image. Its tasks end with the test.
@@ -54,7 +54,7 @@ func Start(tb testing.TB) *Node {
 		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: folders(tb),
 		TUN: types.TUNState{Sandboxes: true}, Events: api.NewEventLog(),
 	}}
-	n.Overlay, n.Member, n.Swarm = overlaytest.Start(tb, n.Events)
+	n.Overlay, n.Membership, n.Swarm = overlaytest.Start(tb, n.Events)
 	var err error
 	n.Images, err = images.Open(n.Node, n.Folders)
 	must(tb, err)
@@ -66,7 +66,7 @@ func Start(tb testing.TB) *Node {
 	server, err := n.Runner.Listen()
 	must(tb, err)
 	serving := subsystem.Start(tb.Context(), "sandboxes", server.Run)
-	n.Runner.Join(n.Member, nil)
+	n.Runner.Join(n.Membership, nil)
 	tb.Cleanup(func() {
 		server.Goodbye()
 		must(tb, serving.Stop(time.Minute))
