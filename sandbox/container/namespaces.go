@@ -36,7 +36,7 @@ const (
 const reportTimeout = 10 * time.Second
 
 // joined are the namespaces that commands of Exec share with the container's command.
-var joined = []struct {
+var joined = [...]struct {
 	name string
 	flag int
 }{{"user", unix.CLONE_NEWUSER}, {"mnt", unix.CLONE_NEWNS}, {"pid", unix.CLONE_NEWPID}}
@@ -46,17 +46,17 @@ type Command struct {
 	PID      int // in the namespace of the init
 	UID, GID int // with which it was started
 	// namespaces are open, because the command may enter others: see MaybeStandIn.
-	namespaces []*os.File
+	namespaces [len(joined)]*os.File // an array, so that Command is comparable as released
 }
 
 func (c *Command) openNamespaces() error {
-	for _, ns := range joined {
+	for i, ns := range joined {
 		f, err := os.Open(fmt.Sprintf("/proc/%d/ns/%s", c.PID, ns.name))
 		if err != nil {
 			c.Close()
 			return err
 		}
-		c.namespaces = append(c.namespaces, f)
+		c.namespaces[i] = f
 	}
 	return nil
 }
@@ -64,9 +64,9 @@ func (c *Command) openNamespaces() error {
 // Close closes the command's namespaces. No more commands can be started beside it.
 func (c *Command) Close() {
 	for _, f := range c.namespaces {
-		f.Close()
+		f.Close() // also if it is nil
 	}
-	c.namespaces = nil
+	clear(c.namespaces[:])
 }
 
 // enterNamespaces makes a launcher continue as the process that becomes the command.
@@ -107,7 +107,9 @@ func (id *Identity) descriptors(std []uintptr, report int) []uintptr {
 	}
 	if id.Beside != nil {
 		for _, f := range id.Beside.namespaces {
-			files = append(files, f.Fd())
+			if f != nil {
+				files = append(files, f.Fd())
+			}
 		}
 	}
 	return files
