@@ -11,7 +11,8 @@ import (
 // another address: port 5350 of all hosts on the link.
 var announcements = netip.MustParseAddrPort("224.0.0.1:5350")
 
-// announcementPause is the time in which further announcements are ignored. Routers repeat them.
+// announcementPause is the least time between two questions that announcements cause. Routers
+// repeat them.
 const announcementPause = time.Second
 
 // listenAnnouncements returns a channel of the senders of announcements, until ctx ends. What they

@@ -120,6 +120,7 @@ func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool)
 	defer routes.Stop()
 	check := time.NewTicker(k.check)
 	defer check.Stop()
+	var follow <-chan time.Time // fires when an announcement is due
 	for {
 		select {
 		case <-ctx.Done():
@@ -134,10 +135,12 @@ func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool)
 				return false
 			}
 		case from := <-k.announced:
-			if from == p.gateway && time.Since(k.announcedAt) > announcementPause {
-				k.announcedAt = time.Now()
-				return false
+			if from == p.gateway {
+				follow = time.After(announcementPause - time.Since(k.announcedAt))
 			}
+		case <-follow:
+			k.announcedAt = time.Now()
+			return false
 		case <-check.C:
 			if k.by != nil && !k.holds(ctx) {
 				return false
