@@ -97,7 +97,7 @@ func (n *namedImage) remedy() string {
 		return fmt.Sprintf("For the program of this machine write %s/%s.", Host, n.program)
 	}
 	if program, plain := strings.CutPrefix(n.Repository, officialImages); plain {
-		return fmt.Sprintf("For a program of that name write %s/%s. %s", Host, program, howToGet(n.String()))
+		return fmt.Sprintf("This manager has no program %q either: for one of other nodes write %s/%s. %s", program, Host, program, howToGet(n.String()))
 	}
 	return howToGet(n.String())
 }
