@@ -50,7 +50,7 @@ func TestEngines(t *testing.T) {
 				}
 			}
 			out, err := exec.CommandContext(t.Context(), engine.command[0], engine.command[1:]...).CombinedOutput()
-			if err != nil || strings.Count(string(out), "\nok ") < 8 {
+			if err != nil || strings.Count("\n"+string(out), "\nok ") < 8 {
 				t.Errorf("%v", err)
 			}
 			t.Logf("%s", out)
