@@ -18,7 +18,8 @@ func TestTaskWithoutNode(t *testing.T) {
 	other.up(m.joinArgs()...)
 	other.down()
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
-	m.serve("echo", "--network", "net", "--env", agentEnv+"=1", "host", testProgram(t), "serve")
+	m.serve("echo", "--constraint", "node.hostname==n1", // the swarm has not noticed that the other is down
+		"--network", "net", "--env", agentEnv+"=1", "host", testProgram(t), "serve")
 	container := m.must("ps", "-q", "--no-trunc")
 	client := m.startAgent("--network", "net")
 	client.open("tasks.echo:7001")
