@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // publicImages are the images of the stacks in packaging/stacks, each with its server's
@@ -119,6 +121,9 @@ func (s publicStack) check(n *node, cli func(*node, ...string) result) {
 		return
 	}
 	for _, port := range s.ports {
+		if port == 8080 && lab.AsRoot() {
+			port = 80 // root needs no stand-in
+		}
 		n.eventually(fmt.Sprintf("%s: port %d answers", s.file, port), func() error {
 			_, err := n.tryGet(fmt.Sprintf("http://%s:%d/", n.addr, port))
 			return err
