@@ -58,7 +58,8 @@ const (
 	TestTCPBoth   = "tcp-both"    // one flow in each direction
 	TestUDP       = "udp"         // at a fixed rate, for each size
 	TestSearch    = "loss-search" // NDR and PDR, for each size
-	TestConnect   = "connect"     // new connections
+	TestConnect   = "connect"     // new connections; the server sends first
+	TestRequest   = "request"     // new connections; the client sends first
 	TestRTT       = "rtt-idle"
 	TestRTTHalf   = "rtt-half"
 	TestRTTFull   = "rtt-full"
@@ -71,7 +72,7 @@ var DefaultSubjects = []string{Ovnd, OvndChaCha, OvndAES}
 // PathTests are all tests of a path, in the order in which they run.
 // DefaultPathTests are those that run by default.
 var (
-	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRTT, TestRTTHalf, TestRTTFull}
+	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, TestRTT, TestRTTHalf, TestRTTFull}
 	DefaultPathTests = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestRTT, TestRTTHalf, TestRTTFull}
 )
 
@@ -272,6 +273,8 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 			}
 		case TestConnect:
 			out = append(out, connects())
+		case TestRequest:
+			out = append(out, requests())
 		case TestRTT:
 			out = append(out, roundTrips(idle, noICMP))
 		case TestRTTHalf:

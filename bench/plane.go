@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	sinkPort   = 5201 // and the next one
+	sinkPort   = 5201 // and the next two
 	iperf3Port = 5301
 	benchVNI   = 4242
 )

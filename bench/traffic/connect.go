@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"time"
@@ -22,15 +23,26 @@ func GreetAddr(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr(), addr.Port()+1)
 }
 
-// greeter accepts connections, writes one byte to each and closes it. The server
-// closes first, so that TIME-WAIT does not occupy the client's ports.
-func (s *Sink) greeter(ctx context.Context) error {
-	file, err := blocking(s.greet)
+// requestAddr returns the address at which the sink at addr answers requests.
+func requestAddr(addr netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(addr.Addr(), addr.Port()+2)
+}
+
+// greeter accepts connections, writes one byte to each and closes it. With request it
+// reads one byte first. The server closes first, so that TIME-WAIT does not occupy the
+// client's ports.
+func greeter(ctx context.Context, l *net.TCPListener, request bool) error {
+	file, err := blocking(l)
 	if err != nil {
 		return fmt.Errorf("traffic sink: %w", err)
 	}
 	defer file.Close()
 	fd := int(file.Fd())
+	if request { // accept then returns connections whose request has come
+		if err := unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, int(connectTimeout/time.Second)); err != nil {
+			return fmt.Errorf("traffic sink: TCP_DEFER_ACCEPT: %w", err)
+		}
+	}
 	defer onEnd(ctx, func() { _ = unix.Shutdown(fd, unix.SHUT_RDWR) })()
 	defer sched.Reserve(1)()
 	var scheduler sched.Pace
@@ -39,12 +51,20 @@ func (s *Sink) greeter(ctx context.Context) error {
 		conn, _, err := unix.Accept4(fd, unix.SOCK_CLOEXEC)
 		switch {
 		case err == nil:
-			_, _ = unix.Write(conn, []byte{'!'})
+			if !request || hasRequest(conn) {
+				_, _ = unix.Write(conn, []byte{'!'})
+			}
 			_ = unix.Close(conn)
 		case !errors.Is(err, unix.EINTR) && !errors.Is(err, unix.ECONNABORTED):
 			return stopped(ctx, fmt.Errorf("traffic sink: accept: %w", err))
 		}
 	}
+}
+
+// hasRequest reads the byte that a client has sent. It does not wait.
+func hasRequest(conn int) bool {
+	n, _, _ := unix.Recvfrom(conn, make([]byte, 1), unix.MSG_DONTWAIT)
+	return n == 1
 }
 
 // runConnect keeps a number of connections open, each replaced when it ends, and
@@ -92,7 +112,8 @@ type opener struct {
 	epoll   int
 	family  int
 	to      unix.Sockaddr
-	request []byte               // for the proxy; nil: no proxy
+	request []byte // for the proxy, then for the sink; nil: none
+	proxied bool
 	conns   map[int32]connection // open connections, by descriptor
 	events  [64]unix.EpollEvent
 }
@@ -109,9 +130,15 @@ func newOpener(spec *Spec) (*opener, error) {
 	}
 	o := &opener{epoll: epoll, conns: make(map[int32]connection)}
 	to := GreetAddr(spec.To)
-	if spec.SOCKS.IsValid() {
+	if spec.Request {
+		to = requestAddr(spec.To)
+	}
+	if o.proxied = spec.SOCKS.IsValid(); o.proxied {
 		o.request = socksRequest(netip.AddrPortFrom(spec.SOCKSTo, to.Port()))
 		to = spec.SOCKS
+	}
+	if spec.Request {
+		o.request = append(o.request, '?')
 	}
 	if to.Addr().Is4() {
 		o.family, o.to = unix.AF_INET, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}
@@ -179,7 +206,7 @@ func (o *opener) wait() (greeted int, err error) {
 		case !o.conns[ev.Fd].asked:
 			o.conns[ev.Fd] = connection{since: o.conns[ev.Fd].since, asked: true}
 			if _, err := unix.Write(int(ev.Fd), o.request); err != nil {
-				return greeted, fmt.Errorf("ask the proxy: %w", err)
+				return greeted, fmt.Errorf("send the request: %w", err)
 			}
 		}
 	}
@@ -194,7 +221,7 @@ func (o *opener) end(fd int32) error {
 		return fmt.Errorf("connection: %w", err)
 	}
 	greeting := buf[:n]
-	if o.request != nil {
+	if o.proxied {
 		if greeting, err = afterSOCKS(greeting); err != nil {
 			return err
 		}

@@ -40,11 +40,11 @@ type SinkSpec struct {
 
 // A Sink accepts TCP connections and UDP datagrams at one address and discards the
 // data. At the next port it greets connections and returns datagrams (see
-// [GreetAddr]).
+// [GreetAddr]). At the third it answers one request on each connection.
 type Sink struct {
-	verify     bool
-	tcp, greet *net.TCPListener
-	udp, echo  *net.UDPConn
+	verify             bool
+	tcp, greet, answer *net.TCPListener
+	udp, echo          *net.UDPConn
 
 	bytes, packets, disordered, corrupt atomic.Uint64
 }
@@ -68,6 +68,9 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 	if s.greet, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(GreetAddr(addr))); err != nil {
 		return nil, err
 	}
+	if s.answer, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(requestAddr(addr))); err != nil {
+		return nil, err
+	}
 	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
 		return nil, err
 	}
@@ -80,7 +83,7 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 
 // close closes all open sockets.
 func (s *Sink) close() {
-	for _, l := range []*net.TCPListener{s.tcp, s.greet} {
+	for _, l := range []*net.TCPListener{s.tcp, s.greet, s.answer} {
 		if l != nil {
 			l.Close()
 		}
@@ -117,7 +120,8 @@ func (s *Sink) Run(ctx context.Context) error {
 			g.Go(func() error { return s.drain(ctx, conn) })
 		}
 	})
-	g.Go(func() error { return s.greeter(ctx) })
+	g.Go(func() error { return greeter(ctx, s.greet, false) })
+	g.Go(func() error { return greeter(ctx, s.answer, true) })
 	g.Go(func() error { return stopped(ctx, s.reflect()) })
 	g.Go(func() error { return stopped(ctx, s.receive()) })
 	return g.Wait()

@@ -28,7 +28,8 @@ type Spec struct {
 	TCPRate    float64 `json:"tcp_rate,omitempty"`   // payload bits per second, of all flows together; 0: as fast as possible
 	Congestion string  `json:"congestion,omitempty"` // TCP congestion control; "": the system's default
 
-	Connect int `json:"connect,omitempty"` // TCP connections at a time; each is replaced when it ends
+	Connect int  `json:"connect,omitempty"` // TCP connections at a time; each is replaced when it ends
+	Request bool `json:"request,omitempty"` // with Connect: the source sends first
 
 	UDPRate  float64 `json:"udp_rate,omitempty"`  // datagrams per second, of all flows together
 	UDPSize  int     `json:"udp_size,omitempty"`  // UDP payload in bytes, at least MinDatagram

@@ -1,0 +1,71 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ovnd/ovnd/bench/report"
+	"github.com/ovnd/ovnd/bench/traffic"
+)
+
+// connectFlows is the number of connections that are open at a time.
+const connectFlows = 16
+
+// connects returns a test that opens as many new connections as possible.
+func connects() test {
+	return test{
+		name: "connect", title: fmt.Sprintf("New TCP connections, %d at a time", connectFlows), metrics: openMetrics,
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.connects(ctx, false) },
+	}
+}
+
+// requests is connects with a client that sends first, as in HTTP and TLS.
+func requests() test {
+	return test{
+		name: "request", title: fmt.Sprintf("New TCP connections with a request, %d at a time", connectFlows), metrics: openMetrics,
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.connects(ctx, true) },
+	}
+}
+
+func (m *measurement) connects(ctx context.Context, request bool) (round report.Round, err error) {
+	source, err := m.source(0, traffic.Spec{Connect: connectFlows, Request: request})
+	if err != nil {
+		return round, err
+	}
+	defer source.end()
+	if err := m.started(ctx, sentBy(source)); err != nil {
+		return round, err
+	}
+	if err := m.wait(ctx, m.warmup); err != nil {
+		return round, err
+	}
+	before, err := source.counters()
+	if err != nil {
+		return round, err
+	}
+	var w window
+	if w.from, err = m.instant(); err != nil {
+		return round, err
+	}
+	if err := m.wait(ctx, m.window); err != nil {
+		return round, err
+	}
+	after, err := source.counters()
+	if err != nil {
+		return round, err
+	}
+	if w.to, err = m.instant(); err != nil {
+		return round, err
+	}
+	if _, err := source.stop(); err != nil {
+		return round, err
+	}
+	n := float64(after.Packets - before.Packets)
+	if n == 0 {
+		return round, errors.New("no connections were opened")
+	}
+	_, both, host := w.per(n / 1e6)
+	round.Values = map[string]float64{opened: n / w.seconds(), cpu: both, cpuHost: host}
+	return round, nil
+}
