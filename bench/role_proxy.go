@@ -55,7 +55,7 @@ func (s *hostSpec) run(ctx context.Context, sw *dataplane.Switch, snap *director
 	}
 	return wire.run(ctx, sw, stack, ready, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: s.Addr.String(), Name: "host", MAC: encap.EndpointMAC(s.Addr),
-		Addrs: []netip.Addr{s.Addr}, MTU: snap.MTU, Deliver: h.Deliver,
+		Addrs: []netip.Addr{s.Addr}, MTU: snap.MTU, Deliver: h.Deliver, Batch: h,
 	})
 }
 

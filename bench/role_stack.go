@@ -74,7 +74,7 @@ func (v *vipSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directory
 	}
 	return wire.run(ctx, sw, stack, ready, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: v.Balancer.String(), Name: "lb", MAC: encap.EndpointMAC(v.Balancer),
-		Addrs: []netip.Addr{v.Balancer}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Rewrite: b.Rewrite,
+		Addrs: []netip.Addr{v.Balancer}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
 	})
 }
 
@@ -88,7 +88,7 @@ func runGateway(ctx context.Context, sw *dataplane.Switch, snap *directory.Snaps
 	}
 	return wire.run(ctx, sw, g.Run, ready, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: "gateway", Name: "gateway", MAC: encap.EndpointMAC(gateway.Addr()),
-		Addrs: []netip.Addr{gateway.Addr()}, Hub: true, MTU: snap.MTU, Deliver: g.Deliver,
+		Addrs: []netip.Addr{gateway.Addr()}, Hub: true, MTU: snap.MTU, Deliver: g.Deliver, Batch: g,
 	})
 }
 

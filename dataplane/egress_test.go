@@ -60,7 +60,7 @@ func newOutlet(t testing.TB) *outlet {
 	}
 	p, err := o.sw.AddStackPort(dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: "gateway", Name: "gateway", MAC: encap.EndpointMAC(gateway),
-		Addrs: []netip.Addr{gateway}, MTU: 1500, Hub: true, Deliver: o.egress.Deliver,
+		Addrs: []netip.Addr{gateway}, MTU: 1500, Hub: true, Deliver: o.egress.Deliver, Batch: o.egress,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -237,7 +237,7 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 		if w.sw.taps.Load() != nil {
 			w.tap(nil, frame)
 		}
-		w.stack.deliver(frame, packets)
+		w.deliverToStack(frame, packets)
 		return
 	}
 	if !w.translate(frame, packets, size) {

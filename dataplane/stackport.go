@@ -37,11 +37,22 @@ type StackPortConfig struct {
 	// block; it may call [StackPort.Inject]. Packets from other stacks are delivered by
 	// a separate goroutine.
 	Deliver func(frame []byte, packets int)
+	// Batch receives the workers' packets instead of Deliver. It may be nil.
+	Batch BatchReceiver
 	// Rewrite is called before Deliver with a worker's packets for the stack. If the
 	// stack would only forward a packet with other addresses, Rewrite changes it in
 	// place and returns true. The switch then forwards it as if the stack had sent it.
 	// nil: the stack gets all packets.
 	Rewrite func(frame []byte, packets int) bool
+}
+
+// A BatchReceiver is a stack that processes the packets of a worker's turn together.
+type BatchReceiver interface {
+	// Enqueue is like [StackPortConfig.Deliver], but may keep a copy of the frame. If it
+	// returns true, the worker calls Flush at the end of its turn.
+	Enqueue(frame []byte, packets int) (flush bool)
+	// Flush processes the frames. It must not block; it may call [StackPort.Inject].
+	Flush()
 }
 
 // A StackPort is the stack's end of a port.
@@ -51,6 +62,7 @@ type StackPort struct{ port *Port }
 // of queues.
 type stackEnd struct {
 	deliver  func(frame []byte, packets int)
+	batch    BatchReceiver                        // may be nil
 	rewrite  func(frame []byte, packets int) bool // may be nil
 	vips     bool
 	balancer vip.Balancer // of flows to the VIPs; may be nil
@@ -90,7 +102,7 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 			NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name,
 			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU,
 		},
-		stack: &stackEnd{deliver: cfg.Deliver, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub},
+		stack: &stackEnd{deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub},
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,6 +165,17 @@ func (s *Switch) takeInjector() *injector {
 	return i
 }
 
+// deliverToStack passes a super-packet to the port's stack.
+func (w *portWriter) deliverToStack(frame []byte, packets int) {
+	switch batch := w.stack.batch; {
+	case batch == nil || w.shard >= len(w.sw.workers):
+		w.stack.deliver(frame, packets)
+	case batch.Enqueue(frame, packets):
+		worker := w.sw.workers[w.shard]
+		worker.batches = append(worker.batches, batch)
+	}
+}
+
 // forwardRewritten forwards a packet that the port's stack would only pass on with
 // other addresses, together with the worker's other packets. It returns false for
 // packets that the stack must get. frame must not change until the worker's tunWriter
@@ -173,8 +196,8 @@ func (w *portWriter) forwardRewritten(frame []byte, packets, size int) bool {
 // Port returns the switch's end, for [StackPort.Carried].
 func (p *StackPort) Port() *Port { return p.port }
 
-// Close stops forwarding. It returns once no worker is in Deliver, so Deliver must
-// not call it.
+// Close stops forwarding. It returns once no worker is in Deliver or Batch, so they
+// must not call it.
 func (p *StackPort) Close() error { return p.port.Close() }
 
 // mayBorrow reports whether the port may send from src, which is not its own address.

@@ -112,6 +112,51 @@ func echoReply(frame []byte, ip encap.IP) []byte {
 	return b
 }
 
+// A batchStack keeps frames until Flush, and then passes them to deliver.
+type batchStack struct {
+	mu      sync.Mutex
+	deliver func(frame []byte, packets int)
+	frames  [][]byte
+	flushed int // frames
+}
+
+func (b *batchStack) Enqueue(frame []byte, _ int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.frames = append(b.frames, bytes.Clone(frame))
+	return len(b.frames) == 1
+}
+
+func (b *batchStack) Flush() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, f := range b.frames {
+		b.flushed++
+		b.deliver(f, 1)
+	}
+	b.frames = nil
+}
+
+// A worker passes packets to a port's Batch, and flushes it before it waits for more.
+func TestBatchReceiver(t *testing.T) {
+	w, a, _ := newStar(t)
+	gateway, batch := netip.MustParseAddr("172.18.0.1"), &batchStack{}
+	batch.mu.Lock()
+	batch.deliver = w.nodes[0].stack(StackPortConfig{NetworkID: starID, Addrs: []netip.Addr{gateway}, Hub: true, Batch: batch}, false).deliver
+	batch.mu.Unlock()
+	const pings = 3
+	for range pings {
+		if err := a.tryPing(gateway, lab.Ping{}, testTimeout); err != nil {
+			t.Fatal(err)
+		}
+	}
+	batch.mu.Lock()
+	defer batch.mu.Unlock()
+	if batch.flushed < pings {
+		t.Errorf("%d of %d pings came in batches", batch.flushed, pings)
+	}
+}
+
 const starID = "docker_gwbridge"
 
 // newStar returns a star network with two sandboxes on the first node, which have a

@@ -37,7 +37,8 @@ type worker struct {
 	forwarder          // outbound: out.go
 	in        *inbound // inbound: in.go
 	tunReader *tunReader
-	readBytes int // read from queues since the socket's last turn
+	readBytes int             // read from queues since the socket's last turn
+	batches   []BatchReceiver // stacks to flush at the end of the turn
 	epoll     int
 	wake      int // eventfd; written to stop the worker
 }
@@ -102,6 +103,7 @@ func (w *worker) run() error {
 		}
 		w.epoch.enter()
 		running := w.handle(events[:n])
+		w.flushStacks()
 		w.epoch.leave()
 		pace.Pass()
 		if !running {
@@ -129,6 +131,15 @@ func (w *worker) handle(events []unix.EpollEvent) bool {
 	}
 	w.tx.flush()
 	return true
+}
+
+// flushStacks makes stacks process the packets that they got in this turn.
+func (w *worker) flushStacks() {
+	for _, b := range w.batches {
+		b.Flush()
+	}
+	clear(w.batches)
+	w.batches = w.batches[:0]
 }
 
 // readSocket receives from the underlay until no packets are waiting or the turn is

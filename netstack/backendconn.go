@@ -124,7 +124,7 @@ func (b *Balancer) DialContext(ctx context.Context, network string, to netip.Add
 }
 
 func (b *Balancer) dialStream(ctx context.Context, a *selection) (net.Conn, error) {
-	won, err := b.dialNext(ctx, a)
+	won, err := b.newRace(a).run(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			b.counters.noBackend.Add(1)

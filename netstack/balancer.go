@@ -81,12 +81,11 @@ type Balancer struct {
 	backends *backendTable
 	snap     atomic.Pointer[directory.Snapshot]
 
-	syns  *tcp.Forwarder
+	loop  *eventLoop
 	conns *connTable[*backendConn]
 	udp   udpNAT
 	vips  vipTable
 	late  lateTries
-	waits timeWaits
 
 	updating sync.Mutex // one Update at a time
 
@@ -143,8 +142,6 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 		backends: newBackendTable(),
 		done:     make(chan struct{}),
 	}
-	queue := newSendQueue(cfg.MTU, cfg.Send)
-	b.link = queue.link
 	b.work.Add(1)
 	b.pool = newPool(&b.work)
 	b.snap.Store(&directory.Snapshot{})
@@ -153,26 +150,21 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.udp.init(&b.cfg)
 	b.vips.init()
 	var err error
-	if b.stack, err = newStack(b.link); err != nil {
+	if b.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
 		return nil, err
 	}
-	b.waits.stack = b.stack
+	b.stack, b.link = b.loop.stack, b.loop.out.link
 	b.dialer = stackDialer{stack: b.stack, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
 	if err := addAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
-		b.stack.Destroy()
+		b.loop.stop()
 		return nil, err
 	}
 	if err := b.stack.SetPortRange(firstStackPort, 65535); err != nil {
-		b.stack.Destroy()
+		b.loop.stop()
 		return nil, toError(err)
 	}
-	// conns enforces the limit, so that the forwarder never reaches its own.
-	b.syns = tcp.NewForwarder(b.stack, tcpBufferDefault, 2*cfg.MaxHandshakes, func(r *tcp.ForwarderRequest) {
-		b.pool.start(&vipRequest{b, r})
-	})
 	b.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, b.handleTCP)
 	b.stack.SetTransportProtocolHandler(udp.ProtocolNumber, b.handleUDP)
-	b.work.Go(func() { queue.run(b.done) })
 	return b, nil
 }
 
@@ -180,16 +172,25 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 // not keep frame. packets is the number of wire packets that the super-packet stands
 // for.
 func (b *Balancer) Deliver(frame []byte, packets int) {
+	if b.Enqueue(frame, packets) {
+		b.Flush()
+	}
+}
+
+// Enqueue is like [Egress.Enqueue].
+func (b *Balancer) Enqueue(frame []byte, packets int) (flush bool) {
 	if len(frame) > pkt.MetaLen {
 		packet := frame[pkt.MetaLen:]
 		if b.translateUDP(frame, packets) || b.vips.ignores(packet) {
-			return
+			return false
 		}
 		b.refusedUDP(packet)
-		b.waits.received(packet)
 	}
-	b.link.Deliver(frame, packets)
+	return b.loop.enqueue(frame, packets)
 }
+
+// Flush is like [Egress.Flush].
+func (b *Balancer) Flush() { b.loop.flush() }
 
 // Update applies the VIPs and backends of snap; it ignores a snapshot older than the
 // latest. UDP flows of a removed backend end at once. TCP connections are reset some
@@ -228,7 +229,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 			b.late.settle(now)
 			b.removeVIPs()
 			b.local.count()
-			b.waits.tick()
+			b.loop.waits.tick()
 		}
 	}
 }
@@ -240,10 +241,11 @@ func (b *Balancer) shutdown() {
 	b.conns.close()
 	b.local.close()
 	b.udp.Close()
-	b.stack.Destroy() // ends handshakes too
+	b.loop.interrupt()
 	b.pool.close()
 	b.work.Done()
 	b.work.Wait()
+	b.loop.stop()
 }
 
 // Stats returns the balancer's counters.

@@ -40,9 +40,8 @@ type proxiedConn struct {
 }
 
 // proxy copies between two sides until both directions have ended or one fails. It
-// takes ownership of the sides. If it returns a copier, the caller must run it: the
-// backend may have sent data already.
-func (b *Balancer) proxy(front, back *side, entry *backendConn) *copier {
+// takes ownership of the sides, and does not block.
+func (b *Balancer) proxy(front, back *side, entry *backendConn) {
 	c := &proxiedConn{b: b, entry: entry, front: front, back: back, open: 2}
 	c.up.init(c, front, back)
 	c.down.init(c, back, front)
@@ -50,7 +49,7 @@ func (b *Balancer) proxy(front, back *side, entry *backendConn) *copier {
 	if !b.conns.add(entry) {
 		front.ep.Abort()
 		back.ep.Abort()
-		return nil
+		return
 	}
 	b.counters.connections.Add(1)
 	for _, s := range []*side{front, back} {
@@ -58,13 +57,11 @@ func (b *Balancer) proxy(front, back *side, entry *backendConn) *copier {
 		s.queue.EventRegister(&s.entry)
 	}
 	// Data may have arrived before the listeners were registered.
-	if c.up.hasWork() {
-		c.up.wake()
+	for _, p := range []*copier{&c.up, &c.down} {
+		if p.hasWork() {
+			p.wake()
+		}
 	}
-	if c.down.hasWork() && c.down.claim() {
-		return &c.down
-	}
-	return nil
 }
 
 // NotifyEvent implements [waiter.EventListener]. It is called with locks of gVisor

@@ -28,6 +28,7 @@ const (
 type race struct {
 	b         *Balancer
 	selection *selection
+	picked    *try          // selected by dialLocal, and not started
 	tries     []*try        // in the order of their start
 	due       time.Time     // when to dial the next backend
 	done      bool          // no backend is left
@@ -47,13 +48,39 @@ type try struct {
 	event    waiter.Entry
 }
 
-// dialNext dials backends in turn until one answers. The caller owns the connection in
-// the result.
-func (b *Balancer) dialNext(ctx context.Context, a *selection) (*try, error) {
-	if a == nil {
-		return nil, errNoBackend
+// newRace returns a race between the backends of a selection, which may be nil.
+func (b *Balancer) newRace(a *selection) *race {
+	return &race{b: b, selection: a, done: a == nil, wake: make(chan struct{}, 1)}
+}
+
+// noWait is a context that has ended.
+var noWait = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// dialLocal returns the connection to the next backend if it is in a sandbox of this node
+// and answers at once. Otherwise the caller must call run. dialLocal does not block.
+func (r *race) dialLocal() *try {
+	now := time.Now()
+	t := r.pick(now)
+	if t == nil {
+		return nil
 	}
-	r := &race{b: b, selection: a, wake: make(chan struct{}, 1)}
+	ok, err := t.startLocal(noWait, r)
+	if !ok {
+		r.picked = t
+		return nil
+	}
+	r.started(t, err)
+	return r.settle(now)
+}
+
+// run dials backends in turn until one answers. The caller owns the connection in the
+// result.
+func (r *race) run(ctx context.Context) (*try, error) {
+	b := r.b
 	defer func() { b.late.add(r.tries) }()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -86,26 +113,47 @@ func (b *Balancer) dialNext(ctx context.Context, a *selection) (*try, error) {
 // ask dials the next backend if its time has come.
 func (r *race) ask(ctx context.Context, now time.Time) {
 	for !r.done && len(r.tries) < maxTries && !now.Before(r.due) {
-		bk, addr, ok := r.selection.next()
-		if !ok {
-			r.done = true
-			return
+		if t := r.pick(now); t != nil {
+			r.started(t, t.start(ctx, r))
 		}
-		t := &try{backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
-		if err := t.start(ctx, r); err != nil {
-			r.failed(t, err)
-			continue
-		}
-		r.tries = append(r.tries, t)
-		r.due = now.Add(max(r.b.cfg.DialTimeout*2/5>>(len(r.tries)-1), minTryDelay))
 	}
+}
+
+// pick returns a try of the next backend, or nil if none is left.
+func (r *race) pick(now time.Time) *try {
+	if t := r.picked; t != nil || r.done {
+		r.picked = nil
+		return t
+	}
+	bk, addr, ok := r.selection.next()
+	if !ok {
+		r.done = true
+		return nil
+	}
+	return &try{backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
+}
+
+// started records a try whose start returned err.
+func (r *race) started(t *try, err error) {
+	if err != nil {
+		r.failed(t, err)
+		return
+	}
+	r.tries = append(r.tries, t)
+	r.due = t.begun.Add(max(r.b.cfg.DialTimeout*2/5>>(len(r.tries)-1), minTryDelay))
+}
+
+// startLocal is start for a backend in a sandbox of this node. ok is false if the connection
+// must use packets.
+func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
+	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, r.b.cfg.DialTimeout, r.notify)
+	return ok, err
 }
 
 // start begins the handshake. r.wake reports the end, unless start returns the result.
 func (t *try) start(ctx context.Context, r *race) error {
-	local, ok, err := r.b.local.race(ctx, r.b.own(), t.to, r.b.cfg.DialTimeout, r.notify)
+	ok, err := t.startLocal(ctx, r)
 	if ok {
-		t.local = local
 		return err
 	}
 	t.side = &side{}

@@ -19,7 +19,6 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
@@ -99,10 +98,8 @@ type Egress struct {
 	log     *slog.Logger
 	gateway netip.Addr
 	link    *Link
-	queue   *sendQueue
 	stack   *stack.Stack
-	syns    *tcp.Forwarder
-	waits   timeWaits
+	loop    *eventLoop
 	inward  stackDialer // to sandboxes
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
@@ -159,7 +156,7 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 	}
 	e.target = e.Permits
 	if err := e.answerForAll(); err != nil {
-		e.stack.Destroy()
+		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	e.handle()
@@ -174,13 +171,11 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	}
 	e := &Egress{
 		cfg: cfg, log: cfg.Log, gateway: cfg.Gateway.Addr(),
-		queue:   newSendQueue(cfg.MTU, cfg.Send),
 		open:    openDatagram,
 		errors:  rate.NewLimiter(rate.Every(errorInterval), errorBurst),
 		warning: rate.Sometimes{Interval: shortageInterval},
 		refusal: rate.Sometimes{Interval: refusalInterval},
 	}
-	e.link = e.queue.link
 	e.pool = newPool(&e.work)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
 	e.local.open = cfg.Local
@@ -190,12 +185,12 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 		Limit: cfg.MaxFlows, ClientOf: egressFlowKey.sandbox, IdleTimeout: cfg.FlowTimeout,
 	})
 	var err error
-	if e.stack, err = newStack(e.link); err != nil {
+	if e.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
-	e.inward.stack, e.waits.stack = e.stack, e.stack
+	e.stack, e.link, e.inward.stack = e.loop.stack, e.loop.out.link, e.loop.stack
 	if err := addAddr(e.stack, e.gateway, true); err != nil {
-		e.stack.Destroy()
+		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	return e, nil
@@ -215,11 +210,6 @@ func (e *Egress) answerForAll() error {
 
 // handle starts serving connections, datagrams and pings.
 func (e *Egress) handle() {
-	// conns enforces the limit, so that the forwarder never reaches its own.
-	e.syns = tcp.NewForwarder(e.stack, tcpBufferDefault, 2*e.cfg.MaxDials, func(r *tcp.ForwarderRequest) {
-		e.pool.start(&egressRequest{e, r})
-	})
-	e.work.Go(func() { e.queue.run(e.ctx.Done()) })
 	e.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, e.handleTCP)
 	e.stack.SetTransportProtocolHandler(udp.ProtocolNumber, e.handleUDP)
 	e.stack.SetTransportProtocolHandler(icmp.ProtocolNumber4, e.handlePing)
@@ -230,11 +220,19 @@ func (e *Egress) handle() {
 // not keep frame. packets is the number of wire packets that the super-packet stands
 // for.
 func (e *Egress) Deliver(frame []byte, packets int) {
-	if len(frame) > pkt.MetaLen {
-		e.waits.received(frame[pkt.MetaLen:])
+	if e.Enqueue(frame, packets) {
+		e.Flush()
 	}
-	e.link.Deliver(frame, packets)
 }
+
+// Enqueue is Deliver for a caller that has more frames. If it returns true, the caller must call
+// Flush after the last one.
+func (e *Egress) Enqueue(frame []byte, packets int) (flush bool) {
+	return e.loop.enqueue(frame, packets)
+}
+
+// Flush processes the frames of Enqueue. Call it once each time that Enqueue has returned true.
+func (e *Egress) Flush() { e.loop.flush() }
 
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the egress. Call it once.
@@ -250,7 +248,7 @@ func (e *Egress) Run(ctx context.Context) error {
 			e.flows.Expire(now)
 			e.local.count()
 			e.probe()
-			e.waits.tick()
+			e.loop.waits.tick()
 		}
 	}
 }
@@ -261,23 +259,9 @@ func (e *Egress) shutdown() {
 	e.conns.close()
 	e.local.close()
 	e.flows.Close()
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		e.work.Wait()
-	}()
-	// Handshakes in progress become endpoints during this loop.
-	for done := false; !done; {
-		for _, ep := range e.stack.RegisteredEndpoints() {
-			ep.Abort()
-		}
-		select {
-		case <-ended:
-			done = true
-		case <-time.After(10 * time.Millisecond):
-		}
-	}
-	e.stack.Destroy()
+	e.loop.interrupt()
+	e.work.Wait()
+	e.loop.stop()
 }
 
 // Stats returns the egress's counters.

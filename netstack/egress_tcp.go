@@ -4,13 +4,13 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
-	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
-	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
 )
@@ -26,7 +26,8 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return false
 	}
 	from, to := clientOf(id)
-	if _, ok := e.target(encap.ProtocolTCP, to); !ok {
+	target, ok := e.target(encap.ProtocolTCP, to)
+	if !ok {
 		e.refuse(to)
 		if to.Addr() == e.gateway || !e.cfg.Gateway.Contains(to.Addr()) {
 			return false
@@ -44,90 +45,122 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return true // the client repeats its SYN
 	case admitted:
 	}
-	if !e.syns.HandlePacket(id, p) {
-		e.conns.settle(id)
-		e.work.Done()
-		return false
-	}
+	c := &egressConn{e: e, from: from, to: to, target: target}
+	c.client.open(e.loop, id, p, c.dial)
 	return true
 }
 
-// An egressRequest is an unanswered SYN.
-type egressRequest struct {
-	e *Egress
-	r *tcp.ForwarderRequest
+// An egressConn is a connection between a sandbox and the outside. The loop runs it.
+type egressConn struct {
+	crossing
+	e        *Egress
+	from, to netip.AddrPort // as the sandbox sees them
+	target   netip.AddrPort // that the host dials
+	socket   *hostSocket
+	timeout  *time.Timer // while the socket connects
+	timedOut atomic.Bool
+	probed   bool // keepalives are on for both ends; only Run's goroutine uses it
 }
 
-// run implements [job].
-func (q *egressRequest) run() { q.e.serveTCP(q.r) }
+// dial begins to connect to the outside. The client's handshake is completed only after
+// that one, so that the client sees a refusal as such.
+func (c *egressConn) dial() {
+	var err error
+	if c.socket, err = dialHost(c.target); errors.Is(err, errConnecting) {
+		if err = c.client.watch(c.socket.raw.fd, socketConnected); err == nil {
+			c.timeout = time.AfterFunc(c.e.cfg.DialTimeout, func() { c.timedOut.Store(true); c.client.wake() })
+			c.client.next = c.awaitServer
+			c.awaitServer()
+			return
+		}
+	}
+	c.dialed(err)
+}
 
-// serveTCP opens one connection to the outside, and copies until it ends. It completes
-// the client's handshake only after the one outside, so that the client sees a refusal
-// as such.
-func (e *Egress) serveTCP(r *tcp.ForwarderRequest) {
-	defer e.work.Done()
-	id := r.ID()
-	from, to := clientOf(id)
-	target, ok := e.target(encap.ProtocolTCP, to)
-	if !ok { // the permission has changed since the SYN
-		e.conns.settle(id)
-		r.Complete(true)
+// awaitServer goes on if the handshake with the outside has ended.
+func (c *egressConn) awaitServer() {
+	var err error
+	switch {
+	case c.client.loop.closing:
+		err = net.ErrClosed
+	case c.timedOut.Load():
+		err = unix.ETIMEDOUT
+	case !c.client.socketEvent.Swap(false):
+		return
+	default:
+		if err = connected(c.socket.raw.fd, c.socket.to); errors.Is(err, errConnecting) {
+			return
+		}
+	}
+	c.timeout.Stop()
+	c.dialed(os.NewSyscallError("connect", err))
+}
+
+// dialed answers the client's SYN with the result of the handshake with the outside.
+func (c *egressConn) dialed(err error) {
+	if err == nil {
+		c.client.accept(c.established)
 		return
 	}
-	far, err := dialHost(e.ctx, target, e.cfg.DialTimeout)
-	if err != nil {
-		e.refuseTCP(r, id, err)
+	if c.socket != nil {
+		_ = c.socket.Close()
+	}
+	c.refuse(err)
+}
+
+// established begins to copy if the client has completed its handshake.
+func (c *egressConn) established(ok bool) {
+	e := c.e
+	if !ok {
+		resetFar(c.socket)
+		c.fail()
 		return
 	}
-	c := &egressConn{client: from.Addr()}
-	c.far, c.queue = far, &c.events
-	ep, terr := r.CreateEndpoint(c.queue)
-	r.Complete(false)
-	defer e.conns.settle(id)
-	if terr != nil {
-		resetFar(c.far) // the client has given up
-		return
-	}
-	c.ep = ep
-	if !e.conns.add(c) {
+	c.join(c.socket)
+	if e.conns.add(c) {
+		e.counters.connections.Add(1)
+	} else {
 		e.counters.overCap.Add(1)
 		c.reset()
-		return
 	}
-	e.counters.connections.Add(1)
-	e.conns.settle(id)
-	c.carry(e.pool)
-	e.conns.remove(c)
+	e.conns.settle(c.client.id)
+	c.carry(e.pool, func() {
+		e.conns.remove(c)
+		e.work.Done()
+	})
 }
 
-// refuseTCP tells the client why the connection to the outside failed.
-func (e *Egress) refuseTCP(r *tcp.ForwarderRequest, id stack.TransportEndpointID, err error) {
-	from, to := clientOf(id)
-	reset := false
-	why, answer := encap.HostUnreachable, false
-	var netErr net.Error
+// fail removes a connection that was not established, and returns the sequence number of its SYN.
+func (c *egressConn) fail() (seq uint32) {
+	defer c.e.work.Done()
+	return c.e.conns.settle(c.client.id)
+}
+
+// refuse tells the client why the connection to the outside failed.
+func (c *egressConn) refuse(err error) {
+	e := c.e
+	why, unreachable := unreachableBy(err)
 	switch {
-	case e.ctx.Err() != nil:
 	case errors.Is(err, unix.ECONNREFUSED), errors.Is(err, unix.ECONNRESET):
 		e.counters.unreachable.Add(1)
-		reset = true
 		if e.refused != nil {
-			e.refused(to)
+			e.refused(c.to)
 		}
-	case errors.As(err, &netErr) && netErr.Timeout():
+		c.client.refuse()
+		c.fail()
+		return
+	case errors.Is(err, net.ErrClosed):
+	case errors.Is(err, unix.ETIMEDOUT):
 		// The client gets no answer, as it would without the egress.
 		e.counters.timeouts.Add(1)
+	case unreachable:
+		e.counters.unreachable.Add(1)
 	default:
-		why, answer = unreachableBy(err)
-		if answer {
-			e.counters.unreachable.Add(1)
-		} else {
-			e.shortage(to, err)
-		}
+		e.shortage(c.to, err)
 	}
-	r.Complete(reset)
-	if seq := e.conns.settle(id); answer {
-		e.unreachableTCP(from, to, seq, why)
+	c.client.leave()
+	if seq := c.fail(); unreachable {
+		e.unreachableTCP(c.from, c.to, seq, why)
 	}
 }
 
@@ -145,14 +178,6 @@ func unreachableBy(err error) (encap.Unreachable, bool) {
 	return 0, false
 }
 
-// An egressConn is a connection between a sandbox and the outside.
-type egressConn struct {
-	crossing
-	events waiter.Queue // events of ep
-	client netip.Addr
-	probed bool // keepalives are on for both ends; only Run's goroutine uses it
-}
-
 // probe turns on keepalives for both ends of connections that have lasted a second.
 // Shorter ones do without, which saves system calls.
 func (e *Egress) probe() {
@@ -163,6 +188,6 @@ func (e *Egress) probe() {
 	})
 }
 
-func (c *egressConn) sender() netip.Addr { return c.client }
+func (c *egressConn) sender() netip.Addr { return c.from.Addr() }
 func (c *egressConn) opened()            {}
 func (c *egressConn) closed()            {}

@@ -43,6 +43,7 @@ func newOutlet(t testing.TB, cfg EgressConfig) *outlet {
 	if o.Egress, err = NewEgress(cfg); err != nil {
 		t.Fatal(err)
 	}
+	o.stayOnLoopback()
 	o.sandbox = newHost(t, "172.18.0.2", 1500, func(frames [][]byte) { carryTo(o.Deliver, frames) })
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -54,6 +55,27 @@ func newOutlet(t testing.TB, cfg EgressConfig) *outlet {
 		}
 	})
 	return o
+}
+
+// stayOnLoopback fails the test instead of opening a socket to another address. The tests run in
+// the machine's network namespace, and name addresses that the egress must refuse.
+func (o *outlet) stayOnLoopback() {
+	leaves := func(to netip.AddrPort) bool {
+		if !to.Addr().IsLoopback() {
+			o.t.Errorf("the egress would have opened a socket to %s", to)
+		}
+		return !to.Addr().IsLoopback()
+	}
+	o.target = func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
+		to, ok := o.Permits(protocol, to)
+		return to, ok && (protocol != encap.ProtocolTCP || !leaves(to))
+	}
+	o.open = func(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
+		if leaves(to) {
+			return nil, syscall.ENETUNREACH
+		}
+		return openDatagram(protocol, to)
+	}
 }
 
 func carryTo(deliver func([]byte, int), frames [][]byte) {
@@ -204,7 +226,8 @@ func (o *outlet) idle() {
 	o.t.Helper()
 	eventually(o.t, "no connection is left", func() bool {
 		st := o.Stats()
-		return st.Active == 0 && st.Dialing == 0
+		conns, sockets := o.loop.count()
+		return st.Active == 0 && st.Dialing == 0 && conns == 0 && sockets == 0
 	})
 }
 
@@ -408,7 +431,7 @@ func TestEgressEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	sandbox = NewLink(1500, func(frames [][]byte) { carryTo(e.Deliver, frames) })
-	s, err := newStack(sandbox)
+	s, err := newStack(sandbox, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

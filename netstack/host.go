@@ -76,6 +76,12 @@ func NewHost(cfg HostConfig) (*Host, error) {
 // keep frame. packets is the number of wire packets that the super-packet stands for.
 func (h *Host) Deliver(frame []byte, packets int) { h.e.Deliver(frame, packets) }
 
+// Enqueue is like [Egress.Enqueue].
+func (h *Host) Enqueue(frame []byte, packets int) (flush bool) { return h.e.Enqueue(frame, packets) }
+
+// Flush is like [Egress.Flush].
+func (h *Host) Flush() { h.e.Flush() }
+
 // Run enforces timeouts until ctx ends. Then it resets all connections, including those
 // of DialContext, and ends every goroutine of the host. Call it once.
 func (h *Host) Run(ctx context.Context) error { return h.e.Run(ctx) }

@@ -78,17 +78,22 @@ func (c *hostPair) upload(raw syscall.RawConn) error {
 		case wait:
 			<-readable
 		case isEnd(c.ep, terr):
-			if c.ended.end() {
-				return nil
-			}
-			if err := c.far.CloseWrite(); err != nil && !errors.Is(err, unix.ENOTCONN) {
-				return err
-			}
-			return nil
+			return c.endUpload()
 		case terr != nil:
 			return errReset
 		}
 	}
+}
+
+// endUpload passes the end of the upload on to the host's end (half-close).
+func (c *hostPair) endUpload() error {
+	if c.ended.end() {
+		return nil
+	}
+	if err := c.far.CloseWrite(); err != nil && !errors.Is(err, unix.ENOTCONN) {
+		return err
+	}
+	return nil
 }
 
 // isEnd reports whether err, returned by a Read, means that the far end has closed its
@@ -159,12 +164,17 @@ func (c *hostPair) download(raw syscall.RawConn) error {
 		case terr != nil:
 			return errReset
 		case ended:
-			if !c.ended.end() && c.ep.Shutdown(tcpip.ShutdownWrite) != nil {
-				return errReset
-			}
-			return nil
+			return c.endDownload()
 		}
 	}
+}
+
+// endDownload passes the end of the download on to the stack's end (half-close).
+func (c *hostPair) endDownload() error {
+	if !c.ended.end() && c.ep.Shutdown(tcpip.ShutdownWrite) != nil {
+		return errReset
+	}
+	return nil
 }
 
 // pendingBytes returns how many bytes can be read from a socket without waiting. If

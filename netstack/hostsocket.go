@@ -32,9 +32,8 @@ type hostSocket struct {
 	to  netip.AddrPort
 }
 
-// dialHost connects from the machine. Its error wraps a [syscall.Errno], or is the
-// error of ctx.
-func dialHost(ctx context.Context, to netip.AddrPort, timeout time.Duration) (*hostSocket, error) {
+// dialHost begins to connect from the machine, like [startConnect].
+func dialHost(to netip.AddrPort) (*hostSocket, error) {
 	family := unix.AF_INET
 	if to.Addr().Is6() {
 		family = unix.AF_INET6
@@ -47,14 +46,7 @@ func dialHost(ctx context.Context, to netip.AddrPort, timeout time.Duration) (*h
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("setsockopt", err)
 	}
-	s, err := startConnect(fd, to)
-	if errors.Is(err, errConnecting) {
-		err = s.wait(ctx, timeout)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return s, nil
+	return startConnect(fd, to)
 }
 
 // setHostKeepAlive is [setKeepAlive] for a socket of the kernel.

@@ -16,7 +16,8 @@ import (
 )
 
 // LocalSockets opens a socket for a connection to a sandbox on this node. ok is false
-// if to is no such sandbox or the connection must use packets.
+// if to is no such sandbox or the connection must use packets. If ctx has ended, it
+// must return a socket only if that takes no waiting.
 type LocalSockets func(ctx context.Context, from, to netip.AddrPort) (s LocalSocket, ok bool)
 
 // A LocalSocket connects to a server in a sandbox through the kernel only. No packet of

@@ -261,3 +261,33 @@ func TestLocalDial(t *testing.T) {
 		t.Errorf("closed port: error %v, want a refusal", err)
 	}
 }
+
+// A local backend whose socket takes waiting keeps its turn, and is still reached through the
+// kernel.
+func TestLocalBackendWithoutSocket(t *testing.T) {
+	servers := &localServers{t: t, at: make(map[netip.AddrPort]netip.AddrPort)}
+	l := newLAN(t, func(cfg *BalancerConfig) {
+		cfg.Local = func(ctx context.Context, from, to netip.AddrPort) (LocalSocket, bool) {
+			if ctx.Err() != nil {
+				return LocalSocket{}, false
+			}
+			return servers.open(ctx, from, to)
+		}
+	})
+	for _, addr := range []string{"10.10.0.11", "10.10.0.12"} {
+		servers.serve(l.addBackend(addr), 80, func(c *net.TCPConn) { _, _ = io.WriteString(c, addr) })
+	}
+	l.publish()
+	client, answers := l.addHost("10.10.0.20"), make(map[string]int)
+	for range 4 {
+		c, err := dialVIP(t, client, 80)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, _ := io.ReadAll(c)
+		answers[string(got)]++
+	}
+	if answers["10.10.0.11"] != 2 || answers["10.10.0.12"] != 2 {
+		t.Errorf("answers %v, want two of each backend", answers)
+	}
+}

@@ -17,8 +17,13 @@ type pool struct {
 	work *sync.WaitGroup // counts the workers
 }
 
-// A job is run once by a pool.
+// A job is run once by a pool or an [eventLoop].
 type job interface{ run() }
+
+// A jobFunc is a function as a job.
+type jobFunc func()
+
+func (f jobFunc) run() { f() }
 
 func newPool(work *sync.WaitGroup) *pool {
 	return &pool{jobs: make(chan job), done: make(chan struct{}), work: work}

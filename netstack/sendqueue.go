@@ -29,13 +29,14 @@ type sendQueue struct {
 	link *Link
 	out  func(frames [][]byte)
 	wake chan struct{}
-	busy atomic.Bool // frames are waiting or being sent; changed with mu held
+	busy atomic.Bool // frames are waiting or being sent, or the queue is held; changed with mu held
 
 	sending sync.Mutex // held while spare is sent; taken before mu
 	spare   frameList
 
 	mu      sync.Mutex
 	waiting frameList
+	held    bool // release will flush
 	stopped bool // run has ended
 }
 
@@ -93,6 +94,22 @@ func (q *sendQueue) add(frame []byte) bool {
 	return true
 }
 
+// hold queues small segments until release, also those with data.
+func (q *sendQueue) hold() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.held = true
+	q.busy.Store(true)
+}
+
+// release sends the waiting frames from the caller's goroutine.
+func (q *sendQueue) release() {
+	q.mu.Lock()
+	q.held = false
+	q.mu.Unlock()
+	q.flush()
+}
+
 // signal makes run flush the queue.
 func (q *sendQueue) signal() {
 	select {
@@ -145,8 +162,8 @@ func (q *sendQueue) flush() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	more := len(q.waiting.frames) > 0
-	q.busy.Store(more)
-	if more {
+	q.busy.Store(more || q.held)
+	if more && !q.held {
 		q.signal()
 	}
 }

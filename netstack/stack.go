@@ -40,9 +40,11 @@ const (
 )
 
 // newStack returns a stack with IPv4, IPv6, TCP, UDP and ICMP, whose only interface and
-// default route is link. Its goroutines end with [stack.Stack.Destroy].
-func newStack(link stack.LinkEndpoint) (*stack.Stack, error) {
+// default route is link. A nil clock is the system's. The stack's goroutines end with
+// [stack.Stack.Destroy].
+func newStack(link stack.LinkEndpoint, clock tcpip.Clock) (*stack.Stack, error) {
 	s := stack.New(stack.Options{
+		Clock:              clock,
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocolCUBIC, udp.NewProtocol, icmp.NewProtocol4, icmp.NewProtocol6},
 	})

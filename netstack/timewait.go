@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"math"
 	"sync"
 	"time"
 
@@ -31,10 +32,10 @@ func (w *timeWaits) received(packet []byte) {
 	if !ok {
 		return
 	}
-	switch flags := segment.Flags(); {
-	case flags&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) == encap.TCPFlagSYN:
+	switch {
+	case isSYN(segment):
 		w.reopen(ip, segment)
-	case flags&encap.TCPFlagFIN != 0:
+	case segment.Flags()&encap.TCPFlagFIN != 0:
 		w.countFIN()
 	}
 }
@@ -76,4 +77,22 @@ func (w *timeWaits) tick() {
 func (w *timeWaits) set(d time.Duration) {
 	option := tcpip.TCPTimeWaitTimeoutOption(d)
 	_ = w.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &option) // accepts every value
+}
+
+// A loopClock is the clock of a stack. It runs timers without a delay on the stack's loop,
+// such as those that skip TIME-WAIT. Go would wake a thread for each.
+type loopClock struct {
+	tcpip.Clock
+	loop *eventLoop
+}
+
+// AfterFunc implements [tcpip.Clock].
+func (c loopClock) AfterFunc(d time.Duration, f func()) tcpip.Timer {
+	if d > 0 {
+		return c.Clock.AfterFunc(d, f)
+	}
+	expired := c.Clock.AfterFunc(math.MaxInt64, f) // for Reset
+	expired.Stop()
+	c.loop.post(jobFunc(f))
+	return expired
 }

@@ -63,7 +63,7 @@ func hasTimeWait(s *stack.Stack) bool {
 // TestTimeWaitIsLimited: connections beyond the limit of a second skip TIME-WAIT, and those
 // of the next second enter it again.
 func TestTimeWaitIsLimited(t *testing.T) {
-	s, err := newStack(NewLink(1500, func([][]byte) {}))
+	s, err := newStack(NewLink(1500, func([][]byte) {}), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestTimeWaitIsLimited(t *testing.T) {
 // not read yet.
 func TestReadAfterTimeWait(t *testing.T) {
 	o := newOutlet(t, EgressConfig{HostLoopback: true})
-	o.waits.set(0)
+	o.loop.waits.set(0)
 	read, got := make(chan struct{}), make(chan int64)
 	c, err := o.dial(serve(t, func(c *net.TCPConn) {
 		defer c.Close()

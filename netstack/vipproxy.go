@@ -36,87 +36,84 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 		return true // the client repeats its SYN
 	case admitted:
 	}
-	if !b.syns.HandlePacket(id, p) {
-		b.conns.settle(id)
-		b.work.Done()
-		return false
-	}
+	c := &vipConn{b: b}
+	c.client.open(b.loop, id, p, c.dial)
 	return true
 }
 
-// A vipRequest is an unanswered SYN to a VIP.
-type vipRequest struct {
-	b *Balancer
-	r *tcp.ForwarderRequest
-}
-
-// run implements [job].
-func (q *vipRequest) run() {
-	if copying := q.b.serve(q.r); copying != nil {
-		copying.run()
-	}
-}
-
-// serve connects one client, and returns the job that the caller must run, if any. It
-// completes the client's handshake only after a backend has accepted the connection, so
-// that the client sees a refusal by all backends as such. serve completes r in every
-// case, because r occupies one of the forwarder's slots.
-func (b *Balancer) serve(r *tcp.ForwarderRequest) job {
-	defer b.work.Done()
-	id := r.ID()
-	defer b.conns.settle(id)
-
-	back, err := b.dialNext(context.Background(), b.selectionFor(id))
-	if err != nil {
-		b.counters.noBackend.Add(1)
-		r.Complete(true)
-		return nil
-	}
-	b.conns.answer(id)
-	entry := &backendConn{backend: back.backend, client: fromAddr(id.RemoteAddress), vip: fromAddr(id.LocalAddress)}
-	front := &side{}
-	ep, terr := r.CreateEndpoint(&front.queue)
-	r.Complete(false)
-	if terr != nil {
-		b.counters.abandoned.Add(1)
-		back.abort()
-		return nil
-	}
-	front.ep = ep
-	setKeepAlive(ep, b.cfg.KeepAlive)
-	if back.local != nil {
-		return b.proxyLocal(front, back.local, entry)
-	}
-	if c := b.proxy(front, back.side, entry); c != nil {
-		return c
-	}
-	return nil
-}
-
-// A localProxy is a client's connection to a backend in a sandbox of this node.
-type localProxy struct {
+// A vipConn is a client's connection to a VIP. The loop runs it until both handshakes are
+// complete. With a backend in a sandbox of this node it goes on as a crossing.
+type vipConn struct {
 	crossing
 	b     *Balancer
-	entry *backendConn
+	back  *try // the connection to the backend
+	entry backendConn
 }
 
-// proxyLocal is proxy for a connection through the kernel. It returns nil if the
-// balancer is closing.
-func (b *Balancer) proxyLocal(front *side, back *localConn, entry *backendConn) job {
-	p := &localProxy{crossing: crossing{hostPair: hostPair{ep: front.ep, queue: &front.queue, far: back}}, b: b, entry: entry}
-	entry.owner = p
-	if !b.conns.add(entry) {
-		p.reset()
-		return nil
+// dial connects to a backend. The client's handshake is completed only after a backend has
+// accepted the connection, so that the client sees a refusal by all backends as such.
+func (c *vipConn) dial() {
+	r := c.b.newRace(c.b.selectionFor(c.client.id))
+	if won := r.dialLocal(); won != nil {
+		c.dialed(won)
+		return
 	}
-	b.counters.connections.Add(1)
-	return p
+	c.client.next = nil
+	c.b.pool.start(jobFunc(func() {
+		won, _ := r.run(context.Background())
+		c.b.loop.post(jobFunc(func() { c.dialed(won) }))
+	}))
 }
 
-// run implements [job].
-func (p *localProxy) run() {
-	p.carry(p.b.pool)
-	p.b.conns.remove(p.entry)
+// dialed answers the client's SYN. won is nil if no backend has accepted the connection.
+func (c *vipConn) dialed(won *try) {
+	if won == nil {
+		c.b.counters.noBackend.Add(1)
+		c.client.refuse()
+		c.b.conns.settle(c.client.id)
+		c.b.work.Done()
+		return
+	}
+	c.back = won
+	c.b.conns.answer(c.client.id)
+	c.client.accept(c.established)
+}
+
+// established begins to copy if the client has completed its handshake.
+func (c *vipConn) established(ok bool) {
+	b := c.b
+	defer b.work.Done()
+	defer b.conns.settle(c.client.id)
+	if !ok {
+		b.counters.abandoned.Add(1)
+		c.back.abort()
+		return
+	}
+	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote.Addr(), vip: c.client.key.local.Addr()}
+	setKeepAlive(c.client.ep, b.cfg.KeepAlive)
+	if c.back.local != nil {
+		c.proxyLocal()
+		return
+	}
+	c.client.leave()
+	b.proxy(&c.client.side, c.back.side, &c.entry)
+}
+
+// proxyLocal is [Balancer.proxy] for a connection through the kernel.
+func (c *vipConn) proxyLocal() {
+	b := c.b
+	c.join(c.back.local)
+	c.entry.owner = &c.crossing
+	if b.conns.add(&c.entry) {
+		b.counters.connections.Add(1)
+	} else {
+		c.reset()
+	}
+	b.work.Add(1)
+	c.carry(b.pool, func() {
+		b.conns.remove(&c.entry)
+		b.work.Done()
+	})
 }
 
 // selectionFor begins the selection of a backend for a client's request. It returns nil
@@ -137,7 +134,7 @@ func (b *Balancer) expireHandshakes(now time.Time) {
 	for _, id := range b.conns.overdue(now.Add(-b.cfg.HandshakeTimeout)) {
 		ep := b.stack.FindTransportEndpoint(protocolOf(fromAddr(id.LocalAddress)), tcp.ProtocolNumber, id, nic)
 		if t, ok := ep.(*tcp.Endpoint); ok && t.EndpointState() == tcp.StateSynRecv {
-			t.Abort() // makes CreateEndpoint return
+			t.Abort() // the loop then ends the connection
 		}
 	}
 }

@@ -72,7 +72,7 @@ func startBalancer(log *slog.Logger, sw *dataplane.Switch, snap *directory.Snaps
 	b.stack = subsystem.Start(context.Background(), "balancer of "+snap.Name, b.Run)
 	err = b.wire.connect(sw, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
-		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Rewrite: b.Rewrite,
+		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("balancer of network %s: %w", snap.Name, err), b.stack.Stop(stackTimeout))

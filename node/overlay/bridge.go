@@ -80,7 +80,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, store *directory.Store, s
 	})
 	return b, b.wire.connect(sw, dataplane.StackPortConfig{
 		NetworkID: BridgeID, EndpointID: BridgeID, Name: "gateway", MAC: encap.EndpointMAC(b.gateway()),
-		Addrs: []netip.Addr{b.gateway()}, Hub: true, MTU: bridgeMTU, Deliver: b.Deliver,
+		Addrs: []netip.Addr{b.gateway()}, Hub: true, MTU: bridgeMTU, Deliver: b.Deliver, Batch: b,
 	})
 }
 

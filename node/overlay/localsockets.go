@@ -69,7 +69,7 @@ func (l *localSockets) from(log *slog.Logger, networkID string, sw *dataplane.Sw
 		}
 		fd, err := end.session.Socket(ctx, from)
 		if err != nil {
-			if !errors.Is(err, sockets.ErrNone) {
+			if !errors.Is(err, sockets.ErrNone) && ctx.Err() == nil {
 				log.Debug("connecting to a sandbox by packets", "to", to, "error", err)
 			}
 			return netstack.LocalSocket{}, false

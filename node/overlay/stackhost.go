@@ -48,7 +48,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	h.stack = subsystem.Start(context.Background(), "endpoint "+cfg.Name, h.Run)
 	err = h.wire.connect(m.sw, dataplane.StackPortConfig{
 		NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name, MAC: encap.EndpointMAC(cfg.Addr.Addr()),
-		Addrs: []netip.Addr{cfg.Addr.Addr()}, MTU: cfg.MTU, Deliver: h.Deliver,
+		Addrs: []netip.Addr{cfg.Addr.Addr()}, MTU: cfg.MTU, Deliver: h.Deliver, Batch: h,
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("endpoint %s: %w", cfg.Name, err), h.stack.Stop(stackTimeout))

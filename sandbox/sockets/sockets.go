@@ -102,7 +102,7 @@ func Open() (fds []int) {
 
 // Take returns a non-blocking socket, bound to from, which may be any IPv4 address: a server
 // sees a connection from there. If another connection has the port, the socket gets a free
-// one. The caller closes the socket.
+// one. The caller closes the socket. Take does not block if ctx has ended.
 func (p *Pool) Take(ctx context.Context, from netip.AddrPort) (fd int, err error) {
 	if !from.Addr().Is4() {
 		return -1, ErrNone
@@ -140,16 +140,17 @@ func NewPool(ask func() error, err error) *Pool { return &Pool{ask: ask, err: er
 
 // take returns a socket. It requests more before the last one is used.
 func (p *Pool) take(ctx context.Context) (int, error) {
-	timeout := time.After(answerTimeout)
+	var timeout <-chan time.Time
 	for {
 		fd, ask, coming, err := p.next()
 		if ask {
-			if err := p.ask(); err != nil {
-				p.Fail(err)
-			}
+			go p.request()
 		}
 		if fd >= 0 || err != nil {
 			return fd, err
+		}
+		if timeout == nil {
+			timeout = time.After(answerTimeout)
 		}
 		select {
 		case <-coming:
@@ -164,8 +165,15 @@ func (p *Pool) take(ctx context.Context) (int, error) {
 	}
 }
 
+// request asks for a batch of sockets. That may block.
+func (p *Pool) request() {
+	if err := p.ask(); err != nil {
+		p.Fail(err)
+	}
+}
+
 // next returns a free socket, or -1 and a channel that is closed when there may be one.
-// If ask is true the caller must call p.ask.
+// If ask is true the caller must call request.
 func (p *Pool) next() (fd int, ask bool, coming <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

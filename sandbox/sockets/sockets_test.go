@@ -1,6 +1,7 @@
 package sockets
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"testing"
@@ -26,4 +27,17 @@ func TestPoolWithoutSockets(t *testing.T) {
 	if _, err := p.Take(t.Context(), netip.MustParseAddrPort("[2001:db8::1]:0")); !errors.Is(err, ErrNone) {
 		t.Errorf("IPv6: error %v, want %v", err, ErrNone)
 	}
+}
+
+// Take does not wait for a request that blocks, if its context has ended.
+func TestTakeWithoutWaiting(t *testing.T) {
+	asked, release := make(chan struct{}), make(chan struct{})
+	defer close(release)
+	p := NewPool(func() error { close(asked); <-release; return nil }, nil)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := p.Take(ctx, netip.MustParseAddrPort("10.0.0.1:0")); !errors.Is(err, context.Canceled) {
+		t.Errorf("error %v, want %v", err, context.Canceled)
+	}
+	<-asked
 }

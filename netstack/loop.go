@@ -1,0 +1,298 @@
+package netstack
+
+import (
+	"net/netip"
+	"slices"
+	"sync"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
+
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack/internal/inline"
+)
+
+// Limits of a loop's input: frames, and their bytes. Beyond them the stack gets frames
+// directly.
+const (
+	maxLoopFrames = 1024
+	maxLoopBytes  = 4 << 20
+)
+
+// A caller of flush runs at most callerTurns turns, and none of more than callerFrames frames.
+// It may be a worker of the switch, for which other packets are waiting.
+const (
+	callerTurns  = 4
+	callerFrames = 64
+)
+
+// loopReadSize is the number of bytes that a loop reads from a socket at a time.
+const loopReadSize = 32 << 10
+
+// An eventLoop runs the new TCP connections of a stack's clients: their segments, the calls on
+// their sockets, and the writes to the switch. A short connection ends there, and takes half the
+// processor time that it would on several goroutines. One that carries more leaves the loop, see
+// [crossing].
+//
+// One goroutine at a time has claimed the loop and runs it: the worker that brings segments, the
+// poller that brings events of sockets, or the loop's own. Nothing that runs on the loop may block.
+type eventLoop struct {
+	stack    *stack.Stack
+	out      *sendQueue
+	listener *inline.Listener
+	waits    timeWaits
+	sockets  *poller
+	handOver chan struct{} // passes a claim to the loop's goroutine
+	done     chan struct{} // closed by stop
+	running  sync.WaitGroup
+
+	// Only the goroutine with the claim uses these:
+	closing   bool   // connections that are not established must end
+	buf       []byte // for reads; allocated by the first
+	spare     loopInput
+	spareJobs []job
+
+	mu      sync.Mutex
+	conns   map[connection]*clientConn // whose segments go through the loop
+	input   loopInput
+	jobs    []job
+	claimed bool      // a goroutine runs the loop, and will look at input and jobs again
+	idle    sync.Cond // signals the end of a claim
+	stopped bool
+}
+
+// A loopInput has copies of the frames that wait for a loop.
+type loopInput struct {
+	buf    []byte
+	frames []loopFrame
+}
+
+type loopFrame struct {
+	frame   []byte
+	packets int
+	conn    *clientConn // nil for the SYN of a new connection
+}
+
+// startLoop creates a stack with its link and its loop. The parameters are those of [NewLink].
+// The caller calls stop.
+func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
+	l := &eventLoop{
+		out: newSendQueue(mtu, send), handOver: make(chan struct{}, 1), done: make(chan struct{}),
+		conns: make(map[connection]*clientConn),
+	}
+	l.idle.L = &l.mu
+	var err error
+	if l.sockets, err = newPoller(l); err != nil {
+		return nil, err
+	}
+	if l.stack, err = newStack(l.out.link, loopClock{tcpip.NewStdClock(), l}); err != nil {
+		l.sockets.close()
+		return nil, err
+	}
+	l.listener, l.waits.stack = inline.NewListener(l.stack, tcpBufferDefault), l.stack
+	l.running.Go(l.run)
+	l.running.Go(l.sockets.run)
+	l.running.Go(func() { l.out.run(l.done) })
+	return l, nil
+}
+
+// enqueue passes a frame to the stack, through the loop if it is a SYN or belongs to one of
+// the loop's connections. It does not keep frame. If it returns true, the caller has claimed
+// the loop, and must call flush.
+func (l *eventLoop) enqueue(frame []byte, packets int) (claimed bool) {
+	if ip, segment, ok := parseSegment(frame[min(pkt.MetaLen, len(frame)):]); ok {
+		key := connection{netip.AddrPortFrom(ip.Dst(), segment.DstPort()), netip.AddrPortFrom(ip.Src(), segment.SrcPort())}
+		if l.addFrame(frame, packets, key, isSYN(segment)) {
+			return l.claim()
+		}
+		l.waits.received(frame[pkt.MetaLen:])
+	}
+	l.out.link.Deliver(frame, packets)
+	return false
+}
+
+// isSYN reports whether a segment opens a connection.
+func isSYN(segment encap.TCP) bool {
+	return segment.Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK|encap.TCPFlagRST) == encap.TCPFlagSYN
+}
+
+// addFrame copies a segment to the loop's input. It returns false if the caller must deliver it.
+func (l *eventLoop) addFrame(frame []byte, packets int, key connection, syn bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	in, c := &l.input, l.conns[key]
+	if c == nil && !syn || l.stopped || len(in.frames) == maxLoopFrames || len(in.buf)+len(frame) > maxLoopBytes {
+		return false
+	}
+	if c != nil {
+		c.queued++
+	}
+	at := len(in.buf)
+	in.buf = append(in.buf, frame...) // if it grows, earlier frames stay in the old buffer
+	in.frames = append(in.frames, loopFrame{in.buf[at:], packets, c})
+	return true
+}
+
+// post makes the loop run j. Any goroutine may call it, also with locks of gVisor held.
+func (l *eventLoop) post(j job) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.jobs = append(l.jobs, j)
+	if l.claimLocked() {
+		l.handOver <- struct{}{}
+	}
+}
+
+// claim reports whether the loop was idle. The caller must then call flush.
+func (l *eventLoop) claim() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.claimLocked()
+}
+
+func (l *eventLoop) claimLocked() bool {
+	if l.claimed || l.stopped {
+		return false
+	}
+	l.claimed = true
+	return true
+}
+
+// flush runs the loop for a few turns, and leaves further work to the loop's own goroutine.
+// The caller has claimed the loop.
+func (l *eventLoop) flush() {
+	for range callerTurns {
+		if !l.takeInput() {
+			return
+		}
+		if len(l.spare.frames) > callerFrames {
+			break
+		}
+		l.turn()
+	}
+	l.handOver <- struct{}{}
+}
+
+// run runs the loop when a claim is handed over, until stop.
+func (l *eventLoop) run() {
+	for range l.handOver {
+		for l.takeInput() {
+			l.turn()
+		}
+	}
+}
+
+// takeInput moves the input to spare. If there is nothing to do, it ends the claim and returns
+// false.
+func (l *eventLoop) takeInput() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.spare.frames) == 0 {
+		l.input, l.spare = l.spare, l.input
+	}
+	if l.claimed = len(l.spare.frames)+len(l.jobs) > 0; !l.claimed {
+		l.idle.Signal()
+	}
+	return l.claimed
+}
+
+// turn processes the frames in spare, runs the jobs, and sends the stack's answers together.
+func (l *eventLoop) turn() {
+	l.out.hold()
+	defer l.out.release()
+	for _, f := range l.spare.frames {
+		l.process(f)
+	}
+	jobs := l.takeJobs()
+	for _, j := range jobs {
+		j.run()
+	}
+	clear(jobs)
+	clear(l.spare.frames)
+	l.spareJobs, l.spare = jobs[:0], loopInput{l.spare.buf[:0], l.spare.frames[:0]}
+	if cap(l.spare.buf) > keepScratch {
+		l.spare.buf = nil
+	}
+}
+
+// process passes a frame to the stack.
+func (l *eventLoop) process(f loopFrame) {
+	l.waits.received(f.frame[pkt.MetaLen:])
+	deliver := func() { l.out.link.Deliver(f.frame, f.packets) }
+	if f.conn == nil || f.conn.accepted == nil {
+		deliver()
+		return
+	}
+	inline.Process(f.conn.accepted, deliver)
+}
+
+// takeJobs records that the frames in spare are processed, and returns the waiting jobs.
+func (l *eventLoop) takeJobs() []job {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, f := range l.spare.frames {
+		if f.conn != nil {
+			f.conn.queued--
+			l.forgetLocked(f.conn)
+		}
+	}
+	jobs := l.jobs
+	l.jobs = l.spareJobs
+	return jobs
+}
+
+// add makes the segments of c go through the loop.
+func (l *eventLoop) add(c *clientConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns[c.key] = c
+}
+
+// remove undoes add as soon as no segment of c is waiting, so that none overtakes another.
+func (l *eventLoop) remove(c *clientConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.removed = true
+	l.forgetLocked(c)
+}
+
+func (l *eventLoop) forgetLocked(c *clientConn) {
+	if c.removed && c.queued == 0 && l.conns[c.key] == c { // a new connection may have its ports
+		delete(l.conns, c.key)
+	}
+}
+
+// readBuffer returns the buffer for reads on the loop.
+func (l *eventLoop) readBuffer() []byte {
+	l.buf = slices.Grow(l.buf, loopReadSize)
+	return l.buf[:loopReadSize]
+}
+
+// interrupt ends the connections that are not established, and those that come later.
+func (l *eventLoop) interrupt() {
+	l.post(jobFunc(func() {
+		l.closing = true
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for _, c := range l.conns {
+			l.jobs = append(l.jobs, c)
+		}
+	}))
+}
+
+// stop resets the stack's connections. It ends the goroutines of stack and loop after the
+// waiting frames and jobs.
+func (l *eventLoop) stop() {
+	close(l.done)
+	l.stack.Destroy()
+	l.mu.Lock()
+	l.stopped = true
+	for l.claimed {
+		l.idle.Wait()
+	}
+	l.mu.Unlock()
+	close(l.handOver)
+	l.sockets.close()
+	l.running.Wait()
+}
