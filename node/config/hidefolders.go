@@ -40,7 +40,7 @@ func tasksWithout(dir string) []taskView {
 			var theirs unix.Stat_t
 			return unix.Stat(filepath.Join("/proc", e.Name(), "root", path), &theirs) == nil && theirs.Dev != own.Dev
 		}
-		if v := (taskView{pid}); slices.ContainsFunc(v.placesOf(dir), hidden) {
+		if v := (taskView{pid}); slices.ContainsFunc(v.placesOf(dir), hidden) && !v.sharesUserNamespace() {
 			list = append(list, v)
 		}
 	}
@@ -52,18 +52,53 @@ func namespace(pid, kind string) string {
 	return name
 }
 
+// openOwner opens the user namespace that owns the mount namespace. The process itself may
+// be in one below it, which has no rights over the mounts.
+func (v taskView) openOwner() (fd int, err error) {
+	mounts, err := v.open("ns/mnt")
+	if err != nil {
+		return -1, err
+	}
+	defer unix.Close(mounts) //nolint:errcheck // nothing was written
+	fd, err = unix.IoctlRetInt(mounts, unix.NS_GET_USERNS)
+	return fd, os.NewSyscallError("find the task's user namespace", err)
+}
+
+// sharesUserNamespace reports whether the node's own user namespace owns the mounts. Each task
+// has another. A mount there might propagate to the node.
+func (v taskView) sharesUserNamespace() bool {
+	owner, err := v.openOwner()
+	if err != nil {
+		return false
+	}
+	defer unix.Close(owner) //nolint:errcheck // nothing was written
+	var own, theirs unix.Stat_t
+	return unix.Stat("/proc/self/ns/user", &own) == nil && unix.Fstat(owner, &theirs) == nil && own.Ino == theirs.Ino
+}
+
+// open opens a file in the process's folder of /proc.
+func (v taskView) open(name string) (fd int, err error) {
+	path := filepath.Join("/proc", strconv.Itoa(v.pid), name)
+	if fd, err = unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
+		return -1, &os.PathError{Op: "open", Path: path, Err: err}
+	}
+	return fd, nil
+}
+
 // hide puts an empty file system over each of the folders, inner ones first,
 // wherever the task sees them.
 func (v taskView) hide(dirs ...string) error {
-	proc := filepath.Join("/proc", strconv.Itoa(v.pid))
 	var fds [3]int // of the user namespace, the mount namespace and the root folder
-	for i, name := range []string{"ns/user", "ns/mnt", "root"} {
-		fd, err := unix.Open(filepath.Join(proc, name), unix.O_RDONLY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return &os.PathError{Op: "open", Path: filepath.Join(proc, name), Err: err}
+	var err error
+	if fds[0], err = v.openOwner(); err != nil {
+		return err
+	}
+	defer unix.Close(fds[0]) //nolint:errcheck // nothing was written
+	for i, name := range []string{"ns/mnt", "root"} {
+		if fds[i+1], err = v.open(name); err != nil {
+			return err
 		}
-		defer unix.Close(fd) //nolint:errcheck // nothing was written
-		fds[i] = fd
+		defer unix.Close(fds[i+1]) //nolint:errcheck // nothing was written
 	}
 	var paths []*byte
 	for _, dir := range dirs {

@@ -73,8 +73,34 @@ func TestHideFromRunningTask(t *testing.T) {
 	for name, script := range map[string]string{
 		"program of the machine": `mount -t tmpfs none nodes && mount --bind home above && echo ready && read go; ls home/n2 above/n2; echo end; read go`,
 		"container":              `mount --bind "$0" /mnt && mount -t tmpfs none /mnt/nodes && mount -t tmpfs none "$0" && echo ready && read go; ls /mnt/home/n2; echo end; read go`,
+		// A container without subordinate IDs runs a user other than root in this way.
+		"nested user namespace": `mount -t tmpfs none nodes && exec unshare --user --map-root-user sh -c 'echo ready && read go; ls home/n2; echo end; read go'`,
 	} {
 		t.Run(name, func(t *testing.T) { testHide(t, script) })
+	}
+}
+
+// A mount namespace of the node's own user namespace is not a task's. Only root can have one.
+func TestHideOnlyFromTasks(t *testing.T) {
+	lab.SkipShort(t)
+	dir := t.TempDir()
+	other := exec.Command("sh", "-c", `mount -t tmpfs none "$0" && echo ready && read go`, dir)
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	in, inErr := other.StdinPipe()
+	out, outErr := other.StdoutPipe()
+	if inErr != nil || outErr != nil {
+		t.Fatal(inErr, outErr)
+	}
+	if err := other.Start(); err != nil {
+		t.Skipf("this user cannot make a mount namespace alone: %v", err)
+	}
+	defer func() { _ = other.Wait() }()
+	defer func() { _ = in.Close() }()
+	if !bufio.NewScanner(out).Scan() {
+		t.Fatal("the process has not mounted its folder")
+	}
+	if tasks := tasksWithout(dir); len(tasks) > 0 {
+		t.Errorf("found the tasks %v, want none", tasks)
 	}
 }
 
