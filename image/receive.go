@@ -25,8 +25,8 @@ func (s *Store) UnpackEarly() { s.early = true }
 var errUnpack = errors.New("unpack the layer")
 
 // A receiver stores a file that arrives, as a blob, unpacked, or both. A tar archive is only
-// unpacked. A compressed layer is a blob too, because nobody can compress it again to the
-// same digest; if it cannot be unpacked, Unpack tries again and reports the error.
+// unpacked. A compressed layer is a blob too, because compressing it again would give
+// another digest; if it cannot be unpacked, Unpack tries again and reports the error.
 //
 // Its user writes to it, and then calls finish and commit, or pause, or abort.
 type receiver struct {

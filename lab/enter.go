@@ -17,7 +17,7 @@ import (
 // user outside. Children inherit it, since they run in the lab too.
 const insideEnv = "OVND_LAB"
 
-// rootEnv makes the lab keep the rights of the machine's root, who has to start it.
+// rootEnv makes the lab keep the rights of the machine's root. Only root can use it.
 const rootEnv = "OVND_LAB_ROOT"
 
 // AsRoot reports whether the lab has no user namespace, because OVND_LAB_ROOT is set. Its root is

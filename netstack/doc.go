@@ -10,6 +10,8 @@
 // [Egress] is the gateway by which sandboxes reach the outside, and [Host] an endpoint of a
 // network for programs without a TUN device.
 //
+// Each stack runs its clients' short connections on an event loop, see loop.go.
+//
 // A backend in a sandbox of this node needs no packets: [LocalSockets] opens a socket of the
 // kernel there.
 //

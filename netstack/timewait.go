@@ -41,8 +41,8 @@ func (w *timeWaits) received(packet []byte) {
 }
 
 // reopen ends a connection in TIME-WAIT if the client opens a new one from the same port
-// (RFC 9293 §3.6.1 allows it). gVisor would pass such a SYN to a listening endpoint. There
-// is none here, so the client would wait a second before it repeats the SYN.
+// (RFC 9293 §3.6.1 allows it). gVisor would pass such a SYN to a listening endpoint. These
+// stacks have none, so the client would wait a second before it repeats the SYN.
 func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 	id := stack.TransportEndpointID{
 		LocalAddress: toAddr(ip.Dst()), LocalPort: syn.DstPort(),

@@ -1,3 +1,3 @@
-// Package config has the settings of a node and its folders: where they are, who has locked
-// them, and how they are hidden from tasks.
+// Package config has the settings of a node and its folders: their paths, their locks, and the
+// mounts that hide them from tasks.
 package config
