@@ -59,14 +59,15 @@ func TestEgressWaitsForServer(t *testing.T) {
 	}
 	go func() {
 		for c, err := l.AcceptTCP(); err == nil; c, err = l.AcceptTCP() {
-			_, _ = c.Write([]byte("late"))
-			c.Close()
+			go echoAndClose(c)
 		}
 	}()
 	r := <-result
 	if r.err != nil {
 		t.Fatal(r.err)
 	}
+	_, _ = r.conn.Write([]byte("late"))
+	_ = r.conn.CloseWrite()
 	if got, err := io.ReadAll(r.conn); string(got) != "late" || err != nil {
 		t.Errorf("read %q and %v", got, err)
 	}

@@ -175,6 +175,24 @@ func TestEnqueue(t *testing.T) {
 	}
 }
 
+// TestTurnSendsTogether: the small segments of a turn leave in one batch, also those with data.
+func TestTurnSendsTogether(t *testing.T) {
+	batches := make(chan int, 2)
+	l, err := startLoop(1500, func(frames [][]byte) { batches <- len(frames) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.stop()
+	l.post(jobFunc(func() {
+		for range 2 {
+			l.out.send([][]byte{testSegment{payload: 10}.frame()})
+		}
+	}))
+	if n := <-batches; n != 2 {
+		t.Errorf("the first batch has %d segments, want 2", n)
+	}
+}
+
 // TestSegmentsStayInOrder: after a connection has left the loop, its segments go through the
 // loop until none is waiting there.
 func TestSegmentsStayInOrder(t *testing.T) {
