@@ -146,3 +146,16 @@ func TestUnknownCongestionControl(t *testing.T) {
 		t.Error("Run accepted an unknown congestion control")
 	}
 }
+
+// Connections are answered and counted, whichever end sends first.
+func TestConnections(t *testing.T) {
+	const enough = 20
+	for name, request := range map[string]bool{"greeting": false, "request": true} {
+		t.Run(name, func(t *testing.T) {
+			sent, _, _ := exchange(t, "127.0.0.1:5201", traffic.Spec{Connect: 2, Request: request}, traffic.Counters{Packets: enough})
+			if sent.Packets < enough {
+				t.Errorf("%d connections were answered, want at least %d", sent.Packets, enough)
+			}
+		})
+	}
+}
