@@ -1,8 +1,8 @@
 // Package inline runs gVisor's TCP on the caller's goroutine.
 //
 // gVisor passes each segment to one of its own goroutines, and starts another for each
-// handshake. Go wakes threads for them, and a connection's memory moves between cores. For a
-// short connection that takes as long as TCP itself. gVisor has no option for this, so the
+// handshake. Go wakes threads for them, and a connection's memory moves between cores. That is
+// a large part of a short connection's cost. gVisor has no option to avoid it, so the
 // package calls the functions that those goroutines call: see gvisor_unsafe.go.
 package inline
 
