@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
@@ -21,8 +20,8 @@ const keepAliveIdle = 2 * time.Minute
 // handleTCP handles each TCP segment that belongs to no connection. It returns false to
 // make gVisor answer with a reset.
 func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-	h := header.TCP(p.TransportHeader().Slice())
-	if h.Flags()&(header.TCPFlagSyn|header.TCPFlagAck|header.TCPFlagRst) != header.TCPFlagSyn {
+	segment := encap.TCP(p.TransportHeader().Slice())
+	if !isSYN(segment) {
 		return false
 	}
 	from, to := clientOf(id)
@@ -33,10 +32,10 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 			return false
 		}
 		// A reset would come from another sandbox's address, which the switch drops.
-		e.unreachableTCP(from, to, h.SequenceNumber(), encap.AdminProhibited)
+		e.unreachableTCP(from, to, segment.Seq(), encap.AdminProhibited)
 		return true
 	}
-	switch e.conns.admit(id, h.SequenceNumber(), &e.work) {
+	switch e.conns.admit(id, segment.Seq(), &e.work) {
 	case repeated:
 		return true
 	case refused:

@@ -220,7 +220,7 @@ func (i *Ingress) Reserve(ports []directory.Port) (release func(), err error) {
 	}, nil
 }
 
-// portLocked returns the entry for port, and creates one if there is none.
+// portLocked returns the entry for port. It creates a missing one.
 func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 	p := i.ports[keyOf(port)]
 	if p == nil {
@@ -231,7 +231,7 @@ func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 	return p
 }
 
-// openLocked opens p. If p uses a stand-in, open tries to open a better number.
+// openLocked opens p. If p uses a stand-in, it tries to open a better number.
 func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,

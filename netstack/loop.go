@@ -105,7 +105,7 @@ func (l *eventLoop) enqueue(frame []byte, packets int) (claimed bool) {
 		if l.addFrame(frame, packets, key, isSYN(segment)) {
 			return l.claim()
 		}
-		l.waits.received(frame[pkt.MetaLen:])
+		l.waits.received(ip, segment)
 	}
 	l.out.link.Deliver(frame, packets)
 	return false
@@ -217,7 +217,8 @@ func (l *eventLoop) turn() {
 
 // process passes a frame to the stack.
 func (l *eventLoop) process(f loopFrame) {
-	l.waits.received(f.frame[pkt.MetaLen:])
+	ip, segment, _ := parseSegment(f.frame[pkt.MetaLen:]) // enqueue has checked it
+	l.waits.received(ip, segment)
 	deliver := func() { l.out.link.Deliver(f.frame, f.packets) }
 	if f.conn == nil || f.conn.accepted == nil {
 		deliver()

@@ -20,10 +20,9 @@ type poller struct {
 	conns map[int32]*clientConn // by descriptor
 }
 
-// Events of a socket. Both include errors.
+// Events of a socket. Both are edge-triggered, and include errors.
 const (
-	edgeTriggered   = 1 << 31 // EPOLLET, which package unix declares as a negative number
-	socketReadable  = unix.EPOLLIN | edgeTriggered
+	socketReadable  = unix.EPOLLIN | unix.EPOLLET
 	socketConnected = socketReadable | unix.EPOLLOUT
 )
 

@@ -40,7 +40,7 @@ type portKind struct {
 	published bool
 }
 
-// A roundRobinLocked uses the backends strictly in turn. It remembers an address instead of
+// A roundRobin uses the backends strictly in turn. It remembers an address instead of
 // an index, so that backends can be added and removed without changing the order of the
 // others.
 type roundRobin struct {

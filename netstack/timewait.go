@@ -26,12 +26,8 @@ type timeWaits struct {
 	fins int // received since the last tick
 }
 
-// received looks at an IP packet before the stack gets it.
-func (w *timeWaits) received(packet []byte) {
-	ip, segment, ok := parseSegment(packet)
-	if !ok {
-		return
-	}
+// received looks at a segment before the stack gets it.
+func (w *timeWaits) received(ip encap.IP, segment encap.TCP) {
 	switch {
 	case isSYN(segment):
 		w.reopen(ip, segment)

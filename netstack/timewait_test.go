@@ -75,14 +75,17 @@ func TestTimeWaitIsLimited(t *testing.T) {
 			t.Errorf("%s: TIME-WAIT lasts %v, want %v", when, got, want)
 		}
 	}
-	fin := testSegment{flags: encap.TCPFlagFIN}.frame()[pkt.MetaLen:]
+	receive := func(flags uint16) {
+		ip, segment, _ := parseSegment(testSegment{flags: flags}.frame()[pkt.MetaLen:])
+		w.received(ip, segment)
+	}
 	for range 2 {
 		for range maxTimeWaits {
-			w.received(fin)
-			w.received(testSegment{}.frame()[pkt.MetaLen:])
+			receive(encap.TCPFlagFIN)
+			receive(0)
 		}
 		expect("at the limit", timeWait)
-		w.received(fin)
+		receive(encap.TCPFlagFIN)
 		expect("beyond the limit", 0)
 		w.tick()
 	}

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"time"
 
-	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
@@ -19,8 +18,7 @@ var errNoBackend = errors.New("no backend of the service could be reached")
 // handleTCP handles each TCP segment that belongs to no connection. It returns false to
 // make gVisor answer with a reset.
 func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-	flags := header.TCP(p.TransportHeader().Slice()).Flags()
-	if flags&(header.TCPFlagSyn|header.TCPFlagAck|header.TCPFlagRst) != header.TCPFlagSyn {
+	if !isSYN(p.TransportHeader().Slice()) {
 		return false
 	}
 	if !b.backends.byVIP(fromAddr(id.LocalAddress)).isReady() {
