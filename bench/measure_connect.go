@@ -12,19 +12,16 @@ import (
 // connectFlows is the number of connections that are open at a time.
 const connectFlows = 16
 
-// connects returns a test that opens as many new connections as possible.
-func connects() test {
-	return test{
-		name: "connect", title: fmt.Sprintf("New TCP connections, %d at a time", connectFlows), metrics: openMetrics,
-		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.connects(ctx, false) },
+// connects returns a test that opens as many new connections as possible. With request the
+// client sends first, as in HTTP and TLS.
+func connects(request bool) test {
+	name, title := TestConnect, "New TCP connections"
+	if request {
+		name, title = TestRequest, title+" with a request"
 	}
-}
-
-// requests is connects with a client that sends first, as in HTTP and TLS.
-func requests() test {
 	return test{
-		name: "request", title: fmt.Sprintf("New TCP connections with a request, %d at a time", connectFlows), metrics: openMetrics,
-		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.connects(ctx, true) },
+		name: name, title: fmt.Sprintf("%s, %d at a time", title, connectFlows), metrics: openMetrics,
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.connects(ctx, request) },
 	}
 }
 

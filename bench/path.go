@@ -271,10 +271,8 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 			for _, size := range c.sizes(mtu) {
 				out = append(out, search(size))
 			}
-		case TestConnect:
-			out = append(out, connects())
-		case TestRequest:
-			out = append(out, requests())
+		case TestConnect, TestRequest:
+			out = append(out, connects(name == TestRequest))
 		case TestRTT:
 			out = append(out, roundTrips(idle, noICMP))
 		case TestRTTHalf:

@@ -15,10 +15,13 @@ import (
 )
 
 const (
-	sinkPort   = 5201 // and the next two
+	sinkPort   = 5201 // the first of sinkPorts
 	iperf3Port = 5301
 	benchVNI   = 4242
 )
+
+// sinkPorts are the ports at which a sink listens, see [traffic.Sink].
+var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2}
 
 // Addresses of the hosts a and b: on the veth pair between them, and inside an
 // overlay.

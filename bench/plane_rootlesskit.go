@@ -36,7 +36,7 @@ func (p *plane) buildRootlessKit() error {
 	e := p.ends[1]
 	e.host = p.ends[0].host
 	e.wrap = []string{"unshare", "--mount", "sh", "-c", rootlessKitScript, "rootlesskit", dir}
-	for _, port := range []int{sinkPort, sinkPort + 1, sinkPort + 2} {
+	for _, port := range sinkPorts {
 		for _, protocol := range []string{"tcp", "udp"} {
 			e.wrap = append(e.wrap, "-p", fmt.Sprintf("127.0.0.1:%d:%d/%s", port, port, protocol))
 		}

@@ -38,7 +38,7 @@ func (v *vipSpec) addTo(snap *directory.Snapshot) {
 	ep := snap.Endpoints.At(v.Backend)
 	ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way = "bench", "bench", v.VIP, v.Way
 	if v.Published {
-		for _, port := range []uint16{sinkPort, sinkPort + 1, sinkPort + 2} {
+		for _, port := range sinkPorts {
 			for _, p := range []directory.Protocol{directory.TCP, directory.UDP} {
 				ep.Ports = append(ep.Ports, directory.Port{Protocol: p, Published: port, Target: port})
 			}

@@ -103,9 +103,6 @@ func (s *Source) runConnect(ctx context.Context) error {
 	return nil
 }
 
-// edgeTriggered is EPOLLET, which package unix declares as a negative number.
-const edgeTriggered = 1 << 31
-
 // An opener opens connections and waits for all of them in one thread: waking a
 // thread for each would take longer than the connection itself.
 type opener struct {
@@ -178,7 +175,7 @@ func (o *opener) open() error {
 	// The greeting need not wake the thread: the server closes right after it.
 	ev := unix.EpollEvent{Events: unix.EPOLLRDHUP, Fd: int32(fd)}
 	if o.request != nil {
-		ev.Events |= unix.EPOLLOUT | edgeTriggered
+		ev.Events |= unix.EPOLLOUT | unix.EPOLLET
 	}
 	if err := unix.EpollCtl(o.epoll, unix.EPOLL_CTL_ADD, fd, &ev); err != nil {
 		return fmt.Errorf("epoll: %w", err)
