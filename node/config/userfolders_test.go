@@ -3,6 +3,7 @@ package config
 import (
 	"bufio"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -84,24 +85,35 @@ func TestHideFromRunningTask(t *testing.T) {
 func TestHideOnlyFromTasks(t *testing.T) {
 	lab.SkipShort(t)
 	dir := t.TempDir()
-	other := exec.Command("sh", "-c", `mount -t tmpfs none "$0" && echo ready && read go`, dir)
-	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
-	in, inErr := other.StdinPipe()
-	out, outErr := other.StdoutPipe()
-	if inErr != nil || outErr != nil {
-		t.Fatal(inErr, outErr)
-	}
-	if err := other.Start(); err != nil {
-		t.Skipf("this user cannot make a mount namespace alone: %v", err)
-	}
-	defer func() { _ = other.Wait() }()
-	defer func() { _ = in.Close() }()
-	if !bufio.NewScanner(out).Scan() {
-		t.Fatal("the process has not mounted its folder")
-	}
+	startScript(t, dir, `mount -t tmpfs none "$0" && echo ready && read go`, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS})
 	if tasks := tasksWithout(dir); len(tasks) > 0 {
 		t.Errorf("found the tasks %v, want none", tasks)
 	}
+}
+
+// startScript runs a script in dir until the test ends, and waits for its line "ready". It skips
+// the test if this user cannot make the namespaces.
+func startScript(t *testing.T, dir, script string, namespaces *syscall.SysProcAttr) (pid int, in io.Writer, lines *bufio.Scanner) {
+	t.Helper()
+	cmd := exec.Command("sh", "-c", `cd "$0" && `+script, dir)
+	cmd.SysProcAttr = namespaces
+	stdin, inErr := cmd.StdinPipe()
+	stdout, outErr := cmd.StdoutPipe()
+	if inErr != nil || outErr != nil {
+		t.Fatal(inErr, outErr)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Skipf("this user cannot make the namespaces: %v", err)
+	}
+	t.Cleanup(func() {
+		_ = stdin.Close()
+		_ = cmd.Wait()
+	})
+	lines = bufio.NewScanner(stdout)
+	if !lines.Scan() || lines.Text() != "ready" {
+		t.Fatalf("the script has not mounted its folders: %q", lines.Text())
+	}
+	return cmd.Process.Pid, stdin, lines
 }
 
 func testHide(t *testing.T, script string) {
@@ -115,29 +127,14 @@ func testHide(t *testing.T, script string) {
 	if err := os.WriteFile(filepath.Join(state, "key"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	task := exec.Command("sh", "-c", `cd "$0" && `+script, dir)
-	task.SysProcAttr = &syscall.SysProcAttr{
+	pid, in, lines := startScript(t, dir, script, &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
-	}
-	in, inErr := task.StdinPipe()
-	out, outErr := task.StdoutPipe()
-	if inErr != nil || outErr != nil {
-		t.Fatal(inErr, outErr)
-	}
-	if err := task.Start(); err != nil {
-		t.Skipf("this machine allows no user namespaces: %v", err)
-	}
-	defer func() { _ = task.Wait() }()
-	defer func() { _ = in.Close() }()
-	lines := bufio.NewScanner(out)
-	if !lines.Scan() || lines.Text() != "ready" {
-		t.Fatalf("the task has not mounted its folders: %q", lines.Text())
-	}
+	})
 	tasks := tasksWithout(filepath.Join(dir, "nodes"))
-	if len(tasks) != 1 || tasks[0].pid != task.Process.Pid {
-		t.Fatalf("found tasks %v, want process %d", tasks, task.Process.Pid)
+	if len(tasks) != 1 || tasks[0].pid != pid {
+		t.Fatalf("found tasks %v, want process %d", tasks, pid)
 	}
 	if err := tasks[0].hide(state); err != nil {
 		t.Fatal(err)
