@@ -18,6 +18,7 @@ import (
 
 	"github.com/creack/pty"
 	"github.com/moby/moby/api/types/container"
+	"golang.org/x/sys/unix"
 
 	cerrdefs "github.com/containerd/errdefs"
 )
@@ -391,7 +392,15 @@ func (x *fakeExec) Resize(rows, columns uint16) error {
 	if x.master == nil {
 		return fmt.Errorf("no terminal")
 	}
-	return pty.Setsize(x.master, &pty.Winsize{Rows: rows, Cols: columns})
+	// Not pty.Setsize: it calls File.Fd, which races with Close.
+	raw, err := x.master.SyscallConn()
+	if err != nil {
+		return err
+	}
+	cerr := raw.Control(func(fd uintptr) {
+		err = unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Row: rows, Col: columns})
+	})
+	return errors.Join(cerr, err)
 }
 
 func (x *fakeExec) Wait(ctx context.Context) (int, error) {
