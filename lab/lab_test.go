@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -219,5 +220,19 @@ func strangers(t *testing.T, own string) (n int) {
 func TestHelperBlocks(*testing.T) {
 	if os.Getenv("LAB_TEST_BLOCK") != "" {
 		_, _ = io.Copy(io.Discard, os.Stdin)
+	}
+}
+
+// A new link carries its first frame, an ARP request, also while other namespaces are
+// being removed.
+func TestFirstFrame(t *testing.T) {
+	for i := 0; i < 50 && !t.Failed(); i++ {
+		t.Run(strconv.Itoa(i), func(t *testing.T) {
+			a, _ := pair(t)
+			a.Sysctl("net.ipv4.neigh.eth0.retrans_time_ms", "3600000")
+			if err := a.Ping(within(t, 10*time.Second), v4b, lab.Ping{}); err != nil {
+				t.Error(err)
+			}
+		})
 	}
 }

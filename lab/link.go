@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -19,7 +20,7 @@ type End struct {
 }
 
 // Veth connects two hosts, or a host with itself, by a veth pair with this MTU.
-// Both ends are up.
+// Both ends are up and carry frames.
 func (l *Lab) Veth(mtu int, a, b End) {
 	l.tb.Helper()
 	attrs := netlink.NewLinkAttrs()
@@ -31,6 +32,19 @@ func (l *Lab) Veth(mtu int, a, b End) {
 	for _, e := range []End{a, b} {
 		e.Host.Addr(e.Name, e.Addrs...)
 		e.Host.Up(e.Name)
+	}
+	a.Host.awaitCarrier(a.Name)
+	b.Host.awaitCarrier(b.Name)
+}
+
+// awaitCarrier waits until the kernel has handled an interface's carrier, which it does
+// in the background. Until then the interface drops the frames that it should send.
+func (h *Host) awaitCarrier(dev string) {
+	h.tb.Helper()
+	for began := time.Now(); h.link(dev).Attrs().OperState != netlink.OperUp; time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			h.tb.Fatalf("lab: %s: %s has no carrier", h.name, dev)
+		}
 	}
 }
 
