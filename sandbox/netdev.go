@@ -85,7 +85,7 @@ func (in *Interface) create(hasIPv6 bool) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := netlink.LinkSetUp(link); err != nil {
+	if err := in.setUp(link, queues); err != nil {
 		return nil, fmt.Errorf("set up: %w", err)
 	}
 	for _, p := range in.Routes {
@@ -111,6 +111,14 @@ func (in *Interface) createDevice() ([]*os.File, error) {
 		return nil, err
 	}
 	return queues, watcher.Close() // no other process changes the device
+}
+
+// setUp sets the device up, and returns when it carries packets in both directions.
+func (in *Interface) setUp(link netlink.Link, queues []*os.File) error {
+	if err := netlink.LinkSetUp(link); err != nil || !in.Veth {
+		return err
+	}
+	return veth.AwaitCarrier(queues[0], in.Name)
 }
 
 // addAddresses sets the device's addresses and returns the routes to subnets that these

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -21,7 +22,7 @@ const bufferSize = 4 << 20
 // Create creates a device in the calling thread's network namespace, and returns the
 // packet socket that reads the packets sent to it. The caller needs CAP_SYS_ADMIN,
 // CAP_NET_ADMIN and CAP_NET_RAW in the user namespace of the network namespace. The
-// device is down.
+// device is down: set it up, and then call [AwaitCarrier].
 func Create(name string, mac encap.MAC, mtu int) (*os.File, error) {
 	runtime.LockOSThread()
 	inside, err := currentNamespace()
@@ -140,4 +141,31 @@ func adaptInside(name string, mtu int) error {
 		return fmt.Errorf("limit super-packets: %w", err)
 	}
 	return nil
+}
+
+// carrierTimeout limits AwaitCarrier. The kernel needs about a millisecond.
+const carrierTimeout = 30 * time.Second
+
+// AwaitCarrier waits until the socket of Create can send to its device, which was just
+// set up. The kernel handles the new carrier in the background. Until then it drops the
+// socket's packets, and reports no error.
+func AwaitCarrier(socket *os.File, name string) error {
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	outer, err := unix.NewIfreq(name) // both ends have this name
+	if err != nil {
+		return fmt.Errorf("device %s: %w", name, err)
+	}
+	for began := time.Now(); time.Since(began) < carrierTimeout; time.Sleep(time.Millisecond) {
+		cerr := raw.Control(func(fd uintptr) { err = unix.IoctlIfreq(int(fd), unix.SIOCGIFFLAGS, outer) })
+		if err := errors.Join(cerr, err); err != nil {
+			return fmt.Errorf("device %s: read the flags of its outer end: %w", name, err)
+		}
+		if outer.Uint16()&unix.IFF_RUNNING != 0 {
+			return nil
+		}
+	}
+	return fmt.Errorf("device %s has no carrier after %v", name, carrierTimeout)
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
 	"testing"
 	"time"
 
@@ -42,6 +43,9 @@ func newDevice(t *testing.T, l *lab.Lab, name, addr string, mtu int) (*lab.Host,
 		if err == nil {
 			err = netlink.LinkSetUp(link)
 		}
+		if err == nil {
+			err = AwaitCarrier(socket, "eth0")
+		}
 		return err
 	})
 	if err != nil {
@@ -52,6 +56,20 @@ func newDevice(t *testing.T, l *lab.Lab, name, addr string, mtu int) (*lab.Host,
 		t.Fatal(err)
 	}
 	return h, d
+}
+
+// A new device gets the first packet that is delivered to it.
+func TestFirstPacket(t *testing.T) {
+	for i := 0; i < 100 && !t.Failed(); i++ {
+		t.Run(strconv.Itoa(i), func(t *testing.T) {
+			h, d := newDevice(t, lab.New(t), "a", "10.1.0.1/24", 1450)
+			defer d.Close()
+			d.Deliver(make([]byte, pkt.MetaLen+40), 1)
+			if got := h.Stats("eth0").RxPackets; got != 1 {
+				t.Errorf("the device received %d packets, want 1", got)
+			}
+		})
+	}
 }
 
 // Two containers exchange TCP super-packets, small packets and pings.
