@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // AddInterface creates an interface in the network of a running sandbox, whose init is
@@ -19,7 +20,7 @@ func AddInterface(pid int, in Interface) ([]*os.File, error) {
 	return changeInterfaces(pid, devicesConfig{Spec: Spec{Name: in.Name, Interfaces: []Interface{in}}, Exact: true})
 }
 
-// RemoveInterface removes an interface from the network of a running sandbox.
+// RemoveInterface removes an interface from the network of a running sandbox, if it is there.
 func RemoveInterface(pid int, name string) error {
 	_, err := changeInterfaces(pid, devicesConfig{Spec: Spec{Name: name}, Exact: true, Remove: name})
 	return err
@@ -54,7 +55,8 @@ func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 		if err == nil {
 			err = netlink.LinkDel(link)
 		}
-		if err != nil {
+		_, absent := errors.AsType[netlink.LinkNotFoundError](err)
+		if err != nil && !absent && !errors.Is(err, unix.ENODEV) {
 			return nil, fmt.Errorf("remove interface %s: %w", cfg.Remove, err)
 		}
 		return nil, nil

@@ -150,17 +150,17 @@ func (s *Server) attach(ctx context.Context, p *peer) (attachMessage, error) {
 // handOver passes the devices to the handler, and the resolver's sockets that follow
 // them.
 func (s *Server) handOver(ctx context.Context, p *peer, m attachMessage, files []*os.File) error {
-	a := Attachment{
-		ID: m.ID, Token: m.Token, PID: p.pid, Session: p.session,
-		Devices: make([]Devices, len(m.Interfaces)),
-	}
-	for i, in := range m.Interfaces {
-		a.Devices[i] = Devices{Interface: in, Queues: files[:in.Queues:in.Queues]}
+	a := Attachment{ID: m.ID, Token: m.Token, PID: p.pid, Session: p.session}
+	for _, in := range m.Interfaces {
+		dev := Devices{Interface: in, Queues: files[:in.Queues:in.Queues]}
 		files = files[in.Queues:]
-		for _, f := range a.Devices[i].Queues {
-			if err := checkQueue(f, &in); err != nil {
-				return err
-			}
+		switch err := dev.check(); {
+		case err == nil:
+			a.Devices = append(a.Devices, dev)
+		case errors.Is(err, unix.EBADFD), errors.Is(err, veth.ErrRemoved):
+			_ = dev.Close() // the init keeps the queues of a device that was removed
+		default:
+			return err
 		}
 	}
 	if m.Resolver {
@@ -204,6 +204,15 @@ func (s *Server) confirm(p *peer) {
 	if s.closing {
 		p.answer(nodeGoodbye, "")
 	}
+}
+
+func (d Devices) check() error {
+	for _, f := range d.Queues {
+		if err := checkQueue(f, &d.Interface); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkQueue checks that f is a queue of a device that carries super-packets. The

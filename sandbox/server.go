@@ -19,11 +19,20 @@ type Devices struct {
 	Queues    []*os.File
 }
 
+// Close closes the queues.
+func (d Devices) Close() error {
+	var errs []error
+	for _, f := range d.Queues {
+		errs = append(errs, f.Close())
+	}
+	return errors.Join(errs...)
+}
+
 // An Attachment has the data that an init sends to the node when it attaches.
 type Attachment struct {
 	ID, Token string
 	PID       int // of the init, in this process's pid namespace
-	Devices   []Devices
+	Devices   []Devices // without those that were removed from the sandbox
 	Resolver  *Resolver // nil unless Spec.Resolver is set
 	Session   *Session  // until Detach
 }
