@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/workload"
@@ -60,16 +62,28 @@ func (c *Container) reattach(t *workload.Task) (output <-chan struct{}) {
 	c.warn("let clients attach again", err)
 	c.op.Lock()
 	defer c.op.Unlock()
+	c.warn("create its devices again", t.Replug())
 	rec, has := c.record(), t.Networks()
 	if rec.isolated() {
 		return output
 	}
 	for _, name := range rec.networkOrder() {
 		if !slices.ContainsFunc(has, func(n api.ContainerNetwork) bool { return n.Name == name }) {
-			c.warn("connect it again to "+name, t.Connect(context.Background(), networkRequest(name, rec.Networks[name])))
+			c.warn("connect it again to "+name, connectAgain(t, networkRequest(name, rec.Networks[name])))
 		}
 	}
 	return output
+}
+
+// connectAgain connects a restored task to a network that its record lacks: earlier versions
+// did not record networks that were added while it ran. An address of --ip is taken until the
+// node has released the task's earlier attachment.
+func connectAgain(t *workload.Task, nw workload.Network) error {
+	for deadline := time.Now().Add(2 * workload.ReconnectTimeout); ; time.Sleep(time.Second) {
+		if err := t.Connect(context.Background(), nw); !cerrdefs.IsConflict(err) || time.Now().After(deadline) {
+			return err
+		}
+	}
 }
 
 // Resume starts the containers whose restart policies demand it, once the node is in a swarm.

@@ -109,8 +109,8 @@ func nodeWithContainers(t *testing.T, program string) *node {
 }
 
 // describeContainers returns the facts about all containers that an upgrade must not change.
-// It leaves out talker's address on net: a network that was connected while a container ran is
-// connected again, with another address.
+// It leaves out talker's address on net: the second release did not record the address of a
+// network that was connected while a container ran.
 func describeContainers(n *node) string {
 	n.t.Helper()
 	const format = `{{.Name}} {{.ID}} {{.Image}} {{.State.Running}} pid={{.State.Pid}} exit={{.State.ExitCode}} started={{.State.StartedAt}}` +

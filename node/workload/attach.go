@@ -46,15 +46,22 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 		return nil // it uses the machine's, and a proxy
 	}
 	if !t.interfaces.internal() {
-		in, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
-		if err != nil {
+		if _, err := t.addBridgeLocked(); err != nil {
 			return err
 		}
-		t.addDeviceLocked(nil, in)
 	}
 	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox()
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	return nil
+}
+
+// addBridgeLocked adds an interface on the gateway bridge.
+func (t *Task) addBridgeLocked() (*networkInterface, error) {
+	device, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
+	if err != nil {
+		return nil, err
+	}
+	return t.addDeviceLocked(nil, device), nil
 }
 
 // attach gets an address on a network, joins the network and adds an interface.

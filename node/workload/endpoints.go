@@ -19,13 +19,8 @@ func (t *Task) connectLocked(a sandbox.Attachment) error {
 	if t.bare && !t.ownDevice {
 		return t.connectWithoutTUNLocked(a)
 	}
-	if len(a.Devices) != len(t.interfaces) {
-		return fmt.Errorf("%d devices for %d interfaces", len(a.Devices), len(t.interfaces))
-	}
-	for i, in := range t.interfaces {
-		if err := t.connectDeviceLocked(in, a.Devices[i], a.Session); err != nil {
-			return err
-		}
+	if err := t.connectDevicesLocked(a.Devices, a.Session); err != nil {
+		return err
 	}
 	switch {
 	case t.ownDevice:
@@ -36,12 +31,34 @@ func (t *Task) connectLocked(a sandbox.Attachment) error {
 	return nil
 }
 
+// connectDevicesLocked connects the devices of an init. A running container may have lost
+// interfaces. Its record can still have them, because earlier versions did not save the loss.
+func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.Session) error {
+	devices = slices.Clone(devices)
+	for _, in := range t.interfaces.ofInit() {
+		i := slices.IndexFunc(devices, func(d sandbox.Devices) bool { return d.Interface.Name == in.Name })
+		if i < 0 && t.owner != ownerContainer {
+			return fmt.Errorf("no device for interface %s", in.Name)
+		}
+		if i < 0 {
+			t.dropInterfaceLocked(in)
+			t.hostAddr.Store(t.interfaces.hostAddr())
+			continue
+		}
+		if err := t.connectDeviceLocked(in, devices[i], session); err != nil {
+			return err
+		}
+		devices = slices.Delete(devices, i, i+1)
+	}
+	for _, dev := range devices { // of an interface whose removal was interrupted
+		t.warn("close an unused device", dev.Close())
+	}
+	return nil
+}
+
 // connectDeviceLocked connects a device to the switch and announces its address. The
 // addresses come from the node's own record, never from the init.
 func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
-	if dev.Interface.Name != in.Name {
-		return fmt.Errorf("device %q, want %s", dev.Interface.Name, in.Name)
-	}
 	addrs := make([]netip.Addr, len(in.Addrs))
 	for i, p := range in.Addrs {
 		addrs[i] = p.Addr()
@@ -117,9 +134,6 @@ func (t *Task) Rename(name string, aliases ...string) error {
 func (t *Task) disconnectLocked() {
 	t.warn("stop its resolver", t.resolver.close())
 	for _, in := range t.interfaces {
-		if in.port != nil && in.attachment != nil {
-			t.publishNetworkEvent(events.ActionDisconnect, in)
-		}
 		t.disconnectDeviceLocked(in)
 	}
 }
@@ -130,6 +144,7 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 	}
 	// Withdraw the record first, so that no node sends packets that would be dropped.
 	if in.attachment != nil {
+		t.publishNetworkEvent(events.ActionDisconnect, in)
 		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}
 	t.warn("close its port on "+in.NetworkName, in.port.Close())

@@ -2,7 +2,9 @@ package workload
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,15 +15,16 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// Connect adds an interface to a running task.
+// Connect adds an interface to a running task. With its first network that is not internal,
+// the task also gets an interface on the gateway bridge.
 func (t *Task) Connect(ctx context.Context, nw Network) error {
 	t.mu.Lock()
-	hasResolver, pid := t.box.Resolver, t.init.PID
+	hasResolver := t.box.Resolver
 	t.mu.Unlock()
 	if !hasResolver {
 		return cerrdefs.ErrInvalidArgument.WithMessage("a container that was started without a network can be connected only while it is stopped: stop it first")
 	}
-	// An init that reconnects presents one device for each interface.
+	// After a restart of the node, wait for the init.
 	if err := t.tell(ctx, func(*sandbox.Session) error { return nil }); err != nil {
 		return err
 	}
@@ -29,61 +32,148 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 	if err != nil {
 		return err
 	}
-	queues, err := sandbox.AddInterface(pid, in.Interface)
-	if err == nil {
-		err = t.plug(in, sandbox.Devices{Interface: in.Interface, Queues: queues})
+	if err = t.plug(in); err == nil {
+		if err = t.plugBridge(); err != nil {
+			err = errors.Join(err, t.removeInterface(in))
+		}
 	}
 	if err != nil {
-		t.unplug(in)
 		return fmt.Errorf("connect container %s to network %s: %w", t.Name(), nw.Target, err)
 	}
 	t.updateHosts(ctx)
 	return nil
 }
 
-// plug connects an interface that was added to a running task.
-func (t *Task) plug(in *networkInterface, dev sandbox.Devices) error {
+// plugBridge connects a running task to the gateway bridge, if it needs that and is not
+// connected yet.
+func (t *Task) plugBridge() error {
+	in, err := t.addMissingBridge()
+	if in == nil {
+		return err
+	}
+	return t.plug(in)
+}
+
+func (t *Task) addMissingBridge() (*networkInterface, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if !t.state.live() || !t.interfaces.external() || t.interfaces.bridge() != nil {
+		return nil, nil
+	}
+	return t.addBridgeLocked()
+}
+
+// Replug creates the devices of a restored task's hotplugged interfaces again: they ended with
+// the earlier run of the node. Call it after WaitRunning. The task loses an interface
+// whose device cannot be created.
+func (t *Task) Replug() error {
+	t.mu.Lock()
+	list := slices.DeleteFunc(slices.Clone(t.interfaces), func(in *networkInterface) bool { return !in.hotplugged || in.port != nil })
+	pid := t.init.PID
+	t.mu.Unlock()
+	var errs []error
+	for _, in := range list {
+		if in.Veth { // the kernel may still be removing the old pair
+			errs = append(errs, sandbox.RemoveInterface(pid, in.Name))
+		}
+		errs = append(errs, t.plug(in))
+	}
+	return errors.Join(errs...)
+}
+
+// plug creates and connects the device of a hotplugged interface. If that fails, it removes
+// the interface.
+func (t *Task) plug(in *networkInterface) error {
+	queues, err := sandbox.AddInterface(t.InitPID(), in.Interface)
+	if err == nil {
+		err = t.connectQueues(in, queues)
+	}
+	if err != nil {
+		t.unplug(in)
+	}
+	return err
+}
+
+// connectQueues takes over the queues, even if it fails.
+func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	dev := sandbox.Devices{Interface: in.Interface, Queues: queues}
 	if !t.state.live() {
-		return overlay.ErrLeftSwarm
+		return errors.Join(overlay.ErrLeftSwarm, dev.Close())
 	}
 	if err := t.connectDeviceLocked(in, dev, t.session); err != nil {
 		return err
 	}
-	return t.renewResolverLocked()
+	return t.interfacesChangedLocked()
 }
 
-// Disconnect removes the interface on a network from a running task, if it has one.
+// Disconnect removes the interface on a network from a running task, if it has one. With its
+// last network that is not internal, the task also loses its access to the outside.
 func (t *Task) Disconnect(ctx context.Context, networkID string) error {
 	t.mu.Lock()
-	list, pid := t.interfaces.attached(), t.init.PID
+	var gone, rest interfaceList
+	for _, in := range t.interfaces.attached() {
+		if in.NetworkID == networkID {
+			gone = append(gone, in)
+		} else {
+			rest = append(rest, in)
+		}
+	}
+	if bridge := t.interfaces.bridge(); bridge != nil && !rest.external() {
+		gone = append(gone, bridge)
+	}
 	t.mu.Unlock()
-	i := slices.IndexFunc(list, func(in *networkInterface) bool { return in.NetworkID == networkID })
-	if i < 0 {
+	var errs []error
+	for _, in := range gone {
+		errs = append(errs, t.removeInterface(in))
+	}
+	t.updateHosts(ctx)
+	return errors.Join(errs...)
+}
+
+// removeInterface removes an interface and its device from a running task.
+func (t *Task) removeInterface(in *networkInterface) error {
+	t.unplug(in)
+	t.mu.Lock()
+	pid, live := t.init.PID, t.state.live()
+	t.mu.Unlock()
+	if !live || in.hotplugged && !in.Veth { // such a TUN device has ended with its queues
 		return nil
 	}
-	t.unplug(list[i])
-	t.updateHosts(ctx)
-	if list[i].hotplugged {
-		return nil // it went with its queues
-	}
-	return sandbox.RemoveInterface(pid, list[i].Name)
+	return sandbox.RemoveInterface(pid, in.Name)
 }
 
 // unplug removes an interface and frees its address.
 func (t *Task) unplug(in *networkInterface) {
 	t.mu.Lock()
-	t.interfaces = slices.DeleteFunc(t.interfaces, func(o *networkInterface) bool { return o == in })
-	t.disconnectDeviceLocked(in)
+	t.dropInterfaceLocked(in)
 	if t.state.live() {
-		t.warn("restart its resolver", t.renewResolverLocked())
-		t.membership.ReleaseFor(in.NetworkID, t.id)
+		t.warn("apply the loss of an interface", t.interfacesChangedLocked())
 	}
 	t.mu.Unlock()
-	if id := in.attachment.TaskID; id != "" {
-		t.releaseAddresses(id)
+	if in.attachment != nil && in.attachment.TaskID != "" {
+		t.releaseAddresses(in.attachment.TaskID)
 	}
+}
+
+// dropInterfaceLocked takes an interface off its network and out of the task's list.
+func (t *Task) dropInterfaceLocked(in *networkInterface) {
+	t.interfaces = slices.DeleteFunc(t.interfaces, func(o *networkInterface) bool { return o == in })
+	t.disconnectDeviceLocked(in)
+	switch {
+	case !t.state.live(): // its end has released everything
+	case in.attachment == nil:
+		t.runner.claims.release(in.addr(), nil, false)
+	default:
+		t.membership.ReleaseFor(in.NetworkID, t.id)
+	}
+}
+
+// interfacesChangedLocked updates the task's published ports, resolver and record.
+func (t *Task) interfacesChangedLocked() error {
+	t.hostAddr.Store(t.interfaces.hostAddr())
+	return errors.Join(t.renewResolverLocked(), t.saveLocked())
 }
 
 // updateHosts writes the present addresses of a running task to its /etc/hosts, as Docker does.

@@ -36,7 +36,7 @@ type networkInterface struct {
 	attachment *attachment // nil: on the gateway bridge
 	port       io.Closer   // of the switch; nil until the init has connected
 	// hotplugged marks an interface that was added while the task ran. Its init does not
-	// know it, so a restarted node has to add it again.
+	// know it, so its device ends with the node's process: see Task.Replug.
 	hotplugged bool
 }
 
@@ -84,9 +84,16 @@ func (l interfaceList) connected() bool {
 
 // internal reports whether the task must not reach the outside: all its own networks are
 // --internal.
-func (l interfaceList) internal() bool {
-	own := l.own()
-	return len(own) > 0 && !slices.ContainsFunc(own, func(in *networkInterface) bool { return !in.attachment.Network.Internal })
+func (l interfaceList) internal() bool { return len(l.own()) > 0 && !l.external() }
+
+// external reports whether one of the task's own networks is not --internal.
+func (l interfaceList) external() bool {
+	return slices.ContainsFunc(l.own(), func(in *networkInterface) bool { return !in.attachment.Network.Internal })
+}
+
+// ofInit returns the interfaces whose devices the init has.
+func (l interfaceList) ofInit() interfaceList {
+	return slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return in.hotplugged })
 }
 
 // nextDevice returns the first device name that is free.

@@ -27,6 +27,30 @@ type record struct {
 	Created     time.Time
 	Init        process     `json:",omitzero"`
 	Task        *taskRecord `json:",omitempty"` // nil for ownerCommand
+	// Hotplugged has the interfaces that were added while the task ran. Spec, Attachments and
+	// Bridge lack them.
+	Hotplugged []hotpluggedRecord `json:",omitempty"`
+}
+
+// A hotpluggedRecord is an interface that the task's init does not know.
+type hotpluggedRecord struct {
+	Interface  sandbox.Interface
+	Attachment *attachment // nil: on the gateway bridge
+}
+
+// interfaces returns all interfaces of a record.
+func (rec *record) interfaces() (list interfaceList) {
+	for i, device := range rec.Spec.Interfaces {
+		in := &networkInterface{Interface: device}
+		if i < len(rec.Attachments) {
+			in.attachment = &rec.Attachments[i]
+		}
+		list = append(list, in)
+	}
+	for _, h := range rec.Hotplugged {
+		list = append(list, &networkInterface{Interface: h.Interface, attachment: h.Attachment, hotplugged: true})
+	}
+	return list
 }
 
 // A taskRecord is the part of a record that tasks of services and containers have.
@@ -52,9 +76,12 @@ func (t *Task) saveLocked() error {
 }
 
 func (t *Task) recordLocked() *record {
-	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.bridgeAddr(), Created: t.created, Init: t.init}
-	for _, in := range t.interfaces.attached() {
-		if !in.hotplugged {
+	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init}
+	for _, in := range t.interfaces {
+		switch {
+		case in.hotplugged:
+			rec.Hotplugged = append(rec.Hotplugged, hotpluggedRecord{in.Interface, in.attachment})
+		case in.attachment != nil:
 			rec.Attachments = append(rec.Attachments, *in.attachment)
 		}
 	}
@@ -87,13 +114,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.init = rec.Init
-	for i, in := range rec.Spec.Interfaces {
-		t.interfaces = append(t.interfaces, &networkInterface{Interface: in})
-		if i < len(rec.Attachments) {
-			t.interfaces[i].attachment = &rec.Attachments[i]
-		}
-	}
+	t.init, t.interfaces = rec.Init, rec.interfaces()
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
 		for _, p := range saved.HostPorts {
@@ -120,7 +141,7 @@ func readRecord(path string) (*record, error) {
 	if want != len(rec.Spec.Interfaces) {
 		return nil, fmt.Errorf("%d interfaces, want %d", len(rec.Spec.Interfaces), want)
 	}
-	for _, in := range rec.Spec.Interfaces {
+	for _, in := range rec.interfaces() {
 		if len(in.Addrs) == 0 {
 			return nil, fmt.Errorf("interface %q has no address", in.Name)
 		}

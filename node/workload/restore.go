@@ -43,7 +43,11 @@ func (r *Runner) Join(m *overlay.Membership, adopt func(*Task)) {
 func (r *Runner) restoreAll(m *overlay.Membership) (list []*Task) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, rec := range r.files.load(r.log) {
+	// A record of an earlier version may have an address that its container has given up. A
+	// younger task that has got this address comes later, and takes it over.
+	records := r.files.load(r.log)
+	slices.SortFunc(records, func(a, b *record) int { return a.Created.Compare(b.Created) })
+	for _, rec := range records {
 		if r.byID[rec.Spec.ID] != nil {
 			continue
 		}
@@ -65,6 +69,7 @@ func (t *Task) rejoinNetworks() error {
 	if !t.state.live() {
 		return nil // kept so that its exit status and log can be read
 	}
+	t.interfaces = slices.DeleteFunc(t.interfaces, t.runner.onRemovedNetwork)
 	list := t.interfaces.attached()
 	for i, in := range list {
 		if err := t.membership.Restore(in.attachment.Attachment, t.id); err != nil {
@@ -77,6 +82,16 @@ func (t *Task) rejoinNetworks() error {
 	t.runner.claims.restore(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	return nil
+}
+
+// onRemovedNetwork reports whether an interface is on a local network that no longer exists.
+// Only the record of a container that was disconnected by an earlier version has one.
+func (r *Runner) onRemovedNetwork(in *networkInterface) bool {
+	if in.attachment == nil || !overlay.IsLocalNetwork(in.NetworkID) {
+		return false
+	}
+	_, exists := r.cfg.Overlay.Local.Find(in.NetworkID)
+	return !exists
 }
 
 // expectReconnect ends a restored task unless its init reconnects in time.
@@ -98,7 +113,7 @@ func (t *Task) expectReconnect() {
 // bridge.
 func (r *Runner) UsesBridge() bool {
 	return slices.ContainsFunc(r.files.load(r.log), func(rec *record) bool {
-		return rec.Bridge.IsValid() && (rec.Task == nil || rec.Task.Exit == nil) && !rec.Init.ended()
+		return rec.interfaces().bridge() != nil && (rec.Task == nil || rec.Task.Exit == nil) && !rec.Init.ended()
 	})
 }
 

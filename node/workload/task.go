@@ -128,10 +128,8 @@ func (t *Task) InitPID() int {
 func (t *Task) sandboxLocked() sandbox.Spec {
 	box := t.box
 	box.Name, box.Interfaces = t.Name(), make([]sandbox.Interface, 0, len(t.interfaces))
-	for _, in := range t.interfaces {
-		if !in.hotplugged {
-			box.Interfaces = append(box.Interfaces, in.Interface)
-		}
+	for _, in := range t.interfaces.ofInit() {
+		box.Interfaces = append(box.Interfaces, in.Interface)
 	}
 	return box
 }
