@@ -59,7 +59,7 @@ func (a *containerAPI) attachWebsocket(ctx context.Context, w http.ResponseWrite
 	if err != nil {
 		return err
 	}
-	if olderThan(httputils.VersionFromContext(ctx), 1, 42) {
+	if olderThan(httputils.VersionFromContext(ctx), "1.42") {
 		o.stdin, o.stdout, o.stderr = true, true, true
 	}
 	c, err := a.findStored(vars["name"], "attached to by websocket")

@@ -28,7 +28,7 @@ func (a *containerAPI) create(ctx context.Context, w http.ResponseWriter, r *htt
 		return err
 	}
 	version := httputils.VersionFromContext(ctx)
-	req, warnings, err := readCreate(r)
+	req, warnings, err := readCreate(r, version)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (a *containerAPI) checkPlatform(name, platform string) error {
 }
 
 // readCreate reads the request and converts the fields of older clients to today's.
-func readCreate(r *http.Request) (*CreateContainer, []string, error) {
+func readCreate(r *http.Request, version string) (*CreateContainer, []string, error) {
 	if err := httputils.CheckForJSON(r); err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +99,7 @@ func readCreate(r *http.Request) (*CreateContainer, []string, error) {
 	var legacy legacyCreate
 	if json.Unmarshal(body, &legacy) == nil && len(legacy.MacAddress) > 0 {
 		req.setMAC(legacy.MacAddress)
-		if !olderThan(httputils.VersionFromContext(r.Context()), 1, 44) {
+		if !olderThan(version, "1.44") {
 			warnings = append(warnings, "The container-wide MacAddress field is now deprecated. It should be specified in EndpointsConfig instead.")
 		}
 	}
@@ -136,7 +136,7 @@ func checkCreate(req *CreateContainer, version string) error {
 			return err
 		}
 	}
-	if len(req.Networks) > 1 && olderThan(version, 1, 44) {
+	if len(req.Networks) > 1 && olderThan(version, "1.44") {
 		names := make([]string, 0, len(req.Networks))
 		for name := range req.Networks {
 			names = append(names, name)
@@ -144,7 +144,7 @@ func checkCreate(req *CreateContainer, version string) error {
 		slices.Sort(names)
 		return invalid("Container cannot be created with multiple network endpoints: %s", strings.Join(names, ", "))
 	}
-	if olderThan(version, 1, 42) {
+	if olderThan(version, "1.42") {
 		return nil
 	}
 	for _, m := range req.HostConfig.Mounts {

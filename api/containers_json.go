@@ -141,7 +141,7 @@ type legacyNetworkSettings struct {
 
 // inspectFor returns the response for clients of an API version.
 func inspectFor(version string, out container.InspectResponse) any {
-	if olderThan(version, 1, 45) && len(out.ID) > 12 {
+	if olderThan(version, "1.45") && len(out.ID) > 12 {
 		for name, ep := range out.NetworkSettings.Networks {
 			if name != network.NetworkBridge {
 				ep.Aliases = append(slices.Clone(ep.Aliases), out.ID[:12])

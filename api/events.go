@@ -231,7 +231,7 @@ type legacyEvent struct {
 
 // eventFor returns the event in the form that clients of an API version expect.
 func eventFor(version string, m events.Message) any {
-	if !olderThan(version, 1, 52) || m.Type != events.ContainerEventType && m.Type != events.ImageEventType {
+	if !olderThan(version, "1.52") || m.Type != events.ContainerEventType && m.Type != events.ImageEventType {
 		return m
 	}
 	return legacyEvent{Status: m.Action, ID: m.Actor.ID, From: m.Actor.Attributes["image"], Message: m}
@@ -245,7 +245,7 @@ func eventContentType(ctx context.Context, r *http.Request) string {
 	if t := contenttype.MatchAcceptStrict(r.Header, offers); t != "" {
 		return t
 	}
-	if olderThan(httputils.VersionFromContext(ctx), 1, 52) {
+	if olderThan(httputils.VersionFromContext(ctx), "1.52") {
 		return mobytypes.MediaTypeJSON
 	}
 	return mobytypes.MediaTypeJSONLines

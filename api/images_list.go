@@ -29,7 +29,7 @@ func (s imageServer) list(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	version := httputils.VersionFromContext(ctx)
 	users := map[string][]string{}
-	if !olderThan(version, 1, 51) {
+	if !olderThan(version, "1.51") {
 		users = imageUsers(s.containers)
 	}
 	other := func(name string) bool { return !f.matchReference(name) }
@@ -38,7 +38,7 @@ func (s imageServer) list(ctx context.Context, w http.ResponseWriter, r *http.Re
 		if f.match(img) {
 			one := imageSummary(img)
 			one.SharedSize = shared(img)
-			if !olderThan(version, 1, 51) {
+			if !olderThan(version, "1.51") {
 				one.Containers = int64(len(users[img.ID]))
 			}
 			if isTrue(r.URL.Query().Get("manifests")) {
@@ -62,7 +62,7 @@ type legacySummary struct {
 func summariesFor(version string, list []imagetypes.Summary) []legacySummary {
 	out := make([]legacySummary, 0, len(list))
 	for _, s := range list {
-		if len(s.RepoTags)+len(s.RepoDigests) == 0 && olderThan(version, 1, 43) {
+		if len(s.RepoTags)+len(s.RepoDigests) == 0 && olderThan(version, "1.43") {
 			s.RepoTags, s.RepoDigests = []string{"<none>:<none>"}, []string{"<none>@<none>"}
 		}
 		out = append(out, legacySummary{s, s.Size})

@@ -53,17 +53,18 @@ func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc
 		switch {
 		case version == "":
 			version = APIVersion
-		case compareVersions(version, MinAPIVersion) < 0:
+		case olderThan(version, MinAPIVersion):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, MinAPIVersion))
-		case compareVersions(version, APIVersion) > 0:
+		case olderThan(APIVersion, version):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too new. Maximum supported API version is %s", version, APIVersion))
 		}
 		return next(context.WithValue(ctx, httputils.APIVersionKey{}, version), w, r, vars)
 	}
 }
 
-// compareVersions compares numbers with dots between them. Missing ones are zero.
-func compareVersions(a, b string) int {
+// olderThan reports whether API version a is lower than b. Both are numbers with dots between
+// them. Missing numbers and other text count as zero.
+func olderThan(a, b string) bool {
 	parse := func(version string) []int {
 		numbers := make([]int, 1+max(strings.Count(a, "."), strings.Count(b, ".")))
 		for i, s := range strings.Split(version, ".") {
@@ -71,5 +72,5 @@ func compareVersions(a, b string) int {
 		}
 		return numbers
 	}
-	return slices.Compare(parse(a), parse(b))
+	return slices.Compare(parse(a), parse(b)) < 0
 }

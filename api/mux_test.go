@@ -2,10 +2,10 @@ package api
 
 import "testing"
 
-func TestCompareVersions(t *testing.T) {
-	for version, want := range map[string]int{"1.24": 0, "1.24.0": 0, "1.24.": 0, "1.9": -1, "1": -1, ".": -1, "1.24.1": 1, "1.100": 1, "2": 1} {
-		if got := compareVersions(version, "1.24"); got != want {
-			t.Errorf("%s and 1.24: %d, want %d", version, got, want)
+func TestOlderThan(t *testing.T) {
+	for version, order := range map[string]int{"1.24": 0, "1.24.0": 0, "1.24.": 0, "1.9": -1, "1": -1, ".": -1, "1.24.1": 1, "1.100": 1, "2": 1} {
+		if older, newer := olderThan(version, "1.24"), olderThan("1.24", version); older != (order < 0) || newer != (order > 0) {
+			t.Errorf("%s and 1.24: older %t, newer %t, want the order %d", version, older, newer, order)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func New(cfg Config) (*Server, error) {
 func oldVersions(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		version, rest, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v"), "/")
-		if olderThan(version, 1, 24) && !olderThan(version, 1, 18) {
+		if olderThan(version, MinAPIVersion) && !olderThan(version, "1.18") {
 			r = r.Clone(r.Context())
 			r.URL.Path, r.URL.RawPath = "/v"+MinAPIVersion+"/"+rest, ""
 		}

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"os"
@@ -103,7 +102,7 @@ func (a *systemAPI) info(ctx context.Context, w http.ResponseWriter, _ *http.Req
 		info.Images = len(images)
 	}
 	info.Warnings = append(info.Warnings, info.Swarm.Warnings...)
-	if olderThan(httputils.VersionFromContext(ctx), 1, 50) {
+	if olderThan(httputils.VersionFromContext(ctx), "1.50") {
 		return httputils.WriteJSON(w, http.StatusOK, legacyInfo{
 			Info: info, BridgeNfIptables: true, BridgeNfIP6tables: true,
 			ContainerdCommit: legacyCommit{}, RuncCommit: legacyCommit{}, InitCommit: legacyCommit{},
@@ -273,14 +272,4 @@ func memTotal() int64 {
 		return 0
 	}
 	return int64(si.Totalram) * int64(si.Unit)
-}
-
-// olderThan reports whether an API version such as "1.50" is lower than major.minor. It
-// returns false for other text.
-func olderThan(version string, major, minor int) bool { //nolint:unparam // calls read as the version does
-	var maj, mnr int
-	if _, err := fmt.Sscanf(version, "%d.%d", &maj, &mnr); err != nil {
-		return false
-	}
-	return maj < major || maj == major && mnr < minor
 }

@@ -52,7 +52,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 	}
 	version := httputils.VersionFromContext(ctx)
 	types := r.Form["type"]
-	if len(types) == 0 || olderThan(version, 1, 42) {
+	if len(types) == 0 || olderThan(version, "1.42") {
 		types = []string{"container", "image", "volume", "build-cache"}
 	}
 	verbose := httputils.BoolValue(r, "verbose")
@@ -80,7 +80,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 		}
 	}
 	switch {
-	case olderThan(version, 1, 52):
+	case olderThan(version, "1.52"):
 		return httputils.WriteJSON(w, http.StatusOK, legacy)
 	case verbose:
 		return httputils.WriteJSON(w, http.StatusOK, now)

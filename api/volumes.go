@@ -131,7 +131,7 @@ func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.
 	if err != nil {
 		return err
 	}
-	withNames := isTrue(named) || olderThan(httputils.VersionFromContext(ctx), 1, 42)
+	withNames := isTrue(named) || olderThan(httputils.VersionFromContext(ctx), "1.42")
 	users := s.volumes.VolumeUsers()
 	out := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, v := range all {
