@@ -93,7 +93,7 @@ func (c *cli) expect(want string) {
 func (c *cli) waitFor(name string) {
 	c.t.Helper()
 	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-		for _, pid := range descendants(c.cmd.Process.Pid) {
+		for _, pid := range Descendants(c.cmd.Process.Pid) {
 			comm, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
 			if err == nil && strings.TrimSpace(string(comm)) == name {
 				return
@@ -234,7 +234,7 @@ func TestInterruptEndsBackground(t *testing.T) {
 	n := newFakeNode(t)
 	c := startCLI(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", "setsid sleep 1000 & exit 5"}})
 	c.waitFor("sleep")
-	for len(descendants(c.cmd.Process.Pid)) > 2 { // the init and the sleep
+	for len(Descendants(c.cmd.Process.Pid)) > 2 { // the init and the sleep
 		time.Sleep(5 * time.Millisecond)
 	}
 	c.signal(unix.SIGINT)

@@ -35,7 +35,7 @@ func (r *resident) endJobsWithoutDaemon() {
 	if r.ending {
 		return
 	}
-	left := readProcesses(descendants(unix.Getpid()))
+	left := readProcesses(Descendants(unix.Getpid()))
 	own, err := unix.Getsid(0)
 	if err != nil || slices.ContainsFunc(left, func(p process) bool { return p.session != own }) {
 		return

@@ -141,7 +141,7 @@ func (r *resident) daemons() []process {
 // IDs.
 func (r *resident) forgetSessions() {
 	used := make(map[int]bool)
-	for _, p := range readProcesses(descendants(unix.Getpid())) {
+	for _, p := range readProcesses(Descendants(unix.Getpid())) {
 		used[p.session] = true
 	}
 	maps.DeleteFunc(r.sessions, func(id int, _ bool) bool { return !used[id] })

@@ -255,7 +255,7 @@ func TestNothingLeaks(t *testing.T) {
 	if after := openDescriptors(t); len(after) > len(before) {
 		t.Errorf("descriptors before: %q\nafter: %q", before, after)
 	}
-	if left := descendants(os.Getpid()); len(left) > 0 {
+	if left := Descendants(os.Getpid()); len(left) > 0 {
 		t.Errorf("processes %d are left", left)
 	}
 }

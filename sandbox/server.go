@@ -31,7 +31,7 @@ func (d Devices) Close() error {
 // An Attachment has the data that an init sends to the node when it attaches.
 type Attachment struct {
 	ID, Token string
-	PID       int // of the init, in this process's pid namespace
+	PID       int       // of the init, in this process's pid namespace
 	Devices   []Devices // without those that were removed from the sandbox
 	Resolver  *Resolver // nil unless Spec.Resolver is set
 	Session   *Session  // until Detach

@@ -122,10 +122,5 @@ func (b Backend) ContainerProcesses(id string) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
-	list, err := t.processes()
-	pids := make([]int, len(list))
-	for i := range list {
-		pids[i] = list[i].PID
-	}
-	return pids, err
+	return t.processes(), nil
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -29,16 +28,15 @@ func (t *Task) Pause() error {
 // stopProcesses stops the task's processes, and adds them to stopped.
 func (t *Task) stopProcesses(stopped map[int]bool) error {
 	for range maxPauseRounds {
-		list, err := t.processes()
-		list = slices.DeleteFunc(list, func(p procfs.ProcStat) bool { return stopped[p.PID] })
-		if err != nil || len(list) == 0 {
-			return err
+		running := slices.DeleteFunc(t.processes(), func(pid int) bool { return stopped[pid] })
+		if len(running) == 0 {
+			return nil
 		}
-		for _, p := range list {
-			if err := unix.Kill(p.PID, unix.SIGSTOP); err != nil && !errors.Is(err, unix.ESRCH) {
-				return fmt.Errorf("cannot pause process %d of container %s: %w", p.PID, t.Name(), err)
+		for _, pid := range running {
+			if err := unix.Kill(pid, unix.SIGSTOP); err != nil && !errors.Is(err, unix.ESRCH) {
+				return fmt.Errorf("cannot pause process %d of container %s: %w", pid, t.Name(), err)
 			}
-			stopped[p.PID] = true
+			stopped[pid] = true
 		}
 	}
 	return fmt.Errorf("the processes of container %s start others faster than they can be paused", t.Name())
@@ -49,18 +47,24 @@ func (t *Task) Unpause() {
 	if !t.setPaused(false) {
 		return
 	}
-	list, err := t.processes()
-	t.warn("unpause", err)
-	for _, p := range list {
-		_ = unix.Kill(p.PID, unix.SIGCONT) // it may have ended
+	for _, pid := range t.processes() {
+		_ = unix.Kill(pid, unix.SIGCONT) // it may have ended
 	}
 }
 
 // DetectPause marks a restored task as paused if all its processes are stopped.
 func (t *Task) DetectPause() {
-	list, _ := t.processes() // without /proc it cannot have been paused
-	list = slices.DeleteFunc(list, func(p procfs.ProcStat) bool { return p.State == "Z" })
-	t.setPaused(len(list) > 0 && !slices.ContainsFunc(list, func(p procfs.ProcStat) bool { return p.State != "T" }))
+	stopped := false
+	for _, pid := range t.processes() {
+		stat, err := processStat(pid)
+		if err != nil || stat.State == "Z" {
+			continue // it has ended
+		}
+		if stopped = stat.State == "T"; !stopped {
+			break
+		}
+	}
+	t.setPaused(stopped)
 }
 
 // Paused reports whether the task is paused.

@@ -1,9 +1,7 @@
 package workload
 
 import (
-	"fmt"
 	"os"
-	"slices"
 
 	"github.com/prometheus/procfs"
 
@@ -47,32 +45,12 @@ func processStat(pid int) (procfs.ProcStat, error) {
 }
 
 // processes returns the task's processes without its init.
-func (t *Task) processes() ([]procfs.ProcStat, error) {
+func (t *Task) processes() []int {
 	t.mu.Lock()
 	init := t.init
 	t.mu.Unlock()
 	if init.PID == 0 || init.ended() {
-		return nil, nil
+		return nil
 	}
-	return descendants(init.PID)
-}
-
-// descendants returns all processes below root. root must be a subreaper or PID 1 of its
-// namespace, so that orphans are its children.
-func descendants(root int) ([]procfs.ProcStat, error) {
-	all, err := procfs.AllProcs()
-	if err != nil {
-		return nil, fmt.Errorf("list processes: %w", err)
-	}
-	children := make(map[int][]procfs.ProcStat)
-	for _, proc := range all {
-		if stat, err := proc.Stat(); err == nil { // otherwise it has ended
-			children[stat.PPID] = append(children[stat.PPID], stat)
-		}
-	}
-	list := slices.Clone(children[root])
-	for i := 0; i < len(list); i++ {
-		list = append(list, children[list[i].PID]...)
-	}
-	return list, nil
+	return sandbox.Descendants(init.PID)
 }

@@ -2,18 +2,18 @@ package workload
 
 import (
 	"bufio"
-	"os"
 	"os/exec"
 	"slices"
 	"syscall"
 	"testing"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
-// TestDescendants lists processes of several generations. If a command has ended and
-// left a daemon, the container's PID must be that of its init process.
-func TestDescendants(t *testing.T) {
+// TestAddProcess describes a command by its process. If the command has ended and left a
+// daemon, the container's PID must be that of its init process.
+func TestAddProcess(t *testing.T) {
 	// A new child process is a copy of the shell until it executes its program.
 	cmd := exec.Command("sh", "-c", `sleep 100 & while read name </proc/$!/comm; [ "$name" != sleep ]; do :; done; echo started; wait`)
 	out, err := cmd.StdoutPipe()
@@ -31,20 +31,9 @@ func TestDescendants(t *testing.T) {
 	if _, err := bufio.NewReader(out).ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
-	pidsBelow := func(root int) (pids []int, err error) {
-		list, err := descendants(root)
-		for _, p := range list {
-			pids = append(pids, p.PID)
-		}
-		return pids, err
-	}
-	below, err := pidsBelow(cmd.Process.Pid)
-	if err != nil || len(below) != 1 {
-		t.Fatalf("below the shell: %v, %v", below, err)
-	}
-	all, err := pidsBelow(os.Getpid())
-	if err != nil || !slices.Contains(all, cmd.Process.Pid) || !slices.Contains(all, below[0]) || slices.Contains(all, os.Getpid()) {
-		t.Errorf("below the test: %v, %v", all, err)
+	below := sandbox.Descendants(cmd.Process.Pid)
+	if len(below) != 1 {
+		t.Fatalf("below the shell: %v", below)
 	}
 	c := api.Container{State: api.ContainerState{PID: below[0]}}
 	addProcess(&c, cmd.Process.Pid)
