@@ -14,10 +14,10 @@ import (
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
-// isolated reports whether the container has no network, or shares one.
+// isolated reports whether the container was created without networks, or shares one.
 func (rec *record) isolated() bool {
 	mode := rec.HostConfig.NetworkMode
-	return mode == network.NetworkHost || mode == network.NetworkNone || mode.IsContainer() || rec.Config.NetworkDisabled || len(rec.Networks) == 0
+	return mode == network.NetworkHost || mode == network.NetworkNone || mode.IsContainer() || rec.Config.NetworkDisabled
 }
 
 // nameNetworks replaces the IDs of a new container's networks by names, and adds the

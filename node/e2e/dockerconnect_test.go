@@ -105,6 +105,13 @@ func TestConnectToOutside(t *testing.T) {
 		restart()
 		n.waitDocker("200", append([]string{"exec", "client", "curl"}, httpStatusOf("client.closed")...)...)
 		expectCutOff("after a restart of the node")
+
+		n.mustDocker("network", "disconnect", "closed", "client")
+		n.mustDocker("restart", "-t", "0", "client")
+		expectCutOff("after a start without a network")
+		n.mustDocker("network", "connect", "open", "client")
+		n.expectDocker("200", ask...)
+		n.waitAnswer("http://127.0.0.2:8077/")
 	})
 }
 

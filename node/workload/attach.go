@@ -45,7 +45,7 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 	if t.bare {
 		return nil // it uses the machine's, and a proxy
 	}
-	if !t.interfaces.internal() {
+	if t.reachesOutsideLocked() {
 		if _, err := t.addBridgeLocked(); err != nil {
 			return err
 		}
@@ -53,6 +53,12 @@ func (t *Task) attachAll(ctx context.Context, networks []Network) error {
 	t.box.Resolver, t.box.ResolvConf = true, t.resolvConf().Sandbox()
 	t.hostAddr.Store(t.interfaces.hostAddr())
 	return nil
+}
+
+// reachesOutsideLocked reports whether the task's networks let it reach the outside. Without
+// any network a container does not, but other tasks do, as in Docker.
+func (t *Task) reachesOutsideLocked() bool {
+	return t.interfaces.external() || t.owner != ownerContainer && len(t.interfaces.own()) == 0
 }
 
 // addBridgeLocked adds an interface on the gateway bridge.

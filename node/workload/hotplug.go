@@ -22,7 +22,7 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 	hasResolver := t.box.Resolver
 	t.mu.Unlock()
 	if !hasResolver {
-		return cerrdefs.ErrInvalidArgument.WithMessage("a container that was started without a network can be connected only while it is stopped: stop it first")
+		return cerrdefs.ErrInvalidArgument.WithMessage("a container that was started with --network none can be connected only while it is stopped: stop it first")
 	}
 	// After a restart of the node, wait for the init.
 	if err := t.tell(ctx, func(*sandbox.Session) error { return nil }); err != nil {
@@ -57,7 +57,7 @@ func (t *Task) plugBridge() error {
 func (t *Task) addMissingBridge() (*networkInterface, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() || !t.interfaces.external() || t.interfaces.bridge() != nil {
+	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.bridge() != nil {
 		return nil, nil
 	}
 	return t.addBridgeLocked()

@@ -82,10 +82,6 @@ func (l interfaceList) connected() bool {
 	return slices.ContainsFunc(l, func(in *networkInterface) bool { return in.port != nil })
 }
 
-// internal reports whether the task must not reach the outside: all its own networks are
-// --internal.
-func (l interfaceList) internal() bool { return len(l.own()) > 0 && !l.external() }
-
 // external reports whether one of the task's own networks is not --internal.
 func (l interfaceList) external() bool {
 	return slices.ContainsFunc(l.own(), func(in *networkInterface) bool { return !in.attachment.Network.Internal })

@@ -142,10 +142,9 @@ func withDNSOf(task *cluster.Task, conf resolver.Conf) resolver.Conf {
 // networks, in the order of its interfaces, without the ingress network.
 func (t *Task) resolverScopeLocked() resolver.Scope {
 	conf := t.resolvConf()
-	cutOff := t.interfaces.internal() || t.owner == ownerContainer && !t.interfaces.external()
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
-	sc := resolver.Scope{Internal: cutOff, NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil}
+	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil}
 	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams = conf.Upstreams()
 	}
