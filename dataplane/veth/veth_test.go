@@ -2,6 +2,7 @@ package veth
 
 import (
 	"crypto/sha256"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -69,6 +70,22 @@ func TestFirstPacket(t *testing.T) {
 				t.Errorf("the device received %d packets, want 1", got)
 			}
 		})
+	}
+}
+
+// Check tells a socket whose device was removed from one that works.
+func TestRemovedDevice(t *testing.T) {
+	h, d := newDevice(t, lab.New(t), "a", "10.1.0.1/24", 1450)
+	defer d.Close()
+	link, err := h.Netlink().LinkByName("eth0")
+	if err == nil {
+		err = errors.Join(Check(d.socket), h.Netlink().LinkDel(link))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := Check(d.socket); !errors.Is(err, ErrRemoved) {
+		t.Errorf("after the removal: %v, want %v", err, ErrRemoved)
 	}
 }
 
