@@ -88,9 +88,7 @@ func (t *Task) renewResolverLocked() error {
 	if r.server == nil || r.sockets == nil {
 		return nil
 	}
-	if err := r.server.Stop(helperTimeout); err != nil {
-		return err
-	}
+	t.warn("stop its resolver", r.server.Stop(helperTimeout)) // a slow one closes only its own duplicates
 	r.server = nil
 	return t.startResolverLocked(r.sockets)
 }
