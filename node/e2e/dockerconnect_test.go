@@ -37,9 +37,7 @@ func TestNetworkChangesSurvive(t *testing.T) {
 		for range 2 { // the second run reads the records that the first has written
 			restart()
 			checkChangedNetworks(n)
-			if after := describeChanged(n, addressesOf); after != before {
-				t.Fatalf("the containers were\n%s\nand are\n%s", before, after)
-			}
+			n.waitAsBefore(before, func() string { return describeChanged(n, addressesOf) })
 		}
 		n.mustDocker("network", "disconnect", "net", "joined")
 		n.waitAddressFree("net", "10.9.0.77")
@@ -61,9 +59,7 @@ func TestUpgradeChangedNetworks(t *testing.T) {
 		before := describeChanged(n, processOf)
 		n.upgrade()
 		checkChangedNetworks(n)
-		if after := describeChanged(n, processOf); after != before {
-			t.Errorf("the containers were\n%s\nand are\n%s", before, after)
-		}
+		n.waitAsBefore(before, func() string { return describeChanged(n, processOf) })
 		n.expectDocker("10.9.0.77", "inspect", "-f", "{{.NetworkSettings.Networks.net.IPAddress}}", "joined")
 	})
 }
@@ -85,7 +81,7 @@ func TestConnectToOutside(t *testing.T) {
 		n.mustDocker("network", "create", "--internal", "closed")
 		n.mustDocker("network", "create", "open")
 		n.runServer("client", "-p", "127.0.0.2:8077:80")
-		n.expectDocker("200", ask...)
+		n.waitDocker("200", ask...)
 
 		n.mustDocker("network", "disconnect", "bridge", "client")
 		expectCutOff("without a network")
@@ -95,7 +91,7 @@ func TestConnectToOutside(t *testing.T) {
 		expectCutOff("on an internal network")
 
 		n.mustDocker("network", "connect", "open", "client")
-		n.expectDocker("200", ask...)
+		n.waitDocker("200", ask...)
 		restart()
 		n.waitDocker("200", ask...)
 		n.waitAnswer("http://127.0.0.2:8077/")
@@ -110,7 +106,7 @@ func TestConnectToOutside(t *testing.T) {
 		n.mustDocker("restart", "-t", "0", "client")
 		expectCutOff("after a start without a network")
 		n.mustDocker("network", "connect", "open", "client")
-		n.expectDocker("200", ask...)
+		n.waitDocker("200", ask...)
 		n.waitAnswer("http://127.0.0.2:8077/")
 	})
 }

@@ -17,12 +17,7 @@ func TestUpgradeContainers(t *testing.T) {
 		n := nodeWithContainers(t, earlier)
 		before := describeContainers(n)
 		n.upgrade()
-		n.eventually("the containers are as before", func() error {
-			if after := describeContainers(n); after != before {
-				return fmt.Errorf("they were\n%s\nand are\n%s", before, after)
-			}
-			return nil
-		})
+		n.waitAsBefore(before, func() string { return describeContainers(n) })
 		n.runSubtests(
 			subtest{"server", testKeptServer},
 			subtest{"logs and signals", testKeptTalker},
@@ -106,6 +101,17 @@ func nodeWithContainers(t *testing.T, program string) *node {
 	n.waitAnswer("http://127.0.0.2:8080/")
 	n.must("exec", "app.1", "sh", "-c", "echo service >/data/file")
 	return n
+}
+
+// waitAsBefore waits until a description of the containers is an earlier one again.
+func (n *node) waitAsBefore(before string, describe func() string) {
+	n.t.Helper()
+	n.eventually("the containers are as before", func() error {
+		if after := describe(); after != before {
+			return fmt.Errorf("they were\n%s\nand are\n%s", before, after)
+		}
+		return nil
+	})
 }
 
 // describeContainers returns the facts about all containers that an upgrade must not change.
