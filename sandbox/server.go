@@ -21,9 +21,9 @@ type Devices struct {
 
 // Close closes the queues.
 func (d Devices) Close() error {
-	var errs []error
-	for _, f := range d.Queues {
-		errs = append(errs, f.Close())
+	errs := make([]error, len(d.Queues))
+	for i, f := range d.Queues {
+		errs[i] = f.Close()
 	}
 	return errors.Join(errs...)
 }

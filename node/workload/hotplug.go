@@ -124,9 +124,9 @@ func (t *Task) Disconnect(ctx context.Context, networkID string) error {
 		gone = append(gone, bridge)
 	}
 	t.mu.Unlock()
-	var errs []error
-	for _, in := range gone {
-		errs = append(errs, t.removeInterface(in))
+	errs := make([]error, len(gone))
+	for i, in := range gone {
+		errs[i] = t.removeInterface(in)
 	}
 	t.updateHosts(ctx)
 	return errors.Join(errs...)
