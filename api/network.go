@@ -332,6 +332,9 @@ func (a *networkAPI) disconnect(ctx context.Context, w http.ResponseWriter, r *h
 		return err
 	}
 	n, c, err := a.endpoint(ctx, vars["id"], req.Container)
+	if cerrdefs.IsNotFound(err) {
+		n, c, err = a.staleEndpoint(vars["id"], req.Container, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -340,6 +343,17 @@ func (a *networkAPI) disconnect(ctx context.Context, w http.ResponseWriter, r *h
 	}
 	w.WriteHeader(http.StatusOK)
 	return nil
+}
+
+// staleEndpoint is like endpoint for a network that only the container knows: it was removed
+// while the container was stopped, or this node is a worker. Otherwise it returns notFound.
+func (a *networkAPI) staleEndpoint(name, containerTerm string, notFound error) (network.Network, Container, error) {
+	c, err := a.containers.find(containerTerm)
+	i := slices.IndexFunc(c.Networks, func(n ContainerNetwork) bool { return n.Name == name })
+	if err != nil || c.Stored == nil || i < 0 {
+		return network.Network{}, c, notFound
+	}
+	return network.Network{Name: name, ID: c.Networks[i].NetworkID}, c, nil
 }
 
 // endpoint returns the network and the container that a request to connect or

@@ -52,6 +52,7 @@ func testDockerRun(t *testing.T, n *node) {
 		subtest{"commit", testCommitServer},
 		subtest{"links", testLinkNames},
 		subtest{"IPv6", testLocalIPv6},
+		subtest{"removed network", testRemovedNetwork},
 		subtest{"files of a volume", testVolumeFiles},
 		subtest{"before the start", testCreatedContainer},
 		subtest{"options of volumes", testVolumeDriverOptions},
@@ -122,6 +123,20 @@ func testLinkNames(_ *testing.T, n *node) {
 		{"exec linked getent hosts db", 0, "db"},
 		{"exec target getent hosts db", 2, ""},
 		{"rm -f linked target", 0, ""},
+	})
+}
+
+// testRemovedNetwork: a stopped container starts again after leaving a network that was removed.
+func testRemovedNetwork(_ *testing.T, n *node) {
+	n.expectSteps([]dockerStep{
+		{"network create doomed", 0, ""},
+		{"create --name stranded --network doomed --entrypoint id team/app:1", 0, ""},
+		{"network rm doomed", 0, ""},
+		{"start stranded", 1, "network doomed not found"},
+		{"network disconnect nosuch stranded", 1, "network nosuch not found"},
+		{"network disconnect doomed stranded", 0, ""},
+		{"start -a stranded", 0, "uid=0"},
+		{"rm stranded", 0, ""},
 	})
 }
 
