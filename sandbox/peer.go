@@ -140,9 +140,7 @@ func (s *Server) attach(ctx context.Context, p *peer) (attachMessage, error) {
 		err = s.handOver(ctx, p, m, files)
 	}
 	if err != nil {
-		for _, f := range files {
-			_ = f.Close()
-		}
+		closeFiles(files)
 	}
 	return m, err
 }
@@ -158,7 +156,7 @@ func (s *Server) handOver(ctx context.Context, p *peer, m attachMessage, files [
 		case err == nil:
 			a.Devices = append(a.Devices, dev)
 		case errors.Is(err, unix.EBADFD), errors.Is(err, veth.ErrRemoved):
-			_ = dev.Close() // the init keeps the queues of a device that was removed
+			dev.Close() // the init keeps the queues of a device that was removed
 		default:
 			return err
 		}

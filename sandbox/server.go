@@ -20,13 +20,7 @@ type Devices struct {
 }
 
 // Close closes the queues.
-func (d Devices) Close() error {
-	errs := make([]error, len(d.Queues))
-	for i, f := range d.Queues {
-		errs[i] = f.Close()
-	}
-	return errors.Join(errs...)
-}
+func (d Devices) Close() { closeFiles(d.Queues) }
 
 // An Attachment has the data that an init sends to the node when it attaches.
 type Attachment struct {

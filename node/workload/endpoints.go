@@ -51,7 +51,7 @@ func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.
 		devices = slices.Delete(devices, i, i+1)
 	}
 	for _, dev := range devices { // of an interface whose removal was interrupted
-		t.warn("close an unused device", dev.Close())
+		dev.Close()
 	}
 	return nil
 }

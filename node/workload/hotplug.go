@@ -100,7 +100,8 @@ func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
 	defer t.mu.Unlock()
 	dev := sandbox.Devices{Interface: in.Interface, Queues: queues}
 	if !t.state.live() {
-		return errors.Join(overlay.ErrLeftSwarm, dev.Close())
+		dev.Close()
+		return overlay.ErrLeftSwarm
 	}
 	if err := t.connectDeviceLocked(in, dev, t.session); err != nil {
 		return err
