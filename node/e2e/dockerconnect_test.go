@@ -2,9 +2,7 @@ package e2e
 
 import (
 	"fmt"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -30,12 +28,12 @@ var changedContainers = map[string][]string{
 // restarts their node. The containers go on with the same devices and addresses.
 func TestNetworkChangesSurvive(t *testing.T) {
 	t.Parallel()
-	withAndWithoutTUN(t, func(t *testing.T, n *node, restart func()) {
+	withAndWithoutTUN(t, func(t *testing.T, n *node) {
 		startChangedContainers(n)
 		changeNetworks(n)
 		before := describeChanged(n, addressesOf)
 		for range 2 { // the second run reads the records that the first has written
-			restart()
+			n.upgrade()
 			checkChangedNetworks(n)
 			n.waitAsBefore(before, func() string { return describeChanged(n, addressesOf) })
 		}
@@ -68,7 +66,7 @@ func TestUpgradeChangedNetworks(t *testing.T) {
 // is not internal.
 func TestConnectToOutside(t *testing.T) {
 	t.Parallel()
-	withAndWithoutTUN(t, func(t *testing.T, n *node, restart func()) {
+	withAndWithoutTUN(t, func(t *testing.T, n *node) {
 		ask := append([]string{"exec", "client", "curl"}, httpStatusOf(serveOutside(t, n.host))...)
 		expectCutOff := func(when string) {
 			t.Helper()
@@ -92,13 +90,13 @@ func TestConnectToOutside(t *testing.T) {
 
 		n.mustDocker("network", "connect", "open", "client")
 		n.waitDocker("200", ask...)
-		restart()
+		n.upgrade()
 		n.waitDocker("200", ask...)
 		n.waitAnswer("http://127.0.0.2:8077/")
 
 		n.mustDocker("network", "disconnect", "open", "client")
 		expectCutOff("after leaving the open network")
-		restart()
+		n.upgrade()
 		n.waitDocker("200", append([]string{"exec", "client", "curl"}, httpStatusOf("client.closed")...)...)
 		expectCutOff("after a restart of the node")
 
@@ -111,16 +109,15 @@ func TestConnectToOutside(t *testing.T) {
 	})
 }
 
-// withAndWithoutTUN runs a test on a new node with each kind of device. restart replaces the
-// node's process.
-func withAndWithoutTUN(t *testing.T, test func(t *testing.T, n *node, restart func())) {
+// withAndWithoutTUN runs a test on a new node with each kind of device. The node runs in the
+// background, so that an upgrade can restart it.
+func withAndWithoutTUN(t *testing.T, test func(t *testing.T, n *node)) {
 	lab.Program(t, "docker")
 	lab.Program(t, "curl")
 	for _, tun := range []string{"auto", "never"} {
 		t.Run("tun "+tun, func(t *testing.T) {
 			hosts, addrs := oneMachine(t)
-			n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath, "--tun", tun)
-			test(t, n, func() { n.byOwner(ovndPath, "upgrade") })
+			test(t, newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath, "--tun", tun))
 		})
 	}
 }
@@ -129,13 +126,7 @@ func withAndWithoutTUN(t *testing.T, test func(t *testing.T, n *node, restart fu
 func serveOutside(t *testing.T, machine *lab.Host) string {
 	t.Helper()
 	machine.Addr("lo", "192.0.2.50/32")
-	server := &httptest.Server{Config: &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: patience}}
-	if err := machine.Do(func() (err error) { server.Listener, err = net.Listen("tcp", "192.0.2.50:0"); return err }); err != nil {
-		t.Fatal(err)
-	}
-	server.Start()
-	t.Cleanup(server.Close)
-	return server.Listener.Addr().String()
+	return serveHTTP(t, machine, "192.0.2.50:0", http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 }
 
 // keepFiles reads the files that match a pattern, and returns a function that writes them back.

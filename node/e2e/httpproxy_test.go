@@ -64,7 +64,14 @@ type httpProxy struct {
 func startHTTPProxy(t *testing.T, host *lab.Host, addr string) *httpProxy {
 	t.Helper()
 	p := &httpProxy{host: host}
-	s := httptest.NewUnstartedServer(p)
+	serveHTTP(t, host, addr, p)
+	return p
+}
+
+// serveHTTP serves at an address of a host until the test ends. It returns the address with its port.
+func serveHTTP(t *testing.T, host *lab.Host, addr string, handler http.Handler) string {
+	t.Helper()
+	s := httptest.NewUnstartedServer(handler)
 	_ = s.Listener.Close()
 	err := host.Do(func() (err error) {
 		s.Listener, err = net.Listen("tcp", addr)
@@ -75,7 +82,7 @@ func startHTTPProxy(t *testing.T, host *lab.Host, addr string) *httpProxy {
 	}
 	s.Start()
 	t.Cleanup(s.Close)
-	return p
+	return s.Listener.Addr().String()
 }
 
 func (p *httpProxy) asked() []string {
