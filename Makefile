@@ -6,7 +6,7 @@ FUZZPKGS ?= ./...
 LDFLAGS := -s -w
 RACEPKGS ?= ./crypto/... ./dataplane/... ./discovery/... ./netstack/... ./sandbox/... ./api/... ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
-RELEASES := 5a7e056 a5526c0
+RELEASES := 5a7e056 a5526c0 69bd0b2
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 

@@ -13,7 +13,7 @@ import (
 // continue, and the new version controls them.
 func TestUpgradeContainers(t *testing.T) {
 	t.Parallel()
-	fromEarlier(t, []string{secondRelease}, func(t *testing.T, earlier string) {
+	fromEarlier(t, []string{secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
 		before := describeContainers(n)
 		n.upgrade()
@@ -38,7 +38,7 @@ func TestUpgradeStateFolder(t *testing.T) {
 		t.Skip("of make soak")
 	}
 	t.Parallel()
-	fromEarlier(t, []string{secondRelease}, func(t *testing.T, earlier string) {
+	fromEarlier(t, []string{secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
 		n.mustDocker("unpause", "paused")
 		n.byOwner(earlier, "down")

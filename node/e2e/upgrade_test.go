@@ -18,6 +18,7 @@ import (
 const (
 	firstRelease  = "5a7e056"
 	secondRelease = "a5526c0" // the first with images and containers
+	thirdRelease  = "69bd0b2" // the first that reaches nodes behind NAT
 )
 
 // releasesEnv names a folder with the programs of the releases, as ovnd-COMMIT.
@@ -27,7 +28,7 @@ const releasesEnv = "OVND_RELEASES"
 // and a connection continue.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	fromEarlier(t, []string{firstRelease, secondRelease}, upgradeSwarm)
+	fromEarlier(t, []string{firstRelease, secondRelease, thirdRelease}, upgradeSwarm)
 }
 
 func upgradeSwarm(t *testing.T, earlier string) {
