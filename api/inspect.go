@@ -32,7 +32,7 @@ type inspect struct {
 	Containers map[string]network.EndpointResource
 	Options    map[string]string
 	Labels     map[string]string
-	Peers      []network.PeerInfo             `json:",omitempty"`
+	Peers      []types.Peer                   `json:",omitempty"`
 	Services   map[string]network.ServiceInfo `json:",omitempty"`
 	// Sealing is ovnd's own field. It has the state of the encrypted sessions with the
 	// other nodes.
@@ -65,9 +65,7 @@ func inspectNetwork(n network.Network, snap *directory.Snapshot, self string, ve
 			out.Containers[key] = bothAddresses(endpointResource(snap, ep), out.Containers[key])
 		}
 	}
-	for _, p := range peers(snap) {
-		out.Peers = append(out.Peers, network.PeerInfo{Name: p.Name, IP: p.IP})
-	}
+	out.Peers = peers(snap)
 	if verbose {
 		out.Services = services(snap)
 	}
@@ -212,8 +210,9 @@ func byAddress(snap *directory.Snapshot) []*directory.Endpoint {
 
 func peers(snap *directory.Snapshot) []types.Peer {
 	list := make([]types.Peer, 0, len(snap.Peers))
+	hostnames := snap.Hostnames()
 	for addr, name := range snap.Peers {
-		list = append(list, types.Peer{Name: name, IP: addr})
+		list = append(list, types.Peer{Name: name, IP: addr, Hostname: hostnames[addr]})
 	}
 	slices.SortFunc(list, func(a, b types.Peer) int {
 		return cmp.Or(a.IP.Compare(b.IP), cmp.Compare(a.Name, b.Name))

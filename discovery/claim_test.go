@@ -50,6 +50,7 @@ func TestRecordsFitGossip(t *testing.T) {
 	}
 	identity, err := marshalIdentity(long(maxID), &directory.Identity{
 		NodeID: long(crypto.MaxIDLen), Signature: make([]byte, crypto.MaxSignatureLen), VTEP: netip.MustParseAddr(v6), Name: long(maxID),
+		Hostname: long(directory.MaxHostname), Features: 1<<64 - 1,
 	}, func(crypto.EndpointClaim) []byte { return make([]byte, 64) })
 	if err != nil {
 		t.Fatal(err)
@@ -186,4 +187,24 @@ func FuzzIdentityRecord(f *testing.F) {
 			t.Fatalf("valid signature on a record that was never signed: %+v", i.Identity)
 		}
 	})
+}
+
+// Another node's host name is cleaned, and costs it nothing else. Older nodes announce none.
+func TestIdentityHasHostnameAndFeatures(t *testing.T) {
+	m := newTestSwarm(t).member("node1", "ovnd00000001", "192.0.2.1")
+	for _, c := range []struct {
+		announced, want string
+		features        directory.Features
+	}{
+		{"", "", 0},
+		{"alice", "alice", directory.FeaturePathProbes},
+		{"a\x1b[2J\xff", "a?[2J?", 1 << 63},
+	} {
+		i, err := parseIdentity("net", m.name, m.entry("net", func(i *directory.Identity) {
+			i.Hostname, i.Features = c.announced, c.features
+		}))
+		if err != nil || i.Hostname != c.want || i.Features != c.features {
+			t.Errorf("host name %q, features %#x: got %+v, %v", c.announced, c.features, i, err)
+		}
+	}
 }

@@ -27,7 +27,7 @@ const DefaultPort = 7946
 
 // Config configures a Discovery.
 type Config struct {
-	Hostname      string     // for NetworkDB's own log lines
+	Hostname      string     // announced to the other nodes
 	BindAddr      netip.Addr // to listen on; unspecified: all addresses of the machine
 	AdvertiseAddr netip.Addr // at which the other nodes reach this one; behind NAT: its encap.NodeAddr
 	Port          uint16     // 0: DefaultPort

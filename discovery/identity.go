@@ -77,6 +77,8 @@ func parseIdentity(networkID, name string, b []byte) (*identity, error) {
 		Signature: r.StatementSignature,
 		VTEP:      vtep.Unmap(),
 		Name:      name,
+		Hostname:  directory.CleanHostname(string(r.Hostname)),
+		Features:  directory.Features(r.Features),
 	}}
 	if !crypto.VerifyEndpoint(i.Record, entryClaim(networkID, name, r.NodeId, r.Vtep), r.Signature) {
 		return nil, errors.New("identity record with a wrong signature")
@@ -101,6 +103,8 @@ func marshalIdentity(networkID string, i *directory.Identity, sign func(crypto.E
 		StatementSignature: i.Signature,
 		Vtep:               vtep,
 		Signature:          sign(entryClaim(networkID, i.Name, i.NodeID, vtep)),
+		Hostname:           []byte(i.Hostname),
+		Features:           uint64(i.Features),
 	})
 }
 
@@ -334,11 +338,10 @@ func (t *trust) shookHands(i *identity) bool {
 	return ok && static == i.Static && record == i.Record
 }
 
-// SetIdentity sets the identity of this node in the swarm. It ignores VTEP and Name of
-// id. sign signs with the node's record key; it is called under a lock and must not
-// call Discovery. Before the first call, no endpoint of this node on an encrypted
-// network is announced. Call SetIdentity again after the node's certificate was
-// renewed.
+// SetIdentity sets the identity of this node in the swarm. It ignores VTEP, Name, Hostname
+// and Features of id. sign signs with the node's record key; it is called under a lock and
+// must not call Discovery. Before the first call, no endpoint of this node on an encrypted
+// network is announced. Call SetIdentity again after the node's certificate was renewed.
 func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.EndpointClaim) []byte) error {
 	if err := checkNodeID(id.NodeID); err != nil {
 		return fmt.Errorf("identity of this node: %w", err)
@@ -346,6 +349,7 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 	if n := len(id.Signature); n == 0 || n > crypto.MaxSignatureLen {
 		return fmt.Errorf("identity of this node: signature of %d bytes, want 1 to %d", n, crypto.MaxSignatureLen)
 	}
+	id.Hostname, id.Features = directory.CleanHostname(d.cfg.Hostname), directory.OwnFeatures
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trust.own, d.trust.sign = id, sign

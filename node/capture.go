@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -78,7 +79,8 @@ func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cf
 	for _, snap := range n.overlay.Store.Networks() {
 		for _, ep := range snap.Endpoints.All() {
 			if ep.Name == req.Target || strings.HasPrefix(ep.Name, req.Target+".") {
-				return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s runs on node %s: run the capture there", req.Target, snap.Peers[ep.VTEP]))
+				node := cmp.Or(snap.Hostnames()[ep.VTEP], snap.Peers[ep.VTEP])
+				return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s runs on node %s: run the capture there", req.Target, node))
 			}
 		}
 	}

@@ -106,7 +106,7 @@ type NetworkState struct {
 type PeerState struct {
 	// Name of the node at this address in gossip, empty if it is unknown.
 	Name string `json:"Name"`
-	// Hostname is empty unless this node is a manager.
+	// Hostname is empty on a worker if the peer is Docker's or runs an older version.
 	Hostname string     `json:"Hostname,omitempty"`
 	IP       netip.Addr `json:"IP"`
 	// Path is how packets reach the node, if NAT lies between: "direct", "by HOST", or

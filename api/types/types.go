@@ -116,6 +116,8 @@ type Endpoint struct {
 type Peer struct {
 	Name string     `json:"Name"`
 	IP   netip.Addr `json:"IP"`
+	// Hostname is empty for this node, for Docker's nodes and for older versions.
+	Hostname string `json:"Hostname,omitempty"`
 }
 
 // StaticVTEP is a VTEP outside the swarm. Either the addresses behind it are

@@ -130,6 +130,11 @@ type Identity struct {
 	Signature []byte   // of the fields above, with the node's TLS key in the swarm
 	VTEP      netip.Addr
 	Name      string // gossip name
+
+	// Hostname and Features are hints: no signature covers them, and older nodes announce
+	// neither. Hostname has passed [CleanHostname].
+	Hostname string
+	Features Features
 }
 
 // A StaticVTEP is a VTEP outside the cluster that was configured when the network was

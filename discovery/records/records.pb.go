@@ -436,7 +436,12 @@ type IdentityRecord struct {
 	Vtep string `protobuf:"bytes,5,opt,name=vtep,proto3" json:"vtep,omitempty"`
 	// By the record key, over an endpoint claim whose endpoint is the gossip name,
 	// so that the entry cannot be taken over with another name, VTEP or network.
-	Signature     []byte `protobuf:"bytes,6,opt,name=signature,proto3" json:"signature,omitempty"`
+	Signature []byte `protobuf:"bytes,6,opt,name=signature,proto3" json:"signature,omitempty"`
+	// The node's host name, at most 64 bytes. Bytes, so that bad UTF-8 does not
+	// cost the node its keys.
+	Hostname []byte `protobuf:"bytes,7,opt,name=hostname,proto3" json:"hostname,omitempty"`
+	// The bits of directory.Features.
+	Features      uint64 `protobuf:"varint,8,opt,name=features,proto3" json:"features,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -511,6 +516,20 @@ func (x *IdentityRecord) GetSignature() []byte {
 		return x.Signature
 	}
 	return nil
+}
+
+func (x *IdentityRecord) GetHostname() []byte {
+	if x != nil {
+		return x.Hostname
+	}
+	return nil
+}
+
+func (x *IdentityRecord) GetFeatures() uint64 {
+	if x != nil {
+		return x.Features
+	}
+	return 0
 }
 
 // AppliedRecord is an entry of the table "ovnd_applied_table", keyed by the
@@ -807,7 +826,7 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1c\n" +
 	"\tsignature\x18\f \x01(\fR\tsignature\x12\x1a\n" +
 	"\breleased\x18\r \x01(\bR\breleased\x12\x1a\n" +
-	"\bsequence\x18\x0e \x01(\x04R\bsequence\"\xca\x01\n" +
+	"\bsequence\x18\x0e \x01(\x04R\bsequence\"\x82\x02\n" +
 	"\x0eIdentityRecord\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
 	"\n" +
@@ -816,7 +835,9 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"record_key\x18\x03 \x01(\fR\trecordKey\x12/\n" +
 	"\x13statement_signature\x18\x04 \x01(\fR\x12statementSignature\x12\x12\n" +
 	"\x04vtep\x18\x05 \x01(\tR\x04vtep\x12\x1c\n" +
-	"\tsignature\x18\x06 \x01(\fR\tsignature\"E\n" +
+	"\tsignature\x18\x06 \x01(\fR\tsignature\x12\x1a\n" +
+	"\bhostname\x18\a \x01(\fR\bhostname\x12\x1a\n" +
+	"\bfeatures\x18\b \x01(\x04R\bfeatures\"E\n" +
 	"\rAppliedRecord\x12\x1a\n" +
 	"\bdraining\x18\x01 \x03(\x06R\bdraining\x12\x18\n" +
 	"\apresent\x18\x02 \x01(\bR\apresent\"f\n" +

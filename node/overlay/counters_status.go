@@ -2,10 +2,12 @@ package overlay
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -31,26 +33,36 @@ func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) 
 	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
 }
 
-// Hostnames returns the host names of the swarm's nodes by address. Only managers know
-// them.
+// Hostnames returns the host names of the swarm's nodes by address. A worker knows those
+// of the nodes on its networks, except for Docker's nodes and older versions of ovnd.
 func (m *Membership) Hostnames() map[netip.Addr]string {
-	swarm := m.overlay.Swarm
-	_, advertise, _ := swarm.Addrs()
-	names := map[netip.Addr]string{advertise.Addr(): m.hostname}
-	if !swarm.IsManager() {
-		return names
+	names := make(map[netip.Addr]string)
+	if m.overlay.Swarm.IsManager() {
+		// The list is empty while the swarm has no leader.
+		nodes, _ := m.overlay.Swarm.GetNodes(swarmbackend.NodeListOptions{})
+		addListedHostnames(names, nodes)
 	}
-	nodes, err := swarm.GetNodes(swarmbackend.NodeListOptions{})
-	if err != nil {
-		return names // the swarm has no leader at this moment
+	for _, snap := range m.store.Networks() {
+		maps.Copy(names, snap.Hostnames())
 	}
+	_, advertise, _ := m.overlay.Swarm.Addrs()
+	names[advertise.Addr()] = m.hostname
+	names[m.vtep] = m.hostname
+	return names
+}
+
+// addListedHostnames adds the host names in a manager's list of nodes. A node's address
+// there is the source of its connection, so a node behind NAT may have that of another
+// node. An address that a manager advertises is that manager's.
+func addListedHostnames(names map[netip.Addr]string, nodes []swarm.Node) {
 	for i := range nodes {
-		names[encap.NodeAddr(nodes[i].ID)] = nodes[i].Description.Hostname
-		if addr, err := netip.ParseAddr(nodes[i].Status.Addr); err == nil {
-			names[addr] = nodes[i].Description.Hostname
+		name := directory.CleanHostname(nodes[i].Description.Hostname)
+		names[encap.NodeAddr(nodes[i].ID)] = name
+		addr, err := netip.ParseAddr(nodes[i].Status.Addr)
+		if err == nil && (names[addr] == "" || nodes[i].ManagerStatus != nil) {
+			names[addr] = name
 		}
 	}
-	return names
 }
 
 // TrafficOf converts the data plane's counts of both directions.

@@ -1,0 +1,50 @@
+package directory
+
+import (
+	"net/netip"
+	"strings"
+	"unicode"
+)
+
+// Features is a bit set of the optional protocols that a node speaks. Unknown bits are
+// those of newer versions.
+type Features uint64
+
+// FeaturePathProbes is set by nodes that answer path MTU probes on every path, with and
+// without NAT.
+const FeaturePathProbes Features = 1 << 0
+
+// OwnFeatures are the features of this version.
+const OwnFeatures = FeaturePathProbes
+
+// Has reports whether f includes all of want.
+func (f Features) Has(want Features) bool { return f&want == want }
+
+// MaxHostname is the limit of an announced host name in bytes, Linux's HOST_NAME_MAX.
+const MaxHostname = 64
+
+// CleanHostname makes another node's host name safe to print. It replaces whitespace,
+// unprintable characters and invalid UTF-8 with "?", and truncates to MaxHostname bytes.
+func CleanHostname(name string) string {
+	name = strings.Map(func(r rune) rune {
+		if r == ' ' || r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, name)
+	return strings.ToValidUTF8(name[:min(len(name), MaxHostname)], "")
+}
+
+// Hostnames returns the host names that the other nodes on the network have announced, by
+// VTEP.
+func (s *Snapshot) Hostnames() map[netip.Addr]string {
+	names := make(map[netip.Addr]string, len(s.Identities))
+	for _, identity := range s.Identities {
+		// An earlier node at the same address may still have a record.
+		current := s.Peers[identity.VTEP] == identity.Name
+		if identity.Hostname != "" && (current || names[identity.VTEP] == "") {
+			names[identity.VTEP] = identity.Hostname
+		}
+	}
+	return names
+}
