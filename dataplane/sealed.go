@@ -42,7 +42,7 @@ func (t *transmitter) addSealed(p *packet, session *crypto.Session) {
 	if key.path != nil {
 		key.to, key.relayed = key.path.next(session)
 	} else {
-		key.to = to.addrFor(session, t.sw.local.Port())
+		key.to = to.addrFor(session, t.sw.cfg.PeerPort)
 	}
 	t.enqueue(&key, prefix[:], p)
 }

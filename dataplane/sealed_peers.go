@@ -151,7 +151,7 @@ func (c *control) send(to netip.Addr, b []byte) {
 	case c.sw.crosses(to):
 		c.sendTo(to, c.sw.path(to).direct.Load(), b)
 	default:
-		c.sendFrom(0, udp.NewAddr(netip.AddrPortFrom(to, c.sw.local.Port())), b)
+		c.sendFrom(0, udp.NewAddr(netip.AddrPortFrom(to, c.sw.cfg.PeerPort)), b)
 	}
 }
 

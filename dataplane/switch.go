@@ -24,9 +24,12 @@ import (
 
 // Config tunes a Switch. Only Underlay is required.
 type Config struct {
-	// Underlay is the local address and UDP port for receiving. Packets to peers go to
-	// the same port.
+	// Underlay is the local address and UDP port to listen on. A node that roams sets VTEP and
+	// PeerPort, and may then use the wildcard [::], which serves both address families, and
+	// port 0. [Switch.UnderlayAddr] returns what was bound.
 	Underlay netip.AddrPort
+	// PeerPort is the data port of the other VTEPs. 0: that of Underlay.
+	PeerPort uint16
 	// VTEP is the address to which others send, if a router forwards it. Zero: that of Underlay.
 	VTEP netip.Addr
 	// Workers is the number of threads that forward. 0 means one per two cores, from
@@ -64,6 +67,7 @@ func (c Config) withDefaults() Config {
 	c.SourcePorts = cmp.Or(c.SourcePorts, defaultSourcePorts*c.Workers)
 	c.RecvBuffer = cmp.Or(c.RecvBuffer, defaultBuffer)
 	c.SendBuffer = cmp.Or(c.SendBuffer, defaultBuffer)
+	c.PeerPort = cmp.Or(c.PeerPort, c.Underlay.Port())
 	c.VTEP = cmp.Or(c.VTEP, c.Underlay.Addr())
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	return c
@@ -109,7 +113,7 @@ type Switch struct {
 // New opens the underlay's sockets. The caller must call Run, or Close.
 func New(cfg Config) (*Switch, error) {
 	cfg = cfg.withDefaults()
-	if a := cfg.Underlay.Addr(); !a.IsValid() || a.IsUnspecified() || a.IsMulticast() || a.Is4In6() || cfg.Underlay.Port() == 0 {
+	if a := cfg.Underlay.Addr(); !a.IsValid() || cfg.VTEP.IsUnspecified() || a.IsMulticast() || a.Is4In6() || cfg.PeerPort == 0 {
 		return nil, fmt.Errorf("data plane: underlay %s: a unicast address of this machine and a port are needed", cfg.Underlay)
 	}
 	under, err := udp.Listen(udp.Config{
@@ -125,7 +129,7 @@ func New(cfg Config) (*Switch, error) {
 	injectors := max(cfg.Workers, minInjectors)
 	shards := cfg.Workers + 1 + injectors + 3
 	s := &Switch{
-		cfg: cfg, log: cfg.Log, local: cfg.Underlay, vtep: cfg.VTEP, under: under,
+		cfg: cfg, log: cfg.Log, local: under.Local(), vtep: cfg.VTEP, under: under,
 		epochs:      make([]epoch, shards),
 		strays:      make([]ledger, shards),
 		nets:        make(map[string]*directory.Snapshot),
@@ -213,6 +217,9 @@ func (s *Switch) Close() {
 
 // UnderlayAddr returns the address and port that the switch receives at.
 func (s *Switch) UnderlayAddr() netip.AddrPort { return s.local }
+
+// PeerPort returns the data port of the other VTEPs.
+func (s *Switch) PeerPort() uint16 { return s.cfg.PeerPort }
 
 // ReleaseUDPPort releases a local UDP port that the switch sends from, so that another
 // socket can use it. Call it when a port that a user has requested is in use
@@ -356,7 +363,7 @@ func (s *Switch) plainPeerLocked(addr netip.Addr) *plainPeer {
 	p := s.plainPeers[addr]
 	if p == nil {
 		p = &plainPeer{
-			addr:    udp.NewAddr(netip.AddrPortFrom(addr, s.local.Port())),
+			addr:    udp.NewAddr(netip.AddrPortFrom(addr, s.cfg.PeerPort)),
 			traffic: make([]traffic, len(s.epochs)),
 		}
 		s.plainPeers[addr] = p

@@ -1,6 +1,7 @@
 package nat
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -45,9 +46,13 @@ type Relay interface {
 
 // Config configures a [Traversal]. Self, Data and Gossip are required.
 type Config struct {
-	Self   netip.Addr     // this node's address in gossip
-	Data   netip.AddrPort // its data port on its own network
-	Gossip func(from netip.Addr, packet []byte)
+	Self netip.Addr // this node's address in gossip
+	// Data is the address and port of its data socket. If the address is a wildcard, see
+	// [Traversal.SetLocalAddrs]. If the port is 0, [Traversal.Connect] asks the switch.
+	Data netip.AddrPort
+	// PeerPort is the swarm's data port, on which nodes with real addresses listen. 0: that of Data.
+	PeerPort uint16
+	Gossip   func(from netip.Addr, packet []byte)
 	// NoRelay refuses to forward datagrams of other nodes.
 	NoRelay bool
 	Log     *slog.Logger
@@ -62,10 +67,13 @@ type Traversal struct {
 	peers  sync.Map // *peer by VTEP address
 	events chan event
 	wanted chan []netip.Addr
+	moved  chan struct{}
 
 	mu     sync.Mutex
 	mapped netip.AddrPort // by the router, for the data port
 	seen   []sighting     // of the data port, newest first
+	local  []netip.Addr
+	hints  map[netip.Addr][]netip.Addr
 }
 
 // A sighting is the address and port of this node's data port in the eyes of another node.
@@ -84,11 +92,49 @@ type event struct {
 
 // New returns a traversal that waits for [Traversal.Connect] and [Traversal.Run].
 func New(cfg Config) *Traversal {
-	return &Traversal{cfg: cfg, events: make(chan event, maxEvents), wanted: make(chan []netip.Addr, 1)}
+	cfg.PeerPort = cmp.Or(cfg.PeerPort, cfg.Data.Port())
+	return &Traversal{cfg: cfg, moved: make(chan struct{}, 1), events: make(chan event, maxEvents), wanted: make(chan []netip.Addr, 1)}
 }
 
 // Connect sets the parts that carry the packets. Call it before they run.
-func (t *Traversal) Connect(sw Switch, r Relay) { t.sw, t.relay = sw, r }
+func (t *Traversal) Connect(sw Switch, r Relay) {
+	t.sw, t.relay = sw, r
+	if bound, ok := sw.(interface{ UnderlayAddr() netip.AddrPort }); ok && t.cfg.Data.Port() == 0 {
+		t.cfg.Data = bound.UnderlayAddr()
+	}
+}
+
+// SetLocalAddrs sets the machine's addresses of both families, the best first. They are candidates
+// if the data socket is bound to a wildcard.
+func (t *Traversal) SetLocalAddrs(addrs []netip.Addr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.local = slices.Clone(addrs)
+}
+
+// SetHints sets, by VTEP, the IP addresses at which TCP has reached nodes. With the swarm's data
+// port they are candidates of these nodes.
+func (t *Traversal) SetHints(hints map[netip.Addr][]netip.Addr) {
+	own := make(map[netip.Addr][]netip.Addr, len(hints))
+	for vtep, addrs := range hints {
+		own[vtep] = slices.Clone(addrs)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hints = own
+}
+
+// NetworkChanged reports that links or routes have changed, or that the machine has slept. The
+// traversal forgets its reflexive addresses and checks the paths in use at once. It never blocks.
+func (t *Traversal) NetworkChanged() {
+	t.mu.Lock()
+	t.seen = nil
+	t.mu.Unlock()
+	select {
+	case t.moved <- struct{}{}:
+	default:
+	}
+}
 
 // Crosses reports whether NAT lies between this node and the one with an address in gossip.
 func (t *Traversal) Crosses(addr netip.Addr) bool {
@@ -138,12 +184,11 @@ func (t *Traversal) AcceptTLS(conn net.Conn) { t.relay.Accept(conn) }
 
 // Receive takes a packet that came by a relay. It is [relay.Config].Receive.
 func (t *Traversal) Receive(from netip.Addr, kind relay.Kind, b []byte) {
-	if !t.Crosses(from) {
-		return
-	}
 	switch kind {
 	case relay.Sealed:
-		t.sw.ReceiveRelayed(from, b)
+		if t.Crosses(from) {
+			t.sw.ReceiveRelayed(from, b)
+		}
 	case relay.Gossip:
 		t.cfg.Gossip(from, b)
 	case relay.Path: // candidates are sealed
@@ -208,6 +253,15 @@ func (t *Traversal) Run(ctx context.Context) error {
 				ticker.Reset(tick)
 				ticks = ticker.C
 			}
+		case <-t.moved:
+			t.peers.Range(func(_, v any) bool {
+				p := v.(*peer)
+				p.searches, p.search = 0, time.Time{}
+				for _, r := range p.routes {
+					r.pinged = time.Time{}
+				}
+				return true
+			})
 		case e := <-t.events:
 			if p, ok := t.peers.Load(e.vtep); ok {
 				t.handle(p.(*peer), e, time.Now())
@@ -325,10 +379,18 @@ func (t *Traversal) probe(p *peer, now time.Time) {
 
 // targets returns the addresses at which a peer may be reached.
 func (t *Traversal) targets(p *peer) []netip.AddrPort {
-	if !encap.IsNodeAddr(p.vtep) { // it is reachable
-		return []netip.AddrPort{netip.AddrPortFrom(p.vtep, t.cfg.Data.Port())}
+	if encap.IsNodeAddr(p.vtep) {
+		return p.candidates
 	}
-	return p.candidates
+	list := []netip.AddrPort{netip.AddrPortFrom(p.vtep, t.cfg.PeerPort)}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, a := range t.hints[p.vtep] {
+		list = append(list, netip.AddrPortFrom(a.Unmap(), t.cfg.PeerPort))
+	}
+	list = append(list, p.candidates...)
+	slices.SortFunc(list, netip.AddrPort.Compare)
+	return slices.Compact(list)
 }
 
 // ping sends a ping of a size, without the headers.
@@ -412,6 +474,12 @@ func (t *Traversal) Candidates() []netip.AddrPort {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	list := []netip.AddrPort{t.cfg.Data}
+	if t.cfg.Data.Addr().IsUnspecified() {
+		list = nil
+		for _, a := range t.local[:min(len(t.local), maxCandidates-3)] {
+			list = append(list, netip.AddrPortFrom(a, t.cfg.Data.Port()))
+		}
+	}
 	if t.mapped.IsValid() {
 		list = append(list, t.mapped)
 	}

@@ -48,7 +48,7 @@ func sourceAddr(raw *unix.RawSockaddrInet6) netip.Addr {
 	if raw.Family == unix.AF_INET {
 		return netip.AddrFrom4((*unix.RawSockaddrInet4)(unsafe.Pointer(raw)).Addr)
 	}
-	return netip.AddrFrom16(raw.Addr)
+	return netip.AddrFrom16(raw.Addr).Unmap()
 }
 
 // sourcePort reads the port that recvmsg wrote. It has the same place for both families.

@@ -5,18 +5,27 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
 // Config describes an underlay. Local is required.
 type Config struct {
-	Local       netip.AddrPort // to receive at; not the unspecified address
-	Receivers   int            // sockets at Local; the kernel spreads flows over them
-	SourcePorts int            // sockets to send from
-	RecvBuffer  int            // bytes per socket; net.core.rmem_max caps it
-	SendBuffer  int            // bytes per socket; net.core.wmem_max caps it
+	// Local is the address and port to listen on. The wildcard [::] serves both address
+	// families, or IPv4 alone on a machine without IPv6. Port 0 lets the kernel choose.
+	Local       netip.AddrPort
+	Receivers   int // sockets at Local; the kernel spreads flows over them
+	SourcePorts int // sockets to send from
+	RecvBuffer  int // bytes per socket; net.core.rmem_max caps it
+	SendBuffer  int // bytes per socket; net.core.wmem_max caps it
 }
+
+// has4 reports whether the sockets carry IPv4.
+func (c Config) has4() bool { return c.Local.Addr().Is4() || c.Local.Addr().IsUnspecified() }
+
+// has6 reports whether the sockets carry IPv6.
+func (c Config) has6() bool { return c.Local.Addr().Is6() }
 
 // An Underlay holds the sockets of one VTEP.
 type Underlay struct {
@@ -38,22 +47,10 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 			u.Close()
 		}
 	}()
-	for i := range max(cfg.Receivers, 1) {
-		// The first socket is bound without SO_REUSEPORT, so that it fails if another
-		// program uses the port.
-		share := shareGroup
-		if i == 0 {
-			share = shareNothing
-		}
-		fd, err := bound(cfg.Local, cfg, share)
-		if err != nil {
-			return u, listenError(cfg.Local, err)
-		}
-		u.receivers = append(u.receivers, newReceiver(fd))
-		if err := receiveOptions(fd, cfg); err != nil {
-			return u, fmt.Errorf("underlay %s: %w", cfg.Local, err)
-		}
+	if err := u.openReceivers(); err != nil {
+		return u, err
 	}
+	cfg = u.cfg
 	if u.guard, err = newGuard(cfg, u.receivers); err != nil {
 		return u, fmt.Errorf("underlay %s: reserve the port: %w", cfg.Local, err)
 	}
@@ -69,6 +66,30 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 		return u, fmt.Errorf("underlay %s: probe socket: %w", cfg.Local, err)
 	}
 	return u, nil
+}
+
+// openReceivers opens the receiving sockets, and sets u.cfg.Local to their address and port.
+func (u *Underlay) openReceivers() error {
+	// The first socket is bound without SO_REUSEPORT, so that it fails if another program
+	// uses the port.
+	share := shareNothing
+	for range max(u.cfg.Receivers, 1) {
+		fd, err := bound(u.cfg.Local, u.cfg, share)
+		if errors.Is(err, unix.EAFNOSUPPORT) && u.cfg.Local.Addr().IsUnspecified() {
+			u.cfg.Local = netip.AddrPortFrom(netip.IPv4Unspecified(), u.cfg.Local.Port())
+			fd, err = bound(u.cfg.Local, u.cfg, share)
+		}
+		if err != nil {
+			return listenError(u.cfg.Local, err)
+		}
+		u.receivers = append(u.receivers, newReceiver(fd))
+		u.cfg.Local = netip.AddrPortFrom(u.cfg.Local.Addr(), uint16(portOf(fd)))
+		if err := receiveOptions(fd, u.cfg); err != nil {
+			return fmt.Errorf("underlay %s: %w", u.cfg.Local, err)
+		}
+		share = shareGroup
+	}
+	return nil
 }
 
 func listenError(local netip.AddrPort, err error) error {
@@ -102,16 +123,20 @@ func bound(local netip.AddrPort, cfg Config, share sharing) (fd int, err error) 
 	if err != nil {
 		return -1, fmt.Errorf("open socket: %w", err)
 	}
-	defer func() {
+	defer func(opened int) {
 		if err != nil {
-			_ = unix.Close(fd)
+			_ = unix.Close(opened)
 		}
-	}()
+	}(fd)
 	if err := bufferSizes(fd, cfg); err != nil {
 		return -1, err
 	}
 	if family == unix.AF_INET6 {
-		if err := unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_V6ONLY, 1); err != nil {
+		only := 1
+		if local.Addr().IsUnspecified() {
+			only = 0
+		}
+		if err := unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_V6ONLY, only); err != nil {
 			return -1, fmt.Errorf("IPV6_V6ONLY: %w", err)
 		}
 	}
@@ -135,7 +160,16 @@ func sockaddr(a netip.AddrPort) unix.Sockaddr {
 // gives all packets to one of them. bind(2) compares a new socket with the newest one
 // at the port, and refuses it if that one does not share. So the guard is bound last,
 // and stops sharing after that. It receives nothing, because it is connected to itself.
+//
+// The guard of a wildcard is bound to 127.0.0.1, the only address that never changes. Without
+// that address there is no guard, and fd is -1.
 func newGuard(cfg Config, receivers []*Receiver) (fd int, err error) {
+	if cfg.Local.Addr().IsUnspecified() {
+		cfg.Local = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), cfg.Local.Port())
+		if !hasRoute(cfg.Local) {
+			return -1, nil
+		}
+	}
 	shareAddr := func(fd, on int) {
 		if err == nil {
 			err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, on)
@@ -184,17 +218,13 @@ func receiveOptions(fd int, cfg Config) error {
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEPORT, 1); err != nil {
 		return fmt.Errorf("SO_REUSEPORT: %w", err)
 	}
-	level, option := unix.SOL_IPV6, unix.IPV6_RECVTCLASS
-	if cfg.Local.Addr().Is4() {
-		level, option = unix.SOL_IP, unix.IP_RECVTOS
-	}
-	if err := unix.SetsockoptInt(fd, level, option, 1); err != nil {
+	if err := setByFamily(fd, cfg, option{unix.IP_RECVTOS, 1}, option{unix.IPV6_RECVTCLASS, 1}); err != nil {
 		return fmt.Errorf("receive the ECN field: %w", err)
 	}
 	if err := mtuDiscovery(fd, cfg); err != nil {
 		return fmt.Errorf("path MTU discovery: %w", err)
 	}
-	if !cfg.Local.Addr().Is4() {
+	if cfg.has6() {
 		// Tunnels over IPv6 may omit the checksum (RFC 6935, RFC 6936).
 		if err := unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_NO_CHECK6_RX, 1); err != nil {
 			return fmt.Errorf("UDP_NO_CHECK6_RX: %w", err)
@@ -222,7 +252,7 @@ func sendOnly(cfg Config) (fd int, err error) {
 	if err != nil {
 		return -1, err
 	}
-	if cfg.Local.Addr().Is4() {
+	if local := cfg.Local.Addr(); local.Is4() && !local.IsUnspecified() {
 		var self unix.Sockaddr
 		if self, err = unix.Getsockname(fd); err == nil {
 			err = unix.Connect(fd, self)
@@ -243,10 +273,21 @@ func sendOnly(cfg Config) (fd int, err error) {
 
 // mtuDiscovery sets how a socket treats datagrams that are too large; see [sendOnly].
 func mtuDiscovery(fd int, cfg Config) error {
-	if cfg.Local.Addr().Is4() {
-		return unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_INTERFACE)
+	return setByFamily(fd, cfg, option{unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_INTERFACE}, option{unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO})
+}
+
+// An option is a socket option of the IP layer, with its value.
+type option struct{ name, value int }
+
+// setByFamily sets an option for each address family that the socket carries.
+func setByFamily(fd int, cfg Config, v4, v6 option) (err error) {
+	if cfg.has4() {
+		err = unix.SetsockoptInt(fd, unix.SOL_IP, v4.name, v4.value)
 	}
-	return unix.SetsockoptInt(fd, unix.SOL_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_DO)
+	if cfg.has6() && err == nil {
+		err = unix.SetsockoptInt(fd, unix.SOL_IPV6, v6.name, v6.value)
+	}
+	return err
 }
 
 // ReleasePort releases a local port that the underlay sends from, so that another
@@ -307,18 +348,38 @@ func (u *Underlay) Dropped() uint64 {
 func (u *Underlay) MTU(to *Addr) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	level, option := unix.SOL_IPV6, unix.IPV6_MTU
-	if to.ap.Addr().Is4() {
-		level, option = unix.SOL_IP, unix.IP_MTU
+	level, name := unix.SOL_IP, unix.IP_MTU
+	if u.cfg.has6() {
+		level, name = unix.SOL_IPV6, unix.IPV6_MTU
+	}
+	if u.cfg.Local.Addr().IsUnspecified() {
+		disconnect(u.probe)
 	}
 	if err := unix.Connect(u.probe, sockaddr(to.ap)); err != nil {
 		return 0, fmt.Errorf("MTU of the path to %s: %w", to.ap.Addr(), err)
 	}
-	mtu, err := unix.GetsockoptInt(u.probe, level, option)
+	mtu, err := unix.GetsockoptInt(u.probe, level, name)
 	if err != nil {
 		return 0, fmt.Errorf("MTU of the path to %s: %w", to.ap.Addr(), err)
 	}
 	return mtu, nil
+}
+
+// disconnect makes a socket that is bound to a wildcard forget the source address of its last
+// connection.
+func disconnect(fd int) {
+	none := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, _ = unix.Syscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&none)), unsafe.Sizeof(none))
+}
+
+// hasRoute reports whether the machine has a route to an IPv4 address. It sends nothing.
+func hasRoute(to netip.AddrPort) bool {
+	fd, err := bound(netip.AddrPortFrom(netip.IPv4Unspecified(), 0), Config{}, shareNothing)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	return unix.Connect(fd, sockaddr(to)) == nil
 }
 
 // Shutdown makes every further receive return [ErrClosed], wakes waiting goroutines,

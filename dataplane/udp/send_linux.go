@@ -32,7 +32,6 @@ const (
 // senders can use the same underlay.
 type Sender struct {
 	ports    []int
-	v6       bool
 	messages [MaxMessages]message
 }
 
@@ -45,7 +44,7 @@ type message struct {
 
 // NewSender returns a sender over u's source ports and its data port.
 func (u *Underlay) NewSender() *Sender {
-	s := &Sender{ports: append(slices.Clone(u.ports), u.receivers[0].fd), v6: u.cfg.Local.Addr().Is6()}
+	s := &Sender{ports: append(slices.Clone(u.ports), u.receivers[0].fd)}
 	for i := range s.messages {
 		m := &s.messages[i]
 		m.hdr.Iov = &m.iov
@@ -133,7 +132,7 @@ func (s *Sender) Message(i int, to *Addr, port int, b []byte, segSize int, ecn u
 	}
 	if ecn != 0 {
 		level, kind := int32(unix.SOL_IP), int32(unix.IP_TOS)
-		if s.v6 {
+		if to.ap.Addr().Is6() {
 			level, kind = unix.SOL_IPV6, unix.IPV6_TCLASS
 		}
 		at := n + unix.SizeofCmsghdr

@@ -68,7 +68,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, store *directory.Store, s
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
-		HostLoopback: hostLoopback, VXLANPort: sw.UnderlayAddr().Port(), Log: log, Drops: drops,
+		HostLoopback: hostLoopback, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
 		Local: sockets.from(log, BridgeID, sw, &b.wire), Refuse: (&overlayAddrs{store: store}).contains,
 	})
 	if err != nil {
