@@ -244,6 +244,9 @@ func TestContainer(t *testing.T) {
 	write(t, filepath.Join(top, "etc/issue"), "of the top layer", 0o644)
 	volume, fresh := t.TempDir(), t.TempDir()
 	write(t, filepath.Join(base, "srv/site/index.html"), "of the image", 0o640)
+	if err := unix.Mkfifo(filepath.Join(base, "srv/site/pipe"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	start := func(user, script string) (string, int) {
 		t.Helper()
 		return run(t, testContainer{User: user, Args: []string{"sh", "-c", script}, Env: []string{"A=b"}, Root: container.Root{
@@ -271,6 +274,7 @@ func TestContainer(t *testing.T) {
 		{"volumes by links", "redis", "echo written >/run/data/here; cat /fixed/here", "written\n"},
 		{"read-only volume", "", "echo x 2>/dev/null >/fixed/x || echo refused", "refused\n"},
 		{"new volume", "", "cat /srv/site/index.html", "of the image"},
+		{"named pipe in a new volume", "", "stat -c '%F %a' /srv/site/pipe", "fifo 600\n"},
 		{"devices", "", "echo x >/dev/null; ls /dev/net 2>/dev/null; readlink /dev/stdin", "/proc/self/fd/0\n"},
 		{"a terminal", "redis", "exec 3<>/dev/ptmx && echo opened", "opened\n"},
 		{"mounting", "", "mount -t tmpfs x /etc 2>/dev/null || echo refused", "refused\n"},

@@ -108,8 +108,22 @@ func (c *copier) entry(name string) error {
 		return errors.Join(c.to.Symlink(link, name), c.owner(name, st))
 	case 0:
 		return c.file(name, st)
+	case fs.ModeNamedPipe:
+		return c.fifo(name, st)
 	}
 	return nil
+}
+
+func (c *copier) fifo(name string, st fs.FileInfo) error {
+	dir, err := c.to.Open(filepath.Dir(name))
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := unix.Mkfifoat(int(dir.Fd()), filepath.Base(name), 0o600); err != nil {
+		return &fs.PathError{Op: "mkfifo", Path: name, Err: err}
+	}
+	return c.attributes(name, st)
 }
 
 func (c *copier) file(name string, st fs.FileInfo) error {
