@@ -23,9 +23,12 @@ type ingest struct {
 	size  int64
 }
 
+// newIngestPattern matches the names of blobs with an unknown digest.
+const newIngestPattern = "new.*"
+
 // newIngest starts a blob with an unknown digest.
 func (s *Store) newIngest() (*ingest, error) {
-	f, err := os.CreateTemp(s.path(dirIngest), "new.*")
+	f, err := os.CreateTemp(s.path(dirIngest), newIngestPattern)
 	if err != nil {
 		return nil, err
 	}

@@ -365,3 +365,24 @@ func FuzzParseName(f *testing.F) {
 		}
 	})
 }
+
+// TestLeftovers: Open removes the temporary files of a killed process, and keeps a download.
+func TestLeftovers(t *testing.T) {
+	s := open(t)
+	download := filepath.Join(dirIngest, strings.Repeat("0", 64))
+	leftovers := []string{"ingest/new.1", "references.json.1", "try1/lower/a", "layers/.1.partial/files/a", "layers-users/.1.partial/files/a"}
+	for _, name := range append(leftovers, download) {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(s.path(name)), 0o700), os.WriteFile(s.path(name), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	must(Open(s.dir, s.registries))
+	for _, name := range leftovers {
+		if exists(s.path(name)) {
+			t.Errorf("%s is still there", name)
+		}
+	}
+	if !exists(s.path(download)) {
+		t.Error("the incomplete download is gone")
+	}
+}

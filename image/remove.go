@@ -235,7 +235,8 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 			return nil
 		}
 		if partial {
-			return s.RemoveTree(dir)
+			_ = s.RemoveTree(dir) // a leftover does not fail the removal of another image
+			return nil
 		}
 		size, _ := recipeSize(s.path(k.recipes(), diff)) // there may be none
 		freed += size

@@ -60,8 +60,8 @@ type target struct {
 	Since    time.Time `json:"since"`           // when the name was given to this image
 }
 
-// Open opens the store in dir and creates it if necessary. It removes layers that
-// an earlier process has not unpacked completely.
+// Open opens the store in dir and creates it if necessary. It tries
+// [Store.RemoveLeftovers], and ignores its error.
 func Open(dir string, registries Registries) (*Store, error) {
 	for _, d := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes(), ManyUsers.recipes(), Copied.recipes()} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
@@ -86,7 +86,8 @@ func Open(dir string, registries Registries) (*Store, error) {
 			return nil, fmt.Errorf("read the names of images: %s: %w", s.path(fileReferences), err)
 		}
 	}
-	return s, s.removePartialLayers()
+	_ = s.RemoveLeftovers() // files of subordinate IDs need SetUsers first
+	return s, nil
 }
 
 func (s *Store) path(elem ...string) string {

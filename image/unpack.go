@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"syscall"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -103,19 +102,22 @@ func copyData(w io.Writer, r io.Reader) error {
 	return err
 }
 
-// removePartialLayers removes layers that a killed process has not unpacked
-// completely.
-func (s *Store) removePartialLayers() error {
-	tries, _ := filepath.Glob(s.path(tryPrefix + "*")) // the pattern is right
-	for _, dir := range tries {
-		_ = s.RemoveTree(dir) // the next start tries again
+// RemoveLeftovers removes the temporary files of a process that was killed. Incomplete
+// downloads stay, because the next pull continues them. Call it before other operations,
+// and after [Store.SetUsers]: the files may belong to subordinate IDs. The store works
+// after an error too.
+func (s *Store) RemoveLeftovers() (err error) {
+	patterns := []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}
+	for _, k := range kinds {
+		patterns = append(patterns, filepath.Join(k.folder(), "*"+partialSuffix))
 	}
-	return s.eachLayer(func(_ Kind, dir string) error {
-		if !strings.HasSuffix(dir, partialSuffix) {
-			return nil
+	for _, pattern := range patterns {
+		names, _ := fs.Glob(os.DirFS(s.dir), pattern) // the pattern is valid
+		for _, name := range names {
+			err = errors.Join(err, s.RemoveTree(s.path(name)))
 		}
-		return s.RemoveTree(dir)
-	})
+	}
+	return err
 }
 
 // eachLayer calls f for all unpacked layers, of each kind.
