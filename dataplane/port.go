@@ -121,7 +121,7 @@ func (s *Switch) insertLocked(p *Port) {
 	p.account = s.accountLocked(p.cfg.NetworkID)
 	p.traffic = make([]traffic, len(s.epochs))
 	if p.stack == nil {
-		p.flows = s.vips.tables.New(p)
+		p.flows = s.vips.tables.Restore(p, p.cfg.EndpointID)
 	}
 	for w := range s.epochs {
 		writer := portWriter{Port: p, shard: w}

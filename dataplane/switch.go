@@ -48,6 +48,9 @@ type Config struct {
 	// Traversal finds paths to nodes behind NAT, with sealed packets. nil: none can be
 	// reached.
 	Traversal Traversal
+	// FlowFile keeps the flows to VIPs for the next process, if this one is killed. Empty:
+	// they are not kept.
+	FlowFile string
 	// Log gets events, but no single packets. nil discards them.
 	Log *slog.Logger
 }
@@ -212,6 +215,7 @@ func (s *Switch) Close() {
 	for _, r := range s.rings {
 		r.Close()
 	}
+	s.vips.close()
 	s.under.Close()
 }
 

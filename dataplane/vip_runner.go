@@ -22,7 +22,26 @@ type vipRunner struct {
 func newVIPRunner(s *Switch, shard int) *vipRunner {
 	v := &vipRunner{forwarder: newForwarder(s, shard), tables: vip.NewTables(), changed: make(chan struct{}, 1)}
 	v.tables.Hold(v.awaitsSession)
+	if s.cfg.FlowFile != "" {
+		if err := v.tables.Persist(s.cfg.FlowFile, v.warnNotSaved); err != nil {
+			v.warnNotSaved(err)
+		}
+	}
 	return v
+}
+
+func (v *vipRunner) warnNotSaved(err error) {
+	v.sw.log.Warn("connections to services will not outlive an upgrade of this node", "error", err)
+}
+
+// close closes the flow file. v may be nil.
+func (v *vipRunner) close() {
+	if v == nil {
+		return
+	}
+	if err := v.tables.Close(); err != nil {
+		v.sw.log.Info("cannot remove the file of flows to services", "error", err)
+	}
 }
 
 // checkSoon tells the runner that a network has changed. It does not block.
@@ -123,4 +142,24 @@ func (v *vipRunner) Reset(owner any, frame []byte) {
 	p.writers[v.shard].write(frame, 1, size)
 }
 
-var _ vip.Owner = (*vipRunner)(nil)
+// A resumer is a [vip.Balancer] that knows the backends of restored flows.
+type resumer interface {
+	Resume(service, backend netip.Addr) vip.Backend
+}
+
+// Resume implements [vip.Resumer].
+func (v *vipRunner) Resume(owner any, service, backend netip.Addr) vip.Backend {
+	n := v.network(owner.(*Port))
+	if n == nil || n.from.balancer == nil {
+		return nil
+	}
+	if b, ok := n.from.balancer.stack.balancer.(resumer); ok {
+		return b.Resume(service, backend)
+	}
+	return nil
+}
+
+var (
+	_ vip.Owner   = (*vipRunner)(nil)
+	_ vip.Resumer = (*vipRunner)(nil)
+)

@@ -152,6 +152,7 @@ func (n *Node) buildParts() (err error) {
 	if n.overlay, err = overlay.Open(&n.cfg, n.folders.RunDir, n.events); err != nil {
 		return err
 	}
+	n.overlay.FlowFile = filepath.Join(n.paths.RuntimeDir, "flows")
 	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
 		return err
 	}

@@ -33,9 +33,9 @@ func newUpgradeCommand(c *cli) *cobra.Command {
 		Use:   "upgrade",
 		Short: "Replace the running node by this version and keep its tasks running",
 		Long: `Replace the running node by this program, with the same options. Tasks and commands
-of "ovnd run" go on, with their addresses and their connections, which pause for
-about a second. Connections by proxies and published ports end. If this version
-does not start, the previous one does again.
+of "ovnd run" go on. Their connections to each other and to services pause for
+about a second. Connections to the outside, and those through proxies and published
+ports, end. If this version does not start, the previous one does again.
 
 Upgrade one node after the other, managers last.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,

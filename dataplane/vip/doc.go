@@ -11,8 +11,8 @@
 //
 // Each port of the switch has a [Table]. Packets find their flow without a lock and
 // without an allocation. Only the first packet of a flow, and the end of one, take
-// the table's lock. [Tables] holds what all tables of a switch share: the limit,
-// the clock and the queue of jobs.
+// locks. [Tables] holds what all tables of a switch share: the limit, the clock,
+// the queue of jobs, and the file in which flows outlive the process.
 package vip
 
 import "net/netip"

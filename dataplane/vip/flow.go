@@ -76,6 +76,7 @@ type flow struct {
 	backend   Backend // nil: not to a VIP, but from another source port (see Table.outClash)
 	attempt   Attempt
 	isn       uint32 // the client's initial sequence number
+	restored  bool   // from the previous process, see Tables.Restore
 	state     atomic.Uint32
 	lastSeen  atomic.Uint32 // time of the last packet, by the clock of Tables
 	ack       atomic.Uint32 // the client's last acknowledgment
@@ -147,22 +148,30 @@ func (f *flow) track(p *packet, expected, fin uint32, end *atomic.Uint32) {
 	case flags&encap.TCPFlagRST != 0:
 		switch ahead := int32(tcp.Seq() - expected); {
 		case ahead == 0:
-			f.set(reset | exact)
-		case ahead > 0 && ahead <= maxTCPWindow:
-			f.set(reset)
+			f.setAndSave(reset | exact)
+		case ahead > 0 && ahead <= maxTCPWindow, f.restored && expected == 0: // no acknowledgment seen yet
+			f.setAndSave(reset)
 		}
 		return
 	case flags&encap.TCPFlagFIN != 0:
 		end.Store(p.end())
-		f.set(fin)
+		f.setAndSave(fin)
 	}
 	if f.state.Load()&reset != 0 {
 		f.state.And(^(reset | exact))
+		f.table.tables.store.update(f)
 	}
 }
 
 // set adds bits to the state.
 func (f *flow) set(bits uint32) { f.state.Or(bits) }
+
+// setAndSave is set for the bits that the flow file has.
+func (f *flow) setAndSave(bits uint32) {
+	if f.state.Or(bits)&bits != bits {
+		f.table.tables.store.update(f)
+	}
+}
 
 // accept records that the backend has answered. It returns false if the flow was
 // already given to another backend.

@@ -138,7 +138,10 @@ func (t *Table) expire(now uint32, o Owner) {
 	var over, orphans []*flow
 	t.index.Load().each(func(f *flow) {
 		switch {
-		case now-f.lastSeen.Load() > f.timeout() || f.backend != nil && !f.outKey.isTCP() && !f.backend.Serving():
+		case now-f.lastSeen.Load() > f.timeout():
+			over = append(over, f)
+		case f.awaitsBackend(now, o):
+		case f.backend != nil && !f.outKey.isTCP() && !f.backend.Serving():
 			over = append(over, f)
 		case f.endpointGone(now, t.owner, o):
 			orphans = append(orphans, f)

@@ -24,7 +24,7 @@ func (t *Table) In(frame []byte) Verdict {
 	}
 	if p.protocol == encap.ProtocolUDP {
 		if f.state.Load()&replied == 0 {
-			f.set(replied)
+			f.setAndSave(replied)
 		}
 	} else {
 		if f.state.Load()&open == 0 {
@@ -65,7 +65,7 @@ func (f *flow) synAnswer(p *packet) Verdict {
 			return Consumed
 		}
 		if ours {
-			f.set(reset | exact)
+			f.setAndSave(reset | exact)
 			return Translated
 		}
 	}

@@ -11,10 +11,12 @@ import (
 type Table struct {
 	tables *Tables
 	owner  any
-	index  atomic.Pointer[index]
-	live   atomic.Int32 // flows
-	udp    atomic.Int32 // UDP flows
-	moved  atomic.Int32 // direct flows with another source port, see outClash
+	// endpoint identifies the table's flows in the flow file.
+	endpoint uint64
+	index    atomic.Pointer[index]
+	live     atomic.Int32 // flows
+	udp      atomic.Int32 // UDP flows
+	moved    atomic.Int32 // direct flows with another source port, see outClash
 	// recentUDP records when the sandbox last sent datagrams to endpoints. nil: never.
 	recentUDP atomic.Pointer[recentUDP]
 	fragments fragments
@@ -152,6 +154,7 @@ func (t *Table) insert(f *flow) {
 	x.add(f.inKey, f.inHash, f)
 	x.add(f.outKey, f.outHash, f)
 	t.index.Store(x)
+	t.tables.store.add(f)
 	if f.backend == nil {
 		t.moved.Add(1)
 	}
@@ -159,6 +162,7 @@ func (t *Table) insert(f *flow) {
 
 // replace replaces f by next. t.mu is held.
 func (t *Table) replace(f, next *flow) {
+	t.tables.store.remove(f)
 	t.insert(next)
 	t.unlink(f)
 	f.dropped = true // next has its room
@@ -184,6 +188,7 @@ func (t *Table) remove(f *flow) {
 // is held.
 func (t *Table) release(f *flow) {
 	f.dropped = true
+	t.tables.store.remove(f)
 	if was := f.state.Or(ended); f.backend == nil {
 		t.moved.Add(-1)
 	} else if was&(open|ended) == open { // a SYN-ACK after endUnanswered opens nothing

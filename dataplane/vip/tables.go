@@ -26,6 +26,7 @@ type Tables struct {
 	full          atomic.Uint64
 	begun         atomic.Uint64
 	jobs          chan Job
+	store         *store                                   // see Persist; may be nil
 	awaitsSession func(owner any, backend netip.Addr) bool // see Hold; may be nil
 
 	mu     sync.Mutex
@@ -122,7 +123,9 @@ type Owner interface {
 // is a clock in seconds. Call it every second and when a network has changed, from
 // one goroutine at a time.
 func (a *Tables) Look(now uint32, o Owner) {
-	a.clock.Store(max(now, 1))
+	if was := a.clock.Swap(max(now, 1)); was <= claimTimeout && now > claimTimeout {
+		a.store.dropPrevious()
+	}
 	a.mu.Lock()
 	all := make([]*Table, 0, len(a.tables))
 	for t := range a.tables {

@@ -60,7 +60,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	gossip, vtep := o.gossipAddrs(ctx, advertise.Addr(), dataPath)
 	var disc *discovery.Discovery
 	traverse := o.newTraversal(gossip, underlay, sealing.isRemoved, func() *discovery.Discovery { return disc })
-	sw, err := dataplane.New(dataplane.Config{Underlay: underlay, VTEP: dataPath, Sessions: sealing.engine, Traversal: traverse, Log: o.log})
+	sw, err := dataplane.New(dataplane.Config{Underlay: underlay, VTEP: dataPath, Sessions: sealing.engine, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log})
 	if err != nil {
 		return nil, err
 	}

@@ -60,6 +60,7 @@ type Overlay struct {
 	Names    *resolver.Server   // answers for the names in Store
 	HostConf *resolver.HostConf // the machine's resolv.conf
 	Swarm    Swarm              // set it before the first membership
+	FlowFile string             // see [dataplane.Config]; likewise
 
 	log      *slog.Logger
 	cfg      *config.Config

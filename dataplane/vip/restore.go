@@ -1,0 +1,137 @@
+package vip
+
+import (
+	"hash/fnv"
+	"net/netip"
+	"sync/atomic"
+)
+
+// Seconds after the start of the process, or after a flow was restored.
+const (
+	// claimTimeout is how long saved flows wait for their sandbox to reconnect.
+	claimTimeout = 300
+	// backendTimeout is how long a restored flow waits for gossip to announce its backend.
+	backendTimeout = 60
+)
+
+// Persist keeps the flows in a file, so that they outlive a process that is killed. Call it
+// before [Tables.Restore], and [Tables.Close] at the end. If the file cannot be written
+// later, failed is called once, on the packet path, and flows are no longer saved.
+func (a *Tables) Persist(path string, failed func(error)) (err error) {
+	a.store, err = openStore(path, failed)
+	return err
+}
+
+// Close closes the file of [Tables.Persist]. Close all tables first.
+func (a *Tables) Close() error { return a.store.close() }
+
+// Restore is like New, but the table starts with the flows that the endpoint with this ID had
+// in the previous process.
+func (a *Tables) Restore(owner any, endpointID string) *Table {
+	t := a.New(owner)
+	h := fnv.New64a()
+	h.Write([]byte(endpointID))
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.endpoint = h.Sum64()
+	for _, saved := range a.store.take(t.endpoint) {
+		t.restoreLocked(saved)
+	}
+	return t
+}
+
+// saved returns the content of f's slot.
+func (f *flow) saved() savedFlow {
+	client, service := f.outKey.ends()
+	from, to := f.inKey.ends()
+	return savedFlow{
+		owner: f.table.endpoint, protocol: f.outKey.protocol(), state: f.state.Load(), isn: f.isn, toVIP: f.backend != nil,
+		client: client, service: service, backend: to.Addr(), sourcePort: from.Port(),
+	}
+}
+
+// restoreLocked adds a saved flow. It counts as established even if its SYN had no answer yet:
+// the client repeats the SYN, which goes to the same backend.
+func (t *Table) restoreLocked(s savedFlow) {
+	f := &flow{table: t, outKey: keyOf(kind(s.protocol)|outward, s.client, s.service), isn: s.isn, restored: true}
+	if s.state&exact != 0 || t.find(&f.outKey) != nil || !t.tables.reserve(t, f.outKey.isTCP()) {
+		return
+	}
+	f.setNAT(s.client, s.service, netip.AddrPortFrom(s.client.Addr(), s.sourcePort), netip.AddrPortFrom(s.backend, s.service.Port()))
+	now := t.tables.clock.Load()
+	if s.toVIP {
+		f.backend = &restoredBackend{addr: s.backend, since: now}
+	}
+	// Acknowledgments are not saved, so an earlier FIN never counts as acknowledged.
+	f.inEnd.Store(1)
+	f.outEnd.Store(1)
+	f.state.Store(s.state | open)
+	f.lastSeen.Store(now)
+	t.insert(f)
+}
+
+// A Resumer finds the backends of restored flows. An [Owner] may implement it.
+type Resumer interface {
+	// Resume returns the backend with an address, of the service with a VIP on the network
+	// of a table's owner. It returns nil if it knows none yet.
+	Resume(owner any, vip, backend netip.Addr) Backend
+}
+
+// A restoredBackend is the backend of a restored flow. A new process forwards before gossip
+// has told it the services, so it starts with nothing but the address.
+type restoredBackend struct {
+	addr    netip.Addr
+	since   uint32 // by the clock of Tables
+	found   atomic.Pointer[Backend]
+	counted bool // found was opened; guarded by Table.mu
+}
+
+func (r *restoredBackend) Addr() netip.Addr { return r.addr }
+func (r *restoredBackend) Opened()          {}
+func (r *restoredBackend) Failed(bool)      {}
+
+func (r *restoredBackend) EndpointID() string {
+	if b := r.found.Load(); b != nil {
+		return (*b).EndpointID()
+	}
+	return ""
+}
+
+func (r *restoredBackend) Serving() bool {
+	b := r.found.Load()
+	return b != nil && (*b).Serving()
+}
+
+func (r *restoredBackend) Closed() {
+	if r.counted {
+		(*r.found.Load()).Closed()
+	}
+}
+
+// awaitsBackend looks for the backend of a restored flow. It reports whether the flow has none
+// yet and may go on waiting. Only expire calls it.
+func (f *flow) awaitsBackend(now uint32, o Owner) bool {
+	r, restored := f.backend.(*restoredBackend)
+	if !restored || r.found.Load() != nil {
+		return false
+	}
+	if resumer, ok := o.(Resumer); ok {
+		_, service := f.outKey.ends()
+		if b := resumer.Resume(f.table.owner, service.Addr(), r.addr); b != nil {
+			f.resume(r, b)
+			return false
+		}
+	}
+	return now-r.since < backendTimeout
+}
+
+// resume gives a restored flow its backend, which counts it unless it is closing.
+func (f *flow) resume(r *restoredBackend, b Backend) {
+	f.table.mu.Lock()
+	defer f.table.mu.Unlock()
+	r.found.Store(&b)
+	if s := f.state.Load(); !f.dropped && s&reset == 0 && s&(finOut|finIn) != finOut|finIn {
+		r.counted = true
+		b.Opened()
+	}
+}
