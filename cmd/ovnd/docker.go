@@ -56,6 +56,7 @@ func addDockerCommands(root *cobra.Command, c *cli) {
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	adoptStack(cmds["stack"])
+	before(find(cmds["stack"], "deploy"), d.compareNetworks)
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
 		sortCommands(cmds[name])
