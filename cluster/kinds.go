@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -14,42 +15,48 @@ type object interface{ GetID() string }
 type kind[T object] struct {
 	name string
 	list func(context.Context, swarmapi.ControlClient, filter) ([]T, error)
+	// prefer decides between objects of one name, if it is true for exactly one. It may be nil.
+	prefer func(T) bool
 }
+
+// A node that has left its swarm and joined again is listed twice under its name.
+func isDown(n *swarmapi.Node) bool { return n.Status.State == swarmapi.NodeStatus_DOWN }
+func isUp(n *swarmapi.Node) bool   { return !isDown(n) }
 
 // A filter selects objects. Nodes, services and tasks use only Names and IDPrefixes of it.
 type filter = swarmapi.ListSecretsRequest_Filters
 
 // SwarmKit has generated types for each kind, which share no interface.
 var (
-	nodeKind = kind[*swarmapi.Node]{"node", func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Node, error) {
+	nodeKind = kind[*swarmapi.Node]{name: "node", prefer: isUp, list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Node, error) {
 		resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{Filters: &swarmapi.ListNodesRequest_Filters{Names: f.Names, IDPrefixes: f.IDPrefixes}})
 		if err != nil {
 			return nil, err
 		}
 		return resp.Nodes, nil
 	}}
-	serviceKind = kind[*swarmapi.Service]{"service", func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Service, error) {
+	serviceKind = kind[*swarmapi.Service]{name: "service", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Service, error) {
 		resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{Filters: &swarmapi.ListServicesRequest_Filters{Names: f.Names, IDPrefixes: f.IDPrefixes}})
 		if err != nil {
 			return nil, err
 		}
 		return resp.Services, nil
 	}}
-	taskKind = kind[*swarmapi.Task]{"task", func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Task, error) {
+	taskKind = kind[*swarmapi.Task]{name: "task", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Task, error) {
 		resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: &swarmapi.ListTasksRequest_Filters{Names: f.Names, IDPrefixes: f.IDPrefixes}})
 		if err != nil {
 			return nil, err
 		}
 		return resp.Tasks, nil
 	}}
-	secretKind = kind[*swarmapi.Secret]{"secret", func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Secret, error) {
+	secretKind = kind[*swarmapi.Secret]{name: "secret", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Secret, error) {
 		resp, err := ctl.ListSecrets(ctx, &swarmapi.ListSecretsRequest{Filters: &f})
 		if err != nil {
 			return nil, err
 		}
 		return resp.Secrets, nil
 	}}
-	configKind = kind[*swarmapi.Config]{"config", func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Config, error) {
+	configKind = kind[*swarmapi.Config]{name: "config", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Config, error) {
 		resp, err := ctl.ListConfigs(ctx, &swarmapi.ListConfigsRequest{Filters: (*swarmapi.ListConfigsRequest_Filters)(&f)})
 		if err != nil {
 			return nil, err
@@ -75,6 +82,11 @@ func (k kind[T]) find(ctx context.Context, ctl swarmapi.ControlClient, input str
 	if err != nil {
 		return zero, err
 	}
+	if k.prefer != nil {
+		if preferred := slices.DeleteFunc(slices.Clone(matches), func(obj T) bool { return !k.prefer(obj) }); len(preferred) == 1 {
+			return preferred[0], nil
+		}
+	}
 	if len(matches) == 0 {
 		matches = byPrefix
 	}
@@ -84,7 +96,7 @@ func (k kind[T]) find(ctx context.Context, ctl swarmapi.ControlClient, input str
 	case 1:
 		return matches[0], nil
 	}
-	return zero, invalid("%s %s is ambiguous (%d matches found)", k.name, input, len(matches))
+	return zero, invalid("%s %s is ambiguous (%d matches found): use its ID", k.name, input, len(matches))
 }
 
 // change finds an object on the local manager and calls f with it.

@@ -11,7 +11,7 @@ import (
 )
 
 // errRemoved ends a node that the managers have removed from the swarm.
-var errRemoved = unavailable(`this node was removed from its swarm. To have it join again: "ovnd up --join TOKEN HOST:PORT"`)
+var errRemoved = unavailable(`this node was removed from its swarm. To join again: "ovnd down" if it runs, then "ovnd up --join TOKEN HOST:PORT"`)
 
 // sessionFailed handles an error that SwarmKit's agent only logs. The agent retries for
 // ever, even if the node was removed or its manager has moved.

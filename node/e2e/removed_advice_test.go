@@ -1,0 +1,22 @@
+package e2e
+
+import "testing"
+
+// TestJoinAgain follows the advice of a removed node, and uses the name of a node that has left
+// and joined again.
+func TestJoinAgain(t *testing.T) {
+	t.Parallel()
+	m, w := managerAndWorker(t)
+	m.must("swarm", "update", "--dispatcher-heartbeat", "2s")
+	m.must("node", "rm", "--force", w.name)
+	w.waitMentions(`"ovnd down" if it runs, then "ovnd up --join`, "status", "--format", "{{.Error}}")
+	w.down()
+	w.up(m.joinArgs()...)
+
+	w.must("swarm", "leave")
+	w.must("swarm", "join", "--token", m.token("worker"), hostPort(m.addr, 2377))
+	id := w.status().NodeID
+	m.waitPrints(id, "node", "inspect", "--format", "{{.ID}}", w.name)
+	m.must("node", "rm", w.name)
+	m.waitPrints(id, "node", "ls", "-q", "--filter", "name="+w.name)
+}
