@@ -51,6 +51,9 @@ func (a *allocator) Deallocate(n *swarmapi.Network) error {
 
 // AllocateTask implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateTask(t *swarmapi.Task) error {
+	if t.Status.State == swarmapi.TaskStateNew && isHeld(t) {
+		return errHeld
+	}
 	if t.Status.State < swarmapi.TaskStatePending { // later states have their addresses
 		for _, na := range t.Networks {
 			if err := a.book.check(t, na.Network); err != nil {
@@ -62,7 +65,21 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 		return err
 	}
 	a.book.addTask(t)
+	if t.Spec.GetAttachment() != nil && t.Status.State == swarmapi.TaskStateNew {
+		// Its node has asked for it. The scheduler could only refuse it, and does so if
+		// the node is drained or paused (moby/moby#33303).
+		t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateAssigned, Message: "assigned to the node that asked", Timestamp: gogotypes.TimestampNow()}
+	}
 	return nil
+}
+
+// IsTaskAllocated implements networkallocator.NetworkAllocator. SwarmKit calls AllocateTask
+// only if it returns false.
+func (a *allocator) IsTaskAllocated(t *swarmapi.Task) bool {
+	if t.Status.State == swarmapi.TaskStateNew && isHeld(t) {
+		return false
+	}
+	return a.NetworkAllocator.IsTaskAllocated(t)
 }
 
 // DeallocateTask implements networkallocator.NetworkAllocator.

@@ -32,7 +32,7 @@ func (a *eventAPI) WatchEvents(ctx context.Context) <-chan events.Message {
 func forwardEvents(ctx context.Context, conn *grpc.ClientConn, out chan<- events.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req := &swarmapi.WatchRequest{IncludeOldObject: true}
+	req := &swarmapi.WatchRequest{IncludeOldObject: true, Entries: []*swarmapi.WatchRequest_WatchEntry{movedTasks()}}
 	for _, kind := range []string{"node", "service", "network", "secret", "config"} {
 		req.Entries = append(req.Entries, &swarmapi.WatchRequest_WatchEntry{Kind: kind, Action: onCreate | onUpdate | onRemove})
 	}
@@ -75,6 +75,8 @@ func eventMessage(ev *swarmapi.WatchMessage_Event, now time.Time) (events.Messag
 		m.Type, m.Actor, meta = events.SecretEventType, namedActor(obj.Secret.ID, obj.Secret.Spec.Annotations.Name), obj.Secret.Meta
 	case *swarmapi.Object_Config:
 		m.Type, m.Actor, meta = events.ConfigEventType, namedActor(obj.Config.ID, obj.Config.Spec.Annotations.Name), obj.Config.Meta
+	case *swarmapi.Object_Task:
+		return taskMovedEvent(obj.Task, ev.OldObject.GetTask(), now)
 	default:
 		return m, false
 	}

@@ -67,14 +67,15 @@ func (l logHook) Fire(e *logrus.Entry) error {
 // dispatcher briefly rejects its own agent. A restarted node finds that tasks have
 // ended. A node that joins asks an absent manager five times a second, and the runner logs
 // it once. While a network or service is being removed, the allocator looks for it again and
-// again.
+// again, and it retries a task that waits for its volumes. It looks for the node of an ended task
+// that never had one.
 func benign(e *logrus.Entry) bool {
-	if e.Message == "error creating cluster object" || strings.Contains(e.Message, ": could not find service ") {
+	if e.Message == "error creating cluster object" || e.Message == "error reallocating node " || strings.Contains(e.Message, ": could not find service ") {
 		return true
 	}
 	err, ok := e.Data[logrus.ErrorKey].(error)
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
-		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) ||
+		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))
 }
 

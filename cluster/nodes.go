@@ -95,9 +95,17 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 }
 
 // RemoveNode removes a node and releases its addresses. A node that is not down needs
-// force.
+// force, and so does one for whose volumes a task waits. Of two nodes with one name, it
+// removes the one that is down.
 func (a *nodeAPI) RemoveNode(input string, force bool) error {
-	return nodeKind.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
+	downFirst := nodeKind
+	downFirst.prefer = isDown
+	return downFirst.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
+		if !force {
+			if err := checkNoPinnedVolumes(ctx, ctl, found); err != nil {
+				return nil, err
+			}
+		}
 		return ctl.RemoveNode(ctx, &swarmapi.RemoveNodeRequest{NodeID: found.ID, Force: force})
 	})
 }

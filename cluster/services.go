@@ -194,6 +194,7 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		if err := explainWaiting(ctx, ctl, resp.Tasks); err != nil {
 			return nil, err
 		}
+		explainMoved(resp.Tasks)
 		tasks := make([]swarm.Task, 0, len(resp.Tasks))
 		for _, t := range resp.Tasks {
 			task, err := convert.TaskFromGRPC(*t)
@@ -235,6 +236,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 		if err != nil {
 			return swarm.Task{}, err
 		}
+		explainMoved([]*swarmapi.Task{t})
 		return convert.TaskFromGRPC(*t)
 	})
 }

@@ -117,7 +117,7 @@ func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnin
 	if current == nil || !reflect.DeepEqual(current.Spec.Task, s.Task) {
 		warnings = append(warnings, warnLimits(sw, s)...)
 	}
-	return warnings
+	return append(warnings, warnVolumes(sw, s)...)
 }
 
 // formerPullOptions returns the service's previous credentials for its registry.

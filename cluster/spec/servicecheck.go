@@ -43,6 +43,7 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	var p problems
 	p.add(checkEndpointSpec(s.Endpoint))
 	p.add(checkWay(s.Annotations.Labels))
+	p.add(checkVolumePolicy(s))
 	if s.Task.Placement != nil {
 		for _, c := range s.Task.Placement.Constraints {
 			p.add(checkConstraint(c))

@@ -54,6 +54,7 @@ func upgradeSwarm(t *testing.T, earlier string) {
 		here.waitFetch("http://web/", 2)
 		outside.waitFetch("http://"+n.addr+":8080/", 2)
 	}
+	testUpgradeKeepsServiceConnections(m, w)
 	m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
 	if after := tasks(); after != before {
 		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
@@ -69,6 +70,27 @@ func upgradeSwarm(t *testing.T, earlier string) {
 	for _, n := range []*node{m, w} {
 		n.waitPrints("", "ps", "-q", "--filter", "label=com.docker.swarm.task")
 	}
+}
+
+// testUpgradeKeepsServiceConnections upgrades the client's node once more, because the releases
+// did not save their flows. The client has a connection to each task of the service web.
+func testUpgradeKeepsServiceConnections(client, other *node) {
+	const script = `until exec 3<>/dev/tcp/web/7 4<>/dev/tcp/web/7; do sleep 0.2; done; echo open
+		while read word; do for fd in 3 4; do echo $word >&$fd; until [ "$got" = $word ]; do read got <&$fd || exit; done; got=; done; echo "heard $word"; done`
+	s := client.sandbox([]string{"--network", "net"}, lab.Program(client.t, "bash"), "-c", script)
+	defer func() {
+		s.stdin.Close()
+		<-s.process.Done()
+	}()
+	exchange := func(word string) {
+		fmt.Fprintln(s.stdin, word)
+		s.waitOutput("heard " + word)
+	}
+	exchange("before")
+	client.upgrade()
+	exchange("after")
+	other.upgrade()
+	exchange("again")
 }
 
 // TestUpgradeOutside upgrades a node that has left its swarm. It stays outside, although its

@@ -1,0 +1,114 @@
+package spec
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+)
+
+const (
+	// LabelVolumes is the label of a service that says what its named volumes mean for the
+	// placement of its tasks: VolumesPin or VolumesAny.
+	LabelVolumes = "ovnd.volumes"
+	// VolumesPin keeps each task on the node that has its volumes.
+	VolumesPin = "pin"
+	// VolumesAny says that any node's copy of the volumes will do, as for caches. Placement
+	// is Swarm's, without warnings.
+	VolumesAny = "any"
+	// LabelVolumePrefix and the name of a volume are the label of a node that has the volume.
+	LabelVolumePrefix = "ovnd.volume."
+)
+
+// VolumePolicy returns the value of LabelVolumes among the labels of a service, or else of its
+// containers: stack files have both, and people mix them up.
+func VolumePolicy(service *swarmapi.Annotations, t *swarmapi.TaskSpec) string {
+	c := t.GetContainer()
+	if c == nil {
+		return ""
+	}
+	return cmp.Or(service.Labels[LabelVolumes], c.Labels[LabelVolumes])
+}
+
+// perRun matches templates that give each node or each task a volume of its own.
+var perRun = regexp.MustCompile(`{{.*\.(Node\b|Task\.ID|Task\.Name)`)
+
+// LocalVolumes returns the sorted names of the volumes whose files stay on a task's node and
+// that its successor needs. Templates are not expanded. Volumes with options are left out: they
+// are a tmpfs, or a directory that the nodes may share.
+func LocalVolumes(t *swarmapi.TaskSpec) (names []string) {
+	c := t.GetContainer()
+	if c == nil {
+		return nil
+	}
+	for i := range c.Mounts {
+		m := &c.Mounts[i]
+		if m.Type != swarmapi.MountTypeVolume || m.Source == "" || perRun.MatchString(m.Source) {
+			continue
+		}
+		if o := m.VolumeOptions; o != nil && o.DriverConfig != nil {
+			if d := o.DriverConfig; cmp.Or(d.Name, "local") != "local" || len(d.Options) > 0 {
+				continue
+			}
+		}
+		names = append(names, m.Source)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// TaskVolumes is LocalVolumes with templates expanded. A task of a global service has none,
+// because it never moves.
+func TaskVolumes(t *swarmapi.Task) []string {
+	names := LocalVolumes(&t.Spec)
+	if t.Slot == 0 && t.JobIteration == nil || len(names) == 0 {
+		return nil
+	}
+	if !strings.Contains(strings.Join(names, ""), "{{") {
+		return names
+	}
+	own := *t // without the volumes that perRun matches, which expansion would hide
+	c := &swarmapi.ContainerSpec{}
+	for _, name := range names {
+		c.Mounts = append(c.Mounts, swarmapi.Mount{Type: swarmapi.MountTypeVolume, Source: name})
+	}
+	own.Spec.Runtime = &swarmapi.TaskSpec_Container{Container: c}
+	expanded, err := expand(&own, nil)
+	if err != nil {
+		return nil // its node rejects the task
+	}
+	return LocalVolumes(&expanded.Spec)
+}
+
+// IsGlobal reports whether a service has a task on each node.
+func IsGlobal(s *swarmapi.ServiceSpec) bool { return s.GetGlobal() != nil || s.GetGlobalJob() != nil }
+
+// checkVolumePolicy refuses unknown values of LabelVolumes.
+func checkVolumePolicy(s *swarmapi.ServiceSpec) error {
+	if v := VolumePolicy(&s.Annotations, &s.Task); v != "" && v != VolumesPin && v != VolumesAny {
+		return fmt.Errorf("label %s=%s: want %s or %s", LabelVolumes, v, VolumesPin, VolumesAny)
+	}
+	return nil
+}
+
+// warnVolumes returns a warning for a service whose tasks may move away from their volumes.
+func warnVolumes(sw *Swarm, s *swarmapi.ServiceSpec) []string {
+	volumes := LocalVolumes(&s.Task)
+	if len(volumes) == 0 || IsGlobal(s) || VolumePolicy(&s.Annotations, &s.Task) != "" {
+		return nil
+	}
+	nodes, err := sw.Nodes()
+	if err != nil || len(Candidates(nodes, s.Task.Placement)) < 2 {
+		return nil
+	}
+	name, pin := s.Annotations.Name, LabelVolumes+"="+VolumesPin
+	remedy := fmt.Sprintf(`"ovnd service update --label-add %s %s"`, pin, name)
+	if s.Annotations.Labels[stackLabel] != "" {
+		remedy = fmt.Sprintf("add %s to the service's deploy.labels in the stack file", pin)
+	}
+	return []string{fmt.Sprintf("service %s may run on several nodes, but volume %s stays on one: a task that moves starts with an empty volume. To keep tasks with their data: %s. If any node's copy will do, use %s=%s",
+		name, firstNames(volumes), remedy, LabelVolumes, VolumesAny)}
+}

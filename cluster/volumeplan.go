@@ -1,0 +1,252 @@
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/api/naming"
+	"github.com/moby/swarmkit/v2/protobuf/ptypes"
+
+	"github.com/ovnd/ovnd/cluster/spec"
+)
+
+// fence is a constraint that no node meets. A waiting task has it, because a new leader's
+// allocator passes tasks without networks to the scheduler without asking.
+const fence = "node.id==waiting-for-its-volume"
+
+// automatic is the value of the labels of nodes that the plan has set, and not a user.
+const automatic = "auto"
+
+// A volumePlan has the decisions of one pass of the volumePlacer. It changes its copies of the
+// nodes and tasks, and lists those that it has changed.
+type volumePlan struct {
+	nodes    []*swarmapi.Node
+	tasks    []*swarmapi.Task
+	policies map[string]string // by service ID
+
+	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
+
+	changedNodes               []*swarmapi.Node
+	changedTasks, deletedTasks []*swarmapi.Task
+}
+
+type slotKey struct {
+	serviceID string
+	slot      uint64
+}
+
+func slotOf(t *swarmapi.Task) slotKey { return slotKey{t.ServiceID, t.Slot} }
+
+func isWanted(t *swarmapi.Task) bool {
+	return t.DesiredState <= swarmapi.TaskStateCompleted && t.Status.State <= swarmapi.TaskStateRunning
+}
+
+func (p *volumePlan) decide() {
+	slices.SortFunc(p.tasks, func(a, b *swarmapi.Task) int { return a.Meta.CreatedAt.Compare(b.Meta.CreatedAt) })
+	p.labelNodes()
+	p.creating = make(map[string]*swarmapi.Task)
+	for _, t := range p.tasks {
+		if isWanted(t) && !hasRun(t) && len(marks(t, markPlaced)) > 0 {
+			p.noteCreating(t)
+		}
+	}
+	previous := make(map[slotKey]*swarmapi.Task)
+	for _, t := range p.tasks {
+		changed := p.markRanOn(t, previous[slotOf(t)])
+		switch {
+		case isHeld(t) && t.Status.State == swarmapi.TaskStatePending:
+			// The scheduler has it in its queue: see fence. The orchestrator creates another.
+			p.deletedTasks = append(p.deletedTasks, t)
+		case isHeld(t) && p.place(t), changed:
+			p.changedTasks = append(p.changedTasks, t)
+		}
+		if hasRun(t) || len(marks(t, markRanOn)) > 0 {
+			previous[slotOf(t)] = t
+		}
+	}
+}
+
+// labelNodes records where the slots of pinned services ran last, for volumes that no node has yet.
+func (p *volumePlan) labelNodes() {
+	last := make(map[slotKey]*swarmapi.Task)
+	for _, t := range p.tasks {
+		if p.policies[t.ServiceID] == spec.VolumesPin && hasRun(t) {
+			last[slotOf(t)] = t
+		}
+	}
+	labels := make(map[*swarmapi.Node][]string)
+	for _, t := range last {
+		if n := p.node(t.NodeID); n != nil {
+			labels[n] = append(labels[n], slices.DeleteFunc(spec.TaskVolumes(t), p.isKnown)...)
+		}
+	}
+	for n, volumes := range labels {
+		if len(volumes) == 0 {
+			continue
+		}
+		if n.Spec.Annotations.Labels == nil {
+			n.Spec.Annotations.Labels = make(map[string]string)
+		}
+		for _, volume := range volumes {
+			n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume] = automatic
+		}
+		p.changedNodes = append(p.changedNodes, n)
+	}
+}
+
+func (p *volumePlan) node(id string) *swarmapi.Node {
+	if i := slices.IndexFunc(p.nodes, func(n *swarmapi.Node) bool { return n.ID == id }); i >= 0 {
+		return p.nodes[i]
+	}
+	return nil
+}
+
+// isKnown reports whether a node has a volume.
+func (p *volumePlan) isKnown(volume string) bool {
+	return slices.ContainsFunc(p.nodes, func(n *swarmapi.Node) bool { return hasVolume(n, volume) })
+}
+
+func (p *volumePlan) noteCreating(t *swarmapi.Task) {
+	for _, volume := range slices.DeleteFunc(spec.TaskVolumes(t), p.isKnown) {
+		p.creating[volume] = t
+	}
+}
+
+// markRanOn gives a new task the nodes of its slot's earlier tasks, whose history SwarmKit
+// prunes. It reports whether it has changed t. previous may be nil.
+func (p *volumePlan) markRanOn(t, previous *swarmapi.Task) bool {
+	if previous == nil || !isWanted(t) || len(marks(t, markRanOn)) > 0 || p.policies[t.ServiceID] == spec.VolumesAny {
+		return false
+	}
+	before := spec.TaskVolumes(previous)
+	if !slices.ContainsFunc(spec.TaskVolumes(t), func(volume string) bool { return slices.Contains(before, volume) }) {
+		return false
+	}
+	nodes := marks(previous, markRanOn)
+	if hasRun(previous) {
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return strings.HasPrefix(node, previous.NodeID+" ") })
+		nodes = slices.Insert(nodes, 0, p.ranOnValue(previous.NodeID))
+	}
+	setMarks(t, markRanOn, nodes[:min(len(nodes), maxRanOn)]...)
+	return true
+}
+
+func (p *volumePlan) ranOnValue(nodeID string) string {
+	name := nodeID
+	if n := p.node(nodeID); n != nil {
+		name = cmp.Or(spec.Hostname(n), name)
+	}
+	return nodeID + " " + name
+}
+
+// place releases a held task, or says why it waits. It reports whether it has changed t.
+func (p *volumePlan) place(t *swarmapi.Task) bool {
+	if !isWanted(t) { // it has no node that would report its end
+		t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateShutdown, Message: "shutdown", Timestamp: ptypes.MustTimestampProto(time.Now())}
+		return true
+	}
+	placement := cmp.Or(t.Spec.Placement.Copy(), &swarmapi.Placement{})
+	placement.Constraints = slices.DeleteFunc(placement.Constraints, func(c string) bool { return c == fence })
+	var home *swarmapi.Node
+	var wait string
+	if p.policies[t.ServiceID] == spec.VolumesPin {
+		home, wait = p.choose(t, placement)
+	}
+	if wait != "" {
+		changed := t.Status.Err != wait
+		placement.Constraints = append(placement.Constraints, fence)
+		t.Spec.Placement, t.Status.Err = placement, wait
+		return changed
+	}
+	if t.Spec.Placement != nil {
+		t.Spec.Placement = placement
+	}
+	t.Status.Err = ""
+	setMarks(t, markPlaced, "true")
+	if home != nil {
+		t.NodeID = home.ID
+		if isUsersChoice(home, t) { // the user has moved the files, so the task leaves none behind
+			setMarks(t, markRanOn, p.ranOnValue(home.ID))
+		}
+	}
+	p.noteCreating(t)
+	return true
+}
+
+// isUsersChoice reports whether a user has labelled a node with one of a task's volumes.
+func isUsersChoice(n *swarmapi.Node, t *swarmapi.Task) bool {
+	return slices.ContainsFunc(spec.TaskVolumes(t), func(volume string) bool {
+		return hasVolume(n, volume) && n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume] != automatic
+	})
+}
+
+// choose returns the node for a task, or why the task has to wait. Without either, no node has
+// its volumes yet, and the scheduler chooses.
+func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (home *swarmapi.Node, wait string) {
+	var known []string
+	for _, volume := range spec.TaskVolumes(t) {
+		if first := p.creating[volume]; first != nil {
+			return nil, fmt.Sprintf("waiting for task %s, which creates volume %s", naming.Task(first), volume)
+		}
+		if p.isKnown(volume) {
+			known = append(known, volume)
+		}
+	}
+	if len(known) == 0 {
+		return nil, ""
+	}
+	homes, volumes := p.homes(t, known), strings.Join(known, ", ")
+	if len(homes) == 0 {
+		return nil, fmt.Sprintf("no node has all of the volumes %s: see the labels %sNAME of the nodes", volumes, spec.LabelVolumePrefix)
+	}
+	for _, n := range homes {
+		if obstacle(n, placement) == "" {
+			return n, ""
+		}
+	}
+	return nil, fmt.Sprintf("waiting for node %s, which has volume %s: %s", spec.Hostname(homes[0]), volumes, obstacle(homes[0], placement))
+}
+
+// homes returns the nodes that have all volumes. If the slot's last node is one, it is the only one.
+func (p *volumePlan) homes(t *swarmapi.Task, volumes []string) (homes []*swarmapi.Node) {
+	ranOn := marks(t, markRanOn)
+	for _, n := range p.nodes {
+		if slices.ContainsFunc(volumes, func(volume string) bool { return !hasVolume(n, volume) }) {
+			continue
+		}
+		if len(ranOn) > 0 && strings.HasPrefix(ranOn[0], n.ID+" ") {
+			return []*swarmapi.Node{n}
+		}
+		homes = append(homes, n)
+	}
+	// Several nodes have a volume of one name if its tasks were spread before they were pinned.
+	slices.SortStableFunc(homes, func(a, b *swarmapi.Node) int { return cmp.Compare(p.siblingsOn(a, t), p.siblingsOn(b, t)) })
+	return homes
+}
+
+// siblingsOn counts the tasks of t's service on a node.
+func (p *volumePlan) siblingsOn(n *swarmapi.Node, t *swarmapi.Task) (count int) {
+	for _, other := range p.tasks {
+		if other.ServiceID == t.ServiceID && other.NodeID == n.ID && isWanted(other) {
+			count++
+		}
+	}
+	return count
+}
+
+// obstacle returns why a node cannot take a task now, or "".
+func obstacle(n *swarmapi.Node, placement *swarmapi.Placement) string {
+	switch {
+	case n.Status.State != swarmapi.NodeStatus_READY:
+		return "it is down"
+	case n.Spec.Availability != swarmapi.NodeAvailabilityActive:
+		return "its availability is " + lower(n.Spec.Availability)
+	case len(spec.Candidates([]*swarmapi.Node{n}, placement)) == 0:
+		return "it does not meet the service's constraints"
+	}
+	return ""
+}
