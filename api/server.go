@@ -51,6 +51,7 @@ type Config struct {
 	Volumes    VolumeBackend  // optional
 	Counters   CounterBackend // optional
 	Capture    CaptureBackend // optional
+	Backup     BackupBackend  // optional
 	Metrics    http.Handler   // optional; serves /metrics
 	Events     *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
@@ -90,6 +91,7 @@ func New(cfg Config) (*Server, error) {
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture)),
+		routes(backupRoutes(streams, cfg.Backup)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)
 	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))

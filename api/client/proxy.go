@@ -52,6 +52,15 @@ func (c *Client) openSession(ctx context.Context, path string, body any) (*Sessi
 
 // open posts a request whose answer goes on until ctx ends or the answer is closed.
 func (c *Client) open(ctx context.Context, path string, body any) (io.ReadCloser, error) {
+	resp, err := c.post(ctx, path, body) //nolint:bodyclose // the caller does
+	if err != nil {
+		return nil, err
+	}
+	return resp.Body, nil
+}
+
+// post posts a request, and returns the answer unless that is an error.
+func (c *Client) post(ctx context.Context, path string, body any) (*http.Response, error) {
 	b, err := json.Marshal(body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -69,7 +78,7 @@ func (c *Client) open(ctx context.Context, path string, body any) (io.ReadCloser
 		defer func() { _ = resp.Body.Close() }() // nothing was written to it
 		return nil, answerError(resp, io.LimitReader(resp.Body, maxAnswer))
 	}
-	return resp.Body, nil
+	return resp, nil
 }
 
 // Wait returns when the session has ended: nil if its context has ended, else the reason.

@@ -22,7 +22,7 @@ import (
 // new flag is also an option of the file and the environment, without further code.
 
 // notOptions are the flags of `up` that concern one call only.
-var notOptions = []string{"join", "join-token-file", "foreground", "help"}
+var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help"}
 
 // maxConfigFile limits the configuration file, in bytes.
 const maxConfigFile = 1 << 20

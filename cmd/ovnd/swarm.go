@@ -25,6 +25,7 @@ func (d *dockerCLI) adoptSwarm(group *cobra.Command) {
 	for _, name := range []string{"unlock-key", "update"} {
 		before(find(group, name), d.renameOutput)
 	}
+	group.AddCommand(newBackupCommand(d.c))
 	d.adoptInit(find(group, "init"))
 	d.adoptJoin(find(group, "join"))
 	d.adoptJoinToken(find(group, "join-token"))

@@ -29,6 +29,7 @@ import (
 type upFlags struct {
 	imageDir                    string
 	join                        tokenSource
+	restore                     restoreFlags
 	hostname                    string
 	advertise, listen, dataPath string
 	dataPathPort                uint16
@@ -83,6 +84,9 @@ empty value forgets.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
 			context.AfterFunc(ctx, stop)
 			defer stop()
+			if err := f.restore.run(ctx, c, &cfg, f.foreground); err != nil {
+				return err
+			}
 			if f.foreground {
 				return runForeground(ctx, cfg, func() error { return remember(c, cmd.Flags(), given) })
 			}
@@ -138,6 +142,7 @@ func (f *upFlags) args(c *cli, cmd *cobra.Command, args []string) error {
 func (f *upFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	f.join.add(flags, "join", "Join the swarm of the manager at HOST:PORT with this token", "join-token-file")
+	f.restore.add(flags)
 	flags.StringVar(&f.hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
 	addAddressFlags(flags, &f.advertise, &f.listen, &f.dataPath)
 	flags.Uint16Var(&f.dataPathPort, "data-path-port", 0, "UDP port of the data path, for a new swarm (1024 - 49151, default 4789)")

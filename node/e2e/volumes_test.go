@@ -17,7 +17,9 @@ func TestServiceAndItsVolume(t *testing.T) {
 	deploy := func(label string) result {
 		return m.runWith(strings.NewReader(fmt.Sprintf(volumeStack, label)), "stack", "deploy", "-c", "-", "s")
 	}
-	set := func(n *node, availability string) { m.waitSucceeds("node", "update", "--availability", availability, n.name) }
+	set := func(n *node, availability string) {
+		m.waitSucceeds("node", "update", "--availability", availability, n.name)
+	}
 	shows := func(text string) {
 		t.Helper()
 		m.waitMentions(text, "service", "ps", "--no-trunc", "--filter", "desired-state=running", "--format", "{{.Node}} {{.Error}}|", "s_db")

@@ -70,7 +70,7 @@ func (b volumeBackend) announce(name string, action events.Action) {
 
 // AnonymousLabels adds Docker's label for volumes that nobody has given a name.
 func AnonymousLabels(labels map[string]string) map[string]string {
-	out := map[string]string{"com.docker.volume.anonymous": ""}
+	out := map[string]string{anonymousLabel: ""}
 	maps.Copy(out, labels)
 	return out
 }

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -52,7 +53,8 @@ type Runner struct {
 	claims claims
 	// starting has an element for each task that is being started. The limit leaves
 	// processors to the data path.
-	starting chan struct{}
+	starting  chan struct{}
+	backingUp atomic.Bool // see PauseUsers
 
 	mu         sync.Mutex
 	membership *overlay.Membership // nil: in no swarm

@@ -221,5 +221,6 @@ func (r *Runner) adoptServiceTask(t *Task) {
 			r.log.Error("a task without TUN has lost its proxy, and with it its networks", "task", t.Name(), "error", err)
 		}
 	}
+	t.resumeAfterBackup()
 	t.reopenPorts()
 }

@@ -47,6 +47,9 @@ type Task struct {
 	name     atomic.Pointer[string]
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
+	// backupEdges counts the pauses of backups and their ends; edgesAtCheck is its value when the
+	// last health check began.
+	backupEdges, edgesAtCheck atomic.Uint32
 
 	connected chan struct{} // closed when its init has connected
 	healthy   chan struct{} // closed when its health check has succeeded

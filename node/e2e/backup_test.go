@@ -1,0 +1,93 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// TestBackup restores a manager with its secrets and a volume on another machine.
+func TestBackup(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	old := newNode(t, hosts[0], "n1", addrs[0]).up("--label", "disk=ssd")
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(old.joinArgs()...)
+	image := saveImage(t, "team/app:1", runtime.GOARCH)
+	old.must("image", "load", "-i", image)
+	old.runWith(strings.NewReader("open sesame"), "secret", "create", "password", "-")
+	old.must("network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "net")
+	old.serve("db", "--secret", "password", "--network", "net", "--label", "ovnd.volumes=pin", "--constraint", "engine.labels.disk==ssd",
+		"--mount", "src=data,dst=/data", "--no-healthcheck", "team/app:1")
+	old.must("exec", "db.1", "sh", "-c", "echo rows >/data/file")
+	old.must("volume", "create", "other")
+
+	file := filepath.Join(filepath.Dir(old.stateDir), "swarm.tar.gz")
+	if r := old.run("swarm", "backup", "--volume", "data", file); r.code != 0 || !strings.Contains(r.stderr, "1 of this node's 2 volumes") {
+		t.Fatalf("backup: %+v", r)
+	}
+	archive, err := os.ReadFile(file)
+	if info, _ := os.Stat(file); err != nil || info.Mode() != 0o600 {
+		t.Fatalf("the archive: %v, %v", info, err)
+	}
+	expectRefusal(t, old.run("swarm", "backup", "--volume", "missing", file), "no such volume")
+	expectRefusal(t, w.run("swarm", "backup", file), "not a swarm manager")
+	if now, _ := os.ReadFile(file); string(now) != string(archive) {
+		t.Error("a failed backup has replaced the archive")
+	}
+	testBackupPauses(old)
+	id := old.status().NodeID
+	old.down()
+	expectRefusal(t, old.run("up", "--restore", file), "in a swarm already")
+
+	m := newNode(t, hosts[2], "restored", addrs[2])
+	expectRefusal(t, m.run("up", "--restore", image), "not an archive of")
+	expectRefusal(t, m.runWith(strings.NewReader(string(archive[:len(archive)-4])), "up", "--advertise-addr", m.addr, "--restore", "-"), "incomplete or damaged")
+	m.byOwner(ovndPath, "up", "--advertise-addr", m.addr, "--restore", file)
+	t.Cleanup(m.killByPID)
+	m.waitPrints(id+" n1 "+hostPort(m.addr, 2377), "node", "inspect", "--format", "{{.ID}} {{.Description.Hostname}} {{.ManagerStatus.Addr}}", "self")
+	m.must("image", "load", "-i", image)
+	m.waitPrints("rows\nopen sesame", "exec", "db.1", "cat", "/data/file", "/run/secrets/password")
+	m.waitPrints("data", "volume", "ls", "-q")
+	m.upgrade() // it does not restore again
+	m.waitPrints("rows", "exec", "db.1", "cat", "/data/file")
+}
+
+func expectRefusal(t *testing.T, r result, text string) {
+	t.Helper()
+	if r.code == 0 || !strings.Contains(r.stderr, text) {
+		t.Errorf("want an error with %q: %+v", text, r)
+	}
+}
+
+// testBackupPauses holds a backup up by not reading it. The task that has the volume is paused
+// meanwhile, outlives its failing health checks, and continues when the client has gone.
+func testBackupPauses(n *node) {
+	n.serve("writer", "--constraint", "node.hostname=="+n.name, "--mount", "src=big,dst=/data", "--entrypoint", "sh",
+		"--health-cmd", `read _ _ state _ </proc/1/stat; [ $state != T ] || { echo >>/data/failed; exit 1; }`, "--health-interval", "100ms", "--health-retries", "1",
+		"team/app:1", "-c", "cat /bin/ovnd >/data/file; exec sleep 10000")
+	task := n.must("service", "ps", "-q", "writer")
+	n.waitMentions("sleep", "exec", "writer.1", "cat", "/proc/1/comm")
+	unread, out, err := os.Pipe()
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	defer unread.Close()
+	defer out.Close()
+	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", "big", "-")
+	cmd.Stdout = out
+	client := n.host.Start(cmd)
+	n.eventually("health checks fail", func() error {
+		if failed, _ := os.ReadFile(filepath.Join(n.stateDir, "volumes", "big", "_data", "failed")); len(failed) < 3 {
+			return fmt.Errorf("%d have", len(failed))
+		}
+		return nil
+	})
+	client.Kill()
+	n.waitMentions("(sleep) S", "exec", "writer.1", "cat", "/proc/1/stat")
+	if now := n.must("service", "ps", "-q", "writer"); now != task {
+		n.t.Errorf("the backup has replaced task %s: %s", task, now)
+	}
+}

@@ -1,0 +1,132 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/backup"
+)
+
+// ErrHasSwarm reports that [Restore] would overwrite a node's membership of a swarm.
+var ErrHasSwarm = errors.New("this node is in a swarm already")
+
+// Restored describes the backup that [Restore] has read.
+type Restored struct {
+	Created time.Time
+	Volumes []string
+}
+
+// Restore turns the state directory of cfg into that of a backup's manager. The next Run is that
+// node, at the addresses of cfg. Restore overwrites neither a swarm nor a volume, and adds nothing
+// of an archive that is damaged. unlockKey is for the backup of a swarm with autolock.
+func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey string) (Restored, error) {
+	paths, err := config.ResolvePaths(cfg.StateDir)
+	if err != nil {
+		return Restored{}, err
+	}
+	r, err := backup.NewReader(archive)
+	if err != nil {
+		return Restored{}, err
+	}
+	if paths.HasSwarm() { // before OpenFolders replaces its host name
+		return Restored{}, ErrHasSwarm
+	}
+	cfg.Log, cfg.Hostname = cmp.Or(cfg.Log, slog.Default()), cmp.Or(cfg.Hostname, r.Manifest.Hostname)
+	if cfg.Labels == nil {
+		cfg.Labels = r.Manifest.Labels
+	}
+	folders, err := config.OpenFolders(&cfg, paths)
+	if err != nil {
+		return Restored{}, err
+	}
+	defer folders.Close()
+	im, err := images.Open(&cfg, folders)
+	if err != nil {
+		return Restored{}, err
+	}
+	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: folders.ClusterDir(), staging: filepath.Join(folders.RunDir, "restoring")}
+	return Restored{r.Manifest.Created, r.Manifest.Volumes}, job.run(ctx, unlockKey)
+}
+
+// A restoreJob unpacks a backup into a staging directory, and then moves the parts to their places.
+type restoreJob struct {
+	cfg                 *Config
+	archive             *backup.Reader
+	images              *images.Images
+	clusterDir, staging string
+}
+
+func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
+	m := &j.archive.Manifest
+	for _, name := range m.Volumes {
+		if _, err := j.images.Volumes.Get(name); err == nil {
+			return fmt.Errorf("this node has a volume %s already: restore with another --state-dir, or remove %s", name, filepath.Join(j.images.Volumes.Dir(), name))
+		}
+	}
+	if err := j.images.RemoveTree(j.staging); err != nil { // of an interrupted restore
+		return err
+	}
+	defer func() { err = errors.Join(err, j.images.RemoveTree(j.staging)) }()
+	volumes, state := filepath.Join(j.staging, "volumes"), filepath.Join(j.staging, "swarm")
+	if err := os.MkdirAll(volumes, 0o700); err != nil {
+		return err
+	}
+	swarm := cluster.Backup{NodeID: m.NodeID, Store: j.archive.Swarm, Locked: m.Locked}
+	err = swarm.Restore(cluster.Config{
+		StateDir: state, ListenAddr: j.cfg.ListenAddr, AdvertiseAddr: j.cfg.AdvertiseAddr,
+		AdvertiseInterface: j.cfg.AdvertiseInterface, DataPathAddr: j.cfg.DataPathAddr,
+	}, unlockKey)
+	if err != nil {
+		return err
+	}
+	if err := j.archive.Finish(func(in io.Reader) error { return j.extract(ctx, volumes, in) }); err != nil {
+		return err
+	}
+	return j.commit(volumes, state)
+}
+
+func (j *restoreJob) extract(ctx context.Context, dir string, in io.Reader) error {
+	root, err := containerfs.OpenFolder(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // only a path
+	if err := j.images.FileWorker().Extract(ctx, root, "/", in, false); err != nil {
+		return fmt.Errorf("unpack the volumes: %w", err)
+	}
+	return nil
+}
+
+// commit moves the swarm last, so that no service starts without its volumes.
+func (j *restoreJob) commit(volumes, state string) error {
+	dir, err := os.Open(j.staging)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	if err := errors.Join(unix.Syncfs(int(dir.Fd())), os.MkdirAll(j.images.Volumes.Dir(), 0o755)); err != nil {
+		return err
+	}
+	for _, name := range j.archive.Manifest.Volumes {
+		if err := os.Rename(filepath.Join(volumes, name), filepath.Join(j.images.Volumes.Dir(), name)); err != nil {
+			return err
+		}
+	}
+	if err := os.RemoveAll(j.clusterDir); err != nil { // it may say that the node has left a swarm
+		return err
+	}
+	return os.Rename(state, j.clusterDir)
+}
