@@ -101,9 +101,9 @@ func wrongDigest(got, want v1.Hash) error {
 	return fmt.Errorf("content has digest %s, and %s was expected: the source or the connection changed it", got, want)
 }
 
-// writeBlob stores a small blob.
+// writeBlob stores a small blob, or repairs it.
 func (s *Store) writeBlob(b []byte, want v1.Hash) error {
-	if s.hasBlob(want) {
+	if _, err := s.readBlob(want); err == nil {
 		return nil
 	}
 	in, err := s.newIngest()

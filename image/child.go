@@ -25,12 +25,13 @@ const (
 
 // Tasks of a child process. The first argument of each is a folder.
 const (
-	taskExtract   = "extract"
-	taskReceive   = "receive"
-	taskUnpackAny = "unpack"
-	taskAssemble  = "assemble" // also has the recipe and an offset
-	taskRemove    = "remove"
-	taskTry       = "try"
+	taskExtract    = "extract"
+	taskReceive    = "receive"
+	taskUnpackAny  = "unpack"
+	taskAssemble   = "assemble"    // also has the recipe and an offset
+	taskFindDamage = "find-damage" // also has the recipe
+	taskRemove     = "remove"
+	taskTry        = "try"
 )
 
 // A child is this program as root of a user namespace, so that it can use files whatever
@@ -143,6 +144,10 @@ func runTask(task string, kind Kind, dir string, args []string) error {
 			return err
 		}
 		return assemble(os.Stdout, args[0], dir, offset)
+	case task == taskFindDamage && len(args) == 1:
+		damage, err := findDamage(kind, args[0], dir)
+		fmt.Print(damage)
+		return err
 	case task == taskRemove:
 		return RemoveTree(dir)
 	case task == taskTry:

@@ -21,6 +21,7 @@
 // if a manifest names it, because nodes check it by that digest.
 //
 // A blob or layer gets its name when it is on the disk and its digest was verified.
+// [Store.Check] and [Store.Save] report later damage; [Store.Load] and [Store.Pull] repair it.
 // [Store.Remove] and [Store.Prune] remove blobs and layers that no reference needs.
 //
 // Only one process may use a store at a time. Its methods are safe for concurrent

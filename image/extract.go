@@ -117,10 +117,7 @@ func (e *extractor) entry(h *tar.Header, contents io.Reader) error {
 	if isSparse(h) {
 		return errors.New("sparse file")
 	}
-	if !adaptHeader(h, e.kind) || h.Typeflag == tar.TypeXGlobalHeader {
-		return nil
-	}
-	if h.Name = path.Clean(strings.TrimLeft(h.Name, "/")); h.Name == "." {
+	if !prepareEntry(h, e.kind) {
 		return nil
 	}
 	dir, base, err := e.folders.parent(h.Name)
@@ -150,6 +147,15 @@ func (e *extractor) entry(h *tar.Header, contents io.Reader) error {
 		return err
 	}
 	return e.setAttributes(dir, base, h, symlink)
+}
+
+// prepareEntry adapts a header and cleans its name. It reports whether the entry is unpacked.
+func prepareEntry(h *tar.Header, kind Kind) bool {
+	if !adaptHeader(h, kind) || h.Typeflag == tar.TypeXGlobalHeader {
+		return false
+	}
+	h.Name = path.Clean(strings.TrimLeft(h.Name, "/"))
+	return h.Name != "."
 }
 
 func isSparse(h *tar.Header) bool {

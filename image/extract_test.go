@@ -92,7 +92,7 @@ func FuzzExtract(f *testing.F) {
 			return
 		}
 		var again bytes.Buffer
-		if err := l.writeArchive(&again, l.dir.files()); err != nil || !bytes.Equal(again.Bytes(), layer) {
+		if err := l.source(l.dir.files()).writeTo(&again, 0); err != nil || !bytes.Equal(again.Bytes(), layer) {
 			t.Errorf("the recipe gives another archive, error %v", err)
 		}
 		other, err := staged(t, s, taskUnpackAny, layer)

@@ -160,10 +160,16 @@ func (s *Store) readBlob(d v1.Hash) ([]byte, error) {
 	}
 	defer f.Close()
 	b, err := io.ReadAll(io.LimitReader(f, maxManifest+1))
-	if err == nil && len(b) > maxManifest {
-		err = fmt.Errorf("%w: blob %s: %w", errBroken, d, errTooLarge)
+	if err != nil {
+		return nil, err
 	}
-	return b, err
+	if len(b) > maxManifest {
+		return nil, fmt.Errorf("%w: blob %s: %w", errBroken, d, errTooLarge)
+	}
+	if got, _, _ := v1.SHA256(bytes.NewReader(b)); got != d { // it is in memory
+		return nil, fmt.Errorf("%w: blob %s: %w", errBroken, d, errChanged)
+	}
+	return b, nil
 }
 
 // Runnable returns an error if this machine cannot execute the image's programs.

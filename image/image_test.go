@@ -79,7 +79,11 @@ func tarOf(t testing.TB, files ...file) []byte {
 // layer returns a compressed layer.
 func layer(t *testing.T, files ...file) v1.Layer {
 	t.Helper()
-	b := tarOf(t, files...)
+	return compressedLayer(t, tarOf(t, files...))
+}
+
+func compressedLayer(t *testing.T, b []byte) v1.Layer {
+	t.Helper()
 	l, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b)), nil })
 	if err != nil {
 		t.Fatal(err)

@@ -46,17 +46,35 @@ func (s *Store) openBlob(d v1.Hash) (r io.ReadSeekCloser, size int64, err error)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, err
 	}
-	for _, k := range []Kind{OneUser, Copied, ManyUsers} { // the last may need other users
-		if !s.hasRecipe(k, d) {
-			continue
-		}
-		from := recipeSource{users: s.users, kind: k, recipe: s.recipePath(k, d), dir: s.layerPath(k, d), diff: d}
-		if from.size, err = recipeSize(from.recipe); err != nil {
-			return nil, 0, fmt.Errorf("%w: %w", errBroken, err)
-		}
-		return &layerReader{from: from}, from.size, nil
+	from, err := s.recipeSourceOf(d)
+	if err != nil {
+		return nil, 0, err
 	}
-	return nil, 0, fmt.Errorf("%w: blob %s is missing", errBroken, d)
+	return &layerReader{from: from}, from.size, nil
+}
+
+// recipeSourceOf returns a layer's unpacked files of any kind. The error is errBroken if there
+// are none with a recipe.
+func (s *Store) recipeSourceOf(diff v1.Hash) (recipeSource, error) {
+	have := slices.DeleteFunc([]Kind{OneUser, Copied, ManyUsers}, func(k Kind) bool { return !s.hasRecipe(k, diff) }) // the last may need other users
+	if len(have) == 0 {
+		return recipeSource{}, fmt.Errorf("%w: blob %s is missing", errBroken, diff)
+	}
+	if len(have) > 1 {
+		if current, _ := s.Kind(); slices.Contains(have, current) { // only these files get repaired
+			return s.recipeSource(current, diff)
+		}
+	}
+	return s.recipeSource(have[0], diff)
+}
+
+// recipeSource returns a layer's unpacked files of one kind.
+func (s *Store) recipeSource(k Kind, diff v1.Hash) (from recipeSource, err error) {
+	from = recipeSource{users: s.users, kind: k, recipe: s.recipePath(k, diff), dir: s.layerPath(k, diff), diff: diff}
+	if from.size, err = recipeSize(from.recipe); err != nil {
+		return from, damaged(diff, err)
+	}
+	return from, nil
 }
 
 // A recipeSource is an unpacked layer with its recipe.
@@ -68,33 +86,30 @@ type recipeSource struct {
 	size        int64
 }
 
-// errChanged means that a layer's files do not give its archive.
-var errChanged = errors.New("its unpacked files have changed: remove the images that have this layer, and pull or load them again")
+// errChanged means that a layer's bytes do not have its digest.
+var errChanged = errors.New("its contents have changed on the disk")
 
 // writeTo writes the layer's archive from offset on. At the first file that this process may
 // not read, a child process goes on as root of a user namespace.
 func (from recipeSource) writeTo(w io.Writer, offset int64) error {
-	out := &checkedWriter{w: w, at: offset, size: from.size, want: from.diff.Hex}
-	if offset == 0 { // else only the receiver can check the digest
-		out.hash = sha256.New()
-	}
+	out := newCheckedWriter(w, from.diff, from.size, offset)
 	err := assemble(out, from.recipe, from.dir, offset)
 	if out.err == nil && errors.Is(err, fs.ErrPermission) {
 		err = child{users: from.users, kind: from.kind, output: out}.run(context.Background(), taskAssemble, from.dir, from.recipe, strconv.FormatInt(out.at, 10))
 	}
 	switch {
+	case errors.Is(out.err, errChanged):
+		return damaged(from.diff, out.err)
 	case out.err != nil:
-		err = out.err
+		return fmt.Errorf("layer %s: %w", short(from.diff), out.err)
 	case err != nil && from.kind == ManyUsers && from.users == nil:
-		err = fmt.Errorf("%w: it was unpacked with subordinate IDs, which this user no longer has: pull or load the image again", err)
+		return fmt.Errorf("layer %s: %w: it was unpacked with subordinate IDs, which this user no longer has: pull or load the image again", short(from.diff), err)
 	case err != nil:
-		err = fmt.Errorf("%w: %w", err, errChanged)
+		return damaged(from.diff, err)
 	case out.at != from.size:
-		err = errChanged
-	default:
-		return nil
+		return damaged(from.diff, errChanged)
 	}
-	return fmt.Errorf("layer %s: %w", short(from.diff), err)
+	return nil
 }
 
 // A checkedWriter does not pass on the last bytes of an archive with a wrong digest.
@@ -104,6 +119,15 @@ type checkedWriter struct {
 	hash     hash.Hash // may be nil
 	want     string
 	err      error // the first one
+}
+
+// newCheckedWriter returns a writer for the bytes of a blob from offset on.
+func newCheckedWriter(w io.Writer, d v1.Hash, size, offset int64) *checkedWriter {
+	c := &checkedWriter{w: w, at: offset, size: size, want: d.Hex}
+	if offset == 0 { // else only the receiver can check the digest
+		c.hash = sha256.New()
+	}
+	return c
 }
 
 func (c *checkedWriter) Write(b []byte) (n int, err error) {

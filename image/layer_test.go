@@ -240,27 +240,6 @@ func TestChangeOfKind(t *testing.T) {
 	}
 }
 
-// TestChangedFiles: a layer whose files were changed is never written completely.
-func TestChangedFiles(t *testing.T) {
-	layer := tarOf(t, file{name: "a", text: "right"})
-	for name, change := range map[string]func(string) error{
-		"changed": func(path string) error { return os.WriteFile(path, []byte("wrong"), 0o600) },
-		"cut":     func(path string) error { return os.Truncate(path, 2) },
-		"removed": os.Remove,
-	} {
-		s := openEarly(t)
-		if err := change(filepath.Join(unpack(t, s, load(t, s, savedArchive(t, layer, layer))), "a")); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Save(t.Context(), io.Discard, []string{"app:1"}); !errors.Is(err, errChanged) {
-			t.Errorf("a file was %s: %v", name, err)
-		}
-		must(s.Remove("app:1", false))
-		load(t, s, savedArchive(t, layer, layer))
-		wantOnce(t, s, "app:1", layer)
-	}
-}
-
 // TestIrregularLayer: a layer that replaces one of its files keeps its blob.
 func TestIrregularLayer(t *testing.T) {
 	layer := tarOf(t, file{name: "a", text: noise(1 << 20)}, file{name: "a", text: "second"}, file{name: "b", text: noise(8 << 20)})
@@ -304,17 +283,17 @@ func TestEarlierStore(t *testing.T) {
 }
 
 // TestEarlierStoreWithCutFile: earlier versions did not wait for the disk, so the blob may be
-// the only complete copy.
+// the only complete copy. Prune repairs the files before it removes the blob.
 func TestEarlierStoreWithCutFile(t *testing.T) {
 	layer := sampleLayer(t)
 	s, dir := earlierStore(t, layer)
 	if err := os.Truncate(filepath.Join(dir, "bin/app"), 0); err != nil {
 		t.Fatal(err)
 	}
-	if _, freed, err := s.Prune(func(*Image) bool { return false }); err != nil || freed != 0 {
-		t.Errorf("Prune frees %d bytes, error %v", freed, err)
+	if _, _, err := s.Prune(func(*Image) bool { return false }); err != nil {
+		t.Error(err)
 	}
-	wantSaved(t, s, "app:1", layer)
+	wantOnce(t, s, "app:1", layer)
 }
 
 // TestInterruptedPlainLayer: the next pull continues a download that was only being unpacked.

@@ -46,6 +46,7 @@ type imageArchive struct {
 	// plain has the tar archives of compressed layers that were unpacked, by the digest of
 	// the compressed ones.
 	plain map[v1.Hash]v1.Descriptor
+	named []*Image // the images that have got their names
 	// commits wait for the disk while the next files are read.
 	commits errgroup.Group
 }
@@ -65,6 +66,9 @@ func (s *Store) Load(ctx context.Context, r io.Reader) (loaded []string, err err
 	err = a.read(ctx, tar.NewReader(plain))
 	if err = errors.Join(err, a.commits.Wait()); err == nil {
 		loaded, err = a.images()
+	}
+	for i := 0; s.early && err == nil && i < len(a.named); i++ {
+		err = s.repairWithoutRecipes(ctx, a.named[i])
 	}
 	s.loading.RUnlock()
 	if err != nil {
@@ -123,7 +127,7 @@ func (c contextReader) Read(b []byte) (int, error) {
 func (a *imageArchive) add(name string, r io.Reader) error {
 	s, file := a.store, bufio.NewReaderSize(r, tarBlock)
 	if named, err := v1.NewHash("sha256:" + path.Base(name)); err == nil && s.early {
-		if kind, _ := s.Kind(); s.hasRecipe(kind, named) {
+		if kind, _ := s.Kind(); s.hasIntactFiles(kind, named) {
 			return a.skip(name, named, file)
 		}
 	}
@@ -231,10 +235,11 @@ func (a *imageArchive) saved(img savedImage) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if have, err := a.store.withID(config.Digest.String()); err != nil || have != nil {
-		if err != nil {
-			return nil, err
-		}
+	have, err := a.store.withID(config.Digest.String())
+	if err != nil {
+		return nil, err
+	}
+	if have != nil && a.hasLayersOf(have) {
 		return a.nameExisting(have, img.RepoTags)
 	}
 	config.MediaType = types.OCIConfigJSON
@@ -259,9 +264,23 @@ func (a *imageArchive) saved(img savedImage) ([]string, error) {
 	return a.name(digest, img.RepoTags)
 }
 
+// hasLayersOf reports whether the store's image is intact after the archive was read. Its
+// manifest may name other forms of the layers than the archive has.
+func (a *imageArchive) hasLayersOf(img *Image) bool {
+	read := make(map[v1.Hash]bool)
+	for _, d := range a.files {
+		read[d.Digest] = true
+	}
+	for _, d := range a.plain {
+		read[d.Digest] = true
+	}
+	return !slices.ContainsFunc(img.Layers, func(l v1.Descriptor) bool { return !read[l.Digest] && !a.store.hasIntact(l.Digest) })
+}
+
 // nameExisting adds names to an image that the store has.
 func (a *imageArchive) nameExisting(img *Image, names []string) ([]string, error) {
 	if len(names) == 0 {
+		a.named = append(a.named, img)
 		return []string{img.ID}, nil
 	}
 	manifest, err := v1.NewHash(img.Manifest)
@@ -337,6 +356,7 @@ func (a *imageArchive) name(manifest v1.Hash, names []string) ([]string, error) 
 			return nil, fmt.Errorf("the archive lacks layer %s: it is not complete", l.Digest)
 		}
 	}
+	a.named = append(a.named, img)
 	if len(names) == 0 {
 		return []string{img.ID}, a.store.keep(target{Manifest: manifest.String()})
 	}

@@ -68,7 +68,7 @@ func (o *PullOptions) authenticator(ctx context.Context, from source) (authn.Aut
 }
 
 // Pull downloads an image and stores it under its name. It downloads only the blobs
-// that the store lacks, and continues interrupted downloads.
+// that the store lacks or has damaged, and continues interrupted downloads.
 func (s *Store) Pull(ctx context.Context, image string, o PullOptions) (*Image, error) {
 	n, err := ParseName(image)
 	if err != nil {
@@ -189,6 +189,7 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	for i, l := range m.Layers {
 		downloads.Go(func() error {
 			want := wantedLayer{Descriptor: l, diff: checked.Config.RootFS.DiffIDs[i], unpack: s.early && checked.Runnable() == nil}
+			want.existed = want.unpack && s.isUnpacked(want.diff)
 			err := s.fetchLayer(downloading, r, want, o)
 			if err == nil && want.unpack {
 				unpacking.Go(func() error { return s.unpackFetched(ctx, want, o) })
@@ -199,8 +200,7 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 	if err = downloads.Wait(); err != nil {
 		cancel()
 	}
-	_ = unpacking.Wait() // Unpack does it again, and reports the error
-	if err != nil {
+	if err := cmp.Or(err, unpacking.Wait()); err != nil {
 		return err
 	}
 	if err := s.writeBlob(config, m.Config.Digest); err != nil {
@@ -212,12 +212,13 @@ func (s *Store) fetchImage(ctx context.Context, r *repository, img v1.Image, o *
 // A wantedLayer is a layer of an image that is being pulled.
 type wantedLayer struct {
 	v1.Descriptor
-	diff   v1.Hash
-	unpack bool // as it arrives
+	diff    v1.Hash
+	unpack  bool // as it arrives
+	existed bool // it was unpacked before this pull
 }
 
 func (s *Store) fetchLayer(ctx context.Context, r *repository, l wantedLayer, o *PullOptions) error {
-	if s.hasLayer(l.Digest) {
+	if s.hasIntact(l.Digest) {
 		o.tell(Progress{ID: short(l.Digest), Status: statusExists})
 		return nil
 	}
@@ -230,14 +231,18 @@ func (s *Store) fetchLayer(ctx context.Context, r *repository, l wantedLayer, o 
 	return err
 }
 
-// unpackFetched unpacks a layer, unless its download has done that.
+// unpackFetched unpacks a layer, unless its download has done that, or repairs it.
 func (s *Store) unpackFetched(ctx context.Context, l wantedLayer, o *PullOptions) error {
 	o.tell(Progress{ID: short(l.Digest), Status: "Extracting"})
-	err := s.unpackLayer(ctx, l.Digest, l.diff)
-	if err == nil {
-		o.tell(Progress{ID: short(l.Digest), Status: "Pull complete"})
+	if l.existed {
+		if err := s.repairLayer(ctx, l.Digest, l.diff); err != nil {
+			return err
+		}
+	} else if s.unpackLayer(ctx, l.Digest, l.diff) != nil {
+		return nil //nolint:nilerr // Unpack does it again, and reports the error
 	}
-	return err
+	o.tell(Progress{ID: short(l.Digest), Status: "Pull complete"})
+	return nil
 }
 
 // short returns the form of a layer's digest that Docker shows during a pull.

@@ -104,7 +104,7 @@ func (r *receiver) finish() (v1.Hash, error) {
 // commit adds the data to the store, after finish.
 func (r *receiver) commit() error {
 	defer r.dropLayer()
-	if r.only || r.blob.store.hasLayer(r.blob.digest()) {
+	if r.only || r.blob.store.hasIntact(r.blob.digest()) {
 		r.blob.abort()
 	} else if err := r.blob.commit(r.blob.digest()); err != nil {
 		return err
@@ -124,7 +124,7 @@ func (r *receiver) pause() {
 	case l.Irregular:
 		_ = os.Rename(l.dir.archive(), r.blob.file.Name())
 	default: // it was interrupted between two entries
-		_ = l.writeArchive(r.blob.file, l.dir.files())
+		_ = l.source(l.dir.files()).writeTo(r.blob.file, 0)
 	}
 }
 

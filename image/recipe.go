@@ -84,20 +84,29 @@ func readRecipeHeader(f *os.File) (size int64, err error) {
 	return int64(binary.BigEndian.Uint64(h[len(recipeMagic):])), nil
 }
 
+// openRecipe returns the records of a recipe, and its file, which the caller closes.
+func openRecipe(path string) (*bufio.Reader, *os.File, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	if _, err := readRecipeHeader(f); err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	zip, err := gzip.NewReader(f)
+	if err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("%s: %w", path, err), f.Close())
+	}
+	return bufio.NewReader(zip), f, nil
+}
+
 // assemble writes the archive of a layer that is unpacked in dir, from offset on.
 func assemble(w io.Writer, recipe, dir string, offset int64) error {
-	f, err := os.Open(recipe)
+	records, f, err := openRecipe(recipe)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if _, err := readRecipeHeader(f); err != nil {
-		return err
-	}
-	zip, err := gzip.NewReader(f)
-	if err != nil {
-		return fmt.Errorf("%s: %w", recipe, err)
-	}
 	folders, err := openFolderPath(dir, false)
 	if err != nil {
 		return err
@@ -105,7 +114,6 @@ func assemble(w io.Writer, recipe, dir string, offset int64) error {
 	defer folders.close()
 	// The wrapper hides ReadFrom, by which a file would get many small writes.
 	out := bufio.NewWriterSize(struct{ io.Writer }{w}, copyBuffer)
-	records := bufio.NewReader(zip)
 	for {
 		if _, err := records.Peek(1); errors.Is(err, io.EOF) {
 			return out.Flush()

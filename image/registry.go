@@ -170,7 +170,7 @@ func (r *repository) reference(n Name) name.Reference {
 
 // download stores a layer. It continues after interruptions.
 func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) error {
-	if s.hasLayer(l.Digest) { // another download has just ended
+	if s.hasIntact(l.Digest) { // another download has just ended
 		return nil
 	}
 	blob, err := s.resumeIngest(l.Digest)

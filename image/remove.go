@@ -231,7 +231,7 @@ func (s *Store) sweep() (freed int64, err error) {
 func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 	err = s.eachLayer(func(k Kind, dir string) error {
 		diff, _, partial := strings.Cut(filepath.Base(dir), ".")
-		if used[diff] { // it may be unpacked now
+		if used[diff] && (!strings.HasSuffix(dir, replacedSuffix) || s.isLayerHeld(diff)) { // it may be unpacked now
 			return nil
 		}
 		if partial {
@@ -240,6 +240,7 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 		}
 		size, _ := recipeSize(s.path(k.recipes(), diff)) // there may be none
 		freed += size
+		s.checked.Delete(diff)
 		// After a crash no part of a layer may have the layer's name.
 		if err := errors.Join(s.RemoveTree(dir+partialSuffix), renameDurably(dir, dir+partialSuffix)); err != nil {
 			return err

@@ -14,8 +14,28 @@ import (
 )
 
 // Save writes images as an archive that `docker load`, `podman load` and
-// [Store.Load] can read.
+// [Store.Load] can read. If a layer is damaged, it writes nothing.
 func (s *Store) Save(ctx context.Context, w io.Writer, images []string) error {
+	verified := make(map[string]bool) // by manifest
+	for _, name := range images {
+		img, err := s.Get(name)
+		if err != nil {
+			return err
+		}
+		defer s.Hold(img)()
+		if verified[img.Manifest] {
+			continue
+		}
+		if err := s.verifyImage(ctx, img); err != nil {
+			return fmt.Errorf("save %s: %w", name, err)
+		}
+		verified[img.Manifest] = true
+	}
+	return s.writeArchive(ctx, w, images)
+}
+
+// writeArchive is Save without the check before the first byte.
+func (s *Store) writeArchive(ctx context.Context, w io.Writer, images []string) error {
 	a := archiveWriter{store: s, tar: tar.NewWriter(w), written: make(map[v1.Hash]bool)}
 	index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
 	var saved []savedImage
@@ -123,11 +143,11 @@ func (a *archiveWriter) blob(d v1.Hash) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() //nolint:errcheck // it was only read
+	_ = f.Close() // only its size was needed
 	if err := a.header(archivePath(d), size); err != nil {
 		return err
 	}
-	return copyData(a.tar, f)
+	return a.store.writeBlobTo(a.tar, d)
 }
 
 func (a *archiveWriter) json(name string, v any) error {

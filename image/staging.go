@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -94,14 +93,15 @@ func (l *stagedLayer) discard() {
 
 func (l *stagedLayer) diff() v1.Hash { return v1.Hash{Algorithm: "sha256", Hex: l.DiffID} }
 
-// commit adds the layer to the store. Its files are on the disk before they get their name,
-// and the name before the blob is removed, so that a power failure cuts nothing.
+// commit adds the layer to the store, or repairs the one that it has. Its files are on the disk
+// before they get their name, and the name before the blob is removed, so that a power failure
+// cuts nothing.
 func (l *stagedLayer) commit() error {
 	s, diff := l.store, l.diff()
 	if l.Irregular {
 		return s.keepArchive(l.dir.archive(), diff)
 	}
-	if s.hasRecipe(l.kind, diff) && !s.hasBlob(diff) {
+	if !s.hasBlob(diff) && s.hasIntactFiles(l.kind, diff) {
 		return nil
 	}
 	if err := withFile(s.dir, func(f *os.File) error { return unix.Syncfs(int(f.Fd())) }); err != nil {
@@ -110,29 +110,29 @@ func (l *stagedLayer) commit() error {
 	s.naming.Lock()
 	defer s.naming.Unlock()
 	dir, recipe := s.layerPath(l.kind, diff), s.recipePath(l.kind, diff)
-	var err error
-	switch {
-	case s.hasRecipe(l.kind, diff):
-	case !exists(l.dir.recipe()) && exists(dir):
-		return nil
-	case !exists(l.dir.recipe()):
+	if !exists(l.dir.recipe()) {
 		if err := os.Remove(recipe); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		return renameDurably(l.dir.files(), dir)
-	case !exists(dir):
-		if err = renameDurably(l.dir.recipe(), recipe); err == nil {
-			err = renameDurably(l.dir.files(), dir)
-		}
-	case l.writeArchive(io.Discard, dir) == nil: // of an earlier version; containers may use it
-		err = renameDurably(l.dir.recipe(), recipe)
-	default: // these files have changed
-		return l.commitArchive()
+		return l.installFiles(dir)
+	}
+	intact := exists(dir) && l.source(dir).isIntact() // containers may use these files
+	err := renameDurably(l.dir.recipe(), recipe)
+	if err == nil && !intact {
+		err = l.installFiles(dir)
 	}
 	if err != nil {
 		return err
 	}
 	return s.removeBlob(diff)
+}
+
+// installFiles gives the staged files the name dir.
+func (l *stagedLayer) installFiles(dir string) error {
+	if exists(dir) {
+		return l.replaceFiles(dir)
+	}
+	return renameDurably(l.dir.files(), dir)
 }
 
 // removeBlob removes a blob if it exists.
@@ -143,26 +143,9 @@ func (s *Store) removeBlob(d v1.Hash) error {
 	return nil
 }
 
-// writeArchive writes the layer from its new recipe and the files in dir.
-func (l *stagedLayer) writeArchive(w io.Writer, dir string) error {
-	from := recipeSource{users: l.store.users, kind: l.kind, recipe: l.dir.recipe(), dir: dir, diff: l.diff(), size: l.Size}
-	return from.writeTo(w, 0)
-}
-
-// commitArchive stores the layer as a blob.
-func (l *stagedLayer) commitArchive() error {
-	if l.store.hasBlob(l.diff()) {
-		return nil
-	}
-	in, err := l.store.newIngest()
-	if err != nil {
-		return err
-	}
-	if err := l.writeArchive(in, l.dir.files()); err != nil {
-		in.abort()
-		return err
-	}
-	return in.commit(l.diff())
+// source returns the layer's new recipe with the files in dir.
+func (l *stagedLayer) source(dir string) recipeSource {
+	return recipeSource{users: l.store.users, kind: l.kind, recipe: l.dir.recipe(), dir: dir, diff: l.diff(), size: l.Size}
 }
 
 // keepArchive makes a file with the digest d a blob.
@@ -178,7 +161,12 @@ func renameDurably(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
 	}
-	if err := withFile(filepath.Dir(to), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync folders
+	return syncParent(to)
+}
+
+// syncParent writes the directory that has path to the disk.
+func syncParent(path string) error {
+	if err := withFile(filepath.Dir(path), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync folders
 		return err
 	}
 	return nil

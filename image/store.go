@@ -49,6 +49,8 @@ type Store struct {
 	downloads flights  // by digest
 	received  sync.Map // bytes that each running download has, an int64 by v1.Hash
 	unpacking flights  // by diff ID
+	checking  flights  // by diff ID
+	checked   sync.Map // when Check found each layer intact, a time.Time by diff ID
 
 	unreachable hostMemory // registries
 }
@@ -240,7 +242,13 @@ func (s *Store) Get(name string) (*Image, error) {
 	if img := findByName(images, name); img != nil {
 		return img, nil
 	}
-	return findByID(images, name)
+	img, err := findByID(images, name)
+	if errors.Is(err, ErrNotFound) && manifest != "" {
+		if _, cause := s.byDigest(manifest); cause != nil {
+			err = fmt.Errorf("%w: %w", err, cause)
+		}
+	}
+	return img, err
 }
 
 func findByName(images []*Image, name string) *Image {

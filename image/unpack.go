@@ -57,15 +57,23 @@ func (s *Store) unpackLayer(ctx context.Context, blob, diff v1.Hash) error {
 		if s.isUnpacked(diff) {
 			return nil
 		}
-		err := s.unpackBlob(ctx, taskExtract, blob, diff)
-		if errors.Is(err, errIrregular) {
-			err = s.unpackBlob(ctx, taskUnpackAny, blob, diff)
-		}
-		if err != nil {
-			return fmt.Errorf("unpack layer %s: %w", short(blob), err)
-		}
-		return nil
+		return s.unpackAgain(ctx, blob, diff)
 	})
+}
+
+// unpackAgain unpacks a layer of the store, also if that was done before.
+func (s *Store) unpackAgain(ctx context.Context, blob, diff v1.Hash) error {
+	err := s.unpackBlob(ctx, taskExtract, blob, diff)
+	if errors.Is(err, errIrregular) {
+		err = s.unpackBlob(ctx, taskUnpackAny, blob, diff)
+	}
+	if err == nil {
+		return nil
+	}
+	if cause := s.writeBlobTo(contextWriter{ctx, io.Discard}, blob); errors.Is(cause, errDamaged) {
+		return cause
+	}
+	return fmt.Errorf("unpack layer %s: %w", short(blob), err)
 }
 
 // unpackBlob gives a blob to a child process with a task, and commits the layer.

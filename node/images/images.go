@@ -153,6 +153,10 @@ func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, tas
 		return nil, err
 	}
 	im.hold(id, heldImage{img, release})
+	if err := im.Check(ctx, img); err != nil {
+		name, _, _ := strings.Cut(task.Image, "@")
+		return nil, fmt.Errorf("image %s: %w", name, err)
+	}
 	wanted, err := withImageVolumes(task, img)
 	if err != nil {
 		return nil, err

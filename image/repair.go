@@ -1,0 +1,105 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"os"
+	"runtime"
+	"strconv"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// replacedSuffix ends the name of a layer's earlier directory, which stays as long as
+	// containers may have it mounted.
+	replacedSuffix = ".replaced"
+	// checkInterval is the time for which Check trusts its result for a layer.
+	checkInterval = time.Hour
+)
+
+// Check returns an error if a file of an image's unpacked layers is missing or has another
+// size. It repairs such a layer instead if the store has its blob. Check reads no contents,
+// and looks at each layer once an hour at most. The caller must hold the image.
+func (s *Store) Check(ctx context.Context, img *Image) error {
+	var group errgroup.Group
+	group.SetLimit(runtime.NumCPU())
+	for i, l := range img.Layers {
+		diff := img.Config.RootFS.DiffIDs[i]
+		if last, ok := s.checked.Load(diff.Hex); ok && time.Since(last.(time.Time)) < checkInterval {
+			continue
+		}
+		group.Go(func() error {
+			return s.checking.do(ctx, diff.Hex, func(ctx context.Context) error { return s.checkUnpacked(ctx, l.Digest, diff) })
+		})
+	}
+	return group.Wait()
+}
+
+// checkUnpacked is Check for one layer. A layer that cannot be checked counts as intact.
+func (s *Store) checkUnpacked(ctx context.Context, blob, diff v1.Hash) error {
+	kind, _ := s.Kind()
+	var damage string
+	if from, err := s.recipeSource(kind, diff); err == nil {
+		damage, _ = from.findDamage(ctx)
+	}
+	if damage != "" && (!s.hasBlob(blob) || s.unpackAgain(ctx, blob, diff) != nil) {
+		return damaged(diff, errors.New(damage))
+	}
+	if ctx.Err() == nil {
+		s.checked.Store(diff.Hex, time.Now())
+	}
+	return ctx.Err()
+}
+
+// repairLayer unpacks a layer again from its blob, unless its files are known to be intact.
+// Those of a layer without a recipe never are. It does nothing if there is no blob.
+func (s *Store) repairLayer(ctx context.Context, blob, diff v1.Hash) error {
+	kind, _ := s.Kind()
+	if !s.hasBlob(blob) || s.hasIntactFiles(kind, diff) {
+		return nil
+	}
+	return s.unpackAgain(ctx, blob, diff)
+}
+
+// repairWithoutRecipes repairs the unpacked layers of an image that have no recipe. Load
+// checks the others as they arrive.
+func (s *Store) repairWithoutRecipes(ctx context.Context, img *Image) (err error) {
+	kind, _ := s.Kind()
+	for i, l := range img.Layers {
+		if diff := img.Config.RootFS.DiffIDs[i]; s.isUnpacked(diff) && !s.hasRecipe(kind, diff) {
+			err = errors.Join(err, s.repairLayer(ctx, l.Digest, diff))
+		}
+	}
+	return err
+}
+
+// replaceFiles puts the staged files in place of the layer's directory dir. Running
+// containers keep the earlier one.
+func (l *stagedLayer) replaceFiles(dir string) error {
+	earlier := dir + "." + strconv.FormatInt(time.Now().UnixNano(), 10) + replacedSuffix
+	err := os.Rename(l.dir.files(), earlier)
+	if err == nil && unix.Renameat2(unix.AT_FDCWD, earlier, unix.AT_FDCWD, dir, unix.RENAME_EXCHANGE) != nil {
+		err = exchangeInSteps(earlier, dir, l.dir.files())
+	}
+	if err == nil {
+		err = syncParent(dir)
+	}
+	if !l.store.isLayerHeld(l.DiffID) { // later containers mount the new directory
+		_ = l.store.RemoveTree(earlier) // the next sweep removes the rest
+	}
+	return err
+}
+
+// exchangeInSteps exchanges the names a and b through a third one, for file systems such as NFS.
+func exchangeInSteps(a, b, spare string) error {
+	for _, step := range [][2]string{{a, spare}, {b, a}, {spare, b}} {
+		if err := os.Rename(step[0], step[1]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
