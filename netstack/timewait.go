@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
 // maxTimeWaits is the number of connections a second that may enter TIME-WAIT. Further
@@ -46,7 +47,7 @@ func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 	}
 	ep, ok := w.stack.FindTransportEndpoint(protocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
 	if ok && ep.EndpointState() == tcp.StateTimeWait {
-		ep.Abort()
+		inline.EndTimeWait(ep)
 	}
 }
 

@@ -107,22 +107,63 @@ func TestReadAfterTimeWait(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _ = io.ReadAll(c)
-	eventually(t, "the connection is open", func() bool { return o.Stats().Active == 1 })
-	o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
-		raw, _ := c.far.SyscallConn()
-		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<10) })
-	})
-	const size = 300 << 10 // more than the kernel takes, less than the stack does
-	if _, err := c.Write(make([]byte, size)); err != nil {
-		t.Fatal(err)
-	}
-	_ = c.CloseWrite()
+	size := o.sendUnread(c)
 	eventually(t, "the stack has closed its end", func() bool { return len(o.stack.RegisteredEndpoints()) == 0 })
 	close(read)
 	if n := <-got; n != size {
 		t.Errorf("the server read %d of %d bytes", n, size)
 	}
+}
+
+// TestReadAfterPortReuse: a new connection from the same port discards nothing that the server of
+// the earlier one has not read yet.
+func TestReadAfterPortReuse(t *testing.T) {
+	o := newOutlet(t, EgressConfig{HostLoopback: true})
+	o.loop.waits.set(time.Hour)
+	l, err := net.Listen("tcp4", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	to := netip.AddrPortFrom(gateway.Addr(), l.Addr().(*net.TCPAddr).AddrPort().Port())
+	c, err := o.dial(to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	_ = server.(*net.TCPConn).CloseWrite()
+	size := o.sendUnread(c)
+	eventually(t, "the connection is in TIME-WAIT", func() bool { return hasTimeWait(o.stack) })
+	o.Deliver(synFrom(c.LocalAddr().(*net.TCPAddr).AddrPort(), to), 1)
+	next, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer next.Close()
+	if n, err := io.Copy(io.Discard, server); n != size || err != nil {
+		t.Errorf("the server read %d of %d bytes, error %v", n, size, err)
+	}
+}
+
+// sendUnread waits for the server's FIN on the only connection. It then sends more than the
+// kernel takes and less than the stack does, closes, and returns the number of bytes.
+func (o *outlet) sendUnread(c *gonet.TCPConn) int64 {
+	const size = 300 << 10
+	_, _ = io.ReadAll(c)
+	eventually(o.t, "the connection is open", func() bool { return o.Stats().Active == 1 })
+	o.conns.each(func(*egressConn) bool { return true }, func(c *egressConn) {
+		raw, _ := c.far.SyscallConn()
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<10) })
+	})
+	if _, err := c.Write(make([]byte, size)); err != nil {
+		o.t.Fatal(err)
+	}
+	_ = c.CloseWrite()
+	return size
 }
 
 // TestStacksLimitTimeWait: egress and balancer count FINs, and start again each second.

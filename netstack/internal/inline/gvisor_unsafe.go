@@ -44,3 +44,6 @@ func handleConnecting(*tcp.Endpoint)
 
 //go:linkname handleConnected gvisor.dev/gvisor/pkg/tcpip/transport/tcp.handleConnected
 func handleConnected(*tcp.Endpoint)
+
+//go:linkname timeWaitTimerExpired gvisor.dev/gvisor/pkg/tcpip/transport/tcp.(*Endpoint).timeWaitTimerExpired
+func timeWaitTimerExpired(*tcp.Endpoint)

@@ -62,3 +62,7 @@ func Process(ep *tcp.Endpoint, deliver func()) {
 	ep.LockUser()
 	ep.UnlockUser()
 }
+
+// EndTimeWait ends the TIME-WAIT of ep as its timer does, and does nothing in other states.
+// Unlike with Abort, the data that ep has acknowledged can still be read.
+func EndTimeWait(ep *tcp.Endpoint) { timeWaitTimerExpired(ep) }
