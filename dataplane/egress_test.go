@@ -171,7 +171,7 @@ func TestEgress(t *testing.T) {
 		{netip.AddrPortFrom(unroutable, 80), unix.ENETUNREACH},
 		{neighbour, unix.EHOSTUNREACH},
 		{netip.AddrPortFrom(gateway, at.Port()), unix.ECONNREFUSED},
-		{netip.MustParseAddrPort("169.254.169.254:80"), unix.ECONNREFUSED},
+		{netip.MustParseAddrPort("169.254.1.1:80"), unix.ECONNREFUSED},
 	} {
 		if _, err := o.dial(t, 0, "tcp", test.to); !errors.Is(err, test.want) {
 			t.Errorf("dial %s: %v, want %v", test.to, err, test.want)

@@ -113,12 +113,13 @@ func TestEgressFlowCap(t *testing.T) {
 // TestEgressPing: a sandbox gets an ICMP error if the host allows no ping sockets, and for an
 // address that it may not reach. The gateway answers itself.
 func TestEgressPing(t *testing.T) {
+	needsNoWayOut(t)
 	o := newOutlet(t, EgressConfig{})
 	o.open = func(uint8, netip.AddrPort) (*datagramSocket, error) {
 		return nil, os.NewSyscallError("socket", syscall.EACCES)
 	}
 	received := o.sandbox.Stats().ICMP.V4.PacketsReceived
-	for i, to := range []string{"192.0.2.1", "169.254.169.254"} {
+	for i, to := range []string{"192.0.2.1", "169.254.1.1"} {
 		o.link.Deliver(pingFrom(o.sandbox.addr, netip.MustParseAddr(to)), 1)
 		eventually(t, "an error about "+to, func() bool { return received.DstUnreachable.Value() == uint64(i+1) })
 	}

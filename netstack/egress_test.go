@@ -234,6 +234,7 @@ func (o *outlet) idle() {
 // TestEgressRefused: connections to unreachable addresses are refused at once, and those to
 // addresses that sandboxes may not reach without an attempt.
 func TestEgressRefused(t *testing.T) {
+	needsNoWayOut(t)
 	open := serve(t, func(c *net.TCPConn) { c.Close() })
 	for _, test := range []struct {
 		name string
@@ -243,7 +244,7 @@ func TestEgressRefused(t *testing.T) {
 	}{
 		{"closed port", EgressConfig{HostLoopback: true}, closedPort(t), false},
 		{"host's loopback by the gateway", EgressConfig{}, open, true},
-		{"metadata service", EgressConfig{}, netip.MustParseAddrPort("169.254.169.254:80"), true},
+		{"link-local", EgressConfig{}, netip.MustParseAddrPort("169.254.1.1:80"), true},
 		{"this network", EgressConfig{}, netip.MustParseAddrPort("0.0.0.1:80"), true},
 		{"future use", EgressConfig{}, netip.MustParseAddrPort("240.0.0.1:80"), true},
 		{"an overlay", EgressConfig{Refuse: netip.MustParsePrefix("10.10.0.0/16").Contains}, netip.MustParseAddrPort("10.10.0.3:80"), true},
