@@ -623,3 +623,17 @@ func TestCopyUpToSubpath(t *testing.T) {
 		t.Errorf("exit %d: %q, %v", code, out, err)
 	}
 }
+
+// A copy that a kill or a full disk has interrupted is completed by the next container.
+func TestCopyUpAfterInterruption(t *testing.T) {
+	base, volume := rootOf(t, "sh", "cat", "ls"), t.TempDir()
+	write(t, filepath.Join(base, "site/a/index.html"), "complete", 0o644)
+	write(t, filepath.Join(volume, "a/index.html"), "comp", 0o600)
+	write(t, filepath.Join(volume, ".ovnd-copying"), "", 0o600)
+	out, code := run(t, testContainer{Args: []string{"sh", "-c", "ls -A /site; cat /site/a/index.html"}, Root: container.Root{
+		Layers: []string{base}, Dir: t.TempDir(), Mounts: []container.Mount{{Source: volume, Target: "/site", CopyUp: true}},
+	}})
+	if out != "a\ncomplete" {
+		t.Errorf("exit %d: %q", code, out)
+	}
+}

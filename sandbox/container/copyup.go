@@ -1,18 +1,20 @@
 package container
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-// copyUp copies an open folder of the image into an open, empty folder. It omits sockets
-// and devices. It leaves this process in the root folder.
+// copyUp copies an open folder of the image into an open, empty folder, or completes
+// a copy that was interrupted. It omits sockets and devices. It leaves this process in the root folder.
 func copyUp(from, to int, owners bool) error {
 	source, err := openRoot(from)
 	if err != nil {
@@ -24,12 +26,46 @@ func copyUp(from, to int, owners bool) error {
 		return err
 	}
 	defer target.Close() //nolint:errcheck // a folder
-	entries, err := readFolder(target, ".")
-	if err != nil || len(entries) > 0 {
+	if wanted, err := needsCopy(target); err != nil || !wanted {
 		return err
 	}
-	c := copier{from: source, to: target, owners: owners, links: make(map[inode]string)}
-	return c.folder(".")
+	c := copier{from: source, to: target, owners: owners, replace: true, links: make(map[inode]string)}
+	if entries, err := readFolder(source, "."); err != nil || len(entries) == 0 {
+		return cmp.Or(err, c.copyAttributes("."))
+	}
+	return c.fillVolume()
+}
+
+// copyMarker is a file that a volume has until it has got all files of the image.
+const copyMarker = ".ovnd-copying"
+
+// needsCopy reports whether a volume is empty, or its copy was interrupted.
+func needsCopy(volume *os.Root) (bool, error) {
+	entries, err := readFolder(volume, ".")
+	return len(entries) == 0 || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == copyMarker }), err
+}
+
+// fillVolume copies all files, unless another container has done that meanwhile.
+func (c *copier) fillVolume() error {
+	dir, err := c.to.Open(".")
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX) // NFS cannot lock directories
+	if wanted, err := needsCopy(c.to); err != nil || !wanted {
+		return err
+	}
+	if err := c.to.WriteFile(copyMarker, nil, 0o600); err != nil {
+		return err
+	}
+	if err := c.contents("."); err != nil {
+		return err
+	}
+	if err := c.to.Remove(copyMarker); err != nil {
+		return err
+	}
+	return c.copyAttributes(".")
 }
 
 // openRoot opens a folder without its path: /proc may be missing.
@@ -56,13 +92,21 @@ func readFolder(root *os.Root, dir string) ([]fs.DirEntry, error) {
 type copier struct {
 	from, to *os.Root
 	owners   bool // keep them
-	layers   bool // entries of the source replace those of the target: see copyLayers
+	replace  bool // entries of the source replace those of the target
+	layers   bool // the source has whiteouts: see copyLayers
 	links    map[inode]string
 }
 
 type inode struct{ dev, ino uint64 }
 
 func (c *copier) folder(dir string) error {
+	if err := c.contents(dir); err != nil {
+		return err
+	}
+	return c.copyAttributes(dir) // last, because the permissions may forbid writing
+}
+
+func (c *copier) contents(dir string) error {
 	entries, err := readFolder(c.from, dir)
 	if err != nil {
 		return err
@@ -77,11 +121,15 @@ func (c *copier) folder(dir string) error {
 			return err
 		}
 	}
+	return nil
+}
+
+func (c *copier) copyAttributes(dir string) error {
 	st, err := c.from.Stat(dir)
 	if err != nil {
 		return err
 	}
-	return c.attributes(dir, st) // last, because the permissions may forbid writing
+	return c.attributes(dir, st)
 }
 
 func (c *copier) entry(name string) error {
@@ -89,14 +137,14 @@ func (c *copier) entry(name string) error {
 	if err != nil {
 		return err
 	}
-	if c.layers {
+	if c.replace {
 		if err := c.makeRoom(name, st.IsDir()); err != nil {
 			return err
 		}
 	}
 	switch st.Mode().Type() {
 	case fs.ModeDir:
-		if err := c.to.Mkdir(name, 0o700); err != nil && (!c.layers || !errors.Is(err, fs.ErrExist)) {
+		if err := c.to.Mkdir(name, 0o700); err != nil && (!c.replace || !errors.Is(err, fs.ErrExist)) {
 			return err
 		}
 		return c.folder(name)
