@@ -129,6 +129,7 @@ func (e *executor) Controller(t *swarmapi.Task) (exec.Controller, error) {
 	if e.c.cfg.Tasks == nil {
 		return nil, fmt.Errorf("this node runs ovnd without tasks: constrain the service with engine.labels.%s!=true", LabelOvnd)
 	}
+	e.c.markIfStopped(t)
 	t = t.Copy()
 	task, err := spec.TaskFromAPI(t, e.c.nodeDescription())
 	if err != nil {

@@ -73,6 +73,9 @@ func benign(e *logrus.Entry) bool {
 	if e.Message == "error creating cluster object" || e.Message == "error reallocating node " || strings.Contains(e.Message, ": could not find service ") {
 		return true
 	}
+	if e.Message == "ignoring task update with invalid desired state" { // see markIfStopped
+		return true
+	}
 	err, ok := e.Data[logrus.ErrorKey].(error)
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
 		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) ||

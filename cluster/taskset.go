@@ -69,7 +69,8 @@ func (s *taskSet) end() []*taskController {
 // works. The managers learn of it only when the node has gone.
 func (c *Cluster) EndTasks(ctx context.Context) {
 	var wg sync.WaitGroup
-	for _, tc := range c.tasks.end() {
+	stopped := c.tasks.end()
+	for _, tc := range stopped {
 		wg.Go(func() {
 			if err := tc.Remove(ctx); err != nil {
 				c.log.Warn("task may still run", "task", tc.task.Name, "error", err)
@@ -77,4 +78,5 @@ func (c *Cluster) EndTasks(ctx context.Context) {
 		})
 	}
 	wg.Wait()
+	c.saveStoppedTasks(stopped)
 }

@@ -18,7 +18,7 @@ import (
 // again. Afterwards the task is removed.
 const claimTimeout = time.Minute
 
-var errUnknownTask = cerrdefs.ErrNotFound.WithMessage("this node knows no such task: it ended with the node")
+var errUnknownTask = cerrdefs.ErrNotFound.WithMessage("the task ended while its node was down")
 
 // Services runs the tasks that the swarm assigns. It implements cluster.TaskRunner.
 type Services struct{ runner *Runner }
