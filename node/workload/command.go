@@ -84,7 +84,8 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 	}
 	c := withImageDefaults(spec, img)
 	spec.User, spec.Dir, spec.StopSignal, spec.Health = c.User, cmp.Or(c.WorkingDir, "/"), c.StopSignal, HealthSpec(c.Healthcheck)
-	cmd.Args, cmd.Env, cmd.Dir = slices.Concat(c.Entrypoint, c.Cmd), containerEnv(spec, img), spec.Dir
+	cmd.Args, cmd.Dir = slices.Concat(c.Entrypoint, c.Cmd), spec.Dir
+	cmd.Env = containerEnv(spec, img, r.cfg.Node.Hostname)
 	if len(cmd.Args) == 0 {
 		return fmt.Errorf("image %s names no command: give one behind it", spec.Image)
 	}
@@ -121,8 +122,11 @@ func Confinement(spec *cluster.Task) (rootfs.Confinement, error) {
 
 // containerEnv returns the environment of a container: the image's, overridden by the
 // service's.
-func containerEnv(task *cluster.Task, img *image.Image) []string {
+func containerEnv(task *cluster.Task, img *image.Image, node string) []string {
 	env := slices.Clone(img.Config.Config.Env)
+	if task.ServiceName != "" {
+		env = overrideEnv(env, identityEnv(task, node))
+	}
 	if task.TTY {
 		env = append(env, "TERM=xterm")
 	}

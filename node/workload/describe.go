@@ -46,7 +46,7 @@ func (t *Task) describeSpec(c *api.Container) {
 	}
 	if img := r.cfg.Images.Of(t.id); img != nil {
 		all := withImageDefaults(spec, img)
-		c.ImageID, c.Args, c.Env = img.ID, slices.Concat(all.Entrypoint, all.Cmd), containerEnv(spec, img)
+		c.ImageID, c.Args, c.Env = img.ID, slices.Concat(all.Entrypoint, all.Cmd), containerEnv(spec, img, t.runner.cfg.Node.Hostname)
 		c.Host.MaskedPaths, c.Host.ReadonlyPaths = confine.MaskedPaths(), confine.ReadonlyPaths()
 	} else {
 		c.Args, _, _ = r.program(spec) // the program may have been removed since

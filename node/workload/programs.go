@@ -39,20 +39,24 @@ const whoamiName = "ovnd-whoami"
 // taskEnv returns a task's whole environment. Of the node's own variables it has
 // only PATH, HOME, USER and LANG.
 func taskEnv(task *cluster.Task, node string) []string {
-	env := []string{
-		"PATH=" + images.TaskPath(),
-		"OVND_NODE_NAME=" + node,
-		"OVND_SERVICE_NAME=" + task.ServiceName,
-		"OVND_TASK_ID=" + task.ID,
-		"OVND_TASK_NAME=" + task.Name,
-		"OVND_TASK_SLOT=" + strconv.FormatUint(task.Slot, 10),
-	}
+	env := append([]string{"PATH=" + images.TaskPath()}, identityEnv(task, node)...)
 	for _, name := range []string{"HOME", "USER", "LANG"} {
 		if v, ok := os.LookupEnv(name); ok {
 			env = append(env, name+"="+v)
 		}
 	}
 	return overrideEnv(env, task.Env)
+}
+
+// identityEnv returns the variables that tell a service's task who and where it is.
+func identityEnv(task *cluster.Task, node string) []string {
+	return []string{
+		"OVND_NODE_NAME=" + node,
+		"OVND_SERVICE_NAME=" + task.ServiceName,
+		"OVND_TASK_ID=" + task.ID,
+		"OVND_TASK_NAME=" + task.Name,
+		"OVND_TASK_SLOT=" + strconv.FormatUint(task.Slot, 10),
+	}
 }
 
 // program returns the arguments to execute for a task's image. file is the program, or empty
