@@ -128,12 +128,12 @@ func (n *Node) runMembership(ctx context.Context) error {
 		if change.left {
 			orphans = nil
 			ready, inSwarm = nil, false // the next swarm configures the node
-			if err := errors.Join(n.endMembership(), n.forgetSwarm()); err != nil {
+			if err := errors.Join(n.retireMembership(), n.forgetSwarm()); err != nil {
 				n.log.Warn("cannot clean up after leaving the swarm", "error", err)
 			}
 		}
 		if m := n.current(); m != nil && !m.HasCurrentAddrs() {
-			if err := n.endMembership(); err != nil {
+			if err := n.retireMembership(); err != nil {
 				n.log.Warn("cannot stop the data path at the old address", "error", err)
 			}
 		}
@@ -191,6 +191,9 @@ func (n *Node) waitMembership(want bool) error {
 }
 
 func (n *Node) beginMembership(ctx context.Context) error {
+	if err := n.stopRetired(); err != nil {
+		n.log.Warn("cannot stop the data path of the last swarm", "error", err)
+	}
 	m, err := n.overlay.StartMembership(ctx, n.tasks.UsesBridge())
 	if err != nil {
 		return err
@@ -215,14 +218,37 @@ func (h *swarmHooks) markJoined() {
 // endMembership stops everything that depends on the swarm. The sandbox server tells the
 // sandboxes' processes to end.
 func (n *Node) endMembership() error {
+	n.tasks.Leave()
+	return errors.Join(n.retireMembership(), n.stopRetired())
+}
+
+// retireMembership ends the membership, except for containers that need no swarm. They stay
+// on its switch until the next membership begins.
+func (n *Node) retireMembership() error {
 	m := n.current()
 	if m == nil {
 		return nil
 	}
-	n.tasks.Leave()
+	kept := n.tasks.LeaveSwarm()
 	n.proxies.Leave()
 	n.setMembership(nil)
-	return errors.Join(n.sharing.Stop(apiTimeout), m.Stop())
+	err := n.sharing.Stop(apiTimeout)
+	if !kept {
+		return errors.Join(err, m.Stop())
+	}
+	n.retired = m
+	return errors.Join(err, m.Retire())
+}
+
+// stopRetired stops the switch of the last membership, if it still runs.
+func (n *Node) stopRetired() error {
+	m := n.retired
+	if m == nil {
+		return nil
+	}
+	n.retired = nil
+	n.tasks.Unplug()
+	return m.Stop()
 }
 
 // applyChanges applies the swarm's decisions to the membership.

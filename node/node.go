@@ -66,6 +66,7 @@ type Node struct {
 	cluster    *cluster.Cluster
 	sandboxd   *sandbox.Server      // the socket for the tasks' inits
 	sharing    *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
+	retired    *overlay.Membership  // of the last swarm, while containers use its switch; only runMembership uses it
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down

@@ -116,14 +116,15 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 }
 
 func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, error) {
-	snap, err := t.membership.Acquire(att.Network)
+	m := t.currentMembership()
+	snap, err := m.Acquire(att.Network)
 	if err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.state.live() {
-		t.membership.Release(att.Network.ID)
+	if !t.state.live() || t.membership != m {
+		m.Release(att.Network.ID)
 		return nil, overlay.ErrLeftSwarm
 	}
 	in := sandbox.Interface{

@@ -47,7 +47,7 @@ func (p hostPort) open() directory.Port {
 // an error before the task starts.
 func (t *Task) openPorts(ctx context.Context, ports []Port) error {
 	if ingress := ingressPorts(t.spec); len(ingress) > 0 {
-		release, err := t.membership.ReservePorts(ctx, ingress)
+		release, err := t.currentMembership().ReservePorts(ctx, ingress)
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,8 @@ func (t *Task) OpenPort(p Port) error {
 // port is closed.
 func (t *Task) forwardLocked(p *hostPort) (err error) {
 	local, port := t.local, p.Port
-	p.forward, err = t.membership.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	m := t.membership
+	p.forward, err = m.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port)
 		}
@@ -98,7 +99,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 		if to == nil {
 			return nil, overlay.ErrNotConnected
 		}
-		return t.membership.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
+		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
@@ -110,6 +111,9 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 func (t *Task) reopenPorts() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if !t.state.live() {
+		return
+	}
 	for i := range t.ports {
 		if err := t.forwardLocked(&t.ports[i]); err != nil {
 			t.runner.log.Error("cannot publish a port of a restored task", "task", t.Name(), "error", err)

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"strconv"
 	"time"
@@ -24,6 +25,9 @@ func (t *Task) Abort() {
 // expel ends a task that may no longer use its addresses. Its init ends the processes, and
 // gives them the reason.
 func (t *Task) expel(reason string) {
+	t.mu.Lock()
+	t.expelled = reason
+	t.mu.Unlock()
 	t.runner.server.End(t.id, reason)
 	t.end()
 }
@@ -58,7 +62,7 @@ func (t *Task) endLocked() {
 	}
 	t.closePortsLocked()
 	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
-	exit := sandbox.ExitStatus{Error: "its init has gone", FinishedAt: time.Now(), Code: sandbox.ExitFailure}
+	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
 	if t.session != nil && subsystem.Closed(t.session.Exited()) {
 		exit = t.session.ExitStatus()
 	}

@@ -20,6 +20,9 @@ const (
 // Join lets tasks use the networks of a swarm, and restores the tasks of an earlier run of
 // the node. It calls adopt for each task of a container, which may have ended.
 func (r *Runner) Join(m *overlay.Membership, adopt func(*Task)) {
+	for _, t := range r.all() {
+		t.moveTo(m)
+	}
 	for _, t := range r.restoreAll(m) {
 		if t.spec != nil && !t.hasEnded() {
 			// Limits end with the controllers, which the unit switches off between two runs.

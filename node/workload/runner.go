@@ -112,13 +112,20 @@ func (r *Runner) WaitJoined(ctx context.Context) error {
 // Leave ends all tasks, because the data plane is about to stop. No task can be prepared
 // until the next Join.
 func (r *Runner) Leave() {
+	r.dropMembership()
+	for _, t := range r.all() {
+		t.expel(leftSwarm)
+	}
+}
+
+// leftSwarm is the reason for the end of tasks in Leave.
+const leftSwarm = "the node left its swarm"
+
+func (r *Runner) dropMembership() {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	if r.membership != nil {
 		r.membership, r.joined = nil, make(chan struct{})
-	}
-	r.mu.Unlock()
-	for _, t := range r.all() {
-		t.expel("the node left its swarm")
 	}
 }
 

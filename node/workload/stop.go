@@ -111,7 +111,7 @@ func (t *Task) drain(ctx context.Context) {
 		handshakes := session.WatchHandshakes()
 		defer handshakes.Wait(ctx)
 	}
-	if err := t.membership.Drain(ctx, endpoints); err != nil {
+	if err := t.currentMembership().Drain(ctx, endpoints); err != nil {
 		t.runner.log.Info("a task stops before all nodes know", "task", t.Name(), "error", err)
 	}
 }

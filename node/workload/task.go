@@ -34,13 +34,12 @@ const (
 // A Task is one run of a command in a sandbox, from the allocation of its addresses until
 // its removal. All methods are safe for concurrent use.
 type Task struct {
-	runner     *Runner
-	membership *overlay.Membership // runs at least until the task has ended
-	id         string              // of its container
-	owner      owner
-	spec       *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
-	bare       bool          // it has no namespaces: see sandbox.Spec
-	created    time.Time
+	runner  *Runner
+	id      string // of its container
+	owner   owner
+	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
+	bare    bool          // it has no namespaces: see sandbox.Spec
+	created time.Time
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
@@ -57,10 +56,11 @@ type Task struct {
 	ended     chan struct{} // closed by becomeEndedLocked
 	removed   chan struct{} // closed by Remove
 
-	mu      sync.Mutex
-	state   state
-	box     sandbox.Spec  // without Name and Interfaces: see sandboxLocked
-	command *sandbox.Task // nil after the launch
+	mu         sync.Mutex
+	state      state
+	membership *overlay.Membership // changes only for a container: see Runner.LeaveSwarm
+	box        sandbox.Spec        // without Name and Interfaces: see sandboxLocked
+	command    *sandbox.Task       // nil after the launch
 	// foreign is set if the devices are in a namespace that ovnd did not create.
 	foreign    bool
 	hasCgroup  bool
@@ -75,6 +75,7 @@ type Task struct {
 	resolver   taskResolver
 	checker    *subsystem.Subsystem // runs the health check; nil: not started
 	paused     bool
+	expelled   string             // why the node has ended it; empty: it has not
 	started    time.Time          // of its command; zero before
 	exit       sandbox.ExitStatus // once it has ended
 }

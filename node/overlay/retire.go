@@ -1,0 +1,12 @@
+package overlay
+
+import "errors"
+
+// Retire stops the parts of a membership that talk to other nodes. The switch and the gateway
+// bridge go on serving the containers on this node's own networks, until Stop.
+func (m *Membership) Retire() error {
+	err := m.gossip.Stop(discoveryTimeout)
+	m.close()
+	m.forget()
+	return errors.Join(err, m.sessions.Stop(dataplaneTimeout), m.paths.Stop(dataplaneTimeout), m.relay.Stop(dataplaneTimeout))
+}
