@@ -52,6 +52,8 @@ func addDockerCommands(root *cobra.Command, c *cli) {
 	d.adoptService(cmds["service"])
 	d.adoptNetwork(cmds["network"])
 	d.adoptSwarm(cmds["swarm"])
+	keepOutputOnError(find(cmds["image"], "save"))
+	keepOutputOnError(find(cmds["container"], "export"))
 	adoptInspect(cmds["inspect"])
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
