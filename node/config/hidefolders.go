@@ -9,20 +9,19 @@ import (
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // A taskView is the mount namespace of a running task, named by one of its
 // processes.
 type taskView struct{ pid int }
 
-// tasksWithout returns the mount namespaces in which the folder dir is hidden, at its own
-// path or in a bind mount: those of this user's tasks. Commands of `ovnd run` see dir and
-// are not among them, nor are containers of other engines.
+// tasksWithout returns the mount namespaces of this user's tasks: those of containers, and
+// those in which the directory dir is hidden, at its own path or in a bind mount. Commands of
+// `ovnd run` see dir and are not among them, nor are containers of other engines.
 func tasksWithout(dir string) []taskView {
-	var own unix.Stat_t
-	if err := unix.Stat(dir, &own); err != nil {
-		return nil
-	}
+	ownMounts := readMounts("self")
 	seen := map[string]bool{namespace("self", "mnt"): true, "": true}
 	entries, _ := os.ReadDir("/proc")
 	var list []taskView
@@ -36,15 +35,33 @@ func tasksWithout(dir string) []taskView {
 			continue
 		}
 		seen[ns] = true
-		hidden := func(path string) bool {
-			var theirs unix.Stat_t
-			return unix.Stat(filepath.Join("/proc", e.Name(), "root", path), &theirs) == nil && theirs.Dev != own.Dev
-		}
-		if v := (taskView{pid}); slices.ContainsFunc(v.placesOf(dir), hidden) && !v.sharesUserNamespace() {
+		v := taskView{pid}
+		if (v.isContainer(ownMounts) || v.hides(dir)) && !v.sharesUserNamespace() {
 			list = append(list, v)
 		}
 	}
 	return list
+}
+
+// hides reports whether another file system covers dir in the namespace.
+func (v taskView) hides(dir string) bool {
+	var own unix.Stat_t
+	if err := unix.Stat(dir, &own); err != nil {
+		return false
+	}
+	return slices.ContainsFunc(v.placesOf(dir), func(path string) bool {
+		var theirs unix.Stat_t
+		return unix.Stat(filepath.Join("/proc", strconv.Itoa(v.pid), "root", path), &theirs) == nil && theirs.Dev != own.Dev
+	})
+}
+
+// isContainer reports whether the namespace is that of a container of ovnd, other than one in
+// which this node runs with the mounts own.
+func (v taskView) isContainer(own []*mountinfo.Info) bool {
+	return slices.ContainsFunc(readMounts(strconv.Itoa(v.pid)), func(m *mountinfo.Info) bool {
+		return container.IsOwnMount(m.FSType, m.Source, m.VFSOptions) &&
+			!slices.ContainsFunc(own, func(o *mountinfo.Info) bool { return o.Major == m.Major && o.Minor == m.Minor })
+	})
 }
 
 func namespace(pid, kind string) string {

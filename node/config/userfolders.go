@@ -100,7 +100,6 @@ func (f *Folders) protect() {
 	}
 	if err := f.user.add(f.Paths, images); err != nil {
 		f.cfg.Log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("folder %s: %w", f.user.dir, err))
-		return
 	}
 	for _, task := range tasksWithout(f.user.dir) {
 		if err := task.hide(hidden...); err != nil {

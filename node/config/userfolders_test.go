@@ -72,8 +72,9 @@ func TestUserFolders(t *testing.T) {
 func TestHideFromRunningTask(t *testing.T) {
 	lab.SkipShort(t)
 	for name, script := range map[string]string{
-		"program of the machine": `mount -t tmpfs none nodes && mount --bind home above && echo ready && read go; ls home/n2 above/n2; echo end; read go`,
-		"container":              `mount --bind "$0" /mnt && mount -t tmpfs none /mnt/nodes && mount -t tmpfs none "$0" && echo ready && read go; ls /mnt/home/n2; echo end; read go`,
+		"program of the machine":              `mount -t tmpfs none nodes && mount --bind home above && echo ready && read go; ls home/n2 above/n2; echo end; read go`,
+		"container":                           `mount --bind "$0" /mnt && mount -t tmpfs none /mnt/nodes && mount -t tmpfs none "$0" && echo ready && read go; ls /mnt/home/n2; echo end; read go`,
+		"container without the list of nodes": `mount --bind home /mnt && mount -t tmpfs ovnd above && echo ready && read go; ls /mnt/n2; echo end; read go`,
 		// A container without subordinate IDs runs a user other than root in this way.
 		"nested user namespace": `mount -t tmpfs none nodes && exec unshare --user --map-root-user sh -c 'echo ready && read go; ls home/n2; echo end; read go'`,
 	} {
@@ -85,9 +86,9 @@ func TestHideFromRunningTask(t *testing.T) {
 func TestHideOnlyFromTasks(t *testing.T) {
 	lab.SkipShort(t)
 	dir := t.TempDir()
-	startScript(t, dir, `mount -t tmpfs none "$0" && echo ready && read go`, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS})
-	if tasks := tasksWithout(dir); len(tasks) > 0 {
-		t.Errorf("found the tasks %v, want none", tasks)
+	pid, _, _ := startScript(t, dir, `mount -t tmpfs ovnd "$0" && echo ready && read go`, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS})
+	if tasks := tasksWithout(dir); slices.Contains(tasks, taskView{pid}) {
+		t.Errorf("process %d is among the tasks %v", pid, tasks)
 	}
 }
 
@@ -133,10 +134,10 @@ func testHide(t *testing.T, script string) {
 		GidMappings: []syscall.SysProcIDMap{{HostID: os.Getgid(), Size: 1}},
 	})
 	tasks := tasksWithout(filepath.Join(dir, "nodes"))
-	if len(tasks) != 1 || tasks[0].pid != pid {
+	if !slices.Contains(tasks, taskView{pid}) { // others are containers of other tests
 		t.Fatalf("found tasks %v, want process %d", tasks, pid)
 	}
-	if err := tasks[0].hide(state); err != nil {
+	if err := (taskView{pid}).hide(state); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(state, "key")); err != nil {

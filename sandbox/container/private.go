@@ -10,6 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// IsOwnMount reports whether a line of mountinfo, proc_pid_mountinfo(5), describes a mount that
+// only ovnd's containers have: their files in memory, or their layers.
+func IsOwnMount(fsType, source, superOptions string) bool {
+	return fsType == "tmpfs" && source == mountSource ||
+		fsType == "overlay" && strings.Contains(superOptions, ",upperdir=/proc/self/fd/") && strings.Contains(superOptions, ",userxattr")
+}
+
 // privateEntries returns, for each mount, the private folders in its source as relative
 // paths. Call it while the machine's files are visible.
 func (r *Root) privateEntries() [][]string {
