@@ -10,6 +10,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/moby/go-archive/compression"
+
+	"github.com/ovnd/ovnd/internal/reserve"
 )
 
 // ErrNoArchive means that a layer is not a tar archive.
@@ -88,6 +90,8 @@ func checkLayer(ctx context.Context, r io.Reader) error {
 		switch {
 		case errors.Is(err, io.EOF):
 			return ctx.Err()
+		case reserve.IsDiskFull(err): // r writes what it reads
+			return err
 		case err != nil:
 			return fmt.Errorf("%w: %w", ErrNoArchive, err)
 		case ctx.Err() != nil:

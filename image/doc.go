@@ -15,6 +15,7 @@
 //	recipes/KIND/HEX     what a layer's tar archive has besides the contents of its files
 //	ingest/              incomplete downloads, which the next pull continues
 //	references.json      names, each with the digest of a manifest
+//	reserve              disk space for writing references.json on a full disk
 //
 // A layer with a recipe needs no blob for its tar archive: the store writes that again
 // for other nodes, [Store.Save] and [Store.Push]. The blob of a compressed layer stays

@@ -182,15 +182,14 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) erro
 	if l.unpack && !s.isUnpacked(l.diff) {
 		in.unpack(l.Digest != l.diff, l.diff)
 	}
-	delay := retryDelay
+	delay, furthest := retryDelay, in.size
 	for failed := 0; ; {
-		before := in.size
 		err := s.fetchRest(ctx, r, l.Descriptor, in)
 		if err == nil {
 			return commitDownload(in, l.Digest)
 		}
-		if in.size > before {
-			failed, delay = 0, retryDelay
+		if in.size > furthest { // a download that begins anew may break off at the same point
+			furthest, failed, delay = in.size, 0, retryDelay
 		}
 		if failed++; failed == downloadTries || !worthRetry(err) || ctx.Err() != nil {
 			if errors.Is(err, unix.ENOSPC) {
@@ -246,6 +245,9 @@ func (s *Store) fetchRest(ctx context.Context, r *repository, l v1.Descriptor, i
 		return err
 	}
 	defer resp.Body.Close() //nolint:errcheck // the digest shows whether the download is complete
+	if resp.StatusCode == http.StatusRequestedRangeNotSatisfiable && in.size > 0 {
+		return errors.Join(errNoRange, in.restart())
+	}
 	if err := transport.CheckError(resp, http.StatusOK, http.StatusPartialContent); err != nil {
 		return err
 	}
@@ -274,7 +276,10 @@ func (s *Store) fetchRest(ctx context.Context, r *repository, l v1.Descriptor, i
 	return nil
 }
 
-var errTooLong = errors.New("the registry sends more than the manifest says")
+var (
+	errTooLong = errors.New("the registry sends more than the manifest says")
+	errNoRange = errors.New("the registry cannot continue a download")
+)
 
 // worthRetry reports whether the request may succeed later.
 func worthRetry(err error) bool {

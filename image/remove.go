@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/reserve"
 )
 
 // ingestLife is how long an incomplete download is kept.
@@ -153,6 +156,7 @@ func (s *Store) untag(img *Image, names []string) (removed []Removed, err error)
 func (s *Store) unname(img *Image, names []string) (removed []Removed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	before := maps.Clone(s.refs)
 	for _, n := range names {
 		delete(s.refs, n)
 		if !isUnnamed(n) {
@@ -162,7 +166,11 @@ func (s *Store) unname(img *Image, names []string) (removed []Removed, err error
 	if len(names) == len(img.Names) {
 		removed = append(removed, Removed{Deleted: img.ID})
 	}
-	return removed, s.saveReferencesLocked()
+	if err := s.saveReferencesLocked(); err != nil {
+		s.refs = before
+		return nil, err
+	}
+	return removed, nil
 }
 
 // Prune removes the images that no container uses and for which selected returns true.
@@ -223,6 +231,7 @@ func (s *Store) sweep() (freed int64, err error) {
 		info, err := e.Info()
 		return err == nil && time.Since(info.ModTime()) > ingestLife
 	})
+	reserve.Fill(s.dir)
 	return freed + unpacked + more, errors.Join(err, lerr, ierr)
 }
 

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/reserve"
 )
 
 const (
@@ -89,6 +91,7 @@ func Open(dir string, registries Registries) (*Store, error) {
 		}
 	}
 	_ = s.RemoveLeftovers() // files of subordinate IDs need SetUsers first
+	reserve.Fill(dir)
 	return s, nil
 }
 
@@ -133,7 +136,13 @@ func (s *Store) saveReferencesLocked() error {
 	if err != nil {
 		return err
 	}
-	if err := replaceFile(s.path(fileReferences), b); err != nil {
+	err = replaceFile(s.path(fileReferences), b)
+	if reserve.IsDiskFull(err) { // else no image could be removed
+		reserve.Release(s.dir)
+		err = replaceFile(s.path(fileReferences), b)
+		reserve.Fill(s.dir)
+	}
+	if err != nil {
 		return fmt.Errorf("store the names of images: %w", err)
 	}
 	return nil

@@ -21,6 +21,9 @@ import (
 const childEnv = "OVND_TEST_CHILD"
 
 func TestMain(m *testing.M) {
+	if strings.HasPrefix(os.Args[0], "ovnd-") { // a real node, or one of its child processes
+		os.Exit(dispatch())
+	}
 	if kind := os.Getenv(childEnv); kind != "" {
 		childMain(kind)
 	}

@@ -359,6 +359,9 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		return err
 	}
 	defer c.tellTUN(ctx, host)
+	if warning := paths.CleanupWarning(cfg); warning != "" {
+		fmt.Fprintln(c.err, "WARNING:", warning)
+	}
 	if status, err = nodeStatus(ctx, host); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/reserve"
 	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -27,14 +28,22 @@ type Folders struct {
 	// Installation is an ID that is the same for all runs over one state folder.
 	Installation string
 
-	cfg  *Config
-	lock *stateLock
-	user userFolders // private folders of all nodes of this user
+	cfg    *Config
+	lock   *stateLock
+	user   userFolders // private folders of all nodes of this user
+	locked []*os.File  // directories that systemd-tmpfiles must skip
 }
+
+// imageDirPrefix begins the name of a node's directory below Config.ImageDir.
+const imageDirPrefix = "ovnd-"
 
 // OpenFolders creates and locks the node's folders, and hides them from tasks. If cfg has
 // no host name or labels, it sets those of the last run. The caller must call Close.
 func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
+	return openFolders(cfg, p, openUserFolders())
+}
+
+func openFolders(cfg *Config, p Paths, user userFolders) (*Folders, error) {
 	last := p.OtherMachine()
 	lock, err := lockFolders(p)
 	if err != nil {
@@ -43,7 +52,7 @@ func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
 	if last != "" {
 		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home folder, give each machine its own state folder with --state-dir", "machine", last)
 	}
-	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: openUserFolders()}
+	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: user}
 	if err := f.prepare(); err != nil {
 		f.Close()
 		return nil, err
@@ -52,28 +61,64 @@ func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
 }
 
 func (f *Folders) prepare() (err error) {
-	// An ephemeral node that was killed has left its state behind.
-	if err := removeTrees(f.ephemeralDir()); err != nil {
+	if err := f.discard(f.ephemeralDir()); err != nil {
 		return err
 	}
 	if f.Installation, err = installationID(filepath.Join(f.StateDir, "id")); err != nil {
 		return err
 	}
-	if f.cfg.ImageDir != "" {
-		dir := filepath.Join(f.cfg.ImageDir, "ovnd-"+f.Installation[:12])
-		if err := ownImageDir(dir); err != nil {
-			return err
-		}
-		f.ImageDir = dir
+	if err := f.openImageDir(); err != nil {
+		return err
+	}
+	if !reserve.Fill(f.StateDir) {
+		f.cfg.Log.Warn(`the disk is full: free space, for example with "ovnd image prune"`, "directory", f.StateDir)
 	}
 	f.protect()
+	f.preventCleanup()
 	return f.loadIdentity()
+}
+
+// openImageDir creates the node's directory below Config.ImageDir, if that is set.
+func (f *Folders) openImageDir() error {
+	if f.cfg.ImageDir == "" {
+		return nil
+	}
+	dir := filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:12])
+	ephemeral := dir + "-ephemeral"
+	if isOwn(ephemeral) {
+		if err := f.discard(ephemeral); err != nil {
+			return err
+		}
+	}
+	if f.cfg.Ephemeral {
+		dir = ephemeral
+	}
+	if err := ownImageDir(dir); err != nil {
+		return err
+	}
+	f.ImageDir = dir
+	return nil
+}
+
+// discard removes a directory that an ephemeral node has left because it was killed. If some
+// files cannot be removed, it moves them out of the way.
+func (f *Folders) discard(dir string) error {
+	err := removeTrees(dir)
+	if err == nil {
+		return nil
+	}
+	aside := dir + ".old-" + randomid.New()[:8]
+	f.cfg.Log.Warn("cannot remove the files of an ephemeral node: they only take disk space", "directory", aside, "error", err)
+	return os.Rename(dir, aside)
 }
 
 // Close unlocks the folders. It removes the state of an ephemeral node.
 func (f *Folders) Close() {
 	if f.cfg.Ephemeral {
 		_ = removeTrees(f.RunDir, f.ImageDir) // the next start tries again
+	}
+	for _, dir := range f.locked {
+		dir.Close()
 	}
 	f.lock.close()
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/reserve"
 )
 
 // ErrRunning reports that another process runs the node of this state folder.
@@ -41,6 +43,7 @@ func lockFolders(p Paths) (*stateLock, error) {
 		return nil, fmt.Errorf("state folder %s: cannot be locked: %w", p.StateDir, err)
 	}
 	f := &stateLock{Paths: p, lock: lock}
+	reserve.Release(p.StateDir) // the disk may be full
 	if err := errors.Join(lock.Truncate(0), f.sign(), saveMachine(p)); err != nil {
 		f.close()
 		return nil, fmt.Errorf("state folder %s: %w", p.StateDir, err)

@@ -57,10 +57,11 @@ func (c *Container) delete(volumes bool) {
 	defer c.op.Unlock()
 	s, rec := c.store, c.record()
 	c.console.end()
-	c.warn("remove its log", s.cfg.Runner.RemoveFiles(c.id, logLimits(rec.HostConfig.LogConfig)))
-	if err := s.forget(c); !errors.Is(err, fs.ErrNotExist) {
+	if err := c.removeRecord(); !errors.Is(err, fs.ErrNotExist) { // first: after a crash it is complete or gone
 		c.warn("remove its record", err)
 	}
+	c.warn("remove its log", s.cfg.Runner.RemoveFiles(c.id, logLimits(rec.HostConfig.LogConfig)))
+	s.forget(c)
 	if volumes {
 		s.removeAnonymous(rec.Mounts)
 	}
@@ -68,16 +69,20 @@ func (c *Container) delete(volumes bool) {
 	close(c.removed)
 }
 
-// forget takes a container out of the table and deletes its record.
-func (s *Store) forget(c *Container) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// removeRecord deletes the container's record for good.
+func (c *Container) removeRecord() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.removal = removalDone
+	return os.Remove(c.store.recordFile(c.id))
+}
+
+// forget takes a container out of the table.
+func (s *Store) forget(c *Container) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	delete(s.byID, c.id)
-	delete(s.byName, c.rec.Name)
-	return os.Remove(s.recordFile(c.id))
+	delete(s.byName, c.record().Name)
 }
 
 // removeAnonymous removes the unnamed volumes among mounts that no container uses.

@@ -2,7 +2,9 @@ package containers
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
@@ -70,6 +72,9 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state folder: %w", err)
 	}
+	if err := cfg.Runner.RemoveOrphans(s.hasRecord); err != nil {
+		s.log.Warn("cannot remove the files of removed containers: they only take disk space", "error", err)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range entries {
@@ -93,6 +98,12 @@ func Open(cfg Config) (*Store, error) {
 }
 
 func (s *Store) recordFile(id string) string { return filepath.Join(s.cfg.Dir, id+jsonfile.Suffix) }
+
+// hasRecord reports whether a container has a record, readable or not.
+func (s *Store) hasRecord(id string) bool {
+	_, err := os.Lstat(s.recordFile(id))
+	return !errors.Is(err, fs.ErrNotExist)
+}
 
 func (s *Store) addLocked(rec record) *Container {
 	c := &Container{store: s, id: rec.ID, console: newConsole(rec.Config), removed: make(chan struct{}), rec: rec, run: newRun()}

@@ -205,10 +205,9 @@ func (im *Images) RemoveFiles(id string) {
 	held, ok := im.held[id]
 	delete(im.held, id)
 	im.mu.Unlock()
-	if !ok {
-		return
+	if ok { // else it runs a program, or its image is gone
+		held.release()
 	}
-	held.release()
 	if err := im.RemoveTree(im.FilesDir(id)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		im.log.Warn("cannot remove the files of a container", "container", id, "error", err)
 	}

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -34,10 +35,10 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	} else {
 		im.log.Debug("containers have one user ID", "error", err)
 	}
-	if err := store.RemoveLeftovers(); err != nil {
-		im.log.Warn("cannot remove the leftovers of an interrupted load or pull: they only take disk space", "error", err)
-	}
 	im.Volumes = Volumes{dir: filepath.Join(f.RunDir, "volumes"), removeTree: store.RemoveTree}
+	if err := errors.Join(store.RemoveLeftovers(), im.Volumes.removeLeftovers()); err != nil {
+		im.log.Warn("cannot remove the leftovers of an interrupted operation: they only take disk space", "error", err)
+	}
 	if name := os.Getenv(imagesEnv); name != "" {
 		kind, err := image.ParseKind(name)
 		if err != nil {

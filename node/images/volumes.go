@@ -125,7 +125,7 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 		return nil
 	}
 	// The volume appears complete, because other containers may use it at once.
-	draft := filepath.Join(v.dir, "."+randomid.New())
+	draft := v.hiddenPath()
 	defer os.RemoveAll(draft) //nolint:errcheck // it has been renamed
 	if err := os.MkdirAll(draft, 0o755); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
@@ -199,8 +199,19 @@ func CheckSameOptions(v *volume.Volume, options map[string]string) error {
 	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("volume %s exists with other options: remove it with 'docker volume rm %s', which deletes its files, or choose another name", v.Name, v.Name))
 }
 
-// Remove deletes a volume with its files.
-func (v Volumes) Remove(name string) error { return v.removeTree(filepath.Join(v.dir, name)) }
+// hiddenVolumePrefix begins the names of volumes that are being created or removed.
+const hiddenVolumePrefix = "."
+
+func (v Volumes) hiddenPath() string { return filepath.Join(v.dir, hiddenVolumePrefix+randomid.New()) }
+
+// Remove deletes a volume with its files. After a crash it is complete or gone.
+func (v Volumes) Remove(name string) error {
+	dir, hidden := filepath.Join(v.dir, name), v.hiddenPath()
+	if os.Rename(dir, hidden) != nil { // on a full disk
+		return v.removeTree(dir)
+	}
+	return v.removeTree(hidden)
+}
 
 // Get describes a volume.
 func (v Volumes) Get(name string) (*volume.Volume, error) {

@@ -22,6 +22,7 @@ func Save(path string, v any) error {
 	}
 	tmp := path + ".tmp"
 	if err := os.WriteFile(tmp, data, 0o600); err != nil {
+		_ = os.Remove(tmp) // it may not exist
 		return fmt.Errorf("state folder: %w: free space there", err)
 	}
 	return os.Rename(tmp, path)
