@@ -7,21 +7,19 @@ import (
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
 	"time"
 
 	"golang.org/x/net/http/httpproxy"
+
+	"github.com/ovnd/ovnd/internal/eyeballs"
 )
 
-const (
-	// proxyTime is how long a proxy may take.
-	proxyTime = 4 * time.Second
-	// headStart is the time that the direct way has before the proxy is asked as well. It is
-	// that of Happy Eyeballs (RFC 8305).
-	headStart = 250 * time.Millisecond
-)
+// proxyTime is how long a proxy may take.
+const proxyTime = 10 * time.Second
 
 // Proxy returns the proxy that HTTPS_PROXY and NO_PROXY name for addr (host:port); nil: none.
 func Proxy(addr string) (*url.URL, error) {
@@ -44,61 +42,48 @@ func Address(proxy *url.URL) string {
 // Dial connects to addr (host:port) by direct. If that fails or takes long, and the environment
 // names a proxy for addr, it tries the proxy as well. The first connection is returned.
 func Dial(ctx context.Context, addr string, direct func(context.Context) (net.Conn, error)) (net.Conn, error) {
+	return Handshake(ctx, addr, direct, func(_ context.Context, c net.Conn) (net.Conn, error) { return c, nil })
+}
+
+// Handshake is like [Dial], but returns the first connection on which handshake succeeds: some
+// firewalls accept a connection and then reset it. It closes connections whose handshake fails.
+func Handshake[C io.Closer](ctx context.Context, addr string, direct func(context.Context) (net.Conn, error), handshake func(context.Context, net.Conn) (C, error)) (C, error) {
+	way := func(dial func(context.Context) (net.Conn, error)) eyeballs.Way[C] {
+		return func(ctx context.Context) (done C, err error) {
+			c, err := dial(ctx)
+			if err != nil {
+				return done, err
+			}
+			if done, err = handshake(ctx, c); err != nil {
+				_ = c.Close()
+			}
+			return done, err
+		}
+	}
 	proxy, err := Proxy(addr)
 	if err != nil {
-		return nil, err
+		var none C
+		return none, err
 	}
 	if proxy == nil {
-		return direct(ctx)
+		return way(direct)(ctx)
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	attempts := make(chan attempt, 2)
-	try := func(dial func(context.Context) (net.Conn, error)) {
-		c, err := dial(ctx)
-		attempts <- attempt{c, err}
-	}
-	go try(direct)
-	late, asked, open := time.After(headStart), false, 1
-	var failed error
-	for {
-		select {
-		case a := <-attempts:
-			open--
-			if a.err == nil {
-				go closeRest(attempts, open)
-				return a.conn, nil
-			}
-			if failed != nil {
-				return nil, fmt.Errorf("%w; %w", failed, a.err)
-			}
-			failed = a.err
-		case <-late:
-		}
-		if !asked {
-			asked, late, open = true, nil, open+1
-			go try(func(ctx context.Context) (net.Conn, error) { return Via(ctx, proxy, addr) })
-		}
-	}
+	return eyeballs.First(ctx, way(direct), way(func(ctx context.Context) (net.Conn, error) { return Via(ctx, proxy, addr) }))
 }
 
-// An attempt is the result of one way to connect.
-type attempt struct {
-	conn net.Conn
-	err  error
-}
-
-// closeRest closes the connections of n more attempts.
-func closeRest(attempts <-chan attempt, n int) {
-	for range n {
-		if a := <-attempts; a.err == nil {
-			_ = a.conn.Close()
-		}
-	}
-}
-
-// Via connects to addr (host:port) by a proxy. The other end must not speak first.
+// Via connects to addr (host:port) via a proxy. The other end must not speak first. After the
+// proxy has refused the password, Via returns that error for a while without asking again: many
+// wrong attempts lock an account.
 func Via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
+	if err := refusals.pending(proxy); err != nil {
+		return nil, err
+	}
+	c, err := via(ctx, proxy, addr)
+	refusals.note(proxy, err)
+	return c, err
+}
+
+func via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, proxyTime)
 	defer cancel()
 	var d interface {
@@ -143,7 +128,10 @@ func request(c net.Conn, addr string, user *url.Userinfo) error {
 	if err != nil {
 		return err
 	}
-	if resp.StatusCode != http.StatusOK {
+	if resp.StatusCode == http.StatusProxyAuthRequired {
+		return fmt.Errorf("CONNECT %s: %s: %w", addr, resp.Status, ErrPassword)
+	}
+	if resp.StatusCode/100 != 2 { // RFC 9110 section 9.3.6
 		return fmt.Errorf("CONNECT %s: %s", addr, resp.Status)
 	}
 	return nil

@@ -1,0 +1,87 @@
+// Package eyeballs tries several ways to connect and keeps the first that works, as Happy
+// Eyeballs does (RFC 8305).
+package eyeballs
+
+import (
+	"context"
+	"errors"
+	"io"
+	"time"
+)
+
+// HeadStart is how long a way runs alone before the next one starts (RFC 8305 section 5).
+const HeadStart = 250 * time.Millisecond
+
+// A Way makes a connection. It returns soon after ctx ends. The connection outlives ctx.
+type Way[C io.Closer] func(ctx context.Context) (C, error)
+
+type result[C io.Closer] struct {
+	index int
+	conn  C
+	err   error
+}
+
+// First returns the first connection that one of the ways makes, and closes later ones. A way
+// starts when the previous one has failed or has run for HeadStart. If all fail, the error joins
+// theirs in the order of the ways.
+func First[C io.Closer](ctx context.Context, ways ...Way[C]) (C, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan result[C], len(ways))
+	errs := make([]error, len(ways))
+	for started, failed := 0, 0; failed < len(ways); {
+		var next <-chan time.Time
+		if started < len(ways) {
+			go func(i int) {
+				conn, err := ways[i](ctx)
+				results <- result[C]{i, conn, err}
+			}(started)
+			started++
+			next = time.After(HeadStart)
+		}
+		select {
+		case <-next:
+		case r := <-results:
+			if r.err == nil {
+				go closeRest(results, started-failed-1)
+				return r.conn, nil
+			}
+			errs[r.index] = r.err
+			failed++
+		}
+	}
+	var none C
+	return none, join(errs)
+}
+
+// closeRest closes the connections of n more results.
+func closeRest[C io.Closer](results <-chan result[C], n int) {
+	for range n {
+		if r := <-results; r.err == nil {
+			_ = r.conn.Close()
+		}
+	}
+}
+
+// joined is a list of errors whose text has one line.
+type joined []error
+
+func join(errs []error) error {
+	switch len(errs) {
+	case 0:
+		return errors.New("no address to connect to")
+	case 1:
+		return errs[0]
+	}
+	return joined(errs)
+}
+
+func (j joined) Unwrap() []error { return j }
+
+func (j joined) Error() string {
+	text := j[0].Error()
+	for _, err := range j[1:] {
+		text += "; " + err.Error()
+	}
+	return text
+}

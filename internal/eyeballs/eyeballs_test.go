@@ -1,0 +1,61 @@
+package eyeballs
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+type conn struct {
+	name   string
+	closed atomic.Bool
+}
+
+func (c *conn) Close() error {
+	c.closed.Store(true)
+	return nil
+}
+
+func works(c *conn) Way[*conn] { return func(context.Context) (*conn, error) { return c, nil } }
+func fails(err error) Way[*conn] {
+	return func(context.Context) (*conn, error) { return nil, err }
+}
+
+func TestFirstWayIsEnough(t *testing.T) {
+	got, err := First(t.Context(), works(&conn{name: "first"}), func(ctx context.Context) (*conn, error) {
+		<-ctx.Done() // only on a stalled machine
+		return nil, ctx.Err()
+	})
+	if err != nil || got.name != "first" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestLateConnectionIsClosed(t *testing.T) {
+	late := &conn{name: "late"}
+	got, err := First(t.Context(), func(ctx context.Context) (*conn, error) {
+		<-ctx.Done()
+		return late, nil
+	}, fails(io.EOF), works(&conn{name: "third"}))
+	if err != nil || got.name != "third" || got.closed.Load() {
+		t.Fatalf("got %v, %v", got, err)
+	}
+	for end := time.Now().Add(10 * time.Second); !late.closed.Load(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("the late connection stays open")
+		}
+	}
+}
+
+func TestAllFail(t *testing.T) {
+	_, err := First(t.Context(), fails(io.EOF), fails(io.ErrClosedPipe))
+	if !errors.Is(err, io.EOF) || !errors.Is(err, io.ErrClosedPipe) || err.Error() != "EOF; io: read/write on closed pipe" {
+		t.Errorf("got %v", err)
+	}
+	if _, err := First[*conn](t.Context()); err == nil {
+		t.Error("no ways, and no error")
+	}
+}
