@@ -8,10 +8,11 @@ import (
 
 // clients are the connections that other nodes opened to this one.
 type clients struct {
-	mu    sync.RWMutex
-	nodes map[string][]*conn // by node ID, oldest first
-	addrs map[netip.Addr]*conn
-	count int
+	mu     sync.RWMutex
+	nodes  map[string][]*conn // by node ID, oldest first
+	addrs  map[netip.Addr]*conn
+	count  int
+	meshed []*conn // of managers that have announced clients
 }
 
 // add makes a connection known by the node's addresses, in place of older ones of the node.
@@ -25,6 +26,11 @@ func (t *clients) add(c *conn, now int64) bool {
 	list := append(t.nodes[c.node], c)
 	if len(list) > maxNodeConnections {
 		list[0].close() // its goroutine removes it
+	}
+	for _, older := range list {
+		if older.rivals(c) {
+			older.check() // see findClones
+		}
 	}
 	t.nodes[c.node] = list
 	t.count++
@@ -65,10 +71,12 @@ func (t *clients) remove(c *conn) {
 	}
 	if c.claimed.IsValid() && t.addrs[c.claimed] == c {
 		delete(t.addrs, c.claimed)
-		if heir := t.claimantLocked(c.claimed); heir != nil {
-			t.giveLocked(c.claimed, heir)
+		if next := t.claimantLocked(c.claimed); next != nil {
+			t.giveLocked(c.claimed, next)
 		}
 	}
+	t.meshed = slices.DeleteFunc(t.meshed, func(manager *conn) bool { return manager == c })
+	t.findClonesLocked(c.node)
 }
 
 // claimantLocked returns the newest connection that announced a real address, or nil.

@@ -15,10 +15,11 @@ const (
 	maxQueued    = 512 << 10 // bytes that wait for one connection
 	chunkLen     = 64 << 10
 	maxChunks    = 2048 // of all connections
-	maxControl   = 64 << 10
+	maxControl   = 256 << 10
 	activeTime   = 10 * time.Second // packets flow, as long as none is older
 	activePing   = 500 * time.Millisecond
-	idlePing     = 15 * time.Second
+	gossipPing   = 1500 * time.Millisecond // after gossip that nothing has followed
+	idlePing     = 25 * time.Second
 	suspectAfter = time.Second
 	deadAfter    = 15 * time.Second
 )
@@ -43,6 +44,21 @@ type conn struct {
 	node    string     // ID of the node at the other end
 	addr    netip.Addr // its address in gossip; for a client the one that is made from its node ID
 	self    netip.Addr // for a client: made from this node's ID
+	manager bool       // the other end's certificate is a manager's
+
+	// For a relay: its answer to hello, and the addresses of the socket.
+	welcome       welcomeMessage
+	local, remote netip.AddrPort
+	proxied       bool
+
+	// For a client that is a manager: the addresses of its own clients. clients.mu guards it.
+	announced map[netip.Addr]struct{}
+
+	// For a client: its process, and whether an older one with the same certificate still runs.
+	instance uint64
+	clone    atomic.Bool
+	// duplicate is set while the relay knows two processes with the client's certificate.
+	duplicate atomic.Bool
 
 	// For a client: the real address that it announced and sends from, and whether no other
 	// node has it.
@@ -60,15 +76,20 @@ type conn struct {
 	// Times since the relay's start, in ns; 0: none.
 	heard   atomic.Int64 // last frame received
 	active  atomic.Int64 // last packet sent or received
+	busy    atomic.Int64 // the same, except gossip
+	unheard atomic.Int64 // first packet sent since the last frame was received
 	pinged  atomic.Int64 // last ping
+	proven  atomic.Int64 // when the last answered ping was sent
 	waits   atomic.Int64 // since when a ping is unanswered
 	writing atomic.Int64 // since when the writer is in a system call
 	rtt     atomic.Int64
+	pingNow atomic.Bool
 }
 
 func (r *Relay) newConn(s *stream, t *tls.Conn, reader *bufio.Reader) *conn {
 	c := &conn{relay: r, stream: s, tls: t, reader: reader, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	c.node = t.ConnectionState().PeerCertificates[0].Subject.CommonName
+	c.manager = isManager(t.ConnectionState().PeerCertificates[0])
 	c.opened = r.now()
 	c.expires = t.ConnectionState().PeerCertificates[0].NotAfter
 	c.heard.Store(c.opened)
@@ -109,6 +130,7 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 	case c.closed.Load():
 		return &c.relay.stats.closed
 	case c.queued+n > maxQueued:
+		c.relay.overloaded.Store(now)
 		return &c.relay.stats.queueFull
 	}
 	var last *chunk
@@ -118,6 +140,7 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 	if last == nil || len(last.b)+n > chunkLen {
 		if c.relay.chunks.Add(1) > maxChunks {
 			c.relay.chunks.Add(-1)
+			c.relay.overloaded.Store(now)
 			return &c.relay.stats.memory
 		}
 		last = chunks.Get().(*chunk)
@@ -131,6 +154,10 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 	}
 	c.queued += n
 	c.active.Store(now)
+	if kind&^attempts != Gossip {
+		c.busy.Store(now)
+	}
+	c.unheard.CompareAndSwap(0, now)
 	c.kick()
 	return nil
 }
@@ -150,6 +177,12 @@ func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 }
 
 func (c *conn) kick() { signal(c.wake) }
+
+// check sends a ping at once.
+func (c *conn) check() {
+	c.pingNow.Store(true)
+	c.kick()
+}
 
 // run reads and writes until the connection ends. It hands each frame but pings to handle,
 // which must not keep the payload.
@@ -172,13 +205,15 @@ func (c *conn) read(handle func(kind Kind, addr netip.Addr, b []byte)) error {
 		}
 		now := c.relay.now()
 		c.heard.Store(now)
+		c.unheard.Store(0)
 		switch kind {
 		case ping:
 			c.sendControl(pong, netip.Addr{}, nil, b)
 		case pong:
 			c.answered(now, b)
 		default:
-			if now-c.active.Swap(now) > int64(activeTime) {
+			c.active.Store(now)
+			if kind&^attempts == Sealed && now-c.busy.Swap(now) > int64(activeTime) {
 				c.kick() // to ping more often
 			}
 			handle(kind, addr, b)
@@ -208,7 +243,12 @@ func (c *conn) answered(now int64, b []byte) {
 	if len(b) != 8 {
 		return
 	}
-	rtt := now - int64(binary.BigEndian.Uint64(b))
+	sent := int64(binary.BigEndian.Uint64(b))
+	c.proven.Store(sent)
+	if c.isClient() {
+		c.relay.clients.findClones(c.node)
+	}
+	rtt := now - sent
 	if old := c.rtt.Load(); old != 0 {
 		rtt = old + (rtt-old)/4
 	}
@@ -249,16 +289,23 @@ func (c *conn) write() error {
 	}
 }
 
-// pingInterval is short while packets flow.
-func (c *conn) pingInterval(now int64) int64 {
-	active := c.active.Load()
+// nextPing returns when a ping is due: often while packets of networks flow, and otherwise only
+// when the other end has been silent.
+func (c *conn) nextPing(now int64) int64 {
+	if c.pingNow.Load() {
+		return now
+	}
+	busy := c.busy.Load()
 	if !c.isClient() {
-		active = max(active, c.relay.active.Load())
+		busy = max(busy, c.relay.active.Load())
 	}
-	if active != 0 && now-active < int64(activeTime) {
-		return int64(activePing)
+	if busy != 0 && now-busy < int64(activeTime) {
+		return c.pinged.Load() + int64(activePing)
 	}
-	return int64(idlePing)
+	if unheard := c.unheard.Load(); unheard != 0 {
+		return unheard + int64(gossipPing)
+	}
+	return c.heard.Load() + int64(idlePing)
 }
 
 // pause returns how long the writer may sleep.
@@ -266,14 +313,15 @@ func (c *conn) pause(now int64) time.Duration {
 	if c.waits.Load() != 0 {
 		return time.Second
 	}
-	return time.Duration(max(0, c.pinged.Load()+c.pingInterval(now)-now))
+	return time.Duration(max(0, c.nextPing(now)-now))
 }
 
 // take returns the frames that wait, with a ping if one is due.
 func (c *conn) take(now int64) (control []byte, queue []*chunk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.waits.Load() == 0 && now-c.pinged.Load() >= c.pingInterval(now) {
+	if c.waits.Load() == 0 && now >= c.nextPing(now) {
+		c.pingNow.Store(false)
 		c.control = binary.BigEndian.AppendUint64(appendHeader(c.control, ping, netip.Addr{}, 8), uint64(now))
 		c.pinged.Store(now)
 		c.waits.Store(now)

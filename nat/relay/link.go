@@ -1,16 +1,12 @@
 package relay
 
 import (
-	"bufio"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"net/netip"
 	"slices"
 	"time"
-
-	"github.com/ovnd/ovnd/crypto"
 )
 
 const (
@@ -22,18 +18,22 @@ const (
 	minRetry    = 200 * time.Millisecond
 	maxRetry    = 10 * time.Second
 	stableTime  = 10 * time.Second
+	// unsupportedRetry is the delay of a reachable node after ErrUnsupported.
+	unsupportedRetry = 5 * time.Minute
+	// refusingTime is how long a relay that forwards nothing is left out.
+	refusingTime = 10 * time.Minute
 )
 
 // A link is a connection that this node opens, and opens again when it ends, as long as it
-// is wanted. Relay.mu guards its fields, except warned, which belongs to its goroutine.
+// is wanted. Relay.mu guards its fields.
 type link struct {
-	addr   netip.AddrPort
-	conn   *conn         // nil while it is not connected
-	failed bool          // the last attempt failed
-	wanted int64         // when it was needed last
-	warned bool          // that the relay did not accept this node's address
-	retry  chan struct{} // ends the delay before the next attempt
-	check  chan struct{} // the connection has stopped answering
+	addr   netip.AddrPort // the relay's gossip port, or entry
+	conn   *conn          // nil while it is not connected
+	failed bool           // the last attempt failed
+	err    error          // why
+	wanted int64          // when it was needed last
+	retry  chan struct{}  // ends the delay before the next attempt
+	check  chan struct{}  // the connection has stopped answering
 }
 
 // gossipPortLocked returns the TCP address of a reachable node's gossip port.
@@ -53,7 +53,7 @@ func (r *Relay) linkLocked(addr netip.AddrPort, now int64) *link {
 			return nil
 		}
 		l = &link{addr: addr, retry: make(chan struct{}, 1), check: make(chan struct{}, 1)}
-		if !r.spawnLocked(func() { r.keep(l) }) {
+		if !r.spawnLocked(func() { r.reconnectLoop(l) }) {
 			return nil
 		}
 		r.links[addr] = l
@@ -64,22 +64,39 @@ func (r *Relay) linkLocked(addr netip.AddrPort, now int64) *link {
 
 // planLocked opens connections to the first relays that answer, if this node needs relays.
 func (r *Relay) planLocked(now int64) {
+	r.planManagersLocked(now)
 	if r.isClient() {
 		r.useRelays = now
 	}
 	if r.useRelays == 0 || now-r.useRelays > int64(idleTime) {
 		return
 	}
-	good := 0
-	for i, a := range r.relays {
-		if good == relayCount || i == maxTried {
-			break
+	r.connectFirstLocked(r.servingLocked(maxTried), relayCount, r.useRelays, now)
+}
+
+// connectFirstLocked opens connections to the first count nodes of a list that answer.
+func (r *Relay) connectFirstLocked(list []netip.AddrPort, count int, wanted, now int64) {
+	for _, a := range list {
+		if count == 0 {
+			return
 		}
-		l := r.linkLocked(a, r.useRelays)
+		if r.redundantLocked(a, now) {
+			continue
+		}
+		l := r.linkLocked(a, wanted)
 		if l != nil && !l.failed && (l.conn == nil || !l.conn.suspect(now)) {
-			good++
+			count--
 		}
 	}
+}
+
+// servingLocked returns the first n relays, without those that have said that they forward nothing.
+func (r *Relay) servingLocked(n int) []netip.AddrPort {
+	if len(r.refusing) == 0 {
+		return r.relays[:min(len(r.relays), n)]
+	}
+	list := slices.DeleteFunc(slices.Clone(r.relays), func(a netip.AddrPort) bool { return r.refusing[a] != 0 })
+	return list[:min(len(list), n)]
 }
 
 // rankLocked orders the relays by round-trip time. The first one stays until another is clearly
@@ -98,7 +115,7 @@ func (r *Relay) rankLocked() {
 	}
 	r.order = nil
 	for _, a := range r.relays {
-		if l := r.links[a]; l != nil && l.conn != nil {
+		if l := r.links[a]; l != nil && l.conn != nil && l.conn.serves() {
 			r.order = append(r.order, l)
 		}
 	}
@@ -129,9 +146,9 @@ func (r *Relay) checkLinksLocked(now int64) {
 	}
 }
 
-// keep keeps a link's connection while it is wanted. A connection that has stopped answering
+// reconnectLoop keeps a link's connection while it is wanted. A connection that has stopped answering
 // stays until another one is open.
-func (r *Relay) keep(l *link) {
+func (r *Relay) reconnectLoop(l *link) {
 	delay := minRetry
 	for {
 		c, ended := r.current(l)
@@ -142,6 +159,9 @@ func (r *Relay) keep(l *link) {
 			var err error
 			if c, err = r.connect(l); err != nil {
 				r.log.Debug("relay: cannot connect", "relay", l.addr, "error", err)
+			}
+			if errors.Is(err, ErrUnsupported) && !r.isClient() {
+				delay = unsupportedRetry
 			}
 		}
 		if c != nil {
@@ -172,7 +192,7 @@ func (r *Relay) current(l *link) (c *conn, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	if r.ctx.Err() != nil || l.idle(now) {
+	if r.ctx.Err() != nil || l.idle(now) || l.conn == nil && r.obsoleteLocked(l, now) {
 		delete(r.links, l.addr)
 		if l.conn != nil {
 			l.conn.close()
@@ -190,12 +210,12 @@ func (r *Relay) connect(l *link) (*conn, error) {
 	c, err := r.openLink(l)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	defer r.changed()
-	l.failed = err != nil
+	defer r.linksChanged()
+	l.failed, l.err = err != nil, err
 	if err != nil {
 		return nil, err
 	}
-	if !r.spawnLocked(func() { r.use(l, c) }) {
+	if !r.spawnLocked(func() { r.readLoop(l, c) }) {
 		c.close()
 		return nil, r.ctx.Err()
 	}
@@ -203,6 +223,12 @@ func (r *Relay) connect(l *link) (*conn, error) {
 		l.conn.close()
 	}
 	l.conn = c
+	delete(r.refusing, l.addr)
+	if !c.serves() {
+		r.refusing[l.addr] = c.opened
+	}
+	r.announceAllLocked(c)
+	r.rankLocked()
 	return c, nil
 }
 
@@ -213,28 +239,32 @@ func (r *Relay) openLink(l *link) (*conn, error) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, handshakeTime)
 	defer cancel()
-	o, err := open(ctx, l.addr, r.cfg.Addr, own, r.removed)
+	d := dialer{addr: r.cfg.Addr, hello: helloMessage{instance: r.instance}, own: own, removed: r.removed}
+	o, err := d.open(ctx, r.waysTo(l.addr)...)
 	if err != nil {
 		return nil, err
 	}
 	c := r.newConn(o.stream, o.tls, o.reader)
-	c.addr = l.addr.Addr()
+	c.addr, c.welcome, c.proxied = l.addr.Addr(), o.welcomeMessage, o.proxied
+	c.local, c.remote = addrPort(o.stream.LocalAddr()), addrPort(o.stream.RemoteAddr())
+	if c.manager { // it may be known by another address than the one that led there
+		c.addr = o.server
+	}
+	if l.addr == entry && (!c.manager || c.addr == r.cfg.Addr) {
+		c.close()
+		return nil, errors.New("the node at that address is not another manager")
+	}
 	c.rtt.Store(int64(o.rtt))
 	expires := c.expires
 	if leaf, err := x509.ParseCertificate(own.Chain[0]); err == nil && leaf.NotAfter.Before(expires) {
 		expires = leaf.NotAfter
 	}
 	c.renew = c.opened + int64(max(time.Until(expires)*9/10, time.Minute))
-	if !o.accepted && !l.warned {
-		l.warned = true
-		r.log.Warn("relay: other nodes cannot send to this node's address by this relay: the connection comes from another address, or another node has this one",
-			"relay", l.addr, "address", r.cfg.Addr, "seen", o.seen)
-	}
 	return c, nil
 }
 
-// use receives packets by a link's connection until it ends.
-func (r *Relay) use(l *link, c *conn) {
+// readLoop receives packets by a link's connection until it ends.
+func (r *Relay) readLoop(l *link, c *conn) {
 	defer context.AfterFunc(r.ctx, c.close)()
 	if r.removed(c.node) { // since the handshake
 		c.close()
@@ -243,6 +273,11 @@ func (r *Relay) use(l *link, c *conn) {
 		switch {
 		case kind == absent:
 			r.returned(l, from, b)
+		case kind == onward && c.manager:
+			r.deliverOnward(from, b)
+		case kind == duplicate && len(b) > 0:
+			c.duplicate.Store(b[0] == 1)
+			r.linksChanged()
 		case kind.valid():
 			r.receive(from, kind, b)
 		default:
@@ -256,70 +291,16 @@ func (r *Relay) use(l *link, c *conn) {
 		l.conn = nil
 		r.rankLocked()
 	}
+	r.linksChanged()
+}
+
+// linksChanged reports a change of [Relay.Links].
+func (r *Relay) linksChanged() {
 	r.changed()
+	if r.cfg.Changed != nil {
+		r.cfg.Changed()
+	}
 }
 
-// An opened connection, after the handshake of this protocol.
-type opened struct {
-	welcomeMessage
-	stream *stream
-	tls    *tls.Conn
-	reader *bufio.Reader
-	rtt    time.Duration
-}
-
-// open connects to a relay and announces addr there.
-func open(ctx context.Context, relay netip.AddrPort, addr netip.Addr, own crypto.Credentials, removed func(string) bool) (*opened, error) {
-	nc, err := dial(ctx, relay, addr)
-	if err != nil {
-		return nil, err
-	}
-	stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
-	o := &opened{stream: newStream(nc)}
-	o.tls = tls.Client(o.stream, tlsConfig(own, removed))
-	if err = o.greet(ctx, addr); err == nil && !stop() {
-		err = ctx.Err()
-	}
-	if err != nil {
-		stop()
-		_ = nc.Close()
-		return nil, err
-	}
-	return o, nil
-}
-
-func (o *opened) greet(ctx context.Context, addr netip.Addr) error {
-	if err := o.tls.HandshakeContext(ctx); err != nil {
-		return err
-	}
-	sent := time.Now()
-	if _, err := o.tls.Write(appendHeader(nil, hello, addr, 0)); err != nil {
-		return err
-	}
-	o.reader = bufio.NewReaderSize(o.tls, readerLen)
-	kind, _, b, err := readFrame(o.reader)
-	if err != nil {
-		return err
-	}
-	o.rtt = time.Since(sent)
-	var ok bool
-	if o.welcomeMessage, ok = parseWelcome(b); !ok || kind != welcome {
-		return errors.New("the relay's answer is malformed")
-	}
-	_, _ = o.reader.Discard(len(b))
-	return nil
-}
-
-// Observe connects to a relay. It returns the address from which this machine's connection
-// arrives there, and the local one: they differ behind NAT. err is not nil if no relay of
-// this swarm answers, for example because that node runs an older version, or Docker.
-func Observe(ctx context.Context, relay netip.AddrPort, cred crypto.Credentials) (seen, local netip.AddrPort, err error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTime)
-	defer cancel()
-	o, err := open(ctx, relay, netip.IPv6Unspecified(), cred, func(string) bool { return false })
-	if err != nil {
-		return seen, local, err
-	}
-	defer o.stream.Close()
-	return o.seen, addrPort(o.stream.LocalAddr()), nil
-}
+// serves reports whether the relay at the other end forwards packets of other nodes.
+func (c *conn) serves() bool { return c.welcome.features&featureNoRelay == 0 }

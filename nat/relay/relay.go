@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -36,6 +38,9 @@ type Config struct {
 	// sender's address is what the relay says: packets have to authenticate themselves.
 	Receive func(from netip.Addr, kind Kind, b []byte)
 	Serve   bool // forward packets of other nodes
+	// Changed is called when a connection of this node to a relay begins, fails or ends; see
+	// [Relay.Links]. It must not block nor call the Relay. It may be nil.
+	Changed func()
 	Log     *slog.Logger
 }
 
@@ -45,10 +50,12 @@ type Relay struct {
 	cfg        Config
 	log        *slog.Logger
 	start      time.Time
+	instance   uint64 // see helloMessage
 	stats      counters
 	chunks     atomic.Int64 // in the queues of all connections
 	handshakes handshakes
-	active     atomic.Int64 // last packet sent or received
+	active     atomic.Int64 // last packet sent or received, except gossip
+	overloaded atomic.Int64 // last packet for which a queue had no room
 	clients    clients
 	wake       chan struct{} // for maintain
 	tasks      sync.WaitGroup
@@ -58,8 +65,11 @@ type Relay struct {
 
 	mu         sync.Mutex
 	ended      bool
-	relays     []netip.AddrPort
-	ports      map[netip.Addr]uint16 // of relays
+	listed     []netip.AddrPort // by SetRelays
+	managers   Managers
+	relays     []netip.AddrPort         // the entry, and then listed
+	ports      map[netip.Addr]uint16    // of relays
+	refusing   map[netip.AddrPort]int64 // when a relay said that it forwards nothing
 	links      map[netip.AddrPort]*link
 	order      []*link // open ones to relays of the list, best first
 	useRelays  int64   // when relays were needed last; 0: never
@@ -77,6 +87,7 @@ func New(cfg Config) *Relay {
 	}
 	return &Relay{
 		cfg: cfg, log: cfg.Log, start: time.Now().Add(-time.Hour), wake: make(chan struct{}, 1),
+		instance: rand.Uint64() | 1, refusing: make(map[netip.AddrPort]int64),
 		clients: clients{nodes: make(map[string][]*conn), addrs: make(map[netip.Addr]*conn)},
 		links:   make(map[netip.AddrPort]*link), missing: make(map[missingKey]int64), waitingFor: make(map[netip.Addr]int),
 	}
@@ -127,11 +138,11 @@ func (r *Relay) spawnLocked(f func()) bool {
 // changed has maintain look at relays and waiting packets again.
 func (r *Relay) changed() { signal(r.wake) }
 
-// touch notes that packets flow. All connections to relays are checked then, so that the
-// next one is known to work when one fails.
-func (r *Relay) touch(now int64) {
+// touch notes that packets flow, unless they are gossip, which never ends. All connections to
+// relays are checked then, so that the next one is known to work when one fails.
+func (r *Relay) touch(kind Kind, now int64) {
 	age := now - r.active.Load()
-	if age < int64(activePing)/4 {
+	if kind == Gossip || age < int64(activePing)/4 {
 		return
 	}
 	r.active.Store(now)
@@ -178,11 +189,8 @@ func (r *Relay) round() time.Duration {
 	r.rankLocked()
 	r.checkLinksLocked(now)
 	r.sendWaitingLocked(now)
-	for key, at := range r.missing {
-		if now-at > int64(missingTime) {
-			delete(r.missing, key)
-		}
-	}
+	maps.DeleteFunc(r.missing, func(_ missingKey, at int64) bool { return now-at > int64(missingTime) })
+	maps.DeleteFunc(r.refusing, func(_ netip.AddrPort, at int64) bool { return now-at > int64(refusingTime) })
 	switch {
 	case len(r.waiting) > 0:
 		return 50 * time.Millisecond
@@ -203,17 +211,39 @@ func (r *Relay) SetRelays(list []netip.AddrPort) {
 	list = slices.DeleteFunc(list, func(a netip.AddrPort) bool { return a.Addr() == r.cfg.Addr })
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if slices.Equal(list, r.relays) {
+	if slices.Equal(list, r.listed) {
 		return
 	}
-	r.relays, r.ports = list, make(map[netip.Addr]uint16)
+	r.listed, r.ports = list, make(map[netip.Addr]uint16)
 	for _, a := range list {
 		r.ports[a.Addr()] = a.Port()
+	}
+	r.replanLocked()
+}
+
+// replanLocked applies a change of the relays or managers.
+func (r *Relay) replanLocked() {
+	r.relays = r.listed
+	if r.managers.Entry != "" {
+		r.relays = append([]netip.AddrPort{entry}, r.listed...)
 	}
 	for _, l := range r.links {
 		signal(l.retry)
 	}
 	r.changed()
+}
+
+// NetworkChanged checks all connections of this node at once, and repeats failed attempts without
+// delay. Call it when the machine's addresses or routes have changed, or it has slept.
+func (r *Relay) NetworkChanged() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, l := range r.links {
+		signal(l.retry)
+		if l.conn != nil {
+			l.conn.check()
+		}
+	}
 }
 
 // Forget closes connections with removed nodes.

@@ -65,7 +65,18 @@ func (s *swarm) isRemoved(id string) bool {
 // add starts a node. Its address is made from its ID if addr is not valid.
 func (s *swarm) add(id string, addr netip.Addr, relays ...netip.AddrPort) *node {
 	s.Helper()
-	cred, err := s.ca.Worker(id)
+	return s.start(s.ca.Worker, id, addr, relays)
+}
+
+// addManager starts a node with a manager's certificate.
+func (s *swarm) addManager(id string, addr netip.Addr) *node {
+	s.Helper()
+	return s.start(s.ca.Manager, id, addr, nil)
+}
+
+func (s *swarm) start(issue func(string) (crypto.Credentials, error), id string, addr netip.Addr, relays []netip.AddrPort) *node {
+	s.Helper()
+	cred, err := issue(id)
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -181,9 +192,9 @@ func TestRelayThatDoesNotServe(t *testing.T) {
 	first, second := s.add("first", server1), s.add("second", server2)
 	first.cfg.Serve = false
 	bob := s.add("bob", netip.Addr{}, first.port, second.port)
-	bob.connected(t, 2)
+	bob.connected(t, 1)
 	alice := s.add("alice", netip.Addr{}, first.port, second.port)
-	alice.connected(t, 2)
+	alice.connected(t, 1)
 	for range 3 {
 		alice.Send(encap.NodeAddr("bob"), Sealed, []byte("x"))
 		bob.expect(t, 2*time.Second)
@@ -386,7 +397,7 @@ func TestForeignAddressIsNotAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, addr := range []netip.Addr{encap.NodeAddr("bob"), netip.MustParseAddr("192.0.2.1")} {
-		o, err := open(t.Context(), server.port, addr, cred, s.isRemoved)
+		o, err := dialer{addr: addr, own: cred, removed: s.isRemoved}.open(t.Context(), server.port.String())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,7 +38,7 @@ func (r *Relay) Send(to netip.Addr, kind Kind, b []byte) bool {
 		return false
 	}
 	now := r.now()
-	r.touch(now)
+	r.touch(kind, now)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.routeLocked(to.Unmap(), kind, b, now)
@@ -51,12 +51,12 @@ func (r *Relay) routeLocked(to netip.Addr, kind Kind, b []byte, now int64) bool 
 		return false
 	}
 	if r.waitingFor[to] == 0 { // else it would overtake them
-		r.wantLocked(to, now)
-		c, hope := r.lookupLocked(to, now)
+		r.wantLocked(to, kind&^attempts, now)
+		c, dialing := r.lookupLocked(to, now)
 		if c != nil {
 			return r.enqueue(c, to, kind, b)
 		}
-		if !hope {
+		if !dialing {
 			r.stats.noRoute.Add(1)
 			return false
 		}
@@ -84,9 +84,13 @@ func (r *Relay) enqueue(c *conn, to netip.Addr, kind Kind, b []byte) bool {
 	return true
 }
 
-// wantLocked opens the connections that packets to this address need.
-func (r *Relay) wantLocked(to netip.Addr, now int64) {
-	if c := r.clients.find(to); c != nil && !c.suspect(now) {
+// wantLocked opens the connections that packets to this address need. Gossip goes to every node in
+// turn, so it opens no connection to a node that a manager's relay may reach.
+func (r *Relay) wantLocked(to netip.Addr, kind Kind, now int64) {
+	if c := r.clients.find(to); c != nil && !c.suspect(now) || r.entryToLocked(to, now) != nil {
+		return
+	}
+	if kind == Gossip && r.managerMayReachLocked(to, now) {
 		return
 	}
 	if !encap.IsNodeAddr(to) {
@@ -102,10 +106,10 @@ func (r *Relay) wantLocked(to netip.Addr, now int64) {
 }
 
 // lookupLocked returns the best connection for packets to this address: one with that node, or
-// with a relay that has not returned packets for it. Without one, hope tells whether a
+// with a relay that has not returned packets for it. Without one, dialing tells whether a
 // connection that may lead there is being made. If it is not, relays that returned packets
 // are tried again, and finally connections that have stopped answering.
-func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, hope bool) {
+func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, dialing bool) {
 	var suspect *conn
 	usable := func(c *conn) bool {
 		if c == nil || !c.suspect(now) {
@@ -117,12 +121,15 @@ func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, hope bool) {
 	if c := r.clients.find(to); usable(c) {
 		return c, false
 	}
+	if c := r.entryToLocked(to, now); c != nil {
+		return c, false
+	}
 	if !encap.IsNodeAddr(to) {
 		if l := r.links[r.gossipPortLocked(to)]; l != nil {
 			if usable(l.conn) {
 				return l.conn, false
 			}
-			hope = l.conn == nil && !l.failed
+			dialing = l.conn == nil && !l.failed
 		}
 	}
 	var again *conn
@@ -140,7 +147,7 @@ func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, hope bool) {
 		}
 	}
 	switch {
-	case hope || r.connectingLocked() || r.ctx == nil:
+	case dialing || r.connectingLocked() || r.ctx == nil:
 		return nil, true
 	case again != nil:
 		return again, false
@@ -151,7 +158,7 @@ func (r *Relay) lookupLocked(to netip.Addr, now int64) (c *conn, hope bool) {
 
 // connectingLocked reports whether a connection to a relay is being made for the first time.
 func (r *Relay) connectingLocked() bool {
-	for _, a := range r.relays[:min(len(r.relays), maxTried)] {
+	for _, a := range r.servingLocked(maxTried) {
 		if l := r.links[a]; l != nil && l.conn == nil && !l.failed {
 			return true
 		}
@@ -184,7 +191,7 @@ func (r *Relay) returned(l *link, to netip.Addr, b []byte) {
 // searchLocked connects to one more relay if all to which this node is connected have returned
 // packets for an address: the node behind it may keep connections to others.
 func (r *Relay) searchLocked(to netip.Addr, now int64) {
-	for _, a := range r.relays[:min(len(r.relays), maxSearched)] {
+	for _, a := range r.servingLocked(maxSearched) {
 		switch l := r.links[a]; {
 		case l == nil:
 			r.linkLocked(a, now)
@@ -210,10 +217,10 @@ func (r *Relay) sendWaitingLocked(now int64) {
 			continue
 		}
 		if r.waitingFor[p.to] == 0 {
-			if c, hope := r.lookupLocked(p.to, now); c != nil {
+			if c, dialing := r.lookupLocked(p.to, now); c != nil {
 				r.enqueue(c, p.to, p.kind, p.b)
 				continue
-			} else if !hope {
+			} else if !dialing {
 				r.stats.noRoute.Add(1)
 				continue
 			}

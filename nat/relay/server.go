@@ -50,9 +50,17 @@ func (r *Relay) serve(nc net.Conn) {
 		r.log.Debug("relay: refused a connection", "from", nc.RemoteAddr(), "error", err)
 		return
 	}
+	defer r.announce(c)
 	defer r.clients.remove(c)
+	r.announce(c)
 	r.changed()
-	err = c.run(func(kind Kind, to netip.Addr, b []byte) { r.forward(c, kind, to, b) })
+	err = c.run(func(kind Kind, to netip.Addr, b []byte) {
+		if c.manager && (kind == present || kind == gone) {
+			r.clients.learn(c, kind, to, b)
+		} else {
+			r.forward(c, kind, to, b)
+		}
+	})
 	r.log.Debug("relay: a node's connection ended", "node", c.node, "error", err)
 }
 
@@ -82,28 +90,46 @@ func (r *Relay) admit(nc net.Conn) (*conn, error) {
 	if kind != hello {
 		return nil, fmt.Errorf("the first frame is of kind %d", kind)
 	}
+	m := parseHello(b)
 	_, _ = reader.Discard(len(b))
-	_ = nc.SetDeadline(time.Time{})
-
 	if addr.IsUnspecified() { // see Observe
-		_, err := t.Write(append(appendHeader(nil, welcome, r.cfg.Addr, welcomeLen), welcomeMessage{seen: seen}.encode()...))
+		if m.dialBack != nil {
+			m.dialBack.run(r.ctx, seen.Addr(), addrPort(nc.LocalAddr()).Addr())
+		}
+		_, err := t.Write(appendFrame(nil, welcome, r.cfg.Addr, r.welcome(seen, false)))
 		return nil, errors.Join(errObserver, err)
 	}
+	_ = nc.SetDeadline(time.Time{})
 	c := r.newConn(s, t, reader)
-	c.self = encap.NodeAddr(own.NodeID)
+	c.self, c.instance = encap.NodeAddr(own.NodeID), m.instance
+	return c, r.register(c, addr, seen)
+}
+
+// register makes a client known by its node ID, and by the address that it announced if its
+// connection comes from there. Managers are trusted with their address, as with all others.
+func (r *Relay) register(c *conn, addr netip.Addr, seen netip.AddrPort) error {
 	c.addr = encap.NodeAddr(c.node)
-	if addr == seen.Addr() {
+	if addr == seen.Addr() || c.manager && !encap.IsNodeAddr(addr) {
 		c.claimed = addr
 	}
 	if !r.clients.add(c, r.now()) {
-		return nil, errors.New("too many connections")
+		return errors.New("too many connections")
 	}
-	c.sendControl(welcome, r.cfg.Addr, nil, welcomeMessage{seen: seen, accepted: addr == c.source()}.encode())
+	c.sendControl(welcome, r.cfg.Addr, nil, r.welcome(seen, addr == c.source()))
 	if r.removed(c.node) { // meanwhile
 		r.clients.remove(c)
-		return nil, fmt.Errorf("node %s was removed from the swarm", c.node)
+		return fmt.Errorf("node %s was removed from the swarm", c.node)
 	}
-	return c, nil
+	return nil
+}
+
+// welcome returns the payload of the answer to hello.
+func (r *Relay) welcome(seen netip.AddrPort, accepted bool) []byte {
+	m := welcomeMessage{seen: seen, accepted: accepted, features: featureExtended}
+	if !r.cfg.Serve {
+		m.features |= featureNoRelay
+	}
+	return m.encode()
 }
 
 // forward passes on a packet of a client.
@@ -113,17 +139,16 @@ func (r *Relay) forward(c *conn, sent Kind, to netip.Addr, b []byte) {
 		r.stats.invalid.Add(1)
 		return
 	}
+	if c.clone.Load() {
+		r.stats.clone.Add(1)
+		return
+	}
 	if to == r.cfg.Addr || to == c.self {
 		r.receive(c.source(), kind, b)
 		return
 	}
-	if r.cfg.Serve {
-		if dest := r.clients.find(to); dest != nil && dest != c && !dest.suspect(r.now()) {
-			if dropped := dest.enqueue(kind, c.source(), b, true); dropped != nil {
-				dropped.Add(1)
-			}
-			return
-		}
+	if r.cfg.Serve && (r.deliver(kind, c.source(), to, b) || r.sendOnward(kind, c.source(), to, b)) {
+		return
 	}
 	if c.sendControl(absent, to, []byte{byte(sent)}, b) {
 		r.stats.refused.Add(1)
@@ -132,8 +157,20 @@ func (r *Relay) forward(c *conn, sent Kind, to netip.Addr, b []byte) {
 	}
 }
 
+// deliver passes another node's packet to a client. It reports false if there is no such client.
+func (r *Relay) deliver(kind Kind, from, to netip.Addr, b []byte) bool {
+	dest := r.clients.find(to)
+	if dest == nil || dest.source() == from || dest.suspect(r.now()) {
+		return false
+	}
+	if dropped := dest.enqueue(kind, from, b, true); dropped != nil {
+		dropped.Add(1)
+	}
+	return true
+}
+
 func (r *Relay) receive(from netip.Addr, kind Kind, b []byte) {
-	r.touch(r.now())
+	r.touch(kind, r.now())
 	r.stats.received.Add(1)
 	r.cfg.Receive(from, kind, b)
 }

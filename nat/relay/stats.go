@@ -1,6 +1,9 @@
 package relay
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Stats counts packets since the start. Each packet that was given to Send is in Sent or in
 // a field of Dropped, or still waits; one that a relay returned is in Returned too, and
@@ -24,11 +27,12 @@ type Dropped struct {
 	Memory    uint64 // the queues of all connections together are full
 	Closed    uint64 // the connection ended before they were written
 	Invalid   uint64 // too long, or of an unknown kind
+	Clone     uint64 // from a process that uses the certificate of another running one
 }
 
 type counters struct {
-	sent, received, forwarded, returned, refused         atomic.Uint64
-	noRoute, expired, queueFull, memory, closed, invalid atomic.Uint64
+	sent, received, forwarded, returned, refused                atomic.Uint64
+	noRoute, expired, queueFull, memory, closed, invalid, clone atomic.Uint64
 }
 
 // Stats returns the counters.
@@ -39,8 +43,14 @@ func (r *Relay) Stats() Stats {
 		Returned: s.returned.Load(), Refused: s.refused.Load(),
 		Dropped: Dropped{
 			NoRoute: s.noRoute.Load(), Expired: s.expired.Load(), QueueFull: s.queueFull.Load(),
-			Memory: s.memory.Load(), Closed: s.closed.Load(), Invalid: s.invalid.Load(),
+			Memory: s.memory.Load(), Closed: s.closed.Load(), Invalid: s.invalid.Load(), Clone: s.clone.Load(),
 		},
 		Connections: r.clients.len(),
 	}
+}
+
+// Overloaded reports whether a queue has lacked room for a packet within the given time.
+func (r *Relay) Overloaded(within time.Duration) bool {
+	last := r.overloaded.Load()
+	return last != 0 && r.now()-last < int64(within)
 }

@@ -1,0 +1,170 @@
+package relay
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// closedPort returns an address on which nothing listens.
+func closedPort(t *testing.T, addr netip.Addr) netip.AddrPort {
+	t.Helper()
+	ln, err := net.Listen("tcp", netip.AddrPortFrom(addr, 0).String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	return addrPort(ln.Addr())
+}
+
+// A manager whose advertised address leads nowhere is reached by the address of the join command.
+func TestEntry(t *testing.T) {
+	s := newSwarm(t)
+	manager := s.addManager("manager", server1)
+	public := newPipe(t, server2, manager.port)
+	advertised := closedPort(t, server1)
+	alice := s.add("alice", netip.Addr{}, advertised)
+	alice.SetManagers(Managers{SwarmPorts: []netip.AddrPort{advertised}, Entry: public.Addr().String()})
+	alice.connected(t, 1)
+
+	alice.Send(server1, Gossip, []byte("there"))
+	manager.expect(t, 5*time.Second)
+	manager.Send(encap.NodeAddr("alice"), Gossip, []byte("back"))
+	if p := alice.expect(t, 5*time.Second); p.from != server1 {
+		t.Errorf("the answer came from %s, want the manager's address in gossip", p.from)
+	}
+	if l := alice.Links()[0]; !l.Connected || l.Server != server1 || l.Remote.Addr() != server2 {
+		t.Errorf("the first link is %+v", l)
+	}
+	eventually(t, "the advertised address is left alone", 15*time.Second, func() bool { return len(alice.Links()) == 1 })
+}
+
+// A worker at the entry cannot pass for a manager with any address that it likes.
+func TestEntryIsManager(t *testing.T) {
+	s := newSwarm(t)
+	worker := s.add("worker", server1)
+	alice := s.add("alice", netip.Addr{})
+	alice.SetManagers(Managers{Entry: worker.port.String()})
+	eventually(t, "the attempt fails", 5*time.Second, func() bool {
+		return slices.ContainsFunc(alice.Links(), func(l Link) bool { return l.Err != nil && !l.Connected })
+	})
+}
+
+// Two nodes that reach different managers, and nothing else, reach each other.
+func TestMesh(t *testing.T) {
+	s := newSwarm(t)
+	one, two := s.addManager("one", server1), s.addManager("two", server2)
+	bob := s.add("bob", netip.Addr{}, two.port) // before the mesh, and alice after it
+	bob.connected(t, 1)
+	for self, other := range map[*node]*node{one: two, two: one} {
+		self.SetRelays([]netip.AddrPort{other.port})
+		self.SetManagers(Managers{SwarmPorts: []netip.AddrPort{other.port}, Self: true})
+	}
+	alice := s.add("alice", netip.Addr{}, one.port)
+	knows := func(manager *node, id string) func() bool {
+		return func() bool { return manager.clients.managerOf(encap.NodeAddr(id), manager.now()) != nil }
+	}
+	eventually(t, "bob is announced", 5*time.Second, knows(one, "bob"))
+	eventually(t, "alice is announced", 5*time.Second, knows(two, "alice"))
+	for from, to := range map[*node]*node{alice: bob, bob: alice} {
+		from.Send(to.cfg.Addr, Sealed, []byte("hello"))
+		if p := to.expect(t, 5*time.Second); p.from != from.cfg.Addr || p.kind != Sealed || string(p.b) != "hello" {
+			t.Errorf("%s received %v", to.id, p)
+		}
+	}
+	bob.stop()
+	eventually(t, "bob is withdrawn", 5*time.Second, func() bool { return !knows(one, "bob")() })
+}
+
+// Gossip to a reachable worker goes via the manager, to which that worker stays connected.
+func TestGossipOpensNoConnections(t *testing.T) {
+	s := newSwarm(t)
+	manager := s.addManager("manager", server1)
+	managers := Managers{SwarmPorts: []netip.AddrPort{manager.port}}
+	worker, alice := s.add("worker", server2, manager.port), s.add("alice", netip.Addr{}, manager.port)
+	for _, n := range []*node{worker, alice} {
+		n.SetManagers(managers)
+		n.connected(t, 1)
+	}
+	alice.Send(server2, Gossip, []byte("ping"))
+	worker.expect(t, 5*time.Second)
+	alice.mu.Lock()
+	defer alice.mu.Unlock()
+	if len(alice.links) != 1 || alice.active.Load() != 0 {
+		t.Errorf("gossip made %d links, and the time of the last packet %d", len(alice.links), alice.active.Load())
+	}
+}
+
+func TestClone(t *testing.T) {
+	s := newSwarm(t)
+	server := s.add("server", server1)
+	original := s.add("alice", netip.Addr{}, server.port)
+	original.connected(t, 1)
+	clone := s.add("alice", netip.Addr{}, server.port)
+	told := func(n *node) bool { return slices.ContainsFunc(n.Links(), func(l Link) bool { return l.Duplicate }) }
+	eventually(t, "both are told", 5*time.Second, func() bool { return told(original) && told(clone) })
+	if got := server.Clones(); !slices.Equal(got, []string{"alice"}) {
+		t.Errorf("the relay knows the clones %v", got)
+	}
+	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the original"))
+	original.expect(t, 5*time.Second)
+	clone.Send(server1, Sealed, []byte("from the clone"))
+	eventually(t, "the clone's packet is dropped", 5*time.Second, func() bool { return server.Stats().Dropped.Clone == 1 })
+
+	original.stop()
+	eventually(t, "the other one is the node now", 5*time.Second, func() bool { return !told(clone) })
+	server.Send(encap.NodeAddr("alice"), Sealed, []byte("for the one that is left"))
+	clone.expect(t, 5*time.Second)
+}
+
+// A machine that died leaves a silent connection behind. Its next run is no clone.
+func TestRestartIsNoClone(t *testing.T) {
+	s := newSwarm(t)
+	server := s.add("server", server1)
+	router := newPipe(t, server2, server.port)
+	s.add("alice", netip.Addr{}, addrPort(router.Addr())).connected(t, 1)
+	router.forgotten.Store(1 << 60)
+	next := s.add("alice", netip.Addr{}, server.port)
+	next.connected(t, 1)
+	server.Send(encap.NodeAddr("alice"), Sealed, []byte("hello"))
+	next.expect(t, 5*time.Second)
+	if got := server.Clones(); len(got) > 0 {
+		t.Errorf("clones: %v", got)
+	}
+}
+
+func TestDialBackDestinations(t *testing.T) {
+	remote := netip.MustParseAddr("198.51.100.7")
+	for _, tc := range []struct {
+		to   string
+		seen netip.Addr
+		want bool
+	}{
+		{"192.0.2.1:7946", remote, true},
+		{"127.0.0.2:7946", server1, true},
+		{"127.0.0.1:7946", remote, false},
+		{"169.254.0.1:7946", remote, false},
+		{"224.0.0.1:7946", remote, false},
+		{"0.0.0.0:7946", remote, false},
+		{"192.0.2.1:80", remote, false},
+	} {
+		to := netip.MustParseAddrPort(tc.to)
+		if d := (DialBack{Addr: to.Addr(), GossipPort: to.Port(), DataPort: 4789}); d.allowed(tc.seen) != tc.want {
+			t.Errorf("a dial-back to %s for a node at %s: allowed is not %t", tc.to, tc.seen, tc.want)
+		}
+	}
+}
+
+func FuzzHello(f *testing.F) {
+	f.Add(helloMessage{instance: 1}.encode())
+	f.Add(helloMessage{instance: 2, dialBack: &DialBack{Addr: server1, GossipPort: 7946, DataPort: 4789}}.encode())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if again := parseHello(b).encode(); len(b) >= instanceLen && string(again) != string(b[:len(again)]) {
+			t.Errorf("%x is written as %x", b, again)
+		}
+	})
+}
