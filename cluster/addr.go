@@ -105,12 +105,12 @@ func localAddrTowards(dst string) (netip.Addr, error) {
 // machine can join.
 func defaultAddr(joinAddr string) (netip.Addr, error) {
 	if joinAddr != "" {
-		addr, err := localAddrTowards(joinAddr)
+		addr, err := localAddrTowards(answeringAddr(joinAddr))
 		if proxy, _ := connect.Proxy(joinAddr); err != nil && proxy != nil {
 			addr, err = localAddrTowards(connect.Address(proxy))
 		}
 		if err != nil {
-			return netip.Addr{}, fmt.Errorf("no route to the manager %s: %w", joinAddr, err)
+			return netip.Addr{}, fmt.Errorf("%w %s: %w", errNoRoute, joinAddr, err)
 		}
 		return addr, nil
 	}
@@ -121,7 +121,7 @@ func defaultAddr(joinAddr string) (netip.Addr, error) {
 			return addr, nil
 		}
 	}
-	return netip.AddrFrom4([4]byte{127, 0, 0, 1}), nil
+	return loopback, nil
 }
 
 // ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
@@ -135,6 +135,13 @@ func ManagerAddr(hostport string) string {
 // completeAddrs sets missing addresses and ports. The listen and the advertised address
 // default to each other.
 func (s *startConfig) completeAddrs() error {
+	if s.AdvertiseName != "" && !s.AdvertiseAddr.Addr().IsValid() {
+		addr, err := lookUpSelf(s.AdvertiseName, netip.Addr{})
+		if err != nil {
+			return err
+		}
+		s.AdvertiseAddr, s.Fixed = netip.AddrPortFrom(addr, s.AdvertiseAddr.Port()), true
+	}
 	if !s.AdvertiseAddr.Addr().IsValid() || s.AdvertiseAddr.Addr().IsUnspecified() {
 		addr := s.ListenAddr.Addr()
 		if !addr.IsValid() || addr.IsUnspecified() {
@@ -204,6 +211,9 @@ func (c *Cluster) overrideAddrs(sc *startConfig) {
 	}
 	if c.cfg.AdvertiseAddr.Addr().IsValid() {
 		sc.AdvertiseAddr, sc.Fixed = c.cfg.AdvertiseAddr, !c.cfg.AdvertiseInterface
+	}
+	if c.cfg.AdvertiseName != "" {
+		sc.AdvertiseName, sc.AdvertiseAddr = c.cfg.AdvertiseName, c.cfg.AdvertiseAddr
 	}
 	if c.cfg.DataPathAddr.IsValid() {
 		sc.DataPathAddr = c.cfg.DataPathAddr

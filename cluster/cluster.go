@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -67,12 +68,16 @@ type Config struct {
 	// AdvertiseInterface means that AdvertiseAddr belongs to a network interface, whose
 	// address may have changed after a restart.
 	AdvertiseInterface bool
+	// AdvertiseName is a host name whose current address is advertised, with the port of
+	// AdvertiseAddr.
+	AdvertiseName string
 	// DataPathPort is the UDP port of VXLAN in a new swarm; 0: 4789. A node that
 	// joins a swarm uses that swarm's port, see [Cluster.DataPathPort].
 	DataPathPort uint16
 
 	// A node without state joins the swarm of the manager at JoinAddr (host:port) with
-	// JoinToken; without JoinAddr it starts a swarm. A node with state ignores both.
+	// JoinToken; without JoinAddr it starts a swarm. A node with state in that swarm
+	// takes JoinAddr for the manager's new address.
 	JoinAddr, JoinToken string
 	Availability        swarm.NodeAvailability // of a new node; empty: active
 
@@ -80,6 +85,13 @@ type Config struct {
 	// 10.0.0.0/8 in subnets of /24.
 	DefaultAddrPool []netip.Prefix
 	SubnetSize      uint32
+
+	// Protocols are served on a manager's port beside SwarmKit, by their ALPN names. A
+	// handler owns its connection, from which nothing was read, and must not block.
+	Protocols map[string]func(net.Conn) `json:"-"`
+	// Warnings returns this node's health warnings for the managers; may be nil. It is
+	// called every 20 s, and a changed result opens a new session.
+	Warnings func() []string `json:"-"`
 
 	Hooks Hooks
 	Trust TrustHooks // may be nil
@@ -254,11 +266,13 @@ func newCluster(cfg Config) (*Cluster, error) {
 	ca.GetCertRetryInterval = certRetryInterval
 	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
 	routeLogs(cfg.Log, c.sessionFailed)
+	active.Store(c)
 	return c, nil
 }
 
 // Close releases the state folder of a Cluster that was not run.
 func (c *Cluster) Close() {
+	active.Store(nil)
 	c.state.close()
 	inProcess.Store(false)
 }

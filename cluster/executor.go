@@ -36,6 +36,9 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	labels[LabelUlimits] = ownUlimits()
+	if e.c.cfg.Warnings != nil {
+		setWarnings(labels, e.c.cfg.Warnings())
+	}
 	d := e.c.nodeDescription()
 	d.Engine = &swarmapi.EngineDescription{
 		EngineVersion: e.c.cfg.EngineVersion,
@@ -98,7 +101,7 @@ func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
 	r := e.c.runner
 	e.c.mu.Unlock()
 	if r != nil {
-		r.configured(st.NodeID, st.DataPathPort)
+		r.configured(st.NodeID, st.DataPathPort, node.Role == swarmapi.NodeRoleManager || node.Spec.DesiredRole == swarmapi.NodeRoleManager)
 	}
 	e.c.cfg.Hooks.NodeConfigured(st)
 	return nil

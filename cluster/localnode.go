@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ovnd/ovnd/crypto"
 )
@@ -16,6 +17,8 @@ type localNode struct {
 	cfg   Config
 	log   *slog.Logger
 	state *stateDir
+
+	behindEntry atomic.Pointer[netip.Addr] // see EntryLeadsTo
 
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
@@ -74,7 +77,7 @@ func (l *localNode) Addrs() (listen, advertise netip.AddrPort, dataPath netip.Ad
 	if r == nil {
 		return listen, advertise, dataPath
 	}
-	sc := r.snapshot().config
+	sc := r.config().bound()
 	return sc.ListenAddr, sc.AdvertiseAddr, sc.DataPathAddr
 }
 

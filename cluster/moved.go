@@ -38,7 +38,14 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	case cfg.AdvertiseAddr.Addr().IsValid():
 		port := cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port())
 		s.AdvertiseAddr = netip.AddrPortFrom(cfg.AdvertiseAddr.Addr(), port)
-		s.Fixed = !cfg.AdvertiseInterface
+		s.Fixed, s.AdvertiseName = !cfg.AdvertiseInterface, ""
+	case cfg.AdvertiseName != "" || s.AdvertiseName != "":
+		s.Fixed, s.AdvertiseName = true, cmp.Or(cfg.AdvertiseName, s.AdvertiseName)
+		addr, err := lookUpSelf(s.AdvertiseName, advertise)
+		if err != nil && s.AdvertiseName != old.AdvertiseName { // else DNS is away, and the address stays
+			return err
+		}
+		s.AdvertiseAddr = netip.AddrPortFrom(addr, cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port()))
 	case s.Fixed:
 		if advertise == listen && !isLocal(advertise) {
 			return fmt.Errorf("this machine does not have the address %s, which was chosen for the node: wait until it has, or choose another one with --advertise-addr", advertise)
@@ -56,6 +63,8 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	switch {
 	case cfg.ListenAddr.Addr().IsValid():
 		s.ListenAddr = cfg.ListenAddr
+	case s.AdvertiseName != "" && listen == advertise && !isLocal(s.AdvertiseAddr.Addr()): // a router forwards the ports
+		s.ListenAddr = netip.AddrPortFrom(anywhere(s.AdvertiseAddr.Addr()), old.ListenAddr.Port())
 	case old.ListenAddr == old.AdvertiseAddr:
 		s.ListenAddr = s.AdvertiseAddr
 	case listen == advertise:
@@ -70,21 +79,23 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	return s.checkLocal()
 }
 
-// Moved reports whether this machine no longer has the node's address, and returns the
-// address that the node would get if it restarted now. A node keeps an address that the
-// user chose, and does not move to loopback when the machine has no network.
+// Moved reports whether the node would get another address if it restarted now, and
+// returns that address: the machine no longer has the node's, its advertised name has
+// another, or an offline node has a network. A node keeps an address that the user chose,
+// and does not move to loopback when the machine has no network. Moved may wait for DNS.
 func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 	r, _ := c.current()
-	sc := r.snapshot().config
-	had := sc.AdvertiseAddr
-	if !had.IsValid() || isLocal(had.Addr()) {
-		return had.Addr(), false
+	had := r.config()
+	addr := had.AdvertiseAddr.Addr()
+	if !addr.IsValid() || isLocal(addr) && had.AdvertiseName == "" && !had.offline {
+		return addr, false
 	}
-	if err := sc.follow(&c.cfg, c.state.otherPeer(had)); err != nil {
-		return had.Addr(), false
+	sc := had
+	if err := sc.resume(&c.cfg, c.towards(sc)); err != nil || sc.offline {
+		return addr, false
 	}
 	now = sc.AdvertiseAddr.Addr()
-	return now, now != had.Addr() && !now.IsLoopback()
+	return now, had.offline || now != addr && !now.IsLoopback()
 }
 
 // checkLocal returns an error if this machine does not have an address. The error names
@@ -146,7 +157,7 @@ func (a *addressRecord) correct(ctx context.Context) error {
 	r, _ := a.current()
 	sc := r.snapshot().config
 	advertise := sc.AdvertiseAddr
-	if !a.IsManager() || !advertise.IsValid() || advertise.Addr().IsUnspecified() {
+	if !a.IsManager() || sc.offline || !advertise.IsValid() || advertise.Addr().IsUnspecified() {
 		return nil
 	}
 	at, err := a.recorded(ctx)

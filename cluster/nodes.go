@@ -70,6 +70,9 @@ func nodeFromAPI(n *swarmapi.Node) swarm.Node {
 			node.Status.Addr = addr.String()
 		}
 	}
+	if warnings := Warnings(node); len(warnings) > 0 && node.Status.State == swarm.NodeStateReady {
+		node.Status.Message = strings.Join(warnings, "; ")
+	}
 	return node
 }
 

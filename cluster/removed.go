@@ -14,7 +14,7 @@ import (
 var errRemoved = unavailable(`this node was removed from its swarm. To join again: "ovnd down" if it runs, then "ovnd up --join TOKEN HOST:PORT"`)
 
 // sessionFailed handles an error that SwarmKit's agent only logs. The agent retries for
-// ever, even if the node was removed or its manager has moved.
+// ever, even if the node was removed.
 func (c *Cluster) sessionFailed(err error) {
 	r, _ := c.current()
 	switch {
@@ -22,7 +22,7 @@ func (c *Cluster) sessionFailed(err error) {
 	case status.Code(err) == codes.PermissionDenied && strings.HasSuffix(err.Error(), "was removed from swarm"):
 		r.removed()
 	default:
-		r.findManager()
+		c.setSessionError(err)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -44,8 +43,6 @@ type runner struct {
 	// membership ends when the managers have removed this node; see endMembership.
 	membership    context.Context
 	endMembership context.CancelFunc
-	searching     atomic.Bool   // findManager runs
-	found         chan []string // new addresses of a manager that has moved
 	unlocked      chan struct{} // receives after the unlock key was set
 
 	readyOnce sync.Once
@@ -66,16 +63,19 @@ type runnerState struct {
 	control swarmapi.ControlClient
 	ready   bool  // node has been ready
 	err     error // why the last node ended
+
+	port       *swarmPort // of the current run
+	sessionErr error      // why the agent's last session failed; nil once it has a new one
 }
 
 func newRunner(c *Cluster, sc startConfig) *runner {
 	r := &runner{
-		c:       c,
-		stopped: make(chan struct{}),
-		done:    make(chan struct{}),
-		ready:   make(chan struct{}),
-		found:   make(chan []string), unlocked: make(chan struct{}),
-		st: runnerState{config: sc},
+		c:        c,
+		stopped:  make(chan struct{}),
+		done:     make(chan struct{}),
+		ready:    make(chan struct{}),
+		unlocked: make(chan struct{}),
+		st:       runnerState{config: sc},
 	}
 	r.membership, r.endMembership = context.WithCancel(context.Background())
 	return r
@@ -225,7 +225,7 @@ func (r *runner) supervise(ctx context.Context) {
 
 // runOnce runs one SwarmKit node from start to end.
 func (r *runner) runOnce(ctx context.Context) error {
-	sc := r.snapshot().config
+	sc := r.config().bound()
 	if err := r.c.state.forgetSelf(sc.AdvertiseAddr, sc.former); err != nil {
 		return err
 	}
@@ -237,8 +237,13 @@ func (r *runner) runOnce(ctx context.Context) error {
 	if err != nil {
 		return explain(err, sc)
 	}
+	port, err := r.openPort(sc, node)
+	if err != nil {
+		return explain(err, sc)
+	}
+	defer port.end() //nolint:errcheck // read below, if the node ran
 	if sc.joinAddr != "" {
-		r.update(func(s *runnerState) { s.config.Joining, s.config.JoinedBy = sc.joinAddr, joinName(sc.joinAddr) })
+		r.update(func(s *runnerState) { s.config.Joining, s.config.JoinedBy = sc.joinAddr, sc.joinAddr })
 	}
 	if err := r.c.state.save(r.config); err != nil {
 		return fmt.Errorf("state folder: %w", err)
@@ -249,6 +254,9 @@ func (r *runner) runOnce(ctx context.Context) error {
 		return err
 	}
 	err = r.follow(ctx, node)
+	if err != nil && HasState(r.c.state.path) && !r.c.state.isWorker() {
+		err = cmp.Or(port.end(), err) // the cause, if the leader did not reach this manager
+	}
 	r.update(func(s *runnerState) {
 		if s.ready {
 			// A promoted node can fail to join raft through a manager that is being
@@ -261,6 +269,18 @@ func (r *runner) runOnce(ctx context.Context) error {
 	return explain(err, sc)
 }
 
+// openPort opens the swarm port unless the node is known to be a worker. A node that joins may
+// become one, and needs no port then.
+func (r *runner) openPort(sc startConfig, node *swarmnode.Node) (*swarmPort, error) {
+	port := &swarmPort{addr: sc.ListenAddr, protocols: r.c.cfg.Protocols, manager: node.Manager}
+	err := port.setOpen(!r.c.state.isWorker())
+	if err != nil && (sc.joinAddr == "" || HasState(r.c.state.path)) {
+		return nil, err
+	}
+	r.update(func(s *runnerState) { s.port = port })
+	return port, nil
+}
+
 // follow updates the runner's state from a running node, until the node ends by itself
 // or the runner has to stop.
 func (r *runner) follow(ctx context.Context, node *swarmnode.Node) error {
@@ -269,11 +289,9 @@ func (r *runner) follow(ctx context.Context, node *swarmnode.Node) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { r.watch(watchCtx, node) })
 	stopErr := make(chan error, 1)
-	var moved []string
 	wg.Go(func() {
 		select {
 		case <-r.stopped:
-		case moved = <-r.found:
 		case <-ctx.Done():
 		case <-r.membership.Done():
 			r.c.EndTasks(context.WithoutCancel(ctx))
@@ -287,9 +305,6 @@ func (r *runner) follow(ctx context.Context, node *swarmnode.Node) error {
 	err := r.waitEnd(node, stopErr)
 	cancel()
 	wg.Wait()
-	if err == nil && moved != nil {
-		err = cmp.Or(r.c.state.addPeers(moved), errManagerMoved)
-	}
 	return err
 }
 
@@ -318,7 +333,7 @@ func (r *runner) nodeConfig(sc startConfig) (*swarmnode.Config, error) {
 		JoinToken:          sc.joinToken,
 		ForceNewCluster:    sc.forceNewCluster,
 		ListenControlAPI:   r.c.cfg.ControlSocket,
-		ListenRemoteAPI:    sc.ListenAddr.String(),
+		ListenRemoteAPI:    unusedListenAddr(sc.ListenAddr).String(),
 		AdvertiseRemoteAPI: sc.AdvertiseAddr.String(),
 		NetworkProvider:    newNetworkProvider(),
 		NetworkConfig: &networkallocator.Config{
@@ -405,8 +420,14 @@ func (r *runner) setConn(conn *grpc.ClientConn) {
 	})
 }
 
-// configured records the node's ID and the swarm's data path port.
-func (r *runner) configured(id string, dataPathPort uint16) {
+// configured records the node's ID and the swarm's data path port. manager is set if the node is one
+// or is about to become one.
+func (r *runner) configured(id string, dataPathPort uint16, manager bool) {
+	if port := r.snapshot().port; port != nil {
+		if err := port.setOpen(manager); err != nil {
+			r.c.log.Error("this node cannot be a manager", "error", explain(err, r.config()))
+		}
+	}
 	r.mu.Lock()
 	r.st.id = id
 	fresh := r.st.config.DataPathPort != dataPathPort
@@ -441,8 +462,8 @@ func explain(err error, sc startConfig) error {
 		return fmt.Errorf("%s is not an address of this machine: correct --advertise-addr or --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.ENOSPC):
 		return fmt.Errorf("the state folder's disk is full: free space there: %w", err)
-	case managerAway(err) && proxyError() != nil:
-		return fmt.Errorf("%w; %w", err, proxyError())
+	case managerAway(err) && ProxyError() != nil:
+		return fmt.Errorf("%w; %w", err, ProxyError())
 	}
 	return err
 }
@@ -464,7 +485,7 @@ func badToken(err error) error {
 // swarm yet. Another try may succeed.
 func managerAway(err error) bool {
 	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, errManagerMoved) ||
+	return code == codes.Unavailable || code == codes.DeadlineExceeded ||
 		code == codes.Unknown && strings.Contains(err.Error(), errNoLeader.Error())
 }
 

@@ -72,11 +72,9 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 		if sc, err = c.state.load(); err != nil {
 			return sc, true, err
 		}
-		if c.cfg.JoinAddr != "" && !HasJoined(c.state.path, c.cfg.JoinToken, c.cfg.JoinAddr) {
-			c.log.Warn("ignoring --join: this node is in another swarm; leave that first", "state", c.state.path)
-		}
+		c.takeJoinOption(&sc)
 		sc.joinAddr, sc.Joining = sc.Joining, ""
-		if err = sc.follow(&c.cfg, cmp.Or(sc.joinAddr, c.state.otherPeer(sc.AdvertiseAddr))); err != nil {
+		if err = sc.resume(&c.cfg, c.towards(sc)); err != nil {
 			return sc, true, err
 		}
 		if sc.former.IsValid() {
@@ -95,7 +93,7 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 			if err := checkToken(sc.joinToken); err != nil { // check this first: users may have swapped token and address
 				return sc, false, err
 			}
-			sc.joinAddr = ManagerAddr(c.cfg.JoinAddr)
+			sc.joinAddr, sc.JoinOption = ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
 		}
 		sc.DataPathPort = c.cfg.DataPathPort
 		sc.availability = c.cfg.Availability
@@ -103,6 +101,26 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 		c.overrideAddrs(&sc)
 	}
 	return sc, restored, sc.completeAddrs()
+}
+
+// takeJoinOption makes a new address in --join the entry of a member.
+func (c *Cluster) takeJoinOption(sc *startConfig) {
+	switch {
+	case c.cfg.JoinAddr == "":
+	case !HasJoined(c.state.path, c.cfg.JoinToken, c.cfg.JoinAddr):
+		c.log.Warn("ignoring --join: this node is in another swarm; leave that first", "state", c.state.path)
+	case c.cfg.JoinAddr != sc.JoinOption:
+		sc.JoinedBy, sc.JoinOption = ManagerAddr(c.cfg.JoinAddr), c.cfg.JoinAddr
+	}
+}
+
+// towards returns the manager whose route decides a member's default address; empty if it knows none.
+func (c *Cluster) towards(sc startConfig) string {
+	manager := cmp.Or(sc.joinAddr, c.state.otherPeer(sc.AdvertiseAddr))
+	if _, err := localAddrTowards(manager); err != nil && manager != "" && sc.JoinedBy != "" {
+		return sc.JoinedBy
+	}
+	return manager
 }
 
 func (c *Cluster) startRestoredLocked(ctx context.Context, sc startConfig) error {

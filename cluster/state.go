@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -55,9 +57,14 @@ type startConfig struct {
 	Fixed bool `json:",omitempty"`
 	// Joining is the manager of an unfinished join.
 	Joining string `json:",omitempty"`
-	// JoinedBy is the host name and port by which this node joined, empty if it was
-	// an address.
+	// JoinedBy is the entry: the host and port by which this node joined. Earlier versions
+	// saved it only if the host was a name.
 	JoinedBy string `json:",omitempty"`
+	// JoinOption is Config.JoinAddr of the last start that had one. A restart with the same
+	// options does not undo SetEntry.
+	JoinOption string `json:",omitempty"`
+	// AdvertiseName is the host name whose address AdvertiseAddr has.
+	AdvertiseName string `json:",omitempty"`
 	// Expelled marks a node that was removed from its swarm. All other fields are
 	// empty. The name is part of the file format.
 	Expelled bool `json:",omitempty"`
@@ -71,6 +78,7 @@ type startConfig struct {
 	addrPool            []netip.Prefix
 	subnetSize          uint32
 	forceNewCluster     bool
+	offline             bool           // see resume
 	former              netip.AddrPort // AdvertiseAddr of the last run, if it has changed
 }
 
@@ -137,6 +145,17 @@ func (d *stateDir) hasMembership() (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// isWorker reports whether the node has a certificate, and that of a worker.
+func (d *stateDir) isWorker() bool {
+	text, _ := os.ReadFile(d.file(nodeCert))
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return false
+	}
+	cert, err := x509.ParseCertificate(block.Bytes)
+	return err == nil && slices.Contains(cert.Subject.OrganizationalUnit, ca.WorkerRole)
 }
 
 // HasState reports whether the state folder contains a membership of a swarm.
@@ -242,16 +261,6 @@ func (d *stateDir) forgetSelf(own ...netip.AddrPort) error {
 		return slices.DeleteFunc(peers, func(p swarmapi.Peer) bool {
 			return slices.ContainsFunc(own, func(a netip.AddrPort) bool { return p.Addr == a.String() })
 		})
-	})
-}
-
-// addPeers adds addresses to SwarmKit's list of managers.
-func (d *stateDir) addPeers(addrs []string) error {
-	return d.editPeers(func(peers []swarmapi.Peer) []swarmapi.Peer {
-		for _, a := range addrs {
-			peers = append(peers, swarmapi.Peer{Addr: a})
-		}
-		return peers
 	})
 }
 

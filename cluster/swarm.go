@@ -88,7 +88,7 @@ func (c *Cluster) keptConfig(req *swarm.InitRequest) (startConfig, error) {
 		return sc, err
 	}
 	sc.Joining, sc.forceNewCluster = "", true
-	return sc, sc.follow(&Config{ListenAddr: given.ListenAddr, AdvertiseAddr: given.AdvertiseAddr, DataPathAddr: given.DataPathAddr}, "")
+	return sc, sc.follow(&Config{ListenAddr: given.ListenAddr, AdvertiseAddr: given.AdvertiseAddr, AdvertiseName: given.AdvertiseName, DataPathAddr: given.DataPathAddr}, "")
 }
 
 // heartbeatPeriod is the time between heartbeats of a node in a swarm of several, ± 0.5 s. A
@@ -133,7 +133,7 @@ func (c *Cluster) wasManager() bool {
 func (c *Cluster) requestAddrsLocked(listen, advertise, dataPath, joinAddr string) (startConfig, error) {
 	sc := startConfig{joinAddr: joinAddr}
 	c.overrideAddrs(&sc)
-	nowhere := !sc.ListenAddr.Addr().IsValid() && !sc.AdvertiseAddr.Addr().IsValid() &&
+	nowhere := sc.AdvertiseName == "" && !sc.ListenAddr.Addr().IsValid() && !sc.AdvertiseAddr.Addr().IsValid() &&
 		advertise == "" && (listen == "" || listen == dockerListenAddr)
 	if nowhere && (joinAddr == "" || c.left.reachesLoopback(joinAddr)) && c.left.checkLocal() == nil {
 		sc.ListenAddr, sc.AdvertiseAddr = c.left.ListenAddr, c.left.AdvertiseAddr
@@ -174,7 +174,9 @@ func (s *startConfig) setAddrs(listen, advertise, dataPath string) error {
 		}
 		s.ListenAddr = ap
 	}
-	if advertise != "" {
+	if name, port, ok := SplitHostName(advertise); ok {
+		s.AdvertiseName, s.AdvertiseAddr = name, netip.AddrPortFrom(netip.Addr{}, port)
+	} else if advertise != "" {
 		ap, err := ResolveAddr(advertise, 0)
 		if err != nil {
 			return fmt.Errorf("advertise address: %w", err)
@@ -182,7 +184,7 @@ func (s *startConfig) setAddrs(listen, advertise, dataPath string) error {
 		if ap.Addr().IsUnspecified() {
 			return invalid("advertise address must be a non-zero IP address or network interface (with optional port number)")
 		}
-		s.AdvertiseAddr = ap
+		s.AdvertiseName, s.AdvertiseAddr = "", ap
 	}
 	if dataPath != "" {
 		ap, err := ResolveAddr(dataPath, 0)

@@ -12,9 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moby/swarmkit/v2/ca"
 	"golang.org/x/sys/unix"
-	"google.golang.org/grpc/resolver"
 
 	"github.com/ovnd/ovnd/nat/connect"
 )
@@ -22,48 +20,11 @@ import (
 // maxTunnelled limits the open connections of one tunnel. gRPC needs one or two.
 const maxTunnelled = 8
 
-// SwarmKit connects to managers with a dialer of its own that knows no proxies. But gRPC
-// first asks the resolver of the target for addresses, and this package replaces that one.
-func init() { resolver.Register(managerResolver{resolver.Get("passthrough")}) }
-
-// A managerResolver adds a second address to that of a manager for which the environment
-// names a proxy: a port of this process that leads there by the proxy. gRPC uses it if the
-// first address fails, or does not answer within 250 ms.
-type managerResolver struct{ resolver.Builder }
-
-// Build implements [resolver.Builder].
-func (r managerResolver) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
-	direct := func() (resolver.Resolver, error) { return r.Builder.Build(target, cc, opts) }
-	if opts.DialCreds == nil || opts.DialCreds.Info().SecurityProtocol != "tls" {
-		return direct() // a socket of this node
-	}
-	if own, ok := opts.DialCreds.(*ca.MutableTLSCreds); ok && own.Role() == ca.ManagerRole {
-		return direct() // managers have to reach each other
-	}
-	manager := target.Endpoint()
-	proxy, err := connect.Proxy(manager)
-	if err != nil || proxy == nil {
-		if err != nil {
-			proxyFailure.Store(&err)
-		}
-		return direct()
-	}
-	t, err := newTunnel(manager, proxy)
-	if err != nil {
-		return nil, err
-	}
-	if err := cc.UpdateState(resolver.State{Addresses: []resolver.Address{{Addr: manager}, {Addr: t.listener.Addr().String()}}}); err != nil {
-		t.Close()
-		return nil, err
-	}
-	return t, nil
-}
-
-// proxyFailure has the result of the last connection by a proxy, since gRPC cannot report it.
+// proxyFailure has the result of the last connection via a proxy, since gRPC cannot report it.
 var proxyFailure atomic.Pointer[error]
 
-// proxyError returns why a proxy did not connect to a manager; nil if it did, or was not asked.
-func proxyError() error {
+// ProxyError returns why a proxy did not connect to a manager; nil if it did, or was not asked.
+func ProxyError() error {
 	if err := proxyFailure.Load(); err != nil {
 		return *err
 	}
@@ -91,10 +52,7 @@ func newTunnel(manager string, proxy *url.URL) (*tunnel, error) {
 	return t, nil
 }
 
-// ResolveNow implements [resolver.Resolver].
-func (t *tunnel) ResolveNow(resolver.ResolveNowOptions) {}
-
-// Close implements [resolver.Resolver]. It closes the connections too.
+// Close closes the tunnel and its connections.
 func (t *tunnel) Close() {
 	t.cancel()
 	_ = t.listener.Close()

@@ -48,7 +48,7 @@ func TestTunnel(t *testing.T) {
 	if to := <-asked; to != "manager.test:2377" {
 		t.Errorf("the proxy was asked for %s", to)
 	}
-	if err := proxyError(); err == nil || !strings.Contains(err.Error(), "403 Forbidden") {
+	if err := ProxyError(); err == nil || !strings.Contains(err.Error(), "403 Forbidden") {
 		t.Errorf("%v, want the proxy's answer", err)
 	}
 }

@@ -1,0 +1,90 @@
+// Package netmon reports when the machine's network changes: its addresses, links or routes, or
+// because it slept. It waits for the kernel's notifications and polls nothing.
+package netmon
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// debounce is the time in which notifications are collected: joining a Wi-Fi causes dozens.
+const debounce = 200 * time.Millisecond
+
+// Addrs returns the machine's addresses that other machines may use: those of interfaces with a
+// carrier, without loopback and link-local ones.
+func Addrs() []netip.Addr {
+	links, _ := netlink.LinkList() // an interrupted dump is followed by a notification
+	running := make(map[int]bool, len(links))
+	for _, l := range links {
+		running[l.Attrs().Index] = l.Attrs().Flags&net.FlagRunning != 0
+	}
+	all, _ := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	var list []netip.Addr
+	for _, a := range all {
+		addr, _ := netip.AddrFromSlice(a.IP)
+		if running[a.LinkIndex] && addr.IsGlobalUnicast() && a.Flags&unix.IFA_F_TENTATIVE == 0 {
+			list = append(list, addr.Unmap())
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.Compact(list)
+}
+
+// fingerprint describes the addresses and routes. It leaves out what changes without consequence,
+// such as lifetimes and the links of containers.
+func fingerprint() string {
+	var b strings.Builder
+	fmt.Fprintln(&b, Addrs())
+	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+	for _, r := range routes {
+		if r.Table != unix.RT_TABLE_LOCAL && (r.Dst == nil || !r.Dst.IP.IsLinkLocalUnicast()) {
+			fmt.Fprintln(&b, r.Table, r.Dst, r.Gw, r.LinkIndex, r.Priority)
+		}
+	}
+	return b.String()
+}
+
+// Watch calls changed after each change of the network, and after the machine slept, until ctx
+// ends. It returns an error if the kernel refuses the notifications.
+func Watch(ctx context.Context, changed func()) error {
+	routes, err := openRoutes()
+	if err != nil {
+		return fmt.Errorf("watch this machine's network: %w", err)
+	}
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer routes.Close()
+	clock, err := openClock()
+	if err != nil {
+		return fmt.Errorf("watch this machine's clock: %w", err)
+	}
+	defer clock.Close()
+	notified, woke := make(chan struct{}, 1), make(chan struct{}, 1)
+	readers.Go(func() { signalReads(routes, unix.ENOBUFS, notified) })
+	readers.Go(func() { signalReads(clock, unix.ECANCELED, woke) })
+
+	for last := fingerprint(); ; {
+		slept := false
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-notified:
+		case <-woke:
+			slept = true
+		}
+		time.Sleep(debounce)
+		if now := fingerprint(); now != last || slept {
+			last = now
+			changed()
+		}
+	}
+}
