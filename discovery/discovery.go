@@ -28,7 +28,7 @@ const DefaultPort = 7946
 // Config configures a Discovery.
 type Config struct {
 	Hostname      string     // announced to the other nodes
-	BindAddr      netip.Addr // to listen on; unspecified: all addresses of the machine
+	BindAddr      netip.Addr // to listen on; unspecified: all addresses of the machine; zero behind NAT: none
 	AdvertiseAddr netip.Addr // at which the other nodes reach this one; behind NAT: its encap.NodeAddr
 	Port          uint16     // 0: DefaultPort
 	VTEP          netip.Addr // underlay address of this node's data path; zero: AdvertiseAddr
@@ -39,12 +39,15 @@ type Config struct {
 
 	// Link connects this node with nodes behind NAT. nil: there are none.
 	Link Link
+	// Detours says that Link reaches nodes with real addresses too, if their port is blocked.
+	Detours bool
 
 	Store *directory.Store // receives the snapshots
 	Log   *slog.Logger     // nil: slog.Default()
 
 	listen func(*Config) (memberlist.NodeAwareTransport, error) // nil: sockets; set by tests
 
+	detours    *detours                    // set by New; nil: none
 	roundTrips *roundTrips                 // set by New
 	linkStack  *atomic.Pointer[link.Stack] // set by New; nil while gossip does not run
 }
@@ -110,8 +113,11 @@ func New(cfg Config) (*Discovery, error) {
 	if !cfg.AdvertiseAddr.IsValid() || cfg.AdvertiseAddr.IsUnspecified() {
 		return nil, errors.New("gossip needs the address at which other nodes reach this one: --advertise-addr")
 	}
-	if encap.IsNodeAddr(cfg.AdvertiseAddr) && (cfg.Link == nil || !cfg.BindAddr.IsValid()) {
-		return nil, errors.New("gossip of a node behind NAT needs a link and the address to listen at: --listen-addr")
+	if encap.IsNodeAddr(cfg.AdvertiseAddr) && cfg.Link == nil {
+		return nil, errors.New("gossip of a node behind NAT needs a link")
+	}
+	if cfg.Detours {
+		cfg.detours = new(detours)
 	}
 	if !cfg.BindAddr.IsValid() {
 		cfg.BindAddr = cfg.AdvertiseAddr
@@ -127,7 +133,9 @@ func New(cfg Config) (*Discovery, error) {
 	}
 	cfg.AdvertiseAddr, cfg.VTEP = cfg.AdvertiseAddr.Unmap(), cfg.VTEP.Unmap()
 	cfg.roundTrips, cfg.linkStack = new(roundTrips), new(atomic.Pointer[link.Stack])
-	if err := checkPort(cfg.BindAddr, cfg.Port); err != nil {
+	if encap.IsNodeAddr(cfg.BindAddr) {
+		cfg.listen = openNoSockets
+	} else if err := checkPort(cfg.BindAddr, cfg.Port); err != nil {
 		return nil, err
 	}
 	routeLogs(cfg.Log)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -50,6 +51,7 @@ func (d *Discovery) ReceiveLink(from netip.Addr, packet []byte) {
 type linked struct {
 	Link
 	stack   *link.Stack
+	detours *detours                    // nil: only nodes behind NAT are reached by the link
 	current *atomic.Pointer[link.Stack] // receives the packets of other nodes
 	packets chan *memberlist.Packet     // from these nodes and from the sockets
 }
@@ -64,7 +66,7 @@ func openLink(cfg *Config) (*linked, error) {
 		return nil, err
 	}
 	cfg.linkStack.Store(stack)
-	return &linked{Link: cfg.Link, stack: stack, current: cfg.linkStack, packets: make(chan *memberlist.Packet)}, nil
+	return &linked{Link: cfg.Link, stack: stack, detours: cfg.detours, current: cfg.linkStack, packets: make(chan *memberlist.Packet)}, nil
 }
 
 func (l *linked) close() {
@@ -88,6 +90,11 @@ func (t *transport) route(addr string) (to netip.AddrPort, byLink bool, err erro
 	return to, byLink, nil
 }
 
+// mayDetour reports whether the link may replace the port of a node with a real address.
+func (t *transport) mayDetour(to netip.AddrPort) bool {
+	return to.IsValid() && t.linked != nil && t.linked.detours != nil && !t.linked.Crosses(to.Addr())
+}
+
 // WriteTo implements [memberlist.Transport].
 func (t *transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
@@ -102,6 +109,8 @@ func (t *transport) WriteToAddress(b []byte, addr memberlist.Address) (time.Time
 	case byLink:
 		err = t.linked.stack.WriteTo(b, to)
 		return time.Now(), err
+	case t.mayDetour(to):
+		return t.writeDetour(b, addr, to)
 	}
 	return t.NodeAwareTransport.WriteToAddress(b, addr)
 }
@@ -121,6 +130,8 @@ func (t *transport) dial(addr memberlist.Address, timeout time.Duration) (net.Co
 		ctx, cancel := context.WithTimeout(t.closing, timeout)
 		defer cancel()
 		return t.linked.stack.Dial(ctx, to)
+	case t.mayDetour(to):
+		return t.dialDetour(addr, to, timeout)
 	}
 	return t.NodeAwareTransport.DialAddressTimeout(addr, timeout)
 }
@@ -138,6 +149,9 @@ func (t *transport) forwardPackets() {
 	for {
 		select {
 		case p := <-t.NodeAwareTransport.PacketCh():
+			if from, ok := p.From.(*net.UDPAddr); ok && t.linked.detours != nil {
+				t.linked.detours.heardPort(from.AddrPort().Addr().Unmap())
+			}
 			t.deliverPacket(p)
 		case <-t.closing.Done():
 			return
@@ -153,8 +167,12 @@ func (t *transport) receiveLinked() {
 		if err != nil {
 			return
 		}
-		if n > 0 {
-			t.deliverPacket(&memberlist.Packet{Buf: append([]byte(nil), b[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()})
+		datagram := b[:n]
+		if n > 0 && t.mayDetour(from) {
+			datagram = t.linked.detours.heardLink(from.Addr(), datagram, time.Now())
+		}
+		if len(datagram) > 0 {
+			t.deliverPacket(&memberlist.Packet{Buf: slices.Clone(datagram), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()})
 		}
 	}
 }
