@@ -46,13 +46,14 @@ type Config struct {
 	Stored     StoredContainers // nil: clients cannot create containers
 	System     SystemBackend
 	Ovnd       OvndBackend
-	Proxies    ProxyBackend   // optional
-	Images     ImageBackend   // optional
-	Volumes    VolumeBackend  // optional
-	Counters   CounterBackend // optional
-	Capture    CaptureBackend // optional
-	Backup     BackupBackend  // optional
-	Metrics    http.Handler   // optional; serves /metrics
+	Proxies    ProxyBackend     // optional
+	Images     ImageBackend     // optional
+	Volumes    VolumeBackend    // optional
+	Counters   CounterBackend   // optional
+	Reconnect  ReconnectBackend // optional
+	Capture    CaptureBackend   // optional
+	Backup     BackupBackend    // optional
+	Metrics    http.Handler     // optional; serves /metrics
 	Events     *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
@@ -86,6 +87,7 @@ func New(cfg Config) (*Server, error) {
 		swarmrouter.NewRouter(cfg.Swarm),
 		routes(containerRoutes(cfg, s.execs)),
 		routes(ovndRoutes(cfg)),
+		routes(reconnectRoutes(cfg.Reconnect)),
 		routes(counterRoutes(cfg.Counters, cfg.Metrics)),
 		routes(proxyRoutes(streams, cfg.Proxies)),
 		routes(imageRoutes(cfg)),

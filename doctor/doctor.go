@@ -73,7 +73,11 @@ type Config struct {
 	// NodePID is the process of the running node, or 0 if none runs. That process may
 	// use the node's ports.
 	NodePID int
-	Peers   []Peer
+	// Roaming is set if the running node is behind NAT or a firewall, and needs no ports.
+	Roaming bool
+	// Health has the running node's own findings; nil if none runs.
+	Health []Finding
+	Peers  []Peer
 }
 
 // A Peer is another node, or a machine that will be one.
@@ -84,6 +88,8 @@ type Peer struct {
 	Control uint16
 	// Node is set if the peer is a node already.
 	Node bool
+	// Connected is set if the running node has a way to the peer. Closed ports only slow that down.
+	Connected bool
 }
 
 // examineTimeout limits all checks together.
@@ -108,7 +114,8 @@ func (c Config) withDefaults() Config {
 			*p.port = p.def
 		}
 	}
-	if !c.Addr.IsValid() {
+	// A router may forward the ports of a running node.
+	if name, _ := interfaceOf(c.Addr); !c.Addr.IsValid() || c.NodePID != 0 && name == "" {
 		c.Addr = defaultAddr()
 	}
 	return c
@@ -139,6 +146,7 @@ func (h *host) examine(ctx context.Context) Report {
 	for _, f := range found {
 		r.add(f...)
 	}
+	r.add(h.cfg.Health...)
 	r.OK = r.Failures == 0
 	return r
 }

@@ -33,6 +33,11 @@ func (h *host) peer(ctx context.Context, p Peer) []Finding {
 		n = 3
 	}
 	<-done
+	for i := range findings[:2] {
+		if p.Connected && findings[i].Level == Fail {
+			findings[i].Level = Warn
+		}
+	}
 	return findings[:n]
 }
 

@@ -19,6 +19,9 @@ import (
 // ports checks the node's ports by listening at them, and finds the programs that use
 // them.
 func (h *host) ports(ctx context.Context) []Finding {
+	if h.cfg.Roaming {
+		return []Finding{ok("ports", "none needed: the node is behind NAT or a firewall, and opens all connections itself")}
+	}
 	findings := make([]Finding, 0, 4)
 	for _, p := range []struct {
 		number         uint16

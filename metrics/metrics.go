@@ -70,6 +70,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for reason, n := range now.Drops {
 		drops.add(ch, float64(n), reason)
 	}
+	collectHealth(ch, &now)
 	for _, n := range first(now.Networks) {
 		networkTraffic.add(ch, n.Traffic, n.Name)
 		wireTraffic.add(ch, n.Wire, n.Name)
@@ -104,6 +105,29 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		if p.RoundTrip > 0 {
 			peerRoundTrip.add(ch, p.RoundTrip, p.IP.String(), p.Hostname)
 		}
+	}
+}
+
+// collectHealth sends the warnings and the relay's counters.
+func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
+	ok := 1.0
+	kinds := make(map[[2]string]float64)
+	for _, w := range now.Warnings {
+		kinds[[2]string{w.Code, w.Level}]++
+		if w.Level == types.LevelError {
+			ok = 0
+		}
+	}
+	healthy.add(ch, ok)
+	for labels, n := range kinds {
+		warnings.add(ch, n, labels[:]...)
+	}
+	if now.Relay == nil {
+		return
+	}
+	relayForwarded.add(ch, float64(now.Relay.Forwarded))
+	for reason, n := range now.Relay.Drops {
+		relayDrops.add(ch, float64(n), reason)
 	}
 }
 

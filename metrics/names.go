@@ -57,6 +57,11 @@ var (
 	drops    = define(counter, "dropped_packets_total", "Packets dropped by the node, on all networks together.", "reason")
 	overflow = define(counter, "receive_buffer_dropped_datagrams_total", "Datagrams from other nodes for which the receive buffer had no room.")
 
+	warnings       = define(gauge, "health_warnings", "Warnings that \"ovnd status\" shows now, by kind. Kinds without any are absent.", "code", "level")
+	healthy        = define(gauge, "healthy", "Whether the node can do its job (1) or has a warning of level error (0).")
+	relayForwarded = define(counter, "relay_forwarded_packets_total", "Packets of other nodes that this node forwarded over TLS.")
+	relayDrops     = define(counter, "relay_dropped_packets_total", "Packets that this node dropped on their way to or from a TLS connection.", "reason")
+
 	networkTraffic     = defineTraffic("network", "delivered to endpoints of this node", "sent by endpoints of this node", "network")
 	wireTraffic        = defineTraffic("network_underlay", "from other nodes", "to other nodes", "network")
 	networkConnections = define(gauge, "network_connections", "Open connections from this node to services, or to the outside.", "network")

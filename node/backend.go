@@ -25,7 +25,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	srv, err := api.New(api.Config{
 		Networks: networkBackend{n.cluster, n}, Swarm: swarmBackend{n.cluster, n},
 		Containers: n.containers, Stored: n.containers, Images: n.images,
-		System: n, Ovnd: n, Counters: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Backup: n,
+		System: n, Ovnd: n, Counters: n, Reconnect: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Backup: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
 	})
 	if err != nil {

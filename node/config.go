@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 
+	"github.com/moby/moby/api/types/swarm"
+
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -57,3 +59,10 @@ func ParseAddr(flag, s string) (netip.AddrPort, error) {
 	}
 	return ap, nil
 }
+
+// SplitHostName splits the value of --advertise-addr into a host name and a port, which is 0 if it
+// is missing. It reports false if the value names no host.
+func SplitHostName(s string) (name string, port uint16, ok bool) { return cluster.SplitHostName(s) }
+
+// WarningsOf returns the health warnings that a node has reported to the managers.
+func WarningsOf(n swarm.Node) []string { return cluster.Warnings(n) }

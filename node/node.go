@@ -18,6 +18,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"sync"
 	"time"
@@ -132,8 +133,9 @@ func (n *Node) build() (err error) {
 		StateDir: n.folders.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
-		AdvertiseInterface: n.cfg.AdvertiseInterface,
-		DataPathAddr:       n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
+		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
+		Protocols: map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay}, Warnings: n.warningsForManagers,
+		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
 		Tasks: n.tasks.Services(), MayManage: n.overlay.MayManage, CheckPorts: n.checkPorts, HostNetwork: n.isHostNetwork,
@@ -142,7 +144,7 @@ func (n *Node) build() (err error) {
 	if err != nil {
 		return err
 	}
-	n.overlay.Swarm = n.cluster
+	n.overlay.Swarm, n.overlay.Control = n.cluster, n.cluster
 	n.sandboxd, err = n.tasks.Listen()
 	return err
 }

@@ -42,6 +42,9 @@ type Counters struct {
 	// ReceiveOverflow counts datagrams that the kernel dropped because the node's receive
 	// buffer was full.
 	ReceiveOverflow uint64 `json:"ReceiveOverflow"`
+	// Relay and Warnings are those of [Status].
+	Relay    *RelayState `json:"Relay,omitempty"`
+	Warnings []Warning   `json:"Warnings,omitempty"`
 }
 
 // NetworkCounters is the traffic of one network on this node. Rx was delivered to

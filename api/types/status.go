@@ -48,6 +48,10 @@ type Status struct {
 	Ledger Ledger            `json:"Ledger"`
 	// Sealing is the state of encryption; nil outside a swarm.
 	Sealing *Sealing `json:"Sealing,omitempty"`
+	// Relay is nil outside a swarm.
+	Relay *RelayState `json:"Relay,omitempty"`
+	// Warnings are what is wrong with the node now, errors first.
+	Warnings []Warning `json:"Warnings,omitempty"`
 }
 
 // SidecarState is an application that `up --service` connects to a service.
@@ -68,6 +72,11 @@ type SidecarState struct {
 type Addresses struct {
 	// Advertise is the address that other nodes use.
 	Advertise netip.Addr `json:"Advertise,omitzero"`
+	// Name is the host name whose address is advertised, if the user chose one.
+	Name string `json:"Name,omitempty"`
+	// Roaming is set if other nodes do not reach the node at Advertise. It then has no gossip
+	// port, and a data port of its own on all addresses.
+	Roaming bool `json:"Roaming,omitempty"`
 	// Control is the port of the swarm's managers (TCP), set on managers.
 	Control netip.AddrPort `json:"Control,omitzero"`
 	// Gossip is NetworkDB's port (TCP and UDP).

@@ -51,6 +51,7 @@ func addDockerCommands(root *cobra.Command, c *cli) {
 	}
 	d.adoptService(cmds["service"])
 	d.adoptNetwork(cmds["network"])
+	d.adoptNode(cmds["node"])
 	d.adoptSwarm(cmds["swarm"])
 	keepOutputOnError(find(cmds["image"], "save"))
 	keepOutputOnError(find(cmds["container"], "export"))

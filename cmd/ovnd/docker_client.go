@@ -51,6 +51,9 @@ func (s *apiClient) SwarmJoin(ctx context.Context, o client.SwarmJoinOptions) (r
 		res, err = s.APIClient.SwarmJoin(ctx, o)
 		return err
 	})
+	if err == nil {
+		s.cli.tellHealth(ctx, s.DaemonHost())
+	}
 	return res, err
 }
 

@@ -18,6 +18,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -164,12 +165,20 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 	}
 	cfg.Control = cmp.Or(cfg.Control, s.Addresses.Control.Port())
 	cfg.Gossip, cfg.DataPath = s.Addresses.Gossip.Port(), s.Addresses.DataPath.Port()
+	cfg.Health, cfg.Roaming = healthFindings(s.Warnings), s.Addresses.Roaming
+	if cfg.Roaming {
+		return cfg // it needs no port of a peer but the one that Health covers
+	}
 	for _, p := range s.Peers {
+		if encap.IsNodeAddr(p.IP) {
+			continue // it has no address to check
+		}
 		i := slices.IndexFunc(cfg.Peers, func(given doctor.Peer) bool { return given.Addr == p.IP })
 		if i < 0 {
 			i, cfg.Peers = len(cfg.Peers), append(cfg.Peers, doctor.Peer{Addr: p.IP})
 		}
 		cfg.Peers[i].Name, cfg.Peers[i].Node = cmp.Or(cfg.Peers[i].Name, p.Hostname, p.Name), true
+		cfg.Peers[i].Connected = p.Hostname != "" && s.Relay != nil
 	}
 	for _, m := range s.Managers {
 		if at, err := netip.ParseAddrPort(m); err == nil && at.Addr() != s.Addresses.Advertise {
@@ -177,6 +186,21 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 		}
 	}
 	return cfg
+}
+
+// healthFindings converts the running node's warnings.
+func healthFindings(warnings []types.Warning) []doctor.Finding {
+	if len(warnings) == 0 {
+		return []doctor.Finding{{Check: "health", Level: doctor.OK, Found: "the running node has no warnings"}}
+	}
+	findings := make([]doctor.Finding, len(warnings))
+	for i, w := range warnings {
+		findings[i] = doctor.Finding{Check: "health", Level: doctor.Warn, Found: w.Cause, Remedy: w.Remedy}
+		if w.Level == types.LevelError {
+			findings[i].Level = doctor.Fail
+		}
+	}
+	return findings
 }
 
 // addManager adds a manager's port to its peer, or appends a new peer.

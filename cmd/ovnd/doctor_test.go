@@ -76,7 +76,8 @@ func TestDoctorKnowsTheNode(t *testing.T) {
 	}
 	got := withNode(doctor.Config{Mode: doctor.Auto, StateDir: "/elsewhere"}, s)
 	want := doctor.Config{
-		Mode: doctor.Auto, Addr: addr("192.0.2.1"), Control: 2378, Gossip: 7947, DataPath: 4790, StateDir: "/s", NodePID: 42,
+		Health: healthFindings(nil),
+		Mode:   doctor.Auto, Addr: addr("192.0.2.1"), Control: 2378, Gossip: 7947, DataPath: 4790, StateDir: "/s", NodePID: 42,
 		Peers: []doctor.Peer{
 			{Name: "n2", Addr: addr("192.0.2.2"), Control: 2377, Node: true},
 			{Addr: addr("192.0.2.3"), Control: 2377, Node: true},

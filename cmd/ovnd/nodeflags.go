@@ -11,7 +11,7 @@ import (
 
 // addAddressFlags adds the addresses of a node.
 func addAddressFlags(flags *pflag.FlagSet, advertise, listen, dataPath *string) {
-	flags.StringVar(advertise, "advertise-addr", "", `Advertised address (format: "<ip|interface>[:port]")`)
+	flags.StringVar(advertise, "advertise-addr", "", `Advertised address (format: "<ip|interface|name>[:port]")`)
 	flags.StringVar(listen, "listen-addr", "", `Listen address (format: "<ip|interface>[:port]") (default the advertised address)`)
 	flags.StringVar(dataPath, "data-path-addr", "", `Address or interface to use for data path traffic (format: "<ip|interface>")`)
 }

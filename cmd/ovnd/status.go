@@ -116,7 +116,9 @@ func printNode(w io.Writer, s types.Status) {
 	line("Running", fmt.Sprintf("%s (pid %d, version %s)", strings.ToLower(units.HumanDuration(time.Duration(s.Uptime)*time.Second)), s.PID, s.Version))
 	line("State", s.StateDir)
 	line("API", "unix://"+s.Addresses.API)
-	if s.Addresses.Advertise.IsValid() {
+	if s.Addresses.Roaming {
+		line("Address", s.Addresses.Advertise.String()+", behind NAT or a firewall")
+	} else if s.Addresses.Advertise.IsValid() {
 		line("Address", s.Addresses.Advertise)
 	}
 	if s.Addresses.Control.IsValid() {
@@ -133,6 +135,9 @@ func printNode(w io.Writer, s types.Status) {
 	}
 	if len(s.Managers) > 0 {
 		line("Managers", strings.Join(s.Managers, ", "))
+	}
+	if s.Relay != nil && len(s.Relay.Via) > 0 {
+		line("Relays", strings.Join(s.Relay.Via, ", "))
 	}
 	printSealing(w, s)
 	printTUN(w, s.TUN)
@@ -213,6 +218,7 @@ func traffic(t types.Traffic) string {
 	return fmt.Sprintf("%d\t%s\t%d\t%s", t.RxPackets, units.HumanSize(float64(t.RxBytes)), t.TxPackets, units.HumanSize(float64(t.TxBytes)))
 }
 
+// printDrops prints what follows the tables: packet totals, and the warnings at the end.
 func printDrops(w io.Writer, s types.Status) {
 	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
 		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals))
@@ -222,6 +228,19 @@ func printDrops(w io.Writer, s types.Status) {
 		dropped = "Dropped:\n" + counts(s.Drops)
 	}
 	fmt.Fprintf(w, "\n%sPackets: %s\n", dropped, ledger(s.Ledger))
+	printRelay(w, s.Relay)
+	if len(s.Warnings) > 0 {
+		fmt.Fprintln(w)
+		printWarnings(w, s.Warnings)
+	}
+}
+
+// printRelay prints the packets that went over TLS, gossip included.
+func printRelay(w io.Writer, r *types.RelayState) {
+	if r == nil || r.Sent+r.Received+r.Forwarded+sum(r.Drops) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops))
 }
 
 // counts returns a line for each reason, most frequent first.

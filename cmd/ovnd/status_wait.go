@@ -69,5 +69,8 @@ func unready(s types.Status) error {
 	case s.Role == "":
 		return errors.New("it does not know its role in the swarm yet")
 	}
+	if w, ok := firstError(s); ok {
+		return errors.New(w.String())
+	}
 	return nil
 }

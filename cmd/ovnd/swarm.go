@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 
 	"github.com/docker/cli/cli/streams"
@@ -108,6 +109,10 @@ func printJoinCommand(ctx context.Context, w io.Writer, api client.APIClient, ro
 		return err
 	}
 	manager := n.Node.ManagerStatus.Addr
+	if s, err := nodeStatus(ctx, api.DaemonHost()); err == nil && s.Addresses.Name != "" {
+		_, port, _ := net.SplitHostPort(manager)
+		manager = net.JoinHostPort(s.Addresses.Name, port)
+	}
 	join := fmt.Sprintf("--join %s %s", tokenFor(res.Swarm, role), manager)
 	if at, err := netip.ParseAddrPort(manager); err == nil && at.Addr().IsLoopback() {
 		fmt.Fprintf(w, `To add a %s to this swarm, run the following command on this machine, with a folder and

@@ -22,6 +22,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/node"
 )
 
 // maxUIEvents is the number of events on the page.
@@ -216,6 +217,9 @@ func addTasks(st *ui.State, tasks []swarm.Task, serviceNames map[string]string) 
 
 func uiNode(n swarm.Node, self string) ui.Node {
 	out := ui.Node{ID: n.ID, Name: n.Description.Hostname, IP: n.Status.Addr, Self: n.ID == self, Role: string(n.Spec.Role), State: string(n.Status.State)}
+	if n.Status.State == swarm.NodeStateReady {
+		out.Warnings = node.WarningsOf(n)
+	}
 	if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 		out.Role = "leader"
 	}

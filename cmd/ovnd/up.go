@@ -245,7 +245,9 @@ func (f *upFlags) proxies(cfg *node.Config) (err error) {
 }
 
 func (f *upFlags) addresses(cfg *node.Config) (err error) {
-	if f.advertise != "" {
+	if name, port, ok := node.SplitHostName(f.advertise); ok {
+		cfg.AdvertiseName, cfg.AdvertiseAddr = name, netip.AddrPortFrom(netip.Addr{}, port)
+	} else if f.advertise != "" {
 		if cfg.AdvertiseAddr, err = parseNodeAddr("--advertise-addr", f.advertise); err != nil {
 			return err
 		}
@@ -344,6 +346,8 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	switch {
 	case err == nil:
 		c.tellUp("already up", status)
+		c.reconnect(ctx, host, paths, cfg)
+		printWarnings(c.err, status.Warnings)
 		if len(given) > 0 {
 			fmt.Fprintf(c.err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), c.program())
 		}
@@ -358,9 +362,13 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	if err := c.start(ctx, cfg, paths); err != nil {
 		return err
 	}
+	defer c.tellHealth(ctx, host)
 	defer c.tellTUN(ctx, host)
 	if warning := paths.CleanupWarning(cfg); warning != "" {
 		fmt.Fprintln(c.err, "WARNING:", warning)
+	}
+	if member {
+		c.reconnect(ctx, host, paths, cfg)
 	}
 	if status, err = nodeStatus(ctx, host); err != nil {
 		return err

@@ -44,6 +44,9 @@ type Config struct {
 	// AdvertiseInterface means that AdvertiseAddr is the current address of a network
 	// interface. Without it the node keeps the address even while the machine lacks it.
 	AdvertiseInterface bool
+	// AdvertiseName is a host name whose current address the node advertises, with the port
+	// of AdvertiseAddr.
+	AdvertiseName string
 	// ListenAddr is the address of the swarm port; zero: AdvertiseAddr.
 	ListenAddr netip.AddrPort
 	// DataPathAddr carries VXLAN; zero: the address of AdvertiseAddr.

@@ -63,13 +63,13 @@ type bridge struct {
 	wire         stackWire
 }
 
-func newBridge(log *slog.Logger, sw *dataplane.Switch, store *directory.Store, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
+func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
 	b := &bridge{subnet: subnet, hostLoopback: hostLoopback}
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
 		HostLoopback: hostLoopback, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
-		Local: sockets.from(log, BridgeID, sw, &b.wire), Refuse: (&overlayAddrs{store: store}).contains,
+		Local: sockets.from(log, BridgeID, sw, &b.wire), Refuse: overlays.contains,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gateway bridge: %w", err)
@@ -119,7 +119,7 @@ func (b *bridge) connect(name string, addr netip.Addr, queues int) sandbox.Inter
 	}
 }
 
-func (o *Overlay) openBridge(sw *dataplane.Switch, drops *netstack.Drops, keep bool) (*bridge, error) {
+func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netstack.Drops, keep bool) (*bridge, error) {
 	used, err := addrpool.MachineRoutes()
 	if err != nil {
 		return nil, fmt.Errorf("gateway bridge: %w", err)
@@ -129,7 +129,7 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, drops *netstack.Drops, keep b
 	if err != nil {
 		return nil, err
 	}
-	return newBridge(o.log, sw, o.Store, subnet, o.cfg.HostLoopback, drops, &o.sockets)
+	return newBridge(o.log, sw, &overlayAddrs{store: o.Store, self: self}, subnet, o.cfg.HostLoopback, drops, &o.sockets)
 }
 
 // BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that

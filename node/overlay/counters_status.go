@@ -31,6 +31,7 @@ func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) 
 	c.Services = m.serviceCounters(hostnames, c.Tasks)
 	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
 	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
+	c.Warnings, c.Relay = m.Warnings(), m.relayState(hostnames)
 }
 
 // Hostnames returns the host names of the swarm's nodes by address. A worker knows those
@@ -42,6 +43,13 @@ func (m *Membership) Hostnames() map[netip.Addr]string {
 		nodes, _ := m.overlay.Swarm.GetNodes(swarmbackend.NodeListOptions{})
 		addListedHostnames(names, nodes)
 	}
+	maps.Copy(names, m.announcedHostnames())
+	return names
+}
+
+// announcedHostnames returns the host names that gossip knows, and this node's.
+func (m *Membership) announcedHostnames() map[netip.Addr]string {
+	names := make(map[netip.Addr]string)
 	for _, snap := range m.store.Networks() {
 		maps.Copy(names, snap.Hostnames())
 	}

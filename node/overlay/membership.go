@@ -6,12 +6,14 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -38,8 +40,11 @@ type Membership struct {
 	traverse *traversal
 	services *[]cluster.ServiceNames // last published; nil: none yet
 
+	restart chan string                // see Restart
+	address atomic.Pointer[netip.Addr] // of the machine towards the managers, as last seen
+
 	// The subsystems, in the order of their start.
-	dataPath, relay, paths, sessions, gossip, directory, gateway *subsystem.Subsystem
+	dataPath, relay, paths, sessions, gossip, directory, gateway, network *subsystem.Subsystem
 
 	ended chan struct{} // closed when one of them has ended
 }
@@ -48,31 +53,23 @@ type Membership struct {
 // keepBridge the gateway bridge keeps its subnet, because running tasks use it.
 func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Membership, error) {
 	_, advertise, dataPath := o.Swarm.Addrs()
-	underlay := netip.AddrPortFrom(cluster.BindAddr(dataPath), o.Swarm.DataPathPort())
-	if underlay.Addr() != dataPath {
-		o.log.Info("this machine does not have the node's address: a router has to forward TCP 2377 and 7946, UDP 7946 and the data path port",
-			"address", dataPath, "to", underlay)
-	}
 	sealing, err := o.newSealing()
 	if err != nil {
 		return nil, err
 	}
-	gossip, vtep := o.gossipAddrs(ctx, advertise.Addr(), dataPath)
+	at := o.chooseAddrs(ctx, advertise.Addr(), dataPath)
 	var disc *discovery.Discovery
-	traverse := o.newTraversal(gossip, underlay, sealing.isRemoved, func() *discovery.Discovery { return disc })
-	sw, err := dataplane.New(dataplane.Config{Underlay: underlay, VTEP: dataPath, Sessions: sealing.engine, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log})
+	traverse, sw, err := o.openDataPath(at, sealing, func() *discovery.Discovery { return disc })
 	if err != nil {
 		return nil, err
 	}
-	traverse.Connect(sw, traverse.relay)
-	sealing.crosses = traverse.Crosses
-	disc, err = o.openDiscovery(o.gossipBind(advertise.Addr()), gossip, vtep, traverse)
+	disc, err = o.openDiscovery(at, traverse)
 	if err != nil {
 		sw.Close()
 		return nil, err
 	}
 	drops := new(netstack.Drops)
-	bridge, err := o.openBridge(sw, drops, keepBridge)
+	bridge, err := o.openBridge(sw, at.vtep, drops, keepBridge)
 	if err != nil {
 		sw.Close()
 		return nil, err
@@ -80,11 +77,60 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &Membership{
 		overlay: o, addrs: [2]netip.Addr{advertise.Addr(), dataPath}, sealing: sealing, traverse: traverse, bridge: bridge,
-		networks: newNetworks(o, disc, sw, vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
+		restart:  make(chan string, 1),
+		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
 	}
+	m.address.Store(&m.addrs[0])
+	m.setManagers()
 	m.start(ctx)
 	m.restoreBalancers()
 	return m, nil
+}
+
+// memberAddrs are the addresses of a membership.
+type memberAddrs struct {
+	gossip, vtep netip.Addr     // that other nodes use
+	gossipBind   netip.Addr     // zero: gossip has no sockets
+	underlay     netip.AddrPort // of the data socket
+}
+
+// chooseAddrs returns the addresses of a new membership. It may ask the managers; see reachability.go.
+func (o *Overlay) chooseAddrs(ctx context.Context, advertise, dataPath netip.Addr) memberAddrs {
+	if o.roams(ctx, advertise) {
+		o.log.Info("other nodes do not reach this one at its address: they find it via relays, and directly as the networks allow")
+		addr := encap.NodeAddr(o.Swarm.NodeID())
+		return memberAddrs{gossip: addr, vtep: addr, underlay: netip.AddrPortFrom(netip.IPv6Unspecified(), o.loadNATState().Port)}
+	}
+	underlay := netip.AddrPortFrom(cluster.BindAddr(dataPath), o.Swarm.DataPathPort())
+	if underlay.Addr() != dataPath {
+		o.log.Info("this machine does not have the node's address: a router has to forward its ports", "address", dataPath, "to", underlay)
+	}
+	return memberAddrs{gossip: advertise, vtep: dataPath, gossipBind: o.gossipBind(advertise), underlay: underlay}
+}
+
+// openDataPath opens the switch with its paths and relay. A node that roams takes another port if
+// that of its last run is in use.
+func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *discovery.Discovery) (*traversal, *dataplane.Switch, error) {
+	traverse := o.newTraversal(at.gossip, at.underlay, sealing.isRemoved, disc)
+	sw, err := dataplane.New(dataplane.Config{
+		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep,
+		Sessions: sealing.engine, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
+	})
+	roams := encap.IsNodeAddr(at.vtep)
+	if err != nil && roams && at.underlay.Port() != 0 {
+		at.underlay = netip.AddrPortFrom(at.underlay.Addr(), 0)
+		return o.openDataPath(at, sealing, disc)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	traverse.data = sw.UnderlayAddr()
+	if roams && at.underlay.Port() == 0 {
+		_ = o.editNATState(func(s *natState) { s.Port = sw.UnderlayAddr().Port() }) // logged
+	}
+	traverse.Connect(sw, traverse.relay)
+	sealing.crosses, sealing.disconnect = traverse.Crosses, traverse.relay.Forget
+	return traverse, sw, nil
 }
 
 // start starts the subsystems.
@@ -96,6 +142,8 @@ func (m *Membership) start(ctx context.Context) {
 	m.gossip = subsystem.Start(ctx, "discovery", m.disc.Run)
 	m.directory = subsystem.Start(ctx, "directory", m.follow)
 	m.gateway = subsystem.Start(ctx, "gateway bridge", m.bridge.run)
+	m.network = subsystem.Start(ctx, "managers and network", m.followManagers)
+	m.overlay.relay.Store(m.traverse.relay)
 	m.ended = subsystem.AnyEnded(m.dataPath, m.sessions, m.gossip, m.directory, m.gateway)
 }
 
@@ -106,10 +154,12 @@ func (m *Membership) Ended() <-chan struct{} { return m.ended }
 // the other nodes stop sending while the data plane still delivers.
 func (m *Membership) Stop() error {
 	err := m.gossip.Stop(discoveryTimeout)
+	m.overlay.relay.Store(nil)
 	m.close()
 	defer m.forget()
 	return errors.Join(
 		err,
+		m.network.Stop(dataplaneTimeout),
 		m.directory.Stop(dataplaneTimeout),
 		m.gateway.Stop(dataplaneTimeout),
 		m.sessions.Stop(dataplaneTimeout),
@@ -160,8 +210,7 @@ func (m *Membership) Apply(d Decisions) {
 	}
 	m.sealing.renewCredentials(d.Credentials)
 	m.sealing.setRemoved(d.Removed)
-	m.disc.Join(m.overlay.Swarm.Remotes())
-	m.traverse.setManagers(m.overlay.Swarm.Remotes())
+	m.setManagers()
 	if err := m.publishServices(d.Services); err != nil {
 		m.log.Warn("other nodes may send queries for services without tasks to outside name servers", "error", err)
 	}
@@ -170,13 +219,13 @@ func (m *Membership) Apply(d Decisions) {
 	}
 }
 
-func (o *Overlay) openDiscovery(bind, advertise, vtep netip.Addr, link discovery.Link) (*discovery.Discovery, error) {
+func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery.Discovery, error) {
 	if err := os.MkdirAll(o.gossipDir(), 0o700); err != nil {
 		return nil, err
 	}
 	return discovery.New(discovery.Config{
-		Hostname: o.cfg.Hostname, BindAddr: bind, AdvertiseAddr: advertise, Port: config.DefaultGossipPort,
-		VTEP: vtep, Link: link, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
+		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: config.DefaultGossipPort,
+		VTEP: at.vtep, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
 	})
 }
 

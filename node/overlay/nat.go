@@ -3,108 +3,34 @@ package overlay
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
-	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netmon"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/nat/portmap"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
-	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
-// observeTimeout limits the question to the managers whether NAT lies between, and recheckTimeout the
-// same if the last run's answer is likely to hold.
-const (
-	observeTimeout = 3 * time.Second
-	recheckTimeout = time.Second
-)
+// RelayProtocol is the ALPN name of the connections for [Overlay.AcceptRelay].
+const RelayProtocol = relay.Protocol
 
-// A natState is what the last run learned about the machine's network.
-type natState struct {
-	Local  netip.Addr `json:"local"`  // this machine's address towards the managers
-	Behind bool       `json:"behind"` // NAT lies between
-}
-
-// gossipAddrs returns the addresses that other nodes use for gossip and VXLAN. Behind NAT both
-// are made from the node's ID.
-func (o *Overlay) gossipAddrs(ctx context.Context, advertise, dataPath netip.Addr) (gossip, vtep netip.Addr) {
-	if o.Swarm.IsManager() || o.Swarm.ChoseAddr() || !o.behindNAT(ctx, advertise) {
-		return advertise, dataPath
+// AcceptRelay takes a connection of another node to this manager's swarm port.
+func (o *Overlay) AcceptRelay(conn net.Conn) {
+	if r := o.relay.Load(); r != nil {
+		r.Accept(conn)
+	} else {
+		_ = conn.Close() // the other node tries again
 	}
-	addr := encap.NodeAddr(o.Swarm.NodeID())
-	o.log.Info("NAT lies between this node and the managers: others reach it by relays or directly, as their networks allow")
-	return addr, addr
-}
-
-// behindNAT asks the managers whether this node's connections reach them from its own address. If
-// none answers, the last run's result counts while the machine has the same address. A node with an
-// IPv6 address in a swarm over IPv4 counts as behind NAT, too: others cannot send to its address.
-func (o *Overlay) behindNAT(ctx context.Context, local netip.Addr) bool {
-	file := filepath.Join(o.gossipDir(), "nat.json")
-	var saved natState
-	if err := jsonfile.Load(file, &saved); err != nil {
-		o.log.Warn("cannot load whether this node is behind NAT", "error", err)
-	}
-	timeout := observeTimeout
-	if saved.Local == local {
-		timeout = recheckTimeout
-	}
-	cred, err := o.Swarm.Credentials()
-	if err == nil {
-		if behind, ok := observeAny(ctx, timeout, gossipPorts(o.Swarm.Remotes()), cred, local); ok {
-			err := os.MkdirAll(o.gossipDir(), 0o700)
-			if err = errors.Join(err, jsonfile.Save(file, natState{Local: local, Behind: behind})); err != nil {
-				o.log.Warn("cannot save whether this node is behind NAT", "error", err)
-			}
-			return behind
-		}
-	}
-	return saved.Behind && saved.Local == local
-}
-
-// observeAny asks several managers whether NAT lies between them and this node, which advertises an
-// address. It returns the first answer.
-func observeAny(ctx context.Context, timeout time.Duration, managers []netip.AddrPort, cred crypto.Credentials, advertise netip.Addr) (behind, ok bool) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	answers := make(chan bool, len(managers))
-	var asking sync.WaitGroup
-	for _, m := range managers {
-		asking.Go(func() {
-			if seen, local, err := relay.Observe(ctx, m, cred); err == nil {
-				answers <- seen.Addr() != local.Addr() || seen.Addr().Is4() != advertise.Is4()
-			}
-		})
-	}
-	go func() {
-		asking.Wait()
-		close(answers)
-	}()
-	behind, ok = <-answers
-	return behind, ok
-}
-
-// gossipPorts returns the gossip ports of managers, given by host and port.
-func gossipPorts(managers []string) (list []netip.AddrPort) {
-	for _, m := range managers {
-		if ap, err := netip.ParseAddrPort(m); err == nil {
-			list = append(list, netip.AddrPortFrom(ap.Addr().Unmap(), config.DefaultGossipPort))
-		}
-	}
-	return list
 }
 
 // A traversal connects a membership with the nodes that NAT separates from it.
@@ -116,21 +42,48 @@ type traversal struct {
 	data  netip.AddrPort
 	log   *slog.Logger
 
+	// Each has an element after a change: of the relay's connections, for followManagers and for
+	// watchReachability, and of the machine's network.
+	links, linkNews, networkNews chan struct{}
+
+	managersMu sync.Mutex // held while Membership.setManagers runs
+
 	mu       sync.Mutex
 	managers []netip.AddrPort
 }
 
 func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed func(nodeID string) bool, disc func() *discovery.Discovery) *traversal {
-	t := &traversal{store: o.Store, self: gossip, data: data, log: o.log}
+	t := &traversal{
+		store: o.Store, self: gossip, data: data, log: o.log,
+		links: make(chan struct{}, 1), linkNews: make(chan struct{}, 1), networkNews: make(chan struct{}, 1),
+	}
 	t.Traversal = nat.New(nat.Config{
-		Self: gossip, Data: data, NoRelay: o.cfg.NoRelay, Log: o.log,
+		Self: gossip, Data: data, PeerPort: o.Swarm.DataPathPort(), NoRelay: o.cfg.NoRelay, Log: o.log,
 		Gossip: func(from netip.Addr, packet []byte) { disc().ReceiveLink(from, packet) },
 	})
 	t.relay = relay.New(relay.Config{
 		Addr: gossip, Credentials: o.Swarm.Credentials, Removed: removed, Receive: t.Receive,
-		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Log: o.log,
+		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Changed: func() { signal(t.links) }, Log: o.log,
 	})
+	t.SetLocalAddrs(netmon.Addrs())
 	return t
+}
+
+// networkChanged checks all connections and paths, after the machine's network has changed.
+func (t *traversal) networkChanged() {
+	t.SetLocalAddrs(netmon.Addrs())
+	t.NetworkChanged()
+	t.relay.NetworkChanged()
+	signal(t.networkNews)
+}
+
+// blockedPeers returns the nodes with real addresses whose data port does not answer.
+func (t *traversal) blockedPeers() []netip.Addr { return nil }
+
+// Reconnect makes the node try its managers at once, by the entry and proxy that it has now.
+func (m *Membership) Reconnect() {
+	m.setManagers()
+	m.traverse.relay.NetworkChanged()
 }
 
 // run finds paths until ctx ends. Behind NAT it also asks the router for a port.
@@ -156,11 +109,19 @@ func (t *traversal) run(ctx context.Context) error {
 
 // setManagers sets the managers' addresses. They are the first choice for relays, since every
 // node reaches them.
-func (t *traversal) setManagers(managers []string) {
+func (t *traversal) setManagers(managers relay.Managers) {
+	var ports []netip.AddrPort
+	for _, at := range managers.SwarmPorts {
+		ports = append(ports, netip.AddrPortFrom(at.Addr(), config.DefaultGossipPort))
+	}
+	t.relay.SetManagers(managers)
 	t.mu.Lock()
-	t.managers = gossipPorts(managers)
+	same := slices.Equal(ports, t.managers)
+	t.managers = ports
 	t.mu.Unlock()
-	t.update()
+	if !same {
+		t.update()
+	}
 }
 
 // update tells the traversal which nodes there are, and which of them can relay.
@@ -241,7 +202,7 @@ func unreachable(networks []*directory.Snapshot, vtep netip.Addr) string {
 func (o *Overlay) MayManage(nodeID string) error {
 	for _, snap := range o.Store.Networks() {
 		if encap.IsNodeAddr(snap.Identities[nodeID].VTEP) {
-			return fmt.Errorf("node %s is behind NAT, where the other managers cannot reach it: forward TCP 2377, TCP and UDP 7946 and UDP 4789 of its router to it, and start it with --advertise-addr and the router's address", nodeID)
+			return fmt.Errorf("node %s is behind NAT or a firewall, where the other managers cannot reach it: let TCP 2377, TCP and UDP 7946 and UDP 4789 through to it, and behind NAT start it with --advertise-addr and the router's address", nodeID)
 		}
 	}
 	return nil

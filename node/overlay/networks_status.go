@@ -16,7 +16,8 @@ import (
 
 // AddStatus adds the node's addresses, networks, peers and packets to its status.
 func (m *Membership) AddStatus(st *types.Status, manager bool) {
-	m.overlay.addAddresses(&st.Addresses, manager)
+	m.addAddresses(&st.Addresses, manager)
+	st.Warnings, st.Relay = m.Warnings(), m.relayState(m.announcedHostnames())
 	stats := m.sw.Stats()
 	st.Drops = stats.Total.Drops
 	st.Ledger = ledger(stats.Total)
@@ -156,11 +157,19 @@ func (m *Membership) addPorts(st *types.Status, stats dataplane.Stats) {
 	})
 }
 
-func (o *Overlay) addAddresses(a *types.Addresses, manager bool) {
+func (m *Membership) addAddresses(a *types.Addresses, manager bool) {
+	o := m.overlay
 	listen, advertise, dataPath := o.Swarm.Addrs()
 	a.Advertise = advertise.Addr()
 	a.Gossip = netip.AddrPortFrom(o.gossipBind(advertise.Addr()), config.DefaultGossipPort)
 	a.DataPath = netip.AddrPortFrom(dataPath, o.Swarm.DataPathPort())
+	if m.Roams() {
+		a.Advertise, a.Gossip, a.DataPath = *m.address.Load(), netip.AddrPort{}, m.sw.UnderlayAddr()
+	}
+	a.Roaming = m.Roams()
+	if o.Control != nil {
+		a.Name = o.Control.AdvertisedName()
+	}
 	a.DNS = o.cfg.DNSAddr
 	if manager {
 		a.Control = listen

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/sandbox"
@@ -60,12 +62,14 @@ type Overlay struct {
 	Names    *resolver.Server   // answers for the names in Store
 	HostConf *resolver.HostConf // the machine's resolv.conf
 	Swarm    Swarm              // set it before the first membership
+	Control  Control            // likewise; nil: the node is reachable, and has no other managers
 	FlowFile string             // see [dataplane.Config]; likewise
 
 	log      *slog.Logger
 	cfg      *config.Config
 	stateDir string
 	sockets  localSockets
+	relay    atomic.Pointer[relay.Relay] // of the membership; nil: there is none
 }
 
 // Open loads the node's own networks from its state folder.

@@ -43,6 +43,7 @@ func (o *Overlay) NewSwarmPool(given []netip.Prefix) []netip.Prefix {
 // concurrent use.
 type overlayAddrs struct {
 	store *directory.Store
+	self  netip.Addr // this node's VTEP
 
 	mu     sync.Mutex
 	routes []netip.Prefix // of this machine
@@ -72,14 +73,32 @@ func (o *overlayAddrs) machineReaches(a netip.Addr, snap *directory.Snapshot) bo
 	}
 	routes := o.routes
 	o.mu.Unlock()
-	reached := false
-	for _, r := range routes {
-		if r.IsSingleIP() {
-			if _, device := snap.Lookup(r.Addr()); device {
-				return false
+	return !hasDevice(snap, routes, o.self) && slices.ContainsFunc(routes, func(r netip.Prefix) bool { return r.Contains(a) })
+}
+
+// hasDevice reports whether the machine has the address of a task of this node on a network. Its
+// routes to that subnet then lead to the overlay network. Other endpoints may have one of the
+// machine's addresses by chance.
+func hasDevice(snap *directory.Snapshot, routes []netip.Prefix, self netip.Addr) bool {
+	return slices.ContainsFunc(routes, func(r netip.Prefix) bool {
+		ep, ok := snap.Lookup(r.Addr())
+		return ok && r.IsSingleIP() && ep.Kind == directory.Task && ep.VTEP == self
+	})
+}
+
+// overlap returns a subnet of a network and a route of the machine that it hides from the tasks of
+// this node on that network. It reports false if there is no such route, or no such task.
+func overlap(snap *directory.Snapshot, routes []netip.Prefix, self netip.Addr) (subnet, route netip.Prefix, ok bool) {
+	for _, s := range snap.Subnets {
+		i := slices.IndexFunc(routes, s.Prefix.Overlaps)
+		if i < 0 || hasDevice(snap, routes, self) {
+			continue
+		}
+		for _, ep := range snap.Endpoints.All() {
+			if ep.Kind == directory.Task && ep.VTEP == self {
+				return s.Prefix, routes[i], true
 			}
 		}
-		reached = reached || r.Contains(a)
 	}
-	return reached
+	return subnet, route, false
 }

@@ -42,7 +42,11 @@ func TestChooseBridge(t *testing.T) {
 func TestMachineReaches(t *testing.T) {
 	addr := netip.MustParseAddr("10.0.0.50")
 	device := netip.MustParseAddr("10.0.0.7")
-	snap := &directory.Snapshot{ID: "n", Endpoints: directory.MapOf(map[netip.Addr]*directory.Endpoint{device: {ID: "e", Addr: device}})}
+	remote := netip.MustParseAddr("10.0.0.2")
+	snap := &directory.Snapshot{ID: "n", Endpoints: directory.MapOf(map[netip.Addr]*directory.Endpoint{
+		device: {ID: "e", Addr: device},
+		remote: {ID: "r", Addr: remote, VTEP: netip.MustParseAddr("192.0.2.1")},
+	})}
 	for _, tc := range []struct {
 		name   string
 		routes []netip.Prefix
@@ -50,6 +54,7 @@ func TestMachineReaches(t *testing.T) {
 	}{
 		{"no route", prefixes("10.1.0.0/24"), false},
 		{"an office", prefixes("10.0.0.0/24", "10.0.0.51/32"), true},
+		{"a home where the machine has the address of another node's task", prefixes("10.0.0.0/24", "10.0.0.2/32"), true},
 		{"the device of a sidecar", prefixes("10.0.0.0/24", "10.0.0.7/32"), false},
 	} {
 		o := &overlayAddrs{routes: tc.routes}

@@ -33,6 +33,8 @@ type sealing struct {
 	disc   *discovery.Discovery
 	// crosses reports whether NAT lies between this node and a VTEP.
 	crosses func(vtep netip.Addr) bool
+	// disconnect closes the relay's connections with removed nodes.
+	disconnect func(nodeIDs ...string)
 
 	identity atomic.Pointer[crypto.Identity] // nil: no credentials yet
 
@@ -65,7 +67,7 @@ func (o *Overlay) newSealing() (*sealing, error) {
 	s := &sealing{
 		log: o.log, store: o.Store, file: filepath.Join(o.gossipDir(), "sealing.json"), keys: keys,
 		signed: make(map[string]crypto.Revocation), removed: make(map[string]bool), warned: make(map[string]bool),
-		crosses: func(netip.Addr) bool { return false },
+		crosses: func(netip.Addr) bool { return false }, disconnect: func(...string) {},
 	}
 	s.engine, err = crypto.New(crypto.Config{
 		Identity: s.identity.Load,
@@ -255,6 +257,7 @@ func (s *sealing) revoke(nodeIDs []string) {
 		return
 	}
 	s.engine.Revoke(news...)
+	s.disconnect(news...)
 	s.log.Info("closed the sessions with removed nodes", "nodes", news)
 	s.updatePeers()
 }

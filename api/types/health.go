@@ -1,0 +1,62 @@
+package types
+
+// Levels of a [Warning].
+const (
+	// LevelError means that the node cannot do its job.
+	LevelError = "error"
+	// LevelWarning means that something is slower, or a part does not work.
+	LevelWarning = "warning"
+)
+
+// Codes of a [Warning]. docs/troubleshooting.md describes them.
+const (
+	WarnNoNetwork       = "no-network"
+	WarnNoManager       = "no-manager"
+	WarnNoPeers         = "no-peers"
+	WarnProxyPassword   = "proxy-password"
+	WarnDuplicate       = "duplicate-identity"
+	WarnNoRelay         = "no-relay"
+	WarnDataBlocked     = "data-port-blocked"
+	WarnGossipBlocked   = "gossip-port-blocked"
+	WarnPeerUnreachable = "peer-unreachable"
+	WarnRelayDrops      = "relay-drops"
+	WarnSubnetOverlap   = "subnet-overlap"
+	WarnPortNotOpen     = "port-not-open"
+	WarnNoKeys          = "no-keys"
+)
+
+// A Warning is something that is wrong with a node now.
+type Warning struct {
+	// Code names the kind of fault, for programs. Several warnings may have the same one.
+	Code  string `json:"Code"`
+	Level string `json:"Level"`
+	// Cause and Remedy are one line each, for people.
+	Cause  string `json:"Cause"`
+	Remedy string `json:"Remedy"`
+}
+
+// String returns cause and remedy in one line.
+func (w Warning) String() string { return w.Cause + ". " + w.Remedy + "." }
+
+// RelayState counts the packets that a node sends, receives and forwards over TLS, and lists its
+// connections to relays.
+type RelayState struct {
+	// Via names the relays to which the node is connected.
+	Via []string `json:"Via"`
+	// Clients is the number of connections that other nodes have opened to this one.
+	Clients   int    `json:"Clients"`
+	Sent      uint64 `json:"Sent"`
+	Received  uint64 `json:"Received"`
+	Forwarded uint64 `json:"Forwarded"`
+	// Drops counts dropped packets by reason. Reasons without any are absent.
+	Drops map[string]uint64 `json:"Drops"`
+}
+
+// A ReconnectRequest tells a running node how to reach its managers now. Empty fields change nothing.
+type ReconnectRequest struct {
+	// Manager is the host and port of a manager.
+	Manager string `json:"Manager,omitempty"`
+	// Proxy and NoProxy replace the node's HTTPS_PROXY and NO_PROXY, if Proxy is set.
+	Proxy   string `json:"Proxy,omitempty"`
+	NoProxy string `json:"NoProxy,omitempty"`
+}

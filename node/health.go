@@ -1,0 +1,46 @@
+package node
+
+import (
+	"errors"
+	"os"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/nat/connect"
+)
+
+// startTime is how long a new node reports no warnings to the managers: it is still connecting.
+const startTime = 10 * time.Second
+
+// warningsForManagers returns the warnings that `node ls` shows. It leaves out that no manager
+// answers, which is outdated when a manager reads it.
+func (n *Node) warningsForManagers() (lines []string) {
+	m := n.current()
+	if m == nil || time.Since(n.started) < startTime {
+		return nil
+	}
+	warnings := m.Warnings()
+	for _, w := range warnings {
+		if w.Code == types.WarnNoManager || w.Code == types.WarnNoNetwork {
+			return nil
+		}
+		lines = append(lines, w.String())
+	}
+	return lines
+}
+
+// Reconnect implements api.ReconnectBackend.
+func (n *Node) Reconnect(req types.ReconnectRequest) error {
+	var errs []error
+	if req.Proxy != "" {
+		errs = append(errs, os.Setenv("HTTPS_PROXY", req.Proxy), os.Setenv("NO_PROXY", req.NoProxy), os.Unsetenv("no_proxy"))
+		connect.ForgetRefusal()
+	}
+	if req.Manager != "" {
+		errs = append(errs, n.cluster.SetEntry(req.Manager))
+	}
+	if m := n.current(); m != nil {
+		m.Reconnect()
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,210 @@
+package overlay
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/addrpool"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/discovery"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/node/config"
+)
+
+const (
+	// maxNamed limits the nodes that one warning names.
+	maxNamed = 3
+	// recentDrops is how long drops at the relay cause a warning.
+	recentDrops = time.Minute
+)
+
+// A health collects the warnings of a membership.
+type health struct {
+	*Membership
+	names map[netip.Addr]string
+	links []relay.Link
+	found []types.Warning
+}
+
+// Warnings returns what is wrong with this node now, errors first. It waits for no other node.
+func (m *Membership) Warnings() []types.Warning {
+	h := health{Membership: m, names: m.announcedHostnames(), links: m.traverse.relay.Links(), found: []types.Warning{}}
+	if m.overlay.Control != nil {
+		h.checkConnection()
+		h.checkIdentity()
+	}
+	h.checkPeers()
+	h.checkRelay()
+	h.checkNetworks()
+	slices.SortStableFunc(h.found, func(a, b types.Warning) int { return cmp.Compare(a.Level, b.Level) })
+	return h.found
+}
+
+func (h *health) add(code, level, cause, remedy string) {
+	h.found = append(h.found, types.Warning{Code: code, Level: level, Cause: cause, Remedy: remedy})
+}
+
+// checkConnection checks the way to the managers, and that gossip has found other nodes.
+func (h *health) checkConnection() {
+	control, managers := h.overlay.Control, h.overlay.Swarm.Remotes()
+	gossip := h.disc.Status()
+	alone := len(managers) > 0 && !slices.ContainsFunc(gossip.Nodes, func(n discovery.Node) bool { return n.Name != gossip.Name })
+	level := types.LevelWarning
+	if alone {
+		level = types.LevelError
+	}
+	if err := connect.Refusal(); err != nil {
+		h.add(types.WarnProxyPassword, level, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
+	}
+	switch {
+	case !h.addrs[0].IsLoopback() && len(netmon.Addrs()) == 0:
+		h.add(types.WarnNoNetwork, level, "This machine has no network", "The node connects by itself when there is one")
+	case control.ManagerError() != nil && len(managers) > 0:
+		h.add(types.WarnNoManager, level, "No manager answers: "+h.managerFailure(),
+			`Check that one runs and that this network lets the connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
+	case alone:
+		h.add(types.WarnNoPeers, level, "This node is not connected to any other node, so no name resolves: "+h.managerFailure(), h.aloneRemedy())
+	}
+}
+
+// managerFailure says why the connections to managers fail.
+func (h *health) managerFailure() string {
+	for _, l := range h.links {
+		if l.Manager && !l.Connected && l.Err != nil {
+			first, _, _ := strings.Cut(l.Err.Error(), "; dial tcp") // the next one is the gossip port
+			return first
+		}
+	}
+	if err := h.overlay.Control.ManagerError(); err != nil {
+		return err.Error()
+	}
+	return "gossip is still connecting"
+}
+
+func (h *health) aloneRemedy() string {
+	current := slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Manager && l.Connected && l.DialsBack })
+	unsupported := slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Manager && l.Unsupported() })
+	if unsupported && !current {
+		return fmt.Sprintf("Open TCP and UDP %d of the managers, or run this version of ovnd there", config.DefaultGossipPort)
+	}
+	return "Check that a manager runs and that this network lets the connection out; the node keeps trying"
+}
+
+// checkIdentity reports copies of a state directory.
+func (h *health) checkIdentity() {
+	const remedy = `On the machine with the copied state directory run "ovnd down", delete that directory, and join again`
+	if slices.ContainsFunc(h.links, func(l relay.Link) bool { return l.Duplicate }) {
+		h.add(types.WarnDuplicate, types.LevelError, "Another machine uses this node's identity: one of the two is a clone", remedy)
+	}
+	for _, id := range h.traverse.relay.Clones() {
+		h.add(types.WarnDuplicate, types.LevelWarning, "Two machines use the identity of node "+id, remedy)
+	}
+}
+
+// checkPeers reports blocked ports, and peers to which no path can lead.
+func (h *health) checkPeers() {
+	if peers := h.traverse.blockedPeers(); len(peers) > 0 {
+		port := h.sw.PeerPort()
+		h.add(types.WarnDataBlocked, types.LevelWarning, fmt.Sprintf("UDP %d to %s is blocked: packets go via TCP", port, h.list(peers)),
+			fmt.Sprintf("For full speed open UDP %d there, and let it out here", port))
+	}
+	if peers := h.disc.BlockedPeers(); len(peers) > 0 {
+		h.add(types.WarnGossipBlocked, types.LevelWarning, fmt.Sprintf("UDP %d from %s is blocked: gossip goes via a relay", config.DefaultGossipPort, h.list(peers)),
+			fmt.Sprintf("Open TCP and UDP %d between the nodes, so that they do not depend on a manager", config.DefaultGossipPort))
+	}
+	if peers := h.unreachablePeers(); len(peers) > 0 && h.Roams() {
+		h.add(types.WarnPeerUnreachable, types.LevelWarning, "No packets reach "+h.list(peers)+": Docker's nodes, external devices and the first versions of ovnd reach no node behind NAT or a firewall",
+			fmt.Sprintf("Let TCP and UDP %d and UDP %d in to this machine, or run this version of ovnd there", config.DefaultGossipPort, h.sw.PeerPort()))
+	}
+}
+
+// unreachablePeers returns the VTEPs to which no path through NAT can lead.
+func (h *health) unreachablePeers() (peers []netip.Addr) {
+	networks := h.store.Networks()
+	for _, snap := range networks {
+		for addr := range snap.Peers {
+			if h.names[addr] == "" && !encap.IsNodeAddr(addr) && unreachable(networks, addr) != "" {
+				peers = append(peers, addr)
+			}
+		}
+		for _, v := range snap.StaticVTEPs {
+			peers = append(peers, v.VTEP)
+		}
+	}
+	slices.SortFunc(peers, netip.Addr.Compare)
+	return slices.Compact(peers)
+}
+
+// list names the first nodes of a list.
+func (h *health) list(peers []netip.Addr) string {
+	names := make([]string, len(peers))
+	for i, addr := range peers {
+		names[i] = cmp.Or(h.names[addr], addr.String())
+	}
+	slices.Sort(names)
+	if len(names) > maxNamed {
+		return strings.Join(names[:maxNamed], ", ") + " and others"
+	}
+	return strings.Join(names, ", ")
+}
+
+// checkRelay reports that no node relays for this one, or that this one cannot keep up.
+func (h *health) checkRelay() {
+	connected := slices.DeleteFunc(slices.Clone(h.links), func(l relay.Link) bool { return !l.Connected })
+	if h.Roams() && len(connected) > 0 && !slices.ContainsFunc(connected, func(l relay.Link) bool { return l.Serves }) {
+		h.add(types.WarnNoRelay, types.LevelWarning, "No node relays for this one, so other nodes behind NAT cannot find it", "Start a manager without --no-relay")
+	}
+	if h.traverse.relay.Overloaded(recentDrops) {
+		h.add(types.WarnRelayDrops, types.LevelWarning, "The relay of this node drops packets, because a TCP connection is slower than they arrive",
+			fmt.Sprintf(`Let UDP %d through to the nodes that "ovnd status" shows as relayed`, h.sw.PeerPort()))
+	}
+}
+
+// checkNetworks reports faults of this node's networks, keys and published ports.
+func (h *health) checkNetworks() {
+	routes, _ := addrpool.MachineRoutes() // without them no overlap is known
+	encrypted := false
+	for _, snap := range h.store.Networks() {
+		encrypted = encrypted || snap.Encrypted
+		if subnet, route, ok := overlap(snap, routes, h.vtep); ok {
+			h.add(types.WarnSubnetOverlap, types.LevelWarning,
+				fmt.Sprintf("Network %s (%s) overlaps this machine's %s: programs on that network do not reach those addresses outside", snap.Name, subnet, route),
+				"If they have to, create the network again with another --subnet")
+		}
+	}
+	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && (encrypted || h.Roams()) {
+		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs a manager once")
+	}
+	var st types.Status
+	addPublished(&st, h.ingress())
+	for _, p := range st.Published {
+		if p.Error != "" {
+			h.add(types.WarnPortNotOpen, types.LevelWarning, fmt.Sprintf("Port %d/%s of service %s is not open on this node: %s", p.Port, p.Protocol, p.Service, p.Error),
+				"Free the port, or publish another one")
+		}
+	}
+}
+
+// relayState returns the relay's connections and counters.
+func (m *Membership) relayState(names map[netip.Addr]string) *types.RelayState {
+	s := m.traverse.relay.Stats()
+	state := &types.RelayState{Via: []string{}, Clients: s.Connections, Sent: s.Sent, Received: s.Received, Forwarded: s.Forwarded, Drops: map[string]uint64{
+		"no_route": s.Dropped.NoRoute, "expired": s.Dropped.Expired, "queue_full": s.Dropped.QueueFull, "memory": s.Dropped.Memory,
+		"closed": s.Dropped.Closed, "invalid": s.Dropped.Invalid, "clone": s.Dropped.Clone,
+	}}
+	maps.DeleteFunc(state.Drops, func(_ string, n uint64) bool { return n == 0 })
+	for _, l := range m.traverse.relay.Links() {
+		if l.Connected {
+			state.Via = append(state.Via, fmt.Sprintf("%s (%s)", cmp.Or(names[l.Server], l.Server.String()), l.Target))
+		}
+	}
+	return state
+}

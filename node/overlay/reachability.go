@@ -1,0 +1,226 @@
+package overlay
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/internal/jsonfile"
+	"github.com/ovnd/ovnd/node/internal/reach"
+)
+
+/* A node's address in gossip
+
+A reachable node has its real address in gossip, and listens on the swarm's ports there. Any other
+node has the address that is made from its node ID. It listens on no TCP port, and roams: its data
+socket is bound to no address. A membership keeps its kind of address, so a node whose verdict changes
+restarts in its process, as for an upgrade. Blocked ports between two reachable nodes need no restart:
+gossip and data take detours. */
+
+const (
+	// A node that might be reachable is measured again with exponential backoff between these delays.
+	minRemeasure = 10 * time.Second
+	maxRemeasure = 10 * time.Minute
+	// nameInterval is the time between two lookups of a node's advertised name.
+	nameInterval = 15 * time.Second
+	// moveDelay is how long another address must last before the node moves there: a link that was
+	// down for a moment returns with the old one.
+	moveDelay = 2 * time.Second
+)
+
+// A Control says how this node reaches its managers: *cluster.Cluster, which documents the methods.
+type Control interface {
+	Entry() string
+	EntryLeadsTo(manager netip.Addr)
+	HasWorkerRole() bool
+	AdvertisedName() string
+	Offline() bool
+	Moved() (now netip.Addr, moved bool)
+	ManagerError() error
+	Changed() <-chan struct{}
+}
+
+// A natState is the last verdict on this node's address.
+type natState struct {
+	Local  netip.Addr `json:"local"`  // the address that was measured
+	Behind bool       `json:"behind"` // others do not reach it
+	// Lost is when a reachable node last found that it no longer is.
+	Lost time.Time `json:"lost,omitzero"`
+	// Port is that of the data socket of a node that roams. Routers and peers remember it.
+	Port uint16 `json:"port,omitempty"`
+}
+
+func (o *Overlay) loadNATState() (s natState) {
+	if err := jsonfile.Load(filepath.Join(o.gossipDir(), "nat.json"), &s); err != nil {
+		o.log.Warn("cannot load whether this node is reachable", "error", err)
+	}
+	return s
+}
+
+// editNATState changes the saved state.
+func (o *Overlay) editNATState(edit func(*natState)) error {
+	s := o.loadNATState()
+	edit(&s)
+	err := errors.Join(os.MkdirAll(o.gossipDir(), 0o700), jsonfile.Save(filepath.Join(o.gossipDir(), "nat.json"), s))
+	if err != nil {
+		o.log.Warn("cannot save whether this node is reachable", "error", err)
+	}
+	return err
+}
+
+// roams reports whether a new membership takes the address that is made from the node's ID.
+func (o *Overlay) roams(ctx context.Context, advertise netip.Addr) bool {
+	switch {
+	case o.Control == nil:
+		return false
+	case o.Control.Offline():
+		return true
+	case !o.Control.HasWorkerRole(): // raft needs a reachable address anyway
+		return false
+	}
+	saved := o.loadNATState()
+	if saved.Local == advertise {
+		return saved.Behind // watchReachability checks it
+	}
+	_, err := os.Stat(o.gossipDir())
+	unmeasured := err == nil && saved == natState{}
+	verdict := o.measure(ctx, advertise)
+	if verdict == reach.Unknown {
+		// Roaming works everywhere. Earlier versions saved no verdict if they had none, and did not roam.
+		return !unmeasured && !o.Swarm.ChoseAddr() && !advertise.IsLoopback()
+	}
+	_ = o.editNATState(func(s *natState) { s.Local, s.Behind = advertise, verdict == reach.Unreachable }) // logged
+	return verdict == reach.Unreachable
+}
+
+// probe describes this node at an address.
+func (o *Overlay) probe(addr netip.Addr) reach.Node {
+	_, advertise, dataPath := o.Swarm.Addrs()
+	return reach.Node{
+		Addr: addr, Chosen: o.Swarm.ChoseAddr() || dataPath != advertise.Addr(),
+		Gossip:   netip.AddrPortFrom(o.gossipBind(addr), config.DefaultGossipPort),
+		Data:     netip.AddrPortFrom(cluster.BindAddr(addr), o.Swarm.DataPathPort()),
+		Managers: slices.Compact(slices.DeleteFunc(append([]string{o.Control.Entry()}, o.Swarm.Remotes()...), func(s string) bool { return s == "" })),
+	}
+}
+
+func (o *Overlay) measure(ctx context.Context, addr netip.Addr) reach.Verdict {
+	n := o.probe(addr)
+	var err error
+	if n.Credentials, err = o.Swarm.Credentials(); err != nil {
+		return reach.Unknown
+	}
+	return n.Measure(ctx)
+}
+
+// Restart returns a channel that receives the reason when the node has to restart in its process to
+// use another address.
+func (m *Membership) Restart() <-chan string { return m.restart }
+
+// A reachability watches whether the membership's address still fits. One goroutine uses it.
+type reachability struct {
+	*Membership
+	delay time.Duration // before the next measurement but one
+	next  time.Time     // of the next measurement
+	moved time.Time     // since when the machine has another address; zero: it has not
+}
+
+// watchReachability runs until ctx ends.
+func (m *Membership) watchReachability(ctx context.Context) error {
+	r := reachability{Membership: m, delay: minRemeasure, next: time.Now().Add(minRemeasure)}
+	for {
+		reason, wait := r.check(ctx)
+		if reason != "" {
+			select {
+			case m.restart <- reason:
+			default:
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.traverse.networkNews:
+			r.delay, r.next = minRemeasure, time.Time{}
+		case <-m.traverse.linkNews:
+		case <-time.After(wait):
+		}
+	}
+}
+
+// check returns why the node has to restart, or how long nothing is due.
+func (r *reachability) check(ctx context.Context) (reason string, wait time.Duration) {
+	o := r.overlay
+	addr, moved := o.Control.Moved()
+	r.address.Store(&addr)
+	if r.Roams() && o.Control.HasWorkerRole() {
+		return r.checkRoaming(ctx, addr, moved)
+	}
+	wait = maxRemeasure
+	if o.Control.AdvertisedName() != "" {
+		wait = nameInterval
+	}
+	switch {
+	case !moved && !r.lostBindAddr():
+		r.moved = time.Time{}
+	case r.moved.IsZero():
+		r.moved = time.Now()
+		return "", moveDelay
+	case time.Since(r.moved) < moveDelay:
+		return "", moveDelay - time.Since(r.moved)
+	default:
+		return "this machine has another address, " + addr.String(), minRemeasure
+	}
+	if !r.Roams() && o.Control.HasWorkerRole() && r.ruledOut(addr) &&
+		o.editNATState(func(s *natState) { s.Local, s.Behind, s.Lost = addr, true, time.Now() }) == nil {
+		return "NAT or a proxy lies between this node and the managers now", minRemeasure
+	}
+	return "", wait
+}
+
+// lostBindAddr reports whether a node behind a forwarding router has another local address now.
+func (r *reachability) lostBindAddr() bool {
+	bind := cluster.BindAddr(r.addrs[1])
+	return !r.Roams() && bind != r.addrs[1] && bind != r.sw.UnderlayAddr().Addr()
+}
+
+// ruledOut reports whether the node has connections to managers, and each shows that addr cannot be
+// reached.
+func (r *reachability) ruledOut(addr netip.Addr) bool {
+	probe := r.overlay.probe(addr)
+	links := slices.DeleteFunc(r.traverse.relay.Links(), func(l relay.Link) bool { return !l.Manager || !l.Connected })
+	return len(links) > 0 && !slices.ContainsFunc(links, func(l relay.Link) bool { return probe.Possible(l.Observation) })
+}
+
+// checkRoaming measures a worker that roams, if that is due and may change the verdict.
+func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved bool) (reason string, wait time.Duration) {
+	o := r.overlay
+	answers := slices.ContainsFunc(r.traverse.relay.Links(), func(l relay.Link) bool {
+		return l.Manager && (l.Connected || l.Unsupported())
+	})
+	if !answers || r.ruledOut(addr) || o.Control.Offline() && !moved {
+		return "", maxRemeasure
+	}
+	if saved := o.loadNATState(); saved.Local == addr && time.Since(saved.Lost) < maxRemeasure {
+		return "", maxRemeasure // managers that disagree must not restart the node again and again
+	}
+	if time.Now().Before(r.next) {
+		return "", time.Until(r.next)
+	}
+	r.next = time.Now().Add(r.delay)
+	r.delay = min(2*r.delay, maxRemeasure)
+	if o.measure(ctx, addr) == reach.Reachable && o.editNATState(func(s *natState) { s.Local, s.Behind = addr, false }) == nil {
+		return "the managers reach this node at " + addr.String() + " now", minRemeasure
+	}
+	return "", time.Until(r.next)
+}
+
+// Roams reports whether others know this node by an address that is made from its node ID.
+func (m *Membership) Roams() bool { return encap.IsNodeAddr(m.vtep) }
