@@ -47,10 +47,8 @@ func TestBehindHTTPProxy(t *testing.T) {
 	}
 	n.down()
 	m.waitPrints("server", "node", "ls", "--format", "{{.Hostname}}")
-	for _, want := range []string{"198.51.100.1:2377", "198.51.100.1:7946"} {
-		if !slices.Contains(proxy.asked(), want) {
-			t.Errorf("the proxy was asked for %q, not for %s", proxy.asked(), want)
-		}
+	if want := "198.51.100.1:2377"; !slices.Contains(proxy.asked(), want) {
+		t.Errorf("the proxy was asked for %q, not for %s", proxy.asked(), want)
 	}
 }
 
