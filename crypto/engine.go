@@ -249,8 +249,8 @@ func (e *Engine) epoch(tag uint64) (Epoch, bool) {
 	return Epoch{}, false
 }
 
-// SetPeers sets the nodes to have sessions with. The engine creates them ahead of need and
-// renews them, and closes sessions with nodes that are no longer in the list. A member that
+// SetPeers sets the nodes to have sessions with. The engine creates and renews them as their
+// [Upkeep] says, and closes sessions with nodes that are no longer in the list. A member that
 // is not in the list may still initiate a session, because gossip reaches the two ends at
 // different times.
 func (e *Engine) SetPeers(infos []PeerInfo) {
@@ -302,6 +302,7 @@ func (e *Engine) updateInfo(m *member, info PeerInfo) {
 		if p == nil {
 			continue
 		}
+		e.dropRestingLocked(p, info.Static)
 		if s := p.sending.Load(); s != nil && (m.verified == nil || m.verified.Static != info.Static || s.Addr() != info.Addr) {
 			p.renew = true
 		}

@@ -14,6 +14,7 @@ type PeerInfo struct {
 	Static   [32]byte // zero: not known yet, so only the peer can initiate
 	Addr     netip.Addr
 	Policies []Policy
+	Upkeep   Upkeep
 }
 
 // A member is a node of the swarm. The engine's lock guards it.
@@ -56,12 +57,17 @@ type Peer struct {
 	policy  Policy
 	sending atomic.Pointer[Session]
 	wanted  atomic.Bool // a packet waits for a session
+	used    atomic.Bool // a session has carried data since the last round
+	resting atomic.Bool // the engine has no timer for the peer, except to expire sessions
 
 	// Guarded by the engine's lock.
 	sessions []*Session // newest first, without closed ones
 	try      *attempt   // nil: no handshake is pending
 	renew    bool       // gossip has a new key or address, so the session may be dead
 	failure  Refusal
+	lastUsed time.Time               // when the engine last saw used set
+	woke     time.Time               // when the last rest ended
+	proved   [32]byte                // static key of the last established session
 	wantedAt time.Time               // when the engine first saw wanted set
 	markers  map[[32]byte]*macWriter // by static key of the peer; used by the engine's goroutine only
 }
@@ -158,6 +164,7 @@ func (p *Peer) confirm(s *Session) {
 // now, and then nobody confirms its session.
 func (p *Peer) establishLocked(s *Session) {
 	p.member.verify(s.who)
+	p.proved = s.who.Static
 	p.sending.Store(s)
 	p.wanted.Store(false)
 	p.wantedAt, p.renew, p.failure = time.Time{}, false, refusedNot

@@ -79,6 +79,7 @@ func (e *Engine) handleWaiting(n int) {
 // checkLocked adds the tasks that are due for p to r. The caller holds the lock.
 func (e *Engine) checkLocked(r *round, p *Peer) {
 	e.expireLocked(r, p)
+	p.updateRestLocked(r)
 	if !p.needs(r) {
 		e.cancelAttemptLocked(p)
 	} else if p.try == nil || !r.now.Before(p.try.again) {
@@ -90,7 +91,7 @@ func (e *Engine) checkLocked(r *round, p *Peer) {
 	} else {
 		r.by(p.try.again)
 	}
-	if s := p.sending.Load(); s != nil && s.quiet(r) {
+	if s := p.sending.Load(); s != nil && !p.resting.Load() && s.quiet(r) {
 		r.keepalives = append(r.keepalives, s)
 	}
 }
@@ -130,7 +131,7 @@ func (p *Peer) needs(r *round) bool {
 	if s == nil || s.next.Load() >= s.limits.rekey {
 		return true
 	}
-	t := s.lastHeard().Add(s.silence())
+	t := p.silenceEnd(s)
 	if renew := s.created.Add(renewAfter); p.renew && renew.Before(t) {
 		t = renew
 	}
@@ -158,7 +159,7 @@ func (p *Peer) wants(r *round) bool {
 			p.wanted.Store(false) // callers that still want it call Want again
 		}
 	}
-	return p.member.info != nil && (wanted || p.named())
+	return p.member.info != nil && (wanted || p.named() && !p.resting.Load())
 }
 
 func (s *Session) rekeyAge() time.Duration {
@@ -202,7 +203,7 @@ func (s *Session) quiet(r *round) bool {
 
 // keepalive sends an empty datagram.
 func (e *Engine) keepalive(s *Session) {
-	if counter, ok := s.Reserve(1); ok {
+	if counter, ok := s.reserve(1); ok {
 		datagram := make([]byte, Overhead)
 		s.Seal(datagram, len(datagram), counter)
 		e.cfg.Send(s.Addr(), datagram)

@@ -102,6 +102,12 @@ func (s *Session) Suite() Suite { return s.suite }
 // most once. If ok is false, the session is closed or its key has reached its limit, and the
 // datagrams must not be sent.
 func (s *Session) Reserve(n int) (first uint64, ok bool) {
+	s.peer.use()
+	return s.reserve(n)
+}
+
+// reserve is like Reserve, but does not keep the session from resting.
+func (s *Session) reserve(n int) (first uint64, ok bool) {
 	// Checking the limit before the addition too keeps the counter from wrapping around, however
 	// often Reserve is called.
 	if s.closed.Load() || s.next.Load() >= s.limits.refuse {
@@ -164,6 +170,9 @@ func (s *Session) Open(datagrams []byte, size int, o *Opened) (n int) {
 		if o.Counters[n] < s.limits.refuse {
 			n++
 		}
+	}
+	if n > 0 && len(o.Plaintexts[0]) > 0 { // not a keepalive
+		s.peer.use()
 	}
 	return n
 }

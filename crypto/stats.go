@@ -59,6 +59,7 @@ type PeerStats struct {
 	Node    string
 	Policy  Policy
 	Wanted  bool    // named by SetPeers with this policy
+	Resting bool    // nothing needs a session now
 	Tries   int     // initiations of the pending attempt; 0: none
 	Failure Refusal // of the last initiation, while there is no session; 0: no answer
 	// Sessions, newest first. The first established one is used to send.
@@ -109,7 +110,7 @@ func (e *Engine) Stats() Stats {
 }
 
 func (p *Peer) stats(now time.Time) PeerStats {
-	st := PeerStats{Node: p.node, Policy: p.policy, Wanted: p.named(), Failure: p.failure}
+	st := PeerStats{Node: p.node, Policy: p.policy, Wanted: p.named(), Resting: p.resting.Load() && !p.wanted.Load(), Failure: p.failure}
 	if p.try != nil {
 		st.Tries = p.try.tries
 	}
