@@ -15,8 +15,8 @@ type sources struct {
 	ports    map[netip.Addr]*Port // of this node, by address
 	balancer *Port                // the port with the VIPs; nil on a network without VIPs
 	owners   map[string]*sealedPeer
-	// behindNAT are the nodes that NAT separates from this one, by VTEP.
-	behindNAT map[netip.Addr]*sealedPeer
+	// withPath are the nodes that have a path, by VTEP.
+	withPath map[netip.Addr]*sealedPeer
 	// routesVia counts the routes by VTEP. The next version takes it over.
 	routesVia map[*plainPeer]int
 }
@@ -220,7 +220,7 @@ func (c *compilation) remoteRouteLocked(ep *directory.Endpoint) (r route, ok boo
 		r.via.node = c.from.owners[ep.Owner]
 		return r, r.via.node != nil
 	case c.crosses(ep.VTEP):
-		r.via.node = c.from.behindNAT[ep.VTEP]
+		r.via.node = c.from.withPath[ep.VTEP]
 		return r, r.via.node != nil
 	default:
 		r.via.vtep = c.plainPeerLocked(ep.VTEP)

@@ -60,7 +60,7 @@ func (f *forward) allow(n int, now time.Time) bool {
 // reached. Call it again within 30 s.
 func (s *Switch) Forward(from netip.AddrPort, index uint32, to netip.Addr) bool {
 	target, key, now := s.path(to), forwardKey{from, index}, time.Now()
-	if target.direct.Load() == nil {
+	if target == nil || target.overUDP() == nil {
 		return false
 	}
 	s.mu.Lock()
@@ -101,16 +101,23 @@ type relayRoute struct {
 // SetRelay makes datagrams for a VTEP go to a relay's address and port, if their session has one of
 // the indexes. If to is not valid, or for other sessions, [Traversal.Relay] gets them.
 func (s *Switch) SetRelay(vtep netip.Addr, to netip.AddrPort, indexes []uint32) {
-	if !to.IsValid() {
-		s.path(vtep).relay.Store(nil)
-		return
+	p := s.path(vtep)
+	switch {
+	case p == nil:
+	case to.IsValid():
+		p.relay.Store(&relayRoute{to: udp.NewAddr(to), indexes: indexes})
+	default:
+		p.relay.Store(nil)
 	}
-	s.path(vtep).relay.Store(&relayRoute{to: udp.NewAddr(to), indexes: indexes})
 }
 
 // Indexes returns the indexes of the sessions in which this node sends to a VTEP behind NAT.
 func (s *Switch) Indexes(vtep netip.Addr) (list []uint32) {
-	for _, peer := range s.path(vtep).all() {
+	p := s.path(vtep)
+	if p == nil {
+		return nil
+	}
+	for _, peer := range p.node.Load().peers {
 		if session := peer.crypto.Sending(); session != nil {
 			list = append(list, session.RemoteIndex())
 		}
@@ -171,7 +178,7 @@ func (w *inbound) relayedDatagrams(t *table, b []byte, size int) {
 	w.endRun()
 	l := &w.sw.strays[w.shard]
 	l.wireIn.add(count, len(b))
-	to := f.to.direct.Load()
+	to := f.to.overUDP()
 	switch {
 	case to == nil || now.UnixNano() > f.until.Load():
 		l.drop(DropNoRelay, count)

@@ -177,7 +177,7 @@ func (w *inbound) handle(t *table, b []byte, size int) {
 	case kind == crypto.Transport:
 		w.open(t, b, size)
 	default:
-		_, ok := w.sw.sessions.HandleHandshake(w.sender(), b)
+		ok := w.handshake(t, b)
 		w.tapHandshake(b, ok)
 		w.count(verdict{why: DropHandshake, consumed: ok}, 1, len(b))
 	}
@@ -202,7 +202,7 @@ func (w *inbound) open(t *table, b []byte, size int) {
 	}
 	session.Accept(r.Counters[:n], r.Fresh[:n])
 	if slices.Contains(r.Fresh[:n], true) {
-		w.heard(session)
+		w.heard(t, session)
 	}
 	for i, b := range r.Plaintexts[:n] {
 		switch {

@@ -29,6 +29,9 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	from, ok := v.net.vteps[w.run.from]
 	if !ok {
 		v.why = DropUnknownVTEP
+		if err == nil {
+			v.held = w.holdStranger(v.net, nil, frame)
+		}
 		return v, ip
 	}
 	v.traffic = from.peer.traffic
@@ -80,18 +83,18 @@ func (w *inbound) checkSealed(t *table, session *crypto.Session, b []byte) (v ve
 		return verdict{why: DropBadSealed}, ip, false
 	}
 	if vni == 0 && w.sw.traversal != nil {
-		w.pathMessage(session, b[shimLen:])
+		w.pathMessage(t, session, b[shimLen:])
 		return verdict{consumed: true}, ip, false
 	}
 	if v.net = t.sealed[vni]; v.net == nil {
-		v.net = t.byVNI[vni] // sealed because NAT lies between
+		v.net = t.byVNI[vni] // sealed because of NAT or a detour
 	}
 	if v.net == nil {
 		return verdict{why: DropUnknownVNI}, ip, false
 	}
 	from := v.net.sealedPeers[session.Peer()]
 	if from == nil {
-		v.why = DropForeignNode
+		v.why, v.held = DropForeignNode, w.holdStranger(v.net, session.Peer(), frame)
 		return v, ip, false
 	}
 	v.traffic = from.traffic
@@ -125,7 +128,7 @@ func (w *inbound) checkSealedIP(v verdict, from *sealedPeer, dstMAC, srcMAC enca
 	case !ok:
 		v.why = why
 	case !claimed:
-		v.why, v.held = w.holdUnclaimed(&v, from, dstMAC, srcMAC, ip)
+		v.why, v.held = w.holdUnclaimed(v.net, origin{node: from.crypto}, dstMAC, srcMAC, ip)
 		return v, encap.IP{}
 	default:
 		v.findPort(dstMAC, srcMAC, ip.Dst(), false)
@@ -144,6 +147,9 @@ func (n *network) isGroup(mac encap.MAC, dst netip.Addr) bool {
 // gossip may be slower than a new endpoint's first packet.
 func (n *network) mayComeFrom(src netip.Addr, from nextHop) (why Drop, ok bool) {
 	if r, known := n.fib.Get(src); known {
+		if r.via.vtep != nil && from.node != nil { // sealed on a detour
+			return DropStolenSource, n.from.withPath[r.via.vtep.addr.AddrPort().Addr()] == from.node
+		}
 		return DropStolenSource, r.via == from && from != nextHop{}
 	}
 	return DropForeignSource, n.snap.Contains(src)

@@ -67,7 +67,8 @@ type forwarder struct {
 	epoch     *epoch
 	tx        *transmitter
 	tunWriter *tunWriter
-	dropped   Drop // the reason of the last drop, for taps
+	dropped   Drop   // the reason of the last drop, for taps
+	fragments []byte // memory of tooBigForPath
 }
 
 func newForwarder(s *Switch, shard int) forwarder {
@@ -224,7 +225,7 @@ func (f *forwarder) route(p *packet) {
 		if p.net.snap.Ingress {
 			p.net.fromPublished(p.to.via.vtep, p.ip, p.frame)
 		}
-		f.tx.addPlain(p)
+		f.sendToVTEP(p)
 	case p.to.via.node != nil:
 		f.sendToNode(p)
 	case p.known:
@@ -280,15 +281,45 @@ func (f *forwarder) sendToStack(p *packet) {
 	}
 }
 
-// sendToNode encrypts a packet for another node of an encrypted network, or keeps it
-// until there is a session with the node.
-func (f *forwarder) sendToNode(p *packet) {
-	to := p.to.via.node
-	if mtu := to.mtu(p.net.mtu); p.plan.Len() > mtu {
-		f.drop(p.port, DropTooBig, p.plan.Count())
-		f.tx.sendTooBig(p.net, p.port, p.ip, mtu)
+// sendToVTEP sends a packet of a plain network to another VTEP: as VXLAN, or sealed if the path to
+// its node needs a detour.
+func (f *forwarder) sendToVTEP(p *packet) {
+	path := p.to.via.vtep.path.Load()
+	if path == nil {
+		f.tx.addPlain(p)
 		return
 	}
+	if path.mode.Load() == modeDetour {
+		if node := p.net.from.withPath[path.vtep]; node != nil {
+			p.to.via = nextHop{node: node}
+			f.sendToNode(p)
+			return
+		}
+	}
+	path.use()
+	if mtu := path.innerMTU(p.net.mtu, encap.PlainOverhead); p.plan.Len() > mtu {
+		f.tooBigForPath(p, mtu)
+		return
+	}
+	f.tx.addPlain(p)
+}
+
+// sendToNode sends a packet to another node that takes it sealed only.
+func (f *forwarder) sendToNode(p *packet) {
+	to := p.to.via.node
+	if path := to.anyPath.Load(); path != nil {
+		path.use()
+	}
+	if mtu := to.mtu(p.net.mtu); p.plan.Len() > mtu {
+		f.tooBigForPath(p, mtu)
+		return
+	}
+	f.sendSealed(p)
+}
+
+// sendSealed encrypts a packet, or keeps it until there is a session with its node.
+func (f *forwarder) sendSealed(p *packet) {
+	to := p.to.via.node
 	if session := to.crypto.Sending(); session != nil {
 		f.tx.addSealed(p, session)
 		return
@@ -299,6 +330,9 @@ func (f *forwarder) sendToNode(p *packet) {
 		return
 	}
 	f.sw.retrier.schedule()
+	if to.crypto.Sending() != nil {
+		f.sw.retrier.retrySoon() // the session came meanwhile
+	}
 }
 
 // sendToNeighbour sends to an address that is not in the directory. The address may be

@@ -33,7 +33,7 @@ type batch struct {
 	// Of encrypted networks only: the receiving node, and the session that seals.
 	node    *sealedPeer
 	session *crypto.Session
-	path    *path // of a node behind NAT; to is nil if Traversal.Relay sends the batch
+	path    *path // of a node behind NAT or on a detour; to is nil if Traversal.Relay sends the batch
 	relayed bool  // to is a relay
 
 	port   int // source port, by number
@@ -108,7 +108,7 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 		b.short = b.n-at < (end-first)*b.size
 		t.bytes += b.n - at
 		if isSYN(p.ip) {
-			clampMSS(key.mtu(), p.ip, b.buf[at+key.prefix:b.n-(key.extra-key.prefix)])
+			clampMSS(p.mtu(), p.ip, b.buf[at+key.prefix:b.n-(key.extra-key.prefix)])
 		}
 		first = end
 	}
@@ -148,14 +148,6 @@ func isSYN(ip encap.IP) bool {
 	}
 	b := ip.Payload()
 	return len(b) >= encap.TCPHeaderLen && encap.TCP(b).Flags()&encap.TCPFlagSYN != 0
-}
-
-// mtu returns the size of the largest inner packet for b's destination.
-func (b *batch) mtu() int {
-	if b.path != nil {
-		return min(b.net.mtu, natMTU)
-	}
-	return b.net.mtu
 }
 
 // clampMSS lowers the MSS that a SYN announces to the maximum for an MTU. wire is the packet

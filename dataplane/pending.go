@@ -6,12 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 )
 
-// Two kinds of packets wait on encrypted networks: those for a node with which a
-// session is being made, and those from a source that gossip has not announced yet.
+// Two kinds of packets wait: those for a node with which a session is being made, and
+// those from a source or a node that gossip has not announced yet.
 // The retrier sends, delivers or drops them.
 
 const (
@@ -35,11 +36,28 @@ var claimTimeout = time.Second
 type sessionFrame struct {
 	network  string
 	account  *account
-	from     *sealedPeer // of an unclaimed one
+	from     origin // of an unclaimed one
 	dst, src encap.MAC
 	frame    []byte
 	packets  int
 	until    time.Time
+}
+
+// An origin is the sender of a packet: the peer of its session, or the outer source of VXLAN.
+type origin struct {
+	node *crypto.Peer
+	vtep netip.Addr
+}
+
+// hop returns the sender as a network knows it. If the network does not, why is the reason to drop
+// its packets.
+func (o origin) hop(n *network) (from nextHop, why Drop, ok bool) {
+	if o.node != nil {
+		from.node = n.sealedPeers[o.node]
+		return from, DropForeignNode, from.node != nil
+	}
+	from.vtep = n.vteps[o.vtep].peer
+	return from, DropUnknownVTEP, from.vtep != nil
 }
 
 // A pendingSession is a queue of packets that wait for a session, or for gossip to
@@ -98,7 +116,7 @@ func (q *pendingSession) close() []sessionFrame {
 }
 
 // countFrom returns the number of frames that a node sent.
-func (q *pendingSession) countFrom(from *sealedPeer) (n int) {
+func (q *pendingSession) countFrom(from origin) (n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i := range q.frames {
@@ -115,23 +133,49 @@ func (q *pendingSession) empty() bool {
 	return len(q.frames) == 0
 }
 
+// holdStranger keeps a frame of a sender that is not on the network yet, if it opens a TCP
+// connection or is sealed. node is nil for VXLAN. It reports whether the frame is held.
+func (w *inbound) holdStranger(n *network, node *crypto.Peer, frame []byte) (held bool) {
+	dst, src, etherType, payload, err := encap.ParseEthernet(frame)
+	if err != nil || src.IsMulticast() || etherType != encap.EtherTypeIPv4 && etherType != encap.EtherTypeIPv6 {
+		return false
+	}
+	ip, err := encap.ParseIP(payload)
+	if err != nil || ip.EtherType() != etherType || n.isGroup(dst, ip.Dst()) || !n.snap.Contains(ip.Src()) {
+		return false
+	}
+	from := origin{node: node}
+	if node == nil {
+		// Anyone can send VXLAN: it must leave room for the packets of members.
+		if !isSYN(ip) || n.held.Load() >= maxPendingFrames/2 {
+			return false
+		}
+		from.vtep = w.run.from
+	}
+	_, held = w.holdUnclaimed(n, from, dst, src, ip)
+	return held
+}
+
 // holdUnclaimed keeps a packet whose source the directory does not have yet, or
 // returns the reason to drop it.
-func (w *inbound) holdUnclaimed(v *verdict, from *sealedPeer, dst, src encap.MAC, ip encap.IP) (why Drop, held bool) {
-	if !w.decapsulate(v.net, &ip) {
+func (w *inbound) holdUnclaimed(n *network, from origin, dst, src encap.MAC, ip encap.IP) (why Drop, held bool) {
+	if !w.decapsulate(n, &ip) {
 		return w.congestionDrop(), false
 	}
-	if v.net.unclaimed.countFrom(from) >= maxUnclaimedPerPeer {
+	if n.unclaimed.countFrom(from) >= maxUnclaimedPerPeer {
 		return DropHoldFull, false
 	}
 	frame := make([]byte, pkt.MetaLen+len(ip.Packet))
 	copy(frame[pkt.MetaLen:], ip.Packet)
 	pkt.SingleMeta(ip).Put(frame)
-	held = v.net.unclaimed.add(sessionFrame{
-		network: v.net.snap.ID, account: v.net.account, from: from, dst: dst, src: src, frame: frame, packets: 1,
+	held = n.unclaimed.add(sessionFrame{
+		network: n.snap.ID, account: n.account, from: from, dst: dst, src: src, frame: frame, packets: 1,
 		until: time.Now().Add(claimTimeout),
 	})
 	w.sw.retrier.schedule()
+	if w.sw.table.Load().networks[n.snap.ID] != n {
+		w.sw.retrier.retrySoon() // the announcement may have come meanwhile
+	}
 	return DropHoldFull, held
 }
 

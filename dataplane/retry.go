@@ -153,7 +153,8 @@ func (r *retrier) retrySession(t *table, to *sealedPeer, now time.Time) {
 func (r *retrier) retryUnclaimed(n *network, now time.Time) {
 	ready := func(f *sessionFrame) bool {
 		_, known := n.fib.Get(sourceOf(f.frame))
-		return known || now.After(f.until)
+		_, _, member := f.from.hop(n)
+		return known && member || now.After(f.until)
 	}
 	for _, f := range n.unclaimed.take(ready) {
 		r.deliverClaimed(n, &f)
@@ -167,9 +168,15 @@ func (r *retrier) deliverClaimed(n *network, f *sessionFrame) {
 		return // parsed before
 	}
 	v := verdict{net: n, why: DropUnclaimed}
-	if _, known := n.fib.Get(ip.Src()); known {
+	from, why, member := f.from.hop(n)
+	_, known := n.fib.Get(ip.Src())
+	switch {
+	case !member:
+		v.why = why
+	case known:
 		var ok bool
-		if v.why, ok = n.mayComeFrom(ip.Src(), nextHop{node: f.from}); ok {
+		v.why, ok = n.mayComeFrom(ip.Src(), from)
+		if ok {
 			v.findPort(f.dst, f.src, ip.Dst(), false)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
@@ -26,13 +27,13 @@ func TestRetryAllQueues(t *testing.T) {
 	if queued, _ := plain.neighbours.enqueue(dst, src, encap.MAC{}, frame, 1); !queued {
 		t.Fatal("no room for a packet that waits for ARP")
 	}
-	if !sealed.unclaimed.add(sessionFrame{account: sealed, frame: frame, packets: 1, until: time.Now().Add(-time.Second)}) {
+	if !sealed.unclaimed.add(sessionFrame{account: sealed, from: origin{node: new(crypto.Peer)}, frame: frame, packets: 1, until: time.Now().Add(-time.Second)}) {
 		t.Fatal("no room for a packet from an unknown source")
 	}
 	if !s.retrier.retry() {
 		t.Error("no packets wait, want one for ARP")
 	}
-	if drops := sealed.ledgers[0].drops[DropUnclaimed].Load(); drops != 1 || sealed.queued() != 0 {
+	if drops := sealed.ledgers[0].drops[DropForeignNode].Load(); drops != 1 || sealed.queued() != 0 {
 		t.Errorf("%d late packets dropped, %d still wait; want 1 and 0", drops, sealed.queued())
 	}
 }

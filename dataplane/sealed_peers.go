@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"net/netip"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -17,8 +16,10 @@ import (
 type sealedPeer struct {
 	crypto  *crypto.Peer
 	vtep    netip.Addr           // from gossip, for Stats; guarded by Switch.mu
+	probes  bool                 // it has directory.FeaturePathProbes; guarded by Switch.mu
 	traffic []traffic            // by shard
-	path    atomic.Pointer[path] // nil: NAT does not separate the node from this one
+	anyPath atomic.Pointer[path] // nil: an older node that NAT does not separate from this one
+	path    atomic.Pointer[path] // the same if it leads through NAT, else nil
 	addr    atomic.Pointer[udp.Addr]
 	pending pendingSession
 	pathMTU atomic.Pointer[pathMTU] // nil unless the underlay refused packets as too big
@@ -39,8 +40,8 @@ func (p *sealedPeer) setMTU(mtu int, now time.Time) {
 
 // mtu returns the size of the largest inner packet for p on a network with an MTU.
 func (p *sealedPeer) mtu(network int) int {
-	if p.path.Load() != nil {
-		network = min(network, natMTU)
+	if path := p.anyPath.Load(); path != nil {
+		network = path.innerMTU(network, encap.SealedOverhead)
 	}
 	if m := p.pathMTU.Load(); m != nil && m.mtu < network && time.Now().Before(m.until) {
 		return m.mtu
@@ -59,29 +60,31 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 	return a
 }
 
-// addSealedPeersLocked adds the nodes to which packets are sealed: all nodes of an encrypted network,
-// and on a plain one those that NAT separates from this node.
+// addSealedPeersLocked adds the nodes with which sealed packets are exchanged: all nodes of an
+// encrypted network, and on a plain one those that have a path.
 func (n *network) addSealedPeersLocked(s *Switch) {
 	n.sealedPeers = make(map[*crypto.Peer]*sealedPeer)
 	n.from.owners = make(map[string]*sealedPeer)
-	n.from.behindNAT = make(map[netip.Addr]*sealedPeer)
+	n.from.withPath = make(map[netip.Addr]*sealedPeer)
 	policy := PolicyOf(n.snap.Cipher)
 	for id, identity := range n.snap.Identities {
 		crosses := s.crosses(identity.VTEP)
-		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !crosses {
+		probes := s.watcher != nil && identity.Features.Has(directory.FeaturePathProbes)
+		// An earlier node at the same address may still have a record.
+		name, member := n.snap.Peers[identity.VTEP]
+		hasPath := crosses || probes && (!member || name == identity.Name)
+		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !hasPath {
 			continue
 		}
 		p := s.sealedPeerLocked(id, policy)
-		p.vtep = identity.VTEP
-		if crosses {
-			path := s.path(identity.VTEP)
-			path.addPeer(p)
-			p.path.Store(path)
-			n.from.behindNAT[identity.VTEP] = p
-		} else {
-			p.path.Store(nil)
+		p.vtep, p.probes = identity.VTEP, probes
+		n.sealedPeers[p.crypto] = p
+		if n.snap.Encrypted || crosses {
+			n.from.owners[id] = p
 		}
-		n.sealedPeers[p.crypto], n.from.owners[id] = p, p
+		if hasPath && (n.from.withPath[identity.VTEP] == nil || member) {
+			n.from.withPath[identity.VTEP] = p
+		}
 	}
 }
 
@@ -115,7 +118,6 @@ func (s *Switch) removeSealedPeersLocked(t *table) {
 			used[handle] = true
 		}
 	}
-	s.removePaths(used)
 	for handle, p := range s.sealedPeers {
 		if !used[handle] {
 			// A worker may still use a table that contains the node.
@@ -125,61 +127,4 @@ func (s *Switch) removeSealedPeersLocked(t *table) {
 			delete(s.sealedPeers, handle)
 		}
 	}
-}
-
-// SendControl sends a session message to a node's data port. It is
-// [crypto.Config].Send, and does not keep b.
-func (s *Switch) SendControl(to netip.Addr, b []byte) { s.control.send(to, b) }
-
-// SessionsChanged tells the switch that a session began or ended, so that packets
-// waiting for one are sent. It does not block. Use it as [crypto.Config].Changed.
-func (s *Switch) SessionsChanged() { s.retrier.retrySoon() }
-
-// A control sends messages of sessions and about paths, which belong to no network.
-type control struct {
-	sw    *Switch
-	shard int // index of its counters
-
-	mu     sync.Mutex
-	sender *udp.Sender
-}
-
-// send sends a message to the node of a VTEP.
-func (c *control) send(to netip.Addr, b []byte) {
-	switch {
-	case !c.sw.foreign(to):
-	case c.sw.crosses(to):
-		c.sendTo(to, c.sw.path(to).direct.Load(), b)
-	default:
-		c.sendFrom(0, udp.NewAddr(netip.AddrPortFrom(to, c.sw.cfg.PeerPort)), b)
-	}
-}
-
-// sendTo sends a message to a node behind NAT: to an address, or by a relay if to is nil.
-func (c *control) sendTo(vtep netip.Addr, to *udp.Addr, b []byte) (ok bool) {
-	if to != nil {
-		return c.sendFrom(c.sender.DataPort(), to, b) //lockcheck:ignore the port never changes
-	}
-	l := &c.sw.strays[c.shard]
-	l.originated.add(1, len(b))
-	if !c.sw.traversal.Relay(vtep, b) {
-		l.drop(DropNoRelay, 1)
-		return false
-	}
-	l.wireOut.add(1, len(b))
-	return true
-}
-
-// sendFrom sends a message from a source port.
-func (c *control) sendFrom(port int, to *udp.Addr, b []byte) (ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	l := &c.sw.strays[c.shard]
-	l.originated.add(1, len(b))
-	if _, err := c.sender.Send(to, port, b, len(b), encap.ECNNotECT); err != nil {
-		l.drop(sendDrop(err), 1)
-		return false
-	}
-	l.wireOut.add(1, len(b))
-	return true
 }

@@ -46,7 +46,7 @@ type Config struct {
 	// networks are refused.
 	Sessions *crypto.Engine
 	// Traversal finds paths to nodes behind NAT, with sealed packets. nil: none can be
-	// reached.
+	// reached. It may be a [PathWatcher].
 	Traversal Traversal
 	// FlowFile keeps the flows to VIPs for the next process, if this one is killed. Empty:
 	// they are not kept.
@@ -92,9 +92,9 @@ type Switch struct {
 	control   *control
 	traversal Traversal // nil: no nodes behind NAT
 	relays    *relayReceiver
-	paths     sync.Map                                // *path by VTEP address, of nodes behind NAT
+	watcher   PathWatcher                             // traversal, if it is one
 	forwards  atomic.Pointer[map[forwardKey]*forward] // for other nodes; nil: none
-	heardFrom sync.Map                                // VTEP addresses of such nodes, by the address and port that they send from
+	heardFrom sync.Map                                // *path, by the addresses and ports that its node sends from
 	epochs    []epoch                                 // by shard: one for each goroutine that forwards
 	scratches [][]byte                                // by shard: a buffer for one super-packet, made when first needed
 	rings     []*uring.Ring
@@ -110,6 +110,7 @@ type Switch struct {
 	accounts    map[string]*account
 	plainPeers  map[netip.Addr]*plainPeer
 	sealedPeers map[*crypto.Peer]*sealedPeer
+	pathSerial  uint64 // of the newest path
 	closed      bool
 }
 
@@ -142,6 +143,10 @@ func New(cfg Config) (*Switch, error) {
 		traversal:   cfg.Traversal,
 		sealedPeers: make(map[*crypto.Peer]*sealedPeer),
 	}
+	if cfg.Sessions != nil {
+		s.watcher, _ = cfg.Traversal.(PathWatcher)
+	}
+	s.control = &control{sw: s, shard: shards - 1, sender: under.NewSender()}
 	s.table.Store(&table{})
 	for i := range cfg.Workers {
 		w, err := newWorker(s, i, under.Receivers()[i])
@@ -157,7 +162,6 @@ func New(cfg Config) (*Switch, error) {
 	}
 	s.relays = newRelayReceiver(s, shards-3)
 	s.vips = newVIPRunner(s, shards-2)
-	s.control = &control{sw: s, shard: shards - 1, sender: under.NewSender()}
 	return s, nil
 }
 
@@ -216,6 +220,7 @@ func (s *Switch) Close() {
 		r.Close()
 	}
 	s.vips.close()
+	s.control.close()
 	s.under.Close()
 }
 
@@ -303,13 +308,15 @@ func (s *Switch) publishLocked(id string) {
 			next.ports[slot] = entry{port: p, net: next.networks[p.cfg.NetworkID]}
 		}
 	}
+	pathsChanged := s.linkPathsLocked(next, old)
 	s.table.Store(next)
+	if pathsChanged && s.watcher != nil {
+		s.watcher.PathsChanged()
+	}
 	s.removePlainPeersLocked(next)
 	s.removeSealedPeersLocked(next)
 	s.vips.checkSoon()
-	if len(s.sealedPeers) > 0 {
-		s.retrier.retrySoon()
-	}
+	s.retrier.retrySoon()
 }
 
 // installLocked adds a network to a table that is being built. old is its earlier version; nil:

@@ -16,6 +16,9 @@ type table struct {
 	byVNI    map[encap.VNI]*network // plain networks
 	sealed   map[encap.VNI]*network // encrypted networks
 	ports    []entry                // by slot; a free slot has no port
+
+	paths       map[netip.Addr]*path // by VTEP
+	pathsByNode map[string]*path     // by node ID
 }
 
 // An entry is a port and the current version of its network, nil if the network is
@@ -34,7 +37,7 @@ type network struct {
 	// address to which it could be sent in clear text.
 	vteps map[netip.Addr]networkVTEP // allowed senders, by underlay address
 	learn []*plainPeer               // VTEPs behind which addresses are learned
-	// On plain networks only nodes that NAT separates from this one.
+	// On plain networks only nodes that have a path.
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
@@ -76,7 +79,8 @@ type nextHop struct {
 // A plainPeer is another VTEP. All plain networks share it.
 type plainPeer struct {
 	addr    *udp.Addr
-	traffic []traffic // by shard
+	traffic []traffic            // by shard
+	path    atomic.Pointer[path] // nil: it does not answer path probes
 }
 
 // An account contains the data that all versions of a network share: counters, learned

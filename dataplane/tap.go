@@ -239,7 +239,12 @@ func (t *transmitter) sendTapped(taps []*Tap, b *batch) {
 	was := *b // send clears it
 	was.buf = slices.Clone(b.buf[:b.n])
 	sent, why := t.sendBatch(b)
-	p := TappedPacket{NetworkID: was.net.snap.ID, Sent: true, Peer: was.to.AddrPort().Addr(), Sealed: was.session != nil}
+	p := TappedPacket{NetworkID: was.net.snap.ID, Sent: true, Sealed: was.session != nil}
+	if was.to != nil {
+		p.Peer = was.to.AddrPort().Addr()
+	} else {
+		p.Peer = was.path.vtep // via a relay over TCP
+	}
 	for i, d := range slices.Collect(slices.Chunk(was.buf, was.size)) {
 		if i >= sent {
 			p.Drop = why.String()

@@ -63,6 +63,9 @@ func Overhead(v6 bool) int {
 	return overhead4
 }
 
+// UDPOverhead returns the size of the IP and UDP headers of a datagram on the underlay.
+func UDPOverhead(v6 bool) int { return Overhead(v6) - PlainOverhead }
+
 // EncryptedOverhead returns how many bytes an encrypted network reserves for each
 // inner packet: 76 over an IPv4 underlay, 96 over IPv6.
 func EncryptedOverhead(v6 bool) int { return Overhead(v6) + encryptedExtra }

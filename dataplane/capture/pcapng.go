@@ -227,6 +227,10 @@ func VXLAN(buf []byte, vni encap.VNI, frame []byte) []byte {
 // Datagram returns a UDP datagram as an IP packet, for captures of sockets, which do
 // not see the headers. IP checksum and lengths are correct; there is no UDP checksum.
 func Datagram(buf []byte, src, dst netip.AddrPort, payload []byte, length int) []byte {
+	if src.Addr().Is4() != dst.Addr().Is4() { // a socket of both families, or a node behind NAT
+		src = netip.AddrPortFrom(netip.AddrFrom16(src.Addr().As16()), src.Port())
+		dst = netip.AddrPortFrom(netip.AddrFrom16(dst.Addr().As16()), dst.Port())
+	}
 	at := encap.IPv4HeaderLen
 	if src.Addr().Is6() {
 		at = encap.IPv6HeaderLen

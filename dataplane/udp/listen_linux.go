@@ -348,6 +348,9 @@ func (u *Underlay) Dropped() uint64 {
 func (u *Underlay) MTU(to *Addr) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	if u.closed {
+		return 0, ErrClosed
+	}
 	level, name := unix.SOL_IP, unix.IP_MTU
 	if u.cfg.has6() {
 		level, name = unix.SOL_IPV6, unix.IPV6_MTU

@@ -93,6 +93,20 @@ func (s *Sender) Send(to *Addr, port int, b []byte, segSize int, ecn uint8) (sen
 	return sent, err
 }
 
+// SendProbe sends one datagram that routers must not fragment, to probe the path MTU (RFC 8899).
+// IPv4 has no such option for a single send: datagrams that other goroutines send from the port at
+// this moment get DF too.
+func (s *Sender) SendProbe(to *Addr, port int, b []byte) error {
+	if to.ap.Addr().Is4() {
+		fd := s.ports[port]
+		if err := unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE); err != nil {
+			return err
+		}
+		defer func() { _ = unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_INTERFACE) }()
+	}
+	return s.send(to, port, b, len(b), encap.ECNNotECT)
+}
+
 func (s *Sender) send(to *Addr, port int, b []byte, segSize int, ecn uint8) error {
 	fd, hdr := s.Message(0, to, port, b, segSize, ecn)
 	for {
