@@ -57,12 +57,14 @@ func FuzzUPnP(f *testing.F) {
 			_ = p.allow(location)
 		}
 		base := &url.URL{Scheme: "http", Host: here.String()}
-		_, control, err := parseDescription(bytes.NewReader(b), base)
-		if err == nil && control == nil {
+		services, err := parseDescription(bytes.NewReader(b), base)
+		if err == nil && len(services) == 0 {
 			t.Error(errors.New("no control URL and no error"))
 		}
-		if err == nil && p.allow(control) == nil && control.Hostname() != here.Addr().String() {
-			t.Errorf("%v is allowed", control)
+		for _, s := range services {
+			if p.allow(s.control) == nil && s.control.Hostname() != here.Addr().String() {
+				t.Errorf("%v is allowed", s.control)
+			}
 		}
 	})
 }

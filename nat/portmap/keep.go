@@ -5,14 +5,17 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"time"
 )
 
 // A keeper keeps one port mapped.
 type keeper struct {
-	cfg   Config
-	log   *slog.Logger
-	nonce [12]byte // for PCP
+	cfg        Config
+	log        *slog.Logger
+	nonce      [12]byte // for PCP
+	nonceSaved bool
+	records    []record // oldest first
 
 	mappers func(path) []mapper // the best one first
 
@@ -49,8 +52,9 @@ func newKeeper(cfg Config) *keeper {
 		k.log = slog.New(slog.DiscardHandler)
 	}
 	_, _ = rand.Read(k.nonce[:]) // never fails
+	k.load()
 	k.mappers = func(p path) []mapper {
-		return []mapper{&pcp{path: p, nonce: k.nonce}, &natPMP{path: p}, &upnp{path: p}}
+		return []mapper{&pcp{path: p, nonce: k.nonce}, &natPMP{path: p}, &upnp{path: p, intend: k.addRecord}}
 	}
 	return k
 }
@@ -91,22 +95,25 @@ func (k *keeper) run(ctx context.Context) {
 
 // mapPort makes a mapping or renews it, and reports what changed.
 func (k *keeper) mapPort(ctx context.Context, p path) (lease, error) {
-	ctx, cancel := context.WithTimeout(ctx, k.answer)
-	defer cancel()
-	external := p.port
-	if k.by != nil {
-		external = k.mapping.External.Port()
+	if !k.nonceSaved {
+		k.save() // before the router sees it
 	}
-	by, l, err := mapFirst(ctx, k.mappers(p), k.patience, external)
+	asking, cancel := context.WithTimeout(ctx, k.answer)
+	defer cancel()
+	by, l, err := mapFirst(asking, k.mappers(p), k.patience, k.preferredPort(p))
 	if err != nil {
 		return lease{}, err
 	}
 	k.by = by
 	if m := (Mapping{External: l.external, By: by.name()}); m != k.mapping {
 		k.mapping = m
+		k.addRecord(p.record(m))
 		k.log.Info("the router maps a port to this machine", "external", m.External, "internal", p.internal(), "by", m.By)
 		k.report(true)
 	}
+	cleaning, cancel := context.WithTimeout(ctx, k.answer)
+	defer cancel()
+	k.removeLeftovers(cleaning, p)
 	return l, nil
 }
 
@@ -116,10 +123,13 @@ func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool)
 	began := k.now()
 	end := time.NewTimer(d)
 	defer end.Stop()
-	routes := time.NewTicker(k.routes)
-	defer routes.Stop()
-	check := time.NewTicker(k.check)
-	defer check.Stop()
+	var routes, check <-chan time.Time
+	if k.cfg.NetworkChanged == nil {
+		routes = time.Tick(k.routes)
+	}
+	if k.by != nil {
+		check = time.Tick(k.check)
+	}
 	var follow <-chan time.Time // fires when an announcement is due
 	for {
 		select {
@@ -127,7 +137,13 @@ func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool)
 			return false
 		case <-end.C:
 			return false
-		case <-routes.C:
+		case <-k.cfg.NetworkChanged:
+			if q, _ := findPath(k.cfg); q != p {
+				return true
+			}
+			// Another network may have the same addresses.
+			follow = time.After(announcementPause - time.Since(k.announcedAt))
+		case <-routes:
 			if q, _ := findPath(k.cfg); q != p { // without a path, q is zero
 				return true
 			}
@@ -141,8 +157,8 @@ func (k *keeper) wait(ctx context.Context, p path, d time.Duration) (moved bool)
 		case <-follow:
 			k.announcedAt = time.Now()
 			return false
-		case <-check.C:
-			if k.by != nil && !k.holds(ctx) {
+		case <-check:
+			if !k.holds(ctx) {
 				return false
 			}
 		}
@@ -175,15 +191,32 @@ func (k *keeper) report(ok bool) {
 	}
 }
 
-// remove removes the mapping from the router after ctx has ended.
+// remove removes all mappings from the router after ctx has ended.
 func (k *keeper) remove(ctx context.Context) {
-	if k.by == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-	defer cancel()
-	if err := k.by.unmap(ctx, k.mapping.External); err != nil {
-		k.log.Debug("the router keeps the mapping until its lease ends", "external", k.mapping.External, "error", err)
+	ctx = context.WithoutCancel(ctx)
+	p, err := findPath(k.cfg)
+	if current := p.record(k.mapping); err == nil && k.by != nil && slices.Contains(k.records, current) {
+		ctx, cancel := context.WithTimeout(ctx, removeTimeout)
+		defer cancel()
+		if err := k.by.unmap(ctx, k.mapping.External); err != nil {
+			k.log.Debug("the router keeps the mapping until its lease ends, or until the next start", "external", k.mapping.External, "error", err)
+		} else {
+			k.records = slices.DeleteFunc(k.records, func(r record) bool { return r == current })
+			k.save()
+		}
 	}
 	k.ended()
+	k.removeAll(ctx, removeTimeout)
+}
+
+// removeTimeout limits each of the two steps of remove.
+const removeTimeout = time.Second
+
+// removeAll removes the recorded mappings from the present gateway. There is no current mapping.
+func (k *keeper) removeAll(ctx context.Context, timeout time.Duration) {
+	if p, err := findPath(k.cfg); err == nil {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		k.removeLeftovers(ctx, p)
+	}
 }

@@ -36,6 +36,12 @@ type Config struct {
 	// Changed is called when the mapping begins, changes or ends; ok is false at its end. m is
 	// the new mapping, or the one that ended. Run waits for Changed to return. May be nil.
 	Changed func(m Mapping, ok bool)
+	// StateFile keeps PCP's nonce and the mappings that routers may still have, so that a later
+	// run can renew or remove them. Its directory must exist. Empty: nothing is kept.
+	StateFile string
+	// NetworkChanged receives a value when links or routes have changed, or the machine has
+	// slept. nil: the default route is polled.
+	NetworkChanged <-chan struct{}
 	// Log may be nil.
 	Log *slog.Logger
 }
@@ -60,6 +66,17 @@ func Run(ctx context.Context, cfg Config) error {
 		return err
 	}
 	newKeeper(cfg).run(ctx)
+	return nil
+}
+
+// Release removes the mappings that earlier runs with cfg.StateFile have left on the gateway. It
+// maps nothing, and sends nothing if there are none.
+func Release(ctx context.Context, cfg Config) error {
+	if err := cfg.validate(); err != nil {
+		return err
+	}
+	k := newKeeper(cfg)
+	k.removeAll(ctx, k.answer)
 	return nil
 }
 

@@ -25,6 +25,9 @@ type fakeRouter struct {
 	started time.Time
 	ports   map[uint16]string // external port: "protocol internal address:port"
 
+	nonces     map[uint16]string // of PCP's mappings, by internal port
+	leaseFault int               // UPnP's error for a mapping with a lease
+
 	location string // in answers to searches
 	page     http.HandlerFunc
 }
@@ -34,6 +37,7 @@ func newRouter(t *testing.T, last byte, speaks string) *fakeRouter {
 	r := &fakeRouter{
 		addr: netip.AddrFrom4([4]byte{127, 53, 0, last}), external: netip.MustParseAddr("198.51.100.7"),
 		speaks: speaks, started: time.Now().Add(-time.Hour), ports: make(map[uint16]string),
+		nonces: make(map[uint16]string), leaseFault: errPermanentLease,
 	}
 	r.page = r.igd
 	web, err := net.Listen("tcp4", netip.AddrPortFrom(r.addr, 0).String())
@@ -135,6 +139,11 @@ func (r *fakeRouter) answerControl(q []byte, from netip.AddrPort) []byte {
 			return a
 		}
 		internal, external := binary.BigEndian.Uint16(q[40:]), binary.BigEndian.Uint16(q[42:])
+		if owner := r.nonces[internal]; owner != "" && owner != string(q[24:36]) {
+			a[3] = 2
+			return a
+		}
+		r.nonces[internal] = string(q[24:36])
 		external = r.assign("PCP", netip.AddrPortFrom(from.Addr(), internal), external, binary.BigEndian.Uint32(q[4:]))
 		binary.BigEndian.PutUint16(a[42:], external)
 		address := r.external.As16()
@@ -201,7 +210,7 @@ func (r *fakeRouter) igd(w http.ResponseWriter, q *http.Request) {
 			"<NewPortMappingDescription/><NewLeaseDuration>1</NewLeaseDuration>", to.Port(), to.Addr())
 	case "AddPortMapping":
 		if args["NewLeaseDuration"] != "0" {
-			fault = errPermanentLease // as many home routers do
+			fault = r.leaseFault // as many home routers do
 			break
 		}
 		r.ports[port] = "UPnP " + args["NewInternalClient"] + ":" + args["NewInternalPort"]

@@ -31,10 +31,15 @@ type wanConnection interface {
 
 type upnp struct {
 	path
-	wan wanConnection
+	wans []wanConnection // all of the gateway: often only one is connected
+	wan  wanConnection   // the one with the mapping
+	// intend is called before a mapping is asked for, which may last for ever.
+	intend func(record)
 }
 
-func (*upnp) name() string { return "UPnP" }
+const nameUPnP = "UPnP"
+
+func (*upnp) name() string { return nameUPnP }
 
 func (c *upnp) probe(ctx context.Context) error {
 	location, err := searchGateway(ctx, c.path)
@@ -54,18 +59,39 @@ func (c *upnp) probe(ctx context.Context) error {
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("%s: %s", location, answer.Status)
 	}
-	kind, control, err := parseDescription(answer.Body, location)
+	services, err := parseDescription(answer.Body, location)
 	if err != nil {
 		return fmt.Errorf("%s: %w", location, err)
 	}
-	c.wan = newWANConnection(kind, &soap.SOAPClient{EndpointURL: *control, HTTPClient: *client})
-	return c.allow(control)
+	c.wans = nil
+	for _, s := range services {
+		if err = c.allow(s.control); err == nil {
+			c.wans = append(c.wans, newWANConnection(s.kind, &soap.SOAPClient{EndpointURL: *s.control, HTTPClient: *client}))
+		}
+	}
+	if len(c.wans) == 0 {
+		return err
+	}
+	return nil
 }
 
 // portTries is the number of external ports that are tried while they belong to others.
 const portTries = 4
 
+// mapPort tries each of the gateway's WAN services.
 func (c *upnp) mapPort(ctx context.Context, external uint16) (lease, error) {
+	errs := make([]error, 0, len(c.wans))
+	for _, c.wan = range c.wans {
+		l, err := c.mapPortOfWAN(ctx, external)
+		if err == nil {
+			return l, nil
+		}
+		errs = append(errs, err)
+	}
+	return lease{}, errors.Join(errs...)
+}
+
+func (c *upnp) mapPortOfWAN(ctx context.Context, external uint16) (lease, error) {
 	text, err := c.wan.GetExternalIPAddressCtx(ctx)
 	if err != nil {
 		return lease{}, err
@@ -75,34 +101,66 @@ func (c *upnp) mapPort(ctx context.Context, external uint16) (lease, error) {
 		return lease{}, fmt.Errorf("the router has no external address: %w", err)
 	}
 	for range portTries {
-		// Some routers take a port away from another machine without a word.
-		if _, client, _, _, _, e := c.wan.GetSpecificPortMappingEntryCtx(ctx, "", external, "UDP"); e == nil && client != c.local.String() {
-			err = fmt.Errorf("port %d belongs to %s", external, client)
-		} else if err = c.add(ctx, external); err == nil {
-			return newLease(netip.AddrPortFrom(addr, external), wantedLease)
-		} else if !isUPnPError(err, errConflict) {
+		var l lease
+		if l, err = newLease(netip.AddrPortFrom(addr, external), wantedLease); err != nil {
 			return lease{}, err
+		}
+		err = c.add(ctx, l.external)
+		if !errors.Is(err, errTaken) && !isUPnPError(err, errConflict) {
+			return l, err
 		}
 		external = uint16(1024 + rand.IntN(1<<16-1024))
 	}
 	return lease{}, err
 }
 
-// Error codes of AddPortMapping.
+// Error codes of UPnP's actions.
 const (
+	errInvalidArgs    = 402 // some routers say so instead of errPermanentLease
+	errNoSuchEntry    = 714
 	errConflict       = 718 // the port belongs to another machine
 	errPermanentLease = 725 // the router has only mappings without an end
 )
 
-func (c *upnp) add(ctx context.Context, external uint16) error {
-	add := func(lifetime time.Duration) error {
-		return c.wan.AddPortMappingCtx(ctx, "", external, "UDP", c.port, c.local.String(), true, "ovnd", uint32(lifetime/time.Second))
+var errTaken = errors.New("the port is mapped to another address or port")
+
+func (c *upnp) add(ctx context.Context, external netip.AddrPort) error {
+	// Some routers take a port away from another machine without a word.
+	port, client, _, _, _, err := c.wan.GetSpecificPortMappingEntryCtx(ctx, "", external.Port(), "UDP")
+	if err == nil && (client != c.local.String() || port != c.port) {
+		return fmt.Errorf("port %d leads to %s:%d: %w", external.Port(), client, port, errTaken)
 	}
-	err := add(wantedLease)
-	if isUPnPError(err, errPermanentLease) {
+	if c.intend != nil {
+		c.intend(c.record(Mapping{External: external, By: nameUPnP}))
+	}
+	add := func(lifetime time.Duration) error {
+		return c.wan.AddPortMappingCtx(ctx, "", external.Port(), "UDP", c.port, c.local.String(), true, "ovnd", uint32(lifetime/time.Second))
+	}
+	err = add(wantedLease)
+	if isUPnPError(err, errPermanentLease) || isUPnPError(err, errInvalidArgs) {
 		err = add(0)
 	}
 	return err
+}
+
+// removeLeftover removes the mapping of a record, if it still leads to the recorded address and
+// port. done is false if the mapping may still exist, here or on another router at this address.
+func (c *upnp) removeLeftover(ctx context.Context, r record) (done bool, err error) {
+	if err := c.probe(ctx); err != nil {
+		return false, err
+	}
+	for _, wan := range c.wans {
+		port, client, _, _, _, err := wan.GetSpecificPortMappingEntryCtx(ctx, "", r.External.Port(), "UDP")
+		if err == nil && client == r.Internal.Addr().String() && port == r.Internal.Port() {
+			err = wan.DeletePortMappingCtx(ctx, "", r.External.Port(), "UDP")
+			return err == nil, err
+		}
+		if err == nil || isUPnPError(err, errNoSuchEntry) {
+			addr, _ := wan.GetExternalIPAddressCtx(ctx) // without it, the router may be another one
+			done = done || addr == r.External.Addr().String()
+		}
+	}
+	return done, nil
 }
 
 func isUPnPError(err error, code int) bool {
@@ -128,21 +186,30 @@ func (c *upnp) unmap(ctx context.Context, external netip.AddrPort) error {
 	return c.wan.DeletePortMappingCtx(ctx, "", external.Port(), "UDP")
 }
 
-// parseDescription finds the service that maps ports in a device's description, which was
-// read from location. It returns the service's type and the URL for its actions.
-func parseDescription(r io.Reader, location *url.URL) (kind string, control *url.URL, err error) {
+// maxServices limits the WAN services of a gateway that are tried.
+const maxServices = 8
+
+// A wanService is a service of a UPnP device that maps ports.
+type wanService struct {
+	kind    string
+	control *url.URL // for its actions
+}
+
+// parseDescription finds the services that map ports in a device's description, which was
+// read from location. There is at least one, or an error.
+func parseDescription(r io.Reader, location *url.URL) (services []wanService, err error) {
 	var root goupnp.RootDevice
 	decoder := xml.NewDecoder(r)
 	decoder.DefaultSpace = goupnp.DeviceXMLNamespace
 	// Names may be in any character set; types and URLs are ASCII.
 	decoder.CharsetReader = func(_ string, in io.Reader) (io.Reader, error) { return in, nil }
 	if err := decoder.Decode(&root); err != nil {
-		return "", nil, err
+		return nil, err
 	}
 	base := location
 	if root.URLBaseStr != "" {
 		if base, err = url.Parse(root.URLBaseStr); err != nil {
-			return "", nil, err
+			return nil, err
 		}
 	}
 	root.SetURLBase(base)
@@ -150,12 +217,15 @@ func parseDescription(r io.Reader, location *url.URL) (kind string, control *url
 		internetgateway2.URN_WANIPConnection_2, internetgateway2.URN_WANIPConnection_1, internetgateway2.URN_WANPPPConnection_1,
 	} {
 		for _, s := range root.Device.FindService(kind) {
-			if s.ControlURL.Ok {
-				return kind, &s.ControlURL.URL, nil
+			if s.ControlURL.Ok && len(services) < maxServices {
+				services = append(services, wanService{kind: kind, control: &s.ControlURL.URL})
 			}
 		}
 	}
-	return "", nil, errors.New("the device maps no ports")
+	if len(services) == 0 {
+		return nil, errors.New("the device maps no ports")
+	}
+	return services, nil
 }
 
 func newWANConnection(kind string, client *soap.SOAPClient) wanConnection {
