@@ -149,10 +149,10 @@ func eventually(t *testing.T, problem string, ok func() bool) {
 }
 
 func FuzzCall(f *testing.F) {
-	f.Add(putCall([]netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:4789"), netip.MustParseAddrPort("[2001:db8::1]:4789")})[1:])
+	f.Add(putCandidates(kindCall, []netip.AddrPort{netip.MustParseAddrPort("192.0.2.1:4789"), netip.MustParseAddrPort("[2001:db8::1]:4789")})[1:])
 	f.Fuzz(func(t *testing.T, b []byte) {
-		list := parseCall(b)
-		if again := parseCall(putCall(list)[1:]); !slices.Equal(list, again) {
+		list := parseCandidates(b)
+		if again := parseCandidates(putCandidates(kindCall, list)[1:]); !slices.Equal(list, again) {
 			t.Errorf("%v becomes %v", list, again)
 		}
 	})

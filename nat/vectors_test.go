@@ -25,11 +25,11 @@ func TestVectors(t *testing.T) {
 	v4, v6 := netip.MustParseAddrPort("192.0.2.1:4789"), netip.MustParseAddrPort("[2001:db8::1]:50000")
 	got := map[string][]byte{
 		"node address of 95uyx0f4yuh3tkiajbqs8bvon":                node16[:],
-		"ping with ID 0102030405060708":                            putPing(0x0102030405060708, 0),
+		"ping with ID 0102030405060708":                            putPing(kindPing, 0x0102030405060708, 0),
 		"pong to it from 192.0.2.1 port 4789":                      putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, v4),
 		"pong to it by a relay":                                    putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, netip.AddrPort{}),
-		"call with 192.0.2.1 port 4789, 2001:db8::1 port 50000":    putCall([]netip.AddrPort{v4, v6}),
-		"forward to that node, session indexes 0x010203, 0xfffefd": putForward(kindForward, node, []uint32{0x010203, 0xfffefd}),
+		"call with 192.0.2.1 port 4789, 2001:db8::1 port 50000":    putCandidates(kindCall, []netip.AddrPort{v4, v6}),
+		"forward to that node, session indexes 0x010203, 0xfffefd": putRelayMessage(kindRelayRequest, node, []uint32{0x010203, 0xfffefd}),
 	}
 	for name, b := range got {
 		if h := hex.EncodeToString(b); h != want[name] {

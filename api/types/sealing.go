@@ -32,6 +32,8 @@ type Session struct {
 	Established bool `json:"Established"`
 	// Reason is why there is no session.
 	Reason string `json:"Reason,omitempty"`
+	// Idle is true if there is no session because no packets need one.
+	Idle bool `json:"Idle,omitempty"`
 	// Cipher is chacha20-poly1305 or aes-256-gcm.
 	Cipher string `json:"Cipher,omitempty"`
 	// Epoch is the swarm's key that was used in the handshake.

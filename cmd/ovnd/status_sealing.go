@@ -34,6 +34,9 @@ func printSessions(w io.Writer, peers []types.PeerState) {
 
 // session returns the table columns of one session.
 func session(s types.Session) string {
+	if s.Idle {
+		return "idle"
+	}
 	if !s.Established {
 		return "none: " + s.Reason
 	}

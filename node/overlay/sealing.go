@@ -36,12 +36,15 @@ type sealing struct {
 	// disconnect closes the relay's connections with removed nodes.
 	disconnect func(nodeIDs ...string)
 
-	identity atomic.Pointer[crypto.Identity] // nil: no credentials yet
+	identity atomic.Pointer[crypto.Identity]     // nil: no credentials yet
+	standing atomic.Pointer[map[string]standing] // of the other nodes, by ID; nil: none yet
 
 	// Only the goroutine that runs the membership uses these.
 	revoked     map[string]time.Time         // nodes that the managers have removed, with the end of their certificates
 	signed      map[string]crypto.Revocation // by this node, for nodes in revoked
 	credentials *crypto.Credentials          // the swarm's latest
+
+	updating sync.Mutex // makes updatePeers atomic
 
 	mu          sync.Mutex
 	identityErr error           // why there is no identity
@@ -82,7 +85,7 @@ func (o *Overlay) newSealing() (*sealing, error) {
 // discovery, which knows the other nodes. It loads the keys of the last run.
 func (s *sealing) connect(sw *dataplane.Switch, disc *discovery.Discovery, credentials func() (crypto.Credentials, error)) {
 	s.sw, s.disc = sw, disc
-	disc.SetLiveness(s.engine.Alive)
+	disc.SetLiveness(s.alive)
 	disc.SetVerified(func(nodeID string) (static, record [32]byte, ok bool) {
 		st, ok := s.engine.Verified(nodeID)
 		return st.Static, st.Record, ok
@@ -262,20 +265,26 @@ func (s *sealing) revoke(nodeIDs []string) {
 	s.updatePeers()
 }
 
-// updatePeers starts sessions with all nodes on the encrypted networks of this node, and with those
-// that NAT separates from it, before there are packets for them.
+// updatePeers tells the engine with which nodes it may need sessions: those on the encrypted networks
+// of this node, and those that have a path.
 func (s *sealing) updatePeers() {
+	s.updating.Lock()
+	defer s.updating.Unlock()
 	peers := make(map[string]*crypto.PeerInfo)
-	for _, snap := range s.store.Networks() {
+	networks := s.store.Networks()
+	for _, snap := range networks {
 		if snap.Encrypted {
 			s.warn(snap)
 		}
 		for id, identity := range snap.Identities {
-			if !snap.Encrypted && !s.crosses(identity.VTEP) {
-				continue
+			if snap.Encrypted || s.crosses(identity.VTEP) || identity.Features.Has(directory.FeaturePathProbes) {
+				s.want(peers, id, identity, dataplane.PolicyOf(snap.Cipher))
 			}
-			s.want(peers, id, identity, dataplane.PolicyOf(snap.Cipher))
 		}
+	}
+	standings := s.updateStandings(networks)
+	for id, p := range peers {
+		p.Upkeep = standings[id].upkeep
 	}
 	s.mu.Lock()
 	maps.DeleteFunc(s.warned, func(id string, _ bool) bool { return s.store.Load(id) == nil })

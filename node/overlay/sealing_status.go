@@ -52,6 +52,7 @@ func (s *sealing) sessionOf(p crypto.PeerStats) types.Session {
 	i := slices.IndexFunc(p.Sessions, func(s crypto.SessionStats) bool { return s.Established })
 	if i < 0 {
 		out.Reason = s.reason(p)
+		out.Idle = out.Reason == reasonIdle
 		return out
 	}
 	now := p.Sessions[i]
@@ -77,10 +78,16 @@ var refusalTexts = map[crypto.Refusal]string{
 	crypto.RefusedChain:       "this node's certificates are too long for a handshake",
 }
 
+// reasonIdle is the reason for a missing session that is no fault.
+const reasonIdle = "idle: the next packet starts one"
+
 // reason returns why there is no session with a node.
 func (s *sealing) reason(p crypto.PeerStats) string {
 	if why := s.unavailable(); why != "" {
 		return why
+	}
+	if p.Resting {
+		return reasonIdle
 	}
 	if words := refusalTexts[p.Failure]; words != "" {
 		return words
@@ -93,7 +100,7 @@ func (s *sealing) reason(p crypto.PeerStats) string {
 	case p.Tries == 1 || len(p.Sessions) > 0:
 		return "a handshake is under way"
 	}
-	return "no session was needed yet"
+	return reasonIdle
 }
 
 // addSessions adds to each peer its node ID and its sessions.
@@ -119,6 +126,9 @@ func (s *sealing) addSessions(find func(netip.Addr) *types.PeerState, stats cryp
 		}
 		peer := find(at)
 		peer.NodeID = p.Node
+		if p.Resting && len(p.Sessions) == 0 && s.standingOf(p.Node).upkeep == crypto.OnDemand {
+			continue // on plain networks only
+		}
 		peer.Sessions = append(peer.Sessions, s.sessionOf(p))
 	}
 }
@@ -178,7 +188,7 @@ func (m *Membership) Session(snap *directory.Snapshot, nodeID string) types.Sess
 func (s *sealing) sessionWith(peers []crypto.PeerStats, nodeID string, policy crypto.Policy) types.Session {
 	i := slices.IndexFunc(peers, func(p crypto.PeerStats) bool { return p.Node == nodeID && p.Policy == policy })
 	if i < 0 {
-		return s.sessionOf(crypto.PeerStats{Node: nodeID, Policy: policy}) // no session was needed yet
+		return s.sessionOf(crypto.PeerStats{Node: nodeID, Policy: policy})
 	}
 	return s.sessionOf(peers[i])
 }

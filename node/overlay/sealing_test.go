@@ -265,7 +265,7 @@ func TestSealingReasons(t *testing.T) {
 			t.Errorf("%v: %q, want %q", why, got, words)
 		}
 	}
-	for tries, words := range []string{"no session was needed yet", "a handshake is under way", "no answer to 2 handshakes"} {
+	for tries, words := range []string{reasonIdle, "a handshake is under way", "no answer to 2 handshakes"} {
 		if got := s.reason(crypto.PeerStats{Tries: tries}); got != words {
 			t.Errorf("%d tries: %q, want %q", tries, got, words)
 		}

@@ -1,0 +1,259 @@
+package nat
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/binary"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/ovnd/ovnd/dataplane"
+)
+
+// busyInterval is the time between the checks of a path that waits for something.
+const busyInterval = 50 * time.Millisecond
+
+// wake keeps a path awake for some time.
+func (t *Traversal) wake(p *peer, d time.Duration, now time.Time) {
+	if until := now.Add(d); until.After(p.awakeUntil) {
+		p.awakeUntil = until
+	}
+	if p.awake {
+		return
+	}
+	p.awake, p.awakeSince, p.due = true, now, now
+	p.search.restart(now)
+}
+
+// check does what is due for a peer, and schedules its next check.
+func (t *Traversal) check(p *peer, now time.Time) {
+	p.due = time.Time{}
+	packets, session := t.sw.Exchanged(p.vtep)
+	switch {
+	case !p.awake: // an anchor without a route over UDP
+		t.wake(p, checkTime, now)
+		p.packets, p.due = packets, time.Time{}
+	case packets != p.packets:
+		p.packets = packets
+		t.wake(p, activeTime, now)
+	case now.After(p.awakeUntil) && t.rest(p, now):
+		return
+	}
+	if session {
+		t.maintain(p, now)
+	} else {
+		t.sw.WantSession(p.vtep)
+		// The switch repeats handshakes by itself, so a long wait needs few checks.
+		p.checkBy(now.Add(min(busyInterval+now.Sub(p.awakeSince)/8, time.Second)))
+	}
+	t.apply(p, now)
+}
+
+// maintain pings the routes in use, leaves those that stop answering, and searches for better ones.
+func (t *Traversal) maintain(p *peer, now time.Time) {
+	if p.native != nil {
+		t.maintainNative(p, now)
+		if !p.native.suspect(now) {
+			return
+		}
+	}
+	t.choose(p, now)
+	if p.current != nil {
+		t.keep(p, p.current, pingInterval, now)
+	}
+	if r := p.best(false, now); r != nil && r.mtu.size == 0 {
+		t.keep(p, r, pingInterval, now)
+	}
+	t.requestRelay(p, now)
+	t.searchIfDue(p, now)
+	p.checkBy(now.Add(pingInterval))
+}
+
+// keep pings a route at an interval, and probes its MTU.
+func (t *Traversal) keep(p *peer, r *route, interval time.Duration, now time.Time) {
+	r.mtu.expire(r.rtt, now)
+	probe := r.mtu.due(now) && r.works(now)
+	if probe {
+		limit := p.need(r)
+		if local := t.sw.MaxDatagram(r.via.To); local > 0 {
+			limit = min(limit, local)
+		}
+		for _, size := range r.mtu.begin(limit, now) {
+			t.ping(p, r, size, now)
+		}
+	}
+	if probe || now.Sub(r.lastPing) >= interval {
+		t.ping(p, r, 0, now)
+	}
+	p.checkBy(r.lastPing.Add(interval))
+	if r.mtu.busy(now) && r.works(now) {
+		p.checkBy(now.Add(busyInterval))
+	}
+}
+
+// choose selects the best direct route.
+func (t *Traversal) choose(p *peer, now time.Time) {
+	best, was := p.best(true, now), p.current
+	if best == was {
+		return
+	}
+	p.current = best
+	if best == nil {
+		was.rest()
+		p.search.restart(now)
+		t.cfg.Log.Debug("direct path lost: packets go via a relay", "peer", p.vtep, "was", was.via.To)
+		return
+	}
+	t.remember(p, best)
+	t.cfg.Log.Debug("direct path found", "peer", p.vtep, "address", best.via.To, "rtt", best.rtt, "datagram", best.mtu.size)
+}
+
+// apply tells the switch where a peer's packets go and how large they may be.
+func (t *Traversal) apply(p *peer, now time.Time) {
+	var next applied
+	if p.current != nil {
+		next.direct = p.current.via.To
+	}
+	if p.last != nil {
+		next.fallback = p.last.via.To
+	}
+	// While packets go via TCP, the limit of the last direct route stays: they may return to it.
+	if r := cmp.Or(p.inUse(), p.last); r != nil && r.mtu.size < p.need(r) {
+		next.mtu = r.mtu.size
+	}
+	if next.mtu != p.applied.mtu || next.direct != p.applied.direct {
+		t.sw.SetPathMTU(p.vtep, next.mtu)
+	}
+	if next.direct != p.applied.direct {
+		t.sw.SetDirect(p.vtep, next.direct)
+	}
+	if next.fallback != p.applied.fallback {
+		t.sw.SetFallback(p.vtep, next.fallback)
+	}
+	p.applied = next
+	if p.awake {
+		t.publish(p, now)
+	}
+}
+
+// rest lets a path rest. It reports false if a packet has come meanwhile.
+func (t *Traversal) rest(p *peer, now time.Time) bool {
+	t.sw.Rest(p.vtep)
+	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets || t.restless {
+		p.packets = packets
+		t.wake(p, activeTime, now)
+		return false
+	}
+	status := *p.status.Load()
+	status.Resting = true
+	p.status.Store(&status)
+	p.awake, p.current, p.pings = false, nil, nil
+	p.routes = slices.DeleteFunc(p.routes, func(r *route) bool { return r != p.last })
+	if p.last != nil {
+		p.last.rest()
+	}
+	if p.native != nil {
+		p.native.rest()
+	}
+	t.stopRelaying(p)
+	t.apply(p, now)
+	if p.anchor && status.State != Direct {
+		p.due = now.Add(backoff(recheckDelay, p.rechecks, maxRecheckDelay))
+		p.rechecks++
+	} else {
+		p.rechecks = 0
+	}
+	return true
+}
+
+// backoff returns first, doubled n times, up to limit.
+func backoff(first time.Duration, n int, limit time.Duration) time.Duration {
+	return min(first<<min(max(n, 0), 16), limit)
+}
+
+// ping sends a ping. With a size other than 0 it probes the MTU with a datagram of that size.
+func (t *Traversal) ping(p *peer, r *route, size int, now time.Time) {
+	var random [idLen]byte
+	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
+	id := binary.BigEndian.Uint64(random[:])
+	if p.pings == nil {
+		p.pings = make(map[uint64]ping)
+	}
+	maps.DeleteFunc(p.pings, func(_ uint64, q ping) bool { return now.Sub(q.sent) > pingLifetime })
+	p.pings[id] = ping{route: r, size: size, sent: now}
+	if size == 0 {
+		r.lastPing = now
+		if r.unansweredSince.IsZero() {
+			r.unansweredSince = now
+		}
+	}
+	kind, via := byte(kindPing), r.via
+	if via.Native {
+		kind = kindNativePing
+	}
+	via.DontFragment = size != 0
+	t.sw.SendVia(p.vtep, via, putPing(kind, id, size-dataplane.MessageOverhead))
+}
+
+// handle handles an event of a peer.
+func (t *Traversal) handle(p *peer, e event, now time.Time) {
+	if e.b == nil {
+		t.heard(p, e.from, now)
+		return
+	}
+	switch kind, body := e.b[0], e.b[1:]; {
+	case e.unsealed:
+		t.handleUnsealed(p, kind, body, now)
+	case kind == kindPing && len(body) >= idLen:
+		t.sw.SendMessage(p.vtep, e.from, putPong(body, e.from))
+		t.heard(p, e.from, now)
+	case kind == kindNativePing && len(body) >= idLen && p.native != nil && e.from.IsValid():
+		t.sw.SendVia(p.vtep, p.native.via, putPong(body, e.from))
+	case kind == kindPong && len(body) == idLen+addrPortLen:
+		t.handlePong(p, binary.BigEndian.Uint64(body), parseAddrPort(body[idLen:]), now)
+	case kind == kindCall, kind == kindCandidates:
+		t.handleCandidates(p, parseCandidates(body), kind == kindCall, now)
+	case kind == kindGossip:
+		t.handleGossip(p, e.from, body, now)
+	case kind == kindRelayRequest:
+		t.handleRelayRequest(p, e.from, body, now)
+	case kind == kindRelayResponse:
+		t.handleRelayResponse(p, body, now)
+	}
+}
+
+// handlePong records the answer to a ping. reflexive is where the ping came from, as the peer saw it.
+func (t *Traversal) handlePong(p *peer, id uint64, reflexive netip.AddrPort, now time.Time) {
+	q, ok := p.pings[id]
+	if !ok || now.Sub(q.sent) > pingLifetime {
+		return
+	}
+	delete(p.pings, id)
+	r := q.route
+	if r.via.Native && reflexive.Addr() != t.vtep {
+		// The peer would drop plain VXLAN from that address.
+		p.native.translated = true
+		p.checkBy(now)
+		return
+	}
+	worked, size := r.works(now), r.mtu.size
+	r.answered(q, now)
+	switch {
+	case r.via.Native:
+		t.nativeAnswered(p)
+	case !r.via.To.IsValid():
+		p.native.relayAnswers++
+	case !r.via.Relayed:
+		t.learnReflexive(p, reflexive, now)
+		if !p.last.works(now) {
+			t.remember(p, r)
+		}
+	}
+	if !p.awake {
+		t.apply(p, now)
+	} else if !worked || size != r.mtu.size || r.mtu.due(now) && r == p.inUse() || !r.via.To.IsValid() {
+		p.checkBy(now)
+	}
+}

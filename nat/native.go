@@ -1,0 +1,94 @@
+package nat
+
+import "time"
+
+// Between real addresses a detour costs much speed, so it needs more evidence than leaving a route
+// through NAT.
+const (
+	nativeInterval = time.Second            // between pings while they are answered
+	nativeRetry    = 150 * time.Millisecond // while they are not
+	detourInterval = 2 * time.Second        // on a detour
+	// A route that has never answered is left after a short silence and few answers via the relay,
+	// so that a client's second SYN takes the detour.
+	newSilence, newRelayAnswers       = 300 * time.Millisecond, 2
+	provenSilence, provenRelayAnswers = 1500 * time.Millisecond, 5
+)
+
+// A nativeRoute leads from a source port to the data port of a node with a real address. Its pongs
+// return in the same way, so it works only if plain VXLAN passes in both directions.
+type nativeRoute struct {
+	route
+	detour     bool // packets do not take it
+	translated bool // the peer sees another source address than this node's VTEP
+
+	// While the route is silent, pings via the relay show whether the peer is there at all.
+	viaRelay     route
+	relayAnswers int
+}
+
+// suspect reports whether to look for other routes.
+func (n *nativeRoute) suspect(now time.Time) bool {
+	return n.detour || n.silence(now) >= n.patience()/2
+}
+
+// patience returns how long the route may be silent.
+func (n *nativeRoute) patience() time.Duration {
+	if n.lastAnswer.IsZero() {
+		return newSilence
+	}
+	return provenSilence + 3*n.rtt
+}
+
+// blocked reports whether the route is silent although the peer answers in another way.
+func (n *nativeRoute) blocked(otherRoute bool, now time.Time) bool {
+	need := provenRelayAnswers
+	if n.lastAnswer.IsZero() {
+		need = newRelayAnswers
+	}
+	return n.silence(now) >= n.patience() && (otherRoute || n.relayAnswers >= need)
+}
+
+func (n *nativeRoute) rest() {
+	n.route.rest()
+	n.viaRelay, n.relayAnswers = route{}, 0
+}
+
+// maintainNative pings the native route, and starts a detour if it is blocked.
+func (t *Traversal) maintainNative(p *peer, now time.Time) {
+	n := p.native
+	if !n.detour && (n.translated || n.blocked(p.current != nil, now)) {
+		n.detour = true
+		t.sw.SetDetour(p.vtep, true)
+		t.cfg.Log.Info("VXLAN does not pass to a node: its packets are sealed and take a detour", "peer", p.vtep, "port", t.cfg.PeerPort)
+	}
+	if n.detour {
+		t.keep(p, &n.route, detourInterval, now)
+		return
+	}
+	interval := nativeInterval
+	if silence := n.silence(now); silence > 2*n.rtt && silence < 2*pingLifetime {
+		interval = nativeRetry
+	}
+	t.keep(p, &n.route, interval, now)
+	if !n.lastPing.Equal(now) {
+		return
+	}
+	p.checkBy(now.Add(nativeRetry + 2*n.rtt)) // for the answer
+	if n.suspect(now) {
+		t.ping(p, &n.viaRelay, 0, now)
+	}
+}
+
+// nativeAnswered ends a detour, or the search for one.
+func (t *Traversal) nativeAnswered(p *peer) {
+	n := p.native
+	if n.detour {
+		t.cfg.Log.Info("VXLAN passes to a node again", "peer", p.vtep, "port", t.cfg.PeerPort)
+	}
+	n.detour, n.translated, n.relayAnswers = false, false, 0
+	p.current, p.routes = nil, nil
+	t.remember(p, nil)
+	p.search.restart(time.Time{})
+	t.stopRelaying(p)
+	t.sw.SetDetour(p.vtep, false) // also if the last handshake needed a relay
+}
