@@ -173,7 +173,8 @@ func (f *forger) claim(endpoint, addr string) error {
 	return f.disc.AddEndpoint(f.network, directory.Endpoint{ID: endpoint, Name: endpoint, Addr: netip.MustParseAddr(addr), Pending: true})
 }
 
-// receive counts the packets that were encrypted for the forger, except for keepalives.
+// receive counts the packets that were encrypted for the forger, except for keepalives and
+// messages about paths, which have VNI 0.
 func (f *forger) receive() {
 	b, opened := make([]byte, 65536), new(crypto.Opened)
 	for {
@@ -193,7 +194,7 @@ func (f *forger) receive() {
 			continue
 		}
 		session.Opened(from.Addr())
-		if len(opened.Plaintexts[0]) > 0 {
+		if p := opened.Plaintexts[0]; len(p) >= 3 && [3]byte(p) != [3]byte{} {
 			f.diverted.Add(1)
 		}
 	}
