@@ -53,9 +53,13 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 		name = target
 	}
 	if r, on := find(networks, name); r != nil {
+		// A service's name can arrive before its tasks.
+		if r.empty() && (on.snap.Young() || mayLearn(networks, name)) {
+			return nil, true
+		}
 		reply = c.addresses(q, append(slices.Clip(r.v4), r.v6...), on.snap.Version)
 	} else if reply = c.service(q, networks); reply == nil {
-		if slices.ContainsFunc(networks, func(ix *index) bool { return ix.mayLearn(q.name) }) {
+		if mayLearn(networks, name) {
 			return nil, true
 		}
 		reply = c.nonexistent(q, networks)
@@ -70,11 +74,16 @@ const localhost = "localhost"
 
 var loopback = [...]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 
-// mayLearn reports whether name could be one that becomes known while the network is
+// mayLearn reports whether name could be one that becomes known while one of the networks is
 // young.
-func (ix *index) mayLearn(name string) bool {
-	host, _ := strings.CutSuffix(serviceOf(name), "."+ix.name)
-	return ix.snap.Young() && !ix.snap.Ingress && !strings.Contains(host, ".")
+func mayLearn(networks []*index, name string) bool {
+	if _, _, service, ok := splitSRV(name); ok {
+		name = service
+	}
+	return slices.ContainsFunc(networks, func(ix *index) bool {
+		host, _ := strings.CutSuffix(serviceOf(name), "."+ix.name)
+		return ix.snap.Young() && !ix.snap.Ingress && !strings.Contains(host, ".")
+	})
 }
 
 // networks appends the indexes of the client's networks to list, in order.

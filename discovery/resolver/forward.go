@@ -16,13 +16,18 @@ const (
 	forwardTimeout = 10 * time.Second
 	// learningInterval is the time between two checks whether a name has become known.
 	learningInterval = 20 * time.Millisecond
+	// maxLearningWait limits that wait. Clients give a server 5 s, and ask again after SERVFAIL.
+	maxLearningWait = 4500 * time.Millisecond
 )
 
 // resolve answers a question for which answer returned nil. It always returns an
 // answer. The caller has called acquire.
 func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 	reply, learning := c.known(q)
-	for learning && ctx.Err() == nil {
+	for begin := time.Now(); learning && ctx.Err() == nil; {
+		if time.Since(begin) > maxLearningWait {
+			return q.failure(dns.RcodeServerFailure)
+		}
 		select {
 		case <-time.After(learningInterval):
 		case <-ctx.Done():

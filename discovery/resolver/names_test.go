@@ -402,6 +402,40 @@ func TestNetworkBeingLearned(t *testing.T) {
 	}
 }
 
+// A service's name can arrive before its tasks. On a young network the answer waits for them, but not
+// for longer than a client would.
+func TestServiceNameBeforeTask(t *testing.T) {
+	t.Parallel()
+	s := directory.NewStore()
+	srv := New(Config{Store: s})
+	server := serve(t, srv, Scope{Networks: []string{"id-ngx_net"}})
+	nameOnly := func() {
+		s.Publish(&directory.Snapshot{
+			ID: "id-ngx_net", Name: "ngx_net", VNI: 4097, YoungUntil: time.Now().Add(time.Hour),
+			ServiceNames: map[string]struct{}{"my-test": {}},
+		})
+	}
+	for _, name := range []string{"my-test", "tasks.my-test", "my-test.ngx_net"} {
+		nameOnly()
+		var grown sync.WaitGroup
+		grown.Go(func() {
+			for end := time.Now().Add(testTimeout); srv.Stats().InFlight == 0 && time.Now().Before(end); {
+				time.Sleep(time.Millisecond)
+			}
+			network(s, "ngx_net", "10.10.0.0/16", 2, task("my-test", "10.10.0.2", 1, "10.10.0.3"))
+		})
+		got := exchange(t, "tcp", server, question(name, dns.TypeA))
+		grown.Wait()
+		if len(got.Answer) != 1 {
+			t.Errorf("%s: %v", name, got)
+		}
+	}
+	nameOnly()
+	if got := exchange(t, "tcp", server, question("my-test", dns.TypeA)); got.Rcode != dns.RcodeServerFailure {
+		t.Errorf("while the network stays young: got %v, want SERVFAIL", got)
+	}
+}
+
 // TestAliases looks up a task by an alias of one client.
 func TestAliases(t *testing.T) {
 	scope := both

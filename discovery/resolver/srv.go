@@ -15,9 +15,8 @@ import (
 // service. The answer is empty for types other than SRV, and for ports that the service
 // does not publish.
 func (c *client) service(q *query, networks []*index) *dns.Msg {
-	port, rest, _ := strings.Cut(q.name, ".")
-	proto, name, ok := strings.Cut(rest, ".")
-	if !ok || !strings.HasPrefix(port, "_") || !strings.HasPrefix(proto, "_") {
+	port, proto, name, ok := splitSRV(q.name)
+	if !ok {
 		return nil
 	}
 	r, on := find(networks, name)
@@ -34,6 +33,13 @@ func (c *client) service(q *query, networks []*index) *dns.Msg {
 		}
 	}
 	return withSOA(reply, on.snap.Version)
+}
+
+// splitSRV splits _PORT._PROTO.NAME. ok is false for other names.
+func splitSRV(full string) (port, proto, name string, ok bool) {
+	port, rest, _ := strings.Cut(full, ".")
+	proto, name, ok = strings.Cut(rest, ".")
+	return port, proto, name, ok && strings.HasPrefix(port, "_") && strings.HasPrefix(proto, "_")
 }
 
 // ports returns the published ports of the service with that name or target number,
