@@ -165,6 +165,7 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 			clear(l.failed)
 		}
 		l.failed[addr] = true
+		signal(l.nodeLeft)
 	} else {
 		delete(l.failed, addr)
 	}

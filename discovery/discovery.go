@@ -60,6 +60,8 @@ type Discovery struct {
 	wake    chan struct{} // has an element if Run has work to do
 	joinNow chan struct{} // has an element if there are new nodes to join
 
+	nodeLeft chan struct{} // has an element if a node has left gossip, which may be the last manager
+
 	// unconfirmedFor is how long remembered endpoints stay without a confirmation by
 	// gossip.
 	unconfirmedFor time.Duration
@@ -144,6 +146,7 @@ func New(cfg Config) (*Discovery, error) {
 		cfg:            cfg,
 		wake:           make(chan struct{}, 1),
 		joinNow:        make(chan struct{}, 1),
+		nodeLeft:       make(chan struct{}, 1),
 		unconfirmedFor: 30 * time.Second,
 		silentFor:      silentTimeout,
 		drainFor:       drainTimeout,

@@ -22,7 +22,7 @@
 //	ovnd_starting_table       names of endpoints that are starting or unhealthy
 //	ovnd_applied_table        the draining endpoints that a node no longer chooses;
 //	                          [Discovery.Drain] waits for that
-//	ovnd_identity_table       keys of a node
+//	ovnd_identity_table       keys, host name and features of a node
 //	ovnd_revocation_table     nodes that managers have removed
 //	ovnd_service_table        names of all services, published by managers
 //
@@ -91,16 +91,24 @@
 // before it starts. If it is removed from gossip all the same it starts gossip again
 // under yet another name.
 //
-// NetworkDB sends an entry for less than a second, and only to nodes that it knows to
-// be there; a bulk sync within a minute repairs the rest. On a busy machine the news
-// of a node takes longer than that. So a node that has joined exchanges its networks
-// with each of the others again after one second and after four. Then it repeats its
-// entries, and so do the nodes that see a new one on a network.
+// # Schedule
+//
+// Package netdb runs NetworkDB so that gossip is quiet while nothing changes. A worker
+// whose endpoints accept no connections announces that it is idle. It is probed less often,
+// and its failure is noticed some seconds later.
+//
+// NetworkDB sends an entry for about a second, and only to nodes that it knows to be there.
+// A node that joins a network syncs with one other node and then repeats its own entries. A
+// node that knows of another one on a network but lacks its records asks it for them. Digests
+// find other losses within seconds, or within a minute while gossip never pauses. Docker's
+// nodes and older ones of ovnd do neither, so entries are repeated for them for five seconds.
+//
+// A network is young ([directory.Snapshot.Young]) until its first sync has ended and the
+// records of all its nodes are there, for four seconds at most.
 //
 // # Goroutines
 //
 // Run's own goroutine is the only one that changes NetworkDB and takes its events.
-// Another one looks for managers, and one for each network that is being joined waits
-// for NetworkDB. The methods of Discovery change what this node wants to announce,
-// publish the snapshot that follows from it, and wake Run.
+// Another one looks for managers. The methods of Discovery change what this node wants to
+// announce, publish the snapshot that follows from it, and wake Run.
 package discovery

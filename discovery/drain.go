@@ -180,8 +180,7 @@ func (d *Discovery) awaitsSilentLocked(n *network, w *drain) bool {
 	if !w.within(d.silentFor, w.sent) {
 		return false
 	}
-	// The members are updated every lookInterval. They are unknown right after the
-	// start and after joining.
+	// The members are unknown until the first tick after joining.
 	if n.members == nil {
 		return d.status.Running
 	}

@@ -50,6 +50,14 @@ func (e entry) tables() [8]tableEntry {
 	}
 }
 
+// tableNames returns the names of all tables.
+func tableNames() (names []string) {
+	for _, t := range (entry{}).tables() {
+		names = append(names, t.table)
+	}
+	return names
+}
+
 // publish replaces this node's entries on a network by want. ok is false if any of the
 // changes failed.
 func (g *gossip) publish(id string, m *membership, want map[string]entry) (ok bool) {

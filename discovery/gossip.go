@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -18,6 +17,8 @@ import (
 
 	"github.com/docker/go-events"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+
+	"github.com/ovnd/ovnd/discovery/internal/netdb"
 )
 
 const (
@@ -36,33 +37,16 @@ const (
 	// than one round of gossip. If a node leaves gossip without having left its
 	// networks, the others expect it to return; see deleteDelay.
 	farewellDelay = 300 * time.Millisecond
-	// enterTimeout limits the wait for NetworkDB's own record of a network that is
-	// being joined. That takes a lock but no network traffic.
-	enterTimeout = 500 * time.Millisecond
 	// openAttempts and openInterval are the number of attempts to open a port in use, and
 	// the time between them.
 	openAttempts = 5
 	openInterval = 50 * time.Millisecond
-	// crossingWindow is the time after joining a network in which other new nodes may
-	// have joined at the same moment; see [gossip.repeatForNewcomers].
-	crossingWindow = 5 * time.Second
-	// maxRepeats limits the endpoints of a network that a node repeats for each new
-	// node. At some 35 records a second that takes two seconds.
-	maxRepeats = 64
 )
-
-// resyncDelays are the delays after which a node that has joined the others exchanges
-// its networks with each of them again. A node that did not know it yet when it joined
-// its networks has missed that.
-var resyncDelays = [...]time.Duration{time.Second, 3 * time.Second}
-
-// resyncTimeout limits such an exchange.
-const resyncTimeout = time.Second
 
 // gossip is a running NetworkDB with everything that this node has announced in it.
 // Only Run's goroutine uses it, except for answered and db, which has its own locks.
 type gossip struct {
-	db     *networkdb.NetworkDB
+	db     *netdb.DB
 	self   string // gossip name
 	log    *slog.Logger
 	keys   []Key // the keyring, primary first
@@ -74,19 +58,21 @@ type gossip struct {
 	// run was killed still send their gossip to this one.
 	answered atomic.Bool
 	networks map[string]*membership // joined, by ID
-	joining  sync.WaitGroup         // calls of JoinNetwork and similar calls in progress
+	joining  sync.WaitGroup         // attempts to join in progress
 }
 
 // A membership is this node's participation in the gossip of one network.
 type membership struct {
 	joined   time.Time
-	alone    bool // no other node was in gossip at the time of joining, or has joined since
-	synced   atomic.Bool
+	alone    bool             // this node had not joined the others at the time, and has not since
+	synced   bool             // the first sync had ended at the last tick
 	entries  map[string]entry // published entries, by endpoint ID
 	nodes    []string         // gossip names on the network at the last tick
 	repeatAt []time.Time      // when to repeat the entries
-	newcomer bool             // the first exchange with the other nodes has not ended yet
+	newcomer bool             // other nodes were on the network first
 	queued   int              // bytes of records that were changed; see [loop.noteQueued]
+
+	untold untold
 
 	leaveAt   time.Time           // when to leave, after the release of its endpoints; zero: the node stays
 	contested map[string]struct{} // entries that another node has changed, by endpoint ID
@@ -115,7 +101,7 @@ func startGossip(cfg *Config, name string, keys []Key) (*gossip, error) {
 // openDB starts NetworkDB. It retries if a port is in use: sockets that this process
 // has just closed stay open for a moment if the process was starting another one, which
 // has them until it calls execve.
-func openDB(cfg *Config, conf *networkdb.Config) (*networkdb.NetworkDB, error) {
+func openDB(cfg *Config, conf *networkdb.Config) (*netdb.DB, error) {
 	for attempt := 1; ; attempt++ {
 		db, err := openOnce(cfg, conf)
 		// NetworkDB and memberlist return errors as text, without wrapping.
@@ -132,7 +118,7 @@ func openDB(cfg *Config, conf *networkdb.Config) (*networkdb.NetworkDB, error) {
 	}
 }
 
-func openOnce(cfg *Config, conf *networkdb.Config) (*networkdb.NetworkDB, error) {
+func openOnce(cfg *Config, conf *networkdb.Config) (*netdb.DB, error) {
 	open := cfg.listen
 	if open == nil {
 		open = listen
@@ -147,12 +133,11 @@ func openOnce(cfg *Config, conf *networkdb.Config) (*networkdb.NetworkDB, error)
 	}
 	t := limitStreams(base, linked, cfg.Log)
 	t.roundTrips = cfg.roundTrips
-	if err := setTransport(conf, t); err != nil {
-		return nil, errors.Join(err, t.Shutdown())
-	}
-	db, err := networkdb.New(conf)
+	db, err := netdb.Open(netdb.Config{
+		NetworkDB: conf, Transport: t, Tables: tableNames(), RoundTrip: cfg.roundTrips.set, Log: cfg.Log,
+	})
 	if err != nil {
-		return nil, errors.Join(err, t.Shutdown())
+		return nil, err
 	}
 	t.limits.setMembers(func(a netip.Addr) bool {
 		return slices.ContainsFunc(db.ClusterPeers(), func(p networkdb.PeerInfo) bool { return p.IP == a })
@@ -243,48 +228,27 @@ func (g *gossip) apply(want map[string]map[string]entry) (ok bool) {
 	return ok
 }
 
-// joinNetwork joins a network. The exchange of entries with its nodes runs in the
-// background, because it takes as long as the slowest node. The result is nil if the
-// network could not be joined.
+// joinNetwork joins a network. The first sync with its nodes runs in the background. The result is
+// nil if the network could not be joined.
 func (g *gossip) joinNetwork(id string) *membership {
+	if err := g.db.JoinNetwork(id); err != nil {
+		g.log.Warn("cannot join the gossip of a network", "network", id, "error", err)
+		return nil
+	}
 	m := &membership{
 		joined:    time.Now(),
-		alone:     !g.clustered(),
+		alone:     !g.answered.Load(),
 		entries:   make(map[string]entry),
+		nodes:     g.nodesOf(id),
 		contested: make(map[string]struct{}),
 	}
-	g.joining.Go(func() {
-		// This fails if an earlier, slow call has joined the network after all.
-		if err := g.db.JoinNetwork(id); err != nil {
-			g.log.Debug("network not joined", "network", id, "error", err)
-		}
-		m.synced.Store(true)
-	})
-
-	// Entries can be created once NetworkDB lists this node on the network.
-	for deadline := time.Now().Add(enterTimeout); !slices.Contains(g.nodesOf(id), g.self); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			g.log.Warn("gossip is slow to join a network", "network", id)
-			return nil
-		}
-	}
-	m.nodes = g.nodesOf(id)
-	if len(m.nodes) > 1 {
-		m.newcomer, m.repeatAt = true, afterResyncs(m.joined)
+	m.newcomer = len(m.nodes) > 1
+	legacy := g.db.LegacyNodes()
+	if slices.ContainsFunc(m.nodes, func(name string) bool { return legacy[name] }) {
+		m.repeatAt = afterResyncs(m.joined)
 	}
 	g.networks[id] = m
 	return m
-}
-
-// afterResyncs returns the times at which a node that joined the others at begin has
-// exchanged its networks with them again.
-func afterResyncs(begin time.Time) (at []time.Time) {
-	begin = begin.Add(resyncTimeout)
-	for _, pause := range resyncDelays {
-		begin = begin.Add(pause)
-		at = append(at, begin)
-	}
-	return at
 }
 
 // leave leaves a network and withdraws this node's entries there.
@@ -317,58 +281,8 @@ func (g *gossip) members(id string) map[netip.Addr]string {
 	return m
 }
 
-// repeatForNewcomers repairs missed entries after a node has joined a network.
-// NetworkDB sends an entry four times, 200 ms apart, to the nodes that it knows on the
-// network, and these accept it only if they know its owner. In a large cluster or on a
-// busy machine it takes longer until all know the new node. Until then no node accepts
-// its entries, and nodes that do not know it refuse to exchange entries with it.
-// NetworkDB repairs that at its next bulk sync, up to a minute later.
-//
-// So a node that sees a new one on a network repeats its own entries, at once and after
-// each resync of the new node. It does not if it has many entries and has been on the
-// network for a while.
-//
-// The new node does the same, and also after its first exchange. By then its clock in
-// NetworkDB is later than those of the others. Entries from before count as outdated if
-// an earlier run of this node has announced the same ones, and the others have not seen
-// it leave: it lost its address, and they keep its entries for half an hour in case it
-// returns.
-func (g *gossip) repeatForNewcomers() {
-	now := time.Now()
-	for id, m := range g.networks {
-		nodes := g.nodesOf(id)
-		turnedUp := slices.ContainsFunc(nodes, func(n string) bool { return !slices.Contains(m.nodes, n) })
-		m.nodes = nodes
-		if turnedUp && !g.answered.Load() {
-			m.alone = false // it joined us, and has asked for the exchange
-		}
-		if turnedUp && (len(m.entries) <= maxRepeats || now.Sub(m.joined) <= crossingWindow) {
-			m.repeatAt = append([]time.Time{now}, afterResyncs(now)...)
-		}
-		if m.newcomer && m.synced.Load() {
-			m.newcomer = false
-			m.repeatAt = append([]time.Time{now}, m.repeatAt...)
-		}
-		if len(m.repeatAt) > 0 && !m.repeatAt[0].After(now) {
-			m.repeatAt = m.repeatAt[1:]
-			g.repeatAll(id, m)
-		}
-	}
-}
-
-// rejoin leaves the networks that were joined while no other node was in gossip. The
-// next apply joins them again, and exchanges entries this time. In between no other
-// node can have known this one's entries.
-func (g *gossip) rejoin() {
-	for id, m := range maps.Clone(g.networks) {
-		if m.alone {
-			g.leave(id)
-		}
-	}
-}
-
-// join tries to reach nodes, which are addresses or host names, one after the other. It
-// returns an error if none answers, and blocks for up to 10 s for each that is silent.
+// join tries to reach nodes, which are addresses or host names, all at once. It returns when
+// the first one has answered, and an error if none does within 10 s.
 func (g *gossip) join(nodes []string, port uint16) error {
 	addrs := make([]string, len(nodes))
 	for i, n := range nodes {
@@ -395,22 +309,12 @@ func leaveForFormer(cfg *Config, former string, keys []Key, nodes []string) {
 		cfg.Log.Debug("leave of the last run not announced", "error", err)
 		return
 	}
-	// Ask all at once, because dead nodes would delay the others. Connections that
-	// still wait for an answer end after 10 s, memberlist's time limit for TCP.
-	answers := make(chan bool, len(nodes))
-	for _, n := range nodes {
-		go func() { answers <- g.join([]string{n}, cfg.Port) == nil }()
-	}
-	timeout := time.After(formerTimeout)
-	for range nodes {
-		select {
-		case reached := <-answers:
-			if !reached {
-				continue
-			}
-		case <-timeout:
-		}
-		break
+	// Connections that still wait for an answer end after 10 s, memberlist's time limit for TCP.
+	answer := make(chan error, 1)
+	go func() { answer <- g.join(nodes, cfg.Port) }()
+	select {
+	case <-answer:
+	case <-time.After(formerTimeout):
 	}
 	g.close()
 }

@@ -130,6 +130,9 @@ func (n *network) learnIdentity(name string, value []byte) (changed bool, err er
 		changed, old.cached = old.cached, false
 		return changed, nil
 	}
+	if known && n.self.trust.shookHands(old) {
+		n.proven[old.NodeID] = old // the handshake may be newer than the last tick
+	}
 	delete(n.identities, name)
 	n.work.changed = true
 	if value == nil {
@@ -379,7 +382,7 @@ func (d *Discovery) SetLiveness(alive func(nodeID string) bool) {
 
 // SetVerified sets the function that returns the keys that another node has proven in a
 // handshake. After that, no other record key is valid for its endpoints. verified is
-// called several times a second, under a lock, and must not call Discovery.
+// called often, under a lock, and must not call Discovery.
 func (d *Discovery) SetVerified(verified func(nodeID string) (static, record [32]byte, ok bool)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -154,6 +154,9 @@ func (l *loop) learnReleasesLocked() {
 	if len(orphans) == 0 {
 		return
 	}
+	for id := range orphans {
+		l.gossip.db.Doubt(id) // this node may have missed the deletion that has the release
+	}
 	_ = l.gossip.db.WalkTable(peerTable, func(id, ep string, value []byte, deleted bool) bool {
 		if deleted && orphans[id][ep] && l.networks[id].learnDeleted(ep, value) {
 			l.dirtyPeers = true

@@ -48,8 +48,7 @@ func (n *steppedNode) until(what string, cond func() bool) {
 		case ev := <-n.loop.events:
 			n.loop.learn(ev.(networkdb.WatchEvent))
 		case <-n.loop.reached:
-			n.loop.gossip.rejoin()
-			n.reconcile()
+			n.loop.noteReached()
 		default:
 			n.loop.publishDirty()
 			n.loop.tick()

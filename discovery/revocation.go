@@ -73,6 +73,7 @@ func (d *Discovery) OnRevocations(verify func(crypto.Revocation) (signer string,
 	ids := slices.Sorted(maps.Keys(d.revoked.known))
 	d.saveRevocationsLocked()
 	d.revoked.reread = true
+	signal(d.wake)
 	d.mu.Unlock()
 	if len(ids) > 0 {
 		revoked(ids)

@@ -13,8 +13,8 @@ import (
 // maxRoundTrips limits the number of nodes whose round-trip time is stored.
 const maxRoundTrips = 4096
 
-// roundTrips has the duration of the last TCP handshake with each node. Gossip connects
-// to a few nodes every half minute, so this costs no packet.
+// roundTrips has the duration of the last probe or TCP handshake of gossip with each node, so
+// it costs no packet.
 type roundTrips struct {
 	mu     sync.Mutex
 	byAddr map[netip.Addr]time.Duration
@@ -25,17 +25,24 @@ func (r *roundTrips) note(conn net.Conn, d time.Duration) {
 	if err != nil {
 		return // in tests it is not a socket
 	}
+	r.set(to.Addr().Unmap().WithZone(""), d)
+}
+
+// set stores a node's round-trip time. r may be nil.
+func (r *roundTrips) set(node netip.Addr, d time.Duration) {
+	if r == nil {
+		return
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.byAddr == nil || len(r.byAddr) >= maxRoundTrips {
 		r.byAddr = make(map[netip.Addr]time.Duration)
 	}
-	r.byAddr[to.Addr().Unmap().WithZone("")] = d
+	r.byAddr[node] = d
 }
 
-// RoundTrips returns the duration of the last TCP handshake with each node, by the
-// address that the node advertises. Nodes to which gossip has not connected are
-// missing.
+// RoundTrips returns the duration of the last probe or TCP handshake with each node, by the
+// address that the node advertises. Nodes that gossip has not contacted yet are missing.
 func (d *Discovery) RoundTrips() map[netip.Addr]time.Duration {
 	r := d.cfg.roundTrips
 	r.mu.Lock()

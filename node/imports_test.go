@@ -14,12 +14,12 @@ const module = "github.com/ovnd/ovnd/"
 // control plane out of the packet path.
 var mayImportOutside = map[string]string{
 	"github.com/moby/swarmkit/":                  "cluster",
-	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery",
+	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
 	"github.com/moby/moby/v2/daemon/server":      "api cluster node",
 	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
-	"github.com/hashicorp/memberlist":            "discovery",
+	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",
 	"golang.zx2c4.com/wireguard/":                "bench crypto dataplane/tun",
 	"github.com/flynn/noise":                     "crypto",

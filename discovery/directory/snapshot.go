@@ -119,6 +119,10 @@ type Endpoint struct {
 	// reached at its address, but gets no connections to its service. The only name of
 	// the service that includes it is members.NAME.
 	Pending bool
+
+	// ClientOnly is set on a local endpoint that accepts no connections, such as the proxy's.
+	// Gossip does not carry it.
+	ClientOnly bool
 }
 
 // An Identity is a node's announcement of its keys on a network, distributed by gossip. It is not verified before the handshake, which contains the certificate

@@ -111,7 +111,7 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overl
 	if err == nil {
 		err = m.AddEndpoint(net.ID, directory.Endpoint{
 			ID: ep.id, Name: ep.name, SandboxID: containerID, Addr: ep.Addr(), MAC: encap.EndpointMAC(ep.Addr()),
-			VTEP: m.VTEP(), Kind: directory.Task, TaskAliases: []string{containerID[:12]},
+			VTEP: m.VTEP(), Kind: directory.Task, TaskAliases: []string{containerID[:12]}, ClientOnly: target == nil,
 		})
 		if err != nil {
 			err = errors.Join(err, ep.Close())

@@ -1,0 +1,184 @@
+package netdb
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+	"golang.org/x/time/rate"
+)
+
+// Config configures a DB.
+type Config struct {
+	NetworkDB *networkdb.Config
+	Transport memberlist.NodeAwareTransport // the DB owns it, also if Open fails
+
+	// Tables are the tables that digests cover. Nodes with different lists never agree, and
+	// then sync as often as legacy nodes.
+	Tables []string
+
+	// RoundTrip receives the round-trip time of each answered probe. It may be nil.
+	RoundTrip func(node netip.Addr, rtt time.Duration)
+
+	Log *slog.Logger
+}
+
+// A DB is a running NetworkDB. All methods are safe for concurrent use.
+type DB struct {
+	*networkdb.NetworkDB
+	lib  *internals
+	cfg  Config
+	self string // this node's name
+
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	loops  sync.WaitGroup
+
+	// Each has an element if its reader has work to do.
+	wakeRounds, wakeDigests, changes chan struct{}
+
+	idle       atomic.Bool
+	generation atomic.Uint64           // grows whenever the state may have changed
+	digests    atomic.Pointer[digests] // the last that were computed; see [DB.currentDigests]
+
+	repairLimit *rate.Limiter
+	syncSlots   chan struct{} // has an element for each background sync
+
+	mu        sync.Mutex
+	networks  map[string]*network // joined, by ID
+	agreed    time.Time           // when the membership last matched another node's
+	joinedVia string              // address of the node that was joined last
+	repaired  map[string]uint64   // by node: identifies the mismatch of the last repair with it
+}
+
+// A network is the sync state of a joined network. DB's lock guards it.
+type network struct {
+	synced  bool               // the first sync has ended
+	cancel  context.CancelFunc // ends the first sync; nil: it is not running
+	agreed  time.Time          // when the entries last matched another node's
+	doubted bool               // a matching digest is not enough; see [DB.Doubt]
+}
+
+// Open starts NetworkDB. The node is idle until [DB.SetIdle] says otherwise.
+func Open(cfg Config) (*DB, error) {
+	db := &DB{
+		cfg:         cfg,
+		self:        cfg.NetworkDB.NodeID,
+		wakeRounds:  make(chan struct{}, 1),
+		wakeDigests: make(chan struct{}, 1),
+		changes:     make(chan struct{}, 1),
+		repairLimit: rate.NewLimiter(rate.Every(repairInterval), repairBurst),
+		syncSlots:   make(chan struct{}, maxSyncs),
+		networks:    make(map[string]*network),
+		agreed:      time.Now(),
+		repaired:    make(map[string]uint64),
+	}
+	db.idle.Store(true)
+	t := &gatedTransport{NodeAwareTransport: cfg.Transport, open: make(chan struct{}), received: db.wakeRounds}
+	defer close(t.open)
+	if err := db.takeOver(t); err != nil {
+		return nil, errors.Join(err, t.Shutdown())
+	}
+	db.ctx, db.cancel = context.WithCancel(context.Background())
+	db.announceMeta()
+	db.loops.Go(db.runRounds)
+	db.loops.Go(db.runDigests)
+	db.loops.Go(db.runRepairs)
+	go db.runProbes() // Close does not wait for a probe, which can take 8 s
+	return db, nil
+}
+
+// takeOver starts the libraries, stops their timers and installs the delegate.
+func (db *DB) takeOver(t *gatedTransport) (err error) {
+	if err := setTransport(db.cfg.NetworkDB, t); err != nil {
+		return err
+	}
+	if db.NetworkDB, err = networkdb.New(db.cfg.NetworkDB); err != nil {
+		return err
+	}
+	if db.lib, err = internalsOf(db.NetworkDB); err != nil {
+		db.NetworkDB.Close()
+		return err
+	}
+	db.lib.cancelTimers()
+	deschedule(db.lib.members)
+	conf := db.lib.config
+	d := &delegate{Delegate: conf.Delegate, EventDelegate: conf.Events, db: db}
+	conf.Delegate, conf.Events, conf.Ping = d, d, d
+	return nil
+}
+
+// Close announces that this node leaves, and stops NetworkDB. Syncs and probes that wait for
+// other nodes end within the libraries' time limits.
+func (db *DB) Close() {
+	// NetworkDB and memberlist each queue a message and wait until it was sent.
+	left := make(chan struct{})
+	db.loops.Go(func() {
+		for {
+			select {
+			case <-time.After(leavePollInterval):
+				signal(db.wakeRounds)
+			case <-left:
+				return
+			}
+		}
+	})
+	db.NetworkDB.Close()
+	close(left)
+	db.cancel()
+	db.loops.Wait()
+}
+
+// Changes returns a channel that has an element if the nodes in gossip or on a network may have
+// changed, or a first sync has ended. Watch reports neither of the last two.
+func (db *DB) Changes() <-chan struct{} { return db.changes }
+
+// noteChange invalidates the digests, and wakes everything that depends on the state.
+func (db *DB) noteChange() {
+	db.generation.Add(1)
+	signal(db.wakeRounds)
+	signal(db.wakeDigests)
+	signal(db.changes)
+}
+
+// CreateEntry is NetworkDB's, and gossips the entry at once.
+func (db *DB) CreateEntry(table, id, key string, value []byte) error {
+	defer db.noteChange()
+	return db.NetworkDB.CreateEntry(table, id, key, value)
+}
+
+// UpdateEntry is NetworkDB's, and gossips the entry at once.
+func (db *DB) UpdateEntry(table, id, key string, value []byte) error {
+	defer db.noteChange()
+	return db.NetworkDB.UpdateEntry(table, id, key, value)
+}
+
+// DeleteEntry is NetworkDB's, and gossips the deletion at once.
+func (db *DB) DeleteEntry(table, id, key string) error {
+	defer db.noteChange()
+	return db.NetworkDB.DeleteEntry(table, id, key)
+}
+
+// sleep waits for d, and reports whether ctx is still live.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// signal sends to a channel with room for one, unless it is full.
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}

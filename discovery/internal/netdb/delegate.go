@@ -1,0 +1,78 @@
+package netdb
+
+import (
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A gatedTransport delivers nothing until open is closed, so that memberlist's goroutines do not
+// read its configuration while Open changes it.
+type gatedTransport struct {
+	memberlist.NodeAwareTransport
+	open     chan struct{}
+	received chan<- struct{}
+}
+
+// PacketCh implements [memberlist.Transport]. Memberlist calls it again after each packet. That
+// is the only sign that it may have queued a suspicion or a refutation.
+func (t *gatedTransport) PacketCh() <-chan *memberlist.Packet {
+	<-t.open
+	signal(t.received)
+	return t.NodeAwareTransport.PacketCh()
+}
+
+// StreamCh implements [memberlist.Transport].
+func (t *gatedTransport) StreamCh() <-chan net.Conn {
+	<-t.open
+	return t.NodeAwareTransport.StreamCh()
+}
+
+// A delegate passes memberlist's calls on to NetworkDB, and tells the DB about them.
+type delegate struct {
+	memberlist.Delegate
+	memberlist.EventDelegate
+	db *DB
+}
+
+// NodeMeta implements [memberlist.Delegate].
+func (d *delegate) NodeMeta(limit int) []byte {
+	return appendMeta(d.Delegate.NodeMeta(limit), d.db.idle.Load())
+}
+
+// NotifyMsg implements [memberlist.Delegate].
+func (d *delegate) NotifyMsg(b []byte) {
+	d.Delegate.NotifyMsg(b)
+	d.db.noteChange()
+}
+
+// MergeRemoteState implements [memberlist.Delegate].
+func (d *delegate) MergeRemoteState(b []byte, join bool) {
+	d.Delegate.MergeRemoteState(b, join)
+	d.db.noteChange()
+}
+
+// NotifyJoin implements [memberlist.EventDelegate].
+func (d *delegate) NotifyJoin(n *memberlist.Node) {
+	d.EventDelegate.NotifyJoin(n)
+	d.db.noteChange()
+}
+
+// NotifyLeave implements [memberlist.EventDelegate].
+func (d *delegate) NotifyLeave(n *memberlist.Node) {
+	d.EventDelegate.NotifyLeave(n)
+	d.db.noteChange()
+}
+
+// AckPayload implements [memberlist.PingDelegate].
+func (d *delegate) AckPayload() []byte { return d.db.currentDigests().marshal() }
+
+// NotifyPingComplete implements [memberlist.PingDelegate].
+func (d *delegate) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, payload []byte) {
+	if addr, ok := netip.AddrFromSlice(n.Addr); ok && d.db.cfg.RoundTrip != nil {
+		d.db.cfg.RoundTrip(addr.Unmap(), rtt)
+	}
+	d.db.compare(*n, parseDigests(payload))
+}

@@ -1,0 +1,102 @@
+package netdb
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A node's metadata is NetworkDB's, then metaMarker and a byte of flags. NetworkDB reads only
+// the first byte.
+const (
+	metaMarker = "ovnd"
+	flagIdle   = 1 << 0
+)
+
+func appendMeta(meta []byte, idle bool) []byte {
+	var flags byte
+	if idle {
+		flags |= flagIdle
+	}
+	return append(append(meta, metaMarker...), flags)
+}
+
+// flags returns the flags in a node's metadata. ok is false for a legacy node.
+func (n *nodeState) flags() (flags byte, ok bool) {
+	_, rest, _ := bytes.Cut(n.Meta, []byte(metaMarker))
+	if len(rest) == 0 {
+		return 0, false
+	}
+	return rest[0], true
+}
+
+func (n *nodeState) isLegacy() bool {
+	_, ok := n.flags()
+	return !ok
+}
+
+func (n *nodeState) isIdle() bool {
+	flags, _ := n.flags()
+	return flags&flagIdle != 0
+}
+
+// isLive reports whether a node is alive or only suspected.
+func (n *nodeState) isLive() bool {
+	return n.State == memberlist.StateAlive || n.State == memberlist.StateSuspect
+}
+
+// SetIdle announces whether this node is idle: nothing depends on a quick notice of its failure.
+func (db *DB) SetIdle(idle bool) {
+	if db.idle.Swap(idle) != idle {
+		db.announceMeta()
+	}
+}
+
+func (db *DB) announceMeta() {
+	// The only error is that the message was not sent yet. Without a timeout the call would wait.
+	_ = db.lib.members.UpdateNode(time.Nanosecond)
+	signal(db.wakeRounds)
+}
+
+// liveNodes returns copies of the other live nodes, in random order.
+func (db *DB) liveNodes() (nodes []nodeState) {
+	db.lib.nodeLock.RLock()
+	defer db.lib.nodeLock.RUnlock()
+	for _, n := range *db.lib.nodes {
+		if n.isLive() && n.Name != db.self {
+			nodes = append(nodes, *n)
+		}
+	}
+	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	return nodes
+}
+
+// liveNodesOn returns the other live nodes on a network, in random order.
+func (db *DB) liveNodesOn(id string) []nodeState {
+	on := make(map[string]bool)
+	for _, p := range db.Peers(id) {
+		on[p.Name] = true
+	}
+	return slices.DeleteFunc(db.liveNodes(), func(n nodeState) bool { return !on[n.Name] })
+}
+
+// LegacyNodes returns the names of the live nodes that are Docker's or run an older version.
+func (db *DB) LegacyNodes() map[string]bool {
+	names := make(map[string]bool)
+	for _, n := range db.liveNodes() {
+		if n.isLegacy() {
+			names[n.Name] = true
+		}
+	}
+	return names
+}
+
+// knownNodes returns the number of nodes in memberlist, with this one and those that died lately.
+func (db *DB) knownNodes() int {
+	db.lib.nodeLock.RLock()
+	defer db.lib.nodeLock.RUnlock()
+	return len(*db.lib.nodes)
+}

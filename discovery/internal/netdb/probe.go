@@ -1,0 +1,143 @@
+package netdb
+
+import (
+	"maps"
+	"math/rand/v2"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+const (
+	// idleTurns is the number of turns of idle nodes for each one that is used.
+	idleTurns = 5
+	// The live nodes together try to reconnect to a failed node once in a reconnectBackoff-th of
+	// the time since its failure, but at least every maxReconnectInterval.
+	reconnectBackoff     = 10
+	maxReconnectInterval = 5 * time.Minute
+	// maxReconnects limits the simultaneous attempts.
+	maxReconnects = 2
+)
+
+// runProbes detects failures and reconnects to failed nodes until the DB is closed.
+func (db *DB) runProbes() {
+	tick := time.NewTicker(db.lib.config.ProbeInterval)
+	defer tick.Stop()
+	p := prober{db: db}
+	r := reconnector{db: db, slots: make(chan struct{}, maxReconnects)}
+	for {
+		select {
+		case <-tick.C:
+		case <-db.ctx.Done():
+			return
+		}
+		r.tick(time.Now())
+		if n, ok := p.next(); ok && p.isDue(&n) {
+			db.probe(&n)
+		}
+	}
+}
+
+// probe pings a node, also indirectly, and suspects it if it does not answer.
+func (db *DB) probe(n *nodeState) {
+	probeNode(db.lib.members, n)
+	if db.lib.broadcasts.NumQueued() > 0 {
+		signal(db.wakeRounds)
+	}
+}
+
+// A prober takes memberlist's turns: each node has one in each pass over the shuffled list. So a
+// node that is not idle gets as many probes as on memberlist's own schedule.
+type prober struct {
+	db        *DB
+	index     int // of the next node in memberlist's list
+	idleTurns int
+}
+
+// next returns the node whose turn it is. ok is false if this node is alone.
+func (p *prober) next() (n nodeState, ok bool) {
+	if n, ok = p.advance(); ok {
+		return n, true
+	}
+	resetNodes(p.db.lib.members) // reaps dead nodes and shuffles
+	p.index = 0
+	return p.advance()
+}
+
+func (p *prober) advance() (n nodeState, ok bool) {
+	lib := p.db.lib
+	lib.nodeLock.RLock()
+	defer lib.nodeLock.RUnlock()
+	for p.index < len(*lib.nodes) {
+		n := (*lib.nodes)[p.index]
+		p.index++
+		if n.isLive() && n.Name != p.db.self {
+			return *n, true
+		}
+	}
+	return n, false
+}
+
+// isDue reports whether a node's turn is used. Suspects are always probed, because confirmations
+// shorten the suspicion. So are all nodes while this one doubts its own connectivity.
+func (p *prober) isDue(n *nodeState) bool {
+	if !n.isIdle() || n.State == memberlist.StateSuspect || p.db.lib.members.GetHealthScore() > 0 {
+		return true
+	}
+	p.idleTurns++
+	return p.idleTurns%idleTurns == 0
+}
+
+// A reconnector tries to reach failed nodes, which may have been cut off rather than dead.
+type reconnector struct {
+	db       *DB
+	slots    chan struct{}        // has an element for each attempt in progress
+	failedAt map[string]time.Time // by name
+}
+
+// tick starts the attempts of one probe interval.
+func (r *reconnector) tick(now time.Time) {
+	failed, live := r.db.failedNodes(), r.db.lib.members.NumMembers()
+	if r.failedAt == nil {
+		r.failedAt = make(map[string]time.Time)
+	}
+	maps.DeleteFunc(r.failedAt, func(name string, _ time.Time) bool { return failed[name] == "" })
+	for name, addr := range failed {
+		if r.failedAt[name].IsZero() {
+			r.failedAt[name] = now
+		}
+		if rand.Float64() < reconnectChance(now.Sub(r.failedAt[name]), r.db.lib.config.ProbeInterval, live) {
+			goLimited(r.slots, func() { _ = r.db.join(addr) })
+		}
+	}
+}
+
+// reconnectChance returns the probability that one of the live nodes tries, in one tick, to reach a
+// node that failed age ago.
+func reconnectChance(age, tick time.Duration, live int) float64 {
+	interval := min(max(age/reconnectBackoff, tick), maxReconnectInterval)
+	return float64(tick) / float64(interval) / float64(max(live, 1))
+}
+
+// failedNodes returns the addresses of the nodes that left without a word, by name.
+func (db *DB) failedNodes() map[string]string {
+	db.RLock()
+	defer db.RUnlock()
+	addrs := make(map[string]string, len(db.lib.failedNodes))
+	for name, n := range db.lib.failedNodes {
+		addrs[name] = n.Address()
+	}
+	return addrs
+}
+
+// goLimited calls f in a new goroutine, unless slots is full.
+func goLimited(slots chan struct{}, f func()) {
+	select {
+	case slots <- struct{}{}:
+		go func() {
+			defer func() { <-slots }()
+			f()
+		}()
+	default:
+	}
+}

@@ -1,0 +1,155 @@
+package netdb
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+const (
+	// syncInterval is the libraries' time between two full syncs. Here it is the longest time
+	// without one or a matching digest.
+	syncInterval = 30 * time.Second
+	// A mismatch starts a repair at most every repairInterval, after repairBurst in a row.
+	repairInterval, repairBurst = 10 * time.Second, 4
+	// maxRepaired limits the nodes whose last mismatch is remembered.
+	maxRepaired = 1 << 10
+	// maxSyncs limits the simultaneous syncs, except the first ones of networks.
+	maxSyncs = 8
+	// NetworkDB counts down the lifetime of tombstones and of failed nodes by these periods, in
+	// each call of reapState and reapDeadNode.
+	reapPeriod, nodeReapPeriod = 5 * time.Second, 2 * time.Hour
+)
+
+// compare compares this node's digests with another one's, which may be nil, and syncs with it where
+// they differ. It does not block.
+func (db *DB) compare(with memberlist.Node, theirs *digests) {
+	ours := db.currentDigests()
+	if ours == nil || theirs == nil {
+		return
+	}
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	differ, mismatch := db.noteAgreementLocked(ours, theirs)
+	// A sync cannot mend everything, for example if a node was mistaken for its own last run.
+	if mismatch == 0 || db.repaired[with.Name] == mismatch || !db.repairLimit.Allow() {
+		return
+	}
+	db.cfg.Log.Debug("gossip differs from another node's: syncing", "node", with.Name, "networks", differ)
+	goLimited(db.syncSlots, func() {
+		if db.sync(with, differ) != nil {
+			return
+		}
+		db.mu.Lock()
+		defer db.mu.Unlock()
+		if len(db.repaired) >= maxRepaired {
+			clear(db.repaired)
+		}
+		db.repaired[with.Name] = mismatch
+	})
+}
+
+// noteAgreementLocked records which digests match. It returns the networks that differ, and a hash
+// of all digests that do, 0 if there are none.
+func (db *DB) noteAgreementLocked(ours, theirs *digests) (differ []string, mismatch uint64) {
+	now := time.Now()
+	pair := func(a, b uint64) uint64 {
+		return hashOf(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, a), b))
+	}
+	if ours.membership == theirs.membership {
+		db.agreed = now
+	} else {
+		mismatch += pair(ours.membership, theirs.membership)
+	}
+	for id, n := range db.networks {
+		tag := tagOf(id)
+		a, weHave := ours.networks[tag]
+		b, theyHave := theirs.networks[tag]
+		switch {
+		case !weHave || !theyHave:
+		case a != b:
+			differ = append(differ, id)
+			mismatch += pair(a, b)
+		case !n.doubted:
+			n.agreed = now
+		}
+	}
+	return differ, mismatch
+}
+
+// Doubt makes sure that a network gets a full sync within a minute. Digests do not cover the values
+// of deleted entries.
+func (db *DB) Doubt(id string) {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	if n := db.networks[id]; n != nil {
+		n.doubted = true
+	}
+}
+
+// runRepairs syncs what no digest has confirmed for syncInterval, and lets NetworkDB reap, until the
+// DB is closed.
+func (db *DB) runRepairs() {
+	tick := time.NewTicker(reapPeriod)
+	defer tick.Stop()
+	for ticks := 1; ; ticks++ {
+		select {
+		case <-tick.C:
+		case <-db.ctx.Done():
+			return
+		}
+		reapState(db.NetworkDB)
+		if ticks%int(nodeReapPeriod/reapPeriod) == 0 {
+			reapDeadNode(db.NetworkDB)
+		}
+		if ticks%int(syncInterval/reapPeriod) == 0 {
+			goLimited(db.syncSlots, db.verifyAll)
+		}
+	}
+}
+
+// verifyAll verifies the networks and the membership that have not matched since the last call.
+func (db *DB) verifyAll() {
+	since := time.Now().Add(-syncInterval + reapPeriod)
+	for _, id := range append(db.syncedNetworks(), "") {
+		// Like NetworkDB, try a second node if the first one fails.
+		for i := 0; i < 2 && db.ctx.Err() == nil && !db.agreedSince(id, since); i++ {
+			n, ok := db.check(id)
+			if ok && !db.agreedSince(id, since) {
+				ids := db.commonNetworks(n.Name)
+				_ = db.sync(n.Node, slices.DeleteFunc(ids, func(id string) bool { return db.agreedSince(id, since) }))
+			}
+		}
+	}
+}
+
+// check picks a random node on a network, or any node if id is "". If both nodes can have digests it
+// probes the node, which compares them. ok is false if this node is alone.
+func (db *DB) check(id string) (n nodeState, ok bool) {
+	nodes := db.liveNodes()
+	if id != "" {
+		nodes = db.liveNodesOn(id)
+	}
+	if len(nodes) == 0 {
+		return n, false
+	}
+	n = nodes[0]
+	if !n.isLegacy() && db.currentDigests() != nil {
+		db.probe(&n)
+	}
+	return n, true
+}
+
+// agreedSince reports whether a network, or the membership if id is "", has matched another node's
+// since t, or is no longer joined.
+func (db *DB) agreedSince(id string, t time.Time) bool {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	if id == "" {
+		return db.agreed.After(t)
+	}
+	n := db.networks[id]
+	return n == nil || n.agreed.After(t)
+}

@@ -1,0 +1,119 @@
+package netdb
+
+import (
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+const (
+	// coalesceDelay is the time in which messages are collected for an early round. It also lets
+	// memberlist's handler process a packet that has just arrived.
+	coalesceDelay = 3 * time.Millisecond
+	// earlyRate limits the early rounds per second, and earlyBurst those in a row.
+	earlyRate, earlyBurst = 5, 4
+	// leavePollInterval is the time between two looks at the queues during Close.
+	leavePollInterval = 20 * time.Millisecond
+	// A network's entries are passed on in RetransmitMult × ⌈log₁₀(nodes+1)⌉ rounds to three
+	// nodes each. From largeNetwork nodes on, largeRetransmitMult replaces NetworkDB's 4: each
+	// node still gets an entry 12 times on average.
+	largeNetwork, largeRetransmitMult = 10, 2
+)
+
+// A gossiper sends gossip rounds while its queues hold something.
+type gossiper struct {
+	queued   func() int
+	send     func()
+	interval time.Duration
+	early    *rate.Limiter
+
+	last time.Time // of the last round
+	left int       // messages that have taken part in a round
+}
+
+// run sends a round if one is due, or early if the queues have new messages. It returns the time
+// until the next round, or 0 if the queues are empty.
+func (g *gossiper) run(now time.Time) time.Duration {
+	queued := g.queued()
+	g.left = min(g.left, queued)
+	if queued > 0 && (now.Sub(g.last) >= g.interval || queued > g.left && g.early.AllowN(now, 1)) {
+		g.send()
+		queued = g.queued()
+		g.last, g.left = now, queued
+	}
+	if queued == 0 {
+		return 0
+	}
+	return g.interval - now.Sub(g.last)
+}
+
+// runRounds sends gossip until the DB is closed. Nodes and their networks go first, because a
+// node drops the entries of an owner that it does not know to be on the network.
+func (db *DB) runRounds() {
+	gossipers := []*gossiper{
+		{queued: db.queuedForMembers, send: func() { gossipMembers(db.lib.members) }},
+		{queued: db.queuedForTables, send: db.sendTables},
+	}
+	for _, g := range gossipers {
+		g.interval, g.early = db.lib.config.GossipInterval, rate.NewLimiter(earlyRate, earlyBurst)
+	}
+	for {
+		var next time.Duration
+		for _, g := range gossipers {
+			if wait := g.run(time.Now()); wait > 0 && (next == 0 || wait < next) {
+				next = wait
+			}
+		}
+		db.startFirstSyncs()
+		if !db.awaitRound(next) {
+			return
+		}
+	}
+}
+
+// awaitRound waits for news, at most for limit unless that is 0. It returns false after Close.
+func (db *DB) awaitRound(limit time.Duration) bool {
+	var due <-chan time.Time
+	if limit > 0 {
+		due = time.After(limit)
+	}
+	select {
+	case <-due:
+		return true
+	case <-db.wakeRounds:
+		return sleep(db.ctx, coalesceDelay)
+	case <-db.ctx.Done():
+		return false
+	}
+}
+
+// queuedForMembers returns the number of messages about nodes and their networks. They stay queued
+// while this node is alone, and do not count then.
+func (db *DB) queuedForMembers() int {
+	if db.knownNodes() < 2 {
+		return 0
+	}
+	return db.lib.broadcasts.NumQueued() + db.lib.networkBroadcasts.NumQueued() + db.lib.nodeBroadcasts.NumQueued()
+}
+
+func (db *DB) queuedForTables() (queued int) {
+	db.RLock()
+	defer db.RUnlock()
+	for _, n := range db.lib.networks {
+		queued += n.tableBroadcasts.NumQueued() + n.tableRebroadcasts.NumQueued()
+	}
+	return queued
+}
+
+// sendTables sends a round on each network. Only these rounds read RetransmitMult.
+func (db *DB) sendTables() {
+	db.RLock()
+	for id, n := range db.lib.networks {
+		n.tableRebroadcasts.RetransmitMult = n.tableBroadcasts.RetransmitMult
+		if len(db.lib.networkNodes[id]) >= largeNetwork {
+			n.tableRebroadcasts.RetransmitMult = largeRetransmitMult
+		}
+	}
+	db.RUnlock()
+	gossipTables(db.NetworkDB)
+}

@@ -1,0 +1,217 @@
+//go:build !race
+
+// These tests run the real libraries on an in-memory network, in synctest's virtual time. That
+// crashes under the race detector before Go 1.27; package discovery's tests run there.
+
+package netdb
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+	"github.com/sirupsen/logrus"
+)
+
+const (
+	testNetwork, testTable = "net", "table"
+	latency                = 10 * time.Millisecond
+)
+
+func TestMain(m *testing.M) {
+	logrus.SetOutput(io.Discard)
+	os.Exit(m.Run())
+}
+
+// A sim is a cluster on an in-memory network.
+type sim struct {
+	t     *testing.T
+	nodes []*simNode
+	hosts sync.Map // *simNode by address
+
+	packets, dials atomic.Int64
+}
+
+// A simNode is a node and its transport.
+type simNode struct {
+	sim  *sim
+	name string
+	addr netip.AddrPort
+	db   *DB                  // nil: a legacy node
+	lib  *networkdb.NetworkDB // of any node
+
+	in      chan *memberlist.Packet
+	streams chan net.Conn
+	cutOff  atomic.Bool
+	lossy   atomic.Bool // it receives no packets that are larger than a probe
+}
+
+func simulate(t *testing.T, f func(*sim)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &sim{t: t}
+		defer s.close()
+		f(s)
+	})
+}
+
+func (s *sim) close() {
+	var closing sync.WaitGroup
+	for _, n := range s.nodes {
+		n.cutOff.Store(true)
+		if n.db != nil {
+			closing.Go(n.db.Close)
+		} else {
+			closing.Go(n.lib.Close)
+		}
+	}
+	closing.Wait()
+	time.Sleep(time.Hour) // until all syncs have timed out
+}
+
+// start starts a node, which joins the first one and the network, and has an entry under its name.
+func (s *sim) start(legacy bool) *simNode {
+	s.t.Helper()
+	i := len(s.nodes) + 1
+	n := &simNode{
+		sim: s, name: fmt.Sprint("node", i), addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), 7946),
+		in: make(chan *memberlist.Packet, 1024), streams: make(chan net.Conn, 1024),
+	}
+	s.hosts.Store(n.addr.String(), n)
+	conf := networkdb.DefaultConfig()
+	conf.NodeID, conf.BindPort = n.name, int(n.addr.Port())
+	var db interface {
+		Join([]string) error
+		JoinNetwork(string) error
+		CreateEntry(table, id, key string, value []byte) error
+	}
+	var err error
+	if legacy {
+		s.check(setTransport(conf, n))
+		n.lib, err = networkdb.New(conf)
+		s.check(err)
+		db = n.lib
+	} else {
+		n.db, err = Open(Config{NetworkDB: conf, Transport: n, Tables: []string{testTable}, Log: slog.New(slog.DiscardHandler)})
+		s.check(err)
+		db, n.lib = n.db, n.db.NetworkDB
+	}
+	s.nodes = append(s.nodes, n)
+	if i > 1 {
+		s.check(db.Join([]string{s.nodes[0].addr.String()}))
+	}
+	s.check(db.JoinNetwork(testNetwork))
+	s.check(db.CreateEntry(testTable, testNetwork, n.name, []byte("x")))
+	return n
+}
+
+// grow starts count nodes, and waits until all agree and gossip has ended.
+func (s *sim) grow(count int, legacy bool) {
+	s.t.Helper()
+	for range count {
+		s.start(legacy)
+		time.Sleep(time.Second)
+	}
+	s.await(2*time.Minute, "all entries everywhere", s.complete)
+	time.Sleep(10 * time.Second)
+}
+
+func (s *sim) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// await returns how long it took until cond held.
+func (s *sim) await(limit time.Duration, what string, cond func() bool) time.Duration {
+	s.t.Helper()
+	begin := time.Now()
+	for !cond() {
+		if time.Since(begin) > limit {
+			s.t.Fatalf("not within %v: %s", limit, what)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+	return time.Since(begin)
+}
+
+// all reports whether cond holds for all nodes that are not cut off.
+func (s *sim) all(cond func(*simNode) bool) bool {
+	return !slices.ContainsFunc(s.nodes, func(n *simNode) bool { return !n.cutOff.Load() && !cond(n) })
+}
+
+// complete reports whether each node has the entry of each.
+func (s *sim) complete() bool {
+	return s.all(func(n *simNode) bool { return s.all(func(o *simNode) bool { return n.has(o.name) }) })
+}
+
+func (n *simNode) has(key string) bool {
+	_, err := n.lib.GetEntry(testTable, testNetwork, key)
+	return err == nil
+}
+
+// reach returns the node at addr, nil if either node is cut off.
+func (n *simNode) reach(addr string) *simNode {
+	to, _ := n.sim.hosts.Load(addr)
+	if to, ok := to.(*simNode); ok && !to.cutOff.Load() && !n.cutOff.Load() {
+		return to
+	}
+	return nil
+}
+
+func (n *simNode) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
+	return n.addr.Addr().AsSlice(), int(n.addr.Port()), nil
+}
+
+func (n *simNode) PacketCh() <-chan *memberlist.Packet { return n.in }
+func (n *simNode) StreamCh() <-chan net.Conn           { return n.streams }
+func (n *simNode) Shutdown() error                     { return nil }
+
+func (n *simNode) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
+	return n.WriteTo(b, a.Addr)
+}
+
+func (n *simNode) WriteTo(b []byte, addr string) (time.Time, error) {
+	const maxProbe = 200
+	n.sim.packets.Add(1)
+	if to := n.reach(addr); to != nil && (len(b) <= maxProbe || !to.lossy.Load()) {
+		b = slices.Clone(b)
+		time.AfterFunc(latency, func() {
+			select {
+			case to.in <- &memberlist.Packet{Buf: b, From: net.UDPAddrFromAddrPort(n.addr), Timestamp: time.Now()}:
+			default:
+			}
+		})
+	}
+	return time.Now(), nil
+}
+
+func (n *simNode) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return n.DialTimeout(a.Addr, timeout)
+}
+
+func (n *simNode) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	n.sim.dials.Add(1)
+	to := n.reach(addr)
+	if to == nil {
+		time.Sleep(timeout)
+		return nil, errors.New("timeout")
+	}
+	time.Sleep(2 * latency)
+	ours, theirs := net.Pipe()
+	to.streams <- theirs
+	return ours, nil
+}

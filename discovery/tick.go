@@ -1,0 +1,191 @@
+package discovery
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// A tick reads the nodes on each network from NetworkDB, which has no events with them, and does
+// the work that depends on time. Ticks follow changes, and go on while such work is pending.
+const (
+	// lookInterval is the shortest time between two ticks. While a network is young it is
+	// learningLookInterval, because clients are waiting.
+	lookInterval, learningLookInterval = 200 * time.Millisecond, 20 * time.Millisecond
+	// idleLookInterval is the longest time between two ticks. Handshakes cause no event.
+	idleLookInterval = 10 * time.Second
+)
+
+// A ticker schedules the ticks.
+type ticker struct {
+	timer      *time.Timer
+	last, next time.Time
+	learning   bool // a network is young
+}
+
+func newTicker() ticker {
+	return ticker{timer: time.NewTimer(idleLookInterval), next: time.Now().Add(idleLookInterval)}
+}
+
+func (t *ticker) set(next time.Time) {
+	t.next = next
+	t.timer.Reset(time.Until(next))
+}
+
+// tickSoon schedules a tick because something has changed.
+func (l *loop) tickSoon() {
+	t, gap := &l.ticker, lookInterval
+	if t.learning {
+		gap = learningLookInterval
+	}
+	at := time.Now().Add(max(gap-time.Since(t.last), publishDelay))
+	if at.Before(t.next) {
+		t.set(at)
+	}
+	l.changes = nil
+}
+
+// tickNow runs a tick and schedules the next one.
+func (l *loop) tickNow() {
+	l.tick()
+	if l.gossip != nil {
+		l.changes = l.gossip.db.Changes()
+	}
+	t, wait := &l.ticker, idleLookInterval
+	t.last = time.Now()
+	pending, learning := l.pendingWork(t.last)
+	if pending || learning {
+		wait = lookInterval
+	}
+	t.learning = learning
+	t.set(t.last.Add(wait))
+}
+
+// pendingWork reports whether work waits for a time or a handshake, and whether a network is young.
+func (l *loop) pendingWork(now time.Time) (pending, learning bool) {
+	if l.gossip != nil {
+		for _, m := range l.gossip.networks {
+			pending = pending || len(m.repeatAt)+len(m.contested) > 0 || m.untold.node != ""
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, n := range l.networks {
+		pending = pending || n.hasPendingWork()
+		learning = learning || now.Before(n.learningUntil)
+	}
+	return pending || l.incomplete || l.dirtyPeers, learning
+}
+
+// hasPendingWork reports whether the network's snapshot or records can change without an event.
+func (n *network) hasPendingWork() bool {
+	return len(n.delayedDeletes)+len(n.delayedIdentities) > 0 ||
+		n.waiting+n.disputes+n.orphans+n.unsigned+n.work.deferred > 0 ||
+		len(n.identities) != len(n.chosen) || // several claim one node, or one lives by its session
+		len(n.acks.applied) > maxListed
+}
+
+func (l *loop) tick() {
+	l.updateServiceNames()
+	l.reportUnsigned()
+	if l.gossip != nil {
+		l.gossip.repeatForNewcomers()
+		if usurpers, present := l.watchCluster(); !present {
+			l.saveNews() // before closing, which takes seconds
+			l.restart(usurpers)
+		} else {
+			l.watchNetworks()
+			l.reannounce()
+			l.rereadRevocations()
+		}
+		if l.incomplete {
+			signal(l.wake)
+		}
+	}
+	// Save the addresses to join at once: if this process is killed while the manager
+	// is away, the next one has no other way to find the swarm.
+	if time.Since(l.lastSave) >= saveInterval || l.peersChanged() {
+		l.saveNews()
+	}
+}
+
+// watchCluster updates the nodes in gossip. present reports whether this node is still among them.
+// usurpers are the names of other nodes with its address.
+func (l *loop) watchCluster() (usurpers []string, present bool) {
+	peers := l.gossip.db.ClusterPeers()
+	nodes := make([]Node, 0, len(peers))
+	for _, p := range peers {
+		nodes = append(nodes, Node{Name: p.Name, Addr: p.IP})
+		if p.Name == l.gossip.self {
+			present = true
+		} else if p.IP == l.cfg.AdvertiseAddr {
+			usurpers = append(usurpers, p.Name)
+		}
+	}
+	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
+	switch {
+	case !present:
+	case len(nodes) < 2:
+		l.clustered = time.Time{}
+	case l.clustered.IsZero():
+		l.clustered = time.Now()
+	}
+
+	// Record the others in any case: if this process is killed before it is back in
+	// gossip, the next one joins them.
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !slices.Equal(nodes, l.status.Nodes) {
+		l.status.Nodes, l.dirtyPeers = nodes, true
+	}
+	l.status.Running = l.status.Running || present
+	return usurpers, present
+}
+
+// watchNetworks updates the nodes on each network, and ends what has expired there.
+func (l *loop) watchNetworks() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	searching := l.searchesLocked() // before reading the members, which a join changes
+	for id, m := range l.gossip.networks {
+		if n, ok := l.networks[id]; ok && l.watchNetworkLocked(m, n, searching) {
+			l.markDirty(id)
+		}
+	}
+}
+
+// watchNetworkLocked reports whether the network needs a new snapshot.
+func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (changed bool) {
+	id, now := n.cfg.ID, time.Now()
+	if n.acks.list(now) {
+		signal(l.wake)
+	}
+	members := l.gossip.members(id)
+	n.noteMembers(members, l.gossip.active, now)
+	changed = n.setMembers(members)
+	if n.expire(now, l.gossip.inGossip(id)) {
+		l.dirtyPeers, changed = true, true
+	}
+	synced := m.synced || len(members) < 2
+	if synced && l.overdue(m) && n.forgetUnconfirmed() {
+		l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)
+		l.dirtyPeers, changed = true, true
+	}
+	if !n.learningUntil.IsZero() && !searching && synced && n.isLearned() {
+		n.learningUntil, changed = time.Time{}, true
+	}
+	l.gossip.askUntold(m, n, now)
+	return changed
+}
+
+// searchesLocked reports whether no other node has answered yet, but this one has started so
+// recently that it may still find one.
+func (l *loop) searchesLocked() bool {
+	return !l.gossip.answered.Load() && len(l.managers)+len(l.saved.Nodes) > 0 && time.Since(l.began) < learningTimeout
+}
+
+// overdue reports whether gossip has had enough time to confirm the remembered
+// endpoints of a network.
+func (l *loop) overdue(m *membership) bool {
+	return !l.clustered.IsZero() && time.Since(l.clustered) > l.unconfirmedFor && time.Since(m.joined) > l.unconfirmedFor
+}
