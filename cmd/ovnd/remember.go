@@ -15,7 +15,8 @@ import (
 // rememberedOptions are stored in the state folder for the node's next start. The node
 // itself stores its name, labels and addresses.
 var rememberedOptions = []string{
-	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-relay", "proxy", "proxy-network", "publish-addr", "registry-mirror",
+	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
+	"proxy", "proxy-network", "publish-addr", "registry-mirror",
 }
 
 // optionsFile, in the state folder, stores the values of rememberedOptions from the

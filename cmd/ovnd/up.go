@@ -39,6 +39,7 @@ type upFlags struct {
 	labels                      opts.ListOpts
 	ephemeral, foreground       bool
 	dns, metrics                string
+	noPortMapping               bool
 	hostLoopback, noRelay       bool
 	proxy                       string
 	proxyNetworks               []string
@@ -67,8 +68,8 @@ swarm, or joins the one of the manager at HOST:PORT with a join token.
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --metrics, --host-loopback, --no-relay,
---publish-addr, --image-dir, --registry-mirror and --insecure-registry; an
-empty value forgets.`,
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
+--insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join-token-file ~/token 192.0.2.11:2377
@@ -152,6 +153,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.dns, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
+	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
 	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
 	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default the only attachable one)")
@@ -176,17 +178,18 @@ func (f *upFlags) config(c *cli, args []string) (node.Config, error) {
 		return node.Config{}, err
 	}
 	cfg := node.Config{
-		Ephemeral:    f.ephemeral,
-		Hostname:     f.hostname,
-		DataPathPort: f.dataPathPort,
-		Availability: swarm.NodeAvailability(f.availability),
-		SubnetSize:   f.poolMask,
-		HostLoopback: f.hostLoopback,
-		NoRelay:      f.noRelay,
-		TUN:          f.tun,
-		Images:       f.images,
-		Resources:    f.resources,
-		Log:          log,
+		Ephemeral:     f.ephemeral,
+		Hostname:      f.hostname,
+		DataPathPort:  f.dataPathPort,
+		Availability:  swarm.NodeAvailability(f.availability),
+		SubnetSize:    f.poolMask,
+		HostLoopback:  f.hostLoopback,
+		NoRelay:       f.noRelay,
+		NoPortMapping: f.noPortMapping,
+		TUN:           f.tun,
+		Images:        f.images,
+		Resources:     f.resources,
+		Log:           log,
 	}
 	if cfg.JoinToken, err = f.join.read(c.in); err != nil {
 		return cfg, err

@@ -90,6 +90,8 @@ type Config struct {
 	HostLoopback bool
 	// NoRelay keeps this node from forwarding packets between nodes behind NAT.
 	NoRelay bool
+	// NoPortMapping keeps a node behind NAT from asking its router for a port.
+	NoPortMapping bool
 
 	// ProxyAddr is the address of a proxy for the user's programs: ADDR:PORT or the
 	// path of a unix socket; empty: none. It connects to ProxyNetworks; empty: the

@@ -65,7 +65,7 @@ func (m *Membership) setManagers() {
 		if l.Target == managers.Entry {
 			behindEntry = l.Server
 		}
-		if l.Remote.IsValid() && l.Remote.Addr() != l.Server {
+		if l.Remote.IsValid() {
 			hints[l.Server] = append(hints[l.Server], l.Remote.Addr())
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"sync"
 
@@ -16,7 +17,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netmon"
 	"github.com/ovnd/ovnd/nat"
-	"github.com/ovnd/ovnd/nat/portmap"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -46,6 +46,8 @@ type traversal struct {
 	// watchReachability, and of the machine's network.
 	links, linkNews, networkNews chan struct{}
 
+	mapping portMapping
+
 	managersMu sync.Mutex // held while Membership.setManagers runs
 
 	mu       sync.Mutex
@@ -56,6 +58,7 @@ func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed f
 	t := &traversal{
 		store: o.Store, self: gossip, data: data, log: o.log,
 		links: make(chan struct{}, 1), linkNews: make(chan struct{}, 1), networkNews: make(chan struct{}, 1),
+		mapping: portMapping{off: o.cfg.NoPortMapping, stateFile: filepath.Join(o.gossipDir(), "portmap.json"), networkNews: make(chan struct{}, 1)},
 	}
 	t.Traversal = nat.New(nat.Config{
 		Self: gossip, Data: data, PeerPort: o.Swarm.DataPathPort(), NoRelay: o.cfg.NoRelay, Log: o.log,
@@ -75,10 +78,19 @@ func (t *traversal) networkChanged() {
 	t.NetworkChanged()
 	t.relay.NetworkChanged()
 	signal(t.networkNews)
+	signal(t.mapping.networkNews)
 }
 
 // blockedPeers returns the nodes with real addresses whose data port does not answer.
-func (t *traversal) blockedPeers() []netip.Addr { return nil }
+func (t *traversal) blockedPeers() (list []netip.Addr) {
+	for vtep, path := range t.Paths() {
+		if path.UDPBlocked {
+			list = append(list, vtep)
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return list
+}
 
 // Reconnect makes the node try its managers at once, by the entry and proxy that it has now.
 func (m *Membership) Reconnect() {
@@ -93,17 +105,7 @@ func (t *traversal) run(ctx context.Context) error {
 	}
 	var mapping sync.WaitGroup
 	defer mapping.Wait()
-	mapping.Go(func() {
-		err := portmap.Run(ctx, portmap.Config{Internal: t.data, Log: t.log, Changed: func(m portmap.Mapping, ok bool) {
-			if !ok {
-				m = portmap.Mapping{}
-			}
-			t.SetMapped(m.External)
-		}})
-		if err != nil {
-			t.log.Info("no port of the router leads to this node", "error", err)
-		}
-	})
+	mapping.Go(func() { t.mapPort(ctx) })
 	return t.Run(ctx)
 }
 
@@ -124,25 +126,21 @@ func (t *traversal) setManagers(managers relay.Managers) {
 	}
 }
 
-// update tells the traversal which nodes there are, and which of them can relay.
+// update tells the relay which nodes can relay.
 func (t *traversal) update() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var peers []netip.Addr
 	relays := slices.Clone(t.managers)
 	for _, snap := range t.store.Networks() {
 		for addr, name := range snap.Peers {
 			if addr == t.self || directory.IsDocker(name) {
 				continue
 			}
-			peers = append(peers, addr)
 			if !encap.IsNodeAddr(addr) {
 				relays = append(relays, netip.AddrPortFrom(addr, config.DefaultGossipPort))
 			}
 		}
 	}
-	slices.SortFunc(peers, netip.Addr.Compare)
-	t.SetPeers(slices.Compact(peers))
 	slices.SortFunc(relays[len(t.managers):], netip.AddrPort.Compare)
 	t.relay.SetRelays(unique(relays, t.self))
 }
@@ -169,6 +167,8 @@ func (m *Membership) PathTo(vtep netip.Addr, names map[netip.Addr]string) (text 
 		return "", 0
 	case why != "":
 		return "unreachable: " + why, 0
+	case path.State == nat.Idle:
+		return "idle", 0
 	case path.Direct.IsValid():
 		text = "direct"
 	case path.Relay.IsValid():
