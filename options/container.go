@@ -1,6 +1,7 @@
 package options
 
-// Container covers the request that creates a container.
+// Container covers the request that creates a container. It refuses an option only if ignoring
+// it would lose data or protection.
 var Container = Table{
 	"container.CreateRequest": {works: "Config HostConfig NetworkingConfig"},
 	"container.Config": {
@@ -12,11 +13,11 @@ var Container = Table{
 		works:   "Binds NetworkMode PortBindings RestartPolicy AutoRemove ConsoleSize Annotations CapAdd CapDrop DNS DNSOptions DNSSearch ExtraHosts GroupAdd Privileged PublishAllPorts ReadonlyRootfs Tmpfs ShmSize Resources Mounts Init LogConfig MaskedPaths ReadonlyPaths",
 		ignored: "ContainerIDFile Isolation",
 		checked: "VolumeDriver VolumesFrom CgroupnsMode IpcMode Links OomScoreAdj PidMode SecurityOpt UTSMode UsernsMode Sysctls Runtime",
-		refuses: map[string]answer{
-			"Cgroup":     {text: "HostConfig.Cgroup is not supported: leave it out"},
-			"StorageOpt": {text: "--storage-opt is not supported: leave it out; a container may use all space of the state folder"},
-			"Umask":      {text: "HostConfig.Umask is not supported: call umask in the container"},
+		warns: map[string]answer{
+			"Cgroup":     {text: "Containers have cgroups below the node's: HostConfig.Cgroup has no effect."},
+			"StorageOpt": {text: "A container may use all space of the state directory: --storage-opt has no effect."},
 		},
+		refuses: map[string]answer{"Umask": {text: "HostConfig.Umask is not supported: call umask in the container"}},
 	},
 	"container.LogConfig":     {checked: "Type Config"},
 	"network.PortBinding":     {works: "HostIP HostPort"},
@@ -36,7 +37,8 @@ var Container = Table{
 	"mount.BindOptions": {
 		works:   "CreateMountpoint ReadOnlyForceRecursive",
 		checked: "Propagation",
-		refuses: recursion,
+		warns:   map[string]answer{"ReadOnlyNonRecursive": {text: "A read-only mount covers the mounts below it too: bind-recursive=writable has no effect."}},
+		refuses: map[string]answer{"NonRecursive": recursion["NonRecursive"]},
 	},
 	"mount.VolumeOptions": {works: "NoCopy Labels Subpath DriverConfig"},
 	"mount.Driver":        {checked: "Name Options"},
@@ -49,8 +51,8 @@ var Container = Table{
 		checked: "DriverOpts",
 	},
 	"network.EndpointIPAMConfig": {
-		works:   "IPv4Address IPv6Address",
-		refuses: map[string]answer{"LinkLocalIPs": {text: "--link-local-ip is not supported: leave it out"}},
+		works: "IPv4Address IPv6Address",
+		warns: map[string]answer{"LinkLocalIPs": {text: "Containers get no link-local addresses: --link-local-ip has no effect."}},
 	},
 }
 
@@ -88,14 +90,13 @@ var resources = fields{
 		"Devices":              {text: noDevices},
 		"DeviceRequests":       {text: noDevices},
 		"DeviceCgroupRules":    {text: noDevices},
-	},
-	refuses: map[string]answer{
-		"CPURealtimePeriod":  {text: "--cpu-rt-period is not supported: only root may grant real-time scheduling; leave it out"},
-		"CPURealtimeRuntime": {text: "--cpu-rt-runtime is not supported: only root may grant real-time scheduling; leave it out"},
+		"CPURealtimePeriod":    {text: noRealtime},
+		"CPURealtimeRuntime":   {text: noRealtime},
 	},
 }
 
 const (
-	noBlockIO = "This node cannot limit block I/O: --blkio-weight and --device-… limits have no effect."
-	noDevices = "Without root ovnd cannot give devices to containers: --device and --gpus have no effect."
+	noBlockIO  = "This node cannot limit block I/O: --blkio-weight and --device-… limits have no effect."
+	noRealtime = "Only root may grant real-time scheduling: --cpu-rt-period and --cpu-rt-runtime have no effect."
+	noDevices  = "Without root ovnd cannot give devices to containers: --device and --gpus have no effect."
 )

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )
 
@@ -84,10 +85,7 @@ func completePaths(hc *container.HostConfig) {
 }
 
 func checkIPC(mode container.IpcMode) error {
-	switch {
-	case mode.IsContainer():
-		return cerrdefs.ErrInvalidArgument.WithMessage("--ipc " + string(mode) + ": ovnd cannot join the IPC namespace of a container. Mount a volume at /dev/shm in both, or give both --ipc host")
-	case !mode.Valid():
+	if !mode.Valid() {
 		return cerrdefs.ErrInvalidArgument.WithMessage("invalid IPC mode: " + string(mode))
 	}
 	return nil
@@ -120,6 +118,8 @@ func ineffective(hc *container.HostConfig) (warnings []string) {
 		text string
 	}{
 		{hc.PidMode != "" && !hc.PidMode.IsPrivate(), "Containers see only their own processes: --pid has no effect."},
+		{hc.IpcMode.IsContainer(), "A container cannot join the IPC namespace of another: --ipc container has no effect. Mount a volume at /dev/shm in both, or give both --ipc host."},
+		{images.CheckVolumeDriver(hc.VolumeDriver) != nil, "ovnd has only the volume driver local: --volume-driver has no effect."},
 		{slices.ContainsFunc(hc.CapAdd, isNetAdmin), "Containers cannot change their interfaces or firewall rules: --cap-add NET_ADMIN has no effect on them."},
 		{propagates(hc), "Later mounts are not passed between the machine and the container: bind-propagation has no effect."},
 		{hc.NetworkMode == network.NetworkHost && len(hc.PortBindings) > 0, "Published ports are discarded when using host network mode"},

@@ -24,9 +24,6 @@ func invalidMount(format string, args ...any) error {
 // of options, and an unnamed volume for each volume folder of the image.
 func (s *Store) resolveMounts(rec *record) ([]mountRecord, error) {
 	hc := rec.HostConfig
-	if err := images.CheckVolumeDriver(hc.VolumeDriver); err != nil {
-		return nil, err
-	}
 	var list []mountRecord
 	add := func(m mountRecord, err error) error {
 		if err != nil {
@@ -79,7 +76,21 @@ func (s *Store) resolveMounts(rec *record) ([]mountRecord, error) {
 			}
 		}
 	}
+	if slices.ContainsFunc(list, s.isNewVolume) { // its data would not be where the user expects
+		if err := images.CheckVolumeDriver(hc.VolumeDriver); err != nil {
+			return nil, err
+		}
+	}
 	return list, s.makeSources(list)
+}
+
+// isNewVolume reports whether a mount is a volume that does not exist yet.
+func (s *Store) isNewVolume(m mountRecord) bool {
+	if m.Task.Type != cluster.MountVolume {
+		return false
+	}
+	_, err := s.cfg.Images.Volumes.Get(m.Name)
+	return err != nil
 }
 
 // makeSources creates the volumes, so that they exist before the container runs, and

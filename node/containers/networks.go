@@ -83,6 +83,9 @@ func (s *Store) ConnectContainer(ctx context.Context, nw network.Network, id str
 	if _, err := interfaceName(settings); err != nil {
 		return err
 	}
+	for _, warning := range warnDriverOptions(settings) { // the response has no field for them
+		s.log.Warn(warning, "container", id)
+	}
 	c.op.Lock() // a start has already read its networks
 	defer c.op.Unlock()
 	rec, t := c.snapshot()

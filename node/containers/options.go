@@ -3,6 +3,7 @@ package containers
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,9 +32,11 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 		return nil, invalidOption("%v", err)
 	}
 	for _, settings := range rec.Networks {
-		if _, err := options.Container.Check(settings, nil); err != nil {
+		more, err := options.Container.Check(settings, nil)
+		if err != nil {
 			return nil, invalidOption("%v", err)
 		}
+		warnings = slices.Concat(warnings, more, warnDriverOptions(settings))
 		if _, err := interfaceName(settings); err != nil {
 			return nil, err
 		}
@@ -56,7 +59,7 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 		return nil, invalidOption("%v", err)
 	}
 	_, score := workload.OOMScore(hc.OomScoreAdj)
-	return slices.Concat(warnings, more, score), nil
+	return slices.Concat(warnings, more, score, warnLogOptions(hc)), nil
 }
 
 // checkModes refuses modes of namespaces that Docker refuses.
@@ -129,7 +132,7 @@ func setSecurityOption(task *cluster.Task, option string) (warning string, err e
 	case name == "apparmor" && ok:
 		return "", invalidOption("--security-opt %s is not supported: only root may apply a profile of AppArmor; use apparmor=unconfined, or a seccomp profile", option)
 	case name == "writable-cgroups":
-		return "", invalidOption("--security-opt %s is not supported: leave it out", option)
+		return fmt.Sprintf("A container may write to its cgroup only if you mount /sys/fs/cgroup: --security-opt %s has no effect.", option), nil
 	default:
 		return "", invalidOption("invalid --security-opt: %q", option)
 	}
@@ -147,13 +150,11 @@ func checkLogOptions(hc *container.HostConfig) error {
 	}
 	for name, value := range l.Config {
 		var err error
-		switch {
-		case name == "max-size":
+		switch name {
+		case "max-size":
 			_, err = units.RAMInBytes(value)
-		case name == "max-file":
+		case "max-file":
 			_, err = strconv.ParseUint(value, 10, 31)
-		case !slices.Contains(logOptions, name):
-			return invalidOption("--log-opt %s is not supported: use max-size and max-file", name)
 		}
 		if err != nil {
 			return invalidOption("--log-opt %s=%s: want a positive number, of bytes with k, m or g for max-size", name, value)
@@ -162,21 +163,34 @@ func checkLogOptions(hc *container.HostConfig) error {
 	return nil
 }
 
+// warnLogOptions returns a warning for each option of the log that has no effect.
+func warnLogOptions(hc *container.HostConfig) (warnings []string) {
+	for _, name := range slices.Sorted(maps.Keys(hc.LogConfig.Config)) {
+		if !slices.Contains(logOptions, name) {
+			warnings = append(warnings, fmt.Sprintf("Logs have only the options max-size and max-file: --log-opt %s has no effect.", name))
+		}
+	}
+	return warnings
+}
+
 // optionDeviceName is the driver option for the name of a container's interface.
 const optionDeviceName = "com.docker.network.endpoint.ifname"
 
-// interfaceName returns the name that a container's interface on a network shall have, or
-// "". Other options of Docker's drivers are refused.
-func interfaceName(settings *network.EndpointSettings) (name string, err error) {
-	for option, value := range settings.DriverOpts {
-		switch {
-		case option == optionDeviceName:
-			if name = value; name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t") || name == "lo" {
-				return "", invalidOption("%s=%s: want a name of at most 15 characters", option, value)
-			}
-		case strings.HasPrefix(option, "com.docker.network."):
-			return "", invalidOption("network option %s is not supported: leave it out", option)
-		}
+// interfaceName returns the name that a container's interface on a network shall have, or "".
+func interfaceName(settings *network.EndpointSettings) (string, error) {
+	name, set := settings.DriverOpts[optionDeviceName]
+	if set && (name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t") || name == "lo") {
+		return "", invalidOption("%s=%s: want a name of at most 15 characters", optionDeviceName, name)
 	}
 	return name, nil
+}
+
+// warnDriverOptions returns a warning for each option of Docker's network drivers that has no effect.
+func warnDriverOptions(settings *network.EndpointSettings) (warnings []string) {
+	for _, option := range slices.Sorted(maps.Keys(settings.DriverOpts)) {
+		if option != optionDeviceName && strings.HasPrefix(option, "com.docker.network.") {
+			warnings = append(warnings, fmt.Sprintf("Network option %s has no effect.", option))
+		}
+	}
+	return warnings
 }

@@ -2,6 +2,7 @@ package containers
 
 import (
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -38,7 +39,7 @@ func TestCheckedOptions(t *testing.T) {
 		edit func(*record)
 		want string // part of an error or a warning
 	}{
-		"container.HostConfig.VolumeDriver": {host(func(hc *container.HostConfig) { hc.VolumeDriver = "far" }), `plugin "far" not found`},
+		"container.HostConfig.VolumeDriver": {host(func(hc *container.HostConfig) { hc.VolumeDriver, hc.Binds = "far", []string{"new:/m"} }), `plugin "far" not found`},
 		"container.HostConfig.VolumesFrom":  {host(func(hc *container.HostConfig) { hc.VolumesFrom = []string{"nosuch"} }), "No such container: nosuch"},
 		"container.HostConfig.CgroupnsMode": {host(func(hc *container.HostConfig) { hc.CgroupnsMode = "x" }), "invalid cgroup namespace mode: x"},
 		"container.HostConfig.IpcMode":      {host(func(hc *container.HostConfig) { hc.IpcMode = "x" }), "invalid IPC mode: x"},
@@ -53,7 +54,7 @@ func TestCheckedOptions(t *testing.T) {
 		"container.LogConfig.Type":          {host(func(hc *container.HostConfig) { hc.LogConfig.Type = "syslog" }), "no log driver named 'syslog'"},
 		"container.LogConfig.Config": {host(func(hc *container.HostConfig) {
 			hc.LogConfig.Config = map[string]string{"tag": "x"}
-		}), "--log-opt tag is not supported"},
+		}), "--log-opt tag has no effect"},
 		"container.Resources.CpusetCpus": {host(func(hc *container.HostConfig) { hc.CpusetCpus = "1023" }), "Requested CPUs are not available"},
 		"mount.Mount.Type":               {mounts(mount.Mount{Type: "image"}), "the supported types are"},
 		"mount.BindOptions.Propagation":  {mounts(mount.Mount{Type: mount.TypeBind, Source: "/", BindOptions: &mount.BindOptions{Propagation: "shared"}}), "bind-propagation has no effect"},
@@ -62,7 +63,7 @@ func TestCheckedOptions(t *testing.T) {
 		"mount.TmpfsOptions.Options":     {mounts(mount.Mount{Type: mount.TypeTmpfs, TmpfsOptions: &mount.TmpfsOptions{Options: [][]string{{"mpol", "bind"}}}}), `"mpol=bind"`},
 		"network.EndpointSettings.DriverOpts": {func(rec *record) {
 			rec.Networks = map[string]*network.EndpointSettings{"bridge": {DriverOpts: map[string]string{"com.docker.network.endpoint.sysctls": "x"}}}
-		}, "com.docker.network.endpoint.sysctls is not supported"},
+		}, "com.docker.network.endpoint.sysctls has no effect"},
 	}
 	for _, name := range options.Container.Checked() {
 		s, ok := samples[name]
@@ -87,5 +88,28 @@ func TestCheckedOptions(t *testing.T) {
 	}
 	for name := range samples {
 		t.Errorf("the table does not say that %s is checked", name)
+	}
+}
+
+// An option whose loss costs neither data nor protection gets a warning. Released versions have
+// accepted these.
+func TestHarmlessOptionsAreAccepted(t *testing.T) {
+	linkLocal := &network.EndpointSettings{IPAMConfig: &network.EndpointIPAMConfig{LinkLocalIPs: []netip.Addr{netip.MustParseAddr("169.254.8.8")}}}
+	rec := &record{ID: randomid.New(), Config: &container.Config{}, Networks: map[string]*network.EndpointSettings{"bridge": linkLocal}, HostConfig: &container.HostConfig{
+		VolumeDriver: "foo", StorageOpt: map[string]string{"size": "1G"}, IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
+		Resources: container.Resources{CPURealtimePeriod: 1000, CPURealtimeRuntime: 500}, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
+	}}
+	s := &Store{}
+	warnings, err := s.complete(rec)
+	if err == nil {
+		_, err = s.resolveMounts(rec)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, option := range strings.Fields("--volume-driver --storage-opt --link-local-ip --cpu-rt-period --ipc writable-cgroups --log-opt") {
+		if !strings.Contains(strings.Join(warnings, " "), option) {
+			t.Errorf("no warning about %s in %q", option, warnings)
+		}
 	}
 }
