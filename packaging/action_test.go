@@ -1,16 +1,21 @@
 package packaging
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
-// A runner runs the steps of a composite action as GitHub's runner does: each is a
-// script, with files for what it tells later steps.
+// A runner runs the steps of a job as GitHub's runner does, with files for what each tells
+// later steps.
 type runner struct {
 	t    *testing.T
 	dir  string
@@ -58,23 +63,26 @@ func (r *runner) run(script string, env map[string]string) string {
 	return string(out)
 }
 
-// step runs one step of the action with these inputs.
-func (r *runner) step(step any, inputs map[string]string) {
+// step runs the action's step "main" or "post" with these inputs, and the defaults of the others.
+func (r *runner) step(name string, inputs map[string]string) string {
 	r.t.Helper()
+	action := documents(r.t, "../action.yml")[0]
 	env := make(map[string]string)
-	vars, _ := at(step, "env").(map[string]any)
-	for k, v := range vars {
-		name, isInput := strings.CutPrefix(strings.TrimSuffix(v.(string), " }}"), "${{ ")
-		value, given := inputs[name]
-		if !isInput || !given {
-			r.t.Fatalf("%s is %s", k, v)
-		}
-		env[k] = value
+	for input, spec := range at(action, "inputs").(map[string]any) {
+		env["INPUT_"+strings.ToUpper(input)] = cmp.Or(inputs[input], at(spec, "default").(string))
 	}
-	if at(step, "shell") != "bash" {
-		r.t.Fatalf("a step without a shell: %v", step)
+	return r.run("node ../"+at(action, "runs", name).(string), env)
+}
+
+// serveReleases replaces curl, which gets the files of dir in place of GitHub's. The page of the
+// latest release is at url.
+func (r *runner) serveReleases(dir, url string) {
+	r.t.Helper()
+	script := fmt.Sprintf("#!/bin/bash\ncase $* in */latest) printf %q ;; *github.com*) cp %q/\"${2##*/}\" . ;; *) exec %q \"$@\" ;; esac\n", url, dir, lab.Program(r.t, "curl"))
+	tools := r.t.TempDir()
+	if err := errors.Join(os.WriteFile(filepath.Join(tools, "curl"), []byte(script), 0o700), os.WriteFile(r.vars["GITHUB_PATH"], []byte(tools+"\n"), 0o600)); err != nil {
+		r.t.Fatal(err)
 	}
-	r.run(at(step, "run").(string), env)
 }
 
 // output returns an output of the steps so far.
@@ -95,32 +103,19 @@ func TestAction(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the program")
 	}
-	action := documents(t, "../action.yml")[0]
-	if at(action, "runs", "using") != "composite" {
-		t.Fatalf("%v", action["runs"])
-	}
-	source, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	lab.Program(t, "node")
 	address := func(last int) string {
 		return fmt.Sprintf("127.%d.%d.%d", 100+os.Getpid()>>8&63, os.Getpid()&255, last)
 	}
-	inputs := map[string]string{
-		"inputs.version": "source", "github.action_path": source, "inputs.join": "", "inputs.token": "",
-		"inputs.network": "app", "inputs.passphrase": "between jobs", "inputs.args": "--advertise-addr " + address(9),
-	}
+	inputs := map[string]string{"network": "app", "passphrase": "between jobs", "args": "--advertise-addr " + address(9)}
 	r := newRunner(t)
-	t.Cleanup(func() { r.run("ovnd down || true", nil) })
-	steps := list(at(action, "runs", "steps"))
+	r.serveReleases("", "https://github.com/ovnd/ovnd/releases") // there is none
+	t.Cleanup(func() { r.step("post", inputs) })
 	func() {
 		building.Lock()
 		defer building.Unlock()
-		r.step(steps[0], inputs) // which builds it
+		r.step("main", inputs) // which builds it
 	}()
-	for _, step := range steps[1:] {
-		r.step(step, inputs)
-	}
 	r.run("ovnd network create -d overlay --attachable app && ovnd service create -q --update-monitor 100ms --network app --name web ovnd/whoami", nil)
 	eventually(t, "a later step reaches the network by the proxy", func() bool {
 		return strings.Contains(r.run(`eval "$(ovnd env)"; curl -sS http://web/ || true`, nil), "service: web\n")
@@ -136,12 +131,28 @@ func TestAction(t *testing.T) {
 	if !strings.HasPrefix(sealed, "encrypted:") || strings.Contains(sealed, token) {
 		t.Errorf("GitHub drops the output %q, which has the masked token", sealed)
 	}
+	testJoiningJob(t, r, map[string]string{
+		"join": address(9) + ":2377", "token": sealed, "passphrase": inputs["passphrase"],
+		"args": "--advertise-addr " + address(10) + "\n--hostname other\n",
+	})
+}
+
+// testJoiningJob runs a job that downloads the program of the first one as a release, joins its
+// swarm, and leaves at its end.
+func testJoiningJob(t *testing.T, first *runner, inputs map[string]string) {
+	release := t.TempDir()
+	first.run(`cd "$RELEASE"; tar -C "$RUNNER_TEMP/ovnd/bin" -c ovnd | gzip -1 >ovnd_1.2.3_linux_$ARCH.tar.gz; sha256sum *.gz >checksums.txt`,
+		map[string]string{"RELEASE": release, "ARCH": runtime.GOARCH})
 	other := newRunner(t)
-	other.vars["GITHUB_PATH"] = r.vars["GITHUB_PATH"] // installed once
-	t.Cleanup(func() { other.run("ovnd down || true", nil) })
-	inputs["inputs.join"], inputs["inputs.token"], inputs["inputs.args"] = address(9)+":2377", sealed, "--hostname other --advertise-addr "+address(10)
-	other.step(steps[len(steps)-1], inputs)
-	if nodes := r.run("ovnd node ls --format '{{.Hostname}} {{.Status}}'", nil); !strings.Contains(nodes, "other Ready") {
-		t.Errorf("the swarm's nodes are:\n%s", nodes)
+	other.serveReleases(release, "https://github.com/ovnd/ovnd/releases/tag/v1.2.3")
+	t.Cleanup(func() { other.step("post", inputs) })
+	other.step("main", inputs)
+	nodes := func() string { return first.run("ovnd node ls --format '{{.Hostname}} {{.Status}}'", nil) }
+	if !strings.Contains(nodes(), "other Ready") {
+		t.Errorf("the swarm's nodes are:\n%s", nodes())
 	}
+	if out := other.step("post", inputs); !strings.Contains(out, "Node stopped.") {
+		t.Errorf("the post step says %q", out)
+	}
+	eventually(t, "the job's node has left", func() bool { return !strings.Contains(nodes(), "other Ready") })
 }

@@ -105,7 +105,7 @@ func TestKubernetes(t *testing.T) {
 // Every user of a machine can read the arguments of its processes, so no example has
 // a join token there. And BuildKit's TARGETARCH must reach the image.
 func TestExamplesHideTokens(t *testing.T) {
-	for _, pattern := range []string{"../action.yml", "compose/*.yaml", "kubernetes/*.yaml", "systemd/*"} {
+	for _, pattern := range []string{"../action.yml", "action/*", "compose/*.yaml", "kubernetes/*.yaml", "systemd/*"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatal(pattern, err)
