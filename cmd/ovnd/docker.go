@@ -58,7 +58,7 @@ func addDockerCommands(root *cobra.Command, c *cli) {
 	adoptInspect(cmds["inspect"])
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
-	adoptStack(cmds["stack"])
+	d.adoptStack(cmds["stack"])
 	before(find(cmds["stack"], "deploy"), d.compareNetworks)
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
@@ -163,6 +163,9 @@ func (d *dockerCLI) adopt(cmd *cobra.Command) {
 	}
 	if cmd.Flags().Lookup("with-registry-auth") != nil {
 		before(cmd, d.loadCredentials)
+	}
+	if cmd.Flags().Lookup("env-file") != nil {
+		before(cmd, d.checkEnvFlags)
 	}
 	cmd.Hidden = false // DOCKER_HIDE_LEGACY_COMMANDS is about Docker's CLI
 	cmd.Short, cmd.Example = toOvnd(cmd.Short), toOvnd(cmd.Example)

@@ -156,7 +156,7 @@ func readConfigFile(path string, list []*pflag.Flag) (*configuration, error) {
 	if len(text) > maxConfigFile {
 		return nil, fmt.Errorf("%s has more than %d bytes", path, maxConfigFile)
 	}
-	c.text = string(text)
+	c.text = decodeText(text)
 	into := reflect.New(configType(list))
 	dec := toml.NewDecoder(strings.NewReader(c.text)).DisallowUnknownFields()
 	if err := dec.Decode(into.Interface()); err != nil {

@@ -3,31 +3,35 @@ package main
 import (
 	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/compose/loader"
 	composetypes "github.com/docker/cli/cli/compose/types"
 	"github.com/spf13/cobra"
 )
 
-// adoptStack makes errors in stack files suggest the right key.
-func adoptStack(stack *cobra.Command) {
+// adoptStack checks stack files before Docker's commands read them, and explains their errors.
+func (d *dockerCLI) adoptStack(stack *cobra.Command) {
 	for _, name := range []string{"config", "deploy"} {
 		cmd := find(stack, name)
 		run := cmd.RunE
-		cmd.RunE = func(cmd *cobra.Command, args []string) error { return explainStackFile(run(cmd, args)) }
+		cmd.RunE = func(cmd *cobra.Command, args []string) error {
+			files, err := d.checkStackFiles(cmd)
+			if err == nil && name == "deploy" {
+				err = checkReferences(files)
+			}
+			if err != nil {
+				return err
+			}
+			err = run(cmd, args)
+			return files.blame(err, explainStackFile(err))
+		}
 	}
 	before(find(stack, "deploy"), func(cmd *cobra.Command, _ []string) error {
-		files, err := cmd.Flags().GetStringSlice("compose-file")
-		if err == nil {
-			err = checkReferences(files)
-		}
-		if err != nil || cmd.Flags().Changed("detach") {
-			return err
+		if cmd.Flags().Changed("detach") {
+			return nil
 		}
 		return cmd.Flags().Set("detach", "true") // the default; without it Docker prints plans for another one
 	})
@@ -35,28 +39,18 @@ func adoptStack(stack *cobra.Command) {
 
 // checkReferences returns an error if a service uses a network, secret or config that the
 // stack files do not define. Docker's command notices it after it has created the
-// networks, and leaves them behind. Errors in reading the files are left to that command.
-func checkReferences(files []string) error {
+// networks, and leaves them behind.
+func checkReferences(files stackFiles) error {
 	defined := map[string]bool{"networks default": true}
-	var contents []map[string]any
 	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			return nil //nolint:nilerr // also for "-", standard input
-		}
-		content, err := loader.ParseYAML(text)
-		if err != nil {
-			return nil //nolint:nilerr // see above
-		}
-		contents = append(contents, content)
 		for _, section := range sharedSections {
-			for _, name := range references(content[section]) {
+			for _, name := range references(file.Config[section]) {
 				defined[section+" "+name] = true
 			}
 		}
 	}
-	for _, content := range contents {
-		services, _ := content["services"].(map[string]any)
+	for _, file := range files {
+		services, _ := file.Config["services"].(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(services)) {
 			if err := checkService(name, services[name], defined); err != nil {
 				return err

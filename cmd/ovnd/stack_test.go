@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/docker/cli/cli/compose/loader"
 )
 
 // An unknown key in a stack file is named, with the key that was meant.
@@ -26,7 +28,6 @@ func TestStackFileMistakes(t *testing.T) {
 // A service that uses an undefined network, secret or config is refused before anything
 // is created.
 func TestStackFileReferences(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "stack.yaml")
 	for text, want := range map[string]string{
 		"services: {web: {image: x, networks: [back]}}":                                                                                      `service web: undefined network "back": add it to "networks:" of the stack file`,
 		"services: {web: {image: x, networks: {back: {aliases: [b]}}}}\nnetworks: {front: }":                                                 `service web: undefined network "back": add it to "networks:" of the stack file`,
@@ -34,18 +35,16 @@ func TestStackFileReferences(t *testing.T) {
 		"services: {web: {image: x, configs: [c]}}":                                                                                          `service web: undefined config "c": add it to "configs:" of the stack file`,
 		"services: {web: {image: x, networks: [default, '$NET', back], secrets: [pw]}}\nnetworks: {back: }\nsecrets: {pw: {external: true}}": "",
 	} {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		content, err := loader.ParseYAML([]byte(text))
+		if err != nil {
 			t.Fatal(err)
 		}
 		got := ""
-		if err := checkReferences([]string{path}); err != nil {
+		if err := checkReferences(stackFiles{{Config: content}}); err != nil {
 			got = err.Error()
 		}
 		if got != want {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
-	}
-	if err := checkReferences([]string{"-"}); err != nil {
-		t.Error(err)
 	}
 }

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"bytes"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// maxCheckedFile is the size in bytes up to which stack files and env files are checked.
+const maxCheckedFile = 16 << 20
+
+// decodeText returns the text of a file as editors save it: UTF-8, or UTF-16 with a byte order
+// mark. The result has no such mark, and its lines end in LF.
+func decodeText(file []byte) string {
+	if decoded, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), file); err == nil {
+		file = decoded
+	}
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(file))
+}
+
+// isUTF16 reports whether a text file is in UTF-16, which has zero bytes.
+func isUTF16(file []byte) bool { return bytes.IndexByte(file, 0) >= 0 }
+
+// peekFile reads a file that one of Docker's commands is going to read too. ok is false if that
+// command has to report an error, or the file can be read only once, like a pipe.
+func peekFile(path string) (data []byte, ok bool) {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxCheckedFile {
+		return nil, false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, false
+	}
+	defer f.Close()
+	data, err = io.ReadAll(io.LimitReader(f, maxCheckedFile))
+	return data, err == nil
+}

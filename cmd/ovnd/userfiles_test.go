@@ -1,0 +1,126 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"golang.org/x/text/encoding/unicode"
+)
+
+// inDirectoryWith changes to a new directory with files, given as names and contents.
+func inDirectoryWith(t *testing.T, files ...string) {
+	t.Chdir(t.TempDir())
+	for i := 0; i < len(files); i += 2 {
+		check(t, os.MkdirAll(filepath.Dir(files[i]), 0o700))
+		check(t, os.WriteFile(files[i], []byte(files[i+1]), 0o600))
+	}
+}
+
+func toUTF16(text string) string {
+	encoded, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(text) // it is valid UTF-8
+	return encoded
+}
+
+const webStack = "services:\n  web:\n    image: web\n"
+
+// TestEnvFiles: a value stays as Docker reads it, and the user learns where that may surprise.
+func TestEnvFiles(t *testing.T) {
+	for _, c := range []struct{ file, value, message string }{
+		{"\ufeff# a comment\r\n\r\nA=se#cret\r\n", "se#cret", ""},
+		{"B=1\nA=\"secret\"\n", `'"secret"'`, "WARNING: a.env:2: the value of A includes the quotes"},
+		{"A=secret # old\n", "'secret # old'", `WARNING: a.env:1: the value of A includes the "#"`},
+		{"A=secret \n", "'secret '", "WARNING: a.env:1: the value of A includes blanks"},
+		{"A=${secret}\n", "${secret}", "variables are not replaced"},
+		{"# first\rA=secret\r", "", "a.env: its lines end in CR alone"},
+		{"export A=secret\n", "", "a.env:1: want NAME=VALUE"},
+		{"A=secret\xe4\n", "", "a.env:1: this is not UTF-8"},
+		{toUTF16("A=secret\n"), "", "a.env is not UTF-8 text, perhaps UTF-16"},
+	} {
+		inDirectoryWith(t, "a.env", c.file, "s.yaml", webStack+"    env_file: a.env\n")
+		n := newFakeManager(t)
+		r := n.run(t, "stack", "config", "-c", "s.yaml")
+		if (r.code == 0) != (c.value != "") || r.code == 0 && !strings.Contains(r.out, "A: "+c.value+"\n") || c.message == "" && r.err != "" {
+			t.Errorf("%q: %+v, want the value %s", c.file, r, c.value)
+		}
+		for _, got := range []result{
+			r, n.run(t, "service", "create", "-d", "--env-file", "a.env", "web"), n.run(t, "container", "create", "--env-file", "a.env", "web"),
+		} {
+			if !strings.Contains(got.err, c.message) || strings.Contains(got.err, "secret") {
+				t.Errorf("%q: %q, want %q without the value", c.file, got.err, c.message)
+			}
+		}
+	}
+}
+
+func TestStackFileMessages(t *testing.T) {
+	t.Setenv("OVND_TEST_SET", "")
+	for _, c := range []struct {
+		second, message string
+		code            int
+	}{
+		{webStack + "    command: $$HOME ${OVND_TEST_A:-a} ${OVND_TEST_SET} # $OVND_TEST_B\n", "", 0},
+		{toUTF16(webStack), "", 0},
+		{webStack + "    environment:\n      PASSWORD: ${OVND_TEST_A}\n", "WARNING: b.yaml:5: variable OVND_TEST_A is not set, and becomes an empty string", 0},
+		{webStack + "    command: ${OVND_TEST_DOT:-a}\n", "b.yaml:4: variable OVND_TEST_DOT is not set: .env has it, but is not read", 0},
+		{webStack + "---\n" + webStack, `WARNING: b.yaml:4: all behind "---" is ignored`, 0},
+		{"services:\n\tweb:\n", "b.yaml:2: this line is indented with a tab", 1},
+		{webStack + "\tcommand: a\n", "b.yaml:4: this line is indented with a tab", 1},
+		{webStack + "    image: other\n", `b.yaml:4: mapping key "image" already defined`, 1},
+		{webStack + "    command: \xe4\n", "save the file as UTF-8", 1},
+		{webStack + "    comand: a\n", `b.yaml: services.web: there is no key "comand"`, 1},
+	} {
+		inDirectoryWith(t, "a.yaml", webStack, "b.yaml", c.second, ".env", "export OVND_TEST_DOT=1\n")
+		r := newFakeManager(t).run(t, "stack", "config", "-c", "a.yaml", "-c", "b.yaml")
+		if r.code != c.code || !strings.Contains(r.err, c.message) || c.message == "" && r.err != "" {
+			t.Errorf("%q: exit %d: %q, want %q", c.second, r.code, r.err, c.message)
+		}
+	}
+}
+
+// TestStackFileIsReadOnce: the checks leave the contents of standard input and of a pipe.
+func TestStackFileIsReadOnce(t *testing.T) {
+	pipe, w, err := os.Pipe()
+	check(t, err)
+	defer pipe.Close()
+	fmt.Fprint(w, webStack)
+	check(t, w.Close())
+	for _, path := range []string{"-", fmt.Sprint("/dev/fd/", pipe.Fd())} {
+		if r := ovndWithInput(t, webStack, "--host", newFakeManager(t).host, "stack", "config", "-c", path); !strings.Contains(r.out, "image: web") {
+			t.Errorf("%s: %+v", path, r)
+		}
+	}
+}
+
+func TestConfigFileEncodings(t *testing.T) {
+	const text = "# options\nhostname = \"café\"\n"
+	for _, file := range []string{"\ufeff" + text, toUTF16(text), strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r")} {
+		inDirectoryWith(t, "config.toml", file)
+		c, err := readConfigFile("config.toml", options(newUpCommand(&cli{}).Flags()))
+		if err != nil || fmt.Sprint(c.values) != "map[hostname:[café]]" || c.source("hostname") != "config.toml:2: hostname" {
+			t.Errorf("%q: %+v, error %v", file, c, err)
+		}
+	}
+}
+
+// FuzzUserFiles: each message about a file begins with its name.
+func FuzzUserFiles(f *testing.F) {
+	for _, seed := range []string{"A='b' # c\r\n", "=\r\r", webStack + "    command: ${A} $B-c $$\n---\na: b", "a: &a [*a]", toUTF16("a:\n\tb")} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		messages, err := lintEnvFile("file", data)
+		if err != nil {
+			messages = append(messages, err.Error())
+		}
+		messages = append(messages, lintStackFile("file", data, true, "")...)
+		messages = append(messages, explainYAML("file", decodeText(data), fmt.Errorf("%s", data)).Error())
+		for _, message := range messages {
+			if !strings.HasPrefix(message, "file") {
+				t.Errorf("%q gives %q", data, message)
+			}
+		}
+	})
+}
