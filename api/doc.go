@@ -7,14 +7,9 @@
 // have (builds, plugins, checkpoints) is refused with status 501 and a message that says
 // so; docs/docker.md lists all calls. Errors are Docker's: {"message": "…"}.
 //
-// ovnd's own calls lie under /ovnd/; their bodies are in api/types and a client
-// for them is in api/client:
-//
-//	POST /ovnd/attach                  addresses for a process about to start
-//	POST /ovnd/release                 release them, it does not start
-//	GET  /ovnd/status                  the node, its ports, peers and drops
-//	GET  /ovnd/networks/{id}/verbose   a network's endpoints on all nodes
-//	POST /ovnd/down                    stop the node
+// ovnd's own calls lie under /ovnd/: for the node's status and life cycle, addresses of
+// sandboxes, proxies, counters and captures. Their bodies are in api/types, and the methods of
+// api/client document them.
 //
 // Moby's HTTP server and swarm router do the work where they can be imported; this
 // package adds the rest, over the interfaces of backend.go. A process that can connect

@@ -1,5 +1,6 @@
-// Package sandbox runs commands in namespaces of their own, whose only network
-// is TUN devices that the node forwards. It needs no root, no setuid helper and no
+// Package sandbox runs commands in namespaces of their own. Their network is TUN devices
+// that the node forwards, or veth pairs where there is no TUN; with Spec.HostNetwork it
+// is the machine's. It needs no root, no setuid helper and no
 // subordinate IDs: the user keeps their own UID and GID inside.
 //
 //	user's shell

@@ -34,7 +34,7 @@ func newRootCommand(c *cli) *cobra.Command {
 	root.Example = `  ovnd demo                                              # try everything, leave nothing
   ovnd up                                                # start a node and a swarm
   ovnd network create --attachable my_net
-  ovnd service create --network my_net -p 8080:80 nginx  # your nginx, as a service
+  ovnd service create --network my_net -p 8080:80 nginx  # the image nginx, as a service
   ovnd run --network my_net --name a -- sh               # a shell on the network
   ovnd swarm join-token worker                           # how other machines join`
 	cobra.EnableCommandSorting = false
