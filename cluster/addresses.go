@@ -65,9 +65,9 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 		return err
 	}
 	a.book.addTask(t)
-	if t.Spec.GetAttachment() != nil && t.Status.State == swarmapi.TaskStateNew {
-		// Its node has asked for it. The scheduler could only refuse it, and does so if
-		// the node is drained or paused (moby/moby#33303).
+	if n := a.book.nodes[t.NodeID]; t.Spec.GetAttachment() != nil && t.Status.State == swarmapi.TaskStateNew &&
+		n != nil && n.Spec.Availability != swarmapi.NodeAvailabilityActive {
+		// An attachment is a task, so the scheduler would refuse it (moby/moby#33303).
 		t.Status = swarmapi.TaskStatus{State: swarmapi.TaskStateAssigned, Message: "assigned to the node that asked", Timestamp: gogotypes.TimestampNow()}
 	}
 	return nil
