@@ -91,7 +91,7 @@ func writePrivateFile(path string, write func(io.Writer) error) error {
 	if err != nil {
 		return fmt.Errorf("cannot write %s: %w", path, errors.Unwrap(err))
 	}
-	defer os.Remove(f.Name()) //nolint:errcheck // it has been renamed
+	defer os.Remove(f.Name()) // unless it has been renamed
 	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
 		return err
 	}

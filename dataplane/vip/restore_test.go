@@ -65,8 +65,10 @@ func TestRestore(t *testing.T) {
 		}
 		before := make(map[message]message)
 		for _, m := range []message{
-			{from: c.client, to: c.service, flags: ack}, {from: c.client, to: second, flags: ack},
-			{from: c.client, to: third, flags: ack}, {from: c.client, to: c.service, udp: true},
+			{from: c.client, to: c.service, flags: ack},
+			{from: c.client, to: second, flags: ack},
+			{from: c.client, to: third, flags: ack},
+			{from: c.client, to: c.service, udp: true},
 		} {
 			before[m], _ = p.send(m)
 		}
@@ -189,4 +191,19 @@ func FuzzFlowFile(f *testing.F) {
 			t.Errorf("after Close: %v, %+v", err, p.all.Stats())
 		}
 	})
+}
+
+// BenchmarkSave measures what the flow file adds to a connection.
+func BenchmarkSave(b *testing.B) {
+	all := NewTables()
+	if err := all.Persist(filepath.Join(b.TempDir(), "flows"), func(err error) { b.Error(err) }); err != nil {
+		b.Fatal(err)
+	}
+	f := &flow{table: all.New("port"), outKey: keyOf(6|outward, client4, service4), inKey: keyOf(6, client4, service4)}
+	for b.Loop() {
+		all.store.add(f)
+		all.store.update(f) // a FIN from each side
+		all.store.update(f)
+		all.store.remove(f)
+	}
 }
