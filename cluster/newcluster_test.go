@@ -23,6 +23,11 @@ func TestForceNewCluster(t *testing.T) {
 	cfg := m.cfg
 	cfg.ListenAddr, cfg.AdvertiseAddr = netip.AddrPort{}, netip.AddrPort{}
 	m = startChild(t, cfg).ready()
+	eventually(t, "the restarted manager leads", func() bool { // it is ready after two seconds even if not
+		var status string
+		m.must(request{Op: "status"}, &status)
+		return status == "active/manager"
+	})
 	force := func(advertise string) string {
 		t.Helper()
 		return m.call(request{Op: "init", Init: swarm.InitRequest{ForceNewCluster: true, ListenAddr: dockerListenAddr, AdvertiseAddr: advertise}}, nil)

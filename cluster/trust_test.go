@@ -19,10 +19,15 @@ type testimony struct {
 	Chain     [][]byte
 	Statement crypto.Statement
 	Err       string
+	Direct    bool // a trusted root has signed the certificate, so it needs no intermediate
 }
 
 func testify(cred crypto.Credentials) (t testimony) {
 	t.ClusterID, t.Chain = cred.ClusterID, cred.Chain
+	if leaf, err := x509.ParseCertificate(cred.Chain[0]); err == nil {
+		_, err = leaf.Verify(x509.VerifyOptions{Roots: cred.Roots})
+		t.Direct = err == nil
+	}
 	keys, err := crypto.NewKeys()
 	if err == nil {
 		var id *crypto.Identity
@@ -165,7 +170,8 @@ func TestCredentials(t *testing.T) {
 	for _, n := range []*child{a, b} {
 		want := n.testimonies()[len(n.testimonies())-1].Chain
 		eventually(t, n.name+" is told of the new root", func() bool {
-			return len(n.testimonies()) > seen[n]+1
+			all := n.testimonies() // one may bring both certificate and root
+			return all[len(all)-1].Direct
 		})
 		if got := n.testimonies(); !slices.EqualFunc(got[len(got)-1].Chain, want, slices.Equal) {
 			t.Errorf("%s: the certificate changed again", n.name)
