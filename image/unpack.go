@@ -115,11 +115,11 @@ func copyData(w io.Writer, r io.Reader) error {
 // and after [Store.SetUsers]: the files may belong to subordinate IDs. The store works
 // after an error too.
 func (s *Store) RemoveLeftovers() (err error) {
-	patterns := []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}
-	for _, k := range kinds {
-		patterns = append(patterns, filepath.Join(k.folder(), "*"+partialSuffix))
+	patterns := make([]string, len(kinds))
+	for i, k := range kinds {
+		patterns[i] = filepath.Join(k.folder(), "*"+partialSuffix)
 	}
-	for _, pattern := range patterns {
+	for _, pattern := range slices.Concat(patterns, []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}) {
 		names, _ := fs.Glob(os.DirFS(s.dir), pattern) // the pattern is valid
 		for _, name := range names {
 			err = errors.Join(err, s.RemoveTree(s.path(name)))

@@ -220,6 +220,9 @@ func (c *configuration) explain(err error, list []*pflag.Flag) error {
 	}
 	if wrong, ok := errors.AsType[*toml.DecodeError](err); ok {
 		line, _ := wrong.Position()
+		if err := pasteError(c.path, c.text, line); err != nil {
+			return err
+		}
 		message := strings.TrimPrefix(wrong.Error(), "toml: ")
 		if want := c.wantedValue(line, message, list); want != "" {
 			message = want

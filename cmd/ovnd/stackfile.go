@@ -77,6 +77,9 @@ var yamlError = regexp.MustCompile(`(?s)^(?:yaml: )?(?:unmarshal errors:\s+)?(?:
 func explainYAML(path, text string, err error) error {
 	found := yamlError.FindStringSubmatch(err.Error())
 	line, _ := strconv.Atoi(found[1]) // 0: none
+	if err := pasteError(path, text, line); err != nil {
+		return err
+	}
 	message := found[2]
 	lines := strings.Split(text, "\n")
 	tabbed := slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(strings.TrimLeft(l, " "), "\t") })

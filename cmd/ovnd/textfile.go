@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"os"
 	"strings"
@@ -39,4 +40,19 @@ func peekFile(path string) (data []byte, ok bool) {
 	defer f.Close()
 	data, err = io.ReadAll(io.LimitReader(f, maxCheckedFile))
 	return data, err == nil
+}
+
+// pasteError returns an error for a file that cannot be parsed, if it has a trace of the web page
+// or chat from which it was copied. Otherwise it returns nil.
+func pasteError(path, text string, line int) error {
+	for i, l := range strings.Split(text, "\n") {
+		near := i+1 == line || i+2 == line // a parser may notice it a line later
+		switch {
+		case strings.HasPrefix(l, "```"):
+			return fmt.Errorf("%s:%d: this is a code fence of Markdown: remove the line", path, i+1)
+		case near && strings.Contains(l, "\u00a0"):
+			return fmt.Errorf("%s:%d: this line has a no-break space: replace it by an ordinary one", path, i+1)
+		}
+	}
+	return nil
 }

@@ -70,6 +70,8 @@ func TestStackFileMessages(t *testing.T) {
 		{webStack + "\tcommand: a\n", "b.yaml:4: this line is indented with a tab", 1},
 		{webStack + "    image: other\n", `b.yaml:4: mapping key "image" already defined`, 1},
 		{webStack + "    command: \xe4\n", "save the file as UTF-8", 1},
+		{"```yaml\n" + webStack + "```\n", "b.yaml:1: this is a code fence", 1},
+		{"services:\n  web:\n    image:\u00a0web\n    command: a\n", "b.yaml:3: this line has a no-break space", 1},
 		{webStack + "    comand: a\n", `b.yaml: services.web: there is no key "comand"`, 1},
 	} {
 		inDirectoryWith(t, "a.yaml", webStack, "b.yaml", c.second, ".env", "export OVND_TEST_DOT=1\n")

@@ -104,6 +104,6 @@ func (f *Folders) preventCleanup() {
 		}
 	}
 	if warning := f.CleanupWarning(f.cfg); warning != "" {
-		f.cfg.Log.Warn(warning)
+		f.cfg.Log.Warn("the node may lose files", "reason", warning)
 	}
 }

@@ -84,7 +84,7 @@ func (s *Store) ConnectContainer(ctx context.Context, nw network.Network, id str
 		return err
 	}
 	for _, warning := range warnDriverOptions(settings) { // the response has no field for them
-		s.log.Warn(warning, "container", id)
+		s.log.Warn("ignoring an option of a network", "container", id, "reason", warning)
 	}
 	c.op.Lock() // a start has already read its networks
 	defer c.op.Unlock()

@@ -107,7 +107,7 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, option := range strings.Fields("--volume-driver --storage-opt --link-local-ip --cpu-rt-period --ipc writable-cgroups --log-opt") {
+	for option := range strings.FieldsSeq("--volume-driver --storage-opt --link-local-ip --cpu-rt-period --ipc writable-cgroups --log-opt") {
 		if !strings.Contains(strings.Join(warnings, " "), option) {
 			t.Errorf("no warning about %s in %q", option, warnings)
 		}
