@@ -27,9 +27,9 @@ func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context
 	version, _, _ := Build()
 	m := backup.Manifest{
 		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: swarm.NodeID, Hostname: n.cfg.Hostname,
-		Labels: n.cfg.Labels, Locked: swarm.Locked, Volumes: volumes,
+		Labels: n.cfg.Labels, Locked: swarm.Locked, Volumes: volumes, Omitted: omitted,
 	}
-	result := types.BackupResult{Locked: swarm.Locked, Volumes: len(volumes), Omitted: omitted}
+	result := types.BackupResult{Locked: swarm.Locked, Volumes: len(volumes), Omitted: len(omitted)}
 	return result, func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, swarm.Store)
 		if err != nil {
@@ -42,11 +42,11 @@ func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context
 	}, nil
 }
 
-// selectVolumes returns the volumes of a backup, and the number of named ones that it omits.
-func (n *Node) selectVolumes(req types.BackupRequest) (volumes []string, omitted int, err error) {
+// selectVolumes returns the volumes of a backup, and the named ones that it omits.
+func (n *Node) selectVolumes(req types.BackupRequest) (volumes, omitted []string, err error) {
 	for _, name := range req.Volumes {
 		if _, err := n.images.Volumes.Get(name); err != nil {
-			return nil, 0, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(`--volume %s: this node has no such volume: "ovnd volume ls" lists them`, name))
+			return nil, nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(`--volume %s: this node has no such volume: "ovnd volume ls" lists them`, name))
 		}
 	}
 	named, err := n.images.Volumes.Named()
@@ -56,7 +56,7 @@ func (n *Node) selectVolumes(req types.BackupRequest) (volumes []string, omitted
 		case req.AllVolumes:
 			volumes = append(volumes, name)
 		case !slices.Contains(req.Volumes, name):
-			omitted++
+			omitted = append(omitted, name)
 		}
 	}
 	slices.Sort(volumes)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -27,6 +28,7 @@ var ErrHasSwarm = errors.New("this node is in a swarm already")
 type Restored struct {
 	Created time.Time
 	Volumes []string
+	Missing []string // volumes that the manager had, and that neither the backup nor this node has
 }
 
 // Restore turns the state directory of cfg into that of a backup's manager. The next Run is that
@@ -58,7 +60,11 @@ func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey strin
 		return Restored{}, err
 	}
 	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: folders.ClusterDir(), staging: filepath.Join(folders.RunDir, "restoring")}
-	return Restored{r.Manifest.Created, r.Manifest.Volumes}, job.run(ctx, unlockKey)
+	missing := slices.DeleteFunc(r.Manifest.Omitted, func(name string) bool {
+		_, err := im.Volumes.Get(name)
+		return err == nil
+	})
+	return Restored{r.Manifest.Created, r.Manifest.Volumes, missing}, job.run(ctx, unlockKey)
 }
 
 // A restoreJob unpacks a backup into a staging directory, and then moves the parts to their places.

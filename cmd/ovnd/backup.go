@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -136,10 +138,17 @@ func (f *restoreFlags) run(ctx context.Context, c *cli, cfg *node.Config, foregr
 	if err != nil {
 		return fmt.Errorf("--restore %s: %w", f.file, err)
 	}
-	fmt.Fprintf(c.out, "Restored the swarm as of %s, with %d volumes.\n", restored.Created.Local().Format(time.DateTime), len(restored.Volumes))
-	fmt.Fprintf(c.out, "If its address has changed, run on each other node the command that \"%s swarm join-token worker\" prints here.\n", c.program())
+	c.tellRestored(restored)
 	c.args = append(c.args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
 	return nil
+}
+
+func (c *cli) tellRestored(r node.Restored) {
+	fmt.Fprintf(c.out, "Restored the swarm as of %s. Volumes: %s.\n", r.Created.Local().Format(time.DateTime), cmp.Or(strings.Join(r.Volumes, ", "), "none"))
+	fmt.Fprintf(c.out, "If its address has changed, run on each worker the command that \"%s swarm join-token worker\" prints here.\n", c.program())
+	if len(r.Missing) > 0 {
+		fmt.Fprintf(c.err, "WARNING: the backup lacks volumes that the manager had, so services start with empty ones: %s\n", strings.Join(r.Missing, ", "))
+	}
 }
 
 func (f *restoreFlags) restore(ctx context.Context, c *cli, cfg *node.Config) (none node.Restored, err error) {

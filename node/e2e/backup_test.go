@@ -7,13 +7,15 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // TestBackup restores a manager with its secrets and a volume on another machine.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-	old := newNode(t, hosts[0], "n1", addrs[0]).up("--label", "disk=ssd")
+	old := newNode(t, hosts[0], "n1", addrs[0]).up("--label", "disk=ssd").tolerateAbsence()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(old.joinArgs()...)
 	image := saveImage(t, "team/app:1", runtime.GOARCH)
 	old.must("image", "load", "-i", image)
@@ -47,6 +49,9 @@ func TestBackup(t *testing.T) {
 	expectRefusal(t, m.runWith(strings.NewReader(string(archive[:len(archive)-4])), "up", "--advertise-addr", m.addr, "--restore", "-"), "incomplete or damaged")
 	m.byOwner(ovndPath, "up", "--advertise-addr", m.addr, "--restore", file)
 	t.Cleanup(m.killByPID)
+	if err := m.logged("services start with empty ones: other\n"); err != nil {
+		t.Errorf("up does not name the missing volume: %s", m.said())
+	}
 	m.waitPrints(id+" n1 "+hostPort(m.addr, 2377), "node", "inspect", "--format", "{{.ID}} {{.Description.Hostname}} {{.ManagerStatus.Addr}}", "self")
 	m.must("image", "load", "-i", image)
 	m.waitPrints("rows\nopen sesame", "exec", "db.1", "cat", "/data/file", "/run/secrets/password")
@@ -63,31 +68,46 @@ func expectRefusal(t *testing.T, r result, text string) {
 }
 
 // testBackupPauses holds a backup up by not reading it. The task that has the volume is paused
-// meanwhile, outlives its failing health checks, and continues when the client has gone.
+// meanwhile, outlives its failing health checks, and continues when the client or the node is killed.
 func testBackupPauses(n *node) {
 	n.serve("writer", "--constraint", "node.hostname=="+n.name, "--mount", "src=big,dst=/data", "--entrypoint", "sh",
 		"--health-cmd", `read _ _ state _ </proc/1/stat; [ $state != T ] || { echo >>/data/failed; exit 1; }`, "--health-interval", "100ms", "--health-retries", "1",
 		"team/app:1", "-c", "cat /bin/ovnd >/data/file; exec sleep 10000")
 	task := n.must("service", "ps", "-q", "writer")
 	n.waitMentions("sleep", "exec", "writer.1", "cat", "/proc/1/comm")
+	for _, interrupt := range []func(client *lab.Process){
+		(*lab.Process).Kill,
+		func(*lab.Process) { n.kill(); n.up() },
+	} {
+		interrupt(startStalledBackup(n, "big"))
+		n.waitMentions("(sleep) S", "exec", "writer.1", "cat", "/proc/1/stat")
+	}
+	if now := n.must("service", "ps", "-q", "writer"); now != task {
+		n.t.Errorf("the backup has replaced task %s: %s", task, now)
+	}
+}
+
+// startStalledBackup returns when some health checks of the paused task have failed.
+func startStalledBackup(n *node, volume string) *lab.Process {
+	failures := func() int {
+		text, _ := os.ReadFile(filepath.Join(n.stateDir, "volumes", volume, "_data", "failed")) // missing at first
+		return len(text)
+	}
+	before := failures()
 	unread, out, err := os.Pipe()
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	defer unread.Close()
+	n.t.Cleanup(func() { unread.Close() })
 	defer out.Close()
-	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", "big", "-")
+	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", volume, "-")
 	cmd.Stdout = out
 	client := n.host.Start(cmd)
 	n.eventually("health checks fail", func() error {
-		if failed, _ := os.ReadFile(filepath.Join(n.stateDir, "volumes", "big", "_data", "failed")); len(failed) < 3 {
-			return fmt.Errorf("%d have", len(failed))
+		if failed := failures() - before; failed < 3 {
+			return fmt.Errorf("%d have", failed)
 		}
 		return nil
 	})
-	client.Kill()
-	n.waitMentions("(sleep) S", "exec", "writer.1", "cat", "/proc/1/stat")
-	if now := n.must("service", "ps", "-q", "writer"); now != task {
-		n.t.Errorf("the backup has replaced task %s: %s", task, now)
-	}
+	return client
 }

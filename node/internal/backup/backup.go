@@ -45,6 +45,7 @@ type Manifest struct {
 	Labels   map[string]string `json:",omitempty"` // the node's engine labels
 	Locked   bool              `json:",omitempty"` // the store is encrypted by the unlock key
 	Volumes  []string          `json:",omitempty"`
+	Omitted  []string          `json:",omitempty"` // the node's other named volumes
 }
 
 // A Writer writes an archive. Without Close the archive is incomplete, and readers refuse it.
