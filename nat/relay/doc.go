@@ -1,9 +1,10 @@
 // Package relay carries packets between nodes over TLS: until a direct path exists, and for
 // good where UDP does not pass.
 //
-// Each node that others reach accepts such connections at its gossip port. A node behind
-// NAT keeps connections to three of them, and so is found there by its address in gossip
-// ([encap.NodeAddr]). A reachable node connects when it has to send.
+// Each node that others reach accepts such connections on its gossip port, and a manager on its
+// swarm port too. A node behind NAT keeps connections to three of them, and so is found there by
+// its address in gossip ([encap.NodeAddr]). A reachable node keeps one to a manager, and opens
+// others when it has to send. Managers keep connections to each other.
 //
 // # Protocol
 //
@@ -12,10 +13,26 @@
 //
 //	| length 2 | kind 1 | address 16 | payload |
 //
-// The length counts what follows it; IPv4 addresses are written as ::ffff:a.b.c.d. The
-// client begins with hello, its own address in gossip. The server answers with welcome: its
-// own address, and the client's address and port as it sees them. Others find the client by
-// an address made from its node ID, or by a real one from which its connection arrives.
+// The length counts what follows it; IPv4 addresses are written as ::ffff:a.b.c.d.
+//
+//	| kind           | address             | payload                                             |
+//	|----------------|---------------------|-----------------------------------------------------|
+//	| 1 to 3         | see below           | a packet; see [Kind]                                |
+//	| 0x80 hello     | the client's        | instance 8; optionally a [DialBack]: address 16,    |
+//	|                |                     | gossip port 2, data port 2, nonce 16                |
+//	| 0x81 welcome   | the server's        | the client's address 16 and port 2 as seen,         |
+//	|                |                     | accepted 1, features 1                              |
+//	| 0x82 ping      |                     | 8 bytes                                             |
+//	| 0x83 pong      |                     | those of the ping                                   |
+//	| 0x84 absent    | the destination     | kind 1 and payload of a packet that was not sent on |
+//	| 0x85 present   |                     | addresses of a manager's clients, 16 each           |
+//	| 0x86 gone      | a former client's   |                                                     |
+//	| 0x87 onward    | the destination     | kind 1, source 16, packet                           |
+//	| 0x88 duplicate |                     | 1: another process has this certificate; 0: no more |
+//
+// The client begins with hello, and the server answers with welcome. Others find the client by an
+// address made from its node ID, or by a real one from which its connection arrives. A hello with
+// the unspecified address only observes: the server dials back if asked, answers, and closes.
 //
 // In packets from a client the address is the destination, in packets to it the source. A
 // packet that the server cannot deliver goes back to the client, which tries its next relay.
@@ -33,5 +50,6 @@
 //	| payload                            | 9,216 bytes                                |
 //	| silence                            | 15 s after an unanswered ping              |
 //	| a connection's age                 | until the other end's certificate expires  |
+//	| clients that a manager announces   | 8,192 addresses                            |
 //	| connections opened by this node    | 1,024                                      |
 package relay

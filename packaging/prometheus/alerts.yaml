@@ -14,6 +14,13 @@ groups:
         annotations:
           summary: "ovnd at {{ $labels.instance }} does not answer"
           description: 'Its tasks end after 5 minutes without it. Start it with "ovnd up"; ovnd.log in its state folder has the reason.'
+      - alert: OvndNodeUnhealthy
+        expr: ovnd_healthy == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "ovnd at {{ $labels.instance }} cannot do its job"
+          description: '"ovnd status" there ends with the cause and the remedy.'
       - alert: OvndPacketsDropped
         # Reasons that are normal under load, or while tasks start and stop, do not count.
         expr: |
