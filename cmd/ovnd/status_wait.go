@@ -61,16 +61,16 @@ func (f waitFlag) status(ctx context.Context, api *ovnd.Client) (types.Status, e
 
 // unready returns why a node is not a working member of its swarm, or nil if it is one.
 func unready(s types.Status) error {
+	warning, unhealthy := firstError(s)
 	switch {
 	case s.Error != "":
 		return errors.New(s.Error)
+	case unhealthy:
+		return errors.New(warning.String())
 	case s.State != string(swarm.LocalNodeStateActive):
 		return fmt.Errorf("its swarm is %s", s.State)
 	case s.Role == "":
 		return errors.New("it does not know its role in the swarm yet")
-	}
-	if w, ok := firstError(s); ok {
-		return errors.New(w.String())
 	}
 	return nil
 }

@@ -17,6 +17,8 @@ func TestUnready(t *testing.T) {
 		{types.Status{State: "active", Role: "worker"}, ""},
 		{types.Status{State: "active"}, "it does not know its role in the swarm yet"},
 		{types.Status{State: "pending"}, "its swarm is pending"},
+		{types.Status{State: "active", Role: "worker", Warnings: []types.Warning{{Level: types.LevelWarning}}}, ""},
+		{types.Status{State: "pending", Warnings: []types.Warning{{Level: types.LevelError, Cause: "No network", Remedy: "Wait"}}}, "No network. Wait."},
 		{types.Status{State: "inactive"}, "its swarm is inactive"},
 		{types.Status{State: "error", Error: "no manager"}, "no manager"},
 	} {
