@@ -190,3 +190,14 @@ func (h *Host) must(doing string, err error) {
 		h.tb.Fatalf("lab: %s: %s: %v", h.name, strings.TrimSpace(doing), err)
 	}
 }
+
+// Flush removes the IPv4 addresses of a device, and with them its routes.
+func (h *Host) Flush(dev string) {
+	h.tb.Helper()
+	link := h.link(dev)
+	addrs, err := h.nl.AddrList(link, unix.AF_INET)
+	h.must("addresses of "+dev, err)
+	for i := range addrs {
+		h.must("remove an address of "+dev, h.nl.AddrDel(link, &addrs[i]))
+	}
+}

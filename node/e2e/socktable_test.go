@@ -231,6 +231,8 @@ func rowOf(n *node, s socket) string {
 			return "proxies"
 		case s.proto == "udp" && s.local.Addr().String() == "127.0.0.1" && s.remote.Port() == 0:
 			return "SOCKS relays"
+		case s.listens && s.local.Addr().String() == "127.0.0.1" && s.local.Port() >= 32768: // SwarmKit's own
+			return "swarm"
 		case remote == 53:
 			return "name servers"
 		case local == tablePublished:
