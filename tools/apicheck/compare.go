@@ -25,7 +25,7 @@ func (v *version) api(exempt []string) (*types.Package, error) {
 	}
 	merged := types.NewPackage(v.deps.module, "merged")
 	for dir, pkg := range v.packages {
-		public := pkg.Name() != "main" && !slices.Contains(exempt, dir) && !strings.Contains("/"+dir+"/", "/internal/")
+		public := isPublic(dir, pkg) && !slices.Contains(exempt, dir)
 		for _, name := range pkg.Scope().Names() {
 			object, mark := pkg.Scope().Lookup(name), privateMark
 			if public && object.Exported() {

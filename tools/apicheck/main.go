@@ -3,6 +3,9 @@
 //
 //	apicheck [-exempt PACKAGE,...] [-accept FILE] COMMIT...
 //
+// It also fails for a new package outside internal/ that the module's doc.go does not
+// list as meant for other programs.
+//
 // It reads the commits from git and compares with golang.org/x/exp/apidiff. A type
 // may move to another package of the module if an alias stays behind. All versions
 // are checked against today's dependencies, so nothing old is downloaded or compiled.
@@ -65,6 +68,7 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 		return fmt.Errorf("the module does not compile: %w", errors.Join(today.typeErrors...))
 	}
 	var result error
+	var known []string
 	for _, commit := range commits {
 		files, err := archive(dir, commit)
 		if err != nil {
@@ -72,7 +76,8 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 		}
 		// An old version may use dependencies that are gone. If such a type is part
 		// of its API, it is invalid here and counts as changed.
-		oldAPI, err := newVersion(files, deps).api(exempt)
+		old := newVersion(files, deps)
+		oldAPI, err := old.api(exempt)
 		if err != nil {
 			return fmt.Errorf("%s: %w", commit, err)
 		}
@@ -82,9 +87,10 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 				result = errIncompatible
 			}
 		}
+		known = append(known, old.publicPackages()...)
 		fmt.Fprintf(out, "compared %d names of %s\n", countExported(oldAPI), commit)
 	}
-	return result
+	return errors.Join(result, today.checkListed(out, known))
 }
 
 // archive returns the files of a commit.

@@ -25,8 +25,10 @@ var released = files{
 
 const aliasLeft = "package a\nimport \"example.com/m/a/config\"\ntype Config = config.Config\nfunc New(Config) {}"
 
+const listed = "// # Packages for other programs\n//\n//   - [example.com/m/a/config]\n//\n// # Others\n//\n// [example.com/m/c]\npackage m"
+
 func moved(fields, methods string) files {
-	return files{"a/a.go": aliasLeft, "a/config/c.go": "package config\nimport \"io\"\ntype Config struct{" + fields + "}\n" + methods}
+	return files{"doc.go": listed, "a/a.go": aliasLeft, "a/config/c.go": "package config\nimport \"io\"\ntype Config struct{" + fields + "}\n" + methods}
 }
 
 func TestChanges(t *testing.T) {
@@ -58,6 +60,17 @@ func TestChanges(t *testing.T) {
 				t.Errorf("got error %v and\n%s\nwant %q", err, &out, c.want)
 			}
 		})
+	}
+}
+
+func TestNewPackages(t *testing.T) {
+	for pkg, refused := range map[string]bool{"c": true, "a/config": false, "a/internal/c": false} {
+		dir := repository(t)
+		write(t, dir, files{"doc.go": listed, pkg + "/c.go": "package c"})
+		var out strings.Builder
+		if err := run(&out, dir, []string{"HEAD"}, nil, nil); errors.Is(err, errUnlisted) != refused || !refused && err != nil {
+			t.Errorf("%s: got error %v and\n%s", pkg, err, &out)
+		}
 	}
 }
 

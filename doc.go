@@ -1,0 +1,42 @@
+// Package ovnd is the map of this module, and has no code. The program is cmd/ovnd: Docker-Swarm-style
+// overlay networks for people who have no root.
+//
+// # Layers
+//
+// Imports point down. docs/imports.txt has every permitted import, and a test holds it.
+//
+//	commands       cmd/ovnd, doctor, bench
+//	node           node, which starts and connects its parts: node/overlay, node/workload, …
+//	control plane  cluster (SwarmKit), discovery (NetworkDB), api (Docker's API)
+//	tasks          sandbox, image, containerfs, plugin
+//	packets        dataplane, netstack (gVisor), nat, crypto, encap
+//	model          internal/model
+//
+// # Where to start reading
+//
+//	a packet from a task to the wire      dataplane/out.go
+//	a packet from the wire to a task      dataplane/in.go
+//	a name, and a connection to a VIP     discovery/resolver/answer.go, dataplane/vip
+//	a path through NAT                    nat/doc.go
+//	how a node starts and stops           node/run.go
+//	how a task starts                     node/workload/start.go
+//
+// docs/architecture.md tells each of these stories.
+//
+// # Packages for other programs
+//
+//   - [github.com/ovnd/ovnd/api/client] and [github.com/ovnd/ovnd/api/types] talk to a running node.
+//     Docker's own client does everything else.
+//   - [github.com/ovnd/ovnd/node] runs a node in the caller's process, one at a time.
+//   - [github.com/ovnd/ovnd/encap] reads and writes VXLAN and the packets in it.
+//   - [github.com/ovnd/ovnd/crypto] and [github.com/ovnd/ovnd/crypto/aead] implement the sealed wire
+//     format of docs/protocol.md.
+//   - [github.com/ovnd/ovnd/bench/report] reads the results of ovnd bench.
+//
+// # Other packages
+//
+// All other packages are parts of the program. Those outside internal/ were released that way, so
+// their exported names keep working, but they are not designed for use elsewhere. The test helpers
+// lab and crypto/swarmtest may change. A new package goes below internal/ unless it is added to the
+// list above; "make api" checks both rules.
+package ovnd
