@@ -10,7 +10,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build packages check test api race lint locks vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build packages check test api race lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -27,7 +27,7 @@ check: lint api test race ## what has to pass before a change lands
 test:
 	$(GO) test -timeout 40m ./...
 
-api: $(BIN)/apicheck ## every exported Go name of the released versions is still there
+api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
@@ -42,7 +42,7 @@ race: ## the packages that share memory between goroutines, every byte of a flow
 
 # golangci-lint vets too, but says nothing of assembly and of generated code. The last
 # command checks the files for Kubernetes, goreleaser and nfpm against those programs' types.
-lint: $(BIN)/golangci-lint locks
+lint: $(BIN)/golangci-lint locks deadcode
 	$(GO) vet ./discovery/records $$($(GO) list -f '{{if .SFiles}}{{.ImportPath}}{{end}}' ./...)
 	$(BIN)/golangci-lint run --allow-parallel-runners ./...
 	$(GO) -C tools test -vet=off ./...
@@ -50,6 +50,12 @@ lint: $(BIN)/golangci-lint locks
 
 locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions that need one end in Locked
 	$(BIN)/lockcheck -test=false ./...
+
+deadcode: $(BIN)/deadcode ## no function that only tests call
+	.ci/deadcode
+
+$(BIN)/deadcode: tools/go.mod
+	$(GO) -C tools build -o ../$@ golang.org/x/tools/cmd/deadcode
 
 $(BIN)/golangci-lint: tools/go.mod
 	$(GO) -C tools build -o ../$@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint
