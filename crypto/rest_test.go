@@ -1,0 +1,97 @@
+package crypto
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+)
+
+// meetWith names all other nodes to n, with an upkeep.
+func (n *simNode) meetWith(upkeep Upkeep) {
+	infos := n.sim.infos(n, []Policy{Auto})
+	for i := range infos {
+		infos[i].Upkeep = upkeep
+	}
+	n.engine.SetPeers(infos)
+}
+
+// datagramsIn runs the simulation and counts the datagrams.
+func (s *sim) datagramsIn(d time.Duration) (n int) {
+	s.tap = func(_, _ netip.Addr, _ []byte) bool { n++; return true }
+	s.run(d)
+	s.tap = nil
+	return n
+}
+
+// A session on demand begins with the first packet, lasts through rekeying while data flows in one
+// direction, and then sends nothing.
+func TestOnDemand(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	a.meetWith(OnDemand)
+	b.meetWith(OnDemand)
+	for range 2 {
+		if n := s.datagramsIn(time.Hour); n != 0 || a.sending(b) != nil {
+			t.Fatalf("%d datagrams without data; session %v", n, a.sending(b))
+		}
+		a.engine.Peer("b", Auto).Want()
+		s.until(time.Second, "a session", func() bool { return a.sending(b) != nil })
+		clear(b.got)
+		sessions := make(map[*Session]bool)
+		for range 400 {
+			a.send(b, Auto, "data")
+			sessions[a.sending(b)] = true
+			s.run(time.Second)
+		}
+		if b.got["data"] != 400 || len(sessions) != 4 {
+			t.Fatalf("%d of 400 datagrams arrived, in %d sessions; want 4", b.got["data"], len(sessions))
+		}
+		s.run(2 * restAfter)
+	}
+}
+
+// A resting session is used again without a handshake. If the peer has lost it, a new one follows
+// soon.
+func TestWake(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	a.meetWith(ProveOnce)
+	b.meetWith(ProveOnce)
+	s.connected(Auto)
+	s.run(time.Minute)
+	first := a.sending(b)
+	a.send(b, Auto, "after a rest")
+	s.run(time.Minute)
+	if b.got["after a rest"] != 1 || a.sending(b) != first {
+		t.Fatalf("arrived: %v; the same session: %t", b.got, a.sending(b) == first)
+	}
+	b.engine.SetPeers(nil)
+	b.meetWith(ProveOnce)
+	a.send(b, Auto, "lost")
+	s.until(wakeTimeout+time.Second, "a new session", func() bool { return a.sending(b) != first })
+}
+
+// ProveOnce makes one handshake for each run of a peer. Watch keeps a resting peer alive.
+func TestProveOnce(t *testing.T) {
+	s := newSim(t, "a", "b")
+	a, b := s.nodes[0], s.nodes[1]
+	for range 2 {
+		b.start()
+		b.meetWith(OnDemand)
+		a.meetWith(ProveOnce)
+		s.run(10 * time.Second)
+		if st, _ := a.engine.Verified("b"); st.Static != b.identity.Statement().Static {
+			t.Fatal("the peer's key is not proven")
+		}
+		if n := s.datagramsIn(time.Hour); n != 0 {
+			t.Fatalf("%d datagrams after the proof", n)
+		}
+	}
+	a.meetWith(Watch)
+	for range 600 {
+		s.run(100 * time.Millisecond)
+		if !a.engine.Alive("b") {
+			t.Fatal("the watched peer is not alive")
+		}
+	}
+}
