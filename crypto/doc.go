@@ -41,6 +41,9 @@
 //	 closed                                   | (3 s on an initiator's new session):
 //	                                          | initiation; 180 s: closed
 //
+// A session that carries no data rests, if the peer's [Upkeep] allows that: it sends nothing and
+// expires.
+//
 // These are the states of the newest session. Up to three older ones still receive until they are
 // 180 s old, so a change of keys loses no datagrams. Only an established session sends. A responder's
 // session stays pending, and silent, until the initiator's first datagram proves that it has the

@@ -30,6 +30,12 @@ func TestVectors(t *testing.T) {
 		"pong to it by a relay":                                    putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, netip.AddrPort{}),
 		"call with 192.0.2.1 port 4789, 2001:db8::1 port 50000":    putCandidates(kindCall, []netip.AddrPort{v4, v6}),
 		"forward to that node, session indexes 0x010203, 0xfffefd": putRelayMessage(kindRelayRequest, node, []uint32{0x010203, 0xfffefd}),
+		"the relay's response":                                     putRelayMessage(kindRelayResponse, node, []uint32{0x010203, 0xfffefd}),
+		"native ping with that ID, padded to 12 bytes":             putPing(kindNativePing, 0x0102030405060708, 12),
+		"candidates with 192.0.2.1 port 4789":                      putCandidates(kindCandidates, []netip.AddrPort{v4}),
+		"site of 192.0.2.1 and 2001:db8::1":                        putSite([]netip.Addr{siteOf(v4.Addr()), siteOf(v6.Addr())}),
+		"echo request":                                             {kindEchoRequest},
+		"echo reply":                                               {kindEchoReply},
 	}
 	for name, b := range got {
 		if h := hex.EncodeToString(b); h != want[name] {
