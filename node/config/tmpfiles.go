@@ -95,9 +95,13 @@ func parseTmpfilesLine(line string) (pattern, age string, ok bool) {
 }
 
 // preventCleanup keeps systemd-tmpfiles out of the node's directories until Close: it skips a
-// directory that is locked.
+// directory that is locked. The directory of the sockets stays unlocked, because the API's listener
+// waits for its own lock there.
 func (f *Folders) preventCleanup() {
 	for _, path := range []string{f.StateDir, f.ImageDir} {
+		if isSameDir(path, f.RuntimeDir) {
+			continue
+		}
 		if dir, err := os.Open(path); err == nil {
 			_ = unix.Flock(int(dir.Fd()), unix.LOCK_SH|unix.LOCK_NB) // NFS cannot lock directories
 			f.locked = append(f.locked, dir)
@@ -106,4 +110,10 @@ func (f *Folders) preventCleanup() {
 	if warning := f.CleanupWarning(f.cfg); warning != "" {
 		f.cfg.Log.Warn("the node may lose files", "reason", warning)
 	}
+}
+
+func isSameDir(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
