@@ -272,7 +272,7 @@ func (e *Engine) SetPeers(infos []PeerInfo) {
 	}
 	for _, info := range infos {
 		if m := e.memberLocked(info.NodeID); m != nil && info.Addr.IsValid() {
-			e.updateInfo(m, info)
+			e.updateInfoLocked(m, info)
 		}
 	}
 	e.mu.Unlock()
@@ -282,9 +282,9 @@ func (e *Engine) SetPeers(infos []PeerInfo) {
 	e.kick()
 }
 
-// updateInfo stores a member's data from gossip. A new key or address makes
+// updateInfoLocked stores a member's data from gossip. A new key or address makes
 // existing sessions renew soon.
-func (e *Engine) updateInfo(m *member, info PeerInfo) {
+func (e *Engine) updateInfoLocked(m *member, info PeerInfo) {
 	info.Addr = info.Addr.Unmap()
 	info.Policies = slices.Clone(info.Policies)
 	old := m.info

@@ -32,7 +32,7 @@ func (t *Traversal) check(p *peer, now time.Time) {
 	p.due = time.Time{}
 	packets, session := t.sw.Exchanged(p.vtep)
 	switch {
-	case !p.awake: // an anchor without a route over UDP
+	case !p.awake: // a recheck, see rest
 		t.wake(p, checkTime, now)
 		p.packets, p.due = packets, time.Time{}
 	case packets != p.packets:
@@ -138,7 +138,8 @@ func (t *Traversal) apply(p *peer, now time.Time) {
 	}
 }
 
-// rest lets a path rest. It reports false if a packet has come meanwhile.
+// rest lets a path rest. It reports false if a packet has come meanwhile. A path that should have
+// UDP and has none is checked again later, so that warnings about it end.
 func (t *Traversal) rest(p *peer, now time.Time) bool {
 	t.sw.Rest(p.vtep)
 	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets || t.restless {
@@ -159,7 +160,7 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	}
 	t.stopRelaying(p)
 	t.apply(p, now)
-	if p.anchor && status.State != Direct {
+	if p.anchor && status.State != Direct || status.UDPBlocked {
 		p.due = now.Add(backoff(recheckDelay, p.rechecks, maxRecheckDelay))
 		p.rechecks++
 	} else {

@@ -24,6 +24,7 @@ type nativeRoute struct {
 	// While the route is silent, pings via the relay show whether the peer is there at all.
 	viaRelay     route
 	relayAnswers int
+	otherSince   time.Time // since when a candidate answers; zero: none does
 }
 
 // suspect reports whether to look for other routes.
@@ -40,23 +41,31 @@ func (n *nativeRoute) patience() time.Duration {
 }
 
 // blocked reports whether the route is silent although the peer answers in another way.
-func (n *nativeRoute) blocked(otherRoute bool, now time.Time) bool {
+func (n *nativeRoute) blocked(now time.Time) bool {
 	need := provenRelayAnswers
 	if n.lastAnswer.IsZero() {
 		need = newRelayAnswers
 	}
+	// A peer that returns after an outage may answer at a candidate first.
+	otherRoute := !n.otherSince.IsZero() && now.Sub(n.otherSince) >= newSilence
 	return n.silence(now) >= n.patience() && (otherRoute || n.relayAnswers >= need)
 }
 
 func (n *nativeRoute) rest() {
 	n.route.rest()
 	n.viaRelay, n.relayAnswers = route{}, 0
+	n.otherSince = time.Time{}
 }
 
 // maintainNative pings the native route, and starts a detour if it is blocked.
 func (t *Traversal) maintainNative(p *peer, now time.Time) {
 	n := p.native
-	if !n.detour && (n.translated || n.blocked(p.current != nil, now)) {
+	if p.current == nil {
+		n.otherSince = time.Time{}
+	} else if n.otherSince.IsZero() {
+		n.otherSince = now
+	}
+	if !n.detour && (n.translated || n.blocked(now)) {
 		n.detour = true
 		t.sw.SetDetour(p.vtep, true)
 		t.cfg.Log.Info("VXLAN does not pass to a node: its packets are sealed and take a detour", "peer", p.vtep, "port", t.cfg.PeerPort)
@@ -66,7 +75,7 @@ func (t *Traversal) maintainNative(p *peer, now time.Time) {
 		return
 	}
 	interval := nativeInterval
-	if silence := n.silence(now); silence > 2*n.rtt && silence < 2*pingLifetime {
+	if silence := n.silence(now); silence > 2*n.rtt && (silence < 2*pingLifetime || p.current != nil) {
 		interval = nativeRetry
 	}
 	t.keep(p, &n.route, interval, now)

@@ -184,14 +184,18 @@ func TestDetour(t *testing.T) {
 		}
 
 		// A node that is gone, or a short outage, is no reason.
-		w.do(func() { b.offline = true })
-		w.talk(a, b, 20*time.Second)
-		a.expect(b, None)
-		w.do(func() { b.offline = false })
-		w.talk(a, b, 2*time.Second)
+		for outage := 6 * time.Second; outage < 12*time.Second; outage += 100 * time.Millisecond {
+			w.do(func() { b.offline = true })
+			w.talk(a, b, outage)
+			a.expect(b, None)
+			w.do(func() { b.offline = false })
+			w.talk(a, b, 2*time.Second)
+		}
 		w.do(func() { b.noUDP = true })
 		w.talk(a, b, time.Second)
-		expect(false)
+		if n := a.told(b).detours; n != 2 {
+			t.Errorf("%d detours, want the 2 from before", n)
+		}
 		if mtu := a.told(b).mtu; mtu != 0 {
 			t.Errorf("the outages have lowered the MTU to %d", mtu)
 		}

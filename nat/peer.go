@@ -52,7 +52,7 @@ type peer struct {
 	applied  applied
 
 	anchor   bool      // it reports this node's reflexive address, and is checked without packets
-	rechecks int       // of an anchor, without a route over UDP
+	rechecks int       // without a route over UDP
 	greeted  bool      // it was told this node's site
 	metAt    time.Time // when its site last woke the path
 }

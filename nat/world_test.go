@@ -55,6 +55,7 @@ type simPath struct {
 	mtu           int
 	detour, awake bool
 	packets       uint64
+	detours       int // begun
 }
 
 // simulate runs a test in a world with a server.
@@ -238,12 +239,20 @@ func (s simSwitch) SetDirect(vtep netip.Addr, to netip.AddrPort) {
 	s.w.do(func() { s.paths[vtep].direct = to })
 }
 
+func (s simSwitch) SetDetour(vtep netip.Addr, on bool) {
+	s.w.do(func() {
+		s.paths[vtep].detour = on
+		if on {
+			s.paths[vtep].detours++
+		}
+	})
+}
+
 func (s simSwitch) SetRelay(vtep netip.Addr, to netip.AddrPort, _ []uint32) {
 	s.w.do(func() { s.paths[vtep].relay = to })
 }
 
 func (s simSwitch) Rest(vtep netip.Addr)                 { s.w.do(func() { s.paths[vtep].awake = false }) }
-func (s simSwitch) SetDetour(vtep netip.Addr, on bool)   { s.w.do(func() { s.paths[vtep].detour = on }) }
 func (s simSwitch) SetPathMTU(vtep netip.Addr, mtu int)  { s.w.do(func() { s.paths[vtep].mtu = mtu }) }
 func (s simSwitch) UnderlayAddr() netip.AddrPort         { return s.local }
 func (s simSwitch) VTEP() netip.Addr                     { return s.self }

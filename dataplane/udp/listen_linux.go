@@ -381,7 +381,7 @@ func hasRoute(to netip.AddrPort) bool {
 	if err != nil {
 		return false
 	}
-	defer unix.Close(fd)
+	defer func() { _ = unix.Close(fd) }()
 	return unix.Connect(fd, sockaddr(to)) == nil
 }
 
