@@ -104,7 +104,7 @@
 // nodes and older ones of ovnd do neither, so entries are repeated for them for five seconds.
 //
 // A network is young ([directory.Snapshot.Young]) until its first sync has ended and the
-// records of all its nodes are there, for four seconds at most.
+// records of all its nodes are there: for 4 s at most, or 15 s if the sync is slow.
 //
 // # Goroutines
 //

@@ -22,6 +22,9 @@ const (
 	// joined. After a kill, gossip starts about a second late. Clients wait that long
 	// for an answer.
 	learningTimeout = 4 * time.Second
+	// maxLearningTime replaces it while an answer of another node is outstanding: the machine
+	// or its line may be slow.
+	maxLearningTime = 15 * time.Second
 	// rememberedTTL is how long endpoints are remembered for a network that has not been
 	// joined since the start.
 	rememberedTTL = 2 * time.Minute

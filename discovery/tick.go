@@ -171,17 +171,36 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 		l.cfg.Log.Info("removed endpoints of the last run that gossip did not confirm", "network", n.cfg.Name)
 		l.dirtyPeers, changed = true, true
 	}
-	if !n.learningUntil.IsZero() && !searching && synced && n.isLearned() {
-		n.learningUntil, changed = time.Time{}, true
-	}
+	changed = n.updateLearning(searching || !synced, m.joined, now) || changed
 	l.gossip.askUntold(m, n, now)
 	return changed
 }
 
+// updateLearning ends a network's youth, or prolongs it if an answer of another node is outstanding.
+// It reports whether it did either.
+func (n *network) updateLearning(outstanding bool, joined, now time.Time) (changed bool) {
+	switch {
+	case n.learningUntil.IsZero():
+		return false
+	case !outstanding && n.isLearned():
+		n.learningUntil = time.Time{}
+		return true
+	case outstanding && n.learningUntil.Sub(now) < learningTimeout/2 && now.Sub(joined) < maxLearningTime-learningTimeout:
+		n.learningUntil = now.Add(learningTimeout)
+		return true
+	}
+	return false
+}
+
 // searchesLocked reports whether no other node has answered yet, but this one has started so
-// recently that it may still find one.
+// recently that it may still find one. A node without an earlier run has just talked to a manager,
+// and remembers no names to answer with, so it waits longer.
 func (l *loop) searchesLocked() bool {
-	return !l.gossip.answered.Load() && len(l.managers)+len(l.saved.Nodes) > 0 && time.Since(l.began) < learningTimeout
+	limit := learningTimeout
+	if len(l.saved.Nodes) == 0 {
+		limit = maxLearningTime
+	}
+	return !l.gossip.answered.Load() && len(l.managers)+len(l.saved.Nodes) > 0 && time.Since(l.began) < limit
 }
 
 // overdue reports whether gossip has had enough time to confirm the remembered
