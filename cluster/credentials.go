@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/ca/keyutils"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // credentialsInterval is the time between two checks of SwarmKit's certificate files.
@@ -149,7 +150,7 @@ func (w *credentialsWatcher) run(ctx context.Context) {
 		w.whileMember(func() { w.refresh() })
 		select {
 		case <-changed:
-		case <-time.After(credentialsInterval):
+		case <-aligned.After(credentialsInterval):
 		case <-ctx.Done():
 			return
 		}

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -134,7 +136,7 @@ type addressRecord struct {
 
 // run corrects the record while this node is a manager, until ctx ends.
 func (a *addressRecord) run(ctx context.Context) {
-	tick := time.NewTicker(movedInterval)
+	tick := aligned.NewTicker(movedInterval)
 	defer tick.Stop()
 	told := ""
 	for {

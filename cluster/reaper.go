@@ -8,6 +8,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -36,7 +37,7 @@ type reaper struct{ *localNode }
 // remove managers, which takes a majority of the others. The last manager compacts its log.
 func (r *reaper) run(ctx context.Context) {
 	down, log := make(downNodes), compactor{}
-	tick := time.NewTicker(reapInterval)
+	tick := aligned.NewTicker(reapInterval)
 	defer tick.Stop()
 	for {
 		select {

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -39,7 +40,7 @@ func (p *volumePlacer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-time.After(leaderInterval):
+		case <-aligned.After(leaderInterval):
 		}
 	}
 }
@@ -52,7 +53,7 @@ func (p *volumePlacer) lead(ctx context.Context, node *raft.Node) {
 		swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
 	defer cancel()
 	due := time.After(0)
-	tick := time.NewTicker(leaderInterval)
+	tick := aligned.NewTicker(leaderInterval)
 	defer tick.Stop()
 	for {
 		select {

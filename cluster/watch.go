@@ -6,6 +6,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // Actions on the swarm's objects.
@@ -32,7 +34,7 @@ func (l *localNode) whileManager(ctx context.Context, subject string, follow fun
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-time.After(time.Second): // only the stream broke: try again
+		case <-aligned.After(time.Second): // only the stream broke: try again
 		}
 	}
 }

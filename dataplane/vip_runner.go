@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/vip"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // A vipRunner does the work for flows to VIPs that is not part of a packet's path: it
@@ -49,7 +50,7 @@ func (v *vipRunner) checkSoon() { signal(v.changed) }
 
 func (v *vipRunner) run(ctx context.Context) error {
 	begin := time.Now()
-	tick := time.NewTicker(time.Second)
+	tick := aligned.NewTicker(time.Second)
 	defer tick.Stop()
 	var next time.Time // constantly changing networks take at most a fifth of a processor
 	for {

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
@@ -215,7 +216,7 @@ func (b *Balancer) Update(snap *directory.Snapshot) {
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the balancer. Call it once.
 func (b *Balancer) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
+	tick := aligned.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		select {

@@ -20,6 +20,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -237,7 +238,7 @@ func (e *Egress) Flush() { e.loop.flush() }
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
+	tick := aligned.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		select {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -295,7 +296,7 @@ func (i *Ingress) releaseLocked(p *ingressPort) {
 // Then it closes all ports, resets their connections and ends every goroutine of the
 // ingress.
 func (i *Ingress) Run(ctx context.Context) error {
-	tick := time.NewTicker(portRetryInterval)
+	tick := aligned.NewTicker(portRetryInterval)
 	defer tick.Stop()
 	for {
 		select {

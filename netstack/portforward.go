@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.
@@ -126,7 +126,7 @@ func (f *PortForward) Run(ctx context.Context) error {
 	f.mu.Lock()
 	f.open.start()
 	f.mu.Unlock()
-	tick := time.NewTicker(portRetryInterval)
+	tick := aligned.NewTicker(portRetryInterval)
 	defer tick.Stop()
 	for {
 		select {

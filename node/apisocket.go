@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/node/images"
 )
 
@@ -53,7 +54,7 @@ func openAPISocket(path string) (net.Listener, error) {
 // serve accepts connections until Close, at ln and at the listeners that replace
 // it.
 func (s *apiSocket) serve(ln net.Listener) {
-	tick := time.NewTicker(socketCheckInterval)
+	tick := aligned.NewTicker(socketCheckInterval)
 	defer tick.Stop()
 	file, _ := os.Lstat(s.path)
 	s.work.Go(func() { s.accept(ln) })

@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // socketCheck is the time between two checks whether the Server's socket still exists.
@@ -54,7 +56,12 @@ func listen(path string) (s socket, err error) {
 // calls accept with each new socket.
 func (s *Server) keepSocket(ctx context.Context, accept func(socket)) {
 	told := false
-	for pause(ctx, socketCheck); ctx.Err() == nil; pause(ctx, socketCheck) {
+	for {
+		select {
+		case <-aligned.After(socketCheck):
+		case <-ctx.Done():
+			return
+		}
 		if now, err := os.Stat(s.path); err == nil && os.SameFile(now, s.currentSocket().file) {
 			continue
 		}

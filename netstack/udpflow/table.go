@@ -16,6 +16,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // Config describes a [Table]. Limit is required.
@@ -258,7 +260,7 @@ func (t *Table[K, F]) Expire(now time.Time) {
 
 // ExpireUntil calls Expire every second until done is closed.
 func (t *Table[K, F]) ExpireUntil(done <-chan struct{}) {
-	tick := time.NewTicker(time.Second)
+	tick := aligned.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		select {

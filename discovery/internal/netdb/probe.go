@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -21,7 +23,7 @@ const (
 
 // runProbes detects failures and reconnects to failed nodes until the DB is closed.
 func (db *DB) runProbes() {
-	tick := time.NewTicker(db.lib.config.ProbeInterval)
+	tick := aligned.NewTicker(db.lib.config.ProbeInterval)
 	defer tick.Stop()
 	p := prober{db: db}
 	r := reconnector{db: db, slots: make(chan struct{}, maxReconnects)}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -92,7 +94,7 @@ func (db *DB) Doubt(id string) {
 // runRepairs syncs what no digest has confirmed for syncInterval, and lets NetworkDB reap, until the
 // DB is closed.
 func (db *DB) runRepairs() {
-	tick := time.NewTicker(reapPeriod)
+	tick := aligned.NewTicker(reapPeriod)
 	defer tick.Stop()
 	for ticks := 1; ; ticks++ {
 		select {
