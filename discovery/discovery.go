@@ -105,8 +105,9 @@ type Status struct {
 
 // A Node is a member of the gossip cluster.
 type Node struct {
-	Name string // gossip name, 12 characters
-	Addr netip.Addr
+	Name   string // gossip name, 12 characters
+	Addr   netip.Addr
+	Legacy bool // it is Docker's, or runs an earlier version
 }
 
 // New returns a Discovery with the keys and endpoints of its last run, if there was

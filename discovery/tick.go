@@ -113,9 +113,10 @@ func (l *loop) tick() {
 // usurpers are the names of other nodes with its address.
 func (l *loop) watchCluster() (usurpers []string, present bool) {
 	peers := l.gossip.db.ClusterPeers()
+	legacy := l.gossip.db.LegacyNodes()
 	nodes := make([]Node, 0, len(peers))
 	for _, p := range peers {
-		nodes = append(nodes, Node{Name: p.Name, Addr: p.IP})
+		nodes = append(nodes, Node{Name: p.Name, Addr: p.IP, Legacy: legacy[p.Name]})
 		if p.Name == l.gossip.self {
 			present = true
 		} else if p.IP == l.cfg.AdvertiseAddr {

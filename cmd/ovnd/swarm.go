@@ -124,6 +124,9 @@ a loopback address for each node (other machines do not reach %s):
 		return nil
 	}
 	fmt.Fprintf(w, "To add a %s to this swarm, run the following command:\n\n    ovnd up %s\n\n", role, join)
+	if at, err := netip.ParseAddrPort(manager); err == nil && at.Addr().IsPrivate() {
+		fmt.Fprintf(w, "From other networks, put this machine's public address or name in place of %s. Only TCP port %d has to be open.\n\n", at.Addr(), at.Port())
+	}
 	return nil
 }
 

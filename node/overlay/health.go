@@ -129,12 +129,13 @@ func (h *health) checkPeers() {
 // unreachablePeers returns the VTEPs to which no path through NAT can lead.
 func (h *health) unreachablePeers() (peers []netip.Addr) {
 	networks := h.store.Networks()
-	for _, snap := range networks {
-		for addr := range snap.Peers {
-			if h.names[addr] == "" && !encap.IsNodeAddr(addr) && unreachable(networks, addr) != "" {
-				peers = append(peers, addr)
-			}
+	for _, n := range h.disc.Status().Nodes {
+		// Of other nodes only the identity has not arrived yet.
+		if n.Legacy && !encap.IsNodeAddr(n.Addr) && unreachable(networks, n.Addr) != "" {
+			peers = append(peers, n.Addr)
 		}
+	}
+	for _, snap := range networks {
 		for _, v := range snap.StaticVTEPs {
 			peers = append(peers, v.VTEP)
 		}

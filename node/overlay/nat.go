@@ -165,7 +165,7 @@ func (m *Membership) PathTo(vtep netip.Addr, names map[netip.Addr]string) (text 
 	switch {
 	case !ok:
 		return "", 0
-	case why != "":
+	case why != "" && (why != olderVersion || m.isLegacy(vtep)):
 		return "unreachable: " + why, 0
 	case path.State == nat.Idle:
 		return "idle", 0
@@ -177,6 +177,14 @@ func (m *Membership) PathTo(vtep netip.Addr, names map[netip.Addr]string) (text 
 		return "looking for a path", 0
 	}
 	return text, path.RTT.Seconds()
+}
+
+// olderVersion is the reason for a peer without an identity.
+const olderVersion = "older version"
+
+// isLegacy reports whether a node in gossip is Docker's, or runs an earlier version.
+func (m *Membership) isLegacy(addr netip.Addr) bool {
+	return slices.ContainsFunc(m.disc.Status().Nodes, func(n discovery.Node) bool { return n.Addr == addr && n.Legacy })
 }
 
 // unreachable returns why no path through NAT can lead to a VTEP, or "".
@@ -192,7 +200,7 @@ func unreachable(networks []*directory.Snapshot, vtep netip.Addr) string {
 		case directory.IsDocker(name):
 			return "Docker's node"
 		case !snap.Encrypted && !slices.ContainsFunc(slices.Collect(maps.Values(snap.Identities)), known):
-			return "older version" // newer ones announce their identity on plain networks too
+			return olderVersion // newer ones announce their identity on plain networks too
 		}
 	}
 	return ""
