@@ -16,9 +16,9 @@ var (
 	routeSyntax = regexp.MustCompile(`:\.[*+]`)
 )
 
-// TestRoutesPage compares the table in docs/docker.md with the calls that are served.
+// TestRoutesPage compares the table in docs/docker-cli.md with the calls that are served.
 func TestRoutesPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/docker.md")
+	page, err := os.ReadFile("../docs/docker-cli.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,13 +46,13 @@ func TestRoutesPage(t *testing.T) {
 			call := r.Method() + " " + strings.TrimSuffix(routeSyntax.ReplaceAllString(r.Path(), ""), "/")
 			served[call] = true
 			if s := documented[call]; r.Method() != http.MethodOptions && s != "works" && s != "differs" {
-				t.Errorf("%s is served; docs/docker.md says %q", call, s)
+				t.Errorf("%s is served; docs/docker-cli.md says %q", call, s)
 			}
 		}
 	}
 	for call, s := range documented {
 		if served[call] == (s == "refused") {
-			t.Errorf("docs/docker.md says that %s %s; served: %t", call, s, served[call])
+			t.Errorf("docs/docker-cli.md says that %s %s; served: %t", call, s, served[call])
 		}
 	}
 }

@@ -32,25 +32,26 @@ var mayImportOutside = map[string]string{
 // trees are the packages in mayImportOutside that stand for the packages below them too.
 var trees = []string{"cluster", "node"}
 
-// mayImport reads the import policy inside this module from the table in
-// docs/architecture.md. Imports that are not in the table are errors.
+// mayImport reads the import policy inside this module from docs/imports.txt. Imports that are not
+// there are errors.
 func mayImport(t *testing.T) map[string][]string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/architecture.md")
+	text, err := os.ReadFile("../docs/imports.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
 	policy := make(map[string][]string)
+	pkg := ""
 	for line := range strings.Lines(string(text)) {
-		cells := strings.Split(line, "|")
-		if len(cells) != 5 || !strings.HasPrefix(cells[1], " `") {
-			continue
+		if strings.HasPrefix(line, "\t") {
+			policy[pkg] = append(policy[pkg], strings.Fields(line)...)
+		} else if name, _, ok := strings.Cut(line, ": "); ok && !strings.HasPrefix(line, "#") {
+			pkg = name
+			policy[pkg] = nil
 		}
-		pkg := strings.Trim(cells[1], " `")
-		policy[pkg] = strings.Fields(strings.NewReplacer("`", "", ",", "", "–", "").Replace(cells[3]))
 	}
 	if len(policy) < 10 {
-		t.Fatalf("docs/architecture.md has an import table of %d packages", len(policy))
+		t.Fatalf("docs/imports.txt has %d packages", len(policy))
 	}
 	return policy
 }
