@@ -127,6 +127,14 @@ func TestRunPath(t *testing.T) {
 // streams are the subjects whose programs use stream sockets.
 var streams = []string{bench.OvndEgress, bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort}
 
+func TestRunPathNAT(t *testing.T) {
+	cfg := quick()
+	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndNAT, bench.OvndRelay}, nil, []string{bench.TestTCP}
+	if r := run(t, cfg); len(r.Subjects) != 2 {
+		t.Errorf("unexpected subjects: %+v", r.Subjects)
+	}
+}
+
 // TestRunPathIPv6 also uses the link that splits and joins segments.
 func TestRunPathIPv6(t *testing.T) {
 	cfg := quick()

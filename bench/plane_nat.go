@@ -65,10 +65,8 @@ func (p *plane) buildRelay() error {
 		return err
 	}
 	p.relay(relay)
-	for i, id := range natNodeIDs {
-		if _, err := relay.ask(fmt.Sprintf("do direct %s %s", id, dataPort(under4[i])), childTimeout); err != nil {
-			return err
-		}
+	if err := p.introduceTo(relay); err != nil {
+		return err
 	}
 	for i, e := range p.ends {
 		to := natNodeIDs[1-i]
@@ -81,6 +79,22 @@ func (p *plane) buildRelay() error {
 				return err
 			}
 			if _, err := e.tools[0].child.ask(fmt.Sprintf("do relay %s %s %s", to, dataPort(routerPublic), index), childTimeout); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// introduceTo gives a relay its direct paths to the nodes of both ends.
+func (p *plane) introduceTo(relay *child) error {
+	for i, e := range p.ends {
+		identity, err := e.tools[0].child.ask("do identity", childTimeout)
+		if err != nil {
+			return err
+		}
+		for _, command := range []string{"do know " + identity.Text, fmt.Sprintf("do direct %s %s", natNodeIDs[i], dataPort(under4[i]))} {
+			if _, err := relay.ask(command, childTimeout); err != nil {
 				return err
 			}
 		}

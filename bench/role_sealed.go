@@ -141,23 +141,23 @@ type introduction struct {
 	Addr netip.Addr
 }
 
-// do executes "identity", which returns the node's introduction, and "meet
-// INTRODUCTION", which adds another node.
+// do executes "identity", which returns the node's introduction, "meet
+// INTRODUCTION", which adds another node, and "know INTRODUCTION", which does so without sessions.
 func (s *sealer) do(args []string) (r reply, err error) {
 	switch {
 	case len(args) == 1 && args[0] == "identity":
 		text, err := json.Marshal(introduction{Statement: s.identity.Statement(), Addr: s.sw.UnderlayAddr().Addr()})
 		r.Text = string(text)
 		return r, err
-	case len(args) > 1 && args[0] == "meet":
-		return r, s.meet(strings.Join(args[1:], " "))
+	case len(args) > 1 && (args[0] == "meet" || args[0] == "know"):
+		return r, s.meet(strings.Join(args[1:], " "), args[0] == "meet")
 	case len(args) > 1:
 		return s.doPath(args[0], args[1:])
 	}
 	return r, fmt.Errorf("unknown command %q", args)
 }
 
-func (s *sealer) meet(text string) error {
+func (s *sealer) meet(text string, sessions bool) error {
 	var o introduction
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
 		return err
@@ -180,6 +180,9 @@ func (s *sealer) meet(text string) error {
 	}
 	s.snap = &next
 	s.sw.SetNetwork(&next)
+	if !sessions {
+		return nil
+	}
 	s.peers = append(s.peers, crypto.PeerInfo{NodeID: o.NodeID, Static: o.Static, Addr: o.Addr, Policies: []crypto.Policy{policy}})
 	s.engine.SetPeers(s.peers)
 	return nil

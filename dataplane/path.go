@@ -251,7 +251,8 @@ func (s *Switch) WantSession(vtep netip.Addr) {
 }
 
 // SetDirect makes datagrams for a VTEP behind NAT or on a detour go to an address and port, or via
-// a relay if to is not valid.
+// a relay if to is not valid. Like the other settings of a path it is ignored, and later forgotten,
+// unless a network names the VTEP's node.
 func (s *Switch) SetDirect(vtep netip.Addr, to netip.AddrPort) {
 	if p := s.path(vtep); p != nil {
 		p.direct.Store(optionalAddr(to))
