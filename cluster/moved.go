@@ -182,11 +182,24 @@ func (a *addressRecord) correct(ctx context.Context) error {
 		if err == nil {
 			a.known = advertise
 			a.log.Info("the managers know this manager's new address", "address", advertise, "former", at)
+			a.persist(ctx)
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("manager %s: %w", manager, err))
 	}
 	return errors.Join(errs...)
+}
+
+// persist writes the corrected address into a snapshot. SwarmKit skips a manager's own new address
+// when it replays the log, so each start would correct it again. And behind a long log such a
+// correction keeps raft from electing the manager at once.
+func (a *addressRecord) persist(ctx context.Context) {
+	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
+		return struct{}{}, compact(ctx, ctl, true)
+	})
+	if err != nil {
+		a.log.Debug("no snapshot has the new address: the next start corrects it again", "error", err)
+	}
 }
 
 // recorded returns the address of this manager that the managers have on record.

@@ -48,6 +48,29 @@ func TestManagerMoves(t *testing.T) {
 	}
 }
 
+// A manager that has moved corrects its address once. Another correction at each start would keep raft
+// from electing it at once.
+func TestMoveIsRecordedOnce(t *testing.T) {
+	t.Parallel()
+	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
+	m.stop()
+	cfg := m.cfg
+	cfg.ListenAddr, cfg.AdvertiseAddr = netip.AddrPort{}, netip.MustParseAddrPort("127.0.0.4:0")
+	m = startChild(t, cfg).ready()
+	eventually(t, "a snapshot has the new address", func() bool {
+		files, _ := filepath.Glob(filepath.Join(cfg.StateDir, "raft", "snap*", "*.snap"))
+		return len(files) > 0
+	})
+	m.stop()
+
+	m = startChild(t, cfg).ready()
+	var info swarm.Info
+	m.must(request{Op: "info"}, &info)
+	if len(info.RemoteManagers) != 1 || addrPort(info.RemoteManagers[0].Addr).Addr() != cfg.AdvertiseAddr.Addr() {
+		t.Errorf("after the next start the managers are %+v", info.RemoteManagers)
+	}
+}
+
 // One of three managers restarts with another address. The others learn it.
 func TestOneOfManagersMoves(t *testing.T) {
 	t.Parallel()
