@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -183,6 +184,9 @@ func testInterruptions(t *testing.T, n *realNode) {
 	}
 }
 
+// temporary matches the files of operations in progress.
+var temporary = regexp.MustCompile(`\.partial$|^images/ingest/new\.|^volumes/\.`)
+
 // A crashTest is a node with the container and the volume "kept".
 type crashTest struct {
 	*realNode
@@ -220,6 +224,9 @@ func (c crashTest) interrupt(op *operation, what string, disturb func(start func
 		}
 	}
 	c.start()
+	if left := slices.DeleteFunc(c.files(), func(f string) bool { return !temporary.MatchString(f) }); len(left) > 0 {
+		c.t.Errorf("the start leaves the temporary files %q", left)
+	}
 	exists := c.exists(op)
 	c.freeDisk()
 	if r.code == 0 && exists == op.removes() {

@@ -133,7 +133,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 	return traverse, sw, nil
 }
 
-// start starts the subsystems.
+// start starts the subsystems. Retire has to stop each that talks to other machines.
 func (m *Membership) start(ctx context.Context) {
 	m.dataPath = subsystem.Start(ctx, "data path", m.sw.Run)
 	m.relay = subsystem.Start(ctx, "relay", m.traverse.relay.Run)

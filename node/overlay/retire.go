@@ -6,7 +6,14 @@ import "errors"
 // bridge go on serving the containers on this node's own networks, until Stop.
 func (m *Membership) Retire() error {
 	err := m.gossip.Stop(discoveryTimeout)
+	m.overlay.relay.Store(nil)
 	m.close()
-	m.forget()
-	return errors.Join(err, m.sessions.Stop(dataplaneTimeout), m.paths.Stop(dataplaneTimeout), m.relay.Stop(dataplaneTimeout))
+	defer m.forget()
+	return errors.Join(
+		err,
+		m.network.Stop(dataplaneTimeout),
+		m.sessions.Stop(dataplaneTimeout),
+		m.paths.Stop(dataplaneTimeout),
+		m.relay.Stop(dataplaneTimeout),
+	)
 }
