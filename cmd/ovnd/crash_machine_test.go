@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,6 +62,9 @@ func onSmallMachine(t *testing.T, subordinateIDs bool, test func(*testing.T, *re
 		"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + disk, "TMPDIR=" + disk, smallDiskEnv + "=" + disk,
 		"OVND_TEST_ID_FILES=" + idFiles, "OVND_SOAK=" + os.Getenv("OVND_SOAK"),
 	}
+	runtime.LockOSThread() // Pdeathsig is sent when this thread ends
+	defer runtime.UnlockOSThread()
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	if err != nil || !bytes.Contains(out, []byte("--- PASS: "+t.Name())) {
 		t.Errorf("error %v", err)

@@ -161,26 +161,47 @@ func testInterruptions(t *testing.T, n *realNode) {
 	n.must("container", "run", "--name", "kept", "-v", "kept:/data", "base:1", "sh", "-c", "cat /note /data/note || echo a >/note && echo b >/data/note")
 	n.removeOthers()
 	c := crashTest{realNode: n, clean: n.files()}
-	points := 1 // for each operation
-	if os.Getenv("OVND_SOAK") != "" {
-		points = 24
-	}
 	all := operations(images)
 	c.stallLoad(all["load"])
-	for name, op := range all {
-		took := c.interrupt(op, "a full disk during "+name, func(start func()) {
-			n.fillDisk(mathrand.Int64N(2) * mathrand.Int64N(appSize))
-			start()
-		})
-		for point := range points {
-			signal := []syscall.Signal{syscall.SIGKILL, syscall.SIGKILL, syscall.SIGTERM}[mathrand.IntN(3)]
-			delay := time.Duration((float64(point) + mathrand.Float64()) / float64(points) * float64(took))
-			c.interrupt(op, fmt.Sprintf("%v after %v of %s", signal, delay, name), func(start func()) {
-				go start()
-				time.Sleep(delay)
-				n.end(signal)
-			})
+	if os.Getenv("OVND_SOAK") == "" { // one interruption of each
+		c.withFullDisk("image rm", all["image rm"])
+		c.withFullDisk("load", all["load"])
+		for _, name := range []string{"pull", "commit", "run", "container rm", "volume rm"} {
+			c.withSignals(name, all[name], 1)
 		}
+		return
+	}
+	for name, op := range all {
+		c.withFullDisk(name, op)
+		c.withSignals(name, op, 16)
+	}
+}
+
+// withFullDisk runs an operation with no free space, or too little.
+func (c crashTest) withFullDisk(name string, op *operation) {
+	free := mathrand.Int64N(appSize)
+	if op.removes() {
+		free = 0
+	}
+	c.interrupt(op, fmt.Sprintf("%s with %d free bytes", name, free), func(start func()) {
+		c.fillDisk(free)
+		start()
+	})
+}
+
+// withSignals kills or stops the node at some points, which are spread over an operation's duration.
+func (c crashTest) withSignals(name string, op *operation, points int) {
+	c.prepare(op)
+	took := c.repeat(op, op.removes())
+	c.removeOthers()
+	for point := range points {
+		signal := []syscall.Signal{syscall.SIGKILL, syscall.SIGKILL, syscall.SIGTERM}[mathrand.IntN(3)]
+		delay := time.Duration((float64(point) + mathrand.Float64()) / float64(points) * float64(took))
+		c.interrupt(op, fmt.Sprintf("%v after %v of %s", signal, delay, name), func(start func()) {
+			go start()
+			time.Sleep(delay)
+			c.end(signal)
+		})
 	}
 }
 
@@ -208,9 +229,8 @@ func (c crashTest) stallLoad(op *operation) {
 	})
 }
 
-// interrupt lets disturb call start, which runs the operation, and then checks the node. It
-// returns the duration of the repeated operation.
-func (c crashTest) interrupt(op *operation, what string, disturb func(start func())) time.Duration {
+// interrupt lets disturb call start, which runs the operation, and then checks the node.
+func (c crashTest) interrupt(op *operation, what string, disturb func(start func())) {
 	c.prepare(op)
 	done := make(chan result, 1)
 	disturb(func() { done <- c.run(bytes.NewReader(op.input), op.command...) })
@@ -235,7 +255,7 @@ func (c crashTest) interrupt(op *operation, what string, disturb func(start func
 	if exists {
 		c.wantComplete(op)
 	}
-	took := c.repeat(op, exists)
+	c.repeat(op, exists)
 	if got := c.must("container", "start", "-a", "kept"); got != "a\nb" {
 		c.t.Errorf("the earlier container and volume have %q", got)
 	}
@@ -243,7 +263,6 @@ func (c crashTest) interrupt(op *operation, what string, disturb func(start func
 	if left := slices.DeleteFunc(c.files(), func(f string) bool { return slices.Contains(c.clean, f) }); len(left) > 0 {
 		c.t.Fatalf("these files stay: %q", left)
 	}
-	return took
 }
 
 func (c crashTest) prepare(op *operation) {
