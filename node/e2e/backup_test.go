@@ -11,7 +11,8 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestBackup restores a manager with its secrets and a volume on another machine.
+// TestBackup restores a manager with its secrets and a volume on another machine. Its worker
+// follows.
 func TestBackup(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -25,6 +26,7 @@ func TestBackup(t *testing.T) {
 		"--mount", "src=data,dst=/data", "--no-healthcheck", "team/app:1")
 	old.must("exec", "db.1", "sh", "-c", "echo rows >/data/file")
 	old.must("volume", "create", "other")
+	old.serve("web", "--network", "net", "--constraint", "node.hostname==n2", "ovnd/whoami")
 
 	file := filepath.Join(filepath.Dir(old.stateDir), "swarm.tar.gz")
 	if r := old.run("swarm", "backup", "--volume", "data", file); r.code != 0 || !strings.Contains(r.stderr, "1 of this node's 2 volumes") {
@@ -56,6 +58,12 @@ func TestBackup(t *testing.T) {
 	m.must("image", "load", "-i", image)
 	m.waitPrints("rows\nopen sesame", "exec", "db.1", "cat", "/data/file", "/run/secrets/password")
 	m.waitPrints("data", "volume", "ls", "-q")
+
+	worker := w.status().NodeID
+	w.must("up", "--join", m.token("worker"), hostPort(m.addr, 2377))
+	m.waitPrints(worker+" ready", "node", "inspect", "--format", "{{.ID}} {{.Status.State}}", w.name)
+	m.startAgent("--network", "net").waitFetch("http://web/", 1)
+
 	m.upgrade() // it does not restore again
 	m.waitPrints("rows", "exec", "db.1", "cat", "/data/file")
 }
