@@ -73,6 +73,7 @@ type Discovery struct {
 
 	mu         sync.Mutex
 	name       string   // gossip name
+	firstRun   bool     // no other node has entries of an earlier run or name of this one
 	keys       []Key    // the keyring, primary first; empty: none yet
 	managers   []string // gossip addresses or host names
 	networks   map[string]*network
@@ -177,6 +178,7 @@ func (d *Discovery) restoreLocked() {
 			d.cfg.Log.Warn("gossip keys of the last run are lost", "error", err)
 		}
 	}
+	d.firstRun = len(keys) == 0
 	if err := load(d.path(peersFile), &d.saved); err != nil {
 		d.cfg.Log.Warn("endpoints of the last run are lost", "error", err)
 		d.saved = savedPeers{}
@@ -199,7 +201,7 @@ func (d *Discovery) Name() string {
 func (d *Discovery) rename(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.name = name
+	d.name, d.firstRun = name, false
 	for _, n := range d.networks {
 		n.rename(name)
 		d.publishLocked(n)

@@ -98,7 +98,7 @@
 // and its failure is noticed some seconds later.
 //
 // NetworkDB sends an entry for about a second, and only to nodes that it knows to be there.
-// A node that joins a network syncs with one other node and then repeats its own entries. A
+// A node that joins a network syncs with one other node, one with tasks if possible. A
 // node that knows of another one on a network but lacks its records asks it for them. Digests
 // find other losses within seconds, or within a minute while gossip never pauses. Docker's
 // nodes and older ones of ovnd do neither, so entries are repeated for them for five seconds.

@@ -53,6 +53,8 @@ type gossip struct {
 	events *events.Channel
 	cancel func() // ends the watch and the attempts to join
 
+	firstRun bool // see Discovery
+
 	// answered is set when a node has answered this node's own join request. Until then
 	// the nodes in gossip may be gone: nodes that have not noticed yet that the last
 	// run was killed still send their gossip to this one.
@@ -70,6 +72,7 @@ type membership struct {
 	nodes    []string         // gossip names on the network at the last tick
 	repeatAt []time.Time      // when to repeat the entries
 	newcomer bool             // other nodes were on the network first
+	fresh    bool             // they were known at the time of joining, and have no older entries of this node
 	queued   int              // bytes of records that were changed; see [loop.noteQueued]
 
 	untold untold
@@ -243,6 +246,7 @@ func (g *gossip) joinNetwork(id string) *membership {
 		contested: make(map[string]struct{}),
 	}
 	m.newcomer = len(m.nodes) > 1
+	m.fresh = m.newcomer && g.firstRun
 	legacy := g.db.LegacyNodes()
 	if slices.ContainsFunc(m.nodes, func(name string) bool { return legacy[name] }) {
 		m.repeatAt = afterResyncs(m.joined)

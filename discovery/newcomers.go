@@ -58,10 +58,10 @@ func afterResyncs(begin time.Time) (at []time.Time) {
 // when it meets one on a network, at once and after each resync. It does not if it has many entries
 // and has been on the network for a while.
 //
-// A node also repeats its entries after its first sync. By then its clock in NetworkDB is later than
-// those of the others. Entries from before count as outdated if an earlier run of this node has
-// announced the same ones, and the others have not seen it leave: it lost its address, and they keep
-// its entries for half an hour in case it returns.
+// A node also repeats its entries after its first sync if it was alone before, or has run before. By
+// then its clock in NetworkDB is later than those of the others. Entries from before count as outdated
+// if an earlier run has announced the same ones, and the others have not seen it leave: it lost its
+// address, and they keep its entries for half an hour in case it returns.
 func (g *gossip) repeatForNewcomers() {
 	now, legacy := time.Now(), g.db.LegacyNodes()
 	for id, m := range g.networks {
@@ -73,7 +73,7 @@ func (g *gossip) repeatForNewcomers() {
 		}
 		repeat := false
 		if !m.synced && g.db.Synced(id) {
-			m.synced, repeat = true, m.newcomer || few
+			m.synced, repeat = true, !m.fresh && (m.newcomer || few)
 			m.alone = m.alone && g.answered.Load() // or else the other node has joined this one
 		}
 		if len(m.repeatAt) > 0 && !m.repeatAt[0].After(now) {

@@ -41,7 +41,7 @@ type DB struct {
 	loops  sync.WaitGroup
 
 	// Each has an element if its reader has work to do.
-	wakeRounds, wakeDigests, changes chan struct{}
+	wakeRounds, wakeDigests, received, changes chan struct{}
 
 	idle       atomic.Bool
 	generation atomic.Uint64           // grows whenever the state may have changed
@@ -51,18 +51,19 @@ type DB struct {
 	syncSlots   chan struct{} // has an element for each background sync
 
 	mu        sync.Mutex
-	networks  map[string]*network // joined, by ID
-	agreed    time.Time           // when the membership last matched another node's
-	joinedVia string              // address of the node that was joined last
-	repaired  map[string]uint64   // by node: identifies the mismatch of the last repair with it
+	networks  map[string]*joinedNetwork // joined, by ID
+	agreed    time.Time                 // when the membership last matched another node's
+	joinedVia string                    // address of the node that was joined last
+	repaired  map[string]uint64         // by node: identifies the mismatch of the last repair with it
 }
 
-// A network is the sync state of a joined network. DB's lock guards it.
-type network struct {
+// A joinedNetwork is the sync state of a joined network. DB's lock guards it.
+type joinedNetwork struct {
 	synced  bool               // the first sync has ended
 	cancel  context.CancelFunc // ends the first sync; nil: it is not running
 	agreed  time.Time          // when the entries last matched another node's
 	doubted bool               // a matching digest is not enough; see [DB.Doubt]
+	news    bool               // this node has changed entries since the last round
 }
 
 // Open starts NetworkDB. The node is idle until [DB.SetIdle] says otherwise.
@@ -72,15 +73,16 @@ func Open(cfg Config) (*DB, error) {
 		self:        cfg.NetworkDB.NodeID,
 		wakeRounds:  make(chan struct{}, 1),
 		wakeDigests: make(chan struct{}, 1),
+		received:    make(chan struct{}, 1),
 		changes:     make(chan struct{}, 1),
 		repairLimit: rate.NewLimiter(rate.Every(repairInterval), repairBurst),
 		syncSlots:   make(chan struct{}, maxSyncs),
-		networks:    make(map[string]*network),
+		networks:    make(map[string]*joinedNetwork),
 		agreed:      time.Now(),
 		repaired:    make(map[string]uint64),
 	}
 	db.idle.Store(true)
-	t := &gatedTransport{NodeAwareTransport: cfg.Transport, open: make(chan struct{}), received: db.wakeRounds}
+	t := &gatedTransport{NodeAwareTransport: cfg.Transport, open: make(chan struct{}), received: db.received}
 	defer close(t.open)
 	if err := db.takeOver(t); err != nil {
 		return nil, errors.Join(err, t.Shutdown())
@@ -111,6 +113,8 @@ func (db *DB) takeOver(t *gatedTransport) (err error) {
 	conf := db.lib.config
 	d := &delegate{Delegate: conf.Delegate, EventDelegate: conf.Events, db: db}
 	conf.Delegate, conf.Events, conf.Ping = d, d, d
+	// Memberlist's LZW allocates 64 KB for each packet, and records are mostly keys and signatures.
+	conf.EnableCompression = false
 	return nil
 }
 
@@ -147,21 +151,31 @@ func (db *DB) noteChange() {
 	signal(db.changes)
 }
 
+// noteOwnChange is noteChange for a change of this node's entries on a network.
+func (db *DB) noteOwnChange(id string) {
+	db.mu.Lock()
+	if n := db.networks[id]; n != nil {
+		n.news = true
+	}
+	db.mu.Unlock()
+	db.noteChange()
+}
+
 // CreateEntry is NetworkDB's, and gossips the entry at once.
 func (db *DB) CreateEntry(table, id, key string, value []byte) error {
-	defer db.noteChange()
+	defer db.noteOwnChange(id)
 	return db.NetworkDB.CreateEntry(table, id, key, value)
 }
 
 // UpdateEntry is NetworkDB's, and gossips the entry at once.
 func (db *DB) UpdateEntry(table, id, key string, value []byte) error {
-	defer db.noteChange()
+	defer db.noteOwnChange(id)
 	return db.NetworkDB.UpdateEntry(table, id, key, value)
 }
 
 // DeleteEntry is NetworkDB's, and gossips the deletion at once.
 func (db *DB) DeleteEntry(table, id, key string) error {
-	defer db.noteChange()
+	defer db.noteOwnChange(id)
 	return db.NetworkDB.DeleteEntry(table, id, key)
 }
 

@@ -11,6 +11,9 @@
 //	joining a network sync with each node, in turn    sync with the first node that answers a ping
 //	failed nodes      one reconnect a second, 24 h    exponential backoff, shared among the live nodes
 //
+// Where most nodes are idle, the others get a node's own entries first. Entries of other nodes
+// are passed on in fewer rounds, and nothing is compressed.
+//
 // Two fields that memberlist leaves to the application carry what this needs. A node's
 // metadata says that it uses this package, and whether it is idle. The payload of its acks
 // has digests of the membership and of its networks' entries. Nodes without the metadata

@@ -8,6 +8,7 @@ import (
 	"go/printer"
 	"go/token"
 	"go/types"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"reflect"
@@ -66,9 +67,12 @@ func parse(t *testing.T, all map[string]declaration, pkg, name string) {
 				all[pkg+"."+n.Names[0].Name] = declaration{source: source(n.Values[0])}
 			}
 		case *ast.FuncDecl:
-			if n.Body == nil {
+			switch {
+			case n.Body == nil:
 				all[strings.Fields(n.Doc.List[0].Text)[2]] = declaration{signature: signatureOf(n)}
-			} else if n.Recv != nil {
+			case n.Recv == nil:
+				all[pkg+"."+n.Name.Name] = declaration{signatureOf(n), source(n.Body)}
+			default:
 				all[fmt.Sprintf("%s.(%s).%s", pkg, source(n.Recv.List[0].Type), n.Name)] = declaration{signatureOf(n), source(n.Body)}
 			}
 		}
@@ -99,6 +103,7 @@ func TestSameAsLibraries(t *testing.T) {
 	t.Parallel()
 	ours, theirs := make(map[string]declaration), libraries(t)
 	parse(t, ours, "", "library_unsafe.go")
+	maps.DeleteFunc(ours, func(_ string, d declaration) bool { return d.source != "" })
 	if len(ours) == 0 {
 		t.Error("library_unsafe.go links to no function")
 	}
@@ -123,6 +128,8 @@ func TestSameAsLibraries(t *testing.T) {
 		{db + "clusterInit", "config.Ping", 0},
 		{networkdbPackage + ".reapPeriod", fmt.Sprint(reapPeriod.Seconds(), " * time.Second"), 1},
 		{networkdbPackage + ".nodeReapPeriod", fmt.Sprint(nodeReapPeriod.Hours(), " * time.Hour"), 1},
+		{networkdbPackage + ".compoundHeaderOverhead", fmt.Sprint(compoundHeaderOverhead), 1},
+		{networkdbPackage + ".compoundOverhead", fmt.Sprint(compoundOverhead), 1},
 		{db + "bulkSyncNode", fmt.Sprint("time.NewTimer(", bulkSyncTimeout.Seconds(), " * time.Second)"), 1},
 		{db + "JoinNetwork", "networkNodes := nDB.networkNodes[nid]", 1},
 		{db + "JoinNetwork", "nDB.bulkSync(networkNodes, true)", 1},

@@ -30,13 +30,16 @@ type nodeState struct {
 // failedNode has the first field of NetworkDB's node.
 type failedNode struct{ memberlist.Node }
 
+// network is NetworkDB's record that a node is on a network.
+type network struct {
+	ltime    uint64 //nolint:unused // NetworkDB reads it
+	leaving  bool
+	reapTime time.Duration //nolint:unused // NetworkDB reads it
+}
+
 // thisNodeNetwork has the first fields of NetworkDB's record of a joined network.
 type thisNodeNetwork struct {
-	network struct {
-		ltime    uint64
-		leaving  bool
-		reapTime time.Duration
-	}
+	network           network
 	inSync            bool // entries of other nodes are passed on
 	tableBroadcasts   *memberlist.TransmitLimitedQueue
 	tableRebroadcasts *memberlist.TransmitLimitedQueue
@@ -114,7 +117,7 @@ func read[T any](to *T, owner any, name string) error {
 }
 
 // mirrors reports whether a value of type theirs can be used as one of type ours. A struct of
-// ours may lack fields at its end, except nodeState, which is copied for memberlist.
+// ours may lack fields at its end, except those that are copied for a library.
 func mirrors(ours, theirs reflect.Type) bool {
 	if ours == theirs || ours.Kind() != theirs.Kind() {
 		return ours == theirs
@@ -133,7 +136,8 @@ func mirrors(ours, theirs reflect.Type) bool {
 				return false
 			}
 		}
-		return ours != reflect.TypeFor[nodeState]() || ours.Size() == theirs.Size()
+		copied := ours == reflect.TypeFor[nodeState]() || ours == reflect.TypeFor[network]()
+		return !copied || ours.Size() == theirs.Size()
 	default:
 		return false
 	}
@@ -171,3 +175,9 @@ func reapState(*networkdb.NetworkDB)
 
 //go:linkname reapDeadNode github.com/moby/moby/v2/daemon/libnetwork/networkdb.(*NetworkDB).reapDeadNode
 func reapDeadNode(*networkdb.NetworkDB)
+
+//go:linkname appendNetworkEventMsg github.com/moby/moby/v2/daemon/libnetwork/networkdb.appendNetworkEventMsg
+func appendNetworkEventMsg(msgs [][]byte, node, id string, n network) [][]byte
+
+//go:linkname makeCompoundMessage github.com/moby/moby/v2/daemon/libnetwork/networkdb.makeCompoundMessage
+func makeCompoundMessage(msgs [][]byte) []byte

@@ -1,6 +1,7 @@
 package netdb
 
 import (
+	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -11,13 +12,13 @@ const (
 	// memberlist's handler process a packet that has just arrived.
 	coalesceDelay = 3 * time.Millisecond
 	// earlyRate limits the early rounds per second, and earlyBurst those in a row.
-	earlyRate, earlyBurst = 5, 4
+	earlyRate, earlyBurst = 2, 2
 	// leavePollInterval is the time between two looks at the queues during Close.
 	leavePollInterval = 20 * time.Millisecond
-	// A network's entries are passed on in RetransmitMult × ⌈log₁₀(nodes+1)⌉ rounds to three
-	// nodes each. From largeNetwork nodes on, largeRetransmitMult replaces NetworkDB's 4: each
-	// node still gets an entry 12 times on average.
-	largeNetwork, largeRetransmitMult = 10, 2
+	// A node passes on the entries of others in relayRounds rounds, to three nodes each. From
+	// largeNetwork nodes on, NetworkDB would double that. Here it is largeRelayRounds: a node gets
+	// an entry nine times on average, so it misses one in 8,000, which a repair then brings.
+	relayRounds, largeNetwork, largeRelayRounds = 4, 10, 3
 )
 
 // A gossiper sends gossip rounds while its queues hold something.
@@ -29,6 +30,7 @@ type gossiper struct {
 
 	last time.Time // of the last round
 	left int       // messages that have taken part in a round
+	seen int       // messages at the end of the last call of run
 }
 
 // run sends a round if one is due, or early if the queues have new messages. It returns the time
@@ -41,11 +43,15 @@ func (g *gossiper) run(now time.Time) time.Duration {
 		queued = g.queued()
 		g.last, g.left = now, queued
 	}
+	g.seen = queued
 	if queued == 0 {
 		return 0
 	}
 	return g.interval - now.Sub(g.last)
 }
+
+// hasNews reports whether the queues have grown since the last call of run.
+func (g *gossiper) hasNews() bool { return g.queued() > g.seen }
 
 // runRounds sends gossip until the DB is closed. Nodes and their networks go first, because a
 // node drops the entries of an owner that it does not know to be on the network.
@@ -65,25 +71,35 @@ func (db *DB) runRounds() {
 			}
 		}
 		db.startFirstSyncs()
-		if !db.awaitRound(next) {
+		if !db.awaitRound(next, gossipers) {
 			return
 		}
 	}
 }
 
-// awaitRound waits for news, at most for limit unless that is 0. It returns false after Close.
-func (db *DB) awaitRound(limit time.Duration) bool {
+// awaitRound waits until the next round is due after wait, or an early one may be. wait is 0 if the
+// queues are empty. It returns false after Close.
+func (db *DB) awaitRound(wait time.Duration, gossipers []*gossiper) bool {
 	var due <-chan time.Time
-	if limit > 0 {
-		due = time.After(limit)
+	received := db.received
+	if wait > 0 {
+		due, received = time.After(wait), nil
 	}
-	select {
-	case <-due:
-		return true
-	case <-db.wakeRounds:
-		return sleep(db.ctx, coalesceDelay)
-	case <-db.ctx.Done():
-		return false
+	for {
+		select {
+		case <-due:
+			return true
+		case <-received:
+			return sleep(db.ctx, coalesceDelay)
+		case <-db.wakeRounds:
+			// Most messages are duplicates.
+			if slices.ContainsFunc(gossipers, (*gossiper).hasNews) {
+				return sleep(db.ctx, coalesceDelay)
+			}
+			db.startFirstSyncs()
+		case <-db.ctx.Done():
+			return false
+		}
 	}
 }
 
@@ -105,13 +121,18 @@ func (db *DB) queuedForTables() (queued int) {
 	return queued
 }
 
-// sendTables sends a round on each network. Only these rounds read RetransmitMult.
+// sendTables sends a round on each network. Only these rounds read the queues' settings.
 func (db *DB) sendTables() {
+	for _, id := range db.takeNews() {
+		db.sendToBusyNodes(id)
+	}
 	db.RLock()
 	for id, n := range db.lib.networks {
-		n.tableRebroadcasts.RetransmitMult = n.tableBroadcasts.RetransmitMult
+		q := n.tableRebroadcasts
+		q.NumNodes = func() int { return 1 } // then RetransmitMult is the number of rounds
+		q.RetransmitMult = relayRounds
 		if len(db.lib.networkNodes[id]) >= largeNetwork {
-			n.tableRebroadcasts.RetransmitMult = largeRetransmitMult
+			q.RetransmitMult = largeRelayRounds
 		}
 	}
 	db.RUnlock()

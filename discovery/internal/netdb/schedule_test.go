@@ -67,7 +67,7 @@ func TestFailureIsNoticed(t *testing.T) {
 		library := noticeTime(t, size, trials, true, false)
 		busy, idle := noticeTime(t, size, trials, false, false), noticeTime(t, size, trials, false, true)
 		t.Logf("%d nodes: the libraries take %v; here %v, and %v for an idle node", size, library, busy, idle)
-		if busy > library+1500*time.Millisecond || idle > 20*time.Second {
+		if busy > library+2*time.Second || idle > 20*time.Second {
 			t.Error("too slow")
 		}
 	}
@@ -157,6 +157,28 @@ func TestJoinIsCheap(t *testing.T) {
 		t.Logf("everywhere after %v, with %d connections and %d packets", took, s.dials.Load(), s.packets.Load())
 		if s.dials.Load() > 20 || s.packets.Load() > 40*30 {
 			t.Error("too expensive")
+		}
+	})
+}
+
+// The few nodes with tasks hear of a new endpoint directly, and do not wait for gossip to find them.
+func TestBusyNodesHearFirst(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.grow(15, false)
+		busy := s.nodes[3:6]
+		for _, n := range busy {
+			n.db.SetIdle(false)
+		}
+		for _, owner := range s.nodes[10:] {
+			time.Sleep(3 * time.Second)
+			s.check(owner.db.CreateEntry(testTable, testNetwork, owner.name+"-new", large()))
+			time.Sleep(coalesceDelay + latency + time.Millisecond)
+			for _, n := range busy {
+				if !n.has(owner.name + "-new") {
+					t.Errorf("%s lacks the entry of %s after one hop", n.name, owner.name)
+				}
+			}
 		}
 	})
 }

@@ -101,7 +101,7 @@ func (db *DB) JoinNetwork(id string) error {
 	}
 	db.setInSync(id, false) // or this node would gossip all entries of its first sync
 	db.mu.Lock()
-	db.networks[id] = new(network)
+	db.networks[id] = new(joinedNetwork)
 	db.mu.Unlock()
 	db.noteChange()
 	return nil
@@ -186,7 +186,7 @@ func (db *DB) startFirstSyncs() {
 
 // firstSync syncs a network with one node, and with further ones while that has not succeeded. It
 // ends with ctx, or when this node is alone on the network.
-func (db *DB) firstSync(ctx context.Context, id string, n *network) {
+func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 	tried := make(map[string]bool)
 	for delay := hedgeDelay; ; delay = min(2*delay, syncInterval) {
 		partner, ok := db.firstToAnswer(ctx, db.candidates(id, tried))
@@ -208,10 +208,12 @@ func (db *DB) firstSync(ctx context.Context, id string, n *network) {
 	n.cancel = nil
 }
 
-func (db *DB) tryFirstSync(id string, n *network, partner memberlist.Node, knowsUs bool) {
+func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node, knowsUs bool) {
+	begin := time.Now()
 	if !knowsUs && db.syncMembership(partner) != nil || db.syncTables(partner.Name, []string{id}) != nil {
 		return
 	}
+	db.cfg.Log.Debug("gossip synced", "network", id, "node", partner.Name, "took", time.Since(begin))
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	if db.networks[id] != n {
