@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -15,7 +14,6 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -112,7 +110,7 @@ func findContainer(list []Container, term string) (Container, error) {
 			return c, nil
 		case c.Name == name:
 			named = append(named, c)
-		case c.isTask() && c.Name == name+"."+c.taskID():
+		case isTask(c) && c.Name == name+"."+taskIDOf(c):
 			tasks = append(tasks, c)
 		case strings.HasPrefix(c.ID, term):
 			prefixed = append(prefixed, c)
@@ -228,7 +226,7 @@ func (a *containerAPI) stopOne(ctx context.Context, w http.ResponseWriter, r *ht
 	if err != nil {
 		return err
 	}
-	if !c.active() {
+	if !isActive(c) {
 		w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
@@ -280,7 +278,7 @@ func (a *containerAPI) kill(ctx context.Context, w http.ResponseWriter, r *http.
 		}
 	}
 	c, err := a.find(vars["name"])
-	if err == nil && !c.active() {
+	if err == nil && !isActive(c) {
 		err = notRunning(c.ID)
 	}
 	if err == nil {
@@ -345,19 +343,4 @@ func (a *containerAPI) streamContext(ctx context.Context) (context.Context, cont
 		stop()
 		cancel()
 	}
-}
-
-// ContainerEvent returns an event of a container with Docker's attributes: the
-// container's labels, image and name, and those of the action, such as "signal" for
-// kill and "exitCode" for die. The node publishes create, start, kill, die, stop,
-// destroy and health_status. This package publishes the events of exec and attach.
-func ContainerEvent(c Container, action events.Action, attributes map[string]string) events.Message {
-	all := make(map[string]string, len(c.Labels)+len(attributes)+2)
-	maps.Copy(all, c.Labels)
-	maps.Copy(all, attributes)
-	if c.Image != "" {
-		all["image"] = c.Image
-	}
-	all["name"] = c.Name
-	return events.Message{Type: events.ContainerEventType, Action: action, Actor: events.Actor{ID: c.ID, Attributes: all}}
 }

@@ -142,13 +142,13 @@ func (q listQuery) matcher() func(Container) bool {
 	f := q.filters
 	name, id := f.matcher("name"), f.matcher("id")
 	return func(c Container) bool {
-		return (q.all || q.limit > 0 || c.active()) &&
+		return (q.all || q.limit > 0 || isActive(c)) &&
 			(name(c.Name) || name("/"+c.Name)) && id(c.ID) && f.labels("label", c.Labels) && f.labels("annotation", c.Annotations) &&
 			f.exact("status", string(c.State.Status)) && f.exact("health", string(healthStatus(c.State.Health))) &&
 			(q.images[c.ImageID] || f.some("ancestor", func(term string) bool { return c.ImageID == "" && matchesProgram(c.Image, term) })) &&
 			f.some("network", func(term string) bool { return onNetwork(c, term) }) &&
 			f.some("volume", func(term string) bool { return hasMount(c, term) }) &&
-			(q.task == nil || *q.task == c.isTask()) &&
+			(q.task == nil || *q.task == isTask(c)) &&
 			(len(q.exited) == 0 || c.State.Status == container.StateExited && slices.Contains(q.exited, c.State.Code)) &&
 			(len(q.ports) == 0 || slices.ContainsFunc(c.Ports, func(p ContainerPort) bool {
 				return q.ports["expose"][portName(p.Target, p.Protocol)] || q.ports["publish"][portName(p.Published, p.Protocol)]

@@ -20,6 +20,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // createExec creates an exec and returns its ID.
@@ -198,10 +199,10 @@ func TestExecHalfClose(t *testing.T) {
 
 // actions returns the events of a container whose action begins with action.
 func actions(l *EventLog, id string, action events.Action) []events.Message {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	past, _, cancel, _ := model.Subscribe(l) // the tests have few subscribers
+	defer cancel()
 	var list []events.Message
-	for _, m := range l.past {
+	for _, m := range past {
 		if m.Actor.ID == id && strings.HasPrefix(string(m.Action), string(action)) {
 			list = append(list, m)
 		}

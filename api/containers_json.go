@@ -16,17 +16,12 @@ import (
 	"github.com/moby/moby/api/types/storage"
 )
 
-// Running reports whether the container's command runs or is paused.
-func (c Container) Running() bool {
-	return c.State.Status == container.StateRunning || c.State.Status == container.StatePaused
-}
+// isActive reports whether the command runs or waits for its restart.
+func isActive(c Container) bool { return c.Running() || c.State.Status == container.StateRestarting }
 
-// active reports whether the command runs or waits for its restart.
-func (c Container) active() bool { return c.Running() || c.State.Status == container.StateRestarting }
+func isTask(c Container) bool { return taskIDOf(c) != "" }
 
-func (c Container) isTask() bool { return c.taskID() != "" }
-
-func (c Container) taskID() string { return c.Labels["com.docker.swarm.task.id"] }
+func taskIDOf(c Container) string { return c.Labels["com.docker.swarm.task.id"] }
 
 // portName returns a port as Docker writes it: "80/tcp".
 func portName(port uint16, protocol string) string { return fmt.Sprintf("%d/%s", port, protocol) }
@@ -238,7 +233,7 @@ func networkMode(c Container) string {
 		return string(c.Stored.HostConfig.NetworkMode)
 	}
 	onHost := len(c.Networks) == 1 && c.Networks[0].Name == network.NetworkHost
-	if c.isTask() && !onHost || len(c.Networks) == 0 {
+	if isTask(c) && !onHost || len(c.Networks) == 0 {
 		return "default"
 	}
 	return c.Networks[0].Name

@@ -205,7 +205,7 @@ func (a *containerAPI) prune(ctx context.Context, w http.ResponseWriter, r *http
 	}
 	report := container.PruneReport{ContainersDeleted: []string{}}
 	for _, c := range a.backend.Containers() {
-		if c.Stored == nil || c.active() || !match(c.Labels, c.Created) {
+		if c.Stored == nil || isActive(c) || !match(c.Labels, c.Created) {
 			continue
 		}
 		var size int64
@@ -218,6 +218,6 @@ func (a *containerAPI) prune(ctx context.Context, w http.ResponseWriter, r *http
 		report.ContainersDeleted = append(report.ContainersDeleted, c.ID)
 		report.SpaceReclaimed += uint64(max(size, 0))
 	}
-	a.events.publishPrune(events.ContainerEventType, report.SpaceReclaimed)
+	publishPrune(a.events, events.ContainerEventType, report.SpaceReclaimed)
 	return httputils.WriteJSON(w, http.StatusOK, report)
 }

@@ -6,93 +6,22 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	mobytypes "github.com/moby/moby/api/types"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/httputils/contenttype"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
-
-const (
-	eventsKept   = 256 // past events that --since can return, as in Docker
-	eventsBehind = 256 // unread events per subscriber
-	eventsSubs   = 256 // subscribers at the same time
-)
-
-// EventLog keeps the node's latest events and sends new ones to the clients of GET
-// /events. Create one with [NewEventLog].
-type EventLog struct {
-	mu   sync.Mutex
-	past []events.Message // the latest eventsKept, oldest first
-	subs map[chan events.Message]struct{}
-}
-
-// NewEventLog returns an empty log.
-func NewEventLog() *EventLog {
-	return &EventLog{subs: map[chan events.Message]struct{}{}}
-}
-
-// Publish adds an event and does not block. The default time is now, the default scope
-// "local". A subscriber with 256 unread events is disconnected: it could not notice
-// that single events are missing.
-func (l *EventLog) Publish(m events.Message) {
-	if m.TimeNano == 0 {
-		now := time.Now()
-		m.Time, m.TimeNano = now.Unix(), now.UnixNano()
-	}
-	if m.Scope == "" {
-		m.Scope = "local"
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.past) == eventsKept {
-		l.past = slices.Delete(l.past, 0, 1)
-	}
-	l.past = append(l.past, m)
-	for sub := range l.subs {
-		select {
-		case sub <- m:
-		default:
-			delete(l.subs, sub)
-			close(sub)
-		}
-	}
-}
 
 // publishPrune publishes the end of a prune, which has freed some bytes.
-func (l *EventLog) publishPrune(kind events.Type, freed uint64) {
+func publishPrune(l *EventLog, kind events.Type, freed uint64) {
 	l.Publish(events.Message{Type: kind, Action: events.ActionPrune, Actor: events.Actor{
 		Attributes: map[string]string{"reclaimed": strconv.FormatUint(freed, 10)},
 	}})
-}
-
-// subscribe returns the past events and a channel of the new ones, without a gap or a
-// duplicate in between. The channel is closed if its reader is too slow. The caller
-// must call cancel.
-func (l *EventLog) subscribe() (past []events.Message, live <-chan events.Message, cancel func(), err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.subs) >= eventsSubs {
-		return nil, nil, nil, cerrdefs.ErrUnavailable.WithMessage("too many clients read events: end some of them")
-	}
-	sub := make(chan events.Message, eventsBehind)
-	l.subs[sub] = struct{}{}
-	return slices.Clone(l.past), sub, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.subs, sub)
-	}, nil
-}
-
-// listeners returns the number of subscribers.
-func (l *EventLog) listeners() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.subs)
 }
 
 // eventQuery is the parsed query of GET /events. A zero time means no bound.
@@ -168,7 +97,7 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return err
 	}
-	past, live, cancel, err := a.cfg.Events.subscribe()
+	past, live, cancel, err := model.Subscribe(a.cfg.Events)
 	if err != nil {
 		return err
 	}
@@ -201,7 +130,7 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 		select {
 		case m, ok := <-live:
 			if !ok {
-				a.cfg.Log.Warn("events: disconnected a client that reads too slowly", "unread", eventsBehind)
+				a.cfg.Log.Warn("events: disconnected a client that reads too slowly", "unread", model.EventsBehind)
 				return nil
 			}
 			if !q.match(m) {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/client"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // created returns the event for the creation of a network.
@@ -51,9 +53,9 @@ func ended(t *testing.T, r client.EventsResult) error {
 // waitListeners waits until n streams are subscribed.
 func (s *testServer) waitListeners(t *testing.T, n int) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); s.events.listeners() != n; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(patience); model.Subscribers(s.events) != n; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d listeners, want %d", s.events.listeners(), n)
+			t.Fatalf("%d listeners, want %d", model.Subscribers(s.events), n)
 		}
 	}
 }
@@ -85,7 +87,7 @@ func TestEventsPast(t *testing.T) {
 	s := serve(t, newFakeNode())
 	c := s.mobyClient(t)
 	start := time.Now().Add(-time.Hour)
-	for i := range eventsKept + 10 {
+	for i := range model.EventsKept + 10 {
 		at := start.Add(time.Duration(i) * time.Second)
 		m := created(strconv.Itoa(i))
 		m.Time, m.TimeNano = at.Unix(), at.UnixNano()
@@ -96,7 +98,7 @@ func TestEventsPast(t *testing.T) {
 		since, until string
 		first, last  int
 	}{
-		{at(0), at(1000), 10, eventsKept + 9}, // the ten oldest were removed
+		{at(0), at(1000), 10, model.EventsKept + 9}, // the ten oldest were removed
 		{at(100), at(103), 100, 103},
 		{"", at(12), 10, 12},
 	} {
@@ -226,29 +228,29 @@ func TestEventContentType(t *testing.T) {
 // TestEventsBounded: neither a slow reader nor too many readers block the node.
 func TestEventsBounded(t *testing.T) {
 	l := NewEventLog()
-	_, slow, cancel, err := l.subscribe()
+	_, slow, cancel, err := model.Subscribe(l)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cancel()
-	for range eventsBehind + 1 {
+	for range model.EventsBehind + 1 {
 		l.Publish(created("x"))
 	}
 	got := 0
 	for range slow {
 		got++
 	}
-	if got != eventsBehind || l.listeners() != 0 {
-		t.Errorf("slow reader got %d events and %d are left subscribed; want %d and its end", got, l.listeners(), eventsBehind)
+	if got != model.EventsBehind || model.Subscribers(l) != 0 {
+		t.Errorf("slow reader got %d events and %d are left subscribed; want %d and its end", got, model.Subscribers(l), model.EventsBehind)
 	}
-	for range eventsSubs {
-		_, _, cancel, err := l.subscribe()
+	for range model.MaxSubscribers {
+		_, _, cancel, err := model.Subscribe(l)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer cancel()
 	}
-	if _, _, _, err := l.subscribe(); err == nil {
-		t.Errorf("subscriber %d was let in", eventsSubs+1)
+	if _, _, _, err := model.Subscribe(l); err == nil {
+		t.Errorf("subscriber %d was let in", model.MaxSubscribers+1)
 	}
 }

@@ -371,7 +371,7 @@ func (s imageServer) prune(_ context.Context, w http.ResponseWriter, r *http.Req
 	if err != nil {
 		return err
 	}
-	s.events.publishPrune(events.ImageEventType, uint64(max(freed, 0)))
+	publishPrune(s.events, events.ImageEventType, uint64(max(freed, 0)))
 	return httputils.WriteJSON(w, http.StatusOK, imagetypes.PruneReport{ImagesDeleted: deleteResponses(removed), SpaceReclaimed: uint64(max(freed, 0))})
 }
 

@@ -14,6 +14,7 @@ import (
 	imagetypes "github.com/moby/moby/api/types/image"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // serveTwoImages starts a server whose node has the image team/base:1 of January, and
@@ -137,7 +138,7 @@ func TestImageEvents(t *testing.T) {
 	request(t, c, "DELETE", "/images/copy", "", "")
 	request(t, c, "DELETE", "/images/team/app:1", "", "")
 	request(t, c, "POST", "/images/prune", "", "")
-	past, _, cancel, err := s.events.subscribe()
+	past, _, cancel, err := model.Subscribe(s.events)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -302,7 +302,7 @@ func (a *networkAPI) prune(ctx context.Context, w http.ResponseWriter, r *http.R
 			a.log.Warn("cannot prune network", "network", n.Name, "error", err)
 		}
 	}
-	a.events.publishPrune(events.NetworkEventType, 0)
+	publishPrune(a.events, events.NetworkEventType, 0)
 	return httputils.WriteJSON(w, http.StatusOK, report)
 }
 

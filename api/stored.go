@@ -88,12 +88,3 @@ type ContainerStreams interface {
 	// Close closes the streams: pending reads return. The command continues.
 	Close() error
 }
-
-// Stored describes the properties that only stored containers have.
-type Stored struct {
-	Config       *container.Config
-	HostConfig   *container.HostConfig
-	RestartCount int
-	// Networks are the settings that the user gave for each network.
-	Networks map[string]*network.EndpointSettings
-}

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // systemAPI serves /_ping, /version, /info and /events.
@@ -90,7 +91,7 @@ func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Re
 func (a *systemAPI) info(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	sys := a.cfg.System.System()
 	info := engineInfo(sys)
-	info.NEventsListener, info.Swarm = a.cfg.Events.listeners(), a.cfg.Swarm.Info(ctx)
+	info.NEventsListener, info.Swarm = model.Subscribers(a.cfg.Events), a.cfg.Swarm.Info(ctx)
 	if a.cfg.Containers != nil {
 		countContainers(&info, a.cfg.Containers.Containers())
 	}

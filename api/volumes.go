@@ -149,6 +149,6 @@ func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.
 		out.VolumesDeleted = append(out.VolumesDeleted, v.Name)
 		out.SpaceReclaimed += uint64(size)
 	}
-	s.events.publishPrune(events.VolumeEventType, out.SpaceReclaimed)
+	publishPrune(s.events, events.VolumeEventType, out.SpaceReclaimed)
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }

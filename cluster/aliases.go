@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Types of package spec that are part of the interface of a [Cluster].
@@ -21,6 +22,9 @@ type (
 	Network        = spec.Network
 	ImageRequest   = spec.ImageRequest
 )
+
+// An Attachment is a sandbox's endpoint on a network, with the address that the swarm allocated.
+type Attachment = model.Attachment
 
 // Constants of package spec.
 const (

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,17 +29,6 @@ const (
 	retryInterval   = 100 * time.Millisecond
 	maxReleaseDelay = 10 * time.Second
 )
-
-// An Attachment is a sandbox's endpoint on a network, with the address that the swarm
-// allocated.
-type Attachment struct {
-	TaskID      string
-	ContainerID string
-	Network     Network
-	Addrs       []netip.Prefix // with the subnet's length; one IPv4 address today
-	// Restored marks an attachment from before the node restarted.
-	Restored bool
-}
 
 // A waitKey identifies an AttachNetwork call before it has a task ID.
 type waitKey struct{ containerID, target string }

@@ -38,7 +38,7 @@ var ErrStopped = errors.New("stopped by the node")
 // stays connected across restarts of the node. The devices are removed when it returns,
 // and also if this process is killed.
 func Attach(ctx context.Context, spec Spec, opts Attached) error {
-	if err := spec.prepare(); err != nil {
+	if err := prepareSpec(&spec); err != nil {
 		return err
 	}
 	if err := checkTUN(tunPath); err != nil {

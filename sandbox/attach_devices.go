@@ -182,7 +182,7 @@ func (n *Namespace) launcher(s *Spec) (*os.File, error) {
 	}
 	l.Call("join the container's network namespace: this needs CAP_SYS_ADMIN there", unix.SYS_SETNS, devicesNetFD, unix.CLONE_NEWNET)
 	needed := []int{unix.CAP_NET_ADMIN, unix.CAP_NET_BIND_SERVICE}
-	if s.hasVeth() {
+	if hasVeth(s) {
 		needed = append(needed, unix.CAP_SYS_ADMIN, unix.CAP_NET_RAW)
 	}
 	var mask uint32

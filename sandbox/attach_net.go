@@ -41,19 +41,19 @@ func attachDevices(s *Spec, device string, out bool) ([]*os.File, error) {
 		device = ""
 		var q []*os.File
 		if in.Gateway.IsValid() && out {
-			q, err = in.createDevice()
+			q, err = createDevice(&in)
 		} else {
 			gateway := in.Gateway
 			in.Gateway = netip.Addr{} // see lastResort
-			q, err = in.create(hasIPv6 || s.hasIPv6())
+			q, err = createInterface(&in, hasIPv6 || hasIPv6Interface(s))
 			in.Gateway = gateway
 		}
 		if err == nil && in.Gateway.IsValid() && !out {
-			err = in.lastResort()
+			err = addLastResortRoute(&in)
 		}
 		queues = append(queues, q...)
 		if err == nil && !in.Gateway.IsValid() {
-			err = in.outrank()
+			err = outrankDefaultRoute(&in)
 		}
 		if err != nil {
 			return queues, fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
@@ -62,9 +62,9 @@ func attachDevices(s *Spec, device string, out bool) ([]*os.File, error) {
 	return queues, nil
 }
 
-// lastResort adds a default route through the gateway bridge with a low priority,
+// addLastResortRoute adds a default route through the gateway bridge with a low priority,
 // because the engine may add its own default route later.
-func (in *Interface) lastResort() error {
+func addLastResortRoute(in *Interface) error {
 	const metric = 1 << 16
 	link, err := netlink.LinkByName(in.Name)
 	if err != nil {
@@ -76,11 +76,11 @@ func (in *Interface) lastResort() error {
 	return nil
 }
 
-// outrank gives the interface's subnets precedence over the same subnets at other
+// outrankDefaultRoute gives the interface's subnets precedence over the same subnets at other
 // interfaces: slirp4netns uses 10.0.2.0/24, which a network of the swarm may use too.
 // It adds more specific routes. Only the default gateway and the own address of the
 // other network remain reachable.
-func (in *Interface) outrank() error {
+func outrankDefaultRoute(in *Interface) error {
 	link, err := netlink.LinkByName(in.Name)
 	if err != nil {
 		return fmt.Errorf("find the device: %w", err)

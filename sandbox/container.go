@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -51,7 +52,7 @@ func (cfg *initConfig) setupCapabilities() []uintptr {
 	if cfg.container() != nil {
 		caps = append(caps, container.MountCapabilities...)
 	}
-	if cfg.Spec.hasVeth() {
+	if hasVeth(&cfg.Spec) {
 		caps = append(caps, unix.CAP_NET_RAW)
 	}
 	return caps
@@ -84,7 +85,7 @@ func (c *Container) root(cfg *initConfig) container.Root {
 		root.Mounts = append(root.Mounts, container.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly, Entry: m.Entry})
 	}
 	for name, content := range map[string][]byte{
-		"/etc/hosts": hostsFile(&cfg.Spec), "/etc/resolv.conf": cfg.Spec.ResolvConf, "/etc/hostname": []byte(cfg.Spec.hostname() + "\n"),
+		"/etc/hosts": hostsFile(&cfg.Spec), "/etc/resolv.conf": cfg.Spec.ResolvConf, "/etc/hostname": []byte(model.Hostname(&cfg.Spec) + "\n"),
 	} {
 		mounted := slices.ContainsFunc(root.Mounts, func(m container.Mount) bool { return filepath.Clean(m.Target) == name })
 		if content != nil && !mounted {

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -147,7 +148,7 @@ func makeSandbox(cfg *initConfig) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Sethostname([]byte(cfg.Spec.hostname())); err != nil {
+	if err := unix.Sethostname([]byte(model.Hostname(&cfg.Spec))); err != nil {
 		return nil, fmt.Errorf("set hostname: %w", err)
 	}
 	files, err := setupNetwork(&cfg.Spec)

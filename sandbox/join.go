@@ -13,8 +13,8 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// ownNetwork reports whether the sandbox gets its own network namespace.
-func (s *Spec) ownNetwork() bool { return !s.HostNetwork && s.JoinNetwork == 0 }
+// hasOwnNetwork reports whether the sandbox gets its own network namespace.
+func hasOwnNetwork(s *Spec) bool { return !s.HostNetwork && s.JoinNetwork == 0 }
 
 // joinFD is the first of three descriptors of an init that joins another sandbox: the
 // user and the network namespace of that sandbox, and this program.

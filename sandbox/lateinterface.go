@@ -14,7 +14,7 @@ import (
 // pid, and returns its queues. The init does not know the interface, which is removed
 // when the queues are closed.
 func AddInterface(pid int, in Interface) ([]*os.File, error) {
-	if err := in.validate(); err != nil {
+	if err := validateInterface(&in); err != nil {
 		return nil, fmt.Errorf("interface %q: %w", in.Name, err)
 	}
 	return changeInterfaces(pid, devicesConfig{Spec: Spec{Name: in.Name, Interfaces: []Interface{in}}, Exact: true})
@@ -62,7 +62,7 @@ func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 		return nil, nil
 	}
 	for i := range cfg.Spec.Interfaces {
-		q, err := cfg.Spec.Interfaces[i].create(false)
+		q, err := createInterface(&cfg.Spec.Interfaces[i], false)
 		queues = append(queues, q...)
 		if err != nil {
 			return queues, fmt.Errorf("interface %s of network %s: %w", cfg.Spec.Interfaces[i].Name, cfg.Spec.Interfaces[i].NetworkName, err)

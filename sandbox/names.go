@@ -3,7 +3,6 @@ package sandbox
 import (
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 )
 
@@ -64,74 +63,4 @@ func hostsFile(s *Spec) []byte {
 		fmt.Fprintf(&b, "%s\t%s\n", h.Addr, strings.Join(h.Names, " "))
 	}
 	return []byte(b.String())
-}
-
-// HostEntries returns the names in the sandbox's /etc/hosts: its own, and then Hosts.
-func (s *Spec) HostEntries() []HostEntry { return append(s.ownEntries(), s.Hosts...) }
-
-// ownEntries returns the names of the sandbox's own addresses.
-func (s *Spec) ownEntries() (list []HostEntry) {
-	for _, in := range s.named() {
-		for _, p := range in.Addrs {
-			list = append(list, HostEntry{p.Addr(), s.ownNames()})
-		}
-	}
-	return list
-}
-
-// ownNames returns the host name with its domain, its first label, as in Docker, and the
-// sandbox's name.
-func (s *Spec) ownNames() []string {
-	full := s.hostname()
-	if s.Domain != "" {
-		full += "." + s.Domain
-	}
-	names := []string{full}
-	short, _, _ := strings.Cut(full, ".")
-	for _, name := range []string{short, s.Name} {
-		if name != "" && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// UpdateHosts returns an /etc/hosts of the sandbox in which its own addresses are those
-// of s.Interfaces.
-func (s *Spec) UpdateHosts(file []byte) []byte {
-	own := strings.Join(s.ownNames(), " ")
-	var b strings.Builder
-	for line := range strings.Lines(string(file)) {
-		line = strings.TrimSuffix(line, "\n")
-		if _, names, _ := strings.Cut(line, "\t"); names != own {
-			b.WriteString(line + "\n")
-		}
-	}
-	for _, h := range s.ownEntries() {
-		fmt.Fprintf(&b, "%s\t%s\n", h.Addr, own)
-	}
-	return []byte(b.String())
-}
-
-// named returns the interfaces whose addresses the sandbox's host name stands for. A
-// server that binds its own host name listens there, so these are the interfaces on the
-// application's networks. Those on ingress and the gateway bridge are used only if
-// there is no other.
-func (s *Spec) named() []Interface {
-	var own, ingress []Interface
-	for _, in := range s.Interfaces {
-		switch {
-		case in.Ingress || in.NetworkName == "ingress":
-			ingress = append(ingress, in)
-		case !in.Gateway.IsValid():
-			own = append(own, in)
-		}
-	}
-	switch {
-	case len(own) > 0:
-		return own
-	case len(ingress) > 0:
-		return ingress
-	}
-	return s.Interfaces
 }

@@ -21,7 +21,7 @@ import (
 // setupNetwork creates the interfaces of s in this process's network namespace and
 // returns their queues in order.
 func setupNetwork(s *Spec) ([]*os.File, error) {
-	if !s.ownNetwork() {
+	if !hasOwnNetwork(s) {
 		return nil, nil
 	}
 	if err := networkSysctls(procSys); err != nil {
@@ -37,7 +37,7 @@ func setupNetwork(s *Spec) ([]*os.File, error) {
 	var queues []*os.File
 	for i := range s.Interfaces {
 		in := &s.Interfaces[i]
-		q, err := in.create(s.hasIPv6())
+		q, err := createInterface(in, hasIPv6Interface(s))
 		if err != nil {
 			return nil, fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
 		}
@@ -67,25 +67,25 @@ func networkSysctls(sys string) error {
 	return nil
 }
 
-// create creates the device and returns its queues. hasIPv6 is set if the namespace
+// createInterface creates the device and returns its queues. hasIPv6 is set if the namespace
 // has, or will get, an IPv6 address: see addAddresses.
-func (in *Interface) create(hasIPv6 bool) ([]*os.File, error) {
-	queues, err := in.createDevice()
+func createInterface(in *Interface, hasIPv6 bool) ([]*os.File, error) {
+	queues, err := createDevice(in)
 	if err != nil {
 		return nil, err
 	}
-	if err := in.ipv6Sysctls(procSys); err != nil {
+	if err := setIPv6Sysctls(in, procSys); err != nil {
 		return nil, err
 	}
 	link, err := netlink.LinkByName(in.Name)
 	if err != nil {
 		return nil, fmt.Errorf("find the device: %w", err)
 	}
-	routes, err := in.addAddresses(link, hasIPv6)
+	routes, err := addAddresses(in, link, hasIPv6)
 	if err != nil {
 		return nil, err
 	}
-	if err := in.setUp(link, queues); err != nil {
+	if err := setLinkUp(in, link, queues); err != nil {
 		return nil, fmt.Errorf("set up: %w", err)
 	}
 	for _, p := range in.Routes {
@@ -97,11 +97,11 @@ func (in *Interface) create(hasIPv6 bool) ([]*os.File, error) {
 			return nil, fmt.Errorf("add route %s: %w", r.Dst, err)
 		}
 	}
-	return queues, in.defaultRoute(link)
+	return queues, addDefaultRoute(in, link)
 }
 
 // createDevice creates the device without addresses and routes.
-func (in *Interface) createDevice() ([]*os.File, error) {
+func createDevice(in *Interface) ([]*os.File, error) {
 	if in.Veth {
 		socket, err := veth.Create(in.Name, in.MAC, in.MTU)
 		return []*os.File{socket}, err
@@ -113,8 +113,8 @@ func (in *Interface) createDevice() ([]*os.File, error) {
 	return queues, watcher.Close() // no other process changes the device
 }
 
-// setUp sets the device up, and returns when it carries packets in both directions.
-func (in *Interface) setUp(link netlink.Link, queues []*os.File) error {
+// setLinkUp sets the device up, and returns when it carries packets in both directions.
+func setLinkUp(in *Interface, link netlink.Link, queues []*os.File) error {
 	if err := netlink.LinkSetUp(link); err != nil || !in.Veth {
 		return err
 	}
@@ -129,7 +129,7 @@ func (in *Interface) setUp(link netlink.Link, queues []*os.File) error {
 // subnet (sysdeps/posix/getaddrinfo.c, rule 9). Clients would then always use the same
 // tasks of a service without a VIP. To avoid that, the address gets a subnet of its
 // own.
-func (in *Interface) addAddresses(link netlink.Link, hasIPv6 bool) (routes []netlink.Route, err error) {
+func addAddresses(in *Interface, link netlink.Link, hasIPv6 bool) (routes []netlink.Route, err error) {
 	for _, p := range in.Addrs {
 		own := p
 		if a := p.Addr(); hasIPv6 && a.Is4() && !p.IsSingleIP() {
@@ -146,7 +146,7 @@ func (in *Interface) addAddresses(link netlink.Link, hasIPv6 bool) (routes []net
 	return routes, nil
 }
 
-func (in *Interface) defaultRoute(link netlink.Link) error {
+func addDefaultRoute(in *Interface, link netlink.Link) error {
 	if !in.Gateway.IsValid() {
 		return nil
 	}
@@ -157,18 +157,18 @@ func (in *Interface) defaultRoute(link netlink.Link) error {
 	return nil
 }
 
-// ipv6Sysctls prevents the kernel from sending its own IPv6 packets to the overlay.
+// setIPv6Sysctls prevents the kernel from sending its own IPv6 packets to the overlay.
 // Without an IPv6 address it turns IPv6 off, like Docker. With one it turns off
 // duplicate address detection and router solicitation, which only cause delay.
-func (in *Interface) ipv6Sysctls(sys string) error {
+func setIPv6Sysctls(in *Interface, sys string) error {
 	set := map[string]string{"disable_ipv6": "1"}
-	if in.hasIPv6() {
+	if hasIPv6Addr(in) {
 		set = map[string]string{"disable_ipv6": "0", "accept_dad": "0", "accept_ra": "0", "addr_gen_mode": "1"}
 	}
 	for name, value := range set {
 		path := filepath.Join(sys, "net/ipv6/conf", in.Name, name)
 		err := os.WriteFile(path, []byte(value), 0)
-		if errors.Is(err, fs.ErrNotExist) && !in.hasIPv6() {
+		if errors.Is(err, fs.ErrNotExist) && !hasIPv6Addr(in) {
 			return nil // a kernel without IPv6
 		}
 		if err != nil && !errors.Is(err, unix.EROFS) {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -66,14 +67,14 @@ func Run(ctx context.Context, spec Spec, cmd Command) (exitCode int, err error) 
 	if len(cmd.Args) == 0 {
 		return ExitFailure, errors.New("no command given")
 	}
-	if err := spec.prepare(); err != nil {
+	if err := prepareSpec(&spec); err != nil {
 		return ExitFailure, err
 	}
 	cmd = cmd.withDefaults()
 	if cmd.Dir, err = workdir(cmd.Dir); err != nil {
 		return ExitFailure, err
 	}
-	if err := spec.checkDevices(); err != nil {
+	if err := checkDevices(&spec); err != nil {
 		return ExitFailure, err
 	}
 	code, err := runOnce(ctx, spec, cmd, true)
@@ -124,7 +125,7 @@ func workdir(dir string) (string, error) {
 // variables added, and without the caller's proxies.
 func environment(spec *Spec, own []string) []string {
 	caller := slices.DeleteFunc(os.Environ(), setsProxy)
-	return lastWins(slices.Concat(caller, []string{"HOSTNAME=" + spec.hostname()}, own))
+	return lastWins(slices.Concat(caller, []string{"HOSTNAME=" + model.Hostname(spec)}, own))
 }
 
 // setsProxy reports whether a variable makes programs use a proxy. The machine's
@@ -188,7 +189,7 @@ func startInit(cfg initConfig, cmd Command, more ...*os.File) (*exec.Cmd, *packe
 	defer func() { _ = theirs.Close() }()
 
 	flags := unix.CLONE_NEWUSER | unix.CLONE_NEWNS | unix.CLONE_NEWUTS
-	if cfg.Spec.ownNetwork() {
+	if hasOwnNetwork(&cfg.Spec) {
 		flags |= unix.CLONE_NEWNET
 	}
 	if cfg.PIDNS {

@@ -134,7 +134,7 @@ func TestHostsAndResolvConf(t *testing.T) {
 	n := newFakeNode(t)
 	s := n.spec(3)
 	s.Hostname = "www"
-	s.Hosts = []HostEntry{{netip.MustParseAddr("192.0.2.9"), []string{"db", "database"}}}
+	s.Hosts = []HostEntry{{Addr: netip.MustParseAddr("192.0.2.9"), Names: []string{"db", "database"}}}
 	hosts := mustOutput(t, s, "cat", "/etc/hosts")
 	for _, line := range []string{"127.0.0.1\tlocalhost", "10.10.0.3\twww box3", "192.0.2.9\tdb database"} {
 		if !slices.Contains(strings.Split(hosts, "\n"), line) {

@@ -9,7 +9,7 @@ import (
 
 // handsSockets reports whether the init of s can provide sockets of its network
 // namespace.
-func handsSockets(s *Spec) bool { return s.ownNetwork() && !s.Bare && sockets.Prepared(procSys) }
+func handsSockets(s *Spec) bool { return hasOwnNetwork(s) && !s.Bare && sockets.Prepared(procSys) }
 
 // Socket returns a non-blocking TCP socket in the sandbox's network namespace, see
 // [sockets.Pool.Take]. The error is [sockets.ErrNone] if the sandbox was started by an older

@@ -3,67 +3,21 @@ package sandbox
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
-// An Interface is one network device of a sandbox. Its JSON form is sent on the node's
-// socket.
-type Interface struct {
-	Name        string         `json:"name"` // "eth0"; at most 15 bytes
-	NetworkID   string         `json:"network_id"`
-	NetworkName string         `json:"network_name"`
-	EndpointID  string         `json:"endpoint_id"`
-	Addrs       []netip.Prefix `json:"addrs"` // address and length of its subnet
-	MAC         encap.MAC      `json:"mac"`   // on the wire; a TUN device itself has none
-	MTU         int            `json:"mtu"`   // of inner IP packets
-	Queues      int            `json:"queues"`
-	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route; zero: none
-	Routes      []netip.Prefix `json:"routes,omitempty"` // beyond the subnets, without gateway
-	// Ingress marks the network of published ports. The sandbox's host name does not
-	// stand for its address there, unless there is no other network.
-	Ingress bool `json:"ingress,omitempty"`
-	// Veth makes the device a veth pair, for machines without TUN. Its only queue is a
-	// packet socket: see package veth.
-	Veth bool `json:"veth,omitempty"`
-}
-
-// A HostEntry is one line of /etc/hosts.
-type HostEntry struct {
-	Addr  netip.Addr
-	Names []string
-}
-
-// A Spec describes a sandbox. The node creates it when it attaches a sandbox to
-// networks.
-type Spec struct {
-	ID         string // 64 hexadecimal digits, the container ID
-	Name       string
-	Hostname   string // empty: the first 12 digits of ID, as Docker
-	Domain     string // of the host name, in /etc/hosts; may be empty
-	Interfaces []Interface
-	Hosts      []HostEntry // beyond localhost and the sandbox's own addresses
-	ResolvConf []byte      // nil: the host's file stays
-	Resolver   bool        // the init opens 127.0.0.11:53 for the node
-	// Bare makes the command of a task an ordinary process of the machine, without
-	// namespaces, with the machine's files and network. It still has an init. If there
-	// are Interfaces, they are created in the node's own network namespace, which needs
-	// CAP_NET_ADMIN there. Hosts, ResolvConf and Resolver have no effect, nor have a
-	// Task's Mounts and Files.
-	Bare bool
-	// HostNetwork leaves the sandbox in the machine's network namespace, without interfaces
-	// of its own.
-	HostNetwork bool `json:",omitempty"`
-	// JoinNetwork is the process ID of another sandbox's init, whose network this one
-	// shares; 0: none.
-	JoinNetwork int    `json:",omitempty"`
-	NodeSocket  string // path of the node's sandbox socket
-	Token       string // secret with which the init proves its ID to the node
-}
+// The specification of a sandbox.
+//
+//nolint:revive // package model describes them
+type (
+	Spec      = model.Spec
+	Interface = model.Interface
+	HostEntry = model.HostEntry
+)
 
 // A Command is the command of a sandbox.
 type Command struct {
@@ -90,11 +44,11 @@ const (
 	maxMTU         = 65535
 )
 
-// prepare validates a spec from the node and adapts its queues to the limits of a
+// prepareSpec validates a spec from the node and adapts its queues to the limits of a
 // sandbox.
-func (s *Spec) prepare() error {
+func prepareSpec(s *Spec) error {
 	s.Interfaces = fitQueues(s.Interfaces)
-	return s.validate()
+	return validateSpec(s)
 }
 
 // fitQueues returns the interfaces with at most as many queues as a sandbox can have.
@@ -117,24 +71,17 @@ func fitQueues(ifs []Interface) []Interface {
 	return ifs
 }
 
-func (s *Spec) validate() error {
+func validateSpec(s *Spec) error {
 	if err := validateID(s.ID); err != nil {
 		return err
 	}
-	if len(s.hostname()) > maxHostname {
-		return fmt.Errorf("hostname %q is longer than %d bytes: choose a shorter --hostname", s.hostname(), maxHostname)
+	if len(model.Hostname(s)) > maxHostname {
+		return fmt.Errorf("hostname %q is longer than %d bytes: choose a shorter --hostname", model.Hostname(s), maxHostname)
 	}
 	if s.NodeSocket == "" || s.Token == "" {
 		return errors.New("sandbox: spec without node socket or token")
 	}
 	return validateInterfaces(s.Interfaces)
-}
-
-func (s *Spec) hostname() string {
-	if s.Hostname != "" {
-		return s.Hostname
-	}
-	return s.ID[:12]
 }
 
 func validateID(id string) error {
@@ -152,7 +99,7 @@ func validateInterfaces(ifs []Interface) error {
 	queues := 0
 	for i := range ifs {
 		in := &ifs[i]
-		if err := in.validate(); err != nil {
+		if err := validateInterface(in); err != nil {
 			return fmt.Errorf("interface %q: %w", in.Name, err)
 		}
 		if names[in.Name] {
@@ -167,7 +114,7 @@ func validateInterfaces(ifs []Interface) error {
 	return nil
 }
 
-func (in *Interface) validate() error {
+func validateInterface(in *Interface) error {
 	if in.Name == "" || len(in.Name) > maxDeviceName || strings.ContainsAny(in.Name, "/% \t\n") ||
 		in.Name == "." || in.Name == ".." || in.Name == "lo" {
 		return errors.New("not a name for a network device")
@@ -191,23 +138,23 @@ func (in *Interface) validate() error {
 
 // checkDevices returns an error with the remedy if an interface needs a TUN device and
 // there is none.
-func (s *Spec) checkDevices() error {
-	if len(s.Interfaces) > 0 && !s.hasVeth() {
+func checkDevices(s *Spec) error {
+	if len(s.Interfaces) > 0 && !hasVeth(s) {
 		return checkTUN(tunPath)
 	}
 	return nil
 }
 
 // hasVeth reports whether the interfaces are veth pairs. All are of the same kind.
-func (s *Spec) hasVeth() bool {
+func hasVeth(s *Spec) bool {
 	return slices.ContainsFunc(s.Interfaces, func(in Interface) bool { return in.Veth })
 }
 
-func (s *Spec) hasIPv6() bool {
-	return slices.ContainsFunc(s.Interfaces, func(in Interface) bool { return in.hasIPv6() })
+func hasIPv6Interface(s *Spec) bool {
+	return slices.ContainsFunc(s.Interfaces, func(in Interface) bool { return hasIPv6Addr(&in) })
 }
 
-func (in *Interface) hasIPv6() bool {
+func hasIPv6Addr(in *Interface) bool {
 	for _, p := range in.Addrs {
 		if p.Addr().Is6() {
 			return true

@@ -77,7 +77,7 @@ func TestHostsOnMachineNetwork(t *testing.T) {
 	if err != nil {
 		t.Skip(err)
 	}
-	s := Spec{Hostname: "www", HostNetwork: true, Hosts: []HostEntry{{netip.MustParseAddr("192.0.2.1"), []string{"more"}}}}
+	s := Spec{Hostname: "www", HostNetwork: true, Hosts: []HostEntry{{Addr: netip.MustParseAddr("192.0.2.1"), Names: []string{"more"}}}}
 	if got, want := string(hostsFile(&s)), strings.TrimSuffix(string(machine), "\n")+"\n192.0.2.1\tmore\n"; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -114,7 +115,7 @@ func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, erro
 	if len(t.Args) == 0 {
 		return nil, errors.New("no command given")
 	}
-	if err := spec.prepare(); err != nil {
+	if err := prepareSpec(&spec); err != nil {
 		return nil, err
 	}
 	if err := CheckUlimits(t.Ulimits); err != nil {
@@ -124,7 +125,7 @@ func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, erro
 		if len(t.Mounts)+len(t.Files) > 0 || spec.Resolver {
 			return nil, errors.New("a task without namespaces has neither names nor files of its own")
 		}
-	} else if err := spec.checkDevices(); err != nil {
+	} else if err := checkDevices(&spec); err != nil {
 		return nil, err
 	}
 	if t.Orphan <= 0 {
@@ -154,7 +155,7 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 	}
 	defer func() { _ = null.Close() }()
 	cfg := initConfig{
-		Spec: spec, Args: t.Args, Env: lastWins(slices.Concat([]string{"HOSTNAME=" + spec.hostname()}, t.Env)), Dir: t.Dir, PIDNS: pidns, Task: &t,
+		Spec: spec, Args: t.Args, Env: lastWins(slices.Concat([]string{"HOSTNAME=" + model.Hostname(&spec)}, t.Env)), Dir: t.Dir, PIDNS: pidns, Task: &t,
 		Console: with != nil,
 	}
 	files := Command{Stdin: null, Stdout: null, Stderr: null}

@@ -6,7 +6,7 @@ package types
 import (
 	"net/netip"
 
-	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // AttachRequest is the body of POST /ovnd/attach. It requests the interfaces for a
@@ -44,7 +44,7 @@ type AttachNetwork struct {
 // node and disconnected again. If init never connects, they are released after some
 // time.
 type AttachResponse struct {
-	Spec sandbox.Spec `json:"Spec"`
+	Spec model.Spec `json:"Spec"`
 }
 
 // ReleaseRequest is the body of POST /ovnd/release, answered with status 204. It

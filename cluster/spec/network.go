@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/v2/daemon/cluster/convert"
@@ -12,22 +11,10 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/encap"
 )
 
 // OverlayDriver is the driver of the swarm's networks.
 const OverlayDriver = "overlay"
-
-// A Network is an allocated overlay network. Receivers must not change its maps.
-type Network struct {
-	ID, Name string
-	VNI      encap.VNI
-	Subnets  []directory.Subnet
-	// Options are the driver options, including the allocated VXLAN ID.
-	Options, Labels               map[string]string
-	Internal, Attachable, Ingress bool
-	Created                       time.Time
-}
 
 // NetworkFromAPI translates an allocated network. It returns an error for one that ovnd
 // does not support.

@@ -173,7 +173,7 @@ func mountFromAPI(m *swarmapi.Mount) TaskMount {
 		if o := m.VolumeOptions; o != nil {
 			out.NoCopy, out.Subpath = o.NoCopy, o.Subpath
 			if o.DriverConfig != nil {
-				out.New = &NewVolume{o.Labels, o.DriverConfig.Options}
+				out.New = &NewVolume{Labels: o.Labels, Options: o.DriverConfig.Options}
 			} else if len(o.Labels) > 0 {
 				out.New = &NewVolume{Labels: o.Labels}
 			}

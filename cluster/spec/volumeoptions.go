@@ -1,16 +1,11 @@
 package spec
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
-
-	"github.com/docker/go-units"
 )
 
 // LocalVolume returns a mount that has the content of a volume with the options of
@@ -33,7 +28,7 @@ func LocalVolume(options map[string]string) (m TaskMount, err error) {
 		if !isPath(device) {
 			return m, fmt.Errorf("volume option device=%s: want the absolute path of a folder that the node has", device)
 		}
-		return m, m.setBind(list)
+		return m, setBind(&m, list)
 	case kind == "tmpfs":
 		m.Type = MountTmpfs
 		return m, m.SetTmpfs(options["o"])
@@ -44,7 +39,7 @@ func LocalVolume(options map[string]string) (m TaskMount, err error) {
 }
 
 // setBind reads the mount options of a volume that is a folder of the machine.
-func (m *TaskMount) setBind(options []string) error {
+func setBind(m *TaskMount, options []string) error {
 	for _, o := range options {
 		switch o {
 		case "", "bind", "rbind", "rw", "defaults", "private", "rprivate":
@@ -55,45 +50,6 @@ func (m *TaskMount) setBind(options []string) error {
 		}
 	}
 	return nil
-}
-
-// SetTmpfs reads the options of a tmpfs, such as "size=64m,mode=1777".
-func (m *TaskMount) SetTmpfs(options string) error {
-	for option := range strings.SplitSeq(options, ",") {
-		name, value, _ := strings.Cut(option, "=")
-		var err error
-		switch name {
-		case "", "defaults", "rw", "noexec", "nosuid", "nodev", "async", "sync",
-			"noatime", "relatime", "strictatime", "nodiratime": // a tmpfs is like that, or programs do not notice
-		case "exec":
-			m.Exec = true
-		case "ro":
-			m.ReadOnly = true
-		case "size":
-			m.Size, err = tmpfsSize(value)
-		case "mode":
-			var mode uint64
-			mode, err = strconv.ParseUint(value, 8, 12)
-			m.Mode = fs.FileMode(mode)
-		case "uid", "gid", "nr_inodes", "nr_blocks":
-			_, err = strconv.ParseUint(value, 10, 31)
-			m.Tmpfs = strings.TrimPrefix(m.Tmpfs+","+option, ",")
-		default:
-			return fmt.Errorf("invalid tmpfs option [%q]: use size, mode, uid, gid, exec and ro", option)
-		}
-		if err != nil {
-			return fmt.Errorf("invalid tmpfs option [%q]: want a number", option)
-		}
-	}
-	return nil
-}
-
-func tmpfsSize(value string) (int64, error) {
-	size, err := units.RAMInBytes(value)
-	if err == nil && size < 0 {
-		err = errors.New("negative")
-	}
-	return size, err
 }
 
 // isPath accepts absolute paths, and templates, which only the task's node can expand.

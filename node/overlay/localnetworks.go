@@ -16,10 +16,10 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/network"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/internal/randomid"
 )
@@ -49,7 +49,7 @@ const (
 type LocalNetworks struct {
 	log    *slog.Logger
 	store  *directory.Store
-	events *api.EventLog
+	events *model.EventLog
 	file   string
 	taken  func() []netip.Prefix // subnets in use outside of these networks
 
@@ -69,7 +69,7 @@ type localNetwork struct {
 func IsLocalNetwork(id string) bool { return len(id) == localIDLen }
 
 // openLocalNetworks loads the node's networks, and creates the predefined ones.
-func openLocalNetworks(log *slog.Logger, store *directory.Store, events *api.EventLog, file string, taken func() []netip.Prefix) (*LocalNetworks, error) {
+func openLocalNetworks(log *slog.Logger, store *directory.Store, events *model.EventLog, file string, taken func() []netip.Prefix) (*LocalNetworks, error) {
 	l := &LocalNetworks{log: log, store: store, events: events, file: file, taken: taken, byID: make(map[string]*localNetwork)}
 	var saved []network.Network
 	if err := jsonfile.Load(file, &saved); err != nil {

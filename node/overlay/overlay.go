@@ -16,11 +16,11 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/addrpool"
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -73,7 +73,7 @@ type Overlay struct {
 }
 
 // Open loads the node's own networks from its state folder.
-func Open(cfg *config.Config, stateDir string, events *api.EventLog) (*Overlay, error) {
+func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay, error) {
 	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, stateDir: stateDir}
 	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
 	o.HostConf.Original = sandbox.OriginalResolv

@@ -8,7 +8,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -17,15 +17,13 @@ import (
 // commands; it leaves those of containers to their owner. It implements api.ContainerBackend.
 type Backend struct{ runner *Runner }
 
-var _ api.ContainerBackend = Backend{}
-
 // Backend returns the runner as Docker's API uses it.
 func (r *Runner) Backend() Backend { return Backend{r} }
 
 // Containers implements api.ContainerBackend.
-func (b Backend) Containers() []api.Container {
+func (b Backend) Containers() []model.Container {
 	tasks := b.runner.all()
-	list := make([]api.Container, 0, len(tasks))
+	list := make([]model.Container, 0, len(tasks))
 	for _, t := range tasks {
 		if t.owner != ownerContainer {
 			list = append(list, t.describe())
@@ -63,7 +61,7 @@ func (b Backend) running(ctx context.Context, id string) (*Task, error) {
 }
 
 // ContainerLogs implements api.ContainerBackend.
-func (b Backend) ContainerLogs(ctx context.Context, id string, opts api.LogOptions, each func(api.LogLine) error) error {
+func (b Backend) ContainerLogs(ctx context.Context, id string, opts model.LogOptions, each func(model.LogLine) error) error {
 	t, err := b.find(id)
 	if err != nil {
 		return err
@@ -75,7 +73,7 @@ func (b Backend) ContainerLogs(ctx context.Context, id string, opts api.LogOptio
 }
 
 // ContainerStop implements api.ContainerBackend. The swarm replaces a service's task.
-func (b Backend) ContainerStop(ctx context.Context, id string, opts api.StopOptions) error {
+func (b Backend) ContainerStop(ctx context.Context, id string, opts model.StopOptions) error {
 	t, err := b.running(ctx, id)
 	if err != nil {
 		return err
@@ -94,7 +92,7 @@ func (b Backend) ContainerKill(ctx context.Context, id string, sig syscall.Signa
 
 // ContainerWait implements api.ContainerBackend. A task never starts a second time, so the
 // next exit is the last one.
-func (b Backend) ContainerWait(id string, condition container.WaitCondition) (func(context.Context) (api.ExitStatus, error), error) {
+func (b Backend) ContainerWait(id string, condition container.WaitCondition) (func(context.Context) (model.ExitStatus, error), error) {
 	t, err := b.find(id)
 	if err != nil {
 		return nil, err
@@ -102,7 +100,7 @@ func (b Backend) ContainerWait(id string, condition container.WaitCondition) (fu
 	if t.owner == ownerCommand && t.initSession() == nil {
 		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("container %s has not started yet", id))
 	}
-	return func(ctx context.Context) (api.ExitStatus, error) {
+	return func(ctx context.Context) (model.ExitStatus, error) {
 		exit, err := t.Wait(ctx)
 		if err != nil || condition != container.WaitConditionRemoved || t.owner == ownerCommand {
 			return exit, err

@@ -9,16 +9,16 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
 )
 
 // describe describes a task of a service or command as a container of Docker's API.
-func (t *Task) describe() api.Container {
+func (t *Task) describe() model.Container {
 	t.mu.Lock()
-	c := api.Container{
+	c := model.Container{
 		ID: t.id, Name: t.Name(), Created: t.created, Hostname: cmp.Or(t.box.Hostname, t.id[:12]),
 		State: t.stateLocked(), Networks: t.networksLocked(),
 	}
@@ -30,14 +30,14 @@ func (t *Task) describe() api.Container {
 	}
 	if hostNetwork {
 		host, _ := t.runner.cfg.Overlay.Local.Find(network.NetworkHost) // every node has it
-		c.Networks = []api.ContainerNetwork{{Name: host.Name, NetworkID: host.ID}}
+		c.Networks = []model.ContainerNetwork{{Name: host.Name, NetworkID: host.ID}}
 	}
 	addProcess(&c, init)
 	return c
 }
 
 // describeSpec adds the options of a task's service.
-func (t *Task) describeSpec(c *api.Container) {
+func (t *Task) describeSpec(c *model.Container) {
 	spec, r := t.spec, t.runner
 	c.Image, c.Labels, c.Dir, c.User = spec.Image, spec.Labels, spec.Dir, spec.User
 	c.Host = &container.HostConfig{CapAdd: spec.CapAdd, CapDrop: spec.CapDrop, GroupAdd: spec.Groups, Sysctls: spec.Sysctls, OomScoreAdj: spec.OOMScoreAdj}
@@ -69,19 +69,19 @@ func (t *Task) describeSpec(c *api.Container) {
 	// Ports in ingress mode have no published port, as in Docker: the node does not forward
 	// them to this task alone.
 	for _, p := range ingressPorts(spec) {
-		c.Ports = append(c.Ports, api.ContainerPort{Protocol: p.Protocol.String(), Target: p.Target})
+		c.Ports = append(c.Ports, model.ContainerPort{Protocol: p.Protocol.String(), Target: p.Target})
 	}
 }
 
 // State describes the task's command and health.
-func (t *Task) State() api.ContainerState {
+func (t *Task) State() model.ContainerState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.stateLocked()
 }
 
-func (t *Task) stateLocked() api.ContainerState {
-	s := api.ContainerState{Status: container.StateCreated, StartedAt: t.started, Health: healthOf(t.health.Load())}
+func (t *Task) stateLocked() model.ContainerState {
+	s := model.ContainerState{Status: container.StateCreated, StartedAt: t.started, Health: healthOf(t.health.Load())}
 	switch {
 	case !t.state.live():
 		s.Status, s.ExitStatus = container.StateExited, exitStatus(t.exit)
@@ -110,18 +110,18 @@ func healthOf(s *health.State) *container.Health {
 
 // Networks returns the task's networks without the gateway bridge, which Docker does not show
 // either.
-func (t *Task) Networks() []api.ContainerNetwork {
+func (t *Task) Networks() []model.ContainerNetwork {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.networksLocked()
 }
 
-func (t *Task) networksLocked() []api.ContainerNetwork {
+func (t *Task) networksLocked() []model.ContainerNetwork {
 	attached := t.interfaces.attached()
-	list := make([]api.ContainerNetwork, 0, len(attached))
+	list := make([]model.ContainerNetwork, 0, len(attached))
 	for _, in := range attached {
 		aliases := in.attachment.Aliases
-		n := api.ContainerNetwork{
+		n := model.ContainerNetwork{
 			Name: in.NetworkName, NetworkID: in.NetworkID, EndpointID: in.EndpointID,
 			Addr: in.Addrs[0], MAC: in.MAC, Aliases: aliases, Static: t.owner != ownerCommand,
 			DNSNames: slices.Concat([]string{t.Name()}, aliases, []string{t.id[:12]}),
@@ -143,7 +143,7 @@ func (t *Task) networksLocked() []api.ContainerNetwork {
 // addProcess reads the command of an `ovnd run` from /proc; its name is shown as the
 // container's image. If the command has ended and left a daemon, the container's PID is
 // that of its init.
-func addProcess(c *api.Container, initPID int) {
+func addProcess(c *model.Container, initPID int) {
 	if c.State.PID == 0 {
 		return
 	}

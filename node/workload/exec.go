@@ -10,13 +10,13 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
 // An execution is an additional command in a sandbox, as of `docker exec`. It
-// implements api.ExecProcess.
+// implements model.ExecProcess.
 type execution struct {
 	process *sandbox.Process
 	streams
@@ -32,7 +32,7 @@ type streams struct {
 }
 
 // ContainerExec implements api.ContainerBackend.
-func (b Backend) ContainerExec(ctx context.Context, id string, e api.ExecConfig) (api.ExecProcess, error) {
+func (b Backend) ContainerExec(ctx context.Context, id string, e model.ExecConfig) (model.ExecProcess, error) {
 	t, err := b.running(ctx, id)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (t *Task) Resize(ctx context.Context, rows, columns uint16) error {
 }
 
 // openTerminal creates a pseudo terminal for the command, in the /dev/pts of process pid.
-func (x *execution) openTerminal(pid int, spec *sandbox.Exec, e api.ExecConfig) error {
+func (x *execution) openTerminal(pid int, spec *sandbox.Exec, e model.ExecConfig) error {
 	master, slave, err := openPTY(pid)
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func (x *execution) openTerminal(pid int, spec *sandbox.Exec, e api.ExecConfig) 
 }
 
 // openPipes creates a pipe for each stream that the client wants.
-func (x *execution) openPipes(spec *sandbox.Exec, e api.ExecConfig) (err error) {
+func (x *execution) openPipes(spec *sandbox.Exec, e model.ExecConfig) (err error) {
 	if e.Stdin {
 		var ours *os.File
 		if spec.Stdin, ours, err = InputPipe(); err != nil {
@@ -139,19 +139,19 @@ func closeCommandEnds(spec *sandbox.Exec) {
 	}
 }
 
-// PID implements api.ExecProcess.
+// PID implements model.ExecProcess.
 func (x *execution) PID() int { return x.process.PID() }
 
-// Stdin implements api.ExecProcess.
+// Stdin implements model.ExecProcess.
 func (x *execution) Stdin() io.WriteCloser { return x.stdin }
 
-// Stdout implements api.ExecProcess.
+// Stdout implements model.ExecProcess.
 func (x *execution) Stdout() io.Reader { return x.stdout }
 
-// Stderr implements api.ExecProcess.
+// Stderr implements model.ExecProcess.
 func (x *execution) Stderr() io.Reader { return x.stderr }
 
-// Resize implements api.ExecProcess.
+// Resize implements model.ExecProcess.
 func (x *execution) Resize(rows, columns uint16) error {
 	if x.terminal == nil {
 		return cerrdefs.ErrInvalidArgument.WithMessage("the command has no terminal")
@@ -159,7 +159,7 @@ func (x *execution) Resize(rows, columns uint16) error {
 	return setSize(x.terminal, rows, columns)
 }
 
-// Wait implements api.ExecProcess.
+// Wait implements model.ExecProcess.
 func (x *execution) Wait(ctx context.Context) (int, error) {
 	status, err := x.process.Wait(ctx)
 	if err != nil {
@@ -168,7 +168,7 @@ func (x *execution) Wait(ctx context.Context) (int, error) {
 	return status.Code, nil
 }
 
-// Close implements api.ExecProcess.
+// Close implements model.ExecProcess.
 func (x *execution) Close() error {
 	var errs []error
 	x.once.Do(func() {
@@ -181,4 +181,4 @@ func (x *execution) Close() error {
 	return errors.Join(errs...)
 }
 
-var _ api.ExecProcess = (*execution)(nil)
+var _ model.ExecProcess = (*execution)(nil)

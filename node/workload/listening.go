@@ -12,9 +12,9 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -57,7 +57,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return errors.Join(err, t.shutDown(ctx, api.StopOptions{}))
+	return errors.Join(err, t.shutDown(ctx, model.StopOptions{}))
 }
 
 // untilSandboxListens returns when a process in the network namespace of pid listens at one

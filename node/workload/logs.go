@@ -5,8 +5,8 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -28,9 +28,9 @@ func (r *Runner) LogPath(id string) string { return r.files.logConfig(id, cluste
 
 // Logs calls each for the lines of a container's log. With o.Follow it returns when end is
 // closed.
-func (r *Runner) Logs(ctx context.Context, id string, limits cluster.LogLimits, o api.LogOptions, end <-chan struct{}, each func(api.LogLine) error) error {
+func (r *Runner) Logs(ctx context.Context, id string, limits cluster.LogLimits, o model.LogOptions, end <-chan struct{}, each func(model.LogLine) error) error {
 	opts := sandbox.LogOptions{Follow: o.Follow, Since: o.Since, Until: o.Until, Tail: o.Tail, Stdout: o.Stdout, Stderr: o.Stderr, End: end}
 	return sandbox.ReadLogs(ctx, r.files.logConfig(id, limits), opts, func(l sandbox.LogLine) error {
-		return each(api.LogLine{Time: l.Time, Stderr: l.Stream == sandbox.Stderr, Data: l.Data})
+		return each(model.LogLine{Time: l.Time, Stderr: l.Stream == sandbox.Stderr, Data: l.Data})
 	})
 }

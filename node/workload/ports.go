@@ -6,9 +6,9 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -135,15 +135,15 @@ func (t *Task) closePortsLocked() {
 }
 
 // Ports returns the ports of the machine that lead to the task.
-func (t *Task) Ports() []api.ContainerPort {
+func (t *Task) Ports() []model.ContainerPort {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.portsLocked()
 }
 
-func (t *Task) portsLocked() (list []api.ContainerPort) {
+func (t *Task) portsLocked() (list []model.ContainerPort) {
 	for _, p := range t.ports {
-		list = append(list, api.ContainerPort{
+		list = append(list, model.ContainerPort{
 			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.membership.PublishAddr()),
 		})
 	}

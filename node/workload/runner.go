@@ -15,9 +15,9 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/randomid"
@@ -37,7 +37,7 @@ type Config struct {
 	Images  *images.Images
 	Proxies *proxies.Proxies
 	Cgroup  *cgroup.Group
-	Events  *api.EventLog
+	Events  *model.EventLog
 	// Assigned reports whether the swarm has assigned a task to this node.
 	Assigned func(taskID string) bool
 }

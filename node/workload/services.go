@@ -9,8 +9,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
@@ -140,11 +140,11 @@ func (s Services) ShutdownTask(ctx context.Context, taskID string) error {
 	if t == nil {
 		return nil // removed already
 	}
-	return t.shutDown(ctx, api.StopOptions{Grace: new(max(t.spec.StopGrace, 0))})
+	return t.shutDown(ctx, model.StopOptions{Grace: new(max(t.spec.StopGrace, 0))})
 }
 
 // shutDown is like Stop, and publishes the event that follows a stop.
-func (t *Task) shutDown(ctx context.Context, opts api.StopOptions) error {
+func (t *Task) shutDown(ctx context.Context, opts model.StopOptions) error {
 	if t.hasEnded() {
 		return nil
 	}

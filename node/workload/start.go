@@ -10,7 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -26,7 +26,7 @@ const (
 var errReleased = fmt.Errorf("%w: its addresses were released", sandbox.ErrGone)
 
 // A StartError reports that a task has ended before its command ran.
-type StartError struct{ Exit api.ExitStatus }
+type StartError struct{ Exit model.ExitStatus }
 
 func (e *StartError) Error() string { return e.Exit.Error }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/moby/sys/signal"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -42,7 +42,7 @@ func NotConnected(id string) error {
 
 // Stop takes the task out of its service, sends the stop signal and, after the grace period,
 // SIGKILL. It returns when the task has ended. After the end of ctx the stop continues.
-func (t *Task) Stop(ctx context.Context, opts api.StopOptions) error {
+func (t *Task) Stop(ctx context.Context, opts model.StopOptions) error {
 	sig, grace, err := stopOptions(t.spec, opts)
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func (t *Task) publishKill(sig syscall.Signal) {
 
 // stopOptions returns a task's stop signal and the time until SIGKILL; a negative time means
 // no SIGKILL. spec may be nil.
-func stopOptions(spec *cluster.Task, opts api.StopOptions) (sig syscall.Signal, grace time.Duration, err error) {
+func stopOptions(spec *cluster.Task, opts model.StopOptions) (sig syscall.Signal, grace time.Duration, err error) {
 	sig, grace = unix.SIGTERM, DefaultGrace
 	if spec != nil {
 		grace = spec.StopGrace
@@ -209,30 +209,30 @@ func (t *Task) tell(ctx context.Context, call func(init *sandbox.Session) error)
 
 // Wait waits until the task has ended. For `ovnd run` it waits only for the processes,
 // since the sandbox may deliver its last data for a minute.
-func (t *Task) Wait(ctx context.Context) (api.ExitStatus, error) {
+func (t *Task) Wait(ctx context.Context) (model.ExitStatus, error) {
 	session := t.initSession()
 	if t.owner != ownerCommand || session == nil {
 		select {
 		case <-t.ended:
 			return t.Exit(), nil
 		case <-ctx.Done():
-			return api.ExitStatus{}, context.Cause(ctx)
+			return model.ExitStatus{}, context.Cause(ctx)
 		}
 	}
 	select {
 	case <-session.Exited():
 	case <-session.Done():
 		if !subsystem.Closed(session.Exited()) {
-			return api.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
+			return model.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
 		}
 	case <-ctx.Done():
-		return api.ExitStatus{}, context.Cause(ctx)
+		return model.ExitStatus{}, context.Cause(ctx)
 	}
 	return exitStatus(session.ExitStatus()), nil
 }
 
 // Exit returns how the task has ended. OOMKilled is known only before Remove.
-func (t *Task) Exit() api.ExitStatus {
+func (t *Task) Exit() model.ExitStatus {
 	t.mu.Lock()
 	exit := exitStatus(t.exit)
 	t.mu.Unlock()
@@ -240,6 +240,6 @@ func (t *Task) Exit() api.ExitStatus {
 	return exit
 }
 
-func exitStatus(e sandbox.ExitStatus) api.ExitStatus {
-	return api.ExitStatus{Code: e.Code, Error: e.Error, FinishedAt: e.FinishedAt}
+func exitStatus(e sandbox.ExitStatus) model.ExitStatus {
+	return model.ExitStatus{Code: e.Code, Error: e.Error, FinishedAt: e.FinishedAt}
 }

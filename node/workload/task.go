@@ -7,8 +7,8 @@ import (
 
 	"github.com/moby/moby/api/types/events"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -140,11 +140,11 @@ func (t *Task) sandboxLocked() sandbox.Spec {
 
 // publish publishes an event of the task's container.
 func (t *Task) publish(action events.Action, attributes map[string]string) {
-	c := api.Container{ID: t.id, Name: t.Name()}
+	c := model.Container{ID: t.id, Name: t.Name()}
 	if t.spec != nil {
 		c.Image, c.Labels = t.spec.Image, t.spec.Labels
 	}
-	t.runner.cfg.Events.Publish(api.ContainerEvent(c, action, attributes))
+	t.runner.cfg.Events.Publish(model.ContainerEvent(c, action, attributes))
 }
 
 // warn logs an error that the task survives. It does nothing if err is nil.

@@ -1,4 +1,4 @@
-package api
+package model
 
 import (
 	"context"
@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/container"
-
-	"github.com/ovnd/ovnd/task"
+	"github.com/moby/moby/api/types/network"
 )
 
 // Container describes a task or a process of `ovnd run`. The backend never changes what
@@ -67,7 +66,7 @@ type ContainerState struct {
 }
 
 // ExitStatus is how a container ended.
-type ExitStatus = task.Exit
+type ExitStatus = Exit
 
 // ContainerNetwork is one interface of a container.
 type ContainerNetwork struct {
@@ -92,12 +91,6 @@ type ContainerPort struct {
 	Published uint16
 	HostIP    netip.Addr
 }
-
-// LogOptions select lines of a log.
-type LogOptions = task.LogOptions
-
-// LogLine is one line of a log.
-type LogLine = task.LogLine
 
 // ExecConfig is a command to run in a container.
 type ExecConfig struct {
@@ -140,4 +133,18 @@ type StopOptions struct {
 	Signal syscall.Signal // 0: the container's own
 	// Grace is the time before SIGKILL. Nil: the container's own; negative: for ever.
 	Grace *time.Duration
+}
+
+// Stored describes the properties that only stored containers have.
+type Stored struct {
+	Config       *container.Config
+	HostConfig   *container.HostConfig
+	RestartCount int
+	// Networks are the settings that the user gave for each network.
+	Networks map[string]*network.EndpointSettings
+}
+
+// Running reports whether the container's command runs or is paused.
+func (c Container) Running() bool {
+	return c.State.Status == container.StateRunning || c.State.Status == container.StatePaused
 }

@@ -1,9 +1,15 @@
-package spec
+package model
 
 import (
+	"errors"
+	"fmt"
 	"io/fs"
 	"net/netip"
+	"strconv"
+	"strings"
 	"time"
+
+	"github.com/docker/go-units"
 
 	"github.com/ovnd/ovnd/discovery/directory"
 )
@@ -165,4 +171,43 @@ type ResourceLimits struct {
 type LogLimits struct {
 	MaxSize  int64 // of one file, in bytes
 	MaxFiles int
+}
+
+// SetTmpfs reads the options of a tmpfs, such as "size=64m,mode=1777".
+func (m *TaskMount) SetTmpfs(options string) error {
+	for option := range strings.SplitSeq(options, ",") {
+		name, value, _ := strings.Cut(option, "=")
+		var err error
+		switch name {
+		case "", "defaults", "rw", "noexec", "nosuid", "nodev", "async", "sync",
+			"noatime", "relatime", "strictatime", "nodiratime": // a tmpfs is like that, or programs do not notice
+		case "exec":
+			m.Exec = true
+		case "ro":
+			m.ReadOnly = true
+		case "size":
+			m.Size, err = tmpfsSize(value)
+		case "mode":
+			var mode uint64
+			mode, err = strconv.ParseUint(value, 8, 12)
+			m.Mode = fs.FileMode(mode)
+		case "uid", "gid", "nr_inodes", "nr_blocks":
+			_, err = strconv.ParseUint(value, 10, 31)
+			m.Tmpfs = strings.TrimPrefix(m.Tmpfs+","+option, ",")
+		default:
+			return fmt.Errorf("invalid tmpfs option [%q]: use size, mode, uid, gid, exec and ro", option)
+		}
+		if err != nil {
+			return fmt.Errorf("invalid tmpfs option [%q]: want a number", option)
+		}
+	}
+	return nil
+}
+
+func tmpfsSize(value string) (int64, error) {
+	size, err := units.RAMInBytes(value)
+	if err == nil && size < 0 {
+		err = errors.New("negative")
+	}
+	return size, err
 }

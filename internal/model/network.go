@@ -1,0 +1,31 @@
+package model
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+)
+
+// A Network is an allocated overlay network. Receivers must not change its maps.
+type Network struct {
+	ID, Name string
+	VNI      encap.VNI
+	Subnets  []directory.Subnet
+	// Options are the driver options, including the allocated VXLAN ID.
+	Options, Labels               map[string]string
+	Internal, Attachable, Ingress bool
+	Created                       time.Time
+}
+
+// An Attachment is a sandbox's endpoint on a network, with the address that the swarm
+// allocated.
+type Attachment struct {
+	TaskID      string
+	ContainerID string
+	Network     Network
+	Addrs       []netip.Prefix // with the subnet's length; one IPv4 address today
+	// Restored marks an attachment from before the node restarted.
+	Restored bool
+}

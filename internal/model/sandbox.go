@@ -1,0 +1,142 @@
+package model
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// An Interface is one network device of a sandbox. Its JSON form is sent on the node's
+// socket.
+type Interface struct {
+	Name        string         `json:"name"` // "eth0"; at most 15 bytes
+	NetworkID   string         `json:"network_id"`
+	NetworkName string         `json:"network_name"`
+	EndpointID  string         `json:"endpoint_id"`
+	Addrs       []netip.Prefix `json:"addrs"` // address and length of its subnet
+	MAC         encap.MAC      `json:"mac"`   // on the wire; a TUN device itself has none
+	MTU         int            `json:"mtu"`   // of inner IP packets
+	Queues      int            `json:"queues"`
+	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route; zero: none
+	Routes      []netip.Prefix `json:"routes,omitempty"` // beyond the subnets, without gateway
+	// Ingress marks the network of published ports. The sandbox's host name does not
+	// stand for its address there, unless there is no other network.
+	Ingress bool `json:"ingress,omitempty"`
+	// Veth makes the device a veth pair, for machines without TUN. Its only queue is a
+	// packet socket: see package veth.
+	Veth bool `json:"veth,omitempty"`
+}
+
+// A HostEntry is one line of /etc/hosts.
+type HostEntry struct {
+	Addr  netip.Addr
+	Names []string
+}
+
+// A Spec describes a sandbox. The node creates it when it attaches a sandbox to
+// networks.
+type Spec struct {
+	ID         string // 64 hexadecimal digits, the container ID
+	Name       string
+	Hostname   string // empty: the first 12 digits of ID, as Docker
+	Domain     string // of the host name, in /etc/hosts; may be empty
+	Interfaces []Interface
+	Hosts      []HostEntry // beyond localhost and the sandbox's own addresses
+	ResolvConf []byte      // nil: the host's file stays
+	Resolver   bool        // the init opens 127.0.0.11:53 for the node
+	// Bare makes the command of a task an ordinary process of the machine, without
+	// namespaces, with the machine's files and network. It still has an init. If there
+	// are Interfaces, they are created in the node's own network namespace, which needs
+	// CAP_NET_ADMIN there. Hosts, ResolvConf and Resolver have no effect, nor have a
+	// Task's Mounts and Files.
+	Bare bool
+	// HostNetwork leaves the sandbox in the machine's network namespace, without interfaces
+	// of its own.
+	HostNetwork bool `json:",omitempty"`
+	// JoinNetwork is the process ID of another sandbox's init, whose network this one
+	// shares; 0: none.
+	JoinNetwork int    `json:",omitempty"`
+	NodeSocket  string // path of the node's sandbox socket
+	Token       string // secret with which the init proves its ID to the node
+}
+
+// Hostname returns the host name of a sandbox.
+func Hostname(s *Spec) string {
+	if s.Hostname != "" {
+		return s.Hostname
+	}
+	return s.ID[:12]
+}
+
+// HostEntries returns the names in the sandbox's /etc/hosts: its own, and then Hosts.
+func (s *Spec) HostEntries() []HostEntry { return append(s.ownEntries(), s.Hosts...) }
+
+// ownEntries returns the names of the sandbox's own addresses.
+func (s *Spec) ownEntries() (list []HostEntry) {
+	for _, in := range s.named() {
+		for _, p := range in.Addrs {
+			list = append(list, HostEntry{Addr: p.Addr(), Names: s.ownNames()})
+		}
+	}
+	return list
+}
+
+// ownNames returns the host name with its domain, its first label, as in Docker, and the
+// sandbox's name.
+func (s *Spec) ownNames() []string {
+	full := Hostname(s)
+	if s.Domain != "" {
+		full += "." + s.Domain
+	}
+	names := []string{full}
+	short, _, _ := strings.Cut(full, ".")
+	for _, name := range []string{short, s.Name} {
+		if name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// UpdateHosts returns an /etc/hosts of the sandbox in which its own addresses are those
+// of s.Interfaces.
+func (s *Spec) UpdateHosts(file []byte) []byte {
+	own := strings.Join(s.ownNames(), " ")
+	var b strings.Builder
+	for line := range strings.Lines(string(file)) {
+		line = strings.TrimSuffix(line, "\n")
+		if _, names, _ := strings.Cut(line, "\t"); names != own {
+			b.WriteString(line + "\n")
+		}
+	}
+	for _, h := range s.ownEntries() {
+		fmt.Fprintf(&b, "%s\t%s\n", h.Addr, own)
+	}
+	return []byte(b.String())
+}
+
+// named returns the interfaces whose addresses the sandbox's host name stands for. A
+// server that binds its own host name listens there, so these are the interfaces on the
+// application's networks. Those on ingress and the gateway bridge are used only if
+// there is no other.
+func (s *Spec) named() []Interface {
+	var own, ingress []Interface
+	for _, in := range s.Interfaces {
+		switch {
+		case in.Ingress || in.NetworkName == "ingress":
+			ingress = append(ingress, in)
+		case !in.Gateway.IsValid():
+			own = append(own, in)
+		}
+	}
+	switch {
+	case len(own) > 0:
+		return own
+	case len(ingress) > 0:
+		return ingress
+	}
+	return s.Interfaces
+}
