@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/peercred"
 )
 
 // maxSocketPath is the longest path a unix socket can be bound to: sun_path of
@@ -96,51 +98,24 @@ func removeStale(path string) error {
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
 	who := "a process"
-	if cred, err := peerCred(conn); err == nil {
+	if cred, err := peercred.Of(conn); err == nil {
 		who = fmt.Sprintf("process %d", cred.Pid)
 	}
 	return fmt.Errorf("%s is in use: %s listens on it; stop that node with `ovnd down`, or give this one a --state-dir of its own", path, who)
 }
 
-// peerCred returns the process that connected to a unix socket or, on the client's
-// side, that listens on it (unix(7), SO_PEERCRED).
-func peerCred(c net.Conn) (*unix.Ucred, error) {
-	uc, ok := c.(*net.UnixConn)
-	if !ok {
-		return nil, fmt.Errorf("%T is not a unix socket", c)
-	}
-	raw, err := uc.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var cred *unix.Ucred
-	var credErr error
-	if err := raw.Control(func(fd uintptr) {
-		cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	}); err != nil {
-		return nil, err
-	}
-	return cred, credErr
-}
-
-type (
-	peerKey    struct{}
-	peerPIDKey struct{}
-)
+type peerKey struct{}
 
 // PeerPID returns the ID of the process that opened a request's connection, 0 if it is
 // unknown.
-func PeerPID(ctx context.Context) int {
-	pid, _ := ctx.Value(peerPIDKey{}).(int)
-	return pid
-}
+func PeerPID(ctx context.Context) int { return peercred.PID(ctx) }
 
 // withPeer stores in the context whether the connection's client may use the node: nil,
 // or the reason to refuse its requests.
 func withPeer(ctx context.Context, c net.Conn) context.Context {
-	cred, err := peerCred(c)
+	cred, err := peercred.Of(c)
 	if err == nil {
-		ctx = context.WithValue(ctx, peerPIDKey{}, int(cred.Pid))
+		ctx = peercred.WithPID(ctx, int(cred.Pid))
 		err = allowUID(cred.Uid)
 	}
 	return context.WithValue(ctx, peerKey{}, err)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/veth"
+	"github.com/ovnd/ovnd/internal/peercred"
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
@@ -62,7 +63,7 @@ func (s *Server) serve(ctx context.Context, c *net.UnixConn) {
 // admit accepts connections of processes of this user and of root. Root has every
 // user's rights anyway, and in a container whoever mounted the socket granted them.
 func (s *Server) admit(c *net.UnixConn) (*peer, error) {
-	cred, err := peerCredentials(c)
+	cred, err := peercred.Of(c)
 	if err != nil {
 		return nil, err
 	}
@@ -90,21 +91,6 @@ func (s *Server) forget(p *peer) {
 	}
 	close(s.changed)
 	s.changed = make(chan struct{})
-}
-
-func peerCredentials(c *net.UnixConn) (*unix.Ucred, error) {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var cred *unix.Ucred
-	cerr := raw.Control(func(fd uintptr) {
-		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	})
-	if err := errors.Join(cerr, err); err != nil {
-		return nil, fmt.Errorf("peer's credentials: %w", err)
-	}
-	return cred, nil
 }
 
 // attach receives a sandbox's devices and passes them to the handler.

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/internal/peercred"
 )
 
 // stopTimeout is longer than a node takes to kill every sandbox and stop.
@@ -96,15 +97,8 @@ func listener(socket string) (pidfd int, err error) {
 		return -1, err
 	}
 	defer conn.Close()
-	raw, err := conn.(*net.UnixConn).SyscallConn()
+	cred, err := peercred.Of(conn)
 	if err != nil {
-		return -1, err
-	}
-	var cred *unix.Ucred
-	controlErr := raw.Control(func(fd uintptr) {
-		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	})
-	if err := errors.Join(controlErr, err); err != nil {
 		return -1, err
 	}
 	if cred.Pid == 0 {

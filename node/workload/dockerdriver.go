@@ -12,8 +12,8 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/peercred"
 	"github.com/ovnd/ovnd/plugin"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -29,7 +29,7 @@ var dockerResolver = sandbox.ResolverAddr.Addr()
 
 // DockerDriver returns the handler for the calls of a dockerd.
 func (r *Runner) DockerDriver() *plugin.Docker {
-	return &plugin.Docker{Backend: dockerDriver{r}, Engine: api.PeerPID, Log: r.log}
+	return &plugin.Docker{Backend: dockerDriver{r}, Engine: peercred.PID, Log: r.log}
 }
 
 // Reserve implements plugin.DockerBackend.

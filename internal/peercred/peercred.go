@@ -1,0 +1,44 @@
+// Package peercred identifies the process at the other end of a Unix socket (unix(7), SO_PEERCRED).
+package peercred
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"golang.org/x/sys/unix"
+)
+
+// Of returns the process that opened a connection or, on the client's side, that listens.
+func Of(conn net.Conn) (*unix.Ucred, error) {
+	socket, ok := conn.(*net.UnixConn)
+	if !ok {
+		return nil, fmt.Errorf("%T is not a unix socket", conn)
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	var cred *unix.Ucred
+	controlErr := raw.Control(func(fd uintptr) {
+		cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
+	})
+	if err := errors.Join(controlErr, err); err != nil {
+		return nil, fmt.Errorf("peer's credentials: %w", err)
+	}
+	return cred, nil
+}
+
+type pidKey struct{}
+
+// WithPID returns a context for the requests of a process.
+func WithPID(ctx context.Context, pid int) context.Context {
+	return context.WithValue(ctx, pidKey{}, pid)
+}
+
+// PID returns the process ID in a request's context, 0 if it is unknown.
+func PID(ctx context.Context) int {
+	pid, _ := ctx.Value(pidKey{}).(int)
+	return pid
+}
