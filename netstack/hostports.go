@@ -1,12 +1,14 @@
 package netstack
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"maps"
 	"sync"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node
@@ -82,4 +84,19 @@ func (t *HostPorts) close(h *hostPort) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.standIns, func(_ portKey, s *hostPort) bool { return s == h })
+}
+
+// retryPorts calls retry every portRetryInterval and when woke receives, until ctx ends.
+func retryPorts(ctx context.Context, woke <-chan struct{}, retry func()) {
+	tick := aligned.NewTicker(portRetryInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		case <-woke:
+		}
+		retry()
+	}
 }

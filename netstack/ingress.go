@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 const (
@@ -296,19 +295,9 @@ func (i *Ingress) releaseLocked(p *ingressPort) {
 // Then it closes all ports, resets their connections and ends every goroutine of the
 // ingress.
 func (i *Ingress) Run(ctx context.Context) error {
-	tick := aligned.NewTicker(portRetryInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			i.shutdown()
-			return nil
-		case <-tick.C:
-			i.retry()
-		case <-i.woke:
-			i.retry()
-		}
-	}
+	retryPorts(ctx, i.woke, i.retry)
+	i.shutdown()
+	return nil
 }
 
 // retry opens ports that could not be opened before, and removes closed ones without

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.
@@ -126,19 +125,9 @@ func (f *PortForward) Run(ctx context.Context) error {
 	f.mu.Lock()
 	f.open.start()
 	f.mu.Unlock()
-	tick := aligned.NewTicker(portRetryInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			f.shutdown()
-			return nil
-		case <-tick.C:
-			f.improve()
-		case <-f.woke:
-			f.improve()
-		}
-	}
+	retryPorts(ctx, f.woke, f.improve)
+	f.shutdown()
+	return nil
 }
 
 // improve opens the port's own number, or a better stand-in, if that has become
