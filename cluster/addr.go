@@ -5,15 +5,16 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
-	"strings"
 
 	"github.com/moby/moby/v2/errdefs"
 
+	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/swarmdir"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
 // DefaultPort is the TCP port of SwarmKit's remote API.
-const DefaultPort = 2377
+const DefaultPort = swarmdir.DefaultPort
 
 // dockerListenAddr is the listen address that the docker CLI sends if the user gave no
 // --listen-addr.
@@ -84,53 +85,26 @@ func interfaceAddr(name string) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("interface %s has no usable IPv4 or IPv6 address", name)
 }
 
-// localAddrTowards returns the local address of packets to dst (host:port). It connects
-// a UDP socket, which consults the routing table and sends nothing.
-func localAddrTowards(dst string) (netip.Addr, error) {
-	conn, err := net.Dial("udp", dst)
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	defer conn.Close()
-	ap, err := netip.ParseAddrPort(conn.LocalAddr().String())
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	return ap.Addr().Unmap().WithZone(""), nil
-}
-
 // defaultAddr returns the address that a node advertises by default: its local address
 // on the route to joinAddr, or to the proxy that leads there. For the first node it is that
 // on the default route. Without a default route it is loopback, so that only nodes on this
 // machine can join.
 func defaultAddr(joinAddr string) (netip.Addr, error) {
 	if joinAddr != "" {
-		addr, err := localAddrTowards(answeringAddr(joinAddr))
+		addr, err := netmon.AddrTowards(answeringAddr(joinAddr))
 		if proxy, _ := connect.Proxy(joinAddr); err != nil && proxy != nil {
-			addr, err = localAddrTowards(connect.Address(proxy))
+			addr, err = netmon.AddrTowards(connect.Address(proxy))
 		}
 		if err != nil {
 			return netip.Addr{}, fmt.Errorf("%w %s: %w", errNoRoute, joinAddr, err)
 		}
 		return addr, nil
 	}
-	// TEST-NET-1 (RFC 5737) and the documentation prefix of RFC 3849 are never
-	// assigned, so the default route leads to them.
-	for _, dst := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
-		if addr, err := localAddrTowards(dst); err == nil && !addr.IsUnspecified() {
-			return addr, nil
-		}
-	}
-	return loopback, nil
+	return netmon.DefaultAddr(), nil
 }
 
 // ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
-func ManagerAddr(hostport string) string {
-	if _, _, err := net.SplitHostPort(hostport); err == nil {
-		return hostport
-	}
-	return net.JoinHostPort(strings.Trim(hostport, "[]"), strconv.Itoa(DefaultPort))
-}
+func ManagerAddr(hostport string) string { return swarmdir.ManagerAddr(hostport) }
 
 // completeAddrs sets missing addresses and ports. The listen and the advertised address
 // default to each other.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/netmon"
 )
 
 // startFirst starts the node from its state folder, or else as configured.
@@ -117,7 +119,7 @@ func (c *Cluster) takeJoinOption(sc *startConfig) {
 // towards returns the manager whose route decides a member's default address; empty if it knows none.
 func (c *Cluster) towards(sc startConfig) string {
 	manager := cmp.Or(sc.joinAddr, c.state.otherPeer(sc.AdvertiseAddr))
-	if _, err := localAddrTowards(manager); err != nil && manager != "" && sc.JoinedBy != "" {
+	if _, err := netmon.AddrTowards(manager); err != nil && manager != "" && sc.JoinedBy != "" {
 		return sc.JoinedBy
 	}
 	return manager

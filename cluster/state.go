@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -21,15 +20,16 @@ import (
 	"github.com/moby/swarmkit/v2/ca"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/swarmdir"
 )
 
 const (
-	startFile = "ovnd-node.json"
-	tmpFile   = "ovnd-node.json.tmp"
+	startFile = swarmdir.StartFile
 	lockFile  = "lock"
 	// nodeCert exists once this node is a member of a swarm.
-	nodeCert = "certificates/swarm-node.crt"
-	rootCert = "certificates/swarm-root-ca.crt"
+	nodeCert = swarmdir.NodeCert
 
 	// walSegment is the size of a segment of etcd's write-ahead log, which preallocates
 	// two. etcd's default of 64 MB is for databases; a swarm's state has some kilobytes.
@@ -41,7 +41,7 @@ const (
 )
 
 // stateFiles are the files and folders of a membership in the state folder.
-var stateFiles = []string{"certificates", "raft", "state.json", "worker", startFile, tmpFile}
+var stateFiles = []string{"certificates", "raft", "worker", peersFile, peersFile + atomicfile.TempSuffix, startFile, startFile + atomicfile.TempSuffix}
 
 func init() { wal.SegmentSizeBytes = walSegment }
 
@@ -159,45 +159,15 @@ func (d *stateDir) isWorker() bool {
 }
 
 // HasState reports whether the state folder contains a membership of a swarm.
-func HasState(stateDir string) bool {
-	_, err := os.Stat(filepath.Join(stateDir, nodeCert))
-	return err == nil
-}
+func HasState(stateDir string) bool { return swarmdir.HasState(stateDir) }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
-func ForgetLeft(folder string) error {
-	d := &stateDir{path: folder}
-	if last, err := d.load(); err != nil || !last.Left || HasState(folder) {
-		return nil // an error comes again when the node starts
-	}
-	return os.Remove(d.file(startFile))
-}
+func ForgetLeft(dir string) error { return swarmdir.ForgetLeft(dir) }
 
 // HasJoined reports whether a state folder belongs to the swarm of a join token and a
 // manager's address. The token has a digest of the swarm's CA. After a rotation of the
 // CA the manager's address decides.
-func HasJoined(folder, token, manager string) bool {
-	d := &stateDir{path: folder}
-	root, err := os.ReadFile(d.file(rootCert))
-	if err != nil {
-		return false
-	}
-	if t, err := ca.ParseJoinToken(token); err == nil {
-		v := t.RootDigest.Verifier()
-		if _, err := v.Write(root); err == nil && v.Verified() {
-			return true
-		}
-	}
-	peers, err := d.peers()
-	if err != nil || len(peers) == 0 {
-		return false
-	}
-	manager = ManagerAddr(manager)
-	if addr, err := net.ResolveTCPAddr("tcp", manager); err == nil {
-		manager = addr.String()
-	}
-	return slices.ContainsFunc(peers, func(p swarmapi.Peer) bool { return p.Addr == manager })
-}
+func HasJoined(dir, token, manager string) bool { return swarmdir.HasJoined(dir, token, manager) }
 
 func (d *stateDir) load() (startConfig, error) {
 	var s startConfig
@@ -223,20 +193,11 @@ func (d *stateDir) save(latest func() startConfig) error {
 	if err != nil {
 		return err
 	}
-	return d.writeLocked(startFile, data)
-}
-
-// writeLocked replaces a file atomically. The caller holds writing.
-func (d *stateDir) writeLocked(name string, data []byte) error {
-	tmp := d.file(tmpFile)
-	if err := os.WriteFile(tmp, data, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(tmp, d.file(name))
+	return atomicfile.Write(d.file(startFile), data)
 }
 
 // peersFile is SwarmKit's list of managers.
-const peersFile = "state.json"
+const peersFile = swarmdir.PeersFile
 
 // peers returns the managers that the node knew when it ran last.
 func (d *stateDir) peers() (peers []swarmapi.Peer, err error) {
@@ -280,7 +241,7 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 	if err != nil {
 		return err
 	}
-	return d.writeLocked(peersFile, data)
+	return atomicfile.Write(d.file(peersFile), data)
 }
 
 // clear deletes the membership, but no other files in the folder.

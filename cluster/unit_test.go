@@ -30,6 +30,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/swarmdir"
 )
 
 func TestCheckIPAM(t *testing.T) {
@@ -287,7 +288,7 @@ func TestHasJoined(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(dir, "certificates"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, data := range map[string][]byte{rootCert: root.Certs, peersFile: []byte(`[{"node_id":"b","addr":"127.0.0.3:2377"},{"node_id":"c","addr":"127.0.0.1:2377"}]`)} {
+	for name, data := range map[string][]byte{swarmdir.RootCert: root.Certs, peersFile: []byte(`[{"node_id":"b","addr":"127.0.0.3:2377"},{"node_id":"c","addr":"127.0.0.1:2377"}]`)} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			t.Fatal(err)
 		}

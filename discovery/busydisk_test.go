@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
 // While a busy disk delays the file of the keys, tasks can join their networks.
 func TestKeysOnBusyDisk(t *testing.T) {
 	d := quiet(t)
-	slow := d.path(keysFile) + ".new"
+	slow := d.path(keysFile) + atomicfile.TempSuffix
 	if err := unix.Mkfifo(slow, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
 // The files of discovery in the state folder, which only the user can read.
@@ -69,24 +70,10 @@ func save(path string, v any, durable bool) error {
 	if err != nil {
 		return err
 	}
-	// Always the same name, so that crashes leave at most one file behind.
-	temp := path + ".new"
-	if err := write(temp, data, durable); err != nil {
-		os.Remove(temp)
-		return err
+	if durable {
+		return atomicfile.WriteSynced(path, data)
 	}
-	return os.Rename(temp, path)
-}
-
-func write(path string, data []byte, durable bool) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err = f.Write(data); err == nil && durable {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
+	return atomicfile.Write(path, data)
 }
 
 // saved returns the records of the network's remote endpoints for peersFile.

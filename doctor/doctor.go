@@ -13,6 +13,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netmon"
 )
 
 // A Level is the severity of a finding.
@@ -116,7 +118,7 @@ func (c Config) withDefaults() Config {
 	}
 	// A router may forward the ports of a running node.
 	if name, _ := interfaceOf(c.Addr); !c.Addr.IsValid() || c.NodePID != 0 && name == "" {
-		c.Addr = defaultAddr()
+		c.Addr = netmon.DefaultAddr()
 	}
 	return c
 }

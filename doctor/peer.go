@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netmon"
 )
 
 // dialTimeout limits a connection attempt.
@@ -71,7 +73,7 @@ func timedOut(err error) bool {
 
 // pathMTU checks the path MTU to a peer.
 func (h *host) pathMTU(ctx context.Context, check string, addr netip.Addr) Finding {
-	from, err := localAddr(net.JoinHostPort(addr.String(), "9"))
+	from, err := netmon.AddrTowards(net.JoinHostPort(addr.String(), "9"))
 	if err != nil {
 		return fail(check, "see \"ip route get "+addr.String()+"\"", "no route: %v", err)
 	}

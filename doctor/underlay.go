@@ -9,34 +9,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// defaultAddr returns a node's default address: that of the default route or, without
-// one, loopback.
-func defaultAddr() netip.Addr {
-	// TEST-NET-1 (RFC 5737) and the documentation prefix of RFC 3849: never
-	// assigned, so they follow the default route.
-	for _, dst := range []string{"192.0.2.1:9", "[2001:db8::1]:9"} {
-		if addr, err := localAddr(dst); err == nil && !addr.IsUnspecified() {
-			return addr
-		}
-	}
-	return netip.AddrFrom4([4]byte{127, 0, 0, 1})
-}
-
-// localAddr returns the local address of packets to dst. Connecting a UDP socket asks
-// the routing table and sends nothing.
-func localAddr(dst string) (netip.Addr, error) {
-	conn, err := net.Dial("udp", dst)
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	defer conn.Close()
-	ap, err := netip.ParseAddrPort(conn.LocalAddr().String())
-	if err != nil {
-		return netip.Addr{}, err
-	}
-	return ap.Addr().Unmap().WithZone(""), nil
-}
-
 // wantedMTU is the underlay MTU in bytes that the default MTU of networks needs.
 var wantedMTU = encap.DefaultMTU + encap.Overhead(false)
 

@@ -17,7 +17,7 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
 	"github.com/moby/moby/v2/daemon/server":      "api cluster node",
-	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd node",
+	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/model node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",

@@ -10,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
 // rememberedOptions are stored in the state folder for the node's next start. The node
@@ -73,9 +75,5 @@ func remember(c *cli, flags *pflag.FlagSet, given []string) error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(paths.StateDir, optionsFile)
-	if err := os.WriteFile(path+".tmp", text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(path+".tmp", path)
+	return atomicfile.Write(filepath.Join(paths.StateDir, optionsFile), text)
 }

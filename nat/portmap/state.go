@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+
+	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
 // maxRecords limits the mappings that are remembered for removal. The oldest is forgotten.
@@ -60,13 +62,9 @@ func (k *keeper) save() {
 	if k.cfg.StateFile == "" {
 		return
 	}
-	next := k.cfg.StateFile + ".new"
 	b, err := json.Marshal(savedState{Nonce: k.nonce[:], Records: k.records})
 	if err == nil {
-		err = os.WriteFile(next, b, 0o600)
-	}
-	if err == nil {
-		err = os.Rename(next, k.cfg.StateFile)
+		err = atomicfile.Write(k.cfg.StateFile, b)
 	}
 	if err != nil {
 		k.log.Warn("cannot save the port mappings: after a crash the router may keep them", "error", err)

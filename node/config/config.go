@@ -11,8 +11,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/swarmdir"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -141,11 +141,11 @@ func clusterDir(stateDir string) string { return filepath.Join(stateDir, "swarm"
 
 // HasSwarm reports whether the node is in a swarm according to its state folder. It
 // then stays in that swarm when it starts.
-func (p Paths) HasSwarm() bool { return cluster.HasState(clusterDir(p.StateDir)) }
+func (p Paths) HasSwarm() bool { return swarmdir.HasState(clusterDir(p.StateDir)) }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts,
 // instead of staying outside.
-func (p Paths) ForgetLeft() error { return cluster.ForgetLeft(clusterDir(p.StateDir)) }
+func (p Paths) ForgetLeft() error { return swarmdir.ForgetLeft(clusterDir(p.StateDir)) }
 
 // Joined reports whether the node that runs in these folders is in the swarm that cfg
 // tells it to join, ephemeral or not.
@@ -154,7 +154,7 @@ func (p Paths) Joined(cfg *Config) bool {
 	if ephemeral := p.ephemeralDir(); isOwn(ephemeral) {
 		dir = ephemeral
 	}
-	return cluster.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
+	return swarmdir.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
 }
 
 // ephemeralDir holds the state of an ephemeral node while it runs.

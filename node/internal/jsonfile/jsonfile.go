@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+
+	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
 // Suffix ends the names of these files.
@@ -20,12 +22,10 @@ func Save(path string, v any) error {
 	if err != nil {
 		return err
 	}
-	tmp := path + ".tmp"
-	if err := os.WriteFile(tmp, data, 0o600); err != nil {
-		_ = os.Remove(tmp) // it may not exist
+	if err := atomicfile.Write(path, data); err != nil {
 		return fmt.Errorf("state folder: %w: free space there", err)
 	}
-	return os.Rename(tmp, path)
+	return nil
 }
 
 // Load reads a file that Save wrote. If there is no file, it leaves v

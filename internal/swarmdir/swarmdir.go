@@ -1,0 +1,85 @@
+// Package swarmdir answers questions about the directory with a node's swarm state, without linking
+// SwarmKit. Package cluster owns the files.
+package swarmdir
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Files in the directory.
+const (
+	StartFile = "ovnd-node.json"
+	PeersFile = "state.json" // SwarmKit's list of managers
+	// NodeCert exists once the node is a member of a swarm.
+	NodeCert = "certificates/swarm-node.crt"
+	RootCert = "certificates/swarm-root-ca.crt"
+)
+
+// DefaultPort is the TCP port of managers.
+const DefaultPort = 2377
+
+// ManagerAddr returns the address of a manager, with DefaultPort if hostport has no port.
+func ManagerAddr(hostport string) string {
+	if _, _, err := net.SplitHostPort(hostport); err == nil {
+		return hostport
+	}
+	return net.JoinHostPort(strings.Trim(hostport, "[]"), strconv.Itoa(DefaultPort))
+}
+
+// HasState reports whether the directory contains a membership of a swarm.
+func HasState(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, NodeCert))
+	return err == nil
+}
+
+// ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
+func ForgetLeft(dir string) error {
+	var last struct{ Left bool }
+	if !read(dir, StartFile, &last) || !last.Left || HasState(dir) {
+		return nil // an error comes again when the node starts
+	}
+	return os.Remove(filepath.Join(dir, StartFile))
+}
+
+// HasJoined reports whether the directory belongs to the swarm of a join token and a manager's
+// address. The token has a digest of the swarm's CA. After a rotation of the CA the manager's address
+// decides.
+func HasJoined(dir, token, manager string) bool {
+	root, err := os.ReadFile(filepath.Join(dir, RootCert))
+	if err != nil {
+		return false
+	}
+	digest := sha256.Sum256(root)
+	if strings.Contains(token, fmt.Sprintf("-%050s-", new(big.Int).SetBytes(digest[:]).Text(36))) {
+		return true
+	}
+	var peers []peer
+	if !read(dir, PeersFile, &peers) || len(peers) == 0 {
+		return false
+	}
+	manager = ManagerAddr(manager)
+	if addr, err := net.ResolveTCPAddr("tcp", manager); err == nil {
+		manager = addr.String()
+	}
+	return slices.Contains(peers, peer{Addr: manager})
+}
+
+// A peer is a manager in PeersFile.
+type peer struct {
+	Addr string `json:"addr"`
+}
+
+// read decodes a JSON file, and reports whether that succeeded.
+func read(dir, name string, v any) bool {
+	data, err := os.ReadFile(filepath.Join(dir, name))
+	return err == nil && json.Unmarshal(data, v) == nil
+}
