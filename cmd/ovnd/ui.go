@@ -218,7 +218,7 @@ func addTasks(st *ui.State, tasks []swarm.Task, serviceNames map[string]string) 
 func uiNode(n swarm.Node, self string) ui.Node {
 	out := ui.Node{ID: n.ID, Name: n.Description.Hostname, IP: n.Status.Addr, Self: n.ID == self, Role: string(n.Spec.Role), State: string(n.Status.State)}
 	if n.Status.State == swarm.NodeStateReady {
-		out.Warnings = node.WarningsOf(n)
+		out.Warnings = strings.Join(node.WarningsOf(n), "\n")
 	}
 	if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 		out.Role = "leader"

@@ -31,7 +31,7 @@ type Folders struct {
 	cfg    *Config
 	lock   *stateLock
 	user   userFolders // private folders of all nodes of this user
-	locked []*os.File  // directories that systemd-tmpfiles must skip
+	locked [2]*os.File // directories that systemd-tmpfiles must skip; nil: not locked
 }
 
 // imageDirPrefix begins the name of a node's directory below Config.ImageDir.
@@ -118,7 +118,7 @@ func (f *Folders) Close() {
 		_ = removeTrees(f.RunDir, f.ImageDir) // the next start tries again
 	}
 	for _, dir := range f.locked {
-		dir.Close()
+		dir.Close() // nil only returns an error
 	}
 	f.lock.close()
 }

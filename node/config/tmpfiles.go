@@ -98,13 +98,13 @@ func parseTmpfilesLine(line string) (pattern, age string, ok bool) {
 // directory that is locked. The directory of the sockets stays unlocked, because the API's listener
 // waits for its own lock there.
 func (f *Folders) preventCleanup() {
-	for _, path := range []string{f.StateDir, f.ImageDir} {
+	for i, path := range [...]string{f.StateDir, f.ImageDir} {
 		if isSameDir(path, f.RuntimeDir) {
 			continue
 		}
 		if dir, err := os.Open(path); err == nil {
 			_ = unix.Flock(int(dir.Fd()), unix.LOCK_SH|unix.LOCK_NB) // NFS cannot lock directories
-			f.locked = append(f.locked, dir)
+			f.locked[i] = dir
 		}
 	}
 	if warning := f.CleanupWarning(f.cfg); warning != "" {

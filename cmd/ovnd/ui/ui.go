@@ -39,8 +39,8 @@ type Node struct {
 	Self  bool   `json:"self,omitempty"`
 	Role  string `json:"role,omitempty"`  // manager, leader or worker
 	State string `json:"state,omitempty"` // ready, down, …; drained and paused nodes say so
-	// Warnings are those that the node has reported to the managers.
-	Warnings []string `json:"warnings,omitempty"`
+	// Warnings are those that the node has reported to the managers, one a line.
+	Warnings string `json:"warnings,omitempty"`
 }
 
 // A Service of the swarm.
