@@ -19,7 +19,8 @@ func (a *containerAPI) archivePath(r *http.Request, vars map[string]string) (c C
 	if err := httputils.ParseForm(r); err != nil {
 		return c, "", err
 	}
-	if path = r.Form.Get("path"); path == "" {
+	path = r.Form.Get("path")
+	if path == "" {
 		return c, "", invalid("bad parameter: 'path' cannot be empty")
 	}
 	c, err = a.find(vars["name"])

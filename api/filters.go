@@ -50,7 +50,8 @@ func parseFilters(param string, known ...string) (filters, error) {
 				return nil, invalid("invalid filter '%s': the term has %d bytes, at most %d are allowed", key, len(term), maxFilterTerm)
 			}
 		}
-		if terms += len(list); terms > maxFilterTerms {
+		terms += len(list)
+		if terms > maxFilterTerms {
 			return nil, invalid("invalid filter: more than %d terms", maxFilterTerms)
 		}
 	}

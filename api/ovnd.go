@@ -120,7 +120,8 @@ func checkAttachNetwork(n types.AttachNetwork) error {
 		if !hostRE.MatchString(alias) {
 			return invalid("invalid alias (%s) on network %s: it must be a DNS name", alias, n.Target)
 		}
-		if total += len(alias); total > maxAliasBytes {
+		total += len(alias)
+		if total > maxAliasBytes {
 			return invalid("aliases on network %s have more than %d bytes together", n.Target, maxAliasBytes)
 		}
 	}

@@ -139,7 +139,8 @@ func (m *dnsMeasurement) all(ctx context.Context, r *report.Report) error {
 func (m *dnsMeasurement) one(ctx context.Context, t dnsTest) (round report.Round, err error) {
 	load := dnsLoad{server: m.server, question: t.question, window: m.cfg.Window}
 	sockets := dnsSockets
-	if load.rate = int(t.share * float64(m.cfg.Rate)); load.rate == 0 {
+	load.rate = int(t.share * float64(m.cfg.Rate))
+	if load.rate == 0 {
 		sockets = dnsClients
 	}
 	// A socket belongs to the network namespace of the thread that opens it.

@@ -106,7 +106,8 @@ func spreadEvent(nodes int, random *rand.Rand) (seconds float64, packets int) {
 			if left[node] == 0 {
 				continue
 			}
-			if left[node]--; left[node] == 0 {
+			left[node]--
+			if left[node] == 0 {
 				telling--
 			}
 			for range min(gossipFanout, nodes-1) {

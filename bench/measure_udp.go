@@ -103,7 +103,8 @@ func (m *measurement) settle(ctx context.Context) (instant, error) {
 			break
 		}
 		var now instant
-		if now, err = m.sinks(); now.packets() == last.packets() {
+		now, err = m.sinks()
+		if now.packets() == last.packets() {
 			break
 		}
 		last = now

@@ -133,7 +133,8 @@ func (r *passThroughRole) outbound() {
 	for reads, size, batch := 0, 0, 1; reads < passTurnReads && size < passTurnBytes; batch = passBatch {
 		r.read(batch)
 		size += r.send()
-		if reads += batch; len(r.frames) < batch {
+		reads += batch
+		if len(r.frames) < batch {
 			return
 		}
 	}

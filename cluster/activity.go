@@ -50,7 +50,8 @@ func (tc *taskController) reportActivities(ctx context.Context) (_ context.Conte
 			case <-time.After(activityInterval):
 			}
 			next := status
-			if next.Message = cmp.Or(*latest.Load(), preparingMessage); next.Message != status.Message && tc.sendStatus(&next) == nil {
+			next.Message = cmp.Or(*latest.Load(), preparingMessage)
+			if next.Message != status.Message && tc.sendStatus(&next) == nil {
 				status = next
 			}
 		}

@@ -234,7 +234,8 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 		return err
 	}
 	n := len(peers)
-	if peers = edit(peers); len(peers) == n {
+	peers = edit(peers)
+	if len(peers) == n {
 		return nil
 	}
 	data, err := json.Marshal(peers)

@@ -167,7 +167,8 @@ func MaybeChild() {
 		os.Exit(0)
 	}
 	failed := childError{Text: err.Error()}
-	if _ = errors.As(err, &failed.Errno); errors.Is(err, ErrNotFolder) {
+	_ = errors.As(err, &failed.Errno)
+	if errors.Is(err, ErrNotFolder) {
 		failed.Errno = unix.ENOTDIR
 	}
 	_ = json.NewEncoder(os.Stderr).Encode(failed)

@@ -72,7 +72,8 @@ func cutField(b []byte) (field, rest []byte, ok bool) {
 		return nil, nil, false
 	}
 	n := int(binary.BigEndian.Uint16(b))
-	if b = b[2:]; len(b) < n {
+	b = b[2:]
+	if len(b) < n {
 		return nil, nil, false
 	}
 	return b[:n:n], b[n:], true

@@ -126,10 +126,12 @@ func parsePayload(b []byte, n messageNumber) (p payload, ok bool) {
 		b = b[copy(p.time[:], b):]
 	}
 	b = b[copy(p.statement.Record[:], b):]
-	if p.statement.Signature, b, ok = cutField(b); !ok || len(p.statement.Signature) > MaxSignatureLen {
+	p.statement.Signature, b, ok = cutField(b)
+	if !ok || len(p.statement.Signature) > MaxSignatureLen {
 		return payload{}, false
 	}
-	if p.chain, b, ok = ParseChain(b); !ok || len(bytes.Trim(b, "\x00")) != 0 {
+	p.chain, b, ok = ParseChain(b)
+	if !ok || len(bytes.Trim(b, "\x00")) != 0 {
 		return payload{}, false
 	}
 	return p, true

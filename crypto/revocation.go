@@ -104,10 +104,12 @@ func ParseRevocation(b []byte) (Revocation, error) {
 		return Revocation{}, bad
 	}
 	r.NodeID = string(id)
-	if r.Signature, b, ok = cutField(b); !ok || len(r.Signature) > MaxSignatureLen {
+	r.Signature, b, ok = cutField(b)
+	if !ok || len(r.Signature) > MaxSignatureLen {
 		return Revocation{}, bad
 	}
-	if r.Chain, b, ok = ParseChain(b); !ok || len(b) != 0 {
+	r.Chain, b, ok = ParseChain(b)
+	if !ok || len(b) != 0 {
 		return Revocation{}, bad
 	}
 	return r, nil

@@ -203,7 +203,8 @@ func (s *Session) Accept(counters []uint64, fresh []bool) {
 // each batch and sender, but never for a batch of replays.
 func (s *Session) Opened(from netip.Addr) {
 	s.heard.Store(max(1, int64(s.clock().Sub(s.created))))
-	if from = from.Unmap(); *s.addr.Load() != from {
+	from = from.Unmap()
+	if *s.addr.Load() != from {
 		moved := from // a copy, so that only this one escapes to the heap
 		s.addr.Store(&moved)
 	}

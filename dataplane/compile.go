@@ -169,7 +169,8 @@ func sameRoute(a, b *directory.Endpoint) bool {
 // setLocked computes the route to an address, and removes it if there is none.
 func (c *compilation) setLocked(addr netip.Addr) {
 	if was, ok := c.fib.Get(addr); ok && was.via.vtep != nil {
-		if c.from.routesVia[was.via.vtep]--; c.from.routesVia[was.via.vtep] == 0 {
+		c.from.routesVia[was.via.vtep]--
+		if c.from.routesVia[was.via.vtep] == 0 {
 			delete(c.from.routesVia, was.via.vtep)
 		}
 	}

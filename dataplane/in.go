@@ -110,7 +110,8 @@ func (w *inbound) receive(t *table) (bytes int, more bool) {
 		m := w.recv.Message(w.current)
 		w.message(t, m)
 		bytes += len(m.Data)
-		if unwritten += len(m.Data); unwritten >= flushWritesAt {
+		unwritten += len(m.Data)
+		if unwritten >= flushWritesAt {
 			w.tunWriter.flush()
 			unwritten = 0
 		}

@@ -20,7 +20,8 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	}
 	v.net = t.byVNI[vni]
 	if v.net == nil {
-		if v.net = t.sealed[vni]; v.net != nil {
+		v.net = t.sealed[vni]
+		if v.net != nil {
 			v.why = DropClearText
 			return v, ip
 		}
@@ -86,7 +87,8 @@ func (w *inbound) checkSealed(t *table, session *crypto.Session, b []byte) (v ve
 		w.pathMessage(t, session, b[shimLen:])
 		return verdict{consumed: true}, ip, false
 	}
-	if v.net = t.sealed[vni]; v.net == nil {
+	v.net = t.sealed[vni]
+	if v.net == nil {
 		v.net = t.byVNI[vni] // sealed because of NAT or a detour
 	}
 	if v.net == nil {

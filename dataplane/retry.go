@@ -72,7 +72,8 @@ func (r *retrier) run(ctx context.Context) error {
 				due = time.After(arpInterval)
 			}
 		case <-due:
-			if due = nil; r.retry() {
+			due = nil
+			if r.retry() {
 				due = time.After(arpInterval)
 			}
 		}

@@ -64,7 +64,8 @@ func (w *workBudget) spend(items int, now time.Time) {
 func (w *workBudget) mayVerify(nodeID string, proven bool, now time.Time) bool {
 	l := w.others
 	if proven {
-		if l = w.owners[nodeID]; l == nil {
+		l = w.owners[nodeID]
+		if l == nil {
 			l = rate.NewLimiter(ownerChecks, ownerBurst)
 			w.owners[nodeID] = l
 		}

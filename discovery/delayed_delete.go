@@ -160,7 +160,8 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 	if !ok {
 		return
 	}
-	if addr = addr.Unmap(); ev.Value == nil {
+	addr = addr.Unmap()
+	if ev.Value == nil {
 		if len(l.failed) >= maxFailed {
 			clear(l.failed)
 		}

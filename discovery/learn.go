@@ -69,7 +69,8 @@ func (n *network) learn(table, id string, value []byte) (changed bool, err error
 		}
 		n.examineBeforeReplace(id, &r)
 		changed = r.location != nil
-		if r.location, err = n.parseLocation(id, value); r.location != nil {
+		r.location, err = n.parseLocation(id, value)
+		if r.location != nil {
 			changed = true
 		}
 	case endpointTable:
@@ -94,7 +95,8 @@ func replaceNames(p **nameRecord, value []byte) (changed bool, err error) {
 		return false, nil
 	}
 	changed = *p != nil
-	if *p = nil; value != nil {
+	*p = nil
+	if value != nil {
 		*p, err = parseNameRecord(value)
 	}
 	return changed || *p != nil, err

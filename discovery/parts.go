@@ -90,7 +90,8 @@ func (n *network) learnPart(key string, value []byte) (changed bool, err error) 
 	if parts[index], err = parsePart(index, value); err != nil {
 		return false, err
 	}
-	if r.parts = parts; *parts == (partSet{}) {
+	r.parts = parts
+	if *parts == (partSet{}) {
 		changed, r.parts, r.joined = r.joined != nil, nil, nil
 	} else if record, joinErr := parts.join(); joinErr != nil {
 		err = joinErr

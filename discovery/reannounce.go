@@ -55,7 +55,8 @@ func (g *gossip) reannounceContested() {
 	for id, m := range g.networks {
 		budget := maxReannounced
 		for key := range m.contested {
-			if budget--; budget < 0 {
+			budget--
+			if budget < 0 {
 				break
 			}
 			delete(m.contested, key)

@@ -141,7 +141,8 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 	}
 	// Docker writes "<nil>" where a service has no address of its own.
 	vip, _ := netip.ParseAddr(r.VirtualIp)
-	if vip = vip.Unmap(); !isHost(vip) {
+	vip = vip.Unmap()
+	if !isHost(vip) {
 		vip = netip.Addr{}
 	}
 	return &nameRecord{raw: b, ep: directory.Endpoint{

@@ -167,7 +167,8 @@ func (n *network) indexClaim(id string) (before, now netip.Addr) {
 	if ep, ours := n.local[id]; ours {
 		now = ep.Addr
 	}
-	if before = n.claimedAddr[id]; before == now {
+	before = n.claimedAddr[id]
+	if before == now {
 		return before, now
 	}
 	if before.IsValid() {

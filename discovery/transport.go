@@ -193,7 +193,8 @@ func (s *stream) Read(b []byte) (int, error) {
 		return n, err
 	}
 	s.read += int64(n)
-	if l.bytes += int64(n); l.bytes > maxStrangerBytes {
+	l.bytes += int64(n)
+	if l.bytes > maxStrangerBytes {
 		l.refuse(s.addr, errStrangerBytes.Error())
 		return 0, errStrangerBytes
 	}
@@ -213,7 +214,8 @@ func (s *stream) release() {
 	defer l.mu.Unlock()
 	if !s.closed {
 		s.closed = true
-		if l.open[s.addr]--; l.open[s.addr] == 0 {
+		l.open[s.addr]--
+		if l.open[s.addr] == 0 {
 			delete(l.open, s.addr)
 		}
 		if s.stranger {

@@ -195,7 +195,8 @@ func exchange(ctx context.Context, p prober, first int, sizes []int, wait time.D
 			if err != nil {
 				return a, 0, err
 			}
-			if n -= first; n >= 0 && n < len(sizes) && !a.answered[n] {
+			n -= first
+			if n >= 0 && n < len(sizes) && !a.answered[n] {
 				a.answered[n] = true
 				rtt = max(rtt, time.Since(began))
 			}

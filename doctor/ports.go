@@ -120,11 +120,13 @@ func (o owner) String() string {
 func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) owner {
 	for _, s := range h.listeners(protocol) {
 		addr, _ := netip.AddrFromSlice(s.LocalAddr) // it has 4 or 16 bytes
-		if addr = addr.Unmap(); s.LocalPort != uint64(at.Port()) || addr != at.Addr() && !addr.IsUnspecified() {
+		addr = addr.Unmap()
+		if s.LocalPort != uint64(at.Port()) || addr != at.Addr() && !addr.IsUnspecified() {
 			continue
 		}
 		o := owner{uid: strconv.FormatUint(s.UID, 10), everywhere: addr.IsUnspecified()}
-		if o.pid, o.command = h.holder(ctx, s.Inode); o.pid == 0 && protocol == "udp" {
+		o.pid, o.command = h.holder(ctx, s.Inode)
+		if o.pid == 0 && protocol == "udp" {
 			o.device = vxlanAt(at.Port())
 		}
 		return o

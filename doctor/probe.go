@@ -102,7 +102,8 @@ func tryTUN(name string) (t tunTrial) {
 		return t
 	}
 	ifr.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
-	if t.Create = errno(unix.IoctlIfreq(fd, unix.TUNSETIFF, ifr)); t.Create != 0 {
+	t.Create = errno(unix.IoctlIfreq(fd, unix.TUNSETIFF, ifr))
+	if t.Create != 0 {
 		return t
 	}
 	t.VnetHeader = unix.IoctlIfreq(fd, unix.TUNGETIFF, ifr) == nil && ifr.Uint16()&unix.IFF_VNET_HDR != 0

@@ -77,7 +77,8 @@ func extract(source io.Reader, kind Kind, root string, recipe *recipeWriter) (er
 func (e *extractor) Read(b []byte) (int, error) {
 	n, err := e.source.Read(b)
 	if !e.inFile && e.lost == nil {
-		if e.lost = e.left.takeBytes(int64(n)); e.lost == nil {
+		e.lost = e.left.takeBytes(int64(n))
+		if e.lost == nil {
 			_, e.lost = e.recipe.Write(b[:n])
 		}
 	}
@@ -93,7 +94,8 @@ func (e *extractor) entries() error {
 		if err != nil {
 			return err
 		}
-		if e.lost = cmp.Or(e.lost, e.left.take(h)); e.lost != nil {
+		e.lost = cmp.Or(e.lost, e.left.take(h))
+		if e.lost != nil {
 			return e.lost
 		}
 		if err := e.entry(h, in); err != nil {
@@ -190,10 +192,12 @@ func (e *extractor) file(dir int, base, name string, contents io.Reader) error {
 	var size, started int64
 	for err == nil && e.lost == nil {
 		var n int
-		if n, err = contents.Read(e.buffer); n > 0 {
+		n, err = contents.Read(e.buffer)
+		if n > 0 {
 			_, e.lost = f.Write(e.buffer[:n])
 		}
-		if size += int64(n); size-started >= writebackStep {
+		size += int64(n)
+		if size-started >= writebackStep {
 			_ = unix.SyncFileRange(fd, started, size-started, unix.SYNC_FILE_RANGE_WRITE) // only a hint
 			started = size
 		}

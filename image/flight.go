@@ -45,7 +45,8 @@ func (fs *flights) do(ctx context.Context, key string, work func(context.Context
 func (fs *flights) join(ctx context.Context, key string, work func(context.Context) error) (f *flight, joined bool) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f = fs.m[key]; f == nil {
+	f = fs.m[key]
+	if f == nil {
 		f = fs.startLocked(ctx, key, work)
 	}
 	if !f.cancelled {
@@ -57,7 +58,8 @@ func (fs *flights) join(ctx context.Context, key string, work func(context.Conte
 func (fs *flights) leave(f *flight) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f.waiting--; f.waiting == 0 {
+	f.waiting--
+	if f.waiting == 0 {
 		f.cancelled = true
 		f.cancel()
 	}

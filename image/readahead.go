@@ -56,7 +56,8 @@ func (r *hashingReader) Read(b []byte) (int, error) {
 			r.free <- r.chunk[:cap(r.chunk)]
 		}
 		var more bool
-		if r.chunk, more = <-r.hashed; !more {
+		r.chunk, more = <-r.hashed
+		if !more {
 			return 0, r.err
 		}
 		r.rest = r.chunk

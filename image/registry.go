@@ -191,7 +191,8 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) erro
 		if in.size > furthest { // a download that begins anew may break off at the same point
 			furthest, failed, delay = in.size, 0, retryDelay
 		}
-		if failed++; failed == downloadTries || !worthRetry(err) || ctx.Err() != nil {
+		failed++
+		if failed == downloadTries || !worthRetry(err) || ctx.Err() != nil {
 			if errors.Is(err, unix.ENOSPC) {
 				in.abort() // frees the space for others
 				return fmt.Errorf("no space for layer %s of %d MiB in %s: %w", short(l.Digest), l.Size>>20, s.dir, err)

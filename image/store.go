@@ -107,7 +107,8 @@ func (s *Store) setReference(name string, r target) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	old, had := s.refs[name]
-	if r.Since = time.Now().UTC(); had && old.same(r) {
+	r.Since = time.Now().UTC()
+	if had && old.same(r) {
 		return nil
 	}
 	before := maps.Clone(s.refs)

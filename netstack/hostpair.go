@@ -146,7 +146,8 @@ func (c *hostPair) download(raw syscall.RawConn) error {
 	// The runtime calls it again when the host's socket is readable.
 	pass := func(fd uintptr) bool {
 		r, terr = fdReader{fd: int(fd)}, nil
-		if r.left, ended, r.err = pendingBytes(r.fd); r.left == 0 {
+		r.left, ended, r.err = pendingBytes(r.fd)
+		if r.left == 0 {
 			return ended || r.err != nil
 		}
 		_, terr = c.ep.Write(&r, tcpip.WriteOptions{})

@@ -41,7 +41,8 @@ func (t *HostPorts) want(key portKey) {
 func (t *HostPorts) unwant(key portKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.wanted[key]--; t.wanted[key] <= 0 {
+	t.wanted[key]--
+	if t.wanted[key] <= 0 {
 		delete(t.wanted, key)
 	}
 }

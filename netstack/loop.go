@@ -190,7 +190,8 @@ func (l *eventLoop) takeInput() bool {
 	if len(l.spare.frames) == 0 {
 		l.input, l.spare = l.spare, l.input
 	}
-	if l.claimed = len(l.spare.frames)+len(l.jobs) > 0; !l.claimed {
+	l.claimed = len(l.spare.frames)+len(l.jobs) > 0
+	if !l.claimed {
 		l.idle.Signal()
 	}
 	return l.claimed

@@ -55,7 +55,8 @@ func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 func (w *timeWaits) countFIN() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.fins++; w.fins == maxTimeWaits+1 {
+	w.fins++
+	if w.fins == maxTimeWaits+1 {
 		w.set(0)
 	}
 }

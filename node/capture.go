@@ -214,7 +214,8 @@ type collector struct {
 }
 
 func (c *collector) Write(b []byte) (int, error) {
-	if c.buf = append(c.buf, b...); len(c.buf) < captureFlush {
+	c.buf = append(c.buf, b...)
+	if len(c.buf) < captureFlush {
 		return len(b), nil
 	}
 	return len(b), c.flush()

@@ -130,7 +130,8 @@ func newOpener(spec *Spec) (*opener, error) {
 	if spec.Request {
 		to = requestAddr(spec.To)
 	}
-	if o.proxied = spec.SOCKS.IsValid(); o.proxied {
+	o.proxied = spec.SOCKS.IsValid()
+	if o.proxied {
 		o.request = socksRequest(netip.AddrPortFrom(spec.SOCKSTo, to.Port()))
 		to = spec.SOCKS
 	}

@@ -40,7 +40,8 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec,
 		if old.Image == c.Image {
 			return "", nil
 		}
-		if req.Current = old.Image; encodedAuth == "" && old.PullOptions != nil {
+		req.Current = old.Image
+		if encodedAuth == "" && old.PullOptions != nil {
 			req.EncodedRegistryAuth = old.PullOptions.RegistryAuth
 		}
 	}

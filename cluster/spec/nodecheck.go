@@ -18,7 +18,8 @@ func (m *Manager) checkNodes(sw *Swarm, s *swarmapi.ServiceSpec, current *swarma
 	if err != nil {
 		return err
 	}
-	if nodes = Candidates(nodes, s.Task.Placement); len(nodes) != 1 || nodes[0].ID != m.NodeID {
+	nodes = Candidates(nodes, s.Task.Placement)
+	if len(nodes) != 1 || nodes[0].ID != m.NodeID {
 		return nil
 	}
 	expanded, err := expand(&swarmapi.Task{Spec: s.Task, ServiceAnnotations: s.Annotations, NodeID: m.NodeID, Slot: 1}, m.Node)

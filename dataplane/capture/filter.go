@@ -198,7 +198,8 @@ func (p *parser) or() (matcher, error) {
 }
 
 func (p *parser) not() (matcher, error) {
-	if p.depth++; p.depth > maxDepth {
+	p.depth++
+	if p.depth > maxDepth {
 		return nil, fmt.Errorf("more than %d nested parentheses and negations", maxDepth)
 	}
 	defer func() { p.depth-- }()

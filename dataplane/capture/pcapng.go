@@ -210,7 +210,8 @@ func Copy(dst io.Writer, src io.Reader, count int) (packets int, lost uint64, er
 			return packets, lost, err
 		}
 		if kind == blockPacket {
-			if packets++; packets == count {
+			packets++
+			if packets == count {
 				return packets, lost, nil
 			}
 		}

@@ -98,7 +98,8 @@ func (j *Joiner) Add(dst Writer, frame []byte, ip encap.IP, partial bool) {
 	}
 	f := j.flows[j.n]
 	f.start(dst, frame, &ip, headerLen)
-	if f.acknowledges = ack; ack {
+	f.acknowledges = ack
+	if ack {
 		f.tcp, f.pseudo = true, ip.PseudoSum(0)
 		j.last = j.n
 		j.n++

@@ -23,7 +23,8 @@ func (t *Table) selectBackend(frame []byte, p *packet, k *key, a Attempt) *flow 
 	} else {
 		f.state.Store(open)
 	}
-	if f = t.flowTo(f, *k, backend, false); f == nil {
+	f = t.flowTo(f, *k, backend, false)
+	if f == nil {
 		return nil
 	}
 	if !k.isTCP() {
@@ -101,7 +102,8 @@ func (t *Table) portFree(from, to netip.AddrPort, protocol uint8) (free, recent 
 
 // keepSYN keeps a copy of a SYN, which ends with frame.
 func (f *flow) keepSYN(frame []byte) {
-	if f.syn = nil; len(frame) <= maxSYN {
+	f.syn = nil
+	if len(frame) <= maxSYN {
 		f.syn = bytes.Clone(frame)
 	}
 }

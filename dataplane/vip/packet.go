@@ -191,7 +191,8 @@ func (c *rewrite) updateChecksum(p *packet, delta encap.Sum) {
 	case p.protocol == encap.ProtocolUDP && sum == 0:
 		return // there is none (RFC 768)
 	default:
-		if sum = adjust(sum, delta); sum == 0 && p.protocol == encap.ProtocolUDP {
+		sum = adjust(sum, delta)
+		if sum == 0 && p.protocol == encap.ProtocolUDP {
 			sum = 0xffff
 		}
 	}

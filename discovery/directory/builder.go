@@ -69,7 +69,8 @@ func (b *Builder) uncount(addr netip.Addr) {
 	if was == nil {
 		return
 	}
-	if b.vteps[was.VTEP]--; b.vteps[was.VTEP] == 0 {
+	b.vteps[was.VTEP]--
+	if b.vteps[was.VTEP] == 0 {
 		delete(b.vteps, was.VTEP)
 	}
 	delete(b.disabled, addr)
@@ -204,7 +205,8 @@ func (b *Builder) indexVIPs(id string, was, now *Service) {
 			continue
 		}
 		ids := slices.DeleteFunc(b.servicesByVIP[vip], func(other string) bool { return other == id })
-		if b.servicesByVIP[vip] = ids; len(ids) == 0 {
+		b.servicesByVIP[vip] = ids
+		if len(ids) == 0 {
 			delete(b.servicesByVIP, vip)
 		}
 	}

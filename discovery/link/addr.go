@@ -12,7 +12,8 @@ var mapped = netip.MustParsePrefix("64:ff9b:1::/96")
 
 // toInner returns the address in packets of the node with an address in gossip.
 func toInner(a netip.Addr) netip.Addr {
-	if a = a.Unmap(); !a.Is4() {
+	a = a.Unmap()
+	if !a.Is4() {
 		return a
 	}
 	inner, v4 := mapped.Addr().As16(), a.As4()

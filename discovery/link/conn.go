@@ -88,7 +88,8 @@ func (s *Stack) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 					}
 				}
 			}()
-			if attempts++; attempts < dialAttempts {
+			attempts++
+			if attempts < dialAttempts {
 				next.Reset(dialInterval)
 			}
 		case r := <-results:

@@ -44,7 +44,8 @@ func ParseConf(file []byte) Conf {
 				c.Servers = append(c.Servers, a.Unmap())
 			}
 		case "domain", "search":
-			if c.Search = fields[1:]; slices.Equal(c.Search, noSearch) { // the last line applies
+			c.Search = fields[1:]
+			if slices.Equal(c.Search, noSearch) { // the last line applies
 				c.Search = nil
 			}
 		case "options":

@@ -157,7 +157,8 @@ func (s *Server) readAnswer(conn net.Conn, ask *dns.Msg, buf []byte, bogus *int)
 			return answer, nil
 		}
 		s.stats.bogus.Add(1)
-		if *bogus++; *bogus == maxBogus {
+		*bogus++
+		if *bogus == maxBogus {
 			return nil, errBogus
 		}
 	}

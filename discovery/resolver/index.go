@@ -330,7 +330,8 @@ func domainName(name string) (string, bool) {
 func find(networks []*index, name string) (r *record, on *index) {
 	for _, ix := range networks {
 		if found := ix.lookup(name); found != nil && (r == nil || !found.empty()) {
-			if r, on = found, ix; !r.empty() {
+			r, on = found, ix
+			if !r.empty() {
 				return r, on
 			}
 		}
@@ -342,7 +343,8 @@ func find(networks []*index, name string) (r *record, on *index) {
 				continue
 			}
 			if found := ix.lookup(host); found != nil && (r == nil || !found.empty()) {
-				if r, on = found, ix; !r.empty() {
+				r, on = found, ix
+				if !r.empty() {
 					return r, on
 				}
 			}

@@ -86,7 +86,8 @@ func (c *client) searchDomains() []string {
 	}
 	out := make([]string, 0, len(domains)+len(c.search))
 	for _, d := range slices.Concat(domains, c.search) {
-		if d = strings.ToLower(strings.Trim(d, ".")); d != "" && !slices.Contains(out, d) {
+		d = strings.ToLower(strings.Trim(d, "."))
+		if d != "" && !slices.Contains(out, d) {
 			out = append(out, d)
 		}
 	}

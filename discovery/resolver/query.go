@@ -51,10 +51,12 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 			q.opt = opt
 		}
 	}
-	if q.size = dns.MaxMsgSize; !tcp {
+	q.size = dns.MaxMsgSize
+	if !tcp {
 		q.size = q.udpSize()
 	}
-	if reply = q.refusal(opts); reply != nil {
+	reply = q.refusal(opts)
+	if reply != nil {
 		c.s.stats.refused.Add(1)
 		return nil, reply
 	}

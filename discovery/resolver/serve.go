@@ -109,7 +109,8 @@ func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
 	for failures := 0; ; {
 		n, from, err := c.udp.ReadFrom(in)
 		if err != nil {
-			if failures++; c.retries(ctx, failures, err) {
+			failures++
+			if c.retries(ctx, failures, err) {
 				continue
 			}
 			return fmt.Errorf("DNS over UDP: %w", err)
@@ -122,7 +123,8 @@ func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
 			c.sendUDP(reply, dns.MinMsgSize, from, out)
 			continue
 		}
-		if reply = c.answer(q); reply == nil && !c.acquire() {
+		reply = c.answer(q)
+		if reply == nil && !c.acquire() {
 			reply = q.failure(dns.RcodeServerFailure)
 		}
 		if reply != nil {
@@ -177,7 +179,8 @@ func (c *client) serveTCP(ctx context.Context, g *errgroup.Group) error {
 		conn, err := c.tcp.Accept()
 		if err != nil {
 			<-slots
-			if failures++; c.retries(ctx, failures, err) {
+			failures++
+			if c.retries(ctx, failures, err) {
 				continue
 			}
 			return fmt.Errorf("DNS over TCP: %w", err)
@@ -209,7 +212,8 @@ func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 
 		q, reply := c.read(in[:n], true)
 		if q != nil {
-			if reply = c.answer(q); reply == nil {
+			reply = c.answer(q)
+			if reply == nil {
 				reply = c.resolveTCP(ctx, q)
 			}
 		}

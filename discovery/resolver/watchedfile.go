@@ -35,7 +35,8 @@ func (w *watchedFile) poll() (content []byte, changed bool, err error) {
 	if err == nil {
 		content, err = readUpTo(w.path, w.limit)
 	}
-	if w.info = info; err != nil {
+	w.info = info
+	if err != nil {
 		w.info = nil
 	}
 	return content, true, err

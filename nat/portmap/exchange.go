@@ -42,7 +42,8 @@ func exchange[T any](ctx context.Context, p path, request []byte, parse func([]b
 			if n, err = conn.Read(buf); err != nil {
 				break
 			}
-			if answer, err = parse(buf[:n]); !errors.Is(err, errForeign) {
+			answer, err = parse(buf[:n])
+			if !errors.Is(err, errForeign) {
 				return answer, err
 			}
 			err = nil

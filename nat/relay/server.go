@@ -208,7 +208,8 @@ func (h *handshakes) end(from netip.Addr) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.count--
-	if h.addrs[from]--; h.addrs[from] == 0 {
+	h.addrs[from]--
+	if h.addrs[from] == 0 {
 		delete(h.addrs, from)
 	}
 }

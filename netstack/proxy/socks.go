@@ -48,7 +48,8 @@ func (s *Server) authenticate(c *client) (Dialer, error) {
 	var dialer Dialer
 	answer := byte(methodRefused)
 	if none {
-		if dialer = s.own(c.Conn); dialer != nil {
+		dialer = s.own(c.Conn)
+		if dialer != nil {
 			answer = methodNone
 		}
 	}

@@ -174,7 +174,8 @@ func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
 		if a := f.activity(); chosen == nil || a.before(chosen) {
 			victim, chosen = k, a
 		}
-		if seen++; seen == sampleSize {
+		seen++
+		if seen == sampleSize {
 			break
 		}
 	}
@@ -218,7 +219,8 @@ func (t *Table[K, F]) Remove(key K, f F) bool {
 func (t *Table[K, F]) removeLocked(key K) {
 	delete(t.flows, key)
 	client := t.client(key)
-	if t.perClient[client]--; t.perClient[client] == 0 {
+	t.perClient[client]--
+	if t.perClient[client] == 0 {
 		delete(t.perClient, client)
 	}
 }

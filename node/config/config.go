@@ -191,7 +191,8 @@ func ResolvePaths(stateDir string) (Paths, error) {
 	runtimeDir := ""
 	if stateDir == "" {
 		stateDir = DefaultStateDir()
-		if _, runtimeDir = lockHolder(stateDir); !isOwn(runtimeDir) {
+		_, runtimeDir = lockHolder(stateDir)
+		if !isOwn(runtimeDir) {
 			runtimeDir = defaultRuntimeDir()
 		}
 	}

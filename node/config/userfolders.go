@@ -62,7 +62,8 @@ func (u userFolders) list() []nodeFolders {
 			_ = os.Remove(file) // the next call tries again
 			continue
 		}
-		if list = append(list, f); len(list) == maxUserNodes {
+		list = append(list, f)
+		if len(list) == maxUserNodes {
 			break
 		}
 	}

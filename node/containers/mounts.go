@@ -134,7 +134,8 @@ func (s *Store) warnTmpfs(list []mountRecord) (warnings []string) {
 
 func volumeMount(name, target string, writable, noCopy bool) mountRecord {
 	m := mountRecord{Anonymous: name == ""}
-	if m.Name = name; m.Anonymous {
+	m.Name = name
+	if m.Anonymous {
 		m.Name = randomid.New()
 	}
 	m.Type, m.Destination, m.Driver, m.Mode, m.RW = mount.TypeVolume, target, "local", "z", writable

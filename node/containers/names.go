@@ -97,7 +97,8 @@ func (s *Store) chooseName() string {
 		if _, err := s.checkName(name); err == nil {
 			return name
 		}
-		if name += strconv.Itoa(rand.IntN(1 << 16)); rand.IntN(4) == 0 { // most names are taken
+		name += strconv.Itoa(rand.IntN(1 << 16))
+		if rand.IntN(4) == 0 { // most names are taken
 			if _, err := s.checkName(name); err == nil {
 				return name
 			}

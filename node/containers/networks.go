@@ -104,7 +104,8 @@ func (s *Store) ConnectContainer(ctx context.Context, nw network.Network, id str
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	networks := maps.Clone(c.rec.Networks)
-	if networks[nw.Name] = settings; len(networks) > 1 {
+	networks[nw.Name] = settings
+	if len(networks) > 1 {
 		delete(networks, network.NetworkNone)
 	}
 	hc := *c.rec.HostConfig

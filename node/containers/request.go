@@ -74,7 +74,8 @@ func (rec *record) taskSpec() *cluster.Task {
 		spec.StopGrace = time.Duration(*cfg.StopTimeout) * time.Second
 	}
 	if h := cfg.Healthcheck; h != nil && len(h.Test) > 0 {
-		if spec.Health = workload.HealthSpec(h); h.Test[0] == "CMD-SHELL" && len(cfg.Shell) > 0 {
+		spec.Health = workload.HealthSpec(h)
+		if h.Test[0] == "CMD-SHELL" && len(cfg.Shell) > 0 {
 			spec.Health.Test = slices.Concat([]string{"CMD"}, cfg.Shell, h.Test[1:])
 		}
 	}

@@ -108,7 +108,8 @@ func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
 	restart := byPolicy && !stopping && c.removal == removalNone && c.rec.wantsRestart()
 	c.rec.Up = restart || byPolicy && stopping // the next run of the node restarts it
 	if restart {
-		if c.delay = min(2*c.delay, lastRestartDelay); c.delay == 0 || ran >= restartReset {
+		c.delay = min(2*c.delay, lastRestartDelay)
+		if c.delay == 0 || ran >= restartReset {
 			c.delay = firstRestartDelay
 		}
 		c.rec.RestartCount++

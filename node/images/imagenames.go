@@ -163,7 +163,8 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 		return "", nil, err
 	}
 	if n.program == "" {
-		if digest = im.ofManagers(ctx, &n); digest != "" {
+		digest = im.ofManagers(ctx, &n)
+		if digest != "" {
 			return digest, nil, nil
 		}
 	}

@@ -48,7 +48,8 @@ func longestOf(peers map[netip.Addr]string, trips map[netip.Addr]time.Duration, 
 	for addr := range peers {
 		trip := trips[addr]
 		if path, ok := pathTo(addr); ok {
-			if trip = path.RTT; !path.Direct.IsValid() {
+			trip = path.RTT
+			if !path.Direct.IsValid() {
 				trip *= 2 // from the relay to the node it may take as long
 			}
 		}

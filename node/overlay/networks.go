@@ -119,7 +119,8 @@ func (n *networks) releaseLocked(id string) {
 	if j == nil {
 		return
 	}
-	if j.refs--; j.refs > 0 {
+	j.refs--
+	if j.refs > 0 {
 		return
 	}
 	n.stopBalancerLocked(j)

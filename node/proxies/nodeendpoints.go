@@ -275,7 +275,8 @@ func (e *nodeEndpoints) releaser(ep *nodeEndpoint) func() {
 	return sync.OnceFunc(func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		if ep.refs--; ep.refs > 0 || !e.all[ep] {
+		ep.refs--
+		if ep.refs > 0 || !e.all[ep] {
 			return
 		}
 		ep.idle = time.AfterFunc(endpointIdleTimeout, func() { e.closeIdle(ep) })

@@ -220,7 +220,8 @@ func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial fun
 		if err == nil {
 			return conn, nil
 		}
-		if last = err; ctx.Err() != nil {
+		last = err
+		if ctx.Err() != nil {
 			break
 		}
 	}

@@ -229,7 +229,8 @@ func (p *pinger) measure(ctx context.Context, ep *directory.Endpoint) types.Ping
 	var last error
 	for range pingCount {
 		took, err := p.echo(ctx, ep.Addr, 0)
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			break
 		}
 		if s := took.Seconds(); out.RoundTrip == 0 || s < out.RoundTrip {

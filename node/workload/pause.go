@@ -60,7 +60,8 @@ func (t *Task) DetectPause() {
 		if err != nil || stat.State == "Z" {
 			continue // it has ended
 		}
-		if stopped = stat.State == "T"; !stopped {
+		stopped = stat.State == "T"
+		if !stopped {
 			break
 		}
 	}

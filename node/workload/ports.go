@@ -52,7 +52,8 @@ func (t *Task) openPorts(ctx context.Context, ports []Port) error {
 			return err
 		}
 		t.mu.Lock()
-		if t.unreserve = release; !t.state.live() {
+		t.unreserve = release
+		if !t.state.live() {
 			t.closePortsLocked()
 		}
 		t.mu.Unlock()

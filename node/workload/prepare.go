@@ -101,7 +101,8 @@ func (t *Task) createCgroup() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	dir, err := t.runner.cfg.Cgroup.Create(t.id, cgroup.Limits(t.spec.Limits))
-	if t.hasCgroup = dir != ""; t.command != nil {
+	t.hasCgroup = dir != ""
+	if t.command != nil {
 		t.command.Cgroup = dir
 	}
 	return err
@@ -145,7 +146,8 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 		box.Bare = true
 		return box, checkWithoutTUN(spec, reason)
 	}
-	if box.HostNetwork = spec.HostNetwork; box.HostNetwork && box.Hostname == "" {
+	box.HostNetwork = spec.HostNetwork
+	if box.HostNetwork && box.Hostname == "" {
 		box.Hostname, _ = os.Hostname() // if it is unknown, the container's ID
 	}
 	if options != nil {

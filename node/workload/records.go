@@ -107,7 +107,8 @@ func (t *Task) recordLocked() *record {
 func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	owner, spec, saved := ownerCommand, (*cluster.Task)(nil), rec.Task
 	if saved != nil {
-		if owner, spec = ownerService, &saved.Task; saved.Stored {
+		owner, spec = ownerService, &saved.Task
+		if saved.Stored {
 			owner = ownerContainer
 		}
 	}

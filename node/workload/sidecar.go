@@ -74,7 +74,8 @@ func (t *Task) prepareSidecar() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.local = ports
-	if t.ownDevice = device && t.state.live() && r.claims.takeOwnDevice(); t.ownDevice {
+	t.ownDevice = device && t.state.live() && r.claims.takeOwnDevice()
+	if t.ownDevice {
 		return nil // a device has all ports
 	}
 	return portsErr

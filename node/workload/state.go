@@ -39,7 +39,8 @@ func (t *Task) becomeLaunchedLocked() bool {
 	if t.state != statePreparing {
 		return false
 	}
-	if t.state = stateReady; t.owner == ownerService {
+	t.state = stateReady
+	if t.owner == ownerService {
 		t.state = stateStarting
 	}
 	return true

@@ -50,7 +50,8 @@ func (v *view) render(before, after *types.Counters, problem string, width, heig
 	}
 	shown, name, network := columnsFor(width)
 	for s, n := range share(height-2-heads, need) {
-		if n = min(n, len(by[s])); n == 0 {
+		n = min(n, len(by[s]))
+		if n == 0 {
 			continue
 		}
 		lines = append(lines, reverse+head(section(s), n, need[s], shown, name, network)+plain)

@@ -58,7 +58,8 @@ type prober struct {
 
 // next returns the node whose turn it is. ok is false if this node is alone.
 func (p *prober) next() (n nodeState, ok bool) {
-	if n, ok = p.advance(); ok {
+	n, ok = p.advance()
+	if ok {
 		return n, true
 	}
 	resetNodes(p.db.lib.members) // reaps dead nodes and shuffles
