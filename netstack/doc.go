@@ -10,7 +10,10 @@
 // [Egress] is the gateway by which sandboxes reach the outside, and [Host] an endpoint of a
 // network for programs without a TUN device.
 //
-// Each stack runs its clients' short connections on an event loop, see loop.go.
+// Files have the prefix of their job: balancer, ingress, egress or host. All four use stack, which
+// wraps gVisor, and proxyconn, which copies between two connections.
+//
+// Each stack runs its clients' short connections on an event loop, see stack_loop.go.
 //
 // A backend in a sandbox of this node needs no packets: [LocalSockets] opens a socket of the
 // kernel there.
