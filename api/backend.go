@@ -107,7 +107,7 @@ type SystemBackend interface {
 
 // System describes a node to Docker's clients.
 type System struct {
-	// ID of the installation. It stays the same as long as the state folder does.
+	// ID of the installation. It stays the same as long as the state directory does.
 	ID       string
 	Hostname string
 	StateDir string

@@ -30,7 +30,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Parallel tests mostly wait, so more of them than processors run at a time. A value on
+	// Parallel tests mostly wait, so more of them than CPUs run at a time. A value on
 	// the command line has priority.
 	_ = flag.Set("test.parallel", "16")
 	code := m.Run()

@@ -34,7 +34,7 @@ func TestHijackKeepsHeaderApart(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = io.WriteString(conn, "POST /exec HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n")
-		time.Sleep(pause) // the client gets no processor time
+		time.Sleep(pause) // the client gets no CPU time
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
 			t.Fatal(resp, err)

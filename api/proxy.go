@@ -173,14 +173,14 @@ func (a *proxyAPI) env(_ context.Context, w http.ResponseWriter, _ *http.Request
 
 func checkProxy(req types.ProxyRequest) error {
 	if req.Listen == "" {
-		return invalid("no address to listen at")
+		return invalid("no address to listen on")
 	}
 	return checkNetworks(req.Networks)
 }
 
 func checkForward(req types.ForwardRequest) error {
 	if req.Listen == "" {
-		return invalid("no address to listen at")
+		return invalid("no address to listen on")
 	}
 	if err := checkTarget(req.Target); err != nil {
 		return err

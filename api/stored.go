@@ -41,10 +41,10 @@ type StoredContainers interface {
 	// found.
 
 	StatFile(id, path string) (container.PathStat, error)
-	// ArchiveFiles writes a file or folder as a tar stream.
+	// ArchiveFiles writes a file or directory as a tar stream.
 	ArchiveFiles(ctx context.Context, id, path string, w io.Writer) error
-	// ExtractFiles unpacks a tar stream into a folder. With keepKind it fails instead
-	// of replacing a folder by a file, or a file by a folder.
+	// ExtractFiles unpacks a tar stream into a directory. With keepKind it fails instead
+	// of replacing a directory by a file, or a file by a directory.
 	ExtractFiles(ctx context.Context, id, path string, r io.Reader, keepKind bool) error
 	ExportFiles(ctx context.Context, id string, w io.Writer) error
 	ChangedFiles(id string) ([]container.FilesystemChange, error)

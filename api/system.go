@@ -125,7 +125,7 @@ type legacyCommit struct{ ID, Expected string }
 
 // noLimits is the warning of `docker info` if no limits work. It also prevents old CLIs
 // from printing one warning per kind of limit.
-const noLimits = "WARNING: Limits of memory, processor time and processes have no effect"
+const noLimits = "WARNING: Limits of memory, CPU time and processes have no effect"
 
 // Runtimes are the names that clients may use for the only runtime, the default first:
 // the names that every Docker engine has, and ovnd's own.

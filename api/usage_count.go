@@ -118,7 +118,7 @@ func (a usageAPI) volumes(verbose bool) (*volume.DiskUsage, *[]volume.Volume, er
 	return usage, &list, nil
 }
 
-// FolderSize returns the size of a folder in bytes. It skips files that it cannot read.
+// FolderSize returns the size of a directory in bytes. It skips files that it cannot read.
 func FolderSize(dir string) (size int64) {
 	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
 		if err != nil {

@@ -47,7 +47,7 @@ var dnsTests = []dnsTest{
 	{"aaaa", "AAAA of a service: none, and a SOA", dnsQuestion{dnsName, typeAAAA, 0}, 1},
 	{"ptr", "PTR of a task", dnsQuestion{dnsReverse, typePTR, 1}, 1},
 	// A tenth of the rate: each of these queries takes a socket, and the upstream
-	// server shares the processors.
+	// server shares the CPUs.
 	{"upstream", "A of an outside name, from a server on loopback", dnsQuestion{dnsOutside, typeA, 1}, 0.1},
 	{"most", "A of a service, 64 clients without a rate limit", dnsQuestion{dnsName, typeA, 1}, 0},
 }

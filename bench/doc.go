@@ -14,7 +14,7 @@
 //	host a                                        host b
 //	source ─ tun/vxlan/veth ─ plane ═ veth ═ plane ─ tun/vxlan/veth ─ sink
 //
-// A plane that is a program runs as a process on each host, so that its processor
+// A plane that is a program runs as a process on each host, so that its CPU
 // time can be counted separately. Sources and sinks are processes too: the calling
 // program, started again with a role ([RunChild]). In each round a test is run on
 // every plane in turn, and planes are compared within a round, because other load

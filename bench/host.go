@@ -10,8 +10,8 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// hostBusy returns the time since boot in which processors were not idle, summed
-// over all processors. The kernel counts it in ticks of 10 ms.
+// hostBusy returns the time since boot in which CPUs were not idle, summed
+// over all CPUs. The kernel counts it in ticks of 10 ms.
 func hostBusy() (time.Duration, error) {
 	f, err := os.Open("/proc/stat")
 	if err != nil {

@@ -137,7 +137,7 @@ func (w *window) bytes(end int) float64 {
 	return float64(w.to.sinks[end].Bytes - w.from.sinks[end].Bytes)
 }
 
-// per divides the used processor seconds by units: those of each end's processes,
+// per divides the used CPU seconds by units: those of each end's processes,
 // their sum, and those of the whole host.
 func (w *window) per(units float64) (ends [2]float64, both, host float64) {
 	for k := range ends {
@@ -195,7 +195,7 @@ func (m *measurement) observe(ctx context.Context) (w window, err error) {
 			return w, err
 		}
 		// Only the last reading includes the plane's processes: answering takes
-		// processor time.
+		// CPU time.
 		var now instant
 		if done+step >= m.window {
 			now, err = m.instant()

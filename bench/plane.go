@@ -20,7 +20,7 @@ const (
 	benchVNI   = 4242
 )
 
-// sinkPorts are the ports at which a sink listens, see [traffic.Sink].
+// sinkPorts are the ports on which a sink listens, see [traffic.Sink].
 var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2}
 
 // Addresses of the hosts a and b: on the veth pair between them, and inside an
@@ -86,7 +86,7 @@ type plane struct {
 	close func() // set by open
 }
 
-// A process is a program whose processor time counts as the plane's.
+// A process is a program whose CPU time counts as the plane's.
 type process struct {
 	*lab.Process
 	child *child // nil for other programs

@@ -102,7 +102,7 @@ func (p *plane) introduceTo(relay *child) error {
 	return nil
 }
 
-// relay makes a child on the router part of the plane, so that its processor time counts.
+// relay makes a child on the router part of the plane, so that its CPU time counts.
 func (p *plane) relay(c *child) { p.tool(p.ends[1], c) }
 
 var natNodeIDs = [2]string{"node-a", "node-b"}

@@ -24,7 +24,7 @@ const (
 	OvndChaCha  = "ovnd-chacha20-poly1305"
 	OvndAES     = "ovnd-aes-256-gcm"
 	OvndLocal   = "ovnd-local"
-	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and by a relay.
+	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and via a relay.
 	OvndNAT    = "ovnd-nat"
 	OvndRelay  = "ovnd-relay"
 	OvndVIP    = "ovnd-vip"
@@ -63,7 +63,7 @@ var subjects = []subjectSpec{
 	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, "", (*plane).buildChaCha},
 	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
 	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},
-	{OvndRelay, "ovnd, AES-256-GCM, by a relay", report.KindOvnd, true, "", (*plane).buildRelay},
+	{OvndRelay, "ovnd, AES-256-GCM, via a relay", report.KindOvnd, true, "", (*plane).buildRelay},
 	{OvndLocal, "ovnd, one node", report.KindOvnd, false, "", (*plane).buildLocal},
 	{OvndVIP, "ovnd, VIP, direct", report.KindOvnd, false, "", (*plane).buildVIP},
 	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, "", (*plane).buildProxiedVIP},

@@ -47,7 +47,7 @@ type Config struct {
 	// the swarm empties it. A manager's raft log takes 16 MB there from the start.
 	StateDir string
 	// ControlSocket is the path of SwarmKit's control API, at most 107 bytes. The API
-	// has no authentication, so the socket's folder must have mode 0700.
+	// has no authentication, so the socket's directory must have mode 0700.
 	ControlSocket string
 
 	Hostname      string // shown by `node ls`; empty: the host's name
@@ -60,7 +60,7 @@ type Config struct {
 	// DOCKER_RESOURCE_gpu.
 	Resources []string
 
-	// A manager listens at ListenAddr, and other nodes connect to AdvertiseAddr. If
+	// A manager listens on ListenAddr, and other nodes connect to AdvertiseAddr. If
 	// one is zero it equals the other. The default is the address of the default
 	// route and port 2377.
 	ListenAddr, AdvertiseAddr netip.AddrPort
@@ -218,7 +218,7 @@ func compose(l *localNode) *Cluster {
 	}
 }
 
-// New opens the state folder and returns a Cluster for Run. It binds no ports.
+// New opens the state directory and returns a Cluster for Run. It binds no ports.
 // Close releases a Cluster that is never run. A process can have one at a time.
 func New(cfg Config) (*Cluster, error) {
 	if cfg.Log == nil {
@@ -270,7 +270,7 @@ func newCluster(cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// Close releases the state folder of a Cluster that was not run.
+// Close releases the state directory of a Cluster that was not run.
 func (c *Cluster) Close() {
 	active.Store(nil)
 	c.state.close()

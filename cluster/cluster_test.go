@@ -532,17 +532,17 @@ func TestStartRefused(t *testing.T) {
 		"mistyped": {func(c *Config) {
 			c.JoinToken = "SWMTKN-1-zwzsy77jnuz0ida8qmo5jh5128jel16a5tw4pbggskw6msh50e-csqc6c4ffe05ot8xbpu7yhgcd"
 		}, "invalid join token: "},
-		"turned":     {func(c *Config) { c.JoinToken, c.JoinAddr = c.JoinAddr, c.JoinToken }, "invalid join token: "},
-		"rotated":    {func(*Config) {}, "A valid join token is necessary to join this cluster: \"docker swarm"},
-		"other CA":   {func(c *Config) { c.JoinToken = foreign.JoinToken }, "remote CA does not match fingerprint. Expected: "},
-		"no manager": {func(c *Config) { c.JoinAddr = "127.0.0.9:1" }, "no manager answered at 127.0.0.9:1 within 20s"},
-		"port":       {func(c *Config) { c.JoinAddr, c.ListenAddr, c.AdvertiseAddr = "", m.cfg.ListenAddr, m.cfg.ListenAddr }, "is in use: stop what listens there"},
-		"address":    {func(c *Config) { c.JoinAddr, c.ListenAddr = "", netip.MustParseAddrPort("192.0.2.1:2377") }, "is not an address of this machine"},
-		"locked":     {func(c *Config) { c.StateDir = m.cfg.StateDir }, "is in use by another ovnd"},
-		"no folder":  {func(c *Config) { c.StateDir = filepath.Join(file, "state") }, "choose another with --state-dir"},
-		"long path":  {func(c *Config) { c.ControlSocket = "/tmp/" + strings.Repeat("x", 110) }, "choose a shorter --state-dir"},
-		"data port":  {func(c *Config) { c.DataPathPort = 80 }, "Datapath port number is not in valid range (1024-49151) : 80"},
-		"pool":       {func(c *Config) { c.SubnetSize = 30 }, "subnet size is out of range: 30"},
+		"turned":       {func(c *Config) { c.JoinToken, c.JoinAddr = c.JoinAddr, c.JoinToken }, "invalid join token: "},
+		"rotated":      {func(*Config) {}, "A valid join token is necessary to join this cluster: \"docker swarm"},
+		"other CA":     {func(c *Config) { c.JoinToken = foreign.JoinToken }, "remote CA does not match fingerprint. Expected: "},
+		"no manager":   {func(c *Config) { c.JoinAddr = "127.0.0.9:1" }, "no manager answered at 127.0.0.9:1 within 20s"},
+		"port":         {func(c *Config) { c.JoinAddr, c.ListenAddr, c.AdvertiseAddr = "", m.cfg.ListenAddr, m.cfg.ListenAddr }, "is in use: stop what listens there"},
+		"address":      {func(c *Config) { c.JoinAddr, c.ListenAddr = "", netip.MustParseAddrPort("192.0.2.1:2377") }, "is not an address of this machine"},
+		"locked":       {func(c *Config) { c.StateDir = m.cfg.StateDir }, "is in use by another ovnd"},
+		"no directory": {func(c *Config) { c.StateDir = filepath.Join(file, "state") }, "choose another with --state-dir"},
+		"long path":    {func(c *Config) { c.ControlSocket = "/tmp/" + strings.Repeat("x", 110) }, "choose a shorter --state-dir"},
+		"data port":    {func(c *Config) { c.DataPathPort = 80 }, "Datapath port number is not in valid range (1024-49151) : 80"},
+		"pool":         {func(c *Config) { c.SubnetSize = 30 }, "subnet size is out of range: 30"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

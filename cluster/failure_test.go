@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 )
 
-// tmpfsEnv puts a child's state folder on a tmpfs of this many bytes, of which fillEnv
+// tmpfsEnv puts a child's state directory on a tmpfs of this many bytes, of which fillEnv
 // bytes are in use.
 const (
 	tmpfsEnv = "OVND_CLUSTER_TMPFS"

@@ -170,7 +170,7 @@ func testPort(t *testing.T) uint16 {
 	return 0
 }
 
-// testConfig returns the configuration of a node at ip with a new state folder.
+// testConfig returns the configuration of a node at ip with a new state directory.
 func testConfig(t *testing.T, ip string, port uint16) Config {
 	t.Helper()
 	dir := t.TempDir()

@@ -112,7 +112,7 @@ func (l *localNode) waitHooks() {
 	defer l.trust.Unlock()
 }
 
-// Credentials returns this node's certificate and key from the state folder. SwarmKit
+// Credentials returns this node's certificate and key from the state directory. SwarmKit
 // renews them before they expire, and when the node's role or the swarm's root changes;
 // [TrustHooks] report that.
 func (l *localNode) Credentials() (crypto.Credentials, error) {

@@ -104,7 +104,7 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 // the flag to use.
 func (s *startConfig) checkLocal() error {
 	if a := s.ListenAddr.Addr(); a.IsValid() && !isLocal(a) {
-		return fmt.Errorf("this machine does not have the address %s, at which the node listened: choose another one with --advertise-addr, or with --listen-addr if the advertised address is not this machine's", a)
+		return fmt.Errorf("this machine does not have the address %s, on which the node listened: choose another one with --advertise-addr, or with --listen-addr if the advertised address is not this machine's", a)
 	}
 	forwarded := s.ListenAddr.Addr().IsUnspecified() && s.DataPathAddr == s.AdvertiseAddr.Addr() // by a router
 	if a := s.DataPathAddr; a.IsValid() && !forwarded && !isLocal(a) {

@@ -135,7 +135,7 @@ func TestFollow(t *testing.T) {
 			case err != nil:
 				t.Error(err)
 			case sc.ListenAddr.String() != tt.wantListen || sc.AdvertiseAddr.String() != tt.wantAdvertise:
-				t.Errorf("listens at %s, advertises %s", sc.ListenAddr, sc.AdvertiseAddr)
+				t.Errorf("listens on %s, advertises %s", sc.ListenAddr, sc.AdvertiseAddr)
 			}
 		})
 	}

@@ -48,7 +48,7 @@ func (c *Cluster) forgetMembership() error {
 		err = c.state.save(func() startConfig { return startConfig{Expelled: true} })
 	}
 	if err != nil {
-		return fmt.Errorf("%w (state folder: %w)", errRemoved, err)
+		return fmt.Errorf("%w (state directory: %w)", errRemoved, err)
 	}
 	return errRemoved
 }

@@ -246,7 +246,7 @@ func (r *runner) runOnce(ctx context.Context) error {
 		r.update(func(s *runnerState) { s.config.Joining, s.config.JoinedBy = sc.joinAddr, sc.joinAddr })
 	}
 	if err := r.c.state.save(r.config); err != nil {
-		return fmt.Errorf("state folder: %w", err)
+		return fmt.Errorf("state directory: %w", err)
 	}
 	// Stop ends the node, not a context: cancelling would lose a manager's last raft
 	// messages.
@@ -461,7 +461,7 @@ func explain(err error, sc startConfig) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine: correct --advertise-addr or --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.ENOSPC):
-		return fmt.Errorf("the state folder's disk is full: free space there: %w", err)
+		return fmt.Errorf("the state directory's disk is full: free space there: %w", err)
 	case managerAway(err) && ProxyError() != nil:
 		return fmt.Errorf("%w; %w", err, ProxyError())
 	}

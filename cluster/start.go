@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/internal/netmon"
 )
 
-// startFirst starts the node from its state folder, or else as configured.
+// startFirst starts the node from its state directory, or else as configured.
 func (c *Cluster) startFirst(ctx context.Context) error {
 	c.control.Lock()
 	defer c.control.Unlock()
@@ -53,7 +53,7 @@ func (c *Cluster) startFirst(ctx context.Context) error {
 }
 
 // staysOutsideLocked reports whether this node has left its swarm before the restart and is not
-// told to join another. It reads left from the state folder.
+// told to join another. It reads left from the state directory.
 func (c *Cluster) staysOutsideLocked() bool {
 	last, err := c.state.load() // firstConfig reports errors
 	if err != nil || !last.Left || HasState(c.state.path) {
@@ -64,11 +64,11 @@ func (c *Cluster) staysOutsideLocked() bool {
 }
 
 // firstConfigLocked returns the configuration for startFirst, and whether it comes from
-// the state folder.
+// the state directory.
 func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error) {
 	restored, err = c.state.hasMembership()
 	if err != nil {
-		return sc, false, fmt.Errorf("state folder: %w", err)
+		return sc, false, fmt.Errorf("state directory: %w", err)
 	}
 	if restored {
 		if sc, err = c.state.load(); err != nil {
@@ -88,7 +88,7 @@ func (c *Cluster) firstConfigLocked() (sc startConfig, restored bool, err error)
 		}
 		// Remove what an interrupted first start left behind.
 		if err := c.clearStateLocked(); err != nil {
-			return sc, false, fmt.Errorf("state folder: %w", err)
+			return sc, false, fmt.Errorf("state directory: %w", err)
 		}
 		sc.joinToken = c.cfg.JoinToken
 		if c.cfg.JoinAddr != "" {
@@ -166,7 +166,7 @@ func (c *Cluster) startLocked(ctx context.Context, sc startConfig) (*runner, err
 	}
 	isMember, err := c.state.hasMembership()
 	if err != nil {
-		return nil, fmt.Errorf("state folder: %w", err)
+		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	if becomesManager := sc.joinAddr == "" && !isMember; becomesManager {
 		if err := c.state.checkSpace(); err != nil {
@@ -190,12 +190,12 @@ func (c *Cluster) startLocked(ctx context.Context, sc startConfig) (*runner, err
 }
 
 // abandonLocked stops a node whose first start or join failed, and empties its state
-// folder for the next attempt.
+// directory for the next attempt.
 func (c *Cluster) abandonLocked(r *runner) error {
 	return errors.Join(c.stopRunner(r), c.clearStateLocked())
 }
 
-// clearStateLocked deletes the membership from the state folder. It keeps that this node has left
+// clearStateLocked deletes the membership from the state directory. It keeps that this node has left
 // a swarm.
 func (c *Cluster) clearStateLocked() error {
 	err := c.state.clear()

@@ -40,13 +40,13 @@ const (
 	raftSpace = 3 * walSegment
 )
 
-// stateFiles are the files and folders of a membership in the state folder.
+// stateFiles are the files and directories of a membership in the state directory.
 var stateFiles = []string{"certificates", "raft", "worker", peersFile, peersFile + atomicfile.TempSuffix, startFile, startFile + atomicfile.TempSuffix}
 
 func init() { wal.SegmentSizeBytes = walSegment }
 
 // A startConfig has the settings for a start of the SwarmKit node. The exported fields
-// are saved in the state folder for the next start.
+// are saved in the state directory for the next start.
 type startConfig struct {
 	ListenAddr    netip.AddrPort
 	AdvertiseAddr netip.AddrPort
@@ -82,44 +82,44 @@ type startConfig struct {
 	former              netip.AddrPort // AdvertiseAddr of the last run, if it has changed
 }
 
-// A stateDir is the folder with the state of SwarmKit and of this package.
+// A stateDir is the directory with the state of SwarmKit and of this package.
 type stateDir struct {
 	path string
 	lock *os.File
 
 	writing sync.Mutex // held while a file is read, changed and replaced
 
-	// key is the swarm's unlock key. It is not stored in the folder.
+	// key is the swarm's unlock key. It is not stored in the directory.
 	key atomic.Pointer[[]byte]
 }
 
-// openState creates the folder if necessary, locks it against a second node and checks
+// openState creates the directory if necessary, locks it against a second node and checks
 // that it is writable.
 func openState(path string) (*stateDir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
-		return nil, fmt.Errorf("state folder: %w: choose another with --state-dir", err)
+		return nil, fmt.Errorf("state directory: %w: choose another with --state-dir", err)
 	}
 	if err := os.Chmod(path, 0o700); err != nil { // it may have existed
-		return nil, fmt.Errorf("state folder: %w: choose another with --state-dir", err)
+		return nil, fmt.Errorf("state directory: %w: choose another with --state-dir", err)
 	}
 	f, err := os.OpenFile(filepath.Join(path, lockFile), os.O_RDWR|os.O_CREATE|syscall.O_CLOEXEC, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("state folder %s cannot be written: %w: repair it or choose another with --state-dir", path, err)
+		return nil, fmt.Errorf("state directory %s cannot be written: %w: repair it or choose another with --state-dir", path, err)
 	}
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
-		return nil, fmt.Errorf("state folder %s is in use by another ovnd (%w): stop that node or choose another folder with --state-dir", path, err)
+		return nil, fmt.Errorf("state directory %s is in use by another ovnd (%w): stop that node or choose another directory with --state-dir", path, err)
 	}
 	d := &stateDir{path: path, lock: f}
 	// On a full disk a file can be opened but not written.
 	if _, err := f.WriteAt([]byte("ovnd\n"), 0); err != nil {
 		d.close()
-		return nil, fmt.Errorf("state folder %s cannot be written: %w: free space there or choose another with --state-dir", path, err)
+		return nil, fmt.Errorf("state directory %s cannot be written: %w: free space there or choose another with --state-dir", path, err)
 	}
 	return d, nil
 }
 
-// privateDir creates a folder that only this user can enter, or checks an existing one.
+// privateDir creates a directory that only this user can enter, or checks an existing one.
 func privateDir(path string) error {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return err
@@ -129,7 +129,7 @@ func privateDir(path string) error {
 		return err
 	}
 	if mode := fi.Mode().Perm(); mode&0o077 != 0 {
-		return fmt.Errorf("folder %s can be entered by other users (mode %#o), who could control the swarm: chmod 700 it or choose another", path, mode)
+		return fmt.Errorf("directory %s can be entered by other users (mode %#o), who could control the swarm: chmod 700 it or choose another", path, mode)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (d *stateDir) close() { d.lock.Close() }
 
 func (d *stateDir) file(name string) string { return filepath.Join(d.path, name) }
 
-// hasMembership reports whether the folder contains a membership of a swarm.
+// hasMembership reports whether the directory contains a membership of a swarm.
 func (d *stateDir) hasMembership() (bool, error) {
 	_, err := os.Stat(d.file(nodeCert))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -158,13 +158,13 @@ func (d *stateDir) isWorker() bool {
 	return err == nil && slices.Contains(cert.Subject.OrganizationalUnit, ca.WorkerRole)
 }
 
-// HasState reports whether the state folder contains a membership of a swarm.
+// HasState reports whether the state directory contains a membership of a swarm.
 func HasState(stateDir string) bool { return swarmdir.HasState(stateDir) }
 
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
 func ForgetLeft(dir string) error { return swarmdir.ForgetLeft(dir) }
 
-// HasJoined reports whether a state folder belongs to the swarm of a join token and a
+// HasJoined reports whether a state directory belongs to the swarm of a join token and a
 // manager's address. The token has a digest of the swarm's CA. After a rotation of the
 // CA the manager's address decides.
 func HasJoined(dir, token, manager string) bool { return swarmdir.HasJoined(dir, token, manager) }
@@ -245,7 +245,7 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 	return atomicfile.Write(d.file(peersFile), data)
 }
 
-// clear deletes the membership, but no other files in the folder.
+// clear deletes the membership, but no other files in the directory.
 func (d *stateDir) clear() error {
 	d.key.Store(nil)
 	errs := make([]error, 0, len(stateFiles))
@@ -263,15 +263,15 @@ func (d *stateDir) checkSpace() error {
 	}
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.path, &st); err != nil {
-		return fmt.Errorf("state folder %s: %w", d.path, err)
+		return fmt.Errorf("state directory %s: %w", d.path, err)
 	}
 	if free := st.Bavail * uint64(st.Bsize); free < raftSpace {
-		return fmt.Errorf("state folder %s has %d MB free and a manager's raft log needs %d MB: free space there or choose another with --state-dir", d.path, free>>20, raftSpace>>20)
+		return fmt.Errorf("state directory %s has %d MB free and a manager's raft log needs %d MB: free space there or choose another with --state-dir", d.path, free>>20, raftSpace>>20)
 	}
 	return nil
 }
 
-// has reports whether the folder has a file or folder of this name.
+// has reports whether the directory has a file or directory of this name.
 func (d *stateDir) has(name string) bool {
 	_, err := os.Stat(d.file(name))
 	return err == nil

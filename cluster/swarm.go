@@ -119,7 +119,7 @@ func checkInit(req *swarm.InitRequest) error {
 	return checkAddrPool(req.DefaultAddrPool, req.SubnetSize)
 }
 
-// wasManager reports whether the state folder has a raft log.
+// wasManager reports whether the state directory has a raft log.
 func (c *Cluster) wasManager() bool {
 	return c.state.has("raft")
 }

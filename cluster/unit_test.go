@@ -248,7 +248,7 @@ func TestState(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := privateDir(open); err == nil || !strings.Contains(err.Error(), "can be entered by other users") {
-		t.Errorf("open folder: %v", err)
+		t.Errorf("open directory: %v", err)
 	}
 }
 
@@ -283,7 +283,7 @@ func TestHasJoined(t *testing.T) {
 	}
 	token, foreign := ca.GenerateJoinToken(&root, false), ca.GenerateJoinToken(&other, false)
 	if HasJoined(dir, token, "127.0.0.2:2377") {
-		t.Error("a new folder is in a swarm")
+		t.Error("a new directory is in a swarm")
 	}
 	if err := os.Mkdir(filepath.Join(dir, "certificates"), 0o700); err != nil {
 		t.Fatal(err)

@@ -15,13 +15,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Archive writes the file or folder at a path as a tar stream, in which names begin
+// Archive writes the file or directory at a path as a tar stream, in which names begin
 // with the last element of the path. Symbolic links are treated as in [Root.Stat].
 func (r *Root) Archive(name string, w io.Writer) error {
 	a := archiver{tar: tar.NewWriter(w), seen: make(map[inode]string)}
 	var err error
 	if parent, last := path.Split(path.Clean("/" + name)); follows(name) || last == "" {
-		err = a.folder(r, name, base(name))
+		err = a.dirPath(r, name, base(name))
 	} else {
 		err = a.child(r, parent, last)
 	}
@@ -31,17 +31,17 @@ func (r *Root) Archive(name string, w io.Writer) error {
 // Export writes all files of the container, except mounts.
 func (r *Root) Export(w io.Writer) error {
 	a := archiver{tar: tar.NewWriter(w), seen: make(map[inode]string), oneDevice: true}
-	return a.end(a.folder(r, "/", ""))
+	return a.end(a.dirPath(r, "/", ""))
 }
 
 type inode struct{ dev, ino uint64 }
 
-// An archiver writes files relative to open folders, so that concurrent changes cannot
+// An archiver writes files relative to open directories, so that concurrent changes cannot
 // lead it to other files.
 type archiver struct {
 	tar  *tar.Writer
 	seen map[inode]string // names of files with several hard links
-	// oneDevice omits the contents of folders on other file systems than device.
+	// oneDevice omits the contents of directories on other file systems than device.
 	oneDevice bool
 	device    uint64
 }
@@ -55,8 +55,8 @@ func (a *archiver) end(err error) error {
 	return a.tar.Close()
 }
 
-// folder writes the folder at a path with its contents, under the name as.
-func (a *archiver) folder(r *Root, name, as string) error {
+// directory writes the directory at a path with its contents, under the name as.
+func (a *archiver) dirPath(r *Root, name, as string) error {
 	fd, err := r.open(name, unix.O_RDONLY|unix.O_DIRECTORY)
 	if errors.Is(err, unix.ENOTDIR) {
 		return fmt.Errorf("%s: not a directory", name)
@@ -83,7 +83,7 @@ func (a *archiver) child(r *Root, parent, name string) error {
 	return a.entry(fd, name, name)
 }
 
-// open writes an open folder with its contents.
+// open writes an open directory with its contents.
 func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) error {
 	if as != "" {
 		if err := a.tar.WriteHeader(header(st, below(as, ""), tar.TypeDir)); err != nil {
@@ -106,16 +106,16 @@ func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) error {
 	return nil
 }
 
-// below returns the name of an entry in a folder. As in Docker's archives, entries of
+// below returns the name of an entry in a directory. As in Docker's archives, entries of
 // "." are called "./NAME".
-func below(folder, name string) string {
-	if folder == "" {
+func below(dirPath, name string) string {
+	if dirPath == "" {
 		return name
 	}
-	return strings.TrimSuffix(folder, "/") + "/" + name
+	return strings.TrimSuffix(dirPath, "/") + "/" + name
 }
 
-// entry writes the entry name of the folder dir.
+// entry writes the entry name of the directory dir.
 func (a *archiver) entry(dir int, name, as string) error {
 	var st unix.Stat_t
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {

@@ -31,7 +31,7 @@ type Change struct {
 	Kind Kind
 }
 
-// An Overlay has the folders of a container's overlay on the machine.
+// An Overlay has the directories of a container's overlay on the machine.
 type Overlay struct {
 	Upper  string   // the container's changes
 	Layers []string // of the image, the top one first
@@ -40,19 +40,19 @@ type Overlay struct {
 	Own []string
 }
 
-// opaque is the attribute of a folder that hides the folder's contents in lower layers.
+// opaque is the attribute of a directory that hides the directory's contents in lower layers.
 const opaque = "user.overlay.opaque"
 
-// Changes returns the container's changes, sorted by path. A folder counts as modified
+// Changes returns the container's changes, sorted by path. A directory counts as modified
 // if its contents have changed.
 func (o *Overlay) Changes() ([]Change, error) {
-	list, _, err := o.folder("/")
+	list, _, err := o.dirPath("/")
 	slices.SortFunc(list, func(a, b Change) int { return strings.Compare(a.Path, b.Path) })
 	return list, err
 }
 
-// folder returns the changes in a folder of the upper layer, and whether there are any.
-func (o *Overlay) folder(dir string) (list []Change, changed bool, err error) {
+// directory returns the changes in a directory of the upper layer, and whether there are any.
+func (o *Overlay) dirPath(dir string) (list []Change, changed bool, err error) {
 	entries, err := os.ReadDir(filepath.Join(o.Upper, dir))
 	if err != nil {
 		return nil, false, err
@@ -71,7 +71,7 @@ func (o *Overlay) folder(dir string) (list []Change, changed bool, err error) {
 		}
 		below, inside := []Change(nil), false
 		if info.IsDir() {
-			if below, inside, err = o.folder(name); err != nil {
+			if below, inside, err = o.dirPath(name); err != nil {
 				return nil, false, err
 			}
 		}
@@ -155,7 +155,7 @@ func (o *Overlay) WriteLayer(w io.Writer) error {
 	return a.tar.Close()
 }
 
-// layerEntry writes a file, or a folder without its contents.
+// layerEntry writes a file, or a directory without its contents.
 func (o *Overlay) layerEntry(a *archiver, root *Root, name string) error {
 	fd, err := root.open(path.Dir(name), unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {

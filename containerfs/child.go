@@ -31,7 +31,7 @@ type Child struct {
 
 const (
 	childName = "ovnd-files" // first argument of the child
-	childRoot = 3            // the child's descriptor of the container's root folder
+	childRoot = 3            // the child's descriptor of the container's root directory
 	// childDelay is how long to wait for a client after the child has ended.
 	childDelay = 5 * time.Second
 )
@@ -105,7 +105,7 @@ func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out 
 		if err != nil {
 			return os.NewSyscallError("fcntl", err)
 		}
-		root := os.NewFile(uintptr(fd), "root folder")
+		root := os.NewFile(uintptr(fd), "root directory")
 		defer root.Close()
 		cmd.ExtraFiles = []*os.File{root}
 	}

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNotFolder is returned by [Root.Extract] if the path is not a folder.
+// ErrNotFolder is returned by [Root.Extract] if the path is not a directory.
 var ErrNotFolder = errors.New("extraction point is not a directory")
 
-// Extract unpacks a tar stream, compressed or not, into the folder at a path. It
-// replaces existing files. With keepKind it does not replace a folder by a file or a
-// file by a folder. It omits devices.
+// Extract unpacks a tar stream, compressed or not, into the directory at a path. It
+// replaces existing files. With keepKind it does not replace a directory by a file or a
+// file by a directory. It omits devices.
 func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 	fd, err := r.open(dir, unix.O_PATH)
 	if err != nil {
@@ -44,7 +44,7 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
-			return x.finishFolders()
+			return x.finishDirs()
 		}
 		if err != nil {
 			return err
@@ -55,15 +55,15 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 	}
 }
 
-// An extractor creates files relative to open folders.
+// An extractor creates files relative to open directories.
 type extractor struct {
 	root     *Root
 	dir      string
 	keepKind bool
-	folders  []*tar.Header // their permissions are set last, because they may forbid writing
+	dirs     []*tar.Header // their permissions are set last, because they may forbid writing
 }
 
-// place splits the path of an entry, which is below x.dir, into its folder and its
+// place splits the path of an entry, which is below x.dir, into its directory and its
 // name.
 func (x *extractor) place(name string) (parent, last string) {
 	return path.Split(path.Join("/", x.dir, path.Clean("/"+name)))
@@ -71,10 +71,10 @@ func (x *extractor) place(name string) (parent, last string) {
 
 func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 	if path.Clean("/"+h.Name) == "/" {
-		return nil // the folder itself
+		return nil // the directory itself
 	}
 	parent, name := x.place(h.Name)
-	dir, err := x.root.makeFolders(parent)
+	dir, err := x.root.makeDirs(parent)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:
-		x.folders = append(x.folders, h)
+		x.dirs = append(x.dirs, h)
 		if kept {
 			return nil
 		}
@@ -109,7 +109,7 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 }
 
 // replace removes an existing file that an entry replaces. kept is true if it stays: a
-// folder, or a file that is mounted there. Outside of the container's mount namespace the
+// directory, or a file that is mounted there. Outside of the container's mount namespace the
 // kernel would remove the file below the mount, which may be one of the machine.
 func (x *extractor) replace(dir int, name string, h *tar.Header) (kept bool, err error) {
 	var st unix.Statx_t
@@ -190,19 +190,19 @@ func setTime(dir int, name string, t time.Time) error {
 	return unix.UtimesNanoAt(dir, name, []unix.Timespec{ts, ts}, unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// finishFolders sets the permissions and times of the folders.
-func (x *extractor) finishFolders() error {
-	for _, h := range x.folders {
-		if err := x.finishFolder(h); err != nil {
+// finishDirs sets the permissions and times of the directories.
+func (x *extractor) finishDirs() error {
+	for _, h := range x.dirs {
+		if err := x.finishDir(h); err != nil {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
 	return nil
 }
 
-// finishFolder does that for one folder, if it still exists. It does not follow a link
+// finishDir does that for one directory, if it still exists. It does not follow a link
 // that has replaced it.
-func (x *extractor) finishFolder(h *tar.Header) error {
+func (x *extractor) finishDir(h *tar.Header) error {
 	parent, name := x.place(h.Name)
 	dir, err := x.root.open(parent, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
@@ -226,14 +226,14 @@ func (x *extractor) finishFolder(h *tar.Header) error {
 	return setTime(dir, name, h.ModTime)
 }
 
-// makeFolders opens a folder. It creates the folder if it does not exist.
-func (r *Root) makeFolders(name string) (int, error) {
+// makeDirs opens a directory. It creates the directory if it does not exist.
+func (r *Root) makeDirs(name string) (int, error) {
 	fd, err := r.open(name, unix.O_PATH|unix.O_DIRECTORY)
 	if err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return fd, err
 	}
 	above, last := path.Split(strings.TrimSuffix(path.Clean("/"+name), "/"))
-	dir, err := r.makeFolders(above)
+	dir, err := r.makeDirs(above)
 	if err != nil {
 		return -1, err
 	}
@@ -244,7 +244,7 @@ func (r *Root) makeFolders(name string) (int, error) {
 	return r.open(name, unix.O_PATH|unix.O_DIRECTORY)
 }
 
-// removeAll removes the entry name of a folder, with its contents.
+// removeAll removes the entry name of a directory, with its contents.
 func removeAll(dir int, name string) error {
 	err := unix.Unlinkat(dir, name, 0)
 	if !errors.Is(err, unix.EISDIR) && !errors.Is(err, unix.EPERM) {

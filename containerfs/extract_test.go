@@ -20,7 +20,7 @@ func TestExtractStaysInside(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, entries := range map[string][]tar.Header{
-		"folder replaced by a link": {
+		"directory replaced by a link": {
 			{Name: "a/", Typeflag: tar.TypeDir, Mode: 0o777},
 			{Name: "a", Typeflag: tar.TypeSymlink, Linkname: machine},
 		},
@@ -32,7 +32,7 @@ func TestExtractStaysInside(t *testing.T) {
 			{Name: "c", Typeflag: tar.TypeSymlink, Linkname: machine},
 			{Name: "d", Typeflag: tar.TypeLink, Linkname: "c/file"},
 		},
-		"parent folders": {
+		"parent directories": {
 			{Name: "../../.." + file, Typeflag: tar.TypeReg, Mode: 0o666},
 		},
 	} {
@@ -59,7 +59,7 @@ func TestExtractStaysInside(t *testing.T) {
 	}
 }
 
-// TestExtractModes: folders get their permissions after their contents.
+// TestExtractModes: directories get their permissions after their contents.
 func TestExtractModes(t *testing.T) {
 	dir := t.TempDir()
 	root, err := OpenFolder(dir)

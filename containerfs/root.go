@@ -1,9 +1,9 @@
 // Package containerfs reads and writes the files of a container from outside.
 //
-// The kernel resolves every path with the container's root folder as the root
+// The kernel resolves every path with the container's root directory as the root
 // (openat2(2), RESOLVE_IN_ROOT), so no symbolic link of the container can lead outside,
 // even if it changes meanwhile. The package also compares the container's files with
-// the layers of its image, which are folders of an overlay.
+// the layers of its image, which are directories of an overlay.
 package containerfs
 
 import (
@@ -18,13 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Root is the root folder of a container.
+// A Root is the root directory of a container.
 type Root struct{ fd int }
 
-// Open returns the root folder of a container's process.
+// Open returns the root directory of a container's process.
 func Open(pid int) (*Root, error) { return OpenFolder(fmt.Sprintf("/proc/%d/root", pid)) }
 
-// OpenFolder returns a folder as a Root.
+// OpenFolder returns a directory as a Root.
 func OpenFolder(dir string) (*Root, error) {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -33,7 +33,7 @@ func OpenFolder(dir string) (*Root, error) {
 	return &Root{fd: fd}, nil
 }
 
-// Close closes the folder.
+// Close closes the directory.
 func (r *Root) Close() error { return unix.Close(r.fd) }
 
 // open opens a path of the container.

@@ -123,7 +123,7 @@ func choose(a, b suiteSet) (Suite, bool) {
 	return 0, false
 }
 
-// aesInHardware reports whether this processor has instructions for AES and for the
+// aesInHardware reports whether this CPU has instructions for AES and for the
 // multiplication of GCM.
 func aesInHardware() bool {
 	return cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A server that listens at the sandbox's other address is reached at the port's
+// A server that listens on the sandbox's other address is reached at the port's
 // address.
 func TestAlias(t *testing.T) {
 	w := twoNodes(t, 1500, false)

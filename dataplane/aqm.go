@@ -19,7 +19,7 @@ const (
 	// while senders speed up again.
 	targetDelay = 400 * time.Microsecond
 	// maxTarget and minTarget are the limits of targetDelay in bytes, in the kernel's
-	// accounting. A worker that has waited for a processor seems slow, and every TCP
+	// accounting. A worker that has waited for a CPU seems slow, and every TCP
 	// flow needs some super-packets in flight: with less than minTarget, flows on a
 	// busy machine would constantly lose packets.
 	maxTarget = 1 << 20

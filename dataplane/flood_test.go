@@ -25,7 +25,7 @@ import (
 // A forger sends forged handshake initiations to a port.
 type forger struct {
 	from      *net.UDPConn
-	forged    [][]byte // created in advance, to save processor time during the measurement
+	forged    [][]byte // created in advance, to save CPU time during the measurement
 	perSecond int
 }
 
@@ -56,7 +56,7 @@ func newForger(w *sealedWorld, at, to *sealedNode, known bool) *forger {
 }
 
 // send sends messages until stop is called. stop returns their number and the
-// processor time used for them, including the kernel's path to the receiver's
+// CPU time used for them, including the kernel's path to the receiver's
 // queue.
 func (f *forger) send(to netip.AddrPort) (stop func() (sent int, used time.Duration)) {
 	var tried, sent int
@@ -89,7 +89,7 @@ func (f *forger) send(to netip.AddrPort) (stop func() (sent int, used time.Durat
 	}
 }
 
-// processor returns the value of a processor time clock.
+// CPU returns the value of a CPU time clock.
 func processor(clock int32) time.Duration {
 	var ts unix.Timespec
 	_ = unix.ClockGettime(clock, &ts) // the clock exists
@@ -139,7 +139,7 @@ type zeros struct{}
 
 func (zeros) Read(b []byte) (int, error) { return len(b), nil }
 
-// A floodRate is the rate of established traffic and its processor time per byte,
+// A floodRate is the rate of established traffic and its CPU time per byte,
 // without the forger's.
 type floodRate struct{ rate, cost float64 }
 
@@ -163,7 +163,7 @@ func measure(arrived *atomic.Int64, window time.Duration, f *forger, to netip.Ad
 // established traffic continues, memory does not grow, and most messages are
 // refused cheaply. With OVND_SOAK the test also checks the traffic's rate. It
 // compares it with the rate while the forger sends to a socket that nobody reads,
-// because the forger takes processor time in both cases.
+// because the forger takes CPU time in both cases.
 func TestFlood(t *testing.T) {
 	soak := os.Getenv("OVND_SOAK") != ""
 	window, rounds := 200*time.Millisecond, 1

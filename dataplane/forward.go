@@ -92,7 +92,7 @@ func (s *Switch) forwardTable() map[forwardKey]*forward {
 	return nil
 }
 
-// A relayRoute is the way to a node by a relay over UDP.
+// A relayRoute is the way to a node via a relay over UDP.
 type relayRoute struct {
 	to      *udp.Addr // of the relay
 	indexes []uint32  // of the sessions for which the relay forwards

@@ -39,7 +39,7 @@ type inbound struct {
 	sw        *Switch
 	shard     int // index of its counters
 	recv      *udp.Receiver
-	relayed   bool   // datagrams come by relays instead of recv
+	relayed   bool   // datagrams come via relays instead of recv
 	port      uint16 // from which the current message came
 	last      heardSession
 	joiner    *pkt.Joiner
@@ -99,7 +99,7 @@ func (w *inbound) receive(t *table) (bytes int, more bool) {
 		return 0, false
 	case err != nil:
 		// The cause is unknown. The pause prevents a persistent error from using a
-		// whole processor.
+		// whole CPU.
 		w.sw.log.Warn("receive from the underlay", "error", err)
 		time.Sleep(10 * time.Millisecond)
 		return 0, false

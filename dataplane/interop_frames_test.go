@@ -30,7 +30,7 @@ type frame struct {
 	padding       int    // bytes after the IP packet
 }
 
-// probePort is the UDP port at which the receivers listen.
+// probePort is the UDP port on which the receivers listen.
 const probePort = 7777
 
 // marshal returns the payload of the outer UDP datagram.

@@ -119,7 +119,7 @@ var dropNames = [numDrops]string{
 func (d Drop) String() string { return dropNames[d] }
 
 // A counter counts wire packets and the bytes of their inner IP packets. Only one
-// goroutine adds to it, so its cache line stays with one processor.
+// goroutine adds to it, so its cache line stays with one CPU.
 type counter struct{ packets, bytes atomic.Uint64 }
 
 func (c *counter) add(packets, bytes int) {

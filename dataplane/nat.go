@@ -26,7 +26,7 @@ type Traversal interface {
 	// Heard is called when datagrams of a VTEP begin to come from another address.
 	Heard(vtep netip.Addr, from netip.AddrPort)
 	// Message is called for a message that a VTEP's node sent by [Switch.SendMessage].
-	// from is not valid if the message came by a relay. It must not keep b.
+	// from is not valid if the message came via a relay. It must not keep b.
 	Message(vtep netip.Addr, from netip.AddrPort, b []byte)
 }
 
@@ -40,7 +40,7 @@ const pathDoubt = 300 * time.Millisecond
 // errNoRelay means that no relay took a datagram.
 var errNoRelay = errors.New("no relay")
 
-// relay sends the datagrams of a sealed batch by a relay. It returns what [transmitter.sendSealed]
+// relay sends the datagrams of a sealed batch via a relay. It returns what [transmitter.sendSealed]
 // does.
 func (t *transmitter) relay(b *batch) (sent int, why Drop) {
 	for at := 0; at < b.n; at += b.size {
@@ -58,7 +58,7 @@ const (
 	relayedBatch = 64
 )
 
-// A relayReceiver handles the datagrams that come by relays, as a worker handles those of its
+// A relayReceiver handles the datagrams that come via relays, as a worker handles those of its
 // socket.
 type relayReceiver struct {
 	forwarder
@@ -80,7 +80,7 @@ func newRelayReceiver(s *Switch, shard int) *relayReceiver {
 	return r
 }
 
-// ReceiveRelayed takes a datagram that a VTEP's node sent by a relay. It does not keep b, nor
+// ReceiveRelayed takes a datagram that a VTEP's node sent via a relay. It does not keep b, nor
 // block: datagrams that find no room are dropped and counted.
 func (s *Switch) ReceiveRelayed(vtep netip.Addr, b []byte) {
 	r := s.relays

@@ -99,7 +99,7 @@ func TestPathsThroughNAT(t *testing.T) {
 		}
 		from.sw.SetRelay(to.vtep, n3.data(), indexes)
 	}
-	exchange("by a relay over UDP", false)
+	exchange("via a relay over UDP", false)
 	if out := n3.sw.Stats().Total; out.PortOut.Packets != opened || out.WireOut.Packets < 700 {
 		t.Errorf("the relay's counters are %+v, want only forwarded packets", out)
 	}

@@ -174,14 +174,14 @@ func (t *transmitter) flush() {
 }
 
 // sendAll seals and sends batches, with one system call if possible: between two
-// system calls the receiver that the first one woke may take the processor.
+// system calls the receiver that the first one woke may take the CPU.
 func (t *transmitter) sendAll(batches []batch) {
 	ready := t.ready[:0]
 	for i := range batches {
 		switch b := &batches[i]; {
 		case !t.seal(b):
 		case b.to == nil:
-			t.sendSealed(b) // by a relay, which needs no system call of this goroutine
+			t.sendSealed(b) // via a relay, which needs no system call of this goroutine
 		default:
 			ready = append(ready, b)
 		}

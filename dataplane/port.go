@@ -26,7 +26,7 @@ type PortConfig struct {
 	MAC        encap.MAC    // on the wire; the device has none
 	Queues     []*os.File   // of the TUN device, as package tun makes them
 	MTU        int          // bytes; of the device, for Stats
-	// Alias is another, optional address of the sandbox. Servers that listen at it, on
+	// Alias is another, optional address of the sandbox. Servers that listen on it, on
 	// ports below 32768, can also be reached at Addrs[0].
 	Alias netip.Addr
 }

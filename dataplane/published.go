@@ -11,7 +11,7 @@ import (
 
 // Docker translates published ports on the task's node: a packet for port 8080 of a
 // service goes to port 8080 of the task's address on the ingress network, where the
-// node redirects it to the port that the task listens at. Docker's nodes expect
+// node redirects it to the port that the task listens on. Docker's nodes expect
 // answers from port 8080. ovnd's nodes send to the task's port directly. So packets
 // exchanged with Docker's nodes on the ingress network get the other port here,
 // without any state.

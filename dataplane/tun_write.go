@@ -164,7 +164,7 @@ func (s *Switch) ring() *uring.Ring {
 	}
 	r, err := newRing()
 	if err != nil {
-		s.log.Info("no io_uring: forwarding takes more processor time", "error", err)
+		s.log.Info("no io_uring: forwarding takes more CPU time", "error", err)
 		s.noRing = true
 		return nil
 	}

@@ -52,7 +52,7 @@ func (v *vipRunner) run(ctx context.Context) error {
 	begin := time.Now()
 	tick := aligned.NewTicker(time.Second)
 	defer tick.Stop()
-	var next time.Time // constantly changing networks take at most a fifth of a processor
+	var next time.Time // constantly changing networks take at most a fifth of a CPU
 	for {
 		select {
 		case <-ctx.Done():

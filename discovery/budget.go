@@ -7,7 +7,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Records of an encrypted network cost processor time. Each claim has a signature to
+// Records of an encrypted network cost CPU time. Each claim has a signature to
 // verify, with each key that may have signed it, and all records are examined again
 // when an owner joins or leaves. Any member may send any number of records, and one
 // changed identity puts all claims of its node in doubt. So this work is limited.
@@ -21,7 +21,7 @@ const (
 	// together.
 	otherChecks, otherBurst = 256, 1 << 14
 	// examineRate limits the records and nodes that are examined per second, to about a
-	// tenth of a processor's time. examineBurst is enough for the largest network.
+	// tenth of a CPU's time. examineBurst is enough for the largest network.
 	examineRate, examineBurst = 50_000, maxEndpoints
 	// ownersTTL is how long a list of owners may be reused for claims that are replaced
 	// before they were examined.

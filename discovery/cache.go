@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
-// The files of discovery in the state folder, which only the user can read.
+// The files of discovery in the state directory, which only the user can read.
 const (
 	keysFile        = "gossip-keys.json"
 	peersFile       = "gossip-peers.json"

@@ -33,7 +33,7 @@ type Config struct {
 	Port          uint16     // 0: DefaultPort
 	VTEP          netip.Addr // underlay address of this node's data path; zero: AdvertiseAddr
 
-	// StateDir is an existing folder that only the user can read. It holds the
+	// StateDir is an existing directory that only the user can read. It holds the
 	// gossip keys and the last known endpoints and nodes.
 	StateDir string
 

@@ -76,7 +76,7 @@
 // # Without managers
 //
 // The gossip keys and what was known of the other nodes are saved in the state
-// folder. A worker that restarts while no manager answers starts gossip with those
+// directory. A worker that restarts while no manager answers starts gossip with those
 // keys, joins the nodes that it knew and forwards by the remembered endpoints. Gossip
 // replaces a remembered record, or confirms it; one that it has not confirmed for a
 // while is dropped.

@@ -169,7 +169,7 @@ func portError(proto string, ap netip.AddrPort, err error) error {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return portTaken(proto, ap.Addr().String(), int(ap.Port()), err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("gossip cannot listen at %s, which is not an address of this machine: correct --listen-addr or --advertise-addr: %w", ap.Addr(), err)
+		return fmt.Errorf("gossip cannot listen on %s, which is not an address of this machine: correct --listen-addr or --advertise-addr: %w", ap.Addr(), err)
 	}
 	return fmt.Errorf("gossip cannot listen on %s port %d at %s: %w", proto, ap.Port(), ap.Addr(), err)
 }

@@ -56,7 +56,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// waitTogether lets more tests run in parallel than there are processors, because
+// waitTogether lets more tests run in parallel than there are CPUs, because
 // most of them wait for gossip nearly all the time.
 func waitTogether() {
 	flag.Parse()

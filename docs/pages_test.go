@@ -93,7 +93,7 @@ func TestReasons(t *testing.T) {
 	}
 }
 
-// A program of the machine starts in "/": an example of a file server that names no folder
+// A program of the machine starts in "/": an example of a file server that names no directory
 // would publish all files of the user.
 func TestExamplesPublishNoHome(t *testing.T) {
 	server := regexp.MustCompile(`http\.server.*`)
@@ -106,7 +106,7 @@ func TestExamplesPublishNoHome(t *testing.T) {
 		for _, file := range files {
 			data, err := os.ReadFile(file)
 			if err != nil || bytes.IndexByte(data, 0) >= 0 {
-				continue // a folder, or an image that another test has built
+				continue // a directory, or an image that another test has built
 			}
 			for _, example := range server.FindAllString(string(data), -1) {
 				if found++; !strings.Contains(example, " -d /") {

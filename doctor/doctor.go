@@ -68,7 +68,7 @@ type Config struct {
 	Addr netip.Addr
 	// Ports of the node; zero: Docker's.
 	Control, Gossip, DataPath uint16
-	// StateDir is the node's state folder, which need not exist; empty: not checked.
+	// StateDir is the node's state directory, which need not exist; empty: not checked.
 	StateDir string
 	// Built is the build time of this program: an earlier clock is wrong. Zero: unknown.
 	Built time.Time

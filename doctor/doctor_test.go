@@ -31,7 +31,7 @@ func TestAllAllowed(t *testing.T) {
 	h.Sysctl("net.ipv4.ping_group_range", "0 0")
 	r := examineIn(t, h, Config{Mode: Require, StateDir: t.TempDir() + "/not/made/yet", Addr: netip.MustParseAddr("192.0.2.1")})
 	for _, check := range []string{
-		"kernel", "open files", "state folder", "tun", "ids", "namespaces", "tun inside", "sandboxes", "containers", "low ports",
+		"kernel", "open files", "state directory", "tun", "ids", "namespaces", "tun inside", "sandboxes", "containers", "low ports",
 		"socket buffers", "ping", "udp offload", "port 2377/tcp", "port 7946/tcp", "port 7946/udp", "port 4789/udp",
 		"underlay", "other overlays", "address pool",
 	} {
@@ -141,7 +141,7 @@ func TestPorts(t *testing.T) {
 	self := "(pid " + strconv.Itoa(os.Getpid()) + ")"
 	r.finding(t, "port 2377/tcp").want(t, Fail, self, "kill "+strconv.Itoa(os.Getpid()))
 	r.finding(t, "port 7946/tcp").want(t, OK, "free", "")
-	r.finding(t, "port 7946/udp").want(t, Fail, self, "listens at all addresses")
+	r.finding(t, "port 7946/udp").want(t, Fail, self, "listens on all addresses")
 	r.finding(t, "port 4789/udp").want(t, Fail, "the kernel's VXLAN device flannel.1", "ip link del flannel.1, or give a new swarm another port")
 	r.finding(t, "other overlays").want(t, OK, "flannel.1 (flannel, VXLAN, port 4789/udp)", "")
 	r = examineIn(t, h, Config{Addr: addr, NodePID: os.Getpid(), DataPath: 4790, Gossip: 7947})
@@ -178,5 +178,5 @@ func TestPeer(t *testing.T) {
 	cfg.Peers[0].Name, cfg.Peers[0].Node = "n2", true
 	examineIn(t, a, cfg).finding(t, "peer n2 192.0.2.2").want(t, OK, "a node answers", "")
 	cfg.Gossip = 7947
-	examineIn(t, a, cfg).finding(t, "peer n2 192.0.2.2").want(t, Warn, "no node listens at port 7947/tcp", "ovnd status")
+	examineIn(t, a, cfg).finding(t, "peer n2 192.0.2.2").want(t, Warn, "no node listens on port 7947/tcp", "ovnd status")
 }

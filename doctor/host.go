@@ -11,7 +11,7 @@ import (
 // A host is the machine that is checked.
 type host struct {
 	cfg Config
-	// root is the folder that contains /proc, /sys and /dev: "/", except in tests.
+	// root is the directory that contains /proc, /sys and /dev: "/", except in tests.
 	root string
 	// container is the container engine, or "" outside of a container.
 	container string

@@ -135,7 +135,7 @@ func (f Finding) want(t *testing.T, level Level, found, remedy string) {
 	}
 }
 
-// tree returns a host whose system files are in a temporary folder.
+// tree returns a host whose system files are in a temporary directory.
 func tree(t *testing.T, cfg Config, files map[string]string) *host {
 	t.Helper()
 	h := &host{cfg: cfg.withDefaults(), root: t.TempDir()}

@@ -58,7 +58,7 @@ func (h *host) reach(ctx context.Context, check string, p Peer) Finding {
 	case errors.Is(err, unix.ECONNREFUSED) && !p.Node:
 		return ok(check, "reached in %s: no node is running there yet", took)
 	case errors.Is(err, unix.ECONNREFUSED):
-		return warn(check, "see \"ovnd status\" there", "reached in %s, but no node listens at port %d/tcp", took, at.Port())
+		return warn(check, "see \"ovnd status\" there", "reached in %s, but no node listens on port %d/tcp", took, at.Port())
 	case timedOut(err), errors.Is(err, unix.EHOSTUNREACH):
 		return fail(check, fmt.Sprintf("allow %s in the firewalls on the path: %d/tcp, %d/tcp, %d/udp, %d/udp", h.cfg.Addr, h.cfg.Control, h.cfg.Gossip, h.cfg.Gossip, h.cfg.DataPath),
 			"no answer at port %d/tcp: the machine is down, or a firewall drops packets", at.Port())

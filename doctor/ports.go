@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ports checks the node's ports by listening at them, and finds the programs that use
+// ports checks the node's ports by listening on them, and finds the programs that use
 // them.
 func (h *host) ports(ctx context.Context) []Finding {
 	if h.cfg.Roaming {
@@ -88,7 +88,7 @@ func (h *host) freePort(port uint16, by owner) string {
 	case port == h.cfg.Control:
 		return end + fmt.Sprintf(", or give the node another port: ovnd up --advertise-addr %s", netip.AddrPortFrom(h.cfg.Addr, port+1))
 	}
-	return end + ", or run the node in a container or network namespace: that program listens at all addresses, and every node of a swarm uses this port"
+	return end + ", or run the node in a container or network namespace: that program listens on all addresses, and every node of a swarm uses this port"
 }
 
 // An owner is the program that has a socket, as far as this user can find out.
@@ -116,7 +116,7 @@ func (o owner) String() string {
 	return "a program of " + name
 }
 
-// owner returns the program that listens at an address, or at all addresses.
+// owner returns the program that listens on an address, or at all addresses.
 func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) owner {
 	for _, s := range h.listeners(protocol) {
 		addr, _ := netip.AddrFromSlice(s.LocalAddr) // it has 4 or 16 bytes

@@ -159,7 +159,7 @@ func (h *host) inside(t trial, pid bool) []Finding {
 		findings = append(findings, warn("proc", h.unmask(), "/proc cannot be mounted inside (%v): commands share the host's process ids", t.Proc))
 	}
 	if t.Sys != 0 {
-		findings = append(findings, warn("low ports inside", h.unmask(), "/proc/sys/net cannot be written to (%v): commands inside cannot listen at ports below 1024, and cannot ping", t.Sys))
+		findings = append(findings, warn("low ports inside", h.unmask(), "/proc/sys/net cannot be written to (%v): commands inside cannot listen on ports below 1024, and cannot ping", t.Sys))
 	}
 	return append(findings, h.offloads("tun inside", t.TUN))
 }
@@ -186,7 +186,7 @@ func (h *host) offloads(check string, t tunTrial) Finding {
 	case !t.USO:
 		return warn(check, "install a kernel from 6.2 on", "TUN devices have segmentation offload for TCP (TSO) but not for UDP (USO)")
 	case t.Refuses:
-		return warn(check, "install a newer kernel: 6.6.44 and some releases of mid-2024 have this fault", "the kernel refuses some super-packets: they are delivered one by one, which takes more processor time")
+		return warn(check, "install a newer kernel: 6.6.44 and some releases of mid-2024 have this fault", "the kernel refuses some super-packets: they are delivered one by one, which takes more CPU time")
 	}
 	return ok(check, "TUN devices have segmentation offload for TCP (TSO) and UDP (USO); %s", t.calls())
 }

@@ -17,7 +17,7 @@ import (
 
 const mega = 1 << 20
 
-// system checks kernel, container, processors, memory, open files and disk.
+// system checks kernel, container, CPUs, memory, open files and disk.
 func (h *host) system(context.Context) []Finding {
 	var uts unix.Utsname
 	_ = unix.Uname(&uts) // fails only for a bad pointer
@@ -88,7 +88,7 @@ func (h *host) capable(capability int) bool {
 	return err == nil && caps&(1<<capability) != 0
 }
 
-// processors checks how many processors this process may use, by its affinity and the
+// CPUs checks how many CPUs this process may use, by its affinity and the
 // quota of its control group.
 func (h *host) processors() Finding {
 	quota := h.cpuQuota()
@@ -102,7 +102,7 @@ func (h *host) processors() Finding {
 	return ok("processors", "%s", found)
 }
 
-// cpuQuota returns the quota in processors, +Inf without one.
+// cpuQuota returns the quota in CPUs, +Inf without one.
 func (h *host) cpuQuota() float64 {
 	least := math.Inf(1)
 	for _, dir := range h.controlGroups("cpu") {
@@ -121,7 +121,7 @@ func (h *host) cpuQuota() float64 {
 	return least
 }
 
-// controlGroups returns the folders of a controller, from this process's control group
+// controlGroups returns the directories of a controller, from this process's control group
 // upwards.
 func (h *host) controlGroups(controller string) []string {
 	var dirs []string
@@ -223,27 +223,27 @@ func (h *host) stateDir() Finding {
 	for !h.exists(dir) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
 	}
-	const remedy = "choose another folder with --state-dir"
+	const remedy = "choose another directory with --state-dir"
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
-		return fail("state folder", remedy, "%s: %v", dir, err)
+		return fail("state directory", remedy, "%s: %v", dir, err)
 	}
 	free := fs.Bavail * uint64(fs.Bsize)
 	if err := unix.Access(dir, unix.W_OK|unix.X_OK); err != nil {
-		return fail("state folder", remedy, "%s: this user may not write to %s: %v", h.cfg.StateDir, dir, err)
+		return fail("state directory", remedy, "%s: this user may not write to %s: %v", h.cfg.StateDir, dir, err)
 	}
 	return h.judgeSpace(dir, free)
 }
 
-// judgeSpace evaluates the free space of the state folder, in bytes.
+// judgeSpace evaluates the free space of the state directory, in bytes.
 func (h *host) judgeSpace(dir string, free uint64) Finding {
 	manager := h.exists(filepath.Join(h.cfg.StateDir, "swarm", "raft"))
 	switch {
 	case free < raftSpace && !manager && h.cfg.NodePID == 0:
-		return fail("state folder", "free space there, or choose another folder with --state-dir",
+		return fail("state directory", "free space there, or choose another directory with --state-dir",
 			"%s has %d MiB free: a new manager needs %d", dir, free/mega, raftSpace/mega)
 	case free < fairSpace:
-		return warn("state folder", "free space there", "%s has %d MiB free: changes of the swarm and log lines may be lost", dir, free/mega)
+		return warn("state directory", "free space there", "%s has %d MiB free: changes of the swarm and log lines may be lost", dir, free/mega)
 	}
-	return ok("state folder", "%s has %d MiB free", dir, free/mega)
+	return ok("state directory", "%s has %d MiB free", dir, free/mega)
 }

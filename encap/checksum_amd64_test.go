@@ -2,7 +2,7 @@ package encap
 
 import "testing"
 
-// TestSumBytesSSE2 tests the code for older processors on newer ones.
+// TestSumBytesSSE2 tests the code for older CPUs on newer ones.
 func TestSumBytesSSE2(t *testing.T) {
 	if !hasAVX2 {
 		t.Skip("TestSumBytes does it on this processor")

@@ -12,20 +12,20 @@ import (
 	"strings"
 )
 
-// certificateFolders returns the folders in which Docker looks for certificates: of the
-// machine, and of a user without root. Each has a folder HOST:PORT for a registry.
-func certificateFolders() []string {
-	folders := []string{"/etc/docker/certs.d"}
+// certificateDirs returns the directories in which Docker looks for certificates: of the
+// machine, and of a user without root. Each has a directory HOST:PORT for a registry.
+func certificateDirs() []string {
+	dirs := []string{"/etc/docker/certs.d"}
 	if config, err := os.UserConfigDir(); err == nil {
-		folders = append(folders, filepath.Join(config, "docker/certs.d"))
+		dirs = append(dirs, filepath.Join(config, "docker/certs.d"))
 	}
-	return folders
+	return dirs
 }
 
 // certificateOf returns the file for the certificate of a registry's CA.
 func certificateOf(host string) string {
-	folders := certificateFolders()
-	return filepath.Join(folders[len(folders)-1], host, "ca.crt")
+	dirs := certificateDirs()
+	return filepath.Join(dirs[len(dirs)-1], host, "ca.crt")
 }
 
 // transportTo returns the transport for a registry, with the certificates that the user has
@@ -37,7 +37,7 @@ func (s *Store) transportTo(host string) (http.RoundTripper, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: s.registries.allowsClear(host)} //nolint:gosec // by the user's wish
 	found := false
-	for _, dir := range certificateFolders() {
+	for _, dir := range certificateDirs() {
 		more, err := readCertificates(config, filepath.Join(dir, host))
 		if err != nil {
 			return nil, fmt.Errorf("certificates for registry %s: %w", host, err)
@@ -52,7 +52,7 @@ func (s *Store) transportTo(host string) (http.RoundTripper, error) {
 	return own, nil
 }
 
-// readCertificates adds a folder's certificates to a configuration. As in Docker, *.crt are
+// readCertificates adds a directory's certificates to a configuration. As in Docker, *.crt are
 // those of CAs, beside the machine's, and *.cert and *.key are those of the user.
 func readCertificates(config *tls.Config, dir string) (found bool, err error) {
 	files, err := os.ReadDir(dir)

@@ -23,7 +23,7 @@ const (
 	maxUnpackError = 4 << 10
 )
 
-// Tasks of a child process. The first argument of each is a folder.
+// Tasks of a child process. The first argument of each is a directory.
 const (
 	taskExtract    = "extract"
 	taskReceive    = "receive"

@@ -29,7 +29,7 @@ const (
 var errIrregular = errors.New("the layer cannot be unpacked with a recipe")
 
 // An extractor unpacks a layer and writes its recipe. It never replaces a file nor follows a
-// symbolic link, so the recipe's names stay right and no entry leads out of the folder.
+// symbolic link, so the recipe's names stay right and no entry leads out of the directory.
 // Builders write such layers. Others, and those with sparse files, are irregular: go-archive
 // unpacks them, or explains their error.
 type extractor struct {
@@ -38,16 +38,16 @@ type extractor struct {
 	source  io.Reader
 	recipe  *recipeWriter
 	left    *budget
-	folders *folderPath
-	targets *folderPath // of hard links
+	dirs    *dirPath
+	targets *dirPath // of hard links
 	buffer  []byte
 
-	inFile bool         // the source is at the contents of a file
-	lost   error        // why bytes of the source are neither in a file nor in the recipe
-	times  []folderTime // set last, because new files change them
+	inFile bool      // the source is at the contents of a file
+	lost   error     // why bytes of the source are neither in a file nor in the recipe
+	times  []dirTime // set last, because new files change them
 }
 
-type folderTime struct {
+type dirTime struct {
 	name  string
 	times []unix.Timespec
 }
@@ -58,11 +58,11 @@ func extract(source io.Reader, kind Kind, root string, recipe *recipeWriter) (er
 	if e.left, err = newBudget(root); err != nil {
 		return err
 	}
-	if e.folders, err = openFolderPath(root, true); err != nil {
+	if e.dirs, err = openDirPath(root, true); err != nil {
 		return err
 	}
-	defer e.folders.close()
-	if e.targets, err = openFolderPath(root, false); err != nil {
+	defer e.dirs.close()
+	if e.targets, err = openDirPath(root, false); err != nil {
 		return err
 	}
 	defer e.targets.close()
@@ -103,7 +103,7 @@ func (e *extractor) entries() error {
 		}
 	}
 	for _, f := range e.times {
-		dir, base, err := e.folders.parent(f.name)
+		dir, base, err := e.dirs.parent(f.name)
 		if err != nil {
 			return err
 		}
@@ -122,7 +122,7 @@ func (e *extractor) entry(h *tar.Header, contents io.Reader) error {
 	if !prepareEntry(h, e.kind) {
 		return nil
 	}
-	dir, base, err := e.folders.parent(h.Name)
+	dir, base, err := e.dirs.parent(h.Name)
 	if err != nil {
 		return err
 	}
@@ -134,8 +134,8 @@ func (e *extractor) entry(h *tar.Header, contents io.Reader) error {
 	case tar.TypeReg:
 		err = e.file(dir, base, h.Name, contents)
 	case tar.TypeDir:
-		err = makeFolder(dir, base)
-		e.times = append(e.times, folderTime{h.Name, timesOf(h)})
+		err = makeDir(dir, base)
+		e.times = append(e.times, dirTime{h.Name, timesOf(h)})
 	case tar.TypeSymlink:
 		err = unix.Symlinkat(h.Linkname, dir, base)
 	case tar.TypeLink:
@@ -169,7 +169,7 @@ func isSparse(h *tar.Header) bool {
 	return h.Typeflag == tar.TypeGNUSparse
 }
 
-// whiteout marks a file as deleted, or a folder as replaced, in the way of overlay mounts.
+// whiteout marks a file as deleted, or a directory as replaced, in the way of overlay mounts.
 func (e *extractor) whiteout(dir int, base string, h *tar.Header) error {
 	if base == archive.WhiteoutOpaqueDir {
 		return unix.Lsetxattr(path.Join(e.root, path.Dir(h.Name)), "user.overlay.opaque", []byte("y"), 0)
@@ -211,8 +211,8 @@ func (e *extractor) file(dir int, base, name string, contents io.Reader) error {
 	return cmp.Or(e.lost, err)
 }
 
-// makeFolder creates a folder unless it exists.
-func makeFolder(dir int, base string) error {
+// makeDir creates a directory unless it exists.
+func makeDir(dir int, base string) error {
 	err := unix.Mkdirat(dir, base, 0o700)
 	if errors.Is(err, unix.EEXIST) && typeOf(dir, base) == unix.S_IFDIR {
 		return nil

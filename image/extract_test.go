@@ -33,15 +33,15 @@ func regularLayers(t testing.TB) [][]byte {
 
 // irregularLayers are layers that go-archive has to unpack or refuse.
 func irregularLayers(t testing.TB) [][]byte {
-	folder, link := file{name: "d/", kind: tar.TypeDir, mode: 0o755}, file{name: "l", kind: tar.TypeSymlink, link: "d"}
+	dirPath, link := file{name: "d/", kind: tar.TypeDir, mode: 0o755}, file{name: "l", kind: tar.TypeSymlink, link: "d"}
 	return [][]byte{
 		[]byte("no archive"),
 		tarOf(t, file{name: "a", text: "truncated"})[:515],
 		tarOf(t, file{name: "a", text: "first"}, file{name: "a", text: "second"}),
-		tarOf(t, folder, file{name: "d/a", text: "a"}, file{name: "d", text: "a file"}),
-		tarOf(t, folder, link, file{name: "l/a", text: "through a link"}),
-		tarOf(t, folder, link, file{name: "l/", kind: tar.TypeDir}),
-		tarOf(t, folder, link, file{name: "d/a"}, file{name: "h", kind: tar.TypeLink, link: "l/a"}),
+		tarOf(t, dirPath, file{name: "d/a", text: "a"}, file{name: "d", text: "a file"}),
+		tarOf(t, dirPath, link, file{name: "l/a", text: "through a link"}),
+		tarOf(t, dirPath, link, file{name: "l/", kind: tar.TypeDir}),
+		tarOf(t, dirPath, link, file{name: "d/a"}, file{name: "h", kind: tar.TypeLink, link: "l/a"}),
 		tarOf(t, file{name: "../out", text: "a"}),
 		tarOf(t, file{name: "h", kind: tar.TypeLink, link: "../recipe"}),
 		tarOf(t, file{name: ".wh..."}),

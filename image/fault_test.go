@@ -206,51 +206,51 @@ func TestFullDisk(t *testing.T) {
 	if left := remains(t, s); len(left) > 0 {
 		t.Errorf("load leaves %q", left)
 	}
-	folders, release, err := s.Unpack(t.Context(), small)
+	dirs, release, err := s.Unpack(t.Context(), small)
 	if err != nil {
 		t.Fatalf("the image that was there before: %v", err)
 	}
 	defer release()
-	if b, err := os.ReadFile(filepath.Join(folders[0], "a")); err != nil || string(b) != "small" {
+	if b, err := os.ReadFile(filepath.Join(dirs[0], "a")); err != nil || string(b) != "small" {
 		t.Errorf("it has %q, %v", b, err)
 	}
 }
 
-// A layer may delete a folder of lower layers, and add a file with its name.
-func TestFolderWhiteout(t *testing.T) {
+// A layer may delete a directory of lower layers, and add a file with its name.
+func TestDirWhiteout(t *testing.T) {
 	r, s := newRegistry(t), open(t)
 	img := pull(t, s, r.push(t, "app:1", build(t, PullOptions{}.arch(),
 		layer(t, file{name: "gone/", kind: tar.TypeDir, mode: 0o755}, file{name: "gone/a", text: "a"}, file{name: "file/", kind: tar.TypeDir, mode: 0o755}, file{name: "file/a", text: "a"}),
 		layer(t, file{name: ".wh.gone"}, file{name: ".wh.file"}, file{name: "file", text: "now a file"}))))
-	folders, release, err := s.Unpack(t.Context(), img)
+	dirs, release, err := s.Unpack(t.Context(), img)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer release()
 	var st unix.Stat_t
-	if err := unix.Lstat(filepath.Join(folders[0], "gone"), &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != 0 {
-		t.Errorf("a deleted folder is mode %o, device %d, %v: want the overlay's whiteout", st.Mode, st.Rdev, err)
+	if err := unix.Lstat(filepath.Join(dirs[0], "gone"), &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != 0 {
+		t.Errorf("a deleted directory is mode %o, device %d, %v: want the overlay's whiteout", st.Mode, st.Rdev, err)
 	}
-	if b, err := os.ReadFile(filepath.Join(folders[0], "file")); err != nil || string(b) != "now a file" {
-		t.Errorf("a file in place of a folder: %q, %v", b, err)
+	if b, err := os.ReadFile(filepath.Join(dirs[0], "file")); err != nil || string(b) != "now a file" {
+		t.Errorf("a file in place of a directory: %q, %v", b, err)
 	}
 }
 
 // TestRepeatedLayer: builders write the same empty layer for each step that changes no
-// files. An overlay needs each folder once.
+// files. An overlay needs each directory once.
 func TestRepeatedLayer(t *testing.T) {
 	r, s := newRegistry(t), open(t)
 	first, second := layer(t, file{name: "a", text: "first"}), layer(t, file{name: "a", text: "second"})
 	img := pull(t, s, r.push(t, "app:1", build(t, PullOptions{}.arch(), first, second, layer(t), first, layer(t))))
-	folders, release, err := s.Unpack(t.Context(), img)
+	dirs, release, err := s.Unpack(t.Context(), img)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer release()
-	if len(folders) != 3 {
-		t.Fatalf("3 different layers have the folders %q", folders)
+	if len(dirs) != 3 {
+		t.Fatalf("3 different layers have the directories %q", dirs)
 	}
-	if b, err := os.ReadFile(filepath.Join(folders[1], "a")); err != nil || string(b) != "first" {
+	if b, err := os.ReadFile(filepath.Join(dirs[1], "a")); err != nil || string(b) != "first" {
 		t.Errorf("the upper file is %q, %v", b, err)
 	}
 }

@@ -200,32 +200,32 @@ func TestPullAndUnpack(t *testing.T) {
 	if got := img.Config.Config.Entrypoint; !slices.Equal(got, []string{"/bin/app"}) {
 		t.Errorf("entrypoint %q, want /bin/app", got)
 	}
-	folders, release, err := s.Unpack(t.Context(), img)
+	dirs, release, err := s.Unpack(t.Context(), img)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer release()
-	if len(folders) != 2 {
-		t.Fatalf("unpacked 2 layers into %d folders", len(folders))
+	if len(dirs) != 2 {
+		t.Fatalf("unpacked 2 layers into %d directories", len(dirs))
 	}
-	if b, err := os.ReadFile(filepath.Join(folders[1], "locked/inside")); err != nil || string(b) != "in" {
-		t.Errorf("file in a read-only folder: %q, error %v", b, err)
+	if b, err := os.ReadFile(filepath.Join(dirs[1], "locked/inside")); err != nil || string(b) != "in" {
+		t.Errorf("file in a read-only directory: %q, error %v", b, err)
 	}
 	var st unix.Stat_t
-	if err := unix.Lstat(filepath.Join(folders[0], "etc/old"), &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != 0 {
+	if err := unix.Lstat(filepath.Join(dirs[0], "etc/old"), &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != 0 {
 		t.Errorf("deleted file has mode %o, device %d, error %v, want the overlay's whiteout", st.Mode, st.Rdev, err)
 	}
 	opaque := make([]byte, 8)
-	if n, err := unix.Getxattr(filepath.Join(folders[0], "locked"), "user.overlay.opaque", opaque); err != nil || string(opaque[:n]) != "y" {
-		t.Errorf("replaced folder has the attribute %q, error %v, want \"y\"", opaque[:max(n, 0)], err)
+	if n, err := unix.Getxattr(filepath.Join(dirs[0], "locked"), "user.overlay.opaque", opaque); err != nil || string(opaque[:n]) != "y" {
+		t.Errorf("replaced directory has the attribute %q, error %v, want \"y\"", opaque[:max(n, 0)], err)
 	}
-	if st, err := os.Stat(filepath.Join(folders[0], "etc/new")); err != nil || st.Mode()&os.ModeSetuid == 0 {
+	if st, err := os.Stat(filepath.Join(dirs[0], "etc/new")); err != nil || st.Mode()&os.ModeSetuid == 0 {
 		t.Errorf("setuid file has mode %v, error %v", st.Mode(), err)
 	}
-	if st, err := os.Stat(filepath.Join(folders[1], "module.py")); err != nil || st.ModTime().UnixMilli() != 1700000000_700 {
+	if st, err := os.Stat(filepath.Join(dirs[1], "module.py")); err != nil || st.ModTime().UnixMilli() != 1700000000_700 {
 		t.Errorf("the time of a file is %v, %v", st.ModTime(), err)
 	}
-	if link, _ := os.Readlink(filepath.Join(folders[1], "away")); link != "/etc/old" {
+	if link, _ := os.Readlink(filepath.Join(dirs[1], "away")); link != "/etc/old" {
 		t.Errorf("symbolic link refers to %q", link)
 	}
 }
@@ -241,12 +241,12 @@ func TestKinds(t *testing.T) {
 	for kind, want := range map[Kind]string{OneUser: "a", Copied: ".wh.a"} {
 		s := open(t)
 		s.SetKind(kind)
-		folders, release, err := s.Unpack(t.Context(), pull(t, s, ref))
+		dirs, release, err := s.Unpack(t.Context(), pull(t, s, ref))
 		if err != nil {
 			t.Fatal(err)
 		}
 		release()
-		entries, err := os.ReadDir(filepath.Join(folders[0], "dir"))
+		entries, err := os.ReadDir(filepath.Join(dirs[0], "dir"))
 		if err != nil || len(entries) != 1 || entries[0].Name() != want {
 			t.Errorf("%s: %v, %v", kind, entries, err)
 		}
@@ -330,8 +330,8 @@ func TestIndexOfPlatforms(t *testing.T) {
 	}
 }
 
-// TestPlatformVariants: an image that needs a newer processor is taken only if there is no
-// other, and if this processor can run it.
+// TestPlatformVariants: an image that needs a newer CPU is taken only if there is no
+// other, and if this CPU can run it.
 func TestPlatformVariants(t *testing.T) {
 	index := func(variants ...string) (list []v1.Descriptor) {
 		for _, variant := range variants {
@@ -566,9 +566,9 @@ func TestRemove(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	folders, release, err := s.Unpack(t.Context(), left)
-	if err != nil || len(folders) != 1 {
-		t.Fatalf("other image has folders %v, error %v", folders, err)
+	dirs, release, err := s.Unpack(t.Context(), left)
+	if err != nil || len(dirs) != 1 {
+		t.Fatalf("other image has directories %v, error %v", dirs, err)
 	}
 	release()
 	if _, freed, err := s.Prune(func(*Image) bool { return true }); err != nil || freed == 0 {

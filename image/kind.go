@@ -13,7 +13,7 @@ import (
 )
 
 // A Kind is a way to unpack layers, which also determines how containers use them. Each
-// kind has its own folder.
+// kind has its own directory.
 type Kind int
 
 const (
@@ -41,11 +41,11 @@ func ParseKind(name string) (Kind, error) {
 	return kinds[i], nil
 }
 
-// folder returns the folder for layers of this kind. That of OneUser has the same name
+// directory returns the directory for layers of this kind. That of OneUser has the same name
 // as in the first version.
-func (k Kind) folder() string { return []string{dirLayers, "layers-users", "layers-copy"}[k] }
+func (k Kind) dirPath() string { return []string{dirLayers, "layers-users", "layers-copy"}[k] }
 
-// recipes returns the folder for the recipes of these layers.
+// recipes returns the directory for the recipes of these layers.
 func (k Kind) recipes() string { return filepath.Join("recipes", k.String()) }
 
 // Users start processes as root of a user namespace with many IDs.
@@ -81,10 +81,10 @@ func (s *Store) tryKinds() (Kind, error) {
 	return Copied, errors.Join(errs...)
 }
 
-// tryPrefix begins the names of folders in which overlay mounts are tried.
+// tryPrefix begins the names of directories in which overlay mounts are tried.
 const tryPrefix = "try"
 
-// try mounts an overlay in the store's folder, in a child process.
+// try mounts an overlay in the store's directory, in a child process.
 func (s *Store) try(k Kind) error {
 	dir, err := os.MkdirTemp(s.dir, tryPrefix)
 	if err != nil {
@@ -107,7 +107,7 @@ func tryOverlay(k Kind, dir string) error {
 		return fmt.Errorf("mark a deleted file: %w", err)
 	}
 	if err := unix.Setxattr(lower, "user.overlay.opaque", []byte("y"), 0); err != nil {
-		return fmt.Errorf("mark a folder: %w", err)
+		return fmt.Errorf("mark a directory: %w", err)
 	}
 	if err := os.Chdir(dir); err != nil {
 		return err

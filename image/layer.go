@@ -16,7 +16,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-func (s *Store) layerPath(k Kind, diff v1.Hash) string  { return s.path(k.folder(), diff.Hex) }
+func (s *Store) layerPath(k Kind, diff v1.Hash) string  { return s.path(k.dirPath(), diff.Hex) }
 func (s *Store) recipePath(k Kind, diff v1.Hash) string { return s.path(k.recipes(), diff.Hex) }
 
 // hasRecipe reports whether the store can write a layer again from its files of one kind.

@@ -90,12 +90,12 @@ func load(t *testing.T, s *Store, archive io.Reader) *Image {
 
 func unpack(t *testing.T, s *Store, img *Image) string {
 	t.Helper()
-	folders, release, err := s.Unpack(t.Context(), img)
+	dirs, release, err := s.Unpack(t.Context(), img)
 	if err != nil {
 		t.Fatal(err)
 	}
 	release()
-	return folders[0]
+	return dirs[0]
 }
 
 // wantOnce checks that a store has no blob as large as a sample layer, and that Save writes
@@ -253,7 +253,7 @@ func TestIrregularLayer(t *testing.T) {
 	}
 }
 
-// earlierStore returns a store as versions without recipes have left it, and its layer's folder.
+// earlierStore returns a store as versions without recipes have left it, and its layer's directory.
 func earlierStore(t *testing.T, layer []byte) (*Store, string) {
 	s := open(t)
 	img := load(t, s, savedArchive(t, layer, layer))
@@ -278,7 +278,7 @@ func TestEarlierStore(t *testing.T) {
 	}
 	wantOnce(t, s, "app:1", layer)
 	if !os.SameFile(before, must(os.Stat(dir))) {
-		t.Error("the layer's folder was replaced")
+		t.Error("the layer's directory was replaced")
 	}
 }
 

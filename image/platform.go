@@ -21,8 +21,8 @@ func (o *PullOptions) platform() ocispec.Platform {
 }
 
 // choose returns the image for the options' platform from an index. Like Docker it prefers
-// the one for all processors of the architecture. Of the others it takes only those that
-// this processor can run.
+// the one for all CPUs of the architecture. Of the others it takes only those that
+// this CPU can run.
 func (o *PullOptions) choose(index []v1.Descriptor) (v1.Descriptor, error) {
 	want := o.platform()
 	tries := []ocispec.Platform{want}
@@ -64,8 +64,8 @@ func platformNames(index []v1.Descriptor) string {
 	return strings.Join(names, ", ")
 }
 
-// processorLevel returns the newest x86-64 level whose instructions this processor has. It
-// leaves out those that all processors of a level have beside the others.
+// processorLevel returns the newest x86-64 level whose instructions this CPU has. It
+// leaves out those that all CPUs of a level have beside the others.
 func processorLevel() int {
 	x := &cpu.X86
 	switch {

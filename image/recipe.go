@@ -107,11 +107,11 @@ func assemble(w io.Writer, recipe, dir string, offset int64) error {
 		return err
 	}
 	defer f.Close()
-	folders, err := openFolderPath(dir, false)
+	dirs, err := openDirPath(dir, false)
 	if err != nil {
 		return err
 	}
-	defer folders.close()
+	defer dirs.close()
 	// The wrapper hides ReadFrom, by which a file would get many small writes.
 	out := bufio.NewWriterSize(struct{ io.Writer }{w}, copyBuffer)
 	for {
@@ -129,7 +129,7 @@ func assemble(w io.Writer, recipe, dir string, offset int64) error {
 				_, err = io.CopyN(out, records, size-skip)
 			}
 		} else if skip < size {
-			err = copyFile(out, folders, name, skip, size-skip)
+			err = copyFile(out, dirs, name, skip, size-skip)
 		}
 		if err != nil {
 			return err
@@ -155,8 +155,8 @@ func readRecord(r *bufio.Reader) (name string, size int64, err error) {
 }
 
 // copyFile writes size bytes of an unpacked file, from offset on.
-func copyFile(w io.Writer, folders *folderPath, name string, offset, size int64) error {
-	dir, base, err := folders.parent(name)
+func copyFile(w io.Writer, dirs *dirPath, name string, offset, size int64) error {
+	dir, base, err := dirs.parent(name)
 	if err != nil {
 		return err
 	}

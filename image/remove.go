@@ -225,9 +225,9 @@ func (s *Store) sweep() (freed int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	freed, err = s.sweepFolder(dirBlobs, func(e fs.DirEntry) bool { return !blobs[e.Name()] })
+	freed, err = s.sweepDir(dirBlobs, func(e fs.DirEntry) bool { return !blobs[e.Name()] })
 	unpacked, lerr := s.sweepLayers(layers)
-	more, ierr := s.sweepFolder(dirIngest, func(e fs.DirEntry) bool {
+	more, ierr := s.sweepDir(dirIngest, func(e fs.DirEntry) bool {
 		info, err := e.Info()
 		return err == nil && time.Since(info.ModTime()) > ingestLife
 	})
@@ -257,13 +257,13 @@ func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 		return s.RemoveTree(dir + partialSuffix)
 	})
 	for _, k := range kinds {
-		_, rerr := s.sweepFolder(k.recipes(), func(e fs.DirEntry) bool { return !used[e.Name()] })
+		_, rerr := s.sweepDir(k.recipes(), func(e fs.DirEntry) bool { return !used[e.Name()] })
 		err = errors.Join(err, rerr)
 	}
 	return freed, err
 }
 
-func (s *Store) sweepFolder(dir string, unused func(fs.DirEntry) bool) (freed int64, err error) {
+func (s *Store) sweepDir(dir string, unused func(fs.DirEntry) bool) (freed int64, err error) {
 	entries, err := os.ReadDir(s.path(dir))
 	if err != nil {
 		return 0, err

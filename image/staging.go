@@ -16,7 +16,7 @@ import (
 // pipeSize is the size of the pipe to the process that unpacks a layer.
 const pipeSize = 1 << 20
 
-// A stagingDir is the folder in which a child process unpacks a layer.
+// A stagingDir is the directory in which a child process unpacks a layer.
 type stagingDir string
 
 func (d stagingDir) files() string   { return filepath.Join(string(d), "files") }
@@ -36,13 +36,13 @@ type stagedLayer struct {
 }
 
 // stage starts a child process with a task that unpacks a layer. The diff ID protects the
-// folder from a sweep; if it is not known, the caller must hold s.loading.
+// directory from a sweep; if it is not known, the caller must hold s.loading.
 func (s *Store) stage(task string, diff v1.Hash) (_ *stagedLayer, err error) {
 	kind, _ := s.Kind()
-	if err := os.MkdirAll(s.path(kind.folder()), 0o700); err != nil {
+	if err := os.MkdirAll(s.path(kind.dirPath()), 0o700); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp(s.path(kind.folder()), diff.Hex+".*"+partialSuffix)
+	dir, err := os.MkdirTemp(s.path(kind.dirPath()), diff.Hex+".*"+partialSuffix)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +166,7 @@ func renameDurably(from, to string) error {
 
 // syncParent writes the directory that has path to the disk.
 func syncParent(path string) error {
-	if err := withFile(filepath.Dir(path), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync folders
+	if err := withFile(filepath.Dir(path), (*os.File).Sync); !errors.Is(err, unix.EINVAL) { // not all file systems sync directories
 		return err
 	}
 	return nil

@@ -31,7 +31,7 @@ const (
 	maxManifest = 8 << 20
 )
 
-// A Store is a folder with images.
+// A Store is a directory with images.
 type Store struct {
 	dir        string
 	registries Registries

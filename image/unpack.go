@@ -20,11 +20,11 @@ import (
 // partialSuffix ends the names of layers that are being unpacked or removed.
 const partialSuffix = ".partial"
 
-// Unpack returns the folders of an image's layers, the top one first, for an
+// Unpack returns the directories of an image's layers, the top one first, for an
 // overlay mount in a user namespace (userxattr). It unpacks layers that are new. A
-// layer that the image has several times has one folder.
-// The folders exist until release is called.
-func (s *Store) Unpack(ctx context.Context, img *Image) (folders []string, release func(), err error) {
+// layer that the image has several times has one directory.
+// The directories exist until release is called.
+func (s *Store) Unpack(ctx context.Context, img *Image) (dirs []string, release func(), err error) {
 	release = s.Hold(img)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(runtime.NumCPU())
@@ -32,17 +32,17 @@ func (s *Store) Unpack(ctx context.Context, img *Image) (folders []string, relea
 	for i, l := range slices.Backward(img.Layers) {
 		diff := img.Config.RootFS.DiffIDs[i]
 		dir := s.layerPath(kind, diff)
-		if slices.Contains(folders, dir) {
-			continue // the same layer above hides this one, and an overlay refuses a folder that it has already
+		if slices.Contains(dirs, dir) {
+			continue // the same layer above hides this one, and an overlay refuses a directory that it has already
 		}
-		folders = append(folders, dir)
+		dirs = append(dirs, dir)
 		group.Go(func() error { return s.unpackLayer(ctx, l.Digest, diff) })
 	}
 	if err := group.Wait(); err != nil {
 		release()
 		return nil, nil, err
 	}
-	return folders, release, nil
+	return dirs, release, nil
 }
 
 // isUnpacked reports whether containers can use a layer.
@@ -117,7 +117,7 @@ func copyData(w io.Writer, r io.Reader) error {
 func (s *Store) RemoveLeftovers() (err error) {
 	patterns := make([]string, len(kinds))
 	for i, k := range kinds {
-		patterns[i] = filepath.Join(k.folder(), "*"+partialSuffix)
+		patterns[i] = filepath.Join(k.dirPath(), "*"+partialSuffix)
 	}
 	for _, pattern := range slices.Concat(patterns, []string{tryPrefix + "*", fileReferences + ".*", filepath.Join(dirIngest, newIngestPattern)}) {
 		names, _ := fs.Glob(os.DirFS(s.dir), pattern) // the pattern is valid
@@ -131,21 +131,21 @@ func (s *Store) RemoveLeftovers() (err error) {
 // eachLayer calls f for all unpacked layers, of each kind.
 func (s *Store) eachLayer(f func(k Kind, dir string) error) (err error) {
 	for _, k := range kinds {
-		entries, rerr := os.ReadDir(s.path(k.folder()))
+		entries, rerr := os.ReadDir(s.path(k.dirPath()))
 		if rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
 		for _, e := range entries {
-			err = errors.Join(err, f(k, s.path(k.folder(), e.Name())))
+			err = errors.Join(err, f(k, s.path(k.dirPath(), e.Name())))
 		}
 	}
 	return err
 }
 
-// RemoveTree removes a folder with all that is in it: see [RemoveTreeOf].
+// RemoveTree removes a directory with all that is in it: see [RemoveTreeOf].
 func (s *Store) RemoveTree(dir string) error { return RemoveTreeOf(s.users, dir) }
 
-// RemoveTreeOf is [RemoveTree] for a folder that may have files of users, nil for none.
+// RemoveTreeOf is [RemoveTree] for a directory that may have files of users, nil for none.
 func RemoveTreeOf(users Users, dir string) error {
 	err := RemoveTree(dir)
 	if err == nil || users == nil || !errors.Is(err, fs.ErrPermission) {
@@ -155,12 +155,12 @@ func RemoveTreeOf(users Users, dir string) error {
 	return err
 }
 
-// RemoveTree removes a folder with all that is in it, also where images or their
-// programs have made folders that their owner may not write to.
+// RemoveTree removes a directory with all that is in it, also where images or their
+// programs have made directories that their owner may not write to.
 func RemoveTree(dir string) error {
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, _ error) error {
 		if e != nil && e.IsDir() {
-			_ = os.Chmod(path, 0o700) // before the folder is read
+			_ = os.Chmod(path, 0o700) // before the directory is read
 		}
 		return nil
 	})

@@ -116,15 +116,15 @@ func findDamage(kind Kind, recipe, dir string) (damage string, err error) {
 		return "", err
 	}
 	defer file.Close()
-	folders, err := openFolderPath(dir, false)
+	dirs, err := openDirPath(dir, false)
 	if err != nil {
 		return "", err
 	}
-	defer folders.close()
+	defer dirs.close()
 	for in := tar.NewReader(&headerReader{records: records}); damage == "" && err == nil; {
 		var h *tar.Header
 		if h, err = in.Next(); err == nil {
-			damage, err = entryDamage(folders, h, kind)
+			damage, err = entryDamage(dirs, h, kind)
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -134,12 +134,12 @@ func findDamage(kind Kind, recipe, dir string) (damage string, err error) {
 }
 
 // entryDamage compares an entry of a layer's archive with its unpacked file.
-func entryDamage(folders *folderPath, h *tar.Header, kind Kind) (damage string, err error) {
+func entryDamage(dirs *dirPath, h *tar.Header, kind Kind) (damage string, err error) {
 	if !prepareEntry(h, kind) || strings.HasPrefix(path.Base(h.Name), archive.WhiteoutPrefix) {
 		return "", nil
 	}
 	var st unix.Stat_t
-	dir, base, err := folders.parent(h.Name)
+	dir, base, err := dirs.parent(h.Name)
 	if err == nil {
 		err = unix.Fstatat(dir, base, &st, unix.AT_SYMLINK_NOFOLLOW)
 	}

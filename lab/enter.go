@@ -22,7 +22,7 @@ const rootEnv = "OVND_LAB_ROOT"
 
 // AsRoot reports whether the lab has no user namespace, because OVND_LAB_ROOT is set. Its root is
 // then the machine's, with all user IDs. /run is empty and changes to /var/lib stay in the lab,
-// because root's programs have their default folders there.
+// because root's programs have their default directories there.
 func AsRoot() bool { return os.Getenv(rootEnv) != "" }
 
 // Main runs the tests of m, a *testing.M, inside the lab and exits with their result. It
@@ -121,7 +121,7 @@ func prepare() error {
 			"set sysctl kernel.apparmor_restrict_unprivileged_userns to 0 (Ubuntu)", err)
 	}
 	if AsRoot() {
-		if err := hideStateFolders(); err != nil {
+		if err := hideStateDirs(); err != nil {
 			return err
 		}
 	}
@@ -133,15 +133,15 @@ func prepare() error {
 	return tun.Close()
 }
 
-// hideStateFolders covers the folders where programs of root keep sockets and state, unless a
+// hideStateDirs covers the directories where programs of root keep sockets and state, unless a
 // parent in the lab has done so.
-func hideStateFolders() error {
+func hideStateDirs() error {
 	const hiddenEnv = "OVND_LAB_HIDDEN"
 	if os.Getenv(hiddenEnv) != "" {
 		return nil
 	}
 	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=755"); err != nil {
-		return fmt.Errorf("mount an empty folder on /run: %w", err)
+		return fmt.Errorf("mount an empty directory on /run: %w", err)
 	}
 	if err := errors.Join(os.Mkdir("/run/upper", 0o755), os.Mkdir("/run/work", 0o700)); err != nil { //nolint:gosec // the mode of /var/lib
 		return err

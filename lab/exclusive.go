@@ -68,7 +68,7 @@ func openShared(path string) (*os.File, error) {
 	// Another program may have created the file and not yet changed its mode, or may create
 	// it between the two attempts below.
 	for range 20 {
-		// O_CREAT would fail for another user's file in a folder like /tmp (sysctl
+		// O_CREAT would fail for another user's file in a directory like /tmp (sysctl
 		// fs.protected_regular).
 		f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW, 0)
 		if errors.Is(err, fs.ErrNotExist) {

@@ -67,7 +67,7 @@ func (p *Process) Wait() error {
 	return p.err
 }
 
-// CPU returns the processor time that all threads of the process have used so far,
+// CPU returns the CPU time that all threads of the process have used so far,
 // with the precision of the scheduler. After the process has exited it returns an
 // error.
 func (p *Process) CPU() (time.Duration, error) {
@@ -75,7 +75,7 @@ func (p *Process) CPU() (time.Duration, error) {
 	const schedClock = 2
 	var ts unix.Timespec
 	if err := unix.ClockGettime(int32(^p.Pid())<<3|schedClock, &ts); err != nil {
-		return 0, fmt.Errorf("lab: processor time of %s: %w", p.cmd.Path, err)
+		return 0, fmt.Errorf("lab: CPU time of %s: %w", p.cmd.Path, err)
 	}
 	return time.Duration(ts.Nano()), nil
 }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TempDir returns a new folder in memory that only processes in the lab can see. It
-// is removed with the lab. If the program is killed, an empty folder remains.
+// TempDir returns a new directory in memory that only processes in the lab can see. It
+// is removed with the lab. If the program is killed, an empty directory remains.
 func (l *Lab) TempDir() string {
 	l.tb.Helper()
 	dir, err := os.MkdirTemp("", "ovnd-lab-")

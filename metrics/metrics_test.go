@@ -78,13 +78,13 @@ func promtool(t *testing.T, stdin string, args ...string) {
 // The dashboard and the alerts use metrics that exist, and the alerts fire when they
 // should.
 func TestPackaging(t *testing.T) {
-	const folder = "../packaging/prometheus/"
+	const dir = "../packaging/prometheus/"
 	known := map[string]bool{"ovnd_build_info": true}
 	for _, m := range all {
 		known[regexp.MustCompile(`fqName: "([^"]+)"`).FindStringSubmatch(m.desc.String())[1]] = true
 	}
 	for _, file := range []string{"alerts.yaml", "dashboard.json"} {
-		text, err := os.ReadFile(folder + file)
+		text, err := os.ReadFile(dir + file)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +101,7 @@ func TestPackaging(t *testing.T) {
 			t.Errorf("%s is no JSON", file)
 		}
 	}
-	promtool(t, "", "test", "rules", folder+"alerts_test.yaml")
+	promtool(t, "", "test", "rules", dir+"alerts_test.yaml")
 }
 
 func TestCheckHost(t *testing.T) {

@@ -76,6 +76,6 @@ var (
 	taskConnections = define(gauge, "task_connections", "Established TCP connections of a task.", "task", "service")
 
 	peerTraffic   = defineTraffic("peer", "from another node", "to another node", "peer", "hostname")
-	peerDirect    = define(gauge, "peer_direct", "Whether packets reach another node through NAT directly (1) or by a relay (0).", "peer", "hostname")
+	peerDirect    = define(gauge, "peer_direct", "Whether packets reach another node through NAT directly (1) or via a relay (0).", "peer", "hostname")
 	peerRoundTrip = define(gauge, "peer_round_trip_seconds", "Duration of the last TCP handshake of gossip with another node.", "peer", "hostname")
 )

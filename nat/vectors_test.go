@@ -27,7 +27,7 @@ func TestVectors(t *testing.T) {
 		"node address of 95uyx0f4yuh3tkiajbqs8bvon":                node16[:],
 		"ping with ID 0102030405060708":                            putPing(kindPing, 0x0102030405060708, 0),
 		"pong to it from 192.0.2.1 port 4789":                      putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, v4),
-		"pong to it by a relay":                                    putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, netip.AddrPort{}),
+		"pong to it via a relay":                                   putPong([]byte{1, 2, 3, 4, 5, 6, 7, 8}, netip.AddrPort{}),
 		"call with 192.0.2.1 port 4789, 2001:db8::1 port 50000":    putCandidates(kindCall, []netip.AddrPort{v4, v6}),
 		"forward to that node, session indexes 0x010203, 0xfffefd": putRelayMessage(kindRelayRequest, node, []uint32{0x010203, 0xfffefd}),
 		"the relay's response":                                     putRelayMessage(kindRelayResponse, node, []uint32{0x010203, 0xfffefd}),

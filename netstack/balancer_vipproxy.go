@@ -42,7 +42,7 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 // A vipConn is a client's connection to a VIP. The loop runs it until both handshakes are
 // complete. With a backend in a sandbox of this node it goes on as a crossing.
 type vipConn struct {
-	crossing
+	proxyConn
 	b     *Balancer
 	back  *try // the connection to the backend
 	entry backendConn
@@ -101,7 +101,7 @@ func (c *vipConn) established(ok bool) {
 func (c *vipConn) proxyLocal() {
 	b := c.b
 	c.join(c.back.local)
-	c.entry.owner = &c.crossing
+	c.entry.owner = &c.proxyConn
 	if b.conns.add(&c.entry) {
 		b.counters.connections.Add(1)
 	} else {

@@ -51,7 +51,7 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 
 // An egressConn is a connection between a sandbox and the outside. The loop runs it.
 type egressConn struct {
-	crossing
+	proxyConn
 	e        *Egress
 	from, to netip.AddrPort // as the sandbox sees them
 	target   netip.AddrPort // that the host dials

@@ -120,7 +120,7 @@ func TestHost(t *testing.T) {
 	}
 }
 
-// TestHostToIPv6: datagrams reach a program that listens at an IPv6 address.
+// TestHostToIPv6: datagrams reach a program that listens on an IPv6 address.
 func TestHostToIPv6(t *testing.T) {
 	u, err := net.ListenPacket("udp6", "[::1]:0")
 	if err != nil {

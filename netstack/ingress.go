@@ -28,7 +28,7 @@ var errTooManyPorts = errors.New("the node has too many published ports open: pu
 
 // IngressConfig describes an [Ingress].
 type IngressConfig struct {
-	// Addrs are the host's addresses to listen at. Failing to open a port at the first,
+	// Addrs are the host's addresses to listen on. Failing to open a port at the first,
 	// the node's own, is an error. At the others, such as 127.0.0.1, it is not.
 	Addrs []netip.Addr
 	// AllAddrs opens ports at every address of the machine. If another program uses the
@@ -83,7 +83,7 @@ type ingressPort struct {
 type PortStatus struct {
 	Port                   directory.Port
 	ServiceID, ServiceName string       // "" for a port that is only reserved
-	Addrs                  []netip.Addr // at which the node listens
+	Addrs                  []netip.Addr // on which the node listens
 	// Number is the open port: Published, or the port that stands in for it because the
 	// node may not bind it; 0 if none is open.
 	Number uint16
@@ -101,7 +101,7 @@ func NewIngress(cfg IngressConfig) *Ingress {
 	}
 }
 
-// maxOpenPorts returns how many ports may be open if each listens at addrs addresses.
+// maxOpenPorts returns how many ports may be open if each listens on addrs addresses.
 // Their sockets use at most a quarter of this process's file descriptors.
 func maxOpenPorts(addrs int) int {
 	var files unix.Rlimit
@@ -146,7 +146,7 @@ func (i *Ingress) Update(snap *directory.Snapshot) {
 	}))
 }
 
-// dropDisplacedLocked removes the stand-in of p if another service needs its port.
+// dropDisplacedLocked removes the fallback port of p if another service needs its port.
 func (i *Ingress) dropDisplacedLocked(p *ingressPort) {
 	if p.open != nil && p.open.displaced.Load() {
 		i.closing = append(i.closing, p.open)
@@ -197,7 +197,7 @@ func (i *Ingress) Reserve(ports []directory.Port) (release func(), err error) {
 		}
 		held = nil
 	}
-	for _, port := range ports { // want all ports first, so that no stand-in uses one of them
+	for _, port := range ports { // want all ports first, so that no fallback port uses one of them
 		p := i.portLocked(port)
 		p.reserved++
 		held = append(held, p)
@@ -231,7 +231,7 @@ func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 	return p
 }
 
-// openLocked opens p. If p uses a stand-in, it tries to open a better number.
+// openLocked opens p. If p uses a fallback port, it tries to open a better number.
 func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
@@ -291,7 +291,7 @@ func (i *Ingress) releaseLocked(p *ingressPort) {
 	i.cfg.HostPorts.unwant(keyOf(p.port))
 }
 
-// Run retries ports that could not be opened, or only with a stand-in, until ctx ends.
+// Run retries ports that could not be opened, or only with a fallback port, until ctx ends.
 // Then it closes all ports, resets their connections and ends every goroutine of the
 // ingress.
 func (i *Ingress) Run(ctx context.Context) error {

@@ -25,9 +25,9 @@ const maxHostConns = 16 << 10
 type hostPortConfig struct {
 	listenAddrs
 	port directory.Port
-	// number is the port to open: Published, or a stand-in for it; 0: Published.
+	// number is the port to open: Published, or a fallback port for it; 0: Published.
 	number uint16
-	// wake is called when a stand-in was closed, see [HostPorts]. It must not block.
+	// wake is called when a fallback port was closed, see [HostPorts]. It must not block.
 	wake  func()
 	log   *slog.Logger
 	drops *Drops // may be nil
@@ -38,7 +38,7 @@ type hostPortConfig struct {
 	dial func(ctx context.Context, client netip.AddrPort) (net.Conn, error)
 }
 
-// listenAddrs are the addresses of the host at which a port listens.
+// listenAddrs are the addresses of the host on which a port listens.
 type listenAddrs struct {
 	// addrs begins with the node's own address. Failing to open a port there is an
 	// error. At the other addresses, such as 127.0.0.1, it is not.
@@ -51,7 +51,7 @@ type listenAddrs struct {
 // first returns the address to open first.
 func (l listenAddrs) first() (netip.Addr, error) {
 	if len(l.addrs) == 0 {
-		return netip.Addr{}, errors.New("no address to listen at")
+		return netip.Addr{}, errors.New("no address to listen on")
 	}
 	if l.all {
 		return unspecified(l.addrs[0]), nil
@@ -129,7 +129,7 @@ func (h *hostPort) listenAll() error {
 	return nil
 }
 
-// listen listens at one address.
+// listen listens on one address.
 func (h *hostPort) listen(addr netip.Addr) error {
 	at, family := netip.AddrPortFrom(addr, h.number), "4"
 	if addr.Is6() {
@@ -161,7 +161,7 @@ func (h *hostPort) listen(addr netip.Addr) error {
 	return nil
 }
 
-// ListenTCP listens at an address of the machine; network is "tcp4" or "tcp6". Connections of
+// ListenTCP listens on an address of the machine; network is "tcp4" or "tcp6". Connections of
 // the listener use keepalives. They inherit the setting, which saves system calls for each.
 func ListenTCP(network string, at netip.AddrPort) (*net.TCPListener, error) {
 	lc := net.ListenConfig{

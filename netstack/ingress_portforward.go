@@ -113,7 +113,7 @@ func (f *PortForward) Number() uint16 {
 	return f.open.number
 }
 
-// Addrs returns the addresses at which the port listens.
+// Addrs returns the addresses on which the port listens.
 func (f *PortForward) Addrs() []netip.Addr {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,7 +130,7 @@ func (f *PortForward) Run(ctx context.Context) error {
 	return nil
 }
 
-// improve opens the port's own number, or a better stand-in, if that has become
+// improve opens the port's own number, or a better fallback port, if that has become
 // possible.
 func (f *PortForward) improve() {
 	f.mu.Lock()

@@ -12,26 +12,26 @@ import (
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node
-// may not bind one, another port stands in for it, see [directory.StandIns]. A stand-in
+// may not bind one, another port stands in for it, see [directory.StandIns]. A fallback port
 // is closed as soon as a service needs its number. The zero value is ready to use; all
 // methods are safe for concurrent use.
 type HostPorts struct {
-	mu       sync.Mutex
-	wanted   map[portKey]int
-	standIns map[portKey]*hostPort // by their own port
+	mu            sync.Mutex
+	wanted        map[portKey]int
+	fallbackPorts map[portKey]*hostPort // by their own port
 }
 
-// want reserves a port against stand-ins, and closes a stand-in that uses it. Call
+// want reserves a port against fallback ports, and closes a fallback port that uses it. Call
 // unwant once for each call.
 func (t *HostPorts) want(key portKey) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.wanted == nil {
-		t.wanted, t.standIns = make(map[portKey]int), make(map[portKey]*hostPort)
+		t.wanted, t.fallbackPorts = make(map[portKey]int), make(map[portKey]*hostPort)
 	}
 	t.wanted[key]++
-	if h := t.standIns[key]; h != nil {
-		delete(t.standIns, key)
+	if h := t.fallbackPorts[key]; h != nil {
+		delete(t.fallbackPorts, key)
 		h.displaced.Store(true)
 		h.close()
 		h.wake()
@@ -48,7 +48,7 @@ func (t *HostPorts) unwant(key portKey) {
 }
 
 // open opens a published port after want: at its own number or, if the node may not
-// bind that, at the first free stand-in. If current is set, which is the port's present
+// bind that, at the first free fallback port. If current is set, which is the port's present
 // listener, open tries only better numbers, and returns nil if none is free.
 func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, error) {
 	if current != nil && current.number == cfg.port.Published {
@@ -67,12 +67,12 @@ func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, erro
 			return nil, nil
 		}
 		key := portKey{number, cfg.port.Protocol}
-		if t.wanted[key] > 0 || t.standIns[key] != nil {
+		if t.wanted[key] > 0 || t.fallbackPorts[key] != nil {
 			continue
 		}
 		cfg.number = number
-		if h, standInErr := newHostPort(cfg); standInErr == nil {
-			t.standIns[key] = h
+		if h, fallbackPortErr := newHostPort(cfg); fallbackPortErr == nil {
+			t.fallbackPorts[key] = h
 			return h, nil
 		}
 	}
@@ -84,7 +84,7 @@ func (t *HostPorts) close(h *hostPort) {
 	h.close()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.standIns, func(_ portKey, s *hostPort) bool { return s == h })
+	maps.DeleteFunc(t.fallbackPorts, func(_ portKey, s *hostPort) bool { return s == h })
 }
 
 // retryPorts calls retry every portRetryInterval and when woke receives, until ctx ends.

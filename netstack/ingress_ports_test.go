@@ -56,12 +56,12 @@ func numbers(i *Ingress) map[uint16]uint16 {
 	return open
 }
 
-// TestStandIns: a port that the node may not bind is served at another one, which gives way
+// TestFallbackPorts: a port that the node may not bind is served at another one, which gives way
 // to services that ask for it.
-func TestStandIns(t *testing.T) {
+func TestFallbackPorts(t *testing.T) {
 	allow := withoutLowPorts(t)
 	const low = 907 // of no service that is known
-	standIns := directory.StandIns(low)
+	fallbackPorts := directory.StandIns(low)
 	all := new(HostPorts)
 	i := NewIngress(IngressConfig{Addrs: []netip.Addr{loopback}, Node: "n1", Log: slog.New(slog.DiscardHandler), HostPorts: all})
 	defer i.shutdown()
@@ -79,23 +79,23 @@ func TestStandIns(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer release()
-	expect("at first", standIns[0])
+	expect("at first", fallbackPorts[0])
 
-	other, err := i.Reserve(port(standIns[0]))
+	other, err := i.Reserve(port(fallbackPorts[0]))
 	if err != nil {
-		t.Fatalf("a service asks for the stand-in's port: %v", err)
+		t.Fatalf("a service asks for the fallback port's port: %v", err)
 	}
 	i.retry() // as Run does now
-	expect("beside a service with the first stand-in's port", standIns[1])
-	forward, err := NewPortForward(PortForwardConfig{Addrs: []netip.Addr{loopback}, Port: port(standIns[1])[0], HostPorts: all})
+	expect("beside a service with the first fallback port's port", fallbackPorts[1])
+	forward, err := NewPortForward(PortForwardConfig{Addrs: []netip.Addr{loopback}, Port: port(fallbackPorts[1])[0], HostPorts: all})
 	if err != nil {
-		t.Fatalf("a task asks for the stand-in's port: %v", err)
+		t.Fatalf("a task asks for the fallback port's port: %v", err)
 	}
 	i.retry()
-	expect("beside a task with the second one's", standIns[2])
+	expect("beside a task with the second one's", fallbackPorts[2])
 	other()
 	i.retry()
-	expect("once the first is free again", standIns[0])
+	expect("once the first is free again", fallbackPorts[0])
 	forward.shutdown()
 
 	if allow == nil {
@@ -104,11 +104,11 @@ func TestStandIns(t *testing.T) {
 	allow()
 	i.retry()
 	expect("once the node may bind it", low)
-	if _, err := i.Reserve(port(standIns[0])); err != nil {
-		t.Errorf("the stand-in keeps its port: %v", err)
+	if _, err := i.Reserve(port(fallbackPorts[0])); err != nil {
+		t.Errorf("the fallback port keeps its port: %v", err)
 	}
-	if len(all.standIns) != 0 || !slices.Equal(i.Ports()[0].Addrs, []netip.Addr{loopback}) {
-		t.Errorf("stand-ins %v, ports %+v", all.standIns, i.Ports())
+	if len(all.fallbackPorts) != 0 || !slices.Equal(i.Ports()[0].Addrs, []netip.Addr{loopback}) {
+		t.Errorf("fallback ports %v, ports %+v", all.fallbackPorts, i.Ports())
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// localServers replaces the servers in sandboxes of this node. They listen at
+// localServers replaces the servers in sandboxes of this node. They listen on
 // 127.0.0.1.
 type localServers struct {
 	t  *testing.T

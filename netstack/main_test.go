@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 			log.Fatal(err)
 		}
 	}
-	// Parallel tests mostly wait, so more of them than processors run at a time. A value on
+	// Parallel tests mostly wait, so more of them than CPUs run at a time. A value on
 	// the command line has priority.
 	_ = flag.Set("test.parallel", "16")
 	goleak.VerifyTestMain(m)

@@ -19,10 +19,10 @@ const loopBytes = 64 << 10
 // errBulk means that a connection has to go on outside the loop.
 var errBulk = errors.New("too much data for the event loop")
 
-// A crossing joins a client's connection to a socket of the kernel. It begins on the
+// A proxyConn joins a client's connection to a socket of the kernel. It begins on the
 // [eventLoop]. After loopBytes, or when the socket is full, it gets a goroutine for each
 // direction: bulk transfers use all cores, and do not delay new connections.
-type crossing struct {
+type proxyConn struct {
 	client clientConn
 	hostPair
 	raw  syscall.RawConn // of far
@@ -35,13 +35,13 @@ type crossing struct {
 }
 
 // join sets the two ends. The client's handshake is complete.
-func (c *crossing) join(far hostEnd) {
+func (c *proxyConn) join(far hostEnd) {
 	c.ep, c.queue, c.far = c.client.ep, &c.client.queue, far
 	c.raw, _ = far.SyscallConn() // a hostSocket always has one
 }
 
 // carry begins to copy. It calls done when both directions have ended or one end is reset.
-func (c *crossing) carry(pool *pool, done func()) {
+func (c *proxyConn) carry(pool *pool, done func()) {
 	c.pool, c.done = pool, done
 	c.client.socketEvent.Store(true)
 	c.client.next = c.step
@@ -49,7 +49,7 @@ func (c *crossing) carry(pool *pool, done func()) {
 }
 
 // step copies the data that has arrived at either end.
-func (c *crossing) step() {
+func (c *proxyConn) step() {
 	var err error
 	if closed := c.raw.Control(func(fd uintptr) { err = c.copyArrived(int(fd)) }); closed != nil {
 		err = closed
@@ -69,7 +69,7 @@ func (c *crossing) step() {
 	}
 }
 
-func (c *crossing) copyArrived(fd int) error {
+func (c *proxyConn) copyArrived(fd int) error {
 	before := c.copied
 	err := c.uploadArrived(fd)
 	switch {
@@ -88,7 +88,7 @@ func (c *crossing) copyArrived(fd int) error {
 }
 
 // uploadArrived copies from the endpoint to the socket until the endpoint has no more data.
-func (c *crossing) uploadArrived(fd int) error {
+func (c *proxyConn) uploadArrived(fd int) error {
 	for !c.uploaded {
 		w := fdWriter{fd: fd}
 		res, terr := c.ep.Read(&w, tcpip.ReadOptions{})
@@ -111,7 +111,7 @@ func (c *crossing) uploadArrived(fd int) error {
 }
 
 // downloadArrived copies from the socket to the endpoint until the socket has no more data.
-func (c *crossing) downloadArrived(fd int) error {
+func (c *proxyConn) downloadArrived(fd int) error {
 	buf := c.client.loop.readBuffer()
 	for !c.downloaded {
 		if c.copied >= loopBytes {
@@ -141,7 +141,7 @@ func (c *crossing) downloadArrived(fd int) error {
 }
 
 // run copies the directions that have not ended, outside the loop. It implements [job].
-func (c *crossing) run() {
+func (c *proxyConn) run() {
 	var upload sync.WaitGroup
 	if !c.uploaded {
 		upload.Add(1)
@@ -162,7 +162,7 @@ func (c *crossing) run() {
 }
 
 // reset resets both ends, which ends the copying. Any goroutine may call it.
-func (c *crossing) reset() {
+func (c *proxyConn) reset() {
 	if c.dead.Swap(true) {
 		return
 	}

@@ -39,7 +39,7 @@ func BenchmarkUDPToVIP(b *testing.B) {
 	}
 }
 
-// reportCPU reports the processor time of the process for each operation, which
+// reportCPU reports the CPU time of the process for each operation, which
 // other load on the machine affects less than the elapsed time.
 func reportCPU(b *testing.B) func() {
 	used := func() time.Duration {

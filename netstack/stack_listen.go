@@ -26,7 +26,7 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 	at := netip.AddrPortFrom(b.cfg.Addr.Addr(), port)
 	ln, err := gonet.ListenTCP(b.stack, toFull(at), protocolOf(at.Addr()))
 	if err != nil {
-		return nil, fmt.Errorf("listen at %s on network %s: %w", at, b.cfg.Name, err)
+		return nil, fmt.Errorf("listen on %s on network %s: %w", at, b.cfg.Name, err)
 	}
 	l := &stackListener{TCPListener: ln, closed: make(chan struct{})}
 	b.work.Go(func() {

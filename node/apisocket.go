@@ -17,8 +17,8 @@ import (
 // still there.
 const socketCheckInterval = 2 * time.Second
 
-// An apiSocket listens at the path of the API's socket. It creates the socket again if
-// somebody removes it, for example the system, which removes a user's runtime folder at
+// An apiSocket listens on the path of the API's socket. It creates the socket again if
+// somebody removes it, for example the system, which removes a user's runtime directory at
 // logout. It implements [net.Listener].
 type apiSocket struct {
 	path  string

@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// TestAPISocketReturns checks that clients find the node again after the folder of its
+// TestAPISocketReturns checks that clients find the node again after the directory of its
 // socket was removed, and that old connections continue.
 func TestAPISocketReturns(t *testing.T) {
 	lab.SkipShort(t)
@@ -79,7 +79,7 @@ func TestAPISocketTriesAgain(t *testing.T) {
 	}
 	if ln, err := openAPISocket(path); err == nil {
 		ln.Close()
-		t.Fatal("the folder that tasks see is a file, and there is no error")
+		t.Fatal("the directory that tasks see is a file, and there is no error")
 	}
 	if err := os.Remove(filepath.Join(dir, "docker")); err != nil {
 		t.Fatal(err)

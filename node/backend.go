@@ -187,7 +187,7 @@ func (n *Node) System() api.System {
 	version, commit, buildTime := Build()
 	sys := api.System{
 		Controllers: n.cgroup.Controllers(), Registries: n.cfg.Registries,
-		ID: n.folders.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
+		ID: n.dirs.Installation, Hostname: n.cfg.Hostname, StateDir: n.paths.StateDir,
 		Version: version, Commit: commit, BuildTime: buildTime,
 		Running: n.tasks.Running(),
 	}

@@ -32,14 +32,14 @@ const (
 	TUNNever   = config.TUNNever
 )
 
-// ErrRunning reports that another process runs the node of this state folder.
+// ErrRunning reports that another process runs the node of this state directory.
 var ErrRunning = config.ErrRunning
 
 // ResolvePaths returns the paths of the node whose state is in stateDir, or of the default
 // node if stateDir is empty.
 func ResolvePaths(stateDir string) (Paths, error) { return config.ResolvePaths(stateDir) }
 
-// DefaultStateDir returns the state folder of this user's default node.
+// DefaultStateDir returns the state directory of this user's default node.
 func DefaultStateDir() string { return config.DefaultStateDir() }
 
 // IsAddress reports whether the value of an address flag is an IP address, with or without

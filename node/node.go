@@ -7,7 +7,7 @@
 //
 // Its parts are packages of their own. Each imports only those above it:
 //
-//	config      settings, folders
+//	config      settings, directories
 //	overlay     networks, addresses, routes, keys
 //	proxies     SOCKS, HTTP and forwarded ports
 //	images      images, volumes, sharing between nodes
@@ -56,7 +56,7 @@ type Node struct {
 	swarm  *swarmHooks
 
 	// Run creates these.
-	folders    *config.Folders
+	dirs       *config.Folders
 	tun        types.TUNState
 	cgroup     *cgroup.Group
 	overlay    *overlay.Overlay
@@ -103,12 +103,12 @@ func (n *Node) Down() { n.stopOnce.Do(func() { close(n.stopping) }) }
 // socket; a node that has left its swarm stays outside. Run may be called only once.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.started = time.Now()
-	folders, err := config.OpenFolders(&n.cfg, n.paths)
+	dirs, err := config.OpenFolders(&n.cfg, n.paths)
 	if err != nil {
 		return err
 	}
-	defer folders.Close()
-	n.folders = folders
+	defer dirs.Close()
+	n.dirs = dirs
 	if err := n.build(); err != nil {
 		return err
 	}
@@ -125,12 +125,12 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	pool := n.cfg.DefaultAddrPool
-	if n.cfg.JoinAddr == "" && !cluster.HasState(n.folders.ClusterDir()) {
+	if n.cfg.JoinAddr == "" && !cluster.HasState(n.dirs.ClusterDir()) {
 		pool = n.overlay.NewSwarmPool(pool)
 	}
 	version, _, _ := Build()
 	n.cluster, err = cluster.New(cluster.Config{
-		StateDir: n.folders.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
+		StateDir: n.dirs.ClusterDir(), ControlSocket: n.paths.SwarmSocket,
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
@@ -152,19 +152,19 @@ func (n *Node) build() (err error) {
 // buildParts opens the node's parts, each after those that it uses.
 func (n *Node) buildParts() (err error) {
 	n.cgroup = cgroup.Find("/proc/self")
-	if n.overlay, err = overlay.Open(&n.cfg, n.folders.RunDir, n.events); err != nil {
+	if n.overlay, err = overlay.Open(&n.cfg, n.dirs.RunDir, n.events); err != nil {
 		return err
 	}
 	n.overlay.FlowFile = filepath.Join(n.paths.RuntimeDir, "flows")
-	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.folders.RunDir); err != nil {
+	if n.proxies, err = proxies.Open(&n.cfg, n.overlay, n.dirs.RunDir); err != nil {
 		return err
 	}
-	if n.images, err = images.Open(&n.cfg, n.folders); err != nil {
+	if n.images, err = images.Open(&n.cfg, n.dirs); err != nil {
 		return err
 	}
 	n.images.UnpackEarly()
 	n.tasks, err = workload.New(workload.Config{
-		Node: &n.cfg, Folders: n.folders, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
+		Node: &n.cfg, Folders: n.dirs, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
 		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
 	})
 	if err != nil {
@@ -172,7 +172,7 @@ func (n *Node) buildParts() (err error) {
 	}
 	n.proxies.TaskHosts = n.tasks.ProxyHosts
 	n.containers, err = containers.Open(containers.Config{
-		Dir: filepath.Join(n.folders.RunDir, "stored"), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
+		Dir: filepath.Join(n.dirs.RunDir, "stored"), Runner: n.tasks, Overlay: n.overlay, Images: n.images,
 		Cgroup: n.cgroup, Events: n.events, Log: n.log,
 		NewSwarm: func() error {
 			_, err := swarmBackend{n.cluster, n}.Init(swarm.InitRequest{})

@@ -50,16 +50,16 @@ func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey strin
 	if cfg.Labels == nil {
 		cfg.Labels = r.Manifest.Labels
 	}
-	folders, err := config.OpenFolders(&cfg, paths)
+	dirs, err := config.OpenFolders(&cfg, paths)
 	if err != nil {
 		return Restored{}, err
 	}
-	defer folders.Close()
-	im, err := images.Open(&cfg, folders)
+	defer dirs.Close()
+	im, err := images.Open(&cfg, dirs)
 	if err != nil {
 		return Restored{}, err
 	}
-	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: folders.ClusterDir(), staging: filepath.Join(folders.RunDir, "restoring")}
+	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: dirs.ClusterDir(), staging: filepath.Join(dirs.RunDir, "restoring")}
 	missing := slices.DeleteFunc(r.Manifest.Omitted, func(name string) bool {
 		_, err := im.Volumes.Get(name)
 		return err == nil

@@ -23,7 +23,7 @@ type subsystems struct {
 func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	fresh := !cluster.HasState(n.folders.ClusterDir())
+	fresh := !cluster.HasState(n.dirs.ClusterDir())
 	if fresh {
 		if err := n.forgetSwarm(); err != nil {
 			return err

@@ -58,8 +58,8 @@ var Container = Table{
 
 // recursion are options of bind mounts that would need the rights of root.
 var recursion = map[string]answer{
-	"NonRecursive":         {text: "--mount bind-recursive=disabled is not supported: only root may hide the mounts in a folder; leave it out"},
-	"ReadOnlyNonRecursive": {text: "--mount bind-recursive=writable is not supported: readonly covers the mounts in a folder too; leave it out"},
+	"NonRecursive":         {text: "--mount bind-recursive=disabled is not supported: only root may hide the mounts in a directory; leave it out"},
+	"ReadOnlyNonRecursive": {text: "--mount bind-recursive=writable is not supported: readonly covers the mounts in a directory too; leave it out"},
 }
 
 // resources are the limits of a container, which `docker update` changes too.
@@ -71,10 +71,10 @@ var resources = fields{
 		"Memory":            {"This node cannot limit memory: its cgroup is not delegated. Limitation discarded.", "memory"},
 		"MemorySwap":        {"This node cannot limit memory: its cgroup is not delegated. Limitation discarded.", "memory"},
 		"MemoryReservation": {"This node cannot reserve memory: its cgroup is not delegated. --memory-reservation has no effect.", "memory"},
-		"NanoCPUs":          {"This node cannot limit processor time: its cgroup is not delegated. Limitation discarded.", "cpu"},
-		"CPUQuota":          {"This node cannot limit processor time: its cgroup is not delegated. Limitation discarded.", "cpu"},
-		"CPUPeriod":         {"This node cannot limit processor time: its cgroup is not delegated. Limitation discarded.", "cpu"},
-		"CPUShares":         {"This node cannot share out processor time: its cgroup is not delegated. --cpu-shares has no effect.", "cpu"},
+		"NanoCPUs":          {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUQuota":          {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUPeriod":         {"This node cannot limit CPU time: its cgroup is not delegated. Limitation discarded.", "cpu"},
+		"CPUShares":         {"This node cannot share out CPU time: its cgroup is not delegated. --cpu-shares has no effect.", "cpu"},
 		"PidsLimit":         {"This node cannot limit processes: its cgroup is not delegated. Limitation discarded.", "pids"},
 
 		"CgroupParent":         {text: "Containers have cgroups below the node's: --cgroup-parent has no effect."},

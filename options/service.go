@@ -57,6 +57,6 @@ var Service = Table{
 
 func serviceBinds() map[string]answer {
 	all := maps.Clone(recursion)
-	all["CreateMountpoint"] = answer{text: "--mount …,bind-create-src is not supported for services: create the folder on each node"}
+	all["CreateMountpoint"] = answer{text: "--mount …,bind-create-src is not supported for services: create the directory on each node"}
 	return all
 }

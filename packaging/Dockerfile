@@ -1,4 +1,4 @@
-# ovnd's image: the static binary, a few folders, nothing else. The archives are
+# ovnd's image: the static binary, a few directories, nothing else. The archives are
 # what packaging/image.sh makes; it also imports one without this file, where no
 # builder is at hand, and takes the settings from here.
 #

@@ -24,7 +24,7 @@ func compose(t *testing.T) string {
 }
 
 // written returns the commands in the comment at the head of a file, without those that
-// build the image or change the folder.
+// build the image or change the directory.
 func written(t *testing.T, path string) string {
 	t.Helper()
 	b, err := os.ReadFile(path)

@@ -117,7 +117,7 @@ func TestDoctorInContainer(t *testing.T) {
 	}
 	got := examine(0, img, "doctor")
 	for check, want := range map[string]string{
-		"tun": "warn", "namespaces": "warn", "sandboxes": "warn", "machine": "a container of Docker with a seccomp filter, user 65532", "port 4789/udp": "ok", "state folder": "ok",
+		"tun": "warn", "namespaces": "warn", "sandboxes": "warn", "machine": "a container of Docker with a seccomp filter, user 65532", "port 4789/udp": "ok", "state directory": "ok",
 	} {
 		if !strings.Contains(got[check], want) {
 			t.Errorf("%s: %s, want %q", check, got[check], want)

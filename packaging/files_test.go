@@ -1,4 +1,4 @@
-// Package packaging tests the images, examples, unit file and action in this folder. It
+// Package packaging tests the images, examples, unit file and action in this directory. It
 // runs them where it can, and checks the others with the parsers of their programs.
 package packaging
 

@@ -37,7 +37,7 @@ type cniArgs struct {
 	NERDCTL_CNI_DHCP_HOSTNAME types.UnmarshallableString //nolint:revive // the same
 }
 
-// containerdTasks is the folder where containerd keeps the OCI configurations of running
+// containerdTasks is the directory where containerd keeps the OCI configurations of running
 // containers. The plugin runs in containerd's mount namespace.
 const containerdTasks = "/run/containerd/io.containerd.runtime.v2.task"
 

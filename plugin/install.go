@@ -185,7 +185,7 @@ func (in Installation) script(path, call string) file {
 		quote(in.Program), quote(in.Host), call)}
 }
 
-// podmanConf returns a configuration that adds the plugins' folders to Podman's default
+// podmanConf returns a configuration that adds the plugins' directories to Podman's default
 // ones, since a setting replaces the defaults (containers.conf(5)).
 func podmanConf(libexec string) string {
 	list := func(kind string, more ...string) string {
@@ -211,7 +211,7 @@ func networkFile(dir, network string) (file, error) {
 }
 
 // systemPlugins returns links to the plugins of the system. Nerdctl uses only the first
-// folder that exists.
+// directory that exists.
 func systemPlugins(dir string) (links []file) {
 	for _, from := range []string{"/usr/local/libexec/cni", "/usr/local/lib/cni", "/usr/libexec/cni", "/usr/lib/cni", "/opt/cni/bin"} {
 		entries, _ := os.ReadDir(from) // most do not exist

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// home gives the test a home folder of its own.
+// home gives the test a home directory of its own.
 func home(t *testing.T) string {
 	t.Helper()
 	if os.Geteuid() == 0 {
@@ -121,8 +121,8 @@ func TestInstallLeavesOthersFiles(t *testing.T) {
 // A netavark before 1.6 cannot use plugins.
 func TestOldNetavark(t *testing.T) {
 	dir := t.TempDir()
-	defer func(was []string) { netavarkFolders = was }(netavarkFolders)
-	netavarkFolders = []string{"/nonexistent", dir}
+	defer func(was []string) { netavarkDirs = was }(netavarkDirs)
+	netavarkDirs = []string{"/nonexistent", dir}
 	if err := CheckNetavark(t.Context()); err != nil {
 		t.Errorf("without netavark: %v", err)
 	}

@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// netavarkFolders are Podman's default folders for its helpers (containers.conf(5)).
-var netavarkFolders = []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"}
+// netavarkDirs are Podman's default directories for its helpers (containers.conf(5)).
+var netavarkDirs = []string{"/usr/local/libexec/podman", "/usr/local/lib/podman", "/usr/libexec/podman", "/usr/lib/podman"}
 
 // CheckNetavark returns an error that tells what to do if Podman's netavark has no plugins, as
 // before version 1.6.
 func CheckNetavark(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	for _, folder := range netavarkFolders {
-		out, err := exec.CommandContext(ctx, filepath.Join(folder, "netavark"), "--version").Output()
+	for _, dirPath := range netavarkDirs {
+		out, err := exec.CommandContext(ctx, filepath.Join(dirPath, "netavark"), "--version").Output()
 		if err != nil {
 			continue // not there
 		}

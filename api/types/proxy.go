@@ -38,7 +38,7 @@ type ExposeRequest struct {
 	Port uint16 `json:"Port"`
 	// Protocol is "tcp" or "udp"; empty: tcp.
 	Protocol string `json:"Protocol,omitempty"`
-	// Target is the address at which the program listens, as seen from the node.
+	// Target is the address on which the program listens, as seen from the node.
 	Target netip.AddrPort `json:"Target"`
 }
 

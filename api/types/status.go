@@ -31,7 +31,7 @@ type Status struct {
 	Networks  []NetworkState `json:"Networks"`
 	Peers     []PeerState    `json:"Peers"`
 	Ports     []PortState    `json:"Ports"`
-	// Published are the published ports that this node listens at.
+	// Published are the published ports that this node listens on.
 	Published []PublishedPort `json:"Published"`
 	// Services are the services whose connections this node balances. Flows
 	// describes those of their connections that the data plane handles.
@@ -67,7 +67,7 @@ type SidecarState struct {
 	Ready bool `json:"Ready"`
 }
 
-// Addresses are the addresses at which a node listens, and the one that it
+// Addresses are the addresses on which a node listens, and the one that it
 // advertises.
 type Addresses struct {
 	// Advertise is the address that other nodes use.

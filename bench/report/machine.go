@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// features are the processor features that matter for encryption and checksums,
+// features are the CPU features that matter for encryption and checksums,
 // with their names in /proc/cpuinfo on amd64 and arm64.
 var features = []string{
 	"aes", "pclmulqdq", "vaes", "vpclmulqdq", "avx2", "avx512f", "sha_ni", // amd64
@@ -80,7 +80,7 @@ func virtualization(hypervisor bool) string {
 	return "hypervisor"
 }
 
-// cpuinfo returns the fields of the first processor in /proc/cpuinfo.
+// cpuinfo returns the fields of the first CPU in /proc/cpuinfo.
 func cpuinfo() map[string]string {
 	out := make(map[string]string)
 	text, err := os.ReadFile("/proc/cpuinfo")

@@ -113,7 +113,7 @@ func (r *Report) page(old *Report) *page {
 func groupTitle(group string) string {
 	titles := map[string]string{
 		"path": "Between two nodes", "vip": "Services and their virtual addresses", "dns": "Names",
-		"encap": "Processor time of a packet, in memory", "scale": "Large networks",
+		"encap": "CPU time of a packet, in memory", "scale": "Large networks",
 	}
 	if title, ok := titles[group]; ok {
 		return title

@@ -37,7 +37,7 @@ type Machine struct {
 	Arch           string   `json:"arch"`   // as Go names it: amd64
 	CPU            string   `json:"cpu"`    // model
 	CPUFeatures    []string `json:"cpu_features,omitempty"`
-	Cores          int      `json:"cores"`        // processors that this process may use
+	Cores          int      `json:"cores"`        // CPUs that this process may use
 	MemoryBytes    uint64   `json:"memory_bytes"` // total
 	Governor       string   `json:"governor,omitempty"`
 	Virtualization string   `json:"virtualization,omitempty"` // hypervisor or container, "none" on bare metal

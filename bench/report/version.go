@@ -43,7 +43,7 @@ func Version() string {
 // be older than the work tree.
 func runRevision() string {
 	program, err := os.Executable()
-	// The temporary folder, and the build cache, where `go run` keeps programs.
+	// The temporary directory, and the build cache, where `go run` keeps programs.
 	if err != nil || !strings.Contains(program, "/go-build") {
 		return ""
 	}

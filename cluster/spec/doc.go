@@ -10,7 +10,7 @@
 //	taskcheck.go     options of a task that ovnd does not support
 //	servicecheck.go  values that no node can accept
 //	nodecheck.go, ports.go, encrypted.go  what this swarm's nodes cannot do
-//	limits.go, standins.go, nodes.go      warnings
+//	limits.go, fallbackports.go, nodes.go warnings
 //
 // On the node that gets a task, [TaskFromAPI] checks the task's options, because a
 // Docker manager may have accepted them, and converts it to a [Task].

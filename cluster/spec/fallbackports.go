@@ -19,16 +19,16 @@ type portKey struct {
 	protocol swarmapi.PortConfig_Protocol
 }
 
-// standIns determines the alternative ports ("stand-ins") at which nodes serve
+// fallbackPorts determines the alternative ports ("fallback ports") at which nodes serve
 // published ports that they may not bind.
-type standIns struct {
+type fallbackPorts struct {
 	nodes     []*swarmapi.Node
 	published map[portKey]bool // by services
 }
 
-// standIns returns the swarm's stand-ins, without the ports of the service replaced,
+// fallbackPorts returns the swarm's fallback ports, without the ports of the service replaced,
 // which may be nil.
-func (sw *Swarm) standIns(replaced *swarmapi.Service) (*standIns, error) {
+func (sw *Swarm) fallbackPorts(replaced *swarmapi.Service) (*fallbackPorts, error) {
 	nodes, err := sw.Nodes()
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (sw *Swarm) standIns(replaced *swarmapi.Service) (*standIns, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &standIns{nodes: nodes, published: make(map[portKey]bool)}
+	s := &fallbackPorts{nodes: nodes, published: make(map[portKey]bool)}
 	for _, svc := range services {
 		if replaced == nil || svc.ID != replaced.ID {
 			s.publish(publishedPorts(svc))
@@ -46,7 +46,7 @@ func (sw *Swarm) standIns(replaced *swarmapi.Service) (*standIns, error) {
 	return s, nil
 }
 
-func (s *standIns) publish(ports []*swarmapi.PortConfig) {
+func (s *fallbackPorts) publish(ports []*swarmapi.PortConfig) {
 	for _, p := range ports {
 		s.published[portKey{p.PublishedPort, p.Protocol}] = true
 	}
@@ -64,11 +64,11 @@ func publishedPorts(s *swarmapi.Service) (ports []*swarmapi.PortConfig) {
 	return ports
 }
 
-// of returns the stand-in for a published port, and the names of the nodes that may not
+// of returns the fallback port for a published port, and the names of the nodes that may not
 // bind the port itself. all reports whether every node is among them. If another
-// program uses the stand-in on a node, the node takes the next one: `ovnd status` shows
+// program uses the fallback port on a node, the node takes the next one: `ovnd status` shows
 // it.
-func (s *standIns) of(p portKey) (port uint32, nodes []string, all bool) {
+func (s *fallbackPorts) of(p portKey) (port uint32, nodes []string, all bool) {
 	able := 0
 	for _, n := range s.nodes {
 		if start, ok := portStart(n); ok && p.number < start {
@@ -88,13 +88,13 @@ func (s *standIns) of(p portKey) (port uint32, nodes []string, all bool) {
 	return 0, nil, false
 }
 
-// warnStandIns returns a warning for each port for which nodes will use a stand-in.
+// warnFallbackPorts returns a warning for each port for which nodes will use a fallback port.
 // current is the service that gets the ports, or nil for a new one.
-func warnStandIns(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Service) (warnings []string) {
+func warnFallbackPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Service) (warnings []string) {
 	if e == nil || len(e.Ports) == 0 {
 		return nil
 	}
-	s, err := sw.standIns(current)
+	s, err := sw.fallbackPorts(current)
 	if err != nil {
 		return nil
 	}
@@ -114,7 +114,7 @@ func warnStandIns(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Service
 	return warnings
 }
 
-// ShowStandIns adds the stand-ins to the descriptions of services. A stand-in replaces
+// ShowStandIns adds the fallback ports to the descriptions of services. A fallback port replaces
 // the published port if no node may bind that.
 func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	low := func(p swarm.PortConfig) bool {
@@ -123,7 +123,7 @@ func (sw *Swarm) ShowStandIns(services []swarm.Service) error {
 	if !slices.ContainsFunc(services, func(s swarm.Service) bool { return slices.ContainsFunc(s.Endpoint.Ports, low) }) {
 		return nil
 	}
-	known, err := sw.standIns(nil)
+	known, err := sw.fallbackPorts(nil)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 )
 
-// SecretsDir is the folder for secrets whose target names no folder.
+// SecretsDir is the directory for secrets whose target names no directory.
 const SecretsDir = "/run/secrets"
 
 // FileFromAPI converts a secret or config that has been checked. A relative target is in dir.

@@ -76,8 +76,8 @@ func TestOneViewOfTheSwarm(t *testing.T) {
 	}
 }
 
-// The warning names the stand-in that will be free after the request.
-func TestStandInOfRequest(t *testing.T) {
+// The warning names the fallback port that will be free after the request.
+func TestFallbackPortOfRequest(t *testing.T) {
 	at8080 := &swarmapi.Service{ID: "s", Spec: swarmapi.ServiceSpec{Endpoint: &swarmapi.EndpointSpec{Ports: []*swarmapi.PortConfig{{PublishedPort: 8080}}}}}
 	for name, tt := range map[string]struct {
 		services []*swarmapi.Service

@@ -80,7 +80,7 @@ func programRefusals(c *swarmapi.ContainerSpec) []refusal {
 	seccomp := c.Privileges != nil && c.Privileges.Seccomp != nil && c.Privileges.Seccomp.Mode != swarmapi.Privileges_SeccompOpts_DEFAULT
 	return []refusal{
 		{len(c.CapabilityAdd) > 0, "--cap-add", "a program runs as the node's user, without capabilities; leave it out"},
-		{c.ReadOnly, "--read-only", "a program sees the files of its node; leave it out, and protect folders with --mount …,readonly"},
+		{c.ReadOnly, "--read-only", "a program sees the files of its node; leave it out, and protect directories with --mount …,readonly"},
 		{len(c.Groups) > 0, "--group", "a program has its user's groups; leave it out"},
 		{c.OomScoreAdj != 0, "--oom-score-adj", "it is for container images; leave it out"},
 		{seccomp, "Privileges.Seccomp", "it is for container images; leave it out"},
@@ -110,7 +110,7 @@ func checkMount(m *swarmapi.Mount, container bool) error {
 	case m.Type == swarmapi.MountTypeTmpfs:
 		return fmt.Errorf("--mount type=tmpfs,target=%s is not supported: /tmp and /run of a task are private already; leave it out", m.Target)
 	case m.Type != swarmapi.MountTypeBind:
-		return fmt.Errorf("--mount target=%s is not supported: only container images can have volumes; use type=bind with a folder that each node has", m.Target)
+		return fmt.Errorf("--mount target=%s is not supported: only container images can have volumes; use type=bind with a directory that each node has", m.Target)
 	}
 	b := m.BindOptions
 	switch {

@@ -208,7 +208,7 @@ func TestTaskOfTheMachine(t *testing.T) {
 }
 
 // Nodes that may not bind a published port use another one that no service publishes.
-func TestStandIns(t *testing.T) {
+func TestFallbackPorts(t *testing.T) {
 	node := func(name, start string, state swarmapi.NodeStatus_State) *swarmapi.Node {
 		labels := map[string]string{}
 		if start != "" {
@@ -237,7 +237,7 @@ func TestStandIns(t *testing.T) {
 		{port: 1024, nodes: []*swarmapi.Node{user}},
 		{port: 0, nodes: []*swarmapi.Node{user}},
 	} {
-		s := standIns{nodes: tt.nodes, published: map[portKey]bool{key(tt.published): true}}
+		s := fallbackPorts{nodes: tt.nodes, published: map[portKey]bool{key(tt.published): true}}
 		if got, names, all := s.of(key(tt.port)); got != tt.want || all != tt.all || got != 0 && !slices.Equal(names, []string{"user"}) {
 			t.Errorf("%+v: port %d of %q, all %v", tt, got, names, all)
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // LocalVolume returns a mount that has the content of a volume with the options of
-// Docker's driver "local". Without options it is a MountVolume: a folder of the node.
+// Docker's driver "local". Without options it is a MountVolume: a directory of the node.
 // With type=none and o=bind it is a MountBind, and with type=tmpfs a MountTmpfs. Other file
 // systems are refused, because only root may mount them.
 func LocalVolume(options map[string]string) (m TaskMount, err error) {
@@ -26,19 +26,19 @@ func LocalVolume(options map[string]string) (m TaskMount, err error) {
 	case slices.Contains(list, "bind"), slices.Contains(list, "rbind"):
 		m.Type, m.Source = MountBind, device
 		if !isPath(device) {
-			return m, fmt.Errorf("volume option device=%s: want the absolute path of a folder that the node has", device)
+			return m, fmt.Errorf("volume option device=%s: want the absolute path of a directory that the node has", device)
 		}
 		return m, setBind(&m, list)
 	case kind == "tmpfs":
 		m.Type = MountTmpfs
 		return m, m.SetTmpfs(options["o"])
 	case kind == "" || kind == "none":
-		return m, fmt.Errorf("volume options type=%s,o=%s are not supported: use type=none,o=bind,device=FOLDER, or type=tmpfs", kind, options["o"])
+		return m, fmt.Errorf("volume options type=%s,o=%s are not supported: use type=none,o=bind,device=DIR, or type=tmpfs", kind, options["o"])
 	}
-	return m, fmt.Errorf("volume option type=%s is not supported: only root may mount it. Mount it on each node, for example in /etc/fstab, and use that folder: type=none,o=bind,device=FOLDER", kind)
+	return m, fmt.Errorf("volume option type=%s is not supported: only root may mount it. Mount it on each node, for example in /etc/fstab, and use that directory: type=none,o=bind,device=DIR", kind)
 }
 
-// setBind reads the mount options of a volume that is a folder of the machine.
+// setBind reads the mount options of a volume that is a directory of the machine.
 func setBind(m *TaskMount, options []string) error {
 	for _, o := range options {
 		switch o {

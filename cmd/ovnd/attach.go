@@ -44,7 +44,7 @@ it gets no keys: the node forwards its packets. Programs there find the names of
 the networks, and those that they had before.
 
 Without --pid and --netns this command runs in the container itself. That needs
-NET_ADMIN, /dev/net/tun and the mounted folder of the node's sockets.
+NET_ADMIN, /dev/net/tun and the mounted directory of the node's sockets.
 
 The connection lasts until the container ends, you interrupt this command, or
 COMMAND ends. Then the addresses go back to the swarm, also after a kill.`,
@@ -52,7 +52,7 @@ COMMAND ends. Then the addresses go back to the swarm, also after a kill.`,
   ovnd attach -d --network my_net \
     --pid "$(podman inspect -f '{{.State.Pid}}' my-container)"
 
-  # in a container with NET_ADMIN, /dev/net/tun and the folder of the sockets
+  # in a container with NET_ADMIN, /dev/net/tun and the directory of the sockets
   ovnd attach --network my_net --socket /run/ovnd/ovnd.sock`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
@@ -106,12 +106,12 @@ func (f *attachFlags) attach(ctx context.Context, c *cli, args []string) error {
 	}
 	answer, err := api.Attach(ctx, req)
 	if errors.Is(err, ovnd.ErrNoNode) {
-		return fmt.Errorf("no node answers at %s: mount the folder of its socket, which \"ovnd status\" on the host shows, and name the socket with --socket", host)
+		return fmt.Errorf("no node answers at %s: mount the directory of its socket, which \"ovnd status\" on the host shows, and name the socket with --socket", host)
 	}
 	if err != nil {
 		return err
 	}
-	// The node's sandbox socket is in the same folder, wherever that is mounted.
+	// The node's sandbox socket is in the same directory, wherever that is mounted.
 	answer.Spec.NodeSocket = filepath.Join(filepath.Dir(strings.TrimPrefix(host, "unix://")), filepath.Base(answer.Spec.NodeSocket))
 	if f.detach {
 		if err := sandbox.AttachInBackground(ctx, answer.Spec, into); err != nil {

@@ -130,7 +130,7 @@ func runInBackground(ctx context.Context, child *exec.Cmd, paths node.Paths) err
 }
 
 // startAgain returns a function that replaces this process by a new one with the
-// same command line, environment, folder and join token. Call it before anything
+// same command line, environment, directory and join token. Call it before anything
 // changes them.
 func startAgain(joinToken string) func() error {
 	dir, wrong := os.Getwd()

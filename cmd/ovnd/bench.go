@@ -86,7 +86,7 @@ func newBenchEncapCommand(c *cli) *cobra.Command {
 	run := benchRun{c: c}
 	cmd := &cobra.Command{
 		Use:   "encap [OPTIONS]",
-		Short: "Measure the processor time of a packet in memory: parse, encapsulate, seal, open",
+		Short: "Measure the CPU time of a packet in memory: parse, encapsulate, seal, open",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run.here(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {

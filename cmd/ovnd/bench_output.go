@@ -26,7 +26,7 @@ func (o *benchOutput) addFlags(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&o.asJSON, "json", false, "Print the report in JSON format (schema: bench/report/schema.json in the source)")
 	flags.BoolVar(&o.benchstat, "benchstat", false, "Print in the format of benchstat")
-	flags.StringVar(&o.dir, "out", "", "Also write the report into this folder: JSON, HTML, plots as SVG and PNG")
+	flags.StringVar(&o.dir, "out", "", "Also write the report into this directory: JSON, HTML, plots as SVG and PNG")
 	flags.StringVar(&o.compare, "compare", "", "Compare with this older report (JSON)")
 }
 

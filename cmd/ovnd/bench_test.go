@@ -49,7 +49,7 @@ type benchRunning struct {
 	cmd      *exec.Cmd
 	terminal *os.File
 	said     chan string // complete when the terminal is closed
-	tmp      string      // its folder for temporary files
+	tmp      string      // its directory for temporary files
 	pids     map[int]bool
 	spaces   map[string]bool // network namespaces
 }
@@ -314,7 +314,7 @@ func readBench(t *testing.T, path string) *report.Report {
 }
 
 // This runs all of `bench path` with short measurements, as other programs would: only
-// JSON on standard output, files in a folder, and a comparison.
+// JSON on standard output, files in a directory, and a comparison.
 func TestBenchOutput(t *testing.T) {
 	lab.SkipShort(t)
 	dir := t.TempDir()

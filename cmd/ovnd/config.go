@@ -32,7 +32,7 @@ command line win over the environment, and that wins over the file.`,
 		RunE: func(*cobra.Command, []string) error {
 			path := configFile()
 			if path == "" {
-				return errors.New("this user has no home folder: set XDG_CONFIG_HOME")
+				return errors.New("this user has no home directory: set XDG_CONFIG_HOME")
 			}
 			_ = up.InheritedFlags() // adds the global ones to Flags
 			if err := writeNew(path, configTemplate(up.Flags())); err != nil {

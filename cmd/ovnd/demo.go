@@ -24,7 +24,7 @@ func newDemoCommand(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo [OPTIONS]",
 		Short: "Try ovnd: three nodes on this machine, with services and checks",
-		Long: `Start three nodes on loopback addresses of this machine, in a temporary folder,
+		Long: `Start three nodes on loopback addresses of this machine, in a temporary directory,
 and try everything on them: a swarm, a network, services, names, virtual
 addresses, a published port. Each step shows what is expected and what was seen.
 It takes less than a minute and leaves nothing behind.

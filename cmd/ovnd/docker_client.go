@@ -145,7 +145,7 @@ func isImageReference(name string) bool {
 
 // programImage rewrites a spec whose image is no valid reference, such as a path: the
 // image becomes `host`, and the path its command. A relative path becomes absolute,
-// because tasks start in another folder. If the old spec also has the image `host` and
+// because tasks start in another directory. If the old spec also has the image `host` and
 // its arguments were kept, the new program replaces the old one in them.
 func programImage(spec, old *swarm.ContainerSpec) {
 	if spec.Image == "" || isImageReference(spec.Image) {

@@ -36,7 +36,7 @@ func TestDoctor(t *testing.T) {
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) > 0 {
-		t.Errorf("the state folder has %v, %v", entries, err)
+		t.Errorf("the state directory has %v, %v", entries, err)
 	}
 }
 

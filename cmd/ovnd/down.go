@@ -65,7 +65,7 @@ func (c *cli) stopByAPI(ctx context.Context) error {
 }
 
 // stopBySignal stops a node whose socket is gone, for example because a logout emptied
-// $XDG_RUNTIME_DIR. It finds the process by the lock of the state folder.
+// $XDG_RUNTIME_DIR. It finds the process by the lock of the state directory.
 func (c *cli) stopBySignal() error {
 	paths, err := c.paths()
 	if err != nil {

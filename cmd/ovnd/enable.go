@@ -70,7 +70,7 @@ const lingerMark = "# ovnd enable has turned lingering on.\n"
 func (c *cli) unit() (*unit, error) {
 	config := configFile()
 	if config == "" {
-		return nil, errors.New("this user has no home folder for a systemd unit: set HOME")
+		return nil, errors.New("this user has no home directory for a systemd unit: set HOME")
 	}
 	u := &unit{name: "ovnd.service"}
 	if dir := c.stateDirOrEnv(); dir != "" {
@@ -79,7 +79,7 @@ func (c *cli) unit() (*unit, error) {
 			return nil, err
 		}
 		u.stateDir = paths.StateDir
-		// Two folders may have one name: the whole path is in the unit's.
+		// Two directories may have one name: the whole path is in the unit's.
 		id := regexp.MustCompile(`[^a-zA-Z0-9]+`).ReplaceAllString(strings.Trim(u.stateDir, "/"), "-")
 		u.name = "ovnd-" + id + ".service"
 	}
@@ -208,7 +208,7 @@ func (u *unit) text(program string) string {
 		start.WriteString(" --state-dir " + quoteCommand(u.stateDir))
 	}
 	start.WriteString(" up --foreground\n")
-	// Tasks run programs of the PATH, and the node must use the same folders as the shell.
+	// Tasks run programs of the PATH, and the node must use the same directories as the shell.
 	// The proxies are for managers, relays and registries.
 	for _, name := range []string{
 		"PATH", "XDG_CONFIG_HOME", "XDG_STATE_HOME",

@@ -19,7 +19,7 @@ func newExposeCommand(c *cli) *cobra.Command {
 		Use:   "expose [OPTIONS] NAME:PORT[/udp] LOCAL",
 		Short: "Give a local program an address on a network",
 		Long: `Add an endpoint called NAME to a network, with an address of its own, and forward
-its PORT to the local program that listens at LOCAL, until you interrupt it. LOCAL
+its PORT to the local program that listens on LOCAL, until you interrupt it. LOCAL
 is a port of 127.0.0.1 or ADDR:PORT. The endpoint's other ports are closed.`,
 		Example: `  ovnd expose api:80 3000
   ovnd expose --network my_net dns:53/udp 127.0.0.1:5353`,

@@ -16,7 +16,7 @@ func newForwardCommand(c *cli) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "forward [OPTIONS] LOCAL NAME:PORT",
 		Short: "Forward a local port to an address on a network",
-		Long: `Listen at LOCAL and forward connections to NAME:PORT on a network, until you
+		Long: `Listen on LOCAL and forward connections to NAME:PORT on a network, until you
 interrupt it. LOCAL is a port of 127.0.0.1, ADDR:PORT or the path of a unix
 socket. Only programs of this user can connect.`,
 		Example: `  ovnd forward 5432 db:5432

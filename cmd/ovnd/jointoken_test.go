@@ -106,7 +106,7 @@ func TestNoTokenInArguments(t *testing.T) {
 
 func TestShellQuote(t *testing.T) {
 	for word, want := range map[string]string{
-		"/home/u/n1": "/home/u/n1", "": "''", "/home/My Folder": "'/home/My Folder'", "it's": `'it'\''s'`, "$HOME": "'$HOME'", "~": "'~'", "größe": "'größe'",
+		"/home/u/n1": "/home/u/n1", "": "''", "/home/My Directory": "'/home/My Directory'", "it's": `'it'\''s'`, "$HOME": "'$HOME'", "~": "'~'", "größe": "'größe'",
 	} {
 		if got := shellQuote(word); got != want {
 			t.Errorf("%q: %s, want %s", word, got, want)

@@ -105,7 +105,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 	return newFakeNodeAt(t, filepath.Join(shortDir(t), "ovnd.sock"))
 }
 
-// shortDir returns a folder for sockets. The paths of t.TempDir are too long for them.
+// shortDir returns a directory for sockets. The paths of t.TempDir are too long for them.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "ovnd-cmd-") //nolint:usetesting // see above

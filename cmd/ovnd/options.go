@@ -106,7 +106,7 @@ func (s optionSources) explain(err error) error {
 }
 
 // configFile returns the path of the configuration file (XDG Base Directory
-// Specification), or "" if this user has no home folder.
+// Specification), or "" if this user has no home directory.
 func configFile() string {
 	dir := os.Getenv("XDG_CONFIG_HOME")
 	if !filepath.IsAbs(dir) {
@@ -139,7 +139,7 @@ func (c *configuration) source(option string) string {
 // none.
 func readConfigFile(path string, list []*pflag.Flag) (*configuration, error) {
 	c := &configuration{path: path, values: make(map[string][]string)}
-	// A home folder that this user may not enter belongs to another user, for example
+	// A home directory that this user may not enter belongs to another user, for example
 	// in a container that runs as root with the image's HOME.
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) {
 		return c, nil

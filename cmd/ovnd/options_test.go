@@ -115,7 +115,7 @@ func TestOptionsFromTheEnvironmentThatAreWrong(t *testing.T) {
 	}
 }
 
-// There is no configuration file if the home folder does not exist or belongs to
+// There is no configuration file if the home directory does not exist or belongs to
 // another user. An existing file must be readable.
 func TestHomeOfAnother(t *testing.T) {
 	dir := t.TempDir()

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra/doc"
 )
 
-// TestPackageFiles writes the additional files of packages to the folder in
+// TestPackageFiles writes the additional files of packages to the directory in
 // OVND_PACKAGE: a manual page for each command, and the completions for each shell. It
 // is a test so that the program does not contain the generator.
 func TestPackageFiles(t *testing.T) {

@@ -25,7 +25,7 @@ func newPluginCommand(c *cli) *cobra.Command {
 	install := &cobra.Command{
 		Use:   "install ENGINE",
 		Short: "Let a container engine use the node's networks",
-		Long: `Write the files that a container engine looks for into your own folders, and
+		Long: `Write the files that a container engine looks for into your own directories, and
 print their names. ENGINE is docker (rootless), podman, or cni (nerdctl and
 others). Run it again after you created networks: Podman 4 and CNI need a file
 for each.`,

@@ -81,7 +81,7 @@ func (c *cli) session(ctx context.Context, open func(context.Context, *ovnd.Clie
 	return s.Wait(ctx, func(text string) { fmt.Fprintln(c.err, text) })
 }
 
-// listenAddr reads a local address to listen at: PORT, ADDR, ADDR:PORT or the path of
+// listenAddr reads a local address to listen on: PORT, ADDR, ADDR:PORT or the path of
 // a unix socket, which has a slash.
 func listenAddr(s string) (string, error) {
 	if strings.Contains(s, "/") {

@@ -14,14 +14,14 @@ import (
 	"github.com/ovnd/ovnd/internal/atomicfile"
 )
 
-// rememberedOptions are stored in the state folder for the node's next start. The node
+// rememberedOptions are stored in the state directory for the node's next start. The node
 // itself stores its name, labels and addresses.
 var rememberedOptions = []string{
 	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
 	"proxy", "proxy-network", "publish-addr", "registry-mirror",
 }
 
-// optionsFile, in the state folder, stores the values of rememberedOptions from the
+// optionsFile, in the state directory, stores the values of rememberedOptions from the
 // command line.
 const optionsFile = "options.json"
 

@@ -46,7 +46,7 @@ func newRootCommand(c *cli) *cobra.Command {
 
 	flags := root.PersistentFlags()
 	flags.StringVarP(&c.host, "host", "H", "", "Socket of the node to talk to, as unix:///path (env OVND_HOST)")
-	flags.StringVar(&c.stateDir, "state-dir", "", "Folder of the node's state (env OVND_STATE_DIR)")
+	flags.StringVar(&c.stateDir, "state-dir", "", "Directory of the node's state (env OVND_STATE_DIR)")
 	flags.StringVar(&c.logLevel, "log-level", "info", `Log messages of this level and above ("debug", "info", "warn", "error")`)
 	version, commit, _ := node.Build()
 	root.Version = version + ", build " + cmp.Or(commit, "unknown")

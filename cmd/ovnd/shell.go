@@ -21,8 +21,8 @@ func shellQuote(word string) string {
 	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
-// expandHome replaces a leading ~ by the user's home folder. A shell does not do
-// that in --flag=~/folder, nor does a file with environment variables.
+// expandHome replaces a leading ~ by the user's home directory. A shell does not do
+// that in --flag=~/directory, nor does a file with environment variables.
 func expandHome(path string) string {
 	if path != "~" && !strings.HasPrefix(path, "~/") {
 		return path

@@ -27,7 +27,7 @@ func printProxies(w io.Writer, proxies []types.ProxyState) {
 	if len(proxies) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nPROXY\tLISTENS AT\tTARGET\tNETWORKS\tCONNECTIONS")
+	fmt.Fprintln(w, "\nPROXY\tLISTENS ON\tTARGET\tNETWORKS\tCONNECTIONS")
 	for _, p := range proxies {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", p.Kind, p.Listen, p.Target, strings.Join(p.Networks, ","), p.Connections)
 	}
@@ -38,7 +38,7 @@ func printSidecars(w io.Writer, sidecars []types.SidecarState) {
 	if len(sidecars) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nSIDECAR OF\tLISTENS AT\tSTATE")
+	fmt.Fprintln(w, "\nSIDECAR OF\tLISTENS ON\tSTATE")
 	for _, s := range sidecars {
 		state := "takes traffic"
 		switch {

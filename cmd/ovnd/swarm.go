@@ -115,7 +115,7 @@ func printJoinCommand(ctx context.Context, w io.Writer, api client.APIClient, ro
 	}
 	join := fmt.Sprintf("--join %s %s", tokenFor(res.Swarm, role), manager)
 	if at, err := netip.ParseAddrPort(manager); err == nil && at.Addr().IsLoopback() {
-		fmt.Fprintf(w, `To add a %s to this swarm, run the following command on this machine, with a folder and
+		fmt.Fprintf(w, `To add a %s to this swarm, run the following command on this machine, with a directory and
 a loopback address for each node (other machines do not reach %s):
 
     ovnd --state-dir ~/ovnd-2 up --advertise-addr %s %s

@@ -54,7 +54,7 @@ func TestSwarmJoinToken(t *testing.T) {
 }
 
 // TestSwarmOnOneMachine: if only this machine can join, the printed command works as it
-// is, because it contains a state folder and an address for the second node.
+// is, because it contains a state directory and an address for the second node.
 func TestSwarmOnOneMachine(t *testing.T) {
 	n := newFakeManager(t)
 	n.on("GET /swarm", 0, swarmObject)

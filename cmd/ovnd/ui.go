@@ -70,7 +70,7 @@ remedies. The address contains a key, so other users of this machine cannot open
 			return nil
 		},
 	}
-	cmd.Flags().Uint16Var(&port, "port", 0, "Port of 127.0.0.1 to listen at (default any free port)")
+	cmd.Flags().Uint16Var(&port, "port", 0, "Port of 127.0.0.1 to listen on (default any free port)")
 	cmd.Flags().BoolVar(&noBrowser, "no-browser", false, "Only print the address")
 	return cmd
 }

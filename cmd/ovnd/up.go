@@ -157,10 +157,10 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
 	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
 	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default the only attachable one)")
-	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens at another port (see \"service create --sidecar\")")
-	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine at which published ports listen; repeat for more (default all addresses)")
+	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
+	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
-	flags.StringVar(&f.imageDir, "image-dir", "", "Folder on a local disk for container images and the files of containers, if the state folder is on NFS (default the state folder)")
+	flags.StringVar(&f.imageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)")
 	flags.StringVar(&f.images, "images", node.ImagesFirst, `Meaning of a name that both a registry's image and a program of this machine have: the image ("images-first") or the program ("programs-first"); for managers`)
 	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
 	flags.StringSliceVar(&f.insecure, "insecure-registry", nil, "Registry that the node may use without TLS: HOST[:PORT] or an address range; repeat for more (loopback addresses are always allowed)")
@@ -316,7 +316,7 @@ func runForeground(ctx context.Context, cfg node.Config, started func() error) e
 		return err
 	}
 	if report != nil {
-		// A node in the background must not keep the caller's working folder busy.
+		// A node in the background must not keep the caller's working directory busy.
 		if err := os.Chdir("/"); err != nil {
 			return err
 		}
@@ -383,7 +383,7 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		c.tellUp("up again", status)
 	} else {
 		c.tellUp("up", status)
-		fmt.Fprintf(c.err, "WARNING: this node ran on machine %s before. If that machine uses the same home folder, give each machine a folder of its own with --state-dir.\n", other)
+		fmt.Fprintf(c.err, "WARNING: this node ran on machine %s before. If that machine uses the same home directory, give each machine a directory of its own with --state-dir.\n", other)
 	}
 	return c.checkSameSwarm(paths, cfg, join, status)
 }
@@ -431,7 +431,7 @@ func (c *cli) tellTUN(ctx context.Context, host string) {
 	if err != nil || s.TUN.Sandboxes {
 		return
 	}
-	fmt.Fprintf(c.err, "\nThis node has no namespaces or TUN devices for tasks (%s).\nPrograms are ordinary processes: each listens at the port in its variable PORT and reaches networks through a proxy.\n", s.TUN.Reason)
+	fmt.Fprintf(c.err, "\nThis node has no namespaces or TUN devices for tasks (%s).\nPrograms are ordinary processes: each listens on the port in its variable PORT and reaches networks through a proxy.\n", s.TUN.Reason)
 	if s.TUN.NoContainers == "" {
 		fmt.Fprintln(c.err, "Container images run as on other nodes.")
 	} else {

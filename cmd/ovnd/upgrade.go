@@ -99,7 +99,7 @@ type runningNode struct {
 	outside    bool // in no swarm
 }
 
-// findNode returns the node that runs in these folders. The error wraps
+// findNode returns the node that runs in these directories. The error wraps
 // [os.ErrNotExist] if there is none.
 func findNode(paths node.Paths) (*runningNode, error) {
 	pidfd, err := paths.Holder()
@@ -190,7 +190,7 @@ func (n *runningNode) replace(ctx context.Context, paths node.Paths) error {
 // restartCommand returns the node's command line for another program.
 func (n *runningNode) restartCommand(program string, paths node.Paths) *exec.Cmd {
 	args := slices.Clone(n.args[1:])
-	// The folder may be relative to a working directory that this process does not
+	// The directory may be relative to a working directory that this process does not
 	// know.
 	if paths.RuntimeDir == filepath.Join(paths.StateDir, "run") {
 		args = append(args, "--state-dir="+paths.StateDir)

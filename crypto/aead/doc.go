@@ -4,7 +4,7 @@
 //
 // # Assembly
 //
-// Processors with AVX-512 (Intel since Ice Lake, 2019; AMD since Zen 4, 2022) use the
+// CPUs with AVX-512 (Intel since Ice Lake, 2019; AMD since Zen 4, 2022) use the
 // assembly in this package. It takes a third of the time of golang.org/x/crypto and
 // crypto/cipher, and a fifth for small datagrams. All others use those two packages.
 //
@@ -12,7 +12,7 @@
 //     side by side, each in one lane of the vectors. A single datagram would wait for
 //     its own results. This is multi-buffer processing (Gopal et al., Processing
 //     Multiple Buffers in Parallel to Increase Performance on Intel Architecture
-//     Processors, 2010).
+//     CPUs, 2010).
 //   - AES-256-GCM (gcm_amd64.s) processes sixteen blocks of one datagram side by side
 //     (Drucker, Gueron, Krasnov, Making AES great again: the forthcoming vectorized AES
 //     instruction, 2018).

@@ -126,7 +126,7 @@ func GSOMaxSize(mtu int) int {
 
 // queueLen is the number of super-packets that the device queues for its reader before
 // it drops any. The kernel's default of 500 fills in 6 ms at 80,000 packets per second,
-// and on a busy machine the reader waits that long for a processor.
+// and on a busy machine the reader waits that long for a CPU.
 const queueLen = 1000
 
 // setLimits sets GSO limit and queue length.

@@ -16,7 +16,7 @@ import (
 // RefusesSuperPackets reports whether the kernel refuses valid super-packets whose
 // last wire packet is small. Linux 6.6.44 and some other releases of mid-2024 do
 // (kernel commit e269d79c7d35, undone by 89add40066f9). The data plane then writes
-// wire packets one by one, which takes more processor time.
+// wire packets one by one, which takes more CPU time.
 //
 // It creates a temporary TUN device, in the calling thread's network
 // namespace. The caller needs CAP_NET_ADMIN there.

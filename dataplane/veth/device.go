@@ -26,7 +26,7 @@ const (
 // A Config describes the device of a socket.
 type Config struct {
 	MAC encap.MAC
-	// Addr is the device's address on its network. Servers that listen at Alias, if
+	// Addr is the device's address on its network. Servers that listen on Alias, if
 	// that is valid, can be reached at Addr too: see [vip.Alias].
 	Addr, Alias netip.Addr
 	// Dropped is called with the number of packets for which the device had no room.

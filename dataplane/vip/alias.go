@@ -6,7 +6,7 @@ import "net/netip"
 // (ip_local_port_range).
 const firstClientPort = 32768
 
-// An Alias is stateless NAT for a sandbox with two addresses: servers that listen at
+// An Alias is stateless NAT for a sandbox with two addresses: servers that listen on
 // one of them can be reached at the other, too. It is safe for concurrent use.
 type Alias struct {
 	alias netip.Addr

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A server that listens at the alias answers at the port's address. Connections
+// A server that listens on the alias answers at the port's address. Connections
 // from the sandbox itself are not changed.
 func TestAlias(t *testing.T) {
 	for _, v6 := range []bool{false, true} {

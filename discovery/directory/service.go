@@ -53,7 +53,7 @@ func (p Protocol) String() string {
 type Port struct {
 	Name      string
 	Protocol  Protocol
-	Target    uint16 // port at which the tasks listen
+	Target    uint16 // port on which the tasks listen
 	Published uint16 // port on the nodes
 }
 
@@ -137,7 +137,7 @@ func comparePorts(a, b Port) int {
 	return cmp.Or(cmp.Compare(a.Published, b.Published), cmp.Compare(a.Protocol, b.Protocol))
 }
 
-// Target returns the port at which the endpoint listens for the published port p. ok
+// Target returns the port on which the endpoint listens for the published port p. ok
 // is false if it does not publish p.
 func (ep *Endpoint) Target(p Port) (target uint16, ok bool) {
 	for _, own := range ep.Ports {

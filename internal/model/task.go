@@ -111,7 +111,7 @@ type HealthConfig struct {
 
 // Types of a [TaskMount].
 const (
-	MountBind   = ""       // a file or folder of the node
+	MountBind   = ""       // a file or directory of the node
 	MountVolume = "volume" // a named volume of the node; only for container images
 	MountTmpfs  = "tmpfs"  // a file system in memory; only for container images
 )
@@ -124,9 +124,9 @@ type TaskMount struct {
 	ReadOnly       bool
 	Type           string
 	NoCopy         bool        // of a MountVolume: do not copy the image's files into a new volume
-	Subpath        string      // of a MountVolume: the folder or file in it to mount; empty: all
+	Subpath        string      // of a MountVolume: the directory or file in it to mount; empty: all
 	Size           int64       // of a MountTmpfs, in bytes; 0: no limit of its own
-	Mode           fs.FileMode // of a MountTmpfs; 0: that of the folder below, else 1777
+	Mode           fs.FileMode // of a MountTmpfs; 0: that of the directory below, else 1777
 	Exec           bool        // of a MountTmpfs: programs in it may be executed
 	Tmpfs          string      // of a MountTmpfs: uid, gid, nr_inodes and nr_blocks, as in tmpfs(5)
 	New            *NewVolume  // of a MountVolume: how to create it; nil: without labels and options
@@ -155,14 +155,14 @@ type Ulimit struct {
 // ResourceLimits limit all processes of a task together; zero: no limit. Nodes without
 // a delegated cgroup do not enforce them.
 type ResourceLimits struct {
-	NanoCPUs int64 // 10⁹ for one processor
+	NanoCPUs int64 // 10⁹ for one CPU
 	Memory   int64 // bytes
 	PIDs     int64
 	// Swap is the limit of memory and swap together. 0: twice Memory. -1: none
 	Swap int64
 	// Reserved is memory in bytes that the kernel takes from others first.
 	Reserved int64
-	// Shares is the weight against other tasks for processor time; 0 is 1024.
+	// Shares is the weight against other tasks for CPU time; 0 is 1024.
 	Shares int64
 }
 

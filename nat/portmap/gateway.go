@@ -135,7 +135,7 @@ func parseRoutes(r io.Reader) []defaultRoute {
 		if errors.Join(err1, err2, err3) != nil || set&(up|viaGateway) != up|viaGateway {
 			continue
 		}
-		var b [4]byte // the kernel prints the address as a number of the processor's byte order
+		var b [4]byte // the kernel prints the address as a number of the CPU's byte order
 		binary.NativeEndian.PutUint32(b[:], uint32(addr))
 		routes = append(routes, defaultRoute{f[dev], netip.AddrFrom4(b), m})
 	}

@@ -251,7 +251,7 @@ func TestReachableNodesConnectOnDemand(t *testing.T) {
 	bob := s.add("bob", netip.Addr{}, one.port)
 	bob.connected(t, 1)
 	two.SetRelays([]netip.AddrPort{one.port, two.port, three.port})
-	two.Send(encap.NodeAddr("bob"), Gossip, []byte("by a relay"))
+	two.Send(encap.NodeAddr("bob"), Gossip, []byte("via a relay"))
 	if p := bob.expect(t, 2*time.Second); p.from != server2 {
 		t.Errorf("bob received %v, want it from %s", p, server2)
 	}

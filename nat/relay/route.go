@@ -30,7 +30,7 @@ type waitingPacket struct {
 }
 
 // Send sends a packet to the node with the given address in gossip, by a connection with it
-// or by a relay. It never blocks and copies b. It reports false if the packet was dropped.
+// or via a relay. It never blocks and copies b. It reports false if the packet was dropped.
 // A packet that was taken may still be lost.
 func (r *Relay) Send(to netip.Addr, kind Kind, b []byte) bool {
 	if !kind.valid() || len(b) > maxPayload || !to.IsValid() || to.IsUnspecified() {

@@ -22,14 +22,14 @@ const (
 	DefaultDataPathPort = 4789 // UDP: VXLAN (RFC 7348 §8)
 )
 
-// Config configures a node. The zero value uses the default state folder and the
+// Config configures a node. The zero value uses the default state directory and the
 // address of the default route, and starts a swarm if the node is in none.
 type Config struct {
 	// StateDir holds certificates, the raft log, keys and peers. Empty:
 	// DefaultStateDir.
 	StateDir string
 	// ImageDir is for container images, and for the files that containers write outside
-	// of volumes. It has to be on a local disk; home folders are often on NFS. Empty:
+	// of volumes. It has to be on a local disk; home directories are often on NFS. Empty:
 	// StateDir.
 	ImageDir string
 	// Ephemeral nodes leave the swarm and delete their state when they stop.
@@ -136,10 +136,10 @@ type Paths struct {
 	LogFile       string // of a node in the background
 }
 
-// clusterDir returns the subfolder that belongs to package cluster.
+// clusterDir returns the subdirectory that belongs to package cluster.
 func clusterDir(stateDir string) string { return filepath.Join(stateDir, "swarm") }
 
-// HasSwarm reports whether the node is in a swarm according to its state folder. It
+// HasSwarm reports whether the node is in a swarm according to its state directory. It
 // then stays in that swarm when it starts.
 func (p Paths) HasSwarm() bool { return swarmdir.HasState(clusterDir(p.StateDir)) }
 
@@ -147,7 +147,7 @@ func (p Paths) HasSwarm() bool { return swarmdir.HasState(clusterDir(p.StateDir)
 // instead of staying outside.
 func (p Paths) ForgetLeft() error { return swarmdir.ForgetLeft(clusterDir(p.StateDir)) }
 
-// Joined reports whether the node that runs in these folders is in the swarm that cfg
+// Joined reports whether the node that runs in these directories is in the swarm that cfg
 // tells it to join, ephemeral or not.
 func (p Paths) Joined(cfg *Config) bool {
 	dir := p.StateDir
@@ -160,7 +160,7 @@ func (p Paths) Joined(cfg *Config) bool {
 // ephemeralDir holds the state of an ephemeral node while it runs.
 func (p Paths) ephemeralDir() string { return filepath.Join(p.StateDir, "ephemeral") }
 
-// runDir returns the folder for the state of one run.
+// runDir returns the directory for the state of one run.
 func (cfg *Config) runDir(p Paths) string {
 	if cfg.Ephemeral {
 		return p.ephemeralDir()
@@ -168,7 +168,7 @@ func (cfg *Config) runDir(p Paths) string {
 	return p.StateDir
 }
 
-// Prepare creates the folders with mode 0700. It returns an error if one exists and
+// Prepare creates the directories with mode 0700. It returns an error if one exists and
 // other users own or may enter it, because it will hold keys.
 func (p Paths) Prepare() error {
 	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
@@ -184,9 +184,9 @@ const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 
 // ResolvePaths returns the paths of the node whose state is in stateDir. An empty
 // stateDir means the default node: its state is in /var/lib/ovnd for root, or else in
-// the XDG state folder, and its sockets are in the XDG runtime folder. If that node
+// the XDG state directory, and its sockets are in the XDG runtime directory. If that node
 // runs already, the sockets may be elsewhere: cron and su start it without an XDG
-// runtime folder. Any other node has its sockets in its state folder.
+// runtime directory. Any other node has its sockets in its state directory.
 func ResolvePaths(stateDir string) (Paths, error) {
 	runtimeDir := ""
 	if stateDir == "" {
@@ -212,12 +212,12 @@ func ResolvePaths(stateDir string) (Paths, error) {
 		LogFile:       filepath.Join(stateDir, "ovnd.log"),
 	}
 	if n := len(p.SandboxSocket); n > maxSocketPath {
-		return Paths{}, fmt.Errorf("--state-dir: socket path %s has %d bytes, a unix socket's may have %d: choose a shorter folder", p.SandboxSocket, n, maxSocketPath)
+		return Paths{}, fmt.Errorf("--state-dir: socket path %s has %d bytes, a unix socket's may have %d: choose a shorter directory", p.SandboxSocket, n, maxSocketPath)
 	}
 	return p, nil
 }
 
-// DefaultStateDir returns the state folder of this user's default node (XDG Base
+// DefaultStateDir returns the state directory of this user's default node (XDG Base
 // Directory Specification; root: /var/lib/ovnd).
 func DefaultStateDir() string {
 	if os.Geteuid() == 0 {
@@ -233,13 +233,13 @@ func DefaultStateDir() string {
 	return filepath.Join(home, ".local", "state", "ovnd")
 }
 
-// defaultRuntimeDir returns the runtime folder of this user, or "" if the system has
+// defaultRuntimeDir returns the runtime directory of this user, or "" if the system has
 // none.
 func defaultRuntimeDir() string {
 	if os.Geteuid() == 0 {
 		return "/run/ovnd"
 	}
-	// After su the variable may name another user's folder, or one that is gone.
+	// After su the variable may name another user's directory, or one that is gone.
 	if dir := os.Getenv("XDG_RUNTIME_DIR"); filepath.IsAbs(dir) && isOwn(dir) {
 		return filepath.Join(dir, "ovnd")
 	}

@@ -16,41 +16,41 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
-// Folders are the folders of a running node.
+// Folders are the directories of a running node.
 type Folders struct {
 	Paths
-	// RunDir has the state of this run. It is StateDir, or a folder below it for an
+	// RunDir has the state of this run. It is StateDir, or a directory below it for an
 	// ephemeral node.
 	RunDir string
 	// ImageDir has the images and the files of containers. Below Config.ImageDir it is a
-	// folder of the node's own, because nodes of several machines may share that one.
+	// directory of the node's own, because nodes of several machines may share that one.
 	ImageDir string
-	// Installation is an ID that is the same for all runs over one state folder.
+	// Installation is an ID that is the same for all runs over one state directory.
 	Installation string
 
 	cfg    *Config
 	lock   *stateLock
-	user   userFolders // private folders of all nodes of this user
+	user   userDirs    // private directories of all nodes of this user
 	locked [2]*os.File // directories that systemd-tmpfiles must skip; nil: not locked
 }
 
 // imageDirPrefix begins the name of a node's directory below Config.ImageDir.
 const imageDirPrefix = "ovnd-"
 
-// OpenFolders creates and locks the node's folders, and hides them from tasks. If cfg has
+// OpenFolders creates and locks the node's directories, and hides them from tasks. If cfg has
 // no host name or labels, it sets those of the last run. The caller must call Close.
 func OpenFolders(cfg *Config, p Paths) (*Folders, error) {
-	return openFolders(cfg, p, openUserFolders())
+	return openDirs(cfg, p, openUserDirs())
 }
 
-func openFolders(cfg *Config, p Paths, user userFolders) (*Folders, error) {
+func openDirs(cfg *Config, p Paths, user userDirs) (*Folders, error) {
 	last := p.OtherMachine()
-	lock, err := lockFolders(p)
+	lock, err := lockDirs(p)
 	if err != nil {
 		return nil, err
 	}
 	if last != "" {
-		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home folder, give each machine its own state folder with --state-dir", "machine", last)
+		cfg.Log.Warn("this node ran on another machine before: if that one uses the same home directory, give each machine its own state directory with --state-dir", "machine", last)
 	}
 	f := &Folders{Paths: p, RunDir: cfg.runDir(p), ImageDir: cfg.runDir(p), cfg: cfg, lock: lock, user: user}
 	if err := f.prepare(); err != nil {
@@ -112,7 +112,7 @@ func (f *Folders) discard(dir string) error {
 	return os.Rename(dir, aside)
 }
 
-// Close unlocks the folders. It removes the state of an ephemeral node.
+// Close unlocks the directories. It removes the state of an ephemeral node.
 func (f *Folders) Close() {
 	if f.cfg.Ephemeral {
 		_ = removeTrees(f.RunDir, f.ImageDir) // the next start tries again
@@ -123,13 +123,13 @@ func (f *Folders) Close() {
 	f.lock.close()
 }
 
-// ClusterDir returns the folder of the control plane.
+// ClusterDir returns the directory of the control plane.
 func (f *Folders) ClusterDir() string { return clusterDir(f.RunDir) }
 
-// Private returns the folders that tasks must not see, inner ones first.
+// Private returns the directories that tasks must not see, inner ones first.
 func (f *Folders) Private() []string { return f.user.private(f.Paths) }
 
-// removeTrees removes folders, including files that belong to other users of containers.
+// removeTrees removes directories, including files that belong to other users of containers.
 func removeTrees(dirs ...string) (err error) {
 	var users image.Users
 	if ids, err := container.FindIDs(); err == nil {
@@ -141,7 +141,7 @@ func removeTrees(dirs ...string) (err error) {
 	return err
 }
 
-// isOwn reports whether dir is a folder of this user.
+// isOwn reports whether dir is a directory of this user.
 func isOwn(dir string) bool {
 	info, err := os.Stat(dir)
 	if err != nil || !info.IsDir() {
@@ -154,22 +154,22 @@ func isOwn(dir string) bool {
 // privateDir creates dir with mode 0700, or checks that no other user may enter it.
 func privateDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("folder %s: %w: choose another with --state-dir", dir, err)
+		return fmt.Errorf("directory %s: %w: choose another with --state-dir", dir, err)
 	}
 	info, err := os.Stat(dir)
 	if err != nil {
-		return fmt.Errorf("folder %s: %w", dir, err)
+		return fmt.Errorf("directory %s: %w", dir, err)
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
-		return fmt.Errorf("folder %s belongs to user %d: choose another with --state-dir", dir, st.Uid)
+		return fmt.Errorf("directory %s belongs to user %d: choose another with --state-dir", dir, st.Uid)
 	}
 	if info.Mode().Perm()&0o077 == 0 {
 		return nil
 	}
-	// Do not change the mode of a folder with other contents (/tmp, a home): that would
+	// Do not change the mode of a directory with other contents (/tmp, a home): that would
 	// break other programs.
 	if entries, err := os.ReadDir(dir); err != nil || len(entries) > 0 {
-		return fmt.Errorf("folder %s is open to other users and not empty: chmod 700 it, or choose another with --state-dir", dir)
+		return fmt.Errorf("directory %s is open to other users and not empty: chmod 700 it, or choose another with --state-dir", dir)
 	}
 	return os.Chmod(dir, 0o700)
 }
@@ -182,13 +182,13 @@ func installationID(path string) (string, error) {
 	}
 	id := randomid.New()[:32]
 	if err := os.WriteFile(path, []byte(id+"\n"), 0o600); err != nil {
-		return "", fmt.Errorf("state folder: %w", err)
+		return "", fmt.Errorf("state directory: %w", err)
 	}
 	return id, nil
 }
 
-// ownImageDir creates the node's folder below Config.ImageDir, or checks that it belongs to
-// this user. Others may enter folders such as /var/tmp.
+// ownImageDir creates the node's directory below Config.ImageDir, or checks that it belongs to
+// this user. Others may enter directories such as /var/tmp.
 func ownImageDir(dir string) error {
 	err := os.MkdirAll(filepath.Dir(dir), 0o755)
 	if err == nil {
@@ -202,7 +202,7 @@ func ownImageDir(dir string) error {
 		return fmt.Errorf("--image-dir: %w", err)
 	}
 	if st, ok := info.Sys().(*syscall.Stat_t); !info.IsDir() || !ok || int(st.Uid) != os.Geteuid() {
-		return fmt.Errorf("--image-dir: %s is not a folder of this user: remove it, or choose another --image-dir", dir)
+		return fmt.Errorf("--image-dir: %s is not a directory of this user: remove it, or choose another --image-dir", dir)
 	}
 	return os.Chmod(dir, 0o700)
 }

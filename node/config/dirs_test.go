@@ -14,7 +14,7 @@ import (
 
 func TestResolvePaths(t *testing.T) {
 	t.Setenv("XDG_STATE_HOME", "/home/u/state")
-	runtime := t.TempDir() // only a folder of this user counts
+	runtime := t.TempDir() // only a directory of this user counts
 	t.Setenv("XDG_RUNTIME_DIR", runtime)
 	p, err := ResolvePaths("/srv/n2")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestResolvePaths(t *testing.T) {
 	}
 }
 
-// testPaths returns the paths of a node in a new temporary folder.
+// testPaths returns the paths of a node in a new temporary directory.
 func testPaths(t *testing.T) Paths {
 	t.Helper()
 	p, err := ResolvePaths(filepath.Join(t.TempDir(), "s"))
@@ -43,18 +43,18 @@ func testPaths(t *testing.T) Paths {
 	return p
 }
 
-// TestFoldersAreLocked checks that only one node at a time can use a state folder.
-func TestFoldersAreLocked(t *testing.T) {
+// TestDirsAreLocked checks that only one node at a time can use a state directory.
+func TestDirsAreLocked(t *testing.T) {
 	p := testPaths(t)
-	f, err := lockFolders(p)
+	f, err := lockDirs(p)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := lockFolders(p); !errors.Is(err, ErrRunning) {
+	if _, err := lockDirs(p); !errors.Is(err, ErrRunning) {
 		t.Errorf("a second node: %v, want ErrRunning", err)
 	}
 	f.close()
-	f, err = lockFolders(p)
+	f, err = lockDirs(p)
 	if err != nil {
 		t.Fatalf("after the first node: %v", err)
 	}
@@ -68,7 +68,7 @@ func TestHolder(t *testing.T) {
 	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("before the first start: %v", err)
 	}
-	f, err := lockFolders(p)
+	f, err := lockDirs(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,11 +91,11 @@ func TestHolder(t *testing.T) {
 	}
 }
 
-// TestOtherMachine checks when a user is told that a state folder belongs to another
+// TestOtherMachine checks when a user is told that a state directory belongs to another
 // machine.
 func TestOtherMachine(t *testing.T) {
 	p := testPaths(t)
-	f, err := lockFolders(p)
+	f, err := lockDirs(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func TestOtherMachine(t *testing.T) {
 		if got := p.OtherMachine(); got != tc.other {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.other)
 		}
-		_, err := lockFolders(p)
+		_, err := lockDirs(p)
 		if !errors.Is(err, ErrRunning) || strings.Contains(err.Error(), "another machine, other,") != (tc.other != "") {
 			t.Errorf("%s: %v", tc.name, err)
 		}
@@ -132,7 +132,7 @@ func TestPrivateDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := privateDir(open); err != nil {
-		t.Errorf("an empty folder: %v", err)
+		t.Errorf("an empty directory: %v", err)
 	}
 	if info, _ := os.Stat(open); info.Mode().Perm() != 0o700 {
 		t.Errorf("mode is %v, want 0700", info.Mode().Perm())
@@ -144,10 +144,10 @@ func TestPrivateDir(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := privateDir(open); err == nil {
-		t.Error("a folder with files that is open to others was accepted")
+		t.Error("a directory with files that is open to others was accepted")
 	}
 	if info, _ := os.Stat(open); info.Mode().Perm() != 0o755 {
-		t.Error("the mode of a folder with files was changed")
+		t.Error("the mode of a directory with files was changed")
 	}
 }
 

@@ -1,3 +1,3 @@
-// Package config has the settings of a node and its folders: their paths, their locks, and the
+// Package config has the settings of a node and its directories: their paths, their locks, and the
 // mounts that hide them from tasks.
 package config

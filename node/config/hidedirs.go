@@ -93,7 +93,7 @@ func (v taskView) sharesUserNamespace() bool {
 	return unix.Stat("/proc/self/ns/user", &own) == nil && unix.Fstat(owner, &theirs) == nil && own.Ino == theirs.Ino
 }
 
-// open opens a file in the process's folder of /proc.
+// open opens a file in the process's directory of /proc.
 func (v taskView) open(name string) (fd int, err error) {
 	path := filepath.Join("/proc", strconv.Itoa(v.pid), name)
 	if fd, err = unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
@@ -102,10 +102,10 @@ func (v taskView) open(name string) (fd int, err error) {
 	return fd, nil
 }
 
-// hide puts an empty file system over each of the folders, inner ones first,
+// hide puts an empty file system over each of the directories, inner ones first,
 // wherever the task sees them.
 func (v taskView) hide(dirs ...string) error {
-	var fds [3]int // of the user namespace, the mount namespace and the root folder
+	var fds [3]int // of the user namespace, the mount namespace and the root directory
 	var err error
 	if fds[0], err = v.openOwner(); err != nil {
 		return err
@@ -133,7 +133,7 @@ func (v taskView) hide(dirs ...string) error {
 	return mountInNamespaces(fds, paths)
 }
 
-// pathsOf returns the paths by which the task sees a folder: bind mounts may show
+// pathsOf returns the paths by which the task sees a directory: bind mounts may show
 // it at several places.
 func (v taskView) pathsOf(dir string) []string {
 	want, err := os.Stat(dir)
@@ -152,7 +152,7 @@ func (v taskView) pathsOf(dir string) []string {
 	return paths
 }
 
-// placesOf returns the paths at which the task has a folder, unless another mount covers it.
+// placesOf returns the paths at which the task has a directory, unless another mount covers it.
 func (v taskView) placesOf(dir string) []string {
 	device, inner := locate(readMounts("self"), dir)
 	places := []string{dir}

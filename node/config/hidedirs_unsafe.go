@@ -11,7 +11,7 @@ import (
 )
 
 // mountInNamespaces mounts an empty file system on each path, relative to the root
-// folder, in other namespaces. Only a process with a single thread may enter a user
+// directory, in other namespaces. Only a process with a single thread may enter a user
 // namespace, and a Go program has several. So a forked child does it, which only makes
 // system calls.
 func mountInNamespaces(fds [3]int, paths []*byte) error {

@@ -17,11 +17,11 @@ type identity struct {
 	Labels   map[string]string
 }
 
-// identityFile is in a node's state folder.
+// identityFile is in a node's state directory.
 const identityFile = "identity.json"
 
 // hostnames returns the host names of this user's other nodes.
-func (u userFolders) hostnames(own Paths) (names []string) {
+func (u userDirs) hostnames(own Paths) (names []string) {
 	for _, f := range u.list() {
 		if f.StateDir == own.StateDir {
 			continue

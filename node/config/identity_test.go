@@ -14,14 +14,14 @@ func TestNamesOnOneMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	folders := userFolders{t.TempDir()}
+	directories := userDirs{t.TempDir()}
 	for i, want := range []string{host, host + "-2", host + "-3"} {
 		dir := t.TempDir()
-		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: folders}
+		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: directories}
 		if err := os.WriteFile(filepath.Join(dir, lockFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := folders.add(n.Paths, ""); err != nil {
+		if err := directories.add(n.Paths, ""); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // also after a restart

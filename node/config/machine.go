@@ -9,7 +9,7 @@ import (
 )
 
 // A machine identifies where a node runs, so that machines which share a home
-// folder notice each other.
+// directory notice each other.
 type machine struct {
 	Hostname     string
 	ID           string // of machine-id(5); empty: the system has none
@@ -36,7 +36,7 @@ func machineFile(stateDir string) string { return filepath.Join(stateDir, "machi
 func saveMachine(p Paths) error { return jsonfile.Save(machineFile(p.StateDir), thisMachine()) }
 
 // OtherMachine returns the host name of the machine on which the node of these
-// folders runs, or ran last, if that is not this machine; otherwise "".
+// directories runs, or ran last, if that is not this machine; otherwise "".
 func (p Paths) OtherMachine() string {
 	var last machine
 	if err := jsonfile.Load(machineFile(p.StateDir), &last); err != nil || last == (machine{}) || last.same(thisMachine()) {

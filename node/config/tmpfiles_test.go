@@ -42,14 +42,14 @@ func FuzzParseTmpfilesLine(f *testing.F) {
 	})
 }
 
-// openTestFolders opens the directories of a node in dir, with an image directory.
-func openTestFolders(t *testing.T, dir string, ephemeral bool) *Folders {
+// openTestDirs opens the directories of a node in dir, with an image directory.
+func openTestDirs(t *testing.T, dir string, ephemeral bool) *Folders {
 	t.Helper()
 	p, err := ResolvePaths(filepath.Join(dir, "state"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := openFolders(&Config{ImageDir: filepath.Join(dir, "images"), Ephemeral: ephemeral, Log: slog.New(slog.DiscardHandler)}, p, userFolders{filepath.Join(dir, "nodes")})
+	f, err := openDirs(&Config{ImageDir: filepath.Join(dir, "images"), Ephemeral: ephemeral, Log: slog.New(slog.DiscardHandler)}, p, userDirs{filepath.Join(dir, "nodes")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func openTestFolders(t *testing.T, dir string, ephemeral bool) *Folders {
 
 // systemd-tmpfiles skips a directory for which it gets no exclusive lock.
 func TestImageDirIsLocked(t *testing.T) {
-	f := openTestFolders(t, t.TempDir(), false)
+	f := openTestDirs(t, t.TempDir(), false)
 	defer f.Close()
 	for _, path := range []string{f.ImageDir, f.StateDir} {
 		dir, err := os.Open(path)
@@ -75,9 +75,9 @@ func TestImageDirIsLocked(t *testing.T) {
 // An ephemeral node removes only its own images.
 func TestEphemeralKeepsImageDir(t *testing.T) {
 	dir := t.TempDir()
-	lasting := openTestFolders(t, dir, false)
+	lasting := openTestDirs(t, dir, false)
 	lasting.Close()
-	ephemeral := openTestFolders(t, dir, true)
+	ephemeral := openTestDirs(t, dir, true)
 	ephemeral.Close()
 	if !isOwn(lasting.ImageDir) || isOwn(ephemeral.ImageDir) {
 		t.Errorf("want %s, and no %s", lasting.ImageDir, ephemeral.ImageDir)

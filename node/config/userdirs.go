@@ -14,47 +14,47 @@ import (
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
-// maxUserNodes bounds how many nodes of one user hide their folders from tasks.
+// maxUserNodes bounds how many nodes of one user hide their directories from tasks.
 const maxUserNodes = 128
 
-// A userFolders is a folder with one file for each node of this user. It names the
-// folders of the node: they hold keys and sockets, which no task may use, whichever
+// A userDirs is a directory with one file for each node of this user. It names the
+// directories of the node: they hold keys and sockets, which no task may use, whichever
 // node runs it.
-type userFolders struct{ dir string }
+type userDirs struct{ dir string }
 
-// nodeFolders are the private folders of one node. Images is empty unless they lie outside of
-// the state folder.
-type nodeFolders struct{ StateDir, RuntimeDir, Images string }
+// nodeDirs are the private directories of one node. Images is empty unless they lie outside of
+// the state directory.
+type nodeDirs struct{ StateDir, RuntimeDir, Images string }
 
-// openUserFolders uses the same folder for all nodes of this user, whatever their
-// environment says about XDG folders.
-func openUserFolders() userFolders {
+// openUserDirs uses the same directory for all nodes of this user, whatever their
+// environment says about XDG directories.
+func openUserDirs() userDirs {
 	if os.Geteuid() == 0 {
-		return userFolders{"/var/lib/ovnd-nodes"}
+		return userDirs{"/var/lib/ovnd-nodes"}
 	}
 	home, err := os.UserHomeDir()
 	if err != nil {
-		return userFolders{DefaultStateDir() + "-nodes"}
+		return userDirs{DefaultStateDir() + "-nodes"}
 	}
-	return userFolders{filepath.Join(home, ".local", "state", "ovnd-nodes")}
+	return userDirs{filepath.Join(home, ".local", "state", "ovnd-nodes")}
 }
 
-// add registers the folders of a node.
-func (u userFolders) add(p Paths, images string) error {
+// add registers the directories of a node.
+func (u userDirs) add(p Paths, images string) error {
 	if err := os.MkdirAll(u.dir, 0o700); err != nil {
 		return err
 	}
 	sum := sha256.Sum256([]byte(p.StateDir))
-	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), nodeFolders{p.StateDir, p.RuntimeDir, images})
+	return jsonfile.Save(filepath.Join(u.dir, hex.EncodeToString(sum[:16])+jsonfile.Suffix), nodeDirs{p.StateDir, p.RuntimeDir, images})
 }
 
-// list returns the folders of all nodes. It forgets nodes whose state folder was
+// list returns the directories of all nodes. It forgets nodes whose state directory was
 // deleted or is used for something else now.
-func (u userFolders) list() []nodeFolders {
+func (u userDirs) list() []nodeDirs {
 	files, _ := filepath.Glob(filepath.Join(u.dir, "*"+jsonfile.Suffix))
-	var list []nodeFolders
+	var list []nodeDirs
 	for _, file := range files {
-		var f nodeFolders
+		var f nodeDirs
 		if err := jsonfile.Load(file, &f); err != nil || !filepath.IsAbs(f.StateDir) || !filepath.IsAbs(f.RuntimeDir) {
 			continue
 		}
@@ -70,9 +70,9 @@ func (u userFolders) list() []nodeFolders {
 	return list
 }
 
-// private returns the folders that tasks must not see, inner ones first: those of
+// private returns the directories that tasks must not see, inner ones first: those of
 // the node itself, of the user's other nodes, and the list of them.
-func (u userFolders) private(own Paths) []string {
+func (u userDirs) private(own Paths) []string {
 	nodes := u.list()
 	all := append(make([]string, 0, 3*len(nodes)+3), own.RuntimeDir, own.StateDir)
 	for _, f := range nodes {
@@ -91,7 +91,7 @@ func (u userFolders) private(own Paths) []string {
 	})
 }
 
-// protect hides the node's folders from the tasks of all nodes of this
+// protect hides the node's directories from the tasks of all nodes of this
 // user: from later ones by the list, from those that run already by a mount.
 func (f *Folders) protect() {
 	hidden, images := []string{f.RuntimeDir, f.StateDir}, ""
@@ -100,7 +100,7 @@ func (f *Folders) protect() {
 		hidden = append(hidden, images)
 	}
 	if err := f.user.add(f.Paths, images); err != nil {
-		f.cfg.Log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("folder %s: %w", f.user.dir, err))
+		f.cfg.Log.Info("if this user runs other nodes, their tasks can read this node's keys", "error", fmt.Errorf("directory %s: %w", f.user.dir, err))
 	}
 	for _, task := range tasksWithout(f.user.dir) {
 		if err := task.hide(hidden...); err != nil {

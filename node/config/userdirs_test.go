@@ -15,14 +15,14 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// newTestFolders returns the folders of a node that has run before.
-func newTestFolders(t *testing.T, dir string) Paths {
+// newTestDirs returns the directories of a node that has run before.
+func newTestDirs(t *testing.T, dir string) Paths {
 	t.Helper()
 	p, err := ResolvePaths(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f, err := lockFolders(p)
+	f, err := lockDirs(p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,22 +30,22 @@ func newTestFolders(t *testing.T, dir string) Paths {
 	return p
 }
 
-// TestUserFolders checks which folders tasks must not see.
-func TestUserFolders(t *testing.T) {
+// TestUserDirs checks which directories tasks must not see.
+func TestUserDirs(t *testing.T) {
 	dir := t.TempDir()
-	u := userFolders{filepath.Join(dir, "nodes")}
-	own, other := newTestFolders(t, filepath.Join(dir, "n1")), newTestFolders(t, filepath.Join(dir, "n2"))
-	removed, reused := newTestFolders(t, filepath.Join(dir, "n3")), newTestFolders(t, filepath.Join(dir, "n4"))
+	u := userDirs{filepath.Join(dir, "nodes")}
+	own, other := newTestDirs(t, filepath.Join(dir, "n1")), newTestDirs(t, filepath.Join(dir, "n2"))
+	removed, reused := newTestDirs(t, filepath.Join(dir, "n3")), newTestDirs(t, filepath.Join(dir, "n4"))
 	images := filepath.Join(dir, "images")
 	if err := errors.Join(os.Mkdir(images, 0o755), ownImageDir(images)); err != nil {
 		t.Fatal(err)
 	}
 	if st, err := os.Stat(images); err != nil || st.Mode().Perm() != 0o700 {
-		t.Errorf("the folder for images is %v, %v", st.Mode(), err)
+		t.Errorf("the directory for images is %v, %v", st.Mode(), err)
 	}
 	link := filepath.Join(dir, "link")
 	if err := errors.Join(os.Symlink(images, link), ownImageDir(link)); err == nil {
-		t.Error("the folder for images may be a link")
+		t.Error("the directory for images may be a link")
 	}
 	for _, p := range []Paths{own, other, removed, reused} {
 		if err := u.add(p, map[string]string{other.StateDir: images}[p.StateDir]); err != nil {
@@ -60,14 +60,14 @@ func TestUserFolders(t *testing.T) {
 	}
 	want := []string{own.RuntimeDir, other.RuntimeDir, images, own.StateDir, other.StateDir, u.dir}
 	if got := u.private(own); !slices.Equal(got, want) {
-		t.Errorf("private folders are %v, want %v", got, want)
+		t.Errorf("private directories are %v, want %v", got, want)
 	}
 	if n := len(u.list()); n != 2 {
 		t.Errorf("%d nodes are listed, want 2", n)
 	}
 }
 
-// TestHideFromRunningTask hides a folder from a process in namespaces like those of a
+// TestHideFromRunningTask hides a directory from a process in namespaces like those of a
 // task, even if a bind mount shows it a second time, or only that.
 func TestHideFromRunningTask(t *testing.T) {
 	lab.SkipShort(t)
@@ -112,7 +112,7 @@ func startScript(t *testing.T, dir, script string, namespaces *syscall.SysProcAt
 	})
 	lines = bufio.NewScanner(stdout)
 	if !lines.Scan() || lines.Text() != "ready" {
-		t.Fatalf("the script has not mounted its folders: %q", lines.Text())
+		t.Fatalf("the script has not mounted its directories: %q", lines.Text())
 	}
 	return cmd.Process.Pid, stdin, lines
 }
@@ -141,7 +141,7 @@ func testHide(t *testing.T, script string) {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(filepath.Join(state, "key")); err != nil {
-		t.Errorf("the folder is hidden here too: %v", err)
+		t.Errorf("the directory is hidden here too: %v", err)
 	}
 	if _, err := in.Write([]byte("go\n")); err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ var ownFiles = []string{
 	"/.dockerenv", "/.ovnd", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/apt/apt.conf.d/90one-user", "/dev", "/proc", "/sys",
 }
 
-// overlay returns the overlay's folders for a container that runs from an image.
+// overlay returns the overlay's directories for a container that runs from an image.
 func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, release func(), err error) {
 	if c := s.get(id); c != nil {
 		img, err = s.cfg.Images.ByManifest(c.record().Manifest)

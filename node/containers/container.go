@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/node/workload"
 )
 
-// A record is the part of a container that is saved in the state folder. Containers of
+// A record is the part of a container that is saved in the state directory. Containers of
 // earlier versions depend on its format. What its pointers, maps and slices refer to never
 // changes: a change replaces them, so that copies can be read without a lock.
 type record struct {

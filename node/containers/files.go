@@ -21,7 +21,7 @@ import (
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
 
-// files opens the root folder of a container or task, whether it runs or not. While that is
+// files opens the root directory of a container or task, whether it runs or not. While that is
 // changing, or the init reconnects to a restarted node, files waits for a moment.
 func (s *Store) files(id string) (root *containerfs.Root, done func(), err error) {
 	const interval = 10 * time.Millisecond
@@ -80,7 +80,7 @@ func (s *Store) stoppedFiles(rec *record) (root *containerfs.Root, unmount func(
 	root, err = containerfs.Open(mounted.PID())
 	unmount = func() {
 		if root != nil {
-			_ = root.Close() // a folder's descriptor
+			_ = root.Close() // a directory's descriptor
 		}
 		if err := mounted.Close(); err != nil {
 			s.log.Warn("cannot unmount the files of a container", "container", rec.Name, "error", err)

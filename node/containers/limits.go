@@ -84,7 +84,7 @@ func checkResources(hc *container.HostConfig) error {
 	return err
 }
 
-// cpuList reads the processors of --cpuset-cpus, such as "0-2,5". The node must be allowed
+// cpuList reads the CPUs of --cpuset-cpus, such as "0-2,5". The node must be allowed
 // to use them.
 func cpuList(text string) (list []int, err error) {
 	if text == "" {

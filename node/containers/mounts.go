@@ -21,7 +21,7 @@ func invalidMount(format string, args ...any) error {
 }
 
 // resolveMounts returns the mounts of a new container: those from Docker's four kinds
-// of options, and an unnamed volume for each volume folder of the image.
+// of options, and an unnamed volume for each volume directory of the image.
 func (s *Store) resolveMounts(rec *record) ([]mountRecord, error) {
 	hc := rec.HostConfig
 	var list []mountRecord
@@ -151,7 +151,7 @@ func bindMount(source, target, mode string, writable bool) mountRecord {
 }
 
 // parseBind parses a mount of -v: SOURCE:TARGET[:OPTIONS], or TARGET alone. Like Docker
-// it creates a missing source folder.
+// it creates a missing source directory.
 func parseBind(spec string) (mountRecord, error) {
 	parts := strings.Split(spec, ":")
 	if len(parts) > 3 || slices.Contains(parts, "") {

@@ -67,7 +67,7 @@ func (rec *record) taskSpec() *cluster.Task {
 		Init: hc.Init != nil && *hc.Init, OOMScoreAdj: hc.OomScoreAdj,
 	}
 	// Options were checked at creation. Containers of earlier versions may have others, and
-	// the machine may have fewer processors today.
+	// the machine may have fewer CPUs today.
 	_, _ = setSecurity(spec, hc)
 	spec.CPUs, _ = cpuList(hc.CpusetCpus)
 	if cfg.StopTimeout != nil {

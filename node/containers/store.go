@@ -66,11 +66,11 @@ var (
 func Open(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, log: cfg.Log, tasks: cfg.Runner.Backend(), byID: make(map[string]*Container), byName: make(map[string]*Container)}
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("state folder: %w", err)
+		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	entries, err := os.ReadDir(cfg.Dir)
 	if err != nil {
-		return nil, fmt.Errorf("state folder: %w", err)
+		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	if err := cfg.Runner.RemoveOrphans(s.hasRecord); err != nil {
 		s.log.Warn("cannot remove the files of removed containers: they only take disk space", "error", err)

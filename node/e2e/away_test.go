@@ -7,12 +7,12 @@ import (
 )
 
 // TestTaskWithoutNode: while its node is down, a task keeps its process, its address
-// and its connections. The task must not see the folders of its user's other nodes.
+// and its connections. The task must not see the directories of its user's other nodes.
 func TestTaskWithoutNode(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := oneMachine(t)
 	m, other := newNode(t, hosts[0], "n1", addrs[0]), newNode(t, hosts[1], "n2", addrs[1])
-	home := "HOME=" + t.TempDir() // nodes of one user share the home folder
+	home := "HOME=" + t.TempDir() // nodes of one user share the home directory
 	m.env, other.env = append(m.env, home), append(other.env, home)
 	m.up().tolerateAbsence()
 	other.up(m.joinArgs()...)

@@ -265,7 +265,7 @@ func TestPublishedPortRefused(t *testing.T) {
 		t.Errorf("port 80 of an ordinary user: exit %d, %q", r.code, r.stderr)
 	}
 	m.must("service", "rm", "low")
-	taken := startHostAgent(m) // listens at port 7000
+	taken := startHostAgent(m) // listens on port 7000
 	r = m.run("service", "create", "--name", "taken", "-p", "7000:80", "ovnd/whoami")
 	if r.code == 0 || !strings.Contains(r.stderr, "7000/tcp") || !strings.Contains(r.stderr, "n1") || !strings.Contains(r.stderr, "another program or a container uses it") {
 		t.Errorf("a port that is taken: exit %d, %q", r.code, r.stderr)

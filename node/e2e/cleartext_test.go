@@ -104,7 +104,7 @@ var obstacles = []obstacle{
 	}},
 }
 
-// spoilFile replaces a file, which may be missing, by a folder that is not empty.
+// spoilFile replaces a file, which may be missing, by a directory that is not empty.
 func spoilFile(path string) (restore func(), err error) {
 	kept := path + ".kept"
 	if err := os.Rename(path, kept); err != nil && !errors.Is(err, os.ErrNotExist) {

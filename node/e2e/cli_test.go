@@ -134,10 +134,10 @@ func TestBackground(t *testing.T) {
 	}
 }
 
-// TestSocketsAreFound starts a user's default node without a runtime folder, as cron
+// TestSocketsAreFound starts a user's default node without a runtime directory, as cron
 // does, and uses it with one, as after a login.
 func TestSocketsAreFound(t *testing.T) {
-	needsOrdinaryUser(t, "root's folders do not depend on a login")
+	needsOrdinaryUser(t, "root's directories do not depend on a login")
 	t.Parallel()
 	n := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
 	t.Cleanup(func() { n.run("down") })

@@ -172,9 +172,9 @@ func testVolumeFiles(t *testing.T, n *node) {
 func testCreatedContainer(t *testing.T, n *node) {
 	file := readableFile(t, "file", "copied\n")
 	n.expectSteps([]dockerStep{
-		{"create --name checked --health-cmd true -w /new/folder/ team/app:1", 0, ""},
-		{"inspect -f {{.State.Health.Status}}{{.Config.WorkingDir}} checked", 0, "starting/new/folder\n"},
-		{"cp " + file + " checked:/new/folder/copy", 0, ""},
+		{"create --name checked --health-cmd true -w /new/directory/ team/app:1", 0, ""},
+		{"inspect -f {{.State.Health.Status}}{{.Config.WorkingDir}} checked", 0, "starting/new/directory\n"},
+		{"cp " + file + " checked:/new/directory/copy", 0, ""},
 		{"rm -f checked", 0, ""},
 	})
 }
@@ -182,10 +182,10 @@ func testCreatedContainer(t *testing.T, n *node) {
 func testVolumeDriverOptions(t *testing.T, n *node) {
 	file := readableFile(t, "file", "copied\n")
 	n.expectSteps([]dockerStep{
-		{"volume create -o type=none -o o=bind -o device=" + filepath.Dir(file) + " folder", 0, ""},
-		{"run --rm -v folder:/mine --entrypoint cat team/app:1 /mine/" + filepath.Base(file), 0, "copied\n"},
+		{"volume create -o type=none -o o=bind -o device=" + filepath.Dir(file) + " directory", 0, ""},
+		{"run --rm -v directory:/mine --entrypoint cat team/app:1 /mine/" + filepath.Base(file), 0, "copied\n"},
 		{"run --rm --mount type=volume,target=/m,volume-opt=type=tmpfs,volume-opt=o=size=1m --entrypoint cat team/app:1 /proc/mounts", 0, "size=1024k"},
-		{"volume rm folder", 0, ""},
+		{"volume rm directory", 0, ""},
 		{"run --rm --mount type=volume,source=far,target=/m,volume-opt=type=nfs,volume-opt=device=:/x team/app:1", 125, "type=nfs is not supported"},
 		{"run --rm --volume-driver far -v far:/m team/app:1", 125, "supports only the driver local"},
 	})

@@ -97,7 +97,7 @@ func TestContainerMounts(t *testing.T) {
 	lab.Program(t, "docker")
 	nodeWithImage(t).runSubtests(
 		subtest{"over the hosts file", testMountOverHosts},
-		subtest{"over the folder of the hosts file", testMountOverEtc},
+		subtest{"over the directory of the hosts file", testMountOverEtc},
 		subtest{"exec sees the mounts of the command", testExecSeesMounts},
 		subtest{"a signal ends a paused container", testSignalWhilePaused},
 	)
@@ -157,7 +157,7 @@ func TestContainerDetails(t *testing.T) {
 		subtest{"programs recognise the container", testContainerIsRecognised},
 		subtest{"events", testKillEvents},
 		subtest{"protected paths", testProtectedPathsShown},
-		subtest{"working folder", testCopyBeforeStart},
+		subtest{"working directory", testCopyBeforeStart},
 		subtest{"HOSTNAME", testOwnHostnameVariable},
 		subtest{"seccomp", testSeccompFilterCount},
 		subtest{"IPC namespace", testIPCModes},
@@ -209,10 +209,10 @@ func testProtectedPathsShown(t *testing.T, n *node) {
 	}
 }
 
-// testCopyBeforeStart: the working folder exists before the container has run.
+// testCopyBeforeStart: the working directory exists before the container has run.
 func testCopyBeforeStart(t *testing.T, n *node) {
-	n.mustDocker("create", "--name", "early", "-w", "/new/folder", "--entrypoint", "cat", "team/app:1", "early")
-	n.mustDocker("cp", readableFile(t, "early", "copied"), "early:/new/folder/")
+	n.mustDocker("create", "--name", "early", "-w", "/new/directory", "--entrypoint", "cat", "team/app:1", "early")
+	n.mustDocker("cp", readableFile(t, "early", "copied"), "early:/new/directory/")
 	n.expectDocker("copied", "start", "-a", "early")
 }
 

@@ -19,7 +19,7 @@ const (
 	workerMemory  = 30
 )
 
-// TestFootprint bounds the memory of nodes. The long form also prints their processor time
+// TestFootprint bounds the memory of nodes. The long form also prints their CPU time
 // while they are idle.
 func TestFootprint(t *testing.T) {
 	h := lab.New(t).Host("machine")
@@ -58,7 +58,7 @@ func TestFootprint(t *testing.T) {
 	}
 }
 
-// cpu returns the processor time that the node has used.
+// cpu returns the CPU time that the node has used.
 func (n *node) cpu() time.Duration {
 	n.t.Helper()
 	used, err := n.process.CPU()

@@ -82,7 +82,7 @@ func (n *node) runIdle(name string, args ...string) {
 	n.mustDocker(slices.Concat([]string{"run", "-d", "--name", name}, args, []string{"--entrypoint", "sleep", "team/app:1", "10000"})...)
 }
 
-// readableFile creates a file in a new folder, and returns its path.
+// readableFile creates a file in a new directory, and returns its path.
 func readableFile(t *testing.T, name, content string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)

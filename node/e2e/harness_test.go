@@ -56,7 +56,7 @@ func TestMain(m *testing.M) {
 	// the command line has priority.
 	_ = flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0)))
 	code := m.Run()
-	_ = os.RemoveAll(dir) // it is in a temporary folder
+	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)
 }
 
@@ -96,7 +96,7 @@ func inUserNamespace(cmd *exec.Cmd, id int) {
 	cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: id, HostID: os.Getgid(), Size: 1}}
 }
 
-// A node is an ovnd with its own state folder.
+// A node is an ovnd with its own state directory.
 type node struct {
 	t        *testing.T
 	host     *lab.Host
@@ -215,7 +215,7 @@ func (n *node) waitReady() {
 }
 
 // askNode calls the node's API directly. Starting a command takes a tenth of a second
-// of processor time, which is too much for tests that check a condition repeatedly.
+// of CPU time, which is too much for tests that check a condition repeatedly.
 func askNode[T any](n *node, call func(*client.Client, context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -115,7 +115,7 @@ func instant(t *testing.T, out string) time.Time {
 	return time.Unix(0, ns)
 }
 
-// diskUsage returns the disk space that a folder uses, in bytes.
+// diskUsage returns the disk space that a directory uses, in bytes.
 func diskUsage(t *testing.T, dir string) (n int64) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {

@@ -37,9 +37,9 @@ func withoutFailures(t *testing.T, what string, clients []loadClient, change fun
 }
 
 // TestScaleTwoServices scales two services up and down at once, one of them on an
-// encrypted network, beside 320 requests a second. That keeps two processors busy.
+// encrypted network, beside 320 requests a second. That keeps two CPUs busy.
 //
-// The nodes run in the background, each in its own session. The kernel divides the processors
+// The nodes run in the background, each in its own session. The kernel divides the CPUs
 // among sessions (autogroups, sched(7)), and each task has one: in the test's session all nodes
 // together would get the share of a single task.
 func TestScaleTwoServices(t *testing.T) {

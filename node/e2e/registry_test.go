@@ -113,12 +113,12 @@ func testPrivateRegistry(t *testing.T, n, worker *node, archive string) {
 	if got := sent.Load(); got != 1 {
 		t.Errorf("the registry has sent the layer %d times for two nodes", got)
 	}
-	checkStandIn(t, n, worker)
+	checkFallbackPort(t, n, worker)
 }
 
-// checkStandIn: port 80 of the service "first" is open as 8080 until the machine allows its
+// checkFallbackPort: port 80 of the service "first" is open as 8080 until the machine allows its
 // users port 80.
-func checkStandIn(t *testing.T, n, worker *node) {
+func checkFallbackPort(t *testing.T, n, worker *node) {
 	if out := n.must("service", "ls", "--format", "{{.Ports}}", "--filter", "name=first"); out != "*:8080->80/tcp" {
 		t.Errorf("service ls shows the ports %q", out)
 	}

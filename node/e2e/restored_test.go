@@ -15,10 +15,10 @@ import (
 	"testing"
 )
 
-// TestRestoredFolder starts a node with an old copy of its state folder, as after the
+// TestRestoredDir starts a node with an old copy of its state directory, as after the
 // loss of a disk. Its sessions use new keys, so that no counter is used twice with the
 // same key, and open connections continue.
-func TestRestoredFolder(t *testing.T) {
+func TestRestoredDir(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
@@ -56,8 +56,8 @@ func TestRestoredFolder(t *testing.T) {
 // keyText matches 32 bytes in base64 or hexadecimal digits.
 var keyText = regexp.MustCompile(`[0-9A-Za-z+/]{43}=|[0-9a-f]{64}`)
 
-// keepsSecret checks that no file in the node's state folder contains the private key
-// for one of these static keys. With it, somebody who finds a copy of the folder could
+// keepsSecret checks that no file in the node's state directory contains the private key
+// for one of these static keys. With it, somebody who finds a copy of the directory could
 // decrypt recorded traffic.
 func (n *node) keepsSecret(public []string) {
 	n.t.Helper()

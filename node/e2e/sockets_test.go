@@ -30,7 +30,7 @@ func TestSockets(t *testing.T) {
 			want = slices.Insert(want, 0, "tcp "+addrs[i]+":2377")
 		}
 		if got := listening(t, hosts[i]); !slices.Equal(got, want) {
-			t.Errorf("%s listens at %q, want %q", n.name, got, want)
+			t.Errorf("%s listens on %q, want %q", n.name, got, want)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func (s publicStack) check(n *node, cli func(*node, ...string) result) {
 	}
 	for _, port := range s.ports {
 		if port == 8080 && lab.AsRoot() {
-			port = 80 // root needs no stand-in
+			port = 80 // root needs no fallback port
 		}
 		n.eventually(fmt.Sprintf("%s: port %d answers", s.file, port), func() error {
 			_, err := n.tryGet(fmt.Sprintf("http://%s:%d/", n.addr, port))

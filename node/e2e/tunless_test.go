@@ -159,7 +159,7 @@ func (n *node) containers(service string) []string {
 	return strings.Fields(n.must("ps", "--format", "{{.Names}}", "--filter", "label=com.docker.swarm.service.name="+service))
 }
 
-// deaf: a program that does not listen at its assigned port gets no traffic. Its task
+// deaf: a program that does not listen on its assigned port gets no traffic. Its task
 // fails after a minute with an error that names the port, unless health checks are off.
 func (p *proxied) deaf(t *testing.T) {
 	m := p.nodes[0]
@@ -177,7 +177,7 @@ func (p *proxied) deaf(t *testing.T) {
 	m.eventually("a task that nobody looks at runs", state("mute", "Running"))
 	m.eventually("one that does not listen starts", state("deaf", "Starting"))
 	if soaking() {
-		m.eventuallyWithin(2*time.Minute, "it has failed", state("deaf", "nothing listens at $PORT"))
+		m.eventuallyWithin(2*time.Minute, "it has failed", state("deaf", "nothing listens on $PORT"))
 	}
 	m.must("service", "rm", "deaf", "mute")
 }

@@ -31,9 +31,9 @@ func TestUpgradeContainers(t *testing.T) {
 	})
 }
 
-// TestUpgradeStateFolder starts the new version in the state folder of an earlier one that
+// TestUpgradeStateDir starts the new version in the state directory of an earlier one that
 // was stopped, as after a reboot.
-func TestUpgradeStateFolder(t *testing.T) {
+func TestUpgradeStateDir(t *testing.T) {
 	if !withReleases() {
 		t.Skip("of make soak")
 	}

@@ -21,7 +21,7 @@ const (
 	thirdRelease  = "69bd0b2" // the first that reaches nodes behind NAT
 )
 
-// releasesEnv names a folder with the programs of the releases, as ovnd-COMMIT.
+// releasesEnv names a directory with the programs of the releases, as ovnd-COMMIT.
 const releasesEnv = "OVND_RELEASES"
 
 // TestUpgrade replaces the nodes of a swarm one by one, while tasks, commands of `ovnd run`
@@ -212,7 +212,7 @@ func earlierProgram(t *testing.T, release string) string {
 	cmd := exec.Command("cp", ovndPath, program)
 	if release != "copy" {
 		cmd = exec.Command("sh", "-ec", `git archive "$0" | tar x --no-same-owner -C "$1" && cd "$1" && go build -o "$2" ./cmd/ovnd`, release, t.TempDir(), program)
-		cmd.Dir = "../.." // git archive only contains the current folder
+		cmd.Dir = "../.." // git archive only contains the current directory
 	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("make the program of %s: %v: %s\nThe lab has no network: run \"go mod download\" in that commit, or set %s", release, err, out, releasesEnv)

@@ -17,8 +17,8 @@ var dockerSockets = []string{"/var/run/docker.sock", "/run/docker.sock"}
 
 func isDockerSocket(path string) bool { return slices.Contains(dockerSockets, filepath.Clean(path)) }
 
-// dockerVolumes is the folder in which tools such as Portainer's agent look for volumes. A
-// task that mounts it gets the folder with this node's volumes.
+// dockerVolumes is the directory in which tools such as Portainer's agent look for volumes. A
+// task that mounts it gets the directory with this node's volumes.
 const dockerVolumes = "/var/lib/docker/volumes"
 
 // inDockerVolumes returns the part of a path below dockerVolumes.
@@ -34,7 +34,7 @@ func IsDockerPath(path string) bool {
 }
 
 // ReplaceSource returns the source of a bind mount on this machine. If it is a socket,
-// entry is its name in the folder source.
+// entry is its name in the directory source.
 func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 	if isDockerSocket(path) {
 		return im.api, sharedSocket, nil
@@ -45,22 +45,22 @@ func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 	return path, "", nil
 }
 
-// The folder that such a task sees. It contains the API's socket, but not the node's
+// The directory that such a task sees. It contains the API's socket, but not the node's
 // other sockets.
 const (
-	sharedFolder = "docker"
+	sharedDir    = "docker"
 	sharedSocket = "docker.sock"
 )
 
-func sharedSocketFolder(apiSocket string) string {
-	return filepath.Join(filepath.Dir(apiSocket), sharedFolder)
+func sharedSocketDir(apiSocket string) string {
+	return filepath.Join(filepath.Dir(apiSocket), sharedDir)
 }
 
-// ShareSocket links the API's socket into a folder of its own, for tasks. Call it again
+// ShareSocket links the API's socket into a directory of its own, for tasks. Call it again
 // when the socket is created again: tasks outlive the node and continue with the next
 // one.
 func ShareSocket(apiSocket string) error {
-	dir := sharedSocketFolder(apiSocket)
+	dir := sharedSocketDir(apiSocket)
 	path := filepath.Join(dir, sharedSocket)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("share the node's socket with tasks: %w", err)

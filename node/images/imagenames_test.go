@@ -68,7 +68,7 @@ func TestWhatNamesMean(t *testing.T) {
 		}
 	}
 	open := func(order string, mirrors ...string) *Images {
-		im, err := Open(&config.Config{Images: order, Registries: image.Registries{Mirrors: mirrors, Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+		im, err := Open(&config.Config{Images: order, Registries: image.Registries{Mirrors: mirrors, Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -138,7 +138,7 @@ func TestWhatNamesMean(t *testing.T) {
 	if got, _, err := online.PinImage(t.Context(), cluster.ImageRequest{Image: "both", Current: "host/both"}); err != nil || !strings.HasPrefix(got, "both:latest"+pinned) {
 		t.Errorf("with the image here: %s, %v", got, err)
 	}
-	if _, err := Open(&config.Config{Images: "any"}, testFolders(t)); err == nil || !strings.Contains(err.Error(), config.ProgramsFirst) {
+	if _, err := Open(&config.Config{Images: "any"}, testDirs(t)); err == nil || !strings.Contains(err.Error(), config.ProgramsFirst) {
 		t.Errorf("an unknown order: %v", err)
 	}
 }
@@ -186,7 +186,7 @@ func TestNamesOfOtherNodes(t *testing.T) {
 	defer registry.Close()
 	host := strings.TrimPrefix(registry.URL, "http://")
 	ofManager, ofWorker := host+"/team/manager:1", host+"/team/worker:1"
-	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestNamesOfOtherNodes(t *testing.T) {
 	}
 }
 
-func testFolders(t *testing.T) *config.Folders {
+func testDirs(t *testing.T) *config.Folders {
 	dir := t.TempDir()
 	return &config.Folders{RunDir: dir, ImageDir: dir}
 }
@@ -237,7 +237,7 @@ func testFolders(t *testing.T) *config.Folders {
 func TestProgramOfOtherNodes(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("PATH", t.TempDir())
-	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testFolders(t))
+	im, err := Open(&config.Config{Registries: image.Registries{Transport: loopbackOnly}, Log: slog.New(slog.DiscardHandler)}, testDirs(t))
 	if err != nil {
 		t.Fatal(err)
 	}

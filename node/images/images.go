@@ -27,10 +27,10 @@ const resolveTimeout = 15 * time.Second
 type Images struct {
 	*image.Store
 	log     *slog.Logger
-	dir     string // has a folder for each container's files
+	dir     string // has a directory for each container's files
 	Volumes Volumes
 	ids     *container.IDs // nil: the user has no subordinate IDs
-	api     string         // the folder with the API's socket that tasks may mount
+	api     string         // the directory with the API's socket that tasks may mount
 	// programsFirst prefers a program of this node to an image of a registry.
 	programsFirst bool
 
@@ -170,7 +170,7 @@ func (im *Images) OpenRoot(ctx context.Context, id string, img *image.Image, tas
 	return c, nil
 }
 
-// FilesDir returns the folder with the files that a container wrote.
+// FilesDir returns the directory with the files that a container wrote.
 func (im *Images) FilesDir(id string) string { return filepath.Join(im.dir, id) }
 
 // Use keeps the image of a container in the store until RemoveFiles.

@@ -28,7 +28,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	}
 	im := &Images{
 		Store: store, programsFirst: first, log: cfg.Log, dir: filepath.Join(f.ImageDir, "containers"),
-		api: sharedSocketFolder(f.APISocket), held: make(map[string]heldImage),
+		api: sharedSocketDir(f.APISocket), held: make(map[string]heldImage),
 	}
 	if im.ids, err = container.FindIDs(); err == nil {
 		store.SetUsers(im.ids)

@@ -51,11 +51,11 @@ func withImageVolumes(task *cluster.Task, img *image.Image) ([]cluster.TaskMount
 	return list, nil
 }
 
-// depth returns the number of folders above a path. Outer mounts come first.
+// depth returns the number of directories above a path. Outer mounts come first.
 func depth(target string) int { return strings.Count(strings.TrimSuffix(path.Clean(target), "/"), "/") }
 
 // mounts returns a container's mounts: binds, volumes and tmpfs. It creates a named
-// volume on first use. Anonymous volumes are in the folder own, which is removed with
+// volume on first use. Anonymous volumes are in the directory own, which is removed with
 // the container.
 func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.Mount, err error) {
 	for _, m := range wanted {
@@ -85,7 +85,7 @@ func (im *Images) mounts(own string, wanted []cluster.TaskMount) (list []rootfs.
 }
 
 // openVolume returns the mount that has a volume's content. A volume without a name is a
-// folder in own.
+// directory in own.
 func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount, error) {
 	if m.Source != "" {
 		if v, err := im.Volumes.Get(m.Source); err == nil && m.New != nil && CheckSameOptions(v, m.New.Options) != nil {

@@ -13,7 +13,7 @@ const (
 	Whoami = "ovnd/whoami" // built in
 )
 
-// extraPath has the folders of system services, which a user's PATH may lack.
+// extraPath has the directories of system services, which a user's PATH may lack.
 const extraPath = "/usr/local/sbin:/usr/sbin:/sbin"
 
 // OnPath reports whether this node has a program on the PATH of tasks.

@@ -93,16 +93,16 @@ func (b volumeBackend) RemoveVolume(name string) error {
 // VolumeUsers implements api.VolumeBackend.
 func (b volumeBackend) VolumeUsers() map[string][]string { return b.users() }
 
-// Volumes are the node's named volumes: folders that outlive the containers which
+// Volumes are the node's named volumes: directories that outlive the containers which
 // use them, and the node.
 type Volumes struct {
 	dir        string
 	removeTree func(dir string) error // also files of other users of containers
 }
 
-// Each volume is a folder with these entries.
+// Each volume is a directory with these entries.
 const (
-	volumeData    = "_data" // its files, or a link to the folder that is mounted
+	volumeData    = "_data" // its files, or a link to the directory that is mounted
 	volumeLabels  = "labels.json"
 	volumeOptions = "options.json"
 )
@@ -150,7 +150,7 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 	return nil
 }
 
-// Mount returns a mount that has the content of a volume: a bind of its folder, or a
+// Mount returns a mount that has the content of a volume: a bind of its directory, or a
 // tmpfs. It creates the volume if there is none.
 func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
 	if m.New == nil {
@@ -166,7 +166,7 @@ func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
 	return mountContent(m, vol.Mountpoint, vol.Options)
 }
 
-// mountContent returns a volume's mount as a bind or tmpfs. dir is the folder of a
+// mountContent returns a volume's mount as a bind or tmpfs. dir is the directory of a
 // volume without options.
 func mountContent(m cluster.TaskMount, dir string, options map[string]string) (cluster.TaskMount, error) {
 	content, err := cluster.LocalVolume(options)
@@ -178,7 +178,7 @@ func mountContent(m cluster.TaskMount, dir string, options map[string]string) (c
 		content.Source = dir
 	case cluster.MountBind:
 		if st, err := os.Stat(content.Source); err != nil || !st.IsDir() {
-			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s: this node has no folder %s, which the volume's option device names: create it, or choose another", m.Source, content.Source))
+			return m, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("volume %s: this node has no directory %s, which the volume's option device names: create it, or choose another", m.Source, content.Source))
 		}
 	case cluster.MountTmpfs:
 		if m.Subpath != "" {

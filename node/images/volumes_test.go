@@ -38,13 +38,13 @@ func TestVolumeCreated(t *testing.T) {
 // Containers that start at the same time find the options of a volume that one of them
 // creates.
 func TestVolumeOptionsAtOnce(t *testing.T) {
-	v, folder := Volumes{dir: t.TempDir()}, t.TempDir()
-	options := map[string]string{"type": "none", "o": "bind", "device": folder}
+	v, dirPath := Volumes{dir: t.TempDir()}, t.TempDir()
+	options := map[string]string{"type": "none", "o": "bind", "device": dirPath}
 	var all errgroup.Group
 	for range 16 {
 		all.Go(func() error {
 			m, err := v.Mount(cluster.TaskMount{Type: cluster.MountVolume, Source: "db", Target: "/data", New: &cluster.NewVolume{Options: options}})
-			if err == nil && (m.Type != cluster.MountBind || m.Source != folder) {
+			if err == nil && (m.Type != cluster.MountBind || m.Source != dirPath) {
 				err = fmt.Errorf("the volume is %+v", m)
 			}
 			return err

@@ -229,7 +229,7 @@ func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery
 	})
 }
 
-// gossipBind returns the address at which gossip listens: the address of --listen-addr
+// gossipBind returns the address on which gossip listens: the address of --listen-addr
 // if it is set, otherwise the advertised address, or the machine's own if a router forwards ports.
 func (o *Overlay) gossipBind(advertise netip.Addr) netip.Addr {
 	if listen := o.cfg.ListenAddr.Addr(); listen.IsValid() {

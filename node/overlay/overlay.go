@@ -72,7 +72,7 @@ type Overlay struct {
 	relay    atomic.Pointer[relay.Relay] // of the membership; nil: there is none
 }
 
-// Open loads the node's own networks from its state folder.
+// Open loads the node's own networks from its state directory.
 func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay, error) {
 	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, stateDir: stateDir}
 	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
@@ -96,7 +96,7 @@ func (o *Overlay) ReleaseAddress(taskID string) error {
 // ForgetSwarm removes the keys and peers of a swarm that the node has left.
 func (o *Overlay) ForgetSwarm() error { return os.RemoveAll(o.gossipDir()) }
 
-// gossipDir is the folder for the keys and the last peers of the node's swarm.
+// gossipDir is the directory for the keys and the last peers of the node's swarm.
 func (o *Overlay) gossipDir() string { return filepath.Join(o.stateDir, "discovery") }
 
 // bridgeFile keeps the subnet of the gateway bridge.

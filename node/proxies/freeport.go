@@ -27,7 +27,7 @@ func FreeLocalPort(taken map[uint16]bool) (uint16, error) {
 	return 0, fmt.Errorf("no port from %d to %d of this machine is free", localPortFirst, localPortFirst+localPorts-1)
 }
 
-// canListen reports whether a program could listen at the port, by TCP and UDP.
+// canListen reports whether a program could listen on the port, by TCP and UDP.
 func canListen(port uint16) bool {
 	addr := ":" + strconv.Itoa(int(port))
 	l, err := net.Listen("tcp", addr)

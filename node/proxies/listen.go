@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/node/config"
 )
 
-// listenLocal listens at ADDR:PORT or at the path of a unix socket, to which only this
+// listenLocal listens on ADDR:PORT or at the path of a unix socket, to which only this
 // user may connect.
 func listenLocal(listen string) (net.Listener, error) {
 	if !filepath.IsAbs(listen) {
@@ -45,7 +45,7 @@ func listenLocal(listen string) (net.Listener, error) {
 	return ln, nil
 }
 
-// removeStaleSocket removes a socket at which no process listens.
+// removeStaleSocket removes a socket on which no process listens.
 func removeStaleSocket(path string) error {
 	info, err := os.Lstat(path)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestListenLocal checks that only a stale socket is replaced, and that listening at
+// TestListenLocal checks that only a stale socket is replaced, and that listening on
 // 0.0.0.0 does not open the port to IPv6.
 func TestListenLocal(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
@@ -26,10 +26,10 @@ func TestListenLocal(t *testing.T) {
 	}
 	_ = two.Close()
 	if _, err := listenLocal(t.TempDir()); err == nil {
-		t.Error("a folder was replaced")
+		t.Error("a directory was replaced")
 	}
 	if _, err := listenLocal("192.0.2.1:1"); err == nil {
-		t.Error("listens at an address that this machine does not have")
+		t.Error("listens on an address that this machine does not have")
 	}
 	all, err := listenLocal("0.0.0.0:0")
 	if err != nil {
@@ -37,6 +37,6 @@ func TestListenLocal(t *testing.T) {
 	}
 	defer all.Close()
 	if at := all.Addr().String(); !strings.HasPrefix(at, "0.0.0.0:") {
-		t.Errorf("for 0.0.0.0 it listens at %s", at)
+		t.Errorf("for 0.0.0.0 it listens on %s", at)
 	}
 }

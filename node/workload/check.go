@@ -48,7 +48,7 @@ func (r *Runner) CheckNew(spec *cluster.Task) error {
 // program aside.
 func (r *Runner) checkOptions(spec *cluster.Task) error {
 	errs := []error{sandbox.CheckUlimits(taskUlimits(spec))}
-	if images.RunsImage(spec) { // an image has its own users and folders
+	if images.RunsImage(spec) { // an image has its own users and directories
 		errs = append(errs, r.checkContainers())
 	} else {
 		errs = append(errs, checkUser(spec.User), r.checkDir(spec))
@@ -64,7 +64,7 @@ func (r *Runner) checkOptions(spec *cluster.Task) error {
 	return errors.Join(errs...)
 }
 
-// checkDir returns an error if the working folder of a task exists neither on this
+// checkDir returns an error if the working directory of a task exists neither on this
 // node nor below one of its mounts.
 func (r *Runner) checkDir(task *cluster.Task) error {
 	if task.Dir == "" {
@@ -81,7 +81,7 @@ func (r *Runner) checkDir(task *cluster.Task) error {
 		}
 	}
 	if info, err := os.Stat(task.Dir); err != nil || !info.IsDir() {
-		return fmt.Errorf("--workdir %s: node %s has no such folder", task.Dir, r.cfg.Node.Hostname)
+		return fmt.Errorf("--workdir %s: node %s has no such directory", task.Dir, r.cfg.Node.Hostname)
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 	cmd.Args, cmd.Dir = slices.Concat(c.Entrypoint, c.Cmd), spec.Dir
 	cmd.Env = containerEnv(spec, img, r.cfg.Node.Hostname)
 	if len(cmd.Args) == 0 {
-		return fmt.Errorf("image %s names no command: give one behind it", spec.Image)
+		return fmt.Errorf("image %s has no command: add one after the image name", spec.Image)
 	}
 	rights, err := Confinement(spec)
 	if err != nil {

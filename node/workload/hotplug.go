@@ -192,7 +192,7 @@ func (t *Task) updateHosts(ctx context.Context) {
 	t.mu.Unlock()
 	root, err := containerfs.Open(pid)
 	if err == nil {
-		defer root.Close() //nolint:errcheck // a folder's descriptor
+		defer root.Close() //nolint:errcheck // a directory's descriptor
 		err = t.runner.cfg.Images.FileWorker().Edit(ctx, root, file, box.UpdateHosts)
 	}
 	t.warn("write its addresses to "+file, err)

@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	// listenTimeout is how long a program without TUN may take until it listens at its
+	// listenTimeout is how long a program without TUN may take until it listens on its
 	// port. No client can reach it before.
 	listenTimeout = time.Minute
 	// sandboxListenTimeout is the same for a program in a sandbox. It is shorter because
-	// the program may listen at other ports than those that the node knows.
+	// the program may listen on other ports than those that the node knows.
 	sandboxListenTimeout = 5 * time.Second
 	// listenInterval is the time between two checks, and listenFirst the first one. It
 	// doubles up to listenInterval.
@@ -60,7 +60,7 @@ func (t *Task) waitListening(ctx context.Context) error {
 	return errors.Join(err, t.shutDown(ctx, model.StopOptions{}))
 }
 
-// untilSandboxListens returns when a process in the network namespace of pid listens at one
+// untilSandboxListens returns when a process in the network namespace of pid listens on one
 // of the task's TCP ports, gone is closed, or ctx ends. It opens
 // no connection, which the program would notice.
 func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone <-chan struct{}) {
@@ -81,7 +81,7 @@ func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone 
 	}
 }
 
-// listens reports whether a process listens at one of the ports, or whether that cannot
+// listens reports whether a process listens on one of the ports, or whether that cannot
 // be known.
 func listens(fs procfs.FS, ports []directory.Port) bool {
 	open, err := fs.NetTCP() //nolint:staticcheck // netlink would need a socket in the sandbox's namespace
@@ -115,7 +115,7 @@ func untilListening(ctx context.Context, ports []localPort, gone <-chan struct{}
 		case <-gone:
 			return nil // the caller of WaitTask gets the exit status
 		case <-ctx.Done():
-			return fmt.Errorf(`nothing listens at $PORT (%d): on this node, which has no sandboxes, a program must listen there: sh -c 'exec my-server --port "$PORT"'`, ports[i].Local)
+			return fmt.Errorf(`nothing listens on $PORT (%d): on this node, which has no sandboxes, a program must listen there: sh -c 'exec my-server --port "$PORT"'`, ports[i].Local)
 		}
 	}
 }

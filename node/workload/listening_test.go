@@ -58,7 +58,7 @@ func TestUntilListening(t *testing.T) {
 }
 
 // TestUntilSandboxListens checks that a task in a sandbox counts as started once its
-// program listens at one of its ports, without a connection to the program.
+// program listens on one of its ports, without a connection to the program.
 func TestUntilSandboxListens(t *testing.T) {
 	port, err := proxies.FreeLocalPort(nil)
 	if err != nil {

@@ -113,7 +113,7 @@ func targetPorts(task *cluster.Task) ([]directory.Port, error) {
 	return ports, nil
 }
 
-// envWithoutTUN adds to a task's environment the ports to listen at and the proxy
+// envWithoutTUN adds to a task's environment the ports to listen on and the proxy
 // to its networks. Proxy variables that the service sets stay.
 func envWithoutTUN(env []string, whoami bool, ports []localPort, proxy []string) []string {
 	env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "PORT=") })

@@ -80,7 +80,7 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 }
 
 // warnNotListening returns a callback for refused connections. It logs once that
-// a task's program does not listen at the port that its environment names. The
+// a task's program does not listen on the port that its environment names. The
 // health check reports this for sidecars.
 func (t *Task) warnNotListening(ports localPorts) func(port uint16) {
 	var once sync.Once
@@ -91,7 +91,7 @@ func (t *Task) warnNotListening(ports localPorts) func(port uint16) {
 			return
 		}
 		once.Do(func() {
-			t.runner.log.Warn("a task without TUN does not listen at the port that its environment names", "task", t.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
+			t.runner.log.Warn("a task without TUN does not listen on the port that its environment names", "task", t.Name(), "port", port, "expected", to, "variable", fmt.Sprintf("PORT_%d", port))
 		})
 	}
 }

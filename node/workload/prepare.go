@@ -157,7 +157,7 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 	case options != nil && options.JoinNetwork != nil:
 		options.JoinNetwork.shareNetwork(&box)
 	case box.HostNetwork, options != nil && options.NoNetwork:
-		box.ResolvConf, err = machineNames(overlay.ResolvConfPath, spec)
+		box.ResolvConf, err = hostResolvConf(overlay.ResolvConfPath, spec)
 	}
 	return box, err
 }

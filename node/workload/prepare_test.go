@@ -42,7 +42,7 @@ func TestFailedTaskReleasesImage(t *testing.T) {
 		t.Error("the image is still in use")
 	}
 	if _, err := os.Stat(im.FilesDir("c1")); !os.IsNotExist(err) {
-		t.Errorf("the container's folder is left: %v", err)
+		t.Errorf("the container's directory is left: %v", err)
 	}
 	if removed, _, err := im.Prune(func(*image.Image) bool { return true }); err != nil || len(removed) == 0 {
 		t.Errorf("prune removes %v, error %v; want the image", removed, err)

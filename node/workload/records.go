@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// A record is a task in the state folder, so that the next run of the node can take it over.
+// A record is a task in the state directory, so that the next run of the node can take it over.
 // Tasks of earlier versions depend on its format.
 type record struct {
 	Spec        sandbox.Spec
@@ -150,16 +150,16 @@ func readRecord(path string) (*record, error) {
 	return rec, nil
 }
 
-// recordFiles stores records in a folder, one file for each sandbox. The files have
+// recordFiles stores records in a directory, one file for each sandbox. The files have
 // mode 0600: the token in a file is enough to impersonate the sandbox. Task logs are in
-// the subfolder logs.
+// the subdirectory logs.
 type recordFiles struct{ dir string }
 
 func (f recordFiles) path(id string) string { return filepath.Join(f.dir, id+jsonfile.Suffix) }
 
 func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
-		return fmt.Errorf("state folder: %w", err)
+		return fmt.Errorf("state directory: %w", err)
 	}
 	return jsonfile.Save(f.path(rec.Spec.ID), rec)
 }
@@ -199,5 +199,5 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 	return list
 }
 
-// logDir is the folder of the containers' logs.
+// logDir is the directory of the containers' logs.
 func (f recordFiles) logDir() string { return filepath.Join(f.dir, "logs") }

@@ -16,7 +16,7 @@ import (
 func TestRecordFiles(t *testing.T) {
 	files := recordFiles{dir: filepath.Join(t.TempDir(), "sandboxes")}
 	if got := files.load(slog.Default()); len(got) != 0 {
-		t.Errorf("records without a folder: %v", got)
+		t.Errorf("records without a directory: %v", got)
 	}
 	rec := serviceRecord()
 	if err := files.save(rec); err != nil {

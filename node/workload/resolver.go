@@ -103,10 +103,10 @@ func (t *Task) resolvConf() resolver.Conf {
 	return withDNSOf(t.spec, conf)
 }
 
-// machineNames returns the resolv.conf of a task that has no resolver of the node,
+// hostResolvConf returns the resolv.conf of a task that has no resolver of the node,
 // because it uses the machine's network or none: the machine's file at path, changed by
 // the DNS settings of the task. It is nil if there is neither.
-func machineNames(path string, task *cluster.Task) ([]byte, error) {
+func hostResolvConf(path string, task *cluster.Task) ([]byte, error) {
 	file, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil

@@ -21,17 +21,17 @@ import (
 func TestMachineNames(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "resolv.conf")
 	withServer := &cluster.Task{DNS: []string{"192.0.2.5"}}
-	if got, err := machineNames(path, &cluster.Task{}); got != nil || err != nil {
+	if got, err := hostResolvConf(path, &cluster.Task{}); got != nil || err != nil {
 		t.Errorf("without a file: %q, %v", got, err)
 	}
-	if got, err := machineNames(path, withServer); string(got) != "nameserver 192.0.2.5\n" || err != nil {
+	if got, err := hostResolvConf(path, withServer); string(got) != "nameserver 192.0.2.5\n" || err != nil {
 		t.Errorf("without a file, with a name server: %q, %v", got, err)
 	}
 	const file = "# kept\nnameserver 192.0.2.1\n"
 	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := machineNames(path, &cluster.Task{}); string(got) != file || err != nil {
+	if got, err := hostResolvConf(path, &cluster.Task{}); string(got) != file || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
 }

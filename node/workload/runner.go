@@ -52,7 +52,7 @@ type Runner struct {
 	server *sandbox.Server // nil before Listen
 	claims claims
 	// starting has an element for each task that is being started. The limit leaves
-	// processors to the data path.
+	// CPUs to the data path.
 	starting  chan struct{}
 	backingUp atomic.Bool // see PauseUsers
 
@@ -71,7 +71,7 @@ func New(cfg Config) (*Runner, error) {
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 	}
 	if err := os.MkdirAll(r.files.logDir(), 0o700); err != nil {
-		return nil, fmt.Errorf("state folder: %w", err)
+		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	return r, nil
 }

@@ -25,12 +25,12 @@ func testRunner(t testing.TB) *Runner {
 	t.Helper()
 	dir := t.TempDir()
 	cfg := &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}
-	folders := &config.Folders{RunDir: dir, ImageDir: dir}
-	im, err := images.Open(cfg, folders)
+	dirs := &config.Folders{RunDir: dir, ImageDir: dir}
+	im, err := images.Open(cfg, dirs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(Config{Node: cfg, Folders: folders, TUN: types.TUNState{Sandboxes: true}, Images: im, Events: api.NewEventLog()})
+	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Images: im, Events: api.NewEventLog()})
 	if err != nil {
 		t.Fatal(err)
 	}

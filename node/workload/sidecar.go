@@ -29,7 +29,7 @@ var sidecarHealth = health.Config{
 // beside this node.
 func (r *Runner) checkSidecar(task *cluster.Task) error {
 	if _, ok := r.cfg.Node.Services[task.ServiceName]; !ok {
-		return fmt.Errorf("node %s runs beside no application of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", r.cfg.Node.Hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
+		return fmt.Errorf("node %s is not a sidecar of service %s: start the node with \"ovnd up --service %s\", or constrain the service with --constraint engine.labels.%s%s==true", r.cfg.Node.Hostname, task.ServiceName, task.ServiceName, config.LabelService, task.ServiceName)
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
 
 // prepareSidecar decides how the application is reached. It gets a device if the node
 // may create one in its namespace, no other task has one there, and the application
-// listens at the service's port. Otherwise the node forwards connections to 127.0.0.1.
+// listens on the service's port. Otherwise the node forwards connections to 127.0.0.1.
 func (t *Task) prepareSidecar() error {
 	r := t.runner
 	named := r.cfg.Node.Services[t.spec.ServiceName]

@@ -45,7 +45,7 @@ spec:
           image: ghcr.io/ovnd/ovnd:latest
           args: [up, --foreground]
           env:
-            # A folder below the volume's, which belongs to root.
+            # A directory below the volume's, which belongs to root.
             - {name: OVND_STATE_DIR, value: /var/lib/ovnd/node}
           ports:
             - {name: swarm, containerPort: 2377}

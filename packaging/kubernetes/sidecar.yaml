@@ -1,6 +1,6 @@
 # An application with a node as its sidecar, native since Kubernetes 1.29: it
 # starts before the application and ends after it. The application needs no change: it
-# listens at its port, and is a task of the swarm's service "web".
+# listens on its port, and is a task of the swarm's service "web".
 #
 #   kubectl -n ovnd exec manager-0 -- ovnd service create -d --sidecar --name web --network app -p 8080:80
 #   kubectl apply -f sidecar.yaml
@@ -40,7 +40,7 @@ spec:
             - --proxy-network=app
             - $(MANAGER)
           env:
-            # A folder below the volume's, which belongs to root.
+            # A directory below the volume's, which belongs to root.
             - {name: OVND_STATE_DIR, value: /var/lib/ovnd/node}
             - name: POD
               valueFrom:

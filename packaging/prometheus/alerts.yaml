@@ -13,7 +13,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "ovnd at {{ $labels.instance }} does not answer"
-          description: 'Its tasks end after 5 minutes without it. Start it with "ovnd up"; ovnd.log in its state folder has the reason.'
+          description: 'Its tasks end after 5 minutes without it. Start it with "ovnd up"; ovnd.log in its state directory has the reason.'
       - alert: OvndNodeUnhealthy
         expr: ovnd_healthy == 0
         for: 2m

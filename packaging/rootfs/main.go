@@ -61,7 +61,7 @@ func checkStatic(binary string) error {
 
 // An entry is a file of the image. The zero owner is root.
 type entry struct {
-	name  string // ends in "/" for a folder
+	name  string // ends in "/" for a directory
 	mode  int64
 	owner int
 	text  string

@@ -58,7 +58,7 @@ func TestRootfs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if parent := filepath.Dir(strings.TrimSuffix(h.Name, "/")); parent != "." && seen[parent+"/"] == nil {
-			t.Errorf("%s comes before its folder", h.Name)
+			t.Errorf("%s comes before its directory", h.Name)
 		}
 		seen[h.Name] = h
 		if h.Name == "usr/bin/ovnd" {
@@ -68,7 +68,7 @@ func TestRootfs(t *testing.T) {
 		}
 	}
 	if h := seen["var/lib/ovnd/"]; h == nil || h.Uid != nonroot || h.Mode != 0o700 {
-		t.Errorf("state folder: %+v", h)
+		t.Errorf("state directory: %+v", h)
 	}
 	if h := seen["tmp/"]; h == nil || h.Mode != 0o1777 {
 		t.Errorf("/tmp: %+v", h)

@@ -15,7 +15,7 @@ const (
 	privateMark = "ω"
 )
 
-// api returns one package with the declarations of all packages, named "folder.Name".
+// api returns one package with the declarations of all packages, named "directory.Name".
 //
 // apidiff follows aliases only within a package: it would report every type that
 // moved to another one. In the merged package such a move is a renaming.

@@ -50,7 +50,7 @@ type version struct {
 	files      fs.FS
 	deps       *dependencies
 	fset       *token.FileSet
-	packages   map[string]*types.Package // by folder
+	packages   map[string]*types.Package // by directory
 	typeErrors []error
 }
 

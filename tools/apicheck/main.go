@@ -1,4 +1,4 @@
-// Command apicheck fails if the module in the current folder has lost or changed an
+// Command apicheck fails if the module in the current directory has lost or changed an
 // exported name of an earlier commit.
 //
 //	apicheck [-exempt PACKAGE,...] [-accept FILE] COMMIT...
@@ -25,7 +25,7 @@ import (
 )
 
 func main() {
-	exempt := flag.String("exempt", "", "`folders` of packages whose names may change, with commas between")
+	exempt := flag.String("exempt", "", "`directories` of packages whose names may change, with commas between")
 	acceptFile := flag.String("accept", "", "`file` with the lines of output that are no failure")
 	flag.Parse()
 	if flag.NArg() == 0 {

@@ -85,7 +85,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// repository returns a folder whose HEAD is the released version.
+// repository returns a directory whose HEAD is the released version.
 func repository(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()

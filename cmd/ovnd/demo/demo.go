@@ -33,7 +33,7 @@ type Config struct {
 	// no namespaces: the demo then leaves out the steps that need them.
 	TUN  string
 	Bare bool
-	// Dir is the parent of the folder with the nodes' state; empty: the system's folder
+	// Dir is the parent of the directory with the nodes' state; empty: the system's directory
 	// for temporary files.
 	Dir string
 }
@@ -86,7 +86,7 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	return r.end(), nil
 }
 
-// newWalk chooses addresses, a port and a folder.
+// newWalk chooses addresses, a port and a directory.
 func newWalk(cfg Config) (*walk, error) {
 	dir, err := os.MkdirTemp(cfg.Dir, "ovnd-demo-")
 	if err != nil {

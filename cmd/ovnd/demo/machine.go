@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// demoEnv is set to the demo's folder in every process of a demo.
+// demoEnv is set to the demo's directory in every process of a demo.
 const demoEnv = "OVND_DEMO"
 
 // A machine is one node with an address of its own.

@@ -1,4 +1,4 @@
-// Package jsonfile saves and loads the small files of a state folder.
+// Package jsonfile saves and loads the small files of a state directory.
 package jsonfile
 
 import (
@@ -23,7 +23,7 @@ func Save(path string, v any) error {
 		return err
 	}
 	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("state folder: %w: free space there", err)
+		return fmt.Errorf("state directory: %w: free space there", err)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func Start(tb testing.TB) *Node {
 	tb.Helper()
 	lab.SkipShort(tb)
 	n := &Node{Config: workload.Config{
-		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: folders(tb),
+		Node: &config.Config{Hostname: "test", Log: slog.New(slog.DiscardHandler)}, Folders: dirs(tb),
 		TUN: types.TUNState{Sandboxes: true}, Events: api.NewEventLog(),
 	}}
 	n.Overlay, n.Membership, n.Swarm = overlaytest.Start(tb, n.Events)
@@ -75,8 +75,8 @@ func Start(tb testing.TB) *Node {
 	return n
 }
 
-// folders returns folders with paths that are short enough for sockets.
-func folders(tb testing.TB) *config.Folders {
+// directories returns directories with paths that are short enough for sockets.
+func dirs(tb testing.TB) *config.Folders {
 	dir, err := os.MkdirTemp("", "ovnd-") //nolint:usetesting // TempDir has the test's name
 	must(tb, err)
 	paths, err := config.ResolvePaths(dir)
