@@ -112,7 +112,8 @@ type attachment struct {
 // run passes the devices to the node and handles its messages. pidfd is the process
 // that `ovnd ps` shows, or -1.
 func (a *attachment) run(ctx context.Context, spec *Spec, made *madeDevices, pidfd int) error {
-	link := &nodeLink{spec: spec, queues: made.queues, resolver: made.resolver, inside: made.inside, pidfd: -1}
+	link := newLink(spec, made.queues)
+	link.resolver, link.inside = made.resolver, made.inside
 	link.set(commandState{Started: time.Now()}, pidfd)
 
 	linked, cancel := context.WithCancel(context.WithoutCancel(ctx))

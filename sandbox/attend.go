@@ -61,7 +61,7 @@ func newAttendant(tty *terminal, stderr *os.File) *attendant {
 }
 
 // run starts the sandbox and returns when the sandbox has ended.
-func (a *attendant) run(ctx context.Context, cfg initConfig, cmd Command) (code int, err error) {
+func (a *attendant) run(ctx context.Context, cfg startConfig, cmd Command) (code int, err error) {
 	notifyUnlessIgnored(a.signals, forwarded)
 	defer signal.Stop(a.signals)
 	signal.Notify(a.cont, unix.SIGCONT)

@@ -44,7 +44,7 @@ func checkOnce(ctx context.Context, pidns, veth bool) error {
 	}
 	defer func() { _ = null.Close() }()
 	addr := netip.AddrFrom4([4]byte{192, 0, 2, 1}) // RFC 5737
-	cfg := initConfig{
+	cfg := startConfig{
 		Check: true, PIDNS: pidns,
 		Spec: Spec{
 			ID: strings.Repeat("0", idLen), Name: "check",

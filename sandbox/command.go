@@ -67,7 +67,7 @@ func lookPath(name string, env []string, dir string) (string, error) {
 	if denied != nil {
 		return "", denied
 	}
-	return "", &exitError{ExitNotFound, fmt.Errorf("exec: %q: executable file not found in $PATH", name)}
+	return "", &exitError{code: ExitNotFound, err: fmt.Errorf("exec: %q: executable file not found in $PATH", name)}
 }
 
 func inDir(dir, path string) string {
@@ -113,5 +113,5 @@ func execError(name string, err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		code = ExitNotFound
 	}
-	return &exitError{code, fmt.Errorf("exec: %q: %w", name, err)}
+	return &exitError{code: code, err: fmt.Errorf("exec: %q: %w", name, err)}
 }

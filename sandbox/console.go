@@ -32,7 +32,6 @@ type taskConsole struct {
 
 // takeConsole takes over the standard files with which this process was started.
 func takeConsole(once bool) *taskConsole {
-	c := &taskConsole{once: once}
 	var files [stdFiles]*os.File
 	for fd := range files {
 		files[fd] = os.NewFile(uintptr(dupCloexec(fd)), "console")
@@ -42,9 +41,15 @@ func takeConsole(once bool) *taskConsole {
 		_ = unix.Dup3(null, unix.Stderr, 0)
 		_ = unix.Close(null)
 	}
-	c.out = map[Stream]*os.File{Stdout: files[1], Stderr: files[2]}
-	if files[0] != nil {
-		c.stdin = pendingInput{files[0]}
+	return newConsole(files[0], files[1], files[2], once)
+}
+
+// newConsole returns a console that owns the node's files. once closes the command's input
+// at the end of the node's.
+func newConsole(in, out, errOut *os.File, once bool) *taskConsole {
+	c := &taskConsole{once: once, out: map[Stream]*os.File{Stdout: out, Stderr: errOut}}
+	if in != nil {
+		c.stdin = pendingInput{in}
 	}
 	return c
 }

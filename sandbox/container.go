@@ -26,7 +26,7 @@ type Container struct {
 
 // container returns the container in which a task runs, or nil if it uses the machine's
 // files.
-func (cfg *initConfig) container() *Container {
+func (cfg *startConfig) container() *Container {
 	if cfg.Task == nil {
 		return nil
 	}
@@ -35,19 +35,19 @@ func (cfg *initConfig) container() *Container {
 
 // ownIPC reports whether the sandbox gets its own shared memory, semaphores and message
 // queues. Programs of the machine use those of their user.
-func (cfg *initConfig) ownIPC() bool {
+func (cfg *startConfig) ownIPC() bool {
 	c := cfg.container()
 	return c != nil && !c.Root.HostIPC
 }
 
 // realIDs reports whether the command runs in a container with several user IDs.
-func (cfg *initConfig) realIDs() bool {
+func (cfg *startConfig) realIDs() bool {
 	c := cfg.container()
 	return c != nil && c.IDs != nil
 }
 
 // setupCapabilities returns the capabilities that the first stage of the init needs.
-func (cfg *initConfig) setupCapabilities() []uintptr {
+func (cfg *startConfig) setupCapabilities() []uintptr {
 	caps := []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_NET_ADMIN, unix.CAP_SETPCAP}
 	if cfg.container() != nil {
 		caps = append(caps, container.MountCapabilities...)
@@ -69,14 +69,14 @@ func (cfg *initConfig) openUsers() ([]*os.File, error) {
 }
 
 // setupRoot sets up this process's mount namespace for the container.
-func (c *Container) setupRoot(cfg *initConfig) error {
-	root := c.root(cfg)
+func setupRoot(c *Container, cfg *initConfig) error {
+	root := containerRoot(c, cfg)
 	return root.Mount()
 }
 
-// root returns the container's root with the files and mounts of the task. A mount at the
+// containerRoot returns the container's root with the files and mounts of the task. A mount at the
 // path of one of the sandbox's own files replaces that file.
-func (c *Container) root(cfg *initConfig) container.Root {
+func containerRoot(c *Container, cfg *initConfig) container.Root {
 	root := c.Root
 	root.ID = cfg.Spec.ID
 	root.NoProc, root.Private, root.RealIDs = !cfg.PIDNS, cfg.Task.Private, c.IDs != nil
@@ -101,7 +101,7 @@ func (c *Container) root(cfg *initConfig) container.Root {
 // forkExec starts the task's command, or a program that Exec runs beside it. For the latter
 // user is set if it differs from the task's user.
 func (cfg *initConfig) forkExec(user, path string, args []string, attr *syscall.ProcAttr) (pid int, err error) {
-	limits, err := cfg.Task.limits()
+	limits, err := taskLimits(cfg.Task)
 	if err != nil {
 		return 0, err
 	}
@@ -123,7 +123,7 @@ func (cfg *initConfig) forkExec(user, path string, args []string, attr *syscall.
 		err = id.AddGroups(c.Groups)
 	}
 	if err != nil {
-		return 0, &exitError{ExitFailure, err}
+		return 0, &exitError{code: ExitFailure, err: err}
 	}
 	if c.IDs != nil {
 		id.Namespace = cfg.users

@@ -19,7 +19,7 @@ type entrySource struct {
 
 // visiblePlace returns a path at which a folder inside of a private one can be mounted:
 // the outermost private folder, which the task sees empty. Call it before cover.
-func (t *Task) visiblePlace(folder string) (place string) {
+func visiblePlace(t *Task, folder string) (place string) {
 	folder = resolved(folder)
 	for _, dir := range t.Private {
 		if below(folder, resolved(dir)) && (place == "" || len(resolved(dir)) < len(resolved(place))) {

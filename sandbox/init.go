@@ -23,7 +23,19 @@ const (
 	stageAttached = "attached"
 	stageJoin     = "join"
 	stageFiles    = "files"
+	stageWait     = "wait" // a process that only waits until it is told to end
 )
+
+// An initConfig is the configuration that an init has received, with its own state.
+type initConfig struct {
+	startConfig
+
+	// Descriptors that only the resident has: Task.Cgroup, and the user namespace of a
+	// container's commands.
+	cgroup, users int
+	// first is the running command of a container.
+	first *container.Command
+}
 
 // MaybeInit runs the init of a sandbox if this process was started as one, and then
 // does not return. Call it first in main, and first in the TestMain of tests that use
@@ -141,7 +153,7 @@ func makeSandbox(cfg *initConfig) ([]*os.File, error) {
 		return nil, err
 	}
 	if c := cfg.container(); c != nil {
-		err = c.setupRoot(cfg)
+		err = setupRoot(c, cfg)
 	} else {
 		err = setupMounts(cfg)
 	}
@@ -177,7 +189,7 @@ func makeSandbox(cfg *initConfig) ([]*os.File, error) {
 func inheritedConfig() (cfg initConfig, err error) {
 	f := os.NewFile(uintptr(dupCloexec(initConfigFD)), "init configuration")
 	defer func() { _ = f.Close() }()
-	return cfg, readMemFile(f, &cfg)
+	return cfg, readMemFile(f, &cfg.startConfig)
 }
 
 // takeDescriptors closes the files and returns duplicates of their descriptors, which

@@ -24,7 +24,7 @@ const joinFD = firstFreeFD
 // becomes an init. A network namespace can be entered only together with the user
 // namespace that owns it, and a Go program has too many threads for that. Call done
 // when proc has started.
-func (cfg *initConfig) join(proc *exec.Cmd) (done func(), err error) {
+func join(cfg *startConfig, proc *exec.Cmd) (done func(), err error) {
 	var files []*os.File
 	done = func() { closeFiles(files) }
 	for _, path := range []string{

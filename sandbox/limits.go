@@ -15,7 +15,7 @@ type Ulimit struct {
 	Soft, Hard int64  // -1: unlimited
 }
 
-func (u Ulimit) rlimit() (*units.Rlimit, error) {
+func rlimit(u Ulimit) (*units.Rlimit, error) {
 	r, err := (&units.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard}).GetRlimit()
 	if err != nil {
 		return nil, fmt.Errorf("--ulimit %s: %w", u.Name, err)
@@ -27,7 +27,7 @@ func (u Ulimit) rlimit() (*units.Rlimit, error) {
 // limits above this process's own, because a task then gets this process's limit.
 func CheckUlimits(list []Ulimit) error {
 	for _, u := range list {
-		r, err := u.rlimit()
+		r, err := rlimit(u)
 		if err != nil {
 			return err
 		}
@@ -38,16 +38,16 @@ func CheckUlimits(list []Ulimit) error {
 	return nil
 }
 
-// limits returns the limits for the task's processes. They cannot exceed this process's
+// taskLimits returns the limits for the task's processes. They cannot exceed this process's
 // hard limits, because a sandbox has no capability to raise these. The init does not
 // get the limits, because it may need more threads, descriptors and memory.
-func (t *Task) limits() ([]container.Limit, error) {
+func taskLimits(t *Task) ([]container.Limit, error) {
 	if t == nil {
 		return nil, nil
 	}
 	list := make([]container.Limit, 0, len(t.Ulimits))
 	for _, u := range t.Ulimits {
-		r, err := u.rlimit()
+		r, err := rlimit(u)
 		if err != nil {
 			return nil, err
 		}

@@ -41,6 +41,11 @@ type nodeEvent struct {
 	fds   []int // descriptors of m; the receiver closes them
 }
 
+// newLink returns the link for the devices of a spec. run connects it.
+func newLink(spec *Spec, queues []int) *nodeLink {
+	return &nodeLink{spec: spec, queues: queues, pidfd: -1}
+}
+
 // set stores the state of the command. The init sends it to each node to which it
 // attaches.
 func (l *nodeLink) set(state commandState, pidfd int) {

@@ -48,7 +48,7 @@ func setupMounts(cfg *initConfig) error {
 		stageSSHConfig(filepath.Join(staging, "ssh"), cfg.Env),
 	)
 	if err == nil {
-		err = cfg.Task.stage(targets)
+		err = stageTask(cfg.Task, targets)
 	}
 	if err == nil {
 		err = targets.finish()
@@ -56,7 +56,7 @@ func setupMounts(cfg *initConfig) error {
 	if err != nil {
 		return err // the namespace ends, with all mounts in it
 	}
-	return cfg.Task.bindMounts(targets.sources) // some sources were covered by staging
+	return bindMounts(cfg.Task, targets.sources) // some sources were covered by staging
 }
 
 // ignoreSetuid makes all mounts nosuid. no_new_privs is not enough: the kernel refuses

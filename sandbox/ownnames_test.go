@@ -27,7 +27,7 @@ func TestOwnNames(t *testing.T) {
 	if err != nil {
 		t.Skipf("no socket at port 53 here: %v", err)
 	}
-	if err := r.check(); err != nil {
+	if err := checkResolver(r); err != nil {
 		t.Error(err)
 	}
 	if err := r.Close(); err != nil {

@@ -18,6 +18,9 @@ import (
 // 64 interfaces, takes about half of it.
 const maxMessage = 64 << 10
 
+// sendTimeout limits how long an init that does not read can block the node.
+const sendTimeout = 5 * time.Second
+
 // maxSocketPath is the size of sun_path without the final NUL (unix(7)).
 const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 

@@ -152,7 +152,7 @@ func (s *Server) handOver(ctx context.Context, p *peer, m attachMessage, files [
 		if len(m.Inside) > 0 {
 			a.Resolver.Inside, a.Resolver.Servers = files[2], m.Inside
 		}
-		if err := a.Resolver.check(); err != nil {
+		if err := checkResolver(a.Resolver); err != nil {
 			return err
 		}
 	}

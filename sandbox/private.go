@@ -44,7 +44,7 @@ func (c *initConfig) covers() bool {
 // cover mounts empty folders over the nodes' private folders. Processes in the sandbox
 // have no capability to unmount them. In new namespaces they cannot do it either,
 // because the mounts are locked there (mount_namespaces(7)).
-func (t *Task) cover() error {
+func cover(t *Task) error {
 	for _, dir := range t.Private {
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			continue // another node of this user has just been removed
@@ -57,7 +57,7 @@ func (t *Task) cover() error {
 }
 
 // isPrivate reports whether path is in a folder that is covered.
-func (t *Task) isPrivate(path string) bool {
+func isPrivate(t *Task, path string) bool {
 	path = resolved(path)
 	for _, dir := range t.Private {
 		if below(path, resolved(dir)) {

@@ -70,7 +70,8 @@ func reside(control *packetConn, cfg initConfig, fds []int) error {
 		}
 	}
 	r := &resident{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
-	r.link = &nodeLink{spec: &r.cfg.Spec, queues: fds, pidfd: -1, sockets: handsSockets(&r.cfg.Spec)}
+	r.link = newLink(&r.cfg.Spec, fds)
+	r.link.sockets = handsSockets(&r.cfg.Spec)
 	if cfg.Spec.Resolver {
 		split := len(fds) - resolverSockets
 		r.link.queues, r.link.resolver = fds[:split:split], fds[split:]
@@ -159,9 +160,9 @@ func (r *resident) awaitNode(events <-chan nodeEvent, orders <-chan controlMessa
 			case !ok:
 				return errors.New("ovnd run has ended")
 			case m.Kind == controlEnd:
-				return &exitError{exitSignal + int(unix.SIGTERM), errors.New("ended before the command started")}
+				return &exitError{code: exitSignal + int(unix.SIGTERM), err: errors.New("ended before the command started")}
 			case m.Kind == controlSignal && deadly(unix.Signal(m.Signal)):
-				return &exitError{exitSignal + m.Signal, errors.New("ended before the command started")}
+				return &exitError{code: exitSignal + m.Signal, err: errors.New("ended before the command started")}
 			}
 		}
 	}

@@ -72,8 +72,8 @@ func openResolverAt(at netip.AddrPort) (files []*os.File, err error) {
 	return files, nil
 }
 
-// check returns an error unless the sockets are a UDP and a TCP socket.
-func (r *Resolver) check() error {
+// checkResolver returns an error unless the sockets are a UDP and a TCP socket.
+func checkResolver(r *Resolver) error {
 	for _, s := range []struct {
 		f    *os.File
 		want int

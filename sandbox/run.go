@@ -15,13 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/sandbox/container"
 )
 
-// initConfig is the configuration of an init. It is passed in a memfd, because every
+// startConfig is the configuration of an init. It is passed in a memfd, because every
 // process of the user could read the token in arguments or environment. The format is
 // gob, because arguments need not be UTF-8.
-type initConfig struct {
+type startConfig struct {
 	Spec       Spec
 	Args, Env  []string
 	Dir        string
@@ -31,12 +30,6 @@ type initConfig struct {
 	Root       bool  // the user is root
 	Check      bool  // end after setting up the sandbox
 	Console    bool  // the standard files are a [Console]
-
-	// Descriptors that only the resident has: Task.Cgroup, and the user namespace of a
-	// container's commands.
-	cgroup, users int
-	// first is the running command of a container.
-	first *container.Command
 }
 
 // Descriptors of an init.
@@ -156,7 +149,7 @@ func lastWins(env []string) []string {
 func runOnce(ctx context.Context, spec Spec, cmd Command, pidns bool) (int, error) {
 	tty := openTerminal()
 	defer tty.close()
-	cfg := initConfig{
+	cfg := startConfig{
 		Spec: spec, Args: cmd.Args, Env: environment(&spec, cmd.Env), Dir: cmd.Dir, PIDNS: pidns,
 		// A command in a pipeline leaves the foreground to others, such as a pager,
 		// until it reads from the terminal itself.
@@ -181,7 +174,7 @@ func controlPair() (*packetConn, *os.File, error) {
 }
 
 // startInit starts the first stage of an init, which inherits the files.
-func startInit(cfg initConfig, cmd Command, more ...*os.File) (*exec.Cmd, *packetConn, error) {
+func startInit(cfg startConfig, cmd Command, more ...*os.File) (*exec.Cmd, *packetConn, error) {
 	control, theirs, err := controlPair()
 	if err != nil {
 		return nil, nil, err
@@ -241,7 +234,7 @@ func startInit(cfg initConfig, cmd Command, more ...*os.File) (*exec.Cmd, *packe
 	if cfg.Spec.JoinNetwork != 0 {
 		start = proc.Start // the IDs are those of the other container
 		attr.Cloneflags, attr.UidMappings, attr.GidMappings, attr.AmbientCaps = 0, nil, nil, nil
-		done, err := cfg.join(proc)
+		done, err := join(&cfg, proc)
 		defer done()
 		if err != nil {
 			_ = control.Close()

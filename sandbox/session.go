@@ -17,12 +17,8 @@ import (
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
-const (
-	// sendTimeout limits how long an init that does not read can block the node.
-	sendTimeout = 5 * time.Second
-	// maxExecs limits the running processes of Exec in a sandbox.
-	maxExecs = 256
-)
+// maxExecs limits the running processes of Exec in a sandbox.
+const maxExecs = 256
 
 // obeyTimeout is how long all processes of a sandbox may take to end after SIGKILL. Tests
 // change it.
@@ -243,7 +239,7 @@ func (p *Process) start() (*Process, error) {
 	case <-p.running:
 		return p, nil
 	default:
-		return nil, &exitError{p.status.Code, errors.New(p.status.Error)}
+		return nil, &exitError{code: p.status.Code, err: errors.New(p.status.Error)}
 	}
 }
 

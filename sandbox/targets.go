@@ -63,10 +63,10 @@ func newTargets(cfg *initConfig) (*targets, error) {
 		return ts, nil
 	}
 	ts.sources = make([]mountSource, len(t.Mounts))
-	if err := errors.Join(ts.openSources(t, true), t.cover(), ts.openSources(t, false)); err != nil {
+	if err := errors.Join(ts.openSources(t, true), cover(t), ts.openSources(t, false)); err != nil {
 		return nil, err
 	}
-	if !t.wantsRoot() {
+	if !wantsRoot(t) {
 		return ts, nil
 	}
 	tmp, err := openSource(staging)
@@ -81,7 +81,7 @@ func newTargets(cfg *initConfig) (*targets, error) {
 // not.
 func (ts *targets) openSources(t *Task, private bool) (err error) {
 	for i, m := range t.Mounts {
-		if t.isPrivate(m.Source) != private {
+		if isPrivate(t, m.Source) != private {
 			continue
 		}
 		if ts.sources[i], err = openSource(m.Source); err != nil {
@@ -89,14 +89,14 @@ func (ts *targets) openSources(t *Task, private bool) (err error) {
 		}
 		if m.Entry != "" {
 			ts.sources[i].folder = false
-			ts.sources[i].entry = &entrySource{link: -1, place: t.visiblePlace(m.Source)}
+			ts.sources[i].entry = &entrySource{link: -1, place: visiblePlace(t, m.Source)}
 		}
 	}
 	return nil
 }
 
 // wantsRoot reports whether a mount point directly below / is needed.
-func (t *Task) wantsRoot() bool {
+func wantsRoot(t *Task) bool {
 	top := func(path string) bool {
 		name, _, _ := strings.Cut(strings.TrimPrefix(filepath.Clean(path), "/"), "/")
 		_, err := os.Stat("/" + name)
@@ -229,14 +229,14 @@ func (ts *targets) bindTop(root string, e fs.DirEntry) error {
 		return err
 	}
 	if from == staging {
-		return attach(ts.tmp, to)
+		return attachMount(ts.tmp, to)
 	}
 	return mount(from, to, "", unix.MS_BIND|unix.MS_REC, "")
 }
 
-// attach mounts a copy from openSource. It follows a target that is a symbolic link,
+// attachMount mounts a copy from openSource. It follows a target that is a symbolic link,
 // such as /var/run on most systems.
-func attach(fd int, target string) error {
+func attachMount(fd int, target string) error {
 	if err := unix.MoveMount(fd, "", unix.AT_FDCWD, target, unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_SYMLINKS); err != nil {
 		return &fs.PathError{Op: "move_mount", Path: target, Err: err}
 	}

@@ -154,7 +154,7 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 		return nil, err
 	}
 	defer func() { _ = null.Close() }()
-	cfg := initConfig{
+	cfg := startConfig{
 		Spec: spec, Args: t.Args, Env: lastWins(slices.Concat([]string{"HOSTNAME=" + model.Hostname(&spec)}, t.Env)), Dir: t.Dir, PIDNS: pidns, Task: &t,
 		Console: with != nil,
 	}
@@ -204,11 +204,11 @@ func awaitInit(ctx context.Context, control *packetConn, timeout time.Duration) 
 	case controlNoProc:
 		return errNoProc
 	}
-	return &exitError{m.Code, errors.New(m.Text)}
+	return &exitError{code: m.Code, err: errors.New(m.Text)}
 }
 
-// stage adds a task's files and creates the targets of its mounts.
-func (t *Task) stage(ts *targets) error {
+// stageTask adds a task's files and creates the targets of its mounts.
+func stageTask(t *Task, ts *targets) error {
 	if t == nil {
 		return nil
 	}
@@ -217,14 +217,14 @@ func (t *Task) stage(ts *targets) error {
 			return fmt.Errorf("bind mount of %s on %s: %w", m.Source, m.Target, err)
 		}
 		if below(m.Target, staging) {
-			continue // it belongs to the user: see bind
+			continue // it belongs to the user: see bindMount
 		}
 		if _, err := ts.make(m.Target, ts.sources[i].folder); err != nil {
 			return fmt.Errorf("bind mount of %s on %s: %w", m.Source, m.Target, err)
 		}
 	}
 	for i, f := range t.Files {
-		if err := f.put(ts, filepath.Join(staging, fmt.Sprintf("file%d", i))); err != nil {
+		if err := putFile(&f, ts, filepath.Join(staging, fmt.Sprintf("file%d", i))); err != nil {
 			return fmt.Errorf("secret or config %s: %w", f.Target, err)
 		}
 	}
@@ -237,22 +237,22 @@ func below(path, dir string) bool {
 }
 
 // bindMounts makes a task's mounts.
-func (t *Task) bindMounts(sources []mountSource) error {
+func bindMounts(t *Task, sources []mountSource) error {
 	if t == nil {
 		return nil
 	}
 	for i, m := range t.Mounts {
-		if err := m.bind(sources[i]); err != nil {
+		if err := bindMount(&m, sources[i]); err != nil {
 			return fmt.Errorf("bind mount of %s on %s: %w", m.Source, m.Target, err)
 		}
 	}
 	return nil
 }
 
-func (m *Mount) bind(from mountSource) error {
+func bindMount(m *Mount, from mountSource) error {
 	defer from.close()
 	if below(m.Target, staging) {
-		if err := m.makeTarget(from.folder); err != nil {
+		if err := makeTarget(m, from.folder); err != nil {
 			return err
 		}
 	}
@@ -262,7 +262,7 @@ func (m *Mount) bind(from mountSource) error {
 	if err := container.CheckKind(m.Source, from.folder, m.Target); err != nil {
 		return err
 	}
-	if err := attach(from.fd, m.Target); err != nil {
+	if err := attachMount(from.fd, m.Target); err != nil {
 		return err
 	}
 	if !m.ReadOnly {
@@ -276,7 +276,7 @@ func (m *Mount) bind(from mountSource) error {
 }
 
 // makeTarget creates the target of a mount if it does not exist.
-func (m *Mount) makeTarget(folder bool) error {
+func makeTarget(m *Mount, folder bool) error {
 	if err := container.CheckTarget(m.Target); err != nil {
 		return err
 	}
@@ -301,8 +301,8 @@ func emptyFile(path string) error {
 	return f.Close()
 }
 
-// put creates the file at its target, through the temporary file tmp.
-func (f *File) put(ts *targets, tmp string) error {
+// putFile creates the file at its target, through the temporary file tmp.
+func putFile(f *File, ts *targets, tmp string) error {
 	if below(f.Target, staging) {
 		return fmt.Errorf("its target is in %s, which is the user's: choose another", staging)
 	}
@@ -373,7 +373,7 @@ func checkDir(dir string) error {
 }
 
 func workdirError(err error) error {
-	return &exitError{ExitNotExecutable, fmt.Errorf("--workdir must name a folder that the sandbox has: %w", err)}
+	return &exitError{code: ExitNotExecutable, err: fmt.Errorf("--workdir must name a folder that the sandbox has: %w", err)}
 }
 
 // taskPath returns the file to execute.

@@ -399,7 +399,7 @@ func TestCgroup(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = os.Remove(group) }) // may be left over from a failed test
 	n := newFakeNode(t)
-	s := startTestTask(t, n, n.spec(3), Task{Args: []string{"sleep", "1000"}, Cgroup: group, Ulimits: []Ulimit{{"core", 0, 0}}})
+	s := startTestTask(t, n, n.spec(3), Task{Args: []string{"sleep", "1000"}, Cgroup: group, Ulimits: []Ulimit{{Name: "core", Soft: 0, Hard: 0}}})
 	waitFor(t, "the task runs", s.Started())
 	name := filepath.Base(group)
 	if got := execOutput(t, s, Command{Args: []string{"cat", "/proc/self/cgroup"}}); !strings.Contains(got, "0::/"+name) {
@@ -464,12 +464,12 @@ func TestUlimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A limit above the node's own becomes equal to that.
-	high := startTestTask(t, n, n.spec(5), Task{Args: []string{"sleep", "1000"}, Ulimits: []Ulimit{{"nofile", -1, -1}}})
+	high := startTestTask(t, n, n.spec(5), Task{Args: []string{"sleep", "1000"}, Ulimits: []Ulimit{{Name: "nofile", Soft: -1, Hard: -1}}})
 	waitFor(t, "the task runs", high.Started())
 	if got := execOutput(t, high, Command{Args: []string{"sh", "-c", "ulimit -n; ulimit -Hn"}}); got != fmt.Sprintf("%d\n%d", own.Max, own.Max) {
 		t.Errorf("limits are %q, want %d", got, own.Max)
 	}
-	for _, u := range []Ulimit{{"nofile", 2, 1}, {"speed", 1, 1}} {
+	for _, u := range []Ulimit{{Name: "nofile", Soft: 2, Hard: 1}, {Name: "speed", Soft: 1, Hard: 1}} {
 		if _, err := Start(t.Context(), n.spec(4), Task{Args: []string{"true"}, Ulimits: []Ulimit{u}}); err == nil || !strings.Contains(err.Error(), "--ulimit "+u.Name) {
 			t.Errorf("%+v: %v", u, err)
 		}
@@ -641,7 +641,8 @@ func TestSlowInit(t *testing.T) {
 // TestUnknownGroup: an unknown group is no fault of the program, so the exit code is not
 // that of a program that cannot be executed.
 func TestUnknownGroup(t *testing.T) {
-	cfg := &initConfig{Task: &Task{Container: &Container{IDs: &container.IDs{}, Groups: []string{"no-such-group"}}}}
+	cfg := &initConfig{}
+	cfg.Task = &Task{Container: &Container{IDs: &container.IDs{}, Groups: []string{"no-such-group"}}}
 	_, err := cfg.forkExec("", "/bin/true", []string{"true"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}})
 	if err = execError("true", err); exitCode(err) != ExitFailure || !strings.Contains(err.Error(), "no-such-group") {
 		t.Errorf("exit code %d: %v", exitCode(err), err)

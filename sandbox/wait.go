@@ -8,9 +8,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stageWait is the stage of a process that only waits until it is told to end.
-const stageWait = "wait"
-
 // Waiter returns the Path and Args of a task that does nothing until it is told to end.
 // It represents a program that runs already.
 func Waiter(name string) (path string, args []string) {
