@@ -26,7 +26,7 @@ var mayImportOutside = map[string]string{
 	"golang.org/x/image/":                        "bench/report/canvas",
 	"gvisor.dev/gvisor/":                         "discovery/link netstack netstack/internal/inline",
 	"github.com/spf13/":                          "cmd/ovnd",
-	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netmon lab sandbox sandbox/sockets",
+	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
 }
 
 // trees are the packages in mayImportOutside that stand for the packages below them too.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -17,6 +16,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/attach"
+	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 )
 
 // attachHelper runs in a container. args are a spec in JSON and a resolv.conf. When the
@@ -171,7 +173,7 @@ func TestAttachRefused(t *testing.T) {
 	s.Token = "another"
 	c := startContainer(t, s, "", unix.CAP_NET_ADMIN, unix.CAP_NET_BIND_SERVICE)
 	c.expect("end: wrong token")
-	err := explainDevices(fmt.Errorf("TUN device ovnd0: %w", unix.EPERM))
+	err := netdev.ExplainDevices(fmt.Errorf("TUN device ovnd0: %w", unix.EPERM))
 	if !errors.Is(err, unix.EPERM) || !strings.Contains(err.Error(), "--cap-add NET_ADMIN --device /dev/net/tun") {
 		t.Error(err)
 	}
@@ -186,72 +188,14 @@ func TestAttachRefused(t *testing.T) {
 	c.expect("end: the node has ended the attachment: the swarm took its address away")
 }
 
-// A file that was replaced twice gets its original content back. A file that another
-// program has written in the meantime is not changed.
-func TestResolvFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "resolv.conf")
-	for _, was := range []string{"", "nameserver 1.1.1.1\n", "a\n#ovnd# b\nc", "\n\n"} {
-		if err := os.WriteFile(path, []byte(was), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		for range 2 { // the first process is killed
-			f, err := readResolv(path)
-			if err != nil || string(f.was) != was && string(f.was) != was+"\n" {
-				t.Fatalf("%q: %+v, %v", was, f, err)
-			}
-			f.ours = []byte("nameserver 127.0.0.11\n")
-			if err := f.replace(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		f, err := readResolv(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		f.ours = []byte("nameserver 127.0.0.11\n")
-		f.restore()
-		if b, err := os.ReadFile(path); err != nil || strings.TrimSuffix(string(b), "\n") != strings.TrimSuffix(was, "\n") {
-			t.Errorf("%q became %q, %v", was, b, err)
-		}
-		if err := f.replace(); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte("mine"), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		f.restore()
-		if b, err := os.ReadFile(path); err != nil || string(b) != "mine" {
-			t.Errorf("somebody else's became %q, %v", b, err)
-		}
-	}
-	if f, err := readResolv(path + "/none"); err == nil {
-		t.Errorf("%+v", f)
-	}
-	f, err := readResolv("")
-	if err != nil || f.replace() != nil || f.serves(netip.MustParseAddr("127.0.0.11")) {
-		t.Errorf("%+v, %v", f, err)
-	}
-}
-
 func FuzzUnmarkResolv(f *testing.F) {
 	f.Add([]byte("nameserver 1.1.1.1\n"), []byte("nameserver 127.0.0.11\n"))
 	f.Add([]byte("#ovnd# x"), []byte(""))
 	f.Fuzz(func(t *testing.T, was, ours []byte) {
-		got := unmarkResolv(markResolv(was, nil))
+		got := attach.UnmarkResolv(attach.MarkResolv(was, nil))
 		if string(got) != string(was) && string(got) != string(was)+"\n" {
 			t.Errorf("%q became %q", was, got)
 		}
-		unmarkResolv(ours)
+		attach.UnmarkResolv(ours)
 	})
-}
-
-func TestHalves(t *testing.T) {
-	for subnet, want := range map[string]string{
-		"10.0.2.0/24": "[10.0.2.0/25 10.0.2.128/25]", "10.8.0.0/13": "[10.8.0.0/14 10.12.0.0/14]",
-		"0.0.0.0/0": "[0.0.0.0/1 128.0.0.0/1]", "10.0.0.4/31": "[10.0.0.4/32 10.0.0.5/32]",
-	} {
-		if got := fmt.Sprint(halves(netip.MustParsePrefix(subnet))); got != want {
-			t.Errorf("%s: %s, want %s", subnet, got, want)
-		}
-	}
 }

@@ -12,15 +12,10 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-)
 
-// forwarded are the signals that Run forwards to the command. SIGCONT belongs to job
-// control (see attendant.resume). The missing signals report faults or children, or are
-// used by the Go runtime.
-var forwarded = []os.Signal{
-	unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2,
-	unix.SIGALRM, unix.SIGWINCH, unix.SIGPWR, unix.SIGTSTP,
-}
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+)
 
 const (
 	// stopTakesEffect is the maximum time until a signal stops this process.
@@ -33,11 +28,11 @@ const (
 // shell it represents the command, as a job with one process.
 type attendant struct {
 	proc    *exec.Cmd
-	control *packetConn
-	tty     *terminal
+	control *protocol.Conn
+	tty     *sys.Terminal
 	stderr  *os.File
 
-	messages chan controlMessage // from the init; closed with its socket
+	messages chan protocol.ControlMessage // from the init; closed with its socket
 	signals  chan os.Signal
 	cont     chan os.Signal
 
@@ -49,10 +44,10 @@ type attendant struct {
 	err    error
 }
 
-func newAttendant(tty *terminal, stderr *os.File) *attendant {
+func newAttendant(tty *sys.Terminal, stderr *os.File) *attendant {
 	return &attendant{
 		tty: tty, stderr: stderr,
-		messages: make(chan controlMessage),
+		messages: make(chan protocol.ControlMessage),
 		signals:  make(chan os.Signal, 16),
 		cont:     make(chan os.Signal, 1),
 		code:     ExitFailure,
@@ -61,8 +56,8 @@ func newAttendant(tty *terminal, stderr *os.File) *attendant {
 }
 
 // run starts the sandbox and returns when the sandbox has ended.
-func (a *attendant) run(ctx context.Context, cfg startConfig, cmd Command) (code int, err error) {
-	notifyUnlessIgnored(a.signals, forwarded)
+func (a *attendant) run(ctx context.Context, cfg protocol.Config, cmd Command) (code int, err error) {
+	sys.NotifyUnlessIgnored(a.signals, sys.ForwardedSignals)
 	defer signal.Stop(a.signals)
 	signal.Notify(a.cont, unix.SIGCONT)
 	defer signal.Stop(a.cont)
@@ -89,7 +84,7 @@ func (a *attendant) run(ctx context.Context, cfg startConfig, cmd Command) (code
 			return ExitFailure, fmt.Errorf("wait for the sandbox's init: %w", err)
 		}
 	}
-	if a.handed && !a.exited && a.tty.abandoned() {
+	if a.handed && !a.exited && a.tty.Abandoned() {
 		a.takeTerminal(true)
 	}
 	return a.code, a.err
@@ -100,22 +95,11 @@ func (a *attendant) run(ctx context.Context, cfg startConfig, cmd Command) (code
 // service with its main process.
 func endsContainer() bool { return os.Getpid() == 1 || os.Getppid() == 1 }
 
-// notifyUnlessIgnored does not handle signals that were ignored when this process
-// started. nohup, and "&" in a script, ignore them on purpose, and the command inherits
-// that.
-func notifyUnlessIgnored(c chan<- os.Signal, signals []os.Signal) {
-	for _, s := range signals {
-		if !signal.Ignored(s) {
-			signal.Notify(c, s)
-		}
-	}
-}
-
 func (a *attendant) receive() {
 	defer close(a.messages)
 	for {
-		var m controlMessage
-		if err := a.control.receiveInto(&m); err != nil {
+		var m protocol.ControlMessage
+		if err := a.control.ReceiveInto(&m); err != nil {
 			if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) {
 				_ = a.control.Close() // the init must not wait for this process
 			}
@@ -138,7 +122,7 @@ func (a *attendant) attend(ctx context.Context) {
 		case s := <-a.signals:
 			a.signal(s.(syscall.Signal))
 		case <-a.cont:
-			a.resume(a.handed && a.tty.ours())
+			a.resume(a.handed && a.tty.Ours())
 		case <-a.linger:
 			fmt.Fprintln(a.stderr, "ovnd run: the command has ended, but its background processes still run in the sandbox; Ctrl-C ends them")
 		case <-done:
@@ -148,25 +132,25 @@ func (a *attendant) attend(ctx context.Context) {
 	}
 }
 
-func (a *attendant) message(m controlMessage) {
+func (a *attendant) message(m protocol.ControlMessage) {
 	switch m.Kind {
-	case controlNotice:
+	case protocol.ControlNotice:
 		fmt.Fprintln(a.stderr, "ovnd run: "+m.Text)
-	case controlNoProc:
-		a.err = errNoProc
-	case controlFailed:
+	case protocol.ControlNoProc:
+		a.err = protocol.ErrNoProc
+	case protocol.ControlFailed:
 		a.code, a.err = m.Code, errors.New(m.Text)
-	case controlDrains:
+	case protocol.ControlDrains:
 		a.drains = true
-	case controlStopped:
+	case protocol.ControlStopped:
 		a.stopped(syscall.Signal(m.Signal))
-	case controlExited:
+	case protocol.ControlExited:
 		a.exited = true
 		a.code, a.err = m.Code, nil
 		if m.Terminal {
 			a.takeTerminal(m.Signal != 0)
 		}
-		if isTerminal(a.stderr.Fd()) {
+		if sys.IsTerminal(a.stderr.Fd()) {
 			a.linger = time.After(lingerNotice)
 		}
 	}
@@ -174,22 +158,17 @@ func (a *attendant) message(m controlMessage) {
 
 // signal forwards a signal to the command.
 func (a *attendant) signal(s syscall.Signal) {
-	a.tell(controlMessage{Kind: controlSignal, Signal: int(s)})
-	if s == unix.SIGHUP && a.tty.hungUp() {
+	a.tell(protocol.ControlMessage{Kind: protocol.ControlSignal, Signal: int(s)})
+	if s == unix.SIGHUP && a.tty.HungUp() {
 		a.end()
 	}
-}
-
-// deadly reports whether a forwarded signal ends a process that does not handle it.
-func deadly(s syscall.Signal) bool {
-	return s != unix.SIGWINCH && s != unix.SIGTSTP && s != unix.SIGCONT
 }
 
 // stopped handles a command that has stopped. If the command needs the terminal and
 // this process has it, the command gets the terminal and continues. Otherwise this
 // process stops too, so that the shell notices.
 func (a *attendant) stopped(s syscall.Signal) {
-	if (s == unix.SIGTTIN || s == unix.SIGTTOU) && a.tty.ours() {
+	if (s == unix.SIGTTIN || s == unix.SIGTTOU) && a.tty.Ours() {
 		a.handed = true
 		a.resume(true)
 		return
@@ -205,23 +184,23 @@ func (a *attendant) stopped(s syscall.Signal) {
 		case <-time.After(stopTakesEffect): // an orphaned process group does not stop
 		}
 	})
-	a.resume(a.handed && a.tty.ours())
+	a.resume(a.handed && a.tty.Ours())
 }
 
 func (a *attendant) resume(foreground bool) {
-	a.tell(controlMessage{Kind: controlResume, Terminal: foreground})
+	a.tell(protocol.ControlMessage{Kind: protocol.ControlResume, Terminal: foreground})
 }
 
-func (a *attendant) end() { a.tell(controlMessage{Kind: controlEnd}) }
+func (a *attendant) end() { a.tell(protocol.ControlMessage{Kind: protocol.ControlEnd}) }
 
 // tell sends m to the init. It ignores errors, because receive notices when the init
 // has ended.
-func (a *attendant) tell(m controlMessage) { _ = a.control.send(m) }
+func (a *attendant) tell(m protocol.ControlMessage) { _ = a.control.Send(m) }
 
 // takeTerminal makes this process the terminal's foreground again. With restore it also
 // restores the terminal's mode, which a killed command could not do.
 func (a *attendant) takeTerminal(restore bool) {
-	if a.tty.setForeground(unix.Getpgrp()) == nil && restore {
-		_ = a.tty.restore()
+	if a.tty.SetForeground(unix.Getpgrp()) == nil && restore {
+		_ = a.tty.Restore()
 	}
 }

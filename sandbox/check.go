@@ -9,19 +9,18 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
-
-// errChecked ends the init of Check when its sandbox exists.
-var errChecked = errors.New("sandboxes work")
 
 // Check creates a sandbox and removes it. Its error says why this user cannot have
 // sandboxes on this machine, and the remedy.
 func Check(ctx context.Context) error {
-	if err := checkTUN(tunPath); err != nil {
+	if err := sys.CheckTUN(sys.TUNPath); err != nil {
 		return err
 	}
 	err := checkOnce(ctx, true, false)
-	if errors.Is(err, errNoProc) { // try without a PID namespace, like Run and Start
+	if errors.Is(err, protocol.ErrNoProc) { // try without a PID namespace, like Run and Start
 		err = checkOnce(ctx, false, false)
 	}
 	return err
@@ -31,7 +30,7 @@ func Check(ctx context.Context) error {
 // and ends it. Its error says why this user cannot have containers, and how to fix it.
 func CheckContainers(ctx context.Context) error {
 	err := checkOnce(ctx, true, true)
-	if errors.Is(err, errNoProc) {
+	if errors.Is(err, protocol.ErrNoProc) {
 		return fmt.Errorf("parts of /proc are masked: if this is a container, start it with --security-opt systempaths=unconfined: %w", err)
 	}
 	return err
@@ -44,10 +43,10 @@ func checkOnce(ctx context.Context, pidns, veth bool) error {
 	}
 	defer func() { _ = null.Close() }()
 	addr := netip.AddrFrom4([4]byte{192, 0, 2, 1}) // RFC 5737
-	cfg := startConfig{
+	cfg := protocol.Config{
 		Check: true, PIDNS: pidns,
 		Spec: Spec{
-			ID: strings.Repeat("0", idLen), Name: "check",
+			ID: strings.Repeat("0", protocol.IDLen), Name: "check",
 			Interfaces: []Interface{{
 				Name: "eth0", MTU: 1450, Queues: 1, Veth: veth, MAC: encap.EndpointMAC(addr),
 				Addrs: []netip.Prefix{netip.PrefixFrom(addr, 32)},

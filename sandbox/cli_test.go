@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // A cli is `ovnd run` in a separate process.
@@ -122,7 +124,7 @@ func prompt(t *testing.T, f func()) {
 	t.Helper()
 	start := time.Now()
 	f()
-	if took := time.Since(start); took >= endGrace {
+	if took := time.Since(start); took >= protocol.EndGrace {
 		t.Errorf("took %v: somebody was killed", took)
 	}
 }

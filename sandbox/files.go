@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // Files is the mounted root file system of a container that does not run.
@@ -24,7 +26,7 @@ type Files struct {
 // /proc/PID/root. ids are the IDs of the container's users, nil if it has only one. The
 // container must not run until Close is called: mounting an overlay twice damages it.
 func OpenFiles(root container.Root, ids *container.IDs) (*Files, error) {
-	config, err := memFile("ovnd-files", root)
+	config, err := protocol.MemFile("ovnd-files", root)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +36,7 @@ func OpenFiles(root container.Root, ids *container.IDs) (*Files, error) {
 		uid, gid = taskUser, taskUser
 	}
 	f := &Files{proc: &exec.Cmd{
-		Path: "/proc/self/exe", Args: []string{initName, stageFiles, "-"}, ExtraFiles: []*os.File{config},
+		Path: "/proc/self/exe", Args: []string{protocol.ShimName, protocol.StageFiles, "-"}, ExtraFiles: []*os.File{config},
 		SysProcAttr: &syscall.SysProcAttr{
 			Setsid: true, Cloneflags: unix.CLONE_NEWUSER | unix.CLONE_NEWNS, AmbientCaps: container.MountCapabilities,
 			UidMappings: []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}},
@@ -53,11 +55,11 @@ func OpenFiles(root container.Root, ids *container.IDs) (*Files, error) {
 		start = func() error { return ids.Start(f.proc) }
 	}
 	if err := start(); err != nil {
-		return nil, explainNamespaces(fmt.Errorf("mount the container's files: %w", err), procSys)
+		return nil, sys.ExplainNamespaces(fmt.Errorf("mount the container's files: %w", err), sys.ProcSys)
 	}
-	said := make([]byte, maxReason)
+	said := make([]byte, protocol.MaxReason)
 	n, err := out.Read(said)
-	if text := strings.TrimSpace(string(said[:n])); err != nil || text != filesReady {
+	if text := strings.TrimSpace(string(said[:n])); err != nil || text != protocol.FilesReady {
 		return nil, errors.Join(fmt.Errorf("mount the container's files: %s", text), err, f.Close())
 	}
 	return f, nil
@@ -70,22 +72,4 @@ func (f *Files) PID() int { return f.proc.Process.Pid }
 func (f *Files) Close() error {
 	_ = f.in.Close() // the process ends with it
 	return f.proc.Wait()
-}
-
-const filesReady = "ready"
-
-// serveFiles runs the process of [OpenFiles] and returns the exit code.
-func serveFiles() int {
-	var root container.Root
-	err := readMemFile(os.NewFile(initControlFD, "configuration"), &root)
-	if err == nil {
-		err = root.MountFiles()
-	}
-	if err != nil {
-		fmt.Println(err)
-		return ExitFailure
-	}
-	fmt.Println(filesReady)
-	_, _ = io.Copy(io.Discard, os.Stdin) // until the node closes it
-	return 0
 }

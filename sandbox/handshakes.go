@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/prometheus/procfs"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // A server that closes its listener resets the connections that it has not accepted, and most
@@ -22,28 +22,6 @@ const (
 	// handshakeInterval is the time between two looks at the sockets.
 	handshakeInterval = 50 * time.Millisecond
 )
-
-// States of TCP sockets (include/net/tcp_states.h).
-const (
-	tcpEstablished = 1
-	tcpSynReceived = 3
-	tcpFinWait1    = 4
-	tcpLastAck     = 9
-	tcpListen      = 10
-	tcpClosing     = 11
-)
-
-// tcpSockets returns the TCP sockets of a process's network namespace; dir is its folder in
-// /proc. There are none if they cannot be read.
-func tcpSockets(dir string) procfs.NetTCP {
-	fs, err := procfs.NewFS(dir)
-	if err != nil {
-		return nil
-	}
-	v4, _ := fs.NetTCP()  //nolint:staticcheck // netlink needs the module tcp_diag, which may be missing
-	v6, _ := fs.NetTCP6() //nolint:staticcheck // the same
-	return append(v4, v6...)
-}
 
 // Handshakes follows the TCP connections that clients open to the servers of a sandbox. It is
 // not safe for concurrent use.
@@ -75,16 +53,16 @@ func (h *Handshakes) Wait(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxHandshakeTime)
 	defer cancel()
 	for ctx.Err() == nil && h.pending(time.Now()) {
-		pause(ctx, handshakeInterval)
+		sys.Sleep(ctx, handshakeInterval)
 	}
 }
 
 // pending reads the sockets, and reports whether Wait has to go on.
 func (h *Handshakes) pending(now time.Time) (pending bool) {
-	sockets := tcpSockets(h.dir)
+	sockets := sys.TCPSockets(h.dir)
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
-		if s.St == tcpListen {
+		if s.St == sys.TCPListen {
 			listening[s.LocalPort] = true
 			pending = pending || s.RxQueue > 0 // of a listener: connections to accept
 		}
@@ -95,9 +73,9 @@ func (h *Handshakes) pending(now time.Time) (pending bool) {
 			continue
 		}
 		switch s.St {
-		case tcpSynReceived:
+		case sys.TCPSynReceived:
 			pending = true
-		case tcpEstablished:
+		case sys.TCPEstablished:
 			client, _ := netip.AddrFromSlice(s.RemAddr) // it has 4 or 16 bytes
 			c := inbound{netip.AddrPortFrom(client, uint16(s.RemPort)), s.LocalPort}
 			since, known := h.opened[c]

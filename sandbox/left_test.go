@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // TestZombies: children for which a command did not wait do not count as daemons.
@@ -114,7 +115,7 @@ func TestLongExec(t *testing.T) {
 		{Args: []string{strings.Repeat("\x01", 60_000)}},
 		{Args: []string{"true"}, Dir: "/" + strings.Repeat("\x01", 60_000)},
 	} {
-		if _, err = s.Exec(t.Context(), e); err == nil || len(err.Error()) > 2*maxReason {
+		if _, err = s.Exec(t.Context(), e); err == nil || len(err.Error()) > 2*protocol.MaxReason {
 			t.Errorf("exec of nothing: %v", err)
 		}
 	}

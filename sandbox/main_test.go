@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // The test binary is also the init process and `ovnd run`. The latter must be a
@@ -37,9 +38,9 @@ const graceEnv = "OVND_TEST_GRACE"
 const patience = time.Minute
 
 func init() {
-	endGrace = 3 * patience
+	protocol.EndGrace = 3 * patience
 	if d, err := time.ParseDuration(os.Getenv(graceEnv)); err == nil {
-		endGrace = d
+		protocol.EndGrace = d
 	}
 }
 

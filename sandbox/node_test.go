@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // join forwards between the single queues of two sandboxes until ctx ends.
@@ -85,7 +87,7 @@ func TestConnectionOutlivesNode(t *testing.T) {
 		finish()
 		n.stop()
 		n.wait("detached", func() bool { return len(n.attached) == 0 })
-		time.Sleep(firstRetry) // one or two attempts fail
+		time.Sleep(protocol.FirstRetry) // one or two attempts fail
 		n.start()
 		n.wait("attached again", func() bool { return len(n.attached) == 2 })
 		if now := [2]int{n.pid(a.ID), n.pid(b.ID)}; now != pids {
@@ -136,7 +138,7 @@ func TestRefusedOnReturn(t *testing.T) {
 	n.refuse = os.ErrDeadlineExceeded
 	n.mu.Unlock()
 	n.start()
-	time.Sleep(3 * firstRetry)
+	time.Sleep(3 * protocol.FirstRetry)
 	n.mu.Lock()
 	n.refuse = nil
 	n.mu.Unlock()
@@ -232,7 +234,7 @@ func TestGoodbyeKills(t *testing.T) {
 	c.expect("ready")
 	start := time.Now()
 	n.server.Goodbye()
-	if took := time.Since(start); took < grace || took >= endGrace {
+	if took := time.Since(start); took < grace || took >= protocol.EndGrace {
 		t.Errorf("took %v, want %v", took, grace)
 	}
 	c.exits(128 + int(unix.SIGKILL))

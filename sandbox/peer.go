@@ -12,12 +12,15 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/internal/peercred"
+	"github.com/ovnd/ovnd/sandbox/internal/netdev"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
 // A peer is the connection of one init. The Server's mutex guards id and attached.
 type peer struct {
-	conn     *packetConn
+	conn     *protocol.Conn
 	session  *Session
 	pid      int
 	id       string // of the sandbox, once claimed
@@ -26,8 +29,8 @@ type peer struct {
 
 // answer sends a message that contains only a text. It ignores errors, because listen
 // notices when the init has ended.
-func (p *peer) answer(k nodeKind, text string) {
-	_ = p.conn.sendInTime(nodeMessage{Kind: k, Text: text})
+func (p *peer) answer(k protocol.NodeKind, text string) {
+	_ = p.conn.SendInTime(protocol.NodeMessage{Kind: k, Text: text})
 }
 
 // serve handles one connection until it or ctx ends.
@@ -44,9 +47,9 @@ func (s *Server) serve(ctx context.Context, c *net.UnixConn) {
 
 	m, err := s.attach(ctx, p)
 	if err != nil {
-		answer := nodeRefused
+		answer := protocol.NodeRefused
 		if Gone(err) {
-			answer = nodeGone
+			answer = protocol.NodeGone
 		}
 		p.answer(answer, err.Error())
 		s.log.Warn("sandbox not attached", "sandbox", m.ID, "pid", p.pid, "error", err)
@@ -70,7 +73,7 @@ func (s *Server) admit(c *net.UnixConn) (*peer, error) {
 	if int(cred.Uid) != os.Geteuid() && cred.Uid != 0 {
 		return nil, fmt.Errorf("peer has uid %d, not %d", cred.Uid, os.Geteuid())
 	}
-	p := &peer{conn: newPacketConn(c), pid: int(cred.Pid)}
+	p := &peer{conn: protocol.NewConn(c), pid: int(cred.Pid)}
 	p.session = newSession(p.conn, s.log)
 	p.session.init = p.pid
 	s.mu.Lock()
@@ -94,25 +97,25 @@ func (s *Server) forget(p *peer) {
 }
 
 // attach receives a sandbox's devices and passes them to the handler.
-func (s *Server) attach(ctx context.Context, p *peer) (attachMessage, error) {
+func (s *Server) attach(ctx context.Context, p *peer) (protocol.AttachMessage, error) {
 	if err := p.conn.SetReadDeadline(time.Now().Add(helloTimeout)); err != nil {
-		return attachMessage{}, err
+		return protocol.AttachMessage{}, err
 	}
-	b, fds, err := p.conn.receive()
+	b, fds, err := p.conn.Receive()
 	if err != nil {
-		return attachMessage{}, err
+		return protocol.AttachMessage{}, err
 	}
-	m, err := parseAttach(b, len(fds))
+	m, err := protocol.ParseAttach(b, len(fds))
 	if err != nil {
-		closeAll(fds)
+		sys.CloseFDs(fds)
 		return m, err
 	}
 	if m.Sockets {
-		p.session.sockets = sockets.NewPool(func() error { return p.session.send(nodeMessage{Kind: nodeSockets}) }, nil)
+		p.session.sockets = sockets.NewPool(func() error { return p.session.send(protocol.NodeMessage{Kind: protocol.NodeSockets}) }, nil)
 	}
 	if m.State.PIDFD { // the last one
 		last := len(fds) - 1
-		defer closeAll(fds[last:])
+		defer sys.CloseFDs(fds[last:])
 		err = p.session.restore(m.State, fds[last])
 		fds = fds[:last:last]
 	} else {
@@ -120,20 +123,20 @@ func (s *Server) attach(ctx context.Context, p *peer) (attachMessage, error) {
 	}
 	files := make([]*os.File, len(fds))
 	for i, fd := range fds {
-		files[i] = os.NewFile(uintptr(fd), tunPath)
+		files[i] = os.NewFile(uintptr(fd), sys.TUNPath)
 	}
 	if err == nil {
 		err = s.handOver(ctx, p, m, files)
 	}
 	if err != nil {
-		closeFiles(files)
+		sys.CloseFiles(files)
 	}
 	return m, err
 }
 
 // handOver passes the devices to the handler, and the resolver's sockets that follow
 // them.
-func (s *Server) handOver(ctx context.Context, p *peer, m attachMessage, files []*os.File) error {
+func (s *Server) handOver(ctx context.Context, p *peer, m protocol.AttachMessage, files []*os.File) error {
 	a := Attachment{ID: m.ID, Token: m.Token, PID: p.pid, Session: p.session}
 	for _, in := range m.Interfaces {
 		dev := Devices{Interface: in, Queues: files[:in.Queues:in.Queues]}
@@ -152,7 +155,7 @@ func (s *Server) handOver(ctx context.Context, p *peer, m attachMessage, files [
 		if len(m.Inside) > 0 {
 			a.Resolver.Inside, a.Resolver.Servers = files[2], m.Inside
 		}
-		if err := checkResolver(a.Resolver); err != nil {
+		if err := netdev.CheckResolver(a.Resolver); err != nil {
 			return err
 		}
 	}
@@ -183,10 +186,10 @@ func (s *Server) confirm(p *peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.attached = true
-	p.answer(nodeAttached, "")
+	p.answer(protocol.NodeAttached, "")
 	close(p.session.confirmed)
 	if s.closing {
-		p.answer(nodeGoodbye, "")
+		p.answer(protocol.NodeGoodbye, "")
 	}
 }
 

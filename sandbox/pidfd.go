@@ -7,6 +7,8 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // hostPID returns the ID of a pidfd's process in this process's PID namespace, because
@@ -29,13 +31,6 @@ func hostPID(pidfd int) int {
 	return 0
 }
 
-// closePIDFD closes fd unless it is -1.
-func closePIDFD(fd int) {
-	if fd >= 0 {
-		_ = unix.Close(fd)
-	}
-}
-
 // awaitExit returns when a child has ended, without reaping it. It waits in the runtime's
 // poller: a wait system call would keep a thread for each child, and Go never ends a
 // thread. On kernels before 5.10 it returns at once.
@@ -47,6 +42,6 @@ func awaitExit(pid int) {
 	f := os.NewFile(uintptr(fd), "pidfd")
 	defer func() { _ = f.Close() }()
 	if raw, err := f.SyscallConn(); err == nil {
-		_ = raw.Read(func(uintptr) bool { return readable([]int{fd}) }) // the caller waits anyway
+		_ = raw.Read(func(uintptr) bool { return sys.Readable([]int{fd}) }) // the caller waits anyway
 	}
 }

@@ -287,3 +287,19 @@ func openDescriptors(t *testing.T) (out []string) {
 	}
 	return out
 }
+
+// A sandbox does not inherit the machine's proxies, but gets those of the command line.
+func TestProxyVariables(t *testing.T) {
+	for _, name := range []string{"http_proxy", "HTTPS_PROXY", "All_Proxy", "NO_PROXY", "REVERSE_PROXY", "PROXY"} {
+		t.Setenv(name, "outside")
+	}
+	env := environment(&Spec{Hostname: "www"}, []string{"http_proxy=own"})
+	for name, want := range map[string]bool{
+		"http_proxy=own": true, "http_proxy=outside": false, "HTTPS_PROXY=outside": false, "All_Proxy=outside": false,
+		"NO_PROXY=outside": false, "REVERSE_PROXY=outside": true, "PROXY=outside": true,
+	} {
+		if got := slices.Contains(env, name); got != want {
+			t.Errorf("%s is there: %t, want %t", name, got, want)
+		}
+	}
+}

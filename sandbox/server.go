@@ -11,6 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // Devices are the devices of one interface, as an init passes them to the node.
@@ -20,7 +23,7 @@ type Devices struct {
 }
 
 // Close closes the queues.
-func (d Devices) Close() { closeFiles(d.Queues) }
+func (d Devices) Close() { sys.CloseFiles(d.Queues) }
 
 // An Attachment has the data that an init sends to the node when it attaches.
 type Attachment struct {
@@ -52,7 +55,7 @@ const (
 	helloTimeout = 5 * time.Second
 	// acceptRetry is the delay after a lack of descriptors or memory.
 	acceptRetry = 100 * time.Millisecond
-	// goodbyeMargin is the time that Goodbye waits in addition to endGrace, which an
+	// goodbyeMargin is the time that Goodbye waits in addition to protocol.EndGrace, which an
 	// init needs at most.
 	goodbyeMargin = 2 * time.Second
 )
@@ -121,7 +124,7 @@ func (s *Server) accept(ctx, served context.Context, g *errgroup.Group, from soc
 		c, err := from.AcceptUnix()
 		if scarce(err) {
 			s.log.Warn("sandbox connection not accepted", "error", err)
-			pause(ctx, acceptRetry)
+			sys.Sleep(ctx, acceptRetry)
 			continue
 		}
 		if err != nil && s.replaced(from) {
@@ -147,20 +150,13 @@ func scarce(err error) bool {
 	return false
 }
 
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
 // End tells the init of sandbox id, if it is attached, that the sandbox no longer
 // exists. The init ends its command and shows reason.
 func (s *Server) End(id, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p := s.ids[id]; p != nil && p.attached {
-		p.answer(nodeGone, reason)
+		p.answer(protocol.NodeGone, reason)
 	}
 }
 
@@ -172,12 +168,12 @@ func (s *Server) Goodbye() {
 	s.closing = true
 	for p := range s.peers {
 		if p.attached {
-			p.answer(nodeGoodbye, "")
+			p.answer(protocol.NodeGoodbye, "")
 		}
 	}
 	s.mu.Unlock()
 
-	killed, deadline := false, time.After(endGrace+goodbyeMargin)
+	killed, deadline := false, time.After(protocol.EndGrace+goodbyeMargin)
 	for {
 		s.mu.Lock()
 		left, changed := len(s.peers), s.changed
@@ -208,3 +204,6 @@ func (s *Server) killAll() {
 		}
 	}
 }
+
+// Gone reports whether err means that a sandbox cannot be attached again.
+func Gone(err error) bool { return errors.Is(err, ErrGone) }

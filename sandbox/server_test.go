@@ -2,8 +2,8 @@ package sandbox
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-func dial(t *testing.T, n *fakeNode) *packetConn {
+func dial(t *testing.T, n *fakeNode) *protocol.Conn {
 	t.Helper()
-	c, err := dialPacket(t.Context(), n.socket)
+	c, err := protocol.Dial(t.Context(), n.socket)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,14 +42,14 @@ func pipeFD(t *testing.T) int {
 
 func TestServerRefuses(t *testing.T) {
 	n := newFakeNode(t)
-	valid := func() attachMessage {
+	valid := func() protocol.AttachMessage {
 		s := n.spec(3)
-		return attachMessage{Version: protocolVersion, ID: s.ID, Token: s.Token, Interfaces: s.Interfaces}
+		return protocol.AttachMessage{Version: protocol.Version, ID: s.ID, Token: s.Token, Interfaces: s.Interfaces}
 	}
 	other := valid()
 	other.Version++
 	token := valid()
-	token.Token = strings.Repeat("x", maxToken+1)
+	token.Token = strings.Repeat("x", protocol.MaxToken+1)
 	queues := valid()
 	queues.Interfaces[0].Queues = 2
 	name := valid()
@@ -58,30 +58,30 @@ func TestServerRefuses(t *testing.T) {
 		name   string
 		m      any
 		fds    []int
-		answer nodeKind
+		answer protocol.NodeKind
 		text   string
 	}{
-		{"no TUN device", valid(), []int{pipeFD(t)}, nodeRefused, "not a TUN device's"},
-		{"no descriptor", valid(), nil, nodeRefused, "0 descriptors sent"},
-		{"too few descriptors", queues, []int{pipeFD(t)}, nodeRefused, "2 descriptors announced, 1 descriptors sent"},
-		{"another version", other, []int{pipeFD(t)}, nodeGone, "version " + strconv.Itoa(other.Version)},
-		{"long token", token, []int{pipeFD(t)}, nodeRefused, "token"},
-		{"bad name", name, []int{pipeFD(t)}, nodeRefused, "not a name"},
-		{"no attach message", "hello", nil, nodeRefused, "decode"},
+		{"no TUN device", valid(), []int{pipeFD(t)}, protocol.NodeRefused, "not a TUN device's"},
+		{"no descriptor", valid(), nil, protocol.NodeRefused, "0 descriptors sent"},
+		{"too few descriptors", queues, []int{pipeFD(t)}, protocol.NodeRefused, "2 descriptors announced, 1 descriptors sent"},
+		{"another version", other, []int{pipeFD(t)}, protocol.NodeGone, "version " + strconv.Itoa(other.Version)},
+		{"long token", token, []int{pipeFD(t)}, protocol.NodeRefused, "token"},
+		{"bad name", name, []int{pipeFD(t)}, protocol.NodeRefused, "not a name"},
+		{"no attach message", "hello", nil, protocol.NodeRefused, "decode"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conn := dial(t, n)
-			if err := conn.send(c.m, c.fds...); err != nil {
+			if err := conn.Send(c.m, c.fds...); err != nil {
 				t.Fatal(err)
 			}
-			var m nodeMessage
-			if err := conn.receiveInto(&m); err != nil {
+			var m protocol.NodeMessage
+			if err := conn.ReceiveInto(&m); err != nil {
 				t.Fatal(err)
 			}
 			if m.Kind != c.answer || !strings.Contains(m.Text, c.text) {
 				t.Errorf("answer %q: %q; want %q with %q", m.Kind, m.Text, c.answer, c.text)
 			}
-			if err := conn.receiveInto(&m); err == nil {
+			if err := conn.ReceiveInto(&m); err == nil {
 				t.Errorf("the connection stays open")
 			}
 		})
@@ -123,13 +123,13 @@ func TestServerChecksUser(t *testing.T) {
 
 // dialServer connects to the server at args[0] and prints the result.
 func dialServer(args []string) error {
-	c, err := dialPacket(context.Background(), args[0])
+	c, err := protocol.Dial(context.Background(), args[0])
 	if err != nil {
 		return err
 	}
-	_ = c.send(attachMessage{Version: protocolVersion + 1}) // an accepted client would get an answer
-	var m nodeMessage
-	if err := c.receiveInto(&m); err == nil {
+	_ = c.Send(protocol.AttachMessage{Version: protocol.Version + 1}) // an accepted client would get an answer
+	var m protocol.NodeMessage
+	if err := c.ReceiveInto(&m); err == nil {
 		return errors.New("answered: " + m.Text)
 	}
 	os.Stdout.WriteString("closed without answer\n")
@@ -157,7 +157,7 @@ func TestServerReplacesStaleSocket(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- s.Run(ctx) }()
-	c, err := dialPacket(t.Context(), path)
+	c, err := protocol.Dial(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,16 +183,16 @@ func TestServerStopsListeningFirst(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- s.Run(ctx) }()
-		c, err := dialPacket(t.Context(), path)
+		c, err := protocol.Dial(t.Context(), path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond) // it is served, as a rule
 		cancel()
-		if _, _, err := c.receive(); err == nil {
+		if _, _, err := c.Receive(); err == nil {
 			t.Error("a node that stops has something to say")
 		}
-		if again, err := dialPacket(t.Context(), path); err == nil {
+		if again, err := protocol.Dial(t.Context(), path); err == nil {
 			again.Close()
 			t.Error("a node that has closed its connections takes new ones")
 		}
@@ -203,54 +203,6 @@ func TestServerStopsListeningFirst(t *testing.T) {
 	}
 }
 
-func TestMessageLimits(t *testing.T) {
-	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err := inheritedConn(fds[0], "a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer a.Close()
-	b, err := inheritedConn(fds[1], "b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Close()
-
-	if err := a.send(strings.Repeat("x", maxMessage)); !errors.Is(err, errMessageSize) {
-		t.Errorf("send of too much: %v", err)
-	}
-	if _, err := a.Write(make([]byte, maxMessage+1)); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := b.receive(); !errors.Is(err, errMessageSize) {
-		t.Errorf("receive of too much: %v", err)
-	}
-	before := len(openDescriptors(t))
-	if err := a.send("x", pipeFD(t)); err != nil {
-		t.Fatal(err)
-	}
-	var s string
-	if err := b.receiveInto(&s); !errors.Is(err, errNoFiles) {
-		t.Errorf("unexpected descriptor: %v", err)
-	}
-	if after := len(openDescriptors(t)); after != before+2 { // the pipe
-		t.Errorf("%d descriptors, were %d", after, before)
-	}
-	// The largest possible sandbox fits into a message.
-	m := attachMessage{Version: protocolVersion, ID: strings.Repeat("f", idLen), Token: strings.Repeat("x", maxToken)}
-	for range maxDevices {
-		in := testInterface(strings.Repeat("e", maxDeviceName), "100.100.100.100/24", "2001:db8:1111:2222:3333:4444:5555:6666/128")
-		in.NetworkID, in.EndpointID, in.NetworkName = strings.Repeat("n", 25), strings.Repeat("e", 64), strings.Repeat("n", 64)
-		m.Interfaces = append(m.Interfaces, in)
-	}
-	if err := a.send(m); err != nil {
-		t.Errorf("%d interfaces: %v", maxDevices, err)
-	}
-}
-
 func TestPeerThatSaysNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes as long as the server waits")
@@ -258,56 +210,10 @@ func TestPeerThatSaysNothing(t *testing.T) {
 	t.Parallel()
 	n := newFakeNode(t)
 	c := dial(t, n)
-	var m nodeMessage
-	if err := c.receiveInto(&m); err != nil || m.Kind != nodeRefused || !strings.Contains(m.Text, "timeout") {
+	var m protocol.NodeMessage
+	if err := c.ReceiveInto(&m); err != nil || m.Kind != protocol.NodeRefused || !strings.Contains(m.Text, "timeout") {
 		t.Errorf("answer %+v, error %v", m, err)
 	}
-}
-
-// FuzzParseAttach passes random messages to the node, as an init process might send
-// them.
-func FuzzParseAttach(f *testing.F) {
-	s := Spec{Interfaces: []Interface{testInterface("eth0", "10.10.0.3/16", "fd00::3/64")}}
-	s.Interfaces[0].Gateway = s.Interfaces[0].Addrs[0].Addr()
-	for _, m := range []attachMessage{
-		{Version: protocolVersion, ID: strings.Repeat("0a", 32), Token: testToken, Interfaces: s.Interfaces},
-		{Version: protocolVersion, ID: strings.Repeat("0a", 32), Token: testToken},
-	} {
-		b, err := json.Marshal(m)
-		if err != nil {
-			f.Fatal(err)
-		}
-		f.Add(b, len(m.Interfaces))
-	}
-	f.Add([]byte(`{"version":1,"interfaces":[{"queues":-1}]}`), 0)
-	f.Fuzz(func(t *testing.T, b []byte, n int) {
-		m, err := parseAttach(b, n)
-		if err != nil {
-			return
-		}
-		left := n
-		for _, in := range m.Interfaces {
-			if in.Queues < 1 || in.Queues > left {
-				t.Fatalf("%d queues of %d descriptors left", in.Queues, left)
-			}
-			left -= in.Queues
-			for _, p := range in.Addrs {
-				if !p.IsValid() {
-					t.Fatal("invalid address")
-				}
-			}
-		}
-		if left != 0 || len(m.ID) != idLen || m.Token == "" {
-			t.Fatalf("accepted %+v with %d descriptors", m, n)
-		}
-		again, err := json.Marshal(m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := parseAttach(again, n); err != nil {
-			t.Fatalf("not accepted again: %v: %s", err, again)
-		}
-	})
 }
 
 // A logout may remove the folder of the socket.
@@ -321,4 +227,38 @@ func TestSocketComesBack(t *testing.T) {
 	}
 	n.wait("the socket is back", func() bool { _, err := os.Stat(n.socket); return err == nil })
 	mustOutput(t, n.spec(3), "true")
+}
+
+// FuzzParseInitMessage passes random messages to the node, as an attached init process
+// might send them.
+func FuzzParseInitMessage(f *testing.F) {
+	f.Add([]byte(`{"kind":"started","time":"2026-01-02T03:04:05Z"}`), 1)
+	f.Add([]byte(`{"kind":"exited","exit":{"code":137,"signal":9,"finished_at":"2026-01-02T03:04:05Z"}}`), 0)
+	f.Add([]byte(`{"kind":"executed","exec":7}`), 1)
+	f.Add([]byte(`{"kind":"exec-failed","exec":7,"exit":{"code":127,"error":"x"}}`), 0)
+	f.Add([]byte(`{"kind":"exec-exited","exec":1,"exit":{}}`), 0)
+	f.Fuzz(func(t *testing.T, b []byte, n int) {
+		if n < 0 || n > protocol.MaxDescriptors {
+			return
+		}
+		m, err := protocol.ParseShimMessage(b, n)
+		if err != nil {
+			return
+		}
+		// No message may cause a panic, whatever came before. The descriptors with
+		// these numbers do not exist.
+		s := newSession(nil, slog.New(slog.DiscardHandler))
+		s.execs[1] = &Process{session: s, id: 1, running: make(chan struct{}), ended: make(chan struct{})}
+		fds := make([]int, n)
+		for i := range fds {
+			fds[i] = -1
+		}
+		for range 2 {
+			if m.Kind == protocol.EventExited {
+				_ = s.end(*m.Exit) // handle would answer
+			} else {
+				_ = s.handle(m, fds)
+			}
+		}
+	})
 }

@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
@@ -28,14 +30,11 @@ var obeyTimeout = 5 * time.Second
 // init's connection has ended.
 var ErrDetached = errors.New("the sandbox is not attached to this node")
 
-// ErrEnded is returned by Exec if no process runs in the sandbox any more.
-var ErrEnded = errors.New("the sandbox's command has ended")
-
 // A Session is the node's connection to an attached init. When it ends, Done is closed
 // and Handler.Detach is called. The methods are safe for concurrent use, but must not
 // be called within Handler.Attach, because they wait until that has returned.
 type Session struct {
-	conn      *packetConn
+	conn      *protocol.Conn
 	log       *slog.Logger
 	confirmed chan struct{} // closed when the init knows that it is attached
 	started   chan struct{}
@@ -52,7 +51,7 @@ type Session struct {
 	execs     map[uint64]*Process
 }
 
-func newSession(conn *packetConn, log *slog.Logger) *Session {
+func newSession(conn *protocol.Conn, log *slog.Logger) *Session {
 	s := &Session{
 		conn: conn, log: log,
 		confirmed: make(chan struct{}), started: make(chan struct{}),
@@ -96,7 +95,7 @@ func (s *Session) Done() <-chan struct{} { return s.done }
 // Signal sends a signal to the command or, if that has ended, to the oldest daemon that
 // it left behind.
 func (s *Session) Signal(sig syscall.Signal) error {
-	return s.send(nodeMessage{Kind: nodeSignal, Signal: int(sig)})
+	return s.send(protocol.NodeMessage{Kind: protocol.NodeSignal, Signal: int(sig)})
 }
 
 // Stop sends sig like Signal, and SIGKILL to every process in the sandbox after grace.
@@ -105,7 +104,7 @@ func (s *Session) Signal(sig syscall.Signal) error {
 // all processes.
 func (s *Session) Stop(sig syscall.Signal, grace time.Duration) error {
 	grace = min(max(grace, 0), math.MaxInt64-obeyTimeout)
-	err := s.send(nodeMessage{Kind: nodeStop, Signal: int(sig), Grace: grace})
+	err := s.send(protocol.NodeMessage{Kind: protocol.NodeStop, Signal: int(sig), Grace: grace})
 	time.AfterFunc(grace+obeyTimeout, s.killInit)
 	return err
 }
@@ -121,9 +120,9 @@ func (s *Session) killInit() {
 	}
 }
 
-func (s *Session) send(m nodeMessage, fds ...int) error {
-	if m.Kind == nodeSignal || m.Kind == nodeStop {
-		if m.Signal < 1 || m.Signal > maxSignal {
+func (s *Session) send(m protocol.NodeMessage, fds ...int) error {
+	if m.Kind == protocol.NodeSignal || m.Kind == protocol.NodeStop {
+		if m.Signal < 1 || m.Signal > protocol.MaxSignal {
 			return fmt.Errorf("there is no signal %d", m.Signal)
 		}
 	}
@@ -132,8 +131,8 @@ func (s *Session) send(m nodeMessage, fds ...int) error {
 	case <-s.done:
 		return ErrDetached
 	}
-	if err := s.conn.sendInTime(m, fds...); err != nil {
-		if errors.Is(err, errMessageSize) {
+	if err := s.conn.SendInTime(m, fds...); err != nil {
+		if errors.Is(err, protocol.ErrMessageSize) {
 			return err
 		}
 		return fmt.Errorf("%w: %w", ErrDetached, err)
@@ -182,7 +181,7 @@ func (s *Session) Exec(ctx context.Context, e Exec) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = s.send(nodeMessage{Kind: nodeExec, Exec: p.id}, files...)
+	err = s.send(protocol.NodeMessage{Kind: protocol.NodeExec, Exec: p.id}, files...)
 	if err != nil {
 		s.removeProcess(p.id)
 		return nil, err
@@ -206,7 +205,7 @@ func (e *Exec) files() (fds []int, done func(), err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	command, err := memFile("ovnd-exec", execCommand{Args: e.Args, Env: e.Env, Dir: e.Dir, TTY: e.TTY, User: e.User})
+	command, err := protocol.MemFile("ovnd-exec", protocol.ExecCommand{Args: e.Args, Env: e.Env, Dir: e.Dir, TTY: e.TTY, User: e.User})
 	if err != nil {
 		_ = null.Close()
 		return nil, nil, err
@@ -239,7 +238,7 @@ func (p *Process) start() (*Process, error) {
 	case <-p.running:
 		return p, nil
 	default:
-		return nil, &exitError{code: p.status.Code, err: errors.New(p.status.Error)}
+		return nil, &protocol.ExitError{Code: p.status.Code, Err: errors.New(p.status.Error)}
 	}
 }
 
@@ -268,7 +267,7 @@ func (p *Process) PID() int { return p.pid }
 
 // Signal sends a signal only to this process. It does nothing if the process has ended.
 func (p *Process) Signal(sig syscall.Signal) error {
-	return p.session.send(nodeMessage{Kind: nodeSignal, Exec: p.id, Signal: int(sig)})
+	return p.session.send(protocol.NodeMessage{Kind: protocol.NodeSignal, Exec: p.id, Signal: int(sig)})
 }
 
 // Wait waits until the process has ended and returns its exit status. It is safe for
@@ -294,19 +293,19 @@ func (s *Session) listen() {
 	defer s.sockets.Fail(ErrDetached)
 	defer close(s.done)
 	for {
-		b, fds, err := s.conn.receive()
+		b, fds, err := s.conn.Receive()
 		if err != nil {
 			return
 		}
-		m, err := parseInitMessage(b, len(fds))
-		if err == nil && m.Kind == eventSockets {
+		m, err := protocol.ParseShimMessage(b, len(fds))
+		if err == nil && m.Kind == protocol.EventSockets {
 			s.receiveSockets(fds)
 			continue
 		}
 		if err == nil {
 			err = s.handle(m, fds)
 		}
-		closeAll(fds)
+		sys.CloseFDs(fds)
 		if err != nil {
 			s.log.Warn("sandbox sent an unexpected message", "error", err)
 			return
@@ -316,20 +315,20 @@ func (s *Session) listen() {
 
 var errUnexpected = errors.New("message of an init is repeated, or names an unknown process")
 
-func (s *Session) handle(m initMessage, fds []int) error {
+func (s *Session) handle(m protocol.ShimMessage, fds []int) error {
 	switch m.Kind {
-	case eventStarted:
+	case protocol.EventStarted:
 		return s.begin(m.Time, fds[0])
-	case eventExited:
+	case protocol.EventExited:
 		if err := s.end(*m.Exit); err != nil {
 			return err
 		}
 		// The init of an `ovnd run` does not wait for it.
-		_ = s.conn.sendInTime(nodeMessage{Kind: nodeAck})
+		_ = s.conn.SendInTime(protocol.NodeMessage{Kind: protocol.NodeAck})
 		return nil
-	case eventExecuted:
+	case protocol.EventExecuted:
 		return s.executed(m.Exec, fds[0])
-	case eventExecFailed, eventExecExited:
+	case protocol.EventExecFailed, protocol.EventExecExited:
 		if p := s.removeProcess(m.Exec); p != nil {
 			p.status = *m.Exit
 			close(p.ended)
@@ -339,7 +338,7 @@ func (s *Session) handle(m initMessage, fds []int) error {
 }
 
 // restore sets the state that the init had before it attached. pidfd may be -1.
-func (s *Session) restore(state commandState, pidfd int) error {
+func (s *Session) restore(state protocol.CommandState, pidfd int) error {
 	if state.PIDFD || !state.Started.IsZero() {
 		if err := s.begin(state.Started, pidfd); err != nil {
 			return err
@@ -390,4 +389,25 @@ func (s *Session) executed(id uint64, pidfd int) error {
 	p.pid = hostPID(pidfd)
 	close(p.running)
 	return nil
+}
+
+// errNoConsole is returned for a command whose streams are not connected to the node.
+var errNoConsole = errors.New("the task was started without a console")
+
+// Connect connects a new console, after a restart of the node, to a task that was
+// started with one.
+func (s *Session) Connect(c Console) error {
+	if c.Stdin == nil || c.Stdout == nil || c.Stderr == nil {
+		return errNoConsole
+	}
+	fds, err := sys.Descriptors([]*os.File{c.Stdin, c.Stdout, c.Stderr})
+	if err != nil {
+		return err
+	}
+	return s.send(protocol.NodeMessage{Kind: protocol.NodeConsole}, fds...)
+}
+
+// Resize sets the size of the command's terminal. It does nothing if there is none.
+func (s *Session) Resize(rows, columns uint16) error {
+	return s.send(protocol.NodeMessage{Kind: protocol.NodeResize, Rows: rows, Columns: columns})
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // socketCheck is the time between two checks whether the Server's socket still exists.
@@ -33,7 +34,7 @@ func listen(path string) (s socket, err error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s, err
 	}
-	addr, done, err := socketAddr(path)
+	addr, done, err := protocol.SocketAddr(path)
 	if err != nil {
 		return s, err
 	}

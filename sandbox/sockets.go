@@ -3,13 +3,7 @@ package sandbox
 import (
 	"context"
 	"net/netip"
-
-	"github.com/ovnd/ovnd/sandbox/sockets"
 )
-
-// handsSockets reports whether the init of s can provide sockets of its network
-// namespace.
-func handsSockets(s *Spec) bool { return hasOwnNetwork(s) && !s.Bare && sockets.Prepared(procSys) }
 
 // Socket returns a non-blocking TCP socket in the sandbox's network namespace, see
 // [sockets.Pool.Take]. The error is [sockets.ErrNone] if the sandbox was started by an older

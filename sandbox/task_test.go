@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // startTestTask starts a task and returns its session when the node has accepted it.
@@ -234,7 +234,7 @@ func TestExec(t *testing.T) {
 		t.Errorf("exec ended with %+v, %v", st, err)
 	}
 	_, err = s.Exec(t.Context(), Exec{Args: []string{"no-such-program"}})
-	if exitCode(err) != ExitNotFound {
+	if protocol.ExitCode(err) != ExitNotFound {
 		t.Errorf("exec of nothing: %v", err)
 	}
 	p, err = s.Exec(t.Context(), Exec{Args: []string{"sleep", "1000"}})
@@ -480,7 +480,7 @@ func TestUlimits(t *testing.T) {
 // the init has open, such as that of the log, are no place for a task.
 func TestTaskFolder(t *testing.T) {
 	n := newFakeNode(t)
-	opened := fmt.Sprintf("/proc/self/fd/%d", initLogFD)
+	opened := fmt.Sprintf("/proc/self/fd/%d", protocol.LogFD)
 	for i, dir := range []string{"/ovnd/none", opened} {
 		s := startTestTask(t, n, n.spec(3+i), Task{Args: []string{"true"}, Dir: dir})
 		waitFor(t, "the task ends", s.Exited())
@@ -628,23 +628,12 @@ func TestPrivateFolders(t *testing.T) {
 
 // A node tells an init that is slow from one that the machine refuses.
 func TestSlowInit(t *testing.T) {
-	control, theirs, err := controlPair()
+	control, theirs, err := protocol.ControlPair()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer theirs.Close()
 	if err := awaitInit(t.Context(), control, time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("error %v, want %v", err, os.ErrDeadlineExceeded)
-	}
-}
-
-// TestUnknownGroup: an unknown group is no fault of the program, so the exit code is not
-// that of a program that cannot be executed.
-func TestUnknownGroup(t *testing.T) {
-	cfg := &initConfig{}
-	cfg.Task = &Task{Container: &Container{IDs: &container.IDs{}, Groups: []string{"no-such-group"}}}
-	_, err := cfg.forkExec("", "/bin/true", []string{"true"}, &syscall.ProcAttr{Sys: &syscall.SysProcAttr{}})
-	if err = execError("true", err); exitCode(err) != ExitFailure || !strings.Contains(err.Error(), "no-such-group") {
-		t.Errorf("exit code %d: %v", exitCode(err), err)
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/creack/pty"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
 // A console is a process at a terminal, and the user who types there.
@@ -52,7 +54,7 @@ func atTerminal(t *testing.T, cmd *exec.Cmd) *console {
 			}
 		}
 		if s := cmd.ProcessState.Sys().(syscall.WaitStatus); s.Signaled() {
-			return exitSignal + int(s.Signal())
+			return protocol.ExitSignal + int(s.Signal())
 		}
 		return cmd.ProcessState.ExitCode()
 	})

@@ -2,31 +2,24 @@ package sandbox
 
 import (
 	"fmt"
-	"os"
-	"os/signal"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // Waiter returns the Path and Args of a task that does nothing until it is told to end.
 // It represents a program that runs already.
 func Waiter(name string) (path string, args []string) {
-	return "/proc/self/exe", []string{initName, stageWait, name}
-}
-
-// wait runs the program of Waiter and returns the exit code.
-func wait(name string) int {
-	stop := make(chan os.Signal, 1)
-	signal.Notify(stop, unix.SIGTERM, unix.SIGINT, unix.SIGHUP)
-	fmt.Printf("%s: the application runs beside this node and has its own log\n", name)
-	<-stop
-	return 0
+	return "/proc/self/exe", []string{protocol.ShimName, protocol.StageWait, name}
 }
 
 // OwnDevices returns nil if this process can create TUN devices in its network
 // namespace, and otherwise an error with the reason.
 func OwnDevices() error {
-	if err := checkTUN(tunPath); err != nil {
+	if err := sys.CheckTUN(sys.TUNPath); err != nil {
 		return err
 	}
 	head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
@@ -38,4 +31,14 @@ func OwnDevices() error {
 		return fmt.Errorf("CAP_NET_ADMIN is missing: in a container, start it with --cap-add NET_ADMIN: %w", unix.EPERM)
 	}
 	return nil
+}
+
+// IsInit reports whether a process is the init of a sandbox, of any version.
+func IsInit(pid int) bool {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return false
+	}
+	args, err := proc.CmdLine()
+	return err == nil && len(args) > 0 && args[0] == protocol.ShimName
 }

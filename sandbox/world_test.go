@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // worldEnv selects a state of the machine in which `ovnd run` starts. It is created in
@@ -196,12 +198,12 @@ func TestExplainNamespaces(t *testing.T) {
 		{"kernel/apparmor_restrict_unprivileged_userns", "0\n", unix.EPERM, "--security-opt"},
 		{"kernel/none", "", unix.EINVAL, "kernel was built without"},
 	} {
-		sys := t.TempDir()
-		file := filepath.Join(sys, c.sysctl)
+		dir := t.TempDir()
+		file := filepath.Join(dir, c.sysctl)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, []byte(c.value), 0o644)); err != nil {
 			t.Fatal(err)
 		}
-		err := explainNamespaces(&fs.PathError{Op: "fork/exec", Path: "x", Err: c.err}, sys)
+		err := sys.ExplainNamespaces(&fs.PathError{Op: "fork/exec", Path: "x", Err: c.err}, dir)
 		if !strings.Contains(err.Error(), c.want) || !errors.Is(err, c.err) {
 			t.Errorf("%s = %q, %v: %v, want %q in it", c.sysctl, c.value, c.err, err, c.want)
 		}
@@ -209,7 +211,7 @@ func TestExplainNamespaces(t *testing.T) {
 }
 
 func TestCheckTUN(t *testing.T) {
-	if err := checkTUN(filepath.Join(t.TempDir(), "tun")); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "modprobe tun") {
+	if err := sys.CheckTUN(filepath.Join(t.TempDir(), "tun")); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "modprobe tun") {
 		t.Errorf("missing: %v", err)
 	}
 	denied := filepath.Join(t.TempDir(), "tun")
@@ -219,7 +221,7 @@ func TestCheckTUN(t *testing.T) {
 	if os.Geteuid() == 0 {
 		return // may open it
 	}
-	if err := checkTUN(denied); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "chmod 0666") {
+	if err := sys.CheckTUN(denied); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "chmod 0666") {
 		t.Errorf("denied: %v", err)
 	}
 }
@@ -268,7 +270,7 @@ func namespaced(t *testing.T, name string) *exec.Cmd {
 }
 
 func nosuidHelper([]string) error {
-	if err := remountNosuid(); err != nil {
+	if err := sys.RemountNosuid(); err != nil {
 		return err
 	}
 	var st unix.Statfs_t

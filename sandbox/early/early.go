@@ -9,6 +9,6 @@
 //	import _ "github.com/ovnd/ovnd/sandbox/early"
 package early
 
-import "github.com/ovnd/ovnd/sandbox"
+import "github.com/ovnd/ovnd/sandbox/internal/shim"
 
-func init() { sandbox.MaybeInit() }
+func init() { shim.MaybeInit() }

@@ -1,0 +1,200 @@
+package netdev
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/dataplane/tun"
+	"github.com/ovnd/ovnd/dataplane/veth"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+	"github.com/ovnd/ovnd/sandbox/sockets"
+)
+
+// Setup creates the interfaces of s in this process's network namespace and
+// returns their queues in order.
+func Setup(s *model.Spec) ([]*os.File, error) {
+	if !protocol.HasOwnNetwork(s) {
+		return nil, nil
+	}
+	if err := networkSysctls(sys.ProcSys); err != nil {
+		return nil, err
+	}
+	lo, err := netlink.LinkByName("lo")
+	if err != nil {
+		return nil, fmt.Errorf("find lo: %w", err)
+	}
+	if err := netlink.LinkSetUp(lo); err != nil {
+		return nil, fmt.Errorf("set lo up: %w", err)
+	}
+	var queues []*os.File
+	for i := range s.Interfaces {
+		in := &s.Interfaces[i]
+		q, err := CreateInterface(in, hasIPv6Interface(s))
+		if err != nil {
+			return nil, fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
+		}
+		queues = append(queues, q...)
+	}
+	// Where that is not possible, the node reaches the sandbox by its interfaces alone.
+	_ = sockets.Prepare(sys.ProcSys)
+	return queues, nil
+}
+
+// networkSysctls allows the command two things that otherwise need capabilities:
+// listening at ports below 1024 and ICMP echo sockets.
+func networkSysctls(sys string) error {
+	// Only one gid is mapped, and the kernel refuses a larger range.
+	gid := strconv.Itoa(unix.Getegid())
+	for _, s := range []struct{ name, value string }{
+		{"net/ipv4/ip_unprivileged_port_start", "0"},
+		{"net/ipv4/ping_group_range", gid + " " + gid},
+	} {
+		err := os.WriteFile(filepath.Join(sys, s.name), []byte(s.value), 0)
+		// In containers /proc/sys may be read-only. The sandbox is useful without these
+		// settings.
+		if err != nil && !errors.Is(err, unix.EROFS) && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("set sysctl: %w", err)
+		}
+	}
+	return nil
+}
+
+// CreateInterface creates the device and returns its queues. hasIPv6 is set if the namespace
+// has, or will get, an IPv6 address: see addAddresses.
+func CreateInterface(in *model.Interface, hasIPv6 bool) ([]*os.File, error) {
+	queues, err := createDevice(in)
+	if err != nil {
+		return nil, err
+	}
+	if err := setIPv6Sysctls(in, sys.ProcSys); err != nil {
+		return nil, err
+	}
+	link, err := netlink.LinkByName(in.Name)
+	if err != nil {
+		return nil, fmt.Errorf("find the device: %w", err)
+	}
+	routes, err := addAddresses(in, link, hasIPv6)
+	if err != nil {
+		return nil, err
+	}
+	if err := setLinkUp(in, link, queues); err != nil {
+		return nil, fmt.Errorf("set up: %w", err)
+	}
+	for _, p := range in.Routes {
+		routes = append(routes, netlink.Route{Dst: ipNet(p.Masked())})
+	}
+	for _, r := range routes {
+		r.LinkIndex, r.Scope = link.Attrs().Index, netlink.SCOPE_LINK
+		if err := netlink.RouteAdd(&r); err != nil && !errors.Is(err, fs.ErrExist) {
+			return nil, fmt.Errorf("add route %s: %w", r.Dst, err)
+		}
+	}
+	return queues, addDefaultRoute(in, link)
+}
+
+// createDevice creates the device without addresses and routes.
+func createDevice(in *model.Interface) ([]*os.File, error) {
+	if in.Veth {
+		socket, err := veth.Create(in.Name, in.MAC, in.MTU)
+		return []*os.File{socket}, err
+	}
+	queues, watcher, err := tun.Create(in.Name, in.MTU, in.Queues)
+	if err != nil {
+		return nil, err
+	}
+	return queues, watcher.Close() // no other process changes the device
+}
+
+// setLinkUp sets the device up, and returns when it carries packets in both directions.
+func setLinkUp(in *model.Interface, link netlink.Link, queues []*os.File) error {
+	if err := netlink.LinkSetUp(link); err != nil || !in.Veth {
+		return err
+	}
+	return veth.AwaitCarrier(queues[0], in.Name)
+}
+
+// addAddresses sets the device's addresses and returns the routes to subnets that these
+// do not imply.
+//
+// If the namespace has IPv6, glibc sorts the IPv4 addresses of a name by the number of
+// leading bits that they share with the device's address, if both are in the same
+// subnet (sysdeps/posix/getaddrinfo.c, rule 9). Clients would then always use the same
+// tasks of a service without a VIP. To avoid that, the address gets a subnet of its
+// own.
+func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) (routes []netlink.Route, err error) {
+	for _, p := range in.Addrs {
+		own := p
+		if a := p.Addr(); hasIPv6 && a.Is4() && !p.IsSingleIP() {
+			own = netip.PrefixFrom(a, a.BitLen())
+			routes = append(routes, netlink.Route{Dst: ipNet(p.Masked()), Src: a.AsSlice()})
+		}
+		// Duplicate address detection is not needed, because the swarm's allocator
+		// gives each address only once.
+		addr := &netlink.Addr{IPNet: ipNet(own), Flags: unix.IFA_F_NODAD}
+		if err := netlink.AddrAdd(link, addr); err != nil {
+			return nil, fmt.Errorf("add address %s: %w", p, err)
+		}
+	}
+	return routes, nil
+}
+
+func addDefaultRoute(in *model.Interface, link netlink.Link) error {
+	if !in.Gateway.IsValid() {
+		return nil
+	}
+	r := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: in.Gateway.AsSlice()}
+	if err := netlink.RouteAdd(r); err != nil {
+		return fmt.Errorf("add default route by %s: %w", in.Gateway, err)
+	}
+	return nil
+}
+
+// setIPv6Sysctls prevents the kernel from sending its own IPv6 packets to the overlay.
+// Without an IPv6 address it turns IPv6 off, like Docker. With one it turns off
+// duplicate address detection and router solicitation, which only cause delay.
+func setIPv6Sysctls(in *model.Interface, sys string) error {
+	set := map[string]string{"disable_ipv6": "1"}
+	if hasIPv6Addr(in) {
+		set = map[string]string{"disable_ipv6": "0", "accept_dad": "0", "accept_ra": "0", "addr_gen_mode": "1"}
+	}
+	for name, value := range set {
+		path := filepath.Join(sys, "net/ipv6/conf", in.Name, name)
+		err := os.WriteFile(path, []byte(value), 0)
+		if errors.Is(err, fs.ErrNotExist) && !hasIPv6Addr(in) {
+			return nil // a kernel without IPv6
+		}
+		if err != nil && !errors.Is(err, unix.EROFS) {
+			return fmt.Errorf("set sysctl: %w", err)
+		}
+	}
+	return nil
+}
+
+func ipNet(p netip.Prefix) *net.IPNet {
+	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
+}
+
+func hasIPv6Interface(s *model.Spec) bool {
+	return slices.ContainsFunc(s.Interfaces, func(in model.Interface) bool { return hasIPv6Addr(&in) })
+}
+
+func hasIPv6Addr(in *model.Interface) bool {
+	for _, p := range in.Addrs {
+		if p.Addr().Is6() {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,98 @@
+package netdev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+)
+
+// ResolverAddr is the address of a sandbox's resolver, as in Docker.
+var ResolverAddr = netip.MustParseAddrPort("127.0.0.11:53")
+
+// A Resolver has the sockets at ResolverAddr inside a sandbox. net.FilePacketConn and
+// net.FileListener duplicate them; the init keeps the sockets open for the next node.
+type Resolver struct {
+	UDP, TCP *os.File
+	// Servers are the name servers that the programs in the namespace would use without
+	// ovnd, in order. They can be reached only from there, through the unconnected UDP
+	// socket Inside. Both are nil in ovnd's own sandboxes.
+	Servers []netip.Addr
+	Inside  *os.File
+}
+
+// Close closes all sockets.
+func (r *Resolver) Close() error {
+	err := errors.Join(r.UDP.Close(), r.TCP.Close())
+	if r.Inside != nil {
+		err = errors.Join(err, r.Inside.Close())
+	}
+	return err
+}
+
+// OpenResolver opens both sockets in this process's network namespace.
+func OpenResolver() ([]*os.File, error) {
+	files, err := OpenResolverAt(ResolverAddr)
+	if err != nil {
+		return nil, fmt.Errorf("open the resolver's socket: %w", err)
+	}
+	return files, nil
+}
+
+func OpenResolverAt(at netip.AddrPort) (files []*os.File, err error) {
+	var lc net.ListenConfig
+	udp, err := lc.ListenPacket(context.Background(), "udp4", at.String())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = udp.Close() }()
+	tcp, err := lc.Listen(context.Background(), "tcp4", at.String())
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = tcp.Close() }()
+	for _, c := range []any{udp, tcp} {
+		f, err := c.(interface{ File() (*os.File, error) }).File()
+		if err != nil {
+			sys.CloseFiles(files)
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	return files, nil
+}
+
+// CheckResolver returns an error unless the sockets are a UDP and a TCP socket.
+func CheckResolver(r *Resolver) error {
+	for _, s := range []struct {
+		f    *os.File
+		want int
+	}{{r.UDP, unix.SOCK_DGRAM}, {r.TCP, unix.SOCK_STREAM}, {r.Inside, unix.SOCK_DGRAM}} {
+		if s.f == nil {
+			continue
+		}
+		raw, err := s.f.SyscallConn()
+		if err != nil {
+			return fmt.Errorf("resolver: %w", err)
+		}
+		var kind, domain int
+		cerr := raw.Control(func(fd uintptr) {
+			if kind, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TYPE); err == nil {
+				domain, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DOMAIN)
+			}
+		})
+		if err := errors.Join(cerr, err); err != nil {
+			return fmt.Errorf("resolver: descriptor is not a socket: %w", err)
+		}
+		if kind != s.want || domain != unix.AF_INET {
+			return fmt.Errorf("resolver: socket is of family %d and type %d, not %d and %d", domain, kind, unix.AF_INET, s.want)
+		}
+	}
+	return nil
+}

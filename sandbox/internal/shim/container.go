@@ -1,0 +1,96 @@
+package shim
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+)
+
+// openUsers creates the user namespace for a container's commands if the container has
+// several user IDs.
+func (cfg *initConfig) openUsers() ([]*os.File, error) {
+	if cfg.RealIDs() {
+		f, err := cfg.Container().IDs.CommandNamespace()
+		return []*os.File{f}, err
+	}
+	return nil, nil
+}
+
+// setupRoot sets up this process's mount namespace for the container.
+func setupRoot(c *protocol.Container, cfg *initConfig) error {
+	root := containerRoot(c, cfg)
+	return root.Mount()
+}
+
+// containerRoot returns the container's root with the files and mounts of the task. A mount at the
+// path of one of the sandbox's own files replaces that file.
+func containerRoot(c *protocol.Container, cfg *initConfig) container.Root {
+	root := c.Root
+	root.ID = cfg.Spec.ID
+	root.NoProc, root.Private, root.RealIDs = !cfg.PIDNS, cfg.Task.Private, c.IDs != nil
+	root.Mounts = slices.Clone(root.Mounts)
+	for _, m := range cfg.Task.Mounts {
+		root.Mounts = append(root.Mounts, container.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly, Entry: m.Entry})
+	}
+	for name, content := range map[string][]byte{
+		"/etc/hosts": hostsFile(&cfg.Spec), "/etc/resolv.conf": cfg.Spec.ResolvConf, "/etc/hostname": []byte(model.Hostname(&cfg.Spec) + "\n"),
+	} {
+		mounted := slices.ContainsFunc(root.Mounts, func(m container.Mount) bool { return filepath.Clean(m.Target) == name })
+		if content != nil && !mounted {
+			root.Files = append(root.Files, container.File{Path: name, Data: content, Mode: 0o644})
+		}
+	}
+	for _, f := range cfg.Task.Files {
+		root.Files = append(root.Files, container.File{Path: f.Target, Data: f.Data, Mode: f.Mode, UID: f.UID, GID: f.GID})
+	}
+	return root
+}
+
+// forkExec starts the task's command, or a program that Exec runs beside it. For the latter
+// user is set if it differs from the task's user.
+func (cfg *initConfig) forkExec(user, path string, args []string, attr *syscall.ProcAttr) (pid int, err error) {
+	limits, err := taskLimits(cfg.Task)
+	if err != nil {
+		return 0, err
+	}
+	if cfg.Task != nil && cfg.Task.Cgroup != "" {
+		attr.Sys.UseCgroupFD, attr.Sys.CgroupFD = true, cfg.cgroup
+	}
+	c := cfg.Container()
+	if c == nil {
+		folder, err := container.OpenFolder(attr.Dir)
+		if err != nil {
+			return 0, workdirError(err)
+		}
+		defer func() { _ = folder.Close() }()
+		attr.Dir = fmt.Sprintf("/proc/self/fd/%d", folder.Fd())
+		return container.StartLimited(limits, path, args, attr)
+	}
+	id, err := container.LookupUser(cmp.Or(user, c.User))
+	if err == nil {
+		err = id.AddGroups(c.Groups)
+	}
+	if err != nil {
+		return 0, &protocol.ExitError{Code: protocol.ExitFailure, Err: err}
+	}
+	if c.IDs != nil {
+		id.Namespace = cfg.users
+	}
+	if cfg.first != nil {
+		id.Beside = cfg.first
+		return c.Confinement.Start(id, limits, path, args, attr)
+	}
+	first, err := c.Confinement.StartFirst(id, limits, path, args, attr)
+	if err != nil {
+		return 0, err
+	}
+	cfg.first = first
+	return first.PID, nil
+}

@@ -1,0 +1,192 @@
+package shim
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/attach"
+	"github.com/ovnd/ovnd/sandbox/internal/netdev"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+)
+
+// An initConfig is the configuration that an init has received, with its own state.
+type initConfig struct {
+	protocol.Config
+
+	// Descriptors that only the resident has: Task.Cgroup, and the user namespace of a
+	// container's commands.
+	cgroup, users int
+	// first is the running command of a container.
+	first *container.Command
+}
+
+// MaybeInit runs the init of a sandbox if this process was started as one, and then does
+// not return. See sandbox.MaybeInit.
+func MaybeInit() {
+	if len(os.Args) < 3 || os.Args[0] != protocol.ShimName {
+		return
+	}
+	switch os.Args[1] {
+	case protocol.StageWait:
+		os.Exit(wait(os.Args[2]))
+	case protocol.StageDevices:
+		os.Exit(attach.RunDevicesStage())
+	case protocol.StageAttached:
+		os.Exit(attach.RunAttachedStage())
+	case protocol.StageJoin:
+		os.Exit(startJoined())
+	case protocol.StageFiles:
+		os.Exit(serveFiles())
+	}
+	debug.SetGCPercent(100) // see startInit
+	// Capabilities and the command's PR_SET_PDEATHSIG belong to a thread.
+	runtime.LockOSThread()
+	control, err := protocol.InheritedConn(protocol.DupCloexec(protocol.ControlFD), "control socket")
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "ovnd run: this command is internal and cannot be called directly:", err)
+		os.Exit(protocol.ExitFailure)
+	}
+	var cfg initConfig
+	var fds []int
+	switch os.Args[1] {
+	case protocol.StageSetup:
+		cfg, fds, err = setup()
+	default:
+		err = fmt.Errorf("unknown stage %q of the init", os.Args[1])
+	}
+	if err == nil {
+		_ = unix.Close(protocol.ControlFD)
+		_ = unix.Close(protocol.ConfigFD)
+		err = reside(control, cfg, fds)
+	}
+	if err != nil {
+		m := protocol.ControlMessage{Kind: protocol.ControlFailed, Code: protocol.ExitCode(err), Text: err.Error()}
+		switch {
+		case errors.Is(err, protocol.ErrNoProc):
+			m = protocol.ControlMessage{Kind: protocol.ControlNoProc}
+		case errors.Is(err, errChecked):
+			m = protocol.ControlMessage{Kind: protocol.ControlReady}
+		}
+		_ = control.Send(m) // fails if Run has ended
+		os.Exit(protocol.ExitFailure)
+	}
+	os.Exit(0)
+}
+
+// setup sets up the sandbox in this process's new namespaces and then drops the
+// capabilities there. It returns the descriptors for the resident: the queues of the
+// devices, the resolver's sockets and the folder of the node's socket.
+func setup() (cfg initConfig, fds []int, err error) {
+	if cfg, err = inheritedConfig(); err != nil {
+		return cfg, nil, err
+	}
+	cgroup, err := openCgroup(&cfg) // while its path is still visible
+	if err != nil {
+		return cfg, nil, err
+	}
+	if cfg.Spec.Bare {
+		files, err := netdev.AddDevices(&cfg.Spec, "", false)
+		if err != nil {
+			return cfg, nil, netdev.ExplainDevices(err)
+		}
+		fds, err = takeDescriptors(append(files, cgroup...))
+		return cfg, fds, err
+	}
+	files, err := makeSandbox(&cfg)
+	if err != nil {
+		return cfg, nil, err
+	}
+	users, err := cfg.openUsers()
+	if err != nil {
+		return cfg, nil, err
+	}
+	if fds, err = takeDescriptors(slices.Concat(files, users, cgroup)); err != nil {
+		return cfg, nil, err
+	}
+	if err = dropCapabilities(cfg.RealIDs()); err == nil && cfg.Check {
+		err = errChecked
+	}
+	return cfg, fds, err
+}
+
+// makeSandbox sets up mounts, host name and network.
+func makeSandbox(cfg *initConfig) ([]*os.File, error) {
+	folder, err := nodeFolder(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if c := cfg.Container(); c != nil {
+		err = setupRoot(c, cfg)
+	} else {
+		err = setupMounts(cfg)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Sethostname([]byte(model.Hostname(&cfg.Spec))); err != nil {
+		return nil, fmt.Errorf("set hostname: %w", err)
+	}
+	files, err := netdev.Setup(&cfg.Spec)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Container() != nil {
+		if err := container.HideTUN(); err != nil {
+			return nil, err
+		}
+	}
+	if err := setSysctls(cfg.Task); err != nil {
+		return nil, err
+	}
+	if cfg.Spec.Resolver {
+		sockets, err := netdev.OpenResolver()
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, sockets...)
+	}
+	return append(files, folder...), nil
+}
+
+// inheritedConfig reads the configuration and leaves protocol.ConfigFD open.
+func inheritedConfig() (cfg initConfig, err error) {
+	f := os.NewFile(uintptr(protocol.DupCloexec(protocol.ConfigFD)), "init configuration")
+	defer func() { _ = f.Close() }()
+	return cfg, protocol.ReadMemFile(f, &cfg.Config)
+}
+
+// takeDescriptors closes the files and returns duplicates of their descriptors, which
+// are not in the runtime's poller: the poller would wake this process for packets that
+// the node reads.
+func takeDescriptors(files []*os.File) ([]int, error) {
+	defer sys.CloseFiles(files)
+	fds := make([]int, 0, len(files))
+	for _, f := range files {
+		// Not f.Fd(): that would make the device blocking for the node too.
+		raw, err := f.SyscallConn()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", f.Name(), err)
+		}
+		var fd int
+		cerr := raw.Control(func(old uintptr) {
+			fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, protocol.FirstFreeFD)
+		})
+		if err := errors.Join(cerr, err); err != nil {
+			return nil, fmt.Errorf("duplicate %s: %w", f.Name(), err)
+		}
+		fds = append(fds, fd)
+	}
+	return fds, nil
+}
+
+// errChecked ends the init of Check when its sandbox exists.
+var errChecked = errors.New("sandboxes work")

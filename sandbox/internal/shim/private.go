@@ -1,0 +1,78 @@
+package shim
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+)
+
+// nodeFolder opens the folder of the node's socket. A task's init reaches the socket
+// through this descriptor after the folder has been covered. It returns no file if the
+// folder stays visible.
+func nodeFolder(cfg *initConfig) ([]*os.File, error) {
+	if !cfg.covers() {
+		return nil, nil
+	}
+	dir := filepath.Dir(cfg.Spec.NodeSocket)
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("folder of the node's socket: %w", &os.PathError{Op: "open", Path: dir, Err: err})
+	}
+	return []*os.File{os.NewFile(uintptr(fd), dir)}, nil
+}
+
+// useNodeFolder changes the path of the node's socket so that it goes through the
+// descriptor of its folder, the last of fds. It returns the other descriptors.
+func useNodeFolder(cfg *initConfig, fds []int) []int {
+	if !cfg.covers() {
+		return fds
+	}
+	last := len(fds) - 1
+	cfg.Spec.NodeSocket = fmt.Sprintf("/proc/self/fd/%d/%s", fds[last], filepath.Base(cfg.Spec.NodeSocket))
+	return fds[:last:last]
+}
+
+// covers reports whether there are folders that the sandbox does not see.
+func (c *initConfig) covers() bool {
+	return c.Task != nil && !c.Spec.Bare && (len(c.Task.Private) > 0 || c.Task.Container != nil)
+}
+
+// cover mounts empty folders over the nodes' private folders. Processes in the sandbox
+// have no capability to unmount them. In new namespaces they cannot do it either,
+// because the mounts are locked there (mount_namespaces(7)).
+func cover(t *protocol.Task) error {
+	for _, dir := range t.Private {
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			continue // another node of this user has just been removed
+		}
+		if err := mount("tmpfs", dir, "tmpfs", noExec|unix.MS_RDONLY, "mode=0555,size=4k"); err != nil {
+			return fmt.Errorf("hide the node's files from the task: %w", err)
+		}
+	}
+	return nil
+}
+
+// isPrivate reports whether path is in a folder that is covered.
+func isPrivate(t *protocol.Task, path string) bool {
+	path = resolved(path)
+	for _, dir := range t.Private {
+		if below(path, resolved(dir)) {
+			return true
+		}
+	}
+	return false
+}
+
+// resolved returns path without symbolic links if it exists, and otherwise unchanged.
+func resolved(path string) string {
+	if p, err := filepath.EvalSymlinks(path); err == nil {
+		return p
+	}
+	return path
+}

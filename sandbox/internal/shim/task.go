@@ -1,0 +1,246 @@
+package shim
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"os/signal"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/logs"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+)
+
+// runTask is like run, for a task. Nobody waits at the other end of the control socket
+// after the sandbox has been set up, and the command's exit status is kept until a node
+// has received it.
+func (r *resident) runTask() error {
+	var err error
+	unix.CloseOnExec(protocol.LogFD)
+	if r.log, err = logs.NewWriter(r.cfg.Task.Log, os.NewFile(protocol.LogFD, "log folder")); err != nil {
+		return err
+	}
+	if r.cfg.Console {
+		r.log.Console = takeConsole(r.cfg.Task.StdinOnce)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	defer cancel()
+	events := make(chan protocol.LinkEvent)
+	tasks.Go(func() { r.link.Run(ctx, events) })
+	_ = r.control.Send(protocol.ControlMessage{Kind: protocol.ControlReady}) // the caller may have ended
+	_ = r.control.Close()
+
+	// Signals that the node's shell ignored, for example by nohup, must not be ignored
+	// in the task. Signals that this process handles have the default action in the
+	// command.
+	signals := make(chan os.Signal, 16)
+	signal.Notify(signals, sys.ForwardedSignals...)
+	if err := r.awaitNode(events, nil); err != nil {
+		return nil // the node knows that the command did not start
+	}
+	if err := r.beginTask(); err != nil {
+		r.status = protocol.NotStarted(err)
+	} else {
+		children := make(chan childEvent)
+		go reap(children) // ends with the last process; attend waits for it
+		r.attend(children, nil, events, signals)
+	}
+	r.log.Close()
+	if r.deliver(events) {
+		r.drain(events)
+	}
+	return nil
+}
+
+func (r *resident) beginTask() error {
+	pid, pidfd, err := startTaskCommand(&r.cfg, r.log)
+	if err != nil {
+		return err
+	}
+	r.hasStarted(pid, pidfd)
+	return nil
+}
+
+// awaitAnother limits how long a task lives without a node.
+func (r *resident) awaitAnother() {
+	if r.cfg.Task != nil {
+		r.orphan = time.After(r.cfg.Task.Orphan)
+	}
+}
+
+// deliver sends the command's exit status to the node, or to the next one. It returns
+// true when a node has it, and false if there is no node or it no longer knows the
+// sandbox.
+func (r *resident) deliver(events <-chan protocol.LinkEvent) bool {
+	r.link.Set(protocol.CommandState{Started: r.started, Exit: &r.status}, -1)
+	r.tellExited()
+	if r.node == nil {
+		r.awaitAnother()
+	}
+	for {
+		select {
+		case e := <-events:
+			sys.CloseFDs(e.FDs)
+			switch {
+			case e.Lost:
+				r.node = nil
+				r.awaitAnother()
+			case e.Message.Kind == protocol.NodeAttached && e.State.Exit != nil, e.Message.Kind == protocol.NodeAck:
+				return true
+			case e.Message.Kind == protocol.NodeGone:
+				return false
+			case e.Message.Kind == protocol.NodeAttached:
+				r.node, r.orphan = e.Conn, nil
+				r.tellExited()
+			}
+		case <-r.orphan:
+			return false
+		}
+	}
+}
+
+// endWithoutDaemons ends a task whose command has succeeded, if only processes of Exec
+// are left.
+func (r *resident) endWithoutDaemons() {
+	switch {
+	case r.running || r.ending:
+	case r.cfg.Task == nil:
+		r.awaitDaemon()
+	case len(r.daemons()) == 0:
+		r.killAll()
+	}
+}
+
+// inherit makes a daemon that a successful command left behind the task's command: it
+// gets the signals, and its exit status is the task's. If there are several daemons, it
+// is the oldest.
+func (r *resident) inherit() bool {
+	if r.cfg.Task == nil || r.cfg.Task.Single || r.cfg.first != nil || r.ending || r.status.Code != 0 {
+		return false
+	}
+	if left := r.daemons(); len(left) > 0 {
+		oldest := slices.MinFunc(left, func(a, b process) int { return cmp.Compare(a.began, b.began) })
+		r.pid, r.running = oldest.pid, true
+	}
+	return r.running
+}
+
+// daemons returns the processes that the command left behind, without processes of Exec
+// and those in their sessions.
+func (r *resident) daemons() []process {
+	return slices.DeleteFunc(readProcesses(children(unix.Getpid())), func(p process) bool { return r.sessions[p.session] })
+}
+
+// forgetSessions removes sessions without processes, because the kernel may reuse their
+// IDs.
+func (r *resident) forgetSessions() {
+	used := make(map[int]bool)
+	for _, p := range readProcesses(Descendants(unix.Getpid())) {
+		used[p.session] = true
+	}
+	maps.DeleteFunc(r.sessions, func(id int, _ bool) bool { return !used[id] })
+}
+
+// exec runs a process beside the command.
+func (r *resident) exec(e protocol.LinkEvent) {
+	id := e.Message.Exec
+	fail := func(err error) {
+		status := protocol.NotStarted(err)
+		r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecFailed, Exec: id, Exit: &status})
+	}
+	if r.ending || !r.running && r.cfg.Task == nil {
+		fail(protocol.ErrEnded)
+		return
+	}
+	cmd, err := readExec(e.FDs[protocol.StdFiles])
+	if err != nil {
+		fail(err)
+		return
+	}
+	env, dir := protocol.LastWins(slices.Concat(r.cfg.Env, cmd.Env)), cmp.Or(cmd.Dir, r.cfg.Dir)
+	path, err := lookPath(cmd.Args[0], env, dir)
+	if err == nil {
+		err = checkDir(dir)
+	}
+	if err != nil {
+		fail(err)
+		return
+	}
+	for _, fd := range e.FDs[:protocol.StdFiles] {
+		_ = unix.SetNonblock(fd, false) // the Go runtime of the sender may have set it
+	}
+	pidfd := -1
+	attr := &syscall.ProcAttr{
+		Dir: dir, Env: env, Files: []uintptr{uintptr(e.FDs[0]), uintptr(e.FDs[1]), uintptr(e.FDs[2])},
+		Sys: &syscall.SysProcAttr{Setsid: true, Setctty: cmd.TTY, PidFD: &pidfd},
+	}
+	if !r.cfg.PIDNS {
+		attr.Sys.Pdeathsig = unix.SIGKILL
+	}
+	pid, err := r.cfg.forkExec(cmd.User, path, cmd.Args, attr)
+	if err != nil {
+		fail(execError(cmd.Args[0], err))
+		return
+	}
+	defer sys.ClosePIDFD(pidfd)
+	r.execs[pid], r.sessions[pid] = id, true
+	r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecuted, Exec: id}, pidfd)
+}
+
+// readExec reads a command from a memfd. The caller still owns the descriptor.
+func readExec(fd int) (cmd protocol.ExecCommand, err error) {
+	f := os.NewFile(uintptr(protocol.DupCloexec(fd)), "ovnd-exec")
+	defer func() { _ = f.Close() }()
+	if err = protocol.ReadMemFile(f, &cmd); err == nil && len(cmd.Args) == 0 {
+		err = errors.New("no command given")
+	}
+	return cmd, err
+}
+
+func (r *resident) execEnded(id uint64, c childEvent) {
+	if c.status.Stopped() {
+		return
+	}
+	delete(r.execs, c.pid)
+	r.forgetSessions()
+	status := exitStatus(c.status)
+	r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecExited, Exec: id, Exit: &status})
+	r.endWithoutDaemons()
+}
+
+// signalFor sends a signal to a process of Exec, or to the command.
+func (r *resident) signalFor(m protocol.NodeMessage) {
+	s := unix.Signal(m.Signal)
+	if m.Exec == 0 {
+		r.signalCommand(s)
+		return
+	}
+	for pid, id := range r.execs {
+		if id == m.Exec {
+			_ = unix.Kill(pid, s) // it may end at any time
+		}
+	}
+}
+
+// signalCommand sends s to the command or, if that has ended, to the processes that it
+// left behind.
+func (r *resident) signalCommand(s unix.Signal) {
+	switch {
+	case !r.running:
+		signalAll(s)
+	case r.cfg.Task == nil:
+		r.signal(s)
+	default:
+		_ = unix.Kill(r.pid, s) // it may end at any time
+	}
+}
