@@ -52,8 +52,8 @@ func ContainerNamespace(f *os.File) (*Namespace, error) {
 	return attach.ContainerNamespace(f)
 }
 
-// AddInterface creates an interface in the network of a running sandbox, whose init is
-// pid, and returns its queues. The init does not know the interface, which is removed
+// AddInterface creates an interface in the network of a running sandbox, whose shim is
+// pid, and returns its queues. The shim does not know the interface, which is removed
 // when the queues are closed.
 func AddInterface(pid int, in Interface) ([]*os.File, error) {
 	return attach.AddInterface(pid, in)

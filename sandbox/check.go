@@ -54,11 +54,11 @@ func checkOnce(ctx context.Context, pidns, veth bool) error {
 			Resolver: true,
 		},
 	}
-	proc, control, err := startInit(cfg, Command{Stdin: null, Stdout: null, Stderr: null})
+	proc, control, err := startShim(cfg, Command{Stdin: null, Stdout: null, Stderr: null})
 	if err != nil {
 		return err
 	}
-	err = awaitInit(ctx, control, startTimeout)
+	err = awaitShim(ctx, control, startTimeout)
 	_ = proc.Process.Kill() // it may have ended
 	_ = proc.Wait()         // the status does not matter
 	return err

@@ -223,11 +223,11 @@ func TestKilledCallerEndsEverything(t *testing.T) {
 	// Either of them would keep the sandbox running.
 	c := startCLI(t, testRun{Spec: s, Args: []string{"sh", "-c", "setsid sleep 1000 & echo ready; exec sleep 1000"}})
 	c.expect("ready")
-	init := n.pid(s.ID)
+	shimPID := n.pid(s.ID)
 	prompt(t, func() {
 		c.signal(unix.SIGKILL)
 		n.wait("detached", func() bool { return n.attached[s.ID] == nil })
-		waitGone(t, init)
+		waitGone(t, shimPID)
 	})
 }
 
@@ -236,7 +236,7 @@ func TestInterruptEndsBackground(t *testing.T) {
 	n := newFakeNode(t)
 	c := startCLI(t, testRun{Spec: n.spec(3), Args: []string{"sh", "-c", "setsid sleep 1000 & exit 5"}})
 	c.waitFor("sleep")
-	for len(Descendants(c.cmd.Process.Pid)) > 2 { // the init and the sleep
+	for len(Descendants(c.cmd.Process.Pid)) > 2 { // the shim and the sleep
 		time.Sleep(5 * time.Millisecond)
 	}
 	c.signal(unix.SIGINT)

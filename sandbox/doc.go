@@ -6,14 +6,26 @@
 //	user's shell
 //	└─ ovnd run ─────────── Run: terminal, signals, exit status
 //	   │  control socket        ▲ stopped, exited
-//	   └─ init ──────────── MaybeInit: PID 1 of the sandbox
+//	   └─ shim ──────────── MaybeInit: PID 1 of the sandbox
 //	      │  node socket    ──► Server, in the node: TUN descriptors (SCM_RIGHTS)
 //	      └─ command        no capabilities, own process group
 //
-// # The init
+// # Which process runs what
 //
-// The init is this program, executed again. It starts with the capabilities of the new
-// user namespace: it mounts, makes the devices, their addresses and routes, then drops
+// This package runs in the node (Start, Server, Session) and in `ovnd run` (Run). Below
+// internal/, each package imports only later ones:
+//   - shim: the process that sets a sandbox up and outlives the node;
+//   - attach: `ovnd attach` and its helper processes, for containers of other engines;
+//   - netdev: interfaces, routes and resolver sockets, created inside the namespace;
+//   - protocol: the configuration and the messages between shim and node;
+//   - logs: the output of tasks, which the shim writes and the node reads;
+//   - sys: helpers for all processes.
+//
+// # The shim
+//
+// The shim is this program, executed again. ps shows it as ovnd-init, and [MaybeInit],
+// [IsInit] and messages for users call it the init. It starts with the capabilities of the
+// new user namespace: it mounts, makes the devices, their addresses and routes, then drops
 // every capability, in all threads. It stays for the sandbox's life. It keeps the
 // descriptors of the devices, so that they, the command and its connections outlive the
 // node, and hands them to the next node.
@@ -26,10 +38,10 @@
 //
 // # Tasks
 //
-// Start makes a sandbox for a task of a service. Its init has a session of its own and
+// Start makes a sandbox for a task of a service. Its shim has a session of its own and
 // outlives the node, also if that is killed: it looks for the next node, and hands it the
 // devices, the resolver's sockets and the state of the command. It writes the command's
-// output to a log (tasklog.go), keeps the exit status until a node has it, and kills
+// output to a log, keeps the exit status until a node has it, and kills
 // everything if no node answers for Task.Orphan.
 //
 // If a task's command fails, its other processes are killed. If it succeeds and leaves a
@@ -37,9 +49,9 @@
 // 1 of a PID namespace of its own, so that the kernel ends all others there with it: see
 // package container.
 //
-// The node speaks to inits of both kinds through a Session. Node and init each send the
-// other what it has to know, with descriptors: message.go has the protocol. Processes that
-// Exec starts are children of the init.
+// The node speaks to shims of both kinds through a Session. Node and shim each send the
+// other what it has to know, with descriptors: see package protocol. Processes that
+// Exec starts are children of the shim.
 //
 // # What a command sees
 //
@@ -47,10 +59,10 @@
 // of them private to the sandbox:
 //   - /proc and /sys show the sandbox's processes and network devices;
 //   - /etc/hosts has the sandbox's addresses, and /etc/resolv.conf is replaced if
-//     Spec.ResolvConf says so; names.go has the rest about names;
-//   - configuration of ssh that belongs to root is copied: see sshconfig.go;
+//     Spec.ResolvConf says so; internal/shim/names.go has the rest;
+//   - configuration of ssh that belongs to root is copied: see internal/shim/sshconfig.go;
 //   - /run, /var/log, /var/lib and /var/cache are copied where the user could not write
-//     to them: see skeleton.go.
+//     to them: see internal/shim/skeleton.go.
 //
 // The environment is the caller's, but for the variables of proxies.
 //

@@ -41,7 +41,7 @@ type inbound struct {
 // WatchHandshakes notes which connections to the sandbox exist. Call it before the sandbox
 // drains, and only for a sandbox with a network namespace of its own.
 func (s *Session) WatchHandshakes() *Handshakes {
-	h := &Handshakes{dir: fmt.Sprintf("/proc/%d", s.init)}
+	h := &Handshakes{dir: fmt.Sprintf("/proc/%d", s.shimPID)}
 	h.pending(time.Time{})
 	return h
 }

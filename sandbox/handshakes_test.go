@@ -44,7 +44,8 @@ func TestHandshakes(t *testing.T) {
 
 	forwarding.Go(func() { forward(ctx, toClient, toServer) })
 	await("the half-open connection counts", func() bool { return h.pending(now) })
-	if now = now.Add(time.Hour); !h.pending(now) {
+	now = now.Add(time.Hour)
+	if !h.pending(now) {
 		t.Error("a half-open connection no longer counts")
 	}
 

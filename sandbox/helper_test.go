@@ -229,7 +229,8 @@ func stealDescriptor() error {
 		return err
 	}
 	for fd := range 32 {
-		if _, err = unix.PidfdGetfd(pidfd, fd, 0); err == nil {
+		_, err = unix.PidfdGetfd(pidfd, fd, 0)
+		if err == nil {
 			return nil
 		}
 	}
@@ -291,7 +292,7 @@ func echoClient(args []string) error {
 	}
 }
 
-// leaveOrphans starts processes that end after their parent, and fails if the init
+// leaveOrphans starts processes that end after their parent, and fails if the shim
 // leaves them as zombies.
 func leaveOrphans([]string) error {
 	const n = 20

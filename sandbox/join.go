@@ -13,8 +13,8 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// join makes proc enter the namespaces of the sandbox whose init is pid before proc
-// becomes an init. A network namespace can be entered only together with the user
+// join makes proc enter the namespaces of the sandbox whose shim is pid before proc
+// becomes a shim. A network namespace can be entered only together with the user
 // namespace that owns it, and a Go program has too many threads for that. Call done
 // when proc has started.
 func join(cfg *protocol.Config, proc *exec.Cmd) (done func(), err error) {
@@ -30,7 +30,7 @@ func join(cfg *protocol.Config, proc *exec.Cmd) (done func(), err error) {
 		files = append(files, f)
 	}
 	for len(proc.ExtraFiles) < protocol.JoinFD-protocol.ControlFD {
-		proc.ExtraFiles = append(proc.ExtraFiles, files[0]) // a task's init has them already
+		proc.ExtraFiles = append(proc.ExtraFiles, files[0]) // a task's shim has them already
 	}
 	proc.ExtraFiles = append(proc.ExtraFiles, files...)
 

@@ -82,7 +82,7 @@ func TestExecOfTwoNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _ = io.WriteString(first[1], "7\n")
-	// The third one begins after the init has reported the first one's end.
+	// The third one begins after the shim has reported the first one's end.
 	for range 3 {
 		q, err := s.Exec(t.Context(), Exec{Args: []string{"sleep", "0.1"}})
 		if err != nil {
@@ -115,7 +115,8 @@ func TestLongExec(t *testing.T) {
 		{Args: []string{strings.Repeat("\x01", 60_000)}},
 		{Args: []string{"true"}, Dir: "/" + strings.Repeat("\x01", 60_000)},
 	} {
-		if _, err = s.Exec(t.Context(), e); err == nil || len(err.Error()) > 2*protocol.MaxReason {
+		_, err = s.Exec(t.Context(), e)
+		if err == nil || len(err.Error()) > 2*protocol.MaxReason {
 			t.Errorf("exec of nothing: %v", err)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-// The test binary is also the init process and `ovnd run`. The latter must be a
+// The test binary is also the shim process and `ovnd run`. The latter must be a
 // separate process to get signals and a terminal.
 const runEnv = "OVND_TEST_RUN" // a testRun in JSON
 

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
-// A peer is the connection of one init. The Server's mutex guards id and attached.
+// A peer is the connection of one shim. The Server's mutex guards id and attached.
 type peer struct {
 	conn     *protocol.Conn
 	session  *Session
@@ -28,7 +28,7 @@ type peer struct {
 }
 
 // answer sends a message that contains only a text. It ignores errors, because listen
-// notices when the init has ended.
+// notices when the shim has ended.
 func (p *peer) answer(k protocol.NodeKind, text string) {
 	_ = p.conn.SendInTime(protocol.NodeMessage{Kind: k, Text: text})
 }
@@ -75,7 +75,7 @@ func (s *Server) admit(c *net.UnixConn) (*peer, error) {
 	}
 	p := &peer{conn: protocol.NewConn(c), pid: int(cred.Pid)}
 	p.session = newSession(p.conn, s.log)
-	p.session.init = p.pid
+	p.session.shimPID = p.pid
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.peers) >= maxConnections {
@@ -145,7 +145,7 @@ func (s *Server) handOver(ctx context.Context, p *peer, m protocol.AttachMessage
 		case err == nil:
 			a.Devices = append(a.Devices, dev)
 		case errors.Is(err, unix.EBADFD), errors.Is(err, veth.ErrRemoved):
-			dev.Close() // the init keeps the queues of a device that was removed
+			dev.Close() // the shim keeps the queues of a device that was removed
 		default:
 			return err
 		}

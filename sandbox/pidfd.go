@@ -12,7 +12,7 @@ import (
 )
 
 // hostPID returns the ID of a pidfd's process in this process's PID namespace, because
-// an init knows only the IDs in its own namespace. It returns 0 if the process has
+// a shim knows only the IDs in its own namespace. It returns 0 if the process has
 // ended or pidfd is not a pidfd.
 func hostPID(pidfd int) int {
 	if pidfd < 0 {

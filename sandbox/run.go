@@ -67,12 +67,12 @@ func (c Command) withDefaults() Command {
 	return c
 }
 
-// workdir returns dir as an absolute path. An empty dir means the current folder.
+// workdir returns dir as an absolute path. An empty dir means the current directory.
 func workdir(dir string) (string, error) {
 	if dir == "" {
 		wd, err := os.Getwd()
 		if err != nil {
-			return "", nil // removed or unreadable: the command inherits the folder
+			return "", nil // removed or unreadable: the command inherits the directory
 		}
 		return wd, nil
 	}
@@ -85,7 +85,7 @@ func workdir(dir string) (string, error) {
 		err = &os.PathError{Op: "chdir", Path: dir, Err: syscall.ENOTDIR}
 	}
 	if err != nil {
-		return "", fmt.Errorf("--workdir must name a folder of this machine: %w", err)
+		return "", fmt.Errorf("--workdir must name a directory of this machine: %w", err)
 	}
 	return dir, nil
 }
@@ -115,11 +115,11 @@ func runOnce(ctx context.Context, spec Spec, cmd Command, pidns bool) (int, erro
 		// until it reads from the terminal itself.
 		Foreground: tty.Ours() && sys.IsTerminal(cmd.Stdin.Fd()) && sys.IsTerminal(cmd.Stdout.Fd()),
 	}
-	return newAttendant(tty, cmd.Stderr).run(ctx, cfg, cmd)
+	return newRunClient(tty, cmd.Stderr).run(ctx, cfg, cmd)
 }
 
-// startInit starts the first stage of an init, which inherits the files.
-func startInit(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *protocol.Conn, error) {
+// startShim starts the first stage of a shim, which inherits the files.
+func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *protocol.Conn, error) {
 	control, theirs, err := protocol.ControlPair()
 	if err != nil {
 		return nil, nil, err
@@ -137,7 +137,8 @@ func startInit(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 		flags |= unix.CLONE_NEWIPC
 	}
 	uid, gid := os.Geteuid(), os.Getegid()
-	if cfg.Root = uid == 0; cfg.Root && cfg.Task != nil {
+	cfg.Root = uid == 0
+	if cfg.Root && cfg.Task != nil {
 		// Programs that run as root try to change to another user, which is impossible
 		// in a sandbox.
 		uid, gid = taskUser, taskUser
@@ -194,15 +195,15 @@ func startInit(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 		return nil, nil, sys.ExplainNamespaces(fmt.Errorf("make namespaces: %w", err), sys.ProcSys)
 	}
 	if cfg.Task != nil {
-		yieldProcessor(proc.Process.Pid)
+		yieldCPU(proc.Process.Pid)
 	}
 	return proc, control, nil
 }
 
-// yieldProcessor lowers the share of processor time for the session of a task's init.
+// yieldCPU lowers the share of CPU time for the session of a task's shim.
 // The kernel's autogroups (sched(7)) would give it as much as the whole node, which
 // forwards packets. The task's command has another session, with an ordinary share.
-func yieldProcessor(pid int) {
+func yieldCPU(pid int) {
 	const nice = "5"
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(nice), 0) // fails on kernels without autogroups
 }

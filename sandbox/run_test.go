@@ -179,7 +179,7 @@ func TestExitCodes(t *testing.T) {
 		{"not found", n.spec(3), Command{Args: []string{"ovnd-no-such"}}, 127, "executable file not found in $PATH"},
 		{"no such path", n.spec(3), Command{Args: []string{"/ovnd/none"}}, 127, "no such file"},
 		{"not executable", n.spec(3), Command{Args: []string{plain}}, 126, "permission denied"},
-		{"a folder", n.spec(3), Command{Args: []string{"/etc"}}, 126, "is a directory"},
+		{"a directory", n.spec(3), Command{Args: []string{"/etc"}}, 126, "is a directory"},
 		{"PATH of its own", n.spec(3), Command{Args: []string{"true"}, Env: []string{"PATH=/ovnd"}}, 127, "not found"},
 		{"no workdir", n.spec(3), Command{Args: []string{"true"}, Dir: "/ovnd/none"}, 125, "--workdir"},
 		{"no command", n.spec(3), Command{}, 125, "no command"},

@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// Devices are the devices of one interface, as an init passes them to the node.
+// Devices are the devices of one interface, as a shim passes them to the node.
 type Devices struct {
 	Interface Interface
 	Queues    []*os.File
@@ -25,10 +25,10 @@ type Devices struct {
 // Close closes the queues.
 func (d Devices) Close() { sys.CloseFiles(d.Queues) }
 
-// An Attachment has the data that an init sends to the node when it attaches.
+// An Attachment has the data that a shim sends to the node when it attaches.
 type Attachment struct {
 	ID, Token string
-	PID       int       // of the init, in this process's pid namespace
+	PID       int       // of the shim, in this process's pid namespace
 	Devices   []Devices // without those that were removed from the sandbox
 	Resolver  *Resolver // nil unless Spec.Resolver is set
 	Session   *Session  // until Detach
@@ -37,14 +37,14 @@ type Attachment struct {
 // A Handler is called when sandboxes attach and detach. Calls for different sandboxes
 // may be concurrent; calls for one sandbox come in order.
 type Handler interface {
-	// Attach is called when an init sends its devices: at its start, and again after
+	// Attach is called when a shim sends its devices: at its start, and again after
 	// the node was restarted or the connection was lost. The handler must compare the
 	// token in constant time. If it returns nil, it owns the devices' queues and the
-	// resolver's sockets. Otherwise the Server closes them and the init reports the
-	// error; if Gone(err) is true, the init ends the command.
+	// resolver's sockets. Otherwise the Server closes them and the shim reports the
+	// error; if Gone(err) is true, the shim ends the command.
 	Attach(ctx context.Context, a Attachment) error
 	// Detach is called once for each Attach that returned nil, after the
-	// init's connection has ended.
+	// shim's connection has ended.
 	Detach(id string)
 }
 
@@ -55,14 +55,14 @@ const (
 	helloTimeout = 5 * time.Second
 	// acceptRetry is the delay after a lack of descriptors or memory.
 	acceptRetry = 100 * time.Millisecond
-	// goodbyeMargin is the time that Goodbye waits in addition to protocol.EndGrace, which an
-	// init needs at most.
+	// goodbyeMargin is the time that Goodbye waits in addition to protocol.EndGrace, which a
+	// shim needs at most.
 	goodbyeMargin = 2 * time.Second
 )
 
 var errClosing = errors.New("the node is shutting down")
 
-// A Server accepts the connections of the sandboxes' inits.
+// A Server accepts the connections of the sandboxes' shims.
 type Server struct {
 	path    string
 	handler Handler
@@ -96,7 +96,7 @@ func NewServer(socketPath string, h Handler, log *slog.Logger) (*Server, error) 
 }
 
 // Run serves until ctx ends, and then returns nil. It closes the connections, so that
-// the inits look for a new node, and removes the socket.
+// the shims look for a new node, and removes the socket.
 func (s *Server) Run(ctx context.Context) error {
 	g, gctx := errgroup.WithContext(ctx)
 	served, closeServed := context.WithCancel(context.WithoutCancel(ctx))
@@ -106,7 +106,7 @@ func (s *Server) Run(ctx context.Context) error {
 	accept(s.currentSocket())
 	g.Go(func() error {
 		s.keepSocket(gctx, accept)
-		// Close the socket first: an init that has lost its connection would connect
+		// Close the socket first: a shim that has lost its connection would connect
 		// again.
 		defer closeServed()
 		return errors.Join(os.Remove(s.path), s.currentSocket().Close())
@@ -150,8 +150,8 @@ func scarce(err error) bool {
 	return false
 }
 
-// End tells the init of sandbox id, if it is attached, that the sandbox no longer
-// exists. The init ends its command and shows reason.
+// End tells the shim of sandbox id, if it is attached, that the sandbox no longer
+// exists. The shim ends its command and shows reason.
 func (s *Server) End(id, reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -160,7 +160,7 @@ func (s *Server) End(id, reason string) {
 	}
 }
 
-// Goodbye tells all inits to end their commands. It returns when they have ended. Inits that
+// Goodbye tells all shims to end their commands. It returns when they have ended. Shims that
 // have not after 12 seconds are killed. From then on the server refuses sandboxes. Call it
 // only while Run runs.
 func (s *Server) Goodbye() {
@@ -194,13 +194,13 @@ func (s *Server) Goodbye() {
 	}
 }
 
-// killAll kills the inits whose sandboxes still have processes.
+// killAll kills the shims whose sandboxes still have processes.
 func (s *Server) killAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for p := range s.peers {
 		if p.attached {
-			p.session.killInit()
+			p.session.killShim()
 		}
 	}
 }

@@ -92,7 +92,7 @@ func TestServerRefuses(t *testing.T) {
 }
 
 // Only processes of the node's own user may connect, whatever the modes of the socket
-// and the folders are.
+// and the directories are.
 func TestServerChecksUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root for a second user")
@@ -137,7 +137,7 @@ func dialServer(args []string) error {
 }
 
 func TestServerReplacesStaleSocket(t *testing.T) {
-	// The path is too long for a socket's address, as paths in users' folders may be.
+	// The path is too long for a socket's address, as paths in users' directories may be.
 	dir := filepath.Join(t.TempDir(), strings.Repeat("long/", 30))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
@@ -216,7 +216,7 @@ func TestPeerThatSaysNothing(t *testing.T) {
 	}
 }
 
-// A logout may remove the folder of the socket.
+// A logout may remove the directory of the socket.
 func TestSocketComesBack(t *testing.T) {
 	defer func(d time.Duration) { socketCheck = d }(socketCheck)
 	socketCheck = time.Millisecond
@@ -229,9 +229,9 @@ func TestSocketComesBack(t *testing.T) {
 	mustOutput(t, n.spec(3), "true")
 }
 
-// FuzzParseInitMessage passes random messages to the node, as an attached init process
+// FuzzParseShimMessage passes random messages to the node, as an attached shim process
 // might send them.
-func FuzzParseInitMessage(f *testing.F) {
+func FuzzParseShimMessage(f *testing.F) {
 	f.Add([]byte(`{"kind":"started","time":"2026-01-02T03:04:05Z"}`), 1)
 	f.Add([]byte(`{"kind":"exited","exit":{"code":137,"signal":9,"finished_at":"2026-01-02T03:04:05Z"}}`), 0)
 	f.Add([]byte(`{"kind":"executed","exec":7}`), 1)

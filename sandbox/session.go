@@ -22,26 +22,26 @@ import (
 // maxExecs limits the running processes of Exec in a sandbox.
 const maxExecs = 256
 
-// obeyTimeout is how long all processes of a sandbox may take to end after SIGKILL. Tests
+// killTimeout is how long all processes of a sandbox may take to end after SIGKILL. Tests
 // change it.
-var obeyTimeout = 5 * time.Second
+var killTimeout = 5 * time.Second
 
 // ErrDetached is returned by the methods of a Session and its Processes after the
-// init's connection has ended.
+// shim's connection has ended.
 var ErrDetached = errors.New("the sandbox is not attached to this node")
 
-// A Session is the node's connection to an attached init. When it ends, Done is closed
+// A Session is the node's connection to an attached shim. When it ends, Done is closed
 // and Handler.Detach is called. The methods are safe for concurrent use, but must not
 // be called within Handler.Attach, because they wait until that has returned.
 type Session struct {
 	conn      *protocol.Conn
 	log       *slog.Logger
-	confirmed chan struct{} // closed when the init knows that it is attached
+	confirmed chan struct{} // closed when the shim knows that it is attached
 	started   chan struct{}
 	exited    chan struct{}
 	done      chan struct{}
 	sockets   *sockets.Pool
-	init      int // its process ID
+	shimPID   int
 
 	mu        sync.Mutex
 	pid       int // of the command
@@ -89,7 +89,7 @@ func (s *Session) ExitStatus() ExitStatus {
 }
 
 // Done returns a channel that is closed when the connection has ended. If Exited is not
-// closed by then, the init was killed, or this node no longer serves it.
+// closed by then, the shim was killed, or this node no longer serves it.
 func (s *Session) Done() <-chan struct{} { return s.done }
 
 // Signal sends a signal to the command or, if that has ended, to the oldest daemon that
@@ -99,24 +99,24 @@ func (s *Session) Signal(sig syscall.Signal) error {
 }
 
 // Stop sends sig like Signal, and SIGKILL to every process in the sandbox after grace.
-// It does not wait: see Exited. The init does this even if this node dies meanwhile. A
-// later Stop can only shorten the time. An init that does not do it is killed, and with it
+// It does not wait: see Exited. The shim does this even if this node dies meanwhile. A
+// later Stop can only shorten the time. A shim that does not do it is killed, and with it
 // all processes.
 func (s *Session) Stop(sig syscall.Signal, grace time.Duration) error {
-	grace = min(max(grace, 0), math.MaxInt64-obeyTimeout)
+	grace = min(max(grace, 0), math.MaxInt64-killTimeout)
 	err := s.send(protocol.NodeMessage{Kind: protocol.NodeStop, Signal: int(sig), Grace: grace})
-	time.AfterFunc(grace+obeyTimeout, s.killInit)
+	time.AfterFunc(grace+killTimeout, s.killShim)
 	return err
 }
 
-// killInit kills the init if processes still run.
-func (s *Session) killInit() {
+// killShim kills the shim if processes still run.
+func (s *Session) killShim() {
 	select {
 	case <-s.exited:
 	case <-s.done:
-	default: // the init has the connection open, so the ID is still its own
-		s.log.Warn("killing the init of a sandbox: it does not answer", "pid", s.init)
-		_ = unix.Kill(s.init, unix.SIGKILL) // it may end at this moment
+	default: // the shim has the connection open, so the ID is still its own
+		s.log.Warn("killing the init of a sandbox: it does not answer", "pid", s.shimPID)
+		_ = unix.Kill(s.shimPID, unix.SIGKILL) // it may end at this moment
 	}
 }
 
@@ -194,7 +194,7 @@ func (s *Session) Exec(ctx context.Context, e Exec) (*Process, error) {
 	case <-s.done:
 		return nil, ErrDetached
 	case <-ctx.Done():
-		_ = p.Signal(syscall.SIGKILL) // the init handles messages in order: it runs by then
+		_ = p.Signal(syscall.SIGKILL) // the shim handles messages in order: it runs by then
 		return nil, ctx.Err()
 	}
 }
@@ -288,7 +288,7 @@ func (p *Process) Wait(ctx context.Context) (ExitStatus, error) {
 	}
 }
 
-// listen handles messages of the init until the connection ends.
+// listen handles messages of the shim until the connection ends.
 func (s *Session) listen() {
 	defer s.sockets.Fail(ErrDetached)
 	defer close(s.done)
@@ -323,7 +323,7 @@ func (s *Session) handle(m protocol.ShimMessage, fds []int) error {
 		if err := s.end(*m.Exit); err != nil {
 			return err
 		}
-		// The init of an `ovnd run` does not wait for it.
+		// The shim of an `ovnd run` does not wait for it.
 		_ = s.conn.SendInTime(protocol.NodeMessage{Kind: protocol.NodeAck})
 		return nil
 	case protocol.EventExecuted:
@@ -337,7 +337,7 @@ func (s *Session) handle(m protocol.ShimMessage, fds []int) error {
 	return nil
 }
 
-// restore sets the state that the init had before it attached. pidfd may be -1.
+// restore sets the state that the shim had before it attached. pidfd may be -1.
 func (s *Session) restore(state protocol.CommandState, pidfd int) error {
 	if state.PIDFD || !state.Started.IsZero() {
 		if err := s.begin(state.Started, pidfd); err != nil {

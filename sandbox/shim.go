@@ -11,7 +11,7 @@ import (
 // Stopping a task may take that much longer than its grace period.
 const DrainTimeout = shim.DrainTimeout
 
-// MaybeInit runs the init of a sandbox if this process was started as one, and then
+// MaybeInit runs the shim of a sandbox if this process was started as one, and then
 // does not return. Call it first in main, and first in the TestMain of tests that use
 // Run. Large programs should also import package early.
 func MaybeInit() {

@@ -15,7 +15,7 @@ import (
 )
 
 // socketCheck is the time between two checks whether the Server's socket still exists.
-// A logout may empty its folder, /run/user/UID.
+// A logout may empty its directory, /run/user/UID.
 var socketCheck = 2 * time.Second
 
 // A socket is a socket at which a Server listens.
@@ -44,7 +44,8 @@ func listen(path string) (s socket, err error) {
 	}
 	// It would remove the name in addr, which may differ from path.
 	s.SetUnlinkOnClose(false)
-	if err = os.Chmod(path, 0o600); err == nil {
+	err = os.Chmod(path, 0o600)
+	if err == nil {
 		s.file, err = os.Stat(path)
 	}
 	if err != nil {

@@ -12,7 +12,7 @@ func (s *Session) Socket(ctx context.Context, from netip.AddrPort) (fd int, err 
 	return s.sockets.Take(ctx, from)
 }
 
-// receiveSockets receives sockets from the init.
+// receiveSockets receives sockets from the shim.
 func (s *Session) receiveSockets(fds []int) {
 	if err := s.sockets.Add(fds); err != nil {
 		s.log.Warn("the node reaches a sandbox only with packets", "error", err)

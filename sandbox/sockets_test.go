@@ -102,7 +102,7 @@ func TestSocket(t *testing.T) {
 	}
 }
 
-// An init of the released version provides no sockets.
+// A shim of the released version provides no sockets.
 func TestNoSockets(t *testing.T) {
 	s := newSession(nil, nil)
 	if _, err := s.Socket(t.Context(), netip.MustParseAddrPort("10.0.0.1:0")); !errors.Is(err, sockets.ErrNone) {

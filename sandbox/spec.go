@@ -23,7 +23,7 @@ type Command struct {
 	// Env is added to the environment of the calling process and takes precedence.
 	Env []string
 	Dir string // empty: the caller's
-	// Nil means the caller's file. The init inherits the files, so no goroutine copies
+	// Nil means the caller's file. The shim inherits the files, so no goroutine copies
 	// data.
 	Stdin, Stdout, Stderr *os.File
 }

@@ -18,35 +18,35 @@ import (
 // DefaultOrphan is how long a task lives without a node.
 const DefaultOrphan = 10 * time.Second
 
-// startTimeout limits the wait for a task's init. An init that fails is noticed at once;
+// startTimeout limits the wait for a task's shim. A shim that fails is noticed at once;
 // one that works takes many seconds if the machine has far more to do than it can.
 const startTimeout = time.Minute
 
-// A Child is a task's init, for the process that started it.
+// A Child is a task's shim, for the process that started it.
 type Child struct {
 	pid  int
 	done chan struct{}
 }
 
-// PID returns the host's process ID of the init.
+// PID returns the host's process ID of the shim.
 func (c *Child) PID() int { return c.pid }
 
-// Done returns a channel that is closed when the init has ended. The Session has the
+// Done returns a channel that is closed when the shim has ended. The Session has the
 // command's exit status.
 func (c *Child) Done() <-chan struct{} { return c.done }
 
-// starts limits the inits that start at the same time. Each takes a processor for tens
+// starts limits the shims that start at the same time. Each takes a CPU for tens
 // of milliseconds, which forwarding needs too.
 var starts = make(chan struct{}, max(1, runtime.NumCPU()/2))
 
 // maxStartWait limits how long a task waits for others to start, because nodes remove a
-// sandbox whose init does not connect in time.
+// sandbox whose shim does not connect in time.
 const maxStartWait = 5 * time.Second
 
-// Start creates a sandbox and returns when its init runs. The init connects to the
-// node's Server, and starts the task when the server has attached it. The init has its
+// Start creates a sandbox and returns when its shim runs. The shim connects to the
+// node's Server, and starts the task when the server has attached it. The shim has its
 // own session and does not depend on this process: neither its death nor its signals
-// affect it. If ctx ends before the init is ready, the init is killed.
+// affect it. If ctx ends before the shim is ready, the shim is killed.
 func Start(ctx context.Context, spec Spec, t Task) (*Child, error) {
 	return StartWith(ctx, spec, t, nil)
 }
@@ -108,7 +108,7 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 		return nil, err
 	}
 	defer func() { _ = log.Close() }()
-	proc, control, err := startInit(cfg, files, log)
+	proc, control, err := startShim(cfg, files, log)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 		awaitExit(c.pid)
 		_ = proc.Wait() // the status says nothing: see Session
 	}()
-	if err := awaitInit(ctx, control, startTimeout); err != nil {
+	if err := awaitShim(ctx, control, startTimeout); err != nil {
 		_ = proc.Process.Kill()
 		<-c.done
 		return nil, err
@@ -126,9 +126,9 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 	return c, nil
 }
 
-// awaitInit waits until the init has set up its sandbox. The error is
+// awaitShim waits until the shim has set up its sandbox. The error is
 // [os.ErrDeadlineExceeded] if that takes longer than timeout.
-func awaitInit(ctx context.Context, control *protocol.Conn, timeout time.Duration) error {
+func awaitShim(ctx context.Context, control *protocol.Conn, timeout time.Duration) error {
 	defer func() { _ = control.Close() }()
 	stop := context.AfterFunc(ctx, func() { _ = control.Close() })
 	defer stop()

@@ -177,10 +177,10 @@ func TestStop(t *testing.T) {
 	}
 }
 
-// TestStopWithoutInit: a task ends although its init does nothing any more.
-func TestStopWithoutInit(t *testing.T) {
-	defer func(before time.Duration) { obeyTimeout = before }(obeyTimeout)
-	obeyTimeout = 100 * time.Millisecond
+// TestStopWithoutShim: a task ends although its shim does nothing any more.
+func TestStopWithoutShim(t *testing.T) {
+	defer func(before time.Duration) { killTimeout = before }(killTimeout)
+	killTimeout = 100 * time.Millisecond
 	n := newFakeNode(t)
 	spec := n.spec(3)
 	s := startTestTask(t, n, spec, Task{Args: []string{"sleep", "1000"}})
@@ -346,7 +346,7 @@ ls /usr/bin/env /proc/self/exe; touch "$0"/written; ls -A /tmp >/dev/null && hos
 	}
 }
 
-// TestSocketOfNode: a task mounts one entry of a hidden folder, which is replaced while
+// TestSocketOfNode: a task mounts one entry of a hidden directory, which is replaced while
 // the task runs. The target is a symbolic link.
 func TestSocketOfNode(t *testing.T) {
 	n := newFakeNode(t)
@@ -354,7 +354,7 @@ func TestSocketOfNode(t *testing.T) {
 	hidden, shared := filepath.Join(dir, "state"), filepath.Join(dir, "state/run/shared")
 	target := filepath.Join(dir, "link.sock")
 	if err := errors.Join(os.MkdirAll(shared, 0o700), os.Symlink("/nowhere", target), os.Mkdir(filepath.Join(dir, "real"), 0o755),
-		os.Symlink("real", filepath.Join(dir, "folder"))); err != nil {
+		os.Symlink("real", filepath.Join(dir, "linked"))); err != nil {
 		t.Fatal(err)
 	}
 	put := func(text string) {
@@ -371,7 +371,7 @@ func TestSocketOfNode(t *testing.T) {
 		Mounts: []Mount{
 			{Source: shared, Entry: "entry", Target: target},
 			{Source: shared, Entry: "entry", Target: "/run/ovnd-test/entry"},
-			{Source: "/etc", Target: filepath.Join(dir, "folder")},
+			{Source: "/etc", Target: filepath.Join(dir, "linked")},
 		},
 	})
 	waitFor(t, "the task runs", s.Started())
@@ -384,7 +384,7 @@ func TestSocketOfNode(t *testing.T) {
 	}
 }
 
-// The command and other executed commands run in the task's cgroup. The init does not.
+// The command and other executed commands run in the task's cgroup. The shim does not.
 func TestCgroup(t *testing.T) {
 	group := ""
 	for _, top := range []string{"/sys/fs/cgroup/unified", "/sys/fs/cgroup"} {
@@ -445,7 +445,7 @@ func TestTaskInput(t *testing.T) {
 	}
 }
 
-// Limits apply to the task and to commands executed in it, whatever the init process
+// Limits apply to the task and to commands executed in it, whatever the shim process
 // itself needs.
 func TestUlimits(t *testing.T) {
 	n := newFakeNode(t)
@@ -476,9 +476,9 @@ func TestUlimits(t *testing.T) {
 	}
 }
 
-// A missing working directory and a missing program are different errors. The folders that
-// the init has open, such as that of the log, are no place for a task.
-func TestTaskFolder(t *testing.T) {
+// A missing working directory and a missing program are different errors. The directories that
+// the shim has open, such as that of the log, are no place for a task.
+func TestTaskWorkdir(t *testing.T) {
 	n := newFakeNode(t)
 	opened := fmt.Sprintf("/proc/self/fd/%d", protocol.LogFD)
 	for i, dir := range []string{"/ovnd/none", opened} {
@@ -583,9 +583,9 @@ func execOutput(t *testing.T, s *Session, c Command) string {
 	return strings.TrimSpace(string(out))
 }
 
-// TestPrivateFolders: a task cannot see the node's own files by any path, except for
-// those that it has mounted. Its init process still finds the node's socket.
-func TestPrivateFolders(t *testing.T) {
+// TestPrivateDirs: a task cannot see the node's own files by any path, except for
+// those that it has mounted. Its shim process still finds the node's socket.
+func TestPrivateDirs(t *testing.T) {
 	n := newFakeNode(t)
 	runtime := filepath.Dir(n.socket)
 	state := t.TempDir()
@@ -626,14 +626,14 @@ func TestPrivateFolders(t *testing.T) {
 	waitFor(t, "the next node knows that it runs", n.session(spec.ID).Started())
 }
 
-// A node tells an init that is slow from one that the machine refuses.
-func TestSlowInit(t *testing.T) {
+// A node tells a shim that is slow from one that the machine refuses.
+func TestSlowShim(t *testing.T) {
 	control, theirs, err := protocol.ControlPair()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer theirs.Close()
-	if err := awaitInit(t.Context(), control, time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
+	if err := awaitShim(t.Context(), control, time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("error %v, want %v", err, os.ErrDeadlineExceeded)
 	}
 }

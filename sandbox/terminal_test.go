@@ -385,11 +385,11 @@ func TestTerminalGoesAway(t *testing.T) {
 			c := atTerminal(t, testRun{Spec: s, Args: []string{"sh", "-c", test.script}}.command(t))
 			c.expect("ready\r\n")
 			n.wait("attached", func() bool { return n.attached[s.ID] != nil })
-			init := n.pid(s.ID)
+			shimPID := n.pid(s.ID)
 			prompt(t, func() {
 				c.pty.Close()
 				n.wait("detached", func() bool { return n.attached[s.ID] == nil })
-				waitGone(t, init)
+				waitGone(t, shimPID)
 			})
 		})
 	}

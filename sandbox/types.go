@@ -18,7 +18,7 @@ const (
 )
 
 // ErrGone is wrapped by a Handler's error if the node will never accept the sandbox
-// again. Its init then ends the command.
+// again. Its shim then ends the command.
 var ErrGone = protocol.ErrGone
 
 // A Ulimit is a resource limit of setrlimit(2) for the sandbox's processes.
@@ -39,7 +39,7 @@ var ErrEnded = protocol.ErrEnded
 // A Task is the command of a sandbox that Start creates.
 type Task = protocol.Task
 
-// A Mount binds a file or folder of the host to a path in the sandbox.
+// A Mount binds a file or directory of the host to a path in the sandbox.
 type Mount = protocol.Mount
 
 // A File exists only in memory: a secret or config.

@@ -33,7 +33,7 @@ func OwnDevices() error {
 	return nil
 }
 
-// IsInit reports whether a process is the init of a sandbox, of any version.
+// IsInit reports whether a process is the shim of a sandbox, of any version.
 func IsInit(pid int) bool {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {

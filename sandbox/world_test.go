@@ -143,11 +143,11 @@ func TestMaskedProc(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.wait("attached", func() bool { return n.attached[s.ID] != nil })
-	init := n.pid(s.ID)
+	shimPID := n.pid(s.ID)
 	prompt(t, func() {
 		c.signal(unix.SIGKILL)
 		n.wait("detached", func() bool { return n.attached[s.ID] == nil })
-		waitGone(t, init)
+		waitGone(t, shimPID)
 		waitGone(t, orphan)
 	})
 }
@@ -283,8 +283,8 @@ func nosuidHelper([]string) error {
 	return nil
 }
 
-// If the user cannot write to a state folder, the sandbox gets a private one.
-func TestStateFolders(t *testing.T) {
+// If the user cannot write to a state directory, the sandbox gets a private one.
+func TestStateDirs(t *testing.T) {
 	if unix.Access("/var/lib", unix.W_OK) == nil {
 		t.Skip("this user may write to /var/lib itself")
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// nodeCgroup contains the node and the inits when tasks have cgroups, because the
+	// nodeCgroup contains the node and the shims when tasks have cgroups, because the
 	// kernel allows processes only in leaves.
 	nodeCgroup = "ovnd-node"
 	taskCgroup = "ovnd-task-"
@@ -34,12 +34,12 @@ var limitControllers = []string{"cpu", "memory", "pids"}
 
 // Limits limit all processes of a task together; zero: no limit.
 type Limits struct {
-	NanoCPUs int64 // 10⁹ for one processor
+	NanoCPUs int64 // 10⁹ for one CPU
 	Memory   int64 // bytes
 	PIDs     int64
 	Swap     int64 // of memory and swap together; 0: twice Memory, -1: none
 	Reserved int64 // bytes of memory that the kernel takes from others first
-	Shares   int64 // weight for processor time, 2 to 262144 as in Docker
+	Shares   int64 // weight for CPU time, 2 to 262144 as in Docker
 }
 
 // A Group is the cgroup of a node, which contains those of tasks. Nil and the zero
@@ -52,7 +52,7 @@ type Group struct {
 	ready bool
 }
 
-// Find returns the cgroup of a process. proc is the process's folder in /proc. Find
+// Find returns the cgroup of a process. proc is the process's directory in /proc. Find
 // changes nothing.
 func Find(proc string) *Group {
 	dir := ofProcess(proc)
@@ -79,7 +79,7 @@ func readText(path string) string {
 	return strings.TrimSpace(string(b))
 }
 
-// ofProcess returns the folder of a process's cgroup, or "" if it has none.
+// ofProcess returns the directory of a process's cgroup, or "" if it has none.
 func ofProcess(proc string) string {
 	own := ""
 	for line := range strings.Lines(readText(filepath.Join(proc, "cgroup"))) {
@@ -156,7 +156,7 @@ func (g *Group) prepare() error {
 
 func (g *Group) path(id string) string { return filepath.Join(g.dir, taskCgroup+id[:12]) }
 
-// Create creates a cgroup for a container with these limits and returns its folder. It
+// Create creates a cgroup for a container with these limits and returns its directory. It
 // returns "" without limits, and if limits are not enforced here; the service's creator
 // was warned of that.
 func (g *Group) Create(id string, l Limits) (string, error) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// fake creates a cgroup of ordinary files, and a folder of /proc for a process in it.
+// fake creates a cgroup of ordinary files, and a directory of /proc for a process in it.
 func fake(t *testing.T, path, procs string) (proc, group string) {
 	t.Helper()
 	dir := t.TempDir()

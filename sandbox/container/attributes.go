@@ -37,6 +37,6 @@ func (a *Attributes) apply(l *launch.Launcher) {
 		for _, word := range set {
 			mask = binary.NativeEndian.AppendUint64(mask, uint64(word))
 		}
-		l.Call("set the processors", unix.SYS_SCHED_SETAFFINITY, 0, len(mask), mask)
+		l.Call("set the CPUs", unix.SYS_SCHED_SETAFFINITY, 0, len(mask), mask)
 	}
 }

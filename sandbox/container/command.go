@@ -14,14 +14,14 @@ import (
 )
 
 // A Confinement limits the rights of a container's processes. The node creates it with
-// package confine, and sends it to the init.
+// package confine, and sends it to the shim.
 type Confinement struct {
 	Capabilities []string
 	// Filters are two seccomp filters. The first one answers system calls about owners
 	// and identities; it is missing if the container has several user IDs. The second
 	// is a profile.
 	Filters []Filter
-	// Groups is a filter that passes getgroups(2) to the init, for containers with one
+	// Groups is a filter that passes getgroups(2) to the shim, for containers with one
 	// user ID.
 	Groups Filter
 	// Init puts a small init in front of the container's command, as with --init.
@@ -55,9 +55,9 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 	case id.Namespace == 0 && (id.UID != beside.UID || id.GID != beside.GID):
 		id.enter(l, beside.UID, beside.GID)
 	}
-	// Do this while the process has all capabilities, because the folder may belong to
+	// Do this while the process has all capabilities, because the directory may belong to
 	// another user.
-	enterFolder(l, attr.Dir)
+	enterDir(l, attr.Dir)
 	for i, name := range Capabilities {
 		if !slices.Contains(c.Capabilities, name) && i <= lastCapability() {
 			l.Call("give up capability "+name, unix.SYS_PRCTL, unix.PR_CAPBSET_DROP, i)
@@ -77,16 +77,16 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 	return l.File()
 }
 
-// enterFolder makes a launcher change to a folder that the image or a client chose. The
-// init's descriptors are closed by then, and openPath explains the flag.
-func enterFolder(l *launch.Launcher, dir string) {
+// enterDir makes a launcher change to a directory that the image or a client chose. The
+// shim's descriptors are closed by then, and openPath explains the flag.
+func enterDir(l *launch.Launcher, dir string) {
 	var how []byte
 	for _, field := range []uint64{unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC, 0, unix.RESOLVE_NO_MAGICLINKS} {
 		how = binary.NativeEndian.AppendUint64(how, field)
 	}
 	at := unix.AT_FDCWD
-	l.Call("open the working folder", unix.SYS_OPENAT2, at, []byte(cmp.Or(dir, "/")+"\x00"), how, len(how))
-	l.Call("enter the working folder", unix.SYS_FCHDIR, launch.Result)
+	l.Call("open the working directory", unix.SYS_OPENAT2, at, []byte(cmp.Or(dir, "/")+"\x00"), how, len(how))
+	l.Call("enter the working directory", unix.SYS_FCHDIR, launch.Result)
 }
 
 // A Limit is a limit of setrlimit(2).

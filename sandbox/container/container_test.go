@@ -26,7 +26,7 @@ import (
 
 const initName = "container-test-init"
 
-// testContainer is the configuration of the test's init process.
+// testContainer is the configuration of the test's shim process.
 type testContainer struct {
 	Root     container.Root
 	User     string
@@ -39,13 +39,13 @@ type testContainer struct {
 	// HostNetwork leaves the container in the machine's network.
 	HostNetwork bool
 	Init        bool
-	// Open is a folder of the machine that the init has open, as descriptor 3.
+	// Open is a directory of the machine that the shim has open, as descriptor 3.
 	Open string
 	// Upgraded removes the file of the running program, like an upgrade.
 	Upgraded bool
 }
 
-// TestMain runs the init process of a container, or a replacement for gosu, if this
+// TestMain runs the shim process of a container, or a replacement for gosu, if this
 // program is started as one of them.
 func TestMain(m *testing.M) {
 	container.MaybeStandIn()
@@ -152,12 +152,12 @@ func run(t *testing.T, c testContainer) (string, int) {
 		cmd.SysProcAttr.Cloneflags &^= unix.CLONE_NEWNET
 	}
 	if c.Open != "" {
-		folder, err := os.Open(c.Open)
+		open, err := os.Open(c.Open)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer folder.Close()
-		cmd.ExtraFiles = []*os.File{folder}
+		defer open.Close()
+		cmd.ExtraFiles = []*os.File{open}
 	}
 	if c.Upgraded {
 		cmd.Path = filepath.Join(t.TempDir(), "old")
@@ -324,8 +324,8 @@ func TestProcessOne(t *testing.T) {
 	}
 }
 
-// TestPipeForUsers: a program of the container cannot block the init by a named pipe in
-// place of a table that the init reads.
+// TestPipeForUsers: a program of the container cannot block the shim by a named pipe in
+// place of a table that the shim reads.
 func TestPipeForUsers(t *testing.T) {
 	base := rootOf(t, "sh")
 	for _, name := range []string{"etc/passwd", "etc/group"} {
@@ -398,8 +398,8 @@ func TestCopiedLayers(t *testing.T) {
 	}
 }
 
-// TestPrivateFolders mounts a folder above private ones through a symbolic link.
-func TestPrivateFolders(t *testing.T) {
+// TestPrivateDirs mounts a directory above private ones through a symbolic link.
+func TestPrivateDirs(t *testing.T) {
 	outer, base := t.TempDir(), rootOf(t, "sh", "cat", "ls")
 	write(t, filepath.Join(outer, "a/open"), "open\n", 0o644)
 	write(t, filepath.Join(outer, "a/state/run/socket"), "", 0o644)
@@ -425,7 +425,7 @@ func TestPrivileged(t *testing.T) {
 	base := rootOf(t, "sh", "cat", "ls", "mount", "umount", "mkdir")
 	for _, c := range []struct{ name, script, want string }{
 		{"a file system in memory", "mkdir /m && mount -t tmpfs x /m && echo a >/m/f && cat /m/f", "a\n"},
-		{"a folder", "mkdir /m && mount --rbind /etc /m && cat /m/group", "root:x:0:\nredis:x:998:\n"},
+		{"a directory", "mkdir /m && mount --rbind /etc /m && cat /m/group", "root:x:0:\nredis:x:998:\n"},
 		{"layers", "mkdir /m /l && mount -t tmpfs x /m && mkdir /m/u /m/w && mount -t overlay -o userxattr,lowerdir=/etc,upperdir=/m/u,workdir=/m/w x /l && echo a >/l/f && cat /m/u/f", "a\n"},
 		{"cgroups", "ls /sys/fs/cgroup/ >/out && [ -s /out ] && echo some", "some\n"},
 		{"what is hidden", "umount /v/state 2>/dev/null || mount --bind /v /etc 2>/dev/null; ls /v/state /etc/state 2>/dev/null; echo end", "/v/state:\nend\n"},
@@ -466,14 +466,14 @@ func TestFilesBelowMounts(t *testing.T) {
 	}
 }
 
-// TestPathsToOpenFiles: no path that an image or a client supplies leads to a folder of the
-// machine that the init has open.
+// TestPathsToOpenFiles: no path that an image or a client supplies leads to a directory of the
+// machine that the shim has open.
 func TestPathsToOpenFiles(t *testing.T) {
 	const open = "/proc/self/fd/3"
 	for name, change := range map[string]func(layer string, r *container.Root){
-		"working folder":           func(_ string, r *container.Root) { r.WorkDir = open },
-		"new working folder":       func(_ string, r *container.Root) { r.WorkDir = open + "/new" },
-		"working folder by a link": func(_ string, r *container.Root) { r.WorkDir = "/link" },
+		"working directory":           func(_ string, r *container.Root) { r.WorkDir = open },
+		"new working directory":       func(_ string, r *container.Root) { r.WorkDir = open + "/new" },
+		"working directory by a link": func(_ string, r *container.Root) { r.WorkDir = "/link" },
 		"volume": func(_ string, r *container.Root) {
 			r.Mounts = []container.Mount{{Source: t.TempDir(), Target: open, CopyUp: true}}
 		},
@@ -506,7 +506,7 @@ func TestPathsToOpenFiles(t *testing.T) {
 }
 
 // TestMachineDevices mounts the machine's /dev in a container. ovnd creates nothing in it,
-// neither for the link to a socket, nor for a mount below /proc, nor for the stand-in of gosu.
+// neither for the link to a socket, nor for a mount below /proc, nor for the replacement of gosu.
 func TestMachineDevices(t *testing.T) {
 	own := t.TempDir() // shows a fault also to a user who may not write to /dev
 	write(t, filepath.Join(own, "null"), "", 0o666)
@@ -556,7 +556,7 @@ func symlink(t *testing.T, to, path string) {
 	}
 }
 
-// TestMountOfOtherKind mounts a folder, as which a missing file is created, on a file.
+// TestMountOfOtherKind mounts a directory, as which a missing file is created, on a file.
 func TestMountOfOtherKind(t *testing.T) {
 	out, code := run(t, testContainer{Args: []string{"sh"}, Root: container.Root{
 		Layers: []string{rootOf(t, "sh")}, Dir: t.TempDir(), Mounts: []container.Mount{{Source: t.TempDir(), Target: "/etc/passwd"}},

@@ -13,10 +13,10 @@ import (
 )
 
 // Names that mark deleted files in a layer of an image: a prefix for the file's name,
-// and a name for all files that lower layers have in the folder.
+// and a name for all files that lower layers have in the directory.
 const (
 	whiteoutPrefix = ".wh."
-	opaqueFolder   = ".wh..wh..opq"
+	opaqueDir      = ".wh..wh..opq"
 )
 
 // copyLayers returns a copy of the layers as the root file system. A container that is
@@ -34,7 +34,7 @@ func (r *Root) copyLayers() (root string, err error) {
 	return root, nil
 }
 
-// copyOnce creates a folder with all layers unless it exists.
+// copyOnce creates a directory with all layers unless it exists.
 func (r *Root) copyOnce(dir string) error {
 	partial := dir + ".partial"
 	if err := os.RemoveAll(partial); err != nil { // left by an interrupted start
@@ -49,33 +49,33 @@ func (r *Root) copyOnce(dir string) error {
 	return os.Rename(partial, dir)
 }
 
-// copyTo copies the layers to a folder, the lowest first.
+// copyTo copies the layers to a directory, the lowest first.
 func (r *Root) copyTo(dir string) error {
 	target, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
-	defer target.Close() //nolint:errcheck // a folder
+	defer target.Close() //nolint:errcheck // a directory
 	for _, layer := range slices.Backward(r.Layers) {
 		source, err := os.OpenRoot(layer)
 		if err != nil {
 			return err
 		}
 		c := copier{from: source, to: target, owners: r.RealIDs, replace: true, layers: true, links: make(map[inode]string)}
-		if err := errors.Join(c.folder("."), source.Close()); err != nil {
+		if err := errors.Join(c.copyDir("."), source.Close()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// applyWhiteouts removes the files of the target's folder dir that are marked as deleted
+// applyWhiteouts removes the files of the target's directory dir that are marked as deleted
 // in entries, and returns the other entries.
 func (c *copier) applyWhiteouts(entries []fs.DirEntry, dir string) (others []fs.DirEntry, err error) {
 	for _, e := range entries {
 		name, marked := strings.CutPrefix(e.Name(), whiteoutPrefix)
 		switch {
-		case e.Name() == opaqueFolder:
+		case e.Name() == opaqueDir:
 			err = errors.Join(err, c.removeContents(dir))
 		case marked && name != "" && name != "." && name != "..":
 			err = errors.Join(err, c.to.RemoveAll(filepath.Join(dir, name)))
@@ -87,17 +87,17 @@ func (c *copier) applyWhiteouts(entries []fs.DirEntry, dir string) (others []fs.
 }
 
 func (c *copier) removeContents(dir string) error {
-	entries, err := readFolder(c.to, dir)
+	entries, err := readDir(c.to, dir)
 	for _, e := range entries {
 		err = errors.Join(err, c.to.RemoveAll(filepath.Join(dir, e.Name())))
 	}
 	return err
 }
 
-// makeRoom removes a file that an upper layer replaces. Folders are merged.
-func (c *copier) makeRoom(name string, folder bool) error {
+// makeRoom removes a file that an upper layer replaces. Directories are merged.
+func (c *copier) makeRoom(name string, isDir bool) error {
 	st, err := c.to.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && folder && st.IsDir() {
+	if errors.Is(err, fs.ErrNotExist) || err == nil && isDir && st.IsDir() {
 		return nil
 	}
 	if err != nil {

@@ -13,24 +13,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// copyUp copies an open folder of the image into an open, empty folder, or completes
-// a copy that was interrupted. It omits sockets and devices. It leaves this process in the root folder.
+// copyUp copies an open directory of the image into an open, empty directory, or completes
+// a copy that was interrupted. It omits sockets and devices. It leaves this process in the root directory.
 func copyUp(from, to int, owners bool) error {
 	source, err := openRoot(from)
 	if err != nil {
 		return err
 	}
-	defer source.Close() //nolint:errcheck // a folder
+	defer source.Close() //nolint:errcheck // a directory
 	target, err := openRoot(to)
 	if err != nil {
 		return err
 	}
-	defer target.Close() //nolint:errcheck // a folder
+	defer target.Close() //nolint:errcheck // a directory
 	if wanted, err := needsCopy(target); err != nil || !wanted {
 		return err
 	}
 	c := copier{from: source, to: target, owners: owners, replace: true, links: make(map[inode]string)}
-	if entries, err := readFolder(source, "."); err != nil || len(entries) == 0 {
+	if entries, err := readDir(source, "."); err != nil || len(entries) == 0 {
 		return cmp.Or(err, c.copyAttributes("."))
 	}
 	return c.fillVolume()
@@ -41,7 +41,7 @@ const copyMarker = ".ovnd-copying"
 
 // needsCopy reports whether a volume is empty, or its copy was interrupted.
 func needsCopy(volume *os.Root) (bool, error) {
-	entries, err := readFolder(volume, ".")
+	entries, err := readDir(volume, ".")
 	return len(entries) == 0 || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == copyMarker }), err
 }
 
@@ -68,17 +68,17 @@ func (c *copier) fillVolume() error {
 	return c.copyAttributes(".")
 }
 
-// openRoot opens a folder without its path: /proc may be missing.
-func openRoot(folder int) (*os.Root, error) {
-	if err := unix.Fchdir(folder); err != nil {
+// openRoot opens a directory without its path: /proc may be missing.
+func openRoot(dirFD int) (*os.Root, error) {
+	if err := unix.Fchdir(dirFD); err != nil {
 		return nil, os.NewSyscallError("fchdir", err)
 	}
 	root, err := os.OpenRoot(".")
 	return root, errors.Join(err, unix.Chdir("/"))
 }
 
-// readFolder is like fs.ReadDir, which refuses names that are not UTF-8.
-func readFolder(root *os.Root, dir string) ([]fs.DirEntry, error) {
+// readDir is like fs.ReadDir, which refuses names that are not UTF-8.
+func readDir(root *os.Root, dir string) ([]fs.DirEntry, error) {
 	f, err := root.Open(dir)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func readFolder(root *os.Root, dir string) ([]fs.DirEntry, error) {
 	return f.ReadDir(-1)
 }
 
-// A copier copies a tree. Hard links stay hard links. A program that changes a folder
+// A copier copies a tree. Hard links stay hard links. A program that changes a directory
 // meanwhile, such as another container with the same volume, cannot lead it elsewhere.
 type copier struct {
 	from, to *os.Root
@@ -99,7 +99,7 @@ type copier struct {
 
 type inode struct{ dev, ino uint64 }
 
-func (c *copier) folder(dir string) error {
+func (c *copier) copyDir(dir string) error {
 	if err := c.contents(dir); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (c *copier) folder(dir string) error {
 }
 
 func (c *copier) contents(dir string) error {
-	entries, err := readFolder(c.from, dir)
+	entries, err := readDir(c.from, dir)
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (c *copier) entry(name string) error {
 		if err := c.to.Mkdir(name, 0o700); err != nil && (!c.replace || !errors.Is(err, fs.ErrExist)) {
 			return err
 		}
-		return c.folder(name)
+		return c.copyDir(name)
 	case fs.ModeSymlink:
 		link, err := c.from.Readlink(name)
 		if err != nil {

@@ -28,7 +28,7 @@ var (
 // mountDev creates a /dev like that of Docker's containers. The devices are mounts of
 // the machine's, because creating devices needs privileges.
 func (r *Root) mountDev(root string) error {
-	dev, err := systemFolder(root, "dev")
+	dev, err := systemDir(root, "dev")
 	if err != nil {
 		return err
 	}
@@ -52,39 +52,39 @@ func (r *Root) mountDev(root string) error {
 	return r.mountIPC(dev)
 }
 
-// spareFolder takes the place of /dev as ownFolder if a mount covers /dev. That mount may
+// spareDir takes the place of /dev as ownDir if a mount covers /dev. That mount may
 // be the machine's /dev, which has to stay as it is.
-const spareFolder = "/.ovnd"
+const spareDir = "/.ovnd"
 
-// ownFolder returns what the function of this name will return inside of r.
-func (r *Root) ownFolder() string {
+// ownDir returns what the function of this name will return inside of r.
+func (r *Root) ownDir() string {
 	if slices.ContainsFunc(r.Mounts, func(m Mount) bool { return filepath.Clean(m.Target) == "/dev" }) {
-		return spareFolder
+		return spareDir
 	}
 	return "/dev"
 }
 
-// mountSpareFolder mounts a file system in memory at spareFolder if it is needed.
-func (r *Root) mountSpareFolder(root string) error {
-	if r.ownFolder() != spareFolder {
+// mountSpareDir mounts a file system in memory at spareDir if it is needed.
+func (r *Root) mountSpareDir(root string) error {
+	if r.ownDir() != spareDir {
 		return nil
 	}
-	dir, err := systemFolder(root, filepath.Base(spareFolder))
+	dir, err := systemDir(root, filepath.Base(spareDir))
 	if err != nil {
 		return err
 	}
 	if err := unix.Mount("tmpfs", dir, "tmpfs", defaultNoExec, "mode=755,size=64k"); err != nil {
-		return fmt.Errorf("mount %s: %w", spareFolder, err)
+		return fmt.Errorf("mount %s: %w", spareDir, err)
 	}
 	return nil
 }
 
-// ownFolder returns the folder in which ovnd creates mount points for its own use. Call it
+// ownDir returns the directory in which ovnd creates mount points for its own use. Call it
 // inside of the container's root.
-func ownFolder() string {
+func ownDir() string {
 	var st unix.Statx_t
-	if unix.Statx(unix.AT_FDCWD, spareFolder, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
-		return spareFolder
+	if unix.Statx(unix.AT_FDCWD, spareDir, unix.AT_SYMLINK_NOFOLLOW, 0, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return spareDir
 	}
 	return "/dev"
 }
@@ -111,7 +111,7 @@ func (r *Root) mountIPC(dev string) error {
 	return mountBelow(dev, "shm", "tmpfs", defaultNoExec, fmt.Sprintf("mode=1777,size=%d", cmp.Or(r.ShmSize, defaultShmSize)))
 }
 
-// mountBelow mounts a file system, or the machine's folder of this name, in a new folder of
+// mountBelow mounts a file system, or the machine's directory of this name, in a new directory of
 // /dev.
 func mountBelow(dev, name, kind string, flags uintptr, options string) error {
 	dir := filepath.Join(dev, name)
@@ -148,7 +148,7 @@ const console = "/dev/console"
 // mountConsole makes a launcher mount a terminal at console. A /dev or a console that the
 // user has mounted stays as it is.
 func mountConsole(l *launch.Launcher, terminal uintptr) error {
-	if ownFolder() != "/dev" {
+	if ownDir() != "/dev" {
 		return nil
 	}
 	path, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", terminal))

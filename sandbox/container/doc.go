@@ -2,9 +2,9 @@
 // its image expects, on a machine where the user has one user ID and no
 // privilege.
 //
-// The sandbox's init calls it in two steps:
+// The sandbox's shim calls it in two steps:
 //
-//	user namespace of the sandbox              init: keeps the network's devices
+//	user namespace of the sandbox              shim: keeps the network's devices
 //	│  Root.Mount                              layers, /proc, /dev, files, volumes
 //	└─ user, PID and mount namespaces          made by [Confinement.StartFirst], joined by [Confinement.Start]
 //	      process 1, its own /proc             Identity: uid 0, or the image's USER; the user's own uid outside
@@ -13,6 +13,6 @@
 // Programs that expect more users are answered as they expect (see Filter):
 // changing an owner succeeds and changes nothing. Where a program looks at its
 // own uid afterwards, as the entrypoints of many images do after gosu, su-exec or
-// setpriv, a stand-in for these gives it a further user namespace that shows the
+// setpriv, a replacement for these gives it a further user namespace that shows the
 // uid it asked for: see standin.go.
 package container

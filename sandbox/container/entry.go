@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// entriesDir, in ownFolder, has the folders of mounts that show one entry.
+// entriesDir, in ownDir, has the directories of mounts that show one entry.
 const entriesDir = ".entries"
 
-// attachEntry mounts the folder in entriesDir, and makes the target a symbolic link to
+// attachEntry mounts the directory in entriesDir, and makes the target a symbolic link to
 // its entry. If the target is a symbolic link, it is covered, not followed.
 func (m *Mount) attachEntry(source int) error {
-	folder := filepath.Join(ownFolder(), entriesDir, strings.ReplaceAll(strings.Trim(m.Target, "/"), "/", "-"))
-	if err := makeTarget(folder, true); err != nil {
+	mountPoint := filepath.Join(ownDir(), entriesDir, strings.ReplaceAll(strings.Trim(m.Target, "/"), "/", "-"))
+	if err := makeTarget(mountPoint, true); err != nil {
 		return err
 	}
-	if err := unix.MoveMount(source, "", unix.AT_FDCWD, folder, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+	if err := unix.MoveMount(source, "", unix.AT_FDCWD, mountPoint, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
 		return err
 	}
-	link, err := OpenLink(filepath.Join(folder, m.Entry), folder+".link")
+	link, err := OpenLink(filepath.Join(mountPoint, m.Entry), mountPoint+".link")
 	if err != nil {
 		return err
 	}

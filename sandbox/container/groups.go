@@ -12,11 +12,11 @@ import (
 )
 
 // In a container with one user ID the kernel refuses setgroups(2). So that programs still
-// see the groups of their user, a seccomp filter passes getgroups(2) to the init, which
+// see the groups of their user, a seccomp filter passes getgroups(2) to the shim, which
 // answers it: see seccomp_unotify(2). The groups give no rights there, nor do they need to,
 // because all files belong to the user.
 
-// reportGroups makes a launcher install the filter, and send its listener to the init.
+// reportGroups makes a launcher install the filter, and send its listener to the shim.
 func (c *Confinement) reportGroups(l *launch.Launcher, id *Identity) {
 	if len(id.Groups) == 0 {
 		return
@@ -70,7 +70,7 @@ func (id *Identity) answerGroups(listener int) {
 	}
 }
 
-// isOf reports whether a process has still the identity. By a stand-in for gosu it gets
+// isOf reports whether a process has still the identity. By a replacement for gosu it gets
 // another.
 func (id *Identity) isOf(pid uint32) bool {
 	for name, want := range map[string]int{"uid_map": id.UID, "gid_map": id.GID} {

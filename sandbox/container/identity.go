@@ -88,7 +88,7 @@ func (id *Identity) allGroups() (list []byte) {
 
 // enter makes a launcher create its own user namespace, in which the user with the IDs uid
 // and gid is id. The launcher has all capabilities there. It has to create the namespace
-// itself: another process could not write its ID maps, because the init is not dumpable
+// itself: another process could not write its ID maps, because the shim is not dumpable
 // (PR_SET_DUMPABLE), which its children inherit until they execute a program.
 func (id Identity) enter(l *launch.Launcher, uid, gid int) {
 	l.Call("make a user namespace", unix.SYS_UNSHARE, unix.CLONE_NEWUSER)

@@ -75,6 +75,6 @@ func testRealIDs(t *testing.T, ids *container.IDs) {
 		Layers: []string{base}, Dir: t.TempDir(), RealIDs: true, WorkDir: "/proc/self/fd/3/new",
 	}})
 	if entries, err := os.ReadDir(machine); code != 125 || err != nil || len(entries) > 0 {
-		t.Errorf("a working folder of the machine: exit %d: %q, %v, %v", code, out, entries, err)
+		t.Errorf("a working directory of the machine: exit %d: %q, %v, %v", code, out, entries, err)
 	}
 }

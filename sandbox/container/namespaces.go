@@ -19,12 +19,12 @@ import (
 // launcher cannot enter such a namespace itself, only its next process can. So it starts
 // one, which becomes the command, and ends:
 //
-//	init ──► launcher   makes or joins the namespaces, reports the ID of the next process
+//	shim ──► launcher   makes or joins the namespaces, reports the ID of the next process
 //	└──────► command    mounts its /proc, gives up rights, executes the program
 
 // Descriptors of a launcher beside standard input and output.
 const (
-	// reportFD leads to the init: errors, the command's ID, and the permission to go on.
+	// reportFD leads to the shim: errors, the command's ID, and the permission to go on.
 	// Afterwards it is the command's standard error, which is errorFD until then.
 	reportFD = 2
 	errorFD  = 3
@@ -43,7 +43,7 @@ var joined = [...]struct {
 
 // A Command is the first process of a container.
 type Command struct {
-	PID      int // in the namespace of the init
+	PID      int // in the namespace of the shim
 	UID, GID int // with which it was started
 	// namespaces are open, because the command may enter others: see MaybeStandIn.
 	namespaces [len(joined)]*os.File // an array, so that Command is comparable as released
@@ -143,7 +143,8 @@ func (id *Identity) launch(program *os.File, argv []string, attr *syscall.ProcAt
 		_ = unix.Kill(launcher, unix.SIGKILL) // it may have ended
 		return 0, err
 	}
-	if err = begin(pid); err == nil {
+	err = begin(pid)
+	if err == nil {
 		_, err = unix.Write(fds[0], []byte{1})
 	}
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An image, a client or a program of the container chooses most paths that the init
-// resolves. The init has files of the machine open, and a path could reach them by the
+// An image, a client or a program of the container chooses most paths that the shim
+// resolves. The shim has files of the machine open, and a path could reach them by the
 // links in /proc/self/fd. So the functions here make the kernel refuse such links
 // ("magic links", proc(5)) wherever a path leads. This process's root must be the
 // container's by then, so other links cannot lead out of it.
@@ -20,7 +20,7 @@ import (
 // maxLinks limits the dangling symbolic links that lead to a missing target.
 const maxLinks = 40
 
-// openPath opens a path, relative to the folder dir unless it is absolute.
+// openPath opens a path, relative to the directory dir unless it is absolute.
 func openPath(dir int, path string, flags uint64, mode fs.FileMode) (int, error) {
 	for {
 		fd, err := unix.Openat2(dir, path, &unix.OpenHow{
@@ -38,7 +38,7 @@ func openPath(dir int, path string, flags uint64, mode fs.FileMode) (int, error)
 	}
 }
 
-// OpenFolder opens a folder only as a place, without following magic links.
+// OpenFolder opens a directory only as a place, without following magic links.
 func OpenFolder(path string) (*os.File, error) {
 	fd, err := openPath(unix.AT_FDCWD, path, unix.O_PATH|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -61,14 +61,14 @@ func CheckTarget(path string) error {
 }
 
 // openTarget opens the target of a mount only as a place. It creates the target, and the
-// folders above it, if they are missing, also behind symbolic links such as /var/run in
+// directories above it, if they are missing, also behind symbolic links such as /var/run in
 // many images.
-func openTarget(path string, folder bool) (int, error) {
+func openTarget(path string, isDir bool) (int, error) {
 	links := maxLinks
-	return openOrMake(unix.AT_FDCWD, filepath.Clean("/"+path), folder, &links)
+	return openOrMake(unix.AT_FDCWD, filepath.Clean("/"+path), isDir, &links)
 }
 
-func openOrMake(dir int, path string, folder bool, links *int) (int, error) {
+func openOrMake(dir int, path string, isDir bool, links *int) (int, error) {
 	fd, err := openPath(dir, path, unix.O_PATH, 0)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return fd, err
@@ -84,12 +84,13 @@ func openOrMake(dir int, path string, folder bool, links *int) (int, error) {
 	defer unix.Close(parent) //nolint:errcheck // only a place
 	text := make([]byte, unix.PathMax)
 	if n, err := unix.Readlinkat(parent, name, text); err == nil {
-		if *links--; *links < 0 {
+		*links--
+		if *links < 0 {
 			return -1, &fs.PathError{Op: "open", Path: path, Err: unix.ELOOP}
 		}
-		return openOrMake(parent, string(text[:n]), folder, links)
+		return openOrMake(parent, string(text[:n]), isDir, links)
 	}
-	if folder {
+	if isDir {
 		err = unix.Mkdirat(parent, name, 0o755)
 	} else if fd, err = unix.Openat(parent, name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o644); err == nil {
 		err = unix.Close(fd)
@@ -101,21 +102,21 @@ func openOrMake(dir int, path string, folder bool, links *int) (int, error) {
 }
 
 // makeTarget creates the target of a mount if it does not exist.
-func makeTarget(path string, folder bool) error {
-	fd, err := openTarget(path, folder)
+func makeTarget(path string, isDir bool) error {
+	fd, err := openTarget(path, isDir)
 	if err != nil {
 		return err
 	}
 	return unix.Close(fd)
 }
 
-// mountOn moves a detached mount to the file or folder target.
+// mountOn moves a detached mount to the file or directory target.
 func mountOn(target, mount int) error {
 	return os.NewSyscallError("move_mount", unix.MoveMount(mount, "", target, "", unix.MOVE_MOUNT_F_EMPTY_PATH|unix.MOVE_MOUNT_T_EMPTY_PATH))
 }
 
-// mountTmpfs mounts a file system in memory on the folder target. It leaves this process
-// in the root folder.
+// mountTmpfs mounts a file system in memory on the directory target. It leaves this process
+// in the root directory.
 func mountTmpfs(target int, flags uintptr, options string) error {
 	if err := unix.Fchdir(target); err != nil {
 		return os.NewSyscallError("fchdir", err)
@@ -123,23 +124,23 @@ func mountTmpfs(target int, flags uintptr, options string) error {
 	return errors.Join(os.NewSyscallError("mount", unix.Mount("tmpfs", ".", "tmpfs", flags, options)), unix.Chdir("/"))
 }
 
-// isFolder reports whether an open file is a folder.
-func isFolder(fd int) (bool, error) {
+// isDirectory reports whether an open file is a directory.
+func isDirectory(fd int) (bool, error) {
 	var st unix.Stat_t
 	err := unix.Fstat(fd, &st)
 	return st.Mode&unix.S_IFMT == unix.S_IFDIR, os.NewSyscallError("fstat", err)
 }
 
-// systemFolder returns the path of a top folder of the root, on which the container's
+// systemDir returns the path of a top directory of the root, on which the container's
 // /proc, /sys or /dev is mounted while the machine's files are visible. A symbolic link
 // would lead to them.
-func systemFolder(root, name string) (string, error) {
+func systemDir(root, name string) (string, error) {
 	dir := filepath.Join(root, name)
 	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	if st, err := os.Lstat(dir); err != nil || !st.IsDir() {
-		return "", errors.Join(fmt.Errorf("the image's /%s must be a folder", name), err)
+		return "", errors.Join(fmt.Errorf("the image's /%s must be a directory", name), err)
 	}
 	return dir, nil
 }

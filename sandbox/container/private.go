@@ -17,7 +17,7 @@ func IsOwnMount(fsType, source, superOptions string) bool {
 		fsType == "overlay" && strings.Contains(superOptions, ",upperdir=/proc/self/fd/") && strings.Contains(superOptions, ",userxattr")
 }
 
-// privateEntries returns, for each mount, the private folders in its source as relative
+// privateEntries returns, for each mount, the private directories in its source as relative
 // paths. Call it while the machine's files are visible.
 func (r *Root) privateEntries() [][]string {
 	found := make([][]string, len(r.Mounts))
@@ -39,7 +39,7 @@ func (r *Root) privateEntries() [][]string {
 	return found
 }
 
-// hidePrivate covers the private folders that a mount shows.
+// hidePrivate covers the private directories that a mount shows.
 func hidePrivate(mount int, private []string) error {
 	for _, rel := range private {
 		dir, err := openPath(mount, rel, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)

@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// procMounts, in ownFolder, has the mounts of the container that belong below /proc, such
+// procMounts, in ownDir, has the mounts of the container that belong below /proc, such
 // as files of lxcfs, until the command has its own /proc. Their names are the escaped targets.
 const procMounts = ".proc"
 
@@ -31,19 +31,19 @@ func (r *Root) stageProcMounts() error {
 		if entry == "self" || entry == "thread-self" || strings.Trim(entry, "0123456789") == "" {
 			return fmt.Errorf("mount on %s: it cannot be mounted because it is inside /proc", m.Target)
 		}
-		m.Target = filepath.Join(ownFolder(), procMounts, url.PathEscape("/proc/"+name))
+		m.Target = filepath.Join(ownDir(), procMounts, url.PathEscape("/proc/"+name))
 	}
 	return nil
 }
 
-// mountProc makes a launcher mount the /proc of its PID namespace over that of the init.
+// mountProc makes a launcher mount the /proc of its PID namespace over that of the shim.
 func (c *Confinement) mountProc(l *launch.Launcher) {
 	mount := func(what, source, target, kind string, flags uintptr) {
 		l.Call(what, unix.SYS_MOUNT, []byte(source+"\x00"), []byte(target+"\x00"), []byte(kind+"\x00"), int(flags), 0)
 	}
 	mount("mount /proc", "proc", "/proc", "proc", defaultNoExec)
 	c.protectPaths(mount)
-	dir := filepath.Join(ownFolder(), procMounts)
+	dir := filepath.Join(ownDir(), procMounts)
 	staged, _ := os.ReadDir(dir) // mostly there is none
 	for _, e := range staged {
 		if target, err := url.PathUnescape(e.Name()); err == nil {

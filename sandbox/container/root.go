@@ -17,12 +17,12 @@ import (
 type Root struct {
 	// ID is the container's, which programs in it look for in /proc/self/mountinfo.
 	ID       string
-	Layers   []string // folders with the image's layers, the top one first
-	Dir      string   // folder for the container's changes; the caller owns it
+	Layers   []string // directories with the image's layers, the top one first
+	Dir      string   // directory for the container's changes; the caller owns it
 	ReadOnly bool
 	Files    []File
 	Mounts   []Mount
-	// Private are folders of the machine that stay hidden even if a mount contains
+	// Private are directories of the machine that stay hidden even if a mount contains
 	// them.
 	Private []string
 	ShmSize int64  // bytes of /dev/shm; 0: Docker's 64 MiB
@@ -47,19 +47,19 @@ type File struct {
 	UID, GID int
 }
 
-// A Mount mounts a file or folder of the machine, or a file system in memory, in the
+// A Mount mounts a file or directory of the machine, or a file system in memory, in the
 // container's root.
 type Mount struct {
 	Source   string // empty: a tmpfs
 	Subpath  string // part of Source to mount; empty: all. Links cannot lead out of Source.
 	Target   string
 	ReadOnly bool
-	Options  string // of a tmpfs; without a mode it has that of the image's folder
+	Options  string // of a tmpfs; without a mode it has that of the image's directory
 	Exec     bool   // of a tmpfs: programs in it may be executed
-	// CopyUp copies the image's files at Target into an empty source folder, as for a
+	// CopyUp copies the image's files at Target into an empty source directory, as for a
 	// new volume.
 	CopyUp bool
-	// Entry makes Target a link to the entry of this name in the folder Source. The
+	// Entry makes Target a link to the entry of this name in the directory Source. The
 	// link stays valid when the entry is replaced, for example a socket by a restart of
 	// its server.
 	Entry string
@@ -81,7 +81,7 @@ const (
 
 // MountCapabilities are the capabilities that Mount needs in the user namespace that
 // owns the mount namespace. All but the first are for the overlay: it keeps using the
-// capabilities of the process that mounted it, in a folder without permissions.
+// capabilities of the process that mounted it, in a directory without permissions.
 var MountCapabilities = []uintptr{
 	unix.CAP_SYS_ADMIN, unix.CAP_DAC_OVERRIDE, unix.CAP_DAC_READ_SEARCH, unix.CAP_FOWNER, unix.CAP_FSETID,
 	unix.CAP_CHOWN, unix.CAP_MKNOD, unix.CAP_SETFCAP,
@@ -99,8 +99,8 @@ func (r *Root) Mount() error {
 	}
 	var programs *replacements
 	if !r.RealIDs {
-		if programs, err = openReplacements(r.Dir, r.ownFolder()); err != nil {
-			return fmt.Errorf("stand-in for gosu: %w", err)
+		if programs, err = openReplacements(r.Dir, r.ownDir()); err != nil {
+			return fmt.Errorf("replacement for gosu: %w", err)
 		}
 		defer programs.close()
 	}
@@ -111,7 +111,7 @@ func (r *Root) Mount() error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(r.mountProc(root), mountSys(root), r.mountDev(root), r.mountSpareFolder(root)); err != nil {
+	if err := errors.Join(r.mountProc(root), mountSys(root), r.mountDev(root), r.mountSpareDir(root)); err != nil {
 		return err
 	}
 	if err := pivot(root); err != nil {
@@ -151,13 +151,13 @@ func (r *Root) adaptToOneUser(programs *replacements) error {
 		return nil
 	}
 	if err := programs.place(); err != nil {
-		return fmt.Errorf("stand-in for gosu: %w", err)
+		return fmt.Errorf("replacement for gosu: %w", err)
 	}
 	return configureAPT()
 }
 
 // MountFiles makes only layers and mounts the root of this process's mount namespace, for
-// the files of a container that does not run. They include the working folder, which
+// the files of a container that does not run. They include the working directory, which
 // Docker creates with the container.
 func (r *Root) MountFiles() error {
 	private := r.privateEntries()
@@ -173,7 +173,7 @@ func (r *Root) MountFiles() error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(r.mountSpareFolder(root), pivot(root)); err != nil {
+	if err := errors.Join(r.mountSpareDir(root), pivot(root)); err != nil {
 		return err
 	}
 	return errors.Join(r.attachMounts(sources, private), makeTarget(r.WorkDir, true))
@@ -232,13 +232,13 @@ func (r *Root) mountLayers() (root string, err error) {
 	}
 	options := "userxattr,lowerdir=" + strings.Join(lower, ":") + ",upperdir=" + up + ",workdir=" + wk
 	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
-		return "", fmt.Errorf("mount the image's layers: %w (this needs a state folder on a local disk)", err)
+		return "", fmt.Errorf("mount the image's layers: %w (this needs a state directory on a local disk)", err)
 	}
 	return root, nil
 }
 
 func (r *Root) mountProc(root string) error {
-	dir, err := systemFolder(root, "proc")
+	dir, err := systemDir(root, "proc")
 	if err != nil {
 		return err
 	}
@@ -255,7 +255,7 @@ func (r *Root) mountProc(root string) error {
 // refuses that, because parts of the current /sys are masked or the network is the
 // machine's, the container has the current one.
 func mountSys(root string) error {
-	dir, err := systemFolder(root, "sys")
+	dir, err := systemDir(root, "sys")
 	if err != nil {
 		return err
 	}
@@ -267,7 +267,7 @@ func mountSys(root string) error {
 	return nil
 }
 
-// bindReadOnly mounts a folder of the machine, if the kernel allows that.
+// bindReadOnly mounts a directory of the machine, if the kernel allows that.
 func bindReadOnly(from, to string) {
 	if unix.Mount(from, to, "", unix.MS_BIND|unix.MS_REC, "") != nil {
 		return
@@ -288,7 +288,7 @@ func mountCgroups(dir string) {
 	bindReadOnly(machine, dir)
 }
 
-// pivot makes dir, a mount point, the root folder, and unmounts the old one.
+// pivot makes dir, a mount point, the root directory, and unmounts the old one.
 func pivot(dir string) error {
 	if err := unix.Chdir(dir); err != nil {
 		return err
@@ -363,16 +363,16 @@ func (m *Mount) attach(source int, private []string) error {
 	case m.Entry != "":
 		return m.attachEntry(source)
 	}
-	folder, err := isFolder(source)
+	isDir, err := isDirectory(source)
 	if err != nil {
 		return err
 	}
-	target, err := openTarget(m.Target, folder)
+	target, err := openTarget(m.Target, isDir)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(target) //nolint:errcheck // only a place
-	if same, err := isFolder(target); err != nil || same != folder {
+	if same, err := isDirectory(target); err != nil || same != isDir {
 		return errors.Join(err, otherKind(m.Source))
 	}
 	if m.CopyUp {
@@ -387,7 +387,7 @@ func (m *Mount) attach(source int, private []string) error {
 }
 
 func (m *Mount) attachTmpfs() error {
-	// As in Docker, the permissions are those of an existing folder.
+	// As in Docker, the permissions are those of an existing directory.
 	mode := uint32(0o1777)
 	var st unix.Stat_t
 	if existing, err := OpenFolder(m.Target); err == nil {
@@ -416,10 +416,10 @@ func makeReadOnly(mount int, flags uint) error {
 	return os.NewSyscallError("mount_setattr", unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH|flags, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}))
 }
 
-// CheckKind returns an error, in Docker's words, if the source of a mount is a folder and
+// CheckKind returns an error, in Docker's words, if the source of a mount is a directory and
 // its target is not, or the reverse.
-func CheckKind(source string, folder bool, target string) error {
-	if st, err := os.Stat(target); err != nil || st.IsDir() == folder {
+func CheckKind(source string, isDir bool, target string) error {
+	if st, err := os.Stat(target); err != nil || st.IsDir() == isDir {
 		return nil // other errors are found when it is mounted
 	}
 	return otherKind(source)

@@ -45,11 +45,11 @@ func openDetached(name, path string) (detached, error) {
 // replacements are the files that replace standIns.
 type replacements struct {
 	programs []detached // by the name that they replace, or one for all of them
-	linked   []detached // for linkedFolder
+	linked   []detached // for linkedDir
 }
 
 // openReplacements opens the replacements. Call it while the machine's files are visible.
-// dir is a folder for copies, own the container's ownFolder.
+// dir is a directory for copies, own the container's ownDir.
 func openReplacements(dir, own string) (*replacements, error) {
 	self, err := openSelf(dir)
 	if err != nil {
@@ -80,7 +80,7 @@ func (r *replacements) close() {
 
 // openSelf returns this program for mounting it at other paths. The running file belongs to
 // the mount namespace in which it was started, so only its path leads to a file that can be
-// mounted. After an upgrade the path has another program, and the stand-in is a copy in dir.
+// mounted. After an upgrade the path has another program, and the replacement is a copy in dir.
 func openSelf(dir string) (detached, error) {
 	path, err := os.Readlink("/proc/self/exe")
 	if err != nil {
@@ -176,7 +176,7 @@ func (d *detached) replace(targets []int) error {
 }
 
 // configureAPT makes Debian's package manager continue as root. Otherwise it changes to
-// another user and checks the result. A folder that is mounted stays as it is.
+// another user and checks the result. A directory that is mounted stays as it is.
 func configureAPT() error {
 	dir, err := OpenFolder("/etc/apt/apt.conf.d")
 	if err != nil {
@@ -208,7 +208,7 @@ var parsers = map[string]func([]string) (user string, command []string, err erro
 // container, and then does not return. Call it early in main.
 func MaybeStandIn() {
 	args := os.Args
-	if len(args) > 1 && args[0] == filepath.Join(ownFolder(), linkedFolder, linkedProgram) {
+	if len(args) > 1 && args[0] == filepath.Join(ownDir(), linkedDir, linkedProgram) {
 		args = args[1:]
 	}
 	program := filepath.Base(args[0])

@@ -18,11 +18,11 @@ import (
 
 // A program that was built with cgo needs the machine's dynamic linker and C library. An
 // image may lack them, or have older ones, so the container gets those of the machine in a
-// folder of their own. In place of gosu it has a launcher, which executes
+// directory of their own. In place of gosu it has a launcher, which executes
 //
-//	LINKER --library-path FOLDER FOLDER/ovnd gosu ARG…
+//	LINKER --library-path DIR DIR/ovnd gosu ARG…
 const (
-	linkedFolder  = ".ovnd" // in ownFolder
+	linkedDir     = ".ovnd" // in ownDir
 	linkedProgram = "ovnd"
 	linkerName    = "linker"
 )
@@ -50,20 +50,20 @@ func dynamicLinking() (linker string, libraries []string, err error) {
 }
 
 // openLinked opens the dynamic linker and the libraries, and a launcher for each program
-// that is replaced. own is the container's ownFolder.
+// that is replaced. own is the container's ownDir.
 func (r *replacements) openLinked(dir, own, linker string, libraries []string) error {
-	folders, err := loadedFolders()
+	dirs, err := loadedDirs()
 	if err != nil {
 		return err
 	}
 	r.linked[0].name = linkedProgram
 	paths := map[string]string{linkerName: linker}
 	for _, name := range libraries {
-		i := slices.IndexFunc(folders, func(folder string) bool { return exists(filepath.Join(folder, name)) })
+		i := slices.IndexFunc(dirs, func(libDir string) bool { return exists(filepath.Join(libDir, name)) })
 		if i < 0 {
 			return fmt.Errorf("this program's library %s: %w", name, os.ErrNotExist)
 		}
-		paths[name] = filepath.Join(folders[i], name)
+		paths[name] = filepath.Join(dirs[i], name)
 	}
 	for name, path := range paths {
 		file, err := openDetached(name, path)
@@ -72,11 +72,11 @@ func (r *replacements) openLinked(dir, own, linker string, libraries []string) e
 		}
 		r.linked = append(r.linked, file)
 	}
-	folder := filepath.Join(own, linkedFolder)
+	libDir := filepath.Join(own, linkedDir)
 	for name := range parsers {
 		path := filepath.Join(dir, "stand-in-"+name)
-		l := launch.New(filepath.Join(folder, linkerName))
-		l.ReplaceArg0(linkerName, "--library-path", folder, filepath.Join(folder, linkedProgram), name)
+		l := launch.New(filepath.Join(libDir, linkerName))
+		l.ReplaceArg0(linkerName, "--library-path", libDir, filepath.Join(libDir, linkedProgram), name)
 		if err := errors.Join(os.MkdirAll(dir, 0o755), writeLauncher(l, path)); err != nil {
 			return err
 		}
@@ -103,10 +103,10 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// placeLinked mounts the files of linkedFolder.
+// placeLinked mounts the files of linkedDir.
 func (r *replacements) placeLinked() error {
 	for _, f := range r.linked {
-		target, err := openTarget(filepath.Join(ownFolder(), linkedFolder, f.name), false)
+		target, err := openTarget(filepath.Join(ownDir(), linkedDir, f.name), false)
 		if err != nil {
 			return err
 		}
@@ -117,18 +117,18 @@ func (r *replacements) placeLinked() error {
 	return nil
 }
 
-// loadedFolders returns the folders of the files that this process has mapped, among them
+// loadedDirs returns the directories of the files that this process has mapped, among them
 // its libraries.
-func loadedFolders() (folders []string, err error) {
+func loadedDirs() (dirs []string, err error) {
 	self, err := procfs.Self()
 	if err != nil {
 		return nil, err
 	}
 	mapped, err := self.ProcMaps()
 	for _, m := range mapped {
-		if folder := filepath.Dir(m.Pathname); filepath.IsAbs(folder) && !slices.Contains(folders, folder) {
-			folders = append(folders, folder)
+		if libDir := filepath.Dir(m.Pathname); filepath.IsAbs(libDir) && !slices.Contains(dirs, libDir) {
+			dirs = append(dirs, libDir)
 		}
 	}
-	return folders, err
+	return dirs, err
 }

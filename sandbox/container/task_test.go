@@ -25,7 +25,7 @@ func (n anyTask) Attach(_ context.Context, a sandbox.Attachment) error {
 
 func (anyTask) Detach(string) {}
 
-// runTask runs a script in a container under a real init, and returns its output.
+// runTask runs a script in a container under a real shim, and returns its output.
 func runTask(t *testing.T, c sandbox.Container, terminal bool, script string) string {
 	t.Helper()
 	dir := t.TempDir()

@@ -108,7 +108,8 @@ func TestStartedEarlier(t *testing.T) {
 		cfg := Config{Interval: time.Second, StartPeriod: time.Minute, Retries: 1, Started: start.Add(-2 * time.Minute)}
 		var last State
 		_ = Run(ctx, cfg, func(context.Context) (int, string, error) { return 1, "", nil }, func(s State) {
-			if last = s; s.Status != Starting {
+			last = s
+			if s.Status != Starting {
 				cancel()
 			}
 		})
@@ -125,7 +126,8 @@ func TestIntervalAfterProbe(t *testing.T) {
 		var starts []time.Duration
 		start := time.Now()
 		_ = Run(ctx, Config{Interval: 10 * time.Second}, func(context.Context) (int, string, error) {
-			if starts = append(starts, time.Since(start)); len(starts) == 3 {
+			starts = append(starts, time.Since(start))
+			if len(starts) == 3 {
 				cancel()
 			}
 			time.Sleep(4 * time.Second)
@@ -145,7 +147,8 @@ func TestTimeout(t *testing.T) {
 			<-ctx.Done()
 			return 0, "half a sentence", nil // has no effect
 		}, func(s State) {
-			if last = s; len(s.Log) > 0 {
+			last = s
+			if len(s.Log) > 0 {
 				cancel()
 			}
 		})
@@ -186,7 +189,8 @@ func TestLog(t *testing.T) {
 		n := 0
 		var states []State
 		_ = Run(ctx, Config{}, func(context.Context) (int, string, error) {
-			switch n++; n {
+			n++
+			switch n {
 			case 1:
 				return 0, strings.Repeat("x", maxOutput+1), nil
 			case 2:
@@ -194,7 +198,8 @@ func TestLog(t *testing.T) {
 			}
 			return n, "", nil
 		}, func(s State) {
-			if states = append(states, s); len(states) == 9 {
+			states = append(states, s)
+			if len(states) == 9 {
 				cancel()
 			}
 		})

@@ -48,7 +48,7 @@ var (
 // and allow ports of ended connections to be used again after a second.
 var sysctls = []string{"tcp_tw_reuse", "fwmark_reflect", "tcp_fwmark_accept"}
 
-// Prepare sets up the calling thread's network namespace. sys is its folder of sysctls,
+// Prepare sets up the calling thread's network namespace. sys is its directory of sysctls,
 // /proc/sys. The caller needs the rights of the namespace's owner.
 func Prepare(sys string) error {
 	lo, err := netlink.LinkByName("lo")
@@ -185,7 +185,8 @@ func (p *Pool) next() (fd int, ask bool, coming <-chan struct{}, err error) {
 		fd, p.free = p.free[last], p.free[:last]
 		p.idle.Reset(idleTimeout)
 	}
-	if ask = p.coming == nil && len(p.free) < Batch/2; ask {
+	ask = p.coming == nil && len(p.free) < Batch/2
+	if ask {
 		p.coming = make(chan struct{})
 	}
 	return fd, ask, p.coming, nil

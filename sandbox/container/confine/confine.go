@@ -1,6 +1,6 @@
 // Package confine determines the rights of a container's processes: Docker's default
 // capabilities and seccomp profile, changed by options. The node does this once for
-// each container, so that inits start without the large tables that it needs.
+// each container, so that shims start without the large tables that it needs.
 package confine
 
 import (

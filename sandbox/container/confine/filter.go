@@ -121,7 +121,7 @@ func lowWord() uint32 {
 const namespaceFlags = 0x7E020000
 
 // dockerProfile returns Docker's default profile with one change: a process may create
-// a user namespace. The stand-in for gosu needs that, and it gives no rights outside of
+// a user namespace. The replacement for gosu needs that, and it gives no rights outside of
 // the container.
 func dockerProfile(info *arch.Info, capabilities []string) ([]bpf.Instruction, error) {
 	caps := make([]string, len(capabilities))

@@ -115,7 +115,7 @@ func (a *attachment) run(ctx context.Context, spec *model.Spec, made *madeDevice
 	}()
 	defer func() { <-done }()
 	defer cancel()
-	defer a.tellExited()
+	defer a.reportExit()
 	for {
 		select {
 		case <-ctx.Done():
@@ -132,8 +132,8 @@ func (a *attachment) run(ctx context.Context, spec *model.Spec, made *madeDevice
 	}
 }
 
-// tellExited tells the node that the attachment ends on purpose.
-func (a *attachment) tellExited() {
+// reportExit tells the node that the attachment ends on purpose.
+func (a *attachment) reportExit() {
 	if a.node != nil {
 		// Errors do not matter, because they mean that the node is not running.
 		_ = a.node.SendInTime(protocol.ShimMessage{Kind: protocol.EventExited, Exit: &protocol.ExitStatus{FinishedAt: time.Now()}})

@@ -267,7 +267,8 @@ func (cfg *devicesConfig) make(m *devicesMessage) ([]*os.File, error) {
 	if len(cfg.Servers) == 0 {
 		return files, nil
 	}
-	if m.Inside = cfg.inside(own); len(others) > 0 {
+	m.Inside = cfg.inside(own)
+	if len(others) > 0 {
 		// The container has been attached before. The earlier resolver knows other
 		// networks.
 		m.Inside = others[len(others)-1:]

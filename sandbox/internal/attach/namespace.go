@@ -109,7 +109,7 @@ func ContainerNamespace(f *os.File) (*Namespace, error) {
 	return n, nil
 }
 
-// hasOwnRoot reports whether a process has another root folder than this one. That is
+// hasOwnRoot reports whether a process has another root directory than this one. That is
 // so for processes of containers, but not for plugins that an engine runs for them.
 func hasOwnRoot(proc string) bool {
 	root, err := os.Stat(filepath.Join(proc, "root"))
@@ -121,7 +121,7 @@ func hasOwnRoot(proc string) bool {
 }
 
 // firstProcess returns the process with the lowest PID in a network namespace, among
-// those whose folder in /proc is accepted.
+// those whose directory in /proc is accepted.
 func firstProcess(netns *os.File, accept func(proc string) bool) (pidfd *os.File, first int, err error) {
 	all, err := procfs.AllProcs()
 	if err != nil {

@@ -84,7 +84,8 @@ func markedSocket(m mark) (*os.File, error) {
 // addRedirection creates a table of rules that exists as long as the returned socket.
 func addRedirection(table string, m mark, servers []netip.Addr, to netip.AddrPort) (socket *os.File, err error) {
 	own := func(conn *mdnetlink.Conn) (err error) {
-		if err = createOwnTable(conn, table); err == nil {
+		err = createOwnTable(conn, table)
+		if err == nil {
 			socket, err = socketOf(conn)
 		}
 		return err

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// A Console is the console in the init.
+// A Console is the console in the shim.
 type Console struct {
 	once bool // see Task.StdinOnce
 

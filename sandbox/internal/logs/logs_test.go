@@ -98,7 +98,8 @@ func TestFastLog(t *testing.T) {
 			case 2*seen < lines-10 && !stands:
 				write(10+2*seen, 12+2*seen)
 			}
-			if seen++; string(l.Data) == fmt.Sprintf("line %d\n", lines-1) {
+			seen++
+			if string(l.Data) == fmt.Sprintf("line %d\n", lines-1) {
 				close(end)
 			}
 			return nil

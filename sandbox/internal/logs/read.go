@@ -89,7 +89,8 @@ func (r *logReader) history(ctx context.Context) error {
 	} else if r.o.Tail > 0 {
 		take = func(l Line) error {
 			l.Data = bytes.Clone(l.Data)
-			if tail = append(tail, l); len(tail) > r.o.Tail {
+			tail = append(tail, l)
+			if len(tail) > r.o.Tail {
 				tail = tail[1:]
 			}
 			return nil

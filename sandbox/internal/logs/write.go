@@ -22,9 +22,9 @@ const (
 	// maxLogLine is the maximum length of a log entry. Longer lines are split, as in
 	// Docker.
 	maxLogLine = 16 << 10
-	// logPatience is how long the log waits for the end of the pipes after the last
+	// flushTimeout is how long the log waits for the end of the pipes after the last
 	// process has ended.
-	logPatience = time.Second
+	flushTimeout = time.Second
 
 	defaultLogSize  = 8 << 20
 	defaultLogFiles = 2
@@ -113,10 +113,10 @@ type logEntry struct {
 
 var streamNames = map[Stream]string{Stdout: "stdout", Stderr: "stderr"}
 
-// A Writer writes the log in the init.
+// A Writer writes the log in the shim.
 type Writer struct {
 	cfg     Config
-	dir     *os.File // the folder, which may have no name in the sandbox
+	dir     *os.File // the directory, which may have no name in the sandbox
 	readers sync.WaitGroup
 	kept    []io.Closer
 	Console *Console // nil: none
@@ -158,7 +158,7 @@ func (w *Writer) reopenLocked() error {
 	return nil
 }
 
-// OpenDir opens the folder of the log.
+// OpenDir opens the directory of the log.
 func OpenDir(cfg Config) (*os.File, error) {
 	f, err := os.Open(filepath.Dir(cfg.Path))
 	if err != nil {
@@ -234,6 +234,6 @@ func (w *Writer) Close() {
 	}
 	select {
 	case <-done:
-	case <-time.After(logPatience):
+	case <-time.After(flushTimeout):
 	}
 }

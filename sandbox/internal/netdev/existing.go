@@ -41,7 +41,8 @@ func AddDevices(s *model.Spec, device string, out bool) ([]*os.File, error) {
 	number := 0
 	for i := range s.Interfaces {
 		in := s.Interfaces[i]
-		if in.Name = device; in.Name == "" {
+		in.Name = device
+		if in.Name == "" {
 			in.Name, err = freeName(&number)
 		}
 		if err != nil {

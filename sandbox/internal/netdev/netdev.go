@@ -53,7 +53,7 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 }
 
 // networkSysctls allows the command two things that otherwise need capabilities:
-// listening at ports below 1024 and ICMP echo sockets.
+// listening on ports below 1024 and ICMP echo sockets.
 func networkSysctls(sys string) error {
 	// Only one gid is mapped, and the kernel refuses a larger range.
 	gid := strconv.Itoa(unix.Getegid())

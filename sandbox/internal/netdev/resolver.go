@@ -17,7 +17,7 @@ import (
 var ResolverAddr = netip.MustParseAddrPort("127.0.0.11:53")
 
 // A Resolver has the sockets at ResolverAddr inside a sandbox. net.FilePacketConn and
-// net.FileListener duplicate them; the init keeps the sockets open for the next node.
+// net.FileListener duplicate them; the shim keeps the sockets open for the next node.
 type Resolver struct {
 	UDP, TCP *os.File
 	// Servers are the name servers that the programs in the namespace would use without
@@ -45,6 +45,7 @@ func OpenResolver() ([]*os.File, error) {
 	return files, nil
 }
 
+// OpenResolverAt opens a UDP and a TCP socket on at. The caller closes them.
 func OpenResolverAt(at netip.AddrPort) (files []*os.File, err error) {
 	var lc net.ListenConfig
 	udp, err := lc.ListenPacket(context.Background(), "udp4", at.String())
@@ -83,7 +84,8 @@ func CheckResolver(r *Resolver) error {
 		}
 		var kind, domain int
 		cerr := raw.Control(func(fd uintptr) {
-			if kind, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TYPE); err == nil {
+			kind, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TYPE)
+			if err == nil {
 				domain, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DOMAIN)
 			}
 		})

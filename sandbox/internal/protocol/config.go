@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
-// Config is the configuration of an init. It is passed in a memfd, because every
+// Config is the configuration of a shim. It is passed in a memfd, because every
 // process of the user could read the token in arguments or environment. The format is
 // gob, because arguments need not be UTF-8.
 type Config struct {
@@ -24,14 +24,14 @@ type Config struct {
 	Task       *Task // nil: the command of Run
 	Root       bool  // the user is root
 	Check      bool  // end after setting up the sandbox
-	Console    bool  // the standard files are a [Console]
+	Console    bool  // the standard files are a console
 }
 
-// Descriptors of an init.
+// Descriptors of a shim.
 const (
 	ControlFD   = 3
 	ConfigFD    = 4
-	LogFD       = 5 // the folder of the log; of a task only
+	LogFD       = 5 // the directory of the log; of a task only
 	FirstFreeFD = 6
 )
 
@@ -102,7 +102,7 @@ func (cfg *Config) RealIDs() bool {
 	return c != nil && c.IDs != nil
 }
 
-// SetupCapabilities returns the capabilities that the first stage of the init needs.
+// SetupCapabilities returns the capabilities that the first stage of the shim needs.
 func (cfg *Config) SetupCapabilities() []uintptr {
 	caps := []uintptr{unix.CAP_SYS_ADMIN, unix.CAP_NET_ADMIN, unix.CAP_SETPCAP}
 	if cfg.Container() != nil {
@@ -114,9 +114,10 @@ func (cfg *Config) SetupCapabilities() []uintptr {
 	return caps
 }
 
+// FilesReady is the line that a process in StageFiles prints when it has mounted the files.
 const FilesReady = "ready"
 
-// Names of an init process, as ps shows them.
+// The first arguments of a shim or a helper process, as ps shows them: ShimName and a stage.
 const (
 	ShimName      = "ovnd-init"
 	StageSetup    = "setup"
@@ -136,6 +137,6 @@ func DupCloexec(fd int) int {
 	return n
 }
 
-// JoinFD is the first of three descriptors of an init that joins another sandbox: the
+// JoinFD is the first of three descriptors of a shim that joins another sandbox: the
 // user and the network namespace of that sandbox, and this program.
 const JoinFD = FirstFreeFD

@@ -20,13 +20,14 @@ import (
 // 64 interfaces, takes about half of it.
 const maxMessage = 64 << 10
 
-// sendTimeout limits how long an init that does not read can block the node.
+// sendTimeout limits how long a shim that does not read can block the node.
 const sendTimeout = 5 * time.Second
 
 // maxSocketPath is the size of sun_path without the final NUL (unix(7)).
 const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 
 var (
+	// ErrMessageSize is returned for a message that is too large to send or receive.
 	ErrMessageSize = fmt.Errorf("message exceeds %d bytes or %d descriptors", maxMessage, MaxDescriptors)
 	errNoFiles     = errors.New("message carries descriptors where none are expected")
 )
@@ -39,6 +40,7 @@ type Conn struct {
 	oob []byte
 }
 
+// NewConn returns a Conn that owns c.
 func NewConn(c *net.UnixConn) *Conn {
 	return &Conn{UnixConn: c, oob: make([]byte, unix.CmsgSpace(MaxDescriptors*4))}
 }
@@ -75,7 +77,7 @@ func Dial(ctx context.Context, path string) (*Conn, error) {
 }
 
 // SocketAddr returns an address for path. If the path is too long for a socket's
-// address, it uses a descriptor of the path's folder. The address is valid until done
+// address, it uses a descriptor of the path's directory. The address is valid until done
 // is called.
 func SocketAddr(path string) (addr *net.UnixAddr, done func(), err error) {
 	if len(path) <= maxSocketPath {

@@ -15,7 +15,7 @@ const (
 )
 
 // ErrGone is wrapped by a Handler's error if the node will never accept the sandbox
-// again. Its init then ends the command.
+// again. Its shim then ends the command.
 var ErrGone = errors.New("the node no longer knows this sandbox")
 
 // An ExitError is an error with an exit code.
@@ -51,6 +51,8 @@ func NotStarted(err error) ExitStatus {
 	return ExitStatus{Code: ExitCode(err), Error: reason, FinishedAt: time.Now()}
 }
 
+// ErrNoProc means that the shim cannot mount /proc. The caller may try again without a PID
+// namespace.
 var ErrNoProc = errors.New("/proc cannot be mounted")
 
 // ErrEnded is returned by Exec if no process runs in the sandbox any more.

@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// Delays between an init's attempts to connect to its node.
+// Delays between a shim's attempts to connect to its node.
 const (
 	FirstRetry = 50 * time.Millisecond
 	lastRetry  = 250 * time.Millisecond
@@ -19,14 +19,14 @@ const (
 	answerTimeout = 30 * time.Second
 )
 
-// A Link is an init's connection to its node, or to the next node at the same
-// socket. Its goroutine connects and receives; the init's main goroutine sends.
+// A Link is a shim's connection to its node, or to the next node at the same
+// socket. Its goroutine connects and receives; the shim's main goroutine sends.
 type Link struct {
 	spec     *model.Spec
 	Queues   []int // descriptors, in the order of spec.Interfaces
-	Resolver []int // UDP, TCP and, if inside is not empty, the socket for its servers; or none
+	Resolver []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
 	Inside   []netip.Addr
-	Sockets  bool // the init provides sockets
+	Sockets  bool // the shim provides sockets
 
 	mu    sync.Mutex
 	state CommandState
@@ -38,18 +38,18 @@ type LinkEvent struct {
 	// Conn is the connection of the event. It is nil if the node could not be reached
 	// or refused the sandbox.
 	Conn    *Conn
-	Lost    bool         // conn has ended
+	Lost    bool         // Conn has ended
 	State   CommandState // the state that the attached node was sent
 	Message NodeMessage
-	FDs     []int // descriptors of m; the receiver closes them
+	FDs     []int // descriptors of Message; the receiver closes them
 }
 
-// NewLink returns the link for the devices of a spec. run connects it.
+// NewLink returns the link for the devices of a spec. Run connects it.
 func NewLink(spec *model.Spec, queues []int) *Link {
 	return &Link{spec: spec, Queues: queues, pidfd: -1}
 }
 
-// Set stores the state of the command. The init sends it to each node to which it
+// Set stores the state of the command. The shim sends it to each node to which it
 // attaches.
 func (l *Link) Set(state CommandState, pidfd int) {
 	l.mu.Lock()
@@ -133,7 +133,8 @@ func (l *Link) introduce(conn *Conn) (CommandState, error) {
 	defer l.mu.Unlock() // pidfd must not change until it is sent
 	fds := append(append([]int(nil), l.Queues...), l.Resolver...)
 	state := l.state
-	if state.PIDFD = l.pidfd >= 0; state.PIDFD {
+	state.PIDFD = l.pidfd >= 0
+	if state.PIDFD {
 		fds = append(fds, l.pidfd)
 	}
 	return state, conn.Send(AttachMessage{

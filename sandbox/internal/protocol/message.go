@@ -12,12 +12,12 @@ import (
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
-// Version is the version of the messages between init and node. An init
+// Version is the version of the messages between shim and node. A shim
 // outlives its node, and the next node may have another version of ovnd. A node answers
-// "gone" to inits with another protocol version, which ends their commands.
+// "gone" to shims with another protocol version, which ends their commands.
 const Version = 3
 
-// An AttachMessage is an init's first message on a connection. Its descriptors are
+// An AttachMessage is a shim's first message on a connection. Its descriptors are
 // those of all queues, beginning with the first interface, then the resolver's UDP and
 // TCP sockets, the socket for Inside, and the command's pidfd.
 type AttachMessage struct {
@@ -27,7 +27,7 @@ type AttachMessage struct {
 	Interfaces []model.Interface `json:"interfaces"`
 	Resolver   bool              `json:"resolver,omitempty"` // has the resolver's two sockets
 	Inside     []netip.Addr      `json:"inside,omitempty"`   // see Resolver.Servers
-	Sockets    bool              `json:"sockets,omitempty"`  // the init answers NodeSockets
+	Sockets    bool              `json:"sockets,omitempty"`  // the shim answers NodeSockets
 	State      CommandState      `json:"state"`
 }
 
@@ -95,9 +95,10 @@ func allValid(addrs []netip.Addr) bool {
 	return !slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !a.IsValid() })
 }
 
+// An EventKind is the kind of a ShimMessage.
 type EventKind string
 
-// Kinds of messages from an attached init to its node.
+// Kinds of messages from an attached shim to its node.
 const (
 	EventStarted    EventKind = "started"     // the command runs: Time, its pidfd
 	EventExited     EventKind = "exited"      // no process runs: Exit; expects an ack
@@ -107,6 +108,7 @@ const (
 	EventSockets    EventKind = "sockets"     // TCP sockets of the sandbox's network, as many as there are
 )
 
+// A ShimMessage is a message from an attached shim to its node.
 type ShimMessage struct {
 	Kind EventKind   `json:"kind"`
 	Exec uint64      `json:"exec,omitempty"`
@@ -141,9 +143,10 @@ func ParseShimMessage(b []byte, n int) (m ShimMessage, err error) {
 	return m, nil
 }
 
+// A NodeKind is the kind of a NodeMessage.
 type NodeKind string
 
-// Kinds of messages from a node to an init. The first three answer its AttachMessage.
+// Kinds of messages from a node to a shim. The first three answer its AttachMessage.
 const (
 	NodeAttached NodeKind = "attached" // the devices are connected
 	NodeRefused  NodeKind = "refused"  // not now; in answer to the first attachment: never
@@ -155,9 +158,10 @@ const (
 	NodeAck      NodeKind = "ack"      // the node has the exit status
 	NodeConsole  NodeKind = "console"  // the console of a new node; descriptors: standard files
 	NodeResize   NodeKind = "resize"   // set the terminal's size to Rows and Columns
-	NodeSockets  NodeKind = "sockets"  // provide TCP sockets; only for an init with that option
+	NodeSockets  NodeKind = "sockets"  // provide TCP sockets; only for a shim with that option
 )
 
+// A NodeMessage is a message from a node to a shim.
 type NodeMessage struct {
 	Kind   NodeKind      `json:"kind"`
 	Text   string        `json:"text,omitempty"` // the reason
@@ -211,27 +215,28 @@ func parseNodeMessage(b []byte, n int) (m NodeMessage, err error) {
 	return m, nil
 }
 
+// A ControlKind is the kind of a ControlMessage.
 type ControlKind string
 
-// Kinds of messages from an init to its Run, or to its Child.
+// Kinds of messages from a shim to its Run, or to its Child.
 const (
 	ControlNotice  ControlKind = "notice"  // Text is for the user
-	ControlReady   ControlKind = "ready"   // a task's init runs
+	ControlReady   ControlKind = "ready"   // a task's shim runs
 	ControlFailed  ControlKind = "failed"  // the command did not start: Code, Text
 	ControlNoProc  ControlKind = "noproc"  // /proc cannot be mounted; no process was started
 	ControlStopped ControlKind = "stopped" // the command stopped by Signal
 	ControlExited  ControlKind = "exited"  // the command ended: Code, Signal, Terminal
-	ControlDrains  ControlKind = "drains"  // no process runs; the init stays to deliver sent data
+	ControlDrains  ControlKind = "drains"  // no process runs; the shim stays to deliver sent data
 )
 
-// Kinds of messages from a Run to its init.
+// Kinds of messages from a Run to its shim.
 const (
 	ControlSignal ControlKind = "signal" // send Signal to the command
 	ControlResume ControlKind = "resume" // continue the command, with the Terminal if set
 	ControlEnd    ControlKind = "end"    // end the command
 )
 
-// A ControlMessage is sent between Run and the init that it started. Both are the same
+// A ControlMessage is sent between Run and the shim that it started. Both are the same
 // binary, so it needs no version.
 type ControlMessage struct {
 	Kind   ControlKind `json:"kind"`

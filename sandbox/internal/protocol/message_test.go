@@ -8,7 +8,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// FuzzParseAttach passes random messages to the node, as an init process might send
+// FuzzParseAttach passes random messages to the node, as a shim process might send
 // them.
 func FuzzParseAttach(f *testing.F) {
 	s := model.Spec{Interfaces: []model.Interface{testInterface("eth0", "10.10.0.3/16", "fd00::3/64")}}
@@ -54,7 +54,7 @@ func FuzzParseAttach(f *testing.F) {
 	})
 }
 
-// FuzzParseNodeMessage passes random messages to an init process, as a node might send
+// FuzzParseNodeMessage passes random messages to a shim process, as a node might send
 // them.
 func FuzzParseNodeMessage(f *testing.F) {
 	f.Add([]byte(`{"kind":"attached"}`), 0)

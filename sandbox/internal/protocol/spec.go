@@ -93,6 +93,7 @@ func validateInterfaces(ifs []model.Interface) error {
 	return nil
 }
 
+// ValidateInterface returns an error if no device can be created for in.
 func ValidateInterface(in *model.Interface) error {
 	if in.Name == "" || len(in.Name) > maxDeviceName || strings.ContainsAny(in.Name, "/% \t\n") ||
 		in.Name == "." || in.Name == ".." || in.Name == "lo" {

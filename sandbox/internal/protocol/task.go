@@ -21,13 +21,13 @@ type Task struct {
 	// Rows and Columns are the first size of the terminal; 0: none.
 	Rows, Columns uint16
 	OpenStdin     bool // keep standard input open; otherwise it is /dev/null
-	// StdinOnce closes standard input at the end of the [Console]'s input.
+	// StdinOnce closes standard input at the end of the console's input.
 	StdinOnce bool
 	// Single ends all processes with the command, as in a container. Otherwise a daemon
 	// that the command leaves behind takes its place.
 	Single bool
 
-	// Private are the nodes' private folders as absolute paths, inner ones first. The
+	// Private are the nodes' private directories as absolute paths, inner ones first. The
 	// task sees them empty. A mount may still have its source in one: that is how
 	// containers get Docker's socket.
 	Private []string
@@ -35,8 +35,8 @@ type Task struct {
 	Files   []File
 	Ulimits []Ulimit
 	Sysctls map[string]string // of the network namespace: net.ipv4.ip_forward
-	// Cgroup is the folder of a cgroup (v2) for the command and processes of Exec. The
-	// init stays outside. Empty: no separate cgroup.
+	// Cgroup is the directory of a cgroup (v2) for the command and processes of Exec. The
+	// shim stays outside. Empty: no separate cgroup.
 	Cgroup string
 	// Container makes the task run from an image. Nil: it uses the machine's files.
 	Container *Container
@@ -46,11 +46,11 @@ type Task struct {
 	Orphan time.Duration
 }
 
-// A Mount binds a file or folder of the host to a path in the sandbox.
+// A Mount binds a file or directory of the host to a path in the sandbox.
 type Mount struct {
 	Source, Target string // absolute
 	ReadOnly       bool
-	// Entry makes Target a link to the entry of this name in the folder Source. The
+	// Entry makes Target a link to the entry of this name in the directory Source. The
 	// link stays valid when the entry is replaced, for example a socket by a restart of
 	// its server.
 	Entry string
@@ -81,6 +81,7 @@ type Ulimit struct {
 	Soft, Hard int64  // -1: unlimited
 }
 
+// Rlimit converts u to the values of setrlimit(2).
 func Rlimit(u Ulimit) (*units.Rlimit, error) {
 	r, err := (&units.Ulimit{Name: u.Name, Soft: u.Soft, Hard: u.Hard}).GetRlimit()
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // openCgroup opens the task's cgroup, if it has one.
-func openCgroup(cfg *initConfig) ([]*os.File, error) {
+func openCgroup(cfg *config) ([]*os.File, error) {
 	if cfg.Task == nil || cfg.Task.Cgroup == "" {
 		return nil, nil
 	}
@@ -27,7 +27,7 @@ func openCgroup(cfg *initConfig) ([]*os.File, error) {
 
 // takeOwn stores the last descriptors, which are for the commands, in cfg and returns
 // the others.
-func takeOwn(cfg *initConfig, fds []int) []int {
+func takeOwn(cfg *config, fds []int) []int {
 	take := func() int {
 		last := fds[len(fds)-1]
 		fds = fds[: len(fds)-1 : len(fds)-1]

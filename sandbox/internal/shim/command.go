@@ -18,7 +18,7 @@ import (
 
 // startCommand starts the command of cfg with this process's standard files. It returns
 // the process ID, which is also the ID of the process group.
-func startCommand(cfg *initConfig, tty *sys.Terminal) (pid int, err error) {
+func startCommand(cfg *config, tty *sys.Terminal) (pid int, err error) {
 	path, err := lookPath(cfg.Args[0], cfg.Env, cfg.Dir)
 	if err != nil {
 		return 0, err
@@ -43,7 +43,7 @@ func startCommand(cfg *initConfig, tty *sys.Terminal) (pid int, err error) {
 	return pid, nil
 }
 
-// lookPath finds a program like execvp(3), with the PATH and the folder of the command
+// lookPath finds a program like execvp(3), with the PATH and the directory of the command
 // instead of this process's own.
 func lookPath(name string, env []string, dir string) (string, error) {
 	if strings.Contains(name, "/") {
@@ -57,12 +57,13 @@ func lookPath(name string, env []string, dir string) (string, error) {
 	}
 	var denied error // for a file that exists
 	for _, d := range filepath.SplitList(path) {
-		// An empty element means the current folder.
+		// An empty element means the current directory.
 		candidate := inDir(dir, filepath.Join(d, name))
 		if st, err := os.Stat(candidate); err != nil || st.IsDir() || container.CheckTarget(candidate) != nil {
 			continue
 		}
-		if denied = executable(name, candidate); denied == nil {
+		denied = executable(name, candidate)
+		if denied == nil {
 			return candidate, nil
 		}
 	}

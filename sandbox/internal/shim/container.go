@@ -15,7 +15,7 @@ import (
 
 // openUsers creates the user namespace for a container's commands if the container has
 // several user IDs.
-func (cfg *initConfig) openUsers() ([]*os.File, error) {
+func (cfg *config) openUsers() ([]*os.File, error) {
 	if cfg.RealIDs() {
 		f, err := cfg.Container().IDs.CommandNamespace()
 		return []*os.File{f}, err
@@ -24,14 +24,14 @@ func (cfg *initConfig) openUsers() ([]*os.File, error) {
 }
 
 // setupRoot sets up this process's mount namespace for the container.
-func setupRoot(c *protocol.Container, cfg *initConfig) error {
+func setupRoot(c *protocol.Container, cfg *config) error {
 	root := containerRoot(c, cfg)
 	return root.Mount()
 }
 
 // containerRoot returns the container's root with the files and mounts of the task. A mount at the
 // path of one of the sandbox's own files replaces that file.
-func containerRoot(c *protocol.Container, cfg *initConfig) container.Root {
+func containerRoot(c *protocol.Container, cfg *config) container.Root {
 	root := c.Root
 	root.ID = cfg.Spec.ID
 	root.NoProc, root.Private, root.RealIDs = !cfg.PIDNS, cfg.Task.Private, c.IDs != nil
@@ -55,7 +55,7 @@ func containerRoot(c *protocol.Container, cfg *initConfig) container.Root {
 
 // forkExec starts the task's command, or a program that Exec runs beside it. For the latter
 // user is set if it differs from the task's user.
-func (cfg *initConfig) forkExec(user, path string, args []string, attr *syscall.ProcAttr) (pid int, err error) {
+func (cfg *config) forkExec(user, path string, args []string, attr *syscall.ProcAttr) (pid int, err error) {
 	limits, err := taskLimits(cfg.Task)
 	if err != nil {
 		return 0, err
@@ -65,12 +65,12 @@ func (cfg *initConfig) forkExec(user, path string, args []string, attr *syscall.
 	}
 	c := cfg.Container()
 	if c == nil {
-		folder, err := container.OpenFolder(attr.Dir)
+		workdir, err := container.OpenFolder(attr.Dir)
 		if err != nil {
 			return 0, workdirError(err)
 		}
-		defer func() { _ = folder.Close() }()
-		attr.Dir = fmt.Sprintf("/proc/self/fd/%d", folder.Fd())
+		defer func() { _ = workdir.Close() }()
+		attr.Dir = fmt.Sprintf("/proc/self/fd/%d", workdir.Fd())
 		return container.StartLimited(limits, path, args, attr)
 	}
 	id, err := container.LookupUser(cmp.Or(user, c.User))

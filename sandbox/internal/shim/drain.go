@@ -12,7 +12,7 @@ import (
 
 // When a program ends, data that it has sent may still be in the kernel's socket
 // buffers, and so may the FIN or RST for its peers. Delivering both needs the sandbox's
-// network devices, which exist as long as the init does. So the init stays until
+// network devices, which exist as long as the shim does. So the shim stays until
 // everything is delivered.
 
 // DrainTimeout limits how long the network of a sandbox outlives its processes.
@@ -48,7 +48,7 @@ func (b backlog) empty() bool { return b == backlog{} }
 
 // backlog returns the data that is still to be delivered. It counts as delivered if it
 // cannot be determined.
-func (r *resident) backlog() (b backlog) {
+func (r *shim) backlog() (b backlog) {
 	if r.cfg.Spec.Bare {
 		return b // the machine's network continues to exist
 	}
@@ -64,7 +64,7 @@ func (r *resident) backlog() (b backlog) {
 
 // drain keeps the sandbox's network until its backlog is delivered, for DrainTimeout at
 // most. Meanwhile the node forwards packets; any order to stop ends the wait.
-func (r *resident) drain(events <-chan protocol.LinkEvent) {
+func (r *shim) drain(events <-chan protocol.LinkEvent) {
 	limit, stall := DrainTimeout, drainStall
 	if r.cfg.Task == nil {
 		limit, stall = runDrainTimeout, runDrainStall
@@ -91,7 +91,7 @@ func (r *resident) drain(events <-chan protocol.LinkEvent) {
 }
 
 // drainEvent reports whether the node wants to remove the sandbox's network now.
-func (r *resident) drainEvent(e protocol.LinkEvent) bool {
+func (r *shim) drainEvent(e protocol.LinkEvent) bool {
 	defer sys.CloseFDs(e.FDs)
 	switch {
 	case e.Lost:
@@ -104,9 +104,9 @@ func (r *resident) drainEvent(e protocol.LinkEvent) bool {
 	return false
 }
 
-// leaveCaller lets Run return while the init drains the network. It closes the files
+// leaveCaller lets Run return while the shim drains the network. It closes the files
 // for which a caller may wait: control socket, standard error and terminal.
-func (r *resident) leaveCaller() {
+func (r *shim) leaveCaller() {
 	_ = r.control.Send(protocol.ControlMessage{Kind: protocol.ControlDrains}) // an error means that Run has ended
 	if r.tty != nil {
 		_ = unix.Close(r.tty.FD)

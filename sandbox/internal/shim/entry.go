@@ -10,24 +10,24 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-// An entrySource belongs to a mount that shows one entry of a folder. The folder is
+// An entrySource belongs to a mount that shows one entry of a directory. The directory is
 // mounted where the task can see it, and the target becomes a symbolic link to the
 // entry.
 type entrySource struct {
-	place string // path at which to mount the folder; empty: the task can see it already
-	link  int    // detached, like the folder
+	mountPoint string // path at which to mount the directory; empty: the task can see it already
+	link       int    // detached, like the directory
 }
 
-// visiblePlace returns a path at which a folder inside of a private one can be mounted:
-// the outermost private folder, which the task sees empty. Call it before cover.
-func visiblePlace(t *protocol.Task, folder string) (place string) {
-	folder = resolved(folder)
+// visibleMountPoint returns a path at which a directory inside of a private one can be mounted:
+// the outermost private directory, which the task sees empty. Call it before cover.
+func visibleMountPoint(t *protocol.Task, source string) (mountPoint string) {
+	source = resolved(source)
 	for _, dir := range t.Private {
-		if below(folder, resolved(dir)) && (place == "" || len(resolved(dir)) < len(resolved(place))) {
-			place = dir
+		if below(source, resolved(dir)) && (mountPoint == "" || len(resolved(dir)) < len(resolved(mountPoint))) {
+			mountPoint = dir
 		}
 	}
-	return place
+	return mountPoint
 }
 
 // stageEntry creates the link of mount i if the mount shows one entry.
@@ -36,18 +36,18 @@ func (ts *targets) stageEntry(i int, m *protocol.Mount) (err error) {
 	if e == nil {
 		return nil
 	}
-	folder := m.Source
-	if e.place != "" {
-		folder = e.place
+	source := m.Source
+	if e.mountPoint != "" {
+		source = e.mountPoint
 	}
-	e.link, err = container.OpenLink(filepath.Join(folder, m.Entry), filepath.Join(staging, fmt.Sprintf("link%d", i)))
+	e.link, err = container.OpenLink(filepath.Join(source, m.Entry), filepath.Join(staging, fmt.Sprintf("link%d", i)))
 	return err
 }
 
 func (s *mountSource) bindEntry(target string) error {
-	if s.entry.place != "" {
-		if err := unix.MoveMount(s.fd, "", unix.AT_FDCWD, s.entry.place, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
-			return fmt.Errorf("show %s: %w", s.entry.place, err)
+	if s.entry.mountPoint != "" {
+		if err := unix.MoveMount(s.fd, "", unix.AT_FDCWD, s.entry.mountPoint, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+			return fmt.Errorf("show %s: %w", s.entry.mountPoint, err)
 		}
 	}
 	return container.MountLink(s.entry.link, target)

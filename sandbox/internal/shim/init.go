@@ -18,18 +18,18 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// An initConfig is the configuration that an init has received, with its own state.
-type initConfig struct {
+// A config is the configuration that a shim has received, with its own state.
+type config struct {
 	protocol.Config
 
-	// Descriptors that only the resident has: Task.Cgroup, and the user namespace of a
+	// Descriptors that only the shim has: Task.Cgroup, and the user namespace of a
 	// container's commands.
 	cgroup, users int
 	// first is the running command of a container.
 	first *container.Command
 }
 
-// MaybeInit runs the init of a sandbox if this process was started as one, and then does
+// MaybeInit runs the shim of a sandbox if this process was started as one, and then does
 // not return. See sandbox.MaybeInit.
 func MaybeInit() {
 	if len(os.Args) < 3 || os.Args[0] != protocol.ShimName {
@@ -47,7 +47,7 @@ func MaybeInit() {
 	case protocol.StageFiles:
 		os.Exit(serveFiles())
 	}
-	debug.SetGCPercent(100) // see startInit
+	debug.SetGCPercent(100) // see startShim
 	// Capabilities and the command's PR_SET_PDEATHSIG belong to a thread.
 	runtime.LockOSThread()
 	control, err := protocol.InheritedConn(protocol.DupCloexec(protocol.ControlFD), "control socket")
@@ -55,7 +55,7 @@ func MaybeInit() {
 		fmt.Fprintln(os.Stderr, "ovnd run: this command is internal and cannot be called directly:", err)
 		os.Exit(protocol.ExitFailure)
 	}
-	var cfg initConfig
+	var cfg config
 	var fds []int
 	switch os.Args[1] {
 	case protocol.StageSetup:
@@ -66,7 +66,7 @@ func MaybeInit() {
 	if err == nil {
 		_ = unix.Close(protocol.ControlFD)
 		_ = unix.Close(protocol.ConfigFD)
-		err = reside(control, cfg, fds)
+		err = run(control, cfg, fds)
 	}
 	if err != nil {
 		m := protocol.ControlMessage{Kind: protocol.ControlFailed, Code: protocol.ExitCode(err), Text: err.Error()}
@@ -83,9 +83,9 @@ func MaybeInit() {
 }
 
 // setup sets up the sandbox in this process's new namespaces and then drops the
-// capabilities there. It returns the descriptors for the resident: the queues of the
-// devices, the resolver's sockets and the folder of the node's socket.
-func setup() (cfg initConfig, fds []int, err error) {
+// capabilities there. It returns the descriptors for the shim: the queues of the
+// devices, the resolver's sockets and the directory of the node's socket.
+func setup() (cfg config, fds []int, err error) {
 	if cfg, err = inheritedConfig(); err != nil {
 		return cfg, nil, err
 	}
@@ -112,15 +112,16 @@ func setup() (cfg initConfig, fds []int, err error) {
 	if fds, err = takeDescriptors(slices.Concat(files, users, cgroup)); err != nil {
 		return cfg, nil, err
 	}
-	if err = dropCapabilities(cfg.RealIDs()); err == nil && cfg.Check {
+	err = dropCapabilities(cfg.RealIDs())
+	if err == nil && cfg.Check {
 		err = errChecked
 	}
 	return cfg, fds, err
 }
 
 // makeSandbox sets up mounts, host name and network.
-func makeSandbox(cfg *initConfig) ([]*os.File, error) {
-	folder, err := nodeFolder(cfg)
+func makeSandbox(cfg *config) ([]*os.File, error) {
+	nodeDir, err := openNodeDir(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -154,11 +155,11 @@ func makeSandbox(cfg *initConfig) ([]*os.File, error) {
 		}
 		files = append(files, sockets...)
 	}
-	return append(files, folder...), nil
+	return append(files, nodeDir...), nil
 }
 
 // inheritedConfig reads the configuration and leaves protocol.ConfigFD open.
-func inheritedConfig() (cfg initConfig, err error) {
+func inheritedConfig() (cfg config, err error) {
 	f := os.NewFile(uintptr(protocol.DupCloexec(protocol.ConfigFD)), "init configuration")
 	defer func() { _ = f.Close() }()
 	return cfg, protocol.ReadMemFile(f, &cfg.Config)
@@ -188,5 +189,5 @@ func takeDescriptors(files []*os.File) ([]int, error) {
 	return fds, nil
 }
 
-// errChecked ends the init of Check when its sandbox exists.
+// errChecked ends the shim of Check when its sandbox exists.
 var errChecked = errors.New("sandboxes work")

@@ -23,14 +23,14 @@ const (
 
 // awaitDaemon starts to watch the processes that the command left: see
 // endJobsWithoutDaemon.
-func (r *resident) awaitDaemon() {
+func (r *shim) awaitDaemon() {
 	if r.daemonCheck == nil {
 		r.daemonDeadline, r.daemonCheck = time.Now().Add(daemonTimeout), time.After(daemonInterval)
 	}
 }
 
 // endJobsWithoutDaemon ends the background jobs unless one of the processes is a daemon.
-func (r *resident) endJobsWithoutDaemon() {
+func (r *shim) endJobsWithoutDaemon() {
 	r.daemonCheck = nil
 	if r.ending {
 		return

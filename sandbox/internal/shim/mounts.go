@@ -14,14 +14,14 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// staging is the folder in which the sandbox's private files are created. It is
+// staging is the directory in which the sandbox's private files are created. It is
 // unmounted before the command starts.
 const staging = "/tmp"
 
 const noExec = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
 // setupMounts sets up the sandbox's mounts in this process's mount namespace.
-func setupMounts(cfg *initConfig) error {
+func setupMounts(cfg *config) error {
 	// New mounts of the host still appear here, but mounts of the sandbox do not appear
 	// on the host.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
@@ -136,10 +136,10 @@ func stageEtc(s *model.Spec) error {
 	return nil
 }
 
-// hidden is the folder in a private copy that contains the original folder.
+// hidden is the directory in a private copy that contains the original directory.
 const hidden = ".host"
 
-// privateEtc mounts a folder on /etc that has the same entries, but new files in place
+// privateEtc mounts a directory on /etc that has the same entries, but new files in place
 // of those in replaced. dir is created for it.
 func privateEtc(dir string, replaced map[string][]byte) error {
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -165,8 +165,8 @@ func privateEtc(dir string, replaced map[string][]byte) error {
 	return coverWith("/etc", dir)
 }
 
-// linkOriginal adds a link to the folder to that leads to entry e of the folder from.
-// prefix is the relative path from to to the original folder.
+// linkOriginal adds a link to the directory to that leads to entry e of the directory from.
+// prefix is the relative path from to to the original directory.
 func linkOriginal(from, to, prefix string, e fs.DirEntry) error {
 	target := filepath.Join(prefix, e.Name())
 	if e.Type()&fs.ModeSymlink != 0 {

@@ -13,7 +13,7 @@ import (
 // (systemd-resolved, Avahi, winbind …) and nscd. These know the names of the machine
 // but not those of services.
 
-// nameCaches are the folders of nscd's socket (_PATH_NSCDSOCKET in nscd/nscd-client.h).
+// nameCaches are the directories of nscd's socket (_PATH_NSCDSOCKET in nscd/nscd-client.h).
 var nameCaches = []string{"/run/nscd", "/var/run/nscd"}
 
 // namesByDNS returns an nsswitch.conf(5) in which host names are looked up in

@@ -12,24 +12,24 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-// nodeFolder opens the folder of the node's socket. A task's init reaches the socket
-// through this descriptor after the folder has been covered. It returns no file if the
-// folder stays visible.
-func nodeFolder(cfg *initConfig) ([]*os.File, error) {
+// openNodeDir opens the directory of the node's socket. A task's shim reaches the socket
+// through this descriptor after the directory has been covered. It returns no file if the
+// directory stays visible.
+func openNodeDir(cfg *config) ([]*os.File, error) {
 	if !cfg.covers() {
 		return nil, nil
 	}
 	dir := filepath.Dir(cfg.Spec.NodeSocket)
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, fmt.Errorf("folder of the node's socket: %w", &os.PathError{Op: "open", Path: dir, Err: err})
+		return nil, fmt.Errorf("directory of the node's socket: %w", &os.PathError{Op: "open", Path: dir, Err: err})
 	}
 	return []*os.File{os.NewFile(uintptr(fd), dir)}, nil
 }
 
-// useNodeFolder changes the path of the node's socket so that it goes through the
-// descriptor of its folder, the last of fds. It returns the other descriptors.
-func useNodeFolder(cfg *initConfig, fds []int) []int {
+// useNodeDir changes the path of the node's socket so that it goes through the
+// descriptor of its directory, the last of fds. It returns the other descriptors.
+func useNodeDir(cfg *config, fds []int) []int {
 	if !cfg.covers() {
 		return fds
 	}
@@ -38,12 +38,12 @@ func useNodeFolder(cfg *initConfig, fds []int) []int {
 	return fds[:last:last]
 }
 
-// covers reports whether there are folders that the sandbox does not see.
-func (c *initConfig) covers() bool {
+// covers reports whether there are directories that the sandbox does not see.
+func (c *config) covers() bool {
 	return c.Task != nil && !c.Spec.Bare && (len(c.Task.Private) > 0 || c.Task.Container != nil)
 }
 
-// cover mounts empty folders over the nodes' private folders. Processes in the sandbox
+// cover mounts empty directories over the nodes' private directories. Processes in the sandbox
 // have no capability to unmount them. In new namespaces they cannot do it either,
 // because the mounts are locked there (mount_namespaces(7)).
 func cover(t *protocol.Task) error {
@@ -58,7 +58,7 @@ func cover(t *protocol.Task) error {
 	return nil
 }
 
-// isPrivate reports whether path is in a folder that is covered.
+// isPrivate reports whether path is in a directory that is covered.
 func isPrivate(t *protocol.Task, path string) bool {
 	path = resolved(path)
 	for _, dir := range t.Private {

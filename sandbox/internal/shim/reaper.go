@@ -29,7 +29,7 @@ func reap(events chan<- childEvent) {
 	}
 }
 
-// signalAll sends a signal to every process of the sandbox except its init.
+// signalAll sends a signal to every process of the sandbox except its shim.
 func signalAll(s unix.Signal) {
 	if unix.Getpid() == 1 {
 		_ = unix.Kill(-1, s)

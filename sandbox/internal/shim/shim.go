@@ -22,10 +22,10 @@ import (
 // miss processes that are just being created.
 const killAgain = 100 * time.Millisecond
 
-// A resident is an init after it has set up its sandbox. It has no privileges, and runs
+// A shim is a shim after it has set up its sandbox. It has no privileges, and runs
 // as long as the sandbox exists.
-type resident struct {
-	cfg     initConfig
+type shim struct {
+	cfg     config
 	control *protocol.Conn
 	tty     *sys.Terminal
 	link    *protocol.Link
@@ -53,25 +53,25 @@ type resident struct {
 	sessions map[int]bool
 }
 
-// reside runs the init after the sandbox has been set up. fds are the descriptors from
+// run runs the shim after the sandbox has been set up. fds are the descriptors from
 // setup. It returns nil when no process is left, and an error if the command did not
 // start.
-func reside(control *protocol.Conn, cfg initConfig, fds []int) error {
+func run(control *protocol.Conn, cfg config, fds []int) error {
 	// The command runs as the same user. It must neither read the token from this
 	// process's memory nor take the devices with pidfd_getfd(2).
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
 		return fmt.Errorf("clear the dumpable flag: %w", err)
 	}
 	fds = takeOwn(&cfg, fds)
-	fds = useNodeFolder(&cfg, fds)
+	fds = useNodeDir(&cfg, fds)
 	if !cfg.PIDNS {
 		if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 			return fmt.Errorf("become a subreaper: %w", err)
 		}
 	}
-	r := &resident{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
+	r := &shim{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
 	r.link = protocol.NewLink(&r.cfg.Spec, fds)
-	r.link.Sockets = handsSockets(&r.cfg.Spec)
+	r.link.Sockets = providesSockets(&r.cfg.Spec)
 	if cfg.Spec.Resolver {
 		split := len(fds) - protocol.ResolverSockets
 		r.link.Queues, r.link.Resolver = fds[:split:split], fds[split:]
@@ -80,35 +80,35 @@ func reside(control *protocol.Conn, cfg initConfig, fds []int) error {
 		return r.runTask()
 	}
 	r.tty = sys.ControllingTerminal()
-	return r.run()
+	return r.runCommand()
 }
 
-func (r *resident) run() error {
+func (r *shim) runCommand() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	// The deadline ends receiveOrders. The socket stays open because MaybeInit may
+	// The deadline ends receiveControl. The socket stays open because MaybeInit may
 	// report an error.
 	defer func() { _ = r.control.SetReadDeadline(time.Unix(0, 0)) }()
 	defer cancel()
 
 	events := make(chan protocol.LinkEvent)
 	tasks.Go(func() { r.link.Run(ctx, events) })
-	orders := make(chan protocol.ControlMessage)
-	tasks.Go(func() { r.receiveOrders(ctx, orders) })
+	requests := make(chan protocol.ControlMessage)
+	tasks.Go(func() { r.receiveControl(ctx, requests) })
 	// PID 1 receives only signals that it handles. The signals of job control are for
-	// the command: handling them prevents the init from stopping.
+	// the command: handling them prevents the shim from stopping.
 	signals := make(chan os.Signal, 16)
 	sys.NotifyUnlessIgnored(signals, sys.ForwardedSignals)
 	sys.NotifyUnlessIgnored(signals, []os.Signal{unix.SIGCONT, unix.SIGTTIN, unix.SIGTTOU})
 
-	if err := r.begin(events, orders); err != nil {
+	if err := r.begin(events, requests); err != nil {
 		return err
 	}
 	children := make(chan childEvent)
-	go reap(children) // ends with the last process; run waits for it
-	r.attend(children, orders, events, signals)
-	r.tellExited()
+	go reap(children) // ends with the last process; runCommand waits for it
+	r.loop(children, requests, events, signals)
+	r.reportExit()
 	if !r.gone && !r.backlog().empty() {
 		r.leaveCaller()
 		r.drain(events)
@@ -117,8 +117,8 @@ func (r *resident) run() error {
 }
 
 // begin waits for the node and starts the command.
-func (r *resident) begin(events <-chan protocol.LinkEvent, orders <-chan protocol.ControlMessage) error {
-	if err := r.awaitNode(events, orders); err != nil {
+func (r *shim) begin(events <-chan protocol.LinkEvent, requests <-chan protocol.ControlMessage) error {
+	if err := r.awaitNode(events, requests); err != nil {
 		return err
 	}
 	pid, err := startCommand(&r.cfg, r.tty)
@@ -129,23 +129,23 @@ func (r *resident) begin(events <-chan protocol.LinkEvent, orders <-chan protoco
 	if err != nil {
 		pidfd = -1 // the node does not learn the process ID
 	}
-	r.hasStarted(pid, pidfd)
+	r.recordStart(pid, pidfd)
 	releaseStdio()
 	return nil
 }
 
-// hasStarted records that the command runs, and tells the node.
-func (r *resident) hasStarted(pid, pidfd int) {
+// recordStart records that the command runs, and tells the node.
+func (r *shim) recordStart(pid, pidfd int) {
 	r.pid, r.pidfd, r.running, r.started = pid, pidfd, true, time.Now()
 	r.link.Set(protocol.CommandState{Started: r.started}, pidfd)
 	if pidfd >= 0 {
-		r.tellNode(protocol.ShimMessage{Kind: protocol.EventStarted, Time: r.started}, pidfd)
+		r.sendNode(protocol.ShimMessage{Kind: protocol.EventStarted, Time: r.started}, pidfd)
 	}
 }
 
 // awaitNode returns when the node forwards packets for the sandbox. It returns an error
 // if that fails or Run stops waiting.
-func (r *resident) awaitNode(events <-chan protocol.LinkEvent, orders <-chan protocol.ControlMessage) error {
+func (r *shim) awaitNode(events <-chan protocol.LinkEvent, requests <-chan protocol.ControlMessage) error {
 	for {
 		select {
 		case e := <-events:
@@ -155,7 +155,7 @@ func (r *resident) awaitNode(events <-chan protocol.LinkEvent, orders <-chan pro
 			}
 			r.node = e.Conn
 			return nil
-		case m, ok := <-orders:
+		case m, ok := <-requests:
 			switch {
 			case !ok:
 				return errors.New("ovnd run has ended")
@@ -168,7 +168,7 @@ func (r *resident) awaitNode(events <-chan protocol.LinkEvent, orders <-chan pro
 	}
 }
 
-// releaseStdio closes the init's copies of the command's standard input and output, so
+// releaseStdio closes the shim's copies of the command's standard input and output, so
 // that the other ends of pipes notice when the command closes them. Standard error
 // stays open for stack traces.
 func releaseStdio() {
@@ -182,40 +182,40 @@ func releaseStdio() {
 	}
 }
 
-func (r *resident) receiveOrders(ctx context.Context, orders chan<- protocol.ControlMessage) {
-	defer close(orders)
+func (r *shim) receiveControl(ctx context.Context, requests chan<- protocol.ControlMessage) {
+	defer close(requests)
 	for {
 		var m protocol.ControlMessage
 		if err := r.control.ReceiveInto(&m); err != nil {
 			return
 		}
 		select {
-		case orders <- m:
+		case requests <- m:
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// attend handles events until no process is left. orders is nil for a task.
-func (r *resident) attend(children <-chan childEvent, orders <-chan protocol.ControlMessage, events <-chan protocol.LinkEvent, signals <-chan os.Signal) {
+// loop handles events until no process is left. orders is nil for a task.
+func (r *shim) loop(children <-chan childEvent, requests <-chan protocol.ControlMessage, events <-chan protocol.LinkEvent, signals <-chan os.Signal) {
 	for {
 		select {
 		case c, ok := <-children:
 			if !ok {
 				return
 			}
-			r.child(c)
-		case m, ok := <-orders:
+			r.handleChild(c)
+		case m, ok := <-requests:
 			if !ok {
-				orders = nil
+				requests = nil
 				r.signal(unix.SIGHUP)
 				r.end()
 				continue
 			}
-			r.order(m)
+			r.handleControl(m)
 		case e := <-events:
-			r.event(e)
+			r.handleNodeEvent(e)
 		case s := <-signals:
 			if s != unix.SIGTTIN && s != unix.SIGTTOU {
 				r.signal(s.(syscall.Signal))
@@ -232,7 +232,7 @@ func (r *resident) attend(children <-chan childEvent, orders <-chan protocol.Con
 	}
 }
 
-func (r *resident) child(c childEvent) {
+func (r *shim) handleChild(c childEvent) {
 	if id, ok := r.execs[c.pid]; ok {
 		r.execEnded(id, c)
 		return
@@ -242,7 +242,7 @@ func (r *resident) child(c childEvent) {
 		return
 	}
 	if c.status.Stopped() {
-		r.tell(protocol.ControlMessage{Kind: protocol.ControlStopped, Signal: int(c.status.StopSignal())})
+		r.sendControl(protocol.ControlMessage{Kind: protocol.ControlStopped, Signal: int(c.status.StopSignal())})
 		return
 	}
 	r.status = exitStatus(c.status)
@@ -250,7 +250,7 @@ func (r *resident) child(c childEvent) {
 	if r.inherit() {
 		return
 	}
-	r.tell(protocol.ControlMessage{Kind: protocol.ControlExited, Code: r.status.Code, Signal: r.status.Signal, Terminal: r.holdsTerminal()})
+	r.sendControl(protocol.ControlMessage{Kind: protocol.ControlExited, Code: r.status.Code, Signal: r.status.Signal, Terminal: r.holdsTerminal()})
 	switch {
 	case r.ending, r.cfg.Task != nil && (r.status.Code != 0 || r.cfg.Task.Single || r.cfg.first != nil):
 		r.killAll() // the grace period is over, or the caller has ended
@@ -273,7 +273,7 @@ func exitStatus(s unix.WaitStatus) protocol.ExitStatus {
 }
 
 // holdsTerminal reports whether the terminal's foreground is in the sandbox.
-func (r *resident) holdsTerminal() bool {
+func (r *shim) holdsTerminal() bool {
 	pgrp := r.tty.Foreground()
 	if pgrp <= 0 {
 		return false
@@ -281,7 +281,7 @@ func (r *resident) holdsTerminal() bool {
 	return r.cfg.PIDNS || pgrp == r.pid || r.tty.Abandoned()
 }
 
-func (r *resident) order(m protocol.ControlMessage) {
+func (r *shim) handleControl(m protocol.ControlMessage) {
 	switch m.Kind {
 	case protocol.ControlSignal:
 		r.signal(unix.Signal(m.Signal))
@@ -296,14 +296,14 @@ func (r *resident) order(m protocol.ControlMessage) {
 	}
 }
 
-// event handles a message of the node.
-func (r *resident) event(e protocol.LinkEvent) {
+// handleNodeEvent handles a message of the node.
+func (r *shim) handleNodeEvent(e protocol.LinkEvent) {
 	defer sys.CloseFDs(e.FDs)
 	switch {
 	case e.Lost:
 		if r.node == e.Conn {
 			r.node = nil
-			r.awaitAnother()
+			r.startOrphanTimer()
 		}
 		return
 	case e.Message.Kind == protocol.NodeAttached:
@@ -313,10 +313,10 @@ func (r *resident) event(e protocol.LinkEvent) {
 	switch e.Message.Kind {
 	case protocol.NodeGone:
 		r.gone = true
-		r.tell(protocol.ControlMessage{Kind: protocol.ControlNotice, Text: "the sandbox has lost its networks, ending the command: " + e.Message.Text})
+		r.sendControl(protocol.ControlMessage{Kind: protocol.ControlNotice, Text: "the sandbox has lost its networks, ending the command: " + e.Message.Text})
 		r.end()
 	case protocol.NodeGoodbye:
-		r.tell(protocol.ControlMessage{Kind: protocol.ControlNotice, Text: "the node is shutting down, ending the command"})
+		r.sendControl(protocol.ControlMessage{Kind: protocol.ControlNotice, Text: "the node is shutting down, ending the command"})
 		r.end()
 	case protocol.NodeExec:
 		r.exec(e)
@@ -328,7 +328,7 @@ func (r *resident) event(e protocol.LinkEvent) {
 		r.connect(e)
 	case protocol.NodeSockets:
 		fds := sockets.Open()
-		r.tellNode(protocol.ShimMessage{Kind: protocol.EventSockets}, fds...)
+		r.sendNode(protocol.ShimMessage{Kind: protocol.EventSockets}, fds...)
 		sys.CloseFDs(fds)
 	case protocol.NodeResize:
 		if r.log != nil {
@@ -339,7 +339,7 @@ func (r *resident) event(e protocol.LinkEvent) {
 
 // connect connects the command's streams to a new node. The caller closes the
 // descriptors.
-func (r *resident) connect(e protocol.LinkEvent) {
+func (r *shim) connect(e protocol.LinkEvent) {
 	var files [protocol.StdFiles]*os.File
 	for i := range files {
 		files[i] = os.NewFile(uintptr(protocol.DupCloexec(e.FDs[i])), "console")
@@ -357,29 +357,29 @@ func (r *resident) connect(e protocol.LinkEvent) {
 
 // attached handles a new connection. If the command has started since the attach
 // message was sent, it tells the node.
-func (r *resident) attached(e protocol.LinkEvent) {
+func (r *shim) attached(e protocol.LinkEvent) {
 	r.node, r.orphan = e.Conn, nil
 	if e.State.Started.IsZero() && !r.started.IsZero() && r.pidfd >= 0 {
-		r.tellNode(protocol.ShimMessage{Kind: protocol.EventStarted, Time: r.started}, r.pidfd)
+		r.sendNode(protocol.ShimMessage{Kind: protocol.EventStarted, Time: r.started}, r.pidfd)
 	}
 }
 
-// tellNode sends m to the node, if there is one. The next node learns the command's
+// sendNode sends m to the node, if there is one. The next node learns the command's
 // state when it attaches the sandbox.
-func (r *resident) tellNode(m protocol.ShimMessage, fds ...int) {
+func (r *shim) sendNode(m protocol.ShimMessage, fds ...int) {
 	if r.node != nil {
 		_ = r.node.SendInTime(m, fds...)
 	}
 }
 
-func (r *resident) tellExited() {
-	r.tellNode(protocol.ShimMessage{Kind: protocol.EventExited, Exit: &r.status})
+func (r *shim) reportExit() {
+	r.sendNode(protocol.ShimMessage{Kind: protocol.EventExited, Exit: &r.status})
 }
 
 // signal sends s to the command. Signals that terminals send go to the command's
 // process group, others only to its process. If the command has ended, signals that
 // would have ended it end the processes that it left behind.
-func (r *resident) signal(s unix.Signal) {
+func (r *shim) signal(s unix.Signal) {
 	if !r.running {
 		if sys.IsFatal(s) {
 			r.end()
@@ -397,7 +397,7 @@ func (r *resident) signal(s unix.Signal) {
 
 // end tells the command, or the processes that it left behind, to end, and kills all
 // processes after protocol.EndGrace.
-func (r *resident) end() {
+func (r *shim) end() {
 	if r.ending {
 		return
 	}
@@ -412,7 +412,7 @@ func (r *resident) end() {
 }
 
 // stop sends s to the command, and kills all processes after grace.
-func (r *resident) stop(s unix.Signal, grace time.Duration) {
+func (r *shim) stop(s unix.Signal, grace time.Duration) {
 	r.killAfter(grace)
 	r.signalCommand(s)
 	r.signalCommand(unix.SIGCONT)
@@ -420,7 +420,7 @@ func (r *resident) stop(s unix.Signal, grace time.Duration) {
 
 // killAfter kills all processes after grace, or earlier if an earlier call set a
 // shorter time.
-func (r *resident) killAfter(grace time.Duration) {
+func (r *shim) killAfter(grace time.Duration) {
 	at := time.Now().Add(grace)
 	if r.ending && !r.killAt.IsZero() && r.killAt.Before(at) {
 		return
@@ -428,18 +428,18 @@ func (r *resident) killAfter(grace time.Duration) {
 	r.ending, r.killAt, r.kill = true, at, time.After(grace)
 }
 
-func (r *resident) killAll() { r.killAfter(0) }
+func (r *shim) killAll() { r.killAfter(0) }
 
-// tell sends m to Run. It ignores errors, because receiveOrders notices when Run has
+// sendControl sends m to Run. It ignores errors, because receiveControl notices when Run has
 // ended.
-func (r *resident) tell(m protocol.ControlMessage) {
+func (r *shim) sendControl(m protocol.ControlMessage) {
 	if r.cfg.Task == nil {
 		_ = r.control.Send(m)
 	}
 }
 
-// handsSockets reports whether the init of s can provide sockets of its network
+// providesSockets reports whether the shim of s can provide sockets of its network
 // namespace.
-func handsSockets(s *model.Spec) bool {
+func providesSockets(s *model.Spec) bool {
 	return protocol.HasOwnNetwork(s) && !s.Bare && sockets.Prepared(sys.ProcSys)
 }

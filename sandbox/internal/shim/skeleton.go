@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stateFolders are where daemons keep what they write. Packages prepare them
+// stateDirs are where daemons keep what they write. Packages prepare them
 // for a system user, so that a daemon which is started by anyone else fails on
 // the first of them. Where the user could not write to one, the sandbox has a
 // private copy of its skeleton, in memory:
 //   - what the user can write to (their /run/user/UID, a home in /var/lib)
 //     is the host's own;
-//   - folders are new and the user's, two levels deep; deeper ones, and very
+//   - directories are new and the user's, two levels deep; deeper ones, and very
 //     large ones, are links to the host's;
 //   - files and sockets are links to the host's, those left out that would be
 //     of no use: unreadable ones, and *.pid, whose processes are elsewhere.
@@ -25,20 +25,20 @@ import (
 // So a daemon can make its files there, and a program that looks up the host's
 // finds them. /tmp is not among these: it is writable, and the user's files in
 // it are meant.
-var stateFolders = []string{"/run", "/var/log", "/var/lib", "/var/cache"}
+var stateDirs = []string{"/run", "/var/log", "/var/lib", "/var/cache"}
 
 const (
 	skeletonDepth = 2
-	// skeletonEntries is the number of entries up to which folders are copied entry by
+	// skeletonEntries is the number of entries up to which directories are copied entry by
 	// entry.
 	skeletonEntries = 1000
 )
 
-// stageSkeletons covers the state folders to which the user cannot write. With all set,
+// stageSkeletons covers the state directories to which the user cannot write. With all set,
 // as for tasks of a node that runs as root, it covers all of them. base is an empty
-// folder.
+// directory.
 func stageSkeletons(base string, all bool) error {
-	for _, dir := range stateFolders {
+	for _, dir := range stateDirs {
 		st, err := os.Lstat(dir)
 		if err != nil || !st.IsDir() {
 			continue
@@ -55,12 +55,12 @@ func stageSkeletons(base string, all bool) error {
 	return nil
 }
 
-// stageForeign covers the folders in dir that belong, entirely or in part, to another
-// user: without capabilities root may not write to folders of system users.
+// stageForeign covers the directories in dir that belong, entirely or in part, to another
+// user: without capabilities root may not write to directories of system users.
 func stageForeign(base, dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil // a folder that cannot be listed stays unchanged
+		return nil // a directory that cannot be listed stays unchanged
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
@@ -74,7 +74,7 @@ func stageForeign(base, dir string) error {
 	return nil
 }
 
-// foreign reports whether the user cannot write to a folder or to one of its entries.
+// foreign reports whether the user cannot write to a directory or to one of its entries.
 func foreign(dir string) bool {
 	if unix.Access(dir, unix.R_OK|unix.X_OK) != nil || tooLarge(dir) {
 		return false // it cannot be copied
@@ -95,7 +95,7 @@ func foreign(dir string) bool {
 	return false
 }
 
-// stageSkeleton covers a folder with its private copy. For all, see skeleton.
+// stageSkeleton covers a directory with its private copy. For all, see skeleton.
 func stageSkeleton(base, dir string, all bool) error {
 	private := filepath.Join(base, dir)
 	if err := os.MkdirAll(private, 0o755); err != nil {
@@ -110,9 +110,9 @@ func stageSkeleton(base, dir string, all bool) error {
 	return nil
 }
 
-// skeleton creates counterparts of the entries of from in the folder to. prefix is the
+// skeleton creates counterparts of the entries of from in the directory to. prefix is the
 // relative path from to to the original of from, and depth the number of levels that
-// are copied. With all set, folders to which the user can write are copied too.
+// are copied. With all set, directories to which the user can write are copied too.
 func skeleton(from, to, prefix string, depth int, all bool) error {
 	entries, err := os.ReadDir(from)
 	if err != nil {
@@ -123,7 +123,7 @@ func skeleton(from, to, prefix string, depth int, all bool) error {
 			continue
 		}
 		if e.IsDir() {
-			err = skeletonFolder(from, to, prefix, e, depth, all)
+			err = skeletonDir(from, to, prefix, e, depth, all)
 		} else {
 			err = skeletonFile(from, to, prefix, e)
 		}
@@ -135,9 +135,9 @@ func skeleton(from, to, prefix string, depth int, all bool) error {
 	return nil
 }
 
-func skeletonFolder(from, to, prefix string, e fs.DirEntry, depth int, all bool) error {
+func skeletonDir(from, to, prefix string, e fs.DirEntry, depth int, all bool) error {
 	original, private := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
-	// Each folder in /run/user belongs to a user.
+	// Each directory in /run/user belongs to a user.
 	own := original == "/run/user" || !all && unix.Access(original, unix.W_OK|unix.X_OK) == nil
 	readable := unix.Access(original, unix.R_OK|unix.X_OK) == nil
 	if readable && !own && (depth == 1 || tooLarge(original)) {

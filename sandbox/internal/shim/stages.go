@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-// serveFiles runs the process of [OpenFiles] and returns the exit code.
+// serveFiles runs the process of sandbox.OpenFiles and returns the exit code.
 func serveFiles() int {
 	var root container.Root
 	err := protocol.ReadMemFile(os.NewFile(protocol.ControlFD, "configuration"), &root)
@@ -31,7 +31,7 @@ func serveFiles() int {
 	return 0
 }
 
-// startJoined starts the init in the namespaces that this process has joined, and in
+// startJoined starts the shim in the namespaces that this process has joined, and in
 // new namespaces of the other kinds. It returns the exit code.
 func startJoined() int {
 	for fd := range 3 {
@@ -57,7 +57,7 @@ func startJoined() int {
 		err = proc.Start()
 	}
 	if err == nil {
-		return 0 // the init continues by itself
+		return 0 // the shim continues by itself
 	}
 	control, cerr := protocol.InheritedConn(protocol.DupCloexec(protocol.ControlFD), "control socket")
 	if cerr == nil {

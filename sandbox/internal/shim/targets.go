@@ -15,25 +15,25 @@ import (
 )
 
 // targets creates mount points for a task's mounts and files where the host has none.
-// It creates them in a private copy of the nearest existing folder, which has links to
-// the folder's other entries, and not on the host. The exception are folders to which
+// It creates them in a private copy of the nearest existing directory, which has links to
+// the directory's other entries, and not on the host. The exception are directories to which
 // the user can write: missing mount points are created there.
 type targets struct {
 	base string // in staging, for the copies
 	tmp  int    // the host's /tmp, detached; -1: not needed
-	root string // of a private root folder, empty without one
+	root string // of a private root directory, empty without one
 	made int
-	all  bool // no folder is the user's own: that of root
+	all  bool // no directory is the user's own: that of root
 
 	sources []mountSource // of the mounts, on the host
 }
 
 // A mountSource is a detached copy of a mount's source, because staging or a private
-// copy of a folder may cover the original.
+// copy of a directory may cover the original.
 type mountSource struct {
-	fd     int
-	folder bool // the target must be a folder, too
-	entry  *entrySource
+	fd    int
+	isDir bool // the target must be a directory, too
+	entry *entrySource
 }
 
 func (s *mountSource) close() {
@@ -48,7 +48,7 @@ func openSource(path string) (s mountSource, err error) {
 	if err != nil {
 		return s, err
 	}
-	s.folder = st.IsDir()
+	s.isDir = st.IsDir()
 	s.fd, err = unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_RECURSIVE)
 	if err != nil {
 		return s, &fs.PathError{Op: "open_tree", Path: path, Err: err}
@@ -57,7 +57,7 @@ func openSource(path string) (s mountSource, err error) {
 }
 
 // newTargets returns the targets for cfg. Call it before staging is mounted.
-func newTargets(cfg *initConfig) (*targets, error) {
+func newTargets(cfg *config) (*targets, error) {
 	ts := &targets{base: filepath.Join(staging, "targets"), tmp: -1, all: cfg.Root}
 	t := cfg.Task
 	if t == nil {
@@ -72,7 +72,7 @@ func newTargets(cfg *initConfig) (*targets, error) {
 	}
 	tmp, err := openSource(staging)
 	if err != nil {
-		return nil, fmt.Errorf("keep %s for a private root folder: %w", staging, err)
+		return nil, fmt.Errorf("keep %s for a private root directory: %w", staging, err)
 	}
 	ts.tmp = tmp.fd
 	return ts, nil
@@ -89,8 +89,8 @@ func (ts *targets) openSources(t *protocol.Task, private bool) (err error) {
 			return fmt.Errorf("bind mount on %s: %w", m.Target, err)
 		}
 		if m.Entry != "" {
-			ts.sources[i].folder = false
-			ts.sources[i].entry = &entrySource{link: -1, place: visiblePlace(t, m.Source)}
+			ts.sources[i].isDir = false
+			ts.sources[i].entry = &entrySource{link: -1, mountPoint: visibleMountPoint(t, m.Source)}
 		}
 	}
 	return nil
@@ -116,9 +116,9 @@ func wantsRoot(t *protocol.Task) bool {
 	return false
 }
 
-// make creates path, a folder or an empty file, unless it exists. It returns the path
-// at which it can be found until finish changes to the private root folder.
-func (ts *targets) make(path string, folder bool) (string, error) {
+// make creates path, a directory or an empty file, unless it exists. It returns the path
+// at which it can be found until finish changes to the private root directory.
+func (ts *targets) make(path string, isDir bool) (string, error) {
 	path = filepath.Join("/", path)
 	if err := container.CheckTarget(path); err != nil {
 		return "", err
@@ -133,7 +133,7 @@ func (ts *targets) make(path string, folder bool) (string, error) {
 			break
 		}
 		if err == nil || !errors.Is(err, fs.ErrNotExist) {
-			return "", errors.Join(err, fmt.Errorf("%s is not a folder", above))
+			return "", errors.Join(err, fmt.Errorf("%s is not a directory", above))
 		}
 		above = filepath.Dir(above)
 	}
@@ -141,7 +141,7 @@ func (ts *targets) make(path string, folder bool) (string, error) {
 		return "", fmt.Errorf("make a private %s: %w", above, err)
 	}
 	path = ts.inRoot(path)
-	if folder {
+	if isDir {
 		return path, os.MkdirAll(path, 0o755)
 	}
 	return path, emptyFile(path)
@@ -188,7 +188,7 @@ func sameDevice(a, b string) (bool, error) {
 	return sa.Dev == sb.Dev, nil
 }
 
-// privateRoot creates a folder in memory with all entries of /, including the present
+// privateRoot creates a directory in memory with all entries of /, including the present
 // mounts.
 func (ts *targets) privateRoot() error {
 	root := filepath.Join(ts.base, "root")
@@ -244,7 +244,7 @@ func attachMount(fd int, target string) error {
 	return nil
 }
 
-// finish unmounts staging and changes to the private root folder, if there is one.
+// finish unmounts staging and changes to the private root directory, if there is one.
 func (ts *targets) finish() error {
 	if ts.tmp >= 0 {
 		defer func() { _ = unix.Close(ts.tmp) }()
@@ -255,15 +255,15 @@ func (ts *targets) finish() error {
 		}
 		return nil
 	}
-	// The old root folder covers the new one, pivot_root(2).
+	// The old root directory covers the new one, pivot_root(2).
 	if err := os.Chdir(ts.root); err != nil {
 		return err
 	}
 	if err := unix.PivotRoot(".", "."); err != nil {
-		return fmt.Errorf("change to a private root folder: %w", err)
+		return fmt.Errorf("change to a private root directory: %w", err)
 	}
 	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
-		return fmt.Errorf("unmount the host's root folder: %w", err)
+		return fmt.Errorf("unmount the host's root directory: %w", err)
 	}
 	return os.Chdir("/")
 }

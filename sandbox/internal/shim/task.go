@@ -19,13 +19,13 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// runTask is like run, for a task. Nobody waits at the other end of the control socket
+// runTask is like runCommand, for a task. Nobody waits at the other end of the control socket
 // after the sandbox has been set up, and the command's exit status is kept until a node
 // has received it.
-func (r *resident) runTask() error {
+func (r *shim) runTask() error {
 	var err error
 	unix.CloseOnExec(protocol.LogFD)
-	if r.log, err = logs.NewWriter(r.cfg.Task.Log, os.NewFile(protocol.LogFD, "log folder")); err != nil {
+	if r.log, err = logs.NewWriter(r.cfg.Task.Log, os.NewFile(protocol.LogFD, "log directory")); err != nil {
 		return err
 	}
 	if r.cfg.Console {
@@ -52,8 +52,8 @@ func (r *resident) runTask() error {
 		r.status = protocol.NotStarted(err)
 	} else {
 		children := make(chan childEvent)
-		go reap(children) // ends with the last process; attend waits for it
-		r.attend(children, nil, events, signals)
+		go reap(children) // ends with the last process; loop waits for it
+		r.loop(children, nil, events, signals)
 	}
 	r.log.Close()
 	if r.deliver(events) {
@@ -62,17 +62,17 @@ func (r *resident) runTask() error {
 	return nil
 }
 
-func (r *resident) beginTask() error {
+func (r *shim) beginTask() error {
 	pid, pidfd, err := startTaskCommand(&r.cfg, r.log)
 	if err != nil {
 		return err
 	}
-	r.hasStarted(pid, pidfd)
+	r.recordStart(pid, pidfd)
 	return nil
 }
 
-// awaitAnother limits how long a task lives without a node.
-func (r *resident) awaitAnother() {
+// startOrphanTimer limits how long a task lives without a node.
+func (r *shim) startOrphanTimer() {
 	if r.cfg.Task != nil {
 		r.orphan = time.After(r.cfg.Task.Orphan)
 	}
@@ -81,11 +81,11 @@ func (r *resident) awaitAnother() {
 // deliver sends the command's exit status to the node, or to the next one. It returns
 // true when a node has it, and false if there is no node or it no longer knows the
 // sandbox.
-func (r *resident) deliver(events <-chan protocol.LinkEvent) bool {
+func (r *shim) deliver(events <-chan protocol.LinkEvent) bool {
 	r.link.Set(protocol.CommandState{Started: r.started, Exit: &r.status}, -1)
-	r.tellExited()
+	r.reportExit()
 	if r.node == nil {
-		r.awaitAnother()
+		r.startOrphanTimer()
 	}
 	for {
 		select {
@@ -94,14 +94,14 @@ func (r *resident) deliver(events <-chan protocol.LinkEvent) bool {
 			switch {
 			case e.Lost:
 				r.node = nil
-				r.awaitAnother()
+				r.startOrphanTimer()
 			case e.Message.Kind == protocol.NodeAttached && e.State.Exit != nil, e.Message.Kind == protocol.NodeAck:
 				return true
 			case e.Message.Kind == protocol.NodeGone:
 				return false
 			case e.Message.Kind == protocol.NodeAttached:
 				r.node, r.orphan = e.Conn, nil
-				r.tellExited()
+				r.reportExit()
 			}
 		case <-r.orphan:
 			return false
@@ -111,7 +111,7 @@ func (r *resident) deliver(events <-chan protocol.LinkEvent) bool {
 
 // endWithoutDaemons ends a task whose command has succeeded, if only processes of Exec
 // are left.
-func (r *resident) endWithoutDaemons() {
+func (r *shim) endWithoutDaemons() {
 	switch {
 	case r.running || r.ending:
 	case r.cfg.Task == nil:
@@ -124,7 +124,7 @@ func (r *resident) endWithoutDaemons() {
 // inherit makes a daemon that a successful command left behind the task's command: it
 // gets the signals, and its exit status is the task's. If there are several daemons, it
 // is the oldest.
-func (r *resident) inherit() bool {
+func (r *shim) inherit() bool {
 	if r.cfg.Task == nil || r.cfg.Task.Single || r.cfg.first != nil || r.ending || r.status.Code != 0 {
 		return false
 	}
@@ -137,13 +137,13 @@ func (r *resident) inherit() bool {
 
 // daemons returns the processes that the command left behind, without processes of Exec
 // and those in their sessions.
-func (r *resident) daemons() []process {
+func (r *shim) daemons() []process {
 	return slices.DeleteFunc(readProcesses(children(unix.Getpid())), func(p process) bool { return r.sessions[p.session] })
 }
 
 // forgetSessions removes sessions without processes, because the kernel may reuse their
 // IDs.
-func (r *resident) forgetSessions() {
+func (r *shim) forgetSessions() {
 	used := make(map[int]bool)
 	for _, p := range readProcesses(Descendants(unix.Getpid())) {
 		used[p.session] = true
@@ -152,11 +152,11 @@ func (r *resident) forgetSessions() {
 }
 
 // exec runs a process beside the command.
-func (r *resident) exec(e protocol.LinkEvent) {
+func (r *shim) exec(e protocol.LinkEvent) {
 	id := e.Message.Exec
 	fail := func(err error) {
 		status := protocol.NotStarted(err)
-		r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecFailed, Exec: id, Exit: &status})
+		r.sendNode(protocol.ShimMessage{Kind: protocol.EventExecFailed, Exec: id, Exit: &status})
 	}
 	if r.ending || !r.running && r.cfg.Task == nil {
 		fail(protocol.ErrEnded)
@@ -194,32 +194,33 @@ func (r *resident) exec(e protocol.LinkEvent) {
 	}
 	defer sys.ClosePIDFD(pidfd)
 	r.execs[pid], r.sessions[pid] = id, true
-	r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecuted, Exec: id}, pidfd)
+	r.sendNode(protocol.ShimMessage{Kind: protocol.EventExecuted, Exec: id}, pidfd)
 }
 
 // readExec reads a command from a memfd. The caller still owns the descriptor.
 func readExec(fd int) (cmd protocol.ExecCommand, err error) {
 	f := os.NewFile(uintptr(protocol.DupCloexec(fd)), "ovnd-exec")
 	defer func() { _ = f.Close() }()
-	if err = protocol.ReadMemFile(f, &cmd); err == nil && len(cmd.Args) == 0 {
+	err = protocol.ReadMemFile(f, &cmd)
+	if err == nil && len(cmd.Args) == 0 {
 		err = errors.New("no command given")
 	}
 	return cmd, err
 }
 
-func (r *resident) execEnded(id uint64, c childEvent) {
+func (r *shim) execEnded(id uint64, c childEvent) {
 	if c.status.Stopped() {
 		return
 	}
 	delete(r.execs, c.pid)
 	r.forgetSessions()
 	status := exitStatus(c.status)
-	r.tellNode(protocol.ShimMessage{Kind: protocol.EventExecExited, Exec: id, Exit: &status})
+	r.sendNode(protocol.ShimMessage{Kind: protocol.EventExecExited, Exec: id, Exit: &status})
 	r.endWithoutDaemons()
 }
 
 // signalFor sends a signal to a process of Exec, or to the command.
-func (r *resident) signalFor(m protocol.NodeMessage) {
+func (r *shim) signalFor(m protocol.NodeMessage) {
 	s := unix.Signal(m.Signal)
 	if m.Exec == 0 {
 		r.signalCommand(s)
@@ -234,7 +235,7 @@ func (r *resident) signalFor(m protocol.NodeMessage) {
 
 // signalCommand sends s to the command or, if that has ended, to the processes that it
 // left behind.
-func (r *resident) signalCommand(s unix.Signal) {
+func (r *shim) signalCommand(s unix.Signal) {
 	switch {
 	case !r.running:
 		signalAll(s)

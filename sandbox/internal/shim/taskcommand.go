@@ -31,7 +31,7 @@ func takeConsole(once bool) *logs.Console {
 }
 
 // taskLimits returns the limits for the task's processes. They cannot exceed this process's
-// hard limits, because a sandbox has no capability to raise these. The init does not
+// hard limits, because a sandbox has no capability to raise these. The shim does not
 // get the limits, because it may need more threads, descriptors and memory.
 func taskLimits(t *protocol.Task) ([]container.Limit, error) {
 	if t == nil {
@@ -54,7 +54,7 @@ func taskLimits(t *protocol.Task) ([]container.Limit, error) {
 
 // startTaskCommand starts the command of a task in its own session. Its output goes to
 // the log.
-func startTaskCommand(cfg *initConfig, log *logs.Writer) (pid, pidfd int, err error) {
+func startTaskCommand(cfg *config, log *logs.Writer) (pid, pidfd int, err error) {
 	if err := checkDir(cfg.Dir); err != nil {
 		return 0, -1, err
 	}
@@ -96,21 +96,21 @@ func CheckWorkdir(dir string) error {
 	return checkDir(dir)
 }
 
-// checkDir distinguishes a missing working folder from a missing program.
+// checkDir distinguishes a missing working directory from a missing program.
 func checkDir(dir string) error {
-	folder, err := container.OpenFolder(dir)
+	f, err := container.OpenFolder(dir)
 	if err != nil {
 		return workdirError(err)
 	}
-	return folder.Close()
+	return f.Close()
 }
 
 func workdirError(err error) error {
-	return &protocol.ExitError{Code: protocol.ExitNotExecutable, Err: fmt.Errorf("--workdir must name a folder that the sandbox has: %w", err)}
+	return &protocol.ExitError{Code: protocol.ExitNotExecutable, Err: fmt.Errorf("--workdir must name a directory that the sandbox has: %w", err)}
 }
 
 // taskPath returns the file to execute.
-func (c *initConfig) taskPath() (string, error) {
+func (c *config) taskPath() (string, error) {
 	if c.Task.Path != "" {
 		return c.Task.Path, nil
 	}
@@ -121,7 +121,7 @@ func (c *initConfig) taskPath() (string, error) {
 	return path, err
 }
 
-// taskFiles returns the command's standard files, and the ends that the init keeps
+// taskFiles returns the command's standard files, and the ends that the shim keeps
 // open.
 func taskFiles(t *protocol.Task, log *logs.Writer) (files [3]*os.File, keep []io.Closer, err error) {
 	if t.TTY {

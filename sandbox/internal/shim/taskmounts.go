@@ -24,7 +24,7 @@ func stageTask(t *protocol.Task, ts *targets) error {
 		if below(m.Target, staging) {
 			continue // it belongs to the user: see bindMount
 		}
-		if _, err := ts.make(m.Target, ts.sources[i].folder); err != nil {
+		if _, err := ts.make(m.Target, ts.sources[i].isDir); err != nil {
 			return fmt.Errorf("bind mount of %s on %s: %w", m.Source, m.Target, err)
 		}
 	}
@@ -36,7 +36,7 @@ func stageTask(t *protocol.Task, ts *targets) error {
 	return nil
 }
 
-// below reports whether path is in the folder dir.
+// below reports whether path is in the directory dir.
 func below(path, dir string) bool {
 	return strings.HasPrefix(filepath.Clean(path)+"/", dir+"/")
 }
@@ -57,14 +57,14 @@ func bindMounts(t *protocol.Task, sources []mountSource) error {
 func bindMount(m *protocol.Mount, from mountSource) error {
 	defer from.close()
 	if below(m.Target, staging) {
-		if err := makeTarget(m, from.folder); err != nil {
+		if err := makeTarget(m, from.isDir); err != nil {
 			return err
 		}
 	}
 	if m.Entry != "" {
 		return from.bindEntry(m.Target)
 	}
-	if err := container.CheckKind(m.Source, from.folder, m.Target); err != nil {
+	if err := container.CheckKind(m.Source, from.isDir, m.Target); err != nil {
 		return err
 	}
 	if err := attachMount(from.fd, m.Target); err != nil {
@@ -81,14 +81,14 @@ func bindMount(m *protocol.Mount, from mountSource) error {
 }
 
 // makeTarget creates the target of a mount if it does not exist.
-func makeTarget(m *protocol.Mount, folder bool) error {
+func makeTarget(m *protocol.Mount, isDir bool) error {
 	if err := container.CheckTarget(m.Target); err != nil {
 		return err
 	}
 	if _, err := os.Stat(m.Target); err == nil {
 		return nil
 	}
-	if folder {
+	if isDir {
 		return os.MkdirAll(m.Target, 0o755)
 	}
 	return emptyFile(m.Target)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ProcSys is the directory of the kernel's parameters.
 const ProcSys = "/proc/sys"
 
 // ExplainNamespaces adds the remedy to an error from creating namespaces or from the
@@ -43,6 +44,7 @@ func ExplainNamespaces(err error, sys string) error {
 	return err
 }
 
+// TUNPath is the device file for TUN devices.
 const TUNPath = "/dev/net/tun"
 
 // CheckTUN returns an error with the remedy if the TUN device cannot be opened.

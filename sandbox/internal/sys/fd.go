@@ -24,6 +24,7 @@ func Descriptors(files []*os.File) ([]int, error) {
 	return fds, nil
 }
 
+// CloseFiles closes the files and ignores errors.
 func CloseFiles(files []*os.File) {
 	for _, f := range files {
 		_ = f.Close()
@@ -40,6 +41,7 @@ func Readable(fds []int) bool {
 	return err == nil && n > 0
 }
 
+// CloseFDs closes the descriptors and ignores errors.
 func CloseFDs(fds []int) {
 	for _, fd := range fds {
 		_ = unix.Close(fd)
@@ -53,6 +55,7 @@ func ClosePIDFD(fd int) {
 	}
 }
 
+// Sleep returns after d, or earlier if ctx ends.
 func Sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):

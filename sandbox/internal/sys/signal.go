@@ -9,7 +9,7 @@ import (
 )
 
 // ForwardedSignals are the signals that Run forwards to the command. SIGCONT belongs to job
-// control (see attendant.resume). The missing signals report faults or children, or are
+// control (see runClient.resume). The missing signals report faults or children, or are
 // used by the Go runtime.
 var ForwardedSignals = []os.Signal{
 	unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2,

@@ -12,7 +12,7 @@ const (
 	TCPClosing     = 11
 )
 
-// TCPSockets returns the TCP sockets of a process's network namespace; dir is its folder in
+// TCPSockets returns the TCP sockets of a process's network namespace; dir is its directory in
 // /proc. There are none if they cannot be read.
 func TCPSockets(dir string) procfs.NetTCP {
 	fs, err := procfs.NewFS(dir)

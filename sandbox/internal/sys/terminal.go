@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Terminal is the controlling terminal of this process. The nil *terminal is valid
+// A Terminal is the controlling terminal of this process. The nil *Terminal is valid
 // and means that there is none.
 type Terminal struct {
 	FD   int
@@ -31,6 +31,7 @@ func ControllingTerminal() *Terminal {
 	return &Terminal{FD: fd, mode: *mode}
 }
 
+// Close closes the descriptor of the terminal.
 func (t *Terminal) Close() {
 	if t != nil {
 		_ = unix.Close(t.FD)
@@ -105,6 +106,7 @@ func withoutTTOU(f func() error) error {
 	return err
 }
 
+// IsTerminal reports whether fd is a terminal.
 func IsTerminal(fd uintptr) bool {
 	_, err := unix.IoctlGetTermios(int(fd), unix.TCGETS)
 	return err == nil
@@ -135,7 +137,8 @@ func OpenSlave(master *os.File) (*os.File, error) {
 			return
 		}
 		n, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.TIOCGPTPEER, unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC)
-		if slave = int(n); errno != 0 {
+		slave = int(n)
+		if errno != 0 {
 			err = errno
 		}
 	})

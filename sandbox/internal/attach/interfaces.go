@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
-// AddInterface creates an interface in the network of a running sandbox, whose init is
+// AddInterface creates an interface in the network of a running sandbox, whose shim is
 // pid, and returns its queues. See sandbox.AddInterface.
 func AddInterface(pid int, in model.Interface) ([]*os.File, error) {
 	if err := protocol.ValidateInterface(&in); err != nil {
