@@ -307,7 +307,7 @@ func (f *forwarder) sendToVTEP(p *packet) {
 // sendToNode sends a packet to another node that takes it sealed only.
 func (f *forwarder) sendToNode(p *packet) {
 	to := p.to.via.node
-	if path := to.anyPath.Load(); path != nil {
+	if path := to.path.Load(); path != nil {
 		path.use()
 	}
 	if mtu := to.mtu(p.net.mtu); p.plan.Len() > mtu {

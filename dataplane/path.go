@@ -122,12 +122,7 @@ func (s *Switch) linkPathsLocked(t, old *table) (changed bool) {
 	for _, peer := range s.sealedPeers {
 		// A worker with the old table may still send to a node that has left. Behind NAT it
 		// needs the path for that.
-		switch p := linked[peer]; {
-		case !s.crosses(peer.vtep):
-			peer.anyPath.Store(p)
-			peer.path.Store(nil)
-		case p != nil:
-			peer.anyPath.Store(p)
+		if p := linked[peer]; p != nil || !s.crosses(peer.vtep) {
 			peer.path.Store(p)
 		}
 	}

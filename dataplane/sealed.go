@@ -39,7 +39,7 @@ func (t *transmitter) addSealed(p *packet, session *crypto.Session) {
 	encap.PutEthernet(shim[shimLen:], p.to.mac, p.src, p.ip.EtherType())
 	to := p.to.via.node
 	key := batch{net: p.net, traffic: to.traffic, node: to, session: session, extra: encap.SealedOverhead}
-	if path := to.anyPath.Load(); path != nil && path.mode.Load() != modeNative {
+	if path := to.path.Load(); path != nil && path.mode.Load() != modeNative {
 		key.path = path
 		key.to, key.relayed = path.next(session)
 	} else {

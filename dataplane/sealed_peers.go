@@ -18,8 +18,7 @@ type sealedPeer struct {
 	vtep    netip.Addr           // from gossip, for Stats; guarded by Switch.mu
 	probes  bool                 // it has directory.FeaturePathProbes; guarded by Switch.mu
 	traffic []traffic            // by shard
-	anyPath atomic.Pointer[path] // nil: an older node that NAT does not separate from this one
-	path    atomic.Pointer[path] // the same if it leads through NAT, else nil
+	path    atomic.Pointer[path] // nil: an older node that NAT does not separate from this one
 	addr    atomic.Pointer[udp.Addr]
 	pending pendingSession
 	pathMTU atomic.Pointer[pathMTU] // nil unless the underlay refused packets as too big
@@ -40,7 +39,7 @@ func (p *sealedPeer) setMTU(mtu int, now time.Time) {
 
 // mtu returns the size of the largest inner packet for p on a network with an MTU.
 func (p *sealedPeer) mtu(network int) int {
-	if path := p.anyPath.Load(); path != nil {
+	if path := p.path.Load(); path != nil {
 		network = path.innerMTU(network, encap.SealedOverhead)
 	}
 	if m := p.pathMTU.Load(); m != nil && m.mtu < network && time.Now().Before(m.until) {

@@ -119,7 +119,11 @@ func (v *vipRunner) awaitsSession(owner any, addr netip.Addr) bool {
 		return false
 	}
 	session := to.crypto.Sending()
-	return session == nil || to.path.Load() != nil && session.Silence() > pathDoubt
+	if session == nil {
+		return true
+	}
+	path := to.path.Load()
+	return path != nil && path.mode.Load() != modeNative && session.Silence() > pathDoubt
 }
 
 // Has implements [vip.Owner].
