@@ -219,13 +219,27 @@ func (n *network) owners() *owners {
 	for _, i := range n.identities {
 		o.consider(i)
 	}
-	// A session outlives its node's entry in gossip, which any member can delete.
+	// A session outlives its node's entry in gossip, which any member can delete. A node
+	// without entry and endpoints has left, and its session serves other networks.
 	for id, i := range n.proven {
-		if was := o.chosen[id]; n.self.trust.inSession(id) && (was == nil || !n.self.trust.shookHands(was)) {
+		was := o.chosen[id]
+		switch {
+		case !n.self.trust.inSession(id):
+		case was == nil && n.holdsAddress(id), was != nil && !n.self.trust.shookHands(was):
 			o.consider(i)
 		}
 	}
 	return o
+}
+
+// holdsAddress reports whether a node owned an endpoint in the last snapshot.
+func (n *network) holdsAddress(nodeID string) bool {
+	for _, h := range n.holders {
+		if h.owner == nodeID {
+			return true
+		}
+	}
+	return false
 }
 
 // lotInterval is the number of seconds for which one of several identities that claim a
