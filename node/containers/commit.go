@@ -30,7 +30,10 @@ var ownFiles = []string{
 func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, release func(), err error) {
 	if c := s.get(id); c != nil {
 		img, err = s.cfg.Images.ByManifest(c.record().Manifest)
-	} else if img = s.cfg.Images.Of(id); img == nil {
+	} else {
+		img = s.cfg.Images.Of(id)
+	}
+	if err == nil && img == nil {
 		err = cerrdefs.ErrNotImplemented.WithMessage("this container runs a program of the machine: it has no file system of its own")
 	}
 	if err != nil {

@@ -239,7 +239,7 @@ func rowOf(n *node, s socket) string {
 			return "published ports"
 		case s.proto == "udp" && local == 4789 && s.local.Addr() == own:
 			return "data path"
-		case s.proto == "udp" && s.local.Addr() == own && s.remote == s.local:
+		case s.proto == "udp" && s.local.Addr() == own && (s.remote == s.local || remote == 4789):
 			return "data path, to send"
 		case !s.listens && remote == agentPort+1 || s.proto == "udp" && remote == agentPort:
 			return "egress"
