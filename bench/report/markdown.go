@@ -39,8 +39,8 @@ const rowMetrics = 2
 // kernel is faster, and warnings.
 func (r *Report) WriteMarkdown(w io.Writer) error {
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "Measured on %s, %s, by user %d, with\n\n    %s\n\n",
-		r.Run.Started.UTC().Format("2006-01-02"), escape(r.Run.program()), r.Machine.UID, r.Run.Command)
+	fmt.Fprintf(&out, "Measured on %s by user %d, with\n\n    %s\n\n",
+		r.Run.Started.UTC().Format("2006-01-02"), r.Machine.UID, r.Run.Command)
 	writeWrapped(&out, "", escape(strings.Join(slices.Concat(r.Machine.facts(), r.Settings.facts()), ", "))+".")
 	fmt.Fprintf(&out, "\n%s\n", escape(r.markdownLegend()))
 	for _, group := range r.groups() {
@@ -137,9 +137,8 @@ func (r *Report) writeKernelFaster(out *bytes.Buffer) {
 		k := r.besideKernel(b, ours)
 		compared = compared || k.compared
 		if len(k.slower) > 0 {
-			faster = append(faster, fmt.Sprintf("%s: %s is at %s (%s %s beside %s)", r.title(b, ""),
-				r.subject(ours.Subject).label(), strings.Join(k.slower, " and "),
-				number(ours.spread(m.Name).Median), m.label(), strings.Join(k.figures, " and ")))
+			faster = append(faster, fmt.Sprintf("%s: %s is at %s", r.title(b, ""),
+				r.subject(ours.Subject).label(), strings.Join(k.slower, " and ")))
 		}
 		for _, s := range k.same {
 			even = append(even, r.title(b, "")+" ("+s+")")
@@ -191,7 +190,6 @@ func (m *Metric) beats(a, b float64) bool {
 type kernelVerdict struct {
 	compared bool     // with at least one of them
 	slower   []string // ratios to those that are faster
-	figures  []string // values of these
 	same     []string // those without a significant difference
 }
 
@@ -210,7 +208,6 @@ func (r *Report) besideKernel(b *Benchmark, ours *Result) (k kernelVerdict) {
 			k.same = append(k.same, s.label())
 		case m.beats(1, ratio.Median):
 			k.slower = append(k.slower, number(ratio.Median)+" × "+s.label())
-			k.figures = append(k.figures, number(theirs.spread(m.Name).Median))
 		}
 	}
 	return k
