@@ -12,7 +12,7 @@ import (
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node
-// may not bind one, another port stands in for it, see [directory.StandIns]. A fallback port
+// may not bind one, it opens a fallback port, see [directory.StandIns]. A fallback port
 // is closed as soon as a service needs its number. The zero value is ready to use; all
 // methods are safe for concurrent use.
 type HostPorts struct {

@@ -51,7 +51,7 @@ func saveImage(t *testing.T, ref, arch string) (path string) {
 	if !l.seen["bin/sh"] { // health checks use it
 		l.add(&tar.Header{Typeflag: tar.TypeSymlink, Name: "bin/sh", Linkname: "/usr/bin/sh"}, strings.NewReader(""))
 	}
-	l.text("usr/bin/gosu", "replaced by a stand-in", 0o755)
+	l.text("usr/bin/gosu", "replaced by ovnd", 0o755)
 	l.text("entrypoint", entrypoint, 0o755)
 	l.text("data/.keep", "", 0o644)
 	l.text("etc/passwd", "root:x:0:0::/root:/bin/sh\napp:x:999:998::/data:/bin/sh\n", 0o644)

@@ -14,5 +14,5 @@
 // changing an owner succeeds and changes nothing. Where a program looks at its
 // own uid afterwards, as the entrypoints of many images do after gosu, su-exec or
 // setpriv, a replacement for these gives it a further user namespace that shows the
-// uid it asked for: see standin.go.
+// uid it asked for: see replacement.go.
 package container

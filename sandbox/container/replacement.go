@@ -18,11 +18,11 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// standIns are the paths of the programs with which the entrypoints of images change
+// replacedPrograms are the paths of the programs with which the entrypoints of images change
 // the user. They cannot work in a container with one user ID, so this program replaces
 // them: it runs the command in a user namespace in which that one ID is the requested
 // user.
-var standIns = []string{
+var replacedPrograms = []string{
 	"/usr/local/bin/gosu", "/usr/local/sbin/gosu", "/usr/sbin/gosu", "/usr/bin/gosu", "/bin/gosu", "/sbin/gosu",
 	"/sbin/su-exec", "/usr/sbin/su-exec", "/usr/local/bin/su-exec", "/usr/local/sbin/su-exec", "/usr/bin/su-exec", "/bin/su-exec",
 	"/usr/bin/setpriv", "/bin/setpriv",
@@ -42,7 +42,7 @@ func openDetached(name, path string) (detached, error) {
 	return detached{name, fd}, nil
 }
 
-// replacements are the files that replace standIns.
+// replacements are the files that replace replacedPrograms.
 type replacements struct {
 	programs []detached // by the name that they replace, or one for all of them
 	linked   []detached // for linkedDir
@@ -118,11 +118,11 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// place mounts the replacements over those of standIns that the container has.
+// place mounts the replacements over those of replacedPrograms that the container has.
 func (r *replacements) place() error {
 	targets := make(map[string][]int) // by the program's name
 	defer func() { closeAll(slices.Concat(slices.Collect(maps.Values(targets))...)) }()
-	for _, path := range standIns {
+	for _, path := range replacedPrograms {
 		target, err := openPath(unix.AT_FDCWD, path, unix.O_PATH|unix.O_NOFOLLOW, 0)
 		if err != nil {
 			continue // the container lacks it
