@@ -353,9 +353,10 @@ func TestDeadNodeIsReplaced(t *testing.T) {
 	w3 = w3.restarted().ready()
 	eventually(t, "the old process ends", func() bool { return len(filesIn(t, tasksDir(w3.cfg))) == 0 })
 	for tid := range before {
-		if got := w3.ops(tid); got != "" && got != "prepare shutdown" && got != "prepare wait shutdown" {
-			t.Errorf("calls on the node that came back: %s", got)
-		}
+		// The node reports a call by a pipe, which may be slower than the call's effect.
+		eventually(t, "task "+tid+" is shut down on the node that came back", func() bool {
+			return slices.Contains([]string{"", "prepare shutdown", "prepare wait shutdown"}, w3.ops(tid))
+		})
 	}
 	m.awaitTasks("the right count", id, 3, running)
 }
