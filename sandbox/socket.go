@@ -18,7 +18,7 @@ import (
 // A logout may empty its directory, /run/user/UID.
 var socketCheck = 2 * time.Second
 
-// A socket is a socket at which a Server listens.
+// A socket is a socket on which a Server listens.
 type socket struct {
 	*net.UnixListener
 	file fs.FileInfo

@@ -32,7 +32,7 @@ const maxResolvers = 32
 
 // freeResolver opens the resolver's sockets at a loopback address that is free and is
 // not a name server in f. It tries the addresses in order. taken has the addresses
-// before it, at which other resolvers listen: see redirectNames.
+// before it, on which other resolvers listen: see redirectNames.
 func freeResolver(f *resolvFile) (at netip.Addr, taken []netip.Addr, sockets []*os.File, err error) {
 	addr := netdev.ResolverAddr.Addr()
 	for range maxResolvers {
