@@ -82,7 +82,7 @@ func TestLostEntryIsRepaired(t *testing.T) {
 		legacy, churn bool
 		limit         time.Duration
 	}{
-		{"by digest", false, false, 10 * time.Second},
+		{"by digest", false, false, 12 * time.Second},
 		{"during churn", false, true, 65 * time.Second},
 		{"among legacy nodes", true, false, 65 * time.Second},
 	} {
@@ -94,14 +94,17 @@ func TestLostEntryIsRepaired(t *testing.T) {
 				s.grow(1, false)
 				owner, deaf := s.nodes[0], s.nodes[9]
 				deaf.lossy.Store(true)
-				s.check(owner.db.CreateEntry(testTable, testNetwork, "lost", large()))
-				s.await(c.limit, "the repair", func() bool {
-					if c.churn {
-						s.check(owner.db.UpdateEntry(testTable, testNetwork, owner.name, []byte("x")))
-						s.check(deaf.db.UpdateEntry(testTable, testNetwork, deaf.name, []byte("x")))
-					}
-					return deaf.has("lost")
-				})
+				for _, key := range []string{"a", "b", "c", "d"} { // one may be lucky with a periodic sync
+					time.Sleep(12 * time.Second)
+					s.check(owner.db.CreateEntry(testTable, testNetwork, key, large()))
+					s.await(c.limit, "the repair", func() bool {
+						if c.churn {
+							s.check(owner.db.UpdateEntry(testTable, testNetwork, owner.name, []byte("x")))
+							s.check(deaf.db.UpdateEntry(testTable, testNetwork, deaf.name, []byte("x")))
+						}
+						return deaf.has(key)
+					})
+				}
 			})
 		})
 	}
