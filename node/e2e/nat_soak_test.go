@@ -1,7 +1,10 @@
 package e2e
 
 import (
+	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -161,6 +164,41 @@ func TestRouterMapsPort(t *testing.T) {
 	connect(append([]*node{server}, nodes...))
 	nodes[0].waitPath(nodes[1], "direct")
 	nodes[1].waitPath(nodes[0], "direct")
+}
+
+// A node leaves no mapping on its router: not after it has stopped, not after it was killed and
+// started with --no-port-mapping.
+func TestRouterIsLeftClean(t *testing.T) {
+	soak(t)
+	net := newInternet(t, "5.0.0", site{name: "server"}, home) // the lab has no way out to the owner of 5.0.0.0/24
+	router := net.machines["home"].router
+	router.Nft(t, "", "delete", "table", "ip", "lab")
+	net.lab.Miniupnpd(t, router)
+	n := net.join(t, net.first(t, "server"), "home")[0]
+	awaitMappings := func(want int) {
+		t.Helper()
+		n.eventually(fmt.Sprintf("the router has %d mappings", want), func() error {
+			if got := strings.Count(router.Nft(t, "", "list", "table", "inet", "filter"), "dnat"); got != want {
+				return fmt.Errorf("it has %d", got)
+			}
+			return nil
+		})
+	}
+	awaitMappings(1)
+	n.down()
+	awaitMappings(0)
+
+	n.start("up", "--foreground")
+	n.waitReady()
+	awaitMappings(1)
+	n.eventually("the mapping is saved", func() error {
+		_, err := os.Stat(filepath.Join(n.status().StateDir, "discovery", "portmap.json"))
+		return err
+	})
+	n.kill()
+	n.start("up", "--foreground", "--no-port-mapping")
+	n.waitReady()
+	awaitMappings(0)
 }
 
 // A laptop moves from a home to a phone's network. Its connections go on.

@@ -239,6 +239,8 @@ func TestOneManagerEach(t *testing.T) {
 	net := newInternet(t, "198.51.100", site{name: "one"}, site{name: "two"}, site{name: "alice", lan: "192.168.1", nat: lab.NAT{TCPOnly: true}}, site{name: "bob", lan: "192.168.1"})
 	firewall(t, net.machines["one"].host, "ip saddr != 198.51.100.4 tcp dport 2377 accept;")
 	firewall(t, net.machines["two"].host, "ip saddr != 198.51.100.3 tcp dport 2377 accept;")
+	// Both managers send from port to port, which opens firewalls that accept answers.
+	net.machines["one"].host.Nft(t, `table inet udp_wall { chain in { type filter hook input priority -1; ip saddr 198.51.100.2 ip protocol udp drop; }; }`, "-f", "-")
 	one := net.first(t, "one")
 	two := newNode(t, net.machines["two"].host, "two", "198.51.100.2").up("--join", one.token("manager"), "198.51.100.1:2377")
 	connect([]*node{one, two, net.join(t, one, "alice")[0], net.join(t, two, "bob")[0]})
