@@ -13,7 +13,8 @@ import (
 )
 
 // TestSockets checks the listening sockets, as in ss -lntu: the swarm's port on a
-// manager, gossip and VXLAN, each at the node's own address, and no others.
+// manager, gossip and VXLAN, each at the node's own address. The only other one is
+// SwarmKit's own on a manager, at loopback.
 func TestSockets(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -26,10 +27,14 @@ func TestSockets(t *testing.T) {
 			"udp " + addrs[i] + ":4789",
 			"udp " + addrs[i] + ":7946",
 		}
+		got := listening(t, hosts[i])
 		if i == 0 {
 			want = slices.Insert(want, 0, "tcp "+addrs[i]+":2377")
+			if len(got) > 0 && strings.HasPrefix(got[0], "tcp 127.0.0.1:") {
+				got = got[1:]
+			}
 		}
-		if got := listening(t, hosts[i]); !slices.Equal(got, want) {
+		if !slices.Equal(got, want) {
 			t.Errorf("%s listens on %q, want %q", n.name, got, want)
 		}
 	}
