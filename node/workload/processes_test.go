@@ -14,8 +14,10 @@ import (
 // TestAddProcess describes a command by its process. If the command has ended and left a
 // daemon, the container's PID must be that of its init process.
 func TestAddProcess(t *testing.T) {
-	// A new child process is a copy of the shell until it executes its program.
-	cmd := exec.Command("sh", "-c", `sleep 100 & while read name </proc/$!/comm; [ "$name" != sleep ]; do :; done; echo started; wait`)
+	// A new child process is a copy of the shell until it executes its program. The kernel then sets
+	// its name first, and its arguments later.
+	cmd := exec.Command("sh", "-c", `sleep 100 & while read name </proc/$!/comm; [ "$name" != sleep ]; do :; done
+		until grep -q 100 /proc/$!/cmdline; do :; done; echo started; wait`)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
