@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -79,9 +80,9 @@ func join(errs []error) error {
 func (j joined) Unwrap() []error { return j }
 
 func (j joined) Error() string {
-	text := j[0].Error()
-	for _, err := range j[1:] {
-		text += "; " + err.Error()
+	texts := make([]string, len(j))
+	for i, err := range j {
+		texts[i] = err.Error()
 	}
-	return text
+	return strings.Join(texts, "; ")
 }

@@ -28,7 +28,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 			m.log.Warn("changes of the network are noticed late", "error", err)
 		}
 	})
-	watching.Go(func() { _ = m.watchReachability(ctx) })
+	watching.Go(func() { m.watchReachability(ctx) })
 	for {
 		changed := m.overlay.Control.Changed()
 		m.setManagers()

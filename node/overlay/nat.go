@@ -112,7 +112,7 @@ func (t *traversal) run(ctx context.Context) error {
 // setManagers sets the managers' addresses. They are the first choice for relays, since every
 // node reaches them.
 func (t *traversal) setManagers(managers relay.Managers) {
-	var ports []netip.AddrPort
+	ports := make([]netip.AddrPort, 0, len(managers.SwarmPorts))
 	for _, at := range managers.SwarmPorts {
 		ports = append(ports, netip.AddrPortFrom(at.Addr(), config.DefaultGossipPort))
 	}

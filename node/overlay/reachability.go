@@ -134,7 +134,7 @@ type reachability struct {
 }
 
 // watchReachability runs until ctx ends.
-func (m *Membership) watchReachability(ctx context.Context) error {
+func (m *Membership) watchReachability(ctx context.Context) {
 	r := reachability{Membership: m, delay: minRemeasure, next: time.Now().Add(minRemeasure)}
 	for {
 		reason, wait := r.check(ctx)
@@ -146,7 +146,7 @@ func (m *Membership) watchReachability(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-m.traverse.networkNews:
 			r.delay, r.next = minRemeasure, time.Time{}
 		case <-m.traverse.linkNews:
