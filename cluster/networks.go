@@ -14,8 +14,6 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
-	"github.com/moby/swarmkit/v2/manager/state/store"
-	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/discovery/directory"
@@ -89,7 +87,7 @@ func attachNodes(ctx context.Context, ctl swarmapi.ControlClient) error {
 	var errs []error
 	for _, n := range resp.Nodes {
 		_, err := ctl.UpdateNode(ctx, &swarmapi.UpdateNodeRequest{NodeID: n.ID, NodeVersion: &n.Meta.Version, Spec: &n.Spec})
-		if err != nil && !isNotFound(err) && status.Convert(err).Message() != store.ErrSequenceConflict.Error() {
+		if err != nil && !isNotFound(err) && !isOutOfSequence(err) {
 			errs = append(errs, fmt.Errorf("node %s: %w", n.ID, err))
 		}
 	}

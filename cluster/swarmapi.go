@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -23,6 +24,17 @@ type swarmAPI struct{ *localNode }
 // applySpec merges the user's spec into the spec of the new swarm.
 func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateClusterResponse, error) {
+		return mergeSpec(ctx, ctl, spec)
+	})
+	if err != nil {
+		return fmt.Errorf("error updating cluster settings: %w", err)
+	}
+	return nil
+}
+
+// mergeSpec tries again after a conflict, since a new leader writes its keys to the same object.
+func mergeSpec(ctx context.Context, ctl swarmapi.ControlClient, spec swarm.Spec) (*swarmapi.UpdateClusterResponse, error) {
+	for {
 		cl, err := waitSwarm(ctx, ctl)
 		if err != nil {
 			return nil, err
@@ -31,16 +43,20 @@ func (a *swarmAPI) applySpec(ctx context.Context, spec swarm.Spec) error {
 		if err != nil {
 			return nil, errdefs.InvalidParameter(err)
 		}
-		return ctl.UpdateCluster(ctx, &swarmapi.UpdateClusterRequest{
+		resp, err := ctl.UpdateCluster(ctx, &swarmapi.UpdateClusterRequest{
 			ClusterID:      cl.ID,
 			ClusterVersion: &cl.Meta.Version,
 			Spec:           &merged,
 		})
-	})
-	if err != nil {
-		return fmt.Errorf("error updating cluster settings: %w", err)
+		if !isOutOfSequence(err) {
+			return resp, err
+		}
 	}
-	return nil
+}
+
+// isOutOfSequence reports whether an update failed because its object has changed since it was read.
+func isOutOfSequence(err error) bool {
+	return status.Convert(err).Message() == store.ErrSequenceConflict.Error()
 }
 
 // waitSwarm waits for the swarm's cluster object. A new manager writes it shortly after
