@@ -45,6 +45,8 @@ type Counters struct {
 	// Relay and Warnings are those of [Status].
 	Relay    *RelayState `json:"Relay,omitempty"`
 	Warnings []Warning   `json:"Warnings,omitempty"`
+	// Guests is set on a manager whose swarm has had an invitation.
+	Guests *GuestCounters `json:"Guests,omitempty"`
 }
 
 // NetworkCounters is the traffic of one network on this node. Rx was delivered to

@@ -23,6 +23,7 @@ const (
 	WarnSubnetOverlap   = "subnet-overlap"
 	WarnPortNotOpen     = "port-not-open"
 	WarnNoKeys          = "no-keys"
+	WarnAccessEnded     = "access-ended"
 )
 
 // A Warning is something that is wrong with a node now.

@@ -40,6 +40,8 @@ type ExposeRequest struct {
 	Protocol string `json:"Protocol,omitempty"`
 	// Target is the address on which the program listens, as seen from the node.
 	Target netip.AddrPort `json:"Target"`
+	// Replace makes the program take the place of the service Name.
+	Replace bool `json:"Replace,omitempty"`
 }
 
 // ConnectRequest is the body of POST /ovnd/connect. When the connection is

@@ -12,7 +12,7 @@ type Status struct {
 	// NodeID is the node's ID in the swarm, empty outside a swarm.
 	NodeID   string `json:"NodeID"`
 	Hostname string `json:"Hostname"`
-	// Role is "manager", "worker", or empty outside a swarm.
+	// Role is "manager", "worker", "guest", or empty outside a swarm.
 	Role string `json:"Role"`
 	// State has the values of Docker's Swarm.LocalNodeState: inactive, pending,
 	// active, error, locked.
@@ -52,6 +52,8 @@ type Status struct {
 	Relay *RelayState `json:"Relay,omitempty"`
 	// Warnings are what is wrong with the node now, errors first.
 	Warnings []Warning `json:"Warnings,omitempty"`
+	// Guest is nil unless Role is "guest".
+	Guest *GuestStatus `json:"Guest,omitempty"`
 }
 
 // SidecarState is an application that `up --service` connects to a service.

@@ -27,6 +27,9 @@ type AttachRequest struct {
 	// namespace, such as a container's. The node then works without the right to
 	// create namespaces.
 	Elsewhere bool `json:"Elsewhere,omitempty"`
+	// Replace names a service whose place the sandbox is about to take. On a manager it may then use that
+	// service's networks, attachable or not.
+	Replace string `json:"Replace,omitempty"`
 }
 
 // AttachNetwork requests one interface of a sandbox.
