@@ -1,5 +1,5 @@
-// Package client makes ovnd's own API calls, those of api/types, to a node on
-// this machine. Docker's calls are made with moby's client on the same socket.
+// Package client makes ovnd's own API calls, those of api/types, to a node or
+// guest. Docker's calls are made with moby's client on the same socket.
 package client
 
 import (
@@ -19,6 +19,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/localsock"
 )
 
 // maxAnswer bounds an answer's body, in bytes: a network of 65,536 endpoints
@@ -31,7 +32,8 @@ var ErrNoNode = errors.New("no node is running here: start one with `ovnd up`")
 // Client makes calls to one node. [New] returns one. It is safe for concurrent use.
 type Client struct {
 	http   *http.Client
-	socket string
+	dial   func(context.Context) (net.Conn, error)
+	socket string // empty for a client of NewWithDialer
 }
 
 // New returns a client of the node at host, "unix://" and the path of its
@@ -41,14 +43,20 @@ func New(host string) (*Client, error) {
 	if !ok || socket == "" {
 		return nil, fmt.Errorf("host %q: a node listens on a unix socket: want unix:///path/to/ovnd.sock", host)
 	}
+	c := NewWithDialer(func(ctx context.Context) (net.Conn, error) { return localsock.Dial(ctx, socket) })
+	c.socket = socket
+	return c, nil
+}
+
+// NewWithDialer returns a client that opens its connections with dial, for example through ssh. For
+// [Stream.CloseWrite] they need a method of that name.
+func NewWithDialer(dial func(context.Context) (net.Conn, error)) *Client {
 	return &Client{
-		socket: socket,
+		dial: dial,
 		http: &http.Client{Transport: &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return new(net.Dialer).DialContext(ctx, "unix", socket)
-			},
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		}},
-	}, nil
+	}
 }
 
 // Close closes idle connections.
@@ -110,7 +118,7 @@ func call[T any](ctx context.Context, c *Client, method, path string, body any) 
 	if resp.StatusCode >= http.StatusBadRequest {
 		return answer, answerError(resp, content)
 	}
-	if resp.StatusCode == http.StatusNoContent {
+	if resp.StatusCode == http.StatusNoContent || method == http.MethodDelete {
 		return answer, nil
 	}
 	if err := json.NewDecoder(content).Decode(&answer); err != nil {
@@ -122,6 +130,10 @@ func call[T any](ctx context.Context, c *Client, method, path string, body any) 
 // dialError explains the errors that a missing node and a foreign one cause.
 func (c *Client) dialError(err error) error {
 	switch {
+	case c.socket == "":
+		if inner, ok := errors.AsType[*url.Error](err); ok {
+			return inner.Err // without the made-up URL
+		}
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf("%w (no process listens on %s)", ErrNoNode, c.socket)
 	case errors.Is(err, fs.ErrPermission):

@@ -114,13 +114,13 @@ func (c *Client) Connect(ctx context.Context, body types.ConnectRequest) (*Strea
 	if err != nil {
 		return nil, err
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", c.socket)
+	conn, err := c.dial(ctx)
 	if err != nil {
 		return nil, c.dialError(err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
-	s, err := upgrade(conn.(*net.UnixConn), b)
+	s, err := upgrade(conn, b)
 	if err != nil {
 		_ = conn.Close() // nothing was written that matters
 		if ctx.Err() != nil {
@@ -131,17 +131,8 @@ func (c *Client) Connect(ctx context.Context, body types.ConnectRequest) (*Strea
 	return s, nil
 }
 
-// A Stream is a connection to a program on a network.
-type Stream struct {
-	*net.UnixConn
-	in *bufio.Reader
-}
-
-// Read implements [net.Conn].
-func (s *Stream) Read(b []byte) (int, error) { return s.in.Read(b) }
-
 // upgrade asks for a connection and reads the answer.
-func upgrade(conn *net.UnixConn, body []byte) (*Stream, error) {
+func upgrade(conn net.Conn, body []byte) (*Stream, error) {
 	req, err := http.NewRequest(http.MethodPost, "http://ovnd/ovnd/connect", bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -161,5 +152,6 @@ func upgrade(conn *net.UnixConn, body []byte) (*Stream, error) {
 		defer func() { _ = resp.Body.Close() }() // likewise
 		return nil, answerError(resp, io.LimitReader(resp.Body, maxAnswer))
 	}
-	return &Stream{conn, in}, nil
+	socket, _ := conn.(*net.UnixConn)
+	return &Stream{UnixConn: socket, conn: conn, in: in}, nil
 }

@@ -17,14 +17,16 @@ type ProxyRequest struct {
 }
 
 // ForwardRequest is the body of POST /ovnd/forward. Until the request ends, TCP
-// connections to an address of the machine are forwarded to a name and port on the
-// networks. It is answered like a [ProxyRequest].
+// connections or UDP datagrams to an address of the machine are forwarded to a name and port
+// on the networks. It is answered like a [ProxyRequest].
 type ForwardRequest struct {
 	Networks []string `json:"Networks,omitempty"`
 	Listen   string   `json:"Listen"`
 	AllUsers bool     `json:"AllUsers,omitempty"`
 	// Target is NAME:PORT.
 	Target string `json:"Target"`
+	// Protocol is "tcp" or "udp"; empty: tcp.
+	Protocol string `json:"Protocol,omitempty"`
 }
 
 // ExposeRequest is the body of POST /ovnd/expose. Until the request ends, a program
@@ -64,6 +66,8 @@ type ProxySession struct {
 	// Env has the environment variables, as NAME=VALUE, that make programs use the
 	// proxy.
 	Env []string `json:"Env,omitempty"`
+	// PAC is the URL of the proxy's auto-config file for browsers; empty at a unix socket.
+	PAC string `json:"PAC,omitempty"`
 }
 
 // ProxyEvent is an event of a session, in one line of JSON.
@@ -83,11 +87,13 @@ type ProxyEnv struct {
 	Networks []string `json:"Networks"`
 	// Env has the environment variables, as NAME=VALUE, with the credentials.
 	Env []string `json:"Env"`
+	// PAC is the URL of the proxy's auto-config file for browsers; empty at a unix socket.
+	PAC string `json:"PAC,omitempty"`
 }
 
 // ProxyState is a proxy, a forwarded port or an exposed program of a node.
 type ProxyState struct {
-	// Kind is "proxy", "forward" or "expose".
+	// Kind is "proxy", "forward", "expose" or "replace".
 	Kind string `json:"Kind"`
 	// Listen is an address or path on the machine. For expose it is the name,
 	// address and port on the network.
@@ -96,8 +102,12 @@ type ProxyState struct {
 	// program.
 	Target   string   `json:"Target,omitempty"`
 	Networks []string `json:"Networks"`
-	// Connections is the number of open TCP connections.
+	// Connections is the number of open TCP connections, or the flows of a forwarded UDP port.
 	Connections int `json:"Connections"`
+	// Protocol is "udp" for a forwarded UDP port, and otherwise empty.
+	Protocol string `json:"Protocol,omitempty"`
+	// PAC is the URL of the proxy's auto-config file for browsers; empty at a unix socket.
+	PAC string `json:"PAC,omitempty"`
 }
 
 // TUNState tells whether a node's tasks have network namespaces and TUN devices.
