@@ -3,8 +3,6 @@ package pkt
 import (
 	"encoding/binary"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/ovnd/ovnd/encap"
 )
 
@@ -22,7 +20,7 @@ type Writer interface {
 	// WriteSuper writes one super-packet in pieces; the first begins with the
 	// metadata. It stands for a number of wire packets with size bytes in all. The
 	// slice pieces is lent, the bytes are valid until the end of [Joiner.Flush].
-	WriteSuper(pieces []unix.Iovec, packets, size int)
+	WriteSuper(pieces []Iovec, packets, size int)
 	// JoinsUDP reports whether the writer accepts UDP super-packets (USO), which TUN
 	// devices do from Linux 6.2 on. It must accept TCP super-packets.
 	JoinsUDP() bool
@@ -61,7 +59,7 @@ type flow struct {
 	// acknowledges means that this is a pure acknowledgment, and count is how many
 	// it replaces.
 	acknowledges bool
-	pieces       [maxPackets]unix.Iovec
+	pieces       [maxPackets]Iovec
 }
 
 // NewJoiner returns a Joiner without packets.
@@ -401,11 +399,4 @@ func (f *flow) finish() Meta {
 		m.GSO = GSOTCPv6
 	}
 	return m
-}
-
-// Piece returns b as a piece of a super-packet. b must not be empty.
-func Piece(b []byte) unix.Iovec {
-	iov := unix.Iovec{Base: &b[0]}
-	iov.SetLen(len(b))
-	return iov
 }
