@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
 )
 
 // CounterBackend counts packets and connections.
@@ -28,20 +29,7 @@ func counterRoutes(b CounterBackend, metrics http.Handler) []router.Route {
 		router.NewGetRoute("/ovnd/counters", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			return httputils.WriteJSON(w, http.StatusOK, b.Counters())
 		}),
-		router.NewPostRoute("/ovnd/ping", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-			var req types.PingRequest
-			if err := httputils.ReadJSON(r, &req); err != nil {
-				return err
-			}
-			if req.Name == "" {
-				return invalid("Name is empty: give a service, a task or an address")
-			}
-			answer, err := b.Ping(ctx, req)
-			if err != nil {
-				return err
-			}
-			return httputils.WriteJSON(w, http.StatusOK, answer)
-		}),
+		apicore.PingRoute(b.Ping),
 	}
 	if metrics != nil {
 		list = append(list, router.NewGetRoute("/metrics", func(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/moby/moby/v2/errdefs"
 )
 
 // Bounds on a filters parameter. Each term for a name or ID is compiled as a regular
@@ -168,9 +167,4 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 
 func isDigits(s string) bool {
 	return s != "" && strings.Trim(s, "0123456789") == ""
-}
-
-// invalid returns an error of class invalid argument, HTTP status 400.
-func invalid(format string, args ...any) error {
-	return errdefs.InvalidParameter(fmt.Errorf(format, args...))
 }

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
 )
 
 // request sends one request and returns status, headers and body.
@@ -76,7 +77,7 @@ func TestErrors(t *testing.T) {
 		{"two texts", "POST", "/networks/create", jsonType, `{"Name":"x"}{}`, 400, "unexpected content after JSON"},
 		{"content type", "POST", "/networks/create", "text/plain", `{"Name":"x"}`, 400, "unsupported Content-Type header (text/plain): must be 'application/json'"},
 		{"no content type", "POST", "/networks/create", "", `{"Name":"x"}`, 400, "malformed Content-Type header"},
-		{"huge body", "POST", "/networks/create", jsonType, `{"Name":"` + strings.Repeat("x", maxBody) + `"}`, 400, "request body too large"},
+		{"huge body", "POST", "/networks/create", jsonType, `{"Name":"` + strings.Repeat("x", apicore.MaxBody) + `"}`, 400, "request body too large"},
 		{"connect", "POST", "/networks/plain_net/connect", jsonType, `{"Container":"x"}`, 501, "cannot connect or disconnect"},
 		{"disconnect", "POST", "/networks/plain_net/disconnect", jsonType, `{"Container":"x"}`, 501, "cannot connect or disconnect"},
 		{"unknown filter", "GET", `/networks?filters={"nosuch":{"x":true}}`, "", "", 400, "invalid filter 'nosuch'"},
@@ -188,7 +189,7 @@ func TestErrorStatus(t *testing.T) {
 		status.Error(codes.Unavailable, "no leader"): 503,
 		status.Error(codes.DeadlineExceeded, "x"):    500,
 	} {
-		if got := errorStatus(fmt.Errorf("doing it: %w", err)); got != want {
+		if got := apicore.ErrorStatus(fmt.Errorf("doing it: %w", err)); got != want {
 			t.Errorf("%v: status %d, want %d", err, got, want)
 		}
 	}

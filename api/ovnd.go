@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"net/http"
-	"os"
 	"regexp"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -11,6 +10,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
 )
 
 // Bounds on the request of one sandbox. The endpoint's gossip record contains the
@@ -23,8 +23,6 @@ const (
 
 var (
 	idRE = regexp.MustCompile(`^[0-9a-f]{64}$`)
-	// nameRE is Docker's rule for container names, except that one character is enough.
-	nameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 	// hostRE is a host name: labels of RFC 1123 §2.1, and underscores, which Docker
 	// allows too.
 	hostRE = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?(\.[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?)*$`)
@@ -44,8 +42,8 @@ func ovndRoutes(cfg Config) []router.Route {
 	return []router.Route{
 		router.NewPostRoute("/ovnd/attach", a.attach),
 		router.NewPostRoute("/ovnd/release", a.release),
-		router.NewGetRoute("/ovnd/status", a.status),
-		router.NewPostRoute("/ovnd/down", a.down),
+		apicore.StatusRoute(cfg.Ovnd.Status),
+		apicore.DownRoute(cfg.Ovnd.Down),
 		router.NewGetRoute("/ovnd/networks/{id:.+}/verbose", a.verbose),
 	}
 }
@@ -83,7 +81,7 @@ func CheckAttach(req types.AttachRequest) error {
 	switch {
 	case req.ID != "" && !idRE.MatchString(req.ID):
 		return invalid("invalid ID (%s): it must have 64 hexadecimal digits", req.ID)
-	case req.Name != "" && !nameRE.MatchString(req.Name):
+	case req.Name != "" && !apicore.NameRE.MatchString(req.Name):
 		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
 	case req.Hostname != "" && (len(req.Hostname) > maxHostname || !hostRE.MatchString(req.Hostname)):
 		return invalid("invalid hostname (%s): up to %d bytes of letters, digits, hyphens and dots are allowed", req.Hostname, maxHostname)
@@ -125,24 +123,6 @@ func checkAttachNetwork(n types.AttachNetwork) error {
 			return invalid("aliases on network %s have more than %d bytes together", n.Target, maxAliasBytes)
 		}
 	}
-	return nil
-}
-
-func (a *ovndAPI) status(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-	status, err := a.backend.Status(ctx)
-	if err != nil {
-		return err
-	}
-	return httputils.WriteJSON(w, http.StatusOK, status)
-}
-
-// down sends the response before it stops the node.
-func (a *ovndAPI) down(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-	defer a.backend.Down()
-	if err := httputils.WriteJSON(w, http.StatusAccepted, types.DownResponse{PID: os.Getpid()}); err != nil {
-		return nil // the client has disconnected
-	}
-	_ = http.NewResponseController(w).Flush() // it fails if the client has disconnected
 	return nil
 }
 

@@ -15,6 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
 )
 
 func closedSoon(t *testing.T, what string, c <-chan struct{}) {
@@ -146,7 +147,7 @@ func TestProxyRefusals(t *testing.T) {
 	p := &fakeProxies{}
 	f.proxies = p
 	web := serve(t, f).httpClient(t)
-	many := `"` + strings.Join(strings.Split(strings.Repeat("n", maxProxyNetworks+1), ""), `","`) + `"`
+	many := `"` + strings.Join(strings.Split(strings.Repeat("n", apicore.MaxProxyNetworks+1), ""), `","`) + `"`
 	for _, tc := range []struct{ path, body, says string }{
 		{"proxy", `{}`, "no address"},
 		{"proxy", `{"Listen":"taken"}`, "already in use"},

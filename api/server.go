@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -11,31 +10,17 @@ import (
 	"strings"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/common"
-	"github.com/moby/moby/v2/daemon/server/httpstatus"
-	"github.com/moby/moby/v2/daemon/server/httputils"
-	"github.com/moby/moby/v2/daemon/server/router"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
+
+	"github.com/ovnd/ovnd/internal/apicore"
 )
 
 const (
 	// APIVersion is the Docker Engine API version of the moby release in go.mod.
-	APIVersion = "1.56"
+	APIVersion = apicore.APIVersion
 	// MinAPIVersion is the oldest supported version. Docker 1.12 introduced it together
 	// with swarms, and clients that do not negotiate a version use it.
-	MinAPIVersion = "1.24"
-
-	// maxBody bounds a request's body, in bytes. The largest useful body is that of a
-	// config: 1,000 KiB in base64.
-	maxBody = 4 << 20
-	// maxHeader bounds a request's line and headers, in bytes. The request line
-	// contains the filters.
-	maxHeader = 256 << 10
-	// headerTimeout is how long a client may take to send its headers.
-	headerTimeout = 10 * time.Second
-	// grace is how long pending requests may take after the node has begun to stop.
-	grace = 2 * time.Second
+	MinAPIVersion = apicore.MinAPIVersion
 )
 
 // Config configures a [Server]. Optional fields may be nil.
@@ -47,6 +32,7 @@ type Config struct {
 	System     SystemBackend
 	Ovnd       OvndBackend
 	Proxies    ProxyBackend     // optional
+	Services   ServiceBackend   // optional
 	Images     ImageBackend     // optional
 	Volumes    VolumeBackend    // optional
 	Counters   CounterBackend   // optional
@@ -79,17 +65,18 @@ func New(cfg Config) (*Server, error) {
 		cfg.Log = slog.Default()
 	}
 	streams, endStreams := context.WithCancel(context.Background())
-	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: grace}
-	mux := newMux(cfg.Log, cfg.System.System().Version,
+	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
+	mux := apicore.NewMux(cfg.Log, cfg.System.System().Version,
 		routes(systemRoutes(cfg, streams.Done())),
 		routes(usageRoutes(cfg)),
 		routes(networkRoutes(cfg)),
 		swarmrouter.NewRouter(cfg.Swarm),
 		routes(containerRoutes(cfg, s.execs)),
 		routes(ovndRoutes(cfg)),
-		routes(reconnectRoutes(cfg.Reconnect)),
+		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
 		routes(counterRoutes(cfg.Counters, cfg.Metrics)),
-		routes(proxyRoutes(streams, cfg.Proxies)),
+		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgrade)),
+		routes(apicore.ServiceRoutes(streams, cfg.Services)),
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture)),
@@ -130,7 +117,7 @@ func dockerDriverCalls(driver, next http.Handler) http.Handler {
 
 // limitBody bounds the bodies of requests, except for uploads of images and files.
 func limitBody(next http.Handler) http.Handler {
-	limited := http.MaxBytesHandler(next, maxBody)
+	limited := http.MaxBytesHandler(next, apicore.MaxBody)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasSuffix(r.URL.Path, "/images/load") || strings.HasSuffix(r.URL.Path, "/images/create") || r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/archive") {
 			next.ServeHTTP(w, r)
@@ -143,63 +130,9 @@ func limitBody(next http.Handler) http.Handler {
 // Run serves on ln, a listener of unix sockets, until ctx ends. Then it ends all streams,
 // gives other requests two seconds, closes ln and returns nil. Call Run once.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error {
-	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	defer cancel()
-	srv := &http.Server{
-		Handler:           s.handler,
-		ReadHeaderTimeout: headerTimeout,
-		MaxHeaderBytes:    maxHeader,
-		BaseContext:       func(net.Listener) context.Context { return base },
-		ConnContext:       withPeer,
-		ErrorLog:          slog.NewLogLogger(s.log.Handler(), slog.LevelWarn),
-	}
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
-	select {
-	case err := <-served:
-		s.endStreams()
-		s.execs.wait()
-		return fmt.Errorf("api: %w", err)
-	case <-ctx.Done():
-	}
-	s.endStreams()
-	wait, stopWaiting := context.WithTimeout(base, s.grace)
-	defer stopWaiting()
-	if err := srv.Shutdown(wait); err != nil {
-		s.log.Warn("aborting unfinished api requests", "after", s.grace)
-		cancel()
-		_ = srv.Close() // the listener is closed already
-	}
-	<-served
-	s.execs.wait()
-	return nil
+	defer s.execs.wait()
+	return apicore.Server{Handler: s.handler, ConnContext: withPeer, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
 }
-
-// routes is a moby router with a fixed list of routes.
-type routes []router.Route
-
-func (r routes) Routes() []router.Route { return r }
-
-// answerError sends the error of a route. "Not implemented" and "not a manager" are
-// ordinary responses: only status 500 is logged as a failure.
-func answerError(log *slog.Logger, w http.ResponseWriter, r *http.Request, err error) {
-	if r.Context().Err() != nil {
-		log.Debug("api client disconnected", "method", r.Method, "path", r.URL.Path, "error", err)
-		return
-	}
-	if _, ok := errors.AsType[incompleteError](err); ok {
-		log.Error("api response is incomplete", "method", r.Method, "path", r.URL.Path, "error", err)
-		panic(http.ErrAbortHandler) // closes the connection, so that the client notices
-	}
-	status := errorStatus(err)
-	if status == http.StatusInternalServerError {
-		log.Error("api request failed", "method", r.Method, "path", r.URL.Path, "error", err)
-	}
-	writeError(w, status, err.Error())
-}
-
-// An incompleteError is an error after the body of the response has begun.
-type incompleteError struct{ error }
 
 // sendFiles sends an archive that write writes.
 func sendFiles(w http.ResponseWriter, contentType string, write func(io.Writer) error) error {
@@ -207,7 +140,7 @@ func sendFiles(w http.ResponseWriter, contentType string, write func(io.Writer) 
 	out := &countingWriter{w: w}
 	err := write(out)
 	if err != nil && out.written > 0 {
-		return incompleteError{err}
+		return apicore.IncompleteError{Err: err}
 	}
 	return err
 }
@@ -221,21 +154,4 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 	n, err := c.w.Write(b)
 	c.written += int64(n)
 	return n, err
-}
-
-// errorStatus returns the HTTP status for an error. It adds two classes to moby's
-// mapping, which knows them as gRPC codes only.
-func errorStatus(err error) int {
-	switch {
-	case cerrdefs.IsAlreadyExists(err):
-		return http.StatusConflict
-	case cerrdefs.IsFailedPrecondition(err):
-		return http.StatusBadRequest
-	}
-	return httpstatus.FromError(err)
-}
-
-// writeError writes an error response in Docker's format.
-func writeError(w http.ResponseWriter, status int, message string) {
-	_ = httputils.WriteJSON(w, status, &common.ErrorResponse{Message: message}) // it fails if the client has disconnected
 }

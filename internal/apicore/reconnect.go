@@ -1,4 +1,4 @@
-package api
+package apicore
 
 import (
 	"context"
@@ -17,7 +17,8 @@ type ReconnectBackend interface {
 	Reconnect(req types.ReconnectRequest) error
 }
 
-func reconnectRoutes(b ReconnectBackend) []router.Route {
+// ReconnectRoutes serves /ovnd/reconnect, unless b is nil.
+func ReconnectRoutes(b ReconnectBackend) []router.Route {
 	if b == nil {
 		return nil
 	}

@@ -1,4 +1,4 @@
-package api
+package apicore
 
 import (
 	"context"
@@ -16,13 +16,26 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 )
 
+const (
+	// APIVersion is the Docker Engine API version of the moby release in go.mod.
+	APIVersion = "1.56"
+	// MinAPIVersion is the oldest supported version.
+	MinAPIVersion = "1.24"
+)
+
+// Routes is a moby router with a fixed list of routes.
+type Routes []router.Route
+
+// Routes implements [router.Router].
+func (r Routes) Routes() []router.Route { return r }
+
 // versionPrefix may stand in front of each route's path.
 const versionPrefix = "/v{version:[0-9.]+}"
 
-// newMux serves the routes with the paths, headers and version checks of dockerd.
+// NewMux serves the routes with the paths, headers and version checks of dockerd.
 // Moby's own server would link the daemon's configuration, BuildKit's and their
 // exporters for traces.
-func newMux(log *slog.Logger, engineVersion string, routers ...router.Router) http.Handler {
+func NewMux(log *slog.Logger, engineVersion string, routers ...router.Router) http.Handler {
 	m := mux.NewRouter()
 	for _, r := range routers {
 		for _, route := range r.Routes() {
@@ -37,7 +50,7 @@ func newMux(log *slog.Logger, engineVersion string, routers ...router.Router) ht
 			m.Path(route.Path()).Methods(route.Method()).HandlerFunc(handler)
 		}
 	}
-	notFound := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeError(w, http.StatusNotFound, "page not found") })
+	notFound := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { WriteError(w, http.StatusNotFound, "page not found") })
 	m.NotFoundHandler, m.MethodNotAllowedHandler = notFound, notFound
 	return m
 }
@@ -53,18 +66,18 @@ func withVersion(engineVersion string, next httputils.APIFunc) httputils.APIFunc
 		switch {
 		case version == "":
 			version = APIVersion
-		case olderThan(version, MinAPIVersion):
+		case OlderThan(version, MinAPIVersion):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too old. Minimum supported API version is %s, please upgrade your client to a newer version", version, MinAPIVersion))
-		case olderThan(APIVersion, version):
+		case OlderThan(APIVersion, version):
 			return errdefs.InvalidParameter(fmt.Errorf("client version %s is too new. Maximum supported API version is %s", version, APIVersion))
 		}
 		return next(context.WithValue(ctx, httputils.APIVersionKey{}, version), w, r, vars)
 	}
 }
 
-// olderThan reports whether API version a is lower than b. Both are numbers with dots between
+// OlderThan reports whether API version a is lower than b. Both are numbers with dots between
 // them. Missing numbers and other text count as zero.
-func olderThan(a, b string) bool {
+func OlderThan(a, b string) bool {
 	parse := func(version string) []int {
 		numbers := make([]int, 1+max(strings.Count(a, "."), strings.Count(b, ".")))
 		for i, s := range strings.Split(version, ".") {

@@ -1,11 +1,11 @@
-package api
+package apicore
 
 import (
 	"context"
 	"encoding/json"
-	"io"
 	"net"
 	"net/http"
+	"regexp"
 
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -13,8 +13,11 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// maxProxyNetworks bounds the networks of one proxy.
-const maxProxyNetworks = 64
+// MaxProxyNetworks bounds the networks of one proxy.
+const MaxProxyNetworks = 64
+
+// NameRE is Docker's rule for container names, except that one character is enough.
+var NameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
 
 // A ProxyBackend connects programs that have no interface on a network. Sessions last
 // until they are closed.
@@ -46,24 +49,30 @@ type ProxyStream func(near net.Conn)
 type proxyAPI struct {
 	backend ProxyBackend
 	stop    context.Context // ends with the server
+	upgrade Upgrader
 }
 
-func proxyRoutes(stop context.Context, backend ProxyBackend) []router.Route {
+// An Upgrader takes over a request's connection and sends status 101. After an error the handler can
+// still respond.
+type Upgrader func(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error)
+
+// ProxyRoutes serves the calls of backend, unless that is nil. Sessions and streams end with stop.
+func ProxyRoutes(stop context.Context, backend ProxyBackend, upgrade Upgrader) []router.Route {
 	if backend == nil {
 		return nil
 	}
-	a := &proxyAPI{backend, stop}
+	a := &proxyAPI{backend, stop, upgrade}
 	return []router.Route{
-		router.NewPostRoute("/ovnd/proxy", session(a, checkProxy, backend.OpenProxy)),
-		router.NewPostRoute("/ovnd/forward", session(a, checkForward, backend.OpenForward)),
-		router.NewPostRoute("/ovnd/expose", session(a, checkExpose, backend.OpenExpose)),
+		router.NewPostRoute("/ovnd/proxy", session(stop, checkProxy, backend.OpenProxy)),
+		router.NewPostRoute("/ovnd/forward", session(stop, checkForward, backend.OpenForward)),
+		router.NewPostRoute("/ovnd/expose", session(stop, checkExpose, backend.OpenExpose)),
 		router.NewPostRoute("/ovnd/connect", a.connect),
 		router.NewGetRoute("/ovnd/env", a.env),
 	}
 }
 
 // session serves a call that opens a session. The session ends with the request.
-func session[R any](a *proxyAPI, check func(R) error, open func(context.Context, R) (types.ProxySession, ProxySession, error)) httputils.APIFunc {
+func session[R any](stop context.Context, check func(R) error, open func(context.Context, R) (types.ProxySession, ProxySession, error)) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var req R
 		if err := httputils.ReadJSON(r, &req); err != nil {
@@ -83,7 +92,7 @@ func session[R any](a *proxyAPI, check func(R) error, open func(context.Context,
 		if out.Encode(answer) != nil || http.NewResponseController(w).Flush() != nil {
 			return nil // the client has disconnected
 		}
-		a.follow(ctx, s, func(e types.ProxyEvent) {
+		follow(ctx, stop, s, func(e types.ProxyEvent) {
 			_ = out.Encode(e) // it fails if the client has disconnected
 			_ = http.NewResponseController(w).Flush()
 		})
@@ -92,14 +101,14 @@ func session[R any](a *proxyAPI, check func(R) error, open func(context.Context,
 }
 
 // follow sends a session's events until the session or its request has ended.
-func (a *proxyAPI) follow(ctx context.Context, s ProxySession, tell func(types.ProxyEvent)) {
+func follow(ctx, stop context.Context, s ProxySession, tell func(types.ProxyEvent)) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case text := <-s.Notices():
 			tell(types.ProxyEvent{Notice: text})
-		case <-a.stop.Done():
+		case <-stop.Done():
 			tell(types.ProxyEvent{Error: "the node stops"})
 			return
 		case <-s.Done():
@@ -125,7 +134,7 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return err
 	}
-	conn, err := hijack(ctx, w, r, false)
+	conn, err := a.upgrade(ctx, w, r)
 	if err != nil {
 		ours, theirs := net.Pipe()
 		_ = ours.Close()
@@ -134,33 +143,8 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 	}
 	stop := context.AfterFunc(a.stop, func() { _ = conn.Close() })
 	defer stop()
-	carry(conn.stream())
+	carry(conn)
 	return nil
-}
-
-// stream returns the connection, with any data that the HTTP server has buffered.
-func (h *hijacked) stream() net.Conn {
-	if b, ok := h.in.(interface{ Buffered() int }); ok && b.Buffered() == 0 {
-		return h.Conn
-	}
-	return aheadConn{h.Conn, h.in}
-}
-
-// An aheadConn is a connection whose first data is in a buffer.
-type aheadConn struct {
-	net.Conn
-	in io.Reader
-}
-
-// Read implements [net.Conn].
-func (c aheadConn) Read(b []byte) (int, error) { return c.in.Read(b) }
-
-// CloseWrite closes the connection for writing.
-func (c aheadConn) CloseWrite() error {
-	if h, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return h.CloseWrite()
-	}
-	return c.Close()
 }
 
 func (a *proxyAPI) env(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
@@ -173,14 +157,14 @@ func (a *proxyAPI) env(_ context.Context, w http.ResponseWriter, _ *http.Request
 
 func checkProxy(req types.ProxyRequest) error {
 	if req.Listen == "" {
-		return invalid("no address to listen on")
+		return Invalid("no address to listen on")
 	}
 	return checkNetworks(req.Networks)
 }
 
 func checkForward(req types.ForwardRequest) error {
 	if req.Listen == "" {
-		return invalid("no address to listen on")
+		return Invalid("no address to listen on")
 	}
 	if err := checkTarget(req.Target); err != nil {
 		return err
@@ -189,31 +173,38 @@ func checkForward(req types.ForwardRequest) error {
 }
 
 func checkExpose(req types.ExposeRequest) error {
-	if !nameRE.MatchString(req.Name) {
-		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
+	if err := checkName(req.Name); err != nil {
+		return err
 	}
 	return checkNetworks(req.Networks)
+}
+
+func checkName(name string) error {
+	if !NameRE.MatchString(name) {
+		return Invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", name)
+	}
+	return nil
 }
 
 func checkTarget(target string) error {
 	host, port, err := net.SplitHostPort(target)
 	if err != nil || host == "" || port == "" {
-		return invalid("invalid target (%s): want NAME:PORT", target)
+		return Invalid("invalid target (%s): want NAME:PORT", target)
 	}
 	return nil
 }
 
 func checkNetworks(networks []string) error {
-	if len(networks) > maxProxyNetworks {
-		return invalid("%d networks given: a proxy leads to at most %d", len(networks), maxProxyNetworks)
+	if len(networks) > MaxProxyNetworks {
+		return Invalid("%d networks given: a proxy leads to at most %d", len(networks), MaxProxyNetworks)
 	}
 	seen := make(map[string]bool)
 	for _, n := range networks {
 		if n == "" {
-			return invalid("invalid network: name is empty")
+			return Invalid("invalid network: name is empty")
 		}
 		if seen[n] {
-			return invalid("network %s is given twice", n)
+			return Invalid("network %s is given twice", n)
 		}
 		seen[n] = true
 	}

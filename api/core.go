@@ -1,0 +1,42 @@
+package api
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/ovnd/ovnd/internal/apicore"
+)
+
+// The backends that guests on macOS and Windows have too.
+type (
+	// A ProxyBackend connects programs that have no interface on a network.
+	ProxyBackend = apicore.ProxyBackend
+	// A ProxySession is a proxy, forward, expose or replacement that a backend has opened.
+	ProxySession = apicore.ProxySession
+	// A ProxyStream copies between a connection on the network and a client's.
+	ProxyStream = apicore.ProxyStream
+	// A ServiceBackend lists the services that can be reached, and lets programs take their place.
+	ServiceBackend = apicore.ServiceBackend
+	// A ReconnectBackend takes news about the way to the managers.
+	ReconnectBackend = apicore.ReconnectBackend
+)
+
+type routes = apicore.Routes
+
+func invalid(format string, args ...any) error { return apicore.Invalid(format, args...) }
+
+func olderThan(a, b string) bool { return apicore.OlderThan(a, b) }
+
+func writeError(w http.ResponseWriter, status int, message string) {
+	apicore.WriteError(w, status, message)
+}
+
+// upgrade is an [apicore.Upgrader] that answers as Docker does.
+func upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
+	h, err := hijack(ctx, w, r, false)
+	if err != nil {
+		return nil, err
+	}
+	return apicore.WithBuffered(h.Conn, h.in), nil
+}

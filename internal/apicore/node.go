@@ -1,0 +1,53 @@
+package apicore
+
+import (
+	"context"
+	"net/http"
+	"os"
+
+	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// StatusRoute serves /ovnd/status.
+func StatusRoute(describe func(context.Context) (types.Status, error)) router.Route {
+	return router.NewGetRoute("/ovnd/status", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		status, err := describe(ctx)
+		if err != nil {
+			return err
+		}
+		return httputils.WriteJSON(w, http.StatusOK, status)
+	})
+}
+
+// DownRoute serves /ovnd/down. It sends the response before it calls down.
+func DownRoute(down func()) router.Route {
+	return router.NewPostRoute("/ovnd/down", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		defer down()
+		if err := httputils.WriteJSON(w, http.StatusAccepted, types.DownResponse{PID: os.Getpid()}); err != nil {
+			return nil // the client has disconnected
+		}
+		_ = http.NewResponseController(w).Flush() // it fails if the client has disconnected
+		return nil
+	})
+}
+
+// PingRoute serves /ovnd/ping.
+func PingRoute(ping func(context.Context, types.PingRequest) (types.PingResponse, error)) router.Route {
+	return router.NewPostRoute("/ovnd/ping", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		var req types.PingRequest
+		if err := httputils.ReadJSON(r, &req); err != nil {
+			return err
+		}
+		if req.Name == "" {
+			return Invalid("Name is empty: give a service, a task or an address")
+		}
+		answer, err := ping(ctx, req)
+		if err != nil {
+			return err
+		}
+		return httputils.WriteJSON(w, http.StatusOK, answer)
+	})
+}
