@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
@@ -156,13 +157,13 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link
 	b.dialer = stackDialer{stack: b.stack, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
-	if err := addAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
+	if err := stacklink.AddAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
 		b.loop.stop()
 		return nil, err
 	}
 	if err := b.stack.SetPortRange(firstStackPort, 65535); err != nil {
 		b.loop.stop()
-		return nil, toError(err)
+		return nil, stacklink.ToError(err)
 	}
 	b.stack.SetTransportProtocolHandler(tcp.ProtocolNumber, b.handleTCP)
 	b.stack.SetTransportProtocolHandler(udp.ProtocolNumber, b.handleUDP)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 const (
@@ -237,7 +239,7 @@ func (t *try) result(now time.Time) (ended bool, err error) {
 		return t.local.result()
 	}
 	if t.ep.Readiness(connectEvents) != 0 {
-		return true, toError(t.ep.LastError())
+		return true, stacklink.ToError(t.ep.LastError())
 	}
 	if now.Before(t.deadline) {
 		return false, nil

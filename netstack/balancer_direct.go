@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // This file lets the data plane carry flows to VIPs by NAT. They use the same round
@@ -38,8 +39,8 @@ func (b *Balancer) Begin(protocol uint8, client, service netip.AddrPort) vip.Att
 		return a
 	}
 	if b.conns.isPending(stack.TransportEndpointID{
-		LocalAddress: toAddr(service.Addr()), LocalPort: service.Port(),
-		RemoteAddress: toAddr(client.Addr()), RemotePort: client.Port(),
+		LocalAddress: stacklink.ToAddr(service.Addr()), LocalPort: service.Port(),
+		RemoteAddress: stacklink.ToAddr(client.Addr()), RemotePort: client.Port(),
 	}) {
 		return nil
 	}

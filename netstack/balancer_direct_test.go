@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // TestBegin: the data plane may handle new flows, but not those that the balancer
@@ -38,8 +39,8 @@ func TestBegin(t *testing.T) {
 	dialed := make(chan struct{})
 	go func() {
 		defer close(dialed)
-		local := tcpip.FullAddress{Addr: toAddr(client.addr), Port: 4001}
-		if c, err := gonet.DialTCPWithBind(t.Context(), client.Stack, local, tcpip.FullAddress{Addr: toAddr(vipA), Port: 80}, client.protocol()); err == nil {
+		local := tcpip.FullAddress{Addr: stacklink.ToAddr(client.addr), Port: 4001}
+		if c, err := gonet.DialTCPWithBind(t.Context(), client.Stack, local, tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: 80}, client.protocol()); err == nil {
 			c.Close()
 		}
 	}()
@@ -47,7 +48,7 @@ func TestBegin(t *testing.T) {
 	if !begins(encap.ProtocolTCP, 4002) {
 		t.Error("Begin refused another connection")
 	}
-	u, err := gonet.DialUDP(client.Stack, &tcpip.FullAddress{Addr: toAddr(client.addr), Port: 4003}, &tcpip.FullAddress{Addr: toAddr(vipA), Port: 80}, client.protocol())
+	u, err := gonet.DialUDP(client.Stack, &tcpip.FullAddress{Addr: stacklink.ToAddr(client.addr), Port: 4003}, &tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: 80}, client.protocol())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // echo returns all data that it receives.
@@ -77,7 +78,7 @@ func TestVIPWithoutBackends(t *testing.T) {
 	if !ping(t, client, lbAddr.Addr(), testTimeout) {
 		t.Error("balancer's own address does not answer ping")
 	}
-	c, err := gonet.DialUDP(client.Stack, nil, &tcpip.FullAddress{Addr: toAddr(vipA), Port: 53}, client.protocol())
+	c, err := gonet.DialUDP(client.Stack, nil, &tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: 53}, client.protocol())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,7 +102,7 @@ func ping(t testing.TB, h *host, addr netip.Addr, limit time.Duration) bool {
 	entry, ready := waiter.NewChannelEntry(waiter.ReadableEvents)
 	queue.EventRegister(&entry)
 	defer queue.EventUnregister(&entry)
-	if terr := ep.Connect(tcpip.FullAddress{Addr: toAddr(addr)}); terr != nil {
+	if terr := ep.Connect(tcpip.FullAddress{Addr: stacklink.ToAddr(addr)}); terr != nil {
 		t.Fatal(terr)
 	}
 	b := header.ICMPv4(make([]byte, header.ICMPv4MinimumSize+8))
@@ -165,7 +166,7 @@ func dialEndpoint(t testing.TB, h *host, port uint16) (net.Conn, tcpip.Endpoint)
 	entry, ready := waiter.NewChannelEntry(waiter.WritableEvents)
 	queue.EventRegister(&entry)
 	defer queue.EventUnregister(&entry)
-	ep.Connect(tcpip.FullAddress{Addr: toAddr(vipA), Port: port})
+	ep.Connect(tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: port})
 	<-ready
 	if terr := ep.LastError(); terr != nil {
 		t.Fatal(terr)
@@ -271,7 +272,7 @@ func TestVIPCapsHandshakes(t *testing.T) {
 	var dials sync.WaitGroup
 	dial := func(from *host) {
 		dials.Go(func() {
-			if c, err := gonet.DialTCP(from.Stack, tcpip.FullAddress{Addr: toAddr(vipA), Port: 80}, from.protocol()); err == nil {
+			if c, err := gonet.DialTCP(from.Stack, tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: 80}, from.protocol()); err == nil {
 				c.Close()
 				t.Error("connected without a backend")
 			}
@@ -305,7 +306,7 @@ func TestVIPGivesUpClients(t *testing.T) {
 	l.publish()
 	l.cut(client.addr) // the client gets no packets
 	go func() {
-		if c, err := gonet.DialTCP(client.Stack, tcpip.FullAddress{Addr: toAddr(vipA), Port: 80}, client.protocol()); err == nil {
+		if c, err := gonet.DialTCP(client.Stack, tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: 80}, client.protocol()); err == nil {
 			c.Close()
 		}
 	}()
@@ -364,7 +365,7 @@ func TestVIPEndsTimeWait(t *testing.T) {
 		var c *gonet.TCPConn
 		eventually(t, "the client's own stack lets the port go", func() (ok bool) {
 			var err error
-			c, err = gonet.DialTCPWithBind(t.Context(), client.Stack, toFull(from), toFull(to), client.protocol())
+			c, err = gonet.DialTCPWithBind(t.Context(), client.Stack, stacklink.ToFull(from), stacklink.ToFull(to), client.protocol())
 			return err == nil
 		})
 		if _, err := io.ReadAll(c); err != nil {
@@ -408,7 +409,7 @@ func TestVIPsComeAndGo(t *testing.T) {
 		l.b.removeVIPs()
 		return !owns()
 	})
-	if _, err := gonet.DialTCPWithBind(t.Context(), l.b.stack, toFull(netip.AddrPortFrom(vipA, 0)), toFull(netip.AddrPortFrom(h.addr, 80)), ipv4.ProtocolNumber); err == nil {
+	if _, err := gonet.DialTCPWithBind(t.Context(), l.b.stack, stacklink.ToFull(netip.AddrPortFrom(vipA, 0)), stacklink.ToFull(netip.AddrPortFrom(h.addr, 80)), ipv4.ProtocolNumber); err == nil {
 		t.Error("the stack still has the removed VIP")
 	}
 	l.eps[h.addr].ServiceID, l.eps[h.addr].VIP = "id-web", vipA
@@ -471,8 +472,8 @@ func TestErrors(t *testing.T) {
 		{&tcpip.ErrTimeout{}, syscall.ETIMEDOUT},
 		{nil, nil},
 	} {
-		if got := toError(test.err); !errors.Is(got, test.want) {
-			t.Errorf("toError(%v) = %v", test.err, got)
+		if got := stacklink.ToError(test.err); !errors.Is(got, test.want) {
+			t.Errorf("stacklink.ToError(%v) = %v", test.err, got)
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (b *Balancer) translateUDP(frame []byte, packets int) bool {
 	defer translated.Put(out)
 	out.list[0] = out.buf[:copy(out.buf[:], frame)]
 	change.apply(out.list[0], at)
-	b.link.count(packets)
+	b.link.Count(packets)
 	b.cfg.Send(out.list[:])
 	return true
 }
@@ -143,7 +143,7 @@ func (b *Balancer) Rewrite(frame []byte, packets int) bool {
 		return false
 	}
 	change.apply(frame, at)
-	b.link.count(packets)
+	b.link.Count(packets)
 	return true
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // serveUDP answers datagrams at a port of h with the result of answer.
@@ -54,7 +55,7 @@ func named(h *host) func([]byte) []byte {
 // dialUDP opens a flow from h to the VIP.
 func dialUDP(t *testing.T, h *host, port uint16) net.Conn {
 	t.Helper()
-	c, err := gonet.DialUDP(h.Stack, nil, &tcpip.FullAddress{Addr: toAddr(vipA), Port: port}, h.protocol())
+	c, err := gonet.DialUDP(h.Stack, nil, &tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: port}, h.protocol())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A vipTable records the VIPs of the stack. Balancer.updating guards it, except for
@@ -60,7 +61,7 @@ func (b *Balancer) updateVIPs(snap *directory.Snapshot) {
 		if _, has := b.vips.owned[vip]; has || vip == b.cfg.Addr.Addr() {
 			continue
 		}
-		if err := addAddr(b.stack, vip, false); err != nil {
+		if err := stacklink.AddAddr(b.stack, vip, false); err != nil {
 			b.log.Error("VIP cannot be served", "vip", vip, "error", err)
 			continue
 		}
@@ -95,8 +96,8 @@ func (b *Balancer) removeUnused() {
 		if used[vip] {
 			continue
 		}
-		if err := b.stack.RemoveAddress(nic, toAddr(vip)); err != nil {
-			b.log.Error("cannot remove a VIP from the stack", "vip", vip, "error", toError(err))
+		if err := b.stack.RemoveAddress(nic, stacklink.ToAddr(vip)); err != nil {
+			b.log.Error("cannot remove a VIP from the stack", "vip", vip, "error", stacklink.ToError(err))
 		}
 		delete(b.vips.owned, vip)
 	}

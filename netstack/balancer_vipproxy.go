@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // errNoBackend means that a service has no backend, or none that can be reached.
@@ -21,7 +22,7 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 	if !isSYN(p.TransportHeader().Slice()) {
 		return false
 	}
-	if !b.backends.byVIP(fromAddr(id.LocalAddress)).isReady() {
+	if !b.backends.byVIP(stacklink.FromAddr(id.LocalAddress)).isReady() {
 		b.counters.noBackend.Add(1)
 		return false
 	}
@@ -88,7 +89,7 @@ func (c *vipConn) established(ok bool) {
 		return
 	}
 	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote.Addr(), vip: c.client.key.local.Addr()}
-	setKeepAlive(c.client.ep, b.cfg.KeepAlive)
+	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
 	if c.back.local != nil {
 		c.proxyLocal()
 		return
@@ -117,7 +118,7 @@ func (c *vipConn) proxyLocal() {
 // selectionFor begins the selection of a backend for a client's request. It returns nil
 // if the service was removed.
 func (b *Balancer) selectionFor(id stack.TransportEndpointID) *selection {
-	s := b.backends.byVIP(fromAddr(id.LocalAddress))
+	s := b.backends.byVIP(stacklink.FromAddr(id.LocalAddress))
 	if s == nil {
 		return nil
 	}
@@ -130,7 +131,7 @@ func (b *Balancer) own() netip.AddrPort { return netip.AddrPortFrom(b.cfg.Addr.A
 // expireHandshakes ends the handshakes that clients have not completed in time.
 func (b *Balancer) expireHandshakes(now time.Time) {
 	for _, id := range b.conns.overdue(now.Add(-b.cfg.HandshakeTimeout)) {
-		ep := b.stack.FindTransportEndpoint(protocolOf(fromAddr(id.LocalAddress)), tcp.ProtocolNumber, id, nic)
+		ep := b.stack.FindTransportEndpoint(stacklink.ProtocolOf(stacklink.FromAddr(id.LocalAddress)), tcp.ProtocolNumber, id, nic)
 		if t, ok := ep.(*tcp.Endpoint); ok && t.EndpointState() == tcp.StateSynRecv {
 			t.Abort() // the loop then ends the connection
 		}

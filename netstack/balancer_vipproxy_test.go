@@ -15,6 +15,8 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // serveTCP passes each connection to a port of h to handle.
@@ -60,7 +62,7 @@ func dialVIP(t testing.TB, h *host, port uint16) (*gonet.TCPConn, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	c, err := gonet.DialContextTCP(ctx, h.Stack, tcpip.FullAddress{Addr: toAddr(vipA), Port: port}, h.protocol())
+	c, err := gonet.DialContextTCP(ctx, h.Stack, tcpip.FullAddress{Addr: stacklink.ToAddr(vipA), Port: port}, h.protocol())
 	if err == nil {
 		c.SetDeadline(time.Now().Add(testTimeout))
 	}

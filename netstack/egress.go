@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -190,7 +191,7 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 		return nil, fmt.Errorf("egress: %w", err)
 	}
 	e.stack, e.link, e.inward.stack = e.loop.stack, e.loop.out.link, e.loop.stack
-	if err := addAddr(e.stack, e.gateway, true); err != nil {
+	if err := stacklink.AddAddr(e.stack, e.gateway, true); err != nil {
 		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
 	}
@@ -201,10 +202,10 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 // address.
 func (e *Egress) answerForAll() error {
 	if err := e.stack.SetPromiscuousMode(nic, true); err != nil {
-		return toError(err)
+		return stacklink.ToError(err)
 	}
 	if err := e.stack.SetSpoofing(nic, true); err != nil {
-		return toError(err)
+		return stacklink.ToError(err)
 	}
 	return nil
 }

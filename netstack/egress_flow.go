@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -113,9 +114,9 @@ func (e *Egress) flow(key egressFlowKey) (*egressFlow, error) {
 
 // beginFlow opens a socket and returns a flow that uses it.
 func (e *Egress) beginFlow(key egressFlowKey, target netip.AddrPort) (*egressFlow, error) {
-	route, terr := e.stack.FindRoute(nic, toAddr(key.to.Addr()), toAddr(key.client.Addr()), protocolOf(key.client.Addr()), false)
+	route, terr := e.stack.FindRoute(nic, stacklink.ToAddr(key.to.Addr()), stacklink.ToAddr(key.client.Addr()), stacklink.ProtocolOf(key.client.Addr()), false)
 	if terr != nil {
-		return nil, toError(terr)
+		return nil, stacklink.ToError(terr)
 	}
 	socket, err := e.open(key.protocol, target)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // keepAliveIdle is the silence after which an end of a connection is probed.
@@ -182,7 +183,7 @@ func unreachableBy(err error) (encap.Unreachable, bool) {
 func (e *Egress) probe() {
 	e.conns.each(func(c *egressConn) bool { return !c.probed }, func(c *egressConn) {
 		c.probed = true
-		setKeepAlive(c.ep, keepAliveIdle)
+		stacklink.SetKeepAlive(c.ep, keepAliveIdle)
 		setHostKeepAlive(c.far, keepAliveIdle)
 	})
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 var gateway = netip.MustParsePrefix("172.18.0.1/16")
@@ -126,7 +127,7 @@ func queue(t testing.TB, carry func([][]byte)) func([][]byte) {
 func (o *outlet) dial(to netip.AddrPort) (*gonet.TCPConn, error) {
 	ctx, cancel := context.WithTimeout(o.t.Context(), testTimeout)
 	defer cancel()
-	c, err := gonet.DialContextTCP(ctx, o.sandbox.Stack, toFull(to), o.sandbox.protocol())
+	c, err := gonet.DialContextTCP(ctx, o.sandbox.Stack, stacklink.ToFull(to), o.sandbox.protocol())
 	if err == nil {
 		o.t.Cleanup(func() { c.Close() })
 		_ = c.SetDeadline(time.Now().Add(testTimeout))
@@ -137,7 +138,7 @@ func (o *outlet) dial(to netip.AddrPort) (*gonet.TCPConn, error) {
 // datagrams opens a connected UDP socket in the sandbox.
 func (o *outlet) datagrams(to netip.AddrPort) *gonet.UDPConn {
 	o.t.Helper()
-	remote := toFull(to)
+	remote := stacklink.ToFull(to)
 	c, err := gonet.DialUDP(o.sandbox.Stack, nil, &remote, o.sandbox.protocol())
 	if err != nil {
 		o.t.Fatal(err)
@@ -436,18 +437,18 @@ func TestEgressEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := addAddr(s, netip.MustParseAddr("172.18.0.2"), true); err != nil {
+	if err := stacklink.AddAddr(s, netip.MustParseAddr("172.18.0.2"), true); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- e.Run(ctx) }()
-	c, err := gonet.DialTCP(s, toFull(at), protocolOf(at.Addr()))
+	c, err := gonet.DialTCP(s, stacklink.ToFull(at), stacklink.ProtocolOf(at.Addr()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	remote := toFull(uat)
-	u, err := gonet.DialUDP(s, nil, &remote, protocolOf(at.Addr()))
+	remote := stacklink.ToFull(uat)
+	u, err := gonet.DialUDP(s, nil, &remote, stacklink.ProtocolOf(at.Addr()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A hostEnd is a TCP connection of the kernel: a [net.TCPConn] or a [hostSocket].
@@ -49,7 +51,7 @@ func dialHost(to netip.AddrPort) (*hostSocket, error) {
 	return startConnect(fd, to)
 }
 
-// setHostKeepAlive is [setKeepAlive] for a socket of the kernel.
+// setHostKeepAlive is [stacklink.SetKeepAlive] for a socket of the kernel.
 func setHostKeepAlive(c hostEnd, idle time.Duration) {
 	raw, err := c.SyscallConn()
 	if err != nil {
@@ -64,7 +66,7 @@ func probeSilent(fd uintptr, idle time.Duration) {
 	seconds := int(idle / time.Second)
 	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, seconds)
 	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, seconds/4)
-	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT, keepAliveProbes)
+	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT, stacklink.KeepAliveProbes)
 	_ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
 }
 

@@ -7,6 +7,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A stackConn is one end of a connection or UDP flow in a stack, as a net.Conn.
@@ -41,7 +43,7 @@ func (c *stackConn) waitRead() {
 }
 
 // CloseWrite closes the connection for writing (half-close).
-func (c *stackConn) CloseWrite() error { return toError(c.ep.Shutdown(tcpip.ShutdownWrite)) }
+func (c *stackConn) CloseWrite() error { return stacklink.ToError(c.ep.Shutdown(tcpip.ShutdownWrite)) }
 
 // Close closes the connection. Further calls do nothing.
 func (c *stackConn) Close() error {

@@ -13,10 +13,9 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
-)
 
-// keepAliveProbes is the number of unanswered probes after which a connection ends.
-const keepAliveProbes = 5
+	"github.com/ovnd/ovnd/internal/stacklink"
+)
 
 // A stackDialer opens connections in a stack.
 type stackDialer struct {
@@ -49,17 +48,17 @@ func (d *stackDialer) dialTCP(ctx context.Context, queue *waiter.Queue, from, to
 
 // startTCP begins a handshake. queue gets one of connectEvents when it ends.
 func (d *stackDialer) startTCP(queue *waiter.Queue, from, to netip.AddrPort) (tcpip.Endpoint, error) {
-	ep, terr := d.stack.NewEndpoint(tcp.ProtocolNumber, protocolOf(to.Addr()), queue)
+	ep, terr := d.stack.NewEndpoint(tcp.ProtocolNumber, stacklink.ProtocolOf(to.Addr()), queue)
 	if terr != nil {
-		return nil, toError(terr)
+		return nil, stacklink.ToError(terr)
 	}
-	setKeepAlive(ep, d.keepAlive)
+	stacklink.SetKeepAlive(ep, d.keepAlive)
 	if terr = bind(ep, from); terr == nil {
-		terr = ep.Connect(toFull(to))
+		terr = ep.Connect(stacklink.ToFull(to))
 	}
 	if _, started := terr.(*tcpip.ErrConnectStarted); !started {
 		ep.Abort()
-		return nil, toError(terr)
+		return nil, stacklink.ToError(terr)
 	}
 	return ep, nil
 }
@@ -69,7 +68,7 @@ func (d *stackDialer) wait(ctx context.Context, ep tcpip.Endpoint, ready <-chan 
 	defer timeout.Stop()
 	select {
 	case <-ready:
-		return toError(ep.LastError())
+		return stacklink.ToError(ep.LastError())
 	case <-timeout.C:
 		return syscall.ETIMEDOUT
 	case <-ctx.Done():
@@ -85,37 +84,26 @@ func (d *stackDialer) wait(ctx context.Context, ep tcpip.Endpoint, ready <-chan 
 // dialUDP returns an endpoint that exchanges datagrams between two addresses. Port 0 in
 // from means any port.
 func (d *stackDialer) dialUDP(queue *waiter.Queue, from, to netip.AddrPort) (tcpip.Endpoint, error) {
-	ep, terr := d.stack.NewEndpoint(udp.ProtocolNumber, protocolOf(to.Addr()), queue)
+	ep, terr := d.stack.NewEndpoint(udp.ProtocolNumber, stacklink.ProtocolOf(to.Addr()), queue)
 	if terr != nil {
-		return nil, toError(terr)
+		return nil, stacklink.ToError(terr)
 	}
 	terr = bind(ep, from)
 	if terr == nil {
-		terr = ep.Connect(toFull(to))
+		terr = ep.Connect(stacklink.ToFull(to))
 	}
 	if terr != nil {
 		ep.Close()
-		return nil, toError(terr)
+		return nil, stacklink.ToError(terr)
 	}
 	return ep, nil
 }
 
 // bind gives ep a local address. If the port is taken it chooses another one.
 func bind(ep tcpip.Endpoint, from netip.AddrPort) tcpip.Error {
-	err := ep.Bind(toFull(from))
+	err := ep.Bind(stacklink.ToFull(from))
 	if _, taken := err.(*tcpip.ErrPortInUse); taken && from.Port() != 0 {
-		err = ep.Bind(toFull(netip.AddrPortFrom(from.Addr(), 0)))
+		err = ep.Bind(stacklink.ToFull(netip.AddrPortFrom(from.Addr(), 0)))
 	}
 	return err
-}
-
-// setKeepAlive probes the peer after it was silent for idle, to detect that it has
-// disappeared.
-func setKeepAlive(ep tcpip.Endpoint, idle time.Duration) {
-	first, interval := tcpip.KeepaliveIdleOption(idle), tcpip.KeepaliveIntervalOption(idle/4)
-	// These calls fail only for values out of range.
-	_ = ep.SetSockOpt(&first)
-	_ = ep.SetSockOpt(&interval)
-	_ = ep.SetSockOptInt(tcpip.KeepaliveCountOption, keepAliveProbes)
-	ep.SocketOptions().SetKeepAlive(true)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // icmpHeaderLen is the size of an echo message without data, in bytes (RFC 792,
@@ -52,7 +53,7 @@ func parseEcho(message []byte, is6 bool) (echoRequest, bool) {
 // handlePing handles each ICMP message. It returns false for messages that gVisor
 // handles: errors, and echo requests to the gateway.
 func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
-	from, to := fromAddr(id.RemoteAddress), fromAddr(id.LocalAddress)
+	from, to := stacklink.FromAddr(id.RemoteAddress), stacklink.FromAddr(id.LocalAddress)
 	if to == e.gateway {
 		return false
 	}

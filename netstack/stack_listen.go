@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // Listen accepts connections from the network to a port of the balancer's own address,
@@ -24,7 +26,7 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 	default:
 	}
 	at := netip.AddrPortFrom(b.cfg.Addr.Addr(), port)
-	ln, err := gonet.ListenTCP(b.stack, toFull(at), protocolOf(at.Addr()))
+	ln, err := gonet.ListenTCP(b.stack, stacklink.ToFull(at), stacklink.ProtocolOf(at.Addr()))
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s on network %s: %w", at, b.cfg.Name, err)
 	}

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // TestBalancerListen: a port of the balancer's own address serves the network, and ends
@@ -34,7 +36,7 @@ func TestBalancerListen(t *testing.T) {
 			c.Close()
 		}
 	}()
-	c, err := gonet.DialTCP(client.Stack, toFull(netip.AddrPortFrom(lbAddr.Addr(), 5000)), client.protocol())
+	c, err := gonet.DialTCP(client.Stack, stacklink.ToFull(netip.AddrPortFrom(lbAddr.Addr(), 5000)), client.protocol())
 	if err != nil {
 		t.Fatal(err)
 	}

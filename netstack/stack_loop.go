@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
@@ -89,7 +90,7 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 		l.sockets.close()
 		return nil, err
 	}
-	l.listener, l.waits.stack = inline.NewListener(l.stack, tcpBufferDefault), l.stack
+	l.listener, l.waits.stack = inline.NewListener(l.stack, stacklink.TCPBufferDefault), l.stack
 	l.running.Go(l.run)
 	l.running.Go(l.sockets.run)
 	l.running.Go(func() { l.out.run(l.done) })
@@ -211,7 +212,7 @@ func (l *eventLoop) turn() {
 	clear(jobs)
 	clear(l.spare.frames)
 	l.spareJobs, l.spare = jobs[:0], loopInput{l.spare.buf[:0], l.spare.frames[:0]}
-	if cap(l.spare.buf) > keepScratch {
+	if cap(l.spare.buf) > keepFrames {
 		l.spare.buf = nil
 	}
 }
@@ -297,3 +298,9 @@ func (l *eventLoop) stop() {
 	l.sockets.close()
 	l.running.Wait()
 }
+
+// keepFrames is the largest buffer of frames to keep for reuse, in bytes.
+const keepFrames = 4 * pkt.MaxSuper
+
+// A connection is identified by its addresses as the stack sees them.
+type connection struct{ local, remote netip.AddrPort }

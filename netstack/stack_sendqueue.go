@@ -82,7 +82,7 @@ func (q *sendQueue) add(frame []byte) bool {
 	case q.stopped || n == maxQueuedFrames:
 		return false
 	case n > 0 && joinFIN(w.frames[n-1], ip, segment):
-		q.link.uncount()
+		q.link.Uncount()
 		return true
 	}
 	at := len(w.buf)

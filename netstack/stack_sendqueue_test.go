@@ -99,7 +99,7 @@ func TestSendQueueJoinsFIN(t *testing.T) {
 		q, batches := recordingQueue()
 		busy := testSegment{port: 9}
 		for _, s := range []testSegment{busy, test.first, test.second} {
-			q.link.stats.out.Add(1) // as WritePackets does
+			q.link.Count(1) // as WritePackets does
 			q.send([][]byte{s.frame()})
 		}
 		q.flush()

@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
@@ -42,10 +43,10 @@ func (w *timeWaits) received(ip encap.IP, segment encap.TCP) {
 // stacks have none, so the client would wait a second before it repeats the SYN.
 func (w *timeWaits) reopen(ip encap.IP, syn encap.TCP) {
 	id := stack.TransportEndpointID{
-		LocalAddress: toAddr(ip.Dst()), LocalPort: syn.DstPort(),
-		RemoteAddress: toAddr(ip.Src()), RemotePort: syn.SrcPort(),
+		LocalAddress: stacklink.ToAddr(ip.Dst()), LocalPort: syn.DstPort(),
+		RemoteAddress: stacklink.ToAddr(ip.Src()), RemotePort: syn.SrcPort(),
 	}
-	ep, ok := w.stack.FindTransportEndpoint(protocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
+	ep, ok := w.stack.FindTransportEndpoint(stacklink.ProtocolOf(ip.Dst()), tcp.ProtocolNumber, id, nic).(*tcp.Endpoint)
 	if ok && ep.EndpointState() == tcp.StateTimeWait {
 		inline.EndTimeWait(ep)
 	}
@@ -66,7 +67,7 @@ func (w *timeWaits) tick() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.fins > maxTimeWaits {
-		w.set(timeWait)
+		w.set(stacklink.TimeWait)
 	}
 	w.fins = 0
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // TestEgressEndsTimeWait: a sandbox can reuse a port at once while the old connection is in
@@ -41,7 +42,7 @@ func TestEgressEndsTimeWait(t *testing.T) {
 	o := newOutlet(t, EgressConfig{HostLoopback: true})
 	to := netip.AddrPortFrom(gateway.Addr(), l.Addr().(*net.TCPAddr).AddrPort().Port())
 	from := netip.AddrPortFrom(o.sandbox.addr, 4242)
-	c, err := gonet.DialTCPWithBind(t.Context(), o.sandbox.Stack, toFull(from), toFull(to), o.sandbox.protocol())
+	c, err := gonet.DialTCPWithBind(t.Context(), o.sandbox.Stack, stacklink.ToFull(from), stacklink.ToFull(to), o.sandbox.protocol())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +85,7 @@ func TestTimeWaitIsLimited(t *testing.T) {
 			receive(encap.TCPFlagFIN)
 			receive(0)
 		}
-		expect("at the limit", timeWait)
+		expect("at the limit", stacklink.TimeWait)
 		receive(encap.TCPFlagFIN)
 		expect("beyond the limit", 0)
 		w.tick()
@@ -177,7 +178,7 @@ func TestStacksLimitTimeWait(t *testing.T) {
 			}
 			return timeWaitOf(s) == 0
 		})
-		eventually(t, "TIME-WAIT is on again", func() bool { return timeWaitOf(s) == timeWait })
+		eventually(t, "TIME-WAIT is on again", func() bool { return timeWaitOf(s) == stacklink.TimeWait })
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // maxDatagram is the largest UDP payload, in bytes.
@@ -20,7 +21,7 @@ var datagrams = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
 
 // clientOf returns the source and the destination of a packet that the stack received.
 func clientOf(id stack.TransportEndpointID) (from, to netip.AddrPort) {
-	port := func(a tcpip.Address, p uint16) netip.AddrPort { return netip.AddrPortFrom(fromAddr(a), p) }
+	port := func(a tcpip.Address, p uint16) netip.AddrPort { return netip.AddrPortFrom(stacklink.FromAddr(a), p) }
 	return port(id.RemoteAddress, id.RemotePort), port(id.LocalAddress, id.LocalPort)
 }
 
@@ -39,7 +40,7 @@ func payloadUDP(p *stack.PacketBuffer) ([]byte, bool) {
 
 // sendUDP sends a datagram from an address of s, fragmented if necessary.
 func sendUDP(s *stack.Stack, from, to netip.AddrPort, payload []byte) {
-	r, err := s.FindRoute(nic, toAddr(from.Addr()), toAddr(to.Addr()), protocolOf(to.Addr()), false)
+	r, err := s.FindRoute(nic, stacklink.ToAddr(from.Addr()), stacklink.ToAddr(to.Addr()), stacklink.ProtocolOf(to.Addr()), false)
 	if err != nil {
 		return // the stack no longer has the address
 	}

@@ -1,11 +1,10 @@
-package netstack
+package stacklink
 
 import (
 	"sync"
 	"sync/atomic"
 
 	"gvisor.dev/gvisor/pkg/buffer"
-	"gvisor.dev/gvisor/pkg/log"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
@@ -54,12 +53,6 @@ var (
 	_ stack.GSOEndpoint  = (*Link)(nil)
 )
 
-// gVisor would log single packets to standard error. They are counted instead.
-func init() {
-	log.SetTarget(&log.MultiEmitter{})
-	log.SetLevel(log.Warning)
-}
-
 // NewLink returns a link with the network's MTU in bytes. send sends frames, each
 // consisting of virtio metadata and one IP super-packet, and must not keep them. It is
 // called from many goroutines, with locks of gVisor held, and must not call
@@ -79,14 +72,14 @@ func (l *Link) Stats() LinkStats {
 	}
 }
 
-// count counts packets that were forwarded without the stack.
-func (l *Link) count(packets int) {
+// Count counts packets that were forwarded without the stack.
+func (l *Link) Count(packets int) {
 	l.stats.in.Add(uint64(packets))
 	l.stats.out.Add(uint64(packets))
 }
 
-// uncount takes back the count of a packet of the stack that was joined to another.
-func (l *Link) uncount() { l.stats.out.Add(^uint64(0)) }
+// Uncount takes back the count of a packet of the stack that was joined to another.
+func (l *Link) Uncount() { l.stats.out.Add(^uint64(0)) }
 
 // Deliver copies one super-packet, after its virtio metadata, to the stack. packets is
 // the number of wire packets that it stands for. Deliver does nothing if the link is

@@ -1,4 +1,4 @@
-package netstack
+package stacklink
 
 import (
 	"net/netip"
@@ -50,15 +50,16 @@ func (w *zeroWindows) sent(p *stack.PacketBuffer) {
 	}
 	ip := p.Network()
 	c := connection{
-		netip.AddrPortFrom(fromAddr(ip.SourceAddress()), tcp.SourcePort()),
-		netip.AddrPortFrom(fromAddr(ip.DestinationAddress()), tcp.DestinationPort()),
+		netip.AddrPortFrom(FromAddr(ip.SourceAddress()), tcp.SourcePort()),
+		netip.AddrPortFrom(FromAddr(ip.DestinationAddress()), tcp.DestinationPort()),
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.next == nil {
 		w.next = make(map[connection]uint32)
 	}
-	if delete(w.next, c); isZero {
+	delete(w.next, c)
+	if isZero {
 		for old := range w.next {
 			if len(w.next) < maxZeroWindows {
 				break

@@ -1,0 +1,8 @@
+//go:build !windows
+
+package userstack
+
+import "syscall"
+
+// Errno returns an error that matches errno, and on Windows also Winsock's code for it.
+func Errno(errno syscall.Errno) error { return errno }

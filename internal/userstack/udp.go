@@ -1,0 +1,126 @@
+package userstack
+
+import (
+	"bytes"
+	"net"
+	"net/netip"
+	"syscall"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
+)
+
+// A UDPConn is a UDP socket. Its methods are like those of [net.UDPConn].
+type UDPConn struct{ *socket }
+
+func (s *Stack) dialUDP(to netip.AddrPort) (*UDPConn, error) {
+	k, err := s.newSocket("udp", udp.ProtocolNumber)
+	if err != nil {
+		return nil, err
+	}
+	if terr := k.ep.Connect(stacklink.ToFull(to)); terr != nil {
+		k.abort()
+		return nil, syscallError("connect", terr)
+	}
+	k.setAddrs(to)
+	return &UDPConn{k}, nil
+}
+
+// ListenPacket receives UDP datagrams at a port; 0 chooses a free one. The error is a
+// *net.OpError.
+func (s *Stack) ListenPacket(port uint16) (*UDPConn, error) {
+	k, err := s.newSocket("udp", udp.ProtocolNumber)
+	if err == nil {
+		err = k.bind(port)
+		if err == nil {
+			return &UDPConn{k}, nil
+		}
+		k.abort()
+	}
+	return nil, &net.OpError{Op: "listen", Net: "udp", Addr: Addr("udp", netip.AddrPortFrom(s.addr, port)), Err: err}
+}
+
+// Read implements [net.Conn].
+func (c *UDPConn) Read(b []byte) (int, error) {
+	n, _, err := c.ReadFromUDPAddrPort(b)
+	return n, err
+}
+
+// ReadFrom implements [net.PacketConn].
+func (c *UDPConn) ReadFrom(b []byte) (int, net.Addr, error) {
+	n, from, err := c.ReadFromUDPAddrPort(b)
+	if err != nil {
+		return 0, nil, err
+	}
+	return n, net.UDPAddrFromAddrPort(from), nil
+}
+
+// ReadFromUDPAddrPort reads one datagram. It discards the bytes that do not fit into b.
+func (c *UDPConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
+	c.reading.turn.Lock()
+	defer c.reading.turn.Unlock()
+	var result tcpip.ReadResult
+	dst := tcpip.SliceWriter(b)
+	terr, err := c.retry(&c.reading, func() (terr tcpip.Error) {
+		result, terr = c.ep.Read(&dst, tcpip.ReadOptions{NeedRemoteAddr: true})
+		return terr
+	})
+	if _, empty := terr.(*tcpip.ErrBadBuffer); err == nil && terr != nil && !empty {
+		err = syscallError("read", terr)
+	}
+	if err != nil {
+		return 0, netip.AddrPort{}, c.opError("read", err)
+	}
+	return result.Count, addrPortOf(result.RemoteAddr), nil
+}
+
+// Write implements [net.Conn].
+func (c *UDPConn) Write(b []byte) (int, error) {
+	if err := c.write(b, nil); err != nil {
+		return 0, c.opError("write", err)
+	}
+	return len(b), nil
+}
+
+// WriteTo implements [net.PacketConn].
+func (c *UDPConn) WriteTo(b []byte, addr net.Addr) (int, error) {
+	to, ok := addr.(*net.UDPAddr)
+	if !ok || to == nil {
+		return 0, &net.OpError{Op: "write", Net: c.network, Source: c.local, Addr: addr, Err: syscall.EINVAL}
+	}
+	return c.WriteToUDPAddrPort(b, to.AddrPort())
+}
+
+// WriteToUDPAddrPort sends one datagram, in fragments if it exceeds the MTU.
+func (c *UDPConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
+	var err error
+	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
+	switch {
+	case c.remote != nil:
+		err = net.ErrWriteToConnected
+	case !to.Addr().Is4():
+		err = syscallError("write", &tcpip.ErrNetworkUnreachable{})
+	default:
+		full := stacklink.ToFull(to)
+		err = c.write(b, &full)
+	}
+	if err != nil {
+		return 0, &net.OpError{Op: "write", Net: c.network, Source: c.local, Addr: net.UDPAddrFromAddrPort(to), Err: err}
+	}
+	return len(b), nil
+}
+
+func (c *UDPConn) write(b []byte, to *tcpip.FullAddress) error {
+	c.writing.turn.Lock()
+	defer c.writing.turn.Unlock()
+	terr, err := c.retry(&c.writing, func() tcpip.Error {
+		_, terr := c.ep.Write(bytes.NewReader(b), tcpip.WriteOptions{To: to})
+		return terr
+	})
+	if err == nil && terr != nil {
+		return syscallError("write", terr)
+	}
+	return err
+}
