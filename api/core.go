@@ -32,8 +32,8 @@ func writeError(w http.ResponseWriter, status int, message string) {
 	apicore.WriteError(w, status, message)
 }
 
-// upgrade is an [apicore.Upgrader] that answers as Docker does.
-func upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
+// upgradeConn is an [apicore.Upgrader] that answers as Docker does.
+func upgradeConn(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
 	h, err := hijack(ctx, w, r, false)
 	if err != nil {
 		return nil, err

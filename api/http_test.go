@@ -148,8 +148,8 @@ func TestStopWithRequest(t *testing.T) {
 	<-f.entered
 	begin := time.Now()
 	s.stop(t)
-	if d := time.Since(begin); d < grace {
-		t.Errorf("stopping took %v, want the grace of %v", d, grace)
+	if d := time.Since(begin); d < apicore.Grace {
+		t.Errorf("stopping took %v, want the grace of %v", d, apicore.Grace)
 	}
 	<-f.gone
 	if err := <-answered; err == nil {

@@ -75,7 +75,7 @@ func New(cfg Config) (*Server, error) {
 		routes(ovndRoutes(cfg)),
 		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
 		routes(counterRoutes(cfg.Counters, cfg.Metrics)),
-		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgrade)),
+		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),
 		routes(apicore.ServiceRoutes(streams, cfg.Services)),
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
