@@ -38,7 +38,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 	n.mtu = min(n.mtu, udp.MaxSend-encap.SealedOverhead) // one datagram has to hold it
 	n.addPortsLocked(s)
 	switch {
-	case n.star:
+	case n.star, s.cfg.NoUnderlay:
 	case snap.Encrypted:
 		n.addSealedPeersLocked(s)
 	default:
@@ -102,7 +102,7 @@ func (n *network) resembles(old *network) bool {
 	return n.star == old.star && n.snap.Encrypted == old.snap.Encrypted &&
 		slices.Equal(n.snap.Subnets, old.snap.Subnets) &&
 		slices.Equal(n.snap.StaticVTEPs, old.snap.StaticVTEPs) &&
-		n.from.balancer == old.from.balancer &&
+		n.from.balancer == old.from.balancer && n.hub == old.hub &&
 		maps.Equal(n.from.owners, old.from.owners)
 }
 
@@ -216,6 +216,8 @@ func (c *compilation) routeLocked(addr netip.Addr) (r route, ok bool) {
 func (c *compilation) remoteRouteLocked(ep *directory.Endpoint) (r route, ok bool) {
 	r.mac = ep.MAC
 	switch {
+	case c.hub != nil:
+		r.port = c.hub
 	case !c.foreign(ep.VTEP):
 	case c.snap.Encrypted:
 		r.via.node = c.from.owners[ep.Owner]
@@ -257,7 +259,7 @@ func (s *Switch) isLowest(snap *directory.Snapshot) bool {
 // foreign reports whether addr can be another VTEP's: it is not this node's, and of
 // the underlay's family, or leads through NAT.
 func (s *Switch) foreign(addr netip.Addr) bool {
-	return addr.IsValid() && addr != s.vtep && (addr.Is4() == s.local.Addr().Is4() || s.crosses(addr))
+	return !s.cfg.NoUnderlay && addr.IsValid() && addr != s.vtep && (addr.Is4() == s.local.Addr().Is4() || s.crosses(addr))
 }
 
 // broadcast returns the directed broadcast address of an IPv4 subnet.

@@ -163,7 +163,7 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 		f.drop(p.port, DropMulticast, packets)
 	case !p.port.has(src) && !p.port.mayBorrow(p.net, src):
 		f.drop(p.port, DropSpoofed, packets)
-	case p.plan.Len() > p.net.mtu:
+	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port):
 		f.drop(p.port, DropTooBig, packets)
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	case p.needsNAT():
@@ -232,6 +232,8 @@ func (f *forwarder) route(p *packet) {
 		f.drop(p.port, DropNoEndpoint, p.plan.Count())
 	case !p.net.snap.Contains(p.ip.Dst()):
 		f.drop(p.port, DropNoRoute, p.plan.Count())
+	case p.net.hub != nil:
+		f.sendToHub(p)
 	default:
 		f.sendToNeighbour(p)
 	}
@@ -252,7 +254,7 @@ func (f *forwarder) sendToPort(p *packet) {
 }
 
 // sendToHub delivers to the hub, the only port that the other ports of a star network
-// can reach.
+// can reach, or to another network's uplink.
 func (f *forwarder) sendToHub(p *packet) {
 	switch {
 	case p.net.hub == nil:

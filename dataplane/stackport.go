@@ -29,7 +29,8 @@ type StackPortConfig struct {
 	Balancer vip.Balancer
 	// Hub makes the port the hub of a star network. It receives all packets that other
 	// ports send, to any address, and may send from any address that no other port has.
-	// A network can have one hub.
+	// On any other network the hub is the uplink: the default route for the addresses of the
+	// subnets that no port has. A network can have one hub. It needs no Addrs.
 	Hub bool
 	// Deliver passes one super-packet, after pkt.MetaLen bytes of metadata, to the
 	// stack. It must not keep frame. packets is the number of wire packets that it
@@ -93,7 +94,7 @@ func newInjector(s *Switch, worker int) *injector {
 // addresses, or already has the VIPs or is the hub. Deliver may be called before
 // AddStackPort returns.
 func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
-	if cfg.Deliver == nil || len(cfg.Addrs) == 0 {
+	if cfg.Deliver == nil || len(cfg.Addrs) == 0 && !cfg.Hub {
 		return nil, fmt.Errorf("data plane: stack port %s: an address and a Deliver function are needed", cfg.Name)
 	}
 	p := &Port{
@@ -208,7 +209,7 @@ func (p *Port) mayBorrow(n *network, src netip.Addr) bool {
 	}
 	r := n.fib.At(src)
 	return p.stack.vips && r.vip && r.port == p ||
-		p.stack.hub && r.port == nil && !r.group && !isGroup(src)
+		p.stack.hub && (r.port == nil || r.port == p) && !r.group && !isGroup(src)
 }
 
 // joinPieces copies the pieces of a super-packet into buf, one after the other.

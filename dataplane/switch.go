@@ -22,12 +22,15 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// Config tunes a Switch. Only Underlay is required.
+// Config tunes a Switch. It needs Underlay or NoUnderlay.
 type Config struct {
 	// Underlay is the local address and UDP port to listen on. A node that roams sets VTEP and
 	// PeerPort, and may then use the wildcard [::], which serves both address families, and
 	// port 0. [Switch.UnderlayAddr] returns what was bound.
 	Underlay netip.AddrPort
+	// NoUnderlay opens no sockets. The switch then knows no other VTEPs, and reaches other
+	// machines only via uplinks; see [StackPortConfig].
+	NoUnderlay bool
 	// PeerPort is the data port of the other VTEPs. 0: that of Underlay.
 	PeerPort uint16
 	// VTEP is the address to which others send, if a router forwards it. Zero: that of Underlay.
@@ -117,13 +120,7 @@ type Switch struct {
 // New opens the underlay's sockets. The caller must call Run, or Close.
 func New(cfg Config) (*Switch, error) {
 	cfg = cfg.withDefaults()
-	if a := cfg.Underlay.Addr(); !a.IsValid() || cfg.VTEP.IsUnspecified() || a.IsMulticast() || a.Is4In6() || cfg.PeerPort == 0 {
-		return nil, fmt.Errorf("data plane: underlay %s: a unicast address of this machine and a port are needed", cfg.Underlay)
-	}
-	under, err := udp.Listen(udp.Config{
-		Local: cfg.Underlay, Receivers: cfg.Workers, SourcePorts: cfg.SourcePorts,
-		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer,
-	})
+	under, err := openUnderlay(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("data plane: %w", err)
 	}
@@ -149,7 +146,7 @@ func New(cfg Config) (*Switch, error) {
 	s.control = &control{sw: s, shard: shards - 1, sender: under.NewSender()}
 	s.table.Store(&table{})
 	for i := range cfg.Workers {
-		w, err := newWorker(s, i, under.Receivers()[i])
+		w, err := newWorker(s, i)
 		if err != nil {
 			s.Close()
 			return nil, fmt.Errorf("data plane: %w", err)
@@ -163,6 +160,19 @@ func New(cfg Config) (*Switch, error) {
 	s.relays = newRelayReceiver(s, shards-3)
 	s.vips = newVIPRunner(s, shards-2)
 	return s, nil
+}
+
+func openUnderlay(cfg Config) (*udp.Underlay, error) {
+	if cfg.NoUnderlay {
+		return udp.None(), nil
+	}
+	if a := cfg.Underlay.Addr(); !a.IsValid() || cfg.VTEP.IsUnspecified() || a.IsMulticast() || a.Is4In6() || cfg.PeerPort == 0 {
+		return nil, fmt.Errorf("underlay %s: a unicast address of this machine and a port are needed", cfg.Underlay)
+	}
+	return udp.Listen(udp.Config{
+		Local: cfg.Underlay, Receivers: cfg.Workers, SourcePorts: cfg.SourcePorts,
+		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer,
+	})
 }
 
 // Run forwards until ctx ends, then closes the switch and its ports. It returns nil

@@ -42,7 +42,7 @@ type network struct {
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
 	// star marks a network whose packets stay on this node: its ports send only to the
-	// hub, and the hub sends to them. hub is nil if there is none.
+	// hub, and the hub sends to them. On other networks hub is the uplink. It is nil if there is none.
 	star bool
 	hub  *Port
 	// answersVIPs is set on the one node that answers ARP for the VIPs.
@@ -109,6 +109,10 @@ func (t *table) add(n *network) {
 
 // isStar reports whether a network never leaves the node, which VNI 0 means.
 func isStar(snap *directory.Snapshot) bool { return snap.VNI == 0 }
+
+// isUplink reports whether p is the network's uplink. Its packets have passed the MTU of the network at
+// its far end, which may be larger.
+func (n *network) isUplink(p *Port) bool { return p == n.hub && !n.star }
 
 // gateway returns the source address of ICMP errors to src: the gateway of its
 // subnet, or else dst.

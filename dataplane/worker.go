@@ -8,7 +8,6 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/tun"
-	"github.com/ovnd/ovnd/dataplane/udp"
 )
 
 const (
@@ -43,7 +42,7 @@ type worker struct {
 	wake      int // eventfd; written to stop the worker
 }
 
-func newWorker(s *Switch, number int, recv *udp.Receiver) (*worker, error) {
+func newWorker(s *Switch, number int) (*worker, error) {
 	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, fmt.Errorf("epoll: %w", err)
@@ -55,8 +54,13 @@ func newWorker(s *Switch, number int, recv *udp.Receiver) (*worker, error) {
 	}
 	w := &worker{forwarder: newForwarder(s, number), epoll: epoll, wake: wake}
 	w.tunReader = newTUNReader(w.tunWriter.ring)
-	w.in = newInbound(&w.forwarder, recv)
-	for mark, fd := range map[int32]int{wakeEvent: wake, socketEvent: recv.FD()} {
+	w.in = newInbound(&w.forwarder, nil)
+	watched := map[int32]int{wakeEvent: wake}
+	if !s.cfg.NoUnderlay {
+		w.in.recv = s.under.Receivers()[number]
+		watched[socketEvent] = w.in.recv.FD()
+	}
+	for mark, fd := range watched {
 		ev := unix.EpollEvent{Events: unix.EPOLLIN, Fd: mark}
 		if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &ev); err != nil {
 			w.close()
@@ -147,7 +151,7 @@ func (w *worker) flushStacks() {
 func (w *worker) readSocket(t *table) {
 	w.tx.flush() // packets from queues need not wait for packets from the underlay
 	w.readBytes = 0
-	for calls, bytes, more := 0, 0, true; more && calls < turnReceives && bytes < turnBytes; calls++ {
+	for calls, bytes, more := 0, 0, w.in.recv != nil; more && calls < turnReceives && bytes < turnBytes; calls++ {
 		var n int
 		n, more = w.in.receive(t)
 		bytes += n

@@ -96,7 +96,7 @@ func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cf
 func (n *Node) futureNetwork(target string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), listTimeout)
 	defer cancel()
-	networks, err := n.cluster.GetNetworks(ctx)
+	networks, err := n.overlay.Networks(ctx)
 	if err != nil {
 		return ""
 	}

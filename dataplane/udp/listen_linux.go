@@ -68,6 +68,10 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 	return u, nil
 }
 
+// None returns an underlay without sockets, for a switch that has no other VTEPs. It has no
+// receivers, and every send fails.
+func None() *Underlay { return &Underlay{guard: -1, probe: -1} }
+
 // openReceivers opens the receiving sockets, and sets u.cfg.Local to their address and port.
 func (u *Underlay) openReceivers() error {
 	// The first socket is bound without SO_REUSEPORT, so that it fails if another program

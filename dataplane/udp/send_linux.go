@@ -44,7 +44,10 @@ type message struct {
 
 // NewSender returns a sender over u's source ports and its data port.
 func (u *Underlay) NewSender() *Sender {
-	s := &Sender{ports: append(slices.Clone(u.ports), u.receivers[0].fd)}
+	s := &Sender{ports: []int{-1, -1}} // for [None]
+	if len(u.receivers) > 0 {
+		s.ports = append(slices.Clone(u.ports), u.receivers[0].fd)
+	}
 	for i := range s.messages {
 		m := &s.messages[i]
 		m.hdr.Iov = &m.iov

@@ -24,7 +24,7 @@ func (rec *record) isolated() bool {
 // network of --network.
 func (s *Store) nameNetworks(ctx context.Context, rec *record) {
 	all := s.cfg.Overlay.Local.List()
-	ofSwarm, _ := s.cfg.Overlay.Swarm.GetNetworks(ctx) // none outside of a swarm
+	ofSwarm, _ := s.cfg.Overlay.Networks(ctx) // none outside of a swarm
 	for i := range ofSwarm {
 		all = append(all, ofSwarm[i].Network)
 	}

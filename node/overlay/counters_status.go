@@ -20,18 +20,24 @@ import (
 // AddCounters adds the counters of networks, services and peers to c. tasks describes the
 // tasks of this node by the counters of their ports.
 func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) []types.TaskCounters) {
+	hostnames := m.Hostnames()
+	stats := m.addSwitchCounters(c, tasks, hostnames)
+	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
+	c.Warnings, c.Relay = m.Warnings(), m.relayState(hostnames)
+}
+
+// addSwitchCounters adds the counters of tasks, services and networks, and returns those of the switch.
+func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.Stats) []types.TaskCounters, hostnames map[netip.Addr]string) dataplane.Stats {
 	stats := m.sw.Stats()
 	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
 	stacks, _ := m.drops.Counts()
 	for why, count := range stacks {
 		c.Drops[why] += count
 	}
-	hostnames := m.Hostnames()
 	c.Tasks = tasks(stats)
 	c.Services = m.serviceCounters(hostnames, c.Tasks)
 	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())
-	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
-	c.Warnings, c.Relay = m.Warnings(), m.relayState(hostnames)
+	return stats
 }
 
 // Hostnames returns the host names of the swarm's nodes by address. A worker knows those
@@ -89,9 +95,10 @@ func AddTraffic(to *types.Traffic, t types.Traffic) {
 func networkCounters(stats dataplane.Stats, services []types.ServiceCounters, outside netstack.EgressStats) []types.NetworkCounters {
 	list := make([]types.NetworkCounters, 0, len(stats.Networks))
 	for _, s := range stats.Networks {
+		l := uplinkAsWire(s, stats.Ports)
 		c := types.NetworkCounters{
-			ID: s.ID, Name: s.Name, Drops: s.Ledger.Drops,
-			Traffic: TrafficOf(s.Ledger.PortOut, s.Ledger.PortIn), Wire: TrafficOf(s.Ledger.WireIn, s.Ledger.WireOut),
+			ID: s.ID, Name: s.Name, Drops: l.Drops,
+			Traffic: TrafficOf(l.PortOut, l.PortIn), Wire: TrafficOf(l.WireIn, l.WireOut),
 		}
 		for i := range services {
 			if services[i].Network == s.Name {
@@ -192,4 +199,25 @@ func (m *Membership) peerCounters(stats dataplane.Stats, roundTrips map[netip.Ad
 		list = append(list, c)
 	}
 	return list
+}
+
+// isUplink reports whether a port of the switch is a guest's uplink: no other port is without an address.
+func isUplink(p dataplane.PortStats) bool { return len(p.Addrs) == 0 }
+
+// uplinkAsWire returns the ledger of a network, with the packets of its uplink counted as those to
+// and from other machines.
+func uplinkAsWire(s dataplane.NetworkStats, ports []dataplane.PortStats) dataplane.Ledger {
+	l := s.Ledger
+	move := func(from, to *dataplane.Count, c dataplane.Count) {
+		from.Packets -= min(c.Packets, from.Packets) // the counters are not read at one instant
+		from.Bytes -= min(c.Bytes, from.Bytes)
+		*to = c
+	}
+	for _, p := range ports {
+		if p.NetworkID == s.ID && isUplink(p) {
+			move(&l.PortOut, &l.WireOut, p.In)
+			move(&l.PortIn, &l.WireIn, p.Out)
+		}
+	}
+	return l
 }

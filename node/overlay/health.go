@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery"
+	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netmon"
 	"github.com/ovnd/ovnd/nat/connect"
@@ -169,18 +170,22 @@ func (h *health) checkRelay() {
 	}
 }
 
-// checkNetworks reports faults of this node's networks, keys and published ports.
-func (h *health) checkNetworks() {
+// checkOverlaps reports networks that hide routes of the machine from its sandboxes.
+func (h *health) checkOverlaps() {
 	routes, _ := addrpool.MachineRoutes() // without them no overlap is known
-	encrypted := false
 	for _, snap := range h.store.Networks() {
-		encrypted = encrypted || snap.Encrypted
 		if subnet, route, ok := overlap(snap, routes, h.vtep); ok {
 			h.add(types.WarnSubnetOverlap, types.LevelWarning,
 				fmt.Sprintf("Network %s (%s) overlaps this machine's %s: programs on that network do not reach those addresses outside", snap.Name, subnet, route),
 				"If they have to, create the network again with another --subnet")
 		}
 	}
+}
+
+// checkNetworks reports faults of this node's networks, keys and published ports.
+func (h *health) checkNetworks() {
+	h.checkOverlaps()
+	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
 	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && (encrypted || h.Roams()) {
 		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs a manager once")
 	}

@@ -31,22 +31,33 @@ const StopTimeout = discoveryTimeout + dataplaneTimeout
 
 // A Membership is the node's membership of one swarm: data plane, gossip and networks. It
 // ends when the node leaves the swarm; joining another swarm starts a new one.
+//
+// A [Guest] has a Membership too, for its sandboxes. That one has no peering, so the methods that
+// concern other nodes are not for it.
 type Membership struct {
 	*networks
-	overlay  *Overlay
+	peering
+	overlay *Overlay
+	bridge  *bridge
+	ownAddr func() netip.Addr // of the machine
+
+	dataPath, directory, gateway *subsystem.Subsystem
+
+	ended chan struct{} // closed when an essential subsystem has ended
+}
+
+// peering has the parts of a membership that talk to other nodes: gossip, sealing and NAT traversal.
+type peering struct {
 	addrs    [2]netip.Addr // advertised, and of the data path
+	disc     *discovery.Discovery
 	sealing  *sealing
-	bridge   *bridge
 	traverse *traversal
 	services *[]cluster.ServiceNames // last published; nil: none yet
 
 	restart chan string                // see Restart
 	address atomic.Pointer[netip.Addr] // of the machine towards the managers, as last seen
 
-	// The subsystems, in the order of their start.
-	dataPath, relay, paths, sessions, gossip, directory, gateway, network *subsystem.Subsystem
-
-	ended chan struct{} // closed when one of them has ended
+	relay, paths, sessions, gossip, network *subsystem.Subsystem
 }
 
 // StartMembership binds data path and gossip to the node's addresses in its swarm. With
@@ -76,10 +87,14 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	}
 	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &Membership{
-		overlay: o, addrs: [2]netip.Addr{advertise.Addr(), dataPath}, sealing: sealing, traverse: traverse, bridge: bridge,
-		restart:  make(chan string, 1),
+		overlay: o, bridge: bridge, ownAddr: func() netip.Addr { return dataPath },
+		peering: peering{
+			addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
+			restart: make(chan string, 1),
+		},
 		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
 	}
+	m.publish, m.publishAll = o.publishAddrs()
 	m.address.Store(&m.addrs[0])
 	m.setManagers()
 	m.start(ctx)
@@ -135,16 +150,21 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 
 // start starts the subsystems. Retire has to stop each that talks to other machines.
 func (m *Membership) start(ctx context.Context) {
-	m.dataPath = subsystem.Start(ctx, "data path", m.sw.Run)
+	m.startSwitch(ctx)
 	m.relay = subsystem.Start(ctx, "relay", m.traverse.relay.Run)
 	m.paths = subsystem.Start(ctx, "NAT traversal", m.traverse.run)
 	m.sessions = subsystem.Start(ctx, "sessions", m.sealing.engine.Run)
 	m.gossip = subsystem.Start(ctx, "discovery", m.disc.Run)
-	m.directory = subsystem.Start(ctx, "directory", m.follow)
-	m.gateway = subsystem.Start(ctx, "gateway bridge", m.bridge.run)
 	m.network = subsystem.Start(ctx, "managers and network", m.followManagers)
 	m.overlay.relay.Store(m.traverse.relay)
 	m.ended = subsystem.AnyEnded(m.dataPath, m.sessions, m.gossip, m.directory, m.gateway)
+}
+
+// startSwitch starts the subsystems that forward within this machine.
+func (m *Membership) startSwitch(ctx context.Context) {
+	m.dataPath = subsystem.Start(ctx, "data path", m.sw.Run)
+	m.directory = subsystem.Start(ctx, "directory", m.follow)
+	m.gateway = subsystem.Start(ctx, "gateway bridge", m.bridge.run)
 }
 
 // Ended returns a channel that is closed when an essential subsystem has ended.

@@ -21,13 +21,24 @@ import (
 	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
+// A source publishes the snapshots of the joined networks in the directory, and tells others of this
+// node's endpoints. It is gossip on a member (*discovery.Discovery, which documents the methods), and
+// the manager on a guest.
+type source interface {
+	JoinNetwork(cfg discovery.NetworkConfig) error
+	LeaveNetwork(id string)
+	AddEndpoint(id string, ep directory.Endpoint) error
+	RemoveEndpoint(id, endpointID string) error
+	Applied(id string, version uint64)
+}
+
 // networks holds the networks that this node has joined: those of its sandboxes, and
 // the ingress network, whose published ports every node serves. The node joins a
 // network at its first use and leaves it after the last.
 type networks struct {
 	log      *slog.Logger
 	store    *directory.Store
-	disc     *discovery.Discovery
+	source   source
 	local    *LocalNetworks // this node's own
 	sw       *dataplane.Switch
 	vtep     netip.Addr
@@ -60,6 +71,7 @@ type joinedNetwork struct {
 	refs     int
 	lb       *directory.Endpoint // of this node's load balancer; nil: none yet
 	balancer *Balancer           // at lb
+	lease    *leasedBalancer     // nil: only the swarm gives the balancer an address
 	// ingressUse says that the node itself holds one of refs.
 	ingressUse bool
 	nodes      map[string]directory.Identity // at the last call of nodesChanged
@@ -68,11 +80,10 @@ type joinedNetwork struct {
 // sameNode reports whether a node has the same key and address.
 func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.VTEP == b.VTEP }
 
-func newNetworks(o *Overlay, disc *discovery.Discovery, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, nodesChanged func()) *networks {
-	publish, all := o.publishAddrs()
+func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, nodesChanged func()) *networks {
 	return &networks{
-		log: o.log, store: o.Store, disc: disc, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
-		publish: publish, publishAll: all, drops: drops, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
+		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
+		drops: drops, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
 		joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -95,7 +106,7 @@ func (n *networks) acquireLocked(net cluster.Network) (*directory.Snapshot, erro
 	}
 	j := n.joined[net.ID]
 	if j == nil {
-		if err := n.disc.JoinNetwork(networkConfig(net)); err != nil {
+		if err := n.source.JoinNetwork(networkConfig(net)); err != nil {
 			return nil, fmt.Errorf("join network %s: %w", net.Name, err)
 		}
 		j = &joinedNetwork{}
@@ -124,8 +135,9 @@ func (n *networks) releaseLocked(id string) {
 		return
 	}
 	n.stopBalancerLocked(j)
+	j.lease.end()
 	delete(n.joined, id)
-	n.disc.LeaveNetwork(id)
+	n.source.LeaveNetwork(id)
 	n.syncLocked(id)
 }
 
@@ -157,14 +169,14 @@ func (n *networks) AddEndpoint(id string, ep directory.Endpoint) error {
 	if IsLocalNetwork(id) {
 		return n.local.setEndpoint(id, ep)
 	}
-	return n.disc.AddEndpoint(id, ep)
+	return n.source.AddEndpoint(id, ep)
 }
 
 func (n *networks) RemoveEndpoint(id, endpointID string) error {
 	if IsLocalNetwork(id) {
 		return n.local.removeEndpoint(id, endpointID)
 	}
-	return n.disc.RemoveEndpoint(id, endpointID)
+	return n.source.RemoveEndpoint(id, endpointID)
 }
 
 // close stops the load balancers. The networks themselves end with gossip.
@@ -183,7 +195,7 @@ func (n *networks) forget() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id := range n.joined {
-		n.disc.LeaveNetwork(id)
+		n.source.LeaveNetwork(id)
 	}
 }
 
@@ -255,15 +267,18 @@ func (n *networks) useIngressLocked(net cluster.Network) {
 }
 
 // publishLBLocked publishes the lb-<network> endpoint and starts its load balancer
-// at the address that the swarm has given to this node, or removes both.
+// at the address that the swarm has given to this node or at a leased one, or removes both.
 func (n *networks) publishLBLocked(id string, j *joinedNetwork) {
 	lb, ok := n.lbs[id]
+	if j.lease != nil && (!ok || j.lb != nil && j.lb.ID == j.lease.EndpointID) { // a change would reset connections
+		lb, ok = j.lease.ownBalancer, true
+	}
 	if j.lb != nil && ok && j.lb.Addr == lb.Addr.Addr() {
 		return
 	}
 	if j.lb != nil {
 		n.stopBalancerLocked(j)
-		if err := n.disc.RemoveEndpoint(id, j.lb.ID); err != nil {
+		if err := n.source.RemoveEndpoint(id, j.lb.ID); err != nil {
 			n.log.Warn("cannot withdraw the endpoint of a load balancer", "network", id, "error", err)
 		}
 		j.lb = nil
@@ -276,7 +291,7 @@ func (n *networks) publishLBLocked(id string, j *joinedNetwork) {
 		ID: lb.EndpointID, Name: "lb-" + snap.Name, Addr: lb.Addr.Addr(), MAC: encap.EndpointMAC(lb.Addr.Addr()),
 		VTEP: n.vtep, Kind: directory.LoadBalancer,
 	}
-	if err := n.disc.AddEndpoint(id, ep); err != nil {
+	if err := n.source.AddEndpoint(id, ep); err != nil {
 		n.log.Warn("cannot publish the endpoint of a load balancer", "network", id, "error", err)
 		return
 	}
@@ -385,7 +400,7 @@ func (n *networks) syncLocked(id string) {
 		n.nodesChanged()
 	}
 	n.sw.SetNetwork(snap)
-	n.disc.Applied(id, snap.Version)
+	n.source.Applied(id, snap.Version)
 }
 
 func networkConfig(net cluster.Network) discovery.NetworkConfig {

@@ -18,17 +18,23 @@ import (
 func (m *Membership) AddStatus(st *types.Status, manager bool) {
 	m.addAddresses(&st.Addresses, manager)
 	st.Warnings, st.Relay = m.Warnings(), m.relayState(m.announcedHostnames())
+	stats := m.addSwitch(st)
+	m.addNetworks(st, stats)
+	sessions := m.sealing.engine.Stats()
+	st.Sealing = m.sealing.status(sessions)
+	m.addPeers(st, stats, sessions)
+	addPublished(st, m.ingress())
+}
+
+// addSwitch adds packets, ports and load balancers to the status, and returns the switch's counters.
+func (m *Membership) addSwitch(st *types.Status) dataplane.Stats {
 	stats := m.sw.Stats()
 	st.Drops = stats.Total.Drops
 	st.Ledger = ledger(stats.Total)
 	addStackDrops(st, m.drops)
-	sessions := m.sealing.engine.Stats()
-	st.Sealing = m.sealing.status(sessions)
-	m.addNetworks(st, stats)
-	m.addPeers(st, stats, sessions)
 	m.addPorts(st, stats)
 	m.addServices(st, stats)
-	addPublished(st, m.ingress())
+	return stats
 }
 
 // GossipName returns this node's name in gossip.
@@ -140,6 +146,9 @@ func (m *Membership) addPeers(st *types.Status, stats dataplane.Stats, sessions 
 
 func (m *Membership) addPorts(st *types.Status, stats dataplane.Stats) {
 	for _, p := range stats.Ports {
+		if isUplink(p) {
+			continue // the status has the guest's link
+		}
 		port := types.PortState{
 			Name: p.Name, NetworkID: p.NetworkID, EndpointID: p.EndpointID, Addresses: p.Addrs,
 			Traffic: TrafficOf(p.In, p.Out),

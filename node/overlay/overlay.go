@@ -63,8 +63,10 @@ type Overlay struct {
 	HostConf *resolver.HostConf // the machine's resolv.conf
 	Swarm    Swarm              // set it before the first membership
 	Control  Control            // likewise; nil: the node is reachable, and has no other managers
+	Leaser   Leaser             // likewise; nil: sandboxes replace no services
 	FlowFile string             // see [dataplane.Config]; likewise
 
+	addrs    allocator
 	log      *slog.Logger
 	cfg      *config.Config
 	stateDir string
@@ -75,6 +77,7 @@ type Overlay struct {
 // Open loads the node's own networks from its state directory.
 func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay, error) {
 	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, stateDir: stateDir}
+	o.addrs = swarmAllocator{o}
 	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
 	o.HostConf.Original = sandbox.OriginalResolv
 	o.Names = resolver.New(resolver.Config{
@@ -90,7 +93,7 @@ func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay
 func (o *Overlay) ReleaseAddress(taskID string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), detachTimeout)
 	defer cancel()
-	return o.Swarm.DetachNetwork(ctx, taskID)
+	return o.addrs.detach(ctx, taskID)
 }
 
 // ForgetSwarm removes the keys and peers of a swarm that the node has left.

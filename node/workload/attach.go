@@ -26,6 +26,7 @@ type Network struct {
 	Device string           // the interface's name; empty: ethN
 	MAC    net.HardwareAddr // empty: made from the address
 
+	replace string // the service whose place the task is about to take
 	// assigned is the attachment that the swarm has made for a service's task.
 	assigned *attachment
 }
@@ -79,12 +80,23 @@ func (t *Task) attach(ctx context.Context, nw Network) (*networkInterface, error
 	in, err := t.addInterface(nw, att)
 	switch {
 	case err == nil:
+		return t.addBalancer(ctx, nw, in)
 	case overlay.IsLocalNetwork(att.Network.ID):
 		t.runner.cfg.Overlay.Local.Release(att.Network.ID, t.id)
 	case nw.assigned == nil:
 		t.releaseAddresses(att.TaskID)
 	}
 	return in, err
+}
+
+// addBalancer makes sure that the VIPs on the network of a new interface answer. If that fails, it
+// removes the interface.
+func (t *Task) addBalancer(ctx context.Context, nw Network, in *networkInterface) (*networkInterface, error) {
+	if err := t.currentMembership().LeaseBalancer(ctx, in.NetworkID, nw.replace); err != nil {
+		t.unplug(in)
+		return nil, err
+	}
+	return in, nil
 }
 
 // allocate returns the task's addresses on a network. Only containers can use the node's own
@@ -101,10 +113,8 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 	switch {
 	case !local && nw.IP6.IsValid():
 		err = cerrdefs.ErrInvalidArgument.WithMessage("networks of the swarm have only IPv4 addresses: leave --ip6 out, or use a network of driver bridge with --ipv6")
-	case !local && nw.IP.IsValid():
-		att.Attachment, err = o.Swarm.AttachNetwork(ctx, t.id, nw.Target, []string{nw.IP.String()})
 	case !local:
-		att.Attachment, err = o.Swarm.AttachNetwork(ctx, t.id, nw.Target, nil)
+		att.Attachment, err = o.Attach(ctx, t.attachRequest(nw))
 	case own.Driver != overlay.DriverBridge:
 		err = cerrdefs.ErrInvalidArgument.WithMessage("container cannot be connected to multiple networks with one of the networks in private (none) mode")
 	case (nw.IP.IsValid() || nw.IP6.IsValid()) && own.Name == network.NetworkBridge:
@@ -113,6 +123,15 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 		att.Attachment, err = o.Local.Acquire(own.ID, t.id, nw.IP, nw.IP6)
 	}
 	return att, err
+}
+
+func (t *Task) attachRequest(nw Network) overlay.AttachRequest {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return overlay.AttachRequest{
+		SandboxID: t.id, Target: nw.Target, IP: nw.IP, Replace: nw.replace,
+		Names: append([]string{t.Name()}, nw.Aliases...), Hostname: t.box.Hostname,
+	}
 }
 
 func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, error) {

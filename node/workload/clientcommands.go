@@ -33,7 +33,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	t.mu.Unlock()
 	networks := make([]Network, len(req.Networks))
 	for i, nw := range req.Networks {
-		networks[i] = Network{Target: nw.Target, IP: nw.IP, Aliases: nw.Aliases}
+		networks[i] = Network{Target: nw.Target, IP: nw.IP, Aliases: nw.Aliases, replace: req.Replace}
 	}
 	var box sandbox.Spec
 	if err = t.attachAll(ctx, networks); err == nil {

@@ -217,10 +217,13 @@ func (r *Runner) Owns(attachmentID string) bool { return r.holder(attachmentID) 
 
 // Lost ends the task that had this attachment, because the swarm may give the address to
 // another one now.
-func (r *Runner) Lost(attachmentID string) {
+func (r *Runner) Lost(attachmentID string) { r.Expel(attachmentID, "the swarm took its address away") }
+
+// Expel is like Lost, and tells the task's user the reason.
+func (r *Runner) Expel(attachmentID, reason string) {
 	if t := r.holder(attachmentID); t != nil { // otherwise this node has released it
-		r.log.Warn("ending a sandbox: the swarm took its address away", "sandbox", t.id[:12])
-		t.expel("the swarm took its address away")
+		r.log.Warn("ending a sandbox: "+reason, "sandbox", t.id[:12])
+		t.expel(reason)
 	}
 }
 
