@@ -83,6 +83,9 @@ func (a *containerAPI) find(term string) (Container, error) {
 
 // hostOf returns the node that runs the task SERVICE.SLOT. Only managers know it.
 func (a *containerAPI) hostOf(task string) string {
+	if a.swarm == nil {
+		return "" // a guest
+	}
 	name, slot, _ := strings.Cut(task, ".")
 	service, err := a.swarm.GetService(name, false)
 	if err != nil {

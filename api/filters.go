@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
 )
 
 // Bounds on a filters parameter. Each term for a name or ID is compiled as a regular

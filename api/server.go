@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
-
 	"github.com/ovnd/ovnd/internal/apicore"
 )
 
@@ -26,7 +24,8 @@ const (
 // Config configures a [Server]. Optional fields may be nil.
 type Config struct {
 	Networks   NetworkBackend
-	Swarm      SwarmBackend
+	Swarm      SwarmBackend     // nil on a guest
+	AsGuest    *GuestConfig     // nil on a member
 	Containers ContainerBackend // optional
 	Stored     StoredContainers // nil: clients cannot create containers
 	System     SystemBackend
@@ -58,7 +57,7 @@ type Server struct {
 
 // New returns a server for the backends in cfg.
 func New(cfg Config) (*Server, error) {
-	if cfg.Networks == nil || cfg.Swarm == nil || cfg.System == nil || cfg.Ovnd == nil || cfg.Events == nil {
+	if cfg.Networks == nil || cfg.Swarm == nil && cfg.AsGuest == nil || cfg.System == nil || cfg.Ovnd == nil || cfg.Events == nil {
 		return nil, errors.New("api: Config needs Networks, Swarm, System, Ovnd and Events")
 	}
 	if cfg.Log == nil {
@@ -70,7 +69,7 @@ func New(cfg Config) (*Server, error) {
 		routes(systemRoutes(cfg, streams.Done())),
 		routes(usageRoutes(cfg)),
 		routes(networkRoutes(cfg)),
-		swarmrouter.NewRouter(cfg.Swarm),
+		swarmRoutes(cfg),
 		routes(containerRoutes(cfg, s.execs)),
 		routes(ovndRoutes(cfg)),
 		routes(apicore.ReconnectRoutes(cfg.Reconnect)),

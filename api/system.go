@@ -45,7 +45,7 @@ func (a *systemAPI) ping(_ context.Context, w http.ResponseWriter, r *http.Reque
 	h := w.Header()
 	h.Set("Cache-Control", "no-cache, no-store, must-revalidate")
 	h.Set("Pragma", "no-cache")
-	h.Set("Swarm", a.cfg.Swarm.Status())
+	h.Set("Swarm", a.cfg.swarmState().Status())
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	if r.Method == http.MethodHead {
 		h.Set("Content-Length", "0")
@@ -91,7 +91,7 @@ func (a *systemAPI) version(_ context.Context, w http.ResponseWriter, _ *http.Re
 func (a *systemAPI) info(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 	sys := a.cfg.System.System()
 	info := engineInfo(sys)
-	info.NEventsListener, info.Swarm = model.Subscribers(a.cfg.Events), a.cfg.Swarm.Info(ctx)
+	info.NEventsListener, info.Swarm = model.Subscribers(a.cfg.Events), a.cfg.swarmState().Info(ctx)
 	if a.cfg.Containers != nil {
 		countContainers(&info, a.cfg.Containers.Containers())
 	}

@@ -29,7 +29,7 @@ type Config struct {
 	// port 0. [Switch.UnderlayAddr] returns what was bound.
 	Underlay netip.AddrPort
 	// NoUnderlay opens no sockets. The switch then knows no other VTEPs, and reaches other
-	// machines only via uplinks; see [StackPortConfig].
+	// machines only via uplinks (see [StackPortConfig]), which have to do the encrypting.
 	NoUnderlay bool
 	// PeerPort is the data port of the other VTEPs. 0: that of Underlay.
 	PeerPort uint16
@@ -257,7 +257,7 @@ func (s *Switch) Workers() int { return s.cfg.Workers }
 // [StackPortConfig]). Of two networks with one VNI the second starts when the first is
 // removed.
 func (s *Switch) SetNetwork(snap *directory.Snapshot) {
-	if snap.Encrypted && (s.sessions == nil || isStar(snap)) || !snap.VNI.Valid() {
+	if snap.Encrypted && (s.sessions == nil && !s.cfg.NoUnderlay || isStar(snap)) || !snap.VNI.Valid() {
 		s.log.Error("network refused by the data plane", "network", snap.Name, "vni", snap.VNI, "encrypted", snap.Encrypted)
 		s.RemoveNetwork(snap.ID)
 		return

@@ -21,13 +21,28 @@ import (
 
 // openAPI serves Docker's API and ovnd's own calls at the node's socket.
 func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
-	metrics := n.metrics()
-	srv, err := api.New(api.Config{
-		Networks: networkBackend{n.cluster, n}, Swarm: swarmBackend{n.cluster, n},
-		Containers: n.containers, Stored: n.containers, Images: n.images,
-		System: n, Ovnd: n, Counters: n, Reconnect: n, Metrics: metrics, Proxies: n.proxies, Capture: n, Backup: n,
+	cfg := n.localAPI(n.Counters)
+	cfg.Networks, cfg.Swarm = networkBackend{n.cluster, n}, swarmBackend{n.cluster, n}
+	cfg.Ovnd, cfg.Counters, cfg.Reconnect = n, n, n
+	cfg.Proxies, cfg.Backup = n.proxies, n
+	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents)
+}
+
+// localAPI returns the backends that members and guests share.
+func (n *Node) localAPI(counters func() types.Counters) api.Config {
+	return api.Config{
+		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: metricsOf(counters), Capture: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
-	})
+	}
+}
+
+// A proxyOpener opens the proxy of `up --proxy`, and returns a function that serves it.
+type proxyOpener func(addr string, networks []string) (serve func(context.Context), err error)
+
+// serveAPI opens the API's socket, and the ports of the node's own proxy and metrics. The functions in
+// also run as long as the API.
+func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpener, also ...func(context.Context)) (*subsystem.Subsystem, error) {
+	srv, err := api.New(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -35,16 +50,18 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	if err != nil {
 		return nil, err
 	}
-	own, err := n.proxies.OpenOwn(n.cfg.ProxyAddr, n.cfg.ProxyNetworks)
+	own, err := openProxy(n.cfg.ProxyAddr, n.cfg.ProxyNetworks)
 	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
-	scraped, err := n.openMetrics(metrics)
+	scraped, err := n.openMetrics(cfg.Metrics)
 	if err != nil {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return subsystem.Start(ctx, "api", func(ctx context.Context) error {
-		go n.followEvents(ctx)
+		for _, run := range also {
+			go run(ctx)
+		}
 		var serving sync.WaitGroup
 		defer serving.Wait()
 		serving.Go(func() { own(ctx) })
@@ -107,23 +124,37 @@ func (b networkBackend) GetNetworks(ctx context.Context) ([]network.Network, err
 	if err != nil && b.node.current() == nil {
 		err = nil // in no swarm: the node has its own networks
 	}
-	local := b.node.overlay.Local.List()
-	out := make([]network.Network, 0, len(list)+len(local))
-	for i := range list {
-		out = append(out, list[i].Network)
-	}
-	return append(out, local...), err
+	return withLocal(b.node.overlay, list), err
 }
 
-// CreateNetwork implements api.NetworkBackend. As in Docker, a network is a bridge of
-// this node unless the request names another driver.
+// withLocal returns the swarm's networks and the node's own.
+func withLocal(o *overlay.Overlay, ofSwarm []network.Inspect) []network.Network {
+	local := o.Local.List()
+	out := make([]network.Network, 0, len(ofSwarm)+len(local))
+	for i := range ofSwarm {
+		out = append(out, ofSwarm[i].Network)
+	}
+	return append(out, local...)
+}
+
+// isLocalRequest reports whether a new network is a bridge of this node. As in Docker, it is unless the
+// request names another driver.
+func isLocalRequest(req *network.CreateRequest) bool {
+	return (req.Driver == "" || req.Driver == overlay.DriverBridge) && req.Scope != "swarm" && !req.Ingress
+}
+
+func createLocal(o *overlay.Overlay, req network.CreateRequest) (id, warning string, err error) {
+	if warning, err = overlay.CheckLocalNetwork(&req); err != nil {
+		return "", "", err
+	}
+	id, err = o.Local.Create(req)
+	return id, warning, err
+}
+
+// CreateNetwork implements api.NetworkBackend.
 func (b networkBackend) CreateNetwork(ctx context.Context, req network.CreateRequest) (id, warning string, err error) {
-	if (req.Driver == "" || req.Driver == overlay.DriverBridge) && req.Scope != "swarm" && !req.Ingress {
-		if warning, err = overlay.CheckLocalNetwork(&req); err != nil {
-			return "", "", err
-		}
-		id, err = b.node.overlay.Local.Create(req)
-		return id, warning, err
+	if isLocalRequest(&req) {
+		return createLocal(b.node.overlay, req)
 	}
 	if req.Driver == "host" || req.Driver == "null" {
 		return "", "", cerrdefs.ErrPermissionDenied.WithMessage(fmt.Sprintf("only one instance of %q network is allowed", req.Driver))
@@ -160,7 +191,12 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 	if err != nil {
 		return types.AttachResponse{}, err
 	}
-	return types.AttachResponse{Spec: spec}, nil
+	resp := types.AttachResponse{Spec: spec}
+	for i, nw := range req.Networks {
+		names := append([]string{req.Name}, nw.Aliases...)
+		resp.Warnings = append(resp.Warnings, n.overlay.NameWarnings(spec.Interfaces[i].NetworkID, spec.Interfaces[i].NetworkName, names, req.Replace)...)
+	}
+	return resp, nil
 }
 
 // isHostNetwork reports whether target is the name or ID of one of this node's own networks.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/metrics"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -15,10 +16,10 @@ import (
 // metricsTimeout limits how long a client may take to send its request.
 const metricsTimeout = 10 * time.Second
 
-// metrics returns the handler that serves the node's counters in Prometheus's format.
-func (n *Node) metrics() http.Handler {
+// metricsOf returns the handler that serves counters in Prometheus's format.
+func metricsOf(counters func() types.Counters) http.Handler {
 	version, commit, _ := Build()
-	return metrics.NewHandler(n.Counters, metrics.Build{Version: version, Commit: commit})
+	return metrics.NewHandler(counters, metrics.Build{Version: version, Commit: commit})
 }
 
 // openMetrics opens the port of `up --metrics`, if there is one. The returned function

@@ -115,13 +115,18 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	return n.runSubsystems(ctx, ready)
 }
 
-// build creates the subsystems that live as long as the process.
-func (n *Node) build() (err error) {
+// buildLocal creates the parts that need no swarm.
+func (n *Node) buildLocal() (err error) {
 	if n.tun, err = n.chooseTUN(sandbox.Check); err != nil {
 		return err
 	}
 	n.checkContainers(sandbox.CheckContainers)
-	if err := n.buildParts(); err != nil {
+	return n.buildParts()
+}
+
+// build creates the subsystems that live as long as the process.
+func (n *Node) build() (err error) {
+	if err := n.buildLocal(); err != nil {
 		return err
 	}
 	pool := n.cfg.DefaultAddrPool

@@ -76,9 +76,7 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 		return
 	}
 	ready()
-	if err := releaseInitPages(); err != nil {
-		n.log.Debug("cannot release the memory that only the start needed", "error", err)
-	}
+	n.releaseStartMemory()
 	address := subsystem.Start(ctx, "address", n.watchAddress)
 	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)
@@ -86,6 +84,12 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 	case <-ctx.Done():
 	case <-n.stopping:
 	case <-ended:
+	}
+}
+
+func (n *Node) releaseStartMemory() {
+	if err := releaseInitPages(); err != nil {
+		n.log.Debug("cannot release the memory that only the start needed", "error", err)
 	}
 }
 
@@ -118,6 +122,16 @@ func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
 func (n *Node) stop(s *subsystems) error {
 	n.log.Info("node is stopping")
 	n.endTasks()
+	errs := []error{n.closeSockets(s), s.membership.Stop(sandboxTimeout + overlay.StopTimeout)}
+	if n.cfg.Ephemeral {
+		n.undoJoin(s.swarm)
+	}
+	errs = append(errs, s.swarm.Stop(clusterTimeout))
+	return errors.Join(errs...)
+}
+
+// closeSockets stops the subsystems to which clients and sandboxes connect.
+func (n *Node) closeSockets(s *subsystems) error {
 	var errs []error
 	for _, socket := range []*subsystem.Subsystem{s.api, s.names, s.sandboxes} {
 		if socket == nil {
@@ -128,11 +142,6 @@ func (n *Node) stop(s *subsystems) error {
 		}
 		errs = append(errs, socket.Stop(apiTimeout))
 	}
-	errs = append(errs, s.membership.Stop(sandboxTimeout+overlay.StopTimeout))
-	if n.cfg.Ephemeral {
-		n.undoJoin(s.swarm)
-	}
-	errs = append(errs, s.swarm.Stop(clusterTimeout))
 	return errors.Join(errs...)
 }
 

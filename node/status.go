@@ -13,16 +13,10 @@ import (
 
 // Status implements api.OvndBackend.
 func (n *Node) Status(ctx context.Context) (types.Status, error) {
-	version, _, _ := Build()
 	info := n.cluster.Info(ctx)
-	st := types.Status{
-		NodeID: info.NodeID, Hostname: n.cfg.Hostname, State: string(info.LocalNodeState), Error: info.Error,
-		Version: version, PID: os.Getpid(), StartedAt: n.started, Uptime: int64(time.Since(n.started).Seconds()),
-		StateDir: n.paths.StateDir, Addresses: types.Addresses{API: n.paths.APISocket},
-		Networks: []types.NetworkState{}, Peers: []types.PeerState{}, Ports: []types.PortState{},
-		Drops: map[string]uint64{}, Published: []types.PublishedPort{}, Services: []types.ServiceState{},
-		TUN: n.tun, Proxies: n.proxies.States(), Sidecars: n.tasks.Sidecars(),
-	}
+	st := n.processStatus()
+	st.NodeID, st.State, st.Error = info.NodeID, string(info.LocalNodeState), info.Error
+	st.Proxies = n.proxies.States()
 	for _, m := range info.RemoteManagers {
 		st.Managers = append(st.Managers, m.Addr)
 	}
@@ -39,14 +33,31 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	return st, nil
 }
 
-// Counters implements api.CounterBackend. Each worker of the data plane has its own
-// counters; this call adds them up.
-func (n *Node) Counters() types.Counters {
-	c := types.Counters{
-		Time: time.Now(), StartedAt: n.started, NodeID: n.cluster.NodeID(), Hostname: n.cfg.Hostname,
+// processStatus returns the part of the status that members and guests share.
+func (n *Node) processStatus() types.Status {
+	version, _, _ := Build()
+	return types.Status{
+		Hostname: n.cfg.Hostname, Version: version, PID: os.Getpid(), StartedAt: n.started, Uptime: int64(time.Since(n.started).Seconds()),
+		StateDir: n.paths.StateDir, Addresses: types.Addresses{API: n.paths.APISocket},
+		Networks: []types.NetworkState{}, Peers: []types.PeerState{}, Ports: []types.PortState{},
+		Drops: map[string]uint64{}, Published: []types.PublishedPort{}, Services: []types.ServiceState{},
+		TUN: n.tun, Sidecars: n.tasks.Sidecars(),
+	}
+}
+
+// emptyCounters returns counters without networks.
+func (n *Node) emptyCounters(nodeID string) types.Counters {
+	return types.Counters{
+		Time: time.Now(), StartedAt: n.started, NodeID: nodeID, Hostname: n.cfg.Hostname,
 		Networks: []types.NetworkCounters{}, Services: []types.ServiceCounters{},
 		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
 	}
+}
+
+// Counters implements api.CounterBackend. Each worker of the data plane has its own
+// counters; this call adds them up.
+func (n *Node) Counters() types.Counters {
+	c := n.emptyCounters(n.cluster.NodeID())
 	if m := n.current(); m != nil {
 		m.AddCounters(&c, n.tasks.Counters)
 	}

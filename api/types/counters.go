@@ -47,6 +47,8 @@ type Counters struct {
 	Warnings []Warning   `json:"Warnings,omitempty"`
 	// Guests is set on a manager whose swarm has had an invitation.
 	Guests *GuestCounters `json:"Guests,omitempty"`
+	// Link is set on a guest: its connection to the manager. Path is empty while there is none.
+	Link *GuestLink `json:"Link,omitempty"`
 }
 
 // NetworkCounters is the traffic of one network on this node. Rx was delivered to

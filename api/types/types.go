@@ -48,6 +48,8 @@ type AttachNetwork struct {
 // time.
 type AttachResponse struct {
 	Spec model.Spec `json:"Spec"`
+	// Warnings for the user, one line each.
+	Warnings []string `json:"Warnings,omitempty"`
 }
 
 // ReleaseRequest is the body of POST /ovnd/release, answered with status 204. It

@@ -41,6 +41,14 @@ func HasState(dir string) bool {
 	return err == nil
 }
 
+// MarkLeft makes a node without state stay outside of any swarm the next time it starts.
+func MarkLeft(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, StartFile), []byte(`{"Left":true}`), 0o600)
+}
+
 // ForgetLeft makes a node that has left its swarm start a new one the next time it starts.
 func ForgetLeft(dir string) error {
 	var last struct{ Left bool }

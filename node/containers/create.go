@@ -47,6 +47,7 @@ func (s *Store) CreateContainer(ctx context.Context, req api.CreateContainer) (i
 		return "", nil, err
 	}
 	warnings = append(warnings, s.warnTmpfs(rec.Mounts)...)
+	warnings = append(warnings, s.warnNames(ctx, &rec)...)
 	s.cfg.Images.Use(rec.ID, img)
 	if err := s.register(rec); err != nil {
 		s.cfg.Images.RemoveFiles(rec.ID)

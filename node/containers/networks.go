@@ -53,6 +53,19 @@ func (s *Store) nameNetworks(ctx context.Context, rec *record) {
 	rec.Networks = networks
 }
 
+// warnNames returns a warning for each name of a new container that a service has on one of its networks.
+func (s *Store) warnNames(ctx context.Context, rec *record) (warnings []string) {
+	ofSwarm, _ := s.cfg.Overlay.Networks(ctx) // none outside of a swarm
+	for i := range ofSwarm {
+		nw := &ofSwarm[i]
+		if settings := rec.Networks[nw.Name]; settings != nil {
+			names := append([]string{rec.Name}, settings.Aliases...)
+			warnings = append(warnings, s.cfg.Overlay.NameWarnings(nw.ID, nw.Name, names, "")...)
+		}
+	}
+	return warnings
+}
+
 // networkOrder returns the networks in the order of the interfaces. The network of
 // --network comes first.
 func (rec *record) networkOrder() []string {

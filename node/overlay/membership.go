@@ -265,6 +265,7 @@ func (m *Membership) publishServices(list *[]cluster.ServiceNames) error {
 		return nil
 	}
 	m.services = list
+	m.overlay.allServices.Store(list)
 	if *list == nil {
 		return m.disc.PublishServices(nil)
 	}

@@ -66,12 +66,13 @@ type Overlay struct {
 	Leaser   Leaser             // likewise; nil: sandboxes replace no services
 	FlowFile string             // see [dataplane.Config]; likewise
 
-	addrs    allocator
-	log      *slog.Logger
-	cfg      *config.Config
-	stateDir string
-	sockets  localSockets
-	relay    atomic.Pointer[relay.Relay] // of the membership; nil: there is none
+	addrs       allocator
+	log         *slog.Logger
+	cfg         *config.Config
+	stateDir    string
+	sockets     localSockets
+	allServices atomic.Pointer[[]cluster.ServiceNames] // of the swarm, on a manager
+	relay       atomic.Pointer[relay.Relay]            // of the membership; nil: there is none
 }
 
 // Open loads the node's own networks from its state directory.

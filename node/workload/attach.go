@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -190,4 +191,16 @@ func (t *Task) releaseAddresses(attachmentIDs ...string) {
 			t.runner.log.Info("address not released yet", "sandbox", t.Name(), "error", err)
 		}
 	}
+}
+
+// Attachments returns the task's addresses on networks of the swarm, in the order of its interfaces.
+func (t *Task) Attachments() (list []cluster.Attachment) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, in := range t.interfaces.own() {
+		if !overlay.IsLocalNetwork(in.NetworkID) {
+			list = append(list, in.attachment.Attachment)
+		}
+	}
+	return list
 }
