@@ -6,20 +6,14 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
-const (
-	maxDatagram = 65535 // bytes
-	maxFlows    = 256   // destinations per association
-	// flowQueue is the number of datagrams that wait while their destination is dialed.
-	flowQueue = 16
-)
+// maxFlows is the number of destinations of an association.
+const maxFlows = 256
 
 // An association forwards datagrams for one client, for as long as its TCP
 // connection lasts (RFC 1928 §7).
@@ -29,21 +23,8 @@ type association struct {
 	relay  *net.UDPConn
 	sender sender
 	client atomic.Pointer[netip.AddrPort] // the client's source address; nil: not known yet
-	flows  *udpflow.Table[string, *flow]  // by destination
-	work   sync.WaitGroup
+	flows  *flows[string]                 // by destination
 }
-
-// A flow carries the datagrams between the client and one destination.
-type flow struct {
-	udpflow.Activity
-	addr string
-	out  chan []byte
-	ctx  context.Context // of the flow; end cancels it
-	end  context.CancelFunc
-}
-
-// Close implements [udpflow.Flow].
-func (f *flow) Close() { f.end() }
 
 // associate serves UDP ASSOCIATE. want is the address from which the client will send
 // its datagrams; port 0 means that the client does not know it.
@@ -69,17 +50,17 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 	ctx, cancel := context.WithCancel(ctx)
 	a := &association{
 		s: s, dialer: dialer, relay: relay, sender: sender,
-		flows: udpflow.NewTable[string, *flow](udpflow.Config[string]{Limit: maxFlows}),
+		flows: newFlows(udpflow.Config[string]{Limit: maxFlows}),
 	}
-	a.work.Go(func() { a.receive(ctx) })
-	a.work.Go(func() { a.flows.ExpireUntil(ctx.Done()) })
+	a.flows.work.Go(func() { a.receive(ctx) })
+	a.flows.work.Go(func() { a.flows.ExpireUntil(ctx.Done()) })
 	if _, err := c.Write(appendReply(nil, replySucceeded, addrPort(relay.LocalAddr()))); err == nil {
 		_ = c.SetDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, c.in) // until the client closes the connection
 	}
 	cancel()
 	_ = relay.Close()
-	a.work.Wait()
+	a.flows.work.Wait()
 }
 
 // receive forwards the client's datagrams until the socket is closed.
@@ -102,75 +83,25 @@ func (a *association) receive(ctx context.Context) {
 		if err != nil {
 			continue // RFC 1928: dropped
 		}
-		f, err := a.flow(ctx, addr)
-		if err != nil {
-			continue // dropped
-		}
-		f.Sent()
-		select {
-		case f.out <- append([]byte(nil), payload...):
-		default: // drop the datagram, the queue is full
+		f, err := a.flows.get(ctx, addr, func(f *flow) { a.run(f, addr) })
+		if err == nil {
+			f.send(payload)
 		}
 	}
-}
-
-// flow returns the flow to addr, and opens one if there is none.
-func (a *association) flow(ctx context.Context, addr string) (*flow, error) {
-	f, isNew, err := a.flows.GetOrOpen(addr, func() (*flow, error) {
-		f := &flow{addr: addr, out: make(chan []byte, flowQueue)}
-		f.ctx, f.end = context.WithCancel(ctx)
-		return f, nil
-	})
-	if isNew {
-		a.work.Go(func() {
-			defer a.flows.Remove(addr, f)
-			defer f.end()
-			a.run(f)
-		})
-	}
-	return f, err
 }
 
 // run forwards the datagrams of one flow until it is closed.
-func (a *association) run(f *flow) {
-	far, err := a.dialer.DialContext(f.ctx, "udp", f.addr)
+func (a *association) run(f *flow, addr string) {
+	far, err := a.dialer.DialContext(f.ctx, "udp", addr)
 	if err != nil {
-		a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", f.addr, "error", err)
+		a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err)
 		return // SOCKS has no message for this
 	}
-	var answers sync.WaitGroup
-	answers.Go(func() { a.answers(f, far) })
-	defer answers.Wait()
-	defer func() { _ = far.Close() }()
-	for {
-		select {
-		case <-f.ctx.Done():
-			return
-		case b := <-f.out:
-			// An error may be about an earlier datagram.
-			_, _ = far.Write(b)
-		}
-	}
-}
-
-// answers forwards the datagrams from the destination to the client.
-func (a *association) answers(f *flow, far net.Conn) {
-	defer f.end()
 	head := appendDatagramHead(make([]byte, 0, datagramHead), addrPort(far.RemoteAddr()))
-	buf := make([]byte, maxDatagram)
-	copy(buf, head)
-	for {
-		n, err := far.Read(buf[len(head):])
-		if errors.Is(err, syscall.ECONNREFUSED) {
-			continue
-		}
-		if err != nil {
-			return
-		}
-		f.Received()
+	f.relay(far, head, func(datagram []byte) {
 		if c := a.client.Load(); c != nil {
 			// Datagrams that do not fit or arrive too late are lost.
-			_, _ = a.relay.WriteToUDPAddrPort(buf[:len(head)+n], *c)
+			_, _ = a.relay.WriteToUDPAddrPort(datagram, *c)
 		}
-	}
+	})
 }

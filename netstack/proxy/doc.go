@@ -7,7 +7,8 @@
 //
 // A client sends a user name and a password, by RFC 1929 or HTTP's Basic scheme. A process
 // of the node's user needs none: for a loopback connection the kernel tells which user has
-// the socket at the other end (sock_diag(7)).
+// the socket at the other end (sock_diag(7) on Linux, the sysctl pcblist_n on macOS,
+// GetExtendedTcpTable on Windows). A client whose user stays unknown needs the password.
 //
 // # Errors
 //

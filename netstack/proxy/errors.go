@@ -45,13 +45,13 @@ func failureOf(err error) failure {
 		return failure{replyHostUnreachable, http.StatusServiceUnavailable, "destination_unavailable"}
 	case errors.Is(err, ErrForbidden):
 		return failure{replyNotAllowed, http.StatusForbidden, "destination_ip_prohibited"}
-	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, syscall.ECONNRESET):
+	case isErrno(err, syscall.ECONNREFUSED), isErrno(err, syscall.ECONNRESET):
 		return failure{replyRefused, http.StatusBadGateway, "connection_refused"}
-	case errors.Is(err, syscall.ENETUNREACH), errors.Is(err, syscall.ENETDOWN):
+	case isErrno(err, syscall.ENETUNREACH), isErrno(err, syscall.ENETDOWN):
 		return failure{replyNetworkUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.EHOSTDOWN):
+	case isErrno(err, syscall.EHOSTUNREACH), isErrno(err, syscall.EHOSTDOWN):
 		return failure{replyHostUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &netErr) && netErr.Timeout():
+	case errors.Is(err, context.DeadlineExceeded), isErrno(err, syscall.ETIMEDOUT), errors.As(err, &netErr) && netErr.Timeout():
 		return failure{replyTTLExpired, http.StatusGatewayTimeout, "connection_timeout"}
 	}
 	return failure{replyFailure, http.StatusInternalServerError, "proxy_internal_error"}

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/ovnd/ovnd/netstack"
 )
 
 // A Forward connects the clients of one listener to one destination.
@@ -20,6 +18,8 @@ type Forward struct {
 	Log     *slog.Logger // nil discards
 	// Refused is called with the reason when a client is refused. It must not block.
 	Refused func(error)
+	// Splice is as in [Config].
+	Splice func(client, far net.Conn)
 
 	once  sync.Once
 	conns connections
@@ -31,11 +31,14 @@ func (f *Forward) init() {
 		if f.Refused == nil {
 			f.Refused = func(error) {}
 		}
+		if f.Splice == nil {
+			f.Splice = Splice
+		}
 		f.conns.init()
 	})
 }
 
-// Active returns how many clients are connected.
+// Active returns how many clients are connected, or for UDP have a flow.
 func (f *Forward) Active() int {
 	f.init()
 	return f.conns.count()
@@ -58,7 +61,7 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 		}
 		stop := context.AfterFunc(ctx, func() { _ = far.Close() })
 		defer stop()
-		netstack.Splice(c, far)
+		f.Splice(c, far)
 	})
 }
 

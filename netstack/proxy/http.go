@@ -88,6 +88,10 @@ func (w *httpProxy) serve(c *client) {
 // handle answers one request.
 func (w *httpProxy) handle(rw http.ResponseWriter, r *http.Request) {
 	c := r.Context().Value(clientKey{}).(*httpClient) // set by ConnContext
+	if w.s.cfg.PAC != nil && !r.URL.IsAbs() && r.URL.Path == PACPath {
+		w.s.servePAC(rw, r, c.Conn)
+		return
+	}
 	dialer := w.s.admit(c.Conn, r)
 	switch {
 	case r.Method != http.MethodConnect && !r.URL.IsAbs():

@@ -7,11 +7,8 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"sync"
 	"time"
-
-	"github.com/ovnd/ovnd/netstack"
 )
 
 const (
@@ -45,6 +42,13 @@ type Config struct {
 	Own     Dialer
 	Anybody bool
 	Log     *slog.Logger // nil discards
+	// Splice copies between a client and its destination, and closes both. nil: the fastest way for
+	// sockets of this system and for package netstack's connections.
+	Splice func(client, far net.Conn)
+	// PAC returns the names and subnets for the proxy auto-config file at [PACPath]. nil: there is
+	// none. Processes of this user get the file, and others with the query key=PACKey.
+	PAC    func(ctx context.Context) (PAC, error)
+	PACKey string
 }
 
 // A Server is a SOCKS5 and HTTP proxy. All methods are safe for concurrent use.
@@ -56,6 +60,9 @@ type Server struct {
 // New returns a server without listeners. Serve adds them.
 func New(cfg Config) *Server {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Splice == nil {
+		cfg.Splice = Splice
+	}
 	s := &Server{cfg: cfg}
 	s.conns.init()
 	return s
@@ -80,7 +87,8 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 // A client is the connection of one client.
 type client struct {
 	net.Conn
-	in *bufio.Reader
+	in     *bufio.Reader
+	splice func(client, far net.Conn)
 }
 
 // Read implements [net.Conn].
@@ -89,7 +97,7 @@ func (c *client) Read(b []byte) (int, error) { return c.in.Read(b) }
 // serve serves one client to its end.
 func (s *Server) serve(ctx context.Context, conn net.Conn, web *httpProxy) {
 	_ = conn.SetDeadline(time.Now().Add(handshakeTimeout)) // a closed connection fails below
-	c := &client{Conn: conn, in: bufio.NewReader(conn)}
+	c := &client{Conn: conn, in: bufio.NewReader(conn), splice: s.cfg.Splice}
 	first, err := c.in.Peek(1)
 	if err != nil {
 		return
@@ -116,7 +124,7 @@ func (c *client) carry(far net.Conn, ahead *bufio.Reader) {
 			return
 		}
 	}
-	netstack.Splice(c.Conn, far)
+	c.splice(c.Conn, far)
 }
 
 // own returns the Dialer of a client without credentials, and nil if the client is
@@ -141,7 +149,7 @@ func (s *Server) authenticated(c net.Conn, user, password string) Dialer {
 }
 
 // OwnProcess reports whether the other end of a connection belongs to a process of this
-// user or of root. It is true for unix sockets, whose file mode decides who may
+// user or, on Linux, of root. It is true for unix sockets, whose file mode decides who may
 // connect. It is false for addresses of this machine other than loopback, because the
 // node also connects from those on behalf of sandboxes.
 func OwnProcess(c net.Conn) bool {
@@ -151,25 +159,13 @@ func OwnProcess(c net.Conn) bool {
 	if !addrPort(c.RemoteAddr()).Addr().IsLoopback() {
 		return false
 	}
-	peer, err := peerSocket(c.LocalAddr(), c.RemoteAddr())
-	return err == nil && !peer.isClosed() && isThisUser(peer.uid)
+	return isOwnSocket(c.LocalAddr(), c.RemoteAddr())
 }
 
 // isLocal reports whether the other end of a TCP connection is a socket of this machine.
 func isLocal(c net.Conn) bool {
 	local, remote := addrPort(c.LocalAddr()), addrPort(c.RemoteAddr())
 	return remote.Addr().IsLoopback() || remote.Addr() == local.Addr()
-}
-
-// overflowUID is the user ID that the kernel reports for users without a mapping in a
-// user namespace (default of /proc/sys/kernel/overflowuid). Outside of user namespaces
-// it is the user nobody.
-const overflowUID = 65534
-
-// isThisUser reports whether uid is this process's user or root. It is false for
-// overflowUID where that may be any unmapped user.
-func isThisUser(uid int) bool {
-	return uid == 0 || uid == os.Geteuid() && (uid != overflowUID || allUsersMapped())
 }
 
 // addrPort returns the address of a TCP or UDP socket, and the zero AddrPort for others.

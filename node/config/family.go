@@ -1,12 +1,7 @@
 package config
 
-import "net/netip"
+import "github.com/ovnd/ovnd/internal/localsock"
 
 // Family returns "tcp4" or "udp4" for an IPv4 address, and network for any other.
 // Otherwise Go would listen on all IPv6 addresses too when the address is 0.0.0.0.
-func Family(network, addr string) string {
-	if at, err := netip.ParseAddrPort(addr); err == nil && at.Addr().Is4() {
-		return network + "4"
-	}
-	return network
-}
+func Family(network, addr string) string { return localsock.Family(network, addr) }

@@ -9,24 +9,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/proxyhub"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
-const (
-	// lookupInterval is the time between two lookups of a name on a network that was
-	// just joined and may not know all names yet.
-	lookupInterval = 50 * time.Millisecond
-	// dialTimeout bounds the attempts to connect to all addresses of a name. Each
-	// address gets at least minAttemptTimeout.
-	dialTimeout       = 10 * time.Second
-	minAttemptTimeout = 2 * time.Second
-)
+// lookupInterval is the time between two lookups of a name on a network that was
+// just joined and may not know all names yet.
+const lookupInterval = 50 * time.Millisecond
 
 // An overlayDialer opens connections for programs outside of sandboxes. It connects to
 // names and addresses of overlay networks from an endpoint there, and to all others
@@ -52,7 +46,7 @@ var _ proxy.Dialer = (*overlayDialer)(nil)
 
 // DialContext implements proxy.Dialer.
 func (d *overlayDialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	name, port, err := splitTarget(addr)
+	name, port, err := proxyhub.SplitTarget(addr)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", addr, proxy.ErrNoName, err)
 	}
@@ -65,22 +59,6 @@ func (d *overlayDialer) DialContext(ctx context.Context, network, addr string) (
 		return c.dialAddr(ctx, ip.Unmap())
 	}
 	return c.dialName(ctx)
-}
-
-// splitTarget parses NAME:PORT.
-func splitTarget(s string) (name string, port uint16, err error) {
-	name, portText, err := net.SplitHostPort(s)
-	if err != nil || name == "" {
-		return "", 0, errors.New("want NAME:PORT")
-	}
-	if strings.ContainsAny(name, "/ ") {
-		return "", 0, errors.New("want NAME:PORT, without a scheme or a path")
-	}
-	n, err := strconv.ParseUint(portText, 10, 16)
-	if err != nil || n == 0 {
-		return "", 0, errors.New("want a port from 1 to 65535")
-	}
-	return name, uint16(n), nil
 }
 
 // A dialRequest is a request for one connection.
@@ -195,40 +173,15 @@ func (c *dialRequest) lookupOutside(ctx context.Context) ([]netip.Addr, error) {
 	if slices.ContainsFunc(c.hosts, func(h DialHost) bool { return c.d.endpoints.overlay.Store.Load(h.NetworkID) == nil }) {
 		return nil, fmt.Errorf("%s: the proxy is joining or leaving a network: try again", c) // it may know the name
 	}
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", c.name)
-	var dnsErr *net.DNSError
-	switch {
-	case err == nil:
-		return addrs, nil
-	case errors.As(err, &dnsErr) && !dnsErr.IsTemporary && !dnsErr.IsTimeout:
-		return nil, c.unknown(false)
-	}
-	return nil, fmt.Errorf("%w, and this machine's resolver does not answer: %w", c.unknown(false), err)
+	return proxyhub.LookupOutside(ctx, c.name, c.unknown(false))
 }
 
-// dialEach tries the addresses in order and returns the first connection.
-func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial func(context.Context, string, netip.AddrPort) (net.Conn, error)) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	var last error
-	for i, a := range addrs {
-		deadline, _ := ctx.Deadline()
-		each := max(time.Until(deadline)/time.Duration(len(addrs)-i), minAttemptTimeout)
-		attempt, cancelOne := context.WithTimeout(ctx, each)
-		conn, err := dial(attempt, c.network, netip.AddrPortFrom(a, c.port))
-		cancelOne()
-		if err == nil {
-			return conn, nil
-		}
-		last = err
-		if ctx.Err() != nil {
-			break
-		}
+func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial proxyhub.AddrDialer) (net.Conn, error) {
+	conn, err := proxyhub.DialEach(ctx, c.network, addrs, c.port, dial)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", c, err)
 	}
-	if errors.Is(last, syscall.ETIMEDOUT) || errors.Is(last, context.DeadlineExceeded) {
-		return nil, fmt.Errorf("%s: no answer: %w", c, last)
-	}
-	return nil, fmt.Errorf("%s: %w", c, last)
+	return conn, nil
 }
 
 // dialOutside connects from the machine to an address that sandboxes may reach,

@@ -115,10 +115,10 @@ func (p *Proxies) pingSource(ctx context.Context, m *overlay.Membership, req typ
 	}
 	list, err := hosts.list(ctx)
 	if err != nil {
-		hosts.close()
+		hosts.Close()
 		return nil, host, nil, err
 	}
-	return list[0], list[0], hosts.close, nil
+	return list[0], list[0], hosts.Close, nil
 }
 
 // networkOf returns the ID of a network of this node that has this name or address, or

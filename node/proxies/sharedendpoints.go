@@ -5,17 +5,19 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
-// of its networks. It replaces an endpoint that was lost.
+// of its networks. It replaces an endpoint that was lost. It implements proxyhub.Networks.
 type sharedHosts struct {
 	endpoints *nodeEndpoints
 	auto      bool                     // no network was named: use the only one at the time
 	shown     atomic.Pointer[[]string] // networks' names
-	used      atomic.Bool              // since releaseIdle last looked
+	used      atomic.Bool              // since the last call of Used
 
 	mu       sync.Mutex
 	closed   bool
@@ -38,7 +40,7 @@ func (p *Proxies) shared(networks []string) *sharedHosts {
 func (p *Proxies) attached(ctx context.Context, networks []string) (*sharedHosts, error) {
 	h := p.shared(networks)
 	if _, err := h.list(ctx); err != nil {
-		h.close() // some networks may exist
+		h.Close() // some networks may exist
 		return nil, err
 	}
 	return h, nil
@@ -102,10 +104,10 @@ func (h *sharedHosts) holdLocked(ctx context.Context, i int) error {
 	return nil
 }
 
-// names returns the names of the networks as far as they are known. It never blocks.
-func (h *sharedHosts) names() []string { return *h.shown.Load() }
+// Names returns the names of the networks as far as they are known. It never blocks.
+func (h *sharedHosts) Names() []string { return *h.shown.Load() }
 
-// showLocked updates the result of names.
+// showLocked updates the result of Names.
 func (h *sharedHosts) showLocked() {
 	names := append([]string{}, h.networks...)
 	for i := range h.held {
@@ -116,15 +118,16 @@ func (h *sharedHosts) showLocked() {
 	h.shown.Store(&names)
 }
 
-func (h *sharedHosts) close() {
+// Close releases the endpoints for good.
+func (h *sharedHosts) Close() {
 	h.mu.Lock()
-	h.closed = true // list opens no endpoint after release
+	h.closed = true // list opens no endpoint after Release
 	h.mu.Unlock()
-	h.release()
+	h.Release()
 }
 
-// release releases the endpoints. The next call of list opens them again.
-func (h *sharedHosts) release() {
+// Release releases the endpoints. The next call of list opens them again.
+func (h *sharedHosts) Release() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, held := range h.held {
@@ -137,4 +140,43 @@ func (h *sharedHosts) release() {
 		h.networks = nil
 	}
 	h.showLocked()
+}
+
+// Used reports whether the endpoints were needed since the last call.
+func (h *sharedHosts) Used() bool { return h.used.Swap(false) }
+
+// Attach opens the endpoints that are missing.
+func (h *sharedHosts) Attach(ctx context.Context) error {
+	_, err := h.list(ctx)
+	return err
+}
+
+// DialContext implements proxy.Dialer.
+func (h *sharedHosts) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	d := overlayDialer{endpoints: h.endpoints, hosts: h.list}
+	return d.DialContext(ctx, network, addr)
+}
+
+// Snapshots returns those of the networks, when they know their names.
+func (h *sharedHosts) Snapshots(ctx context.Context) ([]*directory.Snapshot, error) {
+	hosts, err := h.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var snaps []*directory.Snapshot
+	for _, host := range hosts {
+		snap := h.endpoints.overlay.Store.Load(host.NetworkID)
+		for snap != nil && snap.Young() {
+			select {
+			case <-time.After(lookupInterval):
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
+			snap = h.endpoints.overlay.Store.Load(host.NetworkID)
+		}
+		if snap != nil {
+			snaps = append(snaps, snap)
+		}
+	}
+	return snaps, nil
 }

@@ -1,4 +1,6 @@
-package proxies
+//go:build unix
+
+package proxyhub
 
 import (
 	"context"
@@ -7,37 +9,31 @@ import (
 	"io/fs"
 	"net"
 	"os"
-	"path/filepath"
+	"runtime"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/node/config"
 )
 
-// listenLocal listens on ADDR:PORT or at the path of a unix socket, to which only this
-// user may connect.
-func listenLocal(listen string) (net.Listener, error) {
-	if !filepath.IsAbs(listen) {
-		ln, err := net.Listen(config.Family("tcp", listen), listen)
-		if err != nil {
-			return nil, invalidProxy("%v: choose another address or port", err)
-		}
-		return ln, nil
-	}
+// listenPath listens on a unix socket to which only this user may connect.
+func listenPath(listen string) (net.Listener, error) {
 	if err := removeStaleSocket(listen); err != nil {
 		return nil, err
 	}
-	// The socket file gets the mode that the socket has when it is bound.
+	// On Linux the socket file gets the mode that the socket has when it is bound. On macOS the umask
+	// decides until the Chmod below.
 	cfg := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		if runtime.GOOS != "linux" {
+			return nil
+		}
 		var err error
 		cerr := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0o600) })
 		return errors.Join(cerr, err)
 	}}
 	ln, err := cfg.Listen(context.Background(), "unix", listen)
 	if err != nil {
-		return nil, invalidProxy("%v: choose another path", err)
+		return nil, invalid("%v: choose another path", err)
 	}
 	if err := os.Chmod(listen, 0o600); err != nil {
 		return nil, errors.Join(err, ln.Close())
@@ -52,7 +48,7 @@ func removeStaleSocket(path string) error {
 		return nil
 	}
 	if err == nil && info.Mode().Type() != fs.ModeSocket {
-		return invalidProxy("%s exists and is not a socket: choose another path", path)
+		return invalid("%s exists and is not a socket: choose another path", path)
 	}
 	if err != nil {
 		return err
@@ -65,5 +61,5 @@ func removeStaleSocket(path string) error {
 		_ = conn.Close() // nothing was written
 		err = errors.New("another program listens there")
 	}
-	return invalidProxy("%s: %v: choose another path", path, fmt.Sprint(err))
+	return invalid("%s: %v: choose another path", path, fmt.Sprint(err))
 }

@@ -1,4 +1,6 @@
-package proxies
+//go:build unix
+
+package proxyhub
 
 import (
 	"net"

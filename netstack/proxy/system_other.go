@@ -1,0 +1,47 @@
+//go:build !linux
+
+package proxy
+
+import (
+	"context"
+	"errors"
+	"net"
+	"syscall"
+
+	"github.com/ovnd/ovnd/internal/userstack"
+)
+
+// Splice copies between two connections until both directions have ended, and closes both. It passes on
+// half-closes and resets.
+func Splice(a, b net.Conn) { userstack.Splice(a, b) }
+
+// dialFor dials on behalf of a client. These systems cannot cheaply tell a client that has gone from one
+// that has only finished sending, so only the dialer's timeout ends the attempt.
+func dialFor(ctx context.Context, _ net.Conn, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
+	return dial(ctx)
+}
+
+// A clientUser is the user who runs a SOCKS client on this machine. Only this process's user can be
+// identified.
+type clientUser struct{}
+
+func userOf(c net.Conn, _ net.Addr) (u clientUser, ok bool) {
+	return u, isOwnSocket(c.LocalAddr(), c.RemoteAddr())
+}
+
+// owns reports whether the user has the UDP socket at remote.
+func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, remote) }
+
+// isOwnSocket reports whether this user has the socket of this machine at remote that is connected to
+// local, or for UDP may send there. It is false if the system does not tell.
+func isOwnSocket(local, remote net.Addr) bool {
+	_, udp := local.(*net.UDPAddr)
+	table, err := listSockets(udp)
+	return err == nil && ownedBy(table, udp, addrPort(local), addrPort(remote), isThisUser)
+}
+
+// isErrno reports whether err wraps errno, or on Windows the code that Winsock has for it.
+func isErrno(err error, errno syscall.Errno) bool {
+	code, ok := errors.AsType[syscall.Errno](err)
+	return ok && errors.Is(userstack.Errno(errno), code)
+}

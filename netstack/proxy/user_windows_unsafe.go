@@ -1,0 +1,75 @@
+//go:build windows
+
+package proxy
+
+import (
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/windows"
+)
+
+// listSockets lists the machine's TCP or UDP sockets.
+func listSockets(udp bool) ([]tableSocket, error) {
+	four, err := readSocketTable(udp, windows.AF_INET)
+	if err != nil {
+		return nil, err
+	}
+	six, _ := readSocketTable(udp, windows.AF_INET6) // IPv6 may be turned off
+	return append(mibRowOf(udp, false).parse(four), mibRowOf(udp, true).parse(six)...), nil
+}
+
+var (
+	ipHelper            = windows.NewLazySystemDLL("iphlpapi.dll")
+	getExtendedTCPTable = ipHelper.NewProc("GetExtendedTcpTable")
+	getExtendedUDPTable = ipHelper.NewProc("GetExtendedUdpTable")
+)
+
+func readSocketTable(udp bool, family uintptr) ([]byte, error) {
+	const (
+		tcpTableOwnerPIDAll = 5
+		udpTableOwnerPID    = 1
+		attempts            = 4 // the list may grow between two calls
+	)
+	proc, class := getExtendedTCPTable, uintptr(tcpTableOwnerPIDAll)
+	if udp {
+		proc, class = getExtendedUDPTable, udpTableOwnerPID
+	}
+	if err := proc.Find(); err != nil {
+		return nil, err
+	}
+	size := uint32(16 << 10)
+	for range attempts {
+		b := make([]byte, size)
+		status, _, _ := proc.Call(uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&size)), 0, family, class, 0)
+		switch errno := syscall.Errno(status); errno {
+		case 0:
+			return b, nil
+		case windows.ERROR_INSUFFICIENT_BUFFER:
+			size += size / 4
+		default:
+			return nil, errno
+		}
+	}
+	return nil, windows.ERROR_INSUFFICIENT_BUFFER
+}
+
+// isThisUser reports whether a process runs under this process's user.
+func isThisUser(pid uint32) bool {
+	process, err := windows.OpenProcess(windows.PROCESS_QUERY_LIMITED_INFORMATION, false, pid)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = windows.CloseHandle(process) }()
+	var token windows.Token
+	if windows.OpenProcessToken(process, windows.TOKEN_QUERY, &token) != nil {
+		return false
+	}
+	defer func() { _ = token.Close() }()
+	theirs, err := token.GetTokenUser()
+	if err != nil {
+		return false
+	}
+	ours, err := windows.GetCurrentProcessToken().GetTokenUser()
+	return err == nil && ours.User.Sid.Equals(theirs.User.Sid)
+}
