@@ -155,6 +155,7 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		TaskAliases: r.TaskAliases,
 		Disabled:    r.ServiceDisabled,
 		Way:         wayOf(r.VipWay),
+		Replaces:    r.Replaces,
 		Ports:       ports,
 	}}, nil
 }
@@ -218,6 +219,7 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		TaskAliases:     ep.TaskAliases,
 		ServiceDisabled: ep.Disabled,
 		VipWay:          records.EndpointRecord_VIPWay(ep.Way),
+		Replaces:        ep.Replaces,
 	}
 	if ep.VIP.IsValid() {
 		r.VirtualIp = ep.VIP.String()

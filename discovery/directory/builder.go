@@ -123,7 +123,8 @@ func (ep *Endpoint) equal(o *Endpoint) bool {
 		ep.NodeID == o.NodeID && ep.VTEP == o.VTEP && ep.Kind == o.Kind && ep.Owner == o.Owner &&
 		ep.ServiceID == o.ServiceID && ep.ServiceName == o.ServiceName && ep.VIP == o.VIP &&
 		slices.Equal(ep.Aliases, o.Aliases) && slices.Equal(ep.TaskAliases, o.TaskAliases) && ep.Way == o.Way &&
-		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending && ep.ClientOnly == o.ClientOnly
+		ep.Disabled == o.Disabled && slices.Equal(ep.Ports, o.Ports) && ep.Pending == o.Pending &&
+		ep.Replaces == o.Replaces && ep.ClientOnly == o.ClientOnly
 }
 
 // Fill sets a snapshot's endpoints, services and virtual addresses.
@@ -179,6 +180,7 @@ func (b *Builder) rebuild(id string, was *Service, addrs map[netip.Addr]struct{}
 			return kept
 		}
 		s.Backends, s.Draining = untouched(was.Backends), untouched(was.Draining)
+		s.takeBackReplaced()
 	}
 	for addr := range addrs {
 		ep := b.Get(addr)
@@ -193,6 +195,7 @@ func (b *Builder) rebuild(id string, was *Service, addrs map[netip.Addr]struct{}
 	if len(s.Backends)+len(s.Draining) == 0 {
 		return nil
 	}
+	s.setAsideReplaced()
 	s.fillIn(b.endpoints)
 	return s
 }

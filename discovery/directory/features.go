@@ -14,8 +14,11 @@ type Features uint64
 // without NAT.
 const FeaturePathProbes Features = 1 << 0
 
+// FeatureReplace is set by nodes that obey [Endpoint.Replaces].
+const FeatureReplace Features = 1 << 1
+
 // OwnFeatures are the features of this version.
-const OwnFeatures = FeaturePathProbes
+const OwnFeatures = FeaturePathProbes | FeatureReplace
 
 // Has reports whether f includes all of want.
 func (f Features) Has(want Features) bool { return f&want == want }

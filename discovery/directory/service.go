@@ -106,6 +106,29 @@ func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
 	}
 }
 
+// setAsideReplaced makes the tasks drain if an endpoint has taken their place.
+func (s *Service) setAsideReplaced() {
+	if slices.ContainsFunc(s.Backends, func(ep *Endpoint) bool { return ep.Replaces }) {
+		move(&s.Backends, &s.Draining, func(ep *Endpoint) bool { return !ep.Replaces })
+	}
+}
+
+// takeBackReplaced undoes setAsideReplaced.
+func (s *Service) takeBackReplaced() {
+	move(&s.Draining, &s.Backends, func(ep *Endpoint) bool { return !ep.Disabled })
+}
+
+// move moves the selected endpoints from one list to the end of another.
+func move(from, to *[]*Endpoint, selected func(*Endpoint) bool) {
+	*from = slices.DeleteFunc(*from, func(ep *Endpoint) bool {
+		if !selected(ep) {
+			return false
+		}
+		*to = append(*to, ep)
+		return true
+	})
+}
+
 // namedVIPs returns the virtual addresses in the records of the service's endpoints,
 // sorted and without duplicates. s may be nil.
 func (s *Service) namedVIPs() (vips []netip.Addr) {

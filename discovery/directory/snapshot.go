@@ -120,6 +120,10 @@ type Endpoint struct {
 	// the service that includes it is members.NAME.
 	Pending bool
 
+	// Replaces is set on an endpoint that has taken its service's place. The service's other endpoints
+	// then count as draining.
+	Replaces bool
+
 	// ClientOnly is set on a local endpoint that accepts no connections, such as the proxy's.
 	// Gossip does not carry it.
 	ClientOnly bool

@@ -141,7 +141,9 @@ type EndpointRecord struct {
 	// The endpoint is draining: its service must not pick it any more.
 	ServiceDisabled bool `protobuf:"varint,9,opt,name=service_disabled,json=serviceDisabled,proto3" json:"service_disabled,omitempty"`
 	// How connections to virtual_ip are carried.
-	VipWay        EndpointRecord_VIPWay `protobuf:"varint,21,opt,name=vip_way,json=vipWay,proto3,enum=ovnd.discovery.records.EndpointRecord_VIPWay" json:"vip_way,omitempty"`
+	VipWay EndpointRecord_VIPWay `protobuf:"varint,21,opt,name=vip_way,json=vipWay,proto3,enum=ovnd.discovery.records.EndpointRecord_VIPWay" json:"vip_way,omitempty"`
+	// The endpoint has taken its service's place: the other endpoints get no new connections.
+	Replaces      bool `protobuf:"varint,22,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -244,6 +246,13 @@ func (x *EndpointRecord) GetVipWay() EndpointRecord_VIPWay {
 		return x.VipWay
 	}
 	return EndpointRecord_DEFAULT
+}
+
+func (x *EndpointRecord) GetReplaces() bool {
+	if x != nil {
+		return x.Replaces
+	}
+	return false
 }
 
 // PortConfig is one published port.
@@ -786,7 +795,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xcd\x03\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xe9\x03\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -800,7 +809,8 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\aaliases\x18\a \x03(\tR\aaliases\x12!\n" +
 	"\ftask_aliases\x18\b \x03(\tR\vtaskAliases\x12)\n" +
 	"\x10service_disabled\x18\t \x01(\bR\x0fserviceDisabled\x12F\n" +
-	"\avip_way\x18\x15 \x01(\x0e2-.ovnd.discovery.records.EndpointRecord.VIPWayR\x06vipWay\",\n" +
+	"\avip_way\x18\x15 \x01(\x0e2-.ovnd.discovery.records.EndpointRecord.VIPWayR\x06vipWay\x12\x1a\n" +
+	"\breplaces\x18\x16 \x01(\bR\breplaces\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +

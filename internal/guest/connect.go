@@ -1,0 +1,233 @@
+package guest
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"runtime"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/internal/eyeballs"
+	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/nat/connect"
+)
+
+const (
+	// dialTimeout limits one round of TCP and TLS handshakes, and welcomeTimeout the answer to a hello,
+	// for which a manager may have to write to raft.
+	dialTimeout    = 5 * time.Second
+	welcomeTimeout = 15 * time.Second
+
+	// The pause between two rounds grows from minBackoff to maxBackoff. While a packet or a request
+	// waits, it is at most wantedBackoff.
+	minBackoff    = 100 * time.Millisecond
+	wantedBackoff = time.Second
+	maxBackoff    = 30 * time.Second
+	// stableAfter is the age from which a connection's end resets the backoff.
+	stableAfter = 5 * time.Second
+	// unknownRounds is how often a new guest asks managers that do not know its invitation: a follower
+	// may not have it yet.
+	unknownRounds = 4
+)
+
+var errUnknown = errors.New("it does not know the invitation, which is of another swarm or ended long ago")
+
+// noManager returns the error of a guest without a connection.
+func noManager(cause error) error {
+	return cerrdefs.ErrUnavailable.WithMessage("no manager answers: " + strings.ReplaceAll(cause.Error(), "\n", "; "))
+}
+
+// run keeps a connection until ctx or the guest's access ends.
+func (c *Client) run(ctx context.Context) {
+	defer c.networks.clear()
+	backoff, welcomed := minBackoff, false
+	for round := 1; ; round++ {
+		began := time.Now()
+		s, err := c.open(ctx)
+		if err == nil {
+			welcomed = true
+			err = s.serve(ctx)
+		}
+		switch {
+		case ctx.Err() != nil || c.Err() != nil:
+			return
+		case errors.Is(err, ErrEnded) && !welcomed && c.identity.renew():
+			continue
+		case c.isFinal(err, round):
+			c.log.Error("this guest has no access", "error", err)
+			c.setDisconnected(err, true)
+			return
+		case s != nil && time.Since(began) > stableAfter:
+			backoff = minBackoff
+		}
+		if s != nil {
+			c.log.Info("lost the connection to the manager", "manager", s.manager, "error", err)
+		}
+		c.setDisconnected(noManager(err), false)
+		c.pause(ctx, backoff)
+		backoff = min(2*backoff, maxBackoff)
+	}
+}
+
+// isFinal reports whether further attempts would fail in the same way.
+func (c *Client) isFinal(err error, round int) bool {
+	if refusal, ok := errors.AsType[*guestlink.Error](err); ok {
+		return !cerrdefs.IsUnavailable(refusal)
+	}
+	wrong := errors.Is(err, errUnknown) || errors.Is(err, guestlink.ErrWrongManager)
+	return errors.Is(err, errNotSaved) || wrong && round >= unknownRounds && !c.identity.hasJoined()
+}
+
+// pause waits with jitter, so that the guests of a restarted manager do not all come at once.
+func (c *Client) pause(ctx context.Context, backoff time.Duration) {
+	backoff = backoff/2 + rand.N(backoff/2)
+	least := min(backoff, wantedBackoff)
+	if !sleep(ctx, least) {
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-c.retry:
+	case <-time.After(backoff - least):
+	}
+}
+
+// sleep reports false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// A managerConn is a connection after its TLS handshake.
+type managerConn struct {
+	*tls.Conn
+	manager   string
+	direct    bool // not via a proxy
+	handshake time.Duration
+}
+
+// dial returns the first manager that proves the invitation's key.
+func (c *Client) dial(ctx context.Context) (*managerConn, error) {
+	config, err := c.identity.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	managers := c.identity.managers()
+	ways := make([]eyeballs.Way[*managerConn], len(managers))
+	for i, addr := range managers {
+		ways[i] = func(ctx context.Context) (*managerConn, error) { return dialManager(ctx, addr, config) }
+	}
+	return eyeballs.First(ctx, ways...)
+}
+
+// A directConn does not lead through a proxy.
+type directConn struct{ net.Conn }
+
+func dialManager(ctx context.Context, addr string, config *tls.Config) (*managerConn, error) {
+	direct := func(ctx context.Context) (net.Conn, error) {
+		conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", addr) // the link has its own
+		return directConn{conn}, err
+	}
+	conn, err := connect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
+		conn, began := &managerConn{Conn: tls.Client(raw, config), manager: addr}, time.Now()
+		err := conn.HandshakeContext(ctx)
+		_, conn.direct = raw.(directConn)
+		conn.handshake = time.Since(began)
+		return conn, explainAlert(err)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	return conn, nil
+}
+
+// explainAlert translates the TLS alerts of managers. crypto/tls has no type for them.
+func explainAlert(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case strings.HasSuffix(err.Error(), "remote error: tls: internal error"):
+		return errUnknown
+	case strings.HasSuffix(err.Error(), "remote error: tls: no application protocol"):
+		return guestlink.ErrWrongManager
+	}
+	return err
+}
+
+// errNotSaved ends a guest that could not come back as itself.
+var errNotSaved = errors.New("choose another state directory")
+
+// open returns a connection on which a manager has welcomed the guest.
+func (c *Client) open(ctx context.Context) (*session, error) {
+	conn, err := c.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s, first := newSession(c, conn), !c.identity.hasJoined()
+	w, err := c.greet(ctx, s.link)
+	if err != nil {
+		s.link.Close()
+		c.identity.postpone(conn.manager)
+		return nil, err
+	}
+	if err := c.identity.setWelcome(conn.manager, *w); err != nil && first {
+		s.link.Close()
+		return nil, fmt.Errorf("%w: %w", err, errNotSaved)
+	}
+	if w.Index != 0 && conn.direct && !c.cfg.NoUDP {
+		if err := s.openUDP(conn.RemoteAddr(), w); err != nil {
+			c.log.Warn("packets take the TLS connection only", "error", err)
+		}
+	}
+	c.log.Info("connected to a manager", "manager", conn.manager, "guest", w.GuestID)
+	return s, nil
+}
+
+func (c *Client) greet(ctx context.Context, link *guestlink.Link) (*guestlink.Welcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, link.Abort)()
+	hello := &guestlink.Hello{
+		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
+		Ephemeral: c.cfg.Dir == "", AES: guestlink.HasAES(), Endpoints: c.endpointKeys(),
+	}
+	if !c.identity.hasJoined() {
+		hello.Secret = c.identity.secret
+	}
+	if err := link.Write(&guestlink.Message{Hello: hello}); err != nil {
+		return nil, err
+	}
+	m, err := link.Read()
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("waiting for the manager's welcome: %w", err)
+	case m.Error != nil:
+		return nil, m.Error
+	case m.Welcome == nil || m.Welcome.GuestID == "":
+		return nil, fmt.Errorf("%w: no welcome", guestlink.ErrProtocol)
+	}
+	w := m.Welcome
+	w.GuestID, w.Invitation = guestlink.Printable(w.GuestID), guestlink.Printable(w.Invitation)
+	w.Networks, w.Replace = printable(w.Networks), printable(w.Replace)
+	return w, nil
+}
+
+// printable applies [guestlink.Printable] to a list, in place.
+func printable(list []string) []string {
+	for i, s := range list {
+		list[i] = guestlink.Printable(s)
+	}
+	return list
+}

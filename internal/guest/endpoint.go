@@ -1,0 +1,219 @@
+package guest
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/guestlink"
+)
+
+// keyLen is the length of an endpoint's key.
+const keyLen = 10
+
+// An Endpoint is an address of the guest on a network. It outlives connections and managers.
+type Endpoint struct {
+	c         *Client
+	key       string
+	networkID string
+	mtu       int
+	deliver   atomic.Pointer[func(frame []byte, packets int)]
+	done      chan struct{}
+
+	// The client's mutex guards these.
+	addr  netip.Prefix // set once, before Attach returns
+	names []string
+	err   error
+}
+
+// Attach returns a new endpoint without a name on a network; see [Client.Network].
+func (c *Client) Attach(ctx context.Context, network string) (*Endpoint, error) {
+	snap, err := c.Network(ctx, network)
+	if err != nil {
+		return nil, err
+	}
+	e := &Endpoint{c: c, key: strings.ToLower(rand.Text()[:keyLen]), networkID: snap.ID, mtu: min(snap.MTU, guestlink.MTU), done: make(chan struct{})}
+	if err := c.addEndpoint(e); err != nil {
+		return nil, err
+	}
+	m, err := c.request(ctx, &guestlink.Message{Attach: &guestlink.Attach{Endpoint: e.key, Network: snap.ID}})
+	if err == nil && (m.Attached == nil || !m.Attached.Addr.Addr().Is4()) {
+		err = fmt.Errorf("%w: no address", guestlink.ErrProtocol)
+	}
+	if err != nil {
+		e.Close()
+		return nil, fmt.Errorf("network %s: %w", snap.Name, err)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e.err != nil {
+		return nil, e.err
+	}
+	e.addr = m.Attached.Addr
+	c.indexLocked()
+	return e, nil
+}
+
+func (c *Client) addEndpoint(e *Endpoint) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.final:
+		return c.err
+	case len(c.endpoints) >= guestlink.MaxEndpoints:
+		return cerrdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("a guest can have %d addresses: stop a container, a command or an exposed program", guestlink.MaxEndpoints))
+	}
+	c.endpoints[e.key] = e
+	return nil
+}
+
+// indexLocked publishes the endpoints for received packets.
+func (c *Client) indexLocked() {
+	byAddr := make(map[netip.Addr]*Endpoint, len(c.endpoints))
+	for _, e := range c.endpoints {
+		byAddr[e.addr.Addr()] = e
+	}
+	c.byAddr.Store(&byAddr)
+}
+
+func (c *Client) endpointKeys() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.endpoints))
+}
+
+// Addr returns the address, with the length of its subnet.
+func (e *Endpoint) Addr() netip.Prefix { return e.addr }
+
+// NetworkID returns the ID of the endpoint's network.
+func (e *Endpoint) NetworkID() string { return e.networkID }
+
+// MTU returns the MTU for the endpoint's interface. Received packets may be as large as the network's.
+func (e *Endpoint) MTU() int { return e.mtu }
+
+// SetDeliver sets the function that gets the endpoint's packets, as [Client.Send] takes them, with the
+// number of their wire packets. It may change the frame and call Send, and must neither keep the frame
+// nor block. Two goroutines call it.
+func (e *Endpoint) SetDeliver(deliver func(frame []byte, packets int)) { e.deliver.Store(&deliver) }
+
+// Announce sets the endpoint's DNS names. The manager refuses names with dots, and those that a service
+// or somebody else has on the network.
+func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
+	if err := e.Err(); err != nil {
+		return err
+	}
+	attach := &guestlink.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: slices.Clone(names)}
+	if _, err := e.c.request(ctx, &guestlink.Message{Attach: attach}); err != nil {
+		return err
+	}
+	e.c.mu.Lock()
+	defer e.c.mu.Unlock()
+	e.names = attach.Names
+	return nil
+}
+
+// Done returns a channel that is closed when the endpoint is closed or lost: with its network, its
+// address or the guest's access.
+func (e *Endpoint) Done() <-chan struct{} { return e.done }
+
+// Err returns why Done is closed, or nil.
+func (e *Endpoint) Err() error {
+	e.c.mu.Lock()
+	defer e.c.mu.Unlock()
+	return e.err
+}
+
+// Close releases the address. It does not wait for the manager.
+func (e *Endpoint) Close() { e.end(net.ErrClosed) }
+
+func (e *Endpoint) end(reason error) {
+	c := e.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e.err != nil {
+		return
+	}
+	c.dropEndpointLocked(e, reason)
+	s := c.ready.Load()
+	if s == nil {
+		return // the next hello leaves it out
+	}
+	c.goroutines.Go(func() {
+		s.link.Flush(goodbyeTimeout) // its resets
+		_ = s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: e.key}})
+	})
+}
+
+func (c *Client) dropEndpointLocked(e *Endpoint, reason error) {
+	e.err = reason
+	close(e.done)
+	delete(c.endpoints, e.key)
+	c.indexLocked()
+	for _, r := range c.replacements {
+		if r.endpoint == e {
+			c.dropReplacementLocked(r, reason)
+		}
+	}
+}
+
+// lose ends what the manager has ended.
+func (c *Client) lose(lost *guestlink.Lost) {
+	reason := cerrdefs.ErrUnavailable.WithMessage(guestlink.Printable(lost.Reason))
+	c.log.Warn("the manager has ended an endpoint or a replacement", "error", reason)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e := c.endpoints[lost.Endpoint]; e != nil {
+		c.dropEndpointLocked(e, reason)
+	}
+	if r := c.replacements[lost.Service]; r != nil {
+		c.dropReplacementLocked(r, reason)
+	}
+}
+
+// resume makes a new connection ready: it waits for the directories, and attaches the endpoints again.
+func (c *Client) resume(ctx context.Context, s *session) error {
+	waiting, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var all errgroup.Group
+	c.mu.Lock()
+	for _, e := range c.endpoints {
+		if e.addr.IsValid() { // or else Attach repeats its own request
+			attach := &guestlink.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: e.names}
+			all.Go(func() error { return e.resume(waiting, s, attach) })
+		}
+	}
+	c.mu.Unlock()
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	select {
+	case <-s.synced:
+	case <-waiting.Done():
+		return fmt.Errorf("waiting for the networks of the manager at %s: %w", s.manager, waiting.Err())
+	}
+	c.setReady(s)
+	s.link.Send(c.held.take())
+	c.resumeReplacements(ctx, s)
+	return nil
+}
+
+// resume returns an error if another manager may do better. After any other refusal the endpoint is lost.
+func (e *Endpoint) resume(ctx context.Context, s *session, attach *guestlink.Attach) error {
+	_, err := s.request(ctx, &guestlink.Message{Attach: attach})
+	if refusal, ok := errors.AsType[*guestlink.Error](err); !ok || cerrdefs.IsUnavailable(refusal) {
+		return err
+	}
+	e.c.log.Warn("lost an endpoint", "address", e.addr, "error", err)
+	e.end(err)
+	return s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: e.key}})
+}

@@ -1,0 +1,238 @@
+package guest
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/guestlink"
+)
+
+const (
+	// Limits of what a manager can make a guest keep.
+	maxNetworkEndpoints = 1 << 17
+	minMTU              = 68
+	// maxYoung limits how long a manager's directory counts as incomplete.
+	maxYoung = 30 * time.Second
+)
+
+// A Service is a service on one of the guest's networks, with or without tasks.
+type Service struct {
+	Name    string
+	Aliases []string
+	VIP     netip.Addr       // invalid in mode dnsrr
+	Ports   []directory.Port // that it declares: Protocol and Target
+}
+
+// Services returns the services of a network, by name. The caller must not change them.
+func (c *Client) Services(networkID string) []Service {
+	c.networks.mu.Lock()
+	defer c.networks.mu.Unlock()
+	if n := c.networks.byID[networkID]; n != nil {
+		return n.services
+	}
+	return nil
+}
+
+// Network returns the network that a user's term means: a name, an ID or the start of one. The empty
+// term means the only one.
+func (c *Client) Network(ctx context.Context, term string) (*directory.Snapshot, error) {
+	if c.Err() != nil || len(c.Store().Networks()) == 0 {
+		ctx, cancel := context.WithTimeout(ctx, rejoinWait)
+		defer cancel()
+		if _, err := c.waitReady(ctx); err != nil {
+			return nil, err
+		}
+	}
+	w, list := c.identity.welcome(), c.Store().Networks()
+	if term == "" && len(w.Networks) == 1 {
+		term = w.Networks[0]
+	}
+	if term == "" {
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage("which network? Name it with --network: " + strings.Join(w.Networks, ", "))
+	}
+	snap, found, err := directory.FindNetwork(list, term, func(s *directory.Snapshot) (id, name string) { return s.ID, s.Name })
+	switch {
+	case err != nil:
+		return nil, invalid(err)
+	case found:
+		return snap, nil
+	case slices.Contains(w.Networks, term):
+		return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found: it was removed. The invitation covers it when it is created again", term))
+	}
+	return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found: invitation %s is for %s", term, w.Invitation, strings.Join(w.Networks, ", ")))
+}
+
+// networks makes snapshots of the managers' directories. They stay while there is no connection.
+type networks struct {
+	store *directory.Store
+
+	mu      sync.Mutex
+	byID    map[string]*network
+	version uint64
+}
+
+type network struct {
+	base      directory.Snapshot // without endpoints
+	endpoints *directory.Builder
+	addrs     map[netip.Addr]bool // of the endpoints; false if only an earlier connection has named it
+	services  []Service
+	stale     bool        // addrs may have unconfirmed ones
+	expiry    *time.Timer // removes them; may be nil
+}
+
+func newNetworks() *networks {
+	return &networks{store: directory.NewStore(), byID: make(map[string]*network)}
+}
+
+// apply applies changes of a network.
+func (ns *networks) apply(d *guestlink.Directory) {
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	if d.Network != nil {
+		ns.beginLocked(guestlink.Printable(d.ID), d.Network)
+	}
+	n := ns.byID[d.ID]
+	if n == nil {
+		return
+	}
+	for _, addr := range d.Delete {
+		n.delete(addr)
+	}
+	for i := range d.Set {
+		n.set(&d.Set[i])
+	}
+	if d.Services != nil {
+		n.setServices(d.Services)
+	}
+	if d.More {
+		return
+	}
+	n.base.YoungUntil = time.Time{}
+	if d.Young > 0 {
+		n.base.YoungUntil = time.Now().Add(time.Duration(min(d.Young, maxYoung.Milliseconds())) * time.Millisecond)
+	}
+	ns.publishLocked(n)
+}
+
+// beginLocked starts a connection's directory of a network. Endpoints of the last connection stay while the
+// manager may not know all yet, so that connections to them outlive its restart.
+func (ns *networks) beginLocked(id string, info *guestlink.Network) {
+	n := ns.byID[id]
+	if n == nil {
+		if len(ns.byID) >= 2*guestlink.MaxNetworks { // the old ones go with the next overview
+			return
+		}
+		n = &network{endpoints: directory.NewBuilder(0), addrs: make(map[netip.Addr]bool)}
+		ns.byID[id] = n
+	}
+	n.base = directory.Snapshot{
+		ID: id, Name: guestlink.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
+		Internal: info.Internal, Encrypted: info.Encrypted, Attachable: true,
+	}
+	for _, p := range info.Subnets {
+		n.base.Subnets = append(n.base.Subnets, directory.Subnet{Prefix: p})
+	}
+	for addr := range n.addrs {
+		n.addrs[addr] = false
+	}
+	n.stale = len(n.addrs) > 0
+}
+
+func (n *network) stopExpiry() {
+	if n.expiry != nil {
+		n.expiry.Stop()
+		n.expiry = nil
+	}
+}
+
+func (ns *networks) publishLocked(n *network) {
+	n.stopExpiry()
+	switch {
+	case !n.stale:
+	case n.base.Young():
+		n.expiry = time.AfterFunc(time.Until(n.base.YoungUntil), func() { ns.expire(n) })
+	default:
+		n.stale = false
+		for addr, confirmed := range n.addrs {
+			if !confirmed {
+				n.delete(addr)
+			}
+		}
+	}
+	ns.version++
+	snap := n.base
+	snap.Version = ns.version
+	n.endpoints.Fill(&snap)
+	ns.store.Publish(&snap)
+}
+
+func (ns *networks) expire(n *network) {
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	if ns.byID[n.base.ID] == n {
+		ns.publishLocked(n)
+	}
+}
+
+func (n *network) set(e *guestlink.Endpoint) {
+	if _, known := n.addrs[e.Addr]; !e.Addr.Is4() || !known && len(n.addrs) >= maxNetworkEndpoints {
+		return
+	}
+	ep := &directory.Endpoint{
+		ID: guestlink.Printable(e.ID), Name: guestlink.Printable(e.Name), TaskAliases: printable(e.TaskAliases),
+		Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VIP: e.VIP,
+		ServiceID: guestlink.Printable(e.ServiceID), ServiceName: guestlink.Printable(e.ServiceName), Aliases: printable(e.Aliases),
+		Disabled: e.Draining, Pending: e.Pending, Replaces: e.Replaces,
+	}
+	if e.Proxied {
+		ep.Way = directory.Proxied
+	}
+	n.addrs[e.Addr] = true
+	n.endpoints.Set(ep)
+}
+
+func (n *network) delete(addr netip.Addr) {
+	delete(n.addrs, addr)
+	n.endpoints.Delete(addr)
+}
+
+func (n *network) setServices(list []guestlink.Service) {
+	n.services, n.base.ServiceNames = make([]Service, len(list)), make(map[string]struct{})
+	for i, s := range list {
+		out := Service{Name: guestlink.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP}
+		for _, port := range s.TCP {
+			out.Ports = append(out.Ports, directory.Port{Protocol: directory.TCP, Target: port})
+		}
+		for _, port := range s.UDP {
+			out.Ports = append(out.Ports, directory.Port{Protocol: directory.UDP, Target: port})
+		}
+		for _, name := range append([]string{out.Name}, out.Aliases...) {
+			n.base.ServiceNames[strings.ToLower(name)] = struct{}{}
+		}
+		n.services[i] = out
+	}
+}
+
+// keep removes all networks but these.
+func (ns *networks) keep(ids []string) {
+	ns.mu.Lock()
+	defer ns.mu.Unlock()
+	for id, n := range ns.byID {
+		if !slices.Contains(ids, id) {
+			n.stopExpiry()
+			delete(ns.byID, id)
+			ns.store.Remove(id)
+		}
+	}
+}
+
+func (ns *networks) clear() { ns.keep(nil) }

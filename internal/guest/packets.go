@@ -1,0 +1,71 @@
+package guest
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/ovnd/ovnd/internal/guestlink"
+)
+
+// Limits of heldPackets: frames, and the bytes of one.
+const (
+	maxHeld      = 64
+	maxHeldFrame = 2 << 10
+)
+
+// Send sends super-packets of the guest's endpoints, each after its virtio metadata. It neither blocks
+// nor keeps them.
+func (c *Client) Send(frames [][]byte) {
+	if s := c.ready.Load(); s != nil {
+		s.noteActivity()
+		s.link.Send(frames)
+		return
+	}
+	for _, frame := range frames {
+		if dropped := c.held.add(frame); dropped != nil {
+			c.counters.Drop(guestlink.DropDisconnected, guestlink.WirePackets(dropped))
+		}
+	}
+	signal(c.retry)
+}
+
+// deliver passes a received super-packet to its endpoint.
+func (c *Client) deliver(frame []byte, packets int) {
+	_, dst := guestlink.Addrs(frame)
+	if e := (*c.byAddr.Load())[dst]; e != nil {
+		if deliver := e.deliver.Load(); deliver != nil {
+			(*deliver)(frame, packets)
+			return
+		}
+	}
+	c.counters.Drop(guestlink.DropNoEndpoint, packets)
+}
+
+// heldPackets keeps the latest small packets while there is no connection. TCP's retransmissions among
+// them resume its connections at once, instead of after their backoff.
+type heldPackets struct {
+	mu     sync.Mutex
+	frames [][]byte
+}
+
+// add keeps a copy of a frame. It returns the frame that had to go instead, or nil.
+func (h *heldPackets) add(frame []byte) (dropped []byte) {
+	if len(frame) > maxHeldFrame {
+		return frame
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.frames) == maxHeld {
+		dropped, h.frames = h.frames[0], h.frames[1:]
+	}
+	h.frames = append(h.frames, slices.Clone(frame))
+	return dropped
+}
+
+func (h *heldPackets) take() [][]byte {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	frames := h.frames
+	h.frames = nil
+	return frames
+}

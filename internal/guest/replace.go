@@ -1,0 +1,154 @@
+package guest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/internal/guestlink"
+)
+
+// Replaceable describes a service whose place the guest may take.
+type Replaceable struct {
+	Service  string
+	Networks []string // names of those of its networks that the invitation has
+	Env      []string // NAME=VALUE
+}
+
+// Replaceable returns an error if the guest may not take a service's place, or somebody else has.
+func (c *Client) Replaceable(ctx context.Context, service string) (Replaceable, error) {
+	t, err := targetOf(c.request(ctx, &guestlink.Message{Inquire: &guestlink.Replace{Service: service}}))
+	if err != nil {
+		return Replaceable{}, err
+	}
+	return Replaceable{Service: t.Service, Networks: printable(t.Networks), Env: t.Env}, nil
+}
+
+func targetOf(m *guestlink.Message, err error) (*guestlink.Target, error) {
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Target == nil:
+		return nil, fmt.Errorf("%w: no service", guestlink.ErrProtocol)
+	}
+	m.Target.Service = guestlink.Printable(m.Target.Service)
+	return m.Target, nil
+}
+
+// A Replacement makes connections to a service arrive at an endpoint, at the ports that their clients
+// ask for. The tasks serve while the guest is silent, and the next connection takes their place again.
+type Replacement struct {
+	endpoint *Endpoint
+	service  string
+	warning  string
+	done     chan struct{}
+	err      error // guarded by the client's mutex
+}
+
+// Replace takes a service's place.
+func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, error) {
+	c := e.c
+	t, err := targetOf(c.request(ctx, &guestlink.Message{Replace: &guestlink.Replace{Service: service, Endpoint: e.key}}))
+	if err != nil {
+		return nil, err
+	}
+	r := &Replacement{endpoint: e, service: t.Service, warning: guestlink.Printable(t.Warning), done: make(chan struct{})}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case e.err != nil:
+		return nil, e.err
+	case c.replacements[r.service] != nil:
+		return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("this guest has replaced service %s already: stop that program first", r.service))
+	}
+	c.replacements[r.service] = r
+	if s := c.ready.Load(); s != nil {
+		signal(s.suspect) // the keep-alives get more frequent
+	}
+	return r, nil
+}
+
+// Warning returns a remark of the manager for the user, or "".
+func (r *Replacement) Warning() string { return r.warning }
+
+// Done returns a channel that is closed when the replacement has ended.
+func (r *Replacement) Done() <-chan struct{} { return r.done }
+
+// Err returns why Done is closed, or nil.
+func (r *Replacement) Err() error {
+	c := r.endpoint.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return r.err
+}
+
+// Close lets the service's tasks serve again.
+func (r *Replacement) Close() {
+	s := r.endpoint.c.ready.Load()
+	if !r.end(net.ErrClosed) || s == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
+	defer cancel()
+	// If it fails the connection is dead, and that ends the replacement too.
+	_, _ = s.request(ctx, &guestlink.Message{Restore: &guestlink.Replace{Service: r.service}})
+}
+
+// end reports whether the replacement had not ended before.
+func (r *Replacement) end(reason error) bool {
+	c := r.endpoint.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.err != nil {
+		return false
+	}
+	c.dropReplacementLocked(r, reason)
+	return true
+}
+
+func (c *Client) dropReplacementLocked(r *Replacement, reason error) {
+	r.err = reason
+	close(r.done)
+	delete(c.replacements, r.service)
+}
+
+// keepAlive returns the time between two pings.
+func (c *Client) keepAlive() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.replacements) > 0 {
+		return guestlink.ReplacingKeepAlive
+	}
+	return guestlink.KeepAlive
+}
+
+// resumeReplacements takes the services' places on a new connection. One that somebody else has taken
+// meanwhile is lost.
+func (c *Client) resumeReplacements(ctx context.Context, s *session) {
+	c.mu.Lock()
+	all := slices.Collect(maps.Values(c.replacements))
+	c.mu.Unlock()
+	for _, r := range all {
+		err := r.resume(ctx, s)
+		for cerrdefs.IsUnavailable(err) && r.Err() == nil && sleep(ctx, wantedBackoff) { // raft elects a leader
+			err = r.resume(ctx, s)
+		}
+		if _, refused := errors.AsType[*guestlink.Error](err); refused && ctx.Err() == nil {
+			r.end(err)
+		}
+	}
+}
+
+func (r *Replacement) resume(ctx context.Context, s *session) error {
+	_, err := s.request(ctx, &guestlink.Message{Replace: &guestlink.Replace{Service: r.service, Endpoint: r.endpoint.key}})
+	if err == nil && r.Err() != nil { // closed meanwhile
+		return s.link.Write(&guestlink.Message{Restore: &guestlink.Replace{Service: r.service}})
+	}
+	return err
+}

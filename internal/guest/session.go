@@ -1,0 +1,241 @@
+package guest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/guestlink"
+)
+
+const (
+	// After a packet or a request the guest expects a sign of life within suspectAfter. Otherwise it
+	// pings, and gives the connection up after pingTimeout and four round trips.
+	suspectAfter = time.Second
+	pingTimeout  = 2500 * time.Millisecond
+	// requestTimeout limits a request, with the wait for a manager.
+	requestTimeout = 15 * time.Second
+)
+
+// errLinkLost means that a request may be repeated on the next connection.
+var errLinkLost = errors.New("the connection to the manager has ended")
+
+// A session is one connection to a manager.
+type session struct {
+	c              *Client
+	link           *guestlink.Link
+	socket         *guestlink.Socket // nil: no UDP
+	manager        string
+	local          net.Addr
+	firstRoundTrip time.Duration
+	synced         chan struct{} // closed when the first directories have arrived
+	ended          chan struct{}
+
+	busy     atomic.Bool   // something was sent since the watcher last looked
+	activity chan struct{} // has an element when busy was set
+	suspect  chan struct{} // has an element when the connection should be checked now
+
+	mu      sync.Mutex
+	lastID  uint64
+	waiting map[uint64]chan<- *guestlink.Message
+}
+
+func newSession(c *Client, conn *managerConn) *session {
+	return &session{
+		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
+		link:   guestlink.New(guestlink.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
+		synced: make(chan struct{}), ended: make(chan struct{}),
+		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1),
+		waiting: make(map[uint64]chan<- *guestlink.Message),
+	}
+}
+
+// openUDP opens a socket to the address and port number of the TCP connection.
+func (s *session) openUDP(manager net.Addr, w *guestlink.Welcome) error {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(manager.(*net.TCPAddr).AddrPort()))
+	if err != nil {
+		return err
+	}
+	s.socket = guestlink.NewSocket(conn, &s.c.counters)
+	return s.link.UseUDP(s.socket, w.Index&guestlink.MaxIndex, w.AES)
+}
+
+func (s *session) hasEnded() bool {
+	select {
+	case <-s.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// serve reads until the connection fails, and then releases everything of the session.
+func (s *session) serve(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer context.AfterFunc(ctx, s.link.Abort)()
+	var helpers sync.WaitGroup
+	helpers.Go(func() { s.watch(ctx, cancel) })
+	helpers.Go(func() {
+		if err := s.c.resume(ctx, s); err != nil && !errors.Is(err, errLinkLost) {
+			s.c.identity.postpone(s.manager)
+			cancel(err)
+		}
+	})
+	cancel(s.read())
+	close(s.ended)
+	s.link.Close()
+	helpers.Wait()
+	if s.socket != nil {
+		s.socket.Close()
+	}
+	return context.Cause(ctx)
+}
+
+func (s *session) read() error {
+	synced := sync.OnceFunc(func() { close(s.synced) })
+	for {
+		m, err := s.link.Read()
+		switch {
+		case err != nil:
+			return fmt.Errorf("%s: %w", s.manager, err)
+		case m.ID != 0:
+			s.answer(m)
+		case m.Error != nil:
+			return m.Error
+		case m.Directory != nil:
+			s.c.networks.apply(m.Directory)
+		case m.Overview != nil:
+			s.c.networks.keep(m.Overview.Networks)
+			if err := s.c.identity.setLearned(m.Overview.Managers); err != nil {
+				s.c.log.Warn("the managers' addresses are not remembered", "error", err)
+			}
+			synced()
+		case m.Lost != nil:
+			s.c.lose(m.Lost)
+		}
+	}
+}
+
+// request sends a message and returns its answer, or the manager's refusal.
+func (s *session) request(ctx context.Context, m *guestlink.Message) (*guestlink.Message, error) {
+	answer := make(chan *guestlink.Message, 1)
+	s.mu.Lock()
+	s.lastID++
+	m.ID = s.lastID
+	s.waiting[m.ID] = answer
+	s.mu.Unlock()
+	defer s.takeWaiter(m.ID)
+	s.noteActivity()
+	if s.link.Write(m) != nil {
+		<-s.ended
+	}
+	select {
+	case <-ctx.Done():
+		return nil, fmt.Errorf("waiting for the manager at %s: %w", s.manager, ctx.Err())
+	case <-s.ended:
+		if len(answer) == 0 {
+			return nil, errLinkLost
+		}
+		m = <-answer
+	case m = <-answer:
+	}
+	if m.Error != nil {
+		return nil, m.Error
+	}
+	return m, nil
+}
+
+func (s *session) takeWaiter(id uint64) chan<- *guestlink.Message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	answer := s.waiting[id]
+	delete(s.waiting, id)
+	return answer
+}
+
+func (s *session) answer(m *guestlink.Message) {
+	if answer := s.takeWaiter(m.ID); answer != nil {
+		answer <- m
+	}
+}
+
+// request asks the present manager, or the next one. All requests can be repeated.
+func (c *Client) request(ctx context.Context, m *guestlink.Message) (*guestlink.Message, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for {
+		s, err := c.waitReady(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if answer, err := s.request(ctx, m); !errors.Is(err, errLinkLost) {
+			return answer, err
+		}
+	}
+}
+
+func (s *session) noteActivity() {
+	if !s.busy.Load() && s.busy.CompareAndSwap(false, true) {
+		signal(s.activity)
+	}
+}
+
+// watch sends the keep-alives, and calls fail when the connection is dead. An idle guest wakes only for
+// a keep-alive.
+func (s *session) watch(ctx context.Context, fail func(error)) {
+	keepAlive := time.NewTimer(s.c.keepAlive())
+	defer keepAlive.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-keepAlive.C:
+		case <-s.suspect:
+			s.checkAddress(fail)
+		case <-s.activity:
+			if !sleep(ctx, suspectAfter) {
+				return
+			}
+			s.busy.Store(false)
+			if s.link.Silence() < suspectAfter && s.c.keepAlive() == guestlink.KeepAlive {
+				continue
+			}
+		}
+		s.ping(fail)
+		keepAlive.Reset(s.c.keepAlive())
+	}
+}
+
+// ping sends a ping, and calls fail later unless something has come from the manager. Timers look,
+// because the write blocks on a dead connection that is full.
+func (s *session) ping(fail func(error)) {
+	asked, received := time.Now(), s.c.counters.Stats().RxPackets
+	ifSilent := func(f func()) func() {
+		return func() {
+			if !s.hasEnded() && s.link.Silence() >= time.Since(asked) && s.c.counters.Stats().RxPackets == received {
+				f()
+			}
+		}
+	}
+	slack := 4 * max(s.link.RoundTrip(), s.firstRoundTrip)
+	time.AfterFunc(slack, ifSilent(func() { s.checkAddress(fail) }))
+	time.AfterFunc(pingTimeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
+	_ = s.link.Ping() // the reader gets the error
+}
+
+// checkAddress calls fail if the machine no longer has the connection's address.
+func (s *session) checkAddress(fail func(error)) {
+	local, ok := s.local.(*net.TCPAddr)
+	addrs, err := net.InterfaceAddrs()
+	if !ok || err != nil || local.IP.IsLoopback() {
+		return
+	}
+	if !slices.ContainsFunc(addrs, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && n.IP.Equal(local.IP) }) {
+		fail(fmt.Errorf("this machine no longer has the address %s", local.IP))
+	}
+}
