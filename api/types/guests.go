@@ -117,8 +117,9 @@ type GuestCounters struct {
 // the guest's ID, and their State is "active", "pending" without a manager, or "error" after access
 // has ended.
 type GuestStatus struct {
-	Invitation string    `json:"Invitation"`
-	ExpiresAt  time.Time `json:"ExpiresAt,omitzero"`
+	Invitation   string    `json:"Invitation"`
+	InvitationID string    `json:"InvitationID"`
+	ExpiresAt    time.Time `json:"ExpiresAt,omitzero"`
 	// Networks are the names in the invitation.
 	Networks []string `json:"Networks"`
 	// Replace names the services whose place it may take.

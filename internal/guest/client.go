@@ -37,6 +37,15 @@ var ErrEnded = guestlink.ErrEnded
 // IsToken reports whether s is meant as an invitation.
 func IsToken(s string) bool { return guestlink.IsToken(s) }
 
+// InvitationID checks a token and returns the ID of its invitation.
+func InvitationID(token string) (string, error) {
+	t, err := guestlink.ParseToken(token)
+	if err != nil {
+		return "", invalid(err)
+	}
+	return t.InvitationID(), nil
+}
+
 // Config describes a guest. It needs Token, or a Dir with an identity.
 type Config struct {
 	// Token is an invitation. Another invitation's identity in Dir is replaced once the join succeeds.
@@ -257,6 +266,7 @@ func (c *Client) SetManager(hostport string) error {
 // Status describes a guest.
 type Status struct {
 	ID, Hostname, Invitation string
+	InvitationID             string
 	ExpiresAt                time.Time // zero: never
 	// Networks and Replace are the names in the invitation.
 	Networks, Replace []string
@@ -275,7 +285,7 @@ func (c *Client) Status() Status {
 	st := Status{
 		ID: w.GuestID, Hostname: c.cfg.Hostname, Invitation: w.Invitation, ExpiresAt: w.Expires,
 		Networks: slices.Clone(w.Networks), Replace: slices.Clone(w.Replace), Managers: c.identity.managers(),
-		Ended: c.Err() != nil, Stats: c.counters.Stats(),
+		InvitationID: c.identity.invitationID(), Ended: c.Err() != nil, Stats: c.counters.Stats(),
 	}
 	s := c.ready.Load()
 	if s == nil {

@@ -159,6 +159,12 @@ func (id *identity) welcome() guestlink.Welcome {
 	return id.state.Welcome
 }
 
+func (id *identity) invitationID() string {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	return id.state.InvitationID
+}
+
 func (id *identity) hasJoined() bool { return id.welcome().GuestID != "" }
 
 // managers returns the addresses in the order in which to try them.
