@@ -204,6 +204,10 @@ func (a *attachments) detach(ctx context.Context, taskID string) error {
 	if errors.Is(err, errNoSwarm) {
 		return nil // it has no addresses
 	}
+	if id, leased := strings.CutPrefix(taskID, ownLeaseTask); leased {
+		a.remove(taskID)
+		return a.removeLease(ctx, id)
+	}
 	if err != nil {
 		return err
 	}

@@ -184,6 +184,7 @@ type Cluster struct {
 	*objectAPI
 	*eventAPI
 	*attachments
+	*guestStore
 
 	ready chan struct{}
 	tasks taskSet
@@ -212,6 +213,7 @@ func compose(l *localNode) *Cluster {
 		objectAPI:   &objectAPI{l},
 		eventAPI:    &eventAPI{l},
 		attachments: a,
+		guestStore:  &guestStore{l, a},
 		ready:       make(chan struct{}),
 		secrets:     secrets.NewManager(),
 		configs:     configs.NewManager(),

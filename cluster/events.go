@@ -68,6 +68,9 @@ func eventMessage(ev *swarmapi.WatchMessage_Event, now time.Time) (events.Messag
 	case *swarmapi.Object_Node:
 		m.Type, m.Actor, meta = events.NodeEventType, nodeActor(obj.Node, ev.OldObject.GetNode()), obj.Node.Meta
 	case *swarmapi.Object_Service:
+		if isLease(obj.Service) {
+			return m, false
+		}
 		m.Type, m.Actor, meta = events.ServiceEventType, serviceActor(obj.Service, ev.OldObject.GetService()), obj.Service.Meta
 	case *swarmapi.Object_Network:
 		m.Type, m.Actor, meta = events.NetworkEventType, namedActor(obj.Network.ID, obj.Network.Spec.Annotations.Name), obj.Network.Meta

@@ -23,6 +23,12 @@ const (
 func removeNetwork(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Network) (*swarmapi.RemoveNetworkResponse, error) {
 	for end := time.Now().Add(orphanTimeout); ; {
 		removed, err := ctl.RemoveNetwork(ctx, &swarmapi.RemoveNetworkRequest{NetworkID: n.ID})
+		if usedByLease(ctx, ctl, err) {
+			if err := removeGuestLeases(ctx, ctl, n); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		if err == nil || time.Now().After(end) || !usedByOrphan(ctx, ctl, err) {
 			return removed, nameUser(ctx, ctl, n, err)
 		}
@@ -32,6 +38,16 @@ func removeNetwork(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.
 			return nil, nameUser(ctx, ctl, n, err)
 		}
 	}
+}
+
+// usedByLease reports whether err is the refusal to remove a network because of a lease.
+func usedByLease(ctx context.Context, ctl swarmapi.ControlClient, err error) bool {
+	_, id, ok := strings.Cut(status.Convert(err).Message(), " is in use by service ")
+	if !ok {
+		return false
+	}
+	s, err := ctl.GetService(ctx, &swarmapi.GetServiceRequest{ServiceID: id})
+	return isNotFound(err) || err == nil && isLease(s.Service)
 }
 
 // usedByOrphan reports whether err is the refusal to remove a network because of a task
@@ -63,6 +79,10 @@ func nameUser(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Netwo
 	} else if t, err := ctl.GetTask(ctx, &swarmapi.GetTaskRequest{TaskID: strings.TrimPrefix(user, "task ")}); err == nil {
 		user = taskName(ctx, ctl, t.Task)
 	}
+	return inUse(n, user)
+}
+
+func inUse(n *swarmapi.Network, user string) error {
 	return errdefs.Forbidden(fmt.Errorf("network %s is in use by %s: remove or stop that first", n.Spec.Annotations.Name, user))
 }
 

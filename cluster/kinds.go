@@ -40,7 +40,7 @@ var (
 		if err != nil {
 			return nil, err
 		}
-		return resp.Services, nil
+		return slices.DeleteFunc(resp.Services, isLease), nil
 	}}
 	taskKind = kind[*swarmapi.Task]{name: "task", list: func(ctx context.Context, ctl swarmapi.ControlClient, f filter) ([]*swarmapi.Task, error) {
 		resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: &swarmapi.ListTasksRequest_Filters{Names: f.Names, IDPrefixes: f.IDPrefixes}})

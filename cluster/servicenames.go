@@ -70,7 +70,7 @@ func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) erro
 func serviceNames(ctx context.Context, ctl swarmapi.ControlClient) ([]ServiceNames, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{})
+	resp, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{Filters: &swarmapi.ListServicesRequest_Filters{Runtimes: []string{"container"}}})
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,216 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	gogotypes "github.com/gogo/protobuf/types"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state"
+	"github.com/moby/swarmkit/v2/manager/state/raft"
+	"github.com/moby/swarmkit/v2/manager/state/store"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// recordKind is the name of the extension whose resources are ovnd's records. SwarmKit replicates
+// resources without looking at them, also in Docker and in older versions of ovnd.
+const recordKind = "ovnd.guests"
+
+// storeDelay is the pause before a manager whose store is not there yet is asked again.
+const storeDelay = 20 * time.Millisecond
+
+// guestStore keeps what guests need in the swarm's store: records, and leases (leases.go). It reads this
+// manager's own copy, which needs no quorum, and writes through the leader.
+type guestStore struct {
+	*localNode
+	attachments *attachments
+}
+
+// CheckManager returns Docker's error message if this node is no manager.
+func (g *guestStore) CheckManager() error {
+	_, err := g.controlClient()
+	return err
+}
+
+// HasLeader reports whether this manager knows a leader, so that its copy of the store is recent.
+func (g *guestStore) HasLeader() bool {
+	node := g.raftNode()
+	if node == nil {
+		return false
+	}
+	_, err := node.Leader()
+	return err == nil
+}
+
+// FollowStore reports records, leases and their changes while this node is a manager, until ctx ends.
+// report must not block.
+func (g *guestStore) FollowStore(ctx context.Context, report func(model.StoreChange)) {
+	for ctx.Err() == nil {
+		_, changed := g.current()
+		if node := g.raftNode(); node != nil {
+			g.followStore(ctx, node, report)
+			report(model.StoreChange{Reset: true})
+			continue
+		}
+		var soon <-chan time.Time
+		if g.IsManager() {
+			soon = time.After(storeDelay)
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-soon:
+		}
+	}
+}
+
+func (g *guestStore) followStore(ctx context.Context, node *raft.Node, report func(model.StoreChange)) {
+	s := node.MemoryStore()
+	events, cancel := state.Watch(s.WatchQueue(),
+		swarmapi.EventCreateResource{}, swarmapi.EventUpdateResource{}, swarmapi.EventDeleteResource{},
+		swarmapi.EventCreateService{}, swarmapi.EventUpdateService{}, swarmapi.EventDeleteService{},
+		swarmapi.EventUpdateNetwork{}, swarmapi.EventCreateNetwork{}, swarmapi.EventDeleteNetwork{},
+		swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
+	defer cancel()
+	all := model.StoreChange{Reset: true, Manager: true}
+	s.View(func(tx store.ReadTx) { all.Records, all.Leases = readRecords(tx), readLeases(tx) })
+	report(all)
+	g.adoptOwn(all.Leases)
+	for {
+		_, changed := g.current()
+		if g.raftNode() != node {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case ev := <-events:
+			s.View(func(tx store.ReadTx) { report(changeOf(tx, ev)) })
+		}
+	}
+}
+
+// changeOf returns the present state of an event's object, so that an event from before the first report
+// does no harm.
+func changeOf(tx store.ReadTx, ev any) model.StoreChange {
+	switch ev := ev.(type) {
+	case swarmapi.EventCreateResource:
+		return recordChange(tx, ev.Resource)
+	case swarmapi.EventUpdateResource:
+		return recordChange(tx, ev.Resource)
+	case swarmapi.EventDeleteResource:
+		return recordChange(tx, ev.Resource)
+	case swarmapi.EventCreateService:
+		return serviceChange(tx, ev.Service)
+	case swarmapi.EventUpdateService:
+		return serviceChange(tx, ev.Service)
+	case swarmapi.EventDeleteService:
+		return serviceChange(tx, ev.Service)
+	}
+	return model.StoreChange{Outline: true}
+}
+
+func recordChange(tx store.ReadTx, r *swarmapi.Resource) model.StoreChange {
+	if r.Kind != recordKind {
+		return model.StoreChange{}
+	}
+	if now := store.GetResource(tx, r.ID); now != nil {
+		return model.StoreChange{Records: []model.Record{recordOf(now)}}
+	}
+	return model.StoreChange{Records: []model.Record{recordOf(r)}, Removed: true}
+}
+
+func serviceChange(tx store.ReadTx, s *swarmapi.Service) model.StoreChange {
+	if !isLease(s) {
+		return model.StoreChange{Outline: true}
+	}
+	if now := store.GetService(tx, s.ID); now != nil {
+		return model.StoreChange{Leases: []model.Lease{leaseOf(now)}}
+	}
+	return model.StoreChange{Leases: []model.Lease{leaseOf(s)}, Removed: true}
+}
+
+func readRecords(tx store.ReadTx) (list []model.Record) {
+	resources, _ := store.FindResources(tx, store.ByKind(recordKind)) // it fails only for other selectors
+	for _, r := range resources {
+		list = append(list, recordOf(r))
+	}
+	return list
+}
+
+func recordOf(r *swarmapi.Resource) model.Record {
+	return model.Record{ID: r.ID, Name: r.Annotations.Name, Version: r.Meta.Version.Index, Data: r.Payload.GetValue()}
+}
+
+func payload(kind string, data []byte) *gogotypes.Any {
+	return &gogotypes.Any{TypeUrl: kind, Value: data}
+}
+
+// CreateRecord stores a record, and returns its version. Of several managers that create one name, all
+// but one get an error of class "already exists".
+func (g *guestStore) CreateRecord(ctx context.Context, name string, data []byte) (version uint64, err error) {
+	req := &swarmapi.CreateResourceRequest{Annotations: &swarmapi.Annotations{Name: name}, Kind: recordKind, Payload: payload(recordKind, data)}
+	resp, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.CreateResourceResponse, error) {
+		resp, err := ctl.CreateResource(ctx, req)
+		if status.Code(err) != codes.InvalidArgument {
+			return resp, err
+		}
+		_, err = ctl.CreateExtension(ctx, &swarmapi.CreateExtensionRequest{Annotations: &swarmapi.Annotations{Name: recordKind}})
+		if err != nil && status.Code(err) != codes.AlreadyExists {
+			return nil, err
+		}
+		return ctl.CreateResource(ctx, req)
+	})
+	if err != nil {
+		return 0, storeError(err)
+	}
+	return resp.Resource.Meta.Version.Index, nil
+}
+
+// UpdateRecord replaces the data of a record, and returns its new version. The error is of class
+// "conflict" if r.Version is not the latest.
+func (g *guestStore) UpdateRecord(ctx context.Context, r model.Record) (version uint64, err error) {
+	req := &swarmapi.UpdateResourceRequest{ResourceID: r.ID, ResourceVersion: &swarmapi.Version{Index: r.Version}, Payload: payload(recordKind, r.Data)}
+	resp, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.UpdateResourceResponse, error) {
+		return ctl.UpdateResource(ctx, req)
+	})
+	if err != nil {
+		return 0, storeError(err)
+	}
+	return resp.Resource.Meta.Version.Index, nil
+}
+
+// RemoveRecord removes a record, if it exists.
+func (g *guestStore) RemoveRecord(ctx context.Context, id string) error {
+	_, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
+		return ctl.RemoveResource(ctx, &swarmapi.RemoveResourceRequest{ResourceID: id})
+	})
+	if isNotFound(err) {
+		return nil
+	}
+	return storeError(err)
+}
+
+// storeError gives an error of SwarmKit's control API a class of containerd/errdefs.
+func storeError(err error) error {
+	text := status.Convert(err).Message()
+	switch {
+	case err == nil:
+		return nil
+	case status.Code(err) == codes.AlreadyExists:
+		return cerrdefs.ErrAlreadyExists.WithMessage(text)
+	case isOutOfSequence(err):
+		return cerrdefs.ErrConflict.WithMessage(text)
+	case isNotFound(err):
+		return cerrdefs.ErrNotFound.WithMessage(text)
+	case status.Code(err) == codes.DeadlineExceeded, errors.Is(err, context.DeadlineExceeded):
+		return errNoLeader
+	}
+	return unavailable(text)
+}

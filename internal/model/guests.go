@@ -1,0 +1,69 @@
+package model
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/discovery/directory"
+)
+
+// A Record is a value that ovnd keeps in the swarm's store. Names are unique, in any case.
+type Record struct {
+	ID, Name string
+	Version  uint64
+	Data     []byte
+}
+
+// A Lease is an address on each of some networks that belongs to no node. Names are unique.
+type Lease struct {
+	ID, Name string
+	Networks []string // IDs, without the ingress network
+	Ingress  bool     // it has an address there too
+	Data     []byte   // what it is for; not empty
+	// Addrs by network ID. They are missing until the swarm has allocated all.
+	Addrs   map[string]netip.Prefix
+	Created time.Time
+}
+
+// A StoreChange is news of the swarm's store on a manager. At most one of Records, Leases and Outline is
+// set, unless Reset is.
+type StoreChange struct {
+	// Reset replaces everything that was reported before. Without Manager the node no longer has the store.
+	Reset, Manager bool
+	// Records and Leases are new, changed or, with Removed, gone.
+	Records []Record
+	Leases  []Lease
+	Removed bool
+	// Outline means that the [Outline] may have changed.
+	Outline bool
+}
+
+// An Outline is what guests need of a swarm. Receivers must not change it.
+type Outline struct {
+	Networks []Network        // allocated, with the ingress network
+	Services []ServiceOutline // by name
+	Managers []ManagerOutline // by ID
+}
+
+// A ServiceOutline describes a service.
+type ServiceOutline struct {
+	ID, Name, Image, Hostname string
+	Env                       []string
+	Way                       directory.Way
+	Networks                  map[string]ServiceNetwork // by ID, with the ingress network if it publishes there
+	// Ports are published in ingress mode, HostPorts in host mode.
+	Ports, HostPorts []directory.Port
+}
+
+// A ServiceNetwork is a service's place on a network.
+type ServiceNetwork struct {
+	VIP     netip.Addr // invalid in mode dnsrr
+	Aliases []string
+}
+
+// A ManagerOutline describes a manager.
+type ManagerOutline struct {
+	ID, Hostname string
+	Addr         string // HOST:PORT; empty while it joins
+	Down         bool
+}
