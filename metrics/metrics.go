@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// maxObjects limits the networks, services, tasks and peers, each, that have metrics.
+// maxObjects limits the networks, services, tasks, peers and guests, each, that have metrics.
 const maxObjects = 1000
 
 // Build identifies the running build, for ovnd_build_info.
@@ -71,6 +71,8 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		drops.add(ch, float64(n), reason)
 	}
 	collectHealth(ch, &now)
+	collectGuests(ch, now.Guests)
+	collectLink(ch, now.Link)
 	for _, n := range first(now.Networks) {
 		networkTraffic.add(ch, n.Traffic, n.Name)
 		wireTraffic.add(ch, n.Wire, n.Name)
@@ -96,11 +98,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for _, p := range first(now.Peers) {
 		peerTraffic.add(ch, p.Traffic, p.IP.String(), p.Hostname)
 		if p.Path != "" {
-			direct := 0.0
-			if p.Path == "direct" {
-				direct = 1
-			}
-			peerDirect.add(ch, direct, p.IP.String(), p.Hostname)
+			peerDirect.add(ch, oneIf(p.Path == "direct"), p.IP.String(), p.Hostname)
 		}
 		if p.RoundTrip > 0 {
 			peerRoundTrip.add(ch, p.RoundTrip, p.IP.String(), p.Hostname)
@@ -129,6 +127,51 @@ func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 	for reason, n := range now.Relay.Drops {
 		relayDrops.add(ch, float64(n), reason)
 	}
+}
+
+// collectGuests sends a manager's counters of guests. all may be nil.
+func collectGuests(ch chan<- prometheus.Metric, all *types.GuestCounters) {
+	if all == nil {
+		return
+	}
+	guestsConnected.add(ch, float64(len(all.Connected)))
+	guestsAccepted.add(ch, float64(all.Joins))
+	guestsTraffic.add(ch, all.Total.Traffic)
+	for reason, n := range all.Refused {
+		guestsRefused.add(ch, float64(n), reason)
+	}
+	for reason, n := range all.Total.Drops {
+		guestsDrops.add(ch, float64(n), reason)
+	}
+	for _, g := range first(all.Connected) {
+		if g.Link != nil {
+			guestTraffic.add(ch, g.Link.Traffic, g.Name, g.ID, g.Invitation)
+			guestUDP.add(ch, oneIf(g.Link.Path == "udp"), g.Name, g.ID, g.Invitation)
+		}
+	}
+}
+
+// collectLink sends a guest's counters of its link. link may be nil.
+func collectLink(ch chan<- prometheus.Metric, link *types.GuestLink) {
+	if link == nil {
+		return
+	}
+	linkUp.add(ch, oneIf(link.Path != ""))
+	linkUDP.add(ch, oneIf(link.Path == "udp"))
+	linkTraffic.add(ch, link.Traffic)
+	if link.RoundTrip > 0 {
+		linkRoundTrip.add(ch, link.RoundTrip)
+	}
+	for reason, n := range link.Drops {
+		linkDrops.add(ch, float64(n), reason)
+	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 func first[T any](list []T) []T { return list[:min(len(list), maxObjects)] }

@@ -31,6 +31,11 @@ func example() types.Counters {
 		},
 		Peers: []types.PeerCounters{{IP: netip.MustParseAddr("192.0.2.2"), Hostname: "n2", Traffic: rx, RoundTrip: .002, Path: "direct"}},
 		Drops: map[string]uint64{"no_route": 5},
+		Guests: &types.GuestCounters{
+			Connected: []types.Guest{{ID: "g", Name: "laptop", Invitation: "carol", Link: &types.GuestLink{Path: "udp", Traffic: rx}}},
+			Refused:   map[string]uint64{"expired": 7},
+		},
+		Link: &types.GuestLink{Path: "tls", Traffic: rx},
 	}
 }
 
@@ -52,6 +57,9 @@ func TestMetrics(t *testing.T) {
 		`ovnd_task_transmit_bytes_total{network="my_net",service="web",task="web.1.x"} 4`,
 		`ovnd_peer_round_trip_seconds{hostname="n2",peer="192.0.2.2"} 0.002`,
 		`ovnd_peer_direct{hostname="n2",peer="192.0.2.2"} 1`,
+		`ovnd_guest_receive_bytes_total{guest="laptop",id="g",invitation="carol"} 2`,
+		`ovnd_guests_refused_connections_total{reason="expired"} 7`,
+		"ovnd_guests_connected 1", "ovnd_link_up 1", "ovnd_link_udp 0",
 		"go_goroutines ",
 	} {
 		if !strings.Contains(text, want) {

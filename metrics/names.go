@@ -78,4 +78,18 @@ var (
 	peerTraffic   = defineTraffic("peer", "from another node", "to another node", "peer", "hostname")
 	peerDirect    = define(gauge, "peer_direct", "Whether packets reach another node through NAT directly (1) or via a relay (0).", "peer", "hostname")
 	peerRoundTrip = define(gauge, "peer_round_trip_seconds", "Duration of the last TCP handshake of gossip with another node.", "peer", "hostname")
+
+	guestsConnected = define(gauge, "guests_connected", "Guests that are connected to this manager.")
+	guestsAccepted  = define(counter, "guests_accepted_connections_total", "Connections of guests that this manager has accepted.")
+	guestsRefused   = define(counter, "guests_refused_connections_total", "Connections of guests that this manager has refused.", "reason")
+	guestsDrops     = define(counter, "guests_dropped_packets_total", "Packets that this manager dropped on the links of guests.", "reason")
+	guestsTraffic   = defineTraffic("guests", "to all guests, including those that have gone", "from all guests, including those that have gone")
+	guestTraffic    = defineTraffic("guest", "to a connected guest", "from a connected guest", "guest", "id", "invitation")
+	guestUDP        = define(gauge, "guest_udp", "Whether a guest's packets travel by UDP (1) or in its TLS connection (0).", "guest", "id", "invitation")
+
+	linkUp        = define(gauge, "link_up", "Whether this guest is connected to a manager.")
+	linkUDP       = define(gauge, "link_udp", "Whether this guest's packets travel by UDP (1) or in its TLS connection (0).")
+	linkRoundTrip = define(gauge, "link_round_trip_seconds", "Round trip from this guest to its manager.")
+	linkDrops     = define(counter, "link_dropped_packets_total", "Packets that this guest dropped on its link.", "reason")
+	linkTraffic   = defineTraffic("link", "from this guest's manager", "to this guest's manager")
 )

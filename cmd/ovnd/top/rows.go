@@ -18,11 +18,12 @@ const (
 	networks
 	services
 	tasks
+	guests
 	drops
 	numSections
 )
 
-var sectionNames = [numSections]string{"NODES", "NETWORKS", "SERVICES", "TASKS", "DROPS"}
+var sectionNames = [numSections]string{"NODES", "NETWORKS", "SERVICES", "TASKS", "GUESTS", "DROPS"}
 
 // A row is one line of the table: an object and its traffic per second.
 type row struct {
@@ -89,6 +90,7 @@ func rows(before, after *types.Counters) []row {
 	list = append(list, networkRows(r, before, after)...)
 	list = append(list, serviceRows(r, before, after)...)
 	list = append(list, taskRows(r, before, after)...)
+	list = append(list, guestRows(r, before, after)...)
 	for reason, n := range after.Drops {
 		list = append(list, row{section: drops, name: reason, dropped: r.rate(before.Drops[reason], n), total: n, connections: -1})
 	}
@@ -110,6 +112,13 @@ func nodeRows(r rater, before, after *types.Counters) []row {
 		own.connections += s.Connections
 	}
 	r.traffic(&own, wire(before), wire(after))
+	if link := after.Link; link != nil { // it also carries the packets of proxies
+		was := cmp.Or(before.Link, link)
+		own.name = after.Hostname + " (this guest, " + cmp.Or(link.Path, "not connected") + ")"
+		own.roundTrip = seconds(link.RoundTrip)
+		own.dropped += r.rate(sum(was.Drops), sum(link.Drops))
+		r.traffic(&own, was.Traffic, link.Traffic)
+	}
 	list := make([]row, 0, 1+len(after.Peers))
 	list = append(list, own)
 	old := index(before.Peers, func(p *types.PeerCounters) string { return p.IP.String() })
@@ -182,6 +191,24 @@ func taskRows(r rater, before, after *types.Counters) (list []row) {
 		}
 		next.network, next.dropped = strings.Join(names, ","), r.rate(was, now)
 		r.traffic(&next, old[t.ID].Traffic, t.Traffic)
+		list = append(list, next)
+	}
+	return list
+}
+
+// guestRows returns the guests that are connected to this manager.
+func guestRows(r rater, before, after *types.Counters) (list []row) {
+	if after.Guests == nil {
+		return nil
+	}
+	old := index(cmp.Or(before.Guests, &types.GuestCounters{}).Connected, func(g *types.Guest) string { return g.ID })
+	for _, g := range after.Guests.Connected {
+		was, link := cmp.Or(old[g.ID].Link, &types.GuestLink{}), cmp.Or(g.Link, &types.GuestLink{})
+		next := row{
+			section: guests, name: g.Name + " (" + g.Invitation + ", " + link.Path + ")", network: strings.Join(g.Networks, ","),
+			connections: -1, dropped: r.rate(sum(was.Drops), sum(link.Drops)),
+		}
+		r.traffic(&next, was.Traffic, link.Traffic)
 		list = append(list, next)
 	}
 	return list
