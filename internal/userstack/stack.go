@@ -163,6 +163,14 @@ func (s *Stack) Ping(ctx context.Context, to netip.Addr, size int) (time.Duratio
 	return rtt, err
 }
 
+// Idle reports whether all connections and listeners are closed, and have nothing left to send.
+func (s *Stack) Idle() bool {
+	s.mu.Lock()
+	open := len(s.sockets)
+	s.mu.Unlock()
+	return open == 0 && !slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck)
+}
+
 // Drain waits until the peers have acknowledged all that was written to connections which are
 // closed for writing, or until ctx ends. A kernel sends that data after its program has ended.
 // Close discards it.

@@ -42,6 +42,15 @@ func (s *Stack) ListenPacket(port uint16) (*UDPConn, error) {
 	return nil, &net.OpError{Op: "listen", Net: "udp", Addr: Addr("udp", netip.AddrPortFrom(s.addr, port)), Err: err}
 }
 
+// Redirect connects the socket to another peer. It keeps its port, and RemoteAddr stays the same.
+func (c *UDPConn) Redirect(to netip.AddrPort) error {
+	if terr := c.ep.Connect(stacklink.ToFull(to)); terr != nil {
+		return c.opError("write", syscallError("connect", terr))
+	}
+	_ = c.ep.LastError() // discards ICMP errors of the previous peer
+	return nil
+}
+
 // Read implements [net.Conn].
 func (c *UDPConn) Read(b []byte) (int, error) {
 	n, _, err := c.ReadFromUDPAddrPort(b)
