@@ -8,6 +8,7 @@
 //	commands       cmd/ovnd, doctor, bench
 //	node           node, which starts and connects its parts: node/overlay, node/workload, …
 //	control plane  cluster (SwarmKit), discovery (NetworkDB), api (Docker's API)
+//	guests         ovnet, internal/guestd, internal/guestnet, internal/guest, internal/guestlink
 //	tasks          sandbox, image, containerfs, plugin
 //	packets        dataplane, netstack (gVisor), nat, crypto, encap
 //	model          internal/model
@@ -18,6 +19,7 @@
 //	a packet from the wire to a task      dataplane/in.go
 //	a name, and a connection to a VIP     discovery/resolver/answer.go, dataplane/vip
 //	a path through NAT                    nat/doc.go
+//	a guest's connection to a service     internal/guestnet/dial.go, internal/guestlink/doc.go
 //	how a node starts and stops           node/run.go
 //	how a task starts                     node/workload/start.go
 //
@@ -25,6 +27,8 @@
 //
 // # Packages for other programs
 //
+//   - [github.com/ovnd/ovnd/ovnet] dials and listens on a swarm's networks, as a guest inside the
+//     caller's process, on Linux, macOS and Windows.
 //   - [github.com/ovnd/ovnd/api/client] and [github.com/ovnd/ovnd/api/types] talk to a running node.
 //     Docker's own client does everything else.
 //   - [github.com/ovnd/ovnd/node] runs a node in the caller's process, one at a time.

@@ -24,7 +24,7 @@ var mayImportOutside = map[string]string{
 	"golang.zx2c4.com/wireguard/":                "bench crypto dataplane/tun",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
-	"gvisor.dev/gvisor/":                         "discovery/link netstack netstack/internal/inline",
+	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/userstack netstack netstack/internal/inline",
 	"github.com/spf13/":                          "cmd/ovnd",
 	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
 }

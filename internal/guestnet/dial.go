@@ -13,7 +13,6 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/eyeballs"
-	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/userstack"
 )
 
@@ -35,7 +34,7 @@ func (n *Net) DialContext(ctx context.Context, networks []string, network, addr 
 	if err == nil {
 		return c, nil
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && !errors.Is(err, guest.ErrEnded) {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		err = op.Err
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {

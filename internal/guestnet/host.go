@@ -2,6 +2,7 @@ package guestnet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"time"
@@ -88,7 +89,10 @@ func (h *host) wait() error {
 	for {
 		select {
 		case <-h.endpoint.Done():
-			return h.endpoint.Err()
+			if err := h.endpoint.Err(); !errors.Is(err, net.ErrClosed) {
+				return err
+			}
+			return nil // the client was closed
 		case <-h.ctx.Done():
 			return nil
 		case <-retired:

@@ -211,6 +211,9 @@ func (n *Net) releaseName(key nameKey, named *namedHost) {
 	if n.named[key] == named {
 		delete(n.named, key)
 	}
+	if !named.usable() {
+		return
+	}
 	ctx, cancel := context.WithTimeout(named.ctx, nameTimeout)
 	defer cancel()
 	if err := named.endpoint.Announce(ctx); err != nil && named.usable() {
