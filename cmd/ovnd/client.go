@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/node"
@@ -65,6 +67,23 @@ func (c *cli) ovnd() (*ovnd.Client, error) {
 		return nil, err
 	}
 	return ovnd.New(host)
+}
+
+// withAPI returns the body of a command that makes ovnd's own API calls.
+func (c *cli) withAPI(run func(ctx context.Context, api *ovnd.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		api, err := c.ovnd()
+		if err != nil {
+			return err
+		}
+		defer api.Close()
+		return run(cmd.Context(), api, args)
+	}
+}
+
+// withoutDaemon returns the text of a node's error without Docker's introduction.
+func withoutDaemon(err error) string {
+	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
 }
 
 // grpcPrefix is what gRPC puts in front of SwarmKit's error messages.

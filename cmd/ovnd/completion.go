@@ -1,12 +1,21 @@
 package main
 
 import (
+	"context"
+	"slices"
+
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 )
 
-// completeNetworks returns the names of the networks that the node knows.
+// completeNetworks returns the names of the networks that the node knows, or that a guest may use.
 func (c *cli) completeNetworks(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if g := c.guestStatus(cmd.Context()); g != nil {
+		return g.Networks, cobra.ShellCompDirectiveNoFileComp
+	}
 	api, err := c.docker()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
@@ -20,6 +29,62 @@ func (c *cli) completeNetworks(cmd *cobra.Command, _ []string, _ string) ([]cobr
 		names = append(names, n.Name)
 	}
 	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeServices returns the names of a manager's services, or of those that a guest may replace.
+func (c *cli) completeServices(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if g := c.guestStatus(cmd.Context()); g != nil {
+		return g.Replace, cobra.ShellCompDirectiveNoFileComp
+	}
+	api, err := c.docker()
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	list, err := api.ServiceList(cmd.Context(), client.ServiceListOptions{})
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	var names []cobra.Completion
+	for _, s := range list.Items {
+		names = append(names, s.Spec.Name)
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+// completeReachable returns the names of the services that this machine can reach.
+func (c *cli) completeReachable(cmd *cobra.Command, args []string, typed string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	return c.completeByAPI(func(ctx context.Context, api *ovnd.Client) ([]string, error) {
+		networks, _ := cmd.Flags().GetStringSlice("network") // nil without the flag
+		services, err := api.Services(ctx, networks)
+		return serviceNames(services), err
+	})(cmd, args, typed)
+}
+
+// completeByAPI offers the listed names, except those on the command line.
+func (c *cli) completeByAPI(list func(context.Context, *ovnd.Client) ([]string, error)) cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		api, err := c.ovnd()
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveError
+		}
+		defer api.Close()
+		names, err := list(cmd.Context(), api)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveError
+		}
+		slices.Sort(names)
+		return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return slices.Contains(args, name) }), cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// guestStatus returns nil unless a guest answers.
+func (c *cli) guestStatus(ctx context.Context) *types.GuestStatus {
+	host, err := c.apiHost()
+	if err != nil {
+		return nil
+	}
+	s, _ := nodeStatus(ctx, host)
+	return s.Guest
 }
 
 // completeValues makes shell completion offer these values for a flag.

@@ -60,6 +60,7 @@ func addDockerCommands(root *cobra.Command, c *cli) {
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	d.adoptStack(cmds["stack"])
 	before(find(cmds["stack"], "deploy"), d.compareNetworks)
+	d.showReplacements(find(cmds["stack"], "services"))
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
 		sortCommands(cmds[name])
@@ -76,6 +77,7 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 		before(find(service, name), setLogDriver)
 		before(find(service, name), d.warnAddresses)
 	}
+	d.showReplacements(find(service, "ls"))
 	create := find(service, "create")
 	create.Long, create.Example = createHelp, createExample
 	addSidecar(create)

@@ -45,11 +45,7 @@ func newDockerCLI(c *cli) *dockerCLI {
 
 // outStream detects a terminal by its file; anything else is written through w.
 func outStream(w io.Writer) *streams.Out {
-	under := w
-	if s, ok := w.(*stickyWriter); ok {
-		under = s.w
-	}
-	if f, ok := under.(*os.File); ok {
+	if f, ok := underlying(w).(*os.File); ok {
 		if out := streams.NewOut(f); out.IsTerminal() {
 			return out
 		}

@@ -25,6 +25,7 @@ type apiClient struct {
 	cli    *cli
 	cmd    *cobra.Command // nil during shell completion
 	before []string       // IDs of the service's tasks before the update
+	listed []string       // IDs of the services in the last list
 
 	progress *progressWriter // prints why tasks fail; nil on a terminal
 }
@@ -77,6 +78,16 @@ func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOpt
 		for _, warning := range res.Warnings {
 			fmt.Fprintln(s.cli.err, warning)
 		}
+	}
+	return res, err
+}
+
+// ServiceList implements client.ServiceAPIClient.
+func (s *apiClient) ServiceList(ctx context.Context, o client.ServiceListOptions) (client.ServiceListResult, error) {
+	res, err := s.APIClient.ServiceList(ctx, o)
+	s.listed = nil
+	for _, service := range res.Items {
+		s.listed = append(s.listed, service.ID)
 	}
 	return res, err
 }

@@ -24,10 +24,15 @@ func newDownCommand(c *cli) *cobra.Command {
 		Use:   "down",
 		Short: "Stop the node and the commands on its networks",
 		Long: `Stop the node and wait until it has stopped. Commands that "ovnd run" started
-end too. The node stays a member of the swarm: "ovnd up" starts it again.`,
+end too. The node stays a member of the swarm, and a guest keeps its access: "ovnd up"
+starts it again. "ovnd swarm leave" ends both.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := c.stopByAPI(cmd.Context())
+			host, err := c.apiHost()
+			if err != nil {
+				return err
+			}
+			err = stopByAPI(cmd.Context(), host)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.hostGiven() {
 				return c.stopBySignal()
 			}
@@ -40,15 +45,12 @@ end too. The node stays a member of the swarm: "ovnd up" starts it again.`,
 }
 
 // stopByAPI stops the node that answers at the API's address.
-func (c *cli) stopByAPI(ctx context.Context) error {
-	host, err := c.apiHost()
+func stopByAPI(ctx context.Context, host string) error {
+	api, err := ovnd.New(host)
 	if err != nil {
 		return err
 	}
-	api, err := c.ovnd()
-	if err != nil {
-		return err
-	}
+	defer api.Close()
 	// Open the process before telling it to stop: later its PID may belong to another
 	// process.
 	process, processErr := listener(strings.TrimPrefix(host, "unix://"))

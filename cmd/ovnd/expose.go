@@ -20,22 +20,32 @@ func newExposeCommand(c *cli) *cobra.Command {
 		Short: "Give a local program an address on a network",
 		Long: `Add an endpoint called NAME to a network, with an address of its own, and forward
 its PORT to the local program that listens on LOCAL, until you interrupt it. LOCAL
-is a port of 127.0.0.1 or ADDR:PORT. The endpoint's other ports are closed.`,
+is a port of 127.0.0.1 or ADDR:PORT. The endpoint's other ports are closed.
+
+With --replace, NAME is a service. Its name, VIP and published ports lead to the local
+program, and to its tasks again when this command ends. A guest needs an invitation
+with --replace NAME.`,
 		Example: `  ovnd expose api:80 3000
+  ovnd expose --replace web:80 3000
   ovnd expose --network my_net dns:53/udp 127.0.0.1:5353`,
 		Args: twoArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if err = parseExpose(&req, args[0], args[1]); err != nil {
 				return err
 			}
-			return c.session(cmd.Context(), func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
+			return c.session(cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
 				return api.OpenExpose(ctx, req)
 			}, func(s *ovnd.Session) {
+				if req.Replace {
+					fmt.Fprintf(c.out, "Service %s leads to %s instead of its tasks. Press Ctrl-C to stop.\n", args[0], req.Target)
+					return
+				}
 				fmt.Fprintf(c.out, "%s (%s) on %s leads to %s. Press Ctrl-C to stop.\n", args[0], s.Address, strings.Join(s.Networks, ", "), req.Target)
 			})
 		},
 	}
 	addProxyNetworks(c, cmd, &req.Networks)
+	cmd.Flags().BoolVar(&req.Replace, "replace", false, "Take the place of the service NAME")
 	return cmd
 }
 

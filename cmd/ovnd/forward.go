@@ -1,8 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,31 +17,161 @@ import (
 )
 
 func newForwardCommand(c *cli) *cobra.Command {
-	req := types.ForwardRequest{}
+	var shared types.ForwardRequest
 	cmd := &cobra.Command{
-		Use:   "forward [OPTIONS] LOCAL NAME:PORT",
-		Short: "Forward a local port to an address on a network",
+		Use:   "forward [OPTIONS] [LOCAL] NAME[:PORT[/udp]]...",
+		Short: "Forward local ports to addresses on a network",
 		Long: `Listen on LOCAL and forward connections to NAME:PORT on a network, until you
 interrupt it. LOCAL is a port of 127.0.0.1, ADDR:PORT or the path of a unix
-socket. Only programs of this user can connect.`,
+socket. Only programs of this user can connect.
+
+Without LOCAL it listens on PORT, or says which port it took instead. Without PORT
+it forwards all ports that the service NAME declares.`,
 		Example: `  ovnd forward 5432 db:5432
+  ovnd forward db:5432 cache:6379 8080 web:80 5353 dns:53/udp
+  ovnd forward web
   ovnd forward --network my_net ./db.sock tasks.db:5432`,
-		Args: twoArgs,
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if req.Listen, err = listenAddr(args[0]); err != nil {
+		Args:              someArgs,
+		ValidArgsFunction: c.completeReachable,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			reqs, err := parseForwards(shared, args)
+			if err != nil {
 				return err
 			}
-			if req.Target, err = parseTarget(args[1]); err != nil {
-				return err
-			}
-			return c.session(cmd.Context(), func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
-				return api.OpenForward(ctx, req)
-			}, func(s *ovnd.Session) {
-				fmt.Fprintf(c.out, "%s leads to %s on %s. Press Ctrl-C to stop.\n", s.Listen, req.Target, strings.Join(s.Networks, ", "))
+			return c.sessions(cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
+				return c.openForwards(ctx, api, reqs)
 			})
 		},
 	}
-	addProxyNetworks(c, cmd, &req.Networks)
-	addAllUsers(cmd.Flags(), &req.AllUsers)
+	addProxyNetworks(c, cmd, &shared.Networks)
+	addAllUsers(cmd.Flags(), &shared.AllUsers)
 	return cmd
+}
+
+// parseForwards returns a request for each target in args. Listen is empty if the target has no
+// LOCAL, and Target has no port if it names a whole service.
+func parseForwards(shared types.ForwardRequest, args []string) (reqs []types.ForwardRequest, err error) {
+	for ; len(args) > 0; args = args[1:] {
+		req := shared
+		if len(args) > 1 && isLocal(args[0]) {
+			if req.Listen, err = listenAddr(args[0]); err != nil {
+				return nil, err
+			}
+			args = args[1:]
+		}
+		req.Target = args[0]
+		if rest, protocol := splitProtocol(req.Target); protocol == "tcp" || protocol == "udp" {
+			req.Target, req.Protocol = rest, protocol
+		}
+		if req.Listen != "" || req.Protocol != "" || isLocal(req.Target) || strings.Contains(req.Target, ":") {
+			if _, err := parseTarget(req.Target); err != nil {
+				return nil, err
+			}
+		}
+		reqs = append(reqs, req)
+	}
+	return reqs, nil
+}
+
+// isLocal reports whether an argument of `forward` looks like a port, address or path of this machine.
+func isLocal(arg string) bool {
+	if rest, protocol := splitProtocol(arg); strings.Contains(rest, ":") && (protocol == "tcp" || protocol == "udp") {
+		return false
+	}
+	host, _, err := net.SplitHostPort(arg)
+	if err != nil {
+		host = arg
+	}
+	_, err = netip.ParseAddr(host)
+	return err == nil || host == "localhost" || strings.Trim(host, "-0123456789") == "" || strings.Contains(arg, "/")
+}
+
+// openForwards opens all forwards, and prints them if that succeeds.
+func (c *cli) openForwards(ctx context.Context, api *ovnd.Client, reqs []types.ForwardRequest) (opened []*ovnd.Session, err error) {
+	var lines []string
+	for _, given := range reqs {
+		ports, err := declaredPorts(ctx, api, given)
+		if err != nil {
+			return opened, err
+		}
+		for _, req := range ports {
+			s, err := c.openForward(ctx, api, req)
+			if err != nil {
+				return opened, err
+			}
+			opened = append(opened, s)
+			if req.Protocol == "udp" {
+				req.Target += "/udp"
+			}
+			lines = append(lines, fmt.Sprintf("%s leads to %s on %s.", s.Listen, req.Target, strings.Join(s.Networks, ", ")))
+		}
+	}
+	fmt.Fprintln(c.out, strings.Join(lines, "\n"), "Press Ctrl-C to stop.")
+	return opened, nil
+}
+
+// declaredPorts returns a request for each port of a service, or req itself if it names a port.
+func declaredPorts(ctx context.Context, api *ovnd.Client, req types.ForwardRequest) (reqs []types.ForwardRequest, err error) {
+	name := req.Target
+	if strings.Contains(name, ":") {
+		return []types.ForwardRequest{req}, nil
+	}
+	services, err := api.Services(ctx, req.Networks)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return s.Name == name || slices.Contains(s.Aliases, name) })
+	switch {
+	case i < 0:
+		return nil, fmt.Errorf("%s is no service of the networks: for another name, give %[1]s:PORT%s", name, suggest(name, "", serviceNames(services)))
+	case len(services[i].Ports) == 0:
+		return nil, fmt.Errorf("service %s declares no ports: give %[1]s:PORT", name)
+	}
+	req.Networks = []string{services[i].Network}
+	for _, declared := range services[i].Ports {
+		port, protocol := splitProtocol(declared)
+		req.Target, req.Protocol = net.JoinHostPort(name, port), protocol
+		reqs = append(reqs, req)
+	}
+	return reqs, nil
+}
+
+func serviceNames(services []types.ReachableService) (names []string) {
+	for _, s := range services {
+		names = append(append(names, s.Name), s.Aliases...)
+	}
+	return names
+}
+
+// Ports below firstUserPort may need root. Adding userPortOffset turns 80 into 8080, and 443 into 8443.
+const (
+	firstUserPort  = 1024
+	userPortOffset = 8000
+)
+
+// openForward opens one forward. Without a local address it takes the target's port if possible.
+func (c *cli) openForward(ctx context.Context, api *ovnd.Client, req types.ForwardRequest) (*ovnd.Session, error) {
+	if req.Listen != "" {
+		return api.OpenForward(ctx, req)
+	}
+	_, text, _ := net.SplitHostPort(req.Target) // parseTarget has checked it
+	port, _ := strconv.Atoi(text)
+	ports := []int{port, 0}
+	if port < firstUserPort {
+		ports = []int{port, port + userPortOffset, 0}
+	}
+	var first error
+	for _, p := range ports {
+		req.Listen = "127.0.0.1:" + strconv.Itoa(p)
+		s, err := api.OpenForward(ctx, req)
+		if err != nil {
+			first = cmp.Or(first, err)
+			continue
+		}
+		if first != nil {
+			fmt.Fprintf(c.err, "WARNING: %s gets another local port than %d: %s\n", req.Target, port, withoutDaemon(first))
+		}
+		return s, nil
+	}
+	return nil, first
 }

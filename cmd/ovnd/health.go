@@ -58,14 +58,12 @@ func (c *cli) tellHealth(ctx context.Context, host string) {
 }
 
 // reconnect passes the manager of the command line, and the proxy of the environment, to a member
-// that runs already.
-func (c *cli) reconnect(ctx context.Context, host string, paths node.Paths, cfg *node.Config) {
+// or guest that runs already.
+func (c *cli) reconnect(ctx context.Context, host, manager string) {
 	req := types.ReconnectRequest{
+		Manager: manager,
 		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
 		NoProxy: cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
-	}
-	if cfg.JoinToken != "" && paths.Joined(cfg) {
-		req.Manager = cfg.JoinAddr
 	}
 	if req.Manager == "" && req.Proxy == "" {
 		return

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -106,6 +107,11 @@ func (s *tokenSource) add(flags *pflag.FlagSet, name, usage, fileName string) {
 // given reports whether a token was given, without reading it.
 func (s *tokenSource) given() bool {
 	return s.value != "" || s.file != "" || os.Getenv(joinTokenEnv) != "" || os.Getenv(movedTokenEnv) != ""
+}
+
+// peek returns the token, unless it is in a file.
+func (s *tokenSource) peek() string {
+	return strings.TrimSpace(cmp.Or(os.Getenv(movedTokenEnv), s.value, os.Getenv(joinTokenEnv)))
 }
 
 // read returns the join token, or "" if none was given, and removes it from the

@@ -40,6 +40,14 @@ func (c *cli) tellWaiting(ctx context.Context, manager string) {
 	case <-ctx.Done():
 		return
 	}
+	if manager == "" { // a guest tries the addresses that it knows
+		select {
+		case <-time.After(joinNoticeDelay):
+			fmt.Fprintln(c.err, "Waiting for a manager at the invitation's addresses")
+		case <-ctx.Done():
+		}
+		return
+	}
 	addr := node.ManagerAddr(manager)
 	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) {
 		dialer := net.Dialer{Timeout: joinNoticeDelay}

@@ -32,10 +32,11 @@ func dispatch() int {
 
 // Exit codes, as Docker's.
 const (
-	exitFailed     = 1
-	exitBadFormat  = 64  // the template of --format is wrong
-	exitNotFound   = 127 // `run` did not find its command
-	exitOwnFailure = 125 // a flag is wrong, or `run` failed before its command started
+	exitFailed        = 1
+	exitBadFormat     = 64  // the template of --format is wrong
+	exitNotExecutable = 126 // `run` cannot execute its command
+	exitNotFound      = 127 // `run` did not find its command
+	exitOwnFailure    = 125 // a flag is wrong, or `run` failed before its command started
 )
 
 // An exitError is an error with an exit code of its own. Its text is printed
@@ -107,4 +108,12 @@ func (s *stickyWriter) Write(p []byte) (int, error) {
 		s.err = err
 	}
 	return n, err
+}
+
+// underlying returns the writer behind a stickyWriter, which may be a file.
+func underlying(w io.Writer) io.Writer {
+	if s, ok := w.(*stickyWriter); ok {
+		return s.w
+	}
+	return w
 }

@@ -37,7 +37,7 @@ is no node.`,
 				return &exitError{exitOwnFailure, c.explain(err)}
 			}
 			if err != nil {
-				return &exitError{exitFailed, "ovnd nc: " + strings.TrimPrefix(err.Error(), "Error response from daemon: ")}
+				return &exitError{exitFailed, "ovnd nc: " + withoutDaemon(err)}
 			}
 			defer s.Close()
 			return c.pipe(s)

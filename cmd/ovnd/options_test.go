@@ -28,7 +28,7 @@ func parseUp(t *testing.T, stateDir string, args ...string) (*pflag.FlagSet, err
 		err = remember(c, up.Flags(), given) // like a node after its start
 	}
 	if err == nil {
-		_, err = (&upFlags{proxy: up.Flag("proxy").Value.String(), labels: opts.NewListOpts(nil)}).config(c, nil)
+		_, err = (&upFlags{guestFlags: guestFlags{proxy: up.Flag("proxy").Value.String()}, labels: opts.NewListOpts(nil)}).config(c, nil)
 		err = sources.explain(err)
 	}
 	return up.Flags(), err

@@ -1,18 +1,21 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"log"
 	"net"
 	"net/netip"
+	"os"
 	"os/signal"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -36,7 +39,7 @@ need the password that is printed.`,
 			if req.Listen, err = listenAddr(req.Listen); err != nil {
 				return err
 			}
-			return c.session(cmd.Context(), func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
+			return c.session(cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
 				return api.OpenProxy(ctx, req)
 			}, func(s *ovnd.Session) {
 				fmt.Fprintf(c.out, "SOCKS5 and HTTP proxy at %s for %s. Press Ctrl-C to stop.\n\n", s.Listen, strings.Join(s.Networks, ", "))
@@ -54,7 +57,7 @@ need the password that is printed.`,
 // addProxyNetworks adds --network to a command that connects through a network stack of
 // the node.
 func addProxyNetworks(c *cli, cmd *cobra.Command, networks *[]string) {
-	cmd.Flags().StringSliceVar(networks, "network", nil, "Network to connect to; repeat for more. The first that has a name wins (default the only attachable one)")
+	cmd.Flags().StringSliceVar(networks, "network", nil, "Network to connect to; repeat for more. The first that has a name wins (default a guest's networks, or the only attachable one)")
 	_ = cmd.RegisterFlagCompletionFunc("network", c.completeNetworks)
 }
 
@@ -62,23 +65,51 @@ func addAllUsers(flags *pflag.FlagSet, all *bool) {
 	flags.BoolVar(all, "all-users", false, "Accept all users of this machine without a password")
 }
 
-// session opens a proxy, a forwarded port or an endpoint on the node and calls tell. It
-// keeps the session open until the user interrupts it or the node ends it.
-func (c *cli) session(ctx context.Context, open func(context.Context, *ovnd.Client) (*ovnd.Session, error), tell func(*ovnd.Session)) error {
-	ctx, stop := signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
+// stopSignals end a command that runs until it is interrupted.
+var stopSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
+
+// session opens a proxy or an endpoint on the node and calls tell. It keeps the session open until
+// the user interrupts it or the node ends it.
+func (c *cli) session(cmd *cobra.Command, open func(context.Context, *ovnd.Client) (*ovnd.Session, error), tell func(*ovnd.Session)) error {
+	return c.sessions(cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
+		s, err := open(ctx, api)
+		if err != nil {
+			return nil, err
+		}
+		tell(s)
+		return []*ovnd.Session{s}, nil
+	})
+}
+
+// sessions keeps several sessions open until the first one ends. It closes those that open returns,
+// also with an error.
+func (c *cli) sessions(cmd *cobra.Command, open func(context.Context, *ovnd.Client) ([]*ovnd.Session, error)) error {
+	ctx, stop := signal.NotifyContext(cmd.Context(), stopSignals...)
 	defer stop()
 	api, err := c.ovnd()
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	s, err := open(ctx, api)
+	all, err := open(ctx, api)
+	defer func() {
+		for _, s := range all {
+			_ = s.Close() // nothing was written to it
+		}
+	}()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = s.Close() }() // nothing was written to it
-	tell(s)
-	return s.Wait(ctx, func(text string) { fmt.Fprintln(c.err, text) })
+	notices := log.New(c.err, "", 0) // safe for concurrent use
+	ended := make(chan error, len(all))
+	for _, s := range all {
+		go func() { ended <- s.Wait(ctx, func(text string) { notices.Println(text) }) }()
+	}
+	for range all {
+		err = cmp.Or(err, <-ended)
+		stop()
+	}
+	return err
 }
 
 // listenAddr reads a local address to listen on: PORT, ADDR, ADDR:PORT or the path of

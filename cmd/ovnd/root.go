@@ -20,6 +20,8 @@ func newRootCommand(c *cli) *cobra.Command {
 		newDemoCommand(c),
 		newBenchCommand(c),
 		newRunCommand(c),
+		newInviteCommand(c),
+		newGuestCommand(c),
 		newAttachCommand(c),
 		newPluginCommand(c),
 		newProxyCommand(c),
@@ -36,7 +38,8 @@ func newRootCommand(c *cli) *cobra.Command {
   ovnd network create --attachable my_net
   ovnd service create --network my_net -p 8080:80 nginx  # the image nginx, as a service
   ovnd run --network my_net --name a -- sh               # a shell on the network
-  ovnd swarm join-token worker                           # how other machines join`
+  ovnd swarm join-token worker                           # how other servers join
+  ovnd invite create carol --network my_net              # how a laptop joins`
 	cobra.EnableCommandSorting = false
 	// `service create --host` is another flag than the global one, which comes first.
 	root.TraverseChildren = true

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/sandbox"
 )
 
 // runFlags are the flags of `run`.
@@ -24,6 +23,7 @@ type runFlags struct {
 	env            opts.ListOpts
 	envFiles       []string
 	workdir        string
+	replace        string
 }
 
 // addDockerSwitches accepts the switches that scripts pass to `docker run`. ovnd always
@@ -45,10 +45,19 @@ func newRunCommand(c *cli) *cobra.Command {
 		Long: `Run a command of this machine, as this user, with overlay networks as its
 network. It sees the user's files and terminal, gets the signals, and its
 exit status is that of "ovnd run". Proxy settings of the shell are left out, as
-its proxies may be out of reach: -e HTTP_PROXY passes one on.`,
+its proxies may be out of reach: -e HTTP_PROXY passes one on.
+
+A guest uses all its networks unless --network is given. On macOS, on Windows and on a
+guest without TUN devices the command is an ordinary process that gets the variables
+of a proxy, as from "ovnd env".
+
+With --replace the service's name, VIP and published ports lead to the command until
+it ends. The command gets the service's environment variables, not its secrets, and
+has to listen on the service's ports.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
-  ovnd run --network name=front,alias=web --network back -- ./server`,
+  ovnd run --network name=front,alias=web --network back -- ./server
+  ovnd run --replace web -- npm run dev`,
 		Args: someArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			code, err := f.run(cmd.Context(), c, args)
@@ -75,6 +84,8 @@ its proxies may be out of reach: -e HTTP_PROXY passes one on.`,
 	flags.StringSliceVar(&f.envFiles, "env-file", nil, "Read in a file of environment variables")
 	flags.StringVarP(&f.hostname, "hostname", "h", "", "Host name")
 	flags.StringVarP(&f.workdir, "workdir", "w", "", "Working directory")
+	flags.StringVar(&f.replace, "replace", "", "Take the place of this service, on its networks")
+	_ = cmd.RegisterFlagCompletionFunc("replace", c.completeServices)
 	addDockerSwitches(flags)
 	return cmd
 }
@@ -90,35 +101,43 @@ func (f *runFlags) addNetworkFlags(c *cli, cmd *cobra.Command, nameUsage string)
 	_ = cmd.RegisterFlagCompletionFunc("network", c.completeNetworks)
 }
 
-// run connects a new sandbox to the networks and runs args there. It returns the
-// command's exit code or, with an error, Docker's code for the kind of failure.
+// A runJob is a command with its networks and environment.
+type runJob struct {
+	args       []string
+	attach     types.AttachRequest // without networks if the user has named none
+	serviceEnv []string            // of the replaced service
+	env        []string            // of the flags
+}
+
+// run runs args on the networks. It returns the command's exit code or, with an error, Docker's
+// code for the kind of failure.
 func (f *runFlags) run(ctx context.Context, c *cli, args []string) (code int, err error) {
-	req, err := f.request()
-	if errors.Is(err, errNoNetwork) { // maybe a `docker run`
-		err = fmt.Errorf("%w. For a container image: ovnd container run", err)
-	}
-	if err != nil {
+	job := &runJob{args: args}
+	job.attach, err = f.request()
+	if err != nil && !errors.Is(err, errNoNetwork) {
 		return exitOwnFailure, err
 	}
-	env, err := f.environment()
-	if err != nil {
+	if job.env, err = f.environment(); err != nil {
 		return exitOwnFailure, err
 	}
 	api, err := c.ovnd()
 	if err != nil {
 		return exitOwnFailure, err
 	}
-	answer, err := api.Attach(ctx, req)
-	if err != nil {
-		return exitOwnFailure, err
+	defer api.Close()
+	if f.replace != "" {
+		service, err := api.Replaceable(ctx, f.replace)
+		if err == nil && len(job.attach.Networks) == 0 {
+			err = f.connect(&job.attach, service.Networks)
+		}
+		if err != nil {
+			return exitOwnFailure, err
+		}
+		f.replace = service.Service
+		job.attach.Replace = service.Service
+		job.serviceEnv = c.portableEnv(service.Env)
 	}
-	code, err = sandbox.Run(ctx, answer.Spec, sandbox.Command{Args: args, Env: env, Dir: f.workdir})
-	if err != nil && code == exitOwnFailure {
-		// Return the addresses now. If this fails, the node takes them back after a
-		// timeout.
-		_ = api.Release(ctx, types.ReleaseRequest{ID: answer.Spec.ID, Token: answer.Spec.Token})
-	}
-	return code, err
+	return f.start(ctx, c, api, job)
 }
 
 var errNoNetwork = errors.New("a command needs a network: give --network NAME (\"ovnd network ls\" lists them)")
@@ -131,27 +150,36 @@ func (f *runFlags) request() (types.AttachRequest, error) {
 		}
 		req.Networks = append(req.Networks, types.AttachNetwork{Target: n.Target, IP: n.IPv4Address, Aliases: n.Aliases})
 	}
+	err := f.connect(&req, nil)
+	return req, err
+}
+
+// connect adds networks to a request, and applies the flags for its first network.
+func (f *runFlags) connect(req *types.AttachRequest, networks []string) error {
+	for _, name := range networks {
+		req.Networks = append(req.Networks, types.AttachNetwork{Target: name})
+	}
 	if len(req.Networks) == 0 {
-		return req, errNoNetwork
+		return errNoNetwork
 	}
 	first := &req.Networks[0]
 	if f.ip != "" {
 		if first.IP.IsValid() {
-			return req, errors.New("conflicting options: cannot specify both --ip and per-network IPv4 address")
+			return errors.New("conflicting options: cannot specify both --ip and per-network IPv4 address")
 		}
 		addr, err := netip.ParseAddr(f.ip)
 		if err != nil {
-			return req, fmt.Errorf("--ip: %q is not an IP address", f.ip)
+			return fmt.Errorf("--ip: %q is not an IP address", f.ip)
 		}
 		first.IP = addr
 	}
 	if len(f.aliases) > 0 {
 		if len(first.Aliases) > 0 {
-			return req, errors.New("conflicting options: cannot specify both --network-alias and per-network alias")
+			return errors.New("conflicting options: cannot specify both --network-alias and per-network alias")
 		}
 		first.Aliases = f.aliases
 	}
-	return req, nil
+	return nil
 }
 
 // environment returns the variables of the files, then those of the flags, which take

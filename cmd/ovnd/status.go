@@ -25,7 +25,7 @@ func newStatusCommand(c *cli) *cobra.Command {
 	var wait waitFlag
 	cmd := &cobra.Command{
 		Use:   "status [OPTIONS]",
-		Short: "Show the node's peers, ports and packet counts",
+		Short: "Show the node's peers, ports and packet counts, or a guest's services",
 		Example: `  ovnd status
   ovnd status --format '{{json .Ledger}}'`,
 		Args: noArgs,
@@ -91,6 +91,13 @@ func printStatus(w io.Writer, s types.Status) error {
 
 // printTables prints the node and the tables, with tabs between their columns.
 func printTables(tw io.Writer, s types.Status) {
+	if s.Guest != nil {
+		printGuest(tw, s)
+		printReachable(tw, s.Guest.Services)
+		printPortStates(tw, s.Ports)
+		printProxies(tw, s.Proxies)
+		return
+	}
 	printNode(tw, s)
 	printNetworkStates(tw, s.Networks)
 	printPeerStates(tw, s.Peers)
@@ -113,7 +120,7 @@ func printNode(w io.Writer, s types.Status) {
 		state += ": " + inOwnName(s.Error)
 	}
 	line("Swarm", state)
-	line("Running", fmt.Sprintf("%s (pid %d, version %s)", strings.ToLower(units.HumanDuration(time.Duration(s.Uptime)*time.Second)), s.PID, s.Version))
+	line("Running", running(s))
 	line("State", s.StateDir)
 	line("API", "unix://"+s.Addresses.API)
 	if s.Addresses.Roaming {
@@ -141,6 +148,10 @@ func printNode(w io.Writer, s types.Status) {
 	}
 	printSealing(w, s)
 	printTUN(w, s.TUN)
+}
+
+func running(s types.Status) string {
+	return fmt.Sprintf("%s (pid %d, version %s)", strings.ToLower(units.HumanDuration(time.Duration(s.Uptime)*time.Second)), s.PID, s.Version)
 }
 
 func printNetworkStates(w io.Writer, networks []types.NetworkState) {
@@ -223,16 +234,23 @@ func printDrops(w io.Writer, s types.Status) {
 	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
 		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals))
 	}
-	dropped := "Dropped: none\n"
-	if len(s.Drops) > 0 {
-		dropped = "Dropped:\n" + counts(s.Drops)
+	if s.Guest != nil {
+		printGuestTotals(w, s)
+	} else {
+		fmt.Fprintf(w, "\n%sPackets: %s\n", dropped(s.Drops), ledger(s.Ledger))
 	}
-	fmt.Fprintf(w, "\n%sPackets: %s\n", dropped, ledger(s.Ledger))
 	printRelay(w, s.Relay)
 	if len(s.Warnings) > 0 {
 		fmt.Fprintln(w)
 		printWarnings(w, s.Warnings)
 	}
+}
+
+func dropped(byReason map[string]uint64) string {
+	if len(byReason) == 0 {
+		return "Dropped: none\n"
+	}
+	return "Dropped:\n" + counts(byReason)
 }
 
 // printRelay prints the packets that went over TLS, gossip included.

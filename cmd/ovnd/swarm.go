@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/internal/guest"
 )
 
 // adoptSwarm gives Docker's `swarm` commands ovnd's defaults, sources of join tokens
@@ -55,6 +58,9 @@ func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
 		token, err := source.read(d.in)
 		if err != nil {
 			return err
+		}
+		if guest.IsToken(token) {
+			return errors.New("this token is an invitation: a guest starts with \"ovnd up --join TOKEN\"")
 		}
 		return flag.Value.Set(token)
 	})
@@ -141,6 +147,7 @@ func printInitialized(ctx context.Context, w io.Writer, api client.APIClient) er
 		return err
 	}
 	fmt.Fprintln(w, "To add a manager to this swarm, run 'ovnd swarm join-token manager' and follow the instructions.")
+	fmt.Fprintln(w, "\nWorkers are servers: they run the swarm's tasks. To let a laptop or a CI job use a network, invite it:\n\n    ovnd invite create NAME --network NETWORK")
 	return nil
 }
 
@@ -155,5 +162,6 @@ func printJoined(ctx context.Context, w io.Writer, api client.APIClient) error {
 		role = swarm.NodeRoleManager
 	}
 	fmt.Fprintf(w, "This node joined a swarm as a %s.\n", role)
+	fmt.Fprintln(w, "Its managers may now run any program here as this user, and open ports. To only use a network, ask for an invitation instead.")
 	return nil
 }

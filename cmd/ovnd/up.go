@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,27 +21,24 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
 )
 
 // upFlags are the flags of `up`.
 type upFlags struct {
+	guestFlags
 	imageDir                    string
-	join                        tokenSource
 	restore                     restoreFlags
-	hostname                    string
 	advertise, listen, dataPath string
 	dataPathPort                uint16
 	availability                string
 	pools                       []string
 	poolMask                    uint32
 	labels                      opts.ListOpts
-	ephemeral, foreground       bool
-	dns, metrics                string
+	metrics                     string
 	noPortMapping               bool
 	hostLoopback, noRelay       bool
-	proxy                       string
-	proxyNetworks               []string
 	tun                         string
 	services                    []string
 	publish                     []string
@@ -51,19 +47,20 @@ type upFlags struct {
 	resources                   []string
 }
 
-// dnsPort is the default port of `up --dns`: port 53 needs root.
-const dnsPort = 5353
-
 func newUpCommand(c *cli) *cobra.Command {
 	f := upFlags{labels: opts.NewListOpts(opts.ValidateLabel)}
 	cmd := &cobra.Command{
 		Use:   "up [OPTIONS] [HOST:PORT]",
-		Short: "Start a node, with a new swarm or in an existing one",
+		Short: "Start a node, with a new swarm or in an existing one, or a guest",
 		// Other programs call it so.
 		SuggestFor: []string{"start", "init", "join"},
 		Long: `Start a node in the background and return when it is ready. A node that was in
 a swarm returns to it. A new node, and one that has left its swarm, starts a
 swarm, or joins the one of the manager at HOST:PORT with a join token.
+
+With an invitation (see "ovnd invite create") the machine becomes a guest: it uses
+the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
+the invitation. Later "ovnd up" alone returns, and a new invitation replaces the old.
 
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
@@ -72,12 +69,20 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
 --insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
+  ovnd up --join OVNDINV-1-...
   ovnd up --join-token-file ~/token 192.0.2.11:2377
   ovnd up --state-dir ~/n2 --advertise-addr 127.0.0.3 --join SWMTKN-1-... 127.0.0.2:2377`,
 		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, args) },
 		RunE: func(cmd *cobra.Command, args []string) error {
 			given := givenFlags(cmd)
 			cfg, err := f.configured(cmd, c, args)
+			if err != nil {
+				return err
+			}
+			isGuest, err := c.startsGuest(&cfg)
+			if isGuest {
+				err = c.limitToGuest(&cfg, cmd.Flags(), given)
+			}
 			if err != nil {
 				return err
 			}
@@ -90,6 +95,9 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
 			}
 			if f.foreground {
 				return runForeground(ctx, cfg, func() error { return remember(c, cmd.Flags(), given) })
+			}
+			if isGuest {
+				return c.upGuest(ctx, guestStart{token: cfg.JoinToken, manager: cfg.JoinAddr, given: given})
 			}
 			return runUp(ctx, c, &cfg, &f.join, given)
 		},
@@ -120,43 +128,44 @@ func (f *upFlags) configured(cmd *cobra.Command, c *cli, args []string) (node.Co
 	return cfg, sources.explain(err)
 }
 
-// args accepts a manager's address only with a join token, and requires the address if
-// a token was given. A node that is in a swarm needs no token: one in the environment was for
+// args accepts a manager's address only with a token or for a guest, and requires the address
+// with a join token. A node that is in a swarm needs no token: one in the environment was for
 // another node.
 func (f *upFlags) args(c *cli, cmd *cobra.Command, args []string) error {
-	switch given := f.join.given(); {
-	case given && len(args) == 0 && f.join.value == "" && f.join.file == "":
-		if paths, err := c.paths(); err == nil && paths.HasSwarm() {
-			return os.Unsetenv(joinTokenEnv)
-		}
-		return errNoManager
-	case given && len(args) == 0:
-		return errors.New("a join token needs the address of a manager: ovnd up --join TOKEN HOST:2377")
-	case given:
+	paths, err := c.paths()
+	member, wasGuest := err == nil && paths.HasSwarm(), err == nil && hasGuest(paths.StateDir)
+	given, invited := f.join.given(), guest.IsToken(f.join.peek())
+	inEnv := given && f.join.value == "" && f.join.file == ""
+	switch {
+	case len(args) > 0 && (given || wasGuest):
 		return oneArg(cmd, args)
 	case len(args) == 1:
 		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], joinTokenEnv)
+	case len(args) > 0:
+		return noArgs(cmd, args)
+	case inEnv && (member && (!invited || !f.ephemeral) || wasGuest && !invited):
+		return os.Unsetenv(joinTokenEnv)
+	case !given || invited || f.join.file != "": // startsGuest checks a file's token
+		return nil
+	case inEnv:
+		return errNoManager
 	}
-	return noArgs(cmd, args)
+	return errNoAddress
 }
 
 func (f *upFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	f.join.add(flags, "join", "Join the swarm of the manager at HOST:PORT with this token", "join-token-file")
+	f.guestFlags.add(flags, "Join the swarm of the manager at HOST:PORT with this token, or as a guest with this invitation")
 	f.restore.add(flags)
-	flags.StringVar(&f.hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
 	addAddressFlags(flags, &f.advertise, &f.listen, &f.dataPath)
 	flags.Uint16Var(&f.dataPathPort, "data-path-port", 0, "UDP port of the data path, for a new swarm (1024 - 49151, default 4789)")
 	addPoolFlags(flags, &f.pools, &f.poolMask)
 	flags.StringVar(&f.availability, "availability", "active", `Availability of the node ("active", "pause", "drain")`)
 	flags.Var(&f.labels, "label", "Set metadata on the node, as engine.labels")
-	flags.StringVar(&f.dns, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
-	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
-	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default the only attachable one)")
 	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
@@ -165,8 +174,6 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
 	flags.StringSliceVar(&f.insecure, "insecure-registry", nil, "Registry that the node may use without TLS: HOST[:PORT] or an address range; repeat for more (loopback addresses are always allowed)")
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
-	flags.BoolVar(&f.ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
-	flags.BoolVar(&f.foreground, "foreground", false, "Stay in the foreground and log to standard error")
 	completeValues(cmd, "availability", "active", "pause", "drain")
 	completeValues(cmd, "images", node.ImagesFirst, node.ProgramsFirst)
 	completeValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
@@ -188,13 +195,14 @@ func (f *upFlags) config(c *cli, args []string) (node.Config, error) {
 		NoPortMapping: f.noPortMapping,
 		TUN:           f.tun,
 		Images:        f.images,
+		ProxyNetworks: f.proxyNetworks,
 		Resources:     f.resources,
 		Log:           log,
 	}
 	if cfg.JoinToken, err = f.join.read(c.in); err != nil {
 		return cfg, err
 	}
-	if err := f.proxies(&cfg); err != nil {
+	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err
 	}
 	if cfg.Services, err = parseSidecars(f.services); err != nil {
@@ -232,21 +240,6 @@ func (f *upFlags) config(c *cli, args []string) (node.Config, error) {
 	return cfg, f.addresses(&cfg)
 }
 
-// proxies reads the options of the node's proxy.
-func (f *upFlags) proxies(cfg *node.Config) (err error) {
-	if f.proxy == "" {
-		if len(f.proxyNetworks) > 0 {
-			return errors.New("--proxy-network needs --proxy")
-		}
-		return nil
-	}
-	if cfg.ProxyAddr, err = listenAddr(f.proxy); err != nil {
-		return fmt.Errorf("--proxy: %w", err)
-	}
-	cfg.ProxyNetworks = f.proxyNetworks
-	return nil
-}
-
 func (f *upFlags) addresses(cfg *node.Config) (err error) {
 	if name, port, ok := node.SplitHostName(f.advertise); ok {
 		cfg.AdvertiseName, cfg.AdvertiseAddr = name, netip.AddrPortFrom(netip.Addr{}, port)
@@ -279,7 +272,7 @@ func (f *upFlags) addresses(cfg *node.Config) (err error) {
 		if err != nil {
 			return err
 		}
-		cfg.DNSAddr = netip.AddrPortFrom(addr.Addr(), cmp.Or(addr.Port(), dnsPort))
+		cfg.DNSAddr = withDNSPort(addr)
 	}
 	return nil
 }
@@ -347,13 +340,13 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	host := "unix://" + paths.APISocket
 	status, err := nodeStatus(ctx, host)
 	switch {
+	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
+		return c.alreadyGuest(ctx, host, guestStart{given: given}, status)
 	case err == nil:
 		c.tellUp("already up", status)
-		c.reconnect(ctx, host, paths, cfg)
+		c.reconnect(ctx, host, knownManager(paths, cfg))
 		printWarnings(c.err, status.Warnings)
-		if len(given) > 0 {
-			fmt.Fprintf(c.err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), c.program())
-		}
+		c.tellIgnored(given)
 		return c.checkSameSwarm(paths, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
@@ -371,7 +364,7 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		fmt.Fprintln(c.err, "WARNING:", warning)
 	}
 	if member {
-		c.reconnect(ctx, host, paths, cfg)
+		c.reconnect(ctx, host, knownManager(paths, cfg))
 	}
 	if status, err = nodeStatus(ctx, host); err != nil {
 		return err
@@ -386,6 +379,14 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		fmt.Fprintf(c.err, "WARNING: this node ran on machine %s before. If that machine uses the same home directory, give each machine a directory of its own with --state-dir.\n", other)
 	}
 	return c.checkSameSwarm(paths, cfg, join, status)
+}
+
+// knownManager returns the address on the command line if it is that of a manager of the node's swarm.
+func knownManager(paths node.Paths, cfg *node.Config) string {
+	if cfg.JoinToken != "" && paths.Joined(cfg) {
+		return cfg.JoinAddr
+	}
+	return ""
 }
 
 // start starts the node in the background with the options of this command line.
@@ -451,6 +452,8 @@ func describe(s types.Status) string {
 	switch {
 	case s.State == string(swarm.LocalNodeStateLocked):
 		return fmt.Sprintf("node %s, in a locked swarm", s.Hostname)
+	case s.Guest != nil:
+		return fmt.Sprintf("guest %s, of invitation %s", s.Hostname, s.Guest.Invitation)
 	case s.NodeID == "":
 		return fmt.Sprintf("node %s, in no swarm", s.Hostname)
 	case s.Role == "": // joining
@@ -469,6 +472,9 @@ func (c *cli) checkSameSwarm(paths node.Paths, cfg *node.Config, f *tokenSource,
 	}
 	if cfg.JoinToken == "" || paths.Joined(cfg) {
 		return nil
+	}
+	if s.Guest != nil {
+		return fmt.Errorf("a guest runs in %s: give a node a directory of its own with --state-dir, or run \"%s down\" first", paths.StateDir, c.program())
 	}
 	program, leave, token := c.program(), "", " --token TOKEN"
 	if f.value == "" {

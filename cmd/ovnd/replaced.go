@@ -1,0 +1,47 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// showReplacements makes a list of services end with those whose place somebody has taken. Output
+// for scripts gets the lines on standard error.
+func (d *dockerCLI) showReplacements(cmd *cobra.Command) {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if cmd.Flags().Changed("quiet") {
+			return run(cmd, args)
+		}
+		// Both requests run at once: via SSH each takes a login.
+		found := make(chan []types.Replacement, 1)
+		go func() { found <- d.c.replacements(cmd.Context()) }()
+		err := run(cmd, args)
+		to := d.c.out
+		if cmd.Flags().Changed("format") {
+			to = d.c.err
+		}
+		for _, r := range <-found {
+			if slices.Contains(d.client.listed, r.ServiceID) {
+				fmt.Fprintf(to, "%s was replaced by %s %s: its tasks get no new connections.\n", r.Service, r.By, relative(r.Since))
+			}
+		}
+		return err
+	}
+}
+
+// replacements returns none if the manager does not answer, or is of a version without them.
+func (c *cli) replacements(ctx context.Context) []types.Replacement {
+	api, err := c.ovnd()
+	if err != nil {
+		return nil
+	}
+	defer api.Close()
+	list, _ := api.Replacements(ctx)
+	return list
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// start runs the job in a sandbox, or with a proxy on a guest that has no sandboxes.
+func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *runJob) (code int, err error) {
+	if len(job.attach.Networks) == 0 {
+		s, err := api.Status(ctx)
+		switch {
+		case err != nil || s.Guest == nil: // maybe a `docker run`
+			return exitOwnFailure, fmt.Errorf("%w. For a container image: ovnd container run", errNoNetwork)
+		case accessEnded(s):
+			return exitOwnFailure, endedError(s)
+		}
+		if err := f.connect(&job.attach, s.Guest.Networks); err != nil {
+			return exitOwnFailure, err
+		}
+	}
+	answer, err := api.Attach(ctx, job.attach)
+	switch {
+	case err == nil:
+		return f.runInSandbox(ctx, c, api, job, answer.Spec)
+	case errors.Is(err, ovnd.ErrNoNode):
+		return exitOwnFailure, err
+	}
+	if s, wrong := api.Status(ctx); wrong == nil && !s.TUN.Sandboxes && (s.Guest != nil || f.replace != "") {
+		return f.runWithProxy(ctx, c, api, job)
+	}
+	return exitOwnFailure, err
+}
+
+func (f *runFlags) runInSandbox(ctx context.Context, c *cli, api *ovnd.Client, job *runJob, spec sandbox.Spec) (code int, err error) {
+	defer func() {
+		if err != nil && code == exitOwnFailure {
+			// Return the addresses now. If this fails, the node takes them back after a timeout.
+			_ = api.Release(ctx, types.ReleaseRequest{ID: spec.ID, Token: spec.Token})
+		}
+	}()
+	if f.replace != "" {
+		stop, err := c.replace(ctx, api, types.ReplaceRequest{Service: f.replace, Sandbox: spec.ID})
+		if err != nil {
+			return exitOwnFailure, err
+		}
+		defer stop()
+	}
+	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
+}

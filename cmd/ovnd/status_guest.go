@@ -1,0 +1,84 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	units "github.com/docker/go-units"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// printGuest prints the lines of `status` about a guest itself.
+func printGuest(w io.Writer, s types.Status) {
+	g := s.Guest
+	line := func(label string, value any) { fmt.Fprintf(w, "%s:\t%v\n", label, value) }
+	line("Guest", strings.TrimSpace(s.Hostname+" "+s.NodeID))
+	line("Invitation", g.Invitation)
+	if accessEnded(s) {
+		line("Access", "ended: "+s.Error)
+	} else {
+		line("Access", strings.TrimSpace(cmp.Or(until(g.ExpiresAt, time.Now()), "no end date")))
+		line("Manager", guestConnection(s))
+	}
+	line("Networks", strings.Join(g.Networks, ", "))
+	if len(g.Replace) > 0 {
+		line("May replace", strings.Join(g.Replace, ", "))
+	}
+	line("Running", running(s))
+	line("State", s.StateDir)
+	if s.Addresses.DNS.IsValid() {
+		line("DNS", s.Addresses.DNS.String()+"/tcp+udp")
+	}
+	if !s.TUN.Sandboxes && s.TUN.Reason != "" {
+		line("Programs", "via a proxy: "+s.TUN.Reason)
+	}
+}
+
+// accessEnded reports whether a guest needs a new invitation.
+func accessEnded(s types.Status) bool { return s.State == "error" }
+
+// guestConnection returns a guest's manager and the path to it, or why there is none.
+func guestConnection(s types.Status) string {
+	g := s.Guest
+	if g.Manager == "" {
+		return strings.TrimSuffix("not connected: "+s.Error, ": ")
+	}
+	text := g.Manager + ", over " + strings.ToUpper(g.Link.Path)
+	if g.Link.RoundTrip > 0 {
+		text += fmt.Sprintf(", %.3g ms", 1000*g.Link.RoundTrip)
+	}
+	return text
+}
+
+// printReachable prints the services that a guest can reach.
+func printReachable(w io.Writer, services []types.ReachableService) {
+	if len(services) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nSERVICE\tALIASES\tNETWORK\tVIP\tPORTS\tTASKS")
+	for _, v := range services {
+		vip := "-"
+		if v.VIP.IsValid() {
+			vip = v.VIP.String()
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", v.Name, cmp.Or(strings.Join(v.Aliases, ","), "-"), v.Network, vip,
+			cmp.Or(strings.Join(v.Ports, ","), "-"), v.Tasks)
+	}
+}
+
+// printGuestTotals prints the traffic between a guest and its managers, and the dropped packets.
+func printGuestTotals(w io.Writer, s types.Status) {
+	link := s.Guest.Link
+	drops := map[string]uint64{}
+	for _, byReason := range []map[string]uint64{s.Drops, link.Drops} {
+		for reason, n := range byReason {
+			drops[reason] += n
+		}
+	}
+	fmt.Fprintf(w, "\n%sPackets: %d sent (%s), %d received (%s)\n", dropped(drops),
+		link.TxPackets, units.HumanSize(float64(link.TxBytes)), link.RxPackets, units.HumanSize(float64(link.RxBytes)))
+}

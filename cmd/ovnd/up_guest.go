@@ -1,0 +1,158 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest"
+)
+
+// dnsPort is the default port of `up --dns`: port 53 needs root.
+const dnsPort = 5353
+
+// guestFlags are the flags that `up` has on every system.
+type guestFlags struct {
+	join                  tokenSource
+	hostname              string
+	dns, proxy            string
+	proxyNetworks         []string
+	ephemeral, foreground bool
+}
+
+func (f *guestFlags) add(flags *pflag.FlagSet, joinUsage string) {
+	f.join.add(flags, "join", joinUsage, "join-token-file")
+	flags.StringVar(&f.hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
+	flags.StringVar(&f.dns, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
+	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
+	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
+	flags.BoolVar(&f.ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
+	flags.BoolVar(&f.foreground, "foreground", false, "Stay in the foreground and log to standard error")
+}
+
+// proxyAddr returns the address of --proxy, or "" if there is none.
+func (f *guestFlags) proxyAddr() (string, error) {
+	if f.proxy == "" {
+		if len(f.proxyNetworks) > 0 {
+			return "", errors.New("--proxy-network needs --proxy")
+		}
+		return "", nil
+	}
+	addr, err := listenAddr(f.proxy)
+	if err != nil {
+		return "", fmt.Errorf("--proxy: %w", err)
+	}
+	return addr, nil
+}
+
+func withDNSPort(addr netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(addr.Addr(), cmp.Or(addr.Port(), dnsPort))
+}
+
+// hasGuest reports whether a state directory has a guest's identity.
+func hasGuest(stateDir string) bool { return guest.HasState(filepath.Join(stateDir, "guest")) }
+
+// A guestStart is what the command line of `up` asks of a guest.
+type guestStart struct {
+	token   string   // empty: the identity in the state directory
+	manager string   // empty: the addresses that the guest knows
+	given   []string // see givenFlags
+}
+
+// upGuest starts a guest in the background. It stops one that runs with another invitation.
+func (c *cli) upGuest(ctx context.Context, start guestStart) error {
+	paths, err := c.paths()
+	if err != nil {
+		return err
+	}
+	host := "unix://" + paths.APISocket
+	invitation := ""
+	if start.token != "" {
+		if invitation, err = guest.InvitationID(start.token); err != nil {
+			return err
+		}
+	}
+	old, err := nodeStatus(ctx, host)
+	switch {
+	case errors.Is(err, ovnd.ErrNoNode):
+	case err != nil:
+		return err
+	case old.Guest == nil:
+		return c.memberError(paths.StateDir)
+	case invitation == "" || invitation == old.Guest.InvitationID:
+		return c.alreadyGuest(ctx, host, start, old)
+	default:
+		fmt.Fprintf(c.err, "Stopping the guest of invitation %s, to use the new one.\n", old.Guest.Invitation)
+		if err := stopByAPI(ctx, host); err != nil {
+			return err
+		}
+	}
+	err = c.whileJoining(ctx, start.manager, func() error { return startInBackground(ctx, c.args, start.token, paths) })
+	if err != nil && old.Guest != nil && hasGuest(paths.StateDir) {
+		return fmt.Errorf("%w\n\"%s up\" returns to invitation %s", err, c.program(), old.Guest.Invitation)
+	}
+	if err != nil {
+		return err
+	}
+	s, err := nodeStatus(ctx, host)
+	if err != nil {
+		return err
+	}
+	if start.token == "" {
+		return c.tellGuest("ovnd is up again, as a guest", s)
+	}
+	return c.tellGuest("Joined as a guest", s)
+}
+
+// memberError refuses an invitation for the state directory of a swarm's member.
+func (c *cli) memberError(stateDir string) error {
+	return fmt.Errorf("%s belongs to a node, which cannot be a guest too. A guest runs beside it with a directory of its own:\n\n"+
+		"    ovnd --state-dir ~/ovnd-guest up --join OVNDINV-...\n\nOr run \"%[2]s swarm leave\" and \"%[2]s down\" first", stateDir, c.program())
+}
+
+// alreadyGuest is `up` for a guest that runs with the wanted invitation.
+func (c *cli) alreadyGuest(ctx context.Context, host string, start guestStart, s types.Status) error {
+	if !accessEnded(s) {
+		c.reconnect(ctx, host, start.manager)
+	}
+	c.tellIgnored(start.given)
+	return c.tellGuest("ovnd is already up, as a guest", s)
+}
+
+// tellIgnored names the options that a running node has not got.
+func (c *cli) tellIgnored(given []string) {
+	if len(given) > 0 {
+		fmt.Fprintf(c.err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), c.program())
+	}
+}
+
+// tellGuest prints what a guest may use. It returns an error if its access has ended.
+func (c *cli) tellGuest(how string, s types.Status) error {
+	if s.Guest == nil {
+		return fmt.Errorf("another node has started meanwhile: %s", describe(s))
+	}
+	if accessEnded(s) {
+		return endedError(s)
+	}
+	fmt.Fprintf(c.out, "%s%s. Networks: %s. No tasks run on this machine.\n", how, until(s.Guest.ExpiresAt, time.Now()), strings.Join(s.Guest.Networks, ", "))
+	fmt.Fprintf(c.out, "\"%s status\" lists the services. \"forward\", \"run\" and \"proxy\" reach them.\n", c.program())
+	if s.Guest.Manager == "" && len(s.Warnings) == 0 {
+		fmt.Fprintf(c.err, "WARNING: the guest is %s. It keeps trying.\n", guestConnection(s))
+	}
+	printWarnings(c.err, s.Warnings)
+	return nil
+}
+
+// endedError says why a guest's access has ended.
+func endedError(s types.Status) error {
+	return fmt.Errorf("%s\nWith a new invitation: ovnd up --join TOKEN", s.Error)
+}
