@@ -2,16 +2,17 @@ package cluster
 
 import (
 	"strings"
-	"unicode"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/checkup"
 )
 
 const (
 	// LabelWarnings is the engine label in which a node reports its health warnings, one a line.
-	LabelWarnings = "ovnd.warnings"
+	LabelWarnings = checkup.LabelWarnings
 	// maxWarningsLen limits that label, in bytes.
-	maxWarningsLen = 4096
+	maxWarningsLen = checkup.MaxWarningsLen
 )
 
 // setWarnings adds as many warnings to a node's labels as fit.
@@ -27,18 +28,6 @@ func setWarnings(labels map[string]string, warnings []string) {
 	}
 }
 
-// Warnings returns the health warnings that a node has reported to the managers. The text is that
-// node's, so control characters are removed.
-func Warnings(node swarm.Node) []string {
-	text := node.Description.Engine.Labels[LabelWarnings]
-	lines := strings.FieldsFunc(text[:min(len(text), maxWarningsLen)], func(r rune) bool { return r == '\n' })
-	for i, line := range lines {
-		lines[i] = strings.Map(func(r rune) rune {
-			if !unicode.IsPrint(r) {
-				return -1
-			}
-			return r
-		}, line)
-	}
-	return lines
-}
+// Warnings returns the health warnings that a node has reported to the managers, without control
+// characters.
+func Warnings(node swarm.Node) []string { return checkup.NodeWarnings(node) }

@@ -14,40 +14,27 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/checkup"
 	"github.com/ovnd/ovnd/internal/netmon"
 )
 
-// A Level is the severity of a finding.
-type Level string
+type (
+	// A Level is the severity of a finding.
+	Level = checkup.Level
+	// A Finding is the result of one check.
+	Finding = checkup.Finding
+	// A Report has the findings of Examine, in a fixed order.
+	Report = checkup.Report
+)
 
 const (
 	// OK says that there is no problem.
-	OK Level = "ok"
+	OK = checkup.OK
 	// Warn says that a node works, but slower or without a feature.
-	Warn Level = "warn"
+	Warn = checkup.Warn
 	// Fail says that a node does not work as asked.
-	Fail Level = "fail"
+	Fail = checkup.Fail
 )
-
-// A Finding is the result of one check.
-type Finding struct {
-	// Check names it, the same at each run: "tun", "port 4789/udp".
-	Check string `json:"Check"`
-	Level Level  `json:"Level"`
-	// Found is the result in one line.
-	Found string `json:"Found"`
-	// Remedy is the solution, a command if possible.
-	Remedy string `json:"Remedy,omitempty"`
-}
-
-// A Report has the findings of Examine, in a fixed order.
-type Report struct {
-	// OK says that nothing failed.
-	OK       bool      `json:"OK"`
-	Warnings int       `json:"Warnings"`
-	Failures int       `json:"Failures"`
-	Findings []Finding `json:"Findings"`
-}
 
 // A Mode says whether a node needs sandboxes, as `up --tun` does.
 type Mode string

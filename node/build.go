@@ -1,49 +1,7 @@
 package node
 
-import (
-	"regexp"
-	"runtime/debug"
-	"time"
-)
-
-// pseudoVersion matches the end of a version that go made from a commit: its time and
-// the first digits of its hash.
-var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+.*)?$`)
+import "github.com/ovnd/ovnd/internal/buildinfo"
 
 // Build returns the module's version ("dev" for a build from a work tree), and the
 // commit and its time if the build recorded them.
-func Build() (version, commit, buildTime string) {
-	version = "dev"
-	info, ok := debug.ReadBuildInfo()
-	if !ok {
-		return version, "", ""
-	}
-	if v := info.Main.Version; v != "" && v != "(devel)" {
-		version = v[1:] // a module's version starts with v
-	}
-	for _, s := range info.Settings {
-		switch s.Key {
-		case "vcs.revision":
-			commit = s.Value
-		case "vcs.time":
-			buildTime = s.Value
-		}
-	}
-	if commit == "" { // `go install` of a module has no repository to ask
-		commit, buildTime = commitOf(version)
-	}
-	return version, commit, buildTime
-}
-
-// commitOf returns the commit and its time from a version without a tag, or "".
-func commitOf(version string) (commit, at string) {
-	m := pseudoVersion.FindStringSubmatch(version)
-	if m == nil {
-		return "", ""
-	}
-	t, err := time.Parse("20060102150405", m[1])
-	if err != nil {
-		return "", ""
-	}
-	return m[2], t.Format(time.RFC3339)
-}
+func Build() (version, commit, buildTime string) { return buildinfo.Read() }

@@ -1,24 +1,16 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"slices"
 	"strconv"
-	"strings"
-	"syscall"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/node"
 )
 
-// readyEnv has the number of the descriptor on which a node in the background
+// readyEnv has the number of the descriptor or handle on which a node in the background
 // reports the result of its start: one line of JSON, a startReport. The end of the
 // file without one means that the process died.
 const readyEnv = "OVND_READY_FD"
@@ -59,27 +51,12 @@ func (r *reporter) send(report startReport) {
 	r.pipe = nil
 }
 
-// closeInheritedFiles keeps child processes from inheriting files that the shell
-// left open: a node outlives its shell, and its tasks are other people's programs.
-func closeInheritedFiles() error {
-	entries, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		return fmt.Errorf("list open files: %w", err)
-	}
-	for _, e := range entries {
-		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {
-			unix.CloseOnExec(fd)
-		}
-	}
-	return nil
-}
-
 // startInBackground runs the command line args again with --foreground in a
 // session of its own, and returns when that node is ready. If the node fails to
 // start, or if ctx ends, nothing is left running.
-func startInBackground(ctx context.Context, args []string, joinToken string, paths node.Paths) error {
-	child := exec.Command("/proc/self/exe", append(slices.Clone(args), "--foreground")...)
-	child.Args[0] = os.Args[0]
+func startInBackground(ctx context.Context, args []string, joinToken string, paths nodePaths) error {
+	child := exec.Command(ownProgram())
+	child.Args, _ = withoutToken(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
 	if joinToken != "" {
 		child.Env = append(child.Env, movedTokenEnv+"="+joinToken)
@@ -88,7 +65,7 @@ func startInBackground(ctx context.Context, args []string, joinToken string, pat
 }
 
 // runInBackground starts a node, as startInBackground does.
-func runInBackground(ctx context.Context, child *exec.Cmd, paths node.Paths) error {
+func runInBackground(ctx context.Context, child *exec.Cmd, paths nodePaths) error {
 	if err := closeInheritedFiles(); err != nil {
 		return err
 	}
@@ -102,16 +79,13 @@ func runInBackground(ctx context.Context, child *exec.Cmd, paths node.Paths) err
 		return err
 	}
 	defer ours.Close()
-	child.Env = append(child.Env, readyEnv+"=3")
-	child.ExtraFiles = []*os.File{theirs}
 	child.Stdout, child.Stderr = log, log
-	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = child.Start()
+	err = startDetached(child, theirs)
 	_ = theirs.Close() // so that only the child holds it
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
-	stop := context.AfterFunc(ctx, func() { _ = child.Process.Signal(unix.SIGTERM) })
+	stop := context.AfterFunc(ctx, func() { _ = terminate(child.Process) })
 	defer stop()
 	var report startReport
 	if json.NewDecoder(ours).Decode(&report) == nil && report.Ready {
@@ -129,19 +103,25 @@ func runInBackground(ctx context.Context, child *exec.Cmd, paths node.Paths) err
 	}
 }
 
-// startAgain returns a function that replaces this process by a new one with the
-// same command line, environment, directory and join token. Call it before anything
-// changes them.
-func startAgain(joinToken string) func() error {
-	dir, wrong := os.Getwd()
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, readyEnv+"=") })
-	if joinToken != "" {
-		env = append(env, movedTokenEnv+"="+joinToken)
+// runReporting runs a node or guest in this process. If `up` started the process in the background, it
+// reports the result of the start there. run must call ready when the start has succeeded.
+func runReporting(run func(ready func()) error) error {
+	report, err := openReport()
+	if err == nil {
+		err = closeInheritedFiles()
 	}
-	return func() error {
-		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
+	if err != nil {
+		return err
+	}
+	if report != nil {
+		// A node in the background must not keep the caller's working directory busy.
+		if err := os.Chdir("/"); err != nil {
 			return err
 		}
-		return syscall.Exec("/proc/self/exe", os.Args, env)
 	}
+	err = run(func() { report.send(startReport{Ready: true}) })
+	if err != nil {
+		report.send(startReport{Error: err.Error()})
+	}
+	return err
 }

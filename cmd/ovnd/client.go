@@ -5,20 +5,24 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 	"regexp"
+	"runtime"
 	"strings"
 
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/localsock"
 )
 
 // paths returns the files of the node that the flags select.
-func (c *cli) paths() (node.Paths, error) {
-	return node.ResolvePaths(c.stateDirOrEnv())
+func (c *cli) paths() (nodePaths, error) {
+	return resolvePaths(c.stateDirOrEnv())
 }
 
 func (c *cli) stateDirOrEnv() string {
@@ -52,12 +56,42 @@ func (c *cli) docker() (*client.Client, error) {
 }
 
 func newDockerClient(host string) (*client.Client, error) {
-	version, _, _ := node.Build()
-	api, err := client.New(client.WithHost(host), client.WithUserAgent("ovnd/"+version))
+	version, _, _ := buildinfo.Read()
+	options := []client.Opt{client.WithHost(host)}
+	dial, err := dialerOf(host)
+	if err != nil {
+		return nil, err
+	}
+	if dial != nil {
+		// A transport of our own, which ignores the proxies of the environment.
+		transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}
+		options = []client.Opt{client.WithHost("tcp://ovnd"), client.WithHTTPClient(&http.Client{Transport: transport})}
+	}
+	api, err := client.New(append(options, client.WithUserAgent("ovnd/"+version))...)
 	if err != nil {
 		return nil, fmt.Errorf("--host: %w", err)
 	}
 	return api, nil
+}
+
+// A dialer opens a connection to a node's API.
+type dialer = func(context.Context) (net.Conn, error)
+
+// dialerOf returns nil for a host that Docker's client can reach by itself.
+func dialerOf(host string) (dialer, error) {
+	if socket, ok := strings.CutPrefix(host, "unix://"); ok && runtime.GOOS == "windows" {
+		return func(ctx context.Context) (net.Conn, error) {
+			conn, err := localsock.Dial(ctx, socket)
+			if err != nil {
+				err = errors.Join(ovnd.ErrNoNode, err)
+			}
+			return conn, err
+		}, nil
+	}
+	if isSSH(host) {
+		return sshDialer(host)
+	}
+	return nil, nil
 }
 
 // ovnd returns a client for ovnd's own part of the node's API.
@@ -66,7 +100,18 @@ func (c *cli) ovnd() (*ovnd.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return ovnd.New(host)
+	return newClient(host)
+}
+
+func newClient(host string) (*ovnd.Client, error) {
+	if !isSSH(host) {
+		return ovnd.New(host)
+	}
+	dial, err := sshDialer(host)
+	if err != nil {
+		return nil, err
+	}
+	return ovnd.NewWithDialer(dial), nil
 }
 
 // withAPI returns the body of a command that makes ovnd's own API calls.
@@ -91,6 +136,9 @@ var grpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
 
 // explain returns the text that the user sees for err.
 func (c *cli) explain(err error) string {
+	if text, ok := c.explainSSH(err.Error()); ok {
+		return text
+	}
 	// `service scale` passes on only the text of an error.
 	const noNode = "failed to connect to the docker API at "
 	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
@@ -99,6 +147,12 @@ func (c *cli) explain(err error) string {
 	host, hostErr := c.apiHost()
 	if hostErr != nil {
 		return hostErr.Error()
+	}
+	switch {
+	case isSSH(host):
+		return fmt.Sprintf("Cannot connect to the ovnd node at %s: %v", host, err)
+	case guestOnly():
+		return fmt.Sprintf(`No guest is running here. Start one with "%s up", or manage a swarm with "ovnd -H ssh://user@server".`, c.program())
 	}
 	return fmt.Sprintf(`Cannot connect to the ovnd node at %s. Is it running? Start one with "%s up".`, host, c.program())
 }
@@ -112,8 +166,17 @@ func inOwnName(text string) string { return quotedCommands.Replace(text) }
 
 // program returns the beginning of a command line for this node, quoted for a shell.
 func (c *cli) program() string {
+	if isSSH(c.host) {
+		return "ovnd -H " + shellQuote(c.host)
+	}
 	if c.stateDir != "" {
 		return "ovnd --state-dir " + shellQuote(expandHome(c.stateDir))
 	}
 	return "ovnd"
 }
+
+// guestOnlyEnv makes the program behave on Linux as on macOS and Windows. It is for tests.
+const guestOnlyEnv = "OVND_GUEST_ONLY"
+
+// guestOnly reports whether this program can start only guests, and no nodes.
+func guestOnly() bool { return runtime.GOOS != "linux" || os.Getenv(guestOnlyEnv) != "" }

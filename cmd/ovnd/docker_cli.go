@@ -28,6 +28,7 @@ type dockerCLI struct {
 	out, err *streams.Out
 	config   configfile.ConfigFile
 	client   *apiClient
+	host     string // of client
 }
 
 func newDockerCLI(c *cli) *dockerCLI {
@@ -85,6 +86,7 @@ func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
+	d.host, _ = d.c.apiHost() // the client was made from it
 	d.client = &apiClient{APIClient: api, cli: d.c, cmd: cmd}
 	if cmd != nil && showsOutput(cmd) {
 		d.err = outStream(d.c.err)

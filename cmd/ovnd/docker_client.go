@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/distribution/reference"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -53,7 +55,8 @@ func (s *apiClient) SwarmJoin(ctx context.Context, o client.SwarmJoinOptions) (r
 		return err
 	})
 	if err == nil {
-		s.cli.tellHealth(ctx, s.DaemonHost())
+		host, _ := s.cli.apiHost() // the client was made from it
+		s.cli.tellHealth(ctx, host)
 	}
 	return res, err
 }
@@ -79,6 +82,19 @@ func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOpt
 			fmt.Fprintln(s.cli.err, warning)
 		}
 	}
+	return res, err
+}
+
+// ServerVersion implements client.APIClient. The guests of macOS and Windows lack that call.
+func (s *apiClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
+	res, err := s.APIClient.ServerVersion(ctx, o)
+	if !cerrdefs.IsNotImplemented(err) {
+		return res, err
+	}
+	host, _ := s.cli.apiHost() // the client was made from it
+	status, err := nodeStatus(ctx, host)
+	res = client.ServerVersionResult{Version: status.Version, Os: runtime.GOOS, Arch: runtime.GOARCH}
+	res.Platform.Name = guestPlatform
 	return res, err
 }
 

@@ -14,9 +14,8 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/checkup"
 )
 
 const (
@@ -68,7 +67,7 @@ func (c *cli) reconnect(ctx context.Context, host, manager string) {
 	if req.Manager == "" && req.Proxy == "" {
 		return
 	}
-	api, err := ovnd.New(host)
+	api, err := newClient(host)
 	if err == nil {
 		defer api.Close()
 		err = api.Reconnect(ctx, req)
@@ -89,7 +88,7 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 			if n.Status.State != swarm.NodeStateReady {
 				continue
 			}
-			for _, line := range node.WarningsOf(n) {
+			for _, line := range checkup.NodeWarnings(n) {
 				fmt.Fprintf(d.err, "WARNING: node %q: %s\n", n.Description.Hostname, line)
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/pflag"
 )
@@ -31,21 +30,6 @@ const (
 
 // maxTokenFile limits a token file, in bytes. No join token is that long.
 const maxTokenFile = 4096
-
-// hideTokenArgument executes this program again in the same process if its arguments
-// contain a join token, and passes the token in the environment.
-func hideTokenArgument() {
-	args, token := withoutToken(os.Args)
-	if token == "" {
-		return
-	}
-	err := os.Setenv(movedTokenEnv, token)
-	if err == nil {
-		err = syscall.Exec("/proc/self/exe", args, os.Environ())
-	}
-	fmt.Fprintf(os.Stderr, "WARNING: other users of this machine can read the join token in the arguments of this process (%v): use --join-token-file or %s\n", err, joinTokenEnv)
-	_ = os.Unsetenv(movedTokenEnv)
-}
 
 // withoutToken replaces the token of `up --join` or `swarm join --token` in the command
 // line args, and returns it separately. Without a token in args, token is empty.
@@ -160,3 +144,9 @@ func readTokenFile(path string, in io.Reader) (string, error) {
 }
 
 var errNoManager = errors.New(joinTokenEnv + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + joinTokenEnv + " to start a new one")
+
+func takeEnv(name string) string {
+	v := os.Getenv(name)
+	_ = os.Unsetenv(name) // fails for impossible names only
+	return v
+}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/swarmdir"
 	"github.com/ovnd/ovnd/nat/connect"
-	"github.com/ovnd/ovnd/node"
 )
 
 const (
@@ -24,6 +24,9 @@ const (
 // whileJoining calls join. Meanwhile it prints which manager the node waits for, if that
 // takes long.
 func (c *cli) whileJoining(ctx context.Context, manager string, join func() error) error {
+	if c.remote() {
+		return join() // what this machine reaches says nothing about that one
+	}
 	var notice sync.WaitGroup
 	defer notice.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -48,7 +51,7 @@ func (c *cli) tellWaiting(ctx context.Context, manager string) {
 		}
 		return
 	}
-	addr := node.ManagerAddr(manager)
+	addr := swarmdir.ManagerAddr(manager)
 	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) {
 		dialer := net.Dialer{Timeout: joinNoticeDelay}
 		return dialer.DialContext(ctx, "tcp", addr)

@@ -6,17 +6,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
-
-	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/node"
 )
 
 // maxLog is the size in bytes at which the log of a node in the background is rotated:
 // it replaces LogFile.1, and a new log begins.
 const maxLog = 8 << 20
 
-func openLog(paths node.Paths) (*os.File, error) {
+func openLog(paths nodePaths) (*os.File, error) {
 	if err := paths.Prepare(); err != nil {
 		return nil, err
 	}
@@ -35,12 +31,12 @@ func openLog(paths node.Paths) (*os.File, error) {
 // A logFile writes to standard error, which is the log file, and rotates it. It is not
 // safe for concurrent use.
 type logFile struct {
-	paths node.Paths
+	paths nodePaths
 	size  int64
 }
 
 // standardError returns standard error, with rotation if it is the log file.
-func standardError(paths node.Paths) io.Writer {
+func standardError(paths nodePaths) io.Writer {
 	now, err := os.Stderr.Stat()
 	file, fileErr := os.Stat(paths.LogFile)
 	if err != nil || fileErr != nil || !os.SameFile(now, file) {
@@ -52,22 +48,11 @@ func standardError(paths node.Paths) io.Writer {
 func (l *logFile) Write(p []byte) (int, error) {
 	if l.size > maxLog {
 		l.size = 0 // after a failure, try again maxLog bytes later
-		if err := l.renew(); err != nil {
+		if err := renewLog(l.paths); err != nil {
 			fmt.Fprintln(os.Stderr, "cannot rotate the log:", err)
 		}
 	}
 	n, err := os.Stderr.Write(p)
 	l.size += int64(n)
 	return n, err
-}
-
-// renew starts a new log file as standard output and error, so that the trace of a panic
-// is in it, too.
-func (l *logFile) renew() error {
-	f, err := openLog(l.paths)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return errors.Join(unix.Dup3(int(f.Fd()), 1, 0), unix.Dup3(int(f.Fd()), 2, 0))
 }

@@ -55,7 +55,7 @@ type cli struct {
 	out, err io.Writer
 
 	asks     atomic.Bool // whether this command asks a node
-	host     string      // of the API, "unix:///path" or "tcp://host:port"; empty: the socket of stateDir
+	host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of stateDir
 	stateDir string
 	logLevel string
 }

@@ -40,7 +40,10 @@ is no node.`,
 				return &exitError{exitFailed, "ovnd nc: " + withoutDaemon(err)}
 			}
 			defer s.Close()
-			return c.pipe(s)
+			if err := c.pipe(s); err != nil {
+				return &exitError{exitFailed, "ovnd nc: " + err.Error()}
+			}
+			return nil
 		},
 	}
 	addProxyNetworks(c, cmd, &req.Networks)
@@ -48,15 +51,14 @@ is no node.`,
 }
 
 // pipe copies standard input and output until the far end closes the connection.
-func (c *cli) pipe(s *ovnd.Stream) error {
+func (c *cli) pipe(conn io.ReadWriter) error {
 	go func() {
 		// The process ends when the far end does: reading a terminal may never end.
-		if _, err := io.Copy(s, c.in); err == nil {
-			_ = s.CloseWrite() // an error means that the connection is closed
+		_, err := io.Copy(conn, c.in)
+		if half, ok := conn.(interface{ CloseWrite() error }); ok && err == nil {
+			_ = half.CloseWrite() // an error means that the connection is closed
 		}
 	}()
-	if _, err := io.Copy(c.out, s); err != nil {
-		return &exitError{exitFailed, "ovnd nc: " + err.Error()}
-	}
-	return nil
+	_, err := io.Copy(c.out, conn)
+	return err
 }

@@ -31,7 +31,8 @@ func newProxyCommand(c *cli) *cobra.Command {
 		Short: "Serve a SOCKS5 and HTTP proxy for local programs",
 		Long: `Serve a SOCKS5 and HTTP proxy on one port, until you interrupt it. It looks names
 up on the networks first, then outside. Programs of this user can use it; others
-need the password that is printed.`,
+need the password that is printed. A browser takes the printed PAC URL as its
+automatic proxy configuration, and then uses the proxy only for the networks.`,
 		Example: `  ovnd proxy --network my_net
   curl --proxy socks5h://127.0.0.1:1080 http://my-service/`,
 		Args: noArgs,
@@ -43,7 +44,7 @@ need the password that is printed.`,
 				return api.OpenProxy(ctx, req)
 			}, func(s *ovnd.Session) {
 				fmt.Fprintf(c.out, "SOCKS5 and HTTP proxy at %s for %s. Press Ctrl-C to stop.\n\n", s.Listen, strings.Join(s.Networks, ", "))
-				printEnv(c.out, s.Env)
+				defaultShell().print(c.out, s.Env, s.PAC)
 			})
 		},
 	}
@@ -84,6 +85,9 @@ func (c *cli) session(cmd *cobra.Command, open func(context.Context, *ovnd.Clien
 // sessions keeps several sessions open until the first one ends. It closes those that open returns,
 // also with an error.
 func (c *cli) sessions(cmd *cobra.Command, open func(context.Context, *ovnd.Client) ([]*ovnd.Session, error)) error {
+	if err := c.needLocal(cmd.Name()); err != nil {
+		return err
+	}
 	ctx, stop := signal.NotifyContext(cmd.Context(), stopSignals...)
 	defer stop()
 	api, err := c.ovnd()

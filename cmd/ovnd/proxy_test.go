@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -105,7 +107,7 @@ func TestParseSidecars(t *testing.T) {
 // TestPrintEnv: the output consists of commands for a shell.
 func TestPrintEnv(t *testing.T) {
 	var b bytes.Buffer
-	printEnv(&b, []string{"ALL_PROXY=socks5h://u:p@127.0.0.1:1080", "NO_PROXY=localhost,::1"})
+	shells["sh"].print(&b, []string{"ALL_PROXY=socks5h://u:p@127.0.0.1:1080", "NO_PROXY=localhost,::1"}, "")
 	if want := "export ALL_PROXY='socks5h://u:p@127.0.0.1:1080'\nexport NO_PROXY='localhost,::1'\n"; b.String() != want {
 		t.Errorf("got %q, want %q", b.String(), want)
 	}

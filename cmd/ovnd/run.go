@@ -112,6 +112,9 @@ type runJob struct {
 // run runs args on the networks. It returns the command's exit code or, with an error, Docker's
 // code for the kind of failure.
 func (f *runFlags) run(ctx context.Context, c *cli, args []string) (code int, err error) {
+	if err := c.needLocal("run"); err != nil {
+		return exitOwnFailure, err
+	}
 	job := &runJob{args: args}
 	job.attach, err = f.request()
 	if err != nil && !errors.Is(err, errNoNetwork) {

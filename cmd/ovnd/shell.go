@@ -24,7 +24,7 @@ func shellQuote(word string) string {
 // expandHome replaces a leading ~ by the user's home directory. A shell does not do
 // that in --flag=~/directory, nor does a file with environment variables.
 func expandHome(path string) string {
-	if path != "~" && !strings.HasPrefix(path, "~/") {
+	if path != "~" && !strings.HasPrefix(filepath.ToSlash(path), "~/") {
 		return path
 	}
 	home, err := os.UserHomeDir()

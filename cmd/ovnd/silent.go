@@ -23,7 +23,7 @@ func (c *cli) watchSilence(ctx context.Context) (end func()) {
 			return
 		case <-time.After(silence):
 		}
-		if !c.asks.Load() {
+		if !c.asks.Load() || c.remote() {
 			return
 		}
 		api, err := c.docker()

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -29,7 +30,11 @@ func printProxies(w io.Writer, proxies []types.ProxyState) {
 	}
 	fmt.Fprintln(w, "\nPROXY\tLISTENS ON\tTARGET\tNETWORKS\tCONNECTIONS")
 	for _, p := range proxies {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", p.Kind, p.Listen, p.Target, strings.Join(p.Networks, ","), p.Connections)
+		target := cmp.Or(p.Target, p.PAC)
+		if p.Protocol != "" {
+			target += "/" + p.Protocol
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", p.Kind, p.Listen, target, strings.Join(p.Networks, ","), p.Connections)
 	}
 }
 

@@ -43,7 +43,7 @@ func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
 		if err := d.silently(run, cmd, args); err != nil {
 			return err
 		}
-		return printInitialized(cmd.Context(), d.out, d.Client())
+		return printInitialized(cmd.Context(), d.out, d.Client(), d.host)
 	}
 }
 
@@ -81,7 +81,7 @@ func (d *dockerCLI) adoptJoinToken(cmd *cobra.Command) {
 		if cmd.Flags().Changed("rotate") {
 			fmt.Fprintf(d.out, "Successfully rotated %s join token.\n\n", args[0])
 		}
-		return printJoinCommand(cmd.Context(), d.out, d.Client(), swarm.NodeRole(args[0]))
+		return printJoinCommand(cmd.Context(), d.out, d.Client(), d.host, swarm.NodeRole(args[0]))
 	}
 }
 
@@ -101,7 +101,7 @@ func tokenFor(s swarm.Swarm, role swarm.NodeRole) string {
 
 // printJoinCommand prints the command that adds another machine to the swarm of this
 // manager.
-func printJoinCommand(ctx context.Context, w io.Writer, api client.APIClient, role swarm.NodeRole) error {
+func printJoinCommand(ctx context.Context, w io.Writer, api client.APIClient, host string, role swarm.NodeRole) error {
 	info, err := api.Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return err
@@ -115,7 +115,7 @@ func printJoinCommand(ctx context.Context, w io.Writer, api client.APIClient, ro
 		return err
 	}
 	manager := n.Node.ManagerStatus.Addr
-	if s, err := nodeStatus(ctx, api.DaemonHost()); err == nil && s.Addresses.Name != "" {
+	if s, err := nodeStatus(ctx, host); err == nil && s.Addresses.Name != "" {
 		_, port, _ := net.SplitHostPort(manager)
 		manager = net.JoinHostPort(s.Addresses.Name, port)
 	}
@@ -137,13 +137,13 @@ a loopback address for each node (other machines do not reach %s):
 }
 
 // printInitialized prints what Docker prints after `swarm init`.
-func printInitialized(ctx context.Context, w io.Writer, api client.APIClient) error {
+func printInitialized(ctx context.Context, w io.Writer, api client.APIClient, host string) error {
 	info, err := api.Info(ctx, client.InfoOptions{})
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(w, "Swarm initialized: current node (%s) is now a manager.\n\n", info.Info.Swarm.NodeID)
-	if err := printJoinCommand(ctx, w, api, swarm.NodeRoleWorker); err != nil {
+	if err := printJoinCommand(ctx, w, api, host, swarm.NodeRoleWorker); err != nil {
 		return err
 	}
 	fmt.Fprintln(w, "To add a manager to this swarm, run 'ovnd swarm join-token manager' and follow the instructions.")

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/top"
 )
@@ -70,7 +69,7 @@ func (f *topFlags) run(cmd *cobra.Command, c *cli) error {
 		return err
 	}
 	defer api.Close()
-	ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
+	ctx, stop := signal.NotifyContext(cmd.Context(), stopSignals...)
 	defer stop()
 	cfg := f.cfg
 	cfg.Read, cfg.Out = api.Counters, c.out

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,7 +23,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/checkup"
 )
 
 // maxUIEvents is the number of events on the page.
@@ -77,10 +78,15 @@ remedies. The address contains a key, so other users of this machine cannot open
 
 // openBrowser opens the user's browser, if there is a desktop.
 func openBrowser(url string) {
-	if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
+	cmd := exec.Command("xdg-open", url)
+	switch {
+	case runtime.GOOS == "darwin":
+		cmd = exec.Command("open", url)
+	case runtime.GOOS == "windows":
+		cmd = exec.Command("rundll32", "url.dll,FileProtocolHandler", url)
+	case os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "":
 		return
 	}
-	cmd := exec.Command("xdg-open", url)
 	if cmd.Start() == nil {
 		go func() { _ = cmd.Wait() }() // the address was printed, too
 	}
@@ -218,7 +224,7 @@ func addTasks(st *ui.State, tasks []swarm.Task, serviceNames map[string]string) 
 func uiNode(n swarm.Node, self string) ui.Node {
 	out := ui.Node{ID: n.ID, Name: n.Description.Hostname, IP: n.Status.Addr, Self: n.ID == self, Role: string(n.Spec.Role), State: string(n.Status.State)}
 	if n.Status.State == swarm.NodeStateReady {
-		out.Warnings = strings.Join(node.WarningsOf(n), "\n")
+		out.Warnings = strings.Join(checkup.NodeWarnings(n), "\n")
 	}
 	if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 		out.Role = "leader"

@@ -66,6 +66,8 @@ type guestStart struct {
 	token   string   // empty: the identity in the state directory
 	manager string   // empty: the addresses that the guest knows
 	given   []string // see givenFlags
+	// stop ends the guest that runs at host, and waits for it.
+	stop func(ctx context.Context, host string) error
 }
 
 // upGuest starts a guest in the background. It stops one that runs with another invitation.
@@ -92,7 +94,7 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 		return c.alreadyGuest(ctx, host, start, old)
 	default:
 		fmt.Fprintf(c.err, "Stopping the guest of invitation %s, to use the new one.\n", old.Guest.Invitation)
-		if err := stopByAPI(ctx, host); err != nil {
+		if err := start.stop(ctx, host); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 )
 
 // usageTemplate is the layout of Docker's help texts.
@@ -96,11 +96,11 @@ func meantBy(root *cobra.Command, name string) (paths []string) {
 }
 
 func terminalWidth() int {
-	ws, err := unix.IoctlGetWinsize(int(os.Stdout.Fd()), unix.TIOCGWINSZ)
-	if err != nil || ws.Col == 0 {
+	width, _, err := term.GetSize(int(os.Stdout.Fd()))
+	if err != nil || width == 0 {
 		return usualHelp
 	}
-	return max(int(ws.Col), narrowestHelp)
+	return max(width, narrowestHelp)
 }
 
 // setUsage gives all commands Docker's help layout and error messages for wrong command

@@ -8,8 +8,11 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 )
+
+// guestPlatform is the name of a server that has only the calls of guests.
+const guestPlatform = "ovnd guest"
 
 // versionTemplate is the output format of `version` without --format.
 const versionTemplate = `{{with .Client}}Client: ovnd
@@ -22,6 +25,9 @@ const versionTemplate = `{{with .Client}}Client: ovnd
 {{- end}}{{with .Server}}
 
 Server: {{.Platform.Name}}
+{{- if eq .Platform.Name "` + guestPlatform + `"}}
+ Version:	{{.Version}}
+{{- else}}
  Node:
   Version:	{{.Version}}
   API version:	{{.APIVersion}} (minimum version {{.MinAPIVersion}})
@@ -29,7 +35,7 @@ Server: {{.Platform.Name}}
   Git commit:	{{.GitCommit}}
   Built:	{{index (index .Components 0).Details "BuildTime"}}
   OS/Arch:	{{.Os}}/{{.Arch}}
-{{- end}}`
+{{- end}}{{end}}`
 
 // adoptVersion makes Docker's `version` show this program's version.
 func (d *dockerCLI) adoptVersion(cmd *cobra.Command) {
@@ -39,7 +45,7 @@ func (d *dockerCLI) adoptVersion(cmd *cobra.Command) {
 		// Client and node agree on a version of the API. If the node does not answer,
 		// the command reports that below its own version.
 		_, _ = d.client.Ping(cmd.Context(), client.PingOptions{NegotiateAPIVersion: true})
-		version.Version, version.GitCommit, version.BuildTime = node.Build()
+		version.Version, version.GitCommit, version.BuildTime = buildinfo.Read()
 		if cmd.Flags().Changed("format") {
 			return nil
 		}
@@ -60,7 +66,7 @@ type clientVersion struct {
 }
 
 func clientInfo() clientVersion {
-	version, commit, built := node.Build()
+	version, commit, built := buildinfo.Read()
 	if t, err := time.Parse(time.RFC3339Nano, built); err == nil {
 		built = t.Format(time.ANSIC)
 	}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/moby/term"
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
 )
@@ -34,7 +33,7 @@ func Live(ctx context.Context, cfg Config, in, out *os.File) (err error) {
 		_ = term.RestoreTerminal(in.Fd(), state)
 	}()
 	resized := make(chan os.Signal, 1)
-	signal.Notify(resized, unix.SIGWINCH)
+	notifyResize(resized)
 	defer signal.Stop(resized)
 	s := &live{cfg: cfg, out: out, after: &first, view: view{Filter: cfg.Filter, order: cfg.Sort, only: numSections}}
 	if _, err := out.WriteString(enter); err != nil {

@@ -39,12 +39,6 @@ func openSystemd() *systemd {
 	return s
 }
 
-func takeEnv(name string) string {
-	v := os.Getenv(name)
-	_ = os.Unsetenv(name) // fails for impossible names only
-	return v
-}
-
 // send sends lines in one datagram. It ignores errors, since there is nothing to do
 // about them.
 func (s *systemd) send(lines ...string) {

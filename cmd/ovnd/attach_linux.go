@@ -79,6 +79,9 @@ COMMAND ends. Then the addresses go back to the swarm, also after a kill.`,
 
 // attach asks the node for addresses and keeps the namespace attached.
 func (f *attachFlags) attach(ctx context.Context, c *cli, args []string) error {
+	if err := c.needLocal("attach"); err != nil && f.socket == "" {
+		return err
+	}
 	into, err := f.namespace(args)
 	if err != nil {
 		return err

@@ -28,6 +28,9 @@ end too. The node stays a member of the swarm, and a guest keeps its access: "ov
 starts it again. "ovnd swarm leave" ends both.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := c.needLocal("down"); err != nil {
+				return err
+			}
 			host, err := c.apiHost()
 			if err != nil {
 				return err

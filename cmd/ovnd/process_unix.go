@@ -1,0 +1,66 @@
+//go:build unix
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// closeInheritedFiles keeps child processes from inheriting files that the shell
+// left open: a node outlives its shell, and its tasks are other people's programs.
+func closeInheritedFiles() error {
+	entries, err := os.ReadDir(openFilesDir)
+	if err != nil {
+		return fmt.Errorf("list open files: %w", err)
+	}
+	for _, e := range entries {
+		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {
+			unix.CloseOnExec(fd)
+		}
+	}
+	return nil
+}
+
+// startDetached starts a process in a session of its own, and passes it the pipe for its startReport.
+func startDetached(child *exec.Cmd, report *os.File) error {
+	child.Env = append(child.Env, readyEnv+"=3")
+	child.ExtraFiles = []*os.File{report}
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	return child.Start()
+}
+
+// terminate asks a process to stop.
+func terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
+
+// hideTokenArgument executes this program again in the same process if its arguments
+// contain a join token, and passes the token in the environment.
+func hideTokenArgument() {
+	args, token := withoutToken(os.Args)
+	if token == "" {
+		return
+	}
+	err := os.Setenv(movedTokenEnv, token)
+	if err == nil {
+		err = syscall.Exec(ownProgram(), args, os.Environ())
+	}
+	fmt.Fprintf(os.Stderr, "WARNING: other users of this machine can read the join token in the arguments of this process (%v): use --join-token-file or %s\n", err, joinTokenEnv)
+	_ = os.Unsetenv(movedTokenEnv)
+}
+
+// renewLog starts a new log file as standard output and error, so that the trace of a panic
+// is in it, too.
+func renewLog(paths nodePaths) error {
+	f, err := openLog(paths)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return errors.Join(unix.Dup2(int(f.Fd()), 1), unix.Dup2(int(f.Fd()), 2))
+}

@@ -1,0 +1,56 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/ovnd/ovnd/bench"
+	"github.com/ovnd/ovnd/cmd/ovnd/demo"
+	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/container"
+
+	// These two packages run before the large packages are initialised: a sandbox
+	// starts in half the time.
+	_ "github.com/ovnd/ovnd/sandbox/early"
+	"github.com/ovnd/ovnd/sandbox/whoami"
+	_ "github.com/ovnd/ovnd/sandbox/whoami/early"
+)
+
+// roles lists all roles. A process takes the first one that matches; roles for which
+// tasks wait come first.
+func roles() []role {
+	return []role{
+		{"init of a sandbox, ovnd-init", always, func() int { sandbox.MaybeInit(); return notThis }},
+		{"what unpacks an image's layer, ovnd-unpack", always, func() int { image.MaybeUnpack(); return notThis }},
+		{"what reads and writes a container's files, ovnd-files", always, func() int { containerfs.MaybeChild(); return notThis }},
+		{"replacement for gosu, su-exec and setpriv in containers", always, func() int { container.MaybeStandIn(); return notThis }},
+		{"doctor's child that tries namespaces, ovnd-doctor", always, func() int { doctor.MaybeProbe(); return notThis }},
+		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
+		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return probe(os.Args[2:]) }},
+		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
+		{"process with a join token in its arguments", always, func() int { hideTokenArgument(); return notThis }},
+		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
+		{"node and command line", always, commandLine},
+	}
+}
+
+func named(name string) func() bool {
+	return func() bool { return filepath.Base(os.Args[0]) == name }
+}
+
+func firstArgs(want ...string) func() bool {
+	return func() bool {
+		if len(os.Args) <= len(want) {
+			return false
+		}
+		for i, w := range want {
+			if os.Args[1+i] != w {
+				return false
+			}
+		}
+		return true
+	}
+}

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"github.com/ovnd/ovnd/node"
+)
+
+// nodePaths are the files through which clients reach a node or guest.
+type nodePaths = node.Paths
+
+// openFilesDir lists the descriptors of this process.
+const openFilesDir = "/proc/self/fd"
+
+// ownProgram returns the path of this program. It is valid also if the file was replaced.
+func ownProgram() string { return "/proc/self/exe" }
+
+func resolvePaths(stateDir string) (nodePaths, error) {
+	return node.ResolvePaths(stateDir)
+}
+
+func newSystemCommands(c *cli) systemCommands {
+	return systemCommands{
+		up: newUpCommand(c), down: newDownCommand(c), enable: newEnableCommand(c), disable: newDisableCommand(c),
+		upgrade: newUpgradeCommand(c), doctor: newDoctorCommand(c), demo: newDemoCommand(c), bench: newBenchCommand(c),
+		attach: newAttachCommand(c), plugin: newPluginCommand(c),
+		example: `  ovnd demo                                              # try everything, leave nothing
+  ovnd up                                                # start a node and a swarm
+  ovnd network create --attachable my_net
+  ovnd service create --network my_net -p 8080:80 nginx  # the image nginx, as a service
+  ovnd run --network my_net --name a -- sh               # a shell on the network
+  ovnd swarm join-token worker                           # how other servers join
+  ovnd invite create carol --network my_net              # how a laptop joins`,
+	}
+}
