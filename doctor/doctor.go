@@ -11,6 +11,7 @@ package doctor
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -131,23 +132,5 @@ func (h *host) examine(ctx context.Context) Report {
 		wg.Go(func() { found[len(checks)+i] = h.peer(ctx, p) })
 	}
 	wg.Wait()
-	var r Report
-	for _, f := range found {
-		r.add(f...)
-	}
-	r.add(h.cfg.Health...)
-	r.OK = r.Failures == 0
-	return r
-}
-
-func (r *Report) add(findings ...Finding) {
-	for _, f := range findings {
-		switch f.Level {
-		case Warn:
-			r.Warnings++
-		case Fail:
-			r.Failures++
-		}
-		r.Findings = append(r.Findings, f)
-	}
+	return checkup.NewReport(append(slices.Concat(found...), h.cfg.Health...))
 }

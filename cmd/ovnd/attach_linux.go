@@ -108,6 +108,7 @@ func (f *attachFlags) attach(ctx context.Context, c *cli, args []string) error {
 		return err
 	}
 	answer, err := api.Attach(ctx, req)
+	c.warn(answer.Warnings)
 	if errors.Is(err, ovnd.ErrNoNode) {
 		return fmt.Errorf("no node answers at %s: mount the directory of its socket, which \"ovnd status\" on the host shows, and name the socket with --socket", host)
 	}

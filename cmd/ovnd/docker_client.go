@@ -35,9 +35,7 @@ type apiClient struct {
 // NetworkCreate implements client.NetworkAPIClient. Docker's command ignores warnings.
 func (s *apiClient) NetworkCreate(ctx context.Context, name string, o client.NetworkCreateOptions) (client.NetworkCreateResult, error) {
 	res, err := s.APIClient.NetworkCreate(ctx, name, o)
-	for _, warning := range res.Warning {
-		fmt.Fprintln(s.cli.err, "WARNING:", warning)
-	}
+	s.cli.warn(res.Warning)
 	return res, err
 }
 

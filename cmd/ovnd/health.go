@@ -95,3 +95,10 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 		return err
 	}
 }
+
+// warn prints the warnings of an answer.
+func (c *cli) warn(warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintln(c.err, "WARNING:", w)
+	}
+}

@@ -28,6 +28,7 @@ func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *run
 	answer, err := api.Attach(ctx, job.attach)
 	switch {
 	case err == nil:
+		c.warn(answer.Warnings)
 		return f.runInSandbox(ctx, c, api, job, answer.Spec)
 	case errors.Is(err, ovnd.ErrNoNode):
 		return exitOwnFailure, err

@@ -43,7 +43,6 @@ func NewReport(findings []Finding) Report {
 			r.Warnings++
 		case Fail:
 			r.Failures++
-		case OK:
 		}
 	}
 	r.OK = r.Failures == 0
