@@ -5,14 +5,14 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/checkup"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
 	// LabelWarnings is the engine label in which a node reports its health warnings, one a line.
-	LabelWarnings = checkup.LabelWarnings
+	LabelWarnings = model.LabelWarnings
 	// maxWarningsLen limits that label, in bytes.
-	maxWarningsLen = checkup.MaxWarningsLen
+	maxWarningsLen = model.MaxWarningsLen
 )
 
 // setWarnings adds as many warnings to a node's labels as fit.
@@ -30,4 +30,4 @@ func setWarnings(labels map[string]string, warnings []string) {
 
 // Warnings returns the health warnings that a node has reported to the managers, without control
 // characters.
-func Warnings(node swarm.Node) []string { return checkup.NodeWarnings(node) }
+func Warnings(node swarm.Node) []string { return model.NodeWarnings(node) }

@@ -1,11 +1,5 @@
-// Package doctor checks whether a host can run a node: TUN devices, namespaces, ports,
-// sockets, the clock, other overlay networks, and the paths to peers. It needs no
-// privilege and leaves nothing behind: it tries sockets, which it closes, and
-// namespaces, which end with a child process.
-//
-//	report := doctor.Examine(ctx, doctor.Config{Mode: doctor.Require})
-//
-// The child is the program itself, executed again: call [MaybeProbe] first in main.
+//go:build linux
+
 package doctor
 
 import (
@@ -15,26 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/checkup"
 	"github.com/ovnd/ovnd/internal/netmon"
-)
-
-type (
-	// A Level is the severity of a finding.
-	Level = checkup.Level
-	// A Finding is the result of one check.
-	Finding = checkup.Finding
-	// A Report has the findings of Examine, in a fixed order.
-	Report = checkup.Report
-)
-
-const (
-	// OK says that there is no problem.
-	OK = checkup.OK
-	// Warn says that a node works, but slower or without a feature.
-	Warn = checkup.Warn
-	// Fail says that a node does not work as asked.
-	Fail = checkup.Fail
 )
 
 // A Mode says whether a node needs sandboxes, as `up --tun` does.
@@ -132,5 +107,5 @@ func (h *host) examine(ctx context.Context) Report {
 		wg.Go(func() { found[len(checks)+i] = h.peer(ctx, p) })
 	}
 	wg.Wait()
-	return checkup.NewReport(append(slices.Concat(found...), h.cfg.Health...))
+	return NewReport(append(slices.Concat(found...), h.cfg.Health...))
 }

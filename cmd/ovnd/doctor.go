@@ -6,12 +6,12 @@ import (
 	"io"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/checkup"
+	"github.com/ovnd/ovnd/doctor"
 )
 
 // writeReport prints the result of `doctor` for a "node" or "guest". It returns an error if a check has
 // failed.
-func (c *cli) writeReport(report checkup.Report, subject string, asJSON bool) (err error) {
+func (c *cli) writeReport(report doctor.Report, subject string, asJSON bool) (err error) {
 	if asJSON {
 		enc := json.NewEncoder(c.out)
 		enc.SetEscapeHTML(false)
@@ -27,22 +27,22 @@ func (c *cli) writeReport(report checkup.Report, subject string, asJSON bool) (e
 }
 
 // healthFindings converts the running node's warnings.
-func healthFindings(warnings []types.Warning) []checkup.Finding {
+func healthFindings(warnings []types.Warning) []doctor.Finding {
 	if len(warnings) == 0 {
-		return []checkup.Finding{{Check: "health", Level: checkup.OK, Found: "the running node has no warnings"}}
+		return []doctor.Finding{{Check: "health", Level: doctor.OK, Found: "the running node has no warnings"}}
 	}
-	findings := make([]checkup.Finding, len(warnings))
+	findings := make([]doctor.Finding, len(warnings))
 	for i, w := range warnings {
-		findings[i] = checkup.Finding{Check: "health", Level: checkup.Warn, Found: w.Cause, Remedy: w.Remedy}
+		findings[i] = doctor.Finding{Check: "health", Level: doctor.Warn, Found: w.Cause, Remedy: w.Remedy}
 		if w.Level == types.LevelError {
-			findings[i].Level = checkup.Fail
+			findings[i].Level = doctor.Fail
 		}
 	}
 	return findings
 }
 
 // printReport prints a line for each finding, with the remedy below it.
-func printReport(w io.Writer, r checkup.Report, subject string) error {
+func printReport(w io.Writer, r doctor.Report, subject string) error {
 	width := 0
 	for _, f := range r.Findings {
 		width = max(width, len(f.Check))
@@ -57,7 +57,7 @@ func printReport(w io.Writer, r checkup.Report, subject string) error {
 	return err
 }
 
-func verdict(r checkup.Report, subject string) string {
+func verdict(r doctor.Report, subject string) string {
 	switch {
 	case r.Failures > 0:
 		return fmt.Sprintf("%d of %d checks failed, %d gave a warning.", r.Failures, len(r.Findings), r.Warnings)

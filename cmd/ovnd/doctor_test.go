@@ -98,7 +98,7 @@ func TestDoctorKnowsTheNode(t *testing.T) {
 func TestDoctorReport(t *testing.T) {
 	r := doctor.Report{OK: true, Findings: []doctor.Finding{{Check: "tun", Level: doctor.OK, Found: "it opens"}}}
 	var b strings.Builder
-	if err := printReport(&b, r); err != nil || b.String() != "ok    tun  it opens\n\nA node can run here; all checks passed.\n" {
+	if err := printReport(&b, r, "node"); err != nil || b.String() != "ok    tun  it opens\n\nA node can run here; all checks passed.\n" {
 		t.Errorf("%q, %v", b.String(), err)
 	}
 	b.Reset()
@@ -106,7 +106,7 @@ func TestDoctorReport(t *testing.T) {
 		{Check: "port 1/tcp", Level: doctor.Fail, Found: "taken", Remedy: "kill 3"}, {Check: "clock", Level: doctor.Warn, Found: "slow"},
 	}}
 	want := "fail  port 1/tcp  taken\n                  -> kill 3\nwarn  clock       slow\n\n1 of 2 checks failed, 1 gave a warning.\n"
-	if err := printReport(&b, r); err != nil || b.String() != want {
+	if err := printReport(&b, r, "node"); err != nil || b.String() != want {
 		t.Errorf("%q, %v", b.String(), err)
 	}
 }

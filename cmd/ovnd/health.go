@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/checkup"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -88,7 +88,7 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 			if n.Status.State != swarm.NodeStateReady {
 				continue
 			}
-			for _, line := range checkup.NodeWarnings(n) {
+			for _, line := range model.NodeWarnings(n) {
 				fmt.Fprintf(d.err, "WARNING: node %q: %s\n", n.Description.Hostname, line)
 			}
 		}

@@ -23,7 +23,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
-	"github.com/ovnd/ovnd/internal/checkup"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // maxUIEvents is the number of events on the page.
@@ -224,7 +224,7 @@ func addTasks(st *ui.State, tasks []swarm.Task, serviceNames map[string]string) 
 func uiNode(n swarm.Node, self string) ui.Node {
 	out := ui.Node{ID: n.ID, Name: n.Description.Hostname, IP: n.Status.Addr, Self: n.ID == self, Role: string(n.Spec.Role), State: string(n.Status.State)}
 	if n.Status.State == swarm.NodeStateReady {
-		out.Warnings = strings.Join(checkup.NodeWarnings(n), "\n")
+		out.Warnings = strings.Join(model.NodeWarnings(n), "\n")
 	}
 	if n.ManagerStatus != nil && n.ManagerStatus.Leader {
 		out.Role = "leader"

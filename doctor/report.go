@@ -1,6 +1,13 @@
-// Package checkup has the results of health checks, for all systems: the findings of `ovnd doctor`, and
-// the warnings that nodes report to their managers.
-package checkup
+// Package doctor checks whether a host can run a node: TUN devices, namespaces, ports,
+// sockets, the clock, other overlay networks, and the paths to peers. It needs no
+// privilege and leaves nothing behind: it tries sockets, which it closes, and
+// namespaces, which end with a child process.
+//
+//	report := doctor.Examine(ctx, doctor.Config{Mode: doctor.Require})
+//
+// The child is the program itself, executed again: call [MaybeProbe] first in main.
+// On other systems than Linux the package has only the types of a report.
+package doctor
 
 // A Level is the severity of a finding.
 type Level string
@@ -25,7 +32,7 @@ type Finding struct {
 	Remedy string `json:"Remedy,omitempty"`
 }
 
-// A Report has the findings of all checks, in a fixed order.
+// A Report has the findings of Examine, in a fixed order.
 type Report struct {
 	// OK says that nothing failed.
 	OK       bool      `json:"OK"`
@@ -34,9 +41,15 @@ type Report struct {
 	Findings []Finding `json:"Findings"`
 }
 
-// NewReport counts the warnings and failures among findings.
+// NewReport returns the report of these findings.
 func NewReport(findings []Finding) Report {
-	r := Report{Findings: findings}
+	var r Report
+	r.add(findings...)
+	r.OK = r.Failures == 0
+	return r
+}
+
+func (r *Report) add(findings ...Finding) {
 	for _, f := range findings {
 		switch f.Level {
 		case Warn:
@@ -44,7 +57,6 @@ func NewReport(findings []Finding) Report {
 		case Fail:
 			r.Failures++
 		}
+		r.Findings = append(r.Findings, f)
 	}
-	r.OK = r.Failures == 0
-	return r
 }
