@@ -92,7 +92,7 @@ func exprString(e ast.Expr) string {
 func TestNoCommandNamesDocker(t *testing.T) {
 	t.Setenv("DOCKER_HIDE_LEGACY_COMMANDS", "1") // because it is about docker's commands
 	eachCommand(newRootCommand(&cli{}), func(cmd *cobra.Command) {
-		if strings.HasPrefix(cmd.CommandPath(), "ovnd plugin") {
+		if strings.HasPrefix(cmd.CommandPath(), "ovnd plugin") || cmd.Name() == "dial-stdio" {
 			return // it mentions Docker; engines call a hidden command
 		}
 		if cmd.Hidden && cmd.Name() != "demo-probe" && cmd.CommandPath() != "ovnd bench child" {

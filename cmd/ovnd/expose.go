@@ -22,9 +22,9 @@ func newExposeCommand(c *cli) *cobra.Command {
 its PORT to the local program that listens on LOCAL, until you interrupt it. LOCAL
 is a port of 127.0.0.1 or ADDR:PORT. The endpoint's other ports are closed.
 
-With --replace, NAME is a service. Its name, VIP and published ports lead to the local
-program, and to its tasks again when this command ends. A guest needs an invitation
-with --replace NAME.`,
+With --replace NAME is a service. Its name, VIP and published ports lead to the
+local program, and to its tasks again when this command ends. A guest needs an
+invitation with --replace NAME.`,
 		Example: `  ovnd expose api:80 3000
   ovnd expose --replace web:80 3000
   ovnd expose --network my_net dns:53/udp 127.0.0.1:5353`,

@@ -47,13 +47,13 @@ network. It sees the user's files and terminal, gets the signals, and its
 exit status is that of "ovnd run". Proxy settings of the shell are left out, as
 its proxies may be out of reach: -e HTTP_PROXY passes one on.
 
-A guest uses all its networks unless --network is given. On macOS, on Windows and on a
-guest without TUN devices the command is an ordinary process that gets the variables
-of a proxy, as from "ovnd env".
+A guest uses all its networks unless --network is given. On macOS, on Windows
+and on a guest without TUN devices the command is an ordinary process that gets
+the variables of a proxy, as from "ovnd env".
 
-With --replace the service's name, VIP and published ports lead to the command until
-it ends. The command gets the service's environment variables, not its secrets, and
-has to listen on the service's ports.`,
+With --replace the service's name, VIP and published ports lead to the command
+until it ends. The command gets the service's environment variables, not its
+secrets, and has to listen on the service's ports.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server

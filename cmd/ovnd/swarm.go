@@ -50,6 +50,7 @@ func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
 func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
 	cmd.Long = `Join a swarm with a node that runs and is in none.
 "ovnd up HOST:PORT" starts a new node and does it.`
+	cmd.PostRun = func(*cobra.Command, []string) { fmt.Fprintln(d.c.err, managersMay) }
 	source := tokenSource{flag: "--token"}
 	cmd.Flags().StringVar(&source.file, "token-file", "", tokenFileHelp)
 	before(cmd, func(cmd *cobra.Command, _ []string) error {
@@ -151,6 +152,9 @@ func printInitialized(ctx context.Context, w io.Writer, api client.APIClient, ho
 	return nil
 }
 
+// managersMay is printed when a node has joined a swarm.
+const managersMay = "The swarm's managers may now run any program here as this user, and open ports. To only use a network, ask for an invitation instead."
+
 // printJoined prints what Docker prints after `swarm join`.
 func printJoined(ctx context.Context, w io.Writer, api client.APIClient) error {
 	info, err := api.Info(ctx, client.InfoOptions{})
@@ -162,6 +166,5 @@ func printJoined(ctx context.Context, w io.Writer, api client.APIClient) error {
 		role = swarm.NodeRoleManager
 	}
 	fmt.Fprintf(w, "This node joined a swarm as a %s.\n", role)
-	fmt.Fprintln(w, "Its managers may now run any program here as this user, and open ports. To only use a network, ask for an invitation instead.")
 	return nil
 }

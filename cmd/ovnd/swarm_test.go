@@ -21,7 +21,8 @@ func TestSwarmInit(t *testing.T) {
 	n.on("GET /swarm", 0, swarmObject)
 	n.on("POST /swarm/init", 0, `"ah2lt4rfnp5tua63rsdks07g2"`)
 	const initialized = "Swarm initialized: current node (ah2lt4rfnp5tua63rsdks07g2) is now a manager.\n\n" + workerHint +
-		"To add a manager to this swarm, run 'ovnd swarm join-token manager' and follow the instructions.\n"
+		"To add a manager to this swarm, run 'ovnd swarm join-token manager' and follow the instructions.\n\n" +
+		"Workers are servers: they run the swarm's tasks. To let a laptop or a CI job use a network, invite it:\n\n    ovnd invite create NAME --network NETWORK\n"
 	n.run(t, "swarm", "init").want(t, initialized, "", 0)
 	// Options that the user has not set are left to the node.
 	n.last(t, "POST /swarm/init").wantBody(t, `{"ListenAddr":"","AdvertiseAddr":"","DataPathAddr":"","DataPathPort":0,"ForceNewCluster":false,
@@ -70,10 +71,10 @@ func TestSwarmOnOneMachine(t *testing.T) {
 func TestSwarmJoinAndLeave(t *testing.T) {
 	n := newFakeManager(t)
 	n.on("POST /swarm/join", 0, nil)
-	n.run(t, "swarm", "join", "--token", "SWMTKN-1-m", "192.0.2.11:2377").want(t, "This node joined a swarm as a manager.\n", "", 0)
+	n.run(t, "swarm", "join", "--token", "SWMTKN-1-m", "192.0.2.11:2377").want(t, "This node joined a swarm as a manager.\n", managersMay+"\n", 0)
 	n.last(t, "POST /swarm/join").wantBody(t, `{"ListenAddr":"","AdvertiseAddr":"","DataPathAddr":"","RemoteAddrs":["192.0.2.11:2377"],"JoinToken":"SWMTKN-1-m","Availability":""}`)
 	n.on("GET /info", 0, `{"Swarm":{"NodeID":"x","LocalNodeState":"active"}}`)
-	n.run(t, "swarm", "join", "--token", "SWMTKN-1-w", "192.0.2.11:2377").want(t, "This node joined a swarm as a worker.\n", "", 0)
+	n.run(t, "swarm", "join", "--token", "SWMTKN-1-w", "192.0.2.11:2377").want(t, "This node joined a swarm as a worker.\n", managersMay+"\n", 0)
 	n.on("POST /swarm/join", http.StatusBadRequest, message("invalid join token"))
 	n.run(t, "swarm", "join", "--token", "x", "192.0.2.11:2377").want(t, "", "Error response from daemon: invalid join token\n", 1)
 

@@ -370,6 +370,7 @@ func printNew(ctx context.Context, c *cli, cfg *node.Config, host string) error 
 	}
 	defer api.Close() //nolint:errcheck // nothing was written
 	if cfg.JoinToken != "" {
+		defer fmt.Fprintln(c.out, managersMay)
 		return printJoined(ctx, c.out, api)
 	}
 	return printInitialized(ctx, c.out, api, host)
