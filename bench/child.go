@@ -34,7 +34,7 @@ var ChildArgs = []string{"bench", "child"}
 // childTimeout limits how long a child may take to start, to answer or to exit.
 const childTimeout = 10 * time.Second
 
-// A childSpec configures a child process. Exactly one field is set.
+// A childSpec configures a child process. Exactly one field is set, except Library.
 type childSpec struct {
 	Sink      *traffic.SinkSpec `json:"sink,omitempty"`
 	Source    *traffic.Spec     `json:"source,omitempty"`
@@ -44,6 +44,8 @@ type childSpec struct {
 	DNS       *dnsSpec          `json:"dns,omitempty"`
 
 	PassThrough *passThroughSpec `json:"pass_through,omitempty"`
+
+	Library *librarySpec `json:"library,omitempty"` // with Source: its network stack; nil: the kernel
 }
 
 // A role is the job of a child process. run works until ctx ends, and calls ready
@@ -62,6 +64,8 @@ func (s childSpec) role() (role, error) {
 	switch {
 	case s.Sink != nil:
 		return &sinkRole{spec: *s.Sink}, nil
+	case s.Source != nil && s.Library != nil:
+		return &libraryRole{sourceRole{traffic.NewSource(*s.Source)}, *s.Library}, nil
 	case s.Source != nil:
 		return &sourceRole{traffic.NewSource(*s.Source)}, nil
 	case s.Trials != nil:

@@ -21,6 +21,19 @@ type test struct {
 	measure func(ctx context.Context, m *measurement) (report.Round, error)
 	// skip returns why the test cannot run on a plane, or "" if it can.
 	skip func(p *plane) string
+	// dials is set if the test needs nothing but TCP connections from a to b.
+	dials bool
+}
+
+// skipReason returns why the test cannot run on a plane, or "" if it can.
+func (t *test) skipReason(p *plane) string {
+	switch {
+	case p.library != nil && !t.dials:
+		return "a stack inside the source sends only TCP flows"
+	case t.skip != nil:
+		return t.skip(p)
+	}
+	return ""
 }
 
 // Names of metrics.
@@ -259,7 +272,7 @@ func (m *measurement) source(end int, spec traffic.Spec) (*child, error) {
 	if p.socks.IsValid() {
 		spec.SOCKS, spec.SOCKSTo = p.socks, p.ends[1-end].bind.Addr()
 	}
-	return startChild(p.ends[end].host, childSpec{Source: &spec})
+	return startChild(p.ends[end].host, childSpec{Source: &spec, Library: p.library})
 }
 
 // bulk returns a test with TCP flows from a to b that send as fast as possible.
@@ -269,7 +282,7 @@ func bulk(flows int) test {
 		title = fmt.Sprintf("TCP, %d flows", flows)
 	}
 	return test{
-		name: fmt.Sprintf("tcp%d", flows), title: title, metrics: bulkMetrics,
+		name: fmt.Sprintf("tcp%d", flows), title: title, metrics: bulkMetrics, dials: true,
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.bulk(ctx, flows, 0) },
 	}
 }
@@ -311,6 +324,10 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 		if err := m.started(ctx, m.arrivedSince(before, 1-end)); err != nil {
 			return round, err
 		}
+	}
+	if a := m.plane.ends[0]; m.plane.library != nil { // the source's CPU time is the stack's
+		a.tools = []*process{{Process: sources[0].Process, child: sources[0]}}
+		defer func() { a.tools = nil }()
 	}
 	w, err := m.observe(ctx)
 	if err != nil {

@@ -73,6 +73,7 @@ type plane struct {
 	// count their system calls and the bytes that they copy.
 	proxied  bool
 	socks    netip.AddrPort // proxy on the source's host; zero: none
+	library  *librarySpec   // the source's network stack; nil: its host's kernel
 	offloads []string
 	router   *lab.Host     // between the hosts; nil without LinkNAT
 	sealed   []*sealedSpec // of nodes behind NAT
@@ -173,6 +174,9 @@ func (p *plane) expectEnd() {
 // settle waits until the plane carries packets, so that handshakes and neighbour
 // discovery are not measured.
 func (p *plane) settle(ctx context.Context) error {
+	if p.library != nil {
+		return nil // each source connects anew, and its window begins when data arrives
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, childTimeout, errors.New("no answer"))
 	defer cancel()
 	defer context.AfterFunc(p.lost, cancel)()

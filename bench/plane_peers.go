@@ -31,28 +31,53 @@ const (
 
 // buildWireGuard connects the hosts with wireguard-go, used as a module.
 func (p *plane) buildWireGuard() error {
+	specs, err := p.linkWireGuard()
+	if err != nil {
+		return err
+	}
+	p.reachInside()
+	return errors.Join(p.startWireGuard(0, specs[0]), p.startWireGuard(1, specs[1]))
+}
+
+// buildWireGuardStack connects a program with wireguard-go's tun/netstack on a to wireguard-go
+// with a TUN device on b.
+func (p *plane) buildWireGuardStack() error {
+	specs, err := p.linkWireGuard()
+	if err != nil {
+		return err
+	}
+	p.embed(&librarySpec{WireGuard: specs[0]})
+	return p.startWireGuard(1, specs[1])
+}
+
+// linkWireGuard links the hosts, and returns the two ends of a tunnel between them.
+func (p *plane) linkWireGuard() (specs [2]*wireguardSpec, err error) {
 	p.link()
 	p.mtu = p.setup.mtu - wireguardOverhead
 	var keys [2]*ecdh.PrivateKey
 	for i := range keys {
-		var err error
 		if keys[i], err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
-			return err
+			return specs, err
 		}
 	}
-	for i, e := range p.ends {
-		c, err := startChild(e.host, childSpec{WireGuard: &wireguardSpec{
+	for i := range specs {
+		specs[i] = &wireguardSpec{
 			Name: "ov0", MTU: p.mtu, Port: wireguardPort,
 			PrivateKey: keys[i].Bytes(), PeerKey: keys[1-i].PublicKey().Bytes(),
 			Peer: netip.AddrPortFrom(p.setup.under()[1-i], wireguardPort),
-		}})
-		if err != nil {
-			return err
 		}
-		p.tool(e, c)
-		address(e.host, "ov0", inner[i])
 	}
-	p.reachInside()
+	return specs, nil
+}
+
+func (p *plane) startWireGuard(side int, spec *wireguardSpec) error {
+	e := p.ends[side]
+	c, err := startChild(e.host, childSpec{WireGuard: spec})
+	if err != nil {
+		return err
+	}
+	p.tool(e, c)
+	address(e.host, "ov0", inner[side])
 	return nil
 }
 

@@ -36,6 +36,9 @@ type switchSpec struct {
 	Sealed *sealedSpec `json:"sealed,omitempty"`
 	// NAT lies between this node and the others; they have addresses made from their IDs.
 	NAT bool `json:"nat,omitempty"`
+	// At most one of these makes the data plane a guest's, or its manager's.
+	Guest   *guestSpec   `json:"guest,omitempty"`
+	Manager *managerSpec `json:"manager,omitempty"`
 }
 
 type switchEndpoint struct {
@@ -56,7 +59,7 @@ type switchRole struct {
 }
 
 func (r *switchRole) run(ctx context.Context, ready func()) error {
-	cfg := dataplane.Config{Underlay: r.spec.Underlay, Workers: r.spec.Workers}
+	cfg := dataplane.Config{Underlay: r.spec.Underlay, NoUnderlay: r.spec.Guest != nil, Workers: r.spec.Workers}
 	snap := r.spec.snapshot()
 	if r.spec.Sealed != nil {
 		sealer, err := newSealer(r.spec.Sealed)
@@ -88,6 +91,10 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		return r.spec.VIP.run(ctx, sw, snap, r.local, ready)
 	case r.spec.Host != nil:
 		return r.spec.Host.run(ctx, sw, snap, r.local, ready)
+	case r.spec.Guest != nil:
+		return r.spec.Guest.run(ctx, sw, snap, ready)
+	case r.spec.Manager != nil:
+		return r.spec.Manager.run(ctx, sw, snap, ready)
 	case r.spec.Gateway.IsValid():
 		return runGateway(ctx, sw, snap, netip.PrefixFrom(r.spec.Gateway, r.spec.Subnet.Bits()), ready)
 	}

@@ -86,6 +86,22 @@ type wireguardSpec struct {
 	Peer       netip.AddrPort `json:"peer"`
 }
 
+// start returns a running device that carries the packets of link.
+func (s *wireguardSpec) start(link tun.Device) (*device.Device, error) {
+	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelError, "wireguard-go: "))
+	err := dev.IpcSet(fmt.Sprintf(
+		"private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=0.0.0.0/0\n",
+		hex.EncodeToString(s.PrivateKey), s.Port, hex.EncodeToString(s.PeerKey), s.Peer))
+	if err == nil {
+		err = dev.Up()
+	}
+	if err != nil {
+		dev.Close()
+		return nil, fmt.Errorf("wireguard-go: %w", err)
+	}
+	return dev, nil
+}
+
 // A wireguardRole runs wireguard-go as its own main function does.
 type wireguardRole struct{ spec wireguardSpec }
 
@@ -94,17 +110,11 @@ func (r *wireguardRole) run(ctx context.Context, ready func()) error {
 	if err != nil {
 		return fmt.Errorf("wireguard-go: %w", err)
 	}
-	dev := device.NewDevice(link, conn.NewDefaultBind(), device.NewLogger(device.LogLevelError, "wireguard-go: "))
-	defer dev.Close()
-	err = dev.IpcSet(fmt.Sprintf(
-		"private_key=%s\nlisten_port=%d\npublic_key=%s\nendpoint=%s\nallowed_ip=0.0.0.0/0\n",
-		hex.EncodeToString(r.spec.PrivateKey), r.spec.Port, hex.EncodeToString(r.spec.PeerKey), r.spec.Peer))
+	dev, err := r.spec.start(link)
 	if err != nil {
-		return fmt.Errorf("wireguard-go: %w", err)
+		return err
 	}
-	if err := dev.Up(); err != nil {
-		return fmt.Errorf("wireguard-go: %w", err)
-	}
+	defer dev.Close()
 	ready()
 	select {
 	case <-ctx.Done():

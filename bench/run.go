@@ -103,7 +103,7 @@ func (s *series) run(ctx context.Context) error {
 		for i, t := range s.tests {
 			for turn := range s.planes {
 				p := s.planes[(turn+round)%len(s.planes)]
-				if t.skip != nil && t.skip(p) != "" {
+				if t.skipReason(p) != "" {
 					s.done++
 					continue
 				}
@@ -128,7 +128,7 @@ func (s *series) benchmark(t test) *report.Benchmark {
 		b.Varies = s.varies
 	}
 	for _, p := range s.planes {
-		if t.skip != nil && t.skip(p) != "" {
+		if t.skipReason(p) != "" {
 			continue
 		}
 		b.Results = append(b.Results, report.Result{Subject: p.subject})
@@ -208,8 +208,8 @@ func (s *series) openAll(ctx context.Context, set *setup, names []string) error 
 func (s *series) noteSkipped() {
 	for _, t := range s.tests {
 		for _, p := range s.planes {
-			if t.skip != nil && t.skip(p) != "" {
-				s.note("%s, %s: not measured: %s", p.subject, t.name, t.skip(p))
+			if t.skipReason(p) != "" {
+				s.note("%s, %s: not measured: %s", p.subject, t.name, t.skipReason(p))
 			}
 		}
 	}

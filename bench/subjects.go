@@ -38,6 +38,11 @@ const (
 	// The same two with a node on each host.
 	OvndFarProxy = "ovnd-proxy-far"
 	OvndFarPort  = "ovnd-port-far"
+	// From a guest to a task of its manager: with a TUN device, and with package ovnet.
+	OvndGuest = "ovnd-guest"
+	Ovnet     = "ovnet"
+	// A program with wireguard-go's tun/netstack, to wireguard-go with a TUN device.
+	WireGuardStack = "wireguard-netstack"
 )
 
 // A subjectSpec describes a subject that can be measured.
@@ -55,6 +60,7 @@ var subjects = []subjectSpec{
 	{Kernel, "kernel VXLAN", report.KindKernel, false, "", (*plane).buildKernel},
 	{PassThrough, "system calls alone", report.KindPeer, false, "", (*plane).buildPassThrough},
 	{WireGuard, "wireguard-go", report.KindPeer, true, "", (*plane).buildWireGuard},
+	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, "", (*plane).buildWireGuardStack},
 	{Nebula, "nebula", report.KindPeer, true, "nebula", (*plane).buildNebula},
 	{Slirp4netns, "slirp4netns", report.KindPeer, false, "slirp4netns", (*plane).buildSlirp},
 	{Pasta, "pasta", report.KindPeer, false, "pasta", (*plane).buildPasta},
@@ -73,6 +79,8 @@ var subjects = []subjectSpec{
 	{OvndPublished, "ovnd, published port", report.KindOvnd, false, "", (*plane).buildPublished},
 	{OvndFarProxy, "ovnd, proxy, two nodes", report.KindOvnd, false, "", (*plane).buildFarProxy},
 	{OvndFarPort, "ovnd, port without TUN, two nodes", report.KindOvnd, false, "", (*plane).buildFarPort},
+	{OvndGuest, "ovnd, guest", report.KindOvnd, true, "", (*plane).buildGuest},
+	{Ovnet, "ovnet", report.KindOvnd, true, "", (*plane).buildOvnet},
 }
 
 // Baselines returns the subjects that others can be compared with.
@@ -121,7 +129,7 @@ func (s subjectSpec) version() string {
 		if unix.Uname(&name) == nil {
 			return unix.ByteSliceToString(name.Release[:])
 		}
-	case s.name == WireGuard:
+	case s.name == WireGuard, s.name == WireGuardStack:
 		return moduleVersion("golang.zx2c4.com/wireguard")
 	case s.program != "":
 		return programVersion(s.program)

@@ -115,29 +115,35 @@ func (s *Source) runTCP(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for i, file := range files {
-		g.Go(func() error { return s.pour(ctx, i, int(file.Fd())) })
+		g.Go(func() error { return s.pourSocket(ctx, i, int(file.Fd())) })
 	}
 	return g.Wait()
 }
 
-// pour writes to a connected TCP socket until ctx ends.
-func (s *Source) pour(ctx context.Context, flow, fd int) error {
+// pourSocket writes to a connected TCP socket until ctx ends.
+func (s *Source) pourSocket(ctx context.Context, flow, fd int) error {
 	defer onEnd(ctx, func() { _ = unix.Shutdown(fd, unix.SHUT_RDWR) })()
 	defer sched.Reserve(1)()
 	var scheduler sched.Pace
+	return s.pour(ctx, flow, func(b []byte) (int, error) {
+		scheduler.Pass()
+		n, err := unix.Write(fd, b)
+		if errors.Is(err, unix.EINTR) {
+			err = nil
+		}
+		return max(n, 0), err
+	})
+}
+
+// pour sends the bytes of one flow until ctx ends. send may take only a part.
+func (s *Source) pour(ctx context.Context, flow int, send func([]byte) (int, error)) error {
 	buf := make([]byte, bulkBuffer)
 	var offset uint64
 	write := func(b []byte) error {
-		n, err := unix.Write(fd, b)
-		if errors.Is(err, unix.EINTR) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+		n, err := send(b)
 		s.bytes.Add(uint64(n))
 		offset += uint64(n)
-		return nil
+		return err
 	}
 	if s.spec.Verify {
 		first := uint64(os.Getpid())*7919 + uint64(flow)*104_729
@@ -149,7 +155,6 @@ func (s *Source) pour(ctx context.Context, flow, fd int) error {
 	}
 	pace := tcpPace{rate: s.spec.TCPRate / 8 / float64(s.spec.TCPFlows)}
 	for {
-		scheduler.Pass()
 		n := pace.wait(ctx)
 		if ctx.Err() != nil {
 			return nil
