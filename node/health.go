@@ -2,7 +2,6 @@ package node
 
 import (
 	"errors"
-	"os"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -33,8 +32,7 @@ func (n *Node) warningsForManagers() (lines []string) {
 func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	var errs []error
 	if req.Proxy != "" {
-		errs = append(errs, os.Setenv("HTTPS_PROXY", req.Proxy), os.Setenv("NO_PROXY", req.NoProxy), os.Unsetenv("no_proxy"))
-		connect.ForgetRefusal()
+		errs = append(errs, connect.SetProxy(req.Proxy, req.NoProxy))
 	}
 	if req.Manager != "" {
 		errs = append(errs, n.cluster.SetEntry(req.Manager))

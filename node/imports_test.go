@@ -16,7 +16,7 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/swarmkit/":                  "cluster",
 	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
-	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/apicore node",
+	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/apicore internal/guestd node",
 	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/apicore internal/model node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",

@@ -78,6 +78,17 @@ func (h *Hub) Close() {
 	}
 }
 
+// End ends all sessions but that of `up --proxy`. Their clients learn the reason.
+func (h *Hub) End(reason error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for s := range h.sessions {
+		if s != h.own {
+			s.cancel(reason)
+		}
+	}
+}
+
 // attached returns the networks, all of which must exist.
 func (h *Hub) attached(ctx context.Context, terms []string) (Networks, error) {
 	networks := h.cfg.Networks(terms)

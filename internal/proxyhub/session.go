@@ -36,7 +36,7 @@ type Session struct {
 	active   func() int      // open connections
 	notices  notices         // nil: none
 
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 	done   chan struct{}
 	err    error // of run; valid once done is closed
 }
@@ -49,13 +49,13 @@ func (h *Hub) Add(state types.ProxyState, program *Program, active func() int, r
 
 // start calls run in a goroutine and registers the session, so that status shows it.
 func (h *Hub) start(s *Session, run func(context.Context) error) *Session {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancelCause(context.Background())
 	s.hub = h
 	s.cancel = cancel
 	s.done = make(chan struct{})
 	go func() {
 		defer close(s.done)
-		s.err = run(ctx)
+		s.err = cmp.Or(run(ctx), context.Cause(ctx))
 	}()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -81,7 +81,7 @@ func (s *Session) Err() error {
 
 // Close implements [apicore.ProxySession]. Further calls do nothing.
 func (s *Session) Close() {
-	s.cancel()
+	s.cancel(net.ErrClosed)
 	select {
 	case <-s.done:
 	case <-time.After(stopTimeout):

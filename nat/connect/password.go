@@ -3,6 +3,7 @@ package connect
 import (
 	"errors"
 	"net/url"
+	"os"
 	"sync"
 	"time"
 )
@@ -55,6 +56,14 @@ func (r *refusal) note(proxy *url.URL, err error) {
 		r.delay = min(2*r.delay, maxRefusalDelay)
 		r.until = time.Now().Add(r.delay)
 	}
+}
+
+// SetProxy replaces this process's HTTPS_PROXY and NO_PROXY, and lets the next connection ask the
+// proxy at once.
+func SetProxy(proxy, noProxy string) error {
+	defer ForgetRefusal()
+	// First the removal: on Windows both spellings are one variable.
+	return errors.Join(os.Unsetenv("no_proxy"), os.Setenv("HTTPS_PROXY", proxy), os.Setenv("NO_PROXY", noProxy))
 }
 
 // ForgetRefusal lets the next connection ask the proxy at once.

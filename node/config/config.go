@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/localsock"
 	"github.com/ovnd/ovnd/internal/swarmdir"
 )
 
@@ -172,7 +173,7 @@ func (cfg *Config) runDir(p Paths) string {
 // other users own or may enter it, because it will hold keys.
 func (p Paths) Prepare() error {
 	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
-		if err := privateDir(dir); err != nil {
+		if err := localsock.PrivateDir(dir); err != nil {
 			return err
 		}
 	}

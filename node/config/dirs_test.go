@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/localsock"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -131,7 +132,7 @@ func TestPrivateDir(t *testing.T) {
 	if err := os.Mkdir(open, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := privateDir(open); err != nil {
+	if err := localsock.PrivateDir(open); err != nil {
 		t.Errorf("an empty directory: %v", err)
 	}
 	if info, _ := os.Stat(open); info.Mode().Perm() != 0o700 {
@@ -143,7 +144,7 @@ func TestPrivateDir(t *testing.T) {
 	if err := os.Chmod(open, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := privateDir(open); err == nil {
+	if err := localsock.PrivateDir(open); err == nil {
 		t.Error("a directory with files that is open to others was accepted")
 	}
 	if info, _ := os.Stat(open); info.Mode().Perm() != 0o755 {

@@ -3,15 +3,11 @@ package proxies
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
-	"sync"
-	"syscall"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -19,34 +15,10 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/proxyhub"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/overlay"
 )
-
-const (
-	// pingTimeout limits the wait for an echo reply.
-	pingTimeout = time.Second
-	// pingCount is the number of small echo requests to each endpoint. The shortest
-	// round trip counts.
-	pingCount = 3
-	// maxPinged limits the number of endpoints that are measured for a name.
-	maxPinged = 100
-	// pingAtOnce is the number of endpoints that are measured at the same time.
-	pingAtOnce = 8
-)
-
-// pingSizes returns the packet sizes that are tried to find the path MTU: the network's
-// MTU, and those of common paths.
-func pingSizes(mtu int) []int {
-	sizes := []int{mtu}
-	for _, s := range []int{8950, 8850, 1450, 1430, encap.DefaultEncryptedMTU, 1400, 1370, 1350, 1300, 1230, 1000, 576} {
-		if s < mtu {
-			sizes = append(sizes, s)
-		}
-	}
-	return sizes
-}
 
 // Ping measures the paths to the endpoints that have a name or address.
 func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
@@ -67,21 +39,8 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	if snap == nil {
 		return types.PingResponse{}, overlay.ErrLeftSwarm
 	}
-	out := types.PingResponse{Network: snap.Name, MTU: snap.MTU, From: from.Addr(), Endpoints: []types.PingEndpoint{}}
-	endpoints := pinged(snap, addrs, &out)
-	out.Endpoints = make([]types.PingEndpoint, len(endpoints))
-	paths := pinger{m: m, from: from, snap: snap, hostnames: m.Hostnames()}
-	var work sync.WaitGroup
-	turns := make(chan struct{}, pingAtOnce)
-	for i, ep := range endpoints {
-		work.Go(func() {
-			turns <- struct{}{}
-			defer func() { <-turns }()
-			out.Endpoints[i] = paths.measure(ctx, ep)
-		})
-	}
-	work.Wait()
-	return out, ctx.Err()
+	paths := pinger{m: m, snap: snap, hostnames: m.Hostnames()}
+	return proxyhub.Pinger{From: from.Addr(), MTU: snap.MTU, Echo: from.Ping, Describe: paths.describe}.Ping(ctx, snap, addrs)
 }
 
 // A pingSource is an address of this node on a network.
@@ -136,21 +95,11 @@ func (p *Proxies) networkOf(name string) string {
 		return id
 	}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
-		if !snap.Ingress && taskNamed(snap, name) != nil {
+		if !snap.Ingress && proxyhub.TaskNamed(snap, name) != nil {
 			return snap.ID
 		}
 	}
 	return ""
-}
-
-// taskNamed returns the endpoint of a task by its name without the ID, such as web.1.
-func taskNamed(snap *directory.Snapshot, name string) *directory.Endpoint {
-	for _, ep := range snap.Endpoints.All() {
-		if ep.Kind == directory.Task && strings.HasPrefix(ep.Name, name+".") && strings.Count(ep.Name, ".") == strings.Count(name, ".")+1 {
-			return ep
-		}
-	}
-	return nil
 }
 
 // resolvePing returns the addresses of a name. On a network that was just joined it waits
@@ -164,7 +113,7 @@ func (p *Proxies) resolvePing(ctx context.Context, host DialHost, name string) (
 		young := c.young()
 		addrs, _, known := c.lookup()
 		if snap := p.endpoints.overlay.Store.Load(host.NetworkID); snap != nil && len(addrs) == 0 {
-			if ep := taskNamed(snap, name); ep != nil {
+			if ep := proxyhub.TaskNamed(snap, name); ep != nil {
 				return []netip.Addr{ep.Addr}, nil
 			}
 		}
@@ -184,40 +133,16 @@ func (p *Proxies) resolvePing(ctx context.Context, host DialHost, name string) (
 	}
 }
 
-// pinged returns the endpoints behind addresses. If one address is a VIP, they are the
-// endpoints of its service, which pinged describes in out.
-func pinged(snap *directory.Snapshot, addrs []netip.Addr, out *types.PingResponse) (list []*directory.Endpoint) {
-	for _, a := range addrs {
-		if s := snap.VIPs.At(a); s != nil {
-			out.Service, out.VIP, out.Way = s.Name, a, directory.Direct.String()
-			if !s.Way.IsDirect() {
-				out.Way = directory.Proxied.String()
-			}
-			list = append(list, s.Backends...)
-			continue
-		}
-		ep := snap.Endpoints.At(a)
-		if ep == nil {
-			ep = &directory.Endpoint{Addr: a} // behind an external VTEP, or unused
-		}
-		list = append(list, ep)
-	}
-	slices.SortFunc(list, func(a, b *directory.Endpoint) int { return a.Addr.Compare(b.Addr) })
-	return list[:min(len(list), maxPinged)]
-}
-
 // A pinger measures the paths to the endpoints of one network.
 type pinger struct {
 	m         *overlay.Membership
-	from      pingSource
 	snap      *directory.Snapshot
 	hostnames map[netip.Addr]string
 }
 
-func (p *pinger) measure(ctx context.Context, ep *directory.Endpoint) types.PingEndpoint {
-	out := types.PingEndpoint{
-		Name: ep.Name, Address: ep.Addr, IP: ep.VTEP, Node: p.hostnames[ep.VTEP], Local: ep.VTEP == p.m.VTEP(),
-	}
+// describe describes the path to an endpoint's node.
+func (p *pinger) describe(ctx context.Context, ep *directory.Endpoint) types.PingEndpoint {
+	out := types.PingEndpoint{IP: ep.VTEP, Node: p.hostnames[ep.VTEP], Local: ep.VTEP == p.m.VTEP()}
 	if !out.Local && ep.VTEP.IsValid() {
 		out.Path, out.NodeRoundTrip = p.m.PathTo(ep.VTEP, p.hostnames)
 		if out.Path == "" {
@@ -226,51 +151,7 @@ func (p *pinger) measure(ctx context.Context, ep *directory.Endpoint) types.Ping
 		}
 		out.Session = p.session(ep)
 	}
-	var last error
-	for range pingCount {
-		took, err := p.echo(ctx, ep.Addr, 0)
-		last = err
-		if err != nil {
-			break
-		}
-		if s := took.Seconds(); out.RoundTrip == 0 || s < out.RoundTrip {
-			out.RoundTrip = s
-		}
-	}
-	if out.RoundTrip == 0 {
-		out.Error = "no answer"
-		if !errors.Is(last, syscall.ETIMEDOUT) {
-			out.Error = last.Error()
-		}
-		return out
-	}
-	out.PathMTU = p.pathMTU(ctx, ep.Addr)
 	return out
-}
-
-func (p *pinger) echo(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
-	defer cancel()
-	return p.from.Ping(ctx, to, size)
-}
-
-// pathMTU returns the size of the largest packet that is answered. It sends all sizes
-// at once, because each packet that is too large costs the whole timeout.
-func (p *pinger) pathMTU(ctx context.Context, to netip.Addr) int {
-	if _, err := p.echo(ctx, to, p.snap.MTU); err == nil {
-		return p.snap.MTU
-	}
-	var work sync.WaitGroup
-	sizes := pingSizes(p.snap.MTU)
-	for i, size := range sizes {
-		work.Go(func() {
-			if _, err := p.echo(ctx, to, size); err != nil {
-				sizes[i] = 0
-			}
-		})
-	}
-	work.Wait()
-	return slices.Max(sizes)
 }
 
 // session describes the encryption session with the node of an endpoint.
@@ -285,7 +166,7 @@ func (p *pinger) session(ep *directory.Endpoint) string {
 // handshake returns the duration of a TCP handshake with another node, or 0 if it
 // fails.
 func handshake(ctx context.Context, to netip.AddrPort) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, proxyhub.PingTimeout)
 	defer cancel()
 	begin := time.Now()
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Addr().String(), strconv.Itoa(int(to.Port()))))
