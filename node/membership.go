@@ -258,7 +258,7 @@ func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change s
 		n.adopt(ctx, taskID)
 	}
 	for _, taskID := range change.removed {
-		if !n.proxies.Lost(taskID) {
+		if !n.proxies.Lost(taskID) && m.LoseLease(taskID) == "" {
 			n.tasks.Lost(taskID)
 		}
 	}

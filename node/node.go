@@ -5,6 +5,8 @@
 // plane (cluster); data path, gossip and networks, while the node is in a swarm
 // (membership); the sandboxes' socket; the API.
 //
+// A guest has no control plane and no gossip: see guestmode.go.
+//
 // Its parts are packages of their own. Each imports only those above it:
 //
 //	config      settings, directories
@@ -109,6 +111,9 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	defer dirs.Close()
 	n.dirs = dirs
+	if n.isGuest() {
+		return (&guestNode{Node: n}).run(ctx, ready)
+	}
 	if err := n.build(); err != nil {
 		return err
 	}
@@ -150,6 +155,7 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	n.overlay.Swarm, n.overlay.Control = n.cluster, n.cluster
+	n.overlay.Leaser = leaser{n.cluster}
 	n.sandboxd, err = n.tasks.Listen()
 	return err
 }

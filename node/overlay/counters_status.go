@@ -130,10 +130,14 @@ func (n *networks) serviceCounters(hostnames map[netip.Addr]string, tasks []type
 		}
 	}
 	n.mu.Unlock()
+	sortServices(list)
+	return list
+}
+
+func sortServices(list []types.ServiceCounters) {
 	slices.SortFunc(list, func(a, b types.ServiceCounters) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Network, b.Network))
 	})
-	return list
 }
 
 func serviceCounters(snap *directory.Snapshot, s netstack.ServiceStats, hostnames map[netip.Addr]string) types.ServiceCounters {

@@ -1,0 +1,156 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guestd"
+	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+)
+
+// A guestNode is a node that uses networks by an invitation. It has no control plane and no gossip,
+// and runs only its user's sandboxes and containers. Its methods replace those of Node that need a
+// swarm.
+type guestNode struct {
+	*Node
+	client   *guest.Client
+	networks *overlay.Guest  // of sandboxes and containers
+	programs *guestd.Backend // proxies, forwards and names for the machine's own programs
+}
+
+// guestDir keeps a guest's identity.
+func (n *Node) guestDir() string { return filepath.Join(n.dirs.RunDir, "guest") }
+
+// isGuest reports whether the node has an invitation, or has joined by one.
+func (n *Node) isGuest() bool {
+	return guest.IsToken(n.cfg.JoinToken) || guest.HasState(n.guestDir())
+}
+
+// run is [Node.Run] for a guest. The guest stays up after its access has ended, so that its status
+// says why.
+func (g *guestNode) run(ctx context.Context, ready func()) error {
+	switch {
+	case cluster.HasState(g.dirs.ClusterDir()):
+		return errors.New(`this node is a member of a swarm and cannot be a guest too: leave with "ovnd swarm leave", or give the guest its own --state-dir`)
+	case g.cfg.JoinToken != "" && !guest.IsToken(g.cfg.JoinToken):
+		return errors.New(`this node is a guest and cannot be a member of a swarm too: leave with "ovnd swarm leave", or give the member its own --state-dir`)
+	}
+	if err := g.joinAndBuild(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return err
+	}
+	err := g.startAndServe(ctx, ready)
+	if closeErr := g.client.Close(); closeErr != nil {
+		g.log.Info("the manager releases this guest's addresses later", "error", closeErr)
+	}
+	return err
+}
+
+// joinAndBuild connects to a manager, and meanwhile creates the node's parts. After a success the
+// caller must close the client.
+func (g *guestNode) joinAndBuild(ctx context.Context) error {
+	version, _, _ := Build()
+	cfg := guest.Config{Token: g.cfg.JoinToken, Hostname: g.cfg.Hostname, Version: version, Log: g.log}
+	if !g.cfg.Ephemeral {
+		cfg.Dir = g.guestDir()
+	}
+	if g.cfg.JoinAddr != "" {
+		cfg.Managers = []string{g.cfg.JoinAddr}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	built := make(chan error, 1)
+	go func() {
+		err := g.buildLocal()
+		if err != nil {
+			cancel()
+		}
+		built <- err
+	}()
+	client, err := guest.Join(ctx, cfg)
+	if buildErr := <-built; buildErr != nil {
+		if err == nil {
+			_ = client.Close() // the other error matters
+		}
+		return buildErr
+	}
+	g.client = client
+	return err
+}
+
+// startAndServe starts the guest's subsystems, waits, and stops them in the reverse order.
+func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error) {
+	if g.programs, err = guestd.NewBackend(g.client, g.dirs.RunDir, g.log); err != nil {
+		return err
+	}
+	defer g.programs.Close()
+	if g.sandboxd, err = g.tasks.Listen(); err != nil {
+		return err
+	}
+	if g.networks, err = g.overlay.StartGuest(ctx, g.client, g.tasks.Expel); err != nil {
+		return err
+	}
+	m := g.networks.Membership()
+	g.tasks.Join(m, g.containers.Adopt)
+	if err := g.tasks.ForgetSwarm(); err != nil { // addresses end with the process that has leased them
+		g.log.Warn("cannot remove the sandboxes of the last run", "error", err)
+	}
+	g.setMembership(m)
+	s := &subsystems{sandboxes: subsystem.Start(ctx, "sandboxes", g.sandboxd.Run)}
+	if err = g.openSockets(ctx, s); err == nil {
+		g.serve(ctx, s, ready)
+	}
+	g.log.Info("guest is stopping")
+	stopping, cancel := context.WithTimeout(context.Background(), clusterTimeout)
+	defer cancel()
+	g.containers.StopAll(stopping)
+	err = errors.Join(err, g.closeSockets(s))
+	g.tasks.Leave()
+	return errors.Join(err, g.networks.Stop())
+}
+
+// openSockets opens the sockets for clients.
+func (g *guestNode) openSockets(ctx context.Context, s *subsystems) (err error) {
+	if g.cfg.DNSAddr.IsValid() {
+		serve, _, err := g.programs.OpenDNS(g.cfg.DNSAddr)
+		if err != nil {
+			return err
+		}
+		s.names = subsystem.Start(ctx, "names", serve)
+	}
+	s.api, err = g.openAPI(ctx)
+	return err
+}
+
+// serve calls ready, and returns when the guest is told to stop or a subsystem ends.
+func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) {
+	ready()
+	g.log.Info("guest is ready", "guest", g.client.Status().ID, "after", time.Since(g.started).Round(time.Millisecond), "api", g.paths.APISocket)
+	go g.containers.Resume(ctx)
+	network := subsystem.Start(ctx, "network monitor", g.watchNetwork)
+	defer network.Stop(apiTimeout) //nolint:errcheck // it returns none
+	// The first requests would have to load the pages again.
+	defer time.AfterFunc(time.Second, g.releaseStartMemory).Stop()
+	select {
+	case <-ctx.Done():
+	case <-g.stopping:
+	case <-subsystem.AnyEnded(s.running()...):
+	case <-g.networks.Membership().Ended():
+	}
+}
+
+// watchNetwork makes the client check its connection after each change of the machine's network.
+func (g *guestNode) watchNetwork(ctx context.Context) error {
+	if err := netmon.Watch(ctx, g.client.NetworkChanged); err != nil {
+		g.log.Warn("changes of the network are noticed late", "error", err)
+	}
+	return nil
+}

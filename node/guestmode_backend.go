@@ -1,0 +1,132 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/guestd"
+	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+)
+
+// openAPI serves a guest's part of Docker's API and of ovnd's own calls.
+func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
+	cfg := g.localAPI(g.Counters)
+	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: guestd.NoManagement}
+	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
+	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
+	return g.serveAPI(ctx, cfg, g.programs.OpenOwn)
+}
+
+// swarmInfo returns the swarm's part of `docker info`.
+func (g *guestNode) swarmInfo() swarm.Info {
+	var st types.Status
+	g.programs.Describe(&st)
+	info := swarm.Info{NodeID: st.NodeID, LocalNodeState: swarm.LocalNodeState(st.State), Error: st.Error}
+	for _, addr := range st.Managers {
+		info.RemoteManagers = append(info.RemoteManagers, swarm.Peer{Addr: addr})
+	}
+	return info
+}
+
+// leave ends the guest's access, and stops it.
+func (g *guestNode) leave() error {
+	defer g.Down()
+	// As after a member's leave: what restarts a node must not start a swarm.
+	return errors.Join(g.client.Leave(), swarmdir.MarkLeft(g.dirs.ClusterDir()))
+}
+
+// Status implements api.OvndBackend.
+func (g *guestNode) Status(context.Context) (types.Status, error) {
+	st := g.processStatus()
+	st.Addresses.DNS = g.cfg.DNSAddr
+	g.programs.Describe(&st)
+	g.networks.AddStatus(&st)
+	return st, nil
+}
+
+// Counters implements api.CounterBackend.
+func (g *guestNode) Counters() types.Counters {
+	var st types.Status
+	g.programs.Describe(&st)
+	c := g.emptyCounters(st.NodeID)
+	c.Link, c.Warnings = &st.Guest.Link, st.Warnings
+	if st.Guest.Manager == "" {
+		c.Link.Path = ""
+	}
+	g.networks.AddCounters(&c, g.tasks.Counters)
+	return c
+}
+
+// Ping implements api.CounterBackend.
+func (g *guestNode) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
+	return g.programs.Ping(ctx, req)
+}
+
+// guestServices adds sandboxes to the programs that can take a service's place.
+type guestServices struct {
+	*guestd.Backend
+	node *guestNode
+}
+
+// OpenReplace implements api.ServiceBackend.
+func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, api.ProxySession, error) {
+	if req.Sandbox == "" {
+		return s.Backend.OpenReplace(ctx, req)
+	}
+	target, err := s.Replaceable(ctx, req.Service)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	_, att, err := s.node.replacingSandbox(req.Sandbox, target)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	r, err := s.node.networks.Replace(ctx, att.TaskID, req.Service)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	return types.ProxySession{Networks: target.Networks, Address: att.Addrs[0].Addr()}, guestd.ReplaceSession(r), nil
+}
+
+// guestNetworks are the networks of the invitation and the machine's own. It implements
+// api.NetworkBackend.
+type guestNetworks struct{ overlay *overlay.Overlay }
+
+var errGuestNetworks = cerrdefs.ErrPermissionDenied.WithMessage(guestd.NoManagement)
+
+func (b guestNetworks) GetNetworks(ctx context.Context) ([]network.Network, error) {
+	invited, err := b.overlay.Networks(ctx)
+	return withLocal(b.overlay, invited), err
+}
+
+func (b guestNetworks) CreateNetwork(_ context.Context, req network.CreateRequest) (id, warning string, err error) {
+	if isLocalRequest(&req) {
+		return createLocal(b.overlay, req)
+	}
+	return "", "", errGuestNetworks
+}
+
+func (b guestNetworks) RemoveNetwork(_ context.Context, id string) error {
+	if overlay.IsLocalNetwork(id) {
+		return b.overlay.Local.Remove(id)
+	}
+	return errGuestNetworks
+}
+
+func (b guestNetworks) Snapshot(id string) (snap *directory.Snapshot, self string) {
+	if overlay.IsLocalNetwork(id) {
+		return b.overlay.Store.Load(id), "" // its endpoints name no node
+	}
+	return b.overlay.Store.Load(id), overlay.GuestName
+}
+
+func (guestNetworks) Sealing(string) *types.NetworkSealing { return nil }
