@@ -1,4 +1,5 @@
-# A release: static binaries, archives, and an image for both architectures.
+# A release: static binaries, archives, packages and an image for Linux, and archives for macOS and
+# Windows, each for both architectures.
 #   goreleaser check && goreleaser release --snapshot --clean
 version: 2
 project_name: ovnd
@@ -24,14 +25,32 @@ builds:
         - cmd: go run ./packaging/rootfs -o packaging/image/rootfs-{{ .Arch }}.tar {{ .Path }}
           # Build rootfs for this machine, not for the target.
           env: [GOOS=, GOARCH=, GOAMD64=, GOARM64=]
+  - id: guest # the same program: there it is a guest, and a client of ssh:// hosts
+    main: ./cmd/ovnd
+    binary: ovnd
+    env: [CGO_ENABLED=0]
+    goos: [darwin, windows]
+    goarch: [amd64, arm64]
+    flags: [-trimpath]
+    ldflags: ["-s -w"]
+    mod_timestamp: "{{ .CommitTimestamp }}"
 
 archives:
-  - formats: [tar.gz]
+  - id: linux
+    ids: [ovnd]
+    formats: [tar.gz]
     name_template: "ovnd_{{ .Version }}_linux_{{ .Arch }}"
     files: [LICENSE, README.md, packaging/systemd/ovnd.service]
+  - id: guest
+    ids: [guest]
+    formats: [tar.gz]
+    format_overrides: [{goos: windows, formats: [zip]}]
+    name_template: "ovnd_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
+    files: [LICENSE, README.md]
 
 nfpms: # as packaging/nfpm.yaml
-  - formats: [deb, rpm]
+  - ids: [ovnd]
+    formats: [deb, rpm]
     maintainer: ovnd <ovnd@users.noreply.github.com>
     description: Overlay networks without root
     homepage: https://github.com/ovnd/ovnd

@@ -14,6 +14,7 @@ import (
 	"github.com/docker/cli/cli/command/inspect"
 	flagshelper "github.com/docker/cli/cli/flags"
 	"github.com/docker/cli/opts"
+	"github.com/docker/cli/templates"
 	units "github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
@@ -112,6 +113,9 @@ func (k *objectKind[T]) print(w io.Writer, f *listFlags, objects []T) error {
 	case format == "" || format == formatter.TableFormatKey:
 		format = k.table
 	}
+	if err := checkFields(format, k.header); err != nil {
+		return err
+	}
 	out := formatter.Context{Output: w, Format: formatter.Format(format)}
 	return out.Write(row(k.header), func(write func(formatter.SubContext) error) error {
 		for _, o := range objects {
@@ -121,6 +125,18 @@ func (k *objectKind[T]) print(w io.Writer, f *listFlags, objects []T) error {
 		}
 		return nil
 	})
+}
+
+// checkFields returns an error if a template uses a field that rows lack.
+func checkFields(format string, header map[string]string) error {
+	tmpl, err := templates.Parse(format)
+	if err == nil {
+		err = tmpl.Option("missingkey=error").Execute(io.Discard, header)
+	}
+	if err != nil && strings.Contains(err.Error(), "no entry for key") {
+		return fmt.Errorf("template parsing error: %w: the fields are %s", err, strings.Join(slices.Sorted(maps.Keys(header)), ", "))
+	}
+	return nil // the formatter reports other errors
 }
 
 func (k *objectKind[T]) newInspectCommand(c *cli) *cobra.Command {

@@ -15,7 +15,6 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestlink"
 )
 
 // dnsPort is the default port of `up --dns`: port 53 needs root.
@@ -80,11 +79,9 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 	host := "unix://" + paths.APISocket
 	invitation := ""
 	if start.token != "" {
-		token, err := guestlink.ParseToken(start.token)
-		if err != nil {
+		if invitation, err = guest.InvitationID(start.token); err != nil {
 			return err
 		}
-		invitation = token.InvitationID()
 	}
 	old, err := nodeStatus(ctx, host)
 	switch {

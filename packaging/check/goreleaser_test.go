@@ -3,6 +3,7 @@ package check
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -36,6 +37,38 @@ func TestRelease(t *testing.T) {
 		if _, err := os.Stat(filepath.Join(root, f)); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// A release has an archive for each system and architecture, and packages for Linux only.
+func TestReleaseTargets(t *testing.T) {
+	project, err := config.Load(filepath.Join(root, ".goreleaser.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	targets := func(ids []string) (list []string) {
+		for _, b := range project.Builds {
+			if !slices.Contains(ids, b.ID) {
+				continue
+			}
+			for _, system := range b.Goos {
+				for _, arch := range b.Goarch {
+					list = append(list, system+"/"+arch)
+				}
+			}
+		}
+		return list
+	}
+	var archived []string
+	for _, a := range project.Archives {
+		archived = append(archived, targets(a.IDs)...)
+	}
+	want := []string{"linux/amd64", "linux/arm64", "darwin/amd64", "darwin/arm64", "windows/amd64", "windows/arm64"}
+	if !slices.Equal(archived, want) {
+		t.Errorf("archives for %q, want %q", archived, want)
+	}
+	if packaged := targets(project.NFPMs[0].IDs); !slices.Equal(packaged, want[:2]) {
+		t.Errorf("packages for %q, want %q", packaged, want[:2])
 	}
 }
 

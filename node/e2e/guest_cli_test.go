@@ -1,0 +1,112 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/ovnd/ovnd/lab"
+)
+
+// The commands of a guest work with a Linux node and with the small daemon of macOS and Windows.
+func TestGuestCommands(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	lab.Program(t, "curl")
+	m := newNode(t, hosts[0], "server", addrs[0]).up()
+	m.must("network", "create", "staging")
+	m.must("network", "create", "other")
+	for i, kind := range []struct{ name, env, port string }{{"linux", "OVND_GUEST_ONLY=", "8081"}, {"portable", "OVND_GUEST_ONLY=1", "8082"}} {
+		t.Run(kind.name, func(t *testing.T) {
+			t.Parallel()
+			m, service := m.of(t), "web-"+kind.name
+			m.serve(service, "--network", "staging", "-p", kind.port+":80", "-e", "COLOR=green", "-e", "HOME=/nowhere", "ovnd/whoami")
+			g := newNode(t, hosts[1+i], kind.name, "")
+			g.env, g.log = []string{kind.env}, filepath.Join(g.stateDir, "ovnd.log")
+			t.Cleanup(func() { g.run("down") })
+			token := m.must("invite", "create", "-q", kind.name, "--network", "staging", "--replace", service, "--uses", "1")
+			g.mustPrint("Networks: staging. No tasks run on this machine.", "up", "--hostname", g.name, "--join", token)
+			g.mustPrint("already up, as a guest until", "up", "--join", token)
+			useAsGuest(g, service)
+			replaceAsGuest(m, g, service)
+			changeInvitation(m, g)
+		})
+	}
+	t.Run("member", func(t *testing.T) {
+		t.Parallel()
+		m := m.of(t)
+		m.mustRefuse("--state-dir", "up", "--join", m.must("invite", "create", "-q", "member", "--network", "staging"))
+	})
+}
+
+func useAsGuest(g *node, service string) {
+	g.t.Helper()
+	g.eventually("status lists the service", func() error { return g.printsMatch(service+` .* staging .* 80/tcp +1\n`, "status") })
+	g.mustPrint(service, "run", "--", "curl", "-fsS", "http://"+service+"/")
+	if r := g.run("run", "--", "sh", "-c", "exit 7"); r.code != 7 {
+		g.t.Errorf("exit status: %+v", r)
+	}
+	g.mustPrint("Server:", "version")
+	forward := g.attend(g.command(context.Background(), "forward", service, "9007", service+":7/udp"))
+	forward.waitOutput("127.0.0.1:9007 leads to " + service + ":7/udp on staging. Press Ctrl-C")
+	local := regexp.MustCompile(`(\S+) leads to \S+:80 `).FindStringSubmatch(forward.out.String())
+	if r := g.program(nil, "curl", "-fsS", "--noproxy", "*", "http://"+local[1]+"/"); !strings.Contains(r.stdout, service) {
+		g.t.Errorf("the forwarded port: %+v", r)
+	}
+	forward.process.Kill()
+}
+
+// printsMatch returns an error unless a command's output matches a regular expression.
+func (n *node) printsMatch(pattern string, args ...string) error {
+	out, err := n.try(args...)
+	if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
+		err = fmt.Errorf("it prints:\n%s", out)
+	}
+	return err
+}
+
+// replaceAsGuest ends with the guest's removal, while its command replaces the service.
+func replaceAsGuest(m, g *node, service string) {
+	g.t.Helper()
+	script := `echo "$COLOR at $HOME"; read line`
+	first := g.sandbox([]string{"--replace", service}, "sh", "-c", script)
+	first.waitOutput("green at " + filepath.Dir(g.stateDir))
+	replaced := service + " was replaced by " + g.name
+	m.waitMentions(replaced, "service", "ls")
+	first.stdin.Close()
+	m.eventually("the replacement ends with the command", func() error {
+		if out := m.must("service", "ls"); strings.Contains(out, replaced) {
+			return errors.New(out)
+		}
+		return nil
+	})
+
+	g.must("down")
+	g.mustPrint("up again, as a guest", "up")
+	second := g.sandbox([]string{"--replace", service}, "sh", "-c", script)
+	second.waitOutput("green at ")
+	m.must("guest", "rm", g.name)
+	second.waitOutput("no longer replaces service " + service)
+	second.stdin.Close()
+	m.mustPrint("removed", "guest", "ls", "-a", "--filter", "invitation="+g.name, "--format", "{{.EndReason}}")
+	g.waitMentions("removed", "status")
+	g.mustRefuse("With a new invitation", "up")
+}
+
+func changeInvitation(m, g *node) {
+	g.t.Helper()
+	file := filepath.Join(filepath.Dir(g.stateDir), "invitation")
+	token := m.must("invite", "create", "-q", g.name+"-2", "--network", "other", "--expires", "never")
+	if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
+		g.t.Fatal(err)
+	}
+	g.mustPrint("Joined as a guest. Networks: other.", "up", "--hostname", g.name, "--join-token-file", file)
+	g.mustPrint("checks", "doctor")
+	g.must("swarm", "leave")
+	m.waitPrints("", "guest", "ls", "-q", "--filter", "invitation="+g.name+"-2")
+}
