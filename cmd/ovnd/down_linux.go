@@ -16,9 +16,6 @@ import (
 	"github.com/ovnd/ovnd/internal/peercred"
 )
 
-// stopTimeout is longer than a node takes to kill every sandbox and stop.
-const stopTimeout = time.Minute
-
 func newDownCommand(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",

@@ -117,7 +117,7 @@ func TestUpRefusesForGuests(t *testing.T) {
 		t.Errorf("a damaged token, and a member's option in the environment: %+v", r)
 	}
 	t.Setenv(guestOnlyEnv, "1")
-	for _, r := range []result{up(), up("--join", "SWMTKN-1-x", "192.0.2.1"), ovndCommand(t, "attach", "--pid", "1")} {
+	for _, r := range []result{up(), up("--join", "SWMTKN-1-x", "192.0.2.1"), ovndCommand(t, "--state-dir", shortDir(t), "upgrade")} {
 		if r.code != 1 || !strings.Contains(r.err, "needs Linux: ") {
 			t.Errorf("%+v", r)
 		}

@@ -14,10 +14,16 @@ const openFilesDir = "/proc/self/fd"
 func ownProgram() string { return "/proc/self/exe" }
 
 func resolvePaths(stateDir string) (nodePaths, error) {
+	if stateDir == "" && guestOnly() {
+		stateDir = node.DefaultStateDir() // guestd has its socket there
+	}
 	return node.ResolvePaths(stateDir)
 }
 
 func newSystemCommands(c *cli) systemCommands {
+	if guestOnly() {
+		return newGuestOnlyCommands(c)
+	}
 	return systemCommands{
 		up: newUpCommand(c), down: newDownCommand(c), enable: newEnableCommand(c), disable: newDisableCommand(c),
 		upgrade: newUpgradeCommand(c), doctor: newDoctorCommand(c), demo: newDemoCommand(c), bench: newBenchCommand(c),

@@ -68,3 +68,6 @@ func describe(s types.Status) string {
 		return fmt.Sprintf("node %s (%s), a %s", s.NodeID, s.Hostname, s.Role)
 	}
 }
+
+// stopTimeout is longer than a node or guest takes to kill every sandbox and stop.
+const stopTimeout = time.Minute

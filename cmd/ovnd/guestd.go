@@ -1,0 +1,229 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guestd"
+)
+
+// newGuestOnlyCommands returns the commands of macOS and Windows, where package guestd takes the
+// place of a node.
+func newGuestOnlyCommands(c *cli) systemCommands {
+	const (
+		atLogin = `to start the guest at login, add "ovnd up" to your login items or scheduled tasks`
+		reach   = `"ovnd forward" and "ovnd proxy" lead to the networks, and "ovnd expose" from them`
+		onLinux = "run it on a server or in a virtual machine"
+	)
+	return systemCommands{
+		up: newGuestUpCommand(c), down: newGuestDownCommand(c), doctor: newGuestDoctorCommand(c),
+		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
+		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
+		demo:    needsLinux("demo", onLinux), bench: needsLinux("bench", onLinux),
+		attach: needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
+		example: `  ovnd up --join OVNDINV-1-...          # join as a guest, with an invitation
+  ovnd status                           # the services that you can reach
+  ovnd forward db:5432                  # a local port for one of them
+  ovnd run -- curl http://web/          # a command that uses the proxy
+  ovnd -H ssh://user@server service ls  # manage the swarm`,
+	}
+}
+
+// needsLinux returns a hidden command that only says what works instead.
+func needsLinux(name, instead string) *cobra.Command {
+	return &cobra.Command{
+		Use:                name,
+		Hidden:             true,
+		DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error {
+			return fmt.Errorf(`"ovnd %s" needs Linux: %s`, name, instead)
+		},
+	}
+}
+
+func newGuestUpCommand(c *cli) *cobra.Command {
+	var f guestFlags
+	cmd := &cobra.Command{
+		Use:        "up [OPTIONS] [HOST:PORT]",
+		Short:      "Join a swarm's networks as a guest",
+		SuggestFor: []string{"start", "init", "join"},
+		Long: `Start a guest in the background and return when it is ready. The first start needs an
+invitation, which "ovnd invite create" prints on a manager. HOST:PORT overrides the
+addresses in it. Later "ovnd up" alone returns, and a new invitation replaces the old.
+
+Each option can also come from the environment, as OVND_PROXY, or from a file: see
+"ovnd config init". The guest remembers --dns and --proxy; an empty value forgets.`,
+		Example: `  ovnd up --join OVNDINV-1-...
+  ovnd up --join-token-file invitation.txt --proxy 1080 swarm.example.com`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 {
+				return usageError(cmd, "requires at most 1 argument", "Run")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error { return f.up(cmd, c, args) },
+	}
+	f.add(cmd.Flags(), "Join as a guest with this invitation")
+	return cmd
+}
+
+func (f *guestFlags) up(cmd *cobra.Command, c *cli, args []string) error {
+	if isSSH(c.host) {
+		return c.needLocal("up")
+	}
+	given := givenFlags(cmd)
+	sources, err := readOptions(cmd.Flags(), c)
+	if err != nil {
+		return err
+	}
+	cfg, err := f.guestConfig(c, args)
+	if err != nil {
+		return sources.explain(err)
+	}
+	// A second signal ends the program at once.
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	defer stop()
+	if !f.foreground {
+		start := guestStart{token: cfg.Token, given: given, stop: c.stopGuest}
+		if len(args) > 0 {
+			start.manager = args[0]
+		}
+		return c.upGuest(ctx, start)
+	}
+	return runReporting(func(ready func()) error {
+		return guestd.Run(ctx, cfg, func(types.Status) {
+			if err := remember(c, cmd.Flags(), given); err != nil {
+				cfg.Log.Warn("the options are not remembered", "error", err)
+			}
+			ready()
+		})
+	})
+}
+
+func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg guestd.Config, err error) {
+	paths, err := c.guestPaths()
+	if err != nil {
+		return cfg, err
+	}
+	cfg = guestd.Config{StateDir: paths.StateDir, Managers: managers, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks}
+	cfg.Version, _, _ = buildinfo.Read()
+	if cfg.Token, err = f.join.read(c.in); err != nil {
+		return cfg, err
+	}
+	_, running := paths.Running()
+	if !guest.IsToken(cfg.Token) && (cfg.Token != "" || !running && (f.ephemeral || !hasGuest(paths.StateDir))) {
+		return cfg, errors.New(`a node needs Linux: here "ovnd up --join OVNDINV-..." joins as a guest, with an invitation that "ovnd invite create" prints on a manager`)
+	}
+	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
+		return cfg, err
+	}
+	if cfg.DNSAddr, err = f.dnsAddr(); err != nil {
+		return cfg, err
+	}
+	cfg.Log, err = c.logger()
+	return cfg, err
+}
+
+// dnsAddr returns the address of --dns, or the zero value if there is none.
+func (f *guestFlags) dnsAddr() (netip.AddrPort, error) {
+	if f.dns == "" {
+		return netip.AddrPort{}, nil
+	}
+	if addr, err := netip.ParseAddr(f.dns); err == nil {
+		return netip.AddrPortFrom(addr, dnsPort), nil
+	}
+	at, err := netip.ParseAddrPort(f.dns)
+	if err != nil {
+		return at, fmt.Errorf("--dns: %q: want ADDR or ADDR:PORT, such as 127.0.0.1:%d", f.dns, dnsPort)
+	}
+	return withDNSPort(at), nil
+}
+
+func (c *cli) guestPaths() (guestd.Paths, error) {
+	paths, err := c.paths()
+	if err != nil {
+		return guestd.Paths{}, err
+	}
+	return guestd.ResolvePaths(paths.StateDir)
+}
+
+func newGuestDownCommand(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "down",
+		Short: "Stop the guest",
+		Long: `Stop the guest and wait until it has stopped. It keeps its access: "ovnd up" starts it
+again. "ovnd swarm leave" ends the access.`,
+		Args: noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := c.needLocal("down"); err != nil {
+				return err
+			}
+			paths, err := c.guestPaths()
+			if err != nil {
+				return err
+			}
+			if _, running := paths.Running(); !running {
+				fmt.Fprintf(c.out, "No guest is running in %s.\n", paths.StateDir)
+				return nil
+			}
+			if err := c.stopGuest(cmd.Context(), "unix://"+paths.APISocket); err != nil {
+				return err
+			}
+			fmt.Fprintln(c.out, "Guest stopped.")
+			return nil
+		},
+	}
+}
+
+// stopGuest stops the guest of the state directory, by a signal if its socket is gone.
+func (c *cli) stopGuest(ctx context.Context, host string) error {
+	paths, err := c.guestPaths()
+	if err != nil {
+		return err
+	}
+	api, err := ovnd.New(host)
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
+	defer cancel()
+	_, err = api.Down(ctx)
+	if errors.Is(err, ovnd.ErrNoNode) {
+		err = terminateGuest(paths)
+	}
+	if err != nil {
+		return err
+	}
+	if err := paths.WaitStopped(ctx); err != nil {
+		return fmt.Errorf("the guest has not stopped (%w): see %s", err, paths.LogFile)
+	}
+	return nil
+}
+
+func terminateGuest(paths guestd.Paths) error {
+	pid, running := paths.Running()
+	if !running {
+		return nil
+	}
+	if pid <= 0 {
+		return errors.New("the guest is starting: try again")
+	}
+	process, err := os.FindProcess(pid)
+	if err != nil {
+		return err
+	}
+	return terminate(process)
+}

@@ -1,0 +1,43 @@
+//go:build !linux
+
+package main
+
+import (
+	"context"
+	"os"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/internal/guestd"
+)
+
+// nodePaths are the files through which clients reach the guest.
+type nodePaths = guestd.Paths
+
+// openFilesDir lists the descriptors of this process, except on Windows.
+const openFilesDir = "/dev/fd"
+
+// ownProgram returns the path of this program.
+func ownProgram() string {
+	path, err := os.Executable()
+	if err != nil {
+		return os.Args[0]
+	}
+	return path
+}
+
+func resolvePaths(stateDir string) (nodePaths, error) { return guestd.ResolvePaths(stateDir) }
+
+func newSystemCommands(c *cli) systemCommands { return newGuestOnlyCommands(c) }
+
+// roles lists all roles. A process takes the first one that matches.
+func roles() []role {
+	return []role{
+		{"process with a join token in its arguments", always, func() int { hideTokenArgument(); return notThis }},
+		{"guest and command line", always, commandLine},
+	}
+}
+
+// start runs the job. There are no sandboxes.
+func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *runJob) (code int, err error) {
+	return f.runWithProxy(ctx, c, api, job)
+}
