@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
 	gogotypes "github.com/gogo/protobuf/types"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/identity"
@@ -81,7 +82,7 @@ func leaseSpec(l model.Lease) *swarmapi.ServiceSpec {
 	return s
 }
 
-var errNoAddress = errors.New("the swarm allocated no address: the subnet has none left, or the leading manager is overloaded")
+var errNoAddress = cerrdefs.ErrResourceExhausted.WithMessage("the swarm allocated no address: the subnet has none left, or the leading manager is overloaded")
 
 // CreateLease returns a lease when this manager's copy of the store has its addresses. Of several managers
 // that create one name, all but one get an error of class "already exists".
