@@ -30,16 +30,18 @@ type Config struct {
 	Stored     StoredContainers // nil: clients cannot create containers
 	System     SystemBackend
 	Ovnd       OvndBackend
-	Proxies    ProxyBackend     // optional
-	Services   ServiceBackend   // optional
-	Images     ImageBackend     // optional
-	Volumes    VolumeBackend    // optional
-	Counters   CounterBackend   // optional
-	Reconnect  ReconnectBackend // optional
-	Capture    CaptureBackend   // optional
-	Backup     BackupBackend    // optional
-	Metrics    http.Handler     // optional; serves /metrics
-	Events     *EventLog
+	Proxies    ProxyBackend   // optional
+	Services   ServiceBackend // optional
+	// Guests returns the backend of the node's present swarm. It is optional.
+	Guests    func() (GuestBackend, error)
+	Images    ImageBackend     // optional
+	Volumes   VolumeBackend    // optional
+	Counters  CounterBackend   // optional
+	Reconnect ReconnectBackend // optional
+	Capture   CaptureBackend   // optional
+	Backup    BackupBackend    // optional
+	Metrics   http.Handler     // optional; serves /metrics
+	Events    *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler
@@ -76,6 +78,7 @@ func New(cfg Config) (*Server, error) {
 		routes(counterRoutes(cfg.Counters, cfg.Metrics)),
 		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),
 		routes(apicore.ServiceRoutes(streams, cfg.Services)),
+		routes(guestRoutes(cfg.Guests)),
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture)),

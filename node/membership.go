@@ -199,6 +199,7 @@ func (n *Node) beginMembership(ctx context.Context) error {
 		return err
 	}
 	n.sharing = subsystem.Start(ctx, "images for other nodes", n.images.Share(m))
+	n.guests = n.startGateway(ctx, m)
 	n.proxies.Join(m)
 	n.tasks.Join(m, n.containers.Adopt)
 	n.setMembership(m) // last: calls that wait for it may start tasks at once
@@ -229,10 +230,11 @@ func (n *Node) retireMembership() error {
 	if m == nil {
 		return nil
 	}
+	err := n.guests.Stop(apiTimeout)
 	kept := n.tasks.LeaveSwarm()
 	n.proxies.Leave()
 	n.setMembership(nil)
-	err := n.sharing.Stop(apiTimeout)
+	err = errors.Join(err, n.sharing.Stop(apiTimeout))
 	if !kept {
 		return errors.Join(err, m.Stop())
 	}

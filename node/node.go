@@ -23,6 +23,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -30,9 +31,11 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/guestlink"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
 	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/guests"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
@@ -69,7 +72,10 @@ type Node struct {
 	cluster    *cluster.Cluster
 	sandboxd   *sandbox.Server      // the socket for the tasks' inits
 	sharing    *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
+	guests     *subsystem.Subsystem // runs gateway; likewise
 	retired    *overlay.Membership  // of the last swarm, while containers use its switch; only runMembership uses it
+
+	gateway atomic.Pointer[guests.Gateway] // nil: in no swarm
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
@@ -144,7 +150,8 @@ func (n *Node) build() (err error) {
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
-		Protocols: map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay}, Warnings: n.warningsForManagers,
+		Protocols:    map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay, guestlink.Protocol: n.acceptGuest},
+		Warnings:     n.warningsForManagers,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,
@@ -155,6 +162,7 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	n.overlay.Swarm, n.overlay.Control = n.cluster, n.cluster
+	n.proxies.Replace = n.replace
 	n.overlay.Leaser = leaser{n.cluster}
 	n.sandboxd, err = n.tasks.Listen()
 	return err

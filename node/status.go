@@ -61,6 +61,9 @@ func (n *Node) Counters() types.Counters {
 	if m := n.current(); m != nil {
 		m.AddCounters(&c, n.tasks.Counters)
 	}
+	if g := n.gateway.Load(); g != nil {
+		c.Guests = g.Counters()
+	}
 	return c
 }
 

@@ -36,6 +36,7 @@ type Replacement struct {
 	lease   model.Lease
 	proxies []*proxy
 	warning string
+	notices chan string
 	target  netip.Addr // of a guest's endpoint
 
 	ctx    context.Context // its cause is Err
@@ -100,7 +101,7 @@ func isDown(o *model.Outline, nodeID string) bool {
 
 // replace takes a service's place. dial gets the replacement for which it connects.
 func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.ServiceOutline, by holder, dial func(*Replacement) Dial) (*Replacement, error) {
-	r := &Replacement{g: g, service: *s, done: make(chan struct{})}
+	r := &Replacement{g: g, service: *s, notices: make(chan string, 1), done: make(chan struct{})}
 	networks := networksOf(o, s)
 	if len(networks) == 0 {
 		return nil, invalid("service %s is on no network and publishes no port in ingress mode, so nothing can lead to another program", s.Name)
@@ -175,6 +176,9 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 		}
 	}
 	r.warning = r.caveats()
+	if r.warning != "" {
+		r.notices <- "WARNING: " + r.warning
+	}
 	return nil
 }
 
@@ -292,8 +296,8 @@ func (r *Replacement) release() {
 // Warning says which connections still go to the tasks, or is empty.
 func (r *Replacement) Warning() string { return r.warning }
 
-// Notices returns no channel: there is nothing to tell.
-func (r *Replacement) Notices() <-chan string { return nil }
+// Notices returns a channel that has the warning, if there is one.
+func (r *Replacement) Notices() <-chan string { return r.notices }
 
 // Done returns a channel that is closed when the replacement has ended.
 func (r *Replacement) Done() <-chan struct{} { return r.done }

@@ -1,0 +1,146 @@
+package node
+
+import (
+	"context"
+	"net"
+
+	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/node/internal/guests"
+	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/node/proxies"
+)
+
+// This file connects a member to the guests that it serves while it is a manager. guestmode.go has the node
+// that is a guest itself.
+
+// startGateway serves guests on a membership's networks.
+func (n *Node) startGateway(ctx context.Context, m *overlay.Membership) *subsystem.Subsystem {
+	g := guests.New(guests.Config{
+		Swarm: n.cluster, Networks: m, Store: n.overlay.Store, Hostname: n.cfg.Hostname, ImagePorts: n.imagePorts, Events: n.events, Log: n.log,
+	})
+	n.gateway.Store(g)
+	return subsystem.Start(ctx, "guests", func(ctx context.Context) error {
+		defer n.gateway.CompareAndSwap(g, nil)
+		return g.Run(ctx)
+	})
+}
+
+// acceptGuest takes a guest's connection to the manager's port.
+func (n *Node) acceptGuest(conn net.Conn) {
+	if g := n.gateway.Load(); g != nil {
+		g.Accept(conn)
+		return
+	}
+	_ = conn.Close() // the guest tries again
+}
+
+func (n *Node) currentGateway() (*guests.Gateway, error) {
+	if g := n.gateway.Load(); g != nil {
+		return g, nil
+	}
+	return nil, overlay.ErrNoSwarm
+}
+
+func (n *Node) guestBackend() (api.GuestBackend, error) { return n.currentGateway() }
+
+// imagePorts returns the ports that an image of this node exposes.
+func (n *Node) imagePorts(name string) (ports []directory.Port) {
+	img, err := n.images.Get(name)
+	if err != nil || img.Config == nil {
+		return nil
+	}
+	for text := range img.Config.Config.ExposedPorts {
+		switch p, err := network.ParsePort(text); {
+		case err != nil: // of an old tool
+		case p.Proto() == network.TCP:
+			ports = append(ports, directory.Port{Protocol: directory.TCP, Target: p.Num()})
+		case p.Proto() == network.UDP:
+			ports = append(ports, directory.Port{Protocol: directory.UDP, Target: p.Num()})
+		}
+	}
+	return ports
+}
+
+// managingGateway returns the gateway for a call about services, which only managers know.
+func (n *Node) managingGateway() (*guests.Gateway, error) {
+	if n.cluster.HasWorkerRole() {
+		return nil, proxies.ErrNotManager
+	}
+	return n.currentGateway()
+}
+
+// replace makes connections to a service arrive at dial, until the session is closed.
+func (n *Node) replace(ctx context.Context, service string, dial guests.Dial) (session api.ProxySession, warning string, err error) {
+	g, err := n.managingGateway()
+	if err != nil {
+		return nil, "", err
+	}
+	r, err := g.Replace(ctx, service, dial)
+	if err != nil {
+		return nil, "", err
+	}
+	return r, r.Warning(), nil
+}
+
+// serviceBackend implements api.ServiceBackend on a member.
+type serviceBackend struct{ *Node }
+
+// Services implements api.ServiceBackend.
+func (b serviceBackend) Services(_ context.Context, networks []string) ([]types.ReachableService, error) {
+	g, err := b.currentGateway()
+	if err != nil {
+		return nil, err
+	}
+	return g.Services(networks)
+}
+
+// Replaceable implements api.ServiceBackend.
+func (b serviceBackend) Replaceable(ctx context.Context, service string) (types.ReplaceTarget, error) {
+	target, _, err := b.replaceable(ctx, service)
+	return target, err
+}
+
+func (b serviceBackend) replaceable(ctx context.Context, service string) (target types.ReplaceTarget, ports []string, err error) {
+	g, err := b.managingGateway()
+	if err != nil {
+		return target, nil, err
+	}
+	return g.Replaceable(ctx, service)
+}
+
+// OpenReplace implements api.ServiceBackend.
+func (b serviceBackend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, api.ProxySession, error) {
+	target, ports, err := b.replaceable(ctx, req.Service)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	if req.Sandbox == "" {
+		return b.proxies.OpenReplace(ctx, target.Service, ports)
+	}
+	return b.replaceBySandbox(ctx, req.Sandbox, target)
+}
+
+// replaceBySandbox makes a sandbox take a service's place, until one of them ends.
+func (n *Node) replaceBySandbox(ctx context.Context, id string, target types.ReplaceTarget) (types.ProxySession, api.ProxySession, error) {
+	t, att, err := n.replacingSandbox(id, target)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	session, _, err := n.replace(ctx, target.Service, n.sandboxDial(att))
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	go func() {
+		select {
+		case <-t.Ended():
+			session.Close()
+		case <-session.Done():
+		}
+	}()
+	return types.ProxySession{Networks: target.Networks}, session, nil
+}
