@@ -89,9 +89,12 @@ func TestProxies(t *testing.T) {
 	run("forward", p.forward)
 	run("expose", p.expose)
 	run("datagrams", p.datagrams)
+	run("PAC file", p.pac)
+	run("forward UDP", p.forwardUDP)
 	run("a thousand connections", p.thousand)
 	run("credentials", p.credentials)
 	run("internal", p.internal)
+	run("the name of a service", p.serviceName)
 	for _, n := range p.nodes {
 		checkStatus(t, n)
 	}
