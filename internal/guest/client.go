@@ -242,7 +242,7 @@ func (c *Client) announceLocked() {
 }
 
 // Store returns the directory: a snapshot for each network of the invitation that exists. Snapshots have
-// no VNI, VTEPs or peers, and only endpoints with names.
+// no real VNI, no VTEPs or peers, and only endpoints with names.
 func (c *Client) Store() *directory.Store { return c.networks.store }
 
 // NetworkChanged checks the connection, or tries the managers at once.

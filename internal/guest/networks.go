@@ -20,6 +20,8 @@ const (
 	// Limits of what a manager can make a guest keep.
 	maxNetworkEndpoints = 1 << 17
 	minMTU              = 68
+	// nominalVNI is in all snapshots. A guest does not learn the swarm's, and 0 means a network without names.
+	nominalVNI = 1
 	// maxYoung limits how long a manager's directory counts as incomplete.
 	maxYoung = 30 * time.Second
 )
@@ -135,7 +137,7 @@ func (ns *networks) beginLocked(id string, info *guestlink.Network) {
 		ns.byID[id] = n
 	}
 	n.base = directory.Snapshot{
-		ID: id, Name: guestlink.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
+		ID: id, VNI: nominalVNI, Name: guestlink.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
 		Internal: info.Internal, Encrypted: info.Encrypted, Attachable: true,
 	}
 	for _, p := range info.Subnets {
