@@ -55,7 +55,7 @@ func (p PAC) script(addr netip.AddrPort) string {
 	}
 	delete(names, "")
 	delete(names, "localhost")
-	domains, subnets := []string{}, [][2]string{}
+	domains, subnets := make([]string, 0, len(p.Domains)), [][2]string{}
 	for _, d := range p.Domains {
 		domains = append(domains, "."+strings.ToLower(d))
 	}
