@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
-// node/e2e tests the daemon with a manager: TestLaptop and TestWine.
+// node/e2e tests the daemon with a manager: TestGuestDaemon and TestWine.
 
 func TestLock(t *testing.T) {
 	p := Paths{StateDir: t.TempDir()}

@@ -29,8 +29,8 @@ type laptop struct {
 
 const laptopPage = "from the laptop"
 
-// TestLaptop runs the daemon of macOS and Windows on Linux.
-func TestLaptop(t *testing.T) {
+// TestGuestDaemon runs the daemon of macOS and Windows on Linux.
+func TestGuestDaemon(t *testing.T) {
 	t.Parallel()
 	l := newLaptop(t)
 	l.env = []string{"OVND_GUEST_ONLY=1"}
@@ -252,7 +252,7 @@ func (l *laptop) end(t *testing.T) {
 	}
 	l.prints("", l.ovnd, "swarm", "leave")
 	l.eventually("the daemon has stopped", func() error {
-		if r := l.call("", l.ovnd, "nc", "web", "80"); !strings.Contains(r.stderr, "no process listens") {
+		if r := l.call("", l.ovnd, "nc", "web", "80"); !strings.Contains(r.stderr, "no node") {
 			return fmt.Errorf("%+v", r)
 		}
 		return nil
