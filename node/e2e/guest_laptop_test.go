@@ -252,7 +252,7 @@ func (l *laptop) end(t *testing.T) {
 	}
 	l.prints("", l.ovnd, "swarm", "leave")
 	l.eventually("the daemon has stopped", func() error {
-		if r := l.call("", l.ovnd, "nc", "web", "80"); !strings.Contains(r.stderr, "no node") {
+		if r := l.call("", l.ovnd, "nc", "web", "80"); !strings.Contains(r.stderr, "No guest is running") {
 			return fmt.Errorf("%+v", r)
 		}
 		return nil
