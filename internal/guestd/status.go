@@ -85,7 +85,7 @@ func warnings(g guest.Status) (list []types.Warning) {
 	switch {
 	case g.Ended:
 		cause, _, _ := strings.Cut(sentence(g.Err), ". Ask ") // the error has a shorter remedy
-		add(types.WarnAccessEnded, cause, `Ask for a new invitation, then run "ovnd down" and "ovnd up --join TOKEN"`)
+		add(types.WarnAccessEnded, cause, `Ask for a new invitation, and run "ovnd up --join TOKEN"`)
 	case g.Manager == "":
 		if connect.Refusal() != nil {
 			add(types.WarnProxyPassword, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)

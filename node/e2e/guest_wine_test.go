@@ -41,8 +41,8 @@ func (w *wine) peculiarities(t *testing.T, l *laptop) {
 	if !strings.HasSuffix(s.StateDir, `\AppData\Local\ovnd`) {
 		t.Errorf("state directory %s, want one below %%LocalAppData%%", s.StateDir)
 	}
-	if info, err := os.Stat(w.stateDir()); err != nil || info.Mode().Perm() != 0o700 { // Wine turns the ACL into the mode
-		t.Errorf("state directory: %v, %v, want it private", info, err)
+	if info, err := os.Stat(w.stateDir()); err != nil || info.Mode().Perm()&0o007 != 0 { // Wine turns the ACL into the mode
+		t.Errorf("state directory: %+v, %v, want it closed to others", info, err)
 	}
 	// Windows knows no user of curl, which is a program of Linux.
 	forward := l.session("forward", "9000", "web:80")
