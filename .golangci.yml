@@ -38,6 +38,7 @@ linters:
     rules:
       # A test fails by what it checks; how its helpers clean up is no result.
       - {path: _test\.go, linters: [errcheck, errorlint, prealloc, unparam]}
+      - {path: ^ovnet/examples/, linters: [errcheck], text: Close}
       - {path: _test\.go, linters: [revive], text: unused-parameter}
 formatters: {enable: [gofumpt, goimports]}
 issues: {uniq-by-line: false, max-issues-per-linter: 0, max-same-issues: 0}

@@ -21,10 +21,10 @@ const (
 	// NIC is the only interface of a stack.
 	NIC = tcpip.NICID(1)
 
-	// Buffers of a TCP endpoint, in bytes. They are allocated when data arrives, and
-	// grow from default to maximum with the throughput.
-	tcpBufferMin     = 4 << 10
+	// TCPBufferDefault is the first size in bytes of a TCP endpoint's buffers. They are
+	// allocated when data arrives, and grow to the maximum with the throughput.
 	TCPBufferDefault = 1 << 20
+	tcpBufferMin     = 4 << 10
 	tcpBufferMax     = 4 << 20
 	udpBuffer        = 256 << 10
 

@@ -32,10 +32,11 @@ type socket struct {
 
 // A direction is the state of a socket's reads, or of its writes.
 type direction struct {
-	turn     sync.Mutex // held during a call, so that one goroutine at a time waits for ready
 	entry    waiter.Entry
 	ready    chan struct{}
 	deadline deadline
+
+	turn sync.Mutex // held during a call, so that one goroutine at a time waits for ready
 }
 
 func (d *direction) register(queue *waiter.Queue, events waiter.EventMask) {
