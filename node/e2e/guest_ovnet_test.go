@@ -155,9 +155,5 @@ func buildOutside(t *testing.T, source string) string {
 // goCommand runs the go command with the modules in its cache. The lab has no network.
 func goCommand(t *testing.T, dir string, args ...string) {
 	t.Helper()
-	cmd := exec.Command("go", args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOSUMDB=off", "GOWORK=off")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("go %s: %v\n%s", args, err, out)
-	}
+	goTool(t, []string{"GOPROXY=off", "GOSUMDB=off", "GOWORK=off"}, append([]string{"-C", dir}, args...)...)
 }
