@@ -27,6 +27,8 @@ import (
 // All tasks run ovnd/whoami.
 const programEnv = "OVNET_TEST_OVND"
 
+const managerAddr = "127.0.0.2:2377"
+
 // patience is far longer than necessary, because a busy machine may not run a process for seconds.
 const patience = 30 * time.Second
 

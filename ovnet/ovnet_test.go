@@ -149,3 +149,20 @@ func TestManyGuests(t *testing.T) {
 		t.Errorf("guests share addresses: %v", addrs)
 	}
 }
+
+// TestReconnect: a connection outlives the guest's connection to the manager. The guest joins via a
+// TCP relay, so its packets begin on the TLS connection.
+func TestReconnect(t *testing.T) {
+	parallelWithManager(t)
+	relay := must(net.Listen("tcp", "127.0.0.1:0"))
+	go func() {
+		guest := must(relay.Accept())
+		relay.Close()
+		manager := must(net.Dial("tcp", managerAddr))
+		go io.Copy(guest, manager)
+		io.CopyN(manager, guest, 1<<20)
+		guest.Close()
+		manager.Close()
+	}()
+	echo(t, dial(t, join(t, ovnet.Config{Managers: []string{relay.Addr().String()}}), "tcp", "web:7"), 3<<20)
+}

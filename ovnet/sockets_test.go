@@ -38,8 +38,12 @@ func TestConn(t *testing.T) {
 
 func TestHalfClose(t *testing.T) {
 	parallelWithManager(t)
-	c := dial(t, join(t, ovnet.Config{}), "tcp4", "web:7")
-	sent := make([]byte, 8<<20)
+	echo(t, dial(t, join(t, ovnet.Config{}), "tcp4", "web:7"), 8<<20)
+}
+
+// echo sends bytes to ovnd/whoami, half-closes, and expects them back.
+func echo(t *testing.T, c net.Conn, size int) {
+	sent := make([]byte, size)
 	rand.Read(sent)
 	go func() {
 		c.Write(sent)
@@ -69,7 +73,7 @@ func TestDialErrors(t *testing.T) {
 	n := join(t, ovnet.Config{})
 	expect(t, "closed port", second(n.Dial("tcp", "web:81")), syscall.ECONNREFUSED)
 	expect(t, "service without tasks", second(n.Dial("tcp", "idle:80")), syscall.ECONNREFUSED)
-	expect(t, "address outside", second(n.Dial("tcp", "127.0.0.2:2377")), syscall.ENETUNREACH)
+	expect(t, "address outside", second(n.Dial("tcp", managerAddr)), syscall.ENETUNREACH)
 	expect(t, "IPv6", second(n.Dial("tcp6", "web:80")), net.UnknownNetworkError("tcp6"))
 	expectText(t, "no port", second(n.Dial("tcp", "web")), "missing port")
 	for _, name := range []string{"nonesuch", "db", "localhost", "example.com"} {
