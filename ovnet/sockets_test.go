@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -56,16 +57,21 @@ func echo(t *testing.T, c net.Conn, size int) {
 
 func TestRoundRobin(t *testing.T) {
 	parallelWithManager(t)
-	n := join(t, ovnet.Config{})
-	counts := make(map[string]int)
-	for range 9 {
-		counts[dial(t, n, "tcp", "web:http").RemoteAddr().String()]++
-	}
-	for _, task := range must(n.Resolver().LookupHost(t.Context(), "tasks.web")) {
-		if counts[task+":80"] != 3 {
-			t.Errorf("connections by task: %v, want 3 for %s", counts, task)
+	// On a busy machine a task may lose its head start. Then a new guest tries again.
+	eventually(t, func() error {
+		n := join(t, ovnet.Config{})
+		defer n.Close()
+		var order []string
+		for range 15 {
+			order = append(order, dial(t, n, "tcp", "web:http").RemoteAddr().(*net.TCPAddr).IP.String())
 		}
-	}
+		tasks := must(n.Resolver().LookupHost(t.Context(), "tasks.web"))
+		slices.Sort(tasks)
+		if !slices.Equal(order, slices.Repeat(order[:3], 5)) || !slices.Equal(slices.Sorted(slices.Values(order[:3])), tasks) {
+			return fmt.Errorf("connections went to %v, want %v in turn", order, tasks)
+		}
+		return nil
+	})
 }
 
 func TestDialErrors(t *testing.T) {
