@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -98,8 +100,15 @@ func TestAccessEnds(t *testing.T) {
 // TestClose is not parallel, so that it can count goroutines.
 func TestClose(t *testing.T) {
 	needsManager(t)
+	process := func() string {
+		return fmt.Sprint(os.Environ(), runtime.GOMAXPROCS(0))
+	}
+	unchanged := process()
 	server := join(t, ovnet.Config{})
 	l := must(server.Listen("tcp", ":80"))
+	if process() != unchanged {
+		t.Error("a guest has changed the process's environment or GOMAXPROCS")
+	}
 	before := goleak.IgnoreCurrent()
 	n := join(t, ovnet.Config{})
 	must(n.HTTPClient().Get("http://web/")).Body.Close()

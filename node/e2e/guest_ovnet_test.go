@@ -157,3 +157,23 @@ func goCommand(t *testing.T, dir string, args ...string) {
 	t.Helper()
 	goTool(t, []string{"GOPROXY=off", "GOSUMDB=off", "GOWORK=off"}, append([]string{"-C", dir}, args...)...)
 }
+
+// TestWineOvnet runs the example, and the tests of its network stack, as Windows programs.
+func TestWineOvnet(t *testing.T) {
+	if os.Getenv("OVND_WINE") == "" && !soaking() {
+		t.Skip("set OVND_WINE=1: building for Windows takes minutes")
+	}
+	t.Parallel()
+	l := newLaptop(t)
+	w := newWine(t, l.node)
+	token := l.manager.must("invite", "create", "-q", "ci", "--network", "staging")
+	l.launch = func(exe string, args ...string) *exec.Cmd {
+		cmd := w.command(exe, args...)
+		cmd.Env = append(cmd.Env, "OVND_JOIN_TOKEN="+token)
+		return cmd
+	}
+	l.prints("web.1.", w.build("github.com/ovnd/ovnd/ovnet/examples/fetch"), "http://web")
+	tests := filepath.Join(w.dir, "userstack.test.exe")
+	goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/userstack")
+	l.prints("--- PASS: TestWinsockCodes", tests, "-test.v")
+}
