@@ -30,7 +30,7 @@ func (b *Backend) Describe(s *types.Status) {
 	s.Proxies = b.States()
 	s.Warnings = append(warnings(g), s.Warnings...)
 	s.Guest = &types.GuestStatus{
-		Invitation: g.Invitation, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace,
+		Invitation: g.Invitation, InvitationID: g.InvitationID, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace,
 		Manager: g.Manager, Link: Link(g), Services: b.reachable(snaps),
 	}
 	s.Networks = make([]types.NetworkState, len(snaps))
