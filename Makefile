@@ -4,16 +4,19 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
+RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/proxyhub ./internal/userstack ./ovnet ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 RELEASES := 5a7e056 a5526c0 69bd0b2
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build packages check test api race lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test api race lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
+
+cross: ## builds and vets for macOS and Windows
+	.ci/cross darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
 packages: build $(BIN)/nfpm ## a .deb and an .rpm in bin/, for GOARCH
 	packaging/packages.sh build
@@ -92,7 +95,7 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 	cd $(BIN)/goals && ./ovnd bench vip --rounds 10 --time 1s --out vip
 	cd $(BIN)/goals && ./ovnd bench scale --out scale
 
-soak: ## the long forms of the tests: hours, not minutes
+soak: cross ## the long forms of the tests: hours, not minutes
 	OVND_SOAK=1 $(GO) test -count=1 -timeout 4h ./...
 
 first-hour: packages ## a new user's first hour in a clean container; needs Docker and debootstrap
