@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -39,6 +40,10 @@ it forwards all ports that the service NAME declares.`,
 				return err
 			}
 			return c.sessions(cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
+				if len(args) == 2 && len(reqs) == 2 && namesThisMachine(ctx, api, reqs[0], reqs[1]) {
+					reqs = reqs[1:]
+					reqs[0].Listen = args[0]
+				}
 				return c.openForwards(ctx, api, reqs)
 			})
 		},
@@ -84,6 +89,30 @@ func isLocal(arg string) bool {
 	}
 	_, err = netip.ParseAddr(host)
 	return err == nil || host == "localhost" || strings.Trim(host, "-0123456789") == "" || strings.Contains(arg, "/")
+}
+
+// lookupTimeout limits the lookup of a name that may be this machine's.
+const lookupTimeout = time.Second
+
+// namesThisMachine reports whether `forward HOST:PORT NAME:PORT` is one forward that listens on HOST,
+// rather than two: HOST resolves to an address of this machine, and is no other service.
+func namesThisMachine(ctx context.Context, api *ovnd.Client, first, second types.ForwardRequest) bool {
+	host, _, err := net.SplitHostPort(first.Target)
+	name, _, wrong := net.SplitHostPort(second.Target)
+	if err != nil || wrong != nil || first.Protocol != "" {
+		return false
+	}
+	services, _ := api.Services(ctx, first.Networks) // the forward reports an error
+	if host != name && slices.Contains(serviceNames(services), host) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0"))
+	if err == nil {
+		_ = ln.Close() // it has accepted nothing
+	}
+	return err == nil
 }
 
 // openForwards opens all forwards, and prints them if that succeeds.
