@@ -141,6 +141,11 @@ func (c *cli) describeNode(ctx context.Context, cfg doctor.Config) (doctor.Confi
 		fmt.Fprintf(c.err, "The running node does not answer, so its peers are not checked: %v\n", err)
 		return cfg, nil
 	}
+	if s.Guest != nil { // it needs no ports and has no peers
+		cfg.NodePID, cfg.Roaming = s.PID, true
+		cfg.Health = guestFindings(context.WithoutCancel(ctx), s)
+		return cfg, nil
+	}
 	return withNode(cfg, s), nil
 }
 

@@ -26,8 +26,9 @@ func newForwardCommand(c *cli) *cobra.Command {
 interrupt it. LOCAL is a port of 127.0.0.1, ADDR:PORT or the path of a unix
 socket. Only programs of this user can connect.
 
-Without LOCAL it listens on PORT, or says which port it took instead. Without PORT
-it forwards all ports that the service NAME declares.`,
+Without LOCAL it listens on PORT. If it cannot, it takes PORT + 8000 for a port below
+1024, and else a free port. Without PORT it forwards all ports that the service NAME
+declares.`,
 		Example: `  ovnd forward 5432 db:5432
   ovnd forward db:5432 cache:6379 8080 web:80 5353 dns:53/udp
   ovnd forward web
@@ -197,8 +198,8 @@ func (c *cli) openForward(ctx context.Context, api *ovnd.Client, req types.Forwa
 			first = cmp.Or(first, err)
 			continue
 		}
-		if first != nil {
-			fmt.Fprintf(c.err, "WARNING: %s gets another local port than %d: %s\n", req.Target, port, withoutDaemon(first))
+		if p == 0 {
+			fmt.Fprintf(c.err, "WARNING: %s gets a free local port instead of %d: %s\n", req.Target, port, withoutDaemon(first))
 		}
 		return s, nil
 	}

@@ -63,7 +63,8 @@ invitation, which "ovnd invite create" prints on a manager. HOST:PORT overrides 
 addresses in it. Later "ovnd up" alone returns, and a new invitation replaces the old.
 
 Each option can also come from the environment, as OVND_PROXY, or from a file: see
-"ovnd config init". The guest remembers --dns and --proxy; an empty value forgets.`,
+"ovnd config init". The guest remembers --hostname, --dns and --proxy; an empty value
+forgets.`,
 		Example: `  ovnd up --join OVNDINV-1-...
   ovnd up --join-token-file invitation.txt --proxy 1080 swarm.example.com`,
 		Args: func(cmd *cobra.Command, args []string) error {

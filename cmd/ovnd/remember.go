@@ -15,7 +15,7 @@ import (
 )
 
 // rememberedOptions are stored in the state directory for the node's next start. The node
-// itself stores its name, labels and addresses.
+// itself stores its name, labels and addresses; the name of a guest without a node is stored here.
 var rememberedOptions = []string{
 	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
 	"proxy", "proxy-network", "publish-addr", "registry-mirror",
@@ -54,7 +54,7 @@ func remember(c *cli, flags *pflag.FlagSet, given []string) error {
 	values := recall(c, flags)
 	changed := false
 	for _, name := range given {
-		if !slices.Contains(rememberedOptions, name) {
+		if !slices.Contains(rememberedOptions, name) && (name != "hostname" || !guestOnly()) {
 			continue
 		}
 		changed = true

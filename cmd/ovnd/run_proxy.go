@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -88,6 +89,10 @@ func (c *cli) replace(ctx context.Context, api *ovnd.Client, req types.ReplaceRe
 	return c.watchSession(ctx, s, "the command no longer replaces service "+req.Service), nil
 }
 
+// exitGrace delays the warning about a lost session. The node ends a sandbox's session when the
+// command ends, and may notice that before this process does.
+const exitGrace = 500 * time.Millisecond
+
 // watchSession prints a session's notices, and a warning that begins with lost if the node ends it.
 // stop closes the session.
 func (c *cli) watchSession(ctx context.Context, s *ovnd.Session, lost string) (stop func()) {
@@ -95,8 +100,14 @@ func (c *cli) watchSession(ctx context.Context, s *ovnd.Session, lost string) (s
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := s.Wait(ctx, func(text string) { fmt.Fprintln(c.err, "ovnd:", text) }); err != nil {
+		err := s.Wait(ctx, func(text string) { fmt.Fprintln(c.err, "ovnd:", text) })
+		if err == nil {
+			return
+		}
+		select {
+		case <-time.After(exitGrace):
 			fmt.Fprintf(c.err, "ovnd: WARNING: %s: %v\n", lost, err)
+		case <-ctx.Done():
 		}
 	}()
 	return func() {

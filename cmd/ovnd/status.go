@@ -94,7 +94,7 @@ func printTables(tw io.Writer, s types.Status) {
 	if s.Guest != nil {
 		printGuest(tw, s)
 		printReachable(tw, s.Guest.Services)
-		printPortStates(tw, s.Ports)
+		printPortStates(tw, slices.DeleteFunc(slices.Clone(s.Ports), func(p types.PortState) bool { return p.Network == "" }))
 		printProxies(tw, s.Proxies)
 		return
 	}

@@ -19,7 +19,7 @@ func printGuest(w io.Writer, s types.Status) {
 	line("Guest", strings.TrimSpace(s.Hostname+" "+s.NodeID))
 	line("Invitation", g.Invitation)
 	if accessEnded(s) {
-		line("Access", "ended: "+s.Error)
+		line("Access", strings.TrimPrefix(s.Error, "access has "))
 	} else {
 		line("Access", strings.TrimSpace(cmp.Or(until(g.ExpiresAt, time.Now()), "no end date")))
 		line("Manager", guestConnection(s))

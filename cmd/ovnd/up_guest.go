@@ -156,5 +156,5 @@ func (c *cli) tellGuest(how string, s types.Status) error {
 
 // endedError says why a guest's access has ended.
 func endedError(s types.Status) error {
-	return fmt.Errorf("%s\nWith a new invitation: ovnd up --join TOKEN", s.Error)
+	return fmt.Errorf("%s\nTo use a new invitation: ovnd up --join TOKEN", s.Error)
 }

@@ -95,7 +95,7 @@ func replaceAsGuest(m, g *node, service string) {
 	second.stdin.Close()
 	m.mustPrint("removed", "guest", "ls", "-a", "--filter", "invitation="+g.name, "--format", "{{.EndReason}}")
 	g.waitMentions("removed", "status")
-	g.mustRefuse("With a new invitation", "up")
+	g.mustRefuse("To use a new invitation", "up")
 }
 
 func changeInvitation(m, g *node) {
