@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
 // readyEnv has the number of the descriptor or handle on which a node in the background
@@ -56,7 +58,7 @@ func (r *reporter) send(report startReport) {
 // start, or if ctx ends, nothing is left running.
 func startInBackground(ctx context.Context, args []string, joinToken string, paths nodePaths) error {
 	child := exec.Command(ownProgram())
-	child.Args, _ = withoutToken(append(append([]string{os.Args[0]}, args...), "--foreground"))
+	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
 	if joinToken != "" {
 		child.Env = append(child.Env, movedTokenEnv+"="+joinToken)

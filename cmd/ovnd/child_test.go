@@ -26,7 +26,6 @@ import (
 // childMain replaces a node in the background.
 func childMain(kind string) {
 	if kind == "arguments" { // the arguments that other users see, then the token
-		hideTokenArgument()
 		cmdline, _ := os.ReadFile("/proc/self/cmdline")
 		fmt.Println(strings.Join(strings.Split(strings.TrimRight(string(cmdline), "\x00"), "\x00")[1:], " "), os.Getenv(movedTokenEnv))
 		os.Exit(0)

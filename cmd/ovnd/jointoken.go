@@ -6,75 +6,24 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
-// A join token admits its holder to the swarm. Every user of a machine can read the
-// arguments of every process, but only the process's own user can read its environment.
-// So a token may come from a file, standard input or the environment, and a token in
-// the arguments is moved to the environment.
+// See package tokenarg.
 const (
-	// joinTokenEnv is the variable in which users can pass a token.
-	joinTokenEnv = "OVND_JOIN_TOKEN"
-	// movedTokenEnv passes a token that was an argument, or that the process had read
-	// before it restarted itself. It takes precedence over all other sources.
-	movedTokenEnv = "OVND_MOVED_JOIN_TOKEN"
-	// hiddenToken replaces the token in the arguments.
-	hiddenToken = "(hidden)"
+	joinTokenEnv  = tokenarg.Env
+	movedTokenEnv = tokenarg.MovedEnv
+	hiddenToken   = tokenarg.Hidden
 
 	tokenFileHelp = `Read the join token from a file, "-" for standard input (env ` + joinTokenEnv + ` has the token itself)`
 )
 
 // maxTokenFile limits a token file, in bytes. No join token is that long.
 const maxTokenFile = 4096
-
-// withoutToken replaces the token of `up --join` or `swarm join --token` in the command
-// line args, and returns it separately. Without a token in args, token is empty.
-func withoutToken(args []string) (clean []string, token string) {
-	flag := tokenFlag(args)
-	if flag == "" {
-		return args, ""
-	}
-	for i, a := range args {
-		if value, ok := strings.CutPrefix(a, flag+"="); ok {
-			token = value
-			clean = slices.Clone(args)
-			clean[i] = flag + "=" + hiddenToken
-		} else if a == flag && i+1 < len(args) {
-			token = args[i+1]
-			clean = slices.Clone(args)
-			clean[i+1] = hiddenToken
-		}
-	}
-	if token == "" || token == hiddenToken {
-		return args, ""
-	}
-	return clean, token
-}
-
-// tokenFlag returns the name of the flag for a join token in the command line's
-// command, or "" if the command has none.
-func tokenFlag(args []string) string {
-	var words []string
-	for i := 1; i < len(args) && len(words) < 2; i++ {
-		switch a := args[i]; {
-		case slices.Contains([]string{"-H", "--host", "--state-dir", "--log-level"}, a):
-			i++ // its value
-		case !strings.HasPrefix(a, "-"):
-			words = append(words, a)
-		}
-	}
-	switch {
-	case len(words) > 0 && words[0] == "up":
-		return "--join"
-	case slices.Equal(words, []string{"swarm", "join"}):
-		return "--token"
-	}
-	return ""
-}
 
 // A tokenSource has the values of the flags for join tokens.
 type tokenSource struct {

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
 func TestWithoutToken(t *testing.T) {
@@ -29,7 +31,7 @@ func TestWithoutToken(t *testing.T) {
 			tc.want = tc.args
 		}
 		args := strings.Fields(tc.args)
-		clean, token := withoutToken(args)
+		clean, token := tokenarg.Remove(args)
 		if got := strings.Join(clean, " "); got != tc.want || token != tc.token {
 			t.Errorf("%s: %q, %q", tc.args, got, token)
 		}

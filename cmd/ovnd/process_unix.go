@@ -39,21 +39,6 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 // terminate asks a process to stop.
 func terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
 
-// hideTokenArgument executes this program again in the same process if its arguments
-// contain a join token, and passes the token in the environment.
-func hideTokenArgument() {
-	args, token := withoutToken(os.Args)
-	if token == "" {
-		return
-	}
-	err := os.Setenv(movedTokenEnv, token)
-	if err == nil {
-		err = syscall.Exec(ownProgram(), args, os.Environ())
-	}
-	fmt.Fprintf(os.Stderr, "WARNING: other users of this machine can read the join token in the arguments of this process (%v): use --join-token-file or %s\n", err, joinTokenEnv)
-	_ = os.Unsetenv(movedTokenEnv)
-}
-
 // renewLog starts a new log file as standard output and error, so that the trace of a panic
 // is in it, too.
 func renewLog(paths nodePaths) error {

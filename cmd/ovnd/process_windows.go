@@ -29,9 +29,6 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 // terminate ends a process. Windows has no signal for one without a console.
 func terminate(p *os.Process) error { return p.Kill() }
 
-// hideTokenArgument does nothing: only administrators can read the arguments of another user's process.
-func hideTokenArgument() {}
-
 // renewLog copies the log and empties it, because Windows does not rename an open file.
 func renewLog(paths nodePaths) error {
 	text, err := os.ReadFile(paths.LogFile)

@@ -31,7 +31,6 @@ func roles() []role {
 		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
 		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return probe(os.Args[2:]) }},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
-		{"process with a join token in its arguments", always, func() int { hideTokenArgument(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
 		{"node and command line", always, commandLine},
 	}

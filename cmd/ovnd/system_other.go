@@ -31,10 +31,7 @@ func newSystemCommands(c *cli) systemCommands { return newGuestOnlyCommands(c) }
 
 // roles lists all roles. A process takes the first one that matches.
 func roles() []role {
-	return []role{
-		{"process with a join token in its arguments", always, func() int { hideTokenArgument(); return notThis }},
-		{"guest and command line", always, commandLine},
-	}
+	return []role{{"guest and command line", always, commandLine}}
 }
 
 // start runs the job. There are no sandboxes.

@@ -91,7 +91,7 @@ func replaceAsGuest(m, g *node, service string) {
 	second := g.sandbox([]string{"--replace", service}, "sh", "-c", script)
 	second.waitOutput("green at ")
 	m.must("guest", "rm", g.name)
-	second.waitOutput("no longer replaces service " + service)
+	second.waitOutput("a manager has removed this guest")
 	second.stdin.Close()
 	m.mustPrint("removed", "guest", "ls", "-a", "--filter", "invitation="+g.name, "--format", "{{.EndReason}}")
 	g.waitMentions("removed", "status")
