@@ -92,7 +92,7 @@ b2        bob       ci           a          192.0.2.7   -         ended 3 hours 
 	if r := n.run(t, "guest", "ls", "--format", "json"); !strings.Contains(r.out, `"Name":"alice"`) {
 		t.Errorf("%+v", r)
 	}
-	if r := n.run(t, "guest", "ls", "--format", "{{.Nmae}}"); r.code == 0 {
+	if r := n.run(t, "guest", "ls", "--format", "{{.Size}}"); r.code == 0 {
 		t.Errorf("an unknown field: %+v", r)
 	}
 	n.run(t, "guest", "ls", "-f", "os=x").want(t, "", "invalid filter 'os': want id, invitation, name, network, state\n", 1)

@@ -39,7 +39,7 @@ is no node.`,
 			if err != nil {
 				return &exitError{exitFailed, "ovnd nc: " + withoutDaemon(err)}
 			}
-			defer s.Close()
+			defer s.Close() //nolint:errcheck // pipe has reported the result
 			if err := c.pipe(s); err != nil {
 				return &exitError{exitFailed, "ovnd nc: " + err.Error()}
 			}

@@ -21,7 +21,7 @@ func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *run
 		case accessEnded(s):
 			return exitOwnFailure, endedError(s)
 		}
-		if err := f.connect(&job.attach, s.Guest.Networks); err != nil {
+		if err := f.connect(&job.attach, existingNetworks(s)); err != nil {
 			return exitOwnFailure, err
 		}
 	}
@@ -37,6 +37,18 @@ func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *run
 		return f.runWithProxy(ctx, c, api, job)
 	}
 	return exitOwnFailure, err
+}
+
+// existingNetworks returns a guest's networks without those that were removed. If none is left it
+// returns all, so that the node says why they fail.
+func existingNetworks(s types.Status) []string {
+	names := slices.DeleteFunc(slices.Clone(s.Guest.Networks), func(name string) bool {
+		return !slices.ContainsFunc(s.Networks, func(n types.NetworkState) bool { return n.Name == name })
+	})
+	if len(names) == 0 {
+		return s.Guest.Networks
+	}
+	return names
 }
 
 func (f *runFlags) runInSandbox(ctx context.Context, c *cli, api *ovnd.Client, job *runJob, spec sandbox.Spec) (code int, err error) {
