@@ -33,7 +33,9 @@ jobs:
       - name: Install
         run: go install ./cmd/ovnd
       - name: Test the portable packages
-        run: go test -short PORTABLE
+        run: >-
+          go test -short ./encap ./discovery/directory ./internal/localsock ./internal/userstack ./internal/guestnet
+          ./internal/proxyhub ./internal/guestd ./netstack/proxy ./netstack/udpflow
       - name: Try the program
         run: .ci/laptop
         env:
