@@ -16,6 +16,7 @@ type devicePort struct {
 // ConnectDevice connects the queues of a sandbox's device to the switch, until the result
 // is closed. session opens sockets inside the sandbox.
 func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
+	m.wake()
 	end := localEnd{session: session, alias: cfg.Alias}
 	var closer io.Closer
 	if isVeth {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +43,7 @@ type Membership struct {
 	ownAddr func() netip.Addr // of the machine
 
 	dataPath, directory, gateway *subsystem.Subsystem
+	wake                         func() // see startSwitch
 
 	ended chan struct{} // closed when an essential subsystem has ended
 }
@@ -151,6 +153,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 // start starts the subsystems. Retire has to stop each that talks to other machines.
 func (m *Membership) start(ctx context.Context) {
 	m.startSwitch(ctx)
+	m.wake()
 	m.relay = subsystem.Start(ctx, "relay", m.traverse.relay.Run)
 	m.paths = subsystem.Start(ctx, "NAT traversal", m.traverse.run)
 	m.sessions = subsystem.Start(ctx, "sessions", m.sealing.engine.Run)
@@ -160,11 +163,23 @@ func (m *Membership) start(ctx context.Context) {
 	m.ended = subsystem.AnyEnded(m.dataPath, m.sessions, m.gossip, m.directory, m.gateway)
 }
 
-// startSwitch starts the subsystems that forward within this machine.
+// startSwitch starts the subsystems that forward within this machine. Those with threads and timers wait for
+// the first call of wake, so that a guest without sandboxes takes no CPU time.
 func (m *Membership) startSwitch(ctx context.Context) {
-	m.dataPath = subsystem.Start(ctx, "data path", m.sw.Run)
+	woken := make(chan struct{})
+	m.wake = sync.OnceFunc(func() { close(woken) })
+	whenWoken := func(run func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			select {
+			case <-woken:
+			case <-ctx.Done(): // run then only cleans up
+			}
+			return run(ctx)
+		}
+	}
+	m.dataPath = subsystem.Start(ctx, "data path", whenWoken(m.sw.Run))
 	m.directory = subsystem.Start(ctx, "directory", m.follow)
-	m.gateway = subsystem.Start(ctx, "gateway bridge", m.bridge.run)
+	m.gateway = subsystem.Start(ctx, "gateway bridge", whenWoken(m.bridge.run))
 }
 
 // Ended returns a channel that is closed when an essential subsystem has ended.

@@ -36,6 +36,7 @@ type HostConfig struct {
 
 // StartHost connects a new network stack to the switch.
 func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
+	m.wake()
 	h := &StackHost{}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
