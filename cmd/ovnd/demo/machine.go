@@ -18,7 +18,7 @@ import (
 // demoEnv is set to the demo's directory in every process of a demo.
 const demoEnv = "OVND_DEMO"
 
-// A machine is one node with an address of its own.
+// A machine is one node with an address of its own, or a guest, which needs none.
 type machine struct {
 	name, self, readyEnv string
 	addr                 netip.Addr
@@ -62,7 +62,10 @@ func (m *machine) upWithToken(ctx context.Context, token string, args ...string)
 		return err
 	}
 	defer ours.Close()
-	up := []string{"up", "--foreground", "--hostname", m.name, "--advertise-addr", m.addr.String()}
+	up := []string{"up", "--foreground", "--hostname", m.name}
+	if m.addr.IsValid() {
+		up = append(up, "--advertise-addr", m.addr.String())
+	}
 	if m.tun != "" {
 		up = append(up, "--tun", m.tun)
 	}

@@ -70,6 +70,7 @@ func (w *walk) steps() []step {
 		{"The virtual address: each task in turn", false, w.throughVIP},
 		{"The published port, on every node", false, w.throughIngress},
 		{"Outside addresses, through the gateway bridge", false, w.outside},
+		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.createDNSRR},
 		{"Scale up, and down again", false, w.scale},
 		{"A task dies and is replaced", false, w.killTask},

@@ -25,6 +25,7 @@ func (w *walk) bareSteps() []step {
 		{"The tasks share this machine's ports", false, w.localPorts},
 		{"The virtual address, by a task's proxy: each task in turn", false, w.throughProxy},
 		{"The published port, on every node", false, w.throughIngress},
+		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.bareDNSRR},
 		{"Scale up, and down again", false, w.bareScale},
 		{"A task dies and is replaced", false, w.bareKill},
