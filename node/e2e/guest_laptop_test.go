@@ -46,6 +46,34 @@ func TestGuestDaemon(t *testing.T) {
 		l.waitReady()
 	}
 	l.scenario(t)
+	run := subtests(t, l.node, l.manager)
+	run("a manager's program replaces the service", l.replaceOnManager)
+	run("no manager", l.noManager)
+}
+
+func (l *laptop) replaceOnManager(t *testing.T) {
+	const page = "from the manager"
+	m := l.manager
+	m.attend(exec.Command(l.user, "serve", "127.0.0.1:3000", page)).waitOutput("serving")
+	s := m.attend(m.command(context.Background(), "expose", "--replace", "web:80", "3000"))
+	s.waitOutput("Ctrl-C")
+	l.waitPublished(page)
+	m.expectInStatus("web 80/tcp")
+	terminateAll(t, s)
+	l.waitPublished("task: web.1")
+}
+
+func (l *laptop) noManager(*testing.T) {
+	l.boot("--ephemeral", "--join", l.manager.must("invite", "create", "-q", "job", "--network", "staging"))
+	l.manager.kill()
+	l.eventually("the status says that no manager answers", func() error {
+		s, err := l.tryStatus()
+		if err == nil && (s.State != "pending" || len(s.Warnings) != 1 || s.Warnings[0].Code != types.WarnNoManager) {
+			err = fmt.Errorf("state %s, warnings %+v", s.State, s.Warnings)
+		}
+		return err
+	})
+	l.down()
 }
 
 // goTool runs the go command with further environment variables.
@@ -167,6 +195,7 @@ func (l *laptop) proxy(t *testing.T) {
 	withPassword := l.proxyURL()
 	for url, want := range map[string]string{
 		"http://tasks.web/": "200", "http://web:81/": "connection refused", "http://127.0.0.1:1080/": "403", "http://nowhere.invalid/": "no such name",
+		"http://" + l.manager.addr + ":8080/": "task: web.1", // outside of the networks
 	} {
 		if r := l.curl(withPassword, url, "-w", "%{http_code}"); !strings.Contains(r.stdout, want) {
 			t.Errorf("%s: %+v, want %q", url, r, want)
