@@ -21,7 +21,7 @@ func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *run
 		case accessEnded(s):
 			return exitOwnFailure, endedError(s)
 		}
-		if err := f.connect(&job.attach, existingNetworks(s)); err != nil {
+		if err := f.connect(&job.attach, existingNetworks(ctx, api, s.Guest.Networks)); err != nil {
 			return exitOwnFailure, err
 		}
 	}
@@ -41,12 +41,13 @@ func (f *runFlags) start(ctx context.Context, c *cli, api *ovnd.Client, job *run
 
 // existingNetworks returns a guest's networks without those that were removed. If none is left it
 // returns all, so that the node says why they fail.
-func existingNetworks(s types.Status) []string {
-	names := slices.DeleteFunc(slices.Clone(s.Guest.Networks), func(name string) bool {
-		return !slices.ContainsFunc(s.Networks, func(n types.NetworkState) bool { return n.Name == name })
+func existingNetworks(ctx context.Context, api *ovnd.Client, invited []string) []string {
+	names := slices.DeleteFunc(slices.Clone(invited), func(name string) bool {
+		_, err := api.Services(ctx, []string{name})
+		return err != nil
 	})
 	if len(names) == 0 {
-		return s.Guest.Networks
+		return invited
 	}
 	return names
 }

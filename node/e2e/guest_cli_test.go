@@ -88,6 +88,7 @@ func replaceAsGuest(m, g *node, service string) {
 
 	g.must("down")
 	g.mustPrint("up again, as a guest", "up")
+	g.mustPrint(g.name, "status", "--format", "{{.Hostname}}")
 	second := g.sandbox([]string{"--replace", service}, "sh", "-c", script)
 	second.waitOutput("green at ")
 	m.must("guest", "rm", g.name)
@@ -101,11 +102,16 @@ func replaceAsGuest(m, g *node, service string) {
 func changeInvitation(m, g *node) {
 	g.t.Helper()
 	file := filepath.Join(filepath.Dir(g.stateDir), "invitation")
-	token := m.must("invite", "create", "-q", g.name+"-2", "--network", "other", "--expires", "never")
+	gone := g.name + "-gone"
+	m.must("network", "create", gone)
+	token := m.must("invite", "create", "-q", g.name+"-2", "--network", gone+",other,staging", "--expires", "never")
+	m.must("network", "rm", gone)
 	if err := os.WriteFile(file, []byte(token), 0o600); err != nil {
 		g.t.Fatal(err)
 	}
-	g.mustPrint("Joined as a guest. Networks: other.", "up", "--hostname", g.name, "--join-token-file", file)
+	g.mustPrint("Joined as a guest. Networks: ", "up", "--join-token-file", file)
+	g.must("run", "--network", "other", "--", "true")
+	g.mustPrint("service: web-"+g.name, "run", "--", "curl", "-fsS", "http://web-"+g.name+"/") // on all networks that exist
 	g.mustPrint("checks", "doctor")
 	g.must("swarm", "leave")
 	m.waitPrints("", "guest", "ls", "-q", "--filter", "invitation="+g.name+"-2")
