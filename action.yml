@@ -1,16 +1,19 @@
 name: ovnd
-description: Start a node of a rootless Docker Swarm on the runner, so that its steps reach the swarm's networks, or make one of their own.
+description: Let a job's steps reach the networks of a swarm as a guest, or start a node of a rootless Docker Swarm on the runner.
 branding: {icon: share-2, color: blue}
 
 inputs:
+  invitation:
+    description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end.
+    default: ""
   version:
     description: Release to take, such as 1.2.3. "source" builds the action's own commit, which needs Go on the runner; so does "latest" while there is no release.
     default: latest
   join:
-    description: Address of a manager, HOST:PORT. Empty starts a swarm.
+    description: Address of a manager, HOST:PORT. An invitation has its own. Without both the runner starts a swarm.
     default: ""
   token:
-    description: Join token of the swarm that "join" names, from a secret or from the output "token" of another job.
+    description: Token with which the runner joins the swarm that "join" names as a worker, from a secret or from the output "token" of another job.
     default: ""
   passphrase:
     description: Encrypts the output "token", and decrypts the input "token" in the other job. Without it GitHub keeps the token from other jobs. Keep it in a secret.

@@ -96,7 +96,7 @@ func (r *runner) output(name string) string {
 	return ""
 }
 
-// The action's steps start a node that later steps use, and another job joins its
+// The action's steps start a node that later steps use. Another job is its guest, and a third joins its
 // swarm with the token that the first job's output has, encrypted.
 func TestAction(t *testing.T) {
 	t.Parallel()
@@ -131,22 +131,43 @@ func TestAction(t *testing.T) {
 	if !strings.HasPrefix(sealed, "encrypted:") || strings.Contains(sealed, token) {
 		t.Errorf("GitHub drops the output %q, which has the masked token", sealed)
 	}
-	testJoiningJob(t, r, map[string]string{
+	release := t.TempDir()
+	r.run(`cd "$RELEASE"; tar -C "$RUNNER_TEMP/ovnd/bin" -c ovnd | gzip -1 >ovnd_1.2.3_linux_$ARCH.tar.gz; sha256sum *.gz >checksums.txt`,
+		map[string]string{"RELEASE": release, "ARCH": runtime.GOARCH})
+	testGuestJob(t, r, release)
+	testJoiningJob(t, r, release, map[string]string{
 		"join": address(9) + ":2377", "token": sealed, "passphrase": inputs["passphrase"],
 		"args": "--advertise-addr " + address(10) + "\n--hostname other\n",
 	})
 }
 
-// testJoiningJob runs a job that downloads the program of the first one as a release, joins its
-// swarm, and leaves at its end.
-func testJoiningJob(t *testing.T, first *runner, inputs map[string]string) {
-	release := t.TempDir()
-	first.run(`cd "$RELEASE"; tar -C "$RUNNER_TEMP/ovnd/bin" -c ovnd | gzip -1 >ovnd_1.2.3_linux_$ARCH.tar.gz; sha256sum *.gz >checksums.txt`,
-		map[string]string{"RELEASE": release, "ARCH": runtime.GOARCH})
-	other := newRunner(t)
-	other.serveReleases(release, "https://github.com/ovnd/ovnd/releases/tag/v1.2.3")
-	t.Cleanup(func() { other.step("post", inputs) })
-	other.step("main", inputs)
+// startJob runs the main step of a job that downloads the program from a release.
+func startJob(t *testing.T, release string, inputs map[string]string) *runner {
+	t.Helper()
+	job := newRunner(t)
+	job.serveReleases(release, "https://github.com/ovnd/ovnd/releases/tag/v1.2.3")
+	t.Cleanup(func() { job.step("post", inputs) })
+	job.step("main", inputs)
+	return job
+}
+
+// testGuestJob runs a job that uses the first one's network by an invitation, and leaves at its end.
+func testGuestJob(t *testing.T, first *runner, release string) {
+	invitation := strings.TrimSpace(first.run("ovnd invite create -q --network app ci", nil))
+	inputs := map[string]string{"invitation": invitation, "network": "app"}
+	job := startJob(t, release, inputs)
+	if page := job.run(`eval "$(ovnd env)"; curl -sS http://web/`, nil); !strings.Contains(page, "service: web\n") {
+		t.Errorf("the guest's first request got %q", page)
+	}
+	job.step("post", inputs)
+	eventually(t, "the job's access has ended", func() bool {
+		return strings.Contains(first.run(`curl -sS --unix-socket "$OVND_STATE_DIR/run/ovnd.sock" http://node/ovnd/guests`, nil), `"State":"ended"`)
+	})
+}
+
+// testJoiningJob runs a job that joins the first one's swarm, and leaves at its end.
+func testJoiningJob(t *testing.T, first *runner, release string, inputs map[string]string) {
+	other := startJob(t, release, inputs)
 	nodes := func() string { return first.run("ovnd node ls --format '{{.Hostname}} {{.Status}}'", nil) }
 	if !strings.Contains(nodes(), "other Ready") {
 		t.Errorf("the swarm's nodes are:\n%s", nodes())

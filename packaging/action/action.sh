@@ -3,8 +3,8 @@
 set -euo pipefail
 
 VERSION=${INPUT_VERSION:-latest} JOIN=${INPUT_JOIN:-} TOKEN=${INPUT_TOKEN:-} NETWORK=${INPUT_NETWORK:-}
-ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-}
-unset INPUT_TOKEN INPUT_PASSPHRASE # the node must not inherit them
+ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION:-}
+unset INPUT_INVITATION INPUT_TOKEN INPUT_PASSPHRASE # the node must not inherit them
 export OVND_STATE_DIR="$RUNNER_TEMP/ovnd/state"
 bin="$RUNNER_TEMP/ovnd/bin"
 releases=https://github.com/ovnd/ovnd/releases
@@ -66,10 +66,16 @@ start_node() {
 		[[ "$TOKEN" == SWMTKN-* ]] || { echo "::error::the token cannot be decrypted: is the passphrase the other job's?"; exit 1; }
 		echo "::add-mask::$TOKEN"
 	fi
-	# An ephemeral node leaves the swarm when the post step stops it. If the runner
-	# just ends, a manager removes the node.
-	if [ -n "$JOIN" ]; then
-		OVND_JOIN_TOKEN=$TOKEN ovnd up --ephemeral "${options[@]}" "$JOIN"
+	if [ -n "$INVITATION" ]; then
+		[ -z "$TOKEN" ] || { echo "::error::give this action either an invitation or a token"; exit 1; }
+		[[ "$INVITATION" == OVNDINV-* ]] || { echo "::error::the invitation does not begin with OVNDINV-: \"ovnd invite create -q\" prints one"; exit 1; }
+		echo "::add-mask::$INVITATION"
+		TOKEN=$INVITATION
+	fi
+	# An ephemeral node or guest leaves the swarm when the post step stops it. If the runner
+	# just ends, a manager removes it.
+	if [ -n "$JOIN$TOKEN" ]; then
+		OVND_JOIN_TOKEN=$TOKEN ovnd up --ephemeral "${options[@]}" ${JOIN:+"$JOIN"}
 	else
 		ovnd up --ephemeral "${options[@]}"
 		token=$(ovnd swarm join-token -q worker)
