@@ -11,6 +11,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager"
 
 	"github.com/ovnd/ovnd/internal/alpn"
+	"github.com/ovnd/ovnd/internal/gate"
 )
 
 const (
@@ -20,6 +21,9 @@ const (
 	managerPoll = 2 * time.Millisecond
 	// acceptDelay is the pause after a failed accept, for example with too many open files.
 	acceptDelay = 100 * time.Millisecond
+	// Connections that have not sent their ClientHello yet: in all, and from one address.
+	maxSilent       = 1024
+	maxSilentOfAddr = 256
 )
 
 // A swarmPort is a manager's TCP port, for one run of the SwarmKit node. It passes connections that
@@ -31,6 +35,7 @@ type swarmPort struct {
 	addr      netip.AddrPort
 	protocols map[string]func(net.Conn)
 	manager   func() *manager.Manager // nil while none runs
+	silent    gate.Gate
 
 	mu       sync.Mutex
 	listener *net.TCPListener // nil: closed
@@ -95,7 +100,13 @@ func (p *swarmPort) accept(l *net.TCPListener) {
 
 // route passes a connection to the server of its protocol.
 func (p *swarmPort) route(socket *net.TCPConn) {
+	leave, ok := p.silent.Enter(socket.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(), maxSilent, maxSilentOfAddr)
+	if !ok {
+		_ = socket.Close()
+		return
+	}
 	offered, conn, err := alpn.Peek(socket)
+	leave()
 	if err != nil {
 		_ = socket.Close()
 		return
