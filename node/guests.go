@@ -75,16 +75,12 @@ func (n *Node) managingGateway() (*guests.Gateway, error) {
 }
 
 // replace makes connections to a service arrive at dial, until the session is closed.
-func (n *Node) replace(ctx context.Context, service string, dial guests.Dial) (session api.ProxySession, warning string, err error) {
+func (n *Node) replace(ctx context.Context, service string, dial guests.Dial) (api.ProxySession, error) {
 	g, err := n.managingGateway()
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	r, err := g.Replace(ctx, service, dial)
-	if err != nil {
-		return nil, "", err
-	}
-	return r, r.Warning(), nil
+	return g.Replace(ctx, service, dial)
 }
 
 // serviceBackend implements api.ServiceBackend on a member.
@@ -131,7 +127,7 @@ func (n *Node) replaceBySandbox(ctx context.Context, id string, target types.Rep
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	session, _, err := n.replace(ctx, target.Service, n.sandboxDial(att))
+	session, err := n.replace(ctx, target.Service, n.sandboxDial(att))
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}

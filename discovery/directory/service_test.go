@@ -172,3 +172,25 @@ func TestProtocolString(t *testing.T) {
 		}
 	}
 }
+
+func TestReplacedService(t *testing.T) {
+	b := NewBuilder(0)
+	check := func(when string, backends, draining []byte) {
+		t.Helper()
+		var snap Snapshot
+		b.Fill(&snap)
+		web := snap.Services.At("id-web")
+		if !reflect.DeepEqual(hosts(web.Backends), backends) || !reflect.DeepEqual(hosts(web.Draining), draining) {
+			t.Errorf("%s: backends %v and draining %v, want %v and %v", when, hosts(web.Backends), hosts(web.Draining), backends, draining)
+		}
+	}
+	program := backend(20, func(ep *Endpoint) { ep.Replaces = true })
+	b.Set(backend(9))
+	b.Set(backend(10, draining))
+	b.Set(program)
+	check("replaced", []byte{20}, []byte{9, 10})
+	b.Set(backend(11))
+	check("with a new task", []byte{20}, []byte{9, 10, 11})
+	b.Delete(program.Addr)
+	check("restored", []byte{9, 11}, []byte{10})
+}

@@ -176,7 +176,8 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 		return nil, err
 	}
 	s, first := newSession(c, conn), !c.identity.hasJoined()
-	w, err := c.greet(ctx, s.link)
+	s.kept = c.endpointKeys()
+	w, err := c.greet(ctx, s.link, s.kept)
 	if err != nil {
 		s.link.Close()
 		c.identity.postpone(conn.manager)
@@ -195,13 +196,13 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 	return s, nil
 }
 
-func (c *Client) greet(ctx context.Context, link *guestlink.Link) (*guestlink.Welcome, error) {
+func (c *Client) greet(ctx context.Context, link *guestlink.Link, endpoints []string) (*guestlink.Welcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, link.Abort)()
 	hello := &guestlink.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
-		Ephemeral: c.cfg.Dir == "", AES: guestlink.HasAES(), Endpoints: c.endpointKeys(),
+		Ephemeral: c.cfg.Dir == "", AES: guestlink.HasAES(), Endpoints: endpoints,
 	}
 	if !c.identity.hasJoined() {
 		hello.Secret = c.identity.secret

@@ -146,11 +146,11 @@ func (e *Endpoint) end(reason error) {
 	c.dropEndpointLocked(e, reason)
 	s := c.ready.Load()
 	if s == nil {
-		return // the next hello leaves it out
+		return // the next connection releases it
 	}
 	c.goroutines.Go(func() {
 		s.link.Flush(goodbyeTimeout) // its resets
-		_ = s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: e.key}})
+		s.detach(e.key)
 	})
 }
 
@@ -203,6 +203,12 @@ func (c *Client) resume(ctx context.Context, s *session) error {
 	}
 	c.setReady(s)
 	s.link.Send(c.held.take())
+	now := c.endpointKeys()
+	for _, key := range s.kept {
+		if !slices.Contains(now, key) { // closed or refused meanwhile
+			s.detach(key)
+		}
+	}
 	c.resumeReplacements(ctx, s)
 	return nil
 }
@@ -215,5 +221,10 @@ func (e *Endpoint) resume(ctx context.Context, s *session, attach *guestlink.Att
 	}
 	e.c.log.Warn("lost an endpoint", "address", e.addr, "error", err)
 	e.end(err)
-	return s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: e.key}})
+	return nil
+}
+
+// detach releases an endpoint's address. If the connection fails, the next hello does.
+func (s *session) detach(key string) {
+	_ = s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: key}})
 }

@@ -33,6 +33,7 @@ type session struct {
 	manager        string
 	local          net.Addr
 	firstRoundTrip time.Duration
+	kept           []string      // keys of the endpoints in its hello
 	synced         chan struct{} // closed when the first directories have arrived
 	ended          chan struct{}
 

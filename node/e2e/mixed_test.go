@@ -43,6 +43,7 @@ func TestDockerNode(t *testing.T) {
 		m.ovnd.up("--join", m.manage("swarm", "join-token", "-q", "worker"), m.docker.addr+":2377")
 		m.check()
 		m.sealed()
+		m.guestsOfFollower()
 		m.ovnd.must("swarm", "leave")
 		m.gone("ovnd1", m.docker.addr)
 	})
@@ -51,6 +52,7 @@ func TestDockerNode(t *testing.T) {
 		m.manage = m.ovnd.up().must
 		m.docker.must("swarm", "join", "--advertise-addr", m.docker.addr, "--token", m.ovnd.token("worker"), m.ovnd.addr+":2377")
 		m.check()
+		m.guests()
 		if r := m.ovnd.run("service", "create", "-q", "-d", "--name", "anywhere", engineImage); r.code != 0 || !strings.Contains(r.stderr, "--constraint engine.labels.ovnd==true") {
 			t.Errorf("a service that may land on either: exit %d, %s", r.code, r.stderr)
 		}

@@ -107,11 +107,10 @@ func (p *Proxies) replace(ctx context.Context, service string, program *proxyhub
 	if p.Replace == nil {
 		return types.ProxySession{}, nil, ErrNotManager
 	}
-	replacement, warning, err := p.Replace(ctx, service, program.Dial)
+	replacement, err := p.Replace(ctx, service, program.Dial)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	program.Warn(warning)
 	networks := []string{}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
 		if !snap.Ingress && hasService(snap, service) {

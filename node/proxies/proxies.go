@@ -38,7 +38,7 @@ type Proxies struct {
 	TaskHosts func(user string) HostsFunc
 	// Replace makes connections to a service arrive at dial, until the session is closed. On a node that
 	// is no manager it is nil, or returns [ErrNotManager]. Set it before the first call.
-	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (session api.ProxySession, warning string, err error)
+	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (api.ProxySession, error)
 
 	mu    sync.Mutex
 	tasks *subsystem.Subsystem // proxy for tasks without TUN; nil: not started

@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/gate"
 )
 
 // Limits of what strangers and guests can make a manager do. docs/security.md lists them.
@@ -76,51 +78,34 @@ const (
 
 // A door has the limits and counters of new connections. It is safe for concurrent use.
 type door struct {
+	pending                   gate.Gate
 	handshakes                *rate.Limiter
 	addrHandshakes            *limiters[netip.Prefix]
 	joins, connects, requests *limiters[string]
 	enrolling                 chan struct{} // has an element while a new guest is stored
 
-	mu            sync.Mutex
-	pending       int
-	pendingOfAddr map[netip.Prefix]int
-	accepted      uint64
-	refused       map[string]uint64
+	mu       sync.Mutex
+	accepted uint64
+	refused  map[string]uint64
 }
 
 func newDoor() *door {
 	return &door{
 		handshakes: handshakeRate.limiter(), addrHandshakes: newLimiters[netip.Prefix](addrHandshakeRate),
 		joins: newLimiters[string](joinRate), connects: newLimiters[string](connectRate), requests: newLimiters[string](requestRate),
-		enrolling: make(chan struct{}, 1), pendingOfAddr: make(map[netip.Prefix]int), refused: make(map[string]uint64),
+		enrolling: make(chan struct{}, 1), refused: make(map[string]uint64),
 	}
 }
 
 // enter admits a stranger to the handshake. If it does, the caller must call leave once.
 func (d *door) enter(from netip.Addr) (leave func(), ok bool) {
-	source := netip.PrefixFrom(from, from.BitLen())
-	if from.Is6() {
-		source, _ = from.Prefix(64) // one customer has them all
+	if d.addrHandshakes.of(gate.Source(from)).Allow() && d.handshakes.Allow() {
+		leave, ok = d.pending.Enter(from, maxPending, maxPendingOfAddr)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.pending >= maxPending || d.pendingOfAddr[source] >= maxPendingOfAddr || !d.addrHandshakes.of(source).Allow() || !d.handshakes.Allow() {
-		d.refused[refusedBusy]++
-		return nil, false
+	if !ok {
+		d.count(refusedBusy)
 	}
-	d.pending++
-	d.pendingOfAddr[source]++
-	return func() { d.leave(source) }, true
-}
-
-func (d *door) leave(source netip.Prefix) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.pending--
-	d.pendingOfAddr[source]--
-	if d.pendingOfAddr[source] == 0 {
-		delete(d.pendingOfAddr, source)
-	}
+	return leave, ok
 }
 
 // count counts a connection that was refused for a reason, or accepted if there is none.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -177,7 +178,7 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 	}
 	r.warning = r.caveats()
 	if r.warning != "" {
-		r.notices <- "WARNING: " + r.warning
+		r.notices <- "warning: " + r.warning
 	}
 	return nil
 }
@@ -293,10 +294,7 @@ func (r *Replacement) release() {
 	g.log.Info("the tasks of a service serve again", "service", r.service.Name, "error", r.Err())
 }
 
-// Warning says which connections still go to the tasks, or is empty.
-func (r *Replacement) Warning() string { return r.warning }
-
-// Notices returns a channel that has the warning, if there is one.
+// Notices returns a channel that says which connections still go to the tasks, if there are any.
 func (r *Replacement) Notices() <-chan string { return r.notices }
 
 // Done returns a channel that is closed when the replacement has ended.
@@ -305,8 +303,10 @@ func (r *Replacement) Done() <-chan struct{} { return r.done }
 // Err returns why the replacement ends, or nil.
 func (r *Replacement) Err() error { return context.Cause(r.ctx) }
 
+var errProgramEnded = errors.New("the program has ended")
+
 // Close returns when the service's tasks serve again.
 func (r *Replacement) Close() {
-	r.end(net.ErrClosed)
+	r.end(errProgramEnded)
 	<-r.done
 }
