@@ -4,7 +4,7 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/proxyhub ./internal/userstack ./ovnet ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
+RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/proxyhub ./internal/userstack ./ovnet ./node ./node/internal/guests ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 RELEASES := 5a7e056 a5526c0 69bd0b2
 # Their exported names may change.
