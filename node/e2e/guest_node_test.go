@@ -46,6 +46,7 @@ func TestGuestNode(t *testing.T) {
 	run("names", func(t *testing.T) { testGuestNames(t, m, g) })
 	run("no server", func(t *testing.T) { testGuestIsNoServer(t, g) })
 	run("containers", func(t *testing.T) { testGuestContainers(t, g) })
+	run("restart of the guest", func(t *testing.T) { testGuestRestarts(t, g) })
 	run("replace on a guest", func(t *testing.T) { testRunReplace(t, g, w) })
 	run("replace on a manager", func(t *testing.T) { testRunReplace(t, m, w) })
 	run("restart of the manager", func(t *testing.T) { testGuestOutlivesManager(t, m, g) })
@@ -122,7 +123,7 @@ networks:
 func testGuestContainers(t *testing.T, g *node) {
 	lab.Program(t, "docker")
 	g.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
-	g.mustDocker("run", "-d", "--network", "staging", "--network-alias", "box", "-p", "8081:80", "team/app:1")
+	g.mustDocker("run", "-d", "--restart", "always", "--network", "staging", "--network-alias", "box", "-p", "8081:80", "team/app:1")
 	g.waitAnswer("http://127.0.0.1:8081/")
 	g.waitMentions("header Host", curlAfter("http://box/", "run", "--network", "staging", "--")...)
 	if r := dockerCLI(g, "run", "--rm", "--network", "staging", "--network-alias", "web", "team/app:1"); r.code == 0 || !strings.Contains(r.stderr, "service") {
@@ -137,6 +138,20 @@ func testGuestContainers(t *testing.T, g *node) {
 		t.Fatalf("docker-compose up: %+v", r)
 	}
 	g.waitMentions("service: web\n", curlAfter("http://web/", "exec", "dev_app_1")...)
+}
+
+// testGuestRestarts kills the guest. It returns without a token, and starts the container of
+// testGuestContainers again.
+func testGuestRestarts(t *testing.T, g *node) {
+	lab.Program(t, "docker")
+	id := g.status().NodeID
+	g.kill()
+	g.start("up", "--foreground")
+	g.waitReady()
+	if st := g.status(); st.NodeID != id || st.Role != "guest" {
+		t.Errorf("guest %s has returned as %s %s", id, st.Role, st.NodeID)
+	}
+	g.waitMentions("header Host", curlAfter("http://box/", "run", "--network", "staging", "--")...)
 }
 
 // testRunReplace lets a command of n take the place of web, and asks the port that w publishes.
