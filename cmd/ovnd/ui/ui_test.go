@@ -56,6 +56,9 @@ func example() func(context.Context) State {
 			},
 			Events: []Event{{Time: start, Text: "container web.3: die, exitCode 7"}},
 			Counters: types.Counters{
+				Guests: &types.GuestCounters{Connected: []types.Guest{
+					{ID: "g", Name: nasty, Invitation: "carol", Networks: []string{"my_net"}, From: addr("203.0.113.9"), Link: &types.GuestLink{Path: "udp", Traffic: traffic}},
+				}},
 				Time: start.Add(time.Duration(n) * time.Second), NodeID: "n1", Hostname: "alpha",
 				Networks: []types.NetworkCounters{{ID: "x", Name: "my_net", Traffic: traffic, Drops: map[string]uint64{"no_endpoint": 4}}, {ID: "y", Name: "other"}},
 				Services: []types.ServiceCounters{{ID: "s1", Name: "web", Network: "my_net", VIP: addr("10.0.1.2"), Traffic: traffic, Connections: 3, RoundTrip: 0.0002}},
@@ -191,7 +194,8 @@ func TestPage(t *testing.T) {
 	for script, want := range map[string]string{
 		`location.hash + document.cookie`:                                                                      "",
 		`document.querySelectorAll("#wires path.flow").length`:                                                 "1",
-		`document.querySelector("#summary").textContent`:                                                       "3 nodes, 2 services, 3 of 4 tasks running",
+		`document.querySelector("#summary").textContent`:                                                       "3 nodes, 2 services, 3 of 4 tasks running, 1 guest",
+		`/carol.*bit\/smy_net203.0.113.9 · udpnever/.test(document.querySelector("#guests").textContent)`:      "true",
 		`document.querySelectorAll("#map img, table img").length`:                                              "0",
 		`document.querySelectorAll("#services tr")[0].children[1].textContent`:                                 "2/3",
 		`document.querySelectorAll("#drops tr")[0].children[3].textContent.length > 10`:                        "true",
