@@ -112,7 +112,7 @@ func TestForwardUDPReportsDrops(t *testing.T) {
 	}
 	background(t, func(ctx context.Context) error { return f.ServeUDP(ctx, socket) })
 	if err := <-refused; !strings.Contains(err.Error(), dropUser) {
-		t.Errorf("from a closed socket: %v", err)
+		t.Fatalf("from a closed socket: %v", err)
 	}
 	_, _ = client.WriteTo([]byte("x"), socket.LocalAddr())
 	if err := <-refused; !errors.Is(err, ErrNoName) {

@@ -34,9 +34,10 @@ func TestWine(t *testing.T) {
 	run("what only Windows has", func(t *testing.T) { w.peculiarities(t, l) })
 }
 
-// peculiarities checks the state directory, the user of a connection and the PAC file's language.
+// peculiarities checks the state directory, the user of a connection, the PAC file's language, and the
+// commands that differ on Windows.
 func (w *wine) peculiarities(t *testing.T, l *laptop) {
-	l.boot("--join", l.manager.must("invite", "create", "-q", "dave", "--network", "staging"), "--proxy", "1080")
+	l.boot("--join", l.manager.must("invite", "create", "-q", "dave", "--network", "staging", "--replace", "web"), "--proxy", "1080")
 	s := l.state()
 	if !strings.HasSuffix(s.StateDir, `\AppData\Local\ovnd`) {
 		t.Errorf("state directory %s, want one below %%LocalAppData%%", s.StateDir)
@@ -57,6 +58,11 @@ func (w *wine) peculiarities(t *testing.T, l *laptop) {
 	script := filepath.Join(w.dir, "pac.js")
 	w.write(script, pac+`WScript.Echo(FindProxyForURL("", "web") + ", " + FindProxyForURL("", "example.com"));`)
 	l.prints("PROXY 127.0.0.1:1080, DIRECT", "cscript", "//nologo", "Z:"+script)
+	l.prints("$Env:HTTP_PROXY", l.ovnd, "env")
+	l.prints("Register-ArgumentCompleter", l.ovnd, "completion", "powershell")
+	l.prints("windows", l.ovnd, "version")
+	l.prints("dave", l.ovnd, "doctor")
+	l.prints("blue", l.ovnd, "run", "--replace", "web", "--", "cmd", "/c", "echo %COLOUR%")
 	l.prints("stopped", l.ovnd, "down")
 }
 
