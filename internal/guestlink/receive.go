@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
-// A receiver joins the wire packets of one run to super-packets (GRO) and delivers them. It is for one
+// A receiver joins wire packets to super-packets (GRO) and delivers them. It is for one
 // goroutine.
 type receiver struct {
 	link      *Link
@@ -61,11 +61,13 @@ func (l *Link) readPackets(conn io.Reader, length int) error {
 	return nil
 }
 
-// open opens and delivers at most maxRunPackets datagrams of a path. All but the last have size bytes,
+// open opens and adds at most maxRunPackets datagrams of a path. All but the last have size bytes,
 // and none is shorter than overhead.
 func (r *receiver) open(p *path, run []byte, size int, from netip.AddrPort) {
-	r.link = p.link
-	defer r.flush()
+	if r.link != p.link {
+		r.flush()
+		r.link = p.link
+	}
 	p.opener.Open(run, size, r.authentic[:(len(run)+size-1)/size])
 	for i := 0; len(run) > 0; i++ {
 		d := run[:min(size, len(run))]

@@ -69,21 +69,20 @@ func (s *Socket) pathOf(datagram []byte) *path {
 
 func (s *Socket) run() {
 	defer close(s.ended)
-	r, buf := newReceiver(), make([]byte, 1<<16)
+	receive := s.newReader(newReceiver())
 	for {
-		n, size, from, err := s.read(buf)
-		switch {
-		case errors.Is(err, net.ErrClosed):
+		err := receive()
+		if errors.Is(err, net.ErrClosed) {
 			return
-		case err != nil: // an ICMP error, for example
+		}
+		if err != nil { // an ICMP error, for example
 			time.Sleep(readErrorPause)
-		default:
-			s.handle(r, buf[:n], size, from)
 		}
 	}
 }
 
-// handle takes datagrams of one sender. All but the last have size bytes.
+// handle takes datagrams of one sender. All but the last have size bytes. b must not change until
+// the caller flushes r.
 func (s *Socket) handle(r *receiver, b []byte, size int, from netip.AddrPort) {
 	if size < overhead {
 		s.counters.Drop(DropBadSealed, max(1, len(b)/max(size, 1)))

@@ -1,11 +1,11 @@
 package guestlink
 
 import (
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"net"
 	"net/netip"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"unsafe"
@@ -15,10 +15,9 @@ import (
 
 // offload sends and receives a run of datagrams with one system call (UDP_SEGMENT, UDP_GRO).
 type offload struct {
-	raw     syscall.RawConn
-	gso     atomic.Bool
-	ipv6    bool     // the socket's family
-	control [64]byte // of the last read
+	raw  syscall.RawConn
+	gso  atomic.Bool
+	ipv6 bool // the socket's family
 }
 
 func (o *offload) init(conn *net.UDPConn) {
@@ -30,17 +29,6 @@ func (o *offload) init(conn *net.UDPConn) {
 		family, _ := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DOMAIN)
 		o.ipv6 = family == unix.AF_INET6
 	})
-}
-
-// read returns datagrams of one sender. All but the last have size bytes.
-func (s *Socket) read(buf []byte) (n, size int, from netip.AddrPort, err error) {
-	control := s.offload.control[:]
-	n, controlLen, _, from, err := s.conn.ReadMsgUDPAddrPort(buf, control)
-	if err != nil || controlLen < unix.CmsgLen(4) {
-		return n, n, from, err
-	}
-	// UDP_GRO is the only control message that the socket asks for.
-	return n, int(binary.NativeEndian.Uint32(control[unix.CmsgLen(0):])), from, nil
 }
 
 // write never waits for room, because a worker of the switch may be the caller.
@@ -66,27 +54,75 @@ func (s *Socket) write(run []byte, size int, to netip.AddrPort) error {
 	return nil
 }
 
+// A sendCall has the arguments of one sendmsg(2). They are pooled, because they escape to the heap.
+type sendCall struct {
+	header  unix.Msghdr
+	data    unix.Iovec
+	addr    sockaddr
+	control struct {
+		header unix.Cmsghdr
+		size   uint16
+	}
+	errno syscall.Errno
+	run   func(fd uintptr)
+}
+
+var sendCalls = sync.Pool{New: func() any {
+	c := new(sendCall)
+	c.control.header.Level, c.control.header.Type = unix.IPPROTO_UDP, unix.UDP_SEGMENT
+	c.control.header.SetLen(unix.CmsgLen(2))
+	c.run = func(fd uintptr) {
+		// The call does not block, so the scheduler need not know of it.
+		_, _, c.errno = unix.RawSyscall(unix.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&c.header)), unix.MSG_DONTWAIT)
+	}
+	return c
+}}
+
 // sendmsg sends b as datagrams of segment bytes, or as one if segment is 0.
 func (o *offload) sendmsg(b []byte, segment int, to netip.AddrPort) error {
-	var control []byte
+	c := sendCalls.Get().(*sendCall)
+	defer sendCalls.Put(c)
+	c.data.Base = &b[0]
+	c.data.SetLen(len(b))
+	c.header = unix.Msghdr{Iov: &c.data, Iovlen: 1}
 	if segment > 0 {
-		var message struct {
-			header unix.Cmsghdr
-			size   uint16
-		}
-		message.header.Level, message.header.Type = unix.IPPROTO_UDP, unix.UDP_SEGMENT
-		message.header.SetLen(unix.CmsgLen(2))
-		message.size = uint16(segment)
-		control = unsafe.Slice((*byte)(unsafe.Pointer(&message)), unix.CmsgSpace(2))
+		c.control.size = uint16(segment)
+		c.header.Control = (*byte)(unsafe.Pointer(&c.control))
+		c.header.SetControllen(unix.CmsgSpace(2))
 	}
-	var addr unix.Sockaddr
-	switch {
-	case to.IsValid() && o.ipv6:
-		addr = &unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())}
-	case to.IsValid():
-		addr = &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
+	if to.IsValid() {
+		c.header.Name, c.header.Namelen = &c.addr[0], c.addr.set(to, o.ipv6)
 	}
-	var err error
-	closed := o.raw.Control(func(fd uintptr) { _, err = unix.SendmsgN(int(fd), b, control, addr, unix.MSG_DONTWAIT) })
-	return cmp.Or(closed, err)
+	if err := o.raw.Control(c.run); err != nil {
+		return err
+	}
+	if c.errno != 0 {
+		return c.errno
+	}
+	return nil
+}
+
+// A sockaddr is a struct sockaddr_in or sockaddr_in6. It has no zone.
+type sockaddr [unix.SizeofSockaddrInet6]byte
+
+// set returns the length of the structure.
+func (a *sockaddr) set(to netip.AddrPort, ipv6 bool) uint32 {
+	*a = sockaddr{}
+	binary.BigEndian.PutUint16(a[2:], to.Port())
+	if ipv6 {
+		binary.NativeEndian.PutUint16(a[:], unix.AF_INET6)
+		*(*[16]byte)(a[8:]) = to.Addr().As16()
+		return unix.SizeofSockaddrInet6
+	}
+	binary.NativeEndian.PutUint16(a[:], unix.AF_INET)
+	*(*[4]byte)(a[4:]) = to.Addr().As4()
+	return unix.SizeofSockaddrInet4
+}
+
+func (a *sockaddr) get() netip.AddrPort {
+	port := binary.BigEndian.Uint16(a[2:])
+	if binary.NativeEndian.Uint16(a[:]) == unix.AF_INET6 {
+		return netip.AddrPortFrom(netip.AddrFrom16([16]byte(a[8:])), port)
+	}
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(a[4:])), port)
 }

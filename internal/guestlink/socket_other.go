@@ -12,9 +12,17 @@ type offload struct{}
 
 func (offload) init(*net.UDPConn) {}
 
-func (s *Socket) read(buf []byte) (n, size int, from netip.AddrPort, err error) {
-	n, from, err = s.conn.ReadFromUDPAddrPort(buf)
-	return n, n, from, err
+// newReader returns a function that receives and delivers one datagram.
+func (s *Socket) newReader(to *receiver) (receive func() error) {
+	buf := make([]byte, 1<<16)
+	return func() error {
+		n, from, err := s.conn.ReadFromUDPAddrPort(buf)
+		if err == nil {
+			s.handle(to, buf[:n], n, from)
+			to.flush()
+		}
+		return err
+	}
 }
 
 func (s *Socket) write(run []byte, size int, to netip.AddrPort) (err error) {
