@@ -21,6 +21,7 @@ func TestCostOfPath(t *testing.T) {
 		bench.Ovnd:       {200_000, 4.4, 500},
 		bench.OvndChaCha: {270_000, 4.4, 500},
 		bench.OvndAES:    {270_000, 4.4, 500},
+		bench.OvndGuest:  {400_000, 4.4, 5000}, // the TLS connection and the probes allocate
 		bench.OvndLocal:  {130_000, 2.2, 500},
 		bench.OvndVIP:    {130_000, 2.2, 500},
 		bench.OvndVIPVia: {300_000, 4.4, 120_000}, // packets of netstack; a busy machine has more of them
@@ -40,5 +41,20 @@ func TestCostOfPath(t *testing.T) {
 		if least["calls"] > most.calls || least["copies"] > most.copies || least["allocs"] > most.allocs {
 			t.Errorf("%s: want at most %.0f calls, %.1f copies and %.0f allocations", subject, most.calls, most.copies, most.allocs)
 		}
+	}
+}
+
+// Package ovnet handles super-packets, where wireguard-go's tun/netstack handles each segment. That
+// makes it about ten times as fast, and shows in the heap objects whatever the machine's load.
+func TestCostOfOvnet(t *testing.T) {
+	cfg := quick()
+	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.Ovnet}, []string{bench.WireGuardStack}, []string{bench.TestTCP}
+	allocs := make(map[string]float64)
+	for _, result := range run(t, cfg).Benchmarks[0].Results {
+		allocs[result.Subject] = result.Rounds[0].Values["allocs"]
+	}
+	t.Logf("heap objects a gigabyte: %v", allocs)
+	if own := allocs[bench.Ovnet]; own == 0 || own > allocs[bench.WireGuardStack]/4 {
+		t.Error("want at most a quarter of the baseline's")
 	}
 }

@@ -201,7 +201,8 @@ func checkOrder(t *testing.T, r *report.Report) {
 		for _, res := range b.Results {
 			for _, round := range res.Rounds {
 				v, ok := round.Values["disordered"]
-				if v > 0 {
+				// After a rest a guest's first packets take the TLS connection, and datagrams may overtake them.
+				if v > 0 && res.Subject != bench.OvndGuest {
 					t.Errorf("%s on %s: %g %% out of order", b.Name, res.Subject, v)
 				}
 				if ok {
