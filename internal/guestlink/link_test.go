@@ -329,6 +329,7 @@ func FuzzDatagrams(f *testing.F) {
 		manager, _ := newPath(l, count(0, 64), 7, true)
 		s := &Socket{counters: l.cfg.Counters, paths: map[uint32]*path{7: manager}}
 		s.handle(r, slices.Clone(b), int(size), netip.AddrPort{})
+		r.flush()
 		if l.cfg.Counters.Stats().RxPackets > 0 {
 			t.Fatal("a stranger's packet was delivered")
 		}
@@ -344,8 +345,36 @@ func FuzzDatagrams(f *testing.F) {
 		}
 		guest.seal(datagramPacket, sealed, each+overhead)
 		s.handle(r, sealed, each+overhead, netip.AddrPort{})
+		r.flush()
 		if got := l.cfg.Counters.Stats(); got.RxPackets+got.Drops["guest_malformed"] != sent {
 			t.Fatalf("of %d packets: %+v", sent, got)
 		}
 	})
+}
+
+// TestBatchKeepsLinksApart: consecutive segments of a flow are joined across runs, but not across links.
+func TestBatchKeepsLinksApart(t *testing.T) {
+	run, size := wirePackets(4)
+	for _, indexes := range [][]uint32{{7, 7}, {7, 8}} {
+		s, r := &Socket{counters: new(Counters), paths: make(map[uint32]*path)}, newReceiver()
+		ends, guests := make(map[uint32]*end), make(map[uint32]*path)
+		for i, index := range indexes {
+			if ends[index] == nil {
+				e := new(end)
+				e.Link = New(Config{Manager: true, Deliver: e.deliver, Counters: &e.counters})
+				ends[index] = e
+				s.paths[index], _ = newPath(e.Link, count(0, 64), index, true)
+				guests[index], _ = newPath(new(Link), count(0, 64), index, true)
+			}
+			sealed := slices.Concat(make([]byte, 12), run[i*size:][:size], make([]byte, 16))
+			guests[index].seal(datagramPacket, sealed, len(sealed))
+			s.handle(r, sealed, len(sealed), netip.AddrPort{})
+		}
+		r.flush()
+		for index, e := range ends {
+			if want := 8 / len(ends); e.frames != 1 || len(e.payload) != want {
+				t.Errorf("runs of %v: link %d got %d bytes in %d frames, want %d in one", indexes, index, len(e.payload), e.frames, want)
+			}
+		}
+	}
 }
