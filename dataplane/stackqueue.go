@@ -26,11 +26,15 @@ var (
 // A stackQueue delivers frames from other stacks to one stack. Its own goroutine does
 // so, because otherwise there could be a deadlock: the sending goroutine holds locks of
 // its stack, and the receiving stack may answer from within its Deliver function.
+//
+// The first frame starts it: most ports, such as those of guests, never get one.
 type stackQueue struct {
-	frames chan queuedFrame
-	bytes  atomic.Int64
-	done   chan struct{} // closed to end the goroutine
-	ended  chan struct{} // closed when it has ended
+	deliver func(frame []byte, packets int)
+	started sync.Once
+	frames  chan queuedFrame // nil before the start, and for ever if it was closed first
+	bytes   atomic.Int64
+	done    chan struct{} // closed to end the goroutine
+	ended   chan struct{} // closed when it has ended
 }
 
 // A queuedFrame is a super-packet behind its metadata, in a buffer from a pool.
@@ -41,16 +45,17 @@ type queuedFrame struct {
 }
 
 func newStackQueue(deliver func(frame []byte, packets int)) *stackQueue {
-	q := &stackQueue{
-		frames: make(chan queuedFrame, maxStackFrames),
-		done:   make(chan struct{}), ended: make(chan struct{}),
-	}
-	go q.run(deliver)
-	return q
+	return &stackQueue{deliver: deliver, done: make(chan struct{}), ended: make(chan struct{})}
+}
+
+func (q *stackQueue) start() {
+	q.frames = make(chan queuedFrame, maxStackFrames)
+	go q.run()
 }
 
 // put copies a frame into the queue. It returns false if there is no room.
 func (q *stackQueue) put(frame []byte, packets int) bool {
+	q.started.Do(q.start)
 	if q.bytes.Add(int64(len(frame))) > maxStackBytes {
 		q.bytes.Add(-int64(len(frame)))
 		return false
@@ -87,14 +92,14 @@ func (q *stackQueue) release(f queuedFrame) {
 	}
 }
 
-func (q *stackQueue) run(deliver func(frame []byte, packets int)) {
+func (q *stackQueue) run() {
 	defer close(q.ended)
 	for {
 		select {
 		case <-q.done:
 			return
 		case f := <-q.frames:
-			deliver(f.data(), f.packets)
+			q.deliver(f.data(), f.packets)
 			q.release(f)
 		}
 	}
@@ -102,6 +107,7 @@ func (q *stackQueue) run(deliver func(frame []byte, packets int)) {
 
 // close ends the queue. After it returns, nothing is delivered. Call it once.
 func (q *stackQueue) close() {
+	q.started.Do(func() { close(q.ended) })
 	close(q.done)
 	<-q.ended
 }
