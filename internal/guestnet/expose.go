@@ -69,7 +69,7 @@ func (n *Net) exposedNetwork(ctx context.Context, cfg ExposeConfig) (*directory.
 	if err != nil {
 		return nil, err
 	}
-	// Any network would do: the manager proxies to it. The service's own is the least surprise.
+	// If none has the service, the manager's refusal says why.
 	i := slices.IndexFunc(all, func(snap *directory.Snapshot) bool {
 		return slices.ContainsFunc(n.client.Services(snap.ID), func(s guest.Service) bool {
 			return s.Name == cfg.Name || slices.Contains(s.Aliases, cfg.Name)

@@ -48,6 +48,8 @@ type session struct {
 	wake   chan struct{} // has an element if views or leases have changed
 	done   chan struct{} // closed when everything is released
 
+	farewell *guestlink.Goodbye // set by the reader before it ends; nil: none
+
 	// Owned by run.
 	endpoints    map[string]*endpoint    // by key
 	replacements map[string]*Replacement // by service name
@@ -127,6 +129,9 @@ func (s *session) run(hello *guestlink.Hello) {
 	s.release()
 	s.link.Close()
 	reader.Wait()
+	if s.farewell != nil {
+		s.goodbye(s.farewell)
+	}
 	s.g.unregister(s)
 	s.g.upkeep.note(s.guestID)
 	s.g.log.Debug("a guest has disconnected", "guest", s.name, "from", s.from, "error", context.Cause(s.ctx))
@@ -137,6 +142,11 @@ func (s *session) read(requests chan<- *guestlink.Message) error {
 		m, err := s.link.Read()
 		if err != nil {
 			return err
+		}
+		if m.Goodbye != nil { // answered here, so that the guest waits neither for raft nor for other requests
+			s.farewell = m.Goodbye
+			_ = s.link.Write(&guestlink.Message{ID: m.ID}) // the connection ends anyway
+			return errGoodbye
 		}
 		select {
 		case requests <- m:
@@ -214,9 +224,6 @@ func (s *session) answer(m *guestlink.Message) error {
 		answer.Target, err = s.replace(m.Replace)
 	case m.Restore != nil:
 		s.restore(m.Restore.Service)
-	case m.Goodbye != nil:
-		s.goodbye(m.Goodbye, answer)
-		return errGoodbye
 	default:
 		err = invalid("manager %s does not know this request: it may run an older version", s.g.cfg.Hostname)
 	}
@@ -235,10 +242,8 @@ func (s *session) answer(m *guestlink.Message) error {
 	return s.link.Write(answer)
 }
 
-// goodbye answers first, so that the guest need not wait for raft.
-func (s *session) goodbye(m *guestlink.Goodbye, answer *guestlink.Message) {
-	_ = s.link.Write(answer) // the connection ends anyway
-	s.release()
+// goodbye releases all addresses of a guest that has said goodbye.
+func (s *session) goodbye(m *guestlink.Goodbye) {
 	if m.Leave {
 		if err := s.g.endGuest(s.g.ctx, s.guestID, "the guest has left"); err != nil {
 			s.g.log.Info("cannot record that a guest has left", "guest", s.name, "error", err)
