@@ -29,7 +29,7 @@ func (g *guestSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directo
 		sw.Close()
 		return err
 	}
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	endpoint, err := client.Attach(ctx, snap.Name)
 	if err != nil {
 		sw.Close()

@@ -31,7 +31,7 @@ func (r *libraryRole) run(ctx context.Context, ready func()) error {
 	if err != nil {
 		return err
 	}
-	defer n.Close()
+	defer func() { _ = n.Close() }()
 	return r.send(ctx, ready, n.DialContext)
 }
 

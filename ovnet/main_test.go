@@ -22,7 +22,7 @@ import (
 // package's tests beside it with its ovnd in programEnv. The swarm has:
 //
 //	network front  services web (3 tasks), moving (1 task) and idle (none)
-//	network back   service db (1 task)
+//	network back   service db (2 tasks, whose echo ports are 71 and 72)
 //
 // All tasks run ovnd/whoami.
 const programEnv = "OVNET_TEST_OVND"

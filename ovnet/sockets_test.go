@@ -1,6 +1,7 @@
 package ovnet_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/rand"
@@ -72,6 +73,19 @@ func TestRoundRobin(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// TestRetry: a task that refuses a connection passes its turn to the next.
+func TestRetry(t *testing.T) {
+	parallelWithManager(t)
+	_, token := invite("back")
+	n := join(t, ovnet.Config{Token: token})
+	for _, addr := range []string{"db:71", "db:71", "db:72", "db:72", "tasks.db:71", "tasks.db:72"} {
+		line := must(bufio.NewReader(dial(t, n, "tcp", addr)).ReadString('\n'))
+		if want := "task=db." + addr[len(addr)-1:]; !strings.Contains(line, want) {
+			t.Errorf("%s answers %q, want %s", addr, line, want)
+		}
+	}
 }
 
 func TestDialErrors(t *testing.T) {

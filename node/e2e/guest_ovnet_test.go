@@ -26,9 +26,10 @@ func TestOvnet(t *testing.T) {
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
 	m.must("network", "create", "-d", "overlay", "front")
 	m.must("network", "create", "-d", "overlay", "back")
-	for _, s := range [][3]string{{"web", "front", "3"}, {"moving", "front", "1"}, {"idle", "front", "0"}, {"db", "back", "1"}} {
-		m.serve(s[0], "-d", "--network", s[1], "--replicas", s[2], "ovnd/whoami")
-	}
+	whoami(m, "web", 3, "-d", "--network", "front")
+	whoami(m, "moving", 1, "-d", "--network", "front")
+	whoami(m, "idle", 0, "-d", "--network", "front")
+	whoami(m, "db", 2, "-d", "--network", "back", "--env", "ECHO_PORT=7{{.Task.Slot}}")
 	tests := filepath.Join(filepath.Dir(m.stateDir), "ovnet.test")
 	args := []string{"test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", tests}
 	if os.Getenv("OVND_RACE") != "" {
@@ -41,7 +42,7 @@ func TestOvnet(t *testing.T) {
 	}
 
 	m.env = []string{"OVND_JOIN_TOKEN=" + m.must("invite", "create", "-q", "all", "--network", "front", "--network", "back")}
-	for _, task := range []string{"web.1", "web.2", "web.3", "moving.1", "db.1"} {
+	for _, task := range []string{"web.1", "web.2", "web.3", "moving.1", "db.1", "db.2"} {
 		service, _, _ := strings.Cut(task, ".")
 		m.eventually(task+" answers the example", func() error {
 			if r := m.runProgram(patience, fetch, "http://"+service); r.code != 0 || !strings.Contains(r.stdout, task+".") {
