@@ -65,7 +65,7 @@ func swarmRoutes(cfg Config) router.Router {
 	}
 	for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodDelete} {
 		for _, path := range managerPaths {
-			list = append(list, router.NewRoute(method, path+"{rest:(?:/.*)?}", refuse))
+			list = append(list, router.NewRoute(method, path, refuse), router.NewRoute(method, path+"/{rest:.*}", refuse))
 		}
 	}
 	return list

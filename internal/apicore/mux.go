@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/gorilla/mux"
 	"github.com/moby/moby/v2/daemon/server/httputils"
@@ -35,20 +36,58 @@ const versionPrefix = "/v{version:[0-9.]+}"
 // NewMux serves the routes with the paths, headers and version checks of dockerd.
 // Moby's own server would link the daemon's configuration, BuildKit's and their
 // exporters for traces.
+//
+// Compiling the patterns of all routes would delay each start by 25 ms. So the routes that share the first
+// element of their path are compiled with the first request for one of them.
 func NewMux(log *slog.Logger, engineVersion string, routers ...router.Router) http.Handler {
-	m := mux.NewRouter()
+	var all []router.Route
 	for _, r := range routers {
-		for _, route := range r.Routes() {
-			serve := withVersion(engineVersion, route.Handler())
-			handler := func(w http.ResponseWriter, r *http.Request) {
-				log.Debug("api request", "method", r.Method, "path", r.URL.Path)
-				if err := serve(r.Context(), w, r, mux.Vars(r)); err != nil {
-					answerError(log, w, r, err)
-				}
-			}
-			m.Path(versionPrefix + route.Path()).Methods(route.Method()).HandlerFunc(handler)
-			m.Path(route.Path()).Methods(route.Method()).HandlerFunc(handler)
+		all = append(all, r.Routes()...)
+	}
+	lazily := func(first string) func() http.Handler {
+		return sync.OnceValue(func() http.Handler {
+			return compile(log, engineVersion, slices.DeleteFunc(slices.Clone(all), func(route router.Route) bool {
+				own := firstElement(route.Path())
+				return own != first && !strings.Contains(own, "{")
+			}))
+		})
+	}
+	groups, others := make(map[string]func() http.Handler), lazily("")
+	for _, route := range all {
+		first := firstElement(route.Path())
+		groups[first] = lazily(first)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		group := groups[firstElement(r.URL.Path)]
+		if group == nil {
+			group = others
 		}
+		group().ServeHTTP(w, r)
+	})
+}
+
+// firstElement returns the first element of a path that is not its API version.
+func firstElement(path string) string {
+	first, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	if strings.TrimRight(first, "0123456789.") == "v" {
+		first, _, _ = strings.Cut(rest, "/")
+	}
+	return first
+}
+
+// compile returns a handler that tries the routes in order.
+func compile(log *slog.Logger, engineVersion string, routes []router.Route) http.Handler {
+	m := mux.NewRouter()
+	for _, route := range routes {
+		serve := withVersion(engineVersion, route.Handler())
+		handler := func(w http.ResponseWriter, r *http.Request) {
+			log.Debug("api request", "method", r.Method, "path", r.URL.Path)
+			if err := serve(r.Context(), w, r, mux.Vars(r)); err != nil {
+				answerError(log, w, r, err)
+			}
+		}
+		m.Path(versionPrefix + route.Path()).Methods(route.Method()).HandlerFunc(handler)
+		m.Path(route.Path()).Methods(route.Method()).HandlerFunc(handler)
 	}
 	notFound := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { WriteError(w, http.StatusNotFound, "page not found") })
 	m.NotFoundHandler, m.MethodNotAllowedHandler = notFound, notFound
