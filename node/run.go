@@ -122,12 +122,11 @@ func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
 func (n *Node) stop(s *subsystems) error {
 	n.log.Info("node is stopping")
 	n.endTasks()
-	errs := []error{n.closeSockets(s), s.membership.Stop(sandboxTimeout + overlay.StopTimeout)}
+	err := errors.Join(n.closeSockets(s), s.membership.Stop(sandboxTimeout+overlay.StopTimeout))
 	if n.cfg.Ephemeral {
 		n.undoJoin(s.swarm)
 	}
-	errs = append(errs, s.swarm.Stop(clusterTimeout))
-	return errors.Join(errs...)
+	return errors.Join(err, s.swarm.Stop(clusterTimeout))
 }
 
 // closeSockets stops the subsystems to which clients and sandboxes connect.

@@ -142,8 +142,9 @@ func (g *guestLeases) Applied(string, uint64) {}
 
 // networks returns the networks of the invitation.
 func (g *guestLeases) networks(context.Context) ([]network.Inspect, error) {
-	var list []network.Inspect
-	for _, snap := range g.client.Store().Networks() {
+	snaps := g.client.Store().Networks()
+	list := make([]network.Inspect, 0, len(snaps))
+	for _, snap := range snaps {
 		n := network.Network{
 			ID: snap.ID, Name: snap.Name, Created: snap.Created, Scope: "swarm", Driver: "overlay", EnableIPv4: true,
 			Internal: snap.Internal, Attachable: true, Options: snap.Options, Labels: snap.Labels, IPAM: network.IPAM{Driver: "default"},

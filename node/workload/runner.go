@@ -222,7 +222,7 @@ func (r *Runner) Lost(attachmentID string) { r.Expel(attachmentID, "the swarm to
 // Expel is like Lost, and tells the task's user the reason.
 func (r *Runner) Expel(attachmentID, reason string) {
 	if t := r.holder(attachmentID); t != nil { // otherwise this node has released it
-		r.log.Warn("ending a sandbox: "+reason, "sandbox", t.id[:12])
+		r.log.Warn("ending a sandbox that has lost its address", "sandbox", t.id[:12], "reason", reason)
 		t.expel(reason)
 	}
 }
