@@ -95,6 +95,8 @@ func openIdentity(cfg *Config) (*identity, error) {
 }
 
 func (id *identity) load() error {
+	id.mu.Lock()
+	defer id.mu.Unlock()
 	if id.dir == "" {
 		return fs.ErrNotExist
 	}
@@ -119,6 +121,8 @@ func (id *identity) useToken(text string) error {
 	if err != nil {
 		return err
 	}
+	id.mu.Lock()
+	defer id.mu.Unlock()
 	id.secret = t.Secret[:]
 	if id.state.InvitationID != t.InvitationID() {
 		id.state = state{Version: stateVersion, InvitationID: t.InvitationID(), Pin: t.Pin[:], Key: newKey(), Entries: t.Managers}

@@ -86,7 +86,7 @@ func echoOn(t *testing.T, host *lab.Host) string {
 }
 
 // TestGuestsOfThreeManagers has two guests at different managers talk to each other and to a task, while the
-// leader dies that made their invitation and serves one of them.
+// leader dies that made their invitation and serves one of them. Then a second manager dies.
 func TestGuestsOfThreeManagers(t *testing.T) {
 	t.Parallel()
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
@@ -128,6 +128,10 @@ func TestGuestsOfThreeManagers(t *testing.T) {
 		return g.State == types.GuestEnded && len(g.Addresses) == 0 && g.JoinedFrom.String() == addrs[1]
 	})
 	laptopOf(t, hosts[1], "carol", invitation, m3.addr).waitPage("web")
+
+	toWeb = echoFrom(bob, "web")
+	m2.kill()
+	toWeb("without a quorum")
 }
 
 // testLastUse lets more machines than an invitation allows join at all managers at once.

@@ -1,0 +1,82 @@
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/lab"
+)
+
+// TestGuestLink keeps one connection of a guest open while the way to its manager changes.
+func TestGuestLink(t *testing.T) {
+	t.Parallel()
+	l := lab.New(t)
+	server, laptop, office := l.Host("server"), l.Host("laptop"), l.Host("office")
+	l.Veth(1500,
+		lab.End{Host: server, Name: "wan", Addrs: []string{"198.51.100.1/24"}},
+		lab.End{Host: laptop, Name: "wan", Addrs: []string{"198.51.100.2/24"}})
+	l.Veth(1500,
+		lab.End{Host: laptop, Name: "lan", Addrs: []string{"172.16.0.1/24"}},
+		lab.End{Host: office, Name: "lan", Addrs: []string{"172.16.0.2/24"}})
+	m := newNode(t, server, "server", "198.51.100.1").up()
+	m.must("network", "create", "-d", "overlay", "net")
+	m.serve("web", "--network", "net", "ovnd/whoami")
+	invitation := m.must("invite", "create", "-q", "--network", "net", "team")
+
+	proxy := startHTTPProxy(t, laptop, "172.16.0.1:3128")
+	behind := newNode(t, office, "office", "")
+	behind.env = []string{"HTTPS_PROXY=http://172.16.0.1:3128"}
+	behind.start("up", "--foreground", "--hostname", "office", "--join", invitation)
+	behind.waitReady()
+	behind.waitPage("web")
+	if !slices.Contains(proxy.asked(), "198.51.100.1:2377") {
+		t.Errorf("the proxy was asked for %q", proxy.asked())
+	}
+	behind.down()
+
+	g := laptopOf(t, laptop, "laptop", invitation)
+	exchange := echoFrom(g, "web")
+	waitPath := func(want string) {
+		t.Helper()
+		g.eventually("packets travel by "+want, func() error {
+			exchange("by " + want)
+			if got := g.status().Guest.Link.Path; got != want {
+				return fmt.Errorf("they travel by %s", got)
+			}
+			return nil
+		})
+	}
+	block := func(rule string) (open func()) {
+		server.Nft(t, "table inet wall { chain in { type filter hook input priority 0; "+rule+" drop; }; }", "-f", "-")
+		return func() { server.Nft(t, "", "delete", "table", "inet", "wall") }
+	}
+	waitPath("udp")
+	open := block("udp length > 1300") // small packets would pass, and downloads hang
+	waitPath("tls")
+	open()
+	waitPath("udp")
+
+	laptop.Flush("wan")
+	laptop.Addr("wan", "198.51.100.3/24")
+	exchange("in the café")
+	m.waitGuest("laptop", "has a new address", func(g types.Guest) bool { return g.From.String() == "198.51.100.3" })
+
+	if soaking() {
+		open = block("ip saddr 198.51.100.3")
+		g.process.Signal(syscall.SIGSTOP)
+		m.eventuallyWithin(2*time.Minute, "the manager gives the sleeping guest up", func() error {
+			if state := m.must("guest", "inspect", "--format", "{{.State}}", "laptop"); state != types.GuestDisconnected {
+				time.Sleep(time.Second)
+				return fmt.Errorf("it is %s", state)
+			}
+			return nil
+		})
+		open()
+		g.process.Signal(syscall.SIGCONT)
+		exchange("after sleep")
+	}
+}
