@@ -23,12 +23,16 @@ type GuestBackend interface {
 	Replacements(ctx context.Context) ([]types.Replacement, error)
 }
 
-// guestRoutes serves the backend that current returns, which changes with the node's swarm.
-func guestRoutes(current func() (GuestBackend, error)) []router.Route {
-	if current == nil {
+// A GuestSource returns the backend of the node's present swarm, or an error outside one.
+type GuestSource interface {
+	GuestBackend() (GuestBackend, error)
+}
+
+func guestRoutes(source GuestSource) []router.Route {
+	if source == nil {
 		return nil
 	}
-	a := guestAPI(current)
+	a := guestAPI(source.GuestBackend)
 	return []router.Route{
 		router.NewPostRoute("/ovnd/invitations", a.invite),
 		router.NewGetRoute("/ovnd/invitations", listOf(a, GuestBackend.Invitations)),

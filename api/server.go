@@ -30,18 +30,17 @@ type Config struct {
 	Stored     StoredContainers // nil: clients cannot create containers
 	System     SystemBackend
 	Ovnd       OvndBackend
-	Proxies    ProxyBackend   // optional
-	Services   ServiceBackend // optional
-	// Guests returns the backend of the node's present swarm. It is optional.
-	Guests    func() (GuestBackend, error)
-	Images    ImageBackend     // optional
-	Volumes   VolumeBackend    // optional
-	Counters  CounterBackend   // optional
-	Reconnect ReconnectBackend // optional
-	Capture   CaptureBackend   // optional
-	Backup    BackupBackend    // optional
-	Metrics   http.Handler     // optional; serves /metrics
-	Events    *EventLog
+	Proxies    ProxyBackend     // optional
+	Services   ServiceBackend   // optional
+	Guests     GuestSource      // optional
+	Images     ImageBackend     // optional
+	Volumes    VolumeBackend    // optional
+	Counters   CounterBackend   // optional
+	Reconnect  ReconnectBackend // optional
+	Capture    CaptureBackend   // optional
+	Backup     BackupBackend    // optional
+	Metrics    http.Handler     // optional; serves /metrics
+	Events     *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler

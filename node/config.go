@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 
-	"github.com/moby/moby/api/types/swarm"
-
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -63,6 +61,3 @@ func ParseAddr(flag, s string) (netip.AddrPort, error) {
 // SplitHostName splits the value of --advertise-addr into a host name and a port, which is 0 if it
 // is missing. It reports false if the value names no host.
 func SplitHostName(s string) (name string, port uint16, ok bool) { return cluster.SplitHostName(s) }
-
-// WarningsOf returns the health warnings that a node has reported to the managers.
-func WarningsOf(n swarm.Node) []string { return cluster.Warnings(n) }

@@ -46,8 +46,6 @@ func (n *Node) currentGateway() (*guests.Gateway, error) {
 	return nil, overlay.ErrNoSwarm
 }
 
-func (n *Node) guestBackend() (api.GuestBackend, error) { return n.currentGateway() }
-
 // imagePorts returns the ports that an image of this node exposes.
 func (n *Node) imagePorts(name string) (ports []directory.Port) {
 	img, err := n.images.Get(name)
@@ -83,8 +81,11 @@ func (n *Node) replace(ctx context.Context, service string, dial guests.Dial) (a
 	return g.Replace(ctx, service, dial)
 }
 
-// serviceBackend implements api.ServiceBackend on a member.
+// serviceBackend implements api.ServiceBackend and api.GuestSource on a member.
 type serviceBackend struct{ *Node }
+
+// GuestBackend implements api.GuestSource.
+func (b serviceBackend) GuestBackend() (api.GuestBackend, error) { return b.currentGateway() }
 
 // Services implements api.ServiceBackend.
 func (b serviceBackend) Services(_ context.Context, networks []string) ([]types.ReachableService, error) {

@@ -32,7 +32,6 @@ var ErrNoNode = errors.New("no node is running here: start one with `ovnd up`")
 // Client makes calls to one node. [New] returns one. It is safe for concurrent use.
 type Client struct {
 	http   *http.Client
-	dial   func(context.Context) (net.Conn, error)
 	socket string // empty for a client of NewWithDialer
 }
 
@@ -52,11 +51,15 @@ func New(host string) (*Client, error) {
 // [Stream.CloseWrite] they need a method of that name.
 func NewWithDialer(dial func(context.Context) (net.Conn, error)) *Client {
 	return &Client{
-		dial: dial,
 		http: &http.Client{Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		}},
 	}
+}
+
+// dial opens a connection to the node.
+func (c *Client) dial(ctx context.Context) (net.Conn, error) {
+	return c.http.Transport.(*http.Transport).DialContext(ctx, "", "")
 }
 
 // Close closes idle connections.

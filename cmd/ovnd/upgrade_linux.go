@@ -37,7 +37,8 @@ of "ovnd run" go on. Their connections to each other and to services pause for
 about a second. Connections to the outside, and those through proxies and published
 ports, end. If this version does not start, the previous one does again.
 
-Upgrade one node after the other, managers last.`,
+Upgrade one node after the other, managers last. On a guest, commands and connections
+end, and containers with a restart policy start again.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -80,7 +81,11 @@ func (c *cli) upgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, before.Version)
+	if after.Guest != nil {
+		fmt.Fprintf(c.out, "The guest runs version %s now, after %s. Its commands and connections have ended.\n", after.Version, before.Version)
+	} else {
+		fmt.Fprintf(c.out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, before.Version)
+	}
 	if after.Error != "" { // for example, the swarm is locked
 		fmt.Fprintf(c.err, "WARNING: %s\n", inOwnName(after.Error))
 	}

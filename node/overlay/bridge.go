@@ -143,7 +143,12 @@ func (m *Membership) BridgeInterface(name string, taken map[netip.Addr]bool) (sa
 }
 
 // HostAddr returns the address at which sandboxes reach servers of the machine.
-func (m *Membership) HostAddr() netip.Addr { return m.bridge.hostAddr(m.ownAddr()) }
+func (m *Membership) HostAddr() netip.Addr {
+	if !m.ownAddr.IsValid() {
+		return m.bridge.hostAddr(machineAddr())
+	}
+	return m.bridge.hostAddr(m.ownAddr)
+}
 
 // Permits reports whether sandboxes may reach an address outside, and returns the address
 // that the machine connects to for them.

@@ -40,7 +40,7 @@ type Membership struct {
 	peering
 	overlay *Overlay
 	bridge  *bridge
-	ownAddr func() netip.Addr // of the machine
+	ownAddr netip.Addr // of the machine; zero on a guest, whose address changes
 
 	dataPath, directory, gateway *subsystem.Subsystem
 	wake                         func() // see startSwitch
@@ -89,7 +89,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	}
 	sealing.connect(sw, disc, o.Swarm.Credentials)
 	m := &Membership{
-		overlay: o, bridge: bridge, ownAddr: func() netip.Addr { return dataPath },
+		overlay: o, bridge: bridge, ownAddr: dataPath,
 		peering: peering{
 			addrs: [2]netip.Addr{advertise.Addr(), dataPath}, disc: disc, sealing: sealing, traverse: traverse,
 			restart: make(chan string, 1),
