@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -56,6 +57,7 @@ func TestRogueGuest(t *testing.T) {
 	run("reaches", c.testReaches)
 	run("names", c.testNames)
 	run("replaces", c.testReplaces)
+	run("enters a laptop", c.testEntersLaptop)
 	run("addresses", c.testAddresses)
 	run("is no member", c.testIsNoMember)
 	run("strangers", c.testStrangers)
@@ -198,6 +200,30 @@ func (c *confinement) testReplaces(t *testing.T) {
 	}
 	dev.link.Close()
 	c.member.waitFetch("http://web/", 1)
+}
+
+// testEntersLaptop tries the ports of an honest guest's machine from the network.
+func (c *confinement) testEntersLaptop(t *testing.T) {
+	g := laptopOf(t, c.laptop, "honest", c.m.must("invite", "create", "-q", "--network", "staging", "honest"))
+	exposed, private := echoOn(t, c.laptop), echoOn(t, c.laptop)
+	g.attend(g.command(context.Background(), "expose", "preview:80", exposed))
+	preview := c.member.waitNames("preview", 1)[0]
+	g.waitPage("web") // from its second address
+	guest, err := askNode(c.m, func(api *client.Client, ctx context.Context) (types.Guest, error) { return api.Guest(ctx, "honest") })
+	if err != nil || len(guest.Addresses) != 2 {
+		t.Fatalf("%+v, %v", guest, err)
+	}
+	r := c.join(t)
+	r.claim(r.attach("a", c.staging))
+	for _, addr := range guest.Addresses {
+		for _, port := range []string{"80", exposed, private} {
+			err := r.connects(addr.String()+":"+port, patience)
+			if open := addr.String() == preview && port == "80"; open && err != nil || !open && !errors.Is(err, syscall.ECONNREFUSED) {
+				t.Errorf("%s:%s: %v", addr, port, err)
+			}
+		}
+	}
+	g.down()
 }
 
 func (c *confinement) testAddresses(t *testing.T) {
