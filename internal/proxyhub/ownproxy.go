@@ -39,9 +39,9 @@ func (h *Hub) ProxyEnv() (types.ProxyEnv, error) {
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
 // serves it until ctx ends.
 //
-// Its networks may be created later. If none was named, it is attached only
+// Its networks may be created later. If none was named, a member's is attached only
 // while it is in use: it must not prevent the removal of a network that the user
-// did not name.
+// did not name. A guest's addresses prevent none.
 func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Context), err error) {
 	if addr == "" {
 		return func(context.Context) {}, nil
@@ -55,10 +55,10 @@ func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Conte
 	return func(ctx context.Context) {
 		defer s.Close()
 		defer h.setOwn(nil)
-		if len(terms) > 0 {
-			h.attachOwn(ctx, networks)
-		} else if r, ok := networks.(releaser); ok {
+		if r, ok := networks.(releaser); ok && len(terms) == 0 {
 			releaseIdle(ctx, s, r)
+		} else {
+			h.attachOwn(ctx, networks)
 		}
 		select {
 		case <-ctx.Done():

@@ -27,12 +27,16 @@ const (
 	guestSuffix = ".guest"
 	// maxNameBytes limits an endpoint's names together: they must fit its gossip record.
 	maxNameBytes = 640
+	// Lengths of an endpoint's key and of a DNS label. In the patterns they would cost each start of the
+	// program milliseconds.
+	maxKey   = 16
+	maxLabel = 63
 )
 
 var (
-	keyRE = regexp.MustCompile(`^[a-z0-9]{1,16}$`)
+	keyRE = regexp.MustCompile(`^[a-z0-9]+$`)
 	// labelRE has no dots: with them a guest could answer for tasks.web, or for a domain outside.
-	labelRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]{0,62}$`)
+	labelRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]*$`)
 	notHost = regexp.MustCompile(`[^a-zA-Z0-9-]+`)
 )
 
@@ -89,7 +93,7 @@ func (s *session) attach(req *guestlink.Attach) (*guestlink.Attached, error) {
 	if view == nil || !slices.Contains(s.inv.Networks, view.network.Name) {
 		return nil, notFound("the network does not exist, or invitation %s does not have it", s.inv.Name)
 	}
-	if !keyRE.MatchString(req.Endpoint) {
+	if len(req.Endpoint) > maxKey || !keyRE.MatchString(req.Endpoint) {
 		return nil, invalid("invalid key of an endpoint")
 	}
 	if err := s.checkNames(now, view, req.Names); err != nil {
@@ -123,7 +127,7 @@ func (s *session) checkNames(now *picture, view *view, names []string) error {
 		return invalid("an endpoint of a guest can have %d names, with %d bytes together", guestlink.MaxNames, maxNameBytes)
 	}
 	for _, name := range names {
-		if !labelRE.MatchString(name) {
+		if len(name) > maxLabel || !labelRE.MatchString(name) {
 			return invalid("invalid name %q: a guest's names have 1 to 63 of [a-zA-Z0-9_-], and no dots", name)
 		}
 		if now.serviceNames[strings.ToLower(name)] {
@@ -229,7 +233,7 @@ func hostLabel(name string) string {
 	if label == "" || strings.EqualFold(label, "tasks") || strings.EqualFold(label, "members") {
 		return "host"
 	}
-	return label[:min(len(label), 63)]
+	return label[:min(len(label), maxLabel)]
 }
 
 // openPort adds a port for an endpoint to the switch. The caller must call closePort.

@@ -36,7 +36,7 @@ const (
 	followerLag = 300 * time.Millisecond
 )
 
-var nameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]{0,63}$`)
+var nameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.@-]*$`)
 
 func invalid(format string, args ...any) error {
 	return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(format, args...))
@@ -86,7 +86,7 @@ func (g *Gateway) CreateInvitation(ctx context.Context, req types.InviteRequest)
 // checkInvite checks what needs no swarm, and completes the managers' addresses.
 func checkInvite(req *types.InviteRequest) (err error) {
 	switch {
-	case !nameRE.MatchString(req.Name):
+	case len(req.Name) > 64 || !nameRE.MatchString(req.Name):
 		return invalid("invalid name %q: 1 to 64 of [a-zA-Z0-9_.@-] are allowed, the first a letter or digit", req.Name)
 	case len(req.Networks) == 0:
 		return invalid("an invitation needs a network: give --network NAME")
