@@ -43,7 +43,9 @@ type Membership struct {
 	ownAddr netip.Addr // of the machine; zero on a guest, whose address changes
 
 	dataPath, directory, gateway *subsystem.Subsystem
-	wake                         func() // see startSwitch
+
+	woken    chan struct{} // see startSwitch
+	wakeOnce sync.Once
 
 	ended chan struct{} // closed when an essential subsystem has ended
 }
@@ -166,12 +168,11 @@ func (m *Membership) start(ctx context.Context) {
 // startSwitch starts the subsystems that forward within this machine. Those with threads and timers wait for
 // the first call of wake, so that a guest without sandboxes takes no CPU time.
 func (m *Membership) startSwitch(ctx context.Context) {
-	woken := make(chan struct{})
-	m.wake = sync.OnceFunc(func() { close(woken) })
+	m.woken = make(chan struct{})
 	whenWoken := func(run func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			select {
-			case <-woken:
+			case <-m.woken:
 			case <-ctx.Done(): // run then only cleans up
 			}
 			return run(ctx)
@@ -181,6 +182,8 @@ func (m *Membership) startSwitch(ctx context.Context) {
 	m.directory = subsystem.Start(ctx, "directory", m.follow)
 	m.gateway = subsystem.Start(ctx, "gateway bridge", whenWoken(m.bridge.run))
 }
+
+func (m *Membership) wake() { m.wakeOnce.Do(func() { close(m.woken) }) }
 
 // Ended returns a channel that is closed when an essential subsystem has ended.
 func (m *Membership) Ended() <-chan struct{} { return m.ended }
