@@ -168,6 +168,21 @@ func (tc *taskController) Start(ctx context.Context) error {
 
 // Wait implements exec.Controller.
 func (tc *taskController) Wait(ctx context.Context) error {
+	err := tc.wait(ctx)
+	if ctx.Err() != nil && tc.e.drained.Load() {
+		go tc.shutdownEarly()
+	}
+	return err
+}
+
+// shutdownEarly begins to stop a task of a drained node. SwarmKit cancels Wait when it gets the order,
+// but calls Shutdown a second later; connections from that second would be cut soon. On other nodes the
+// task keeps that second, in which gossip spreads the address of its replacement.
+func (tc *taskController) shutdownEarly() {
+	_ = tc.do(tc.ctx, func(ctx context.Context) error { return tc.runner.ShutdownTask(ctx, tc.task.ID) }) // Shutdown reports it
+}
+
+func (tc *taskController) wait(ctx context.Context) error {
 	return tc.do(ctx, func(ctx context.Context) error {
 		if err := tc.takeOver(ctx); err != nil {
 			return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -23,6 +24,7 @@ import (
 type executor struct {
 	c         *Cluster
 	advertise netip.Addr
+	drained   atomic.Bool // the node's availability is "drain"
 }
 
 // Describe returns this node's description for the managers. The agent calls it every
@@ -71,6 +73,7 @@ func (l *localNode) nodeDescription() *swarmapi.NodeDescription {
 
 // Configure applies the addresses that the managers allocated to this node.
 func (e *executor) Configure(_ context.Context, node *swarmapi.Node) error {
+	e.drained.Store(node.Spec.Availability == swarmapi.NodeAvailabilityDrain)
 	st := NodeState{NodeID: node.ID, DataPathPort: defaultDataPathPort}
 	if p := node.VXLANUDPPort; p > 0 && p <= 0xffff {
 		st.DataPathPort = uint16(p)

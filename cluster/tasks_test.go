@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
@@ -180,6 +181,43 @@ func TestFailedTaskEnds(t *testing.T) {
 		if left := filesIn(t, runner.dir); len(left) != 0 {
 			t.Errorf("%s still runs", image)
 		}
+	}
+}
+
+// After an order to stop, SwarmKit cancels Wait and pauses for a second. Only a drained node uses that time.
+func TestDrainedNodeStopsTasksAtOnce(t *testing.T) {
+	for availability, wantStop := range map[swarmapi.NodeSpec_Availability]bool{
+		swarmapi.NodeAvailabilityActive: false,
+		swarmapi.NodeAvailabilityPause:  false,
+		swarmapi.NodeAvailabilityDrain:  true,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ignore := func(string, any) {}
+			runner := newFakeRunner(t.TempDir(), ignore)
+			cfg := Config{Tasks: runner, Hooks: childHooks{ignore}}
+			e := &executor{c: compose(&localNode{cfg: cfg, log: slog.Default(), changed: make(chan struct{})})}
+			tc, err := e.Controller(&swarmapi.Task{
+				ID: "t1", Spec: swarmapi.TaskSpec{Runtime: &swarmapi.TaskSpec_Container{Container: &swarmapi.ContainerSpec{Image: "web"}}},
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := errors.Join(tc.Start(t.Context()), e.Configure(t.Context(), &swarmapi.Node{Spec: swarmapi.NodeSpec{Availability: availability}})); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := tc.Wait(ctx); !errors.Is(err, ctx.Err()) {
+				t.Errorf("%s: Wait returned %v", availability, err)
+			}
+			synctest.Wait()
+			if st, _ := runner.TaskStatus("t1"); (st.PID == 0) != wantStop {
+				t.Errorf("%s: the task has the PID %d", availability, st.PID)
+			}
+			if err := tc.Shutdown(t.Context()); err != nil {
+				t.Errorf("%s: %v", availability, err)
+			}
+		})
 	}
 }
 
