@@ -135,6 +135,9 @@ func (c *Client) dial(ctx context.Context) (*managerConn, error) {
 // A directConn does not lead through a proxy.
 type directConn struct{ net.Conn }
 
+// NetConn returns the socket, as [tls.Conn.NetConn] does.
+func (c directConn) NetConn() net.Conn { return c.Conn }
+
 func dialManager(ctx context.Context, addr string, config *tls.Config) (*managerConn, error) {
 	direct := func(ctx context.Context) (net.Conn, error) {
 		conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", addr) // the link has its own

@@ -9,7 +9,7 @@ type Drop uint8
 const (
 	// DropMalformed: not an IPv4 packet.
 	DropMalformed Drop = iota
-	// DropQueueFull: the TLS connection is slower than its packets.
+	// DropQueueFull: the TLS connection is slower than its packets; the queue is full, or its delay lasts.
 	DropQueueFull
 	// DropSend: the kernel refused a datagram.
 	DropSend

@@ -68,7 +68,12 @@ type Link struct {
 }
 
 // New returns a link that uses only the TLS connection, until [Link.UseUDP].
-func New(cfg Config) *Link { return &Link{cfg: cfg, born: time.Now()} }
+func New(cfg Config) *Link {
+	if cfg.Conn != nil { // tests of datagrams have none
+		limitUnsent(cfg.Conn)
+	}
+	return &Link{cfg: cfg, born: time.Now()}
+}
 
 func (l *Link) now() int64 { return int64(time.Since(l.born)) }
 
