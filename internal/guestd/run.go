@@ -134,7 +134,7 @@ func (d *daemon) serve(parent context.Context, ready func(types.Status)) error {
 		return fmt.Errorf("api socket: %w", err)
 	}
 	work.Go(func() { stop(d.server().Run(ctx, ln)) })
-	work.Go(func() { watchMachine(ctx, d.client) })
+	work.Go(func() { watchMachine(ctx, d.client, routeSource) })
 	status := d.status()
 	d.cfg.Log.Info("guest is running", "id", status.NodeID, "invitation", status.Guest.Invitation, "networks", status.Guest.Networks)
 	if ready != nil {

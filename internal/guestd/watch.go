@@ -16,9 +16,16 @@ const (
 	minSleep = 3 * time.Second
 )
 
+// A watched is the part of [guest.Client] that watchMachine uses.
+type watched interface {
+	Status() guest.Status
+	Done() <-chan struct{}
+	NetworkChanged()
+}
+
 // watchMachine makes the client check its connection when the machine has slept, or reaches the manager
 // from another address than before.
-func watchMachine(ctx context.Context, c *guest.Client) {
+func watchMachine(ctx context.Context, c watched, sourceFor func(netip.AddrPort) netip.Addr) {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	var manager netip.AddrPort
@@ -42,9 +49,9 @@ func watchMachine(ctx context.Context, c *guest.Client) {
 	}
 }
 
-// sourceFor returns the address from which the machine would send to another, or zero. It sends nothing,
+// routeSource returns the address from which the machine would send to another, or zero. It sends nothing,
 // and is much cheaper than listing the interfaces.
-func sourceFor(to netip.AddrPort) netip.Addr {
+func routeSource(to netip.AddrPort) netip.Addr {
 	if !to.IsValid() {
 		return netip.Addr{}
 	}

@@ -213,4 +213,6 @@ func testGuestAccessEnds(t *testing.T, m, g *node) {
 	if guest.HasState(filepath.Join(g.stateDir, "guest")) {
 		t.Error("the guest has kept its identity")
 	}
+	g.start("up", "--foreground") // as systemd does
+	g.waitPrints("inactive", "info", "--format", "{{.Swarm.LocalNodeState}}")
 }
