@@ -52,6 +52,10 @@ func (c *cli) upgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	host := "unix://" + paths.APISocket
+	if s, err := nodeStatus(ctx, host); err == nil && s.Guest != nil && !hasGuest(paths.StateDir) {
+		return fmt.Errorf("an ephemeral guest cannot come back as itself: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.program())
+	}
 	old, err := findNode(paths)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("no node is running in %s: \"%s up\" starts this version", paths.StateDir, c.program())
@@ -60,7 +64,6 @@ func (c *cli) upgrade(ctx context.Context) error {
 		return err
 	}
 	defer old.close()
-	host := "unix://" + paths.APISocket
 	before, err := nodeStatus(ctx, host)
 	if err != nil {
 		return err

@@ -37,11 +37,37 @@ func TestGuestCommands(t *testing.T) {
 			changeInvitation(m, g)
 		})
 	}
+	t.Run("upgrade", func(t *testing.T) {
+		t.Parallel()
+		upgradeGuests(m.of(t), hosts[1])
+	})
 	t.Run("member", func(t *testing.T) {
 		t.Parallel()
 		m := m.of(t)
 		m.mustRefuse("--state-dir", "up", "--join", m.must("invite", "create", "-q", "member", "--network", "staging"))
 	})
+}
+
+// upgradeGuests checks that a guest returns as itself, without a use of its invitation. An ephemeral one
+// cannot, and has to keep running.
+func upgradeGuests(m *node, host *lab.Host) {
+	m.t.Helper()
+	m.serve("kept", "--network", "staging", "ovnd/whoami")
+	token := m.must("invite", "create", "-q", "upgraded", "--network", "staging", "--uses", "2")
+	g, job := newNode(m.t, host, "upgraded", ""), newNode(m.t, host, "job", "")
+	g.byOwner(ovndPath, "up", "--join", token)
+	m.t.Cleanup(g.killByPID)
+	job.byOwner(ovndPath, "up", "--join", token, "--ephemeral")
+	m.t.Cleanup(job.killByPID)
+
+	before := g.status()
+	g.upgrade()
+	if after := g.status(); after.NodeID != before.NodeID || after.PID == before.PID {
+		m.t.Errorf("guest %s in process %d is now %s in %d", before.NodeID, before.PID, after.NodeID, after.PID)
+	}
+	g.mustPrint("service: kept", "run", "--", "curl", "-fsS", "http://kept/")
+	job.mustRefuse("an ephemeral guest cannot come back", "upgrade")
+	job.mustPrint("service: kept", "run", "--", "curl", "-fsS", "http://kept/")
 }
 
 func useAsGuest(g *node, service string) {
