@@ -40,7 +40,7 @@ type PingEndpoint struct {
 	// "looking for a path".
 	Path string `json:"Path,omitempty"`
 	// Session is the cipher with which packets are sealed, "none: " and the reason if there is
-	// no session, and empty on a plain network.
+	// no session, and empty on a plain network. A guest names that of its link to the manager.
 	Session string `json:"Session,omitempty"`
 	// NodeRoundTrip to the node, by a TCP handshake with its gossip port or, if NAT
 	// lies between, as measured by Path; and RoundTrip to the endpoint, by an echo request on the network, both in seconds. 0: no answer.

@@ -273,8 +273,9 @@ type Status struct {
 	Managers          []string // all known addresses
 	Manager           string   // of the connection; empty: there is none, and Err says why
 	Err               error
-	Ended             bool // for good
-	UDP               bool // packets travel in datagrams
+	Ended             bool   // for good
+	UDP               bool   // packets travel in datagrams
+	Cipher            string // see [guestlink.Link.Cipher]
 	RoundTrip         time.Duration
 	Stats             guestlink.Stats
 }
@@ -292,6 +293,7 @@ func (c *Client) Status() Status {
 		st.Err = c.reason()
 		return st
 	}
-	st.Manager, st.UDP, st.RoundTrip = s.manager, s.link.UDP(), cmp.Or(s.link.RoundTrip(), s.firstRoundTrip)
+	st.Manager, st.RoundTrip = s.manager, cmp.Or(s.link.RoundTrip(), s.firstRoundTrip)
+	st.UDP, st.Cipher = s.link.UDP(), s.link.Cipher()
 	return st
 }

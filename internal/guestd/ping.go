@@ -34,7 +34,10 @@ func (b *Backend) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 			return took, err
 		},
 		Describe: func(context.Context, *directory.Endpoint) types.PingEndpoint {
-			return types.PingEndpoint{Path: "by " + link.Manager, NodeRoundTrip: link.RoundTrip.Seconds()}
+			if link.Manager == "" {
+				return types.PingEndpoint{Path: "no manager"}
+			}
+			return types.PingEndpoint{Path: "by " + link.Manager, Session: link.Cipher + " to the manager", NodeRoundTrip: link.RoundTrip.Seconds()}
 		},
 	}.Ping(ctx, snap, addrs)
 }

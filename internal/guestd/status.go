@@ -3,6 +3,7 @@ package guestd
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 // and maps by empty ones, as in a node's status.
 func (b *Backend) Describe(s *types.Status) {
 	g, snaps := b.client.Status(), b.client.Store().Networks()
+	maps.Copy(g.Stats.Drops, b.net.Drops())
 	s.NodeID, s.Hostname = g.ID, g.Hostname
 	s.Role, s.State = "guest", "active"
 	switch {

@@ -48,6 +48,7 @@ type path struct {
 	link           *Link
 	socket         *Socket
 	index          uint32
+	cipher         string
 	sealer, opener aead.AEAD
 	counter        atomic.Uint64
 	window         replay.Filter // of the socket's goroutine
@@ -82,11 +83,11 @@ func (l *Link) UseUDP(socket *Socket, index uint32, aes bool) error {
 
 // newPath takes the guest's key for sending, followed by the manager's.
 func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) {
-	newAEAD := aead.NewChaCha20Poly1305
+	newAEAD, cipher := aead.NewChaCha20Poly1305, "chacha20-poly1305"
 	if aes {
-		newAEAD = aead.NewAES256GCM
+		newAEAD, cipher = aead.NewAES256GCM, "aes-256-gcm"
 	}
-	p = &path{link: l, index: index}
+	p = &path{link: l, index: index, cipher: cipher}
 	if p.sealer, err = newAEAD([aead.KeyLen]byte(keys)); err != nil {
 		return nil, err
 	}
@@ -107,6 +108,14 @@ func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) 
 func (l *Link) UDP() bool {
 	p := l.path.Load()
 	return p != nil && p.lastProof.Load() != never && p.lastProbe.Load()-p.lastProof.Load() < pathLifetime
+}
+
+// Cipher returns what seals packets now: the AEAD of datagrams, or "TLS".
+func (l *Link) Cipher() string {
+	if p := l.path.Load(); p != nil && l.UDP() {
+		return p.cipher
+	}
+	return "TLS"
 }
 
 // usable reports whether a packet should travel in a datagram now.

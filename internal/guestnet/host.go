@@ -64,6 +64,8 @@ func (n *Net) explain(err error) error {
 // runHost waits for the end of h, and releases its stack and address.
 func (n *Net) runHost(h *host) {
 	defer close(h.done)
+	n.drops.add(h.stack)
+	defer n.drops.retire(h.stack)
 	lost := h.wait()
 	h.lost = lost
 	h.cancel()
@@ -77,9 +79,6 @@ func (n *Net) runHost(h *host) {
 	}
 	h.stack.Close()
 	h.endpoint.Close()
-	if drops := h.stack.Drops(); len(drops) > 0 {
-		n.log.Debug("address released", "address", h.stack.Addr(), "drops", drops)
-	}
 }
 
 // wait returns when the host should close. It returns an error if the endpoint is lost.

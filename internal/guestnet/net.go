@@ -40,6 +40,7 @@ type Net struct {
 	log      *slog.Logger
 	names    *resolver.Server
 	balancer balancer
+	drops    stackDrops
 
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc

@@ -182,6 +182,7 @@ func (l *laptop) names(t *testing.T) {
 	l.fails("connection refused", "nc", "web", "81")
 	l.fails("invitation carol is for staging", "nc", "--network", "prod", "web", "80")
 	l.prints("web.1", l.ovnd, "ping", "web")
+	l.prints(" to the manager", l.ovnd, "ping", "web")
 	l.prints("[10.10.0.", l.user, "lookup", "127.0.0.1:5300", "web.staging.")
 }
 
@@ -236,6 +237,13 @@ func (l *laptop) expose(*testing.T) {
 	forward := l.session("forward", "9053", "dns:53/udp")
 	defer forward.process.Kill()
 	l.prints(laptopPage, l.user, "udp", "127.0.0.1:9053", "question")
+
+	absent := l.session("expose", "absent:80", "3999")
+	l.fails("connection refused", "nc", "absent", "80")
+	absent.process.Kill()
+	if drops := l.state().Guest.Link.Drops; drops["stack_forward_failed"] != 1 {
+		l.t.Errorf("after one client of a program that does not run, the drops are %v", drops)
+	}
 }
 
 func (l *laptop) replace(*testing.T) {
