@@ -60,6 +60,7 @@ func checkOnce(ctx context.Context, pidns, veth bool) error {
 	}
 	err = awaitShim(ctx, control, startTimeout)
 	_ = proc.Process.Kill() // it may have ended
-	_ = proc.Wait()         // the status does not matter
+	// The kernel takes longer to remove the devices than the whole check has taken. The status does not matter.
+	go func() { _ = proc.Wait() }()
 	return err
 }
