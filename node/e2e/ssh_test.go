@@ -87,6 +87,12 @@ func TestManageBySSH(t *testing.T) {
 		if r := laptop.resultOf(laptop.command(ctx, "-H", host, "service", "ls")); !strings.Contains(r.stdout, "shop_app") {
 			t.Errorf("docker service ls: %+v", r)
 		}
+		server.of(t).mustShell(`ln -sf /bin/false "$1/links/docker" &&
+			sed -i "s|^|restrict,command=\"$1/.local/bin/ovnd system dial-stdio\" |" "$2/key.pub"`,
+			filepath.Dir(server.stateDir), filepath.Dir(laptop.stateDir))
+		if r := laptop.resultOf(laptop.command(ctx, "-H", host, "service", "ls")); !strings.Contains(r.stdout, "shop_app") {
+			t.Errorf("docker service ls with a forced command: %+v", r)
+		}
 	})
 }
 
