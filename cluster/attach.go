@@ -98,10 +98,20 @@ func (a *attachments) attachNetwork(ctx context.Context, containerID, target str
 	}
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
+	if a.networks.mayBeUnknownName(target) {
+		if att, err := a.attachTo(ctx, ag, containerID, target, addrs); !isNotFound(err) {
+			return att, err
+		}
+	}
 	target, err = a.networks.checkTarget(ctx, target, addrs)
 	if err != nil {
 		return Attachment{}, err
 	}
+	return a.attachTo(ctx, ag, containerID, target, addrs)
+}
+
+// attachTo attaches to a network's name or full ID.
+func (a *attachments) attachTo(ctx context.Context, ag *agent.Agent, containerID, target string, addrs []string) (Attachment, error) {
 	w, err := a.wait(waitKey{containerID, target})
 	if err != nil {
 		return Attachment{}, err

@@ -558,3 +558,19 @@ func TestStartRefused(t *testing.T) {
 		})
 	}
 }
+
+// A worker does not know all names, so it must not take one for the start of an ID that it knows.
+func TestNameThatStartsAnotherID(t *testing.T) {
+	t.Parallel()
+	m := startChild(t, testConfig(t, "127.0.0.2", testPort(t))).ready()
+	w := startChild(t, m.join("127.0.0.3", swarm.NodeRoleWorker)).ready()
+	var known, named Attachment
+	m.must(request{Op: "create", Create: network.CreateRequest{Name: "known", Driver: "overlay", Attachable: true}}, nil)
+	w.must(request{Op: "attach", Container: "c1", Target: "known"}, &known)
+	name := known.Network.ID[:2]
+	m.must(request{Op: "create", Create: network.CreateRequest{Name: name, Driver: "overlay", Attachable: true}}, nil)
+	w.must(request{Op: "attach", Container: "c2", Target: name}, &named)
+	if named.Network.Name != name {
+		t.Errorf("the name %s has led to network %s", name, named.Network.Name)
+	}
+}

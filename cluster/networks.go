@@ -257,6 +257,17 @@ func usersOnly(nets []*swarmapi.Network) []*swarmapi.Network {
 	})
 }
 
+// mayBeUnknownName reports whether a worker knows target only as the start of an ID. A network with that
+// name would come first, but only the managers know all names.
+func (a *networkAPI) mayBeUnknownName(target string) bool {
+	if _, err := a.controlClient(); err == nil {
+		return false
+	}
+	known := a.Networks()
+	return !slices.ContainsFunc(known, func(n Network) bool { return n.Name == target || n.ID == target }) &&
+		slices.ContainsFunc(known, func(n Network) bool { return strings.HasPrefix(n.ID, target) })
+}
+
 // checkTarget checks an attachment as far as this node can, because the allocator does
 // not report errors. It returns target, or the full ID for an ID prefix, which managers
 // do not accept.
