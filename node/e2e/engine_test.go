@@ -148,11 +148,26 @@ rm -r root`
 	}
 }
 
-// container starts an agent in a container on a network.
+// container starts an agent in a container on a network. Docker gives itself 20 s to set up a network,
+// which a busy machine can exceed: then container tries again.
 func (e *engine) container(name, network string) *sandbox {
 	e.t.Helper()
-	s := e.attend(e.client(context.Background(), "run", "-i", "--rm", "--name", name, "--network", network, "--env", agentEnv+"=1",
-		"--sysctl", "net.ipv4.ping_group_range=0 0", "--entrypoint", "/agent", engineImage))
+	start := func() *sandbox {
+		return e.attend(e.client(context.Background(), "run", "-i", "--rm", "--name", name, "--network", network, "--env", agentEnv+"=1",
+			"--sysctl", "net.ipv4.ping_group_range=0 0", "--entrypoint", "/agent", engineImage))
+	}
+	s := start()
+	e.eventually("container "+name+" starts or fails", func() error {
+		ended := s.ended()
+		out := s.out.String()
+		if ended && strings.Contains(out, "context deadline exceeded") {
+			_ = e.docker("rm", "-f", name) // --rm may have been quicker
+			s = start()
+		} else if ended || strings.Contains(out, "agent ready") {
+			return nil
+		}
+		return fmt.Errorf("printed so far:\n%s", out)
+	})
 	s.waitOutput("agent ready")
 	return s
 }
