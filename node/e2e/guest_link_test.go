@@ -1,7 +1,10 @@
 package e2e
 
 import (
+	"context"
+	"crypto/rand"
 	"fmt"
+	"io"
 	"slices"
 	"syscall"
 	"testing"
@@ -78,5 +81,39 @@ func TestGuestLink(t *testing.T) {
 		open()
 		g.process.Signal(syscall.SIGCONT)
 		exchange("after sleep")
+	}
+}
+
+// TestGuestOnSlowLine measures an echo beside an upload, where only TCP passes.
+func TestGuestOnSlowLine(t *testing.T) {
+	if !soaking() {
+		t.Skip("of make soak: it needs an idle machine")
+	}
+	lab.Program(t, "tc")
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "server", addrs[0]).up()
+	m.must("network", "create", "-d", "overlay", "net")
+	m.serve("web", "--network", "net", "ovnd/whoami")
+	m.host.Nft(t, "table inet wall { chain in { type filter hook input priority 0; udp dport 2377 drop; }; }", "-f", "-")
+	g := laptopOf(t, hosts[1], "laptop", m.must("invite", "create", "-q", "--network", "net", "team"))
+	g.mustShell(`tc qdisc add dev "$(ip route get "$1" | grep -o 'dev [^ ]*' | cut -c 5-)" root tbf rate 4mbit burst 16k latency 40ms`, m.addr)
+	exchange := echoFrom(g, "web")
+	upload := g.attend(g.command(context.Background(), "nc", "web", "7"))
+	go io.Copy(upload.stdin, rand.Reader)
+
+	const warmUp, duration, limit = 10 * time.Second, 10 * time.Second, 300 * time.Millisecond
+	var trips []time.Duration
+	for began := time.Now(); time.Since(began) < warmUp+duration; {
+		sent := time.Now()
+		exchange("are you there?")
+		if sent.Sub(began) > warmUp {
+			trips = append(trips, time.Since(sent))
+		}
+	}
+	slices.Sort(trips)
+	median, rate := trips[len(trips)/2], float64(len(upload.out.String()))*8/1e6/(warmUp+duration).Seconds()
+	t.Logf("an echo takes %v beside an upload of %.1f Mbit/s", median.Round(time.Millisecond), rate)
+	if median > limit || rate < 3 {
+		t.Errorf("want at most %v, and at least 3 Mbit/s", limit)
 	}
 }
