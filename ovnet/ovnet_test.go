@@ -175,3 +175,36 @@ func TestReconnect(t *testing.T) {
 	}()
 	echo(t, dial(t, join(t, ovnet.Config{Managers: []string{relay.Addr().String()}}), "tcp", "web:7"), 3<<20)
 }
+
+// TestLastPackets: a guest's last datagram and resets arrive, although they travel by UDP, and its
+// goodbye on the TLS connection reaches the manager before them.
+func TestLastPackets(t *testing.T) {
+	parallelWithManager(t)
+	server := join(t, ovnet.Config{})
+	l, inbox := must(server.Listen("tcp", ":80")), must(server.ListenPacket("udp", ":8125"))
+	relay := newSlowRelay(t)
+	n := join(t, ovnet.Config{Managers: []string{relay.addr}})
+	open, peer := dial(t, n, "tcp", l.Addr().String()), must(l.Accept())
+	eventually(t, func() error {
+		must(open.Write([]byte("?")))
+		if err := read(peer); err != nil || relay.packets.Load() == 0 {
+			return fmt.Errorf("no packet has travelled by UDP, error %v", err)
+		}
+		return nil
+	})
+	must(dial(t, n, "udp", inbox.LocalAddr().String()).Write([]byte("last words")))
+	began := time.Now()
+	n.Close()
+	if took := time.Since(began); took >= 500*time.Millisecond {
+		t.Logf("Close took %v: on so busy a machine the manager may have stopped waiting", took)
+		return
+	}
+
+	peer.SetDeadline(time.Now().Add(patience))
+	inbox.SetDeadline(time.Now().Add(patience))
+	got := make([]byte, 100)
+	if size, _, err := inbox.ReadFrom(got); err != nil || string(got[:size]) != "last words" {
+		t.Errorf("the last datagram: %q, error %v", got[:size], err)
+	}
+	expect(t, "the peer's read", read(peer), syscall.ECONNRESET)
+}

@@ -149,7 +149,7 @@ func (e *Endpoint) end(reason error) {
 		return // the next connection releases it
 	}
 	c.goroutines.Go(func() {
-		s.link.Flush(goodbyeTimeout) // its resets
+		s.link.Flush(goodbyeTimeout) // its resets and last datagrams
 		s.detach(e.key)
 	})
 }

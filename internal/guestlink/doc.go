@@ -8,6 +8,7 @@
 //	send.go      a super-packet leaves, in datagrams or on the connection
 //	receive.go   wire packets arrive and are joined
 //	path.go      whether UDP passes
+//	flush.go     packets arrive before the message that follows them
 //	socket.go    the UDP socket, with GSO and GRO on Linux
 //
 // Only wire packets travel, never offload metadata: a receiver makes its own, so a manager's switch

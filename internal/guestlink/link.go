@@ -19,6 +19,7 @@ const (
 	framePackets = 2 // | size 2 | packets of that size, the last maybe shorter |
 	framePing    = 3 // from the guest, empty
 	framePong    = 4
+	frameBarrier = 5 // from the guest: | counter 8 |
 
 	// Limits of a message in bytes.
 	maxFromGuest   = 8 << 10
@@ -111,6 +112,8 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 	case kind == framePong && length == 0 && !l.cfg.Manager:
 		l.roundTrip.Store(l.now() - l.lastPing.Load())
 		return nil, nil
+	case kind == frameBarrier && length == barrierLen && l.cfg.Manager:
+		return nil, l.readBarrier(r)
 	}
 	return nil, fmt.Errorf("%w: frame of type %d with %d bytes", ErrProtocol, kind, length)
 }

@@ -305,6 +305,7 @@ func FuzzFrame(f *testing.F) {
 	f.Add(byte(framePackets), append(binary.BigEndian.AppendUint16(nil, uint16(size)), run...))
 	f.Add(byte(frameMessage), []byte(`{"id":1,"attach":{"endpoint":"a","network":"n","names":["x"]}}`))
 	f.Add(byte(frameMessage), []byte(`{"hello":{"secret":"AAAA","endpoints":["a"]}}`))
+	f.Add(byte(frameBarrier), make([]byte, barrierLen))
 	f.Fuzz(func(t *testing.T, kind byte, payload []byte) {
 		if kind == framePing {
 			return // it is answered

@@ -53,6 +53,7 @@ type path struct {
 	counter        atomic.Uint64
 	window         replay.Filter // of the socket's goroutine
 	cookieKey      [16]byte      // of the manager
+	barrier        barrier       // of the manager
 
 	to        atomic.Pointer[netip.AddrPort] // zero at the guest, whose socket is connected
 	cookie    atomic.Uint64                  // of the last ack
@@ -98,6 +99,7 @@ func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) 
 		p.sealer, p.opener = p.opener, p.sealer
 	}
 	rand.Read(p.cookieKey[:])
+	p.barrier.progress = make(chan struct{}, 1)
 	p.to.Store(new(netip.AddrPort))
 	p.lastProbe.Store(never)
 	p.lastProof.Store(never)
@@ -164,6 +166,7 @@ func (p *path) handleProbe(d []byte, from netip.AddrPort) {
 		}
 		return
 	}
+	p.barrier.probeArrived(binary.BigEndian.Uint64(d[4:]))
 	right := p.cookieFor(from)
 	if cookie == right {
 		p.to.Store(&from)

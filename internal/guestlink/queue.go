@@ -155,13 +155,6 @@ func (q *sendQueue) close() {
 	q.writer.Wait()
 }
 
-// Flush waits until the queued packets are written, but not beyond a timeout.
-func (l *Link) Flush(timeout time.Duration) {
-	for end := time.Now().Add(timeout); l.queue.busy() && time.Now().Before(end); {
-		time.Sleep(time.Millisecond)
-	}
-}
-
 func (q *sendQueue) busy() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

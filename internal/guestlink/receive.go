@@ -80,6 +80,7 @@ func (r *receiver) open(p *path, run []byte, size int, from netip.AddrPort) {
 		case d[0] == datagramPacket:
 			r.add(d[aead.HeaderLen-pkt.MetaLen : len(d)-aead.TagLen])
 		default:
+			r.joiner.Flush() // for a barrier
 			p.handleProbe(d, from)
 		}
 	}
