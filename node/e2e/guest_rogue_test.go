@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -103,11 +104,18 @@ func (c *confinement) testLearns(t *testing.T) {
 	for _, service := range []string{"web", "database", "absent"} {
 		r.refused("allows to replace no service", &guestlink.Message{Inquire: &guestlink.Replace{Service: service}})
 	}
+	nodeID := c.m.status().NodeID
 	heard := strings.ReplaceAll(r.all(), "--replace database", "")
 	if !strings.Contains(heard, c.webTask.String()) {
 		t.Errorf("the guest has not heard of its own network: %s", heard)
 	}
-	for _, secret := range []string{"prod", c.prod, "10.30.", "database", "ingress", "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", c.m.status().NodeID} {
+	heard = regexp.MustCompile(`[a-z0-9]{25}`).ReplaceAllStringFunc(heard, func(id string) string {
+		if id == c.prod || id == nodeID {
+			return id
+		}
+		return "ID" // a random one may contain "prod"
+	})
+	for _, secret := range []string{"prod", c.prod, "10.30.", "database", "ingress", "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", nodeID} {
 		if strings.Contains(heard, secret) {
 			t.Errorf("the guest has heard %q: %s", secret, heard)
 		}
