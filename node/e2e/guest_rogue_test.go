@@ -349,7 +349,7 @@ func (c *confinement) testEnd(t *testing.T) {
 	own := r.attach("a", c.staging, "deaf")
 	r.deaf.Lock()
 	defer r.deaf.Unlock()
-	r.ask(&guestlink.Message{})
+	r.link.Write(&guestlink.Message{ID: 99}) // its reader stops after this answer, or earlier
 	flood := c.join(t)
 	conn, err := flood.claim(flood.attach("a", c.staging)).DialContext(context.Background(), "udp", netip.AddrPortFrom(own, 9))
 	if err != nil {
