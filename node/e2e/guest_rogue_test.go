@@ -104,18 +104,14 @@ func (c *confinement) testLearns(t *testing.T) {
 	for _, service := range []string{"web", "database", "absent"} {
 		r.refused("allows to replace no service", &guestlink.Message{Inquire: &guestlink.Replace{Service: service}})
 	}
-	nodeID := c.m.status().NodeID
 	heard := strings.ReplaceAll(r.all(), "--replace database", "")
 	if !strings.Contains(heard, c.webTask.String()) {
 		t.Errorf("the guest has not heard of its own network: %s", heard)
 	}
-	heard = regexp.MustCompile(`[a-z0-9]{25}`).ReplaceAllStringFunc(heard, func(id string) string {
-		if id == c.prod || id == nodeID {
-			return id
-		}
-		return "ID" // a random one may contain "prod"
-	})
-	for _, secret := range []string{"prod", c.prod, "10.30.", "database", "ingress", "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", nodeID} {
+	if words := regexp.MustCompile(`\b[a-z0-9]{25}\b`).ReplaceAllString(heard, "ID"); strings.Contains(words, "prod") { // a random ID may contain it
+		t.Errorf("the guest has heard of prod: %s", heard)
+	}
+	for _, secret := range []string{c.prod, "10.30.", "database", "ingress", "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", c.m.status().NodeID} {
 		if strings.Contains(heard, secret) {
 			t.Errorf("the guest has heard %q: %s", secret, heard)
 		}
