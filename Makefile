@@ -4,9 +4,9 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/proxyhub ./internal/userstack ./ovnet ./node ./node/internal/guests ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
+RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/endpoint/... ./internal/model/... ./ovnet ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
-RELEASES := 5a7e056 a5526c0 69bd0b2
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 

@@ -10,8 +10,8 @@ import (
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // The class of a backend's error selects the HTTP status, as in Docker. Classes are

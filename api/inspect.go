@@ -10,7 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // inspect is network.Inspect with its fields in the order of Docker 28: the docker CLI

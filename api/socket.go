@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/peercred"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
 // maxSocketPath is the longest path a unix socket can be bound to: sun_path of

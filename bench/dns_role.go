@@ -9,8 +9,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/bench/traffic"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -47,7 +47,7 @@ func (p *plane) startManager() (token string, err error) {
 		return "", err
 	}
 	p.link()
-	p.mtu = min(encap.InnerMTU(p.setup.mtu, p.setup.ipv6), guestlink.MTU)
+	p.mtu = min(encap.InnerMTU(p.setup.mtu, p.setup.ipv6), wire.MTU)
 	under := p.setup.under()[1]
 	manager := &managerSpec{Listen: netip.AddrPortFrom(under, managerPort), Key: private, Guest: inner[0]}
 	spec := switchSpec{
@@ -55,6 +55,6 @@ func (p *plane) startManager() (token string, err error) {
 		Manager:   manager,
 		Endpoints: []switchEndpoint{{Addr: inner[0], VTEP: under}, {Addr: inner[1], VTEP: under, Local: true}},
 	}
-	invitation := guestlink.Token{Pin: guestlink.PinOf(public), Managers: []string{manager.Listen.String()}}
+	invitation := wire.Token{Pin: wire.PinOf(public), Managers: []string{manager.Listen.String()}}
 	return invitation.Encode(), p.startSwitch(p.ends[1], spec, []*lab.Host{p.ends[1].host})
 }

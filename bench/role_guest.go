@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A guestSpec makes a data plane that of a guest: its uplink leads to a manager.
@@ -63,9 +63,9 @@ type manager struct {
 	spec     *managerSpec
 	snap     *directory.Snapshot
 	wire     stackWire
-	socket   *guestlink.Socket
-	counters guestlink.Counters
-	link     atomic.Pointer[guestlink.Link] // of the latest guest
+	socket   *wire.Socket
+	counters wire.Counters
+	link     atomic.Pointer[wire.Link] // of the latest guest
 }
 
 // run runs the data plane, and serves guests.
@@ -90,11 +90,11 @@ func (s *managerSpec) run(ctx context.Context, sw *dataplane.Switch, snap *direc
 }
 
 func (m *manager) listen() (net.Listener, error) {
-	cert, err := guestlink.Certificate(m.spec.Key)
+	cert, err := wire.Certificate(m.spec.Key)
 	if err != nil {
 		return nil, err
 	}
-	ln, err := tls.Listen("tcp", m.spec.Listen.String(), guestlink.ServerTLS(func(string) *tls.Certificate { return cert }))
+	ln, err := tls.Listen("tcp", m.spec.Listen.String(), wire.ServerTLS(func(string) *tls.Certificate { return cert }))
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (m *manager) listen() (net.Listener, error) {
 		_ = ln.Close()
 		return nil, err
 	}
-	m.socket = guestlink.NewSocket(udp, &m.counters)
+	m.socket = wire.NewSocket(udp, &m.counters)
 	return ln, nil
 }
 
@@ -125,31 +125,31 @@ func (m *manager) accept(ctx context.Context, ln net.Listener) error {
 
 // serve answers a guest until its connection ends.
 func (m *manager) serve(ctx context.Context, conn *tls.Conn, index uint32) error {
-	link := guestlink.New(guestlink.Config{Conn: conn, Manager: true, Deliver: m.wire.deliver, Counters: &m.counters})
+	link := wire.New(wire.Config{Conn: conn, Manager: true, Deliver: m.wire.deliver, Counters: &m.counters})
 	defer link.Close()
 	defer context.AfterFunc(ctx, link.Abort)()
 	for request, err := link.Read(); err == nil; request, err = link.Read() {
-		answers := []*guestlink.Message{{ID: request.ID}}
+		answers := []*wire.Message{{ID: request.ID}}
 		switch {
 		case request.Hello != nil:
 			if err := link.UseUDP(m.socket, index, request.Hello.AES); err != nil {
 				return err
 			}
 			m.link.Store(link)
-			answers[0].Welcome = &guestlink.Welcome{GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES}
+			answers[0].Welcome = &wire.Welcome{GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES}
 			answers = append(answers, m.directory()...)
 		case request.Attach != nil:
-			answers[0].Attached = &guestlink.Attached{Addr: netip.PrefixFrom(m.spec.Guest, m.snap.Subnets[0].Prefix.Bits())}
+			answers[0].Attached = &wire.Attached{Addr: netip.PrefixFrom(m.spec.Guest, m.snap.Subnets[0].Prefix.Bits())}
 		}
 		_ = link.Write(answers...) // Read fails too
 	}
 	return nil
 }
 
-func (m *manager) directory() []*guestlink.Message {
-	network := &guestlink.Network{Name: m.snap.Name, Subnets: []netip.Prefix{m.snap.Subnets[0].Prefix}, MTU: m.snap.MTU}
-	return []*guestlink.Message{
-		{Directory: &guestlink.Directory{ID: m.snap.ID, Network: network}},
-		{Overview: &guestlink.Overview{Networks: []string{m.snap.ID}}},
+func (m *manager) directory() []*wire.Message {
+	network := &wire.Network{Name: m.snap.Name, Subnets: []netip.Prefix{m.snap.Subnets[0].Prefix}, MTU: m.snap.MTU}
+	return []*wire.Message{
+		{Directory: &wire.Directory{ID: m.snap.ID, Network: network}},
+		{Overview: &wire.Overview{Networks: []string{m.snap.ID}}},
 	}
 }

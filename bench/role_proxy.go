@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"

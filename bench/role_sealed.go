@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A sealedSpec makes a data plane's network encrypted. It has the node's

@@ -8,8 +8,8 @@ import (
 
 	"github.com/moby/moby/v2/errdefs"
 
-	"github.com/ovnd/ovnd/internal/netmon"
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 

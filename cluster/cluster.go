@@ -21,7 +21,7 @@ import (
 	"github.com/moby/swarmkit/v2/ca"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // withTasks are the engine labels that give a child a fakeRunner.

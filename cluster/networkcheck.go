@@ -12,8 +12,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // predefined are the names of the networks that each Docker host has.

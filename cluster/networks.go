@@ -16,7 +16,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // createTimeout limits the allocation of a network. It takes milliseconds, and SwarmKit

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/netip"
 
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})

@@ -8,8 +8,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Outline returns the networks, services and managers in this manager's copy of the store. It is empty on

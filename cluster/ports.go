@@ -12,7 +12,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // LowestPort returns the lowest port that this process may bind, or 0 if it may bind

@@ -8,7 +8,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 // startFirst starts the node from its state directory, or else as configured.

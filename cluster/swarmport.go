@@ -10,8 +10,8 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
-	"github.com/ovnd/ovnd/internal/alpn"
-	"github.com/ovnd/ovnd/internal/gate"
+	"github.com/ovnd/ovnd/internal/netutil/alpn"
+	"github.com/ovnd/ovnd/internal/netutil/gate"
 )
 
 const (

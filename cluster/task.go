@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/task"
 )
 

@@ -30,7 +30,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 )
 
 func TestCheckIPAM(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/dataplane/udp"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // sources are the inputs of a forwarding table, in addition to the snapshot.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 )
 

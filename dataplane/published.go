@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Docker translates published ports on the task's node: a packet for port 8080 of a

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A Docker node reaches a task at the published port, any other node at the task's

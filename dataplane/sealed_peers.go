@@ -7,8 +7,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/udp"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A sealedPeer is another node on the encrypted networks with one cipher policy.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 )
 

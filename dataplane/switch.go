@@ -18,8 +18,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Config tunes a Switch. It needs Underlay or NoUnderlay.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Connections and datagrams to a VIP alternate strictly between a backend on this

@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // appliedTable is the NetworkDB table of records.AppliedRecord. Each ovnd node has one

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // namesake returns a node that claims another node's ID. It has its own keys and

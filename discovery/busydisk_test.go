@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // While a busy disk delays the file of the keys, tasks can join their networks.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // The files of discovery in the state directory, which only the user can read.

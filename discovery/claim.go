@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A signedClaim is the signed part of a peer record on an encrypted network.

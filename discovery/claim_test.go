@@ -11,9 +11,9 @@ import (
 	protov2 "google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxMessage is the largest message that fits into a datagram of NetworkDB, without

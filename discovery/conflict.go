@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A claim is a remote endpoint that claims an address, with the properties that decide

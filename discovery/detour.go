@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 )
 
 /* Detours

@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // An entry has the records that this node publishes under one key, for a local

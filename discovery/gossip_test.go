@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 )
 

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // identityTable is the NetworkDB table of records.IdentityRecord. On each network each

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A testLog keeps a node's log and shows it if the test fails.

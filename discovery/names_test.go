@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // publishedTask returns an endpoint of a service with this number of published

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxID limits the length of a network's or endpoint's ID in bytes. Docker's have 25

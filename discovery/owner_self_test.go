@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Remembered endpoints are valid until gossip has had time to confirm them.

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // The records below as marshalled by libnetwork's own generated code (moby

@@ -7,7 +7,7 @@ import (
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A steppedNode runs the steps of Run only when the test requests them.

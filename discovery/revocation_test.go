@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A blacklist records the removed nodes that a node reports.

@@ -9,7 +9,7 @@ import (
 	"github.com/docker/go-events"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (

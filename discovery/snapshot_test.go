@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A gossiper generates random events on a plain network: records of few endpoints

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const testCluster = "xdxim8bzzwkeyw9wmg8hglxy3"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Once nothing is pending, the loop sleeps. It still learns of a change at once.

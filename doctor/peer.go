@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 // dialTimeout limits a connection attempt.

@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/moby/go-archive/compression"
 
-	"github.com/ovnd/ovnd/internal/reserve"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
 // ErrNoArchive means that a layer is not a tar archive.

@@ -17,7 +17,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"github.com/ovnd/ovnd/internal/reserve"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
 const (

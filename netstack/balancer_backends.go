@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (

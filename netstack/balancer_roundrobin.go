@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxRoundRobins is the number of ports of one service that have their own round robin.

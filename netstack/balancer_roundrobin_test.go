@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // serviceOf returns a snapshot of one service with backends at 10.0.0.<host>.

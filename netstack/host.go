@@ -12,8 +12,8 @@ import (
 
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // HostConfig describes a [Host]. Addr, MTU and Send are required.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // newTestHost adds a Host to the network. target returns the local address for each

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxHostConns is the number of connections that one published port serves at the same

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A PortError says why a node cannot publish a port, and how to fix it.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"sync"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node

@@ -12,7 +12,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // forwardTo publishes a port of the machine that leads to a server at to.

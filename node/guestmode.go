@@ -8,8 +8,8 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestd"
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/guest/daemon"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -21,7 +21,7 @@ type guestNode struct {
 	*Node
 	client   *guest.Client
 	networks *overlay.Guest  // of sandboxes and containers
-	programs *guestd.Backend // proxies, forwards and names for the machine's own programs
+	programs *daemon.Backend // proxies, forwards and names for the machine's own programs
 }
 
 // guestDir keeps a guest's identity.
@@ -88,7 +88,7 @@ func (g *guestNode) joinAndBuild(ctx context.Context) error {
 
 // startAndServe starts the guest's subsystems, waits, and stops them in the reverse order.
 func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error) {
-	if g.programs, err = guestd.NewBackend(g.client, g.dirs.RunDir, g.log); err != nil {
+	if g.programs, err = daemon.NewBackend(g.client, g.dirs.RunDir, g.log); err != nil {
 		return err
 	}
 	defer g.programs.Close()

@@ -10,9 +10,9 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/guestd"
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/guest/daemon"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -20,7 +20,7 @@ import (
 // openAPI serves a guest's part of Docker's API and of ovnd's own calls.
 func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg := g.localAPI(g.Counters)
-	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: guestd.NoManagement}
+	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
 	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
 	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
 	return g.serveAPI(ctx, cfg, g.programs.OpenOwn)
@@ -73,7 +73,7 @@ func (g *guestNode) Ping(ctx context.Context, req types.PingRequest) (types.Ping
 
 // guestServices adds sandboxes to the programs that can take a service's place.
 type guestServices struct {
-	*guestd.Backend
+	*daemon.Backend
 	node *guestNode
 }
 
@@ -94,14 +94,14 @@ func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	return types.ProxySession{Networks: target.Networks, Address: att.Addrs[0].Addr()}, guestd.ReplaceSession(r), nil
+	return types.ProxySession{Networks: target.Networks, Address: att.Addrs[0].Addr()}, daemon.ReplaceSession(r), nil
 }
 
 // guestNetworks are the networks of the invitation and the machine's own. It implements
 // api.NetworkBackend.
 type guestNetworks struct{ overlay *overlay.Overlay }
 
-var errGuestNetworks = cerrdefs.ErrPermissionDenied.WithMessage(guestd.NoManagement)
+var errGuestNetworks = cerrdefs.ErrPermissionDenied.WithMessage(daemon.NoManagement)
 
 func (b guestNetworks) GetNetworks(ctx context.Context) ([]network.Network, error) {
 	invited, err := b.overlay.Networks(ctx)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/node/internal/guests"
+	"github.com/ovnd/ovnd/internal/guest/gateway"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
@@ -20,7 +20,7 @@ import (
 
 // startGateway serves guests on a membership's networks.
 func (n *Node) startGateway(ctx context.Context, m *overlay.Membership) *subsystem.Subsystem {
-	g := guests.New(guests.Config{
+	g := gateway.New(gateway.Config{
 		Swarm: n.cluster, Networks: m, Store: n.overlay.Store, Hostname: n.cfg.Hostname, ImagePorts: n.imagePorts, Events: n.events, Log: n.log,
 	})
 	n.gateway.Store(g)
@@ -39,7 +39,7 @@ func (n *Node) acceptGuest(conn net.Conn) {
 	_ = conn.Close() // the guest tries again
 }
 
-func (n *Node) currentGateway() (*guests.Gateway, error) {
+func (n *Node) currentGateway() (*gateway.Gateway, error) {
 	if g := n.gateway.Load(); g != nil {
 		return g, nil
 	}
@@ -65,7 +65,7 @@ func (n *Node) imagePorts(name string) (ports []directory.Port) {
 }
 
 // managingGateway returns the gateway for a call about services, which only managers know.
-func (n *Node) managingGateway() (*guests.Gateway, error) {
+func (n *Node) managingGateway() (*gateway.Gateway, error) {
 	if n.cluster.HasWorkerRole() {
 		return nil, proxies.ErrNotManager
 	}
@@ -73,7 +73,7 @@ func (n *Node) managingGateway() (*guests.Gateway, error) {
 }
 
 // replace makes connections to a service arrive at dial, until the session is closed.
-func (n *Node) replace(ctx context.Context, service string, dial guests.Dial) (api.ProxySession, error) {
+func (n *Node) replace(ctx context.Context, service string, dial gateway.Dial) (api.ProxySession, error) {
 	g, err := n.managingGateway()
 	if err != nil {
 		return nil, err

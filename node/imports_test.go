@@ -16,17 +16,17 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/swarmkit/":                  "cluster",
 	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
-	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/apicore internal/guestd node",
+	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/apicore internal/guest/daemon node",
 	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/apicore internal/model node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",
-	"golang.zx2c4.com/wireguard/":                "bench crypto dataplane/tun internal/guestlink",
+	"golang.zx2c4.com/wireguard/":                "bench crypto dataplane/tun internal/guest/wire",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
-	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/userstack netstack netstack/internal/inline",
+	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/endpoint/userstack netstack netstack/internal/inline",
 	"github.com/spf13/":                          "cmd/ovnd",
-	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
+	"github.com/vishvananda/netlink":             "addrpool dataplane/tun dataplane/veth doctor internal/netutil/netmon lab sandbox/internal/attach sandbox/internal/netdev sandbox/sockets",
 }
 
 // trees are the packages in mayImportOutside that stand for the packages below them too.

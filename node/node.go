@@ -31,11 +31,11 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/gateway"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/guests"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
@@ -75,7 +75,7 @@ type Node struct {
 	guests     *subsystem.Subsystem // runs gateway; likewise
 	retired    *overlay.Membership  // of the last swarm, while containers use its switch; only runMembership uses it
 
-	gateway atomic.Pointer[guests.Gateway] // nil: in no swarm
+	gateway atomic.Pointer[gateway.Gateway] // nil: in no swarm
 
 	stopOnce sync.Once
 	stopping chan struct{} // closed by Down
@@ -150,7 +150,7 @@ func (n *Node) build() (err error) {
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
-		Protocols:    map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay, guestlink.Protocol: n.acceptGuest},
+		Protocols:    map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest},
 		Warnings:     n.warningsForManagers,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,

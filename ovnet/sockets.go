@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guestnet"
-	"github.com/ovnd/ovnd/internal/userstack"
 )
 
 // Dial is [Net.DialContext] without a context.

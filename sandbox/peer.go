@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/veth"
-	"github.com/ovnd/ovnd/internal/peercred"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"

@@ -34,8 +34,8 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test -short ./encap ./discovery/directory ./internal/localsock ./internal/userstack ./internal/guestnet
-          ./internal/proxyhub ./internal/guestd ./netstack/proxy ./netstack/udpflow
+          go test -short ./encap ./internal/model/directory ./internal/netutil/localsock ./internal/endpoint/userstack ./internal/guestnet
+          ./internal/endpoint/sessions ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow
       - name: Try the program
         run: .ci/laptop
         env:

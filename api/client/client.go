@@ -19,7 +19,7 @@ import (
 	"github.com/containerd/errdefs/pkg/errhttp"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // maxAnswer bounds an answer's body, in bytes: a network of 65,536 endpoints

@@ -11,7 +11,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // fakeControl is a manager's control API with fixed lists.

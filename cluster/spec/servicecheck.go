@@ -14,7 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"github.com/moby/swarmkit/v2/template"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Limits of a service. Nodes would refuse each task of a service that exceeds them.

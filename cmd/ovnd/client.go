@@ -17,7 +17,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/buildinfo"
-	"github.com/ovnd/ovnd/internal/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // paths returns the files of the node that the flags select.

@@ -14,7 +14,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/doctor"
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 

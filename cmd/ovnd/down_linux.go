@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/internal/peercred"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
 func newDownCommand(c *cli) *cobra.Command {

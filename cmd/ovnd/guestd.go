@@ -15,10 +15,10 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestd"
+	"github.com/ovnd/ovnd/internal/guest/daemon"
 )
 
-// newGuestOnlyCommands returns the commands of macOS and Windows, where package guestd takes the
+// newGuestOnlyCommands returns the commands of macOS and Windows, where package daemon takes the
 // place of a node.
 func newGuestOnlyCommands(c *cli) systemCommands {
 	const (
@@ -104,7 +104,7 @@ func (f *guestFlags) up(cmd *cobra.Command, c *cli, args []string) error {
 		return c.upGuest(ctx, start)
 	}
 	return runReporting(func(ready func()) error {
-		return guestd.Run(ctx, cfg, func(types.Status) {
+		return daemon.Run(ctx, cfg, func(types.Status) {
 			if err := remember(c, cmd.Flags(), given); err != nil {
 				cfg.Log.Warn("the options are not remembered", "error", err)
 			}
@@ -113,12 +113,12 @@ func (f *guestFlags) up(cmd *cobra.Command, c *cli, args []string) error {
 	})
 }
 
-func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg guestd.Config, err error) {
+func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg daemon.Config, err error) {
 	paths, err := c.guestPaths()
 	if err != nil {
 		return cfg, err
 	}
-	cfg = guestd.Config{StateDir: paths.StateDir, Managers: managers, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks}
+	cfg = daemon.Config{StateDir: paths.StateDir, Managers: managers, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks}
 	cfg.Version, _, _ = buildinfo.Read()
 	if cfg.Token, err = f.join.read(c.in); err != nil {
 		return cfg, err
@@ -152,12 +152,12 @@ func (f *guestFlags) dnsAddr() (netip.AddrPort, error) {
 	return withDNSPort(at), nil
 }
 
-func (c *cli) guestPaths() (guestd.Paths, error) {
+func (c *cli) guestPaths() (daemon.Paths, error) {
 	paths, err := c.paths()
 	if err != nil {
-		return guestd.Paths{}, err
+		return daemon.Paths{}, err
 	}
-	return guestd.ResolvePaths(paths.StateDir)
+	return daemon.ResolvePaths(paths.StateDir)
 }
 
 func newGuestDownCommand(c *cli) *cobra.Command {
@@ -214,7 +214,7 @@ func (c *cli) stopGuest(ctx context.Context, host string) error {
 	return nil
 }
 
-func terminateGuest(paths guestd.Paths) error {
+func terminateGuest(paths daemon.Paths) error {
 	pid, running := paths.Running()
 	if !running {
 		return nil

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 

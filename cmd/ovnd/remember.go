@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // rememberedOptions are stored in the state directory for the node's next start. The node

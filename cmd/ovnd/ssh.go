@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/internal/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // remoteProgram runs ovnd on the other machine. An SSH command reads no profile, so its PATH lacks

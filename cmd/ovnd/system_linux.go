@@ -15,7 +15,7 @@ func ownProgram() string { return "/proc/self/exe" }
 
 func resolvePaths(stateDir string) (nodePaths, error) {
 	if stateDir == "" && guestOnly() {
-		stateDir = node.DefaultStateDir() // guestd has its socket there
+		stateDir = node.DefaultStateDir() // the guest's daemon has its socket there
 	}
 	return node.ResolvePaths(stateDir)
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // An index that was updated many times has the same names as a new one.

@@ -19,8 +19,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (
@@ -32,14 +32,14 @@ const (
 )
 
 // ErrEnded is wrapped by the errors of a guest whose access has ended.
-var ErrEnded = guestlink.ErrEnded
+var ErrEnded = wire.ErrEnded
 
 // IsToken reports whether s is meant as an invitation.
-func IsToken(s string) bool { return guestlink.IsToken(s) }
+func IsToken(s string) bool { return wire.IsToken(s) }
 
 // InvitationID checks a token and returns the ID of its invitation.
 func InvitationID(token string) (string, error) {
-	t, err := guestlink.ParseToken(token)
+	t, err := wire.ParseToken(token)
 	if err != nil {
 		return "", invalid(err)
 	}
@@ -65,7 +65,7 @@ type Client struct {
 	log      *slog.Logger
 	identity *identity
 	networks *networks
-	counters guestlink.Counters
+	counters wire.Counters
 	held     heldPackets
 
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
@@ -144,7 +144,7 @@ func (c *Client) end(leave bool) error {
 		defer cancel()
 		defer context.AfterFunc(ctx, s.link.Abort)()
 		s.link.Flush(goodbyeTimeout / 2)
-		_, err = s.request(ctx, &guestlink.Message{Goodbye: &guestlink.Goodbye{Leave: leave}})
+		_, err = s.request(ctx, &wire.Message{Goodbye: &wire.Goodbye{Leave: leave}})
 	}
 	c.stop()
 	c.goroutines.Wait()
@@ -255,7 +255,7 @@ func (c *Client) NetworkChanged() {
 
 // SetManager adds a manager's address, HOST[:PORT], which is tried first from now on.
 func (c *Client) SetManager(hostport string) error {
-	addr, err := guestlink.ManagerAddr(hostport)
+	addr, err := wire.ManagerAddr(hostport)
 	if err != nil {
 		return err
 	}
@@ -275,9 +275,9 @@ type Status struct {
 	Err               error
 	Ended             bool   // for good
 	UDP               bool   // packets travel in datagrams
-	Cipher            string // see [guestlink.Link.Cipher]
+	Cipher            string // see [wire.Link.Cipher]
 	RoundTrip         time.Duration
-	Stats             guestlink.Stats
+	Stats             wire.Stats
 }
 
 // Status returns the guest's state. It asks nobody.

@@ -13,8 +13,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/eyeballs"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -77,10 +77,10 @@ func (c *Client) run(ctx context.Context) {
 
 // isFinal reports whether further attempts would fail in the same way.
 func (c *Client) isFinal(err error, round int) bool {
-	if refusal, ok := errors.AsType[*guestlink.Error](err); ok {
+	if refusal, ok := errors.AsType[*wire.Error](err); ok {
 		return !cerrdefs.IsUnavailable(refusal)
 	}
-	wrong := errors.Is(err, errUnknown) || errors.Is(err, guestlink.ErrWrongManager)
+	wrong := errors.Is(err, errUnknown) || errors.Is(err, wire.ErrWrongManager)
 	return errors.Is(err, errNotSaved) || wrong && round >= unknownRounds && !c.identity.hasJoined()
 }
 
@@ -164,7 +164,7 @@ func explainAlert(err error) error {
 	case strings.HasSuffix(err.Error(), "remote error: tls: internal error"):
 		return errUnknown
 	case strings.HasSuffix(err.Error(), "remote error: tls: no application protocol"):
-		return guestlink.ErrWrongManager
+		return wire.ErrWrongManager
 	}
 	return err
 }
@@ -199,18 +199,18 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 	return s, nil
 }
 
-func (c *Client) greet(ctx context.Context, link *guestlink.Link, endpoints []string) (*guestlink.Welcome, error) {
+func (c *Client) greet(ctx context.Context, link *wire.Link, endpoints []string) (*wire.Welcome, error) {
 	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, link.Abort)()
-	hello := &guestlink.Hello{
+	hello := &wire.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
-		Ephemeral: c.cfg.Dir == "", AES: guestlink.HasAES(), Endpoints: endpoints,
+		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Endpoints: endpoints,
 	}
 	if !c.identity.hasJoined() {
 		hello.Secret = c.identity.secret
 	}
-	if err := link.Write(&guestlink.Message{Hello: hello}); err != nil {
+	if err := link.Write(&wire.Message{Hello: hello}); err != nil {
 		return nil, err
 	}
 	m, err := link.Read()
@@ -220,18 +220,18 @@ func (c *Client) greet(ctx context.Context, link *guestlink.Link, endpoints []st
 	case m.Error != nil:
 		return nil, m.Error
 	case m.Welcome == nil || m.Welcome.GuestID == "":
-		return nil, fmt.Errorf("%w: no welcome", guestlink.ErrProtocol)
+		return nil, fmt.Errorf("%w: no welcome", wire.ErrProtocol)
 	}
 	w := m.Welcome
-	w.GuestID, w.Invitation = guestlink.Printable(w.GuestID), guestlink.Printable(w.Invitation)
+	w.GuestID, w.Invitation = wire.Printable(w.GuestID), wire.Printable(w.Invitation)
 	w.Networks, w.Replace = printable(w.Networks), printable(w.Replace)
 	return w, nil
 }
 
-// printable applies [guestlink.Printable] to a list, in place.
+// printable applies [wire.Printable] to a list, in place.
 func printable(list []string) []string {
 	for i, s := range list {
-		list[i] = guestlink.Printable(s)
+		list[i] = wire.Printable(s)
 	}
 	return list
 }

@@ -15,7 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 // keyLen is the length of an endpoint's key.
@@ -42,13 +42,13 @@ func (c *Client) Attach(ctx context.Context, network string) (*Endpoint, error) 
 	if err != nil {
 		return nil, err
 	}
-	e := &Endpoint{c: c, key: strings.ToLower(rand.Text()[:keyLen]), networkID: snap.ID, mtu: min(snap.MTU, guestlink.MTU), done: make(chan struct{})}
+	e := &Endpoint{c: c, key: strings.ToLower(rand.Text()[:keyLen]), networkID: snap.ID, mtu: min(snap.MTU, wire.MTU), done: make(chan struct{})}
 	if err := c.addEndpoint(e); err != nil {
 		return nil, err
 	}
-	m, err := c.request(ctx, &guestlink.Message{Attach: &guestlink.Attach{Endpoint: e.key, Network: snap.ID}})
+	m, err := c.request(ctx, &wire.Message{Attach: &wire.Attach{Endpoint: e.key, Network: snap.ID}})
 	if err == nil && (m.Attached == nil || !m.Attached.Addr.Addr().Is4()) {
-		err = fmt.Errorf("%w: no address", guestlink.ErrProtocol)
+		err = fmt.Errorf("%w: no address", wire.ErrProtocol)
 	}
 	if err != nil {
 		e.Close()
@@ -70,8 +70,8 @@ func (c *Client) addEndpoint(e *Endpoint) error {
 	switch {
 	case c.final:
 		return c.err
-	case len(c.endpoints) >= guestlink.MaxEndpoints:
-		return cerrdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("a guest can have %d addresses: stop a container, a command or an exposed program", guestlink.MaxEndpoints))
+	case len(c.endpoints) >= wire.MaxEndpoints:
+		return cerrdefs.ErrResourceExhausted.WithMessage(fmt.Sprintf("a guest can have %d addresses: stop a container, a command or an exposed program", wire.MaxEndpoints))
 	}
 	c.endpoints[e.key] = e
 	return nil
@@ -112,8 +112,8 @@ func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
 	if err := e.Err(); err != nil {
 		return err
 	}
-	attach := &guestlink.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: slices.Clone(names)}
-	if _, err := e.c.request(ctx, &guestlink.Message{Attach: attach}); err != nil {
+	attach := &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: slices.Clone(names)}
+	if _, err := e.c.request(ctx, &wire.Message{Attach: attach}); err != nil {
 		return err
 	}
 	e.c.mu.Lock()
@@ -167,8 +167,8 @@ func (c *Client) dropEndpointLocked(e *Endpoint, reason error) {
 }
 
 // lose ends what the manager has ended.
-func (c *Client) lose(lost *guestlink.Lost) {
-	reason := cerrdefs.ErrUnavailable.WithMessage(guestlink.Printable(lost.Reason))
+func (c *Client) lose(lost *wire.Lost) {
+	reason := cerrdefs.ErrUnavailable.WithMessage(wire.Printable(lost.Reason))
 	c.log.Warn("the manager has ended an endpoint or a replacement", "error", reason)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -188,7 +188,7 @@ func (c *Client) resume(ctx context.Context, s *session) error {
 	c.mu.Lock()
 	for _, e := range c.endpoints {
 		if e.addr.IsValid() { // or else Attach repeats its own request
-			attach := &guestlink.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: e.names}
+			attach := &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: e.names}
 			all.Go(func() error { return e.resume(waiting, s, attach) })
 		}
 	}
@@ -214,9 +214,9 @@ func (c *Client) resume(ctx context.Context, s *session) error {
 }
 
 // resume returns an error if another manager may do better. After any other refusal the endpoint is lost.
-func (e *Endpoint) resume(ctx context.Context, s *session, attach *guestlink.Attach) error {
-	_, err := s.request(ctx, &guestlink.Message{Attach: attach})
-	if refusal, ok := errors.AsType[*guestlink.Error](err); !ok || cerrdefs.IsUnavailable(refusal) {
+func (e *Endpoint) resume(ctx context.Context, s *session, attach *wire.Attach) error {
+	_, err := s.request(ctx, &wire.Message{Attach: attach})
+	if refusal, ok := errors.AsType[*wire.Error](err); !ok || cerrdefs.IsUnavailable(refusal) {
 		return err
 	}
 	e.c.log.Warn("lost an endpoint", "address", e.addr, "error", err)
@@ -226,5 +226,5 @@ func (e *Endpoint) resume(ctx context.Context, s *session, attach *guestlink.Att
 
 // detach releases an endpoint's address. If the connection fails, the next hello does.
 func (s *session) detach(key string) {
-	_ = s.link.Write(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: key}})
+	_ = s.link.Write(&wire.Message{Detach: &wire.Detach{Endpoint: key}})
 }

@@ -16,8 +16,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/atomicfile"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 const (
@@ -34,7 +34,7 @@ type state struct {
 	Key          []byte   // seed of the guest's Ed25519 key
 	Entries      []string // the managers' addresses from the user or the token
 	Learned      []string // and from the managers
-	Welcome      guestlink.Welcome
+	Welcome      wire.Welcome
 }
 
 // HasState reports whether a directory has a guest's identity.
@@ -82,7 +82,7 @@ func openIdentity(cfg *Config) (*identity, error) {
 		id.state.Entries = nil
 	}
 	for _, s := range cfg.Managers {
-		addr, err := guestlink.ManagerAddr(s)
+		addr, err := wire.ManagerAddr(s)
 		if err != nil {
 			return nil, invalid(err)
 		}
@@ -108,7 +108,7 @@ func (id *identity) load() error {
 	if err := json.Unmarshal(b, &s); err != nil {
 		return err
 	}
-	if s.Version != stateVersion || len(s.Key) != ed25519.SeedSize || len(s.Pin) != len(guestlink.Pin{}) {
+	if s.Version != stateVersion || len(s.Key) != ed25519.SeedSize || len(s.Pin) != len(wire.Pin{}) {
 		return errors.New("the file is damaged, or of a newer version of ovnd")
 	}
 	id.state, id.saved = s, b
@@ -117,7 +117,7 @@ func (id *identity) load() error {
 
 // useToken keeps the key if it has joined by the same invitation, so that no further use is counted.
 func (id *identity) useToken(text string) error {
-	t, err := guestlink.ParseToken(text)
+	t, err := wire.ParseToken(text)
 	if err != nil {
 		return err
 	}
@@ -143,21 +143,21 @@ func (id *identity) renew() bool {
 	if id.secret == nil || id.state.Welcome.GuestID == "" {
 		return false
 	}
-	id.state.Key, id.state.Welcome = newKey(), guestlink.Welcome{}
+	id.state.Key, id.state.Welcome = newKey(), wire.Welcome{}
 	return true
 }
 
 func (id *identity) tlsConfig() (*tls.Config, error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	cert, err := guestlink.Certificate(ed25519.NewKeyFromSeed(id.state.Key))
+	cert, err := wire.Certificate(ed25519.NewKeyFromSeed(id.state.Key))
 	if err != nil {
 		return nil, err
 	}
-	return guestlink.ClientTLS(id.state.InvitationID, guestlink.Pin(id.state.Pin), cert), nil
+	return wire.ClientTLS(id.state.InvitationID, wire.Pin(id.state.Pin), cert), nil
 }
 
-func (id *identity) welcome() guestlink.Welcome {
+func (id *identity) welcome() wire.Welcome {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	return id.state.Welcome
@@ -195,7 +195,7 @@ func (id *identity) postpone(addr string) {
 	id.last = addr
 }
 
-func (id *identity) setWelcome(manager string, w guestlink.Welcome) error {
+func (id *identity) setWelcome(manager string, w wire.Welcome) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	w.Index, w.AES = 0, false
@@ -207,8 +207,8 @@ func (id *identity) setLearned(managers []string) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	id.state.Learned = nil
-	for _, s := range managers[:min(len(managers), guestlink.MaxManagers)] {
-		if addr, err := guestlink.ManagerAddr(s); err == nil {
+	for _, s := range managers[:min(len(managers), wire.MaxManagers)] {
+		if addr, err := wire.ManagerAddr(s); err == nil {
 			id.state.Learned = append(id.state.Learned, addr)
 		}
 	}
@@ -219,7 +219,7 @@ func (id *identity) addEntry(addr string) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	entries := slices.Insert(slices.DeleteFunc(id.state.Entries, func(s string) bool { return s == addr }), 0, addr)
-	id.state.Entries, id.first, id.last = entries[:min(len(entries), guestlink.MaxManagers)], addr, ""
+	id.state.Entries, id.first, id.last = entries[:min(len(entries), wire.MaxManagers)], addr, ""
 	return id.saveLocked()
 }
 

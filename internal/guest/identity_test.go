@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 func tokenOf(id byte) string {
-	t := guestlink.Token{Managers: []string{"192.0.2.1:2377"}}
+	t := wire.Token{Managers: []string{"192.0.2.1:2377"}}
 	t.ID[0] = id
 	copy(t.Secret[:], "a secret of 16 b")
 	return t.Encode()
@@ -34,7 +34,7 @@ func TestIdentity(t *testing.T) {
 	if HasState(dir) {
 		t.Error("a guest that has not joined has a state")
 	}
-	if err := first.setWelcome("192.0.2.1:2377", guestlink.Welcome{GuestID: "g"}); err != nil {
+	if err := first.setWelcome("192.0.2.1:2377", wire.Welcome{GuestID: "g"}); err != nil {
 		t.Fatal(err)
 	}
 	first.setLearned([]string{"192.0.2.2:2377", "192.0.2.1:2377", "no address"})

@@ -11,9 +11,9 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (
@@ -96,11 +96,11 @@ func newNetworks() *networks {
 }
 
 // apply applies changes of a network.
-func (ns *networks) apply(d *guestlink.Directory) {
+func (ns *networks) apply(d *wire.Directory) {
 	ns.mu.Lock()
 	defer ns.mu.Unlock()
 	if d.Network != nil {
-		ns.beginLocked(guestlink.Printable(d.ID), d.Network)
+		ns.beginLocked(wire.Printable(d.ID), d.Network)
 	}
 	n := ns.byID[d.ID]
 	if n == nil {
@@ -127,17 +127,17 @@ func (ns *networks) apply(d *guestlink.Directory) {
 
 // beginLocked starts a connection's directory of a network. Endpoints of the last connection stay while the
 // manager may not know all yet, so that connections to them outlive its restart.
-func (ns *networks) beginLocked(id string, info *guestlink.Network) {
+func (ns *networks) beginLocked(id string, info *wire.Network) {
 	n := ns.byID[id]
 	if n == nil {
-		if len(ns.byID) >= 2*guestlink.MaxNetworks { // the old ones go with the next overview
+		if len(ns.byID) >= 2*wire.MaxNetworks { // the old ones go with the next overview
 			return
 		}
 		n = &network{endpoints: directory.NewBuilder(0), addrs: make(map[netip.Addr]bool)}
 		ns.byID[id] = n
 	}
 	n.base = directory.Snapshot{
-		ID: id, VNI: nominalVNI, Name: guestlink.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
+		ID: id, VNI: nominalVNI, Name: wire.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
 		Internal: info.Internal, Encrypted: info.Encrypted, Attachable: true,
 	}
 	for _, p := range info.Subnets {
@@ -185,14 +185,14 @@ func (ns *networks) expire(n *network) {
 	}
 }
 
-func (n *network) set(e *guestlink.Endpoint) {
+func (n *network) set(e *wire.Endpoint) {
 	if _, known := n.addrs[e.Addr]; !e.Addr.Is4() || !known && len(n.addrs) >= maxNetworkEndpoints {
 		return
 	}
 	ep := &directory.Endpoint{
-		ID: guestlink.Printable(e.ID), Name: guestlink.Printable(e.Name), TaskAliases: printable(e.TaskAliases),
+		ID: wire.Printable(e.ID), Name: wire.Printable(e.Name), TaskAliases: printable(e.TaskAliases),
 		Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VIP: e.VIP,
-		ServiceID: guestlink.Printable(e.ServiceID), ServiceName: guestlink.Printable(e.ServiceName), Aliases: printable(e.Aliases),
+		ServiceID: wire.Printable(e.ServiceID), ServiceName: wire.Printable(e.ServiceName), Aliases: printable(e.Aliases),
 		Disabled: e.Draining, Pending: e.Pending, Replaces: e.Replaces,
 	}
 	if e.Proxied {
@@ -207,10 +207,10 @@ func (n *network) delete(addr netip.Addr) {
 	n.endpoints.Delete(addr)
 }
 
-func (n *network) setServices(list []guestlink.Service) {
+func (n *network) setServices(list []wire.Service) {
 	n.services, n.base.ServiceNames = make([]Service, len(list)), make(map[string]struct{})
 	for i, s := range list {
-		out := Service{Name: guestlink.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP}
+		out := Service{Name: wire.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP}
 		for _, port := range s.TCP {
 			out.Ports = append(out.Ports, directory.Port{Protocol: directory.TCP, Target: port})
 		}

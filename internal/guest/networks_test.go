@@ -9,18 +9,18 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
-func task(host byte) guestlink.Endpoint {
-	return guestlink.Endpoint{
+func task(host byte) wire.Endpoint {
+	return wire.Endpoint{
 		Addr: netip.AddrFrom4([4]byte{10, 0, 0, host}), ID: string('a' + rune(host)), Name: "web.1",
 		ServiceID: "s", ServiceName: "web", VIP: netip.MustParseAddr("10.0.0.2"),
 	}
 }
 
-func firstDirectory(young int64, set ...guestlink.Endpoint) *guestlink.Directory {
-	return &guestlink.Directory{ID: "n", Young: young, Set: set, Network: &guestlink.Network{Name: "net", MTU: 1450, Subnets: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}}}
+func firstDirectory(young int64, set ...wire.Endpoint) *wire.Directory {
+	return &wire.Directory{ID: "n", Young: young, Set: set, Network: &wire.Network{Name: "net", MTU: 1450, Subnets: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/24")}}}
 }
 
 func backends(ns *networks) int {
@@ -36,7 +36,7 @@ func TestEndpointsOutliveAYoungManager(t *testing.T) {
 		ns := newNetworks()
 		ns.apply(firstDirectory(0, task(3), task(4), task(5)))
 		ns.apply(firstDirectory(2000))
-		ns.apply(&guestlink.Directory{ID: "n", Young: 2000, Set: []guestlink.Endpoint{task(3), task(4)}})
+		ns.apply(&wire.Directory{ID: "n", Young: 2000, Set: []wire.Endpoint{task(3), task(4)}})
 		if n := backends(ns); n != 3 {
 			t.Errorf("%d backends while the manager is young, want 3", n)
 		}
@@ -60,7 +60,7 @@ func TestNoSnapshotOfHalfAVersion(t *testing.T) {
 	if ns.store.Load("n") != nil {
 		t.Error("a snapshot was published before its last part")
 	}
-	ns.apply(&guestlink.Directory{ID: "n", Set: []guestlink.Endpoint{task(4)}})
+	ns.apply(&wire.Directory{ID: "n", Set: []wire.Endpoint{task(4)}})
 	if n := backends(ns); n != 2 {
 		t.Errorf("%d backends, want 2", n)
 	}
@@ -72,13 +72,13 @@ func TestNoSnapshotOfHalfAVersion(t *testing.T) {
 
 // FuzzDirectory applies what a manager sends. No name may carry control characters to a terminal.
 func FuzzDirectory(f *testing.F) {
-	seed, _ := json.Marshal([]*guestlink.Directory{
-		firstDirectory(5, task(3), guestlink.Endpoint{Addr: task(4).Addr, Name: "a\x1b[2J", ServiceID: "s", Replaces: true}),
-		{ID: "n", Delete: []netip.Addr{task(3).Addr}, Services: []guestlink.Service{{Name: "web\n", TCP: []uint16{80}}}},
+	seed, _ := json.Marshal([]*wire.Directory{
+		firstDirectory(5, task(3), wire.Endpoint{Addr: task(4).Addr, Name: "a\x1b[2J", ServiceID: "s", Replaces: true}),
+		{ID: "n", Delete: []netip.Addr{task(3).Addr}, Services: []wire.Service{{Name: "web\n", TCP: []uint16{80}}}},
 	})
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var list []guestlink.Directory
+		var list []wire.Directory
 		if json.Unmarshal(b, &list) != nil {
 			return
 		}

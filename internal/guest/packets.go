@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 // Limits of heldPackets: frames, and the bytes of one.
@@ -23,7 +23,7 @@ func (c *Client) Send(frames [][]byte) {
 	}
 	for _, frame := range frames {
 		if dropped := c.held.add(frame); dropped != nil {
-			c.counters.Drop(guestlink.DropDisconnected, guestlink.WirePackets(dropped))
+			c.counters.Drop(wire.DropDisconnected, wire.WirePackets(dropped))
 		}
 	}
 	signal(c.retry)
@@ -31,14 +31,14 @@ func (c *Client) Send(frames [][]byte) {
 
 // deliver passes a received super-packet to its endpoint.
 func (c *Client) deliver(frame []byte, packets int) {
-	_, dst := guestlink.Addrs(frame)
+	_, dst := wire.Addrs(frame)
 	if e := (*c.byAddr.Load())[dst]; e != nil {
 		if deliver := e.deliver.Load(); deliver != nil {
 			(*deliver)(frame, packets)
 			return
 		}
 	}
-	c.counters.Drop(guestlink.DropNoEndpoint, packets)
+	c.counters.Drop(wire.DropNoEndpoint, packets)
 }
 
 // heldPackets keeps the latest small packets while there is no connection. TCP's retransmissions among

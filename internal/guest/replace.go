@@ -11,7 +11,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 // Replaceable describes a service whose place the guest may take.
@@ -23,21 +23,21 @@ type Replaceable struct {
 
 // Replaceable returns an error if the guest may not take a service's place, or somebody else has.
 func (c *Client) Replaceable(ctx context.Context, service string) (Replaceable, error) {
-	t, err := targetOf(c.request(ctx, &guestlink.Message{Inquire: &guestlink.Replace{Service: service}}))
+	t, err := targetOf(c.request(ctx, &wire.Message{Inquire: &wire.Replace{Service: service}}))
 	if err != nil {
 		return Replaceable{}, err
 	}
 	return Replaceable{Service: t.Service, Networks: printable(t.Networks), Env: t.Env}, nil
 }
 
-func targetOf(m *guestlink.Message, err error) (*guestlink.Target, error) {
+func targetOf(m *wire.Message, err error) (*wire.Target, error) {
 	switch {
 	case err != nil:
 		return nil, err
 	case m.Target == nil:
-		return nil, fmt.Errorf("%w: no service", guestlink.ErrProtocol)
+		return nil, fmt.Errorf("%w: no service", wire.ErrProtocol)
 	}
-	m.Target.Service = guestlink.Printable(m.Target.Service)
+	m.Target.Service = wire.Printable(m.Target.Service)
 	return m.Target, nil
 }
 
@@ -54,11 +54,11 @@ type Replacement struct {
 // Replace takes a service's place.
 func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, error) {
 	c := e.c
-	t, err := targetOf(c.request(ctx, &guestlink.Message{Replace: &guestlink.Replace{Service: service, Endpoint: e.key}}))
+	t, err := targetOf(c.request(ctx, &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: e.key}}))
 	if err != nil {
 		return nil, err
 	}
-	r := &Replacement{endpoint: e, service: t.Service, warning: guestlink.Printable(t.Warning), done: make(chan struct{})}
+	r := &Replacement{endpoint: e, service: t.Service, warning: wire.Printable(t.Warning), done: make(chan struct{})}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -97,7 +97,7 @@ func (r *Replacement) Close() {
 	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
 	defer cancel()
 	// If it fails the connection is dead, and that ends the replacement too.
-	_, _ = s.request(ctx, &guestlink.Message{Restore: &guestlink.Replace{Service: r.service}})
+	_, _ = s.request(ctx, &wire.Message{Restore: &wire.Replace{Service: r.service}})
 }
 
 // end reports whether the replacement had not ended before.
@@ -123,9 +123,9 @@ func (c *Client) keepAlive() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.replacements) > 0 {
-		return guestlink.ReplacingKeepAlive
+		return wire.ReplacingKeepAlive
 	}
-	return guestlink.KeepAlive
+	return wire.KeepAlive
 }
 
 // resumeReplacements takes the services' places on a new connection. One that somebody else has taken
@@ -139,16 +139,16 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 		for cerrdefs.IsUnavailable(err) && r.Err() == nil && sleep(ctx, wantedBackoff) { // raft elects a leader
 			err = r.resume(ctx, s)
 		}
-		if _, refused := errors.AsType[*guestlink.Error](err); refused && ctx.Err() == nil {
+		if _, refused := errors.AsType[*wire.Error](err); refused && ctx.Err() == nil {
 			r.end(err)
 		}
 	}
 }
 
 func (r *Replacement) resume(ctx context.Context, s *session) error {
-	_, err := s.request(ctx, &guestlink.Message{Replace: &guestlink.Replace{Service: r.service, Endpoint: r.endpoint.key}})
+	_, err := s.request(ctx, &wire.Message{Replace: &wire.Replace{Service: r.service, Endpoint: r.endpoint.key}})
 	if err == nil && r.Err() != nil { // closed meanwhile
-		return s.link.Write(&guestlink.Message{Restore: &guestlink.Replace{Service: r.service}})
+		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
 	}
 	return err
 }

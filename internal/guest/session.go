@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
 const (
@@ -28,8 +28,8 @@ var errLinkLost = errors.New("the connection to the manager has ended")
 // A session is one connection to a manager.
 type session struct {
 	c              *Client
-	link           *guestlink.Link
-	socket         *guestlink.Socket // nil: no UDP
+	link           *wire.Link
+	socket         *wire.Socket // nil: no UDP
 	manager        string
 	local          net.Addr
 	firstRoundTrip time.Duration
@@ -43,27 +43,27 @@ type session struct {
 
 	mu      sync.Mutex
 	lastID  uint64
-	waiting map[uint64]chan<- *guestlink.Message
+	waiting map[uint64]chan<- *wire.Message
 }
 
 func newSession(c *Client, conn *managerConn) *session {
 	return &session{
 		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
-		link:   guestlink.New(guestlink.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
+		link:   wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
 		synced: make(chan struct{}), ended: make(chan struct{}),
 		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1),
-		waiting: make(map[uint64]chan<- *guestlink.Message),
+		waiting: make(map[uint64]chan<- *wire.Message),
 	}
 }
 
 // openUDP opens a socket to the address and port number of the TCP connection.
-func (s *session) openUDP(manager net.Addr, w *guestlink.Welcome) error {
+func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(manager.(*net.TCPAddr).AddrPort()))
 	if err != nil {
 		return err
 	}
-	s.socket = guestlink.NewSocket(conn, &s.c.counters)
-	return s.link.UseUDP(s.socket, w.Index&guestlink.MaxIndex, w.AES)
+	s.socket = wire.NewSocket(conn, &s.c.counters)
+	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 
 func (s *session) hasEnded() bool {
@@ -123,8 +123,8 @@ func (s *session) read() error {
 }
 
 // request sends a message and returns its answer, or the manager's refusal.
-func (s *session) request(ctx context.Context, m *guestlink.Message) (*guestlink.Message, error) {
-	answer := make(chan *guestlink.Message, 1)
+func (s *session) request(ctx context.Context, m *wire.Message) (*wire.Message, error) {
+	answer := make(chan *wire.Message, 1)
 	s.mu.Lock()
 	s.lastID++
 	m.ID = s.lastID
@@ -151,7 +151,7 @@ func (s *session) request(ctx context.Context, m *guestlink.Message) (*guestlink
 	return m, nil
 }
 
-func (s *session) takeWaiter(id uint64) chan<- *guestlink.Message {
+func (s *session) takeWaiter(id uint64) chan<- *wire.Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	answer := s.waiting[id]
@@ -159,14 +159,14 @@ func (s *session) takeWaiter(id uint64) chan<- *guestlink.Message {
 	return answer
 }
 
-func (s *session) answer(m *guestlink.Message) {
+func (s *session) answer(m *wire.Message) {
 	if answer := s.takeWaiter(m.ID); answer != nil {
 		answer <- m
 	}
 }
 
 // request asks the present manager, or the next one. All requests can be repeated.
-func (c *Client) request(ctx context.Context, m *guestlink.Message) (*guestlink.Message, error) {
+func (c *Client) request(ctx context.Context, m *wire.Message) (*wire.Message, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for {
@@ -203,7 +203,7 @@ func (s *session) watch(ctx context.Context, fail func(error)) {
 				return
 			}
 			s.busy.Store(false)
-			if s.link.Silence() < suspectAfter && s.c.keepAlive() == guestlink.KeepAlive {
+			if s.link.Silence() < suspectAfter && s.c.keepAlive() == wire.KeepAlive {
 				continue
 			}
 		}

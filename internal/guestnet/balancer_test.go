@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // The calls that need a manager are tested in node/e2e, through package ovnet.

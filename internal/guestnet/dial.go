@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/eyeballs"
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 )
 
 const (

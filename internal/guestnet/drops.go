@@ -3,7 +3,7 @@ package guestnet
 import (
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 )
 
 // Drops counts the received packets that the stacks have dropped, by reason. The reasons begin with "stack_".

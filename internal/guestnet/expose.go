@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // ExposeConfig describes an [Exposed].

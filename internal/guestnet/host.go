@@ -7,8 +7,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/userstack"
 )
 
 const (

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // nameTimeout limits the wait for a name to appear in the directory, or to be withdrawn.

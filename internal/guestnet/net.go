@@ -19,9 +19,9 @@ import (
 
 	"golang.org/x/sync/singleflight"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // Errors that the calls wrap, besides the [syscall.Errno] of a failed connection.

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // A Network is an allocated overlay network. Receivers must not change its maps.

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"github.com/ovnd/ovnd/internal/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 )
 
 // proxyTime is how long a proxy may take.

@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // maxRecords limits the mappings that are remembered for removal. The oldest is forgotten.

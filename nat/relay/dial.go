@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 

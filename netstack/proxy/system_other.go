@@ -8,7 +8,7 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 )
 
 // Splice copies between two connections until both directions have ended, and closes both. It passes on

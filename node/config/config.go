@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/localsock"
-	"github.com/ovnd/ovnd/internal/swarmdir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // Default ports, those of Docker's swarm mode.

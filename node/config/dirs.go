@@ -11,8 +11,8 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/reserve"
-	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/reserve"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
 // ErrRunning reports that another process runs the node of this state directory.

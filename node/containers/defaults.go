@@ -17,7 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
 func invalidMount(format string, args ...any) error {

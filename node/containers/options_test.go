@@ -11,9 +11,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/options"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // TestForgedEndpoint: a member of the swarm repeatedly overwrites the gossip record of

@@ -175,6 +175,6 @@ func TestWineOvnet(t *testing.T) {
 	}
 	l.prints("web.1.", w.build("github.com/ovnd/ovnd/ovnet/examples/fetch"), "http://web")
 	tests := filepath.Join(w.dir, "userstack.test.exe")
-	goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/userstack")
+	goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", tests, "github.com/ovnd/ovnd/internal/endpoint/userstack")
 	l.prints("--- PASS: TestWinsockCodes", tests, "-test.v")
 }

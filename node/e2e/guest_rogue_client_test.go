@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guestlink"
-	"github.com/ovnd/ovnd/internal/userstack"
+	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -23,8 +23,8 @@ import (
 type rogue struct {
 	t       *testing.T
 	conn    *tls.Conn
-	link    *guestlink.Link
-	answers chan *guestlink.Message // and the last message
+	link    *wire.Link
+	answers chan *wire.Message // and the last message
 	closed  chan struct{}
 	stack   atomic.Pointer[userstack.Stack] // gets all packets
 	deaf    sync.Mutex                      // held: it reads no further message
@@ -44,9 +44,9 @@ func dialFrom(t *testing.T, host *lab.Host, addr string) (conn net.Conn) {
 	return conn
 }
 
-func parseInvitation(t *testing.T, text string) *guestlink.Token {
+func parseInvitation(t *testing.T, text string) *wire.Token {
 	t.Helper()
-	token, err := guestlink.ParseToken(text)
+	token, err := wire.ParseToken(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func parseInvitation(t *testing.T, text string) *guestlink.Token {
 
 func newGuestKey(t *testing.T) *tls.Certificate {
 	_, key, _ := ed25519.GenerateKey(nil)
-	cert, err := guestlink.Certificate(key)
+	cert, err := wire.Certificate(key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,17 +63,17 @@ func newGuestKey(t *testing.T) *tls.Certificate {
 }
 
 // greetManager says hello to a manager, and returns the first answer.
-func greetManager(t *testing.T, host *lab.Host, manager string, token *guestlink.Token, key *tls.Certificate, secret []byte) (*rogue, *guestlink.Message, error) {
+func greetManager(t *testing.T, host *lab.Host, manager string, token *wire.Token, key *tls.Certificate, secret []byte) (*rogue, *wire.Message, error) {
 	t.Helper()
-	r := &rogue{t: t, answers: make(chan *guestlink.Message, 1000), closed: make(chan struct{})}
-	r.conn = tls.Client(dialFrom(t, host, hostPort(manager, 2377)), guestlink.ClientTLS(token.InvitationID(), token.Pin, key))
-	r.link = guestlink.New(guestlink.Config{Conn: r.conn, Counters: new(guestlink.Counters), Deliver: func(frame []byte, packets int) {
+	r := &rogue{t: t, answers: make(chan *wire.Message, 1000), closed: make(chan struct{})}
+	r.conn = tls.Client(dialFrom(t, host, hostPort(manager, 2377)), wire.ClientTLS(token.InvitationID(), token.Pin, key))
+	r.link = wire.New(wire.Config{Conn: r.conn, Counters: new(wire.Counters), Deliver: func(frame []byte, packets int) {
 		if s := r.stack.Load(); s != nil {
 			s.Deliver(frame, packets)
 		}
 	}})
 	t.Cleanup(r.link.Close)
-	if err := r.link.Write(&guestlink.Message{Hello: &guestlink.Hello{Secret: secret, Hostname: "rogue\x1b[2J", Ephemeral: true}}); err != nil {
+	if err := r.link.Write(&wire.Message{Hello: &wire.Hello{Secret: secret, Hostname: "rogue\x1b[2J", Ephemeral: true}}); err != nil {
 		return nil, nil, err
 	}
 	first, err := r.link.Read()
@@ -109,7 +109,7 @@ func (r *rogue) read() {
 	}
 }
 
-func (r *rogue) note(m *guestlink.Message) {
+func (r *rogue) note(m *wire.Message) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	json.NewEncoder(&r.heard).Encode(m)
@@ -121,7 +121,7 @@ func (r *rogue) all() string {
 	return r.heard.String()
 }
 
-func (r *rogue) ask(m *guestlink.Message) *guestlink.Message {
+func (r *rogue) ask(m *wire.Message) *wire.Message {
 	r.t.Helper()
 	r.lastID++
 	m.ID = r.lastID
@@ -136,7 +136,7 @@ func (r *rogue) ask(m *guestlink.Message) *guestlink.Message {
 }
 
 // refused fails the test unless the manager refuses a request with a text.
-func (r *rogue) refused(text string, m *guestlink.Message) {
+func (r *rogue) refused(text string, m *wire.Message) {
 	r.t.Helper()
 	if answer := r.ask(m); answer.Error == nil || !strings.Contains(answer.Error.Text, text) {
 		sent, _ := json.Marshal(m)
@@ -145,8 +145,8 @@ func (r *rogue) refused(text string, m *guestlink.Message) {
 	}
 }
 
-func attachMessage(key, networkID string, names ...string) *guestlink.Message {
-	return &guestlink.Message{Attach: &guestlink.Attach{Endpoint: key, Network: networkID, Names: names}}
+func attachMessage(key, networkID string, names ...string) *wire.Message {
+	return &wire.Message{Attach: &wire.Attach{Endpoint: key, Network: networkID, Names: names}}
 }
 
 func (r *rogue) attach(key, networkID string, names ...string) netip.Addr {
@@ -161,7 +161,7 @@ func (r *rogue) attach(key, networkID string, names ...string) netip.Addr {
 // claim makes the rogue send from an address, whoever has it.
 func (r *rogue) claim(addr netip.Addr) *userstack.Stack {
 	r.t.Helper()
-	s, err := userstack.New(userstack.Config{Addr: netip.PrefixFrom(addr, 0), MTU: guestlink.MTU, Send: r.link.Send})
+	s, err := userstack.New(userstack.Config{Addr: netip.PrefixFrom(addr, 0), MTU: wire.MTU, Send: r.link.Send})
 	if err != nil {
 		r.t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/guestlink"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -102,7 +102,7 @@ func (c *confinement) testLearns(t *testing.T) {
 		r.refused("does not have it", attachMessage("a", id))
 	}
 	for _, service := range []string{"web", "database", "absent"} {
-		r.refused("allows to replace no service", &guestlink.Message{Inquire: &guestlink.Replace{Service: service}})
+		r.refused("allows to replace no service", &wire.Message{Inquire: &wire.Replace{Service: service}})
 	}
 	heard := strings.ReplaceAll(r.all(), "--replace database", "")
 	if !strings.Contains(heard, c.webTask.String()) {
@@ -153,7 +153,7 @@ func (c *confinement) testReaches(t *testing.T) {
 	c.waitCount("packets from other addresses are dropped", before+uint64(len(forged)), c.linkDrops("guest_address"))
 
 	// A key is the guest's own: the same one is not another's address.
-	other.ask(&guestlink.Message{Detach: &guestlink.Detach{Endpoint: "a"}})
+	other.ask(&wire.Message{Detach: &wire.Detach{Endpoint: "a"}})
 	if err := r.connects(c.webTask.String()+":80", patience); err != nil || own == others {
 		t.Errorf("%s after another guest has released %s: %v", own, others, err)
 	}
@@ -180,8 +180,8 @@ func (c *confinement) testNames(t *testing.T) {
 func (c *confinement) testReplaces(t *testing.T) {
 	r := c.join(t)
 	r.attach("a", c.staging)
-	replace := func(service string) *guestlink.Message {
-		return &guestlink.Message{Replace: &guestlink.Replace{Service: service, Endpoint: "a"}}
+	replace := func(service string) *wire.Message {
+		return &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: "a"}}
 	}
 	r.refused("allows to replace no service", replace("web"))
 
@@ -189,7 +189,7 @@ func (c *confinement) testReplaces(t *testing.T) {
 	dev := joinAsRogue(t, c.laptop, c.m.addr, invitation)
 	own := dev.attach("a", c.staging)
 	dev.refused("only web", replace("database"))
-	if target := dev.ask(&guestlink.Message{Inquire: &guestlink.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode] }" {
+	if target := dev.ask(&wire.Message{Inquire: &wire.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode] }" {
 		t.Errorf("of the service it learns %+v", target)
 	}
 	if answer := dev.ask(replace("web")); answer.Error != nil {
@@ -236,7 +236,7 @@ func (c *confinement) testAddresses(t *testing.T) {
 		r.attach(fmt.Sprint("t", i), c.tinyNet)
 	}
 	r.refused("half of the subnet", attachMessage("t4", c.tinyNet))
-	for i := 4; i < guestlink.MaxEndpoints; i++ {
+	for i := 4; i < wire.MaxEndpoints; i++ {
 		r.attach(fmt.Sprint("s", i), c.staging)
 	}
 	r.refused("can have 64 addresses", attachMessage("more", c.staging))
@@ -246,7 +246,7 @@ func (c *confinement) testAddresses(t *testing.T) {
 	}
 	c.m.must("network", "rm", "tiny") // a guest does not keep it
 	r.waitHeard(c.m, "network tiny was removed")
-	r.ask(&guestlink.Message{Goodbye: &guestlink.Goodbye{Leave: true}})
+	r.ask(&wire.Message{Goodbye: &wire.Goodbye{Leave: true}})
 	r.waitClosed()
 }
 
@@ -288,7 +288,7 @@ func (c *confinement) testStrangers(t *testing.T) {
 	before := c.counters().Refused["limit"]
 	var silent []net.Conn
 	for range 70 {
-		conn := tls.Client(dialFrom(t, c.laptop, hostPort(c.m.addr, 2377)), guestlink.ClientTLS(token.InvitationID(), token.Pin, newGuestKey(t)))
+		conn := tls.Client(dialFrom(t, c.laptop, hostPort(c.m.addr, 2377)), wire.ClientTLS(token.InvitationID(), token.Pin, newGuestKey(t)))
 		conn.Handshake()
 		silent = append(silent, conn)
 	}
@@ -318,7 +318,7 @@ func (c *confinement) testBadFrames(t *testing.T) {
 		r.waitClosed()
 	}
 	r := c.join(t)
-	r.refused("does not know this request", &guestlink.Message{Welcome: &guestlink.Welcome{Networks: []string{"prod"}}})
+	r.refused("does not know this request", &wire.Message{Welcome: &wire.Welcome{Networks: []string{"prod"}}})
 	io.WriteString(r.conn, "\x02\x00\x00\x05\x00\x03abc")
 	c.waitCount("what is no packet is dropped", 1, c.linkDrops("guest_malformed"))
 }
@@ -345,7 +345,7 @@ func (c *confinement) testEnd(t *testing.T) {
 	own := r.attach("a", c.staging, "deaf")
 	r.deaf.Lock()
 	defer r.deaf.Unlock()
-	r.link.Write(&guestlink.Message{ID: 99}) // its reader stops after this answer, or earlier
+	r.link.Write(&wire.Message{ID: 99}) // its reader stops after this answer, or earlier
 	flood := c.join(t)
 	conn, err := flood.claim(flood.attach("a", c.staging)).DialContext(context.Background(), "udp", netip.AddrPortFrom(own, 9))
 	if err != nil {
@@ -357,7 +357,7 @@ func (c *confinement) testEnd(t *testing.T) {
 		}
 		return c.linkDrops("guest_queue_full")()
 	})
-	r.link.Write(&guestlink.Message{ID: 100}) // the session waits to write the answer
+	r.link.Write(&wire.Message{ID: 100}) // the session waits to write the answer
 	c.m.must("invite", "rm", "rogues")
 	c.m.eventuallyWithin(15*time.Second, "its port is gone, long before the write times out", func() error {
 		for _, p := range c.m.status().Ports {
@@ -368,7 +368,7 @@ func (c *confinement) testEnd(t *testing.T) {
 		return nil
 	})
 	for _, secret := range [][]byte{nil, token.Secret[:]} {
-		if _, first, err := greetManager(t, c.laptop, c.m.addr, token, key, secret); err != nil || first.Error == nil || first.Error.Code != guestlink.CodeEnded {
+		if _, first, err := greetManager(t, c.laptop, c.m.addr, token, key, secret); err != nil || first.Error == nil || first.Error.Code != wire.CodeEnded {
 			t.Errorf("it comes back: %+v, %v", first, err)
 		}
 	}

@@ -19,8 +19,8 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
 // A volumeBackend implements api.VolumeBackend.

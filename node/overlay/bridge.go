@@ -9,11 +9,11 @@ import (
 
 	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

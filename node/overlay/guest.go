@@ -7,9 +7,9 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"

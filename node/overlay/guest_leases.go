@@ -14,10 +14,10 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
 )
 
 // guestLeases holds the addresses that a guest has leased for its sandboxes and load balancers, and

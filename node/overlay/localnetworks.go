@@ -17,11 +17,11 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
 // Driver and scope of the node's own networks.

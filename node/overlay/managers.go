@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 

@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/discovery"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/netmon"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"

@@ -14,11 +14,11 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 )
 
 // A source publishes the snapshots of the joined networks in the directory, and tells others of this

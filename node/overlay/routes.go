@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/addrpool"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // routesTTL is how long the routes of the machine are cached.

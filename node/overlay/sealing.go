@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // doubtTime is how long a node that gossip has lost may take to authenticate itself.

@@ -17,8 +17,8 @@ import (
 	"github.com/ovnd/ovnd/crypto/swarmtest"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // testSealing returns the sealing of a membership whose subsystems are not running.

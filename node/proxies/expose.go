@@ -13,8 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
-	"github.com/ovnd/ovnd/internal/proxyhub"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // ErrNotManager refuses to replace a service on a worker.
@@ -25,7 +25,7 @@ var errEndpointLost = errors.New("the node left its swarm, or the swarm took the
 
 // OpenExpose implements api.ProxyBackend.
 func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (types.ProxySession, api.ProxySession, error) {
-	program, err := proxyhub.ExposedProgram(req)
+	program, err := sessions.ExposedProgram(req)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
@@ -60,7 +60,7 @@ func (p *Proxies) OpenExpose(ctx context.Context, req types.ExposeRequest) (type
 }
 
 // warnOfService warns if a service has the name of ep. It returns when the network knows its names.
-func (p *Proxies) warnOfService(ctx context.Context, ep *nodeEndpoint, program *proxyhub.Program) {
+func (p *Proxies) warnOfService(ctx context.Context, ep *nodeEndpoint, program *sessions.Program) {
 	for {
 		snap := p.endpoints.overlay.Store.Load(ep.att.Network.ID)
 		switch {
@@ -96,14 +96,14 @@ func hasService(snap *directory.Snapshot, name string) bool {
 // OpenReplace makes a program on 127.0.0.1 take a service's place at the service's declared ports, such
 // as "80/tcp".
 func (p *Proxies) OpenReplace(ctx context.Context, service string, ports []string) (types.ProxySession, api.ProxySession, error) {
-	program, err := proxyhub.LoopbackProgram(service, ports)
+	program, err := sessions.LoopbackProgram(service, ports)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
 	return p.replace(ctx, service, program)
 }
 
-func (p *Proxies) replace(ctx context.Context, service string, program *proxyhub.Program) (types.ProxySession, api.ProxySession, error) {
+func (p *Proxies) replace(ctx context.Context, service string, program *sessions.Program) (types.ProxySession, api.ProxySession, error) {
 	if p.Replace == nil {
 		return types.ProxySession{}, nil, ErrNotManager
 	}

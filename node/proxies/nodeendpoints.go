@@ -12,9 +12,9 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 

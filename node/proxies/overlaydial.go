@@ -13,7 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/proxyhub"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -46,7 +46,7 @@ var _ proxy.Dialer = (*overlayDialer)(nil)
 
 // DialContext implements proxy.Dialer.
 func (d *overlayDialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	name, port, err := proxyhub.SplitTarget(addr)
+	name, port, err := sessions.SplitTarget(addr)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w: %w", addr, proxy.ErrNoName, err)
 	}
@@ -173,11 +173,11 @@ func (c *dialRequest) lookupOutside(ctx context.Context) ([]netip.Addr, error) {
 	if slices.ContainsFunc(c.hosts, func(h DialHost) bool { return c.d.endpoints.overlay.Store.Load(h.NetworkID) == nil }) {
 		return nil, fmt.Errorf("%s: the proxy is joining or leaving a network: try again", c) // it may know the name
 	}
-	return proxyhub.LookupOutside(ctx, c.name, c.unknown(false))
+	return sessions.LookupOutside(ctx, c.name, c.unknown(false))
 }
 
-func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial proxyhub.AddrDialer) (net.Conn, error) {
-	conn, err := proxyhub.DialEach(ctx, c.network, addrs, c.port, dial)
+func (c *dialRequest) dialEach(ctx context.Context, addrs []netip.Addr, dial sessions.AddrDialer) (net.Conn, error) {
+	conn, err := sessions.DialEach(ctx, c.network, addrs, c.port, dial)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", c, err)
 	}

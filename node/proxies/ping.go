@@ -13,9 +13,9 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/proxyhub"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -40,7 +40,7 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 		return types.PingResponse{}, overlay.ErrLeftSwarm
 	}
 	paths := pinger{m: m, snap: snap, hostnames: m.Hostnames()}
-	return proxyhub.Pinger{From: from.Addr(), MTU: snap.MTU, Echo: from.Ping, Describe: paths.describe}.Ping(ctx, snap, addrs)
+	return sessions.Pinger{From: from.Addr(), MTU: snap.MTU, Echo: from.Ping, Describe: paths.describe}.Ping(ctx, snap, addrs)
 }
 
 // A pingSource is an address of this node on a network.
@@ -95,7 +95,7 @@ func (p *Proxies) networkOf(name string) string {
 		return id
 	}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
-		if !snap.Ingress && proxyhub.TaskNamed(snap, name) != nil {
+		if !snap.Ingress && sessions.TaskNamed(snap, name) != nil {
 			return snap.ID
 		}
 	}
@@ -113,7 +113,7 @@ func (p *Proxies) resolvePing(ctx context.Context, host DialHost, name string) (
 		young := c.young()
 		addrs, _, known := c.lookup()
 		if snap := p.endpoints.overlay.Store.Load(host.NetworkID); snap != nil && len(addrs) == 0 {
-			if ep := proxyhub.TaskNamed(snap, name); ep != nil {
+			if ep := sessions.TaskNamed(snap, name); ep != nil {
 				return []netip.Addr{ep.Addr}, nil
 			}
 		}
@@ -166,7 +166,7 @@ func (p *pinger) session(ep *directory.Endpoint) string {
 // handshake returns the duration of a TCP handshake with another node, or 0 if it
 // fails.
 func handshake(ctx context.Context, to netip.AddrPort) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, proxyhub.PingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, sessions.PingTimeout)
 	defer cancel()
 	begin := time.Now()
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Addr().String(), strconv.Itoa(int(to.Port()))))

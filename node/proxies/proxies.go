@@ -12,12 +12,12 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/proxyhub"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/netstack/proxy"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
-	"github.com/ovnd/ovnd/node/internal/randomid"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -30,7 +30,7 @@ const proxyTimeout = 5 * time.Second
 type Proxies struct {
 	log       *slog.Logger
 	endpoints *nodeEndpoints
-	hub       *proxyhub.Hub
+	hub       *sessions.Hub
 	file      string // of savedProxy
 	savedProxy
 	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
@@ -62,9 +62,9 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 			return nil, err
 		}
 	}
-	p.hub = proxyhub.New(proxyhub.Config{
+	p.hub = sessions.New(sessions.Config{
 		Secret: p.Secret, Log: p.log, OtherUser: p.taskDialer,
-		Networks: func(terms []string) proxyhub.Networks { return p.shared(terms) },
+		Networks: func(terms []string) sessions.Networks { return p.shared(terms) },
 	})
 	return p, nil
 }

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
-// of its networks. It replaces an endpoint that was lost. It implements proxyhub.Networks.
+// of its networks. It replaces an endpoint that was lost. It implements sessions.Networks.
 type sharedHosts struct {
 	endpoints *nodeEndpoints
 	auto      bool                     // no network was named: use the only one at the time

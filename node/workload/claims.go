@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"

@@ -9,7 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
 )

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/peercred"
+	"github.com/ovnd/ovnd/internal/netutil/peercred"
 	"github.com/ovnd/ovnd/plugin"
 	"github.com/ovnd/ovnd/sandbox"
 )

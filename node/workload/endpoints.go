@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )

@@ -13,8 +13,8 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"

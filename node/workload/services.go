@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/internal/randomid"
+	"github.com/ovnd/ovnd/internal/randomid"
 )
 
 // claimTimeout is how long after a restart the swarm may take to assign a restored task

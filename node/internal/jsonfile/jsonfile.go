@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/ovnd/ovnd/internal/atomicfile"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // Suffix ends the names of these files.

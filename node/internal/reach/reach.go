@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/internal/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 

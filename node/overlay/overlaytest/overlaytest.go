@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
-	"github.com/ovnd/ovnd/discovery/directory"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/overlay"
 )

@@ -1,0 +1,74 @@
+package sessions
+
+import (
+	"context"
+	"net"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/netstack/proxy"
+)
+
+// OpenProxy implements [apicore.ProxyBackend].
+func (h *Hub) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.ProxySession, apicore.ProxySession, error) {
+	networks, err := h.attached(ctx, req.Networks)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	s, err := h.serveProxy(networks, req.Listen, req.AllUsers)
+	if err != nil {
+		return types.ProxySession{}, nil, err
+	}
+	return s.answer(), s, nil
+}
+
+// serveProxy starts a proxy. It closes networks when that ends, or fails to start.
+func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Session, error) {
+	ln, err := listenLocal(listen)
+	if err != nil {
+		networks.Close()
+		return nil, err
+	}
+	server := proxy.New(proxy.Config{
+		Authenticate: h.Authenticate(networks), Own: networks, Anybody: anybody, Splice: h.cfg.Splice, Log: h.cfg.Log,
+		PACKey: h.pacKey(),
+		PAC: func(ctx context.Context) (proxy.PAC, error) {
+			snaps, err := networks.Snapshots(ctx)
+			return pacOf(snaps), err
+		},
+	})
+	s := &Session{
+		active: server.Active, networks: networks.Names,
+		state: types.ProxyState{Kind: "proxy", Listen: ln.Addr().String(), Networks: networks.Names()},
+	}
+	if at, ok := ln.Addr().(*net.TCPAddr); ok {
+		s.env = h.Env(at.AddrPort(), ownUser)
+		s.state.PAC = h.pacURL(at.AddrPort())
+	}
+	return h.start(s, func(ctx context.Context) error {
+		defer networks.Close()
+		return server.Serve(ctx, ln)
+	}), nil
+}
+
+// pacOf returns the names and subnets of networks.
+func pacOf(networks []*directory.Snapshot) (pac proxy.PAC) {
+	for _, snap := range networks {
+		pac.Domains = append(pac.Domains, snap.Name)
+		for _, subnet := range snap.Subnets {
+			pac.Subnets = append(pac.Subnets, subnet.Prefix)
+		}
+		for name := range snap.ServiceNames {
+			pac.Names = append(pac.Names, name)
+		}
+		for _, ep := range snap.Endpoints.All() {
+			if ep.Kind == directory.Task {
+				pac.Names = append(pac.Names, ep.Name, ep.ServiceName)
+				pac.Names = append(pac.Names, ep.Aliases...)
+				pac.Names = append(pac.Names, ep.TaskAliases...)
+			}
+		}
+	}
+	return pac
+}

@@ -1,0 +1,159 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+)
+
+// Config configures [Run].
+type Config struct {
+	StateDir string // empty: DefaultStateDir
+	// Token is an invitation; empty: the guest of the last run.
+	Token string
+	// Managers are HOST[:PORT] addresses to use instead of the token's.
+	Managers []string
+	// Ephemeral guests keep no identity: their access ends when they stop.
+	Ephemeral         bool
+	Hostname, Version string
+
+	// ProxyAddr is the address of the proxy of `up --proxy`; empty: none. It connects to ProxyNetworks;
+	// empty: all invited ones.
+	ProxyAddr     string
+	ProxyNetworks []string
+	// DNSAddr is the address of a name server for the machine; zero: none.
+	DNSAddr netip.AddrPort
+
+	Log *slog.Logger // nil: slog.Default
+}
+
+// A daemon is one call of [Run].
+type daemon struct {
+	cfg     Config
+	paths   Paths
+	started time.Time
+	client  *guest.Client
+	backend *Backend
+	dns     netip.AddrPort
+	stop    context.CancelCauseFunc
+	left    atomic.Bool // the client has left for good
+}
+
+// errStopped is the cause of a stop that the user asked for.
+var errStopped = errors.New("stopped")
+
+// Run joins as a guest and serves the API until ctx ends or a client stops it, and then returns nil. It
+// also stays when its access has ended, so that status can say why. It calls ready, unless that is nil,
+// when clients can connect.
+func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
+	cfg.Log = cmp.Or(cfg.Log, slog.Default())
+	paths, err := ResolvePaths(cfg.StateDir)
+	if err != nil {
+		return err
+	}
+	if err := paths.Prepare(); err != nil {
+		return err
+	}
+	unlock, err := paths.lock()
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	d := &daemon{cfg: cfg, paths: paths, started: time.Now()}
+	if err := d.join(ctx); err != nil {
+		if ctx.Err() != nil {
+			return nil
+		}
+		return err
+	}
+	defer d.close()
+	return d.serve(ctx, ready)
+}
+
+func (d *daemon) join(ctx context.Context) (err error) {
+	cfg := guest.Config{Token: d.cfg.Token, Managers: d.cfg.Managers, Hostname: d.cfg.Hostname, Version: d.cfg.Version, Log: d.cfg.Log}
+	secretDir := ""
+	if !d.cfg.Ephemeral {
+		cfg.Dir, secretDir = d.paths.GuestDir, d.paths.StateDir
+	}
+	if cfg.Token == "" && (d.cfg.Ephemeral || !guest.HasState(cfg.Dir)) {
+		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)
+	}
+	d.client, err = guest.Join(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	d.backend, err = NewBackend(d.client, secretDir, d.cfg.Log)
+	if err != nil {
+		return errors.Join(err, d.client.Close())
+	}
+	return nil
+}
+
+func (d *daemon) close() {
+	d.backend.Close()
+	if !d.left.Load() {
+		_ = d.client.Close() // the managers notice
+	}
+	d.cfg.Log.Info("guest stopped")
+}
+
+// serve opens the sockets and serves them, until the daemon is stopped or one of them fails.
+func (d *daemon) serve(parent context.Context, ready func(types.Status)) error {
+	ctx, stop := context.WithCancelCause(parent)
+	d.stop = stop
+	var work sync.WaitGroup
+	defer work.Wait()
+	defer stop(errStopped)
+	serveProxy, err := d.backend.OpenOwn(d.cfg.ProxyAddr, d.cfg.ProxyNetworks)
+	if err != nil {
+		return err
+	}
+	work.Go(func() { serveProxy(ctx) })
+	if d.cfg.DNSAddr.IsValid() {
+		serveDNS, at, err := d.backend.OpenDNS(d.cfg.DNSAddr)
+		if err != nil {
+			return err
+		}
+		d.dns = at
+		work.Go(func() { stop(serveDNS(ctx)) })
+	}
+	ln, err := localsock.Listen(d.paths.APISocket)
+	if err != nil {
+		return fmt.Errorf("api socket: %w", err)
+	}
+	work.Go(func() { stop(d.server().Run(ctx, ln)) })
+	work.Go(func() { watchMachine(ctx, d.client, routeSource) })
+	status := d.status()
+	d.cfg.Log.Info("guest is running", "id", status.NodeID, "invitation", status.Guest.Invitation, "networks", status.Guest.Networks)
+	if ready != nil {
+		ready(status)
+	}
+	<-ctx.Done()
+	if cause := context.Cause(ctx); parent.Err() == nil && !errors.Is(cause, errStopped) {
+		return cause
+	}
+	return nil
+}
+
+func (d *daemon) status() types.Status {
+	s := types.Status{
+		Version: d.cfg.Version, PID: os.Getpid(), StateDir: d.paths.StateDir,
+		StartedAt: d.started, Uptime: int64(time.Since(d.started).Seconds()),
+		Addresses: types.Addresses{API: d.paths.APISocket, DNS: d.dns},
+		TUN:       types.TUNState{Mode: "never", Reason: "sandboxes need Linux", NoContainers: "containers need Linux"},
+	}
+	d.backend.Describe(&s)
+	return s
+}

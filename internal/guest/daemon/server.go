@@ -1,0 +1,64 @@
+package daemon
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
+)
+
+// NoManagement is a guest's answer to the calls that only members of the swarm serve.
+const NoManagement = `a guest cannot manage the swarm: use "ovnd -H ssh://user@manager ...", or run the command on a manager`
+
+// needsLinux is the answer to the calls that a guest serves only on Linux.
+const needsLinux = `this needs a guest or a node on Linux: here, use "ovnd run", "ovnd proxy" or "ovnd forward" to reach the networks`
+
+// server returns the server of the daemon's socket.
+func (d *daemon) server() apicore.Server {
+	streams, endStreams := context.WithCancel(context.Background())
+	mux := apicore.NewMux(d.cfg.Log, d.cfg.Version,
+		apicore.Routes{
+			router.NewGetRoute("/_ping", ping),
+			router.NewHeadRoute("/_ping", ping),
+			router.NewPostRoute("/swarm/leave", d.leave),
+			apicore.StatusRoute(func(context.Context) (types.Status, error) { return d.status(), nil }),
+			apicore.DownRoute(func() { d.stop(errStopped) }),
+			apicore.PingRoute(d.backend.Ping),
+		},
+		apicore.Routes(apicore.ProxyRoutes(streams, d.backend, apicore.Upgrade)),
+		apicore.Routes(apicore.ServiceRoutes(streams, d.backend)),
+		apicore.Routes(apicore.ReconnectRoutes(d.backend)),
+		refusals("/{path:(?:ovnd/(?:attach|release|capture|counters|networks/.*)|metrics)}", needsLinux),
+		refusals("/{path:.*}", NoManagement),
+	)
+	return apicore.Server{Handler: http.MaxBytesHandler(mux, apicore.MaxBody), EndStreams: endStreams, Grace: apicore.Grace, Log: d.cfg.Log}
+}
+
+// ping lets Docker's clients go on to the call whose answer explains.
+func ping(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+	_, _ = io.WriteString(w, "OK") // it fails if the client has disconnected
+	return nil
+}
+
+// leave ends the guest's access, forgets its identity, and stops the daemon.
+func (d *daemon) leave(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
+	defer d.stop(errStopped)
+	d.backend.Close()
+	d.left.Store(true)
+	return d.client.Leave()
+}
+
+// refusals answer all methods at a path with one sentence.
+func refusals(path, sentence string) (list apicore.Routes) {
+	for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete} {
+		list = append(list, router.NewRoute(method, path, func(context.Context, http.ResponseWriter, *http.Request, map[string]string) error {
+			return cerrdefs.ErrNotImplemented.WithMessage(sentence)
+		}))
+	}
+	return list
+}

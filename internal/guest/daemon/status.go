@@ -1,0 +1,135 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/nat/connect"
+)
+
+// Describe fills in what a guest knows about itself, and puts its warnings first. It replaces nil lists
+// and maps by empty ones, as in a node's status.
+func (b *Backend) Describe(s *types.Status) {
+	g, snaps := b.client.Status(), b.client.Store().Networks()
+	maps.Copy(g.Stats.Drops, b.net.Drops())
+	s.NodeID, s.Hostname = g.ID, g.Hostname
+	s.Role, s.State = "guest", "active"
+	switch {
+	case g.Ended:
+		s.State, s.Error = "error", fmt.Sprint(g.Err)
+	case g.Manager == "":
+		s.State = "pending"
+	}
+	s.Managers = nonNil(g.Managers)
+	s.Proxies = b.States()
+	s.Warnings = append(warnings(g), s.Warnings...)
+	s.Guest = &types.GuestStatus{
+		Invitation: g.Invitation, InvitationID: g.InvitationID, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace,
+		Manager: g.Manager, Link: Link(g), Services: b.reachable(snaps),
+	}
+	s.Networks = make([]types.NetworkState, len(snaps))
+	for i, snap := range snaps {
+		s.Networks[i] = networkState(snap)
+	}
+	s.Peers = nonNil(s.Peers)
+	s.Ports = nonNil(s.Ports)
+	s.Published = nonNil(s.Published)
+	s.Services = nonNil(s.Services)
+	s.Sidecars = nonNil(s.Sidecars)
+	if s.Drops == nil {
+		s.Drops = make(map[string]uint64)
+	}
+}
+
+func nonNil[T any](list []T) []T {
+	if list == nil {
+		return []T{}
+	}
+	return list
+}
+
+// Link describes a guest's connection to its manager.
+func Link(g guest.Status) types.GuestLink {
+	link := types.GuestLink{
+		Path: "tls", RoundTrip: g.RoundTrip.Seconds(), Drops: g.Stats.Drops,
+		Traffic: types.Traffic{RxPackets: g.Stats.RxPackets, RxBytes: g.Stats.RxBytes, TxPackets: g.Stats.TxPackets, TxBytes: g.Stats.TxBytes},
+	}
+	if g.UDP {
+		link.Path = "udp"
+	}
+	return link
+}
+
+func networkState(snap *directory.Snapshot) types.NetworkState {
+	state := types.NetworkState{
+		ID: snap.ID, Name: snap.Name, MTU: snap.MTU, Encrypted: snap.Encrypted,
+		Subnets: []netip.Prefix{}, Endpoints: snap.Endpoints.Len(),
+	}
+	for _, subnet := range snap.Subnets {
+		state.Subnets = append(state.Subnets, subnet.Prefix)
+	}
+	return state
+}
+
+// warnings returns what is wrong with a guest now.
+func warnings(g guest.Status) (list []types.Warning) {
+	add := func(code, cause, remedy string) {
+		list = append(list, types.Warning{Code: code, Level: types.LevelError, Cause: cause, Remedy: remedy})
+	}
+	switch {
+	case g.Ended:
+		cause, _, _ := strings.Cut(sentence(g.Err), ". Ask ") // the error has a shorter remedy
+		add(types.WarnAccessEnded, cause, `Ask for a new invitation, and run "ovnd up --join TOKEN"`)
+	case g.Manager == "":
+		if connect.Refusal() != nil {
+			add(types.WarnProxyPassword, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
+		}
+		add(types.WarnNoManager, sentence(g.Err), `The guest connects again by itself. Check that a manager runs and that this network lets the `+
+			`connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
+	}
+	return list
+}
+
+// sentence returns an error's text as one line that begins with a capital.
+func sentence(err error) string {
+	text := []rune(strings.TrimSuffix(strings.ReplaceAll(fmt.Sprint(err), "\n", "; "), "."))
+	if len(text) > 0 {
+		text[0] = unicode.ToUpper(text[0])
+	}
+	return string(text)
+}
+
+// Services implements [apicore.ServiceBackend].
+func (b *Backend) Services(ctx context.Context, terms []string) ([]types.ReachableService, error) {
+	snaps, err := networks{b, terms}.current(ctx)
+	return b.reachable(snaps), err
+}
+
+// reachable lists the services of networks.
+func (b *Backend) reachable(snaps []*directory.Snapshot) []types.ReachableService {
+	list := []types.ReachableService{}
+	for _, snap := range snaps {
+		tasks := make(map[string]int)
+		for _, s := range snap.Services.All() {
+			tasks[s.Name] += len(s.Backends)
+		}
+		for _, s := range b.client.Services(snap.ID) {
+			ports := make([]string, len(s.Ports))
+			for i, p := range s.Ports {
+				ports[i] = fmt.Sprintf("%d/%s", p.Target, p.Protocol)
+			}
+			list = append(list, types.ReachableService{
+				Name: s.Name, Network: snap.Name, Aliases: slices.Clone(s.Aliases), VIP: s.VIP, Ports: ports, Tasks: tasks[s.Name],
+			})
+		}
+	}
+	return list
+}

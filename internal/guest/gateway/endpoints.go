@@ -1,0 +1,308 @@
+package gateway
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/randomid"
+)
+
+const (
+	// guestSuffix ends the name of each endpoint of a guest: HOST.KEY.guest.
+	guestSuffix = ".guest"
+	// maxNameBytes limits an endpoint's names together: they must fit its gossip record.
+	maxNameBytes = 640
+	// Lengths of an endpoint's key and of a DNS label. In the patterns they would cost each start of the
+	// program milliseconds.
+	maxKey   = 16
+	maxLabel = 63
+)
+
+var (
+	keyRE = regexp.MustCompile(`^[a-z0-9]+$`)
+	// labelRE has no dots: with them a guest could answer for tasks.web, or for a domain outside.
+	labelRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_-]*$`)
+	notHost = regexp.MustCompile(`[^a-zA-Z0-9-]+`)
+)
+
+// An endpoint is a guest's port of the switch.
+type endpoint struct {
+	key     string
+	leaseID string
+	addr    netip.Prefix
+	network model.Network
+	record  directory.Endpoint
+	port    *dataplane.StackPort
+}
+
+// fromGuest passes a super-packet to the port that has its source address. The switch keeps it on that
+// port's network.
+func (s *session) fromGuest(frame []byte, packets int) {
+	src, _ := wire.Addrs(frame)
+	switch ep := (*s.ports.Load())[src]; {
+	case ep == nil || s.closed.Load():
+		s.counters.Drop(wire.DropNoEndpoint, packets)
+	case !allow(s.upload, frame):
+		s.counters.Drop(wire.DropBandwidth, packets)
+	default:
+		ep.port.Inject([][]byte{frame})
+	}
+}
+
+// toGuest takes a super-packet from the switch.
+func (s *session) toGuest(frame []byte, packets int) {
+	switch {
+	case s.closed.Load():
+		s.counters.Drop(wire.DropDisconnected, packets)
+	case !allow(s.download, frame):
+		s.counters.Drop(wire.DropBandwidth, packets)
+	default:
+		s.link.Send([][]byte{frame})
+	}
+}
+
+// bandwidth returns the limiter for one direction of a guest, or nil.
+func bandwidth(inv *invitation) *rate.Limiter {
+	if inv.Bandwidth == 0 {
+		return nil
+	}
+	return rate.NewLimiter(rate.Limit(inv.Bandwidth), int(min(max(inv.Bandwidth/4, 2*pkt.MaxSuper), 1<<30)))
+}
+
+func allow(l *rate.Limiter, frame []byte) bool { return l == nil || l.AllowN(time.Now(), len(frame)) }
+
+// attach opens an endpoint, or changes its names.
+func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
+	now := s.g.views.current()
+	view := now.networks[req.Network]
+	if view == nil || !slices.Contains(s.inv.Networks, view.network.Name) {
+		return nil, notFound("the network does not exist, or invitation %s does not have it", s.inv.Name)
+	}
+	if len(req.Endpoint) > maxKey || !keyRE.MatchString(req.Endpoint) {
+		return nil, invalid("invalid key of an endpoint")
+	}
+	if err := s.checkNames(now, view, req.Names); err != nil {
+		return nil, err
+	}
+	ep := s.endpoints[req.Endpoint]
+	if ep == nil {
+		l, err := s.lease(req, view)
+		if err != nil {
+			return nil, err
+		}
+		if ep, err = s.openEndpoint(req.Endpoint, l, view); err != nil {
+			return nil, err
+		}
+	}
+	if ep.network.ID != req.Network {
+		return nil, invalid("the endpoint is on another network")
+	}
+	ep.record.TaskAliases = req.Names
+	if err := s.g.cfg.Networks.AddEndpoint(ep.network.ID, ep.record); err != nil {
+		s.closeEndpoint(ep)
+		return nil, err
+	}
+	return &wire.Attached{Addr: ep.addr}, nil
+}
+
+// checkNames refuses names that would take another's traffic. Those of services count on every network,
+// because a task that is on two looks a name up on both.
+func (s *session) checkNames(now *picture, view *view, names []string) error {
+	if len(names) > wire.MaxNames || len(strings.Join(names, "")) > maxNameBytes {
+		return invalid("an endpoint of a guest can have %d names, with %d bytes together", wire.MaxNames, maxNameBytes)
+	}
+	for _, name := range names {
+		if len(name) > maxLabel || !labelRE.MatchString(name) {
+			return invalid("invalid name %q: a guest's names have 1 to 63 of [a-zA-Z0-9_-], and no dots", name)
+		}
+		if now.serviceNames[strings.ToLower(name)] {
+			return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("the name %s belongs to a service: choose another, or take the service's place with --replace", name))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	own := s.g.registry.addrsOf(s.guestID)
+	for addr, other := range view.endpoints.All() {
+		for _, name := range names {
+			same := func(s string) bool { return strings.EqualFold(s, name) }
+			if (same(other.Name) || slices.ContainsFunc(other.TaskAliases, same)) && !slices.Contains(own, addr) {
+				return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("the name %s is in use on network %s: choose another", name, view.network.Name))
+			}
+		}
+	}
+	return nil
+}
+
+// lease returns the address of an endpoint: the one that it has from any manager, or a new one.
+func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
+	name, registry := endpointPrefix+s.guestID+"-"+req.Endpoint, s.g.registry
+	allocated := func() bool { l := registry.leaseByName(name); return l != nil && l.Addrs != nil }
+	if req.Resume {
+		ctx, cancel := context.WithTimeout(s.ctx, followerLag)
+		defer cancel()
+		if err := registry.waitFor(ctx, allocated); err != nil {
+			return model.Lease{}, s.leaseGone(view)
+		}
+	}
+	if !allocated() {
+		if err := s.checkRoom(view); err != nil {
+			return model.Lease{}, err
+		}
+		data, _ := json.Marshal(holder{Guest: s.guestID, Endpoint: req.Endpoint}) // it has only plain fields
+		ctx, cancel := context.WithTimeout(s.ctx, 2*storeTimeout)
+		defer cancel()
+		_, err := s.g.cfg.Swarm.CreateLease(ctx, model.Lease{Name: name, Networks: []string{req.Network}, Data: data})
+		if err != nil && !cerrdefs.IsAlreadyExists(err) {
+			return model.Lease{}, leaseError(err)
+		}
+		if err := registry.waitFor(ctx, allocated); err != nil {
+			return model.Lease{}, err
+		}
+	}
+	l := registry.leaseByName(name)
+	if l == nil || !l.Addrs[req.Network].IsValid() {
+		return model.Lease{}, invalid("the endpoint is on another network")
+	}
+	return l.Lease, nil
+}
+
+// leaseError lets a guest read that a subnet is full.
+func leaseError(err error) error {
+	if cerrdefs.IsResourceExhausted(err) {
+		return refusal(wire.CodeDenied, "%v", err)
+	}
+	return err
+}
+
+func (s *session) leaseGone(view *view) error {
+	if age, _ := s.g.registry.age(); age < certainAfter {
+		return refusal(wire.CodeUnavailable, "manager %s has just started", s.g.cfg.Hostname)
+	}
+	return notFound("the guest was away for so long that its address on network %s was released: start the program again", view.network.Name)
+}
+
+// checkRoom leaves half of each network to its tasks.
+func (s *session) checkRoom(view *view) error {
+	size := 0
+	for _, subnet := range view.network.Subnets {
+		if subnet.Prefix.Addr().Is4() {
+			size += 1 << min(32-subnet.Prefix.Bits(), 24)
+		}
+	}
+	switch {
+	case len(s.g.registry.leasesOf(s.guestID)) >= wire.MaxEndpoints:
+		return refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
+	case s.g.registry.leasesOn(view.network.ID) >= size/2:
+		return refusal(wire.CodeDenied, "guests have %d addresses, half of the subnet, and the rest is for tasks: a manager has to remove guests, or create the network with a larger --subnet", size/2)
+	}
+	return nil
+}
+
+func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {
+	addr := l.Addrs[view.network.ID]
+	ep = &endpoint{key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
+		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + guestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+	}}
+	if ep.port, err = s.g.openPort(view.network, &ep.record, s.toGuest); err != nil {
+		return nil, err
+	}
+	s.endpoints[key] = ep
+	s.indexPorts()
+	return ep, nil
+}
+
+// hostLabel makes a DNS label of a host name.
+func hostLabel(name string) string {
+	label := strings.Trim(notHost.ReplaceAllString(name, "-"), "-")
+	if label == "" || strings.EqualFold(label, "tasks") || strings.EqualFold(label, "members") {
+		return "host"
+	}
+	return label[:min(len(label), maxLabel)]
+}
+
+// openPort adds a port for an endpoint to the switch. The caller must call closePort.
+func (g *Gateway) openPort(network model.Network, ep *directory.Endpoint, deliver func(frame []byte, packets int)) (*dataplane.StackPort, error) {
+	snap, err := g.cfg.Networks.Acquire(network)
+	if err != nil {
+		return nil, err
+	}
+	port, err := g.cfg.Networks.Switch().AddStackPort(dataplane.StackPortConfig{
+		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU, Deliver: deliver,
+	})
+	if err != nil {
+		g.cfg.Networks.Release(network.ID)
+	}
+	return port, err
+}
+
+// withdraw takes an endpoint out of gossip, if it is there.
+func (g *Gateway) withdraw(networkID string, ep *directory.Endpoint) {
+	if err := g.cfg.Networks.RemoveEndpoint(networkID, ep.ID); err != nil {
+		g.log.Debug("cannot withdraw an endpoint", "endpoint", ep.Name, "error", err)
+	}
+}
+
+func (g *Gateway) closePort(networkID string, port *dataplane.StackPort) {
+	_ = port.Close() // only devices can fail
+	g.cfg.Networks.Release(networkID)
+}
+
+func (s *session) indexPorts() {
+	ports := make(map[netip.Addr]*endpoint, len(s.endpoints))
+	for _, ep := range s.endpoints {
+		ports[ep.addr.Addr()] = ep
+	}
+	s.ports.Store(&ports)
+}
+
+// closeEndpoint takes an endpoint off its network. It keeps its address.
+func (s *session) closeEndpoint(ep *endpoint) {
+	for service, r := range s.replacements {
+		if r.target == ep.addr.Addr() {
+			s.restore(service)
+		}
+	}
+	delete(s.endpoints, ep.key)
+	s.indexPorts()
+	s.g.withdraw(ep.network.ID, &ep.record)
+	s.g.closePort(ep.network.ID, ep.port)
+}
+
+// detach closes an endpoint and releases its address.
+func (s *session) detach(key string) {
+	if ep := s.endpoints[key]; ep != nil {
+		s.closeEndpoint(ep)
+	}
+	if l := s.g.registry.leaseByName(endpointPrefix + s.guestID + "-" + key); l != nil {
+		s.g.removeLease(s.g.ctx, l.ID)
+	}
+}
+
+// whyLost returns why an endpoint cannot stay, or "".
+func (s *session) whyLost(ep *endpoint, now *picture) string {
+	if now.networks[ep.network.ID] == nil || s.g.registry.leaseByID(ep.leaseID) == nil {
+		return fmt.Sprintf("network %s was removed, or the guest's address there", ep.network.Name)
+	}
+	for _, name := range ep.record.TaskAliases {
+		if now.serviceNames[strings.ToLower(name)] {
+			return fmt.Sprintf("a new service has the name %s: choose another", name)
+		}
+	}
+	return ""
+}

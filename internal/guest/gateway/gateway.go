@@ -1,0 +1,243 @@
+// Package gateway is a manager's side of its guests. A guest is no member of the swarm: each of its
+// endpoints is a port of this manager's switch, at the far end of a link (package wire). Nothing here
+// trusts a guest.
+//
+//	registry.go     invitations, guests and leases, as raft has them
+//	invitations.go  create, list and remove
+//	door.go         a stranger's connection becomes a session, or is refused
+//	session.go      one connected guest: its requests, and its end
+//	endpoints.go    its addresses, names and packets
+//	views.go        what guests see of a network
+//	replace.go      a program takes a service's place
+//	upkeep.go       records follow connections, and what nobody uses is released
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+const (
+	// storeTimeout limits a write to raft.
+	storeTimeout = 5 * time.Second
+	// queueBudget limits the packets that wait for all guests' TLS connections, in bytes.
+	queueBudget = 64 << 20
+)
+
+// A Swarm is the control plane: *cluster.Cluster, which documents the methods.
+type Swarm interface {
+	NodeID() string
+	Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr)
+	AdvertisedName() string
+	CheckManager() error
+	HasLeader() bool
+	FollowStore(ctx context.Context, report func(model.StoreChange))
+	Outline() *model.Outline
+	CreateRecord(ctx context.Context, name string, data []byte) (version uint64, err error)
+	UpdateRecord(ctx context.Context, r model.Record) (version uint64, err error)
+	RemoveRecord(ctx context.Context, id string) error
+	CreateLease(ctx context.Context, l model.Lease) (model.Lease, error)
+	RemoveLease(ctx context.Context, id string) error
+}
+
+// Networks are this node's data plane and gossip: *overlay.Membership, which documents the methods.
+type Networks interface {
+	Acquire(net model.Network) (*directory.Snapshot, error)
+	Release(id string)
+	AddEndpoint(id string, ep directory.Endpoint) error
+	RemoveEndpoint(id, endpointID string) error
+	Switch() *dataplane.Switch
+}
+
+// Config describes a Gateway. All fields are required.
+type Config struct {
+	Swarm    Swarm
+	Networks Networks
+	Store    *directory.Store
+	Hostname string
+	// ImagePorts returns the ports that an image exposes, if this node has the image.
+	ImagePorts func(image string) []directory.Port
+	Events     *model.EventLog
+	Log        *slog.Logger
+}
+
+// A Gateway serves guests while its node is a manager. It lives as long as the node's membership. All
+// methods are safe for concurrent use.
+type Gateway struct {
+	cfg      Config
+	log      *slog.Logger
+	registry *registry
+	views    *views
+	door     *door
+	upkeep   *upkeep
+	budget   *wire.Budget
+	past     wire.Counters // of sessions that have ended, and of datagrams for none
+	started  time.Time
+
+	ctx         context.Context // ends with Run
+	stop        context.CancelFunc
+	connections sync.WaitGroup // their goroutines
+	outdated    chan struct{}  // has an element if the views need a refresh
+
+	mu           sync.Mutex
+	sessions     map[string]*session     // by guest ID
+	replacements map[string]*Replacement // by lease ID
+	socket       *wire.Socket            // nil while there is no invitation
+	socketErr    error
+}
+
+// New returns a gateway that does nothing before Run.
+func New(cfg Config) *Gateway {
+	g := &Gateway{
+		cfg: cfg, log: cfg.Log, registry: newRegistry(), door: newDoor(), budget: wire.NewBudget(queueBudget),
+		started: time.Now(), outdated: make(chan struct{}, 1),
+		sessions: make(map[string]*session), replacements: make(map[string]*Replacement),
+	}
+	g.ctx, g.stop = context.WithCancel(context.Background())
+	g.views, g.upkeep = newViews(g), newUpkeep(g)
+	return g
+}
+
+// Run serves until ctx ends. Then it ends all connections. Guests keep their addresses.
+func (g *Gateway) Run(ctx context.Context) error {
+	var parts sync.WaitGroup
+	parts.Go(func() { g.cfg.Swarm.FollowStore(ctx, g.storeChanged) })
+	parts.Go(func() { g.upkeep.run(ctx) })
+	g.follow(ctx)
+	g.mu.Lock()
+	g.stop() // no connection or replacement begins after it
+	g.mu.Unlock()
+	g.endAll(refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname))
+	g.connections.Wait()
+	parts.Wait()
+	g.views.close()
+	g.setSocket(false)
+	return nil
+}
+
+// follow keeps the views current.
+func (g *Gateway) follow(ctx context.Context) {
+	changes, cancel := g.cfg.Store.Subscribe()
+	defer cancel()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.outdated:
+			g.views.refresh()
+		case id := <-changes:
+			g.views.update(id)
+		}
+	}
+}
+
+// storeChanged takes news from raft. Access ends here and now, whatever the sessions are busy with.
+func (g *Gateway) storeChanged(change model.StoreChange) {
+	news := g.registry.apply(change)
+	for _, m := range news.events {
+		g.cfg.Events.Publish(m)
+	}
+	if change.Reset && !change.Manager {
+		g.endAll(refusal(wire.CodeUnavailable, "node %s is no manager now", g.cfg.Hostname))
+	}
+	if news.all || change.Outline {
+		g.views.invalidate()
+		signal(g.outdated)
+		g.upkeep.wake()
+	}
+	if news.all {
+		for _, s := range g.allSessions() {
+			s.checkAccess()
+		}
+	}
+	for _, id := range news.guests {
+		if s := g.session(id); s != nil {
+			s.checkAccess()
+			signal(s.wake)
+		}
+	}
+	if change.Removed && len(change.Leases) > 0 {
+		g.leaseRemoved(change.Leases[0].ID)
+	}
+}
+
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (g *Gateway) session(guestID string) *session {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.sessions[guestID]
+}
+
+func (g *Gateway) allSessions() []*session {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Collect(maps.Values(g.sessions))
+}
+
+func (g *Gateway) endAll(why *wire.Error) {
+	for _, s := range g.allSessions() {
+		s.end(why)
+	}
+	for _, r := range g.allReplacements() {
+		r.end(why)
+	}
+}
+
+// setSocket opens or closes the UDP socket, which has the address and port number of the manager's TCP
+// port. It takes only sealed datagrams, so unlike the data port it may be open to everybody.
+func (g *Gateway) setSocket(open bool) {
+	g.mu.Lock()
+	old := g.socket
+	if !open {
+		g.socket, g.socketErr = nil, nil
+	} else if old == nil {
+		g.openSocketLocked()
+	}
+	g.mu.Unlock()
+	if !open && old != nil {
+		old.Close()
+	}
+}
+
+func (g *Gateway) openSocketLocked() {
+	listen, advertise, _ := g.cfg.Swarm.Addrs()
+	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(cmp.Or(listen, advertise)))
+	if err != nil && g.socketErr == nil {
+		g.log.Warn("the packets of guests take their TLS connections, which is slower", "error", err)
+	}
+	g.socketErr = err
+	if err == nil {
+		g.socket = wire.NewSocket(conn, &g.past)
+	}
+}
+
+// removeLease releases addresses. If that fails, upkeep or the guest's next hello tries again.
+func (g *Gateway) removeLease(ctx context.Context, id string) {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	err := g.cfg.Swarm.RemoveLease(ctx, id)
+	if err == nil {
+		err = g.registry.waitFor(ctx, func() bool { return g.registry.leaseByID(id) == nil })
+	}
+	if err != nil {
+		g.log.Debug("addresses are not released yet", "lease", id, "error", err)
+	}
+}

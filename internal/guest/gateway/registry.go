@@ -1,0 +1,277 @@
+package gateway
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/tls"
+	"encoding/json"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// A registry mirrors the records and leases in this manager's copy of raft. Only raft's news change it. It
+// is safe for concurrent use.
+type registry struct {
+	mu          sync.Mutex
+	changed     chan struct{} // closed and replaced with each change
+	since       time.Time     // of the mirror; zero: this node is no manager
+	invitations map[string]*invitation
+	guests      map[string]*guest
+	used        map[string]int // the highest number of each invitation's guests
+	leases      map[string]*lease
+	byName      map[string]*lease
+	byGuest     map[string]map[string]*lease // endpoints' leases, by guest ID and key
+	onNetwork   map[string]int               // their number, by network ID
+}
+
+// news says whom a change concerns.
+type news struct {
+	all    bool
+	guests []string
+	events []events.Message
+}
+
+func newRegistry() *registry {
+	r := &registry{changed: make(chan struct{})}
+	r.resetLocked()
+	return r
+}
+
+func (r *registry) resetLocked() {
+	r.since = time.Time{}
+	r.invitations, r.guests, r.used = make(map[string]*invitation), make(map[string]*guest), make(map[string]int)
+	r.leases, r.byName = make(map[string]*lease), make(map[string]*lease)
+	r.byGuest, r.onNetwork = make(map[string]map[string]*lease), make(map[string]int)
+}
+
+func (r *registry) apply(c model.StoreChange) (n news) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c.Reset {
+		r.resetLocked()
+	}
+	if c.Manager {
+		r.since = time.Now()
+	}
+	for _, rec := range c.Records {
+		switch { // records of other names are those of later versions
+		case strings.HasPrefix(rec.Name, invitationPrefix):
+			r.setInvitationLocked(rec, c.Removed, &n)
+		case strings.HasPrefix(rec.Name, guestPrefix):
+			r.setGuestLocked(rec, c.Removed, &n)
+		}
+	}
+	for _, l := range c.Leases {
+		r.setLeaseLocked(l, c.Removed, &n)
+	}
+	close(r.changed)
+	r.changed = make(chan struct{})
+	if c.Reset {
+		return news{all: true}
+	}
+	return n
+}
+
+func (r *registry) setInvitationLocked(rec model.Record, removed bool, n *news) {
+	inv := &invitation{record: rec}
+	if json.Unmarshal(rec.Data, inv) != nil || len(inv.Key) != ed25519.SeedSize {
+		return
+	}
+	n.all = true
+	if removed {
+		delete(r.invitations, inv.ID)
+		delete(r.used, inv.ID)
+		return
+	}
+	inv.cert = sync.OnceValue(func() *tls.Certificate {
+		cert, _ := wire.Certificate(ed25519.NewKeyFromSeed(inv.Key)) // nil fails the handshake
+		return cert
+	})
+	n.events = append(n.events, invitationEvents(r.invitations[inv.ID], inv)...)
+	r.invitations[inv.ID] = inv
+}
+
+func (r *registry) setGuestLocked(rec model.Record, removed bool, n *news) {
+	g := &guest{record: rec}
+	if json.Unmarshal(rec.Data, g) != nil {
+		return
+	}
+	n.guests = append(n.guests, g.ID)
+	if removed {
+		delete(r.guests, g.ID)
+		return
+	}
+	n.events = append(n.events, guestEvents(r.guests[g.ID], g, r.invitations[g.InvitationID])...)
+	r.guests[g.ID] = g
+	r.used[g.InvitationID] = max(r.used[g.InvitationID], g.Number)
+}
+
+func (r *registry) setLeaseLocked(from model.Lease, removed bool, n *news) {
+	l := &lease{Lease: from}
+	if json.Unmarshal(from.Data, &l.holder) != nil {
+		return
+	}
+	old := r.leases[l.ID]
+	if old != nil {
+		r.unindexLocked(old)
+	}
+	if !removed {
+		r.indexLocked(l)
+	}
+	if removed && l.Endpoint != "" {
+		n.guests = append(n.guests, l.Guest)
+	}
+	if l.ServiceID != "" && removed == (old != nil) {
+		n.events = append(n.events, replacementEvent(l, removed))
+	}
+}
+
+func (r *registry) indexLocked(l *lease) {
+	r.leases[l.ID], r.byName[l.Name] = l, l
+	if l.Endpoint == "" || len(l.Networks) != 1 {
+		return
+	}
+	if r.byGuest[l.Guest] == nil {
+		r.byGuest[l.Guest] = make(map[string]*lease)
+	}
+	r.byGuest[l.Guest][l.Endpoint] = l
+	r.onNetwork[l.Networks[0]]++
+}
+
+func (r *registry) unindexLocked(l *lease) {
+	delete(r.leases, l.ID)
+	if r.byName[l.Name] == l {
+		delete(r.byName, l.Name)
+	}
+	if l.Endpoint == "" || len(l.Networks) != 1 {
+		return
+	}
+	if r.byGuest[l.Guest][l.Endpoint] == l {
+		delete(r.byGuest[l.Guest], l.Endpoint)
+	}
+	if len(r.byGuest[l.Guest]) == 0 {
+		delete(r.byGuest, l.Guest)
+	}
+	r.onNetwork[l.Networks[0]]--
+	if r.onNetwork[l.Networks[0]] == 0 {
+		delete(r.onNetwork, l.Networks[0])
+	}
+}
+
+var errBehind = cerrdefs.ErrUnavailable.WithMessage("this manager's copy of the swarm's state is behind: try again")
+
+// waitFor returns when a condition on the registry holds.
+func (r *registry) waitFor(ctx context.Context, holds func() bool) error {
+	for {
+		r.mu.Lock()
+		changed := r.changed
+		r.mu.Unlock()
+		if holds() {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return errBehind
+		}
+	}
+}
+
+// age returns for how long the registry has followed raft. ok is false if it does not.
+func (r *registry) age() (age time.Duration, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(r.since), !r.since.IsZero()
+}
+
+func (r *registry) invitation(id string) *invitation {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.invitations[id]
+}
+
+func (r *registry) guest(id string) *guest {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.guests[id]
+}
+
+// uses returns the number of guests that have joined by an invitation.
+func (r *registry) uses(invitationID string) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.used[invitationID]
+}
+
+func (r *registry) leaseByID(id string) *lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.leases[id]
+}
+
+func (r *registry) leaseByName(name string) *lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.byName[name]
+}
+
+// leasesOf returns the leases of a guest's endpoints.
+func (r *registry) leasesOf(guestID string) []*lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.byGuest[guestID]))
+}
+
+// addrsOf returns the addresses of a guest's endpoints, sorted.
+func (r *registry) addrsOf(guestID string) (addrs []netip.Addr) {
+	for _, l := range r.leasesOf(guestID) {
+		for _, addr := range l.Addrs {
+			addrs = append(addrs, addr.Addr())
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	return addrs
+}
+
+// leasesOn returns the number of guests' addresses on a network.
+func (r *registry) leasesOn(networkID string) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.onNetwork[networkID]
+}
+
+// allInvitations returns the invitations, the oldest first.
+func (r *registry) allInvitations() []*invitation {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.invitations), func(a, b *invitation) int { return a.Created.Compare(b.Created) })
+}
+
+// allGuests returns the guests, in no order.
+func (r *registry) allGuests() []*guest {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.guests))
+}
+
+func (r *registry) allLeases() []*lease {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Values(r.leases))
+}
+
+// endOf returns why a guest's access has ended, or "".
+func (r *registry) endOf(g *guest, now time.Time) string {
+	_, reason := g.end(r.invitation(g.InvitationID), now)
+	return reason
+}

@@ -1,0 +1,111 @@
+package gateway
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// replacingSilence gives a service back to its tasks: the guest has missed three keep-alives.
+const replacingSilence = 4 * wire.ReplacingKeepAlive
+
+// replaceable returns a service whose place the guest may take. Other services are all alike to it.
+func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutline, *wire.Target, error) {
+	i := slices.IndexFunc(s.inv.Replace, func(allowed string) bool { return strings.EqualFold(allowed, name) })
+	if i < 0 {
+		allowed := "no service"
+		if len(s.inv.Replace) > 0 {
+			allowed = "only " + strings.Join(s.inv.Replace, ", ")
+		}
+		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s allows to replace %s: ask for one with --replace %s", s.inv.Name, allowed, name)
+	}
+	s.g.views.refresh()
+	o := s.g.views.current().outline
+	service := findService(o, s.inv.Replace[i])
+	if service == nil || len(sharedNetworks(o, service, s.inv.Networks)) == 0 {
+		return nil, nil, nil, notFound("service %s does not exist on the networks of invitation %s now", name, s.inv.Name)
+	}
+	if _, err := s.g.checkFree(o, service, s.guestID); err != nil {
+		return nil, nil, nil, err
+	}
+	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks)}, nil
+}
+
+func (s *session) inquire(name string) (*wire.Target, error) {
+	_, service, target, err := s.replaceable(name)
+	if err != nil {
+		return nil, err
+	}
+	target.Env = service.Env
+	return target, nil
+}
+
+// replace leads a service's connections to one of the guest's endpoints.
+func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
+	o, service, target, err := s.replaceable(req.Service)
+	if err != nil {
+		return nil, err
+	}
+	ep := s.endpoints[req.Endpoint]
+	if ep == nil || !slices.Contains(target.Networks, ep.network.Name) {
+		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name, strings.Join(target.Networks, ", "))
+	}
+	if old := s.replacements[service.Name]; old != nil && old.Err() == nil {
+		if old.target != ep.addr.Addr() {
+			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first", service.Name)
+		}
+		return target, nil
+	}
+	s.restore(service.Name)
+	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name}, ep.dialer)
+	if err != nil {
+		return nil, err
+	}
+	r.target = ep.addr.Addr()
+	s.replacements[service.Name] = r
+	s.g.connections.Go(func() { s.watchReplacement(r) })
+	target.Warning = r.warning
+	return target, nil
+}
+
+// dialer connects to the endpoint from the replacement's proxy on its network.
+func (ep *endpoint) dialer(r *Replacement) Dial {
+	from := r.proxies[slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.ID == ep.network.ID })]
+	return func(ctx context.Context, network string, port uint16) (net.Conn, error) {
+		return from.stack.DialContext(ctx, network, netip.AddrPortFrom(ep.addr.Addr(), port))
+	}
+}
+
+// watchReplacement ends the session of a guest that falls silent, and a replacement with its session,
+// whatever the session's own goroutine is busy with.
+func (s *session) watchReplacement(r *Replacement) {
+	began := time.Now()
+	for {
+		silence := min(s.link.Silence(), time.Since(began))
+		if silence >= replacingSilence {
+			s.end(errSilent)
+		}
+		select {
+		case <-time.After(replacingSilence - silence):
+		case <-s.ctx.Done():
+			r.end(context.Cause(s.ctx))
+			return
+		case <-r.ctx.Done():
+			signal(s.wake)
+			return
+		}
+	}
+}
+
+func (s *session) restore(service string) {
+	if r := s.replacements[service]; r != nil {
+		delete(s.replacements, service)
+		r.Close()
+	}
+}

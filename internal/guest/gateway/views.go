@@ -1,0 +1,321 @@
+package gateway
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// endpointsPerMessage keeps a directory's messages far below their limit.
+const endpointsPerMessage = 100
+
+// A picture is all that guests may see, at one moment. It never changes, so that each session can compare
+// it with the one that it has sent.
+type picture struct {
+	outline      *model.Outline
+	networks     map[string]*view // those of live invitations, by ID
+	serviceNames map[string]bool  // on any network, in lower case
+	managers     []string
+}
+
+// A view is one network of a picture. It has no nodes, and no endpoints without names: a guest that joins
+// is no news to the others.
+type view struct {
+	network    model.Network
+	info       *wire.Network
+	services   []wire.Service
+	endpoints  directory.Map[netip.Addr, *wire.Endpoint]
+	youngUntil time.Time
+}
+
+// views keeps the manager on the networks of all live invitations, so that it knows their names when a
+// guest comes. It is safe for concurrent use.
+type views struct {
+	g       *Gateway
+	picture atomic.Pointer[picture]
+	valid   atomic.Bool // the picture has the latest outline and invitations
+
+	mu   sync.Mutex
+	seen map[string]*directory.Snapshot // the last of each network that is acquired
+}
+
+func newViews(g *Gateway) *views {
+	v := &views{g: g, seen: make(map[string]*directory.Snapshot)}
+	v.picture.Store(&picture{outline: new(model.Outline)})
+	return v
+}
+
+func (v *views) current() *picture { return v.picture.Load() }
+
+func (v *views) invalidate() { v.valid.Store(false) }
+
+// refresh follows the outline and the invitations, if they have changed. A swarm without invitations and
+// replacements pays nothing for it.
+func (v *views) refresh() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.valid.Swap(true) || v.g.ctx.Err() != nil {
+		return
+	}
+	invited := make(map[string]bool)
+	for _, inv := range v.g.registry.allInvitations() {
+		for _, name := range inv.Networks {
+			invited[name] = invited[name] || inv.live(time.Now())
+		}
+	}
+	maps.DeleteFunc(invited, func(_ string, live bool) bool { return !live })
+	outline, replacements := new(model.Outline), v.g.allReplacements()
+	if len(invited)+len(replacements) > 0 {
+		outline = v.g.cfg.Swarm.Outline()
+	}
+	v.g.setSocket(len(invited) > 0)
+	v.publishLocked(v.drawLocked(outline, invited))
+	for _, r := range replacements {
+		r.checkService(outline)
+	}
+}
+
+// drawLocked returns the next picture. It joins and leaves networks.
+func (v *views) drawLocked(outline *model.Outline, invited map[string]bool) *picture {
+	old := v.current()
+	next := &picture{outline: outline, networks: make(map[string]*view), serviceNames: serviceNames(outline)}
+	for _, m := range outline.Managers {
+		if m.Addr != "" {
+			next.managers = append(next.managers, m.Addr)
+		}
+	}
+	for _, n := range outline.Networks {
+		if !invited[n.Name] || n.Ingress {
+			continue
+		}
+		one := old.networks[n.ID]
+		if one == nil {
+			one = v.joinLocked(n)
+		}
+		if one != nil {
+			next.networks[n.ID] = one.withServices(v.g.servicesOn(outline, n.ID))
+		}
+	}
+	for id := range old.networks {
+		if next.networks[id] == nil {
+			delete(v.seen, id)
+			v.g.cfg.Networks.Release(id)
+		}
+	}
+	return next
+}
+
+func (v *views) joinLocked(n model.Network) *view {
+	snap, err := v.g.cfg.Networks.Acquire(n)
+	if err != nil {
+		v.g.log.Warn("guests cannot use a network", "network", n.Name, "error", err)
+		return nil
+	}
+	one := &view{network: n, info: &wire.Network{Name: n.Name, MTU: snap.MTU, Internal: n.Internal, Encrypted: snap.Encrypted, Created: n.Created}}
+	for _, s := range n.Subnets {
+		one.info.Subnets = append(one.info.Subnets, s.Prefix)
+	}
+	v.seen[n.ID] = snap
+	return one.withEndpoints(snap, new(directory.Snapshot))
+}
+
+// publishLocked wakes the sessions if the picture is new to them.
+func (v *views) publishLocked(next *picture) {
+	old := v.picture.Swap(next)
+	if maps.Equal(old.networks, next.networks) && maps.Equal(old.serviceNames, next.serviceNames) && slices.Equal(old.managers, next.managers) {
+		return
+	}
+	for _, s := range v.g.allSessions() {
+		signal(s.wake)
+	}
+}
+
+// update follows the directory of a network.
+func (v *views) update(networkID string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	now, snap := v.current(), v.g.cfg.Store.Load(networkID)
+	old := now.networks[networkID]
+	if old == nil || snap == nil || v.seen[networkID] == nil {
+		return
+	}
+	one := old.withEndpoints(snap, v.seen[networkID])
+	v.seen[networkID] = snap
+	if one != old {
+		next := *now
+		next.networks = maps.Clone(now.networks)
+		next.networks[networkID] = one
+		v.publishLocked(&next)
+	}
+}
+
+// updateAll updates the networks with these names.
+func (v *views) updateAll(names []string) {
+	for id, one := range v.current().networks {
+		if slices.Contains(names, one.network.Name) {
+			v.update(id)
+		}
+	}
+}
+
+func (v *views) close() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.picture.Store(v.drawLocked(new(model.Outline), nil))
+}
+
+// withEndpoints returns the view after the changes between two snapshots; itself if guests see none.
+func (v *view) withEndpoints(snap, old *directory.Snapshot) *view {
+	edit, changed := v.endpoints.Edit(), !snap.YoungUntil.Equal(v.youngUntil)
+	for addr := range snap.Endpoints.Changes(&old.Endpoints, func(a, b *directory.Endpoint) bool { return a == b }) {
+		ep := visible(snap.Endpoints.At(addr))
+		switch {
+		case reflect.DeepEqual(ep, v.endpoints.At(addr)):
+			continue
+		case ep == nil:
+			edit.Delete(addr)
+		default:
+			edit.Set(addr, ep)
+		}
+		changed = true
+	}
+	if !changed {
+		return v
+	}
+	next := *v
+	next.endpoints, next.youngUntil = edit.Map(), snap.YoungUntil
+	return &next
+}
+
+// visible returns what guests see of an endpoint, or nil. ep may be nil.
+func visible(ep *directory.Endpoint) *wire.Endpoint {
+	if ep == nil || ep.Kind != directory.Task || strings.HasSuffix(ep.Name, guestSuffix) && len(ep.TaskAliases) == 0 && !ep.Replaces {
+		return nil
+	}
+	return &wire.Endpoint{
+		Addr: ep.Addr, ID: ep.ID, Name: ep.Name, TaskAliases: ep.TaskAliases,
+		ServiceID: ep.ServiceID, ServiceName: ep.ServiceName, Aliases: ep.Aliases, VIP: ep.VIP,
+		Proxied: !ep.Way.IsDirect(), Draining: ep.Disabled, Pending: ep.Pending, Replaces: ep.Replaces,
+	}
+}
+
+func (v *view) withServices(services []wire.Service) *view {
+	if reflect.DeepEqual(services, v.services) {
+		return v
+	}
+	next := *v
+	next.services = services
+	return &next
+}
+
+// servicesOn returns the services of a network. The result is never nil.
+func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service {
+	list := []wire.Service{}
+	for i := range o.Services {
+		s := &o.Services[i]
+		on, ok := s.Networks[networkID]
+		if !ok {
+			continue
+		}
+		out := wire.Service{Name: s.Name, Aliases: on.Aliases, VIP: on.VIP}
+		for _, p := range g.declaredPorts(s) {
+			if p.Protocol == directory.TCP {
+				out.TCP = append(out.TCP, p.Target)
+			} else {
+				out.UDP = append(out.UDP, p.Target)
+			}
+		}
+		list = append(list, out)
+	}
+	return list
+}
+
+// declaredPorts returns the TCP and UDP ports on which a service says that it listens, sorted.
+func (g *Gateway) declaredPorts(s *model.ServiceOutline) (ports []directory.Port) {
+	for _, p := range slices.Concat(s.Ports, s.HostPorts, g.cfg.ImagePorts(s.Image)) {
+		if p.Protocol == directory.TCP || p.Protocol == directory.UDP {
+			ports = append(ports, directory.Port{Protocol: p.Protocol, Target: p.Target})
+		}
+	}
+	slices.SortFunc(ports, func(a, b directory.Port) int {
+		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Target, b.Target))
+	})
+	return slices.Compact(ports)
+}
+
+func serviceNames(o *model.Outline) map[string]bool {
+	names := make(map[string]bool)
+	for _, s := range o.Services {
+		names[strings.ToLower(s.Name)], names[strings.ToLower(s.Hostname)] = true, true
+		for _, on := range s.Networks {
+			for _, alias := range on.Aliases {
+				names[strings.ToLower(alias)] = true
+			}
+		}
+	}
+	return names
+}
+
+// changes returns the messages that bring a guest of some networks from an older picture, or from nil,
+// to this one.
+func (p *picture) changes(old *picture, names []string) (messages []*wire.Message) {
+	first := old == nil
+	if first {
+		old = new(picture)
+	}
+	ids := p.idsOf(names)
+	for _, id := range ids {
+		if p.networks[id] != old.networks[id] {
+			messages = append(messages, p.networks[id].changes(old.networks[id])...)
+		}
+	}
+	if first || !slices.Equal(ids, old.idsOf(names)) || !slices.Equal(p.managers, old.managers) {
+		messages = append(messages, &wire.Message{Overview: &wire.Overview{Managers: p.managers, Networks: ids}})
+	}
+	return messages
+}
+
+func (p *picture) idsOf(names []string) (ids []string) {
+	for id, v := range p.networks {
+		if slices.Contains(names, v.network.Name) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// changes is like [picture.changes] for one network.
+func (v *view) changes(old *view) (messages []*wire.Message) {
+	d := &wire.Directory{ID: v.network.ID}
+	if old == nil {
+		old, d.Network = new(view), v.info
+	}
+	if !reflect.DeepEqual(v.services, old.services) {
+		d.Services = v.services
+	}
+	for addr := range v.endpoints.Changes(&old.endpoints, func(a, b *wire.Endpoint) bool { return a == b }) {
+		if len(d.Set)+len(d.Delete) == endpointsPerMessage {
+			d.More = true
+			messages = append(messages, &wire.Message{Directory: d})
+			d = &wire.Directory{ID: d.ID}
+		}
+		if ep := v.endpoints.At(addr); ep != nil {
+			d.Set = append(d.Set, *ep)
+		} else {
+			d.Delete = append(d.Delete, addr)
+		}
+	}
+	d.Young = max(0, time.Until(v.youngUntil).Milliseconds())
+	return append(messages, &wire.Message{Directory: d})
+}

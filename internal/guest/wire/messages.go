@@ -1,0 +1,225 @@
+package wire
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+	"time"
+	"unicode"
+
+	cerrdefs "github.com/containerd/errdefs"
+)
+
+// Limits of a guest that both ends know.
+const (
+	// MaxEndpoints is the number of a guest's addresses.
+	MaxEndpoints = 64
+	// MaxNames is the number of an endpoint's names.
+	MaxNames = 16
+	// MaxNetworks is the number of an invitation's networks.
+	MaxNetworks = 32
+)
+
+// A Message is one JSON object on the connection. Besides ID it has at most one field. Receivers
+// ignore fields that they do not know.
+type Message struct {
+	// ID numbers a guest's request. The answer repeats it, and is empty if there is nothing to say.
+	ID uint64 `json:"id,omitempty"`
+
+	// From the guest.
+	Hello   *Hello   `json:"hello,omitempty"`
+	Attach  *Attach  `json:"attach,omitempty"`
+	Detach  *Detach  `json:"detach,omitempty"`
+	Inquire *Replace `json:"inquire,omitempty"` // whether Replace would work; answered by Target
+	Replace *Replace `json:"replace,omitempty"` // answered by Target
+	Restore *Replace `json:"restore,omitempty"` // ends a replacement
+	Goodbye *Goodbye `json:"goodbye,omitempty"`
+
+	// From the manager. An Error without an ID is the last message.
+	Error     *Error     `json:"error,omitempty"`
+	Welcome   *Welcome   `json:"welcome,omitempty"`
+	Attached  *Attached  `json:"attached,omitempty"`
+	Target    *Target    `json:"target,omitempty"`
+	Directory *Directory `json:"directory,omitempty"`
+	// Overview follows the first directories, and is repeated when it changes.
+	Overview *Overview `json:"overview,omitempty"`
+	Lost     *Lost     `json:"lost,omitempty"`
+}
+
+// Hello is a guest's first message.
+type Hello struct {
+	// Secret is the token's. Only a guest's first connection needs it.
+	Secret    []byte `json:"secret,omitempty"`
+	Hostname  string `json:"hostname"`
+	OS        string `json:"os,omitempty"`
+	Version   string `json:"version,omitempty"`
+	Ephemeral bool   `json:"ephemeral,omitempty"`
+	AES       bool   `json:"aes,omitempty"` // its CPU has it
+	// Endpoints are the keys of the endpoints that it still has. Its other addresses are released.
+	Endpoints []string `json:"endpoints,omitempty"`
+}
+
+// Welcome accepts a guest.
+type Welcome struct {
+	GuestID    string    `json:"guest"`
+	Invitation string    `json:"invitation"` // its name
+	Expires    time.Time `json:"expires,omitzero"`
+	Networks   []string  `json:"networks"` // names
+	Replace    []string  `json:"replace,omitempty"`
+	// Index is in the header of the link's datagrams. 0: the manager has no UDP socket.
+	Index uint32 `json:"index,omitempty"`
+	AES   bool   `json:"aes,omitempty"` // or else ChaCha20-Poly1305
+}
+
+// Attach makes an endpoint a port of the manager's switch, or changes its names.
+type Attach struct {
+	// Endpoint is a key that the guest chooses: up to 16 lower-case letters and digits.
+	Endpoint string `json:"endpoint"`
+	Network  string `json:"network"` // ID
+	// Resume means that the endpoint has an address already, and wants no other.
+	Resume bool     `json:"resume,omitempty"`
+	Names  []string `json:"names,omitempty"`
+}
+
+// Attached answers Attach.
+type Attached struct {
+	Addr netip.Prefix `json:"addr"`
+}
+
+// Detach releases the address of an endpoint.
+type Detach struct {
+	Endpoint string `json:"endpoint"`
+}
+
+// Replace makes an endpoint take a service's place.
+type Replace struct {
+	Service  string `json:"service"` // name
+	Endpoint string `json:"endpoint,omitempty"`
+}
+
+// Target describes a service whose place a guest may take.
+type Target struct {
+	Service  string   `json:"service"`
+	Networks []string `json:"networks"` // names; those of the invitation only
+	Env      []string `json:"env,omitempty"`
+	Warning  string   `json:"warning,omitempty"`
+}
+
+// Goodbye releases all addresses. It is answered, and then the connection ends.
+type Goodbye struct {
+	// Leave ends the guest's access too.
+	Leave bool `json:"leave,omitempty"`
+}
+
+// Lost reports that the manager has ended an endpoint or a replacement.
+type Lost struct {
+	Endpoint string `json:"endpoint,omitempty"`
+	Service  string `json:"service,omitempty"`
+	Reason   string `json:"reason"`
+}
+
+// Overview has what a guest knows of the swarm besides directories.
+type Overview struct {
+	Managers []string `json:"managers"` // HOST:PORT
+	// Networks are the IDs of the invitation's networks that exist.
+	Networks []string `json:"networks"`
+}
+
+// A Directory has changes of one network.
+type Directory struct {
+	ID string `json:"id"`
+	// Network is set in a connection's first message about the network. All endpoints follow.
+	Network *Network `json:"network,omitempty"`
+	// Young is for how many milliseconds the manager may still lack endpoints.
+	Young  int64        `json:"young,omitempty"`
+	Set    []Endpoint   `json:"set,omitempty"`
+	Delete []netip.Addr `json:"delete,omitempty"`
+	// Services replace the earlier ones, if the field is there.
+	Services []Service `json:"services,omitzero"`
+	// More means that the next message has more changes of the same version.
+	More bool `json:"more,omitempty"`
+}
+
+// A Network has the properties that never change.
+type Network struct {
+	Name      string         `json:"name"`
+	Subnets   []netip.Prefix `json:"subnets"`
+	MTU       int            `json:"mtu"`
+	Internal  bool           `json:"internal,omitempty"`
+	Encrypted bool           `json:"encrypted,omitempty"`
+	Created   time.Time      `json:"created,omitzero"`
+}
+
+// An Endpoint is a named address of a network. Guests do not learn its node.
+type Endpoint struct {
+	Addr        netip.Addr `json:"addr"`
+	ID          string     `json:"id"`
+	Name        string     `json:"name"`
+	TaskAliases []string   `json:"names,omitempty"`
+	ServiceID   string     `json:"serviceId,omitempty"`
+	ServiceName string     `json:"service,omitempty"`
+	Aliases     []string   `json:"aliases,omitempty"`
+	VIP         netip.Addr `json:"vip,omitzero"`
+	Proxied     bool       `json:"proxied,omitempty"`
+	Draining    bool       `json:"draining,omitempty"`
+	Pending     bool       `json:"pending,omitempty"`
+	Replaces    bool       `json:"replaces,omitempty"`
+}
+
+// A Service is a service on a network, with or without tasks.
+type Service struct {
+	Name    string     `json:"name"`
+	Aliases []string   `json:"aliases,omitempty"`
+	VIP     netip.Addr `json:"vip,omitzero"`
+	TCP     []uint16   `json:"tcp,omitempty"` // the ports that it declares
+	UDP     []uint16   `json:"udp,omitempty"`
+}
+
+// Codes of an [Error].
+const (
+	CodeEnded       = "ended"      // the guest's access has ended for good
+	CodeSuperseded  = "superseded" // another connection has the guest's key
+	CodeDenied      = "denied"
+	CodeNotFound    = "not-found"
+	CodeConflict    = "conflict"
+	CodeInvalid     = "invalid"
+	CodeUnavailable = "unavailable" // try again, or another manager
+)
+
+// An Error is a manager's refusal.
+type Error struct {
+	Code string `json:"code"`
+	Text string `json:"text"`
+}
+
+// ErrEnded is wrapped by errors with [CodeEnded].
+var ErrEnded = errors.New("access has ended")
+
+func (e *Error) Error() string { return Printable(e.Text) }
+
+// Unwrap returns the error's classes of containerd/errdefs. Unknown codes count as unavailable.
+func (e *Error) Unwrap() []error {
+	switch e.Code {
+	case CodeEnded:
+		return []error{ErrEnded, cerrdefs.ErrPermissionDenied}
+	case CodeDenied:
+		return []error{cerrdefs.ErrPermissionDenied}
+	case CodeNotFound:
+		return []error{cerrdefs.ErrNotFound}
+	case CodeConflict, CodeSuperseded:
+		return []error{cerrdefs.ErrConflict}
+	case CodeInvalid:
+		return []error{cerrdefs.ErrInvalidArgument}
+	}
+	return []error{cerrdefs.ErrUnavailable}
+}
+
+// Printable replaces the characters of the other end's text that a terminal would obey.
+func Printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, s)
+}

@@ -1,0 +1,207 @@
+package wire
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"golang.zx2c4.com/wireguard/replay"
+
+	"github.com/ovnd/ovnd/crypto/aead"
+)
+
+// Datagrams: | type 1 | index 3 | counter 8 | sealed payload | tag 16 |
+//
+// The header is the nonce and the associated data.
+const (
+	overhead = aead.HeaderLen + aead.TagLen
+
+	datagramPacket = 1 // an IP packet
+	datagramProbe  = 2 // from the guest: | cookie 8 | zeros up to MTU |
+	datagramAck    = 3 // the answer, of the same size
+
+	// MaxIndex is the largest index of a link.
+	MaxIndex = 1<<24 - 1
+	// maxDatagrams limits the use of a key. The next connection has new ones.
+	maxDatagrams = 1 << 31
+
+	exporterLabel = "EXPORTER-ovnd-guest-v1"
+
+	// While packets flow, the guest probes once in probeInterval. UDP is used for pathLifetime after
+	// a probe has passed. An idle link sends no datagram, and its next packet takes the TLS connection.
+	probeInterval = int64(time.Second)
+	pathLifetime  = int64(3500 * time.Millisecond)
+	never         = math.MinInt64 / 2
+)
+
+// A path is the UDP side of a link.
+//
+// An ack has a cookie for the address from which the probe came. The guest's next probes repeat it, and
+// only such a probe makes the manager send to that address. So both directions pass full-size datagrams
+// before they get packets, and a guest cannot aim a manager at a third party.
+type path struct {
+	link           *Link
+	socket         *Socket
+	index          uint32
+	cipher         string
+	sealer, opener aead.AEAD
+	counter        atomic.Uint64
+	window         replay.Filter // of the socket's goroutine
+	cookieKey      [16]byte      // of the manager
+	barrier        barrier       // of the manager
+
+	to        atomic.Pointer[netip.AddrPort] // zero at the guest, whose socket is connected
+	cookie    atomic.Uint64                  // of the last ack
+	lastProbe atomic.Int64
+	lastProof atomic.Int64 // that UDP passes
+}
+
+// UseUDP lets packets travel in datagrams whenever those pass. The index must not be in use on the
+// socket. aes selects AES-256-GCM instead of ChaCha20-Poly1305.
+func (l *Link) UseUDP(socket *Socket, index uint32, aes bool) error {
+	state := l.cfg.Conn.ConnectionState()
+	keys, err := state.ExportKeyingMaterial(exporterLabel, nil, 2*aead.KeyLen)
+	if err != nil {
+		return fmt.Errorf("keys for UDP: %w", err)
+	}
+	p, err := newPath(l, keys, index, aes)
+	if err != nil {
+		return fmt.Errorf("keys for UDP: %w", err)
+	}
+	p.socket = socket
+	if !socket.add(p) {
+		return fmt.Errorf("index %d is in use", index)
+	}
+	l.path.Store(p)
+	p.probeIfDue(l.now())
+	return nil
+}
+
+// newPath takes the guest's key for sending, followed by the manager's.
+func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) {
+	newAEAD, cipher := aead.NewChaCha20Poly1305, "chacha20-poly1305"
+	if aes {
+		newAEAD, cipher = aead.NewAES256GCM, "aes-256-gcm"
+	}
+	p = &path{link: l, index: index, cipher: cipher}
+	if p.sealer, err = newAEAD([aead.KeyLen]byte(keys)); err != nil {
+		return nil, err
+	}
+	if p.opener, err = newAEAD([aead.KeyLen]byte(keys[aead.KeyLen:])); err != nil {
+		return nil, err
+	}
+	if l.cfg.Manager {
+		p.sealer, p.opener = p.opener, p.sealer
+	}
+	rand.Read(p.cookieKey[:])
+	p.barrier.progress = make(chan struct{}, 1)
+	p.to.Store(new(netip.AddrPort))
+	p.lastProbe.Store(never)
+	p.lastProof.Store(never)
+	return p, nil
+}
+
+// UDP reports whether the last probes have passed, so that packets travel in datagrams or soon will.
+func (l *Link) UDP() bool {
+	p := l.path.Load()
+	return p != nil && p.lastProof.Load() != never && p.lastProbe.Load()-p.lastProof.Load() < pathLifetime
+}
+
+// Cipher returns what seals packets now: the AEAD of datagrams, or "TLS".
+func (l *Link) Cipher() string {
+	if p := l.path.Load(); p != nil && l.UDP() {
+		return p.cipher
+	}
+	return "TLS"
+}
+
+// usable reports whether a packet should travel in a datagram now.
+func (p *path) usable(now int64) bool {
+	p.probeIfDue(now)
+	return p.proved(now)
+}
+
+func (p *path) proved(now int64) bool { return now-p.lastProof.Load() < pathLifetime }
+
+// probeIfDue is called for packets in both directions. A manager only notes the time, for [Link.UDP].
+func (p *path) probeIfDue(now int64) {
+	last := p.lastProbe.Load()
+	if now-last >= probeInterval && p.lastProbe.CompareAndSwap(last, now) && !p.link.cfg.Manager {
+		p.probe(now)
+	}
+}
+
+func (p *path) probe(now int64) {
+	cookie := uint64(0)
+	if p.proved(now) {
+		cookie = p.cookie.Load()
+	}
+	p.sendProbe(datagramProbe, cookie, netip.AddrPort{})
+}
+
+func (p *path) sendProbe(kind byte, cookie uint64, to netip.AddrPort) {
+	d := make([]byte, MTU+overhead)
+	binary.BigEndian.PutUint64(d[aead.HeaderLen:], cookie)
+	p.send(kind, d, len(d), to) // a lost probe is the answer
+}
+
+// handleProbe takes an opened datagram that has no packet.
+func (p *path) handleProbe(d []byte, from netip.AddrPort) {
+	now, manager := p.link.now(), p.link.cfg.Manager
+	if len(d) != MTU+overhead || manager && d[0] != datagramProbe || !manager && d[0] != datagramAck {
+		p.link.cfg.Counters.Drop(DropMalformed, 1)
+		return
+	}
+	cookie := binary.BigEndian.Uint64(d[aead.HeaderLen:])
+	if !manager {
+		news := p.cookie.Swap(cookie) != cookie || !p.proved(now)
+		p.lastProof.Store(now)
+		if news {
+			p.probe(now)
+		}
+		return
+	}
+	p.barrier.probeArrived(binary.BigEndian.Uint64(d[4:]))
+	right := p.cookieFor(from)
+	if cookie == right {
+		p.to.Store(&from)
+		p.lastProof.Store(now)
+	}
+	p.sendProbe(datagramAck, right, from)
+}
+
+func (p *path) cookieFor(addr netip.AddrPort) uint64 {
+	b, _ := addr.AppendBinary(p.cookieKey[:]) // it never fails
+	sum := sha256.Sum256(b)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// send seals and sends datagrams of which all but the last have size bytes.
+func (p *path) send(kind byte, run []byte, size int, to netip.AddrPort) bool {
+	if !p.seal(kind, run, size) {
+		p.link.Abort()
+		return false
+	}
+	return p.socket.write(run, size, to) == nil
+}
+
+// seal writes the headers and seals. It reports false if the key is used up.
+func (p *path) seal(kind byte, run []byte, size int) bool {
+	count := uint64((len(run) + size - 1) / size)
+	counter := p.counter.Add(count) - count
+	if counter+count > maxDatagrams {
+		return false
+	}
+	for at := 0; at < len(run); at += size {
+		binary.BigEndian.PutUint32(run[at:], uint32(kind)<<24|p.index)
+		binary.BigEndian.PutUint64(run[at+4:], counter)
+		counter++
+	}
+	p.sealer.Seal(run, size)
+	return true
+}

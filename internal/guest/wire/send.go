@@ -1,0 +1,81 @@
+package wire
+
+import (
+	"sync"
+
+	"github.com/ovnd/ovnd/crypto/aead"
+	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
+)
+
+const (
+	// MTU is the largest packet that travels in a datagram. With IPv6 outside it needs a path of
+	// 1,476 bytes, with IPv4 one of 1,456. Larger packets take the TLS connection.
+	MTU = 1400
+
+	// A run is the wire packets of one send, or of one frame.
+	maxRunPackets = 64
+	maxRunBytes   = 65000
+	runHeaderLen  = frameHeaderLen + 2
+	// bufferLen holds a run with room for metadata before each packet, or a super-packet.
+	bufferLen = pkt.MaxIP + maxRunPackets*pkt.MetaLen + runHeaderLen
+)
+
+var buffers = sync.Pool{New: func() any { return new([bufferLen]byte) }}
+
+// Send sends super-packets, each after its virtio metadata. It neither blocks nor keeps them.
+func (l *Link) Send(frames [][]byte) {
+	p := l.path.Load()
+	if p != nil && !p.usable(l.now()) {
+		p = nil
+	}
+	for _, frame := range frames {
+		plan, ok := planOf(frame)
+		switch {
+		case !ok:
+			l.cfg.Counters.Drop(DropMalformed, 1)
+		case p != nil && plan.Len() <= MTU:
+			l.sendDatagrams(p, &plan)
+		default:
+			l.enqueue(&plan)
+		}
+	}
+}
+
+func planOf(frame []byte) (plan pkt.Plan, ok bool) {
+	if len(frame) < pkt.MetaLen {
+		return plan, false
+	}
+	ip, err := encap.ParseIP(frame[pkt.MetaLen:])
+	if err != nil || ip.Is6() {
+		return plan, false
+	}
+	plan, err = pkt.NewPlan(pkt.ParseMeta(frame), ip)
+	plan.LeavePartial() // the tag protects more
+	return plan, err == nil
+}
+
+// WirePackets returns the number of wire packets that a frame stands for.
+func WirePackets(frame []byte) int {
+	plan, _ := planOf(frame)
+	return max(plan.Count(), 1)
+}
+
+// runLength returns how many packets of a size fit in a run.
+func runLength(size int) int { return max(1, min(maxRunPackets, maxRunBytes/size)) }
+
+func (l *Link) sendDatagrams(p *path, plan *pkt.Plan) {
+	buf := buffers.Get().(*[bufferLen]byte)
+	defer buffers.Put(buf)
+	var header [aead.HeaderLen]byte
+	size := plan.Len() + overhead
+	for first, step := 0, runLength(size); first < plan.Count(); first += step {
+		end := min(first+step, plan.Count())
+		n := plan.Put(buf[:], header[:], aead.TagLen, first, end)
+		if p.send(datagramPacket, buf[:n], size, *p.to.Load()) {
+			l.cfg.Counters.sent(end-first, n-(end-first)*overhead)
+		} else {
+			l.cfg.Counters.Drop(DropSend, end-first)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package wire
+
+import (
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+)
+
+const (
+	// socketBuffer is the size of the kernel's buffers, if its limits allow that.
+	socketBuffer = 2 << 20
+	// readErrorPause keeps a lasting error from using a whole CPU.
+	readErrorPause = time.Millisecond
+)
+
+// A Socket carries the datagrams of links: a manager's those of all its guests, a guest's those of one
+// link. One goroutine receives.
+type Socket struct {
+	conn     *net.UDPConn
+	offload  offload
+	counters *Counters
+	ended    chan struct{}
+
+	mu    sync.RWMutex
+	paths map[uint32]*path // by index
+}
+
+// NewSocket starts to receive on conn, and owns it. A guest's conn is connected to the manager.
+// counters gets the datagrams of no link.
+func NewSocket(conn *net.UDPConn, counters *Counters) *Socket {
+	s := &Socket{conn: conn, counters: counters, ended: make(chan struct{}), paths: make(map[uint32]*path)}
+	_ = conn.SetReadBuffer(socketBuffer) // the default works too
+	_ = conn.SetWriteBuffer(socketBuffer)
+	s.offload.init(conn)
+	go s.run()
+	return s
+}
+
+// Close closes the socket, and returns when it delivers no more.
+func (s *Socket) Close() {
+	_ = s.conn.Close()
+	<-s.ended
+}
+
+func (s *Socket) add(p *path) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.paths[p.index] != nil {
+		return false
+	}
+	s.paths[p.index] = p
+	return true
+}
+
+func (s *Socket) remove(index uint32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.paths, index)
+}
+
+func (s *Socket) pathOf(datagram []byte) *path {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.paths[binary.BigEndian.Uint32(datagram)&MaxIndex]
+}
+
+func (s *Socket) run() {
+	defer close(s.ended)
+	receive := s.newReader(newReceiver())
+	for {
+		err := receive()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // an ICMP error, for example
+			time.Sleep(readErrorPause)
+		}
+	}
+}
+
+// handle takes datagrams of one sender. All but the last have size bytes. b must not change until
+// the caller flushes r.
+func (s *Socket) handle(r *receiver, b []byte, size int, from netip.AddrPort) {
+	if size < overhead {
+		s.counters.Drop(DropBadSealed, max(1, len(b)/max(size, 1)))
+		return
+	}
+	if last := len(b) % size; last > 0 && last < overhead {
+		s.counters.Drop(DropBadSealed, 1)
+		b = b[:len(b)-last]
+	}
+	for len(b) > 0 {
+		run := b[:min(len(b), maxRunPackets*size)]
+		b = b[len(run):]
+		if p := s.pathOf(run); p != nil {
+			r.open(p, run, size, from)
+		} else {
+			s.counters.Drop(DropBadSealed, (len(run)+size-1)/size)
+		}
+	}
+}
