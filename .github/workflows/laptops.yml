@@ -35,7 +35,7 @@ jobs:
       - name: Test the portable packages
         run: >-
           go test -short ./encap ./internal/model/directory ./internal/netutil/localsock ./internal/endpoint/userstack ./internal/guestnet
-          ./internal/endpoint/sessions ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow
+          ./internal/endpoint/sessions ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd
       - name: Try the program
         run: .ci/laptop
         env:

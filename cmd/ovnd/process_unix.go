@@ -16,12 +16,18 @@ import (
 // closeInheritedFiles keeps child processes from inheriting files that the shell
 // left open: a node outlives its shell, and its tasks are other people's programs.
 func closeInheritedFiles() error {
-	entries, err := os.ReadDir(openFilesDir)
+	dir, err := os.Open(openFilesDir)
 	if err != nil {
 		return fmt.Errorf("list open files: %w", err)
 	}
-	for _, e := range entries {
-		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > 2 {
+	defer dir.Close()
+	// Not os.ReadDir: on macOS it stats each entry, which fails for Go's kqueue (golang/go#80143).
+	names, err := dir.Readdirnames(-1)
+	if err != nil {
+		return fmt.Errorf("list open files: %w", err)
+	}
+	for _, name := range names {
+		if fd, err := strconv.Atoi(name); err == nil && fd > 2 {
 			unix.CloseOnExec(fd)
 		}
 	}
