@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // readyEnv has the number of the descriptor or handle on which a node in the background
@@ -56,7 +57,7 @@ func (r *reporter) send(report startReport) {
 // startInBackground runs the command line args again with --foreground in a
 // session of its own, and returns when that node is ready. If the node fails to
 // start, or if ctx ends, nothing is left running.
-func startInBackground(ctx context.Context, args []string, joinToken string, paths nodePaths) error {
+func startInBackground(ctx context.Context, args []string, joinToken string, paths statedir.Paths) error {
 	child := exec.Command(ownProgram())
 	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
@@ -67,7 +68,7 @@ func startInBackground(ctx context.Context, args []string, joinToken string, pat
 }
 
 // runInBackground starts a node, as startInBackground does.
-func runInBackground(ctx context.Context, child *exec.Cmd, paths nodePaths) error {
+func runInBackground(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
 	if err := closeInheritedFiles(); err != nil {
 		return err
 	}

@@ -20,7 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // childMain replaces a node in the background.
@@ -73,12 +73,12 @@ func childMain(kind string) {
 }
 
 // pathsOf returns the paths of the node with the log f.
-func pathsOf(f *os.File) node.Paths {
+func pathsOf(f *os.File) statedir.Paths {
 	name, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", f.Fd()))
 	if err != nil {
 		panic(err)
 	}
-	paths, err := node.ResolvePaths(filepath.Dir(name))
+	paths, err := statedir.Resolve(filepath.Dir(name))
 	if err != nil {
 		panic(err)
 	}
@@ -104,9 +104,9 @@ func serveDown(socket string) {
 const shellFD = 50
 
 // startChild starts this program in the background as a child of this kind.
-func startChild(t *testing.T, kind string) (paths node.Paths, err error) {
+func startChild(t *testing.T, kind string) (paths statedir.Paths, err error) {
 	t.Helper()
-	paths, err = node.ResolvePaths(shortDir(t))
+	paths, err = statedir.Resolve(shortDir(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func startChild(t *testing.T, kind string) (paths node.Paths, err error) {
 }
 
 // childPID reads the child's process ID from the log.
-func childPID(t *testing.T, paths node.Paths, kind string) int {
+func childPID(t *testing.T, paths statedir.Paths, kind string) int {
 	t.Helper()
 	log, err := os.ReadFile(paths.LogFile + ".1")
 	if err != nil {
@@ -174,7 +174,7 @@ func TestStartInBackgroundFails(t *testing.T) {
 }
 
 func TestStartInBackgroundInterrupted(t *testing.T) {
-	paths, err := node.ResolvePaths(shortDir(t))
+	paths, err := statedir.Resolve(shortDir(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +198,7 @@ func TestStartInBackgroundInterrupted(t *testing.T) {
 }
 
 func TestLogDoesNotGrowForEver(t *testing.T) {
-	paths, err := node.ResolvePaths(shortDir(t))
+	paths, err := statedir.Resolve(shortDir(t))
 	if err != nil {
 		t.Fatal(err)
 	}

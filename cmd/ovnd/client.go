@@ -17,12 +17,17 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // paths returns the files of the node that the flags select.
-func (c *cli) paths() (nodePaths, error) {
-	return resolvePaths(c.stateDirOrEnv())
+func (c *cli) paths() (statedir.Paths, error) {
+	dir := c.stateDirOrEnv()
+	if dir == "" && guestOnly() {
+		dir = statedir.Default() // the guest's daemon has its socket there, on Linux too
+	}
+	return statedir.Resolve(dir)
 }
 
 func (c *cli) stateDirOrEnv() string {
@@ -43,7 +48,7 @@ func (c *cli) apiHost() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return "unix://" + paths.APISocket, nil
+	return paths.APIHost(), nil
 }
 
 // docker returns a client for the Docker part of the node's API.

@@ -38,7 +38,7 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 				return err
 			}
 			found := []doctor.Finding{passed("system", fmt.Sprintf("%s/%s, state in %s", runtime.GOOS, runtime.GOARCH, paths.StateDir))}
-			switch s, err := nodeStatus(cmd.Context(), "unix://"+paths.APISocket); {
+			switch s, err := nodeStatus(cmd.Context(), paths.APIHost()); {
 			case errors.Is(err, ovnd.ErrNoNode):
 				found = append(found, passed("guest", "none is running"))
 			case err != nil || s.Guest == nil:

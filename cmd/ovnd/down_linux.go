@@ -73,7 +73,7 @@ func (c *cli) stopBySignal() error {
 	if err != nil {
 		return err
 	}
-	process, err := paths.Holder()
+	process, _, err := paths.Holder()
 	if errors.Is(err, os.ErrNotExist) {
 		fmt.Fprintf(c.out, "No node is running in %s.\n", paths.StateDir)
 		return nil

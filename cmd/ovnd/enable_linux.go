@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	packaged "github.com/ovnd/ovnd/packaging/systemd"
 )
 
@@ -74,7 +74,7 @@ func (c *cli) unit() (*unit, error) {
 	}
 	u := &unit{name: "ovnd.service"}
 	if dir := c.stateDirOrEnv(); dir != "" {
-		paths, err := node.ResolvePaths(dir)
+		paths, err := statedir.Resolve(dir)
 		if err != nil {
 			return nil, err
 		}
@@ -117,7 +117,7 @@ func (u *unit) enable(ctx context.Context, c *cli) error {
 	if err != nil {
 		return err
 	}
-	_, err = nodeStatus(ctx, "unix://"+paths.APISocket)
+	_, err = nodeStatus(ctx, paths.APIHost())
 	running := err == nil
 	args := []string{"enable", u.name}
 	if !running {

@@ -14,6 +14,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 )
@@ -114,7 +115,7 @@ func (f *guestFlags) up(cmd *cobra.Command, c *cli, args []string) error {
 }
 
 func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg daemon.Config, err error) {
-	paths, err := c.guestPaths()
+	paths, err := c.paths()
 	if err != nil {
 		return cfg, err
 	}
@@ -124,7 +125,7 @@ func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg daemon.Config, 
 		return cfg, err
 	}
 	_, running := paths.Running()
-	if !guest.IsToken(cfg.Token) && (cfg.Token != "" || !running && (f.ephemeral || !hasGuest(paths.StateDir))) {
+	if !guest.IsToken(cfg.Token) && (cfg.Token != "" || !running && (f.ephemeral || !hasGuest(paths))) {
 		return cfg, errors.New(`a node needs Linux: here "ovnd up --join OVNDINV-..." joins as a guest, with an invitation that "ovnd invite create" prints on a manager`)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
@@ -152,14 +153,6 @@ func (f *guestFlags) dnsAddr() (netip.AddrPort, error) {
 	return withDNSPort(at), nil
 }
 
-func (c *cli) guestPaths() (daemon.Paths, error) {
-	paths, err := c.paths()
-	if err != nil {
-		return daemon.Paths{}, err
-	}
-	return daemon.ResolvePaths(paths.StateDir)
-}
-
 func newGuestDownCommand(c *cli) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",
@@ -171,7 +164,7 @@ again. "ovnd swarm leave" ends the access.`,
 			if err := c.needLocal("down"); err != nil {
 				return err
 			}
-			paths, err := c.guestPaths()
+			paths, err := c.paths()
 			if err != nil {
 				return err
 			}
@@ -179,7 +172,7 @@ again. "ovnd swarm leave" ends the access.`,
 				fmt.Fprintf(c.out, "No guest is running in %s.\n", paths.StateDir)
 				return nil
 			}
-			if err := c.stopGuest(cmd.Context(), "unix://"+paths.APISocket); err != nil {
+			if err := c.stopGuest(cmd.Context(), paths.APIHost()); err != nil {
 				return err
 			}
 			fmt.Fprintln(c.out, "Guest stopped.")
@@ -190,7 +183,7 @@ again. "ovnd swarm leave" ends the access.`,
 
 // stopGuest stops the guest of the state directory, by a signal if its socket is gone.
 func (c *cli) stopGuest(ctx context.Context, host string) error {
-	paths, err := c.guestPaths()
+	paths, err := c.paths()
 	if err != nil {
 		return err
 	}
@@ -214,7 +207,7 @@ func (c *cli) stopGuest(ctx context.Context, host string) error {
 	return nil
 }
 
-func terminateGuest(paths daemon.Paths) error {
+func terminateGuest(paths statedir.Paths) error {
 	pid, running := paths.Running()
 	if !running {
 		return nil

@@ -6,13 +6,15 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // maxLog is the size in bytes at which the log of a node in the background is rotated:
 // it replaces LogFile.1, and a new log begins.
 const maxLog = 8 << 20
 
-func openLog(paths nodePaths) (*os.File, error) {
+func openLog(paths statedir.Paths) (*os.File, error) {
 	if err := paths.Prepare(); err != nil {
 		return nil, err
 	}
@@ -31,12 +33,12 @@ func openLog(paths nodePaths) (*os.File, error) {
 // A logFile writes to standard error, which is the log file, and rotates it. It is not
 // safe for concurrent use.
 type logFile struct {
-	paths nodePaths
+	paths statedir.Paths
 	size  int64
 }
 
 // standardError returns standard error, with rotation if it is the log file.
-func standardError(paths nodePaths) io.Writer {
+func standardError(paths statedir.Paths) io.Writer {
 	now, err := os.Stderr.Stat()
 	file, fileErr := os.Stat(paths.LogFile)
 	if err != nil || fileErr != nil || !os.SameFile(now, file) {

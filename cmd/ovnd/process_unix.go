@@ -11,6 +11,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // closeInheritedFiles keeps child processes from inheriting files that the shell
@@ -47,7 +49,7 @@ func terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
 
 // renewLog starts a new log file as standard output and error, so that the trace of a panic
 // is in it, too.
-func renewLog(paths nodePaths) error {
+func renewLog(paths statedir.Paths) error {
 	f, err := openLog(paths)
 	if err != nil {
 		return err

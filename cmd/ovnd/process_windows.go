@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/windows"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // closeInheritedFiles does nothing: a child inherits only the handles that it is given.
@@ -30,7 +32,7 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 func terminate(p *os.Process) error { return p.Kill() }
 
 // renewLog copies the log and empties it, because Windows does not rename an open file.
-func renewLog(paths nodePaths) error {
+func renewLog(paths statedir.Paths) error {
 	text, err := os.ReadFile(paths.LogFile)
 	if err == nil {
 		err = os.WriteFile(paths.LogFile+".1", text, 0o600)

@@ -44,10 +44,10 @@ func (f *restoreFlags) run(ctx context.Context, c *cli, cfg *node.Config, foregr
 		return err
 	}
 	switch {
-	case foreground && (paths.HasSwarm() || os.Getenv(outsideEnv) != ""):
+	case foreground && (node.Paths(paths).HasSwarm() || os.Getenv(outsideEnv) != ""):
 		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", paths.StateDir)
 		return nil
-	case paths.HasSwarm():
+	case node.Paths(paths).HasSwarm():
 		return fmt.Errorf("--restore: %w: restore with another --state-dir, or run \"%[2]s swarm leave --force\" and \"%[2]s down\" first", node.ErrHasSwarm, c.program())
 	}
 	restored, err := f.restore(ctx, c, cfg)

@@ -1,24 +1,10 @@
 package main
 
-import (
-	"github.com/ovnd/ovnd/node"
-)
-
-// nodePaths are the files through which clients reach a node or guest.
-type nodePaths = node.Paths
-
 // openFilesDir lists the descriptors of this process.
 const openFilesDir = "/proc/self/fd"
 
 // ownProgram returns the path of this program. It is valid also if the file was replaced.
 func ownProgram() string { return "/proc/self/exe" }
-
-func resolvePaths(stateDir string) (nodePaths, error) {
-	if stateDir == "" && guestOnly() {
-		stateDir = node.DefaultStateDir() // the guest's daemon has its socket there
-	}
-	return node.ResolvePaths(stateDir)
-}
 
 func newSystemCommands(c *cli) systemCommands {
 	if guestOnly() {

@@ -7,11 +7,7 @@ import (
 	"os"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/internal/guest/daemon"
 )
-
-// nodePaths are the files through which clients reach the guest.
-type nodePaths = daemon.Paths
 
 // openFilesDir lists the descriptors of this process, except on Windows.
 const openFilesDir = "/dev/fd"
@@ -24,8 +20,6 @@ func ownProgram() string {
 	}
 	return path
 }
-
-func resolvePaths(stateDir string) (nodePaths, error) { return daemon.ResolvePaths(stateDir) }
 
 func newSystemCommands(c *cli) systemCommands { return newGuestOnlyCommands(c) }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // A systemd is the connection to the service manager for a unit of Type=notify
@@ -54,11 +54,11 @@ func (s *systemd) ready(ctx context.Context, stateDir string) {
 		return
 	}
 	s.send("READY=1", "STATUS=ready")
-	paths, err := node.ResolvePaths(stateDir)
+	paths, err := statedir.Resolve(stateDir)
 	if err != nil || s.watchdog == 0 {
 		return // the node itself has resolved them
 	}
-	go s.watch(ctx, "unix://"+paths.APISocket)
+	go s.watch(ctx, paths.APIHost())
 }
 
 // watch notifies the watchdog twice per period, as sd_watchdog_enabled(3) recommends.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
@@ -59,7 +59,7 @@ func withDNSPort(addr netip.AddrPort) netip.AddrPort {
 }
 
 // hasGuest reports whether a state directory has a guest's identity.
-func hasGuest(stateDir string) bool { return guest.HasState(filepath.Join(stateDir, "guest")) }
+func hasGuest(paths statedir.Paths) bool { return guest.HasState(paths.GuestDir()) }
 
 // A guestStart is what the command line of `up` asks of a guest.
 type guestStart struct {
@@ -76,7 +76,7 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 	if err != nil {
 		return err
 	}
-	host := "unix://" + paths.APISocket
+	host := paths.APIHost()
 	invitation := ""
 	if start.token != "" {
 		if invitation, err = guest.InvitationID(start.token); err != nil {
@@ -99,7 +99,7 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 		}
 	}
 	err = c.whileJoining(ctx, start.manager, func() error { return startInBackground(ctx, c.args, start.token, paths) })
-	if err != nil && old.Guest != nil && hasGuest(paths.StateDir) {
+	if err != nil && old.Guest != nil && hasGuest(paths) {
 		return fmt.Errorf("%w\n\"%s up\" returns to invitation %s", err, c.program(), old.Guest.Invitation)
 	}
 	if err != nil {

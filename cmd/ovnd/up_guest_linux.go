@@ -25,11 +25,11 @@ func (c *cli) startsGuest(cfg *node.Config) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	wasGuest := hasGuest(paths.StateDir) && !cfg.Ephemeral
+	wasGuest := hasGuest(paths) && !cfg.Ephemeral
 	switch {
 	case cfg.JoinToken == "":
 		return wasGuest, nil
-	case guest.IsToken(cfg.JoinToken) && paths.HasSwarm() && !cfg.Ephemeral:
+	case guest.IsToken(cfg.JoinToken) && node.Paths(paths).HasSwarm() && !cfg.Ephemeral:
 		return false, c.memberError(paths.StateDir)
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil

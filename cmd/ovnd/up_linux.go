@@ -21,6 +21,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
 )
@@ -125,7 +126,7 @@ func (f *upFlags) configured(cmd *cobra.Command, c *cli, args []string) (node.Co
 // another node.
 func (f *upFlags) args(c *cli, cmd *cobra.Command, args []string) error {
 	paths, err := c.paths()
-	member, wasGuest := err == nil && paths.HasSwarm(), err == nil && hasGuest(paths.StateDir)
+	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && hasGuest(paths)
 	given, invited := f.join.given(), guest.IsToken(f.join.peek())
 	inEnv := given && f.join.value == "" && f.join.file == ""
 	switch {
@@ -301,7 +302,7 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	if err != nil {
 		return err
 	}
-	host := "unix://" + paths.APISocket
+	host := paths.APIHost()
 	status, err := nodeStatus(ctx, host)
 	switch {
 	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
@@ -315,16 +316,16 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
 	}
-	if err := paths.ForgetLeft(); err != nil {
+	if err := node.Paths(paths).ForgetLeft(); err != nil {
 		return err
 	}
-	member, other := paths.HasSwarm() && !cfg.Ephemeral, paths.OtherMachine()
+	member, other := node.Paths(paths).HasSwarm() && !cfg.Ephemeral, node.Paths(paths).OtherMachine()
 	if err := c.start(ctx, cfg, paths); err != nil {
 		return err
 	}
 	defer c.tellHealth(ctx, host)
 	defer c.tellTUN(ctx, host)
-	if warning := paths.CleanupWarning(cfg); warning != "" {
+	if warning := node.Paths(paths).CleanupWarning(cfg); warning != "" {
 		fmt.Fprintln(c.err, "WARNING:", warning)
 	}
 	if member {
@@ -346,17 +347,17 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 }
 
 // knownManager returns the address on the command line if it is that of a manager of the node's swarm.
-func knownManager(paths node.Paths, cfg *node.Config) string {
-	if cfg.JoinToken != "" && paths.Joined(cfg) {
+func knownManager(paths statedir.Paths, cfg *node.Config) string {
+	if cfg.JoinToken != "" && node.Paths(paths).Joined(cfg) {
 		return cfg.JoinAddr
 	}
 	return ""
 }
 
 // start starts the node in the background with the options of this command line.
-func (c *cli) start(ctx context.Context, cfg *node.Config, paths node.Paths) error {
+func (c *cli) start(ctx context.Context, cfg *node.Config, paths statedir.Paths) error {
 	start := func() error { return startInBackground(ctx, c.args, cfg.JoinToken, paths) }
-	if cfg.JoinToken != "" && (cfg.Ephemeral || !paths.HasSwarm()) {
+	if cfg.JoinToken != "" && (cfg.Ephemeral || !node.Paths(paths).HasSwarm()) {
 		return c.whileJoining(ctx, cfg.JoinAddr, start)
 	}
 	return start()
@@ -401,11 +402,11 @@ func (c *cli) tellUp(how string, s types.Status) {
 // checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
 // The error says how to move the node there. If cfg names none and the node has none,
 // it prints how to start one.
-func (c *cli) checkSameSwarm(paths node.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
+func (c *cli) checkSameSwarm(paths statedir.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
 	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
 		fmt.Fprintf(c.out, "To start one: %s swarm init\n", c.program())
 	}
-	if cfg.JoinToken == "" || paths.Joined(cfg) {
+	if cfg.JoinToken == "" || node.Paths(paths).Joined(cfg) {
 		return nil
 	}
 	if s.Guest != nil {

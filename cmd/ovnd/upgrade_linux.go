@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 const (
@@ -52,8 +51,8 @@ func (c *cli) upgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	host := "unix://" + paths.APISocket
-	if s, err := nodeStatus(ctx, host); err == nil && s.Guest != nil && !hasGuest(paths.StateDir) {
+	host := paths.APIHost()
+	if s, err := nodeStatus(ctx, host); err == nil && s.Guest != nil && !hasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot come back as itself: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.program())
 	}
 	old, err := findNode(paths)
@@ -109,21 +108,13 @@ type runningNode struct {
 
 // findNode returns the node that runs in these directories. The error wraps
 // [os.ErrNotExist] if there is none.
-func findNode(paths node.Paths) (*runningNode, error) {
-	pidfd, err := paths.Holder()
+func findNode(paths statedir.Paths) (*runningNode, error) {
+	pidfd, pid, err := paths.Holder()
 	if err != nil {
 		return nil, err
 	}
-	n := &runningNode{pidfd: pidfd}
-	info, err := os.ReadFile(fmt.Sprintf("/proc/self/fdinfo/%d", pidfd))
-	if err == nil {
-		_, rest, _ := strings.Cut(string(info), "\nPid:")
-		line, _, _ := strings.Cut(rest, "\n")
-		n.pid, err = strconv.Atoi(strings.TrimSpace(line))
-	}
-	if err == nil {
-		n.args, err = n.strings("cmdline")
-	}
+	n := &runningNode{pid: pid, pidfd: pidfd}
+	n.args, err = n.strings("cmdline")
 	if err == nil {
 		n.env, err = n.strings("environ")
 	}
@@ -163,10 +154,8 @@ func (n *runningNode) program() string { return programOf(n.pid) }
 
 // inBackground reports whether `up` started the node in the background: its standard
 // error is then the log file.
-func (n *runningNode) inBackground(paths node.Paths) bool {
-	log, err := os.Stat(paths.LogFile)
-	own, ownErr := os.Stat(n.file("fd/2"))
-	return err == nil && ownErr == nil && os.SameFile(log, own)
+func (n *runningNode) inBackground(paths statedir.Paths) bool {
+	return statedir.SameFile(paths.LogFile, n.file("fd/2"))
 }
 
 // kill ends the node at once. Its tasks keep running, and the other nodes do not notice
@@ -180,7 +169,7 @@ func (n *runningNode) kill() error {
 
 // replace kills the node and starts this program in its place. If that fails, it starts
 // the node's previous program.
-func (n *runningNode) replace(ctx context.Context, paths node.Paths) error {
+func (n *runningNode) replace(ctx context.Context, paths statedir.Paths) error {
 	if err := n.kill(); err != nil {
 		return err
 	}
@@ -196,7 +185,7 @@ func (n *runningNode) replace(ctx context.Context, paths node.Paths) error {
 }
 
 // restartCommand returns the node's command line for another program.
-func (n *runningNode) restartCommand(program string, paths node.Paths) *exec.Cmd {
+func (n *runningNode) restartCommand(program string, paths statedir.Paths) *exec.Cmd {
 	args := slices.Clone(n.args[1:])
 	// The directory may be relative to a working directory that this process does not
 	// know.

@@ -1,19 +1,15 @@
 package config
 
 import (
-	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"path/filepath"
-	"strconv"
 
 	"github.com/moby/moby/api/types/swarm"
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
-	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -127,15 +123,9 @@ const (
 	ProgramsFirst = "programs-first"
 )
 
-// Paths are the files through which clients reach a node.
-type Paths struct {
-	StateDir      string // 0700
-	RuntimeDir    string // 0700: sockets
-	APISocket     string // Docker Engine API and ovnd's own calls
-	SandboxSocket string // for the inits of sandboxes
-	SwarmSocket   string // SwarmKit's control API, not for users
-	LogFile       string // of a node in the background
-}
+// Paths are the files through which clients reach a node: StateDir, RuntimeDir, APISocket,
+// SandboxSocket, SwarmSocket and LogFile.
+type Paths statedir.Paths
 
 // clusterDir returns the subdirectory that belongs to package cluster.
 func clusterDir(stateDir string) string { return filepath.Join(stateDir, "swarm") }
@@ -152,7 +142,7 @@ func (p Paths) ForgetLeft() error { return swarmdir.ForgetLeft(clusterDir(p.Stat
 // tells it to join, ephemeral or not.
 func (p Paths) Joined(cfg *Config) bool {
 	dir := p.StateDir
-	if ephemeral := p.ephemeralDir(); isOwn(ephemeral) {
+	if ephemeral := p.ephemeralDir(); statedir.IsOwn(ephemeral) {
 		dir = ephemeral
 	}
 	return swarmdir.HasJoined(clusterDir(dir), cfg.JoinToken, cfg.JoinAddr)
@@ -171,17 +161,7 @@ func (cfg *Config) runDir(p Paths) string {
 
 // Prepare creates the directories with mode 0700. It returns an error if one exists and
 // other users own or may enter it, because it will hold keys.
-func (p Paths) Prepare() error {
-	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
-		if err := localsock.PrivateDir(dir); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// maxSocketPath is the size of sun_path without the final NUL (unix(7)).
-const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
+func (p Paths) Prepare() error { return statedir.Paths(p).Prepare() }
 
 // ResolvePaths returns the paths of the node whose state is in stateDir. An empty
 // stateDir means the default node: its state is in /var/lib/ovnd for root, or else in
@@ -189,63 +169,13 @@ const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 // runs already, the sockets may be elsewhere: cron and su start it without an XDG
 // runtime directory. Any other node has its sockets in its state directory.
 func ResolvePaths(stateDir string) (Paths, error) {
-	runtimeDir := ""
-	if stateDir == "" {
-		stateDir = DefaultStateDir()
-		_, runtimeDir = lockHolder(stateDir)
-		if !isOwn(runtimeDir) {
-			runtimeDir = defaultRuntimeDir()
-		}
-	}
-	stateDir, err := filepath.Abs(stateDir)
-	if err != nil {
-		return Paths{}, fmt.Errorf("--state-dir: %w", err)
-	}
-	if runtimeDir == "" {
-		runtimeDir = filepath.Join(stateDir, "run")
-	}
-	p := Paths{
-		StateDir:      stateDir,
-		RuntimeDir:    runtimeDir,
-		APISocket:     filepath.Join(runtimeDir, "ovnd.sock"),
-		SandboxSocket: filepath.Join(runtimeDir, "sandbox.sock"),
-		SwarmSocket:   filepath.Join(runtimeDir, "swarm.sock"),
-		LogFile:       filepath.Join(stateDir, "ovnd.log"),
-	}
-	if n := len(p.SandboxSocket); n > maxSocketPath {
-		return Paths{}, fmt.Errorf("--state-dir: socket path %s has %d bytes, a unix socket's may have %d: choose a shorter directory", p.SandboxSocket, n, maxSocketPath)
-	}
-	return p, nil
+	p, err := statedir.Resolve(stateDir)
+	return Paths(p), err
 }
 
 // DefaultStateDir returns the state directory of this user's default node (XDG Base
 // Directory Specification; root: /var/lib/ovnd).
-func DefaultStateDir() string {
-	if os.Geteuid() == 0 {
-		return "/var/lib/ovnd"
-	}
-	if dir := os.Getenv("XDG_STATE_HOME"); filepath.IsAbs(dir) {
-		return filepath.Join(dir, "ovnd")
-	}
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return filepath.Join(os.TempDir(), "ovnd-state-"+strconv.Itoa(os.Getuid()))
-	}
-	return filepath.Join(home, ".local", "state", "ovnd")
-}
-
-// defaultRuntimeDir returns the runtime directory of this user, or "" if the system has
-// none.
-func defaultRuntimeDir() string {
-	if os.Geteuid() == 0 {
-		return "/run/ovnd"
-	}
-	// After su the variable may name another user's directory, or one that is gone.
-	if dir := os.Getenv("XDG_RUNTIME_DIR"); filepath.IsAbs(dir) && isOwn(dir) {
-		return filepath.Join(dir, "ovnd")
-	}
-	return ""
-}
+func DefaultStateDir() string { return statedir.Default() }
 
 // What a node does on a machine that allows no sandboxes.
 const (

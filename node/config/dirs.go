@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/sandbox/container"
 )
@@ -29,7 +30,7 @@ type Folders struct {
 	Installation string
 
 	cfg    *Config
-	lock   *stateLock
+	lock   *statedir.Lock
 	user   userDirs    // private directories of all nodes of this user
 	locked [2]*os.File // directories that systemd-tmpfiles must skip; nil: not locked
 }
@@ -85,7 +86,7 @@ func (f *Folders) openImageDir() error {
 	}
 	dir := filepath.Join(f.cfg.ImageDir, imageDirPrefix+f.Installation[:12])
 	ephemeral := dir + "-ephemeral"
-	if isOwn(ephemeral) {
+	if statedir.IsOwn(ephemeral) {
 		if err := f.discard(ephemeral); err != nil {
 			return err
 		}
@@ -120,7 +121,7 @@ func (f *Folders) Close() {
 	for _, dir := range f.locked {
 		dir.Close() // nil only returns an error
 	}
-	f.lock.close()
+	f.lock.Close()
 }
 
 // ClusterDir returns the directory of the control plane.
@@ -139,16 +140,6 @@ func removeTrees(dirs ...string) (err error) {
 		err = errors.Join(err, image.RemoveTreeOf(users, dir))
 	}
 	return err
-}
-
-// isOwn reports whether dir is a directory of this user.
-func isOwn(dir string) bool {
-	info, err := os.Stat(dir)
-	if err != nil || !info.IsDir() {
-		return false
-	}
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && int(st.Uid) == os.Geteuid()
 }
 
 // installationID reads the ID in a file, or generates one and writes it.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
@@ -30,7 +31,7 @@ func TestResolvePaths(t *testing.T) {
 		}
 	}
 	if _, err := ResolvePaths("/" + strings.Repeat("long/", 30)); err == nil || !strings.Contains(err.Error(), "--state-dir") {
-		t.Errorf("a socket path of more than %d bytes: %v", maxSocketPath, err)
+		t.Errorf("a socket path that is too long: %v", err)
 	}
 }
 
@@ -54,12 +55,12 @@ func TestDirsAreLocked(t *testing.T) {
 	if _, err := lockDirs(p); !errors.Is(err, ErrRunning) {
 		t.Errorf("a second node: %v, want ErrRunning", err)
 	}
-	f.close()
+	f.Close()
 	f, err = lockDirs(p)
 	if err != nil {
 		t.Fatalf("after the first node: %v", err)
 	}
-	f.close()
+	f.Close()
 }
 
 // TestHolder checks that a node is found without its sockets, and that no other process
@@ -81,10 +82,10 @@ func TestHolder(t *testing.T) {
 		t.Errorf("the holder does not run: %v", err)
 	}
 	_ = unix.Close(pidfd)
-	f.close()
+	f.Close()
 	// A killed node leaves a file with its process ID, which another process may now
 	// have.
-	if err := os.WriteFile(filepath.Join(p.StateDir, lockFile), []byte("1\n/run\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(p.StateDir, statedir.LockFile), []byte("1\n/run\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := p.Holder(); !errors.Is(err, os.ErrNotExist) {
@@ -100,7 +101,7 @@ func TestOtherMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.close()
+	defer f.Close()
 	here := thisMachine()
 	for _, tc := range []struct {
 		name  string

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // TestNamesOnOneMachine checks that each of a user's nodes gets its own name.
@@ -18,7 +20,7 @@ func TestNamesOnOneMachine(t *testing.T) {
 	for i, want := range []string{host, host + "-2", host + "-3"} {
 		dir := t.TempDir()
 		n := &Folders{cfg: &Config{Log: slog.New(slog.DiscardHandler)}, RunDir: dir, Paths: Paths{StateDir: dir, RuntimeDir: dir}, user: directories}
-		if err := os.WriteFile(filepath.Join(dir, lockFile), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, statedir.LockFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if err := directories.add(n.Paths, ""); err != nil {

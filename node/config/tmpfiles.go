@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // tmpfilesDirs have the rules of systemd-tmpfiles, tmpfiles.d(5). A file hides those of the
@@ -99,7 +101,7 @@ func parseTmpfilesLine(line string) (pattern, age string, ok bool) {
 // waits for its own lock there.
 func (f *Folders) preventCleanup() {
 	for i, path := range [...]string{f.StateDir, f.ImageDir} {
-		if isSameDir(path, f.RuntimeDir) {
+		if statedir.SameFile(path, f.RuntimeDir) {
 			continue
 		}
 		if dir, err := os.Open(path); err == nil {
@@ -110,10 +112,4 @@ func (f *Folders) preventCleanup() {
 	if warning := f.CleanupWarning(f.cfg); warning != "" {
 		f.cfg.Log.Warn("the node may lose files", "reason", warning)
 	}
-}
-
-func isSameDir(a, b string) bool {
-	infoA, errA := os.Stat(a)
-	infoB, errB := os.Stat(b)
-	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 func TestCleanupWarning(t *testing.T) {
@@ -79,7 +81,7 @@ func TestEphemeralKeepsImageDir(t *testing.T) {
 	lasting.Close()
 	ephemeral := openTestDirs(t, dir, true)
 	ephemeral.Close()
-	if !isOwn(lasting.ImageDir) || isOwn(ephemeral.ImageDir) {
+	if !statedir.IsOwn(lasting.ImageDir) || statedir.IsOwn(ephemeral.ImageDir) {
 		t.Errorf("want %s, and no %s", lasting.ImageDir, ephemeral.ImageDir)
 	}
 }

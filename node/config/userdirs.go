@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 
@@ -58,7 +59,7 @@ func (u userDirs) list() []nodeDirs {
 		if err := jsonfile.Load(file, &f); err != nil || !filepath.IsAbs(f.StateDir) || !filepath.IsAbs(f.RuntimeDir) {
 			continue
 		}
-		if _, err := os.Lstat(filepath.Join(f.StateDir, lockFile)); errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Lstat(filepath.Join(f.StateDir, statedir.LockFile)); errors.Is(err, os.ErrNotExist) {
 			_ = os.Remove(file) // the next call tries again
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -26,7 +27,7 @@ func newTestDirs(t *testing.T, dir string) Paths {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.close()
+	f.Close()
 	return p
 }
 
@@ -55,7 +56,7 @@ func TestUserDirs(t *testing.T) {
 	if err := os.RemoveAll(removed.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(filepath.Join(reused.StateDir, lockFile)); err != nil {
+	if err := os.Remove(filepath.Join(reused.StateDir, statedir.LockFile)); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{own.RuntimeDir, other.RuntimeDir, images, own.StateDir, other.StateDir, u.dir}

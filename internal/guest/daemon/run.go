@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // Config configures [Run].
 type Config struct {
-	StateDir string // empty: DefaultStateDir
+	StateDir string // empty: statedir.Default
 	// Token is an invitation; empty: the guest of the last run.
 	Token string
 	// Managers are HOST[:PORT] addresses to use instead of the token's.
@@ -41,7 +42,7 @@ type Config struct {
 // A daemon is one call of [Run].
 type daemon struct {
 	cfg     Config
-	paths   Paths
+	paths   statedir.Paths
 	started time.Time
 	client  *guest.Client
 	backend *Backend
@@ -49,6 +50,9 @@ type daemon struct {
 	stop    context.CancelCauseFunc
 	left    atomic.Bool // the client has left for good
 }
+
+// errRunning reports that another process uses the state directory.
+var errRunning = errors.New("ovnd is already running")
 
 // errStopped is the cause of a stop that the user asked for.
 var errStopped = errors.New("stopped")
@@ -58,18 +62,18 @@ var errStopped = errors.New("stopped")
 // when clients can connect.
 func Run(ctx context.Context, cfg Config, ready func(types.Status)) error {
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
-	paths, err := ResolvePaths(cfg.StateDir)
+	paths, err := statedir.Resolve(cfg.StateDir)
 	if err != nil {
 		return err
 	}
-	if err := paths.Prepare(); err != nil {
-		return err
-	}
-	unlock, err := paths.lock()
+	lock, err := paths.Lock(errRunning)
 	if err != nil {
 		return err
 	}
-	defer unlock()
+	defer lock.Close()
+	if err := lock.Sign(); err != nil {
+		return fmt.Errorf("state directory %s: %w", paths.StateDir, err)
+	}
 	d := &daemon{cfg: cfg, paths: paths, started: time.Now()}
 	if err := d.join(ctx); err != nil {
 		if ctx.Err() != nil {
@@ -85,7 +89,7 @@ func (d *daemon) join(ctx context.Context) (err error) {
 	cfg := guest.Config{Token: d.cfg.Token, Managers: d.cfg.Managers, Hostname: d.cfg.Hostname, Version: d.cfg.Version, Log: d.cfg.Log}
 	secretDir := ""
 	if !d.cfg.Ephemeral {
-		cfg.Dir, secretDir = d.paths.GuestDir, d.paths.StateDir
+		cfg.Dir, secretDir = d.paths.GuestDir(), d.paths.StateDir
 	}
 	if cfg.Token == "" && (d.cfg.Ephemeral || !guest.HasState(cfg.Dir)) {
 		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)

@@ -1,0 +1,107 @@
+package statedir
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// LockFile in the state directory is locked while a daemon runs there.
+const LockFile = "lock"
+
+const (
+	// lockInterval is the time between two attempts to get the lock.
+	lockInterval = 20 * time.Millisecond
+	// lockAttempts outlast a call of Running in another process, which holds the lock for a moment.
+	lockAttempts = 10
+)
+
+func (p Paths) lockPath() string { return filepath.Join(p.StateDir, LockFile) }
+
+// A Lock keeps a second daemon out of a state directory. The system releases it when the process ends.
+type Lock struct {
+	file       *os.File
+	runtimeDir string
+}
+
+// Lock creates the directories and locks them. If another process has the lock, the error wraps
+// errRunning. The caller calls Sign next, and Close in the end.
+func (p Paths) Lock(errRunning error) (*Lock, error) {
+	if err := p.Prepare(); err != nil {
+		return nil, err
+	}
+	f, err := os.OpenFile(p.lockPath(), os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("state directory %s: %w: choose another with --state-dir", p.StateDir, err)
+	}
+	locked, err := tryLock(f, true)
+	for i := 1; i < lockAttempts && !locked && err == nil; i++ {
+		time.Sleep(lockInterval)
+		locked, err = tryLock(f, true)
+	}
+	if locked {
+		return &Lock{file: f, runtimeDir: p.RuntimeDir}, nil
+	}
+	release(f)
+	if err != nil {
+		return nil, fmt.Errorf("state directory %s: cannot be locked: %w", p.StateDir, err)
+	}
+	pid, _ := p.readLock()
+	return nil, fmt.Errorf(`%w in state directory %s (pid %d): stop it with "ovnd down", or choose another directory with --state-dir`, errRunning, p.StateDir, pid)
+}
+
+// Sign writes the process ID and the directory of the sockets into the lock file. It needs disk space.
+func (l *Lock) Sign() error {
+	if err := l.file.Truncate(0); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(l.file, "%d\n%s\n", os.Getpid(), l.runtimeDir)
+	return err
+}
+
+// Close empties the lock file and unlocks it.
+func (l *Lock) Close() {
+	_ = l.file.Truncate(0) // then it looks as after a crash
+	release(l.file)
+}
+
+// readLock returns what Sign wrote, or zero values. After a crash the file names the last node, so that
+// the next one uses the same directory for its sockets, where the sandboxes expect them.
+func (p Paths) readLock() (pid int, runtimeDir string) {
+	data, _ := os.ReadFile(p.lockPath()) // none: no daemon has run here
+	first, rest, _ := strings.Cut(string(data), "\n")
+	pid, _ = strconv.Atoi(first)
+	return pid, strings.TrimSpace(rest)
+}
+
+// Running reports whether a daemon has locked the state directory. pid is 0 if it is unknown.
+func (p Paths) Running() (pid int, ok bool) {
+	f, err := os.Open(p.lockPath())
+	if err != nil {
+		return 0, false
+	}
+	defer release(f)
+	if locked, err := tryLock(f, false); locked || err != nil {
+		return 0, false
+	}
+	pid, _ = p.readLock()
+	return pid, true
+}
+
+// WaitStopped returns when no daemon runs in the state directory, or with the error of ctx.
+func (p Paths) WaitStopped(ctx context.Context) error {
+	for {
+		if _, running := p.Running(); !running {
+			return nil
+		}
+		select {
+		case <-time.After(lockInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

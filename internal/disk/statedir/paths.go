@@ -1,0 +1,80 @@
+// Package statedir finds and locks the directories of a daemon: a node, or the guest of macOS and
+// Windows. Names and the kind of lock are the same in all versions, so these find and exclude each other.
+package statedir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"runtime"
+
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+)
+
+// Paths are the files through which clients reach a daemon.
+type Paths struct {
+	StateDir      string // 0700
+	RuntimeDir    string // 0700: sockets
+	APISocket     string // Docker Engine API and ovnd's own calls
+	SandboxSocket string // for the inits of sandboxes
+	SwarmSocket   string // SwarmKit's control API, not for users
+	LogFile       string // of a daemon in the background
+}
+
+// Resolve returns the paths of the daemon whose state is in stateDir; empty: [Default]. The sockets
+// are below the state directory, except those of Linux's default node.
+func Resolve(stateDir string) (Paths, error) {
+	runtimeDir := ""
+	if stateDir == "" {
+		stateDir = Default()
+		runtimeDir = defaultRuntimeDir(stateDir)
+	}
+	if stateDir == "" {
+		return Paths{}, errors.New("neither HOME nor LocalAppData says where this user's files are: choose a directory with --state-dir")
+	}
+	stateDir, err := filepath.Abs(stateDir)
+	if err != nil {
+		return Paths{}, fmt.Errorf("--state-dir: %w", err)
+	}
+	runtimeDir = cmp.Or(runtimeDir, filepath.Join(stateDir, "run"))
+	p := Paths{
+		StateDir:      stateDir,
+		RuntimeDir:    runtimeDir,
+		APISocket:     filepath.Join(runtimeDir, "ovnd.sock"),
+		SandboxSocket: filepath.Join(runtimeDir, "sandbox.sock"),
+		SwarmSocket:   filepath.Join(runtimeDir, "swarm.sock"),
+		LogFile:       filepath.Join(stateDir, "ovnd.log"),
+	}
+	if err := p.checkLength(); err != nil {
+		return Paths{}, err
+	}
+	return p, nil
+}
+
+// checkLength returns an error if the longest socket path does not fit into sun_path (unix(7)).
+func (p Paths) checkLength() error {
+	socket, limit := p.APISocket, 103 // macOS
+	if runtime.GOOS == "linux" {
+		socket, limit = p.SandboxSocket, 107
+	}
+	if len(socket) > limit && runtime.GOOS != "windows" {
+		return fmt.Errorf("--state-dir: socket path %s has %d bytes, a unix socket's may have %d: choose a shorter directory", socket, len(socket), limit)
+	}
+	return nil
+}
+
+// GuestDir returns the directory of a guest's identity.
+func (p Paths) GuestDir() string { return filepath.Join(p.StateDir, "guest") }
+
+// APIHost returns the address of the API, as --host takes it.
+func (p Paths) APIHost() string { return "unix://" + p.APISocket }
+
+// Prepare creates the directories with mode 0700. It returns an error if one exists and
+// other users own or may enter it, because it will hold keys.
+func (p Paths) Prepare() error {
+	if err := localsock.PrivateDir(p.StateDir); err != nil {
+		return err
+	}
+	return localsock.PrivateDir(p.RuntimeDir)
+}
