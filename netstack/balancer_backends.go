@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 const (
 	// unresponsiveTime is how long to skip a backend that did not answer, if there are
 	// others. After that, one connection tries it again.
-	unresponsiveTime = 5 * time.Second
+	unresponsiveTime = roundrobin.SkipTime
 	// minSilence is the time without an accepted connection after which a backend that
 	// does not answer counts as unresponsive. A shorter silence is packet loss or a
 	// slow backend. minSilence is shorter than any dial timeout.
@@ -107,7 +108,7 @@ func (t *backendTable) update(snap *directory.Snapshot) {
 	for id, info := range snap.Services.All() {
 		s := t.sets[id]
 		if s == nil {
-			s = &backendSet{id: id, known: make(map[string]*backend), ports: make(map[portKind]*roundRobin)}
+			s = &backendSet{id: id, known: make(map[string]*backend), ports: roundrobin.Table[portKind]{Limit: maxRoundRobins}}
 			t.sets[id] = s
 		}
 		s.update(info)

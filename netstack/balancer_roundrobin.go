@@ -1,14 +1,13 @@
 package netstack
 
 import (
-	"cmp"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 // maxRoundRobins is the number of ports of one service that have their own round robin.
@@ -26,8 +25,7 @@ type backendSet struct {
 	// contains those that drain, by endpoint ID.
 	ready []*backend
 	known map[string]*backend
-	ports map[portKind]*roundRobin
-	clock uint64 // counts the uses of ports
+	ports roundrobin.Table[portKind]
 	// Sums of removed backends.
 	pastConnections, pastFailures uint64
 }
@@ -38,14 +36,6 @@ type portKind struct {
 	protocol  directory.Protocol
 	port      uint16
 	published bool
-}
-
-// A roundRobin uses the backends strictly in turn. It remembers an address instead of
-// an index, so that backends can be added and removed without changing the order of the
-// others.
-type roundRobin struct {
-	last netip.Addr // of the last chosen backend
-	used uint64     // backendSet.clock at its last use
 }
 
 // isReady reports whether a backend accepts new connections. s may be nil.
@@ -94,10 +84,11 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 		return nil, netip.AddrPort{}, false
 	}
 	now := time.Now()
-	r := s.roundRobinLocked(a.key)
-	b, port := a.chooseLocked(r, now)
+	cursor := s.ports.Cursor(a.key)
+	b, ok := roundrobin.Next(cursor, s.ready, func(b *backend) netip.Addr { return b.addr },
+		func(b *backend) roundrobin.State { return a.state(b, now) })
 	switch {
-	case b == nil:
+	case !ok:
 		return nil, netip.AddrPort{}, false
 	case b.addr == client:
 		return nil, netip.AddrPort{}, true
@@ -105,33 +96,21 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	if b.unresponsive.Load() != 0 {
 		b.markUnresponsive(now) // this selection tries it; others skip it meanwhile
 	}
-	r.last = b.addr
+	cursor.Last = b.addr
 	a.tried = append(a.tried, b)
+	port, _ := a.port(b)
 	return b, netip.AddrPortFrom(b.addr, port), false
 }
 
-// chooseLocked returns the backend after r.last, and its port. It returns an unresponsive one
-// only if there is no other.
-func (a *selection) chooseLocked(r *roundRobin, now time.Time) (b *backend, port uint16) {
-	s := a.from
-	first, _ := slices.BinarySearchFunc(s.ready, r.last, func(b *backend, last netip.Addr) int {
-		// Never equal, so that the search ends after last.
-		return cmp.Or(b.addr.Compare(last), -1)
-	})
-	for i := range s.ready {
-		next := s.ready[(first+i)%len(s.ready)]
-		at, serves := a.port(next)
-		if !serves || slices.Contains(a.tried, next) {
-			continue
-		}
-		if next.unresponsive.Load() <= now.UnixNano() {
-			return next, at
-		}
-		if b == nil {
-			b, port = next, at
-		}
+// state says whether b may get the connection.
+func (a *selection) state(b *backend, now time.Time) roundrobin.State {
+	switch _, serves := a.port(b); {
+	case !serves || slices.Contains(a.tried, b):
+		return roundrobin.Excluded
+	case b.unresponsive.Load() > now.UnixNano():
+		return roundrobin.Unresponsive
 	}
-	return b, port
+	return roundrobin.Ready
 }
 
 // port returns the port at which b serves the connection, and false if it does not.
@@ -140,32 +119,4 @@ func (a *selection) port(b *backend) (port uint16, ok bool) {
 		return a.key.port, true
 	}
 	return b.endpoint.Target(a.published)
-}
-
-// roundRobinLocked returns the round robin for key. A new one begins at a random backend, so
-// that the nodes of a swarm do not all begin with the same one. There must be backends.
-func (s *backendSet) roundRobinLocked(key portKind) *roundRobin {
-	s.clock++
-	r := s.ports[key]
-	if r == nil {
-		if len(s.ports) >= maxRoundRobins {
-			s.forgetOldestLocked()
-		}
-		r = &roundRobin{last: s.ready[rand.IntN(len(s.ready))].addr}
-		s.ports[key] = r
-	}
-	r.used = s.clock
-	return r
-}
-
-// forgetOldestLocked removes the least recently used round robin.
-func (s *backendSet) forgetOldestLocked() {
-	oldest := portKind{}
-	used := s.clock
-	for key, r := range s.ports {
-		if r.used < used {
-			oldest, used = key, r.used
-		}
-	}
-	delete(s.ports, oldest)
 }

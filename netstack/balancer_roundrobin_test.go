@@ -139,7 +139,7 @@ func TestPortsHaveTurnsOfTheirOwn(t *testing.T) {
 	last := func(key portKind) netip.Addr {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.ports[key].last
+		return s.ports.Cursor(key).Last
 	}
 	b, _, _ := s.selectFor(directory.TCP, 80).next()
 	for range 3 {
@@ -153,10 +153,10 @@ func TestPortsHaveTurnsOfTheirOwn(t *testing.T) {
 		s.selectFor(directory.TCP, port).next()
 		s.selectFor(directory.TCP, 443).next()
 	}
-	if len(s.ports) > maxRoundRobins {
-		t.Errorf("round robin state for %d ports, more than the limit", len(s.ports))
+	if last(portKind{protocol: directory.TCP, port: 1000 - maxRoundRobins}).IsValid() {
+		t.Error("round robin state for more ports than the limit")
 	}
-	if _, kept := s.ports[portKind{protocol: directory.TCP, port: 443}]; !kept {
+	if !last(portKind{protocol: directory.TCP, port: 443}).IsValid() {
 		t.Error("round robin state of a port in use was removed")
 	}
 }

@@ -153,8 +153,3 @@ func (h *Host) dialUDP(to netip.AddrPort) (net.Conn, error) {
 	h.dialed.Add(1)
 	return newDatagramConn(ep, queue, h.closed), nil
 }
-
-// Splice copies between a and b until both directions have ended or one fails, and closes
-// both. An idle connection holds no buffer if one of them is from [Host.DialContext] and
-// the other a TCP socket.
-func Splice(a, b net.Conn) { splice(a, b) }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // maxHostConns is the number of connections that one published port serves at the same
@@ -203,7 +204,7 @@ func (h *hostPort) reset() {
 	h.cancel()
 	h.mu.Lock()
 	for c := range h.conns {
-		resetConn(c)
+		splice.Reset(c)
 	}
 	h.mu.Unlock()
 	h.work.Wait()
@@ -255,7 +256,7 @@ func (h *hostPort) accept(l *net.TCPListener) {
 // serve connects one client, or resets its connection if the service cannot be reached.
 func (h *hostPort) serve(c *net.TCPConn) {
 	if !h.enter(c) {
-		resetConn(c)
+		splice.Reset(c)
 		return
 	}
 	defer h.leave(c)
@@ -263,10 +264,10 @@ func (h *hostPort) serve(c *net.TCPConn) {
 	if err != nil {
 		h.drops.add(dropPublishedUnserved)
 		h.log.Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
-		resetConn(c)
+		splice.Reset(c)
 		return
 	}
-	splice(c, far)
+	Splice(c, far)
 }
 
 func (h *hostPort) enter(c *net.TCPConn) bool {

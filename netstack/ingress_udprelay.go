@@ -105,7 +105,7 @@ func (r *udpRelay) answers(f *relayFlow) {
 	defer r.flows.Remove(f.key, f)
 	for {
 		if c, ok := f.far.(*stackConn); ok {
-			c.waitRead() // without a buffer
+			c.WaitRead() // without a buffer
 		}
 		if !r.answer(f) {
 			return

@@ -47,7 +47,7 @@ func TestSocketCopy(t *testing.T) {
 		client, near := hostPairOf(t)
 		far, server := hostPairOf(t)
 		done := make(chan struct{})
-		go func() { splice(near, far); close(done) }()
+		go func() { Splice(near, far); close(done) }()
 		data := make([]byte, 20<<20)
 		r := rand.NewChaCha8([32]byte{1})
 		_, _ = r.Read(data)

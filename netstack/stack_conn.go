@@ -17,7 +17,7 @@ type stackConn struct {
 	ep       tcpip.Endpoint
 	queue    *waiter.Queue
 	closing  sync.Once
-	closed   func() // called once, after Close or reset; may be nil
+	closed   func() // called once, after Close or Reset; may be nil
 }
 
 func newStreamConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *stackConn {
@@ -28,8 +28,8 @@ func newDatagramConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *sta
 	return &stackConn{Conn: gonet.NewUDPConn(queue, ep), ep: ep, queue: queue, closed: closed}
 }
 
-// waitRead waits, without a buffer, until Read would not block.
-func (c *stackConn) waitRead() {
+// WaitRead waits, without a buffer, until Read would not block.
+func (c *stackConn) WaitRead() {
 	const events = waiter.ReadableEvents | waiter.EventErr | waiter.EventHUp
 	if c.ep.Readiness(events) != 0 {
 		return
@@ -51,7 +51,9 @@ func (c *stackConn) Close() error {
 	return nil
 }
 
-// reset resets the connection.
+// Reset resets the connection, for package splice.
+func (c *stackConn) Reset() { c.reset() }
+
 func (c *stackConn) reset() { c.end(c.ep.Abort) }
 
 func (c *stackConn) end(how func()) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
 // Dial is [Net.DialContext] without a context.
@@ -42,9 +42,9 @@ func dialError(err error, address string) error {
 		host, _, _ := net.SplitHostPort(address) // the dial has parsed it
 		return &net.DNSError{Err: strings.Replace(err.Error(), "no such name", "no such host", 1), Name: host, IsNotFound: true}
 	case errors.Is(err, guestnet.ErrOutside):
-		return fmt.Errorf("%w: %w", userstack.Errno(syscall.ENETUNREACH), err)
+		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
 	case errors.Is(err, guestnet.ErrUnavailable):
-		return fmt.Errorf("%w: %w", userstack.Errno(syscall.ECONNREFUSED), err)
+		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}
 	return err
 }

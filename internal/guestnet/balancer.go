@@ -1,103 +1,75 @@
 package guestnet
 
 import (
-	"cmp"
-	"math/rand/v2"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
-const (
-	// maxRoundRobins limits the ports of VIPs that have a round robin. Beyond it, an arbitrary
-	// one starts anew.
-	maxRoundRobins = 1024
-	// skipTime is how long a backend comes last after it failed to answer, as on a node.
-	skipTime = 5 * time.Second
-)
+// maxRoundRobins limits the ports of VIPs that have a round robin.
+const maxRoundRobins = 1024
 
-// A balancer uses the backends of each VIP's port strictly in turn. The zero value is ready.
+// A balancer chooses the backends for connections to VIPs, where no switch does.
 type balancer struct {
-	mu    sync.Mutex
-	turns map[target]*roundRobin
+	mu      sync.Mutex
+	cursors roundrobin.Table[vipPort]
+	skipped map[backendPort]time.Time // until when; at most those tried within roundrobin.SkipTime
 }
 
-// A target is a port of a VIP.
-type target struct {
+// A vipPort is a port of a VIP.
+type vipPort struct {
 	networkID string
 	protocol  directory.Protocol
 	vip       netip.AddrPort
 }
 
-// A roundRobin remembers an address instead of an index, so that backends can be added and removed
-// without changing the order of the others.
-type roundRobin struct {
-	last    netip.Addr
-	skipped map[netip.Addr]time.Time // until when; at most the backends tried within skipTime
+type backendPort struct {
+	vipPort
+	backend netip.Addr
 }
 
-// order returns the addresses to try for one connection, and advances the round robin. backends
+func newBalancer() *balancer {
+	return &balancer{cursors: roundrobin.Table[vipPort]{Limit: maxRoundRobins}, skipped: make(map[backendPort]time.Time)}
+}
+
+// order returns up to n addresses to try for one connection, and advances the round robin. backends
 // must be sorted by address, and not empty.
-func (b *balancer) order(t target, backends []*directory.Endpoint, now time.Time) []netip.Addr {
+func (b *balancer) order(t vipPort, backends []*directory.Endpoint, n int, now time.Time) []netip.Addr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := b.turns[t]
-	if r == nil {
-		// A random start keeps short-lived guests from all using the same backend.
-		r = &roundRobin{last: backends[rand.IntN(len(backends))].Addr, skipped: make(map[netip.Addr]time.Time)}
-		if b.turns == nil {
-			b.turns = make(map[target]*roundRobin)
+	maps.DeleteFunc(b.skipped, func(_ backendPort, until time.Time) bool { return !now.Before(until) })
+	order := make([]netip.Addr, 0, min(n, len(backends)))
+	state := func(ep *directory.Endpoint) roundrobin.State {
+		if slices.Contains(order, ep.Addr) {
+			return roundrobin.Excluded
 		}
-		makeRoom(b.turns, maxRoundRobins)
-		b.turns[t] = r
-	}
-	for addr, until := range r.skipped {
-		if !now.Before(until) {
-			delete(r.skipped, addr)
+		if _, skip := b.skipped[backendPort{t, ep.Addr}]; skip {
+			return roundrobin.Unresponsive
 		}
+		return roundrobin.Ready
 	}
-	first, _ := slices.BinarySearchFunc(backends, r.last, func(ep *directory.Endpoint, last netip.Addr) int {
-		return cmp.Or(ep.Addr.Compare(last), -1) // never equal, so that the search ends after last
-	})
-	var ready, skipped []netip.Addr
-	for i := 0; i < len(backends) && len(ready) < maxTries; i++ {
-		addr := backends[(first+i)%len(backends)].Addr
-		if _, skip := r.skipped[addr]; skip {
-			skipped = append(skipped, addr)
-		} else {
-			ready = append(ready, addr)
-		}
+	cursor := b.cursors.Cursor(t)
+	for range cap(order) {
+		next, _ := roundrobin.Next(cursor, backends, func(ep *directory.Endpoint) netip.Addr { return ep.Addr }, state)
+		order = append(order, next.Addr)
 	}
-	ready = append(ready, skipped...)
-	r.last = ready[0]
-	return ready
+	cursor.Last = order[0]
+	return order
 }
 
 // connected records that the backend at index of an order got the connection. Those before it
 // refused, or did not answer in time.
-func (b *balancer) connected(t target, order []netip.Addr, index int, now time.Time) {
+func (b *balancer) connected(t vipPort, order []netip.Addr, index int, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := b.turns[t]
-	if r == nil {
-		return
-	}
-	delete(r.skipped, order[index])
+	delete(b.skipped, backendPort{t, order[index]})
 	for _, failed := range order[:index] {
-		r.skipped[failed] = now.Add(skipTime)
-		r.last = order[index]
-	}
-}
-
-// makeRoom deletes arbitrary entries until m has fewer than limit.
-func makeRoom[K comparable, V any](m map[K]V, limit int) {
-	for key := range m {
-		if len(m) < limit {
-			return
-		}
-		delete(m, key)
+		b.skipped[backendPort{t, failed}] = now.Add(roundrobin.SkipTime)
+		b.cursors.Cursor(t).Last = order[index]
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 // The calls that need a manager are tested in node/e2e, through package ovnet.
@@ -19,12 +20,12 @@ func backendsAt(hosts ...byte) (list []*directory.Endpoint) {
 }
 
 func TestBalancer(t *testing.T) {
-	var b balancer
-	web, now := target{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
+	b := newBalancer()
+	web, now := vipPort{vip: netip.MustParseAddrPort("10.0.0.100:80")}, time.Now()
 	// connect returns the backends that get the next connections, if broken answers none.
 	connect := func(backends []*directory.Endpoint, count int, broken byte) (got []byte, failures int) {
 		for range count {
-			order := b.order(web, backends, now)
+			order := b.order(web, backends, maxTries, now)
 			index := slices.IndexFunc(order, func(a netip.Addr) bool { return a.As4()[3] != broken })
 			b.connected(web, order, index, now)
 			got, failures = append(got, order[index].As4()[3]), failures+index
@@ -44,19 +45,13 @@ func TestBalancer(t *testing.T) {
 		{"a change keeps the order", 0, []byte{1, 4, 5}, 0, []byte{4, 5, 1}, 0},
 		{"a broken backend is tried once", 0, []byte{1, 4, 5}, 4, []byte{5, 1, 5, 1}, 1},
 		{"it comes last", 0, []byte{4, 5}, 5, []byte{4}, 1},
-		{"all return", skipTime, []byte{1, 4, 5}, 0, []byte{5, 1, 4}, 0},
+		{"all return", roundrobin.SkipTime, []byte{1, 4, 5}, 0, []byte{5, 1, 4}, 0},
 	} {
 		now = now.Add(step.after)
 		got, failures := connect(backendsAt(step.backends...), len(step.want), step.broken)
 		if !slices.Equal(got, step.want) || failures != step.failures {
 			t.Errorf("%s: backends %v after %d failures, want %v after %d", step.what, got, failures, step.want, step.failures)
 		}
-	}
-	for port := range uint16(2 * maxRoundRobins) {
-		b.order(target{vip: netip.AddrPortFrom(web.vip.Addr(), port)}, backendsAt(1), now)
-	}
-	if len(b.turns) > maxRoundRobins {
-		t.Errorf("%d round robins, want at most %d", len(b.turns), maxRoundRobins)
 	}
 }
 

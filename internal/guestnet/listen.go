@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
 // nameTimeout limits the wait for a name to appear in the directory, or to be withdrawn.
@@ -120,7 +120,7 @@ func (n *Net) bindOwnAddr(s scope, addr netip.Addr, open func(*host) error) erro
 			return open(h)
 		}
 	}
-	return fmt.Errorf("%w: a guest cannot choose its address: listen on NAME:PORT or :PORT", userstack.Errno(syscall.EADDRNOTAVAIL))
+	return fmt.Errorf("%w: a guest cannot choose its address: listen on NAME:PORT or :PORT", neterr.Errno(syscall.EADDRNOTAVAIL))
 }
 
 // splitName parses [NAME][.NETWORK]. If ordered is set, the first network is the default.

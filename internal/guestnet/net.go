@@ -39,7 +39,7 @@ type Net struct {
 	client   *guest.Client
 	log      *slog.Logger
 	names    *resolver.Server
-	balancer balancer
+	balancer *balancer
 	drops    stackDrops
 
 	ctx       context.Context // ends with Close
@@ -60,11 +60,12 @@ func New(c *guest.Client, log *slog.Logger) *Net {
 		log = slog.New(slog.DiscardHandler)
 	}
 	n := &Net{
-		client: c,
-		log:    log,
-		names:  resolver.New(resolver.Config{Store: c.Store(), Log: log}),
-		named:  make(map[nameKey]*namedHost),
-		shared: make(map[string]*host),
+		client:   c,
+		log:      log,
+		balancer: newBalancer(),
+		names:    resolver.New(resolver.Config{Store: c.Store(), Log: log}),
+		named:    make(map[nameKey]*namedHost),
+		shared:   make(map[string]*host),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	return n

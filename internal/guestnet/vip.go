@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
 // maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
@@ -30,7 +31,7 @@ func (n *Net) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
 }
 
 // backends returns the backends of t that accept new connections now, sorted by address.
-func (n *Net) backends(t target) ([]*directory.Endpoint, error) {
+func (n *Net) backends(t vipPort) ([]*directory.Endpoint, error) {
 	if snap := n.client.Store().Load(t.networkID); snap != nil {
 		if service := snap.VIPs.At(t.vip.Addr()); service != nil && len(service.Backends) > 0 {
 			return service.Backends, nil
@@ -40,7 +41,7 @@ func (n *Net) backends(t target) ([]*directory.Endpoint, error) {
 }
 
 // awaitBackends is like backends, but waits while the network is young.
-func (n *Net) awaitBackends(ctx context.Context, t target) ([]*directory.Endpoint, error) {
+func (n *Net) awaitBackends(ctx context.Context, t vipPort) ([]*directory.Endpoint, error) {
 	for {
 		snap := n.client.Store().Load(t.networkID)
 		young := snap != nil && snap.Young()
@@ -55,12 +56,12 @@ func (n *Net) awaitBackends(ctx context.Context, t target) ([]*directory.Endpoin
 }
 
 func (n *Net) dialVIPStream(ctx context.Context, h *host, vip netip.AddrPort) (net.Conn, error) {
-	t := target{h.endpoint.NetworkID(), directory.TCP, vip}
+	t := vipPort{h.endpoint.NetworkID(), directory.TCP, vip}
 	backends, err := n.awaitBackends(ctx, t)
 	if err != nil {
 		return nil, err
 	}
-	order := n.balancer.order(t, backends, time.Now())
+	order := n.balancer.order(t, backends, maxTries, time.Now())
 	c, index, err := dialFirst(ctx, h, "tcp", order, vip.Port())
 	if err == nil {
 		n.balancer.connected(t, order, index, time.Now())
@@ -71,7 +72,7 @@ func (n *Net) dialVIPStream(ctx context.Context, h *host, vip netip.AddrPort) (n
 // datagramBackend returns the backend for the next datagram of a flow to t: current as long as it
 // is a backend, else the next in turn. Without any backend, a flow stays with current, which may
 // be draining.
-func (n *Net) datagramBackend(t target, current netip.AddrPort) (netip.AddrPort, error) {
+func (n *Net) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrPort, error) {
 	backends, err := n.backends(t)
 	if err != nil {
 		if current.IsValid() {
@@ -85,16 +86,16 @@ func (n *Net) datagramBackend(t target, current netip.AddrPort) (netip.AddrPort,
 	if found {
 		return current, nil
 	}
-	return netip.AddrPortFrom(n.balancer.order(t, backends, time.Now())[0], t.vip.Port()), nil
+	return netip.AddrPortFrom(n.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port()), nil
 }
 
 func (n *Net) dialVIPDatagrams(ctx context.Context, h *host, vip netip.AddrPort) (net.Conn, error) {
-	t := target{h.endpoint.NetworkID(), directory.UDP, vip}
+	t := vipPort{h.endpoint.NetworkID(), directory.UDP, vip}
 	backends, err := n.awaitBackends(ctx, t)
 	if err != nil {
 		return nil, err
 	}
-	backend := netip.AddrPortFrom(n.balancer.order(t, backends, time.Now())[0], vip.Port())
+	backend := netip.AddrPortFrom(n.balancer.order(t, backends, 1, time.Now())[0], vip.Port())
 	c, err := h.stack.DialContext(ctx, "udp", backend)
 	if err != nil {
 		return nil, err
@@ -107,7 +108,7 @@ func (n *Net) dialVIPDatagrams(ctx context.Context, h *host, vip netip.AddrPort)
 type vipConn struct {
 	*userstack.UDPConn
 	net    *Net
-	target target
+	target vipPort
 
 	mu      sync.Mutex
 	backend netip.AddrPort
@@ -169,7 +170,7 @@ func (c *packetConn) translate(to netip.AddrPort) (netip.AddrPort, error) {
 		return to, nil // the socket is closed, or soon will be
 	}
 	if _, err := (scope{snap}).networkOf(to.Addr()); err != nil {
-		return to, fmt.Errorf("%w: %w", userstack.Errno(syscall.ENETUNREACH), err)
+		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
 	}
 	isVIP := c.net.isVIP(snap, to.Addr())
 	c.mu.Lock()
@@ -178,9 +179,9 @@ func (c *packetConn) translate(to netip.AddrPort) (netip.AddrPort, error) {
 		delete(c.vips, to) // the caller now expects answers from the backend itself
 		return to, nil
 	}
-	backend, err := c.net.datagramBackend(target{c.networkID, directory.UDP, to}, c.backends[to])
+	backend, err := c.net.datagramBackend(vipPort{c.networkID, directory.UDP, to}, c.backends[to])
 	if err != nil {
-		return to, fmt.Errorf("%w: %w", userstack.Errno(syscall.ECONNREFUSED), err)
+		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}
 	if c.backends[to] != backend || c.vips[backend] != to {
 		makeRoom(c.backends, maxVIPFlows)
@@ -209,4 +210,14 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 func (c *packetConn) Close() error {
 	defer c.release()
 	return c.udp.Close()
+}
+
+// makeRoom deletes arbitrary entries until m has fewer than limit.
+func makeRoom[K comparable, V any](m map[K]V, limit int) {
+	for key := range m {
+		if len(m) < limit {
+			return
+		}
+		delete(m, key)
+	}
 }

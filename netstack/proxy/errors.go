@@ -6,13 +6,15 @@ import (
 	"net"
 	"net/http"
 	"syscall"
+
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
 // Errors that a [Dialer] wraps, besides the [syscall.Errno] of a failed connection.
 var (
-	ErrNoName      = errors.New("no such name")
-	ErrUnavailable = errors.New("no backend is available")
-	ErrForbidden   = errors.New("not allowed")
+	ErrNoName      = neterr.ErrNoName
+	ErrUnavailable = neterr.ErrUnavailable
+	ErrForbidden   = neterr.ErrForbidden
 )
 
 // Replies of RFC 1928 §6.
@@ -45,13 +47,13 @@ func failureOf(err error) failure {
 		return failure{replyHostUnreachable, http.StatusServiceUnavailable, "destination_unavailable"}
 	case errors.Is(err, ErrForbidden):
 		return failure{replyNotAllowed, http.StatusForbidden, "destination_ip_prohibited"}
-	case isErrno(err, syscall.ECONNREFUSED), isErrno(err, syscall.ECONNRESET):
+	case neterr.Is(err, syscall.ECONNREFUSED), neterr.Is(err, syscall.ECONNRESET):
 		return failure{replyRefused, http.StatusBadGateway, "connection_refused"}
-	case isErrno(err, syscall.ENETUNREACH), isErrno(err, syscall.ENETDOWN):
+	case neterr.Is(err, syscall.ENETUNREACH), neterr.Is(err, syscall.ENETDOWN):
 		return failure{replyNetworkUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
-	case isErrno(err, syscall.EHOSTUNREACH), isErrno(err, syscall.EHOSTDOWN):
+	case neterr.Is(err, syscall.EHOSTUNREACH), neterr.Is(err, syscall.EHOSTDOWN):
 		return failure{replyHostUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
-	case errors.Is(err, context.DeadlineExceeded), isErrno(err, syscall.ETIMEDOUT), errors.As(err, &netErr) && netErr.Timeout():
+	case errors.Is(err, context.DeadlineExceeded), neterr.Is(err, syscall.ETIMEDOUT), errors.As(err, &netErr) && netErr.Timeout():
 		return failure{replyTTLExpired, http.StatusGatewayTimeout, "connection_timeout"}
 	}
 	return failure{replyFailure, http.StatusInternalServerError, "proxy_internal_error"}

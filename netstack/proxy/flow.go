@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -64,7 +65,7 @@ func (f *flow) answers(far net.Conn, head []byte, answer func([]byte)) {
 	copy(buf, head)
 	for {
 		n, err := far.Read(buf[len(head):])
-		if isErrno(err, syscall.ECONNREFUSED) {
+		if neterr.Is(err, syscall.ECONNREFUSED) {
 			continue
 		}
 		if err != nil {

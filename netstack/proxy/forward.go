@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // A Forward connects the clients of one listener to one destination.
@@ -68,15 +70,7 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 func (f *Forward) refuse(c net.Conn, err error) {
 	f.Log.Warn("connection reset", "client", c.RemoteAddr(), "error", err)
 	f.Refused(err)
-	reset(c)
-}
-
-// reset closes a connection so that the other end sees an error.
-func reset(c net.Conn) {
-	if t, ok := c.(*net.TCPConn); ok {
-		_ = t.SetLinger(0)
-	}
-	_ = c.Close()
+	splice.Reset(c)
 }
 
 // connections counts and bounds those of one server.

@@ -1,9 +1,7 @@
 package proxy
 
 import (
-	"errors"
 	"net"
-	"syscall"
 
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -11,5 +9,3 @@ import (
 // Splice copies between two connections until both directions have ended, and closes both. It passes on
 // half-closes and resets.
 func Splice(a, b net.Conn) { netstack.Splice(a, b) }
-
-func isErrno(err error, errno syscall.Errno) bool { return errors.Is(err, errno) }

@@ -4,16 +4,14 @@ package proxy
 
 import (
 	"context"
-	"errors"
 	"net"
-	"syscall"
 
-	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // Splice copies between two connections until both directions have ended, and closes both. It passes on
 // half-closes and resets.
-func Splice(a, b net.Conn) { userstack.Splice(a, b) }
+func Splice(a, b net.Conn) { splice.Conns(a, b) }
 
 // dialFor dials on behalf of a client. These systems cannot cheaply tell a client that has gone from one
 // that has only finished sending, so only the dialer's timeout ends the attempt.
@@ -38,10 +36,4 @@ func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
 	table, err := listSockets(udp)
 	return err == nil && ownedBy(table, udp, addrPort(local), addrPort(remote), isThisUser)
-}
-
-// isErrno reports whether err wraps errno, or on Windows the code that Winsock has for it.
-func isErrno(err error, errno syscall.Errno) bool {
-	code, ok := errors.AsType[syscall.Errno](err)
-	return ok && errors.Is(userstack.Errno(errno), code)
 }

@@ -33,7 +33,7 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 	f := &proxy.Forward{
 		Dial:    func(ctx context.Context) (net.Conn, error) { return networks.DialContext(ctx, protocol, req.Target) },
 		Refused: func(err error) { s.notices.Notify(refusal + err.Error()) },
-		Anybody: req.AllUsers, Splice: h.cfg.Splice, Log: h.cfg.Log,
+		Anybody: req.AllUsers, Log: h.cfg.Log,
 	}
 	at, serve, err := listenForward(f, protocol, req.Listen)
 	if err != nil {

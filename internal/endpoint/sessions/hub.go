@@ -46,9 +46,7 @@ type Config struct {
 	Networks func(terms []string) Networks
 	// OtherUser returns the dialer of a proxy user other than "ovnd", or nil. It is optional.
 	OtherUser func(user string) proxy.Dialer
-	// Splice is as in [proxy.Config].
-	Splice func(client, far net.Conn)
-	Log    *slog.Logger
+	Log       *slog.Logger
 }
 
 // A Hub holds sessions. All methods are safe for concurrent use.
@@ -62,9 +60,6 @@ type Hub struct {
 
 // New returns a hub without sessions.
 func New(cfg Config) *Hub {
-	if cfg.Splice == nil {
-		cfg.Splice = proxy.Splice
-	}
 	return &Hub{cfg: cfg, sessions: make(map[*Session]bool)}
 }
 
@@ -109,7 +104,7 @@ func (h *Hub) Connect(ctx context.Context, req types.ConnectRequest) (apicore.Pr
 	}
 	return func(near net.Conn) {
 		defer networks.Close()
-		h.cfg.Splice(near, far)
+		proxy.Splice(near, far)
 	}, nil
 }
 

@@ -31,7 +31,7 @@ func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Sessi
 		return nil, err
 	}
 	server := proxy.New(proxy.Config{
-		Authenticate: h.Authenticate(networks), Own: networks, Anybody: anybody, Splice: h.cfg.Splice, Log: h.cfg.Log,
+		Authenticate: h.Authenticate(networks), Own: networks, Anybody: anybody, Log: h.cfg.Log,
 		PACKey: h.pacKey(),
 		PAC: func(ctx context.Context) (proxy.PAC, error) {
 			snaps, err := networks.Snapshots(ctx)

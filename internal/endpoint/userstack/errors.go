@@ -8,6 +8,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -21,7 +22,7 @@ func syscallError(call string, terr tcpip.Error) error {
 		err = syscall.ENOTCONN
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
-		err = Errno(errno)
+		err = neterr.Errno(errno)
 	}
 	return os.NewSyscallError(call, err)
 }

@@ -13,6 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
@@ -112,12 +113,12 @@ func (f *forwarder) serveTCP(r *tcp.ForwarderRequest) {
 	}
 	client, err := f.accept(r)
 	if err != nil {
-		reset(target)
+		splice.Reset(target)
 		return
 	}
 	// Closing the client does not end a copy that waits for the target.
-	defer context.AfterFunc(f.stack.ctx, func() { reset(target) })()
-	Splice(client, target)
+	defer context.AfterFunc(f.stack.ctx, func() { splice.Reset(target) })()
+	splice.Conns(client, target)
 }
 
 // accept completes the client's handshake.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"sync"
 	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
@@ -12,6 +13,10 @@ import (
 
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
+
+const maxDatagram = 64 << 10
+
+var buffers = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
 
 // maxFlows limits forwarded UDP flows. Each has two buffers. A new flow evicts an idle one.
 const maxFlows = 512
@@ -95,7 +100,7 @@ func (f *forwarder) serveUDP(ctx context.Context, port uint16, w *flow) {
 
 // copyDatagrams copies until src fails. It calls seen for each datagram.
 func (f *forwarder) copyDatagrams(dst, src net.Conn, seen func()) {
-	buf := buffers.Get().(*[bufferSize]byte)
+	buf := buffers.Get().(*[maxDatagram]byte)
 	defer buffers.Put(buf)
 	for {
 		n, err := src.Read(buf[:])

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -267,7 +268,7 @@ func TestForward(t *testing.T) {
 	}
 
 	client = must(c.dial("tcp", 80))
-	reset(must(streams.Accept()))
+	splice.Reset(must(streams.Accept()))
 	expect(t, "read after the target's reset", read(client), syscall.ECONNRESET)
 
 	flow, buf := must(c.dial("udp", 80)), make([]byte, 8000)

@@ -17,7 +17,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
-	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guestnet"
 	"github.com/ovnd/ovnd/nat/connect"
@@ -44,7 +43,7 @@ func NewBackend(c *guest.Client, dir string, log *slog.Logger) (*Backend, error)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	b := &Backend{client: c, net: guestnet.New(c, log), log: log, stop: stop}
-	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Splice: userstack.Splice, Log: log})
+	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Log: log})
 	b.watching.Go(func() {
 		select {
 		case <-c.Done():

@@ -1,4 +1,4 @@
-package userstack
+package neterr
 
 import (
 	"syscall"

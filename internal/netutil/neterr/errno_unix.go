@@ -1,6 +1,6 @@
 //go:build !windows
 
-package userstack
+package neterr
 
 import "syscall"
 

@@ -1,0 +1,22 @@
+// Package neterr has the reasons why a connection on a network fails, for dialers and for the
+// proxies that report them.
+package neterr
+
+import (
+	"errors"
+	"syscall"
+)
+
+// Errors that a dialer wraps, besides the [syscall.Errno] of a failed connection.
+var (
+	ErrNoName      = errors.New("no such name")
+	ErrOutside     = errors.New("the address is on no network")
+	ErrUnavailable = errors.New("no backend is available")
+	ErrForbidden   = errors.New("not allowed")
+)
+
+// Is reports whether err wraps errno, or on Windows the code that Winsock has for it.
+func Is(err error, errno syscall.Errno) bool {
+	code, ok := errors.AsType[syscall.Errno](err)
+	return errors.Is(err, errno) || ok && errors.Is(Errno(errno), code)
+}
