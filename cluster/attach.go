@@ -159,7 +159,8 @@ func (a *attachments) requestTask(ctx context.Context, ag *agent.Agent, w *waite
 		if status.Code(err) == codes.PermissionDenied {
 			return "", fmt.Errorf("%w: it has to be created with --attachable", err)
 		}
-		if ctx.Err() == nil && status.Code(err) != codes.Unavailable {
+		// Canceled: the agent's connection was closed.
+		if code := status.Code(err); ctx.Err() == nil && code != codes.Unavailable && code != codes.Canceled {
 			return "", err
 		}
 		select {

@@ -69,10 +69,11 @@ func (l *localNode) ManagerError() error {
 func init() {
 	next := grpcprometheus.StreamClientInterceptor
 	grpcprometheus.StreamClientInterceptor = func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		if c := active.Load(); c != nil && strings.HasSuffix(method, ".Dispatcher/Assignments") {
-			c.setSessionError(nil)
+		stream, err := next(ctx, desc, cc, method, streamer, opts...)
+		if c := active.Load(); c != nil && err == nil && strings.HasSuffix(method, ".Dispatcher/Assignments") {
+			c.sessionOpened(cc, stream)
 		}
-		return next(ctx, desc, cc, method, streamer, opts...)
+		return stream, err
 	}
 }
 

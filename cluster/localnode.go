@@ -18,7 +18,8 @@ type localNode struct {
 	log   *slog.Logger
 	state *stateDir
 
-	behindEntry atomic.Pointer[netip.Addr] // see EntryLeadsTo
+	behindEntry atomic.Pointer[netip.Addr]  // see EntryLeadsTo
+	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
 
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
