@@ -8,7 +8,7 @@
 //	commands       cmd/ovnd, doctor, bench
 //	node           node, which starts and connects its parts: node/overlay, node/workload, …
 //	control plane  cluster (SwarmKit), discovery (NetworkDB), api (Docker's API)
-//	guests         ovnet, internal/guest/daemon, internal/guestnet, internal/guest, internal/guest/wire
+//	guests         ovnet, internal/guest/daemon, internal/endpoint, internal/guest, internal/guest/wire
 //	tasks          sandbox, image, containerfs, plugin
 //	packets        dataplane, netstack (gVisor), nat, crypto, encap
 //	model          internal/model
@@ -19,7 +19,7 @@
 //	a packet from the wire to a task      dataplane/in.go
 //	a name, and a connection to a VIP     discovery/resolver/answer.go, dataplane/vip
 //	a path through NAT                    nat/doc.go
-//	a guest's connection to a service     internal/guestnet/dial.go, internal/guest/wire/doc.go
+//	a guest's connection to a service     internal/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
 //	how a task starts                     node/workload/start.go
 //

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 )
 
 // ErrEnded is wrapped by all errors after the guest's access has ended: its invitation has expired
@@ -43,7 +43,7 @@ type Config struct {
 // A Net is a guest on the networks of one invitation. All methods are safe for concurrent use.
 type Net struct {
 	client   *guest.Client
-	net      *guestnet.Net
+	net      *endpoint.Net
 	networks []string
 	http     *http.Transport
 	closing  sync.Once
@@ -65,7 +65,7 @@ func Join(ctx context.Context, cfg Config) (*Net, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ovnet: join: %w", err)
 	}
-	n := &Net{client: client, net: guestnet.New(client, cfg.Log), networks: slices.Clone(cfg.Networks)}
+	n := &Net{client: client, net: endpoint.New(client, cfg.Log), networks: slices.Clone(cfg.Networks)}
 	n.http = &http.Transport{ // as http.DefaultTransport, without a proxy
 		DialContext:           n.DialContext,
 		ForceAttemptHTTP2:     true,

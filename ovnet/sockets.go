@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
@@ -38,12 +38,12 @@ func (n *Net) DialContext(ctx context.Context, network, address string) (net.Con
 // dialError adds the error that package net returns in the same situation.
 func dialError(err error, address string) error {
 	switch {
-	case errors.Is(err, guestnet.ErrNoName):
+	case errors.Is(err, endpoint.ErrNoName):
 		host, _, _ := net.SplitHostPort(address) // the dial has parsed it
 		return &net.DNSError{Err: strings.Replace(err.Error(), "no such name", "no such host", 1), Name: host, IsNotFound: true}
-	case errors.Is(err, guestnet.ErrOutside):
+	case errors.Is(err, endpoint.ErrOutside):
 		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
-	case errors.Is(err, guestnet.ErrUnavailable):
+	case errors.Is(err, endpoint.ErrUnavailable):
 		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}
 	return err

@@ -34,7 +34,7 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test -short ./encap ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/endpoint/userstack ./internal/guestnet
+          go test -short ./encap ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/endpoint/userstack ./internal/endpoint
           ./internal/endpoint/sessions ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd
       - name: Try the program
         run: .ci/laptop

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -27,7 +27,7 @@ type Backend struct {
 	*sessions.Hub // OpenProxy, OpenForward, Connect, ProxyEnv and OpenOwn
 
 	client *guest.Client
-	net    *guestnet.Net
+	net    *endpoint.Net
 	log    *slog.Logger
 
 	stop     context.CancelFunc
@@ -42,7 +42,7 @@ func NewBackend(c *guest.Client, dir string, log *slog.Logger) (*Backend, error)
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	b := &Backend{client: c, net: guestnet.New(c, log), log: log, stop: stop}
+	b := &Backend{client: c, net: endpoint.New(c, log), log: log, stop: stop}
 	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Log: log})
 	b.watching.Go(func() {
 		select {

@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 )
 
 // OpenExpose implements [apicore.ProxyBackend].
@@ -19,7 +19,7 @@ func (b *Backend) OpenExpose(ctx context.Context, req types.ExposeRequest) (type
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	cfg := guestnet.ExposeConfig{Name: req.Name, Replace: req.Replace}
+	cfg := endpoint.ExposeConfig{Name: req.Name, Replace: req.Replace}
 	if len(req.Networks) > 0 {
 		cfg.Network = req.Networks[0]
 	}
@@ -51,10 +51,10 @@ func (b *Backend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (ty
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	return b.expose(ctx, guestnet.ExposeConfig{Name: target.Service, Replace: true}, program)
+	return b.expose(ctx, endpoint.ExposeConfig{Name: target.Service, Replace: true}, program)
 }
 
-func (b *Backend) expose(ctx context.Context, cfg guestnet.ExposeConfig, program *sessions.Program) (types.ProxySession, apicore.ProxySession, error) {
+func (b *Backend) expose(ctx context.Context, cfg endpoint.ExposeConfig, program *sessions.Program) (types.ProxySession, apicore.ProxySession, error) {
 	cfg.Dial = program.Dial
 	e, err := b.net.Expose(ctx, cfg)
 	if err != nil {

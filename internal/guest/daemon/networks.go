@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
@@ -104,7 +104,7 @@ func (n networks) DialContext(ctx context.Context, network, addr string) (net.Co
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		err = proxyError(op.Err)
 	}
-	if errors.Is(err, guestnet.ErrNoName) || errors.Is(err, guestnet.ErrOutside) {
+	if errors.Is(err, endpoint.ErrNoName) || errors.Is(err, endpoint.ErrOutside) {
 		conn, err = n.dialOutside(ctx, network, name, port, err)
 	}
 	if err != nil {
@@ -154,9 +154,9 @@ func (b *Backend) isOutside(a netip.Addr) bool {
 // proxyError adds the error of package proxy that selects the reply for an error of guestnet.
 func proxyError(err error) error {
 	switch {
-	case errors.Is(err, guestnet.ErrNoName):
+	case errors.Is(err, endpoint.ErrNoName):
 		return classError{err, proxy.ErrNoName}
-	case errors.Is(err, guestnet.ErrUnavailable), cerrdefs.IsUnavailable(err):
+	case errors.Is(err, endpoint.ErrUnavailable), cerrdefs.IsUnavailable(err):
 		return classError{err, proxy.ErrUnavailable}
 	case errors.Is(err, guest.ErrEnded):
 		return classError{err, proxy.ErrForbidden}

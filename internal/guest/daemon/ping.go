@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/guestnet"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -49,7 +49,7 @@ func (b *Backend) resolvePing(ctx context.Context, req types.PingRequest) (*dire
 	}
 	snap, addrs, err := b.net.Resolve(ctx, n.terms, req.Name)
 	switch {
-	case errors.Is(err, guestnet.ErrNoName):
+	case errors.Is(err, endpoint.ErrNoName):
 		snaps, _ := n.current(ctx) // without them the name stays unknown
 		for _, snap := range snaps {
 			if ep := sessions.TaskNamed(snap, req.Name); ep != nil {
@@ -57,9 +57,9 @@ func (b *Backend) resolvePing(ctx context.Context, req types.PingRequest) (*dire
 			}
 		}
 		fallthrough
-	case errors.Is(err, guestnet.ErrOutside):
+	case errors.Is(err, endpoint.ErrOutside):
 		return nil, nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf(`%s: %v: "ovnd status" lists the services`, req.Name, err))
-	case errors.Is(err, guestnet.ErrUnavailable):
+	case errors.Is(err, endpoint.ErrUnavailable):
 		return nil, nil, cerrdefs.ErrUnavailable.WithMessage(err.Error())
 	}
 	return snap, addrs, err

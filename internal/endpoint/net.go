@@ -1,10 +1,10 @@
-// Package guestnet has package net's calls for a guest: it dials, listens and resolves names on
+// Package endpoint has package net's calls for a guest: it dials, listens and resolves names on
 // the invited networks, with a stack in user space for each address. Package ovnet and the guest's
 // daemon share it.
 //
 // The guest balances VIPs itself, so that managers hold no connection state. Nothing here connects
 // to an address or resolves a name outside the networks.
-package guestnet
+package endpoint
 
 import (
 	"context"

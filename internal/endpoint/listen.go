@@ -1,4 +1,4 @@
-package guestnet
+package endpoint
 
 import (
 	"context"
