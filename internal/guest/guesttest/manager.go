@@ -1,0 +1,223 @@
+//go:build linux
+
+package guesttest
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/gateway"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// A Manager is a gateway with its node. It ends with the test.
+type Manager struct {
+	*gateway.Gateway // Resume replaces it
+	Swarm            *Swarm
+	Events           *model.EventLog
+
+	member *member
+	stop   func()
+
+	mu    sync.Mutex
+	conns []*conn
+}
+
+// Start makes a test parallel, and returns "a", the only manager of a new swarm.
+func Start(t *testing.T) *Manager {
+	t.Parallel()
+	return NewSwarm(t).Manager("a")
+}
+
+// Manager starts a manager that listens on a loopback address. name is its ID and its host name.
+func (s *Swarm) Manager(name string) *Manager {
+	l := s.listen()
+	m := s.newManager(name, l.Addr().(*net.TCPAddr).AddrPort())
+	var accepting sync.WaitGroup
+	accepting.Go(func() { m.accept(l) })
+	s.t.Cleanup(func() {
+		l.Close()
+		accepting.Wait()
+	})
+	return m
+}
+
+// OfflineManager starts a manager without sockets. Tests pass their connections to Accept.
+func (s *Swarm) OfflineManager(name string) *Manager {
+	return s.newManager(name, netip.MustParseAddrPort("192.0.2.1:2377")) // it cannot be bound
+}
+
+// listen returns a listener whose port is free for UDP too. Its random address keeps it so.
+func (s *Swarm) listen() net.Listener {
+	for {
+		l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IP{127, 1 + rand.N[byte](250), rand.N[byte](255), 1 + rand.N[byte](250)}})
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		if udp, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(l.Addr().(*net.TCPAddr).AddrPort())); err == nil {
+			udp.Close()
+			return l
+		}
+		l.Close()
+	}
+}
+
+func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
+	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, Workers: 1}) // stack ports work without Run
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(sw.Close)
+	m := &Manager{Swarm: s, Events: model.NewEventLog(), member: &member{
+		swarm: s, name: name, addr: addr, sw: sw, store: directory.NewStore(),
+		networks: make(map[string]model.Network), acquired: make(map[string]int),
+	}}
+	m.member.locked(func(s *Swarm) { s.members = append(s.members, m.member) })
+	s.Edit(func(o *model.Outline) {
+		o.Managers = append(o.Managers, model.ManagerOutline{ID: name, Hostname: name, Addr: addr.String()})
+	})
+	m.Resume()
+	s.t.Cleanup(m.Stop)
+	return m
+}
+
+// Resume starts a stopped manager again, with a new gateway. Each image exposes port 8080/tcp.
+func (m *Manager) Resume() {
+	g := gateway.New(gateway.Config{
+		Swarm: m.member, Networks: m.member, Store: m.member.store, Hostname: m.member.name, Events: m.Events,
+		ImagePorts: func(string) []directory.Port { return []directory.Port{{Target: 8080}} },
+		Log:        slog.New(slog.DiscardHandler),
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = g.Run(ctx) }) // it returns no error
+	m.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.Gateway = g
+}
+
+// Stop stops the gateway, and fails the test unless it has released all networks. The manager keeps
+// its port, and closes new connections.
+func (m *Manager) Stop() {
+	m.stop()
+	m.member.locked(func(s *Swarm) {
+		if len(m.member.acquired) > 0 {
+			s.t.Errorf("manager %s has stopped, and still has the networks %v", m.member.name, m.member.acquired)
+		}
+	})
+}
+
+// Addr returns the manager's HOST:PORT.
+func (m *Manager) Addr() string { return m.member.addr.String() }
+
+// SetCutOff takes the manager's leader away or gives it back. Without one its writes fail, and it
+// learns of no change of records and leases.
+func (m *Manager) SetCutOff(cutOff bool) {
+	m.member.locked(func(s *Swarm) {
+		m.member.cutOff = cutOff
+		s.changed.Broadcast()
+	})
+}
+
+// BeforeWrite makes the manager call f before each of its writes to raft. f may block, or be nil.
+func (m *Manager) BeforeWrite(f func()) {
+	m.member.locked(func(*Swarm) { m.member.beforeWrite = f })
+}
+
+// PutLease stores a lease on the network "staging", as the gateway would.
+func (m *Manager) PutLease(name, data string) {
+	l := model.Lease{Name: name, Networks: []string{m.Swarm.Network("staging").ID}, Data: []byte(data)}
+	_, err := m.member.CreateLease(context.Background(), l)
+	Check(m.Swarm.t, err)
+}
+
+// Invite creates an invitation, and returns its token. The default name is "team", the default network
+// "staging".
+func (m *Manager) Invite(req types.InviteRequest) string {
+	m.Swarm.t.Helper()
+	if req.Name == "" {
+		req.Name = "team"
+	}
+	if req.Networks == nil {
+		req.Networks = []string{"staging"}
+	}
+	inv, err := m.CreateInvitation(context.Background(), req)
+	Check(m.Swarm.t, err)
+	return inv.Token
+}
+
+// Join returns an ephemeral guest of a new invitation; see [Manager.Invite].
+func (m *Manager) Join(req types.InviteRequest) *guest.Client {
+	m.Swarm.t.Helper()
+	return Join(m.Swarm.t, guest.Config{Token: m.Invite(req)})
+}
+
+// WaitForState waits until the manager lists a guest in a state, and returns it.
+func (m *Manager) WaitForState(guestID, state string) (listed types.Guest) {
+	m.Swarm.t.Helper()
+	Eventually(m.Swarm.t, "the guest is "+state, func() bool {
+		listed, _ = m.Guest(context.Background(), guestID) // it may not be listed yet
+		return listed.State == state
+	})
+	return listed
+}
+
+// A conn is a guest's connection at the manager's end.
+type conn struct {
+	net.Conn
+	muted atomic.Bool
+}
+
+func (c *conn) Write(b []byte) (int, error) {
+	if c.muted.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func (m *Manager) accept(l net.Listener) {
+	for {
+		raw, err := l.Accept()
+		if err != nil {
+			return
+		}
+		c := &conn{Conn: raw}
+		m.mu.Lock()
+		m.conns = append(m.conns, c)
+		m.Accept(c)
+		m.mu.Unlock()
+	}
+}
+
+// Mute discards all that the manager writes to its present TCP connections.
+func (m *Manager) Mute() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.conns {
+		c.muted.Store(true)
+	}
+}
+
+// Disconnect closes the manager's present TCP connections.
+func (m *Manager) Disconnect() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.conns {
+		_ = c.Close() // it may be closed already
+	}
+	m.conns = nil
+}
