@@ -53,7 +53,8 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 		return nil, err
 	}
 	ep := s.endpoints[req.Endpoint]
-	if ep == nil || !slices.Contains(target.Networks, ep.network.Name) {
+	// By ID: a network of the same name may have been created since the endpoint's was removed.
+	if ep == nil || !slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
 		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name, strings.Join(target.Networks, ", "))
 	}
 	if old := s.replacements[service.Name]; old != nil && old.Err() == nil {

@@ -7,11 +7,13 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -149,4 +151,29 @@ func TestServices(t *testing.T) {
 	}
 	_, err := m.Services([]string{"absent"})
 	guesttest.WantError(t, err, cerrdefs.ErrNotFound, "network absent not found")
+}
+
+// The request waits behind a slow one, and then finds its endpoint on the old network of that name. The
+// session may also see the network's end first, so the test takes several rounds.
+func TestReplaceWhileTheNetworkIsMadeAnew(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+		g := joinRaw(t, m, types.InviteRequest{Replace: []string{"web"}})
+		for range 20 {
+			old := m.Swarm.Network("staging").ID
+			guesttest.Check(t, g.attach(wire.Attach{Endpoint: "a", Network: old}))
+			m.BeforeWrite(func() {
+				m.BeforeWrite(nil)
+				m.Swarm.RemoveService("web")
+				m.Swarm.RemoveNetwork("staging")
+				m.Swarm.AddNetwork(model.Network{Name: "staging"}, "10.1.0.0/24")
+				m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+				time.Sleep(time.Millisecond) // until the gateway knows
+			})
+			g.link.Write(&wire.Message{Attach: &wire.Attach{Endpoint: "slow", Network: old}})
+			_, err := g.request(wire.Message{Replace: &wire.Replace{Service: "web", Endpoint: "a"}})
+			guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "has to be on one of its networks")
+			time.Sleep(time.Second)
+		}
+	})
 }
