@@ -32,6 +32,8 @@ const (
 	maxReplace = 64
 	// minBandwidth is in bytes a second.
 	minBandwidth = 10_000
+	// shortID is the number of an ID's characters that lists print.
+	shortID = 12
 	// followerLag is how long a follower's copy of raft may lack what a user has just created.
 	followerLag = 300 * time.Millisecond
 )
@@ -284,13 +286,14 @@ func (g *Gateway) update(ctx context.Context, change func() (old model.Record, v
 }
 
 // find looks an object up as Docker does: by ID, else by name, else by the start of its ID. Of those with
-// one name it prefers the one that has not ended, and else the last.
+// one name it prefers the one that has not ended, and else the last. An ID as lists print it counts as an
+// ID, because guests choose their names.
 func find[T any](kind, term string, list []T, describe func(T) (id, name string, ended bool)) (T, error) {
-	var live, past, begun []T
+	var byID, live, past, begun []T
 	for _, item := range list {
 		switch id, name, ended := describe(item); {
-		case id == term:
-			return item, nil
+		case id == term, len(term) >= shortID && strings.HasPrefix(id, term):
+			byID = append(byID, item)
 		case strings.EqualFold(name, term) && ended:
 			past = []T{item}
 		case strings.EqualFold(name, term):
@@ -300,7 +303,7 @@ func find[T any](kind, term string, list []T, describe func(T) (id, name string,
 		}
 	}
 	var none T
-	for _, matches := range [][]T{live, past, begun} {
+	for _, matches := range [][]T{byID, live, past, begun} {
 		if len(matches) == 1 {
 			return matches[0], nil
 		}

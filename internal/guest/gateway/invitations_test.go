@@ -186,3 +186,21 @@ func events(m *guesttest.Manager) (list []string) {
 	}
 	return list
 }
+
+// Guests choose their names, and "guest ls" prints 12 characters of an ID.
+func TestNameDoesNotHideAnID(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		meant := joinRaw(t, m, types.InviteRequest{})
+		shortID, token := meant.id[:12], m.Invite(types.InviteRequest{Name: "other"})
+		ended, live := newRawGuest(t, token), newRawGuest(t, token)
+		for _, g := range []*rawGuest{ended, live} {
+			guesttest.Check(t, g.connect(m, wire.Hello{Secret: g.token.Secret[:], Hostname: shortID}))
+		}
+		for _, decoy := range []*rawGuest{ended, live} {
+			guesttest.Check(t, m.RemoveGuest(t.Context(), decoy.id))
+			if got, err := m.Guest(t.Context(), shortID); err != nil || got.ID != meant.id {
+				t.Errorf("%s means the %s guest %s, %v", shortID, got.State, got.ID, err)
+			}
+		}
+	})
+}
