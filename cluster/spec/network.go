@@ -57,6 +57,7 @@ func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
 		return Network{}, fmt.Errorf("network %s has %d subnets and %d VXLAN IDs: ovnd supports one of each", nw.Name, len(nw.Subnets), len(opts.VNIs))
 	}
 	nw.VNI = opts.VNIs[0]
+	nw.IPRange, _ = netip.ParsePrefix(n.IPAM.Configs[0].Range) // most networks have none
 	return nw, nil
 }
 

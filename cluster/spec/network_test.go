@@ -41,6 +41,11 @@ func TestNetworkFromAPI(t *testing.T) {
 	if err != nil || back.VNI != ok.VNI || back.Subnets[0] != ok.Subnets[0] || back.Name != ok.Name {
 		t.Errorf("round trip: %+v, %v", back, err)
 	}
+	ranged := testNetwork("id", "net")
+	ranged.IPAM.Configs[0].Range = "10.0.4.0/28"
+	if got, err := NetworkFromAPI(ranged); err != nil || got.IPRange.String() != "10.0.4.0/28" || ok.IPRange.IsValid() {
+		t.Errorf("with a range: %+v, %v", got, err)
+	}
 	for want, edit := range map[string]func(*swarmapi.Network){
 		"not allocated": func(n *swarmapi.Network) { n.IPAM = nil },
 		"driver":        func(n *swarmapi.Network) { n.DriverState.Name = "macvlan" },

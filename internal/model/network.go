@@ -13,6 +13,8 @@ type Network struct {
 	ID, Name string
 	VNI      encap.VNI
 	Subnets  []directory.Subnet
+	// IPRange is the part of the subnet from which the swarm allocates addresses. Invalid: all of it.
+	IPRange netip.Prefix `json:",omitzero"`
 	// Options are the driver options, including the allocated VXLAN ID.
 	Options, Labels               map[string]string
 	Internal, Attachable, Ingress bool

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -199,17 +200,13 @@ func (s *session) leaseGone(view *view) error {
 
 // checkRoom leaves half of each network to its tasks.
 func (s *session) checkRoom(view *view) error {
-	size := 0
-	for _, subnet := range view.network.Subnets {
-		if subnet.Prefix.Addr().Is4() {
-			size += 1 << min(32-subnet.Prefix.Bits(), 24)
-		}
-	}
+	pool := cmp.Or(view.network.IPRange, view.network.Subnets[0].Prefix) // a swarm's network has one subnet
+	half := 1 << min(pool.Addr().BitLen()-pool.Bits(), 24) / 2
 	switch {
 	case len(s.g.registry.leasesOf(s.guestID)) >= wire.MaxEndpoints:
 		return refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
-	case s.g.registry.leasesOn(view.network.ID) >= size/2:
-		return refusal(wire.CodeDenied, "guests have %d addresses, half of the subnet, and the rest is for tasks: a manager has to remove guests, or create the network with a larger --subnet", size/2)
+	case s.g.registry.leasesOn(view.network.ID) >= half:
+		return refusal(wire.CodeDenied, "guests have %d addresses, half of the subnet or its --ip-range, and the rest is for tasks: a manager has to remove guests, or create the network with a larger --subnet", half)
 	}
 	return nil
 }

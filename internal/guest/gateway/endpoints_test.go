@@ -155,16 +155,18 @@ func TestBandwidth(t *testing.T) {
 
 func TestLimitsOfAddresses(t *testing.T) {
 	for name, c := range map[string]struct {
-		subnet string
-		limit  int
-		text   string
+		subnet  string
+		ipRange netip.Prefix
+		limit   int
+		text    string
 	}{
-		"guest":  {subnet: "10.3.0.0/16", limit: 64, text: "a guest can have 64 addresses"},
-		"subnet": {subnet: "10.3.0.0/28", limit: 8, text: "the rest is for tasks"},
+		"guest":    {subnet: "10.3.0.0/16", limit: 64, text: "a guest can have 64 addresses"},
+		"subnet":   {subnet: "10.3.0.0/28", limit: 8, text: "the rest is for tasks"},
+		"ip-range": {subnet: "10.3.0.0/24", ipRange: netip.MustParsePrefix("10.3.0.0/28"), limit: 8, text: "the rest is for tasks"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
-				m.Swarm.AddNetwork(model.Network{Name: "net"}, c.subnet)
+				m.Swarm.AddNetwork(model.Network{Name: "net", IPRange: c.ipRange}, c.subnet)
 				g, id := joinRaw(t, m, types.InviteRequest{Networks: []string{"net"}}), m.Swarm.Network("net").ID
 				for i := range c.limit {
 					guesttest.Check(t, g.attach(wire.Attach{Endpoint: fmt.Sprint(i), Network: id}))
