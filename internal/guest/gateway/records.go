@@ -74,7 +74,8 @@ type guest struct {
 	Ended     time.Time `json:",omitzero"`
 	EndReason string    `json:",omitempty"`
 
-	record model.Record
+	record  model.Record
+	arrived time.Time // when this manager got this version
 }
 
 func (g *guest) recordName() string {

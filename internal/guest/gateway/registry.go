@@ -102,7 +102,7 @@ func (r *registry) setInvitationLocked(rec model.Record, removed bool, n *news) 
 }
 
 func (r *registry) setGuestLocked(rec model.Record, removed bool, n *news) {
-	g := &guest{record: rec}
+	g := &guest{record: rec, arrived: time.Now()}
 	if json.Unmarshal(rec.Data, g) != nil {
 		return
 	}

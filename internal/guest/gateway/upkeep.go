@@ -135,6 +135,12 @@ func (u *upkeep) sweep(ctx context.Context) bool {
 	outline := sync.OnceValue(g.cfg.Swarm.Outline)
 	var past []*guest
 	guests := g.registry.allGuests()
+	// A snapshot of raft arrives record by record, so a guest may be here before its invitation.
+	if slices.ContainsFunc(guests, func(rec *guest) bool {
+		return time.Since(rec.arrived) < certainAfter && g.registry.invitation(rec.InvitationID) == nil
+	}) {
+		return true
+	}
 	for _, rec := range guests {
 		u.sweepGuest(ctx, outline, rec)
 		if g.registry.endOf(rec, time.Now()) != "" {

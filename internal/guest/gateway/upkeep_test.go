@@ -100,3 +100,18 @@ func TestPruningKeepsUses(t *testing.T) {
 		}
 	})
 }
+
+// A follower that installs a snapshot of raft reports its records one by one, in any order.
+func TestSweepWaitsForAGuestsInvitation(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		putInvitation(m.Swarm, "other", 0) // it starts a sweep
+		putGuest(m.Swarm, "team", 1, record{"ID": "early", "Since": time.Now()})
+		putGuest(m.Swarm, "pruned", 1, record{"ID": "orphan", "Since": time.Now()})
+		time.Sleep(time.Second)
+		putInvitation(m.Swarm, "team", 0)
+		time.Sleep(time.Minute)
+		if got, want := summary(t, m), "[] early:disconnected"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}
