@@ -75,6 +75,12 @@ func (s *session) describe(rec *guest) {
 	rec.Manager, rec.ManagerName = s.g.cfg.Swarm.NodeID(), s.g.cfg.Hostname
 }
 
+// mayHaveMoved reports whether the guest has been silent since a record arrived that has it connected. If
+// that names another manager, this connection is probably dead, and recording it would end the live one.
+func (s *session) mayHaveMoved(rec *guest) bool {
+	return rec.Connected && s.link.Silence() > time.Since(rec.arrived)
+}
+
 // endReason returns why the guest's access has ended, or "".
 func (s *session) endReason() string {
 	rec := s.g.registry.guest(s.guestID)

@@ -104,7 +104,7 @@ func (u *upkeep) record(ctx context.Context, id string) {
 		case reason != "":
 			rec.Ended, rec.EndReason = at, reason
 			rec.disconnect()
-		case s != nil && (s.recordVersion.Load() == 0 || rec.Manager == self):
+		case s != nil && (rec.Manager == self || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
 		case rec.Manager == self:
 			rec.disconnect()

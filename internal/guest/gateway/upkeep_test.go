@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -113,5 +114,47 @@ func TestSweepWaitsForAGuestsInvitation(t *testing.T) {
 		if got, want := summary(t, m), "[] early:disconnected"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
+	})
+}
+
+// The first manager could not record the guest's connection, and does not know that it is dead.
+func TestLateManagerLeavesAMovedGuestAlone(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, a *guesttest.Manager) {
+		b := a.Swarm.OfflineManager("b")
+		g := joinRaw(t, b, types.InviteRequest{})
+		g.link.Close()
+		time.Sleep(time.Second)
+		a.SetCutOff(true)
+		guesttest.Check(t, g.connect(a, wire.Hello{}))
+		time.Sleep(time.Second)
+		guesttest.Check(t, g.connect(b, wire.Hello{}))
+		time.Sleep(time.Second)
+		a.SetCutOff(false)
+		for range 5 { // beyond the end of the dead connection
+			time.Sleep(wire.KeepAlive)
+			if listed := b.WaitForState(g.id, types.GuestConnected); listed.Manager != "b" {
+				t.Fatalf("the guest is listed at manager %s: %v", listed.Manager, g.end())
+			}
+			guesttest.Check(t, g.link.Ping())
+		}
+	})
+}
+
+// If the connection at the late manager is alive, two programs have the guest's key, and one has to go.
+func TestLateManagerRecordsALiveConnection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, a *guesttest.Manager) {
+		b := a.Swarm.OfflineManager("b")
+		first := joinRaw(t, b, types.InviteRequest{})
+		second := *first
+		time.Sleep(time.Second)
+		a.SetCutOff(true)
+		guesttest.Check(t, second.connect(a, wire.Hello{}))
+		time.Sleep(time.Second)
+		guesttest.Check(t, first.connect(b, wire.Hello{}))
+		time.Sleep(time.Second)
+		a.SetCutOff(false)
+		time.Sleep(time.Second)
+		guesttest.Check(t, second.link.Ping())
+		guesttest.WantError(t, first.end(), nil, "another program has connected")
 	})
 }
