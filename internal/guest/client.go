@@ -103,14 +103,14 @@ func Join(ctx context.Context, cfg Config) (*Client, error) {
 	c.byAddr.Store(new(map[netip.Addr]*Endpoint))
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c.stop = stop
-	wait := joinTimeout
-	if id.hasJoined() {
-		wait = rejoinWait
-	}
+	rejoins := id.hasJoined()
 	c.goroutines.Go(func() { c.run(running) })
-	waiting, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	_, err = c.waitReady(waiting)
+	if rejoins {
+		err = c.waitReadyFor(ctx, rejoinWait)
+	}
+	if !rejoins || !id.hasJoined() { // also if its access had ended, and it joins anew
+		err = c.waitReadyFor(ctx, joinTimeout)
+	}
 	if err == nil || ctx.Err() == nil && id.hasJoined() && (cfg.Token == "" || c.Err() == nil) {
 		return c, nil
 	}
@@ -196,6 +196,13 @@ func (c *Client) waitReady(ctx context.Context) (*session, error) {
 			return nil, c.reason()
 		}
 	}
+}
+
+func (c *Client) waitReadyFor(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_, err := c.waitReady(ctx)
+	return err
 }
 
 func signal(c chan<- struct{}) {

@@ -156,6 +156,9 @@ func TestUnusableStateDirectory(t *testing.T) {
 	guesttest.Check(t, os.WriteFile(file, nil, 0o600))
 	err := guesttest.JoinError(t, guest.Config{Token: m.Invite(types.InviteRequest{}), Dir: file})
 	guesttest.WantError(t, err, nil, "choose another state directory")
+	if guests, _ := m.Guests(t.Context()); len(guests) > 0 {
+		t.Error("the failed join has spent a use")
+	}
 }
 
 // Two programs with one identity must not take turns for ever: the first one gives up.
@@ -231,4 +234,83 @@ func TestDeadConnectionIsNoticed(t *testing.T) {
 	if leases := m.Swarm.Leases(); len(leases) != 1 {
 		t.Errorf("the repeated request has left the leases %v", leases)
 	}
+}
+
+// The manager has stored the guest, and so counted a use, but its answer never arrives.
+func TestLostWelcomeSpendsNoUse(t *testing.T) {
+	m := guesttest.Start(t)
+	cfg := guest.Config{Token: m.Invite(types.InviteRequest{Uses: 2}), Dir: t.TempDir()}
+	loseWelcome := func() (guestID string) {
+		ctx, cancel := context.WithTimeout(t.Context(), guesttest.Patience)
+		defer cancel()
+		before, _ := m.Guests(t.Context())
+		m.BeforeWrite(func() {
+			m.Mute()
+			cancel()
+		})
+		if c, err := guest.Join(ctx, cfg); err == nil { // a known guest does not wait long for a manager
+			defer c.Close()
+		}
+		<-ctx.Done()
+		m.BeforeWrite(nil)
+		guesttest.Eventually(t, "the manager has one more guest", func() bool {
+			now, _ := m.Guests(t.Context())
+			if len(now) > len(before) {
+				guestID = now[len(before)].ID
+			}
+			return guestID != ""
+		})
+		return guestID
+	}
+
+	first := loseWelcome()
+	if guest.HasState(cfg.Dir) {
+		t.Error("a guest without a welcome counts as joined")
+	}
+	c := guesttest.Join(t, cfg)
+	if got := c.Status().ID; got != first {
+		t.Fatalf("the second try has joined as %s, want %s", got, first)
+	}
+
+	// The same holds when it joins anew after its removal.
+	guesttest.Check(t, m.RemoveGuest(t.Context(), first))
+	guesttest.Ended(t, c)
+	m.Stop() // so the next write is that of the join
+	m.Resume()
+	second := loseWelcome()
+	if got := guesttest.Join(t, cfg).Status().ID; got != second {
+		t.Errorf("the second try after a removal has joined as %s, want %s", got, second)
+	}
+}
+
+// A power failure can leave a file empty that was written without fsync.
+func TestDamagedStateSpendsNoUse(t *testing.T) {
+	m := guesttest.Start(t)
+	cfg := guest.Config{Token: m.Invite(types.InviteRequest{Uses: 1}), Dir: t.TempDir()}
+	guesttest.Join(t, cfg).Close()
+	guesttest.Check(t, os.Truncate(filepath.Join(cfg.Dir, "guest.json"), 0))
+	guesttest.Join(t, cfg)
+}
+
+// An administrator removes the guest that a failed join has left in the list.
+func TestEndedKeyOfAFailedJoinIsReplaced(t *testing.T) {
+	m := guesttest.Start(t)
+	cfg := guest.Config{Token: m.Invite(types.InviteRequest{}), Dir: t.TempDir()}
+	first := guesttest.Join(t, cfg)
+	first.Close()
+	guesttest.Check(t, os.Remove(filepath.Join(cfg.Dir, "guest.json")))
+	guesttest.Check(t, m.RemoveGuest(t.Context(), first.Status().ID))
+	guesttest.Join(t, cfg)
+}
+
+// A known guest waits 2 s for a manager. One that has to join anew needs the time of a first join.
+func TestSlowJoinAfterARemoval(t *testing.T) {
+	m := guesttest.Start(t)
+	cfg := guest.Config{Token: m.Invite(types.InviteRequest{}), Dir: t.TempDir()}
+	first := guesttest.Join(t, cfg)
+	guesttest.Check(t, m.RemoveGuest(t.Context(), first.Status().ID))
+	guesttest.Ended(t, first)
+	m.SetCutOff(true)
+	defer time.AfterFunc(2200*time.Millisecond, func() { m.SetCutOff(false) }).Stop()
+	guesttest.Join(t, cfg)
 }

@@ -21,7 +21,10 @@ import (
 )
 
 const (
-	stateFile    = "guest.json"
+	stateFile = "guest.json"
+	// joinFile has the state from before the latest join, successful or not. If the welcome or stateFile is
+	// lost, the next join has the same key, and is no further use of the invitation.
+	joinFile     = "join.json"
 	stateVersion = 1
 )
 
@@ -37,6 +40,11 @@ type state struct {
 	Welcome      wire.Welcome
 }
 
+func (s *state) encode() []byte {
+	b, _ := json.MarshalIndent(s, "", "\t") // it has only plain fields
+	return b
+}
+
 // HasState reports whether a directory has a guest's identity.
 func HasState(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, stateFile))
@@ -45,8 +53,10 @@ func HasState(dir string) bool {
 
 // Forget removes the identity in a directory, if it has one.
 func Forget(dir string) error {
-	if err := os.Remove(filepath.Join(dir, stateFile)); !errors.Is(err, fs.ErrNotExist) {
-		return err
+	for _, file := range []string{joinFile, stateFile} {
+		if err := os.Remove(filepath.Join(dir, file)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
 	}
 	return nil
 }
@@ -59,6 +69,7 @@ type identity struct {
 	mu    sync.Mutex
 	state state
 	saved []byte // the file's content
+	fresh bool   // this process has made the key
 	first string // the manager to try first
 	last  string // and last
 }
@@ -71,7 +82,7 @@ func openIdentity(cfg *Config) (*identity, error) {
 	switch {
 	case cfg.Token != "":
 		if err := id.useToken(cfg.Token); err != nil {
-			return nil, invalid(err)
+			return nil, err
 		}
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, invalid(errors.New(`a guest needs an invitation: "ovnd invite create" prints one on a manager`))
@@ -94,24 +105,45 @@ func openIdentity(cfg *Config) (*identity, error) {
 	return id, nil
 }
 
-func (id *identity) load() error {
+func (id *identity) load() (err error) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if id.dir == "" {
-		return fs.ErrNotExist
+	if id.state, err = id.read(stateFile); err == nil {
+		id.saved = id.state.encode()
 	}
-	b, err := os.ReadFile(filepath.Join(id.dir, stateFile))
+	return err
+}
+
+func (id *identity) read(file string) (state, error) {
+	if id.dir == "" {
+		return state{}, fs.ErrNotExist
+	}
+	b, err := os.ReadFile(filepath.Join(id.dir, file))
 	if err != nil {
-		return err
+		return state{}, err
 	}
 	var s state
 	if err := json.Unmarshal(b, &s); err != nil {
-		return err
+		return state{}, err
 	}
 	if s.Version != stateVersion || len(s.Key) != ed25519.SeedSize || len(s.Pin) != len(wire.Pin{}) {
-		return errors.New("the file is damaged, or of a newer version of ovnd")
+		return state{}, errors.New("the file is damaged, or of a newer version of ovnd")
 	}
-	id.state, id.saved = s, b
+	return s, nil
+}
+
+// write stores a file with one of package atomicfile's functions.
+func (id *identity) write(file string, b []byte, write func(string, []byte) error) error {
+	if id.dir == "" {
+		return nil
+	}
+	err := os.MkdirAll(id.dir, 0o700)
+	if err == nil {
+		err = write(filepath.Join(id.dir, file), b)
+	}
+	if err != nil {
+		return fmt.Errorf("save the guest's identity: %w", err)
+	}
 	return nil
 }
 
@@ -119,32 +151,40 @@ func (id *identity) load() error {
 func (id *identity) useToken(text string) error {
 	t, err := wire.ParseToken(text)
 	if err != nil {
-		return err
+		return invalid(err)
 	}
 	id.mu.Lock()
 	defer id.mu.Unlock()
 	id.secret = t.Secret[:]
-	if id.state.InvitationID != t.InvitationID() {
-		id.state = state{Version: stateVersion, InvitationID: t.InvitationID(), Pin: t.Pin[:], Key: newKey(), Entries: t.Managers}
+	if id.state.InvitationID == t.InvitationID() {
+		return nil
+	}
+	id.state = state{Version: stateVersion, InvitationID: t.InvitationID(), Pin: t.Pin[:], Entries: t.Managers}
+	if err := id.nextKeyLocked(); err != nil {
+		return fmt.Errorf("%w: %w", err, errNotSaved)
 	}
 	return nil
 }
 
-func newKey() []byte {
-	seed := make([]byte, ed25519.SeedSize)
-	rand.Read(seed)
-	return seed
+// nextKeyLocked takes the key of the last join by this invitation, unless that is the present one. Otherwise
+// it makes a key, and saves it before any manager sees it.
+func (id *identity) nextKeyLocked() error {
+	id.state.Welcome = wire.Welcome{}
+	last, err := id.read(joinFile)
+	if err == nil && last.InvitationID == id.state.InvitationID && !slices.Equal(last.Key, id.state.Key) {
+		id.state.Key = last.Key
+		return nil
+	}
+	id.state.Key, id.fresh = make([]byte, ed25519.SeedSize), true
+	rand.Read(id.state.Key)
+	return id.write(joinFile, id.state.encode(), atomicfile.WriteSynced)
 }
 
 // renew replaces a saved key whose access has ended, if there is a token to join with.
 func (id *identity) renew() bool {
 	id.mu.Lock()
 	defer id.mu.Unlock()
-	if id.secret == nil || id.state.Welcome.GuestID == "" {
-		return false
-	}
-	id.state.Key, id.state.Welcome = newKey(), wire.Welcome{}
-	return true
+	return id.secret != nil && !id.fresh && id.nextKeyLocked() == nil
 }
 
 func (id *identity) tlsConfig() (*tls.Config, error) {
@@ -225,16 +265,12 @@ func (id *identity) addEntry(addr string) error {
 
 // saveLocked writes the file if it would change.
 func (id *identity) saveLocked() error {
-	b, _ := json.MarshalIndent(id.state, "", "\t") // it has only plain fields
-	if id.dir == "" || slices.Equal(b, id.saved) {
+	b := id.state.encode()
+	if slices.Equal(b, id.saved) {
 		return nil
 	}
-	err := os.MkdirAll(id.dir, 0o700)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(id.dir, stateFile), b)
-	}
-	if err != nil {
-		return fmt.Errorf("save the guest's identity: %w", err)
+	if err := id.write(stateFile, b, atomicfile.Write); err != nil {
+		return err
 	}
 	id.saved = b
 	return nil

@@ -48,9 +48,7 @@ func (c *Client) Services(networkID string) []Service {
 // term means the only one.
 func (c *Client) Network(ctx context.Context, term string) (*directory.Snapshot, error) {
 	if c.Err() != nil || len(c.Store().Networks()) == 0 {
-		ctx, cancel := context.WithTimeout(ctx, rejoinWait)
-		defer cancel()
-		if _, err := c.waitReady(ctx); err != nil {
+		if err := c.waitReadyFor(ctx, rejoinWait); err != nil {
 			return nil, err
 		}
 	}
