@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
-	maxQueued    = 512 << 10 // bytes that wait for one connection
-	chunkLen     = 64 << 10
-	maxChunks    = 2048 // of all connections
+	queueBudget  = 128 << 20 // bytes that wait for all connections
 	maxControl   = 256 << 10
 	activeTime   = 10 * time.Second // packets flow, as long as none is older
 	activePing   = 500 * time.Millisecond
@@ -23,14 +23,6 @@ const (
 	suspectAfter = time.Second
 	deadAfter    = 15 * time.Second
 )
-
-// A chunk holds frames that wait for the connection's writer.
-type chunk struct {
-	b              []byte
-	own, forwarded uint64 // packets in b
-}
-
-var chunks = sync.Pool{New: func() any { return &chunk{b: make([]byte, 0, chunkLen)} }}
 
 // A conn is an open connection between two nodes, after the handshake.
 type conn struct {
@@ -67,8 +59,7 @@ type conn struct {
 
 	mu      sync.Mutex
 	control []byte // frames of the protocol itself, which go first
-	queue   []*chunk
-	queued  int
+	queue   sendq.Queue
 	closed  atomic.Bool // set with mu held
 	wake    chan struct{}
 	done    chan struct{}
@@ -88,6 +79,7 @@ type conn struct {
 
 func (r *Relay) newConn(s *stream, t *tls.Conn, reader *bufio.Reader) *conn {
 	c := &conn{relay: r, stream: s, tls: t, reader: reader, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	c.queue.Budget = r.budget
 	c.node = t.ConnectionState().PeerCertificates[0].Subject.CommonName
 	c.manager = isManager(t.ConnectionState().PeerCertificates[0])
 	c.opened = r.now()
@@ -115,8 +107,7 @@ func (c *conn) close() {
 	}
 	close(c.done)
 	_ = c.stream.Close()
-	c.relay.release(c.queue, &c.relay.stats.closed)
-	c.queue = nil
+	c.relay.stats.closed.Add(uint64(c.queue.Discard()))
 }
 
 // enqueue copies a packet to the connection's queue. It returns the counter of the reason
@@ -125,34 +116,26 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 	now := c.relay.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := headerLen + len(b)
-	switch {
-	case c.closed.Load():
+	if c.closed.Load() {
 		return &c.relay.stats.closed
-	case c.queued+n > maxQueued:
+	}
+	if c.queue.ShouldDrop(len(b)) {
 		c.relay.overloaded.Store(now)
 		return &c.relay.stats.queueFull
 	}
-	var last *chunk
-	if len(c.queue) > 0 {
-		last = c.queue[len(c.queue)-1]
-	}
-	if last == nil || len(last.b)+n > chunkLen {
-		if c.relay.chunks.Add(1) > maxChunks {
-			c.relay.chunks.Add(-1)
-			c.relay.overloaded.Store(now)
+	last, err := c.queue.Tail(headerLen+len(b), time.Duration(now))
+	if err != nil {
+		c.relay.overloaded.Store(now)
+		if errors.Is(err, sendq.ErrBudget) {
 			return &c.relay.stats.memory
 		}
-		last = chunks.Get().(*chunk)
-		c.queue = append(c.queue, last)
+		return &c.relay.stats.queueFull
 	}
-	last.b = append(appendHeader(last.b, kind, addr, len(b)), b...)
+	last.Frames = append(appendHeader(last.Frames, kind, addr, len(b)), b...)
+	last.Packets++
 	if forwarded {
-		last.forwarded++
-	} else {
-		last.own++
+		last.Forwarded++
 	}
-	c.queued += n
 	c.active.Store(now)
 	if kind&^attempts != Gossip {
 		c.busy.Store(now)
@@ -278,10 +261,13 @@ func (c *conn) write() error {
 		if c.suspect(now) {
 			c.relay.changed()
 		}
-		control, queue := c.take(now)
+		control, chunk := c.take(now)
 		c.writing.Store(now)
-		err := c.send(control, queue)
+		err := c.send(control, chunk)
 		c.writing.Store(0)
+		if chunk != nil {
+			c.release(chunk, err == nil)
+		}
 		if err != nil {
 			return err
 		}
@@ -316,8 +302,8 @@ func (c *conn) pause(now int64) time.Duration {
 	return time.Duration(max(0, c.nextPing(now)-now))
 }
 
-// take returns the frames that wait, with a ping if one is due.
-func (c *conn) take(now int64) (control []byte, queue []*chunk) {
+// take returns the control frames, with a ping if one is due, and the first chunk of packets or nil.
+func (c *conn) take(now int64) (control []byte, chunk *sendq.Chunk) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.waits.Load() == 0 && now >= c.nextPing(now) {
@@ -326,48 +312,38 @@ func (c *conn) take(now int64) (control []byte, queue []*chunk) {
 		c.pinged.Store(now)
 		c.waits.Store(now)
 	}
-	control, queue = c.control, c.queue
-	c.control, c.queue, c.queued = nil, nil, 0
-	return control, queue
+	control, c.control = c.control, nil
+	return control, c.queue.Pop(time.Duration(now))
 }
 
-func (c *conn) send(control []byte, queue []*chunk) error {
+func (c *conn) send(control []byte, chunk *sendq.Chunk) error {
 	_ = c.stream.SetWriteDeadline(time.Now().Add(deadAfter))
 	var err error
 	if len(control) > 0 {
 		_, err = c.tls.Write(control)
 	}
-	for i, q := range queue {
-		if err == nil {
-			_, err = c.tls.Write(q.b)
-		}
-		if err == nil {
-			err = c.stream.flush()
-		}
-		if err != nil {
-			c.relay.release(queue[i:], &c.relay.stats.closed)
-			return err
-		}
-		c.relay.stats.sent.Add(q.own)
-		c.relay.stats.forwarded.Add(q.forwarded)
-		q.own, q.forwarded = 0, 0
-		c.relay.release(queue[i:i+1], nil)
+	if err == nil && chunk != nil {
+		_, err = c.tls.Write(chunk.Frames)
 	}
-	if err == nil && len(queue) == 0 {
-		err = c.stream.flush()
+	if err != nil {
+		return err
 	}
-	return err
+	return c.stream.flush()
 }
 
-// release gives chunks back. Packets in them count as dropped for the given reason.
-func (r *Relay) release(queue []*chunk, dropped *atomic.Uint64) {
-	for _, q := range queue {
-		if dropped != nil {
-			dropped.Add(q.own + q.forwarded)
-		}
-		q.b, q.own, q.forwarded = q.b[:0], 0, 0
-		chunks.Put(q)
-		r.chunks.Add(-1)
+// release counts the packets of a chunk from take, and gives it back.
+func (c *conn) release(chunk *sendq.Chunk, written bool) {
+	if stats := &c.relay.stats; written {
+		stats.sent.Add(uint64(chunk.Packets - chunk.Forwarded))
+		stats.forwarded.Add(uint64(chunk.Forwarded))
+	} else {
+		stats.closed.Add(uint64(chunk.Packets))
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.queue.Release(chunk)
+	if !c.queue.Empty() {
+		c.kick()
 	}
 }
 

@@ -44,8 +44,8 @@
 //	| accepted connections               | 4,096; 4 for each node, the oldest ends    |
 //	| handshakes at a time               | 256; 64 from one address; 10 s each        |
 //	| bytes from one client              | 1 Gbit/s, bursts of 4 MiB                  |
-//	| packets waiting for one connection | 512 KiB, then new ones are dropped         |
-//	| packets waiting in all             | 128 MiB                                    |
+//	| packets waiting for one connection | 1 MiB; CoDel drops some before that        |
+//	| packets waiting in all             | 128 MiB; beyond that 128 KiB for each      |
 //	| packets waiting to be routed       | 512 KiB, 2 s                               |
 //	| payload                            | 9,216 bytes                                |
 //	| silence                            | 15 s after an unanswered ping              |

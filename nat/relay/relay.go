@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 // Kind is what a packet between two nodes belongs to.
@@ -52,10 +53,10 @@ type Relay struct {
 	start      time.Time
 	instance   uint64 // see helloMessage
 	stats      counters
-	chunks     atomic.Int64 // in the queues of all connections
+	budget     *sendq.Budget // of the queues of all connections
 	handshakes handshakes
 	active     atomic.Int64 // last packet sent or received, except gossip
-	overloaded atomic.Int64 // last packet for which a queue had no room
+	overloaded atomic.Int64 // last packet that a queue dropped
 	clients    clients
 	wake       chan struct{} // for maintain
 	tasks      sync.WaitGroup
@@ -87,7 +88,7 @@ func New(cfg Config) *Relay {
 	}
 	return &Relay{
 		cfg: cfg, log: cfg.Log, start: time.Now().Add(-time.Hour), wake: make(chan struct{}, 1),
-		instance: rand.Uint64() | 1, refusing: make(map[netip.AddrPort]int64),
+		instance: rand.Uint64() | 1, budget: sendq.NewBudget(queueBudget), refusing: make(map[netip.AddrPort]int64),
 		clients: clients{nodes: make(map[string][]*conn), addrs: make(map[netip.Addr]*conn)},
 		links:   make(map[netip.AddrPort]*link), missing: make(map[missingKey]int64), waitingFor: make(map[netip.Addr]int),
 	}

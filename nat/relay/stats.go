@@ -23,7 +23,7 @@ type Stats struct {
 type Dropped struct {
 	NoRoute   uint64 // no relay knows the destination
 	Expired   uint64 // waited too long for a connection
-	QueueFull uint64 // the connection is slower than the packets
+	QueueFull uint64 // the connection is slower than the packets: its queue is full, or its delay lasts
 	Memory    uint64 // the queues of all connections together are full
 	Closed    uint64 // the connection ended before they were written
 	Invalid   uint64 // too long, or of an unknown kind
@@ -49,7 +49,7 @@ func (r *Relay) Stats() Stats {
 	}
 }
 
-// Overloaded reports whether a queue has lacked room for a packet within the given time.
+// Overloaded reports whether a queue has dropped a packet within the given time.
 func (r *Relay) Overloaded(within time.Duration) bool {
 	last := r.overloaded.Load()
 	return last != 0 && r.now()-last < int64(within)

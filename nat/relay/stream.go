@@ -4,10 +4,10 @@ import (
 	"context"
 	"net"
 	"sync"
-	"syscall"
 
-	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 
 var (
 	largeBuffers = sync.Pool{New: func() any { return new([largeRead]byte) }}
-	writeBuffers = sync.Pool{New: func() any { b := make([]byte, 0, chunkLen+chunkLen/8); return &b }}
+	writeBuffers = sync.Pool{New: func() any { b := make([]byte, 0, sendq.ChunkLen*9/8); return &b }}
 )
 
 // stream is the connection below TLS. TLS reads and writes single records; stream turns
@@ -36,16 +36,8 @@ type stream struct {
 	written *[]byte // nil: nothing
 }
 
-// newStream bounds what the kernel queues beyond the congestion window, so that pings stay
-// quick while much is sent.
 func newStream(nc net.Conn) *stream {
-	if sc, ok := nc.(syscall.Conn); ok {
-		if raw, err := sc.SyscallConn(); err == nil {
-			_ = raw.Control(func(fd uintptr) {
-				_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, 2*chunkLen)
-			})
-		}
-	}
+	sendq.LimitUnsent(nc)
 	return &stream{Conn: nc}
 }
 

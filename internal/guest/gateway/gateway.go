@@ -27,6 +27,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 const (
@@ -82,7 +83,7 @@ type Gateway struct {
 	views    *views
 	door     *door
 	upkeep   *upkeep
-	budget   *wire.Budget
+	budget   *sendq.Budget
 	past     wire.Counters // of sessions that have ended, and of datagrams for none
 	started  time.Time
 
@@ -101,7 +102,7 @@ type Gateway struct {
 // New returns a gateway that does nothing before Run.
 func New(cfg Config) *Gateway {
 	g := &Gateway{
-		cfg: cfg, log: cfg.Log, registry: newRegistry(), door: newDoor(), budget: wire.NewBudget(queueBudget),
+		cfg: cfg, log: cfg.Log, registry: newRegistry(), door: newDoor(), budget: sendq.NewBudget(queueBudget),
 		started: time.Now(), outdated: make(chan struct{}, 1),
 		sessions: make(map[string]*session), replacements: make(map[string]*Replacement),
 	}

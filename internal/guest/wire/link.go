@@ -9,6 +9,8 @@ import (
 	"io"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
 // Frames on the TLS connection: | type 1 | length 3 | payload |
@@ -52,7 +54,7 @@ type Config struct {
 	Deliver  func(frame []byte, packets int)
 	Counters *Counters
 	// Budget limits the send queues of many links together. It may be nil.
-	Budget *Budget
+	Budget *sendq.Budget
 }
 
 // A Link is one connection between a guest and a manager. One goroutine calls Read; all other methods
@@ -71,9 +73,9 @@ type Link struct {
 // New returns a link that uses only the TLS connection, until [Link.UseUDP].
 func New(cfg Config) *Link {
 	if cfg.Conn != nil { // tests of datagrams have none
-		limitUnsent(cfg.Conn)
+		sendq.LimitUnsent(cfg.Conn)
 	}
-	return &Link{cfg: cfg, born: time.Now()}
+	return &Link{cfg: cfg, born: time.Now(), queue: sendQueue{frames: sendq.Queue{Budget: cfg.Budget}}}
 }
 
 func (l *Link) now() int64 { return int64(time.Since(l.born)) }

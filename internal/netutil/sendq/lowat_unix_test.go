@@ -1,8 +1,9 @@
 //go:build linux || darwin
 
-package wire
+package sendq
 
 import (
+	"crypto/tls"
 	"net"
 	"testing"
 
@@ -10,8 +11,18 @@ import (
 )
 
 func TestKernelKeepsLittleUnsent(t *testing.T) {
-	guest, _ := newPair(t, nil)
-	raw, err := guest.cfg.Conn.NetConn().(*net.TCPConn).SyscallConn()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	conn, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	LimitUnsent(tls.Client(conn, nil))
+	raw, err := conn.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package wire
+package sendq
 
 import (
 	"math"
@@ -12,7 +12,7 @@ const (
 )
 
 // A codel decides when a queue drops a packet. TCP inside a TLS connection loses nothing by itself, so it
-// would keep the queue full and delay all other flows (bufferbloat). Times are since the link began.
+// would keep the queue full and delay all other flows (bufferbloat).
 type codel struct {
 	nextDrop time.Duration // 0: the delay is below the target
 	count    int           // drops since it has exceeded the target

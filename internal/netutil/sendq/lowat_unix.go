@@ -1,6 +1,6 @@
 //go:build linux || darwin
 
-package wire
+package sendq
 
 import (
 	"net"
@@ -12,9 +12,9 @@ import (
 // maxUnsent is how many bytes the kernel keeps beyond those in flight.
 const maxUnsent = 16 << 10
 
-// limitUnsent makes packets wait in the link's queue, where CoDel sees their delay, instead of in the
-// kernel's. Without it the link works, with more delay under load.
-func limitUnsent(conn net.Conn) {
+// LimitUnsent makes packets wait in the [Queue], where CoDel sees their delay, instead of in the
+// kernel's. Without it the queue works, with more delay under load.
+func LimitUnsent(conn net.Conn) {
 	for {
 		wrapper, ok := conn.(interface{ NetConn() net.Conn })
 		if !ok {

@@ -1,0 +1,32 @@
+package relay
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// A connection whose queue never fills still loses a packet when its delay lasts, and counts it.
+func TestStandingQueueDrops(t *testing.T) {
+	r := New(Config{Addr: server1})
+	c := &conn{relay: r}
+	packet := make([]byte, maxPayload)
+	for range 4 * 7 { // four chunks
+		if c.enqueue(Sealed, netip.Addr{}, packet, false) != nil {
+			t.Fatal("a drop before any delay")
+		}
+	}
+	for _, after := range []time.Duration{time.Second, 2 * time.Second} {
+		_, chunk := c.take(r.now() + int64(after))
+		c.release(chunk, true)
+	}
+	for range 2 {
+		r.enqueue(c, encap.NodeAddr("alice"), Sealed, packet)
+	}
+	s, waiting := r.Stats(), c.queue.Discard()
+	if s.Dropped != (Dropped{QueueFull: 1}) || s.Sent != 2*7 || waiting != 2*7+1 {
+		t.Errorf("%+v, and %d packets wait; want one drop", s, waiting)
+	}
+}
