@@ -100,14 +100,9 @@ func (p *swarmPort) accept(l *net.TCPListener) {
 
 // route passes a connection to the server of its protocol.
 func (p *swarmPort) route(socket *net.TCPConn) {
-	leave, ok := p.silent.Enter(socket.RemoteAddr().(*net.TCPAddr).AddrPort().Addr(), maxSilent, maxSilentOfAddr)
-	if !ok {
-		_ = socket.Close()
-		return
-	}
+	p.silent.Enter(socket, maxSilent, maxSilentOfAddr)
 	offered, conn, err := alpn.Peek(socket)
-	leave()
-	if err != nil {
+	if p.silent.Leave(socket) || err != nil {
 		_ = socket.Close()
 		return
 	}

@@ -42,7 +42,7 @@
 //	| limit                              | value                                      |
 //	|------------------------------------|--------------------------------------------|
 //	| accepted connections               | 4,096; 4 for each node, the oldest ends    |
-//	| handshakes at a time               | 256; 64 from one address; 10 s each        |
+//	| handshakes at a time               | 256; 64 from one address or /64; 10 s each |
 //	| bytes from one client              | 1 Gbit/s, bursts of 4 MiB                  |
 //	| packets waiting for one connection | 1 MiB; CoDel drops some before that        |
 //	| packets waiting in all             | 128 MiB; beyond that 128 KiB for each      |

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/gate"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
 )
 
@@ -54,7 +55,7 @@ type Relay struct {
 	instance   uint64 // see helloMessage
 	stats      counters
 	budget     *sendq.Budget // of the queues of all connections
-	handshakes handshakes
+	handshakes gate.Gate
 	active     atomic.Int64 // last packet sent or received, except gossip
 	overloaded atomic.Int64 // last packet that a queue dropped
 	clients    clients

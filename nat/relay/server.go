@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -67,10 +66,8 @@ func (r *Relay) serve(nc net.Conn) {
 // admit does the handshake with a client.
 func (r *Relay) admit(nc net.Conn) (*conn, error) {
 	seen := addrPort(nc.RemoteAddr())
-	if !r.handshakes.begin(seen.Addr()) {
-		return nil, errors.New("too many handshakes")
-	}
-	defer r.handshakes.end(seen.Addr())
+	r.handshakes.Enter(nc, maxHandshakes, maxAddrHandshakes)
+	defer r.handshakes.Leave(nc)
 	_ = nc.SetDeadline(time.Now().Add(handshakeTime))
 	own, err := r.cfg.Credentials()
 	if err != nil {
@@ -181,35 +178,4 @@ func addrPort(a net.Addr) netip.AddrPort {
 		return netip.AddrPort{}
 	}
 	return netip.AddrPortFrom(ap.Addr().Unmap().WithZone(""), ap.Port())
-}
-
-// handshakes counts the connections whose other end has not authenticated yet.
-type handshakes struct {
-	mu    sync.Mutex
-	count int
-	addrs map[netip.Addr]int
-}
-
-func (h *handshakes) begin(from netip.Addr) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.count >= maxHandshakes || h.addrs[from] >= maxAddrHandshakes {
-		return false
-	}
-	if h.addrs == nil {
-		h.addrs = make(map[netip.Addr]int)
-	}
-	h.count++
-	h.addrs[from]++
-	return true
-}
-
-func (h *handshakes) end(from netip.Addr) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.count--
-	h.addrs[from]--
-	if h.addrs[from] == 0 {
-		delete(h.addrs, from)
-	}
 }

@@ -57,25 +57,27 @@ func (g *Gateway) Accept(conn net.Conn) {
 	from := remote.Addr().Unmap().WithZone("")
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ctx.Err() == nil {
-		if leave, ok := g.door.enter(from); ok {
-			g.connections.Go(func() { g.serve(conn, from, leave) })
-			return
-		}
+	if g.ctx.Err() != nil || !g.door.enter(conn, from) {
+		_ = conn.Close()
+		return
 	}
-	_ = conn.Close()
+	g.connections.Go(func() { g.serve(conn, from) })
 }
 
-// serve runs a connection to its end. It calls leave when the other end is no stranger any more.
-func (g *Gateway) serve(conn net.Conn, from netip.Addr, leave func()) {
+// serve runs a connection that has entered the door to its end.
+func (g *Gateway) serve(conn net.Conn, from netip.Addr) {
 	defer conn.Close()
 	if tcp, ok := conn.(interface{ SetKeepAlive(bool) error }); ok {
 		_ = tcp.SetKeepAlive(false) // the link has its own
 	}
 	s, hello := g.handshake(conn, from)
-	leave()
+	evicted := g.door.pending.Leave(conn)
 	if s == nil {
-		g.door.count(refusedHandshake)
+		reason := refusedHandshake
+		if evicted {
+			reason = refusedBusy
+		}
+		g.door.count(reason)
 		return
 	}
 	defer s.link.Close()

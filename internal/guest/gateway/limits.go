@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"maps"
+	"net"
 	"net/netip"
 	"sync"
 	"time"
@@ -97,15 +98,15 @@ func newDoor() *door {
 	}
 }
 
-// enter admits a stranger to the handshake. If it does, the caller must call leave once.
-func (d *door) enter(from netip.Addr) (leave func(), ok bool) {
-	if d.addrHandshakes.of(gate.Source(from)).Allow() && d.handshakes.Allow() {
-		leave, ok = d.pending.Enter(from, maxPending, maxPendingOfAddr)
-	}
-	if !ok {
+// enter admits a stranger to the handshake, unless too many come. If it does, the caller must call
+// d.pending.Leave.
+func (d *door) enter(conn net.Conn, from netip.Addr) bool {
+	if !d.addrHandshakes.of(gate.Source(from)).Allow() || !d.handshakes.Allow() {
 		d.count(refusedBusy)
+		return false
 	}
-	return leave, ok
+	d.pending.Enter(conn, maxPending, maxPendingOfAddr)
+	return true
 }
 
 // count counts a connection that was refused for a reason, or accepted if there is none.

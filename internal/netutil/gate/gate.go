@@ -1,8 +1,10 @@
-// Package gate limits how many connections strangers have at the same time.
+// Package gate limits the pending handshakes of a port.
 package gate
 
 import (
+	"net"
 	"net/netip"
+	"slices"
 	"sync"
 )
 
@@ -14,36 +16,75 @@ func Source(addr netip.Addr) netip.Prefix {
 	return source
 }
 
-// A Gate counts connections. The zero value is ready, and it is safe for concurrent use.
+// A Gate holds the connections whose other end is not authenticated yet. It never refuses a new one,
+// or idle connections could close the port: it evicts an old one. The zero value is ready, and it is
+// safe for concurrent use.
 type Gate struct {
-	mu       sync.Mutex
-	total    int
-	bySource map[netip.Prefix]int
+	mu      sync.Mutex
+	pending []entry // the oldest first
+	sources map[netip.Prefix]*source
 }
 
-// Enter counts a connection, unless there are limit in all or sourceLimit of its [Source]. If it does, the
-// caller must call leave once.
-func (g *Gate) Enter(from netip.Addr, limit, sourceLimit int) (leave func(), ok bool) {
-	source := Source(from)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.total >= limit || g.bySource[source] >= sourceLimit {
-		return nil, false
-	}
-	if g.bySource == nil {
-		g.bySource = make(map[netip.Prefix]int)
-	}
-	g.total++
-	g.bySource[source]++
-	return func() { g.leave(source) }, true
+type entry struct {
+	conn net.Conn
+	from *source
 }
 
-func (g *Gate) leave(source netip.Prefix) {
+type source struct {
+	prefix  netip.Prefix
+	pending int
+}
+
+// Enter adds a connection. If its [Source] has more than sourceLimit then, Enter closes the oldest of
+// them. If there are more than limit in all, it closes the oldest of the source that has most, so that
+// a flood evicts its own connections. The caller must call [Gate.Leave].
+func (g *Gate) Enter(conn net.Conn, limit, sourceLimit int) {
+	if evicted := g.add(conn, limit, sourceLimit); evicted != nil {
+		_ = evicted.Close() // its handshake fails
+	}
+}
+
+func (g *Gate) add(conn net.Conn, limit, sourceLimit int) (evicted net.Conn) {
+	remote, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // all without an address are one source
+	prefix := Source(remote.Addr())
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.total--
-	g.bySource[source]--
-	if g.bySource[source] == 0 {
-		delete(g.bySource, source)
+	if g.sources == nil {
+		g.sources = make(map[netip.Prefix]*source)
 	}
+	from := g.sources[prefix]
+	if from == nil {
+		from = &source{prefix: prefix}
+		g.sources[prefix] = from
+	}
+	from.pending++
+	g.pending = append(g.pending, entry{conn, from})
+	if from.pending <= sourceLimit && len(g.pending) <= limit {
+		return nil
+	}
+	// A source above its limit has most. MaxFunc returns the first of equals.
+	evicted = slices.MaxFunc(g.pending, func(a, b entry) int { return a.from.pending - b.from.pending }).conn
+	g.removeLocked(evicted)
+	return evicted
+}
+
+// Leave removes a connection when its handshake has ended. It reports whether the gate has evicted it.
+func (g *Gate) Leave(conn net.Conn) (evicted bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.removeLocked(conn)
+}
+
+func (g *Gate) removeLocked(conn net.Conn) (found bool) {
+	i := slices.IndexFunc(g.pending, func(e entry) bool { return e.conn == conn })
+	if i < 0 {
+		return false
+	}
+	from := g.pending[i].from
+	g.pending = slices.Delete(g.pending, i, i+1)
+	from.pending--
+	if from.pending == 0 {
+		delete(g.sources, from.prefix)
+	}
+	return true
 }
