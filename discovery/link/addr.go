@@ -5,6 +5,8 @@ import (
 	"net/netip"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // mapped is the prefix of IPv4 addresses in the packets.
@@ -31,7 +33,7 @@ func fromInner(a netip.Addr) netip.Addr {
 }
 
 func toFull(a netip.AddrPort) tcpip.FullAddress {
-	return tcpip.FullAddress{NIC: nic, Addr: tcpip.AddrFrom16(toInner(a.Addr()).As16()), Port: a.Port()}
+	return stacklink.ToFull(netip.AddrPortFrom(toInner(a.Addr()), a.Port()))
 }
 
 // addrPort returns the address in gossip and the port of an address that gVisor has

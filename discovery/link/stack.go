@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"sync"
-	"time"
 
 	"gvisor.dev/gvisor/pkg/buffer"
-	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/link/channel"
@@ -16,6 +14,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // MTU is the maximum size of a packet in bytes: the minimum that IPv6 allows, so that
@@ -23,20 +23,13 @@ import (
 const MTU = 1280
 
 const (
-	nic = tcpip.NICID(1)
-
 	// sendQueue limits the packets that wait for send. More are lost, like on a wire.
 	sendQueue = 512
 	// maxStreams limits the simultaneous connections from other nodes. Each has up to
 	// tcpBufferMax bytes that were received and not read, and as many to send.
 	maxStreams       = 512
-	tcpBufferMin     = 4 << 10
 	tcpBufferDefault = 64 << 10
 	tcpBufferMax     = 256 << 10
-	udpBuffer        = 256 << 10
-
-	// timeWait is how long a port stays in TIME-WAIT.
-	timeWait = 2 * time.Second
 )
 
 // A Stack is one node's end of the link, with an open UDP port and a TCP port of the
@@ -79,50 +72,20 @@ func New(local netip.AddrPort, send func(to netip.Addr, packet []byte)) (*Stack,
 
 // open configures the stack and opens the ports.
 func (s *Stack) open() error {
-	if err := s.configure(); err != nil {
+	buffers := stacklink.TCPBuffers{Default: tcpBufferDefault, Max: tcpBufferMax}
+	if err := stacklink.ConfigureWith(s.stack, s.device, buffers); err != nil {
 		return err
 	}
-	if err := s.stack.CreateNIC(nic, s.device); err != nil {
-		return fmt.Errorf("interface: %s", err)
+	if err := stacklink.AddAddr(s.stack, s.inner, true); err != nil {
+		return err
 	}
-	s.stack.SetRouteTable([]tcpip.Route{{Destination: header.IPv6EmptySubnet, NIC: nic}})
 	addr := toFull(s.local)
-	if err := s.stack.AddProtocolAddress(nic, tcpip.ProtocolAddress{
-		Protocol:          ipv6.ProtocolNumber,
-		AddressWithPrefix: addr.Addr.WithPrefix(),
-	}, stack.AddressProperties{}); err != nil {
-		return fmt.Errorf("address: %s", err)
-	}
 	var err error
 	if s.listener, err = gonet.ListenTCP(s.stack, addr, ipv6.ProtocolNumber); err != nil {
 		return err
 	}
 	s.udp, err = gonet.DialUDP(s.stack, &addr, nil, ipv6.ProtocolNumber)
 	return err
-}
-
-func (s *Stack) configure() error {
-	sack, moderate := tcpip.TCPSACKEnabled(true), tcpip.TCPModerateReceiveBufferOption(true)
-	recovery := tcpip.TCPRecovery(0) // RACK would treat reordering as loss
-	wait := tcpip.TCPTimeWaitTimeoutOption(timeWait)
-	for _, o := range []tcpip.SettableTransportProtocolOption{
-		&sack, &moderate, &recovery, &wait,
-		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: tcpBufferDefault, Max: tcpBufferMax},
-		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: tcpBufferDefault, Max: tcpBufferMax},
-	} {
-		if err := s.stack.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {
-			return fmt.Errorf("TCP option %T: %s", o, err)
-		}
-	}
-	for _, o := range []any{
-		tcpip.SendBufferSizeOption{Min: tcpBufferMin, Default: udpBuffer, Max: udpBuffer},
-		tcpip.ReceiveBufferSizeOption{Min: tcpBufferMin, Default: udpBuffer, Max: udpBuffer},
-	} {
-		if err := s.stack.SetOption(o); err != nil {
-			return fmt.Errorf("option %T: %s", o, err)
-		}
-	}
-	return nil
 }
 
 // send passes the stack's packets to the function send until ctx ends.

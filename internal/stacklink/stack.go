@@ -38,15 +38,23 @@ const (
 	KeepAliveProbes = 5
 )
 
+// TCPBuffers are the first and the largest size in bytes of a TCP endpoint's buffers.
+type TCPBuffers struct{ Default, Max int }
+
 // Configure sets the options of s, and makes link its only interface and default route.
 func Configure(s *stack.Stack, link stack.LinkEndpoint) error {
+	return ConfigureWith(s, link, TCPBuffers{Default: TCPBufferDefault, Max: tcpBufferMax})
+}
+
+// ConfigureWith is [Configure] with other sizes of TCP's buffers.
+func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) error {
 	sack, moderate := tcpip.TCPSACKEnabled(true), tcpip.TCPModerateReceiveBufferOption(true)
 	recovery := tcpip.TCPRecovery(0) // RACK would treat reordering as loss
 	wait, retries := tcpip.TCPTimeWaitTimeoutOption(TimeWait), tcpip.TCPSynRetriesOption(synRetries)
 	for _, o := range []tcpip.SettableTransportProtocolOption{
 		&sack, &moderate, &recovery, &wait, &retries,
-		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: TCPBufferDefault, Max: tcpBufferMax},
-		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: TCPBufferDefault, Max: tcpBufferMax},
+		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: buffers.Max},
+		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: buffers.Max},
 	} {
 		if err := s.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {
 			return fmt.Errorf("TCP option %T: %s", o, err)
