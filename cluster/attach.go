@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -332,17 +333,16 @@ func (a *attachments) toRelease() []string {
 // releaseLoop releases addresses until ctx ends. It retries for as long as no manager
 // answers.
 func (a *attachments) releaseLoop(ctx context.Context) {
-	delay := time.Second
+	delay := backoff.New(time.Second, maxReleaseDelay)
 	for {
 		var retry <-chan time.Time
 		if len(a.toRelease()) > 0 {
-			retry = time.After(delay)
+			retry = time.After(delay.Next())
 		}
 		select {
 		case <-a.pending:
-			delay = time.Second
+			delay.Reset()
 		case <-retry:
-			delay = min(2*delay, maxReleaseDelay)
 		case <-ctx.Done():
 			return
 		}

@@ -7,6 +7,8 @@ import (
 	prometheus "github.com/grpc-ecosystem/go-grpc-prometheus"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // When a manager starts, SwarmKit requests the health of its control API and sleeps for
@@ -35,7 +37,7 @@ func waitServing(ctx context.Context, method string, req, reply any, cc *grpc.Cl
 	if !ok || request.Service != "ControlAPI" {
 		return invoke(ctx, method, req, reply, cc, opts...)
 	}
-	for pause := minHealthInterval; ; pause = min(2*pause, maxHealthInterval) {
+	for pause := backoff.New(minHealthInterval, maxHealthInterval); ; {
 		if err := invoke(ctx, method, req, reply, cc, opts...); err != nil {
 			return err
 		}
@@ -47,9 +49,7 @@ func waitServing(ctx context.Context, method string, req, reply any, cc *grpc.Cl
 			waitLeader(ctx, cc, invoke)
 			return nil
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pause.Wait(ctx) {
 			return ctx.Err()
 		}
 	}
@@ -60,8 +60,8 @@ func waitServing(ctx context.Context, method string, req, reply any, cc *grpc.Cl
 func waitLeader(ctx context.Context, cc *grpc.ClientConn, invoke grpc.UnaryInvoker) {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	for timeout := minHealthInterval; ctx.Err() == nil; timeout *= 2 {
-		try, cancel := context.WithTimeout(ctx, timeout)
+	for timeout := backoff.New(minHealthInterval, leaderTimeout); ctx.Err() == nil; {
+		try, cancel := context.WithTimeout(ctx, timeout.Next())
 		err := invoke(try, "/docker.swarmkit.v1.Control/ListClusters", &swarmapi.ListClustersRequest{}, &swarmapi.ListClustersResponse{}, cc)
 		cancel()
 		if err == nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -117,7 +118,7 @@ func hidesNodes(sw *spec.Swarm, n *swarmapi.Network) []string {
 func (a *networkAPI) waitAllocated(ctx context.Context, ctl swarmapi.ControlClient, id string, req *network.CreateRequest) (*swarmapi.Network, error) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
-	for pause := 2 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	for pause := backoff.New(2*time.Millisecond, 100*time.Millisecond); ctx.Err() == nil; pause.Wait(ctx) {
 		resp, err := ctl.GetNetwork(ctx, &swarmapi.GetNetworkRequest{NetworkID: id})
 		if err == nil && allocated(resp.Network) {
 			return resp.Network, nil
@@ -125,12 +126,6 @@ func (a *networkAPI) waitAllocated(ctx context.Context, ctl swarmapi.ControlClie
 		if err != nil && isNotFound(err) {
 			return nil, fmt.Errorf("network %s was removed while it was being created", req.Name)
 		}
-		select {
-		case <-time.After(pause):
-			continue
-		case <-ctx.Done():
-		}
-		break
 	}
 	removeCtx, cancelRemove := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancelRemove()

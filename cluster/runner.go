@@ -14,6 +14,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -166,7 +168,7 @@ func (r *runner) stop() error {
 // restarts the node after failures.
 func (r *runner) supervise(ctx context.Context) {
 	defer close(r.done)
-	delay := minRestartDelay
+	delays := backoff.New(minRestartDelay, maxRestartDelay)
 	for {
 		started := time.Now()
 		err := r.runOnce(ctx)
@@ -197,8 +199,9 @@ func (r *runner) supervise(ctx context.Context) {
 			return
 		}
 		if time.Since(started) > maxRestartDelay {
-			delay = minRestartDelay
+			delays.Reset()
 		}
+		delay := delays.Next()
 		switch {
 		case retry:
 			r.c.log.Warn("restarting the swarm node", "error", err, "delay", delay)
@@ -212,7 +215,6 @@ func (r *runner) supervise(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		delay = min(2*delay, maxRestartDelay)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -17,22 +19,21 @@ const (
 
 // keepJoined keeps this node in the same gossip cluster as the managers.
 func (l *loop) keepJoined(ctx context.Context, g *gossip) {
-	pause := minJoinInterval
+	pause := backoff.New(minJoinInterval, maxJoinInterval)
 	for ctx.Err() == nil {
 		wait, nodeLeft := joinCheckInterval, l.nodeLeft
 		if l.joinOnce(ctx, g) {
-			pause = minJoinInterval
+			pause.Reset()
 		} else {
-			wait, nodeLeft = pause, nil
-			pause = min(2*pause, maxJoinInterval)
+			wait, nodeLeft = pause.Next(), nil
 		}
 		select {
 		case <-ctx.Done():
 		case <-l.joinNow:
-			pause = minJoinInterval
+			pause.Reset()
 		case <-nodeLeft:
 			// Memberlist reports a leave before NetworkDB has removed the node.
-			sleep(ctx, minJoinInterval)
+			backoff.Sleep(ctx, minJoinInterval)
 		case <-time.After(wait):
 		}
 	}
@@ -91,15 +92,5 @@ func (l *loop) noteReached() {
 			n.learningUntil = time.Now().Add(learningTimeout)
 			l.markDirty(id)
 		}
-	}
-}
-
-// sleep waits for d, and reports whether ctx is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

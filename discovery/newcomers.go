@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // NetworkDB sends an entry for about a second, to the nodes that it knows on the network, and these
@@ -36,7 +38,7 @@ var resyncDelays = [...]time.Duration{time.Second, 3 * time.Second}
 // resync makes sure that legacy nodes know this one, which has just joined.
 func (g *gossip) resync(ctx context.Context) {
 	for _, pause := range resyncDelays {
-		if sleep(ctx, pause) {
+		if backoff.Sleep(ctx, pause) {
 			g.db.Greet(ctx, maxSavedNodes)
 		}
 	}

@@ -17,6 +17,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -182,14 +184,14 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) erro
 	if l.unpack && !s.isUnpacked(l.diff) {
 		in.unpack(l.Digest != l.diff, l.diff)
 	}
-	delay, furthest := retryDelay, in.size
+	furthest := in.size
 	for failed := 0; ; {
 		err := s.fetchRest(ctx, r, l.Descriptor, in)
 		if err == nil {
 			return commitDownload(in, l.Digest)
 		}
 		if in.size > furthest { // a download that begins anew may break off at the same point
-			furthest, failed, delay = in.size, 0, retryDelay
+			furthest, failed = in.size, 0
 		}
 		failed++
 		if failed == downloadTries || !worthRetry(err) || ctx.Err() != nil {
@@ -200,11 +202,7 @@ func (s *Store) download(ctx context.Context, r *repository, l wantedLayer) erro
 			in.pause()
 			return fmt.Errorf("layer %s: %w", short(l.Digest), err)
 		}
-		select {
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
-		delay *= 2
+		backoff.Sleep(ctx, backoff.Delay(retryDelay, time.Minute, failed-1))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // busyInterval is the time between the checks of a path that waits for something.
@@ -161,17 +162,12 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	t.stopRelaying(p)
 	t.apply(p, now)
 	if p.anchor && status.State != Direct || status.UDPBlocked {
-		p.due = now.Add(backoff(recheckDelay, p.rechecks, maxRecheckDelay))
+		p.due = now.Add(backoff.Delay(recheckDelay, maxRecheckDelay, p.rechecks))
 		p.rechecks++
 	} else {
 		p.rechecks = 0
 	}
 	return true
-}
-
-// backoff returns first, doubled n times, up to limit.
-func backoff(first time.Duration, n int, limit time.Duration) time.Duration {
-	return min(first<<min(max(n, 0), 16), limit)
 }
 
 // ping sends a ping. With a size other than 0 it probes the MTU with a datagram of that size.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -47,7 +48,7 @@ func (t *Traversal) searchIfDue(p *peer, now time.Time) {
 	}
 	if !now.Before(s.next) {
 		s.tries++
-		s.next, s.forced = now.Add(backoff(searchDelay, s.tries-firstSearches, maxSearchDelay)), false
+		s.next, s.forced = now.Add(backoff.Delay(searchDelay, maxSearchDelay, s.tries-firstSearches)), false
 		t.sendCandidates(p, kindCall, now)
 		t.punch(p, now)
 	}

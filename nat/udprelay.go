@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -43,7 +44,7 @@ func (t *Traversal) requestRelay(p *peer, now time.Time) {
 		t.stopRelaying(p)
 		*u = udpRelay{relay: by, route: &route{via: dataplane.Via{To: to, Relayed: true}}}
 	}
-	wait := backoff(pingInterval, u.unanswered-firstRelayRequests, relayRenewal)
+	wait := backoff.Delay(pingInterval, relayRenewal, u.unanswered-firstRelayRequests)
 	if u.inUse && u.unanswered == 0 {
 		wait = relayRenewal
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/client"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // An engine is a client for the API of a dockerd.
@@ -92,7 +94,7 @@ func (e *engine) network(ctx context.Context, id string) (string, error) {
 // waitContainer waits until an endpoint's container runs, and returns its name and its
 // aliases on that network.
 func (e *engine) waitContainer(ctx context.Context, endpoint string) (name string, aliases []string, err error) {
-	for pause := 20 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	for pause := backoff.New(20*time.Millisecond, time.Second); ; {
 		id, network, err := e.container(ctx, endpoint)
 		if err != nil {
 			return "", nil, err
@@ -107,9 +109,7 @@ func (e *engine) waitContainer(ctx context.Context, endpoint string) (name strin
 			}
 			return strings.TrimPrefix(c.Container.Name, "/"), aliases, nil
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !pause.Wait(ctx) {
 			return "", nil, fmt.Errorf("its container did not start: %w", ctx.Err())
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -53,7 +54,7 @@ func (h *Handshakes) Wait(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, maxHandshakeTime)
 	defer cancel()
 	for ctx.Err() == nil && h.pending(time.Now()) {
-		sys.Sleep(ctx, handshakeInterval)
+		backoff.Sleep(ctx, handshakeInterval)
 	}
 }
 

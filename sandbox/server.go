@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -124,7 +125,7 @@ func (s *Server) accept(ctx, served context.Context, g *errgroup.Group, from soc
 		c, err := from.AcceptUnix()
 		if scarce(err) {
 			s.log.Warn("sandbox connection not accepted", "error", err)
-			sys.Sleep(ctx, acceptRetry)
+			backoff.Sleep(ctx, acceptRetry)
 			continue
 		}
 		if err != nil && s.replaced(from) {

@@ -13,6 +13,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/nat/connect"
@@ -46,7 +47,7 @@ func noManager(cause error) error {
 // run keeps a connection until ctx or the guest's access ends.
 func (c *Client) run(ctx context.Context) {
 	defer c.networks.clear()
-	backoff, welcomed := minBackoff, false
+	delay, welcomed := backoff.New(minBackoff, maxBackoff), false
 	for round := 1; ; round++ {
 		began := time.Now()
 		s, err := c.open(ctx)
@@ -64,14 +65,13 @@ func (c *Client) run(ctx context.Context) {
 			c.setDisconnected(err, true)
 			return
 		case s != nil && time.Since(began) > stableAfter:
-			backoff = minBackoff
+			delay.Reset()
 		}
 		if s != nil {
 			c.log.Info("lost the connection to the manager", "manager", s.manager, "error", err)
 		}
 		c.setDisconnected(noManager(err), false)
-		c.pause(ctx, backoff)
-		backoff = min(2*backoff, maxBackoff)
+		c.pause(ctx, delay.Next())
 	}
 }
 
@@ -85,26 +85,16 @@ func (c *Client) isFinal(err error, round int) bool {
 }
 
 // pause waits with jitter, so that the guests of a restarted manager do not all come at once.
-func (c *Client) pause(ctx context.Context, backoff time.Duration) {
-	backoff = backoff/2 + rand.N(backoff/2)
-	least := min(backoff, wantedBackoff)
-	if !sleep(ctx, least) {
+func (c *Client) pause(ctx context.Context, delay time.Duration) {
+	delay = delay/2 + rand.N(delay/2)
+	least := min(delay, wantedBackoff)
+	if !backoff.Sleep(ctx, least) {
 		return
 	}
 	select {
 	case <-ctx.Done():
 	case <-c.retry:
-	case <-time.After(backoff - least):
-	}
-}
-
-// sleep reports false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
+	case <-time.After(delay - least):
 	}
 }
 

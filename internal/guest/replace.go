@@ -11,6 +11,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
@@ -136,7 +137,7 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 	c.mu.Unlock()
 	for _, r := range all {
 		err := r.resume(ctx, s)
-		for cerrdefs.IsUnavailable(err) && r.Err() == nil && sleep(ctx, wantedBackoff) { // raft elects a leader
+		for cerrdefs.IsUnavailable(err) && r.Err() == nil && backoff.Sleep(ctx, wantedBackoff) { // raft elects a leader
 			err = r.resume(ctx, s)
 		}
 		if _, refused := errors.AsType[*wire.Error](err); refused && ctx.Err() == nil {

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
@@ -199,7 +200,7 @@ func (s *session) watch(ctx context.Context, fail func(error)) {
 		case <-s.suspect:
 			s.checkAddress(fail)
 		case <-s.activity:
-			if !sleep(ctx, suspectAfter) {
+			if !backoff.Sleep(ctx, suspectAfter) {
 				return
 			}
 			s.busy.Store(false)

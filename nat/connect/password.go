@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // ErrPassword reports that a proxy wants a password, or another one.
@@ -25,7 +27,7 @@ type refusal struct {
 	mu    sync.Mutex
 	proxy string // its URL, with the password
 	err   error
-	delay time.Duration
+	delay *backoff.Backoff
 	until time.Time
 }
 
@@ -50,11 +52,10 @@ func (r *refusal) note(proxy *url.URL, err error) {
 	case !errors.Is(err, ErrPassword):
 	case !same:
 		r.proxy, r.err = proxy.String(), err
-		r.delay = minRefusalDelay
-		r.until = time.Now().Add(r.delay)
+		r.delay = backoff.New(minRefusalDelay, maxRefusalDelay)
+		r.until = time.Now().Add(r.delay.Next())
 	case time.Now().After(r.until): // not a request that ran beside the refused one
-		r.delay = min(2*r.delay, maxRefusalDelay)
-		r.until = time.Now().Add(r.delay)
+		r.until = time.Now().Add(r.delay.Next())
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"os"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // controlPort is the router's port for PCP and NAT-PMP.
@@ -16,8 +18,8 @@ const controlPort = 5351
 // maxAnswer is the largest PCP message in bytes.
 const maxAnswer = 1100
 
-// firstRepeat is the time after which a request is repeated; it doubles each time (RFC 6886).
-const firstRepeat = 250 * time.Millisecond
+// A request is repeated with exponential backoff between these delays (RFC 6886).
+const firstRepeat, lastRepeat = 250 * time.Millisecond, 64 * time.Second
 
 // errForeign is a parser's error for a datagram that does not answer the request.
 var errForeign = errors.New("not an answer to this request")
@@ -33,9 +35,9 @@ func exchange[T any](ctx context.Context, p path, request []byte, parse func([]b
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	buf := make([]byte, maxAnswer)
-	for repeat := firstRepeat; ; repeat *= 2 {
+	for repeat := backoff.New(firstRepeat, lastRepeat); ; {
 		if _, err = conn.Write(request); err == nil {
-			err = conn.SetReadDeadline(time.Now().Add(repeat))
+			err = conn.SetReadDeadline(time.Now().Add(repeat.Next()))
 		}
 		for err == nil {
 			var n int

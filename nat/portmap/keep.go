@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // A keeper keeps one port mapped.
@@ -68,7 +70,7 @@ func (k *keeper) run(ctx context.Context) {
 	if k.announced, err = listenAnnouncements(ctx); err != nil {
 		k.log.Debug("not listening for announcements of the router", "error", err)
 	}
-	retry := k.firstRetry
+	retry := backoff.New(k.firstRetry, k.lastRetry)
 	for ctx.Err() == nil {
 		p, err := findPath(k.cfg)
 		var l lease
@@ -80,15 +82,15 @@ func (k *keeper) run(ctx context.Context) {
 		}
 		pause := l.lifetime / 2
 		if err == nil {
-			retry = k.firstRetry
+			retry.Reset()
 		} else {
 			k.log.Debug("no router maps the port", "port", k.cfg.Internal.Port(), "error", err)
 			k.ended()
-			pause, retry = retry, min(2*retry, k.lastRetry)
+			pause = retry.Next()
 		}
 		if moved := k.wait(ctx, p, pause); moved {
 			k.ended() // nothing is sent to the previous gateway: its address may belong to another machine here
-			retry = k.firstRetry
+			retry.Reset()
 		}
 	}
 }

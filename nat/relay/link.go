@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -149,19 +151,16 @@ func (r *Relay) checkLinksLocked(now int64) {
 // reconnectLoop keeps a link's connection while it is wanted. A connection that has stopped answering
 // stays until another one is open.
 func (r *Relay) reconnectLoop(l *link) {
-	delay := minRetry
+	delays := backoff.New(minRetry, maxRetry)
 	for {
 		c, ended := r.current(l)
 		if ended {
 			return
 		}
+		var err error
 		if c == nil {
-			var err error
 			if c, err = r.connect(l); err != nil {
 				r.log.Debug("relay: cannot connect", "relay", l.addr, "error", err)
-			}
-			if errors.Is(err, ErrUnsupported) && !r.isClient() {
-				delay = unsupportedRetry
 			}
 		}
 		if c != nil {
@@ -172,16 +171,19 @@ func (r *Relay) reconnectLoop(l *link) {
 			case <-r.ctx.Done():
 			}
 			if r.now()-c.opened > int64(stableTime) {
-				delay = minRetry
+				delays.Reset()
 				continue
 			}
+		}
+		delay := delays.Next()
+		if errors.Is(err, ErrUnsupported) && !r.isClient() {
+			delay = unsupportedRetry
 		}
 		select {
 		case <-r.ctx.Done():
 		case <-l.retry:
-			delay = minRetry
+			delays.Reset()
 		case <-time.After(delay):
-			delay = min(2*delay, maxRetry)
 		}
 	}
 }

@@ -61,7 +61,7 @@ type Container struct {
 	task     *workload.Task // in stateRunning
 	starting chan struct{}  // in stateStarting and stateRestarting: closed when it leaves them
 	timer    *time.Timer    // in stateRestartPlanned; nil if the node is about to resume it
-	delay    time.Duration  // before the last restart
+	attempts int            // restarts by the policy since the last long run
 	restarts int            // by clients, in progress
 	run      *run           // the current or next one
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
@@ -57,7 +58,8 @@ func (c *Container) becomeWantedLocked() {
 	case stateRestarting:
 		c.state = stateStarting // the start goes on
 	}
-	c.rec.Stopped, c.rec.RestartCount, c.delay = false, 0, 0
+	c.rec.Stopped = false
+	c.rec.RestartCount, c.attempts = 0, 0
 }
 
 // becomeUnwantedLocked records that a client wants the container to end, and cancels a planned
@@ -108,13 +110,13 @@ func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
 	restart := byPolicy && !stopping && c.removal == removalNone && c.rec.wantsRestart()
 	c.rec.Up = restart || byPolicy && stopping // the next run of the node restarts it
 	if restart {
-		c.delay = min(2*c.delay, lastRestartDelay)
-		if c.delay == 0 || ran >= restartReset {
-			c.delay = firstRestartDelay
+		if ran >= restartReset {
+			c.attempts = 0
 		}
+		c.attempts++
 		c.rec.RestartCount++
 		c.enterLocked(stateRestartPlanned)
-		c.timer = time.AfterFunc(c.delay, c.restart)
+		c.timer = time.AfterFunc(c.restartDelayLocked(), c.restart)
 	}
 	c.finishRunLocked()
 	return !restart && c.rec.HostConfig.AutoRemove && c.restarts == 0 && c.beginRemovalLocked()
@@ -171,4 +173,9 @@ func (rec *record) wantsRestart() bool {
 	default:
 		return p.IsAlways() || p.IsUnlessStopped()
 	}
+}
+
+// restartDelayLocked returns the delay before the latest restart by the policy.
+func (c *Container) restartDelayLocked() time.Duration {
+	return backoff.Delay(firstRestartDelay, lastRestartDelay, c.attempts-1)
 }

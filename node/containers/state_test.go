@@ -70,7 +70,7 @@ func TestRestartDelays(t *testing.T) {
 	delayAfter := func(ran time.Duration) time.Duration {
 		c.becomeRunningLocked(nil)
 		c.becomeExitedLocked(api.ExitStatus{FinishedAt: c.rec.StartedAt.Add(ran)})
-		return c.delay
+		return c.restartDelayLocked()
 	}
 	for _, ms := range []time.Duration{100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 51200, 60000, 60000} {
 		if got := delayAfter(time.Second); got != ms*time.Millisecond {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -128,14 +129,14 @@ func (m *Membership) Restart() <-chan string { return m.restart }
 // A reachability watches whether the membership's address still fits. One goroutine uses it.
 type reachability struct {
 	*Membership
-	delay time.Duration // before the next measurement but one
-	next  time.Time     // of the next measurement
-	moved time.Time     // since when the machine has another address; zero: it has not
+	delay *backoff.Backoff // between measurements
+	next  time.Time        // of the next measurement
+	moved time.Time        // since when the machine has another address; zero: it has not
 }
 
 // watchReachability runs until ctx ends.
 func (m *Membership) watchReachability(ctx context.Context) {
-	r := reachability{Membership: m, delay: minRemeasure, next: time.Now().Add(minRemeasure)}
+	r := reachability{Membership: m, delay: backoff.New(minRemeasure, maxRemeasure), next: time.Now().Add(minRemeasure)}
 	for {
 		reason, wait := r.check(ctx)
 		if reason != "" {
@@ -148,7 +149,8 @@ func (m *Membership) watchReachability(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-m.traverse.networkNews:
-			r.delay, r.next = minRemeasure, time.Time{}
+			r.delay.Reset()
+			r.next = time.Time{}
 		case <-m.traverse.linkNews:
 		case <-time.After(wait):
 		}
@@ -214,8 +216,7 @@ func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved 
 	if time.Now().Before(r.next) {
 		return "", time.Until(r.next)
 	}
-	r.next = time.Now().Add(r.delay)
-	r.delay = min(2*r.delay, maxRemeasure)
+	r.next = time.Now().Add(r.delay.Next())
 	if o.measure(ctx, addr) == reach.Reachable && o.editNATState(func(s *natState) { s.Local, s.Behind = addr, false }) == nil {
 		return "the managers reach this node at " + addr.String() + " now", minRemeasure
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -70,9 +71,9 @@ func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone 
 	if err != nil || len(ports) == 0 {
 		return
 	}
-	for wait := listenFirst; !listens(fs, ports); wait = min(2*wait, listenInterval) {
+	for wait := backoff.New(listenFirst, listenInterval); !listens(fs, ports); {
 		select {
-		case <-time.After(wait):
+		case <-time.After(wait.Next()):
 		case <-gone:
 			return
 		case <-ctx.Done():

@@ -179,16 +179,6 @@ func (db *DB) DeleteEntry(table, id, key string) error {
 	return db.NetworkDB.DeleteEntry(table, id, key)
 }
 
-// sleep waits for d, and reports whether ctx is still live.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // signal sends to a channel with room for one, unless it is full.
 func signal(ch chan<- struct{}) {
 	select {

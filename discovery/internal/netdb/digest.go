@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -112,7 +114,7 @@ func (db *DB) runDigests() {
 func (db *DB) awaitSilence(d time.Duration) bool {
 	for {
 		before := db.generation.Load()
-		if !sleep(db.ctx, d) {
+		if !backoff.Sleep(db.ctx, d) {
 			return false
 		}
 		if db.generation.Load() == before {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -90,11 +92,11 @@ func (db *DB) awaitRound(wait time.Duration, gossipers []*gossiper) bool {
 		case <-due:
 			return true
 		case <-received:
-			return sleep(db.ctx, coalesceDelay)
+			return backoff.Sleep(db.ctx, coalesceDelay)
 		case <-db.wakeRounds:
 			// Most messages are duplicates.
 			if slices.ContainsFunc(gossipers, (*gossiper).hasNews) {
-				return sleep(db.ctx, coalesceDelay)
+				return backoff.Sleep(db.ctx, coalesceDelay)
 			}
 			db.startFirstSyncs()
 		case <-db.ctx.Done():

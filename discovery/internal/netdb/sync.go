@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -188,7 +190,7 @@ func (db *DB) startFirstSyncs() {
 // ends with ctx, or when this node is alone on the network.
 func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 	tried := make(map[string]bool)
-	for delay := hedgeDelay; ; delay = min(2*delay, syncInterval) {
+	for delay := backoff.New(hedgeDelay, syncInterval); ; {
 		partner, ok := db.firstToAnswer(ctx, db.candidates(id, tried))
 		if !ok {
 			break
@@ -198,7 +200,7 @@ func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 		db.mu.Unlock()
 		tried[partner.Name] = true
 		go db.tryFirstSync(id, n, partner, knowsUs)
-		if !sleep(ctx, delay) {
+		if !delay.Wait(ctx) {
 			break
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
-	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // A Namespace is the network namespace of other processes, for example of a container.
@@ -227,7 +227,7 @@ func (n *Namespace) ended(ctx context.Context) <-chan struct{} {
 	process := n.process
 	go func() {
 		defer close(done)
-		for began := time.Now(); ctx.Err() == nil; sys.Sleep(ctx, checkInterval) {
+		for began := time.Now(); ctx.Err() == nil; backoff.Sleep(ctx, checkInterval) {
 			if process == nil && n.OneContainer && time.Since(began) < firstProcessTimeout {
 				process, _, _ = firstProcess(n.net, hasOwnRoot) // none yet
 			}

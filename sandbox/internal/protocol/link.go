@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -68,12 +69,13 @@ func (l *Link) Run(ctx context.Context, events chan<- LinkEvent) {
 			sys.CloseFDs(e.FDs)
 		}
 	}
-	wait := FirstRetry
+	retry := backoff.New(FirstRetry, lastRetry)
 	for attached := false; ctx.Err() == nil; {
 		e := l.attach(ctx)
 		switch {
 		case e.Message.Kind == NodeAttached:
-			attached, wait = true, FirstRetry
+			attached = true
+			retry.Reset()
 			report(e)
 			l.listen(ctx, e.Conn, report)
 			continue
@@ -81,8 +83,7 @@ func (l *Link) Run(ctx context.Context, events chan<- LinkEvent) {
 			report(e)
 			return
 		}
-		sys.Sleep(ctx, wait)
-		wait = min(2*wait, lastRetry)
+		retry.Wait(ctx)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -71,7 +72,7 @@ func (r *shim) drain(events <-chan protocol.LinkEvent) {
 	}
 	began := time.Now()
 	progress := began
-	wait := firstDrainCheck
+	checks := 0
 	for last := r.backlog(); !last.empty() && time.Since(began) < limit; {
 		if idle := time.Since(progress); idle > stall || last.sockets == 0 && idle > packetStall {
 			return
@@ -81,8 +82,8 @@ func (r *shim) drain(events <-chan protocol.LinkEvent) {
 			if r.drainEvent(e) {
 				return
 			}
-		case <-time.After(wait):
-			wait = min(2*wait, lastDrainCheck)
+		case <-time.After(backoff.Delay(firstDrainCheck, lastDrainCheck, checks)):
+			checks++
 		}
 		if now := r.backlog(); now != last {
 			last, progress = now, time.Now()

@@ -1,10 +1,8 @@
 package sys
 
 import (
-	"context"
 	"fmt"
 	"os"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -52,13 +50,5 @@ func CloseFDs(fds []int) {
 func ClosePIDFD(fd int) {
 	if fd >= 0 {
 		_ = unix.Close(fd)
-	}
-}
-
-// Sleep returns after d, or earlier if ctx ends.
-func Sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
 	}
 }
