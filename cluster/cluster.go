@@ -18,7 +18,6 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	"github.com/moby/swarmkit/v2/agent/secrets"
 	"github.com/moby/swarmkit/v2/api/genericresource"
-	"github.com/moby/swarmkit/v2/ca"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -262,10 +261,7 @@ func newCluster(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	// SwarmKit makes five attempts to get its first certificate, whatever the answer.
-	// Its default interval of two seconds is too long for a user with a wrong token. If
-	// the manager is absent, the runner retries anyway.
-	ca.GetCertRetryInterval = certRetryInterval
+	replaceGlobals()
 	c := compose(&localNode{cfg: cfg, log: cfg.Log, state: state, changed: make(chan struct{})})
 	routeLogs(cfg.Log, c.sessionFailed)
 	active.Store(c)

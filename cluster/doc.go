@@ -34,7 +34,10 @@
 // output returns through a manager's log broker (logs.go).
 //
 // SwarmKit and libnetwork keep process-wide state (the VXLAN port, logrus,
-// grpclog, the Prometheus registry), so a process runs one Cluster.
+// grpclog, the Prometheus registry), so a process runs one Cluster. Importing the
+// package changes none of it. The first [New] replaces gRPC's default resolver and
+// logger, among others, and gRPC has no lock for them: call it before other
+// goroutines use gRPC.
 //
 // # Goroutines
 //

@@ -1,23 +1,12 @@
 package cluster
 
-import (
-	"context"
-	"net/netip"
-	"strings"
-	"sync/atomic"
-
-	grpcprometheus "github.com/grpc-ecosystem/go-grpc-prometheus"
-	"google.golang.org/grpc"
-)
+import "net/netip"
 
 /* The entry
 
 SwarmKit knows managers by their advertised addresses. These may lead nowhere from a worker's network:
 a cloud server advertises a private address, or a manager has moved. The host and port by which the
 worker joined, its entry, is therefore tried for every manager; see managerResolver. */
-
-// active is the Cluster of this process, for gRPC's global hooks.
-var active atomic.Pointer[Cluster]
 
 // Entry returns the host and port by which this node joined, or was last told to find a manager. It
 // is empty for the node that started the swarm.
@@ -62,19 +51,6 @@ func (l *localNode) addrsOf(manager string, asManager bool) []string {
 func (l *localNode) ManagerError() error {
 	r, _ := l.current()
 	return r.snapshot().sessionErr
-}
-
-// SwarmKit's agent logs a failed session, but reports no new one. It asks for its assignments first
-// in each session, through this interceptor.
-func init() {
-	next := grpcprometheus.StreamClientInterceptor
-	grpcprometheus.StreamClientInterceptor = func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		stream, err := next(ctx, desc, cc, method, streamer, opts...)
-		if c := active.Load(); c != nil && err == nil && strings.HasSuffix(method, ".Dispatcher/Assignments") {
-			c.sessionOpened(cc, stream)
-		}
-		return stream, err
-	}
 }
 
 func (l *localNode) setSessionError(err error) {

@@ -8,11 +8,10 @@ import (
 	"strings"
 
 	"github.com/sirupsen/logrus"
-	"google.golang.org/grpc/grpclog"
 )
 
-// routeLogs redirects the logs of SwarmKit, libnetwork and gRPC to log. Their loggers
-// are global, so the latest Cluster gets all entries. It calls sessionFailed when the
+// routeLogs redirects the logs of SwarmKit and libnetwork to log. Their logger
+// is global, so the latest Cluster gets all entries. It calls sessionFailed when the
 // agent cannot open a session.
 func routeLogs(log *slog.Logger, sessionFailed func(error)) {
 	std := logrus.StandardLogger()
@@ -24,11 +23,17 @@ func routeLogs(log *slog.Logger, sessionFailed func(error)) {
 	hooks := make(logrus.LevelHooks)
 	hooks.Add(logHook{log.Handler(), sessionFailed})
 	std.ReplaceHooks(hooks)
+}
 
-	// gRPC logs each refused connection as an error. SwarmKit logs the important ones
-	// again, with their context.
-	grpcLog := slog.NewLogLogger(log.Handler(), slog.LevelDebug).Writer()
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, grpcLog))
+// grpcLog passes gRPC's errors to the active Cluster's log, at debug level: gRPC logs each refused
+// connection as an error. SwarmKit logs the important ones again, with their context.
+type grpcLog struct{}
+
+func (grpcLog) Write(b []byte) (int, error) {
+	if c := active.Load(); c != nil {
+		c.log.Debug("grpc", "error", strings.TrimSpace(string(b)))
+	}
+	return len(b), nil
 }
 
 // A logHook is a logrus hook that passes entries to an slog handler.

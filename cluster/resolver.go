@@ -1,31 +1,32 @@
 package cluster
 
 import (
+	"slices"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
 	"google.golang.org/grpc/resolver"
 
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
-// SwarmKit connects to managers with a dialer of its own, which knows one address and no proxies.
-// But gRPC first asks the resolver of the target for addresses, and this package replaces that one.
-func init() { resolver.Register(managerResolver{resolver.Get("passthrough")}) }
-
 // A managerResolver adds further addresses to that of a manager: the node's entry, and for each
 // address for which the environment names a proxy, a port of this process that leads there via the
 // proxy. gRPC tries the next one if an address fails, or has not completed TLS within 250 ms.
+//
+// SwarmKit connects to managers with a dialer of its own, which knows one address and no proxies.
+// But gRPC first asks the resolver of the target for addresses, and this one replaces the default.
 type managerResolver struct{ resolver.Builder }
 
 // Build implements [resolver.Builder].
 func (r managerResolver) Build(target resolver.Target, cc resolver.ClientConn, opts resolver.BuildOptions) (resolver.Resolver, error) {
-	if opts.DialCreds == nil || opts.DialCreds.Info().SecurityProtocol != "tls" {
-		return r.Builder.Build(target, cc, opts) // a socket of this node
+	c := active.Load()
+	if c == nil || !c.dialsManager(target.Endpoint(), opts) {
+		return r.Builder.Build(target, cc, opts)
 	}
 	own, ok := opts.DialCreds.(*ca.MutableTLSCreds)
-	addrs, asManager := []string{target.Endpoint()}, ok && own.Role() == ca.ManagerRole
-	if c := active.Load(); c != nil && portOf(addrs[0]) != "" {
-		addrs = c.addrsOf(addrs[0], asManager || c.IsManager())
-	}
+	asManager := ok && own.Role() == ca.ManagerRole
+	addrs := c.addrsOf(target.Endpoint(), asManager || c.IsManager())
 	var tunnels tunnels
 	if !asManager { // managers have to reach each other
 		tunnels = openTunnels(addrs)
@@ -42,6 +43,20 @@ func (r managerResolver) Build(target resolver.Target, cc resolver.ClientConn, o
 		return nil, err
 	}
 	return tunnels, nil
+}
+
+// dialsManager tells this node's connections to managers from those to its own socket, and from those
+// of other users of gRPC in the process.
+func (l *localNode) dialsManager(addr string, opts resolver.BuildOptions) bool {
+	if opts.DialCreds == nil || opts.DialCreds.Info().SecurityProtocol != "tls" || portOf(addr) == "" {
+		return false
+	}
+	if _, own := opts.DialCreds.(*ca.MutableTLSCreds); own || opts.Authority == ca.ManagerRole || opts.Authority == ca.CARole {
+		return true
+	}
+	// The download of the swarm's root certificate names no server.
+	peers, _ := l.state.peers() // the start reports the error
+	return addr == l.Entry() || slices.ContainsFunc(peers, func(p swarmapi.Peer) bool { return p.Addr == addr })
 }
 
 // tunnels are those of one gRPC connection.

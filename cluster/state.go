@@ -18,7 +18,6 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
-	"go.etcd.io/etcd/server/v3/storage/wal"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
@@ -42,8 +41,6 @@ const (
 
 // stateFiles are the files and directories of a membership in the state directory.
 var stateFiles = []string{"certificates", "raft", "worker", peersFile, peersFile + atomicfile.TempSuffix, startFile, startFile + atomicfile.TempSuffix}
-
-func init() { wal.SegmentSizeBytes = walSegment }
 
 // A startConfig has the settings for a start of the SwarmKit node. The exported fields
 // are saved in the state directory for the next start.

@@ -1,6 +1,8 @@
 package netstack
 
 import (
+	"sync"
+
 	"gvisor.dev/gvisor/pkg/log"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
@@ -21,11 +23,14 @@ const (
 	firstStackPort = 18000
 )
 
-// gVisor would log single packets to standard error. They are counted instead.
-func init() {
+// SilenceLog turns off gVisor's logger, which is global and would log single packets to standard
+// error. They are counted instead. Each stack of this package calls it.
+func SilenceLog() { silenceLog() }
+
+var silenceLog = sync.OnceFunc(func() {
 	log.SetTarget(&log.MultiEmitter{})
 	log.SetLevel(log.Warning)
-}
+})
 
 // A Link connects a gVisor stack to a port of the switch.
 type Link = stacklink.Link
@@ -42,6 +47,7 @@ func NewLink(mtu int, send func(frames [][]byte)) *Link { return stacklink.NewLi
 // default route is link. A nil clock is the system's. The stack's goroutines end with
 // [stack.Stack.Destroy].
 func newStack(link stack.LinkEndpoint, clock tcpip.Clock) (*stack.Stack, error) {
+	SilenceLog()
 	s := stack.New(stack.Options{
 		Clock:              clock,
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},

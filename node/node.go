@@ -33,6 +33,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
 	"github.com/ovnd/ovnd/node/images"
@@ -111,6 +112,7 @@ func (n *Node) Down() { n.stopOnce.Do(func() { close(n.stopping) }) }
 // socket; a node that has left its swarm stays outside. Run may be called only once.
 func (n *Node) Run(ctx context.Context, ready func()) error {
 	n.started = time.Now()
+	netstack.SilenceLog() // for the stacks of gossip and guests too
 	dirs, err := config.OpenFolders(&n.cfg, n.paths)
 	if err != nil {
 		return err
