@@ -18,6 +18,7 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	"github.com/moby/swarmkit/v2/agent/secrets"
 	"github.com/moby/swarmkit/v2/api/genericresource"
+	"github.com/moby/swarmkit/v2/manager"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -239,6 +240,9 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	if _, err := genericresource.Parse(cfg.Resources); err != nil {
 		return nil, fmt.Errorf("--node-generic-resource: %w", err)
+	}
+	if _, err := fieldsOf(new(manager.Manager)); err != nil {
+		return nil, err
 	}
 	if !inProcess.CompareAndSwap(false, true) {
 		return nil, errors.New("this process already has a Cluster, and can have one only")

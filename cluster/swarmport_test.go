@@ -1,25 +1,22 @@
 package cluster
 
 import (
-	"net"
 	"net/netip"
-	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/swarmkit/v2/manager"
-	"google.golang.org/grpc"
 )
 
-// TestManagerFields holds what remoteServer relies on against SwarmKit.
 func TestManagerFields(t *testing.T) {
-	for name, want := range map[string]reflect.Type{
-		"server":         reflect.TypeFor[*grpc.Server](),
-		"remoteListener": reflect.TypeFor[chan net.Listener](),
-	} {
-		if f, ok := reflect.TypeFor[manager.Manager]().FieldByName(name); !ok || f.Type != want {
-			t.Errorf("SwarmKit's manager has no field %s of type %s", name, want)
+	if _, err := fieldsOf(new(manager.Manager)); err != nil {
+		t.Error(err)
+	}
+	_, err := fieldsOf(&struct{ server int }{})
+	for _, name := range []string{"raftNode", "server", "remoteListener"} {
+		if err == nil || !strings.Contains(err.Error(), "no field "+name) {
+			t.Errorf("%v, want an error that names %s", err, name)
 		}
 	}
 }

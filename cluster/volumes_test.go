@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -10,18 +9,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/swarmkit/v2/manager"
-	"github.com/moby/swarmkit/v2/manager/state/raft"
 
 	"github.com/ovnd/ovnd/cluster/spec"
 )
-
-func TestRaftIsWhereItWas(t *testing.T) {
-	field, ok := reflect.TypeFor[manager.Manager]().FieldByName("raftNode")
-	if !ok || field.Type != reflect.TypeFor[*raft.Node]() {
-		t.Fatal("SwarmKit's manager has no field raftNode: follow it in raftOf, or keep the previous version")
-	}
-}
 
 func pinnedService(name, volume string, replicas uint64) swarm.ServiceSpec {
 	s := testService(name, "sleep@sha256:"+strings.Repeat("0", 64), replicas) // only images have volumes

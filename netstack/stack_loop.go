@@ -90,7 +90,12 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 		l.sockets.close()
 		return nil, err
 	}
-	l.listener, l.waits.stack = inline.NewListener(l.stack, stacklink.TCPBufferDefault), l.stack
+	if l.listener, err = inline.NewListener(l.stack, stacklink.TCPBufferDefault); err != nil {
+		l.stack.Destroy()
+		l.sockets.close()
+		return nil, err
+	}
+	l.waits.stack = l.stack
 	l.running.Go(l.run)
 	l.running.Go(l.sockets.run)
 	l.running.Go(func() { l.out.run(l.done) })

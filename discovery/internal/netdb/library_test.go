@@ -11,14 +11,10 @@ import (
 	"maps"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/hashicorp/memberlist"
 )
 
 const (
@@ -138,35 +134,6 @@ func TestSameAsLibraries(t *testing.T) {
 	} {
 		if got := strings.Count(theirs[c.name].source, c.text); got != c.count {
 			t.Errorf("%s has %q %d times, want %d", c.name, c.text, got, c.count)
-		}
-	}
-}
-
-func TestMirrorsRefusesOtherLayouts(t *testing.T) {
-	t.Parallel()
-	type longer struct {
-		memberlist.Node
-		Incarnation uint32
-		State       memberlist.NodeStateType
-		StateChange time.Time
-		added       bool //nolint:unused // it changes the size
-	}
-	type moved struct {
-		added int //nolint:unused // it changes the offset
-		memberlist.Node
-	}
-	for _, c := range []struct {
-		ours, theirs any
-		want         bool
-	}{
-		{[]*failedNode{}, []*longer{}, true},
-		{[]*nodeState{}, []*longer{}, false},
-		{[]*failedNode{}, []*moved{}, false},
-		{map[string]*failedNode{}, map[int]*failedNode{}, false},
-		{uint64(0), uint32(0), false},
-	} {
-		if got := mirrors(reflect.TypeOf(c.ours), reflect.TypeOf(c.theirs)); got != c.want {
-			t.Errorf("%T mirrors %T: %t, want %t", c.ours, c.theirs, got, c.want)
 		}
 	}
 }

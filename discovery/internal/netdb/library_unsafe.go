@@ -3,14 +3,15 @@ package netdb
 import (
 	"context"
 	"errors"
-	"fmt"
 	"reflect"
 	"sync"
 	"time"
-	"unsafe"
+	_ "unsafe" // for go:linkname
 
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 /* Unexported names of memberlist and NetworkDB
@@ -64,83 +65,38 @@ type internals struct {
 	networkNodes map[string][]string
 }
 
+// internalsOf reads the fields. Values of network and nodeState are copied for the libraries, so these
+// types must be whole.
 func internalsOf(db *networkdb.NetworkDB) (*internals, error) {
 	lib := new(internals)
 	err := errors.Join(
-		read(&lib.members, db, "memberlist"),
-		read(&lib.cancelTimers, db, "cancelCtx"),
-		read(&lib.networkBroadcasts, db, "networkBroadcasts"),
-		read(&lib.nodeBroadcasts, db, "nodeBroadcasts"),
-		read(&lib.failedNodes, db, "failedNodes"),
-		read(&lib.networks, db, "thisNodeNetworks"),
-		read(&lib.networkNodes, db, "networkNodes"),
+		private.Read(&lib.members, db, "memberlist"),
+		private.Read(&lib.cancelTimers, db, "cancelCtx"),
+		private.Read(&lib.networkBroadcasts, db, "networkBroadcasts"),
+		private.Read(&lib.nodeBroadcasts, db, "nodeBroadcasts"),
+		private.Read(&lib.failedNodes, db, "failedNodes"),
+		private.Read(&lib.networks, db, "thisNodeNetworks", reflect.TypeFor[network]()),
+		private.Read(&lib.networkNodes, db, "networkNodes"),
 	)
 	if err != nil {
 		return nil, err
 	}
 	return lib, errors.Join(
-		read(&lib.config, lib.members, "config"),
-		read(&lib.broadcasts, lib.members, "broadcasts"),
-		locate(&lib.nodeLock, lib.members, "nodeLock"),
-		locate(&lib.nodes, lib.members, "nodes"),
+		private.Read(&lib.config, lib.members, "config"),
+		private.Read(&lib.broadcasts, lib.members, "broadcasts"),
+		private.Locate(&lib.nodeLock, lib.members, "nodeLock"),
+		private.Locate(&lib.nodes, lib.members, "nodes", reflect.TypeFor[nodeState]()),
 	)
 }
 
 // setTransport makes NetworkDB use the transport t.
 func setTransport(conf *networkdb.Config, t memberlist.Transport) error {
 	var field *memberlist.Transport
-	if err := locate(&field, conf, "transport"); err != nil {
+	if err := private.Locate(&field, conf, "transport"); err != nil {
 		return err
 	}
 	*field = t
 	return nil
-}
-
-// locate sets *to to the address of a field of the struct that owner points to.
-func locate[T any](to **T, owner any, name string) error {
-	field := reflect.ValueOf(owner).Elem().FieldByName(name)
-	if !field.IsValid() || !mirrors(reflect.TypeFor[T](), field.Type()) {
-		return fmt.Errorf("this version of %T has no field %s of type %v", owner, name, reflect.TypeFor[T]())
-	}
-	*to = (*T)(unsafe.Pointer(field.UnsafeAddr()))
-	return nil
-}
-
-// read copies a field of the struct that owner points to.
-func read[T any](to *T, owner any, name string) error {
-	var field *T
-	if err := locate(&field, owner, name); err != nil {
-		return err
-	}
-	*to = *field
-	return nil
-}
-
-// mirrors reports whether a value of type theirs can be used as one of type ours. A struct of
-// ours may lack fields at its end, except those that are copied for a library.
-func mirrors(ours, theirs reflect.Type) bool {
-	if ours == theirs || ours.Kind() != theirs.Kind() {
-		return ours == theirs
-	}
-	switch ours.Kind() {
-	case reflect.Uint64:
-		return true
-	case reflect.Map:
-		return ours.Key() == theirs.Key() && mirrors(ours.Elem(), theirs.Elem())
-	case reflect.Pointer, reflect.Slice:
-		return mirrors(ours.Elem(), theirs.Elem())
-	case reflect.Struct:
-		for a := range ours.Fields() {
-			b, ok := theirs.FieldByName(a.Name)
-			if !ok || len(b.Index) != 1 || a.Offset != b.Offset || !mirrors(a.Type, b.Type) {
-				return false
-			}
-		}
-		copied := ours == reflect.TypeFor[nodeState]() || ours == reflect.TypeFor[network]()
-		return !copied || ours.Size() == theirs.Size()
-	default:
-		return false
-	}
 }
 
 //go:linkname deschedule github.com/hashicorp/memberlist.(*Memberlist).deschedule

@@ -79,7 +79,6 @@ func TestSameAsGVisor(t *testing.T) {
 	}
 	files, _ := filepath.Glob(filepath.Join(strings.TrimSpace(string(dir)), "*.go"))
 	ours, theirs := declarationsOf(t, "gvisor_unsafe.go"), declarationsOf(t, files...)
-	delete(ours.signatures, "contextOf")
 	if len(ours.signatures) == 0 {
 		t.Error("gvisor_unsafe.go links to no function")
 	}

@@ -1,7 +1,6 @@
 package inline
 
 import (
-	"reflect"
 	_ "unsafe" // for go:linkname
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -21,11 +20,6 @@ type (
 	segment       struct{}
 	handshake     struct{ ep *tcp.Endpoint } // the first of gVisor's fields
 )
-
-// contextOf returns the state from which a forwarder creates endpoints.
-func contextOf(f *tcp.Forwarder) *listenContext {
-	return (*listenContext)(reflect.ValueOf(f).Elem().FieldByName("listen").UnsafePointer())
-}
 
 //go:linkname newIncomingSegment gvisor.dev/gvisor/pkg/tcpip/transport/tcp.newIncomingSegment
 func newIncomingSegment(stack.TransportEndpointID, tcpip.Clock, *stack.PacketBuffer) (*segment, error)

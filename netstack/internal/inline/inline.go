@@ -11,6 +11,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/private"
 )
 
 // A Listener answers SYNs to any address and port, like a [tcp.Forwarder].
@@ -20,8 +22,13 @@ type Listener struct {
 }
 
 // NewListener returns a listener whose connections have a receive buffer of window bytes.
-func NewListener(s *stack.Stack, window int) *Listener {
-	return &Listener{stack: s, context: contextOf(tcp.NewForwarder(s, window, 0, nil))}
+// The error names a field that this version of gVisor lacks.
+func NewListener(s *stack.Stack, window int) (*Listener, error) {
+	l := &Listener{stack: s}
+	if err := private.Read(&l.context, tcp.NewForwarder(s, window, 0, nil), "listen"); err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 // Accept answers a SYN and returns the new endpoint, in SYN-RECEIVED. queue gets an event when

@@ -1,0 +1,40 @@
+package private
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+type (
+	head   struct{ a int }
+	longer struct{ a, added int }
+	moved  struct{ added, a int }
+)
+
+func TestFields(t *testing.T) {
+	owner := &struct {
+		list  []*longer
+		moved *moved
+		byID  map[int]*head
+		count uint32
+	}{[]*longer{{7, 8}}, &moved{1, 2}, nil, 3}
+
+	var list []*head
+	var count *uint32
+	if err := errors.Join(Read(&list, owner, "list"), Locate(&count, owner, "count")); err != nil || list[0].a != 7 || count != &owner.count {
+		t.Fatalf("%v, %p, %v", list, count, err)
+	}
+	for field, err := range map[string]error{
+		"renamed": Read(new(int), owner, "renamed"),
+		"list":    Read(&list, owner, "list", reflect.TypeFor[head]()),
+		"moved":   Read(new(*head), owner, "moved"),
+		"byID":    Read(new(map[string]*head), owner, "byID"),
+		"count":   Read(new(uint64), owner, "count"),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "no field "+field+" ") {
+			t.Errorf("%s: %v, want an error that names the field", field, err)
+		}
+	}
+}

@@ -1,0 +1,56 @@
+// Package private reaches unexported fields of other libraries. If a version lacks one, the caller
+// gets an error that names it.
+package private
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"unsafe"
+)
+
+// Locate sets *to to the address of a field of the struct that owner points to. T is the field's type
+// or mirrors it: a struct of ours may lack fields at its end, unless it is one of whole.
+func Locate[T any](to **T, owner any, name string, whole ...reflect.Type) error {
+	field := reflect.ValueOf(owner).Elem().FieldByName(name)
+	if !field.IsValid() || !mirrors(reflect.TypeFor[T](), field.Type(), whole) {
+		return fmt.Errorf("this version of %T has no field %s of type %v", owner, name, reflect.TypeFor[T]())
+	}
+	*to = (*T)(unsafe.Pointer(field.UnsafeAddr()))
+	return nil
+}
+
+// Read is [Locate], but copies the field.
+func Read[T any](to *T, owner any, name string, whole ...reflect.Type) error {
+	var field *T
+	if err := Locate(&field, owner, name, whole...); err != nil {
+		return err
+	}
+	*to = *field
+	return nil
+}
+
+// mirrors reports whether a value of type theirs can be used as one of type ours.
+func mirrors(ours, theirs reflect.Type, whole []reflect.Type) bool {
+	if ours == theirs || ours.Kind() != theirs.Kind() {
+		return ours == theirs
+	}
+	switch ours.Kind() {
+	case reflect.Uint64:
+		return true
+	case reflect.Map:
+		return ours.Key() == theirs.Key() && mirrors(ours.Elem(), theirs.Elem(), whole)
+	case reflect.Pointer, reflect.Slice:
+		return mirrors(ours.Elem(), theirs.Elem(), whole)
+	case reflect.Struct:
+		for a := range ours.Fields() {
+			b, ok := theirs.FieldByName(a.Name)
+			if !ok || len(b.Index) != 1 || a.Offset != b.Offset || !mirrors(a.Type, b.Type, whole) {
+				return false
+			}
+		}
+		return !slices.Contains(whole, ours) || ours.Size() == theirs.Size()
+	default:
+		return false
+	}
+}
