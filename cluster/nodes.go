@@ -11,6 +11,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // nodeAPI manages the swarm's nodes.
@@ -132,3 +134,27 @@ func managerCounts(ctx context.Context, ctl swarmapi.ControlClient, self string)
 	}
 	return active, reachable, unreachable, nil
 }
+
+const (
+	// LabelWarnings is the engine label in which a node reports its health warnings, one a line.
+	LabelWarnings = model.LabelWarnings
+	// maxWarningsLen limits that label, in bytes.
+	maxWarningsLen = model.MaxWarningsLen
+)
+
+// setWarnings adds as many warnings to a node's labels as fit.
+func setWarnings(labels map[string]string, warnings []string) {
+	text := ""
+	for _, w := range warnings {
+		if len(text)+len(w) < maxWarningsLen {
+			text += w + "\n"
+		}
+	}
+	if text != "" {
+		labels[LabelWarnings] = strings.TrimSuffix(text, "\n")
+	}
+}
+
+// Warnings returns the health warnings that a node has reported to the managers, without control
+// characters.
+func Warnings(node swarm.Node) []string { return model.NodeWarnings(node) }
