@@ -222,14 +222,14 @@ func runBeside(ctx context.Context, args []string) error {
 	err := cmd.Run()
 	if e, ok := errors.AsType[*exec.ExitError](err); ok {
 		if e.ExitCode() >= 0 {
-			return &exitError{code: e.ExitCode()}
+			return exit(e.ExitCode(), "")
 		}
 		if st, ok := e.Sys().(syscall.WaitStatus); ok && st.Signaled() {
-			return &exitError{code: 128 + int(st.Signal())}
+			return exit(128+int(st.Signal()), "")
 		}
 	}
 	if errors.Is(err, exec.ErrNotFound) {
-		return &exitError{sandbox.ExitNotFound, err.Error()}
+		return exit(sandbox.ExitNotFound, err.Error())
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func startInBackground(ctx context.Context, args []string, joinToken string, pat
 	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
 	if joinToken != "" {
-		child.Env = append(child.Env, movedTokenEnv+"="+joinToken)
+		child.Env = append(child.Env, tokenarg.MovedEnv+"="+joinToken)
 	}
 	return runInBackground(ctx, child, paths)
 }

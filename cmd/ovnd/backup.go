@@ -33,7 +33,7 @@ are paused while they are copied. Images are not included.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM) // to remove the temporary file
 			defer stop()
-			return c.backUp(ctx, req, args[0])
+			return backUp(ctx, c, req, args[0])
 		},
 	}
 	flags := cmd.Flags()
@@ -43,7 +43,7 @@ are paused while they are copied. Images are not included.`,
 	return cmd
 }
 
-func (c *cli) backUp(ctx context.Context, req types.BackupRequest, file string) error {
+func backUp(ctx context.Context, c *cli, req types.BackupRequest, file string) error {
 	api, err := c.ovnd()
 	if err != nil {
 		return err

@@ -68,13 +68,13 @@ func (b *benchRun) here(ctx context.Context, run func(context.Context, bench.Pro
 		err = errors.Join(err, b.output.write(b.c, r))
 	}
 	if ctx.Err() != nil {
-		return &exitError{code: 128 + int(unix.SIGINT), text: "bench: interrupted"}
+		return exit(128+int(unix.SIGINT), "bench: interrupted")
 	}
 	return err
 }
 
-// commandLine returns the command that repeats this run.
-func (c *cli) commandLine() string {
+// repeatCommand returns the command that repeats this run.
+func repeatCommand(c *cli) string {
 	words := append(make([]string, 0, 1+len(c.args)), "ovnd")
 	for _, arg := range c.args {
 		words = append(words, shellQuote(arg))
@@ -90,7 +90,7 @@ func newBenchEncapCommand(c *cli) *cobra.Command {
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return run.here(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-				return bench.RunEncap(ctx, bench.EncapConfig{Timing: run.timing, Command: c.commandLine(), Progress: p})
+				return bench.RunEncap(ctx, bench.EncapConfig{Timing: run.timing, Command: repeatCommand(c), Progress: p})
 			})
 		},
 	}
@@ -115,7 +115,7 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
   ovnd bench path --subject ovnd-egress --baseline slirp4netns,pasta --test tcp,connect`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.Timing, cfg.Command = run.timing, c.commandLine()
+			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.Impairment.Loss, cfg.Impairment.Reorder = loss/100, reorder/100
 			if err := cfg.Check(); err != nil {
 				return err
@@ -165,7 +165,7 @@ func newBenchVIPCommand(c *cli) *cobra.Command {
 		Short: "Measure connections to a service: by its VIP, direct and proxied, and without VIP",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.Timing, cfg.Command = run.timing, c.commandLine()
+			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.MTUs, cfg.Subjects = []int{1500}, bench.VIPSubjects
 			if err := cfg.Check(); err != nil {
 				return err
@@ -191,7 +191,7 @@ func newBenchDNSCommand(c *cli) *cobra.Command {
 		Short: "Measure the DNS resolver of the sandboxes over loopback",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.Timing, cfg.Command = run.timing, c.commandLine()
+			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			if err := cfg.Check(); err != nil {
 				return err
 			}
@@ -214,7 +214,7 @@ func newBenchScaleCommand(c *cli) *cobra.Command {
 		Short: "Measure directory and forwarding table of large networks, and simulate their gossip",
 		Args:  noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.Timing, cfg.Command = run.timing, c.commandLine()
+			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			if err := cfg.Check(); err != nil {
 				return err
 			}

@@ -65,7 +65,7 @@ to the network.`,
 				defer f.Close() // Copy's writes have no buffer
 				out = f
 			}
-			return c.copyCapture(cmd, out, in, count)
+			return copyCapture(c, cmd, out, in, count)
 		},
 	}
 	flags := cmd.Flags()
@@ -79,7 +79,7 @@ to the network.`,
 
 // copyCapture copies a capture until it ends or the user interrupts it, and prints the
 // number of packets.
-func (c *cli) copyCapture(cmd *cobra.Command, out io.Writer, in io.Reader, count int) error {
+func copyCapture(c *cli, cmd *cobra.Command, out io.Writer, in io.Reader, count int) error {
 	packets, lost, err := capture.Copy(out, in, count)
 	if cmd.Context().Err() != nil {
 		err = nil

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -27,7 +28,7 @@ import (
 func childMain(kind string) {
 	if kind == "arguments" { // the arguments that other users see, then the token
 		cmdline, _ := os.ReadFile("/proc/self/cmdline")
-		fmt.Println(strings.Join(strings.Split(strings.TrimRight(string(cmdline), "\x00"), "\x00")[1:], " "), os.Getenv(movedTokenEnv))
+		fmt.Println(strings.Join(strings.Split(strings.TrimRight(string(cmdline), "\x00"), "\x00")[1:], " "), os.Getenv(tokenarg.MovedEnv))
 		os.Exit(0)
 	}
 	stop := make(chan os.Signal, 1)

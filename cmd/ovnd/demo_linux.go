@@ -76,7 +76,7 @@ func exitWith(code int) error {
 	if code == 0 {
 		return nil
 	}
-	return &exitError{code: code}
+	return exit(code, "")
 }
 
 func runDemo(ctx context.Context, c *cli, cfg demo.Config, asJSON bool) error {
@@ -104,7 +104,7 @@ func runDemo(ctx context.Context, c *cli, cfg demo.Config, asJSON bool) error {
 		fmt.Fprintln(c.out, "The nodes and their logs were removed: \"ovnd demo --keep\" keeps them.")
 	}
 	if !report.OK {
-		return &exitError{code: exitFailed}
+		return exit(exitFailed, "")
 	}
 	return nil
 }

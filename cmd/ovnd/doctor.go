@@ -11,7 +11,7 @@ import (
 
 // writeReport prints the result of `doctor` for a "node" or "guest". It returns an error if a check has
 // failed.
-func (c *cli) writeReport(report doctor.Report, subject string, asJSON bool) (err error) {
+func writeReport(c *cli, report doctor.Report, subject string, asJSON bool) (err error) {
 	if asJSON {
 		enc := json.NewEncoder(c.out)
 		enc.SetEscapeHTML(false)
@@ -21,7 +21,7 @@ func (c *cli) writeReport(report doctor.Report, subject string, asJSON bool) (er
 		err = printReport(c.out, report, subject)
 	}
 	if err == nil && !report.OK {
-		err = &exitError{code: exitFailed}
+		err = exit(exitFailed, "")
 	}
 	return err
 }

@@ -49,7 +49,7 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 			for _, m := range managers {
 				found = append(found, checkManager(cmd.Context(), swarmdir.ManagerAddr(m)))
 			}
-			return c.writeReport(doctor.NewReport(append(found, checkSSH())), "guest", asJSON)
+			return writeReport(c, doctor.NewReport(append(found, checkSSH())), "guest", asJSON)
 		},
 	}
 	cmd.Flags().StringSliceVar(&managers, "peer", nil, "Check the connection to this manager too (HOST or HOST:PORT)")

@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 )
 
 // doctorFlags are the flags of `doctor`.
@@ -61,10 +61,10 @@ func runDoctor(ctx context.Context, c *cli, f doctorFlags) error {
 	if err != nil {
 		return err
 	}
-	if cfg, err = c.describeNode(ctx, cfg); err != nil {
+	if cfg, err = describeNode(ctx, c, cfg); err != nil {
 		return err
 	}
-	return c.writeReport(doctor.Examine(ctx, cfg), "node", f.asJSON)
+	return writeReport(c, doctor.Examine(ctx, cfg), "node", f.asJSON)
 }
 
 // config reads the flags.
@@ -89,7 +89,7 @@ func (f *doctorFlags) config() (cfg doctor.Config, err error) {
 		cfg.Peers = append(cfg.Peers, peer)
 	}
 	// A build from a source tree without git history has no time.
-	if _, _, at := node.Build(); at != "" {
+	if _, _, at := buildinfo.Read(); at != "" {
 		if cfg.Built, err = time.Parse(time.RFC3339, at); err != nil {
 			return cfg, fmt.Errorf("time of this build: %w", err)
 		}
@@ -121,7 +121,7 @@ func parsePeer(s string) (p doctor.Peer, err error) {
 
 // describeNode adds the addresses and peers of the running node to cfg, if there is
 // one.
-func (c *cli) describeNode(ctx context.Context, cfg doctor.Config) (doctor.Config, error) {
+func describeNode(ctx context.Context, c *cli, cfg doctor.Config) (doctor.Config, error) {
 	paths, err := c.paths()
 	if err != nil {
 		return cfg, err

@@ -34,7 +34,7 @@ starts it again. "ovnd swarm leave" ends both.`,
 			}
 			err = stopByAPI(cmd.Context(), host)
 			if errors.Is(err, ovnd.ErrNoNode) && !c.hostGiven() {
-				return c.stopBySignal()
+				return stopBySignal(c)
 			}
 			if err == nil {
 				fmt.Fprintln(c.out, "Node stopped.")
@@ -68,7 +68,7 @@ func stopByAPI(ctx context.Context, host string) error {
 
 // stopBySignal stops a node whose socket is gone, for example because a logout emptied
 // $XDG_RUNTIME_DIR. It finds the process by the lock of the state directory.
-func (c *cli) stopBySignal() error {
+func stopBySignal(c *cli) error {
 	paths, err := c.paths()
 	if err != nil {
 		return err

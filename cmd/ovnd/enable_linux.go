@@ -30,7 +30,7 @@ of its last start and of the file that "ovnd config init" writes.`,
   ovnd --state-dir ~/n2 enable    # a second unit, for another node`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := c.unit()
+			u, err := unitOf(c)
 			if err != nil {
 				return err
 			}
@@ -48,7 +48,7 @@ func newDisableCommand(c *cli) *cobra.Command {
 of the swarm: "ovnd up" starts it again.`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			u, err := c.unit()
+			u, err := unitOf(c)
 			if err != nil {
 				return err
 			}
@@ -66,8 +66,8 @@ type unit struct {
 // lingerMark is a line of a unit for which lingering was turned on.
 const lingerMark = "# ovnd enable has turned lingering on.\n"
 
-// unit returns the unit of the node that the flags name.
-func (c *cli) unit() (*unit, error) {
+// unitOf returns the unit of the node that the flags name.
+func unitOf(c *cli) (*unit, error) {
 	config := configFile()
 	if config == "" {
 		return nil, errors.New("this user has no home directory for a systemd unit: set HOME")

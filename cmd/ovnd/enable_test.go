@@ -43,7 +43,7 @@ func TestEnable(t *testing.T) {
 	told := fakeSystemd(t, true)
 	dir := shortDir(t)
 	c := &cli{stateDir: dir, out: &strings.Builder{}, err: &strings.Builder{}}
-	u, err := c.unit()
+	u, err := unitOf(c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestEnableInVain(t *testing.T) {
 	if got.code != 1 || !strings.Contains(got.err, "Job failed") || !strings.Contains(got.err, "ovnd --state-dir "+dir+" up") {
 		t.Errorf("%+v", got)
 	}
-	u, err := (&cli{stateDir: dir}).unit()
+	u, err := unitOf(&cli{stateDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ invitation with --replace NAME.`,
 			if err = parseExpose(&req, args[0], args[1]); err != nil {
 				return err
 			}
-			return c.session(cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
+			return keepSession(c, cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
 				return api.OpenExpose(ctx, req)
 			}, func(s *ovnd.Session) {
 				if req.Replace {

@@ -40,12 +40,12 @@ declares.`,
 			if err != nil {
 				return err
 			}
-			return c.sessions(cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
+			return keepSessions(c, cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
 				if len(args) == 2 && len(reqs) == 2 && namesThisMachine(ctx, api, reqs[0], reqs[1]) {
 					reqs = reqs[1:]
 					reqs[0].Listen = args[0]
 				}
-				return c.openForwards(ctx, api, reqs)
+				return openForwards(ctx, c, api, reqs)
 			})
 		},
 	}
@@ -117,7 +117,7 @@ func namesThisMachine(ctx context.Context, api *ovnd.Client, first, second types
 }
 
 // openForwards opens all forwards, and prints them if that succeeds.
-func (c *cli) openForwards(ctx context.Context, api *ovnd.Client, reqs []types.ForwardRequest) (opened []*ovnd.Session, err error) {
+func openForwards(ctx context.Context, c *cli, api *ovnd.Client, reqs []types.ForwardRequest) (opened []*ovnd.Session, err error) {
 	var lines []string
 	for _, given := range reqs {
 		ports, err := declaredPorts(ctx, api, given)
@@ -125,7 +125,7 @@ func (c *cli) openForwards(ctx context.Context, api *ovnd.Client, reqs []types.F
 			return opened, err
 		}
 		for _, req := range ports {
-			s, err := c.openForward(ctx, api, req)
+			s, err := openForward(ctx, c, api, req)
 			if err != nil {
 				return opened, err
 			}
@@ -180,7 +180,7 @@ const (
 )
 
 // openForward opens one forward. Without a local address it takes the target's port if possible.
-func (c *cli) openForward(ctx context.Context, api *ovnd.Client, req types.ForwardRequest) (*ovnd.Session, error) {
+func openForward(ctx context.Context, c *cli, api *ovnd.Client, req types.ForwardRequest) (*ovnd.Session, error) {
 	if req.Listen != "" {
 		return api.OpenForward(ctx, req)
 	}

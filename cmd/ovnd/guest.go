@@ -56,14 +56,16 @@ func newGuestCommand(c *cli) *cobra.Command {
 	cmd := newGroup("guest", "Manage the machines that have joined by an invitation",
 		guests.newInspectCommand(c),
 		guests.newListCommand(c),
-		guests.newRemoveCommand(c, "End the access of one or more guests", c.removeGuest),
+		guests.newRemoveCommand(c, "End the access of one or more guests", func(ctx context.Context, api *ovnd.Client, ref string) error {
+			return removeGuest(ctx, c, api, ref)
+		}),
 	)
 	cmd.SuggestFor = []string{"guests"}
 	return cmd
 }
 
 // removeGuest ends a guest's access, and warns if the machine can join again.
-func (c *cli) removeGuest(ctx context.Context, api *ovnd.Client, ref string) error {
+func removeGuest(ctx context.Context, c *cli, api *ovnd.Client, ref string) error {
 	g, err := api.Guest(ctx, ref)
 	if err != nil {
 		return err

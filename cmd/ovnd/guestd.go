@@ -98,11 +98,11 @@ func (f *guestFlags) up(cmd *cobra.Command, c *cli, args []string) error {
 	context.AfterFunc(ctx, stop)
 	defer stop()
 	if !f.foreground {
-		start := guestStart{token: cfg.Token, given: given, stop: c.stopGuest}
+		start := guestStart{token: cfg.Token, given: given, stop: func(ctx context.Context, host string) error { return stopGuest(ctx, c, host) }}
 		if len(args) > 0 {
 			start.manager = args[0]
 		}
-		return c.upGuest(ctx, start)
+		return upGuest(ctx, c, start)
 	}
 	return runReporting(func(ready func()) error {
 		return daemon.Run(ctx, cfg, func(types.Status) {
@@ -134,7 +134,7 @@ func (f *guestFlags) guestConfig(c *cli, managers []string) (cfg daemon.Config, 
 	if cfg.DNSAddr, err = f.dnsAddr(); err != nil {
 		return cfg, err
 	}
-	cfg.Log, err = c.logger()
+	cfg.Log, err = newLogger(c)
 	return cfg, err
 }
 
@@ -172,7 +172,7 @@ again. "ovnd swarm leave" ends the access.`,
 				fmt.Fprintf(c.out, "No guest is running in %s.\n", paths.StateDir)
 				return nil
 			}
-			if err := c.stopGuest(cmd.Context(), paths.APIHost()); err != nil {
+			if err := stopGuest(cmd.Context(), c, paths.APIHost()); err != nil {
 				return err
 			}
 			fmt.Fprintln(c.out, "Guest stopped.")
@@ -182,7 +182,7 @@ again. "ovnd swarm leave" ends the access.`,
 }
 
 // stopGuest stops the guest of the state directory, by a signal if its socket is gone.
-func (c *cli) stopGuest(ctx context.Context, host string) error {
+func stopGuest(ctx context.Context, c *cli, host string) error {
 	paths, err := c.paths()
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ func (c *cli) tellHealth(ctx context.Context, host string) {
 
 // reconnect passes the manager of the command line, and the proxy of the environment, to a member
 // or guest that runs already.
-func (c *cli) reconnect(ctx context.Context, host, manager string) {
+func reconnect(ctx context.Context, c *cli, host, manager string) {
 	req := types.ReconnectRequest{
 		Manager: manager,
 		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),

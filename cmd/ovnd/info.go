@@ -58,7 +58,7 @@ func formatInfo(w io.Writer, data infoData, format string) error {
 	}
 	tmpl, err := templates.Parse(format)
 	if err != nil {
-		return &exitError{exitBadFormat, "template parsing error: " + err.Error()}
+		return exit(exitBadFormat, "template parsing error: "+err.Error())
 	}
 	err = tmpl.Execute(w, data)
 	fmt.Fprintln(w)

@@ -13,14 +13,8 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
-// See package tokenarg.
-const (
-	joinTokenEnv  = tokenarg.Env
-	movedTokenEnv = tokenarg.MovedEnv
-	hiddenToken   = tokenarg.Hidden
-
-	tokenFileHelp = `Read the join token from a file, "-" for standard input (env ` + joinTokenEnv + ` has the token itself)`
-)
+// tokenFileHelp is the help text of a flag for a file with a join token.
+const tokenFileHelp = `Read the join token from a file, "-" for standard input (env ` + tokenarg.Env + ` has the token itself)`
 
 // maxTokenFile limits a token file, in bytes. No join token is that long.
 const maxTokenFile = 4096
@@ -39,25 +33,25 @@ func (s *tokenSource) add(flags *pflag.FlagSet, name, usage, fileName string) {
 
 // given reports whether a token was given, without reading it.
 func (s *tokenSource) given() bool {
-	return s.value != "" || s.file != "" || os.Getenv(joinTokenEnv) != "" || os.Getenv(movedTokenEnv) != ""
+	return s.value != "" || s.file != "" || os.Getenv(tokenarg.Env) != "" || os.Getenv(tokenarg.MovedEnv) != ""
 }
 
 // peek returns the token, unless it is in a file.
 func (s *tokenSource) peek() string {
-	return strings.TrimSpace(cmp.Or(os.Getenv(movedTokenEnv), s.value, os.Getenv(joinTokenEnv)))
+	return strings.TrimSpace(cmp.Or(os.Getenv(tokenarg.MovedEnv), s.value, os.Getenv(tokenarg.Env)))
 }
 
 // read returns the join token, or "" if none was given, and removes it from the
 // environment of this process, so that no child inherits it.
 func (s *tokenSource) read(in io.Reader) (string, error) {
-	moved, env := takeEnv(movedTokenEnv), takeEnv(joinTokenEnv)
+	moved, env := takeEnv(tokenarg.MovedEnv), takeEnv(tokenarg.Env)
 	switch {
 	case moved != "":
 		return moved, nil
 	case s.value != "" && s.file != "":
 		return "", fmt.Errorf("%s and a file with a join token exclude each other", s.flag)
-	case s.value == hiddenToken:
-		return "", fmt.Errorf("%s: %s stands for a join token: give the token, which a manager prints with \"ovnd swarm join-token worker\"", s.flag, hiddenToken)
+	case s.value == tokenarg.Hidden:
+		return "", fmt.Errorf("%s: %s stands for a join token: give the token, which a manager prints with \"ovnd swarm join-token worker\"", s.flag, tokenarg.Hidden)
 	case s.value != "":
 		return s.value, nil
 	case s.file != "":
@@ -92,7 +86,7 @@ func readTokenFile(path string, in io.Reader) (string, error) {
 	}
 }
 
-var errNoManager = errors.New(joinTokenEnv + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + joinTokenEnv + " to start a new one")
+var errNoManager = errors.New(tokenarg.Env + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + tokenarg.Env + " to start a new one")
 
 func takeEnv(name string) string {
 	v := os.Getenv(name)

@@ -60,22 +60,22 @@ func TestTokenSources(t *testing.T) {
 		{name: "a file", source: tokenSource{file: "~/token"}, env: "SWMTKN-1-e", want: "SWMTKN-1-f"},
 		{name: "standard input", source: tokenSource{file: "-"}, want: "SWMTKN-1-i"},
 		{name: "the environment", env: " SWMTKN-1-e\n", want: "SWMTKN-1-e"},
-		{name: "moved from the arguments", source: tokenSource{value: hiddenToken}, moved: "SWMTKN-1-m", want: "SWMTKN-1-m"},
+		{name: "moved from the arguments", source: tokenSource{value: tokenarg.Hidden}, moved: "SWMTKN-1-m", want: "SWMTKN-1-m"},
 		{name: "read before", source: tokenSource{file: "-"}, moved: "SWMTKN-1-m", want: "SWMTKN-1-m"},
-		{name: "copied from ps", source: tokenSource{flag: "--join", value: hiddenToken}, fail: "--join: (hidden) stands for a join token"},
+		{name: "copied from ps", source: tokenSource{flag: "--join", value: tokenarg.Hidden}, fail: "--join: (hidden) stands for a join token"},
 		{name: "two", source: tokenSource{flag: "--join", value: "SWMTKN-1-w", file: "x"}, fail: "exclude each other"},
 		{name: "no file", source: tokenSource{file: dir + "/none"}, fail: "no such file"},
 		{name: "an empty file", source: tokenSource{file: dir + "/empty"}, fail: "is empty"},
 		{name: "two words", source: tokenSource{file: dir + "/two"}, fail: "more than a token"},
 		{name: "a long file", source: tokenSource{file: dir + "/long"}, fail: "more than a token"},
 	} {
-		t.Setenv(joinTokenEnv, tc.env)
-		t.Setenv(movedTokenEnv, tc.moved)
+		t.Setenv(tokenarg.Env, tc.env)
+		t.Setenv(tokenarg.MovedEnv, tc.moved)
 		got, err := tc.source.read(strings.NewReader("SWMTKN-1-i\n"))
 		if got != tc.want || (err != nil) != (tc.fail != "") || err != nil && !strings.Contains(err.Error(), tc.fail) {
 			t.Errorf("%s: %q, %v", tc.name, got, err)
 		}
-		if os.Getenv(joinTokenEnv)+os.Getenv(movedTokenEnv) != "" {
+		if os.Getenv(tokenarg.Env)+os.Getenv(tokenarg.MovedEnv) != "" {
 			t.Errorf("%s: the environment still has the token", tc.name)
 		}
 	}
@@ -83,7 +83,7 @@ func TestTokenSources(t *testing.T) {
 
 func TestUpWantsTokenAndManager(t *testing.T) {
 	ovndCommand(t, "up", "192.0.2.1:2377").want(t, "", "the manager at 192.0.2.1:2377 wants a join token: give it with --join, --join-token-file or OVND_JOIN_TOKEN (\"ovnd swarm join-token worker\" prints one there)\n", 1)
-	t.Setenv(joinTokenEnv, "SWMTKN-1-e")
+	t.Setenv(tokenarg.Env, "SWMTKN-1-e")
 	ovndCommand(t, "up").want(t, "", errNoManager.Error()+"\n", 1)
 
 	// The quickstart's second node needed it. The first one is in a swarm.
@@ -93,8 +93,8 @@ func TestUpWantsTokenAndManager(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := upFlags{}
-	if err := f.args(&cli{stateDir: dir}, nil, nil); err != nil || os.Getenv(joinTokenEnv) != "" {
-		t.Errorf("a node with a swarm: %v, token %q", err, os.Getenv(joinTokenEnv))
+	if err := f.args(&cli{stateDir: dir}, nil, nil); err != nil || os.Getenv(tokenarg.Env) != "" {
+		t.Errorf("a node with a swarm: %v, token %q", err, os.Getenv(tokenarg.Env))
 	}
 }
 

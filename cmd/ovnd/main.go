@@ -46,6 +46,9 @@ type exitError struct {
 	text string
 }
 
+// exit returns an [exitError].
+func exit(code int, text string) error { return &exitError{code, text} }
+
 func (e *exitError) Error() string { return e.text }
 
 // A cli has what the commands share: streams and global flags.

@@ -34,14 +34,14 @@ is no node.`,
 			}
 			s, err := api.Connect(cmd.Context(), req)
 			if errors.Is(err, ovnd.ErrNoNode) {
-				return &exitError{exitOwnFailure, c.explain(err)}
+				return exit(exitOwnFailure, c.explain(err))
 			}
 			if err != nil {
-				return &exitError{exitFailed, "ovnd nc: " + withoutDaemon(err)}
+				return exit(exitFailed, "ovnd nc: "+withoutDaemon(err))
 			}
 			defer s.Close() //nolint:errcheck // pipe has reported the result
 			if err := c.pipe(s); err != nil {
-				return &exitError{exitFailed, "ovnd nc: " + err.Error()}
+				return exit(exitFailed, "ovnd nc: "+err.Error())
 			}
 			return nil
 		},

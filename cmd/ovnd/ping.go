@@ -48,7 +48,7 @@ answers.`,
 					return err
 				}
 			}
-			return &exitError{code: exitFailed}
+			return exit(exitFailed, "")
 		},
 	}
 	cmd.Flags().StringVar(&req.Network, "network", "", "Network on which to look for NAME (default one of the node's that has it)")

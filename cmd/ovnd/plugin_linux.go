@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/plugin"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -73,13 +73,13 @@ func newPluginCallCommand(c *cli) *cobra.Command {
 			case "cni":
 				err = plugin.CNI(cmd.Context(), connector{c})
 			case "netavark":
-				version, _, _ := node.Build()
+				version, _, _ := buildinfo.Read()
 				err = plugin.Netavark(cmd.Context(), connector{c}, version, args[1:], c.in, c.out)
 			default:
 				return fmt.Errorf("no engine calls %q", args[0])
 			}
 			if err != nil {
-				return &exitError{code: exitFailed} // the engine has the text, from standard output
+				return exit(exitFailed, "") // the engine has the text, from standard output
 			}
 			return nil
 		},

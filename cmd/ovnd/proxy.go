@@ -40,7 +40,7 @@ automatic proxy configuration, and then uses the proxy only for the networks.`,
 			if req.Listen, err = listenAddr(req.Listen); err != nil {
 				return err
 			}
-			return c.session(cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
+			return keepSession(c, cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
 				return api.OpenProxy(ctx, req)
 			}, func(s *ovnd.Session) {
 				fmt.Fprintf(c.out, "SOCKS5 and HTTP proxy at %s for %s. Press Ctrl-C to stop.\n\n", s.Listen, strings.Join(s.Networks, ", "))
@@ -69,10 +69,10 @@ func addAllUsers(flags *pflag.FlagSet, all *bool) {
 // stopSignals end a command that runs until it is interrupted.
 var stopSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
 
-// session opens a proxy or an endpoint on the node and calls tell. It keeps the session open until
+// keepSession opens a proxy or an endpoint on the node and calls tell. It keeps the session open until
 // the user interrupts it or the node ends it.
-func (c *cli) session(cmd *cobra.Command, open func(context.Context, *ovnd.Client) (*ovnd.Session, error), tell func(*ovnd.Session)) error {
-	return c.sessions(cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
+func keepSession(c *cli, cmd *cobra.Command, open func(context.Context, *ovnd.Client) (*ovnd.Session, error), tell func(*ovnd.Session)) error {
+	return keepSessions(c, cmd, func(ctx context.Context, api *ovnd.Client) ([]*ovnd.Session, error) {
 		s, err := open(ctx, api)
 		if err != nil {
 			return nil, err
@@ -82,9 +82,9 @@ func (c *cli) session(cmd *cobra.Command, open func(context.Context, *ovnd.Clien
 	})
 }
 
-// sessions keeps several sessions open until the first one ends. It closes those that open returns,
+// keepSessions keeps several sessions open until the first one ends. It closes those that open returns,
 // also with an error.
-func (c *cli) sessions(cmd *cobra.Command, open func(context.Context, *ovnd.Client) ([]*ovnd.Session, error)) error {
+func keepSessions(c *cli, cmd *cobra.Command, open func(context.Context, *ovnd.Client) ([]*ovnd.Session, error)) error {
 	if err := c.needLocal(cmd.Name()); err != nil {
 		return err
 	}

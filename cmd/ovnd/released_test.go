@@ -10,6 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
 // released.txt lists every command of the first release with its aliases and flags, one
@@ -56,7 +58,7 @@ func commandLines(root *cobra.Command) (lines []string) {
 // readme.txt contains the command lines in the first release's README. Each must be
 // accepted.
 func TestReleasedREADME(t *testing.T) {
-	t.Setenv(joinTokenEnv, "")
+	t.Setenv(tokenarg.Env, "")
 	n := 0
 	for line := range strings.Lines(testdata(t, "readme.txt")) {
 		args := strings.Fields(line)[1:]

@@ -20,7 +20,7 @@ func (d *dockerCLI) showReplacements(cmd *cobra.Command) {
 		}
 		// Both requests run at once: via SSH each takes a login.
 		found := make(chan []types.Replacement, 1)
-		go func() { found <- d.c.replacements(cmd.Context()) }()
+		go func() { found <- listReplacements(cmd.Context(), d.c) }()
 		err := run(cmd, args)
 		to := d.c.out
 		if cmd.Flags().Changed("format") {
@@ -35,8 +35,8 @@ func (d *dockerCLI) showReplacements(cmd *cobra.Command) {
 	}
 }
 
-// replacements returns none if the manager does not answer, or is of a version without them.
-func (c *cli) replacements(ctx context.Context) []types.Replacement {
+// listReplacements returns none if the manager does not answer, or is of a version without them.
+func listReplacements(ctx context.Context, c *cli) []types.Replacement {
 	api, err := c.ovnd()
 	if err != nil {
 		return nil

@@ -54,12 +54,12 @@ func (f *restoreFlags) run(ctx context.Context, c *cli, cfg *node.Config, foregr
 	if err != nil {
 		return fmt.Errorf("--restore %s: %w", f.file, err)
 	}
-	c.tellRestored(restored)
+	tellRestored(c, restored)
 	c.args = append(c.args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
 	return nil
 }
 
-func (c *cli) tellRestored(r node.Restored) {
+func tellRestored(c *cli, r node.Restored) {
 	fmt.Fprintf(c.out, "Restored the swarm as of %s. Volumes: %s.\n", r.Created.Local().Format(time.DateTime), cmp.Or(strings.Join(r.Volumes, ", "), "none"))
 	fmt.Fprintf(c.out, "If its address has changed, run on each worker the command that \"%s swarm join-token worker\" prints here.\n", c.program())
 	if len(r.Missing) > 0 {

@@ -64,15 +64,15 @@ secrets, and has to listen on the service's ports.`,
 			switch {
 			case err != nil && code == exitOwnFailure:
 				text := c.explain(err)
-				return &exitError{code, "ovnd: " + text + c.suggestName(cmd.Context(), text) + "\n\nRun 'ovnd run --help' for more information"}
+				return exit(code, "ovnd: "+text+c.suggestName(cmd.Context(), text)+"\n\nRun 'ovnd run --help' for more information")
 			case err != nil:
 				hint := ""
 				if code == exitNotFound && isImageReference(args[0]) {
 					hint = fmt.Sprintf("\nFor the container image %s: ovnd container run", args[0])
 				}
-				return &exitError{code, "ovnd: " + err.Error() + hint}
+				return exit(code, "ovnd: "+err.Error()+hint)
 			case code != 0:
-				return &exitError{code: code}
+				return exit(code, "")
 			}
 			return nil
 		},
@@ -138,7 +138,7 @@ func (f *runFlags) run(ctx context.Context, c *cli, args []string) (code int, er
 		}
 		f.replace = service.Service
 		job.attach.Replace = service.Service
-		job.serviceEnv = c.portableEnv(service.Env)
+		job.serviceEnv = portableEnv(c, service.Env)
 	}
 	return f.start(ctx, c, api, job)
 }

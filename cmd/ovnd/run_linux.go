@@ -60,7 +60,7 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli, api *ovnd.Client, j
 		}
 	}()
 	if f.replace != "" {
-		stop, err := c.replace(ctx, api, types.ReplaceRequest{Service: f.replace, Sandbox: spec.ID})
+		stop, err := replaceService(ctx, c, api, types.ReplaceRequest{Service: f.replace, Sandbox: spec.ID})
 		if err != nil {
 			return exitOwnFailure, err
 		}

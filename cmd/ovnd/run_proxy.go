@@ -33,9 +33,9 @@ func (f *runFlags) runWithProxy(ctx context.Context, c *cli, api *ovnd.Client, j
 	if err != nil {
 		return exitOwnFailure, err
 	}
-	defer c.watchSession(ctx, proxy, "the command has lost its networks")()
+	defer watchSession(ctx, c, proxy, "the command has lost its networks")()
 	if f.replace != "" {
-		stop, err := c.replace(ctx, api, types.ReplaceRequest{Service: f.replace})
+		stop, err := replaceService(ctx, c, api, types.ReplaceRequest{Service: f.replace})
 		if err != nil {
 			return exitOwnFailure, err
 		}
@@ -79,14 +79,14 @@ func runProcess(cmd *exec.Cmd, onTerminal bool) (code int, err error) {
 	}
 }
 
-// replace takes a service's place until stop is called.
-func (c *cli) replace(ctx context.Context, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {
+// replaceService takes a service's place until stop is called.
+func replaceService(ctx context.Context, c *cli, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {
 	s, err := api.OpenReplace(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	fmt.Fprintf(c.err, "ovnd: connections to service %s reach this command until it ends.\n", req.Service)
-	return c.watchSession(ctx, s, "the command no longer replaces service "+req.Service), nil
+	return watchSession(ctx, c, s, "the command no longer replaces service "+req.Service), nil
 }
 
 // exitGrace delays the warning about a lost session. The node ends a sandbox's session when the
@@ -95,7 +95,7 @@ const exitGrace = 500 * time.Millisecond
 
 // watchSession prints a session's notices, and a warning that begins with lost if the node ends it.
 // stop closes the session.
-func (c *cli) watchSession(ctx context.Context, s *ovnd.Session, lost string) (stop func()) {
+func watchSession(ctx context.Context, c *cli, s *ovnd.Session, lost string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
 	go func() {
@@ -119,7 +119,7 @@ func (c *cli) watchSession(ctx context.Context, s *ovnd.Session, lost string) (s
 
 // portableEnv returns a service's variables without those that name the container's programs,
 // libraries and directories. It prints the names of those.
-func (c *cli) portableEnv(env []string) (kept []string) {
+func portableEnv(c *cli, env []string) (kept []string) {
 	var left []string
 	for _, kv := range env {
 		name, _, _ := strings.Cut(strings.ToUpper(kv), "=")

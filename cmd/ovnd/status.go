@@ -35,7 +35,7 @@ func newStatusCommand(c *cli) *cobra.Command {
 			}
 			write, err := statusWriter(format)
 			if err != nil {
-				return &exitError{exitBadFormat, "template parsing error: " + err.Error()}
+				return exit(exitBadFormat, "template parsing error: "+err.Error())
 			}
 			api, err := c.ovnd()
 			if err != nil {

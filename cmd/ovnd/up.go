@@ -25,9 +25,9 @@ func givenFlags(cmd *cobra.Command) (given []string) {
 	return given
 }
 
-// logger returns the node's log. It writes to standard error, which is the log file if
+// newLogger returns the node's log. It writes to standard error, which is the log file if
 // the node runs in the background.
-func (c *cli) logger() (*slog.Logger, error) {
+func newLogger(c *cli) (*slog.Logger, error) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(c.logLevel)); err != nil {
 		return nil, fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, c.logLevel)

@@ -71,7 +71,7 @@ type guestStart struct {
 }
 
 // upGuest starts a guest in the background. It stops one that runs with another invitation.
-func (c *cli) upGuest(ctx context.Context, start guestStart) error {
+func upGuest(ctx context.Context, c *cli, start guestStart) error {
 	paths, err := c.paths()
 	if err != nil {
 		return err
@@ -89,9 +89,9 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 	case err != nil:
 		return err
 	case old.Guest == nil:
-		return c.memberError(paths.StateDir)
+		return memberError(c, paths.StateDir)
 	case invitation == "" || invitation == old.Guest.InvitationID:
-		return c.alreadyGuest(ctx, host, start, old)
+		return alreadyGuest(ctx, c, host, start, old)
 	default:
 		fmt.Fprintf(c.err, "Stopping the guest of invitation %s, to use the new one.\n", old.Guest.Invitation)
 		if err := start.stop(ctx, host); err != nil {
@@ -110,35 +110,35 @@ func (c *cli) upGuest(ctx context.Context, start guestStart) error {
 		return err
 	}
 	if start.token == "" {
-		return c.tellGuest("ovnd is up again, as a guest", s)
+		return tellGuest(c, "ovnd is up again, as a guest", s)
 	}
-	return c.tellGuest("Joined as a guest", s)
+	return tellGuest(c, "Joined as a guest", s)
 }
 
 // memberError refuses an invitation for the state directory of a swarm's member.
-func (c *cli) memberError(stateDir string) error {
+func memberError(c *cli, stateDir string) error {
 	return fmt.Errorf("%s belongs to a node, which cannot be a guest too. A guest runs beside it with a directory of its own:\n\n"+
 		"    ovnd --state-dir ~/ovnd-guest up --join OVNDINV-...\n\nOr run \"%[2]s swarm leave\" and \"%[2]s down\" first", stateDir, c.program())
 }
 
 // alreadyGuest is `up` for a guest that runs with the wanted invitation.
-func (c *cli) alreadyGuest(ctx context.Context, host string, start guestStart, s types.Status) error {
+func alreadyGuest(ctx context.Context, c *cli, host string, start guestStart, s types.Status) error {
 	if !accessEnded(s) {
-		c.reconnect(ctx, host, start.manager)
+		reconnect(ctx, c, host, start.manager)
 	}
-	c.tellIgnored(start.given)
-	return c.tellGuest("ovnd is already up, as a guest", s)
+	tellIgnored(c, start.given)
+	return tellGuest(c, "ovnd is already up, as a guest", s)
 }
 
 // tellIgnored names the options that a running node has not got.
-func (c *cli) tellIgnored(given []string) {
+func tellIgnored(c *cli, given []string) {
 	if len(given) > 0 {
 		fmt.Fprintf(c.err, "Ignored: --%s. A node reads its options when it starts: run \"%s down\", then this command again.\n", strings.Join(given, " --"), c.program())
 	}
 }
 
 // tellGuest prints what a guest may use. It returns an error if its access has ended.
-func (c *cli) tellGuest(how string, s types.Status) error {
+func tellGuest(c *cli, how string, s types.Status) error {
 	if s.Guest == nil {
 		return fmt.Errorf("another node has started meanwhile: %s", describe(s))
 	}

@@ -20,7 +20,7 @@ var memberOptions = []string{
 
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
 // state directory.
-func (c *cli) startsGuest(cfg *node.Config) (bool, error) {
+func startsGuest(c *cli, cfg *node.Config) (bool, error) {
 	paths, err := c.paths()
 	if err != nil {
 		return false, err
@@ -30,7 +30,7 @@ func (c *cli) startsGuest(cfg *node.Config) (bool, error) {
 	case cfg.JoinToken == "":
 		return wasGuest, nil
 	case guest.IsToken(cfg.JoinToken) && node.Paths(paths).HasSwarm() && !cfg.Ephemeral:
-		return false, c.memberError(paths.StateDir)
+		return false, memberError(c, paths.StateDir)
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil
 	case wasGuest:
@@ -45,7 +45,7 @@ var errNoAddress = errors.New("a join token needs the address of a manager: ovnd
 
 // limitToGuest removes a member's options from cfg. It refuses those of the command line, and names
 // those of other sources, which may be meant for other nodes.
-func (c *cli) limitToGuest(cfg *node.Config, flags *pflag.FlagSet, given []string) error {
+func limitToGuest(c *cli, cfg *node.Config, flags *pflag.FlagSet, given []string) error {
 	var refused, ignored []string
 	for _, name := range memberOptions {
 		if slices.Contains(given, name) {

@@ -20,6 +20,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
@@ -83,9 +84,9 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
 			if err != nil {
 				return err
 			}
-			isGuest, err := c.startsGuest(&cfg)
+			isGuest, err := startsGuest(c, &cfg)
 			if isGuest {
-				err = c.limitToGuest(&cfg, cmd.Flags(), given)
+				err = limitToGuest(c, &cfg, cmd.Flags(), given)
 			}
 			if err != nil {
 				return err
@@ -101,7 +102,7 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
 				return runForeground(ctx, cfg, func() error { return remember(c, cmd.Flags(), given) })
 			}
 			if isGuest {
-				return c.upGuest(ctx, guestStart{token: cfg.JoinToken, manager: cfg.JoinAddr, given: given, stop: stopByAPI})
+				return upGuest(ctx, c, guestStart{token: cfg.JoinToken, manager: cfg.JoinAddr, given: given, stop: stopByAPI})
 			}
 			return runUp(ctx, c, &cfg, &f.join, given)
 		},
@@ -133,11 +134,11 @@ func (f *upFlags) args(c *cli, cmd *cobra.Command, args []string) error {
 	case len(args) > 0 && (given || wasGuest):
 		return oneArg(cmd, args)
 	case len(args) == 1:
-		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], joinTokenEnv)
+		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], tokenarg.Env)
 	case len(args) > 0:
 		return noArgs(cmd, args)
 	case inEnv && (member && (!invited || !f.ephemeral) || wasGuest && !invited):
-		return os.Unsetenv(joinTokenEnv)
+		return os.Unsetenv(tokenarg.Env)
 	case !given || invited || f.join.file != "": // startsGuest checks a file's token
 		return nil
 	case inEnv:
@@ -173,7 +174,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 }
 
 func (f *upFlags) config(c *cli, args []string) (node.Config, error) {
-	log, err := c.logger()
+	log, err := newLogger(c)
 	if err != nil {
 		return node.Config{}, err
 	}
@@ -306,13 +307,13 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 	status, err := nodeStatus(ctx, host)
 	switch {
 	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
-		return c.alreadyGuest(ctx, host, guestStart{given: given}, status)
+		return alreadyGuest(ctx, c, host, guestStart{given: given}, status)
 	case err == nil:
-		c.tellUp("already up", status)
-		c.reconnect(ctx, host, knownManager(paths, cfg))
+		tellUp(c, "already up", status)
+		reconnect(ctx, c, host, knownManager(paths, cfg))
 		printWarnings(c.err, status.Warnings)
-		c.tellIgnored(given)
-		return c.checkSameSwarm(paths, cfg, join, status)
+		tellIgnored(c, given)
+		return checkSameSwarm(c, paths, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
 	}
@@ -320,16 +321,16 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		return err
 	}
 	member, other := node.Paths(paths).HasSwarm() && !cfg.Ephemeral, node.Paths(paths).OtherMachine()
-	if err := c.start(ctx, cfg, paths); err != nil {
+	if err := startNode(ctx, c, cfg, paths); err != nil {
 		return err
 	}
 	defer c.tellHealth(ctx, host)
-	defer c.tellTUN(ctx, host)
+	defer tellTUN(ctx, c, host)
 	if warning := node.Paths(paths).CleanupWarning(cfg); warning != "" {
 		fmt.Fprintln(c.err, "WARNING:", warning)
 	}
 	if member {
-		c.reconnect(ctx, host, knownManager(paths, cfg))
+		reconnect(ctx, c, host, knownManager(paths, cfg))
 	}
 	if status, err = nodeStatus(ctx, host); err != nil {
 		return err
@@ -338,12 +339,12 @@ func runUp(ctx context.Context, c *cli, cfg *node.Config, join *tokenSource, giv
 		return printNew(ctx, c, cfg, host)
 	}
 	if other == "" {
-		c.tellUp("up again", status)
+		tellUp(c, "up again", status)
 	} else {
-		c.tellUp("up", status)
+		tellUp(c, "up", status)
 		fmt.Fprintf(c.err, "WARNING: this node ran on machine %s before. If that machine uses the same home directory, give each machine a directory of its own with --state-dir.\n", other)
 	}
-	return c.checkSameSwarm(paths, cfg, join, status)
+	return checkSameSwarm(c, paths, cfg, join, status)
 }
 
 // knownManager returns the address on the command line if it is that of a manager of the node's swarm.
@@ -354,8 +355,8 @@ func knownManager(paths statedir.Paths, cfg *node.Config) string {
 	return ""
 }
 
-// start starts the node in the background with the options of this command line.
-func (c *cli) start(ctx context.Context, cfg *node.Config, paths statedir.Paths) error {
+// startNode starts the node in the background with the options of this command line.
+func startNode(ctx context.Context, c *cli, cfg *node.Config, paths statedir.Paths) error {
 	start := func() error { return startInBackground(ctx, c.args, cfg.JoinToken, paths) }
 	if cfg.JoinToken != "" && (cfg.Ephemeral || !node.Paths(paths).HasSwarm()) {
 		return c.whileJoining(ctx, cfg.JoinAddr, start)
@@ -378,7 +379,7 @@ func printNew(ctx context.Context, c *cli, cfg *node.Config, host string) error 
 }
 
 // tellTUN prints a warning if the node's tasks have no sandboxes.
-func (c *cli) tellTUN(ctx context.Context, host string) {
+func tellTUN(ctx context.Context, c *cli, host string) {
 	s, err := nodeStatus(ctx, host)
 	if err != nil || s.TUN.Sandboxes {
 		return
@@ -392,7 +393,7 @@ func (c *cli) tellTUN(ctx context.Context, host string) {
 }
 
 // tellUp prints the state of a node that was there before this command.
-func (c *cli) tellUp(how string, s types.Status) {
+func tellUp(c *cli, how string, s types.Status) {
 	fmt.Fprintf(c.out, "ovnd is %s: %s.\n", how, describe(s))
 	if s.Error != "" {
 		fmt.Fprintf(c.err, "WARNING: %s\n", inOwnName(s.Error))
@@ -402,7 +403,7 @@ func (c *cli) tellUp(how string, s types.Status) {
 // checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
 // The error says how to move the node there. If cfg names none and the node has none,
 // it prints how to start one.
-func (c *cli) checkSameSwarm(paths statedir.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
+func checkSameSwarm(c *cli, paths statedir.Paths, cfg *node.Config, f *tokenSource, s types.Status) error {
 	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
 		fmt.Fprintf(c.out, "To start one: %s swarm init\n", c.program())
 	}
@@ -436,7 +437,7 @@ func startAgain(joinToken string) func() error {
 	dir, wrong := os.Getwd()
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, readyEnv+"=") })
 	if joinToken != "" {
-		env = append(env, movedTokenEnv+"="+joinToken)
+		env = append(env, tokenarg.MovedEnv+"="+joinToken)
 	}
 	return func() error {
 		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {

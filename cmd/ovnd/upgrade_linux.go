@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -41,12 +42,12 @@ end, and containers with a restart policy start again.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.upgrade(cmd.Context())
+			return upgrade(cmd.Context(), c)
 		},
 	}
 }
 
-func (c *cli) upgrade(ctx context.Context) error {
+func upgrade(ctx context.Context, c *cli) error {
 	paths, err := c.paths()
 	if err != nil {
 		return err
@@ -201,8 +202,8 @@ func (n *runningNode) restartCommand(program string, paths statedir.Paths) *exec
 		cmd.Env = append(cmd.Env, outsideEnv+"=1")
 	}
 	// The first release leaves a token that was an argument in the variable for users.
-	if token := n.variable(joinTokenEnv); token != "" && n.variable(movedTokenEnv) == "" {
-		cmd.Env = append(cmd.Env, movedTokenEnv+"="+token)
+	if token := n.variable(tokenarg.Env); token != "" && n.variable(tokenarg.MovedEnv) == "" {
+		cmd.Env = append(cmd.Env, tokenarg.MovedEnv+"="+token)
 	}
 	if dir := n.variable("PWD"); dir != "" {
 		if info, err := os.Stat(dir); err == nil && info.IsDir() {

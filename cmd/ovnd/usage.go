@@ -113,7 +113,7 @@ func setUsage(root *cobra.Command) {
 		if words := cmd.Flags().Args(); cmd.HasSubCommands() && len(words) > 0 {
 			return knownSubcommand(cmd, words) // its flags are unknown for that reason
 		}
-		return &exitError{exitOwnFailure, fmt.Sprintf("%v%s\n\nUsage:  %s\n\nRun '%s --help' for more information", err, suggestFlag(cmd, err), cmd.UseLine(), cmd.CommandPath())}
+		return exit(exitOwnFailure, fmt.Sprintf("%v%s\n\nUsage:  %s\n\nRun '%s --help' for more information", err, suggestFlag(cmd, err), cmd.UseLine(), cmd.CommandPath()))
 	})
 	eachCommand(root, func(cmd *cobra.Command) {
 		cmd.DisableFlagsInUseLine = true
