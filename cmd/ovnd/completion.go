@@ -92,3 +92,10 @@ func completeValues(cmd *cobra.Command, flag string, values ...cobra.Completion)
 	// It fails only if the flag does not exist or already has a completion.
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 }
+
+func serviceNames(services []types.ReachableService) (names []string) {
+	for _, s := range services {
+		names = append(append(names, s.Name), s.Aliases...)
+	}
+	return names
+}

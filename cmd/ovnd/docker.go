@@ -150,11 +150,6 @@ func sortCommands(group *cobra.Command) {
 	group.AddCommand(sorted...)
 }
 
-func find(group *cobra.Command, name string) *cobra.Command {
-	i := slices.IndexFunc(group.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == name })
-	return group.Commands()[i]
-}
-
 // adopt makes one of Docker's commands use this node, and replaces Docker's name in its
 // help.
 func (d *dockerCLI) adopt(cmd *cobra.Command) {

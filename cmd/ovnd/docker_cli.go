@@ -44,16 +44,6 @@ func newDockerCLI(c *cli) *dockerCLI {
 	return d
 }
 
-// outStream detects a terminal by its file; anything else is written through w.
-func outStream(w io.Writer) *streams.Out {
-	if f, ok := underlying(w).(*os.File); ok {
-		if out := streams.NewOut(f); out.IsTerminal() {
-			return out
-		}
-	}
-	return streams.NewOut(w)
-}
-
 // An explainWriter rewrites Docker's error messages in ovnd's words.
 type explainWriter struct{ c *cli }
 

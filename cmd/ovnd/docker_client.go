@@ -163,11 +163,6 @@ func (s *apiClient) serviceName(ctx context.Context, id string) string {
 	return res.Service.Spec.Name
 }
 
-func isImageReference(name string) bool {
-	_, err := reference.ParseNormalizedNamed(name)
-	return err == nil
-}
-
 // programImage rewrites a spec whose image is no valid reference, such as a path: the
 // image becomes `host`, and the path its command. A relative path becomes absolute,
 // because tasks start in another directory. If the old spec also has the image `host` and

@@ -166,13 +166,6 @@ func declaredPorts(ctx context.Context, api *ovnd.Client, req types.ForwardReque
 	return reqs, nil
 }
 
-func serviceNames(services []types.ReachableService) (names []string) {
-	for _, s := range services {
-		names = append(append(names, s.Name), s.Aliases...)
-	}
-	return names
-}
-
 // Ports below firstUserPort may need root. Adding userPortOffset turns 80 into 8080, and 443 into 8443.
 const (
 	firstUserPort  = 1024

@@ -1,21 +1,16 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
-	"github.com/moby/moby/client"
-	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -56,49 +51,60 @@ func (c *cli) tellHealth(ctx context.Context, host string) {
 	}
 }
 
-// reconnect passes the manager of the command line, and the proxy of the environment, to a member
-// or guest that runs already.
-func reconnect(ctx context.Context, c *cli, host, manager string) {
-	req := types.ReconnectRequest{
-		Manager: manager,
-		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
-		NoProxy: cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
-	}
-	if req.Manager == "" && req.Proxy == "" {
-		return
-	}
-	api, err := newClient(host)
-	if err == nil {
-		defer api.Close()
-		err = api.Reconnect(ctx, req)
-	}
-	if err != nil {
-		fmt.Fprintf(c.err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, c.program())
-	}
-}
-
-// adoptNode makes `node ls` end with the warnings that the nodes have reported.
-func (d *dockerCLI) adoptNode(group *cobra.Command) {
-	find(group, "ls").PostRunE = func(cmd *cobra.Command, _ []string) error {
-		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") {
-			return nil
-		}
-		nodes, err := d.Client().NodeList(cmd.Context(), client.NodeListOptions{})
-		for _, n := range nodes.Items {
-			if n.Status.State != swarm.NodeStateReady {
-				continue
-			}
-			for _, line := range model.NodeWarnings(n) {
-				fmt.Fprintf(d.err, "WARNING: node %q: %s\n", n.Description.Hostname, line)
-			}
-		}
-		return err
-	}
-}
-
 // warn prints the warnings of an answer.
 func (c *cli) warn(warnings []string) {
 	for _, w := range warnings {
 		fmt.Fprintln(c.err, "WARNING:", w)
 	}
+}
+
+// statusTimeout limits a status request to a node that accepts connections but does not
+// answer.
+const statusTimeout = 10 * time.Second
+
+func nodeStatus(ctx context.Context, host string) (types.Status, error) {
+	api, err := newClient(host)
+	if err != nil {
+		return types.Status{}, err
+	}
+	defer api.Close()
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	return api.Status(ctx)
+}
+
+func describe(s types.Status) string {
+	switch {
+	case s.State == string(swarm.LocalNodeStateLocked):
+		return fmt.Sprintf("node %s, in a locked swarm", s.Hostname)
+	case s.Guest != nil:
+		return fmt.Sprintf("guest %s, of invitation %s", s.Hostname, s.Guest.Invitation)
+	case s.NodeID == "":
+		return fmt.Sprintf("node %s, in no swarm", s.Hostname)
+	case s.Role == "": // joining
+		return fmt.Sprintf("node %s (%s), %s", s.NodeID, s.Hostname, s.State)
+	default:
+		return fmt.Sprintf("node %s (%s), a %s", s.NodeID, s.Hostname, s.Role)
+	}
+}
+
+// accessEnded reports whether a guest needs a new invitation.
+func accessEnded(s types.Status) bool { return s.State == "error" }
+
+// guestConnection returns a guest's manager and the path to it, or why there is none.
+func guestConnection(s types.Status) string {
+	g := s.Guest
+	if g.Manager == "" {
+		return strings.TrimSuffix("not connected: "+s.Error, ": ")
+	}
+	text := g.Manager + ", over " + strings.ToUpper(g.Link.Path)
+	if g.Link.RoundTrip > 0 {
+		text += fmt.Sprintf(", %.3g ms", 1000*g.Link.RoundTrip)
+	}
+	return text
+}
+
+// endedError says why a guest's access has ended.
+func endedError(s types.Status) error {
+	return fmt.Errorf("%s\nTo use a new invitation: ovnd up --join TOKEN", s.Error)
 }

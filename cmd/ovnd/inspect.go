@@ -8,11 +8,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-const inspectFormatHelp = `Format output using a custom template:
-'json':             Print in JSON format
-'TEMPLATE':         Print output using the given Go template.
-Refer to https://docs.docker.com/go/formatting/ for more information about formatting output with templates`
-
 // inspectTypes are the object types that `inspect` finds on a node.
 var inspectTypes = []string{"container", "network", "service", "task", "node"}
 

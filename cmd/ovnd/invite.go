@@ -20,8 +20,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-const day = 24 * time.Hour
-
 var invitations = objectKind[types.Invitation]{
 	noun: "invitation",
 	list: (*ovnd.Client).Invitations,

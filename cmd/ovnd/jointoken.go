@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -85,8 +84,6 @@ func readTokenFile(path string, in io.Reader) (string, error) {
 		return token, nil
 	}
 }
-
-var errNoManager = errors.New(tokenarg.Env + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + tokenarg.Env + " to start a new one")
 
 func takeEnv(name string) string {
 	v := os.Getenv(name)

@@ -15,7 +15,6 @@ import (
 	flagshelper "github.com/docker/cli/cli/flags"
 	"github.com/docker/cli/opts"
 	"github.com/docker/cli/templates"
-	units "github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
@@ -194,34 +193,10 @@ func (k *objectKind[T]) complete(c *cli) cobra.CompletionFunc {
 	})
 }
 
-// relative returns a time as "3 hours ago" or "in 6 days".
-func relative(t time.Time) string {
-	if left := time.Until(t); left > 0 {
-		return "in " + strings.ToLower(units.HumanDuration(left))
-	}
-	return strings.ToLower(units.HumanDuration(time.Since(t))) + " ago"
-}
-
 // expiry returns the column for the end of an invitation.
 func expiry(t time.Time) string {
 	if t.IsZero() {
 		return "never"
 	}
 	return relative(t)
-}
-
-// until returns " until Jan 2", with the time of day if the end is near, or "" for the zero time.
-func until(end, now time.Time) string {
-	layout := "Jan 2"
-	switch left := end.Sub(now); {
-	case end.IsZero():
-		return ""
-	case left < time.Hour:
-		layout = "Jan 2 15:04:05"
-	case left < 2*day:
-		layout = "Jan 2 15:04"
-	case left > 300*day:
-		layout = "Jan 2, 2006"
-	}
-	return " until " + end.In(now.Location()).Format(layout)
 }

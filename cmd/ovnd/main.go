@@ -7,10 +7,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
-	"sync/atomic"
 
 	dockercli "github.com/docker/cli/cli"
 )
@@ -28,39 +26,6 @@ func dispatch() int {
 		}
 	}
 	return exitOwnFailure // the last role matches always
-}
-
-// Exit codes, as Docker's.
-const (
-	exitFailed        = 1
-	exitBadFormat     = 64  // the template of --format is wrong
-	exitNotExecutable = 126 // `run` cannot execute its command
-	exitNotFound      = 127 // `run` did not find its command
-	exitOwnFailure    = 125 // a flag is wrong, or `run` failed before its command started
-)
-
-// An exitError is an error with an exit code of its own. Its text is printed
-// unless it is empty.
-type exitError struct {
-	code int
-	text string
-}
-
-// exit returns an [exitError].
-func exit(code int, text string) error { return &exitError{code, text} }
-
-func (e *exitError) Error() string { return e.text }
-
-// A cli has what the commands share: streams and global flags.
-type cli struct {
-	args     []string // of the command line, without the program
-	in       io.Reader
-	out, err io.Writer
-
-	asks     atomic.Bool // whether this command asks a node
-	host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of stateDir
-	stateDir string
-	logLevel string
 }
 
 // execute runs one command line and returns its exit code.
@@ -96,27 +61,4 @@ func execute(ctx context.Context, c *cli, args []string) int {
 		fmt.Fprintln(c.err, text+c.suggestName(ctx, text))
 	}
 	return code
-}
-
-// A stickyWriter remembers the first write error, so that callers need not check every
-// line that they print.
-type stickyWriter struct {
-	w   io.Writer
-	err error
-}
-
-func (s *stickyWriter) Write(p []byte) (int, error) {
-	n, err := s.w.Write(p)
-	if s.err == nil {
-		s.err = err
-	}
-	return n, err
-}
-
-// underlying returns the writer behind a stickyWriter, which may be a file.
-func underlying(w io.Writer) io.Writer {
-	if s, ok := w.(*stickyWriter); ok {
-		return s.w
-	}
-	return w
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"io"
 	"net"
 	"strings"
 
@@ -48,17 +47,4 @@ is no node.`,
 	}
 	addProxyNetworks(c, cmd, &req.Networks)
 	return cmd
-}
-
-// pipe copies standard input and output until the far end closes the connection.
-func (c *cli) pipe(conn io.ReadWriter) error {
-	go func() {
-		// The process ends when the far end does: reading a terminal may never end.
-		_, err := io.Copy(conn, c.in)
-		if half, ok := conn.(interface{ CloseWrite() error }); ok && err == nil {
-			_ = half.CloseWrite() // an error means that the connection is closed
-		}
-	}()
-	_, err := io.Copy(c.out, conn)
-	return err
 }

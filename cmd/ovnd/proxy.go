@@ -6,13 +6,8 @@ import (
 	"fmt"
 	"log"
 	"net"
-	"net/netip"
-	"os"
 	"os/signal"
-	"path/filepath"
-	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,9 +15,6 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 )
-
-// proxyPort is the default port of a proxy: SOCKS's port (RFC 1928 §3).
-const proxyPort = "1080"
 
 func newProxyCommand(c *cli) *cobra.Command {
 	req := types.ProxyRequest{}
@@ -65,9 +57,6 @@ func addProxyNetworks(c *cli, cmd *cobra.Command, networks *[]string) {
 func addAllUsers(flags *pflag.FlagSet, all *bool) {
 	flags.BoolVar(all, "all-users", false, "Accept all users of this machine without a password")
 }
-
-// stopSignals end a command that runs until it is interrupted.
-var stopSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
 
 // keepSession opens a proxy or an endpoint on the node and calls tell. It keeps the session open until
 // the user interrupts it or the node ends it.
@@ -116,28 +105,6 @@ func keepSessions(c *cli, cmd *cobra.Command, open func(context.Context, *ovnd.C
 	return err
 }
 
-// listenAddr reads a local address to listen on: PORT, ADDR, ADDR:PORT or the path of
-// a unix socket, which has a slash.
-func listenAddr(s string) (string, error) {
-	if strings.Contains(s, "/") {
-		return filepath.Abs(expandHome(s))
-	}
-	if _, err := strconv.ParseUint(s, 10, 16); err == nil {
-		return "127.0.0.1:" + s, nil
-	}
-	if addr, err := netip.ParseAddr(s); err == nil {
-		return net.JoinHostPort(addr.String(), proxyPort), nil
-	}
-	_, port, err := net.SplitHostPort(s)
-	if err != nil {
-		return "", fmt.Errorf("%q: want a port, ADDR:PORT or the path of a unix socket", s)
-	}
-	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return "", fmt.Errorf("%q: %q is not a port from 0 to 65535", s, port)
-	}
-	return s, nil
-}
-
 // parseTarget reads the target of a connection, NAME:PORT.
 func parseTarget(s string) (string, error) {
 	name, port, err := net.SplitHostPort(s)
@@ -159,20 +126,4 @@ func parseTarget(s string) (string, error) {
 func splitProtocol(s string) (rest, protocol string) {
 	rest, protocol, _ = strings.Cut(s, "/")
 	return rest, protocol
-}
-
-// parsePort reads a port from 1 to 65535.
-func parsePort(s string) (uint16, error) {
-	n, err := strconv.ParseUint(s, 10, 16)
-	if err != nil || n == 0 {
-		return 0, fmt.Errorf("%q is not a port from 1 to 65535", s)
-	}
-	return uint16(n), nil
-}
-
-func twoArgs(cmd *cobra.Command, args []string) error {
-	if len(args) == 2 {
-		return nil
-	}
-	return usageError(cmd, "requires 2 arguments", "Run")
 }

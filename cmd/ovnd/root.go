@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -59,4 +60,38 @@ func newRootCommand(c *cli) *cobra.Command {
 	root.InitDefaultCompletionCmd()
 	setUsage(root)
 	return root
+}
+
+// newGuestOnlyCommands returns the commands of macOS and Windows, where package daemon takes the
+// place of a node.
+func newGuestOnlyCommands(c *cli) systemCommands {
+	const (
+		atLogin = `to start the guest at login, add "ovnd up" to your login items or scheduled tasks`
+		reach   = `"ovnd forward" and "ovnd proxy" lead to the networks, and "ovnd expose" from them`
+		onLinux = "run it on a server or in a virtual machine"
+	)
+	return systemCommands{
+		up: newGuestUpCommand(c), down: newGuestDownCommand(c), doctor: newGuestDoctorCommand(c),
+		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
+		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
+		demo:    needsLinux("demo", onLinux), bench: needsLinux("bench", onLinux),
+		attach: needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
+		example: `  ovnd up --join OVNDINV-1-...          # join as a guest, with an invitation
+  ovnd status                           # the services that you can reach
+  ovnd forward db:5432                  # a local port for one of them
+  ovnd run -- curl http://web/          # a command that uses the proxy
+  ovnd -H ssh://user@server service ls  # manage the swarm`,
+	}
+}
+
+// needsLinux returns a hidden command that only says what works instead.
+func needsLinux(name, instead string) *cobra.Command {
+	return &cobra.Command{
+		Use:                name,
+		Hidden:             true,
+		DisableFlagParsing: true,
+		RunE: func(*cobra.Command, []string) error {
+			return fmt.Errorf(`"ovnd %s" needs Linux: %s`, name, instead)
+		},
+	}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,35 +14,6 @@ const (
 	sidecarImage = "ovnd/sidecar"
 	sidecarLabel = "engine.labels.ovnd.service."
 )
-
-// serviceName matches the names that SwarmKit accepts.
-var serviceName = regexp.MustCompile(`^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`)
-
-// parseSidecars reads NAME and NAME=PORT.
-func parseSidecars(list []string) (map[string]uint16, error) {
-	if len(list) == 0 {
-		return nil, nil
-	}
-	services := make(map[string]uint16)
-	for _, s := range list {
-		name, portText, named := strings.Cut(s, "=")
-		if !serviceName.MatchString(name) {
-			return nil, fmt.Errorf("--service %q: %q is not the name of a service", s, name)
-		}
-		if _, twice := services[name]; twice {
-			return nil, fmt.Errorf("--service %q: service %s is given twice, and a node can have one application of a service", s, name)
-		}
-		var port uint16
-		if named {
-			var err error
-			if port, err = parsePort(portText); err != nil {
-				return nil, fmt.Errorf("--service %q: %w", s, err)
-			}
-		}
-		services[name] = port
-	}
-	return services, nil
-}
 
 // addSidecar adds --sidecar to `service create`, for applications that already run.
 func addSidecar(create *cobra.Command) {

@@ -38,22 +38,6 @@ func printGuest(w io.Writer, s types.Status) {
 	}
 }
 
-// accessEnded reports whether a guest needs a new invitation.
-func accessEnded(s types.Status) bool { return s.State == "error" }
-
-// guestConnection returns a guest's manager and the path to it, or why there is none.
-func guestConnection(s types.Status) string {
-	g := s.Guest
-	if g.Manager == "" {
-		return strings.TrimSuffix("not connected: "+s.Error, ": ")
-	}
-	text := g.Manager + ", over " + strings.ToUpper(g.Link.Path)
-	if g.Link.RoundTrip > 0 {
-		text += fmt.Sprintf(", %.3g ms", 1000*g.Link.RoundTrip)
-	}
-	return text
-}
-
 // printReachable prints the services that a guest can reach.
 func printReachable(w io.Writer, services []types.ReachableService) {
 	if len(services) == 0 {

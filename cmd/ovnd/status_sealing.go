@@ -7,9 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-
-	units "github.com/docker/go-units"
 
 	"github.com/ovnd/ovnd/api/types"
 )
@@ -41,10 +38,6 @@ func session(s types.Session) string {
 		return "none: " + s.Reason
 	}
 	return fmt.Sprintf("%s\t%d\t%s old\t%s ago\t%d\t%d", s.Cipher, s.Epoch, seconds(s.Age), seconds(s.Authenticated), s.RxPackets, s.TxPackets)
-}
-
-func seconds(s float64) string {
-	return strings.ToLower(units.HumanDuration(time.Duration(s * float64(time.Second))))
 }
 
 // printSealing prints the state of the encryption keys, if this node needs any.

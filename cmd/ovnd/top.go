@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"os"
 	"os/signal"
 	"time"
 
@@ -81,15 +80,4 @@ func (f *topFlags) run(cmd *cobra.Command, c *cli) error {
 		return top.Lines(ctx, cfg, f.once)
 	}
 	return top.Live(ctx, cfg, in, out)
-}
-
-// terminalFile returns the terminal behind a stream, or nil.
-func terminalFile(stream any) *os.File {
-	if s, ok := stream.(*stickyWriter); ok {
-		stream = s.w
-	}
-	if f, ok := stream.(*os.File); ok && top.IsTerminal(f) {
-		return f
-	}
-	return nil
 }

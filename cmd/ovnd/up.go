@@ -1,13 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"time"
 
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -39,35 +40,26 @@ func newLogger(c *cli) (*slog.Logger, error) {
 	return slog.New(slog.NewTextHandler(standardError(paths), &slog.HandlerOptions{Level: level})), nil
 }
 
-// statusTimeout limits a status request to a node that accepts connections but does not
-// answer.
-const statusTimeout = 10 * time.Second
-
-func nodeStatus(ctx context.Context, host string) (types.Status, error) {
-	api, err := newClient(host)
-	if err != nil {
-		return types.Status{}, err
-	}
-	defer api.Close()
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	return api.Status(ctx)
-}
-
-func describe(s types.Status) string {
-	switch {
-	case s.State == string(swarm.LocalNodeStateLocked):
-		return fmt.Sprintf("node %s, in a locked swarm", s.Hostname)
-	case s.Guest != nil:
-		return fmt.Sprintf("guest %s, of invitation %s", s.Hostname, s.Guest.Invitation)
-	case s.NodeID == "":
-		return fmt.Sprintf("node %s, in no swarm", s.Hostname)
-	case s.Role == "": // joining
-		return fmt.Sprintf("node %s (%s), %s", s.NodeID, s.Hostname, s.State)
-	default:
-		return fmt.Sprintf("node %s (%s), a %s", s.NodeID, s.Hostname, s.Role)
-	}
-}
-
 // stopTimeout is longer than a node or guest takes to kill every sandbox and stop.
 const stopTimeout = time.Minute
+
+// reconnect passes the manager of the command line, and the proxy of the environment, to a member
+// or guest that runs already.
+func reconnect(ctx context.Context, c *cli, host, manager string) {
+	req := types.ReconnectRequest{
+		Manager: manager,
+		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
+		NoProxy: cmp.Or(os.Getenv("NO_PROXY"), os.Getenv("no_proxy")),
+	}
+	if req.Manager == "" && req.Proxy == "" {
+		return
+	}
+	api, err := newClient(host)
+	if err == nil {
+		defer api.Close()
+		err = api.Reconnect(ctx, req)
+	}
+	if err != nil {
+		fmt.Fprintf(c.err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, c.program())
+	}
+}

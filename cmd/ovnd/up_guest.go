@@ -153,8 +153,3 @@ func tellGuest(c *cli, how string, s types.Status) error {
 	printWarnings(c.err, s.Warnings)
 	return nil
 }
-
-// endedError says why a guest's access has ended.
-func endedError(s types.Status) error {
-	return fmt.Errorf("%s\nTo use a new invitation: ovnd up --join TOKEN", s.Error)
-}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
 )
@@ -68,3 +69,5 @@ func limitToGuest(c *cli, cfg *node.Config, flags *pflag.FlagSet, given []string
 	}
 	return nil
 }
+
+var errNoManager = errors.New(tokenarg.Env + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + tokenarg.Env + " to start a new one")

@@ -265,3 +265,20 @@ func usageError(cmd *cobra.Command, mistake, hint string) error {
 	return fmt.Errorf("%s: '%s' %s\n\nUsage:  %s\n\n%s '%s --help' for more information",
 		cmd.Root().Name(), cmd.CommandPath(), mistake, cmd.UseLine(), hint, cmd.CommandPath())
 }
+
+const inspectFormatHelp = `Format output using a custom template:
+'json':             Print in JSON format
+'TEMPLATE':         Print output using the given Go template.
+Refer to https://docs.docker.com/go/formatting/ for more information about formatting output with templates`
+
+func find(group *cobra.Command, name string) *cobra.Command {
+	i := slices.IndexFunc(group.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == name })
+	return group.Commands()[i]
+}
+
+func twoArgs(cmd *cobra.Command, args []string) error {
+	if len(args) == 2 {
+		return nil
+	}
+	return usageError(cmd, "requires 2 arguments", "Run")
+}
