@@ -30,7 +30,7 @@ var mayImportOutside = map[string]string{
 }
 
 // trees are the packages in mayImportOutside that stand for the packages below them too.
-var trees = []string{"cluster", "node"}
+var trees = []string{"cluster", "cmd/ovnd", "node"}
 
 // mayImport reads the import policy inside this module from docs/imports.txt. Imports that are not
 // there are errors.

@@ -308,7 +308,10 @@ func TestBenchPeerKilled(t *testing.T) {
 
 func readBench(t *testing.T, path string) *report.Report {
 	t.Helper()
-	r, err := readReport(path)
+	f, err := os.Open(path)
+	check(t, err)
+	defer f.Close()
+	r, err := report.Read(f)
 	if err != nil {
 		t.Fatal(err)
 	}

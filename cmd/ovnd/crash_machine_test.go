@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -143,7 +144,7 @@ func (n *realNode) run(input io.Reader, args ...string) result {
 		input = strings.NewReader("")
 	}
 	var out, errs bytes.Buffer
-	code := execute(n.t.Context(), &cli{in: input, out: &out, err: &errs}, append([]string{"--state-dir", n.state}, args...))
+	code := execute(n.t.Context(), &cli.CLI{In: input, Out: &out, Err: &errs}, append([]string{"--state-dir", n.state}, args...))
 	return result{out.String(), errs.String(), code}
 }
 

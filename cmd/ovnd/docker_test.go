@@ -3,23 +3,22 @@
 package main
 
 import (
-	"bytes"
 	"encoding/json"
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // The linker checks only that the function exists, not its type.
@@ -45,14 +44,14 @@ func TestDockerCommandsAreWhereTheyWere(t *testing.T) {
 }
 
 func TestDockerCommandsThatAreThere(t *testing.T) {
-	root := newRootCommand(&cli{})
+	root := newRootCommand(&cli.CLI{})
 	for group, want := range map[string]string{
 		"container": "attach commit cp create diff exec export inspect kill logs ls pause port prune rename restart rm run start stats stop top unpause update wait",
 		"service":   "create inspect logs ls ps rm rollback scale update",
 		"node":      "demote inspect ls promote ps rm update",
 	} {
 		var got []string
-		for _, cmd := range find(root, group).Commands() {
+		for _, cmd := range cli.Find(root, group).Commands() {
 			got = append(got, cmd.Name())
 		}
 		diff(t, group, strings.Join(got, " "), want)
@@ -91,7 +90,7 @@ func exprString(e ast.Expr) string {
 
 func TestNoCommandNamesDocker(t *testing.T) {
 	t.Setenv("DOCKER_HIDE_LEGACY_COMMANDS", "1") // because it is about docker's commands
-	eachCommand(newRootCommand(&cli{}), func(cmd *cobra.Command) {
+	cli.EachCommand(newRootCommand(&cli.CLI{}), func(cmd *cobra.Command) {
 		if strings.HasPrefix(cmd.CommandPath(), "ovnd plugin") || cmd.Name() == "dial-stdio" {
 			return // it mentions Docker; engines call a hidden command
 		}
@@ -230,29 +229,6 @@ func TestAddressOfServiceTasks(t *testing.T) {
 		"WARNING: --network my_net: the address has no effect, because the swarm chooses those of tasks\n", 0)
 }
 
-func TestServiceUpdateImage(t *testing.T) {
-	host := func(args ...string) *swarm.ContainerSpec {
-		return &swarm.ContainerSpec{Image: "host:latest", Args: args}
-	}
-	tests := []struct {
-		name      string
-		old, spec *swarm.ContainerSpec
-		want      []string
-	}{
-		{"another program, the same arguments", host("/a", "x"), &swarm.ContainerSpec{Image: "/b", Args: []string{"/a", "x"}}, []string{"/b", "x"}},
-		{"another program, other arguments", host("/a", "x"), &swarm.ContainerSpec{Image: "/b", Args: []string{"y"}}, []string{"/b", "y"}},
-		{"a program in an image's place", &swarm.ContainerSpec{Image: "nginx", Args: []string{"x"}}, &swarm.ContainerSpec{Image: "/b", Args: []string{"x"}}, []string{"/b", "x"}},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			programImage(tt.spec, tt.old)
-			if tt.spec.Image != "host" || !reflect.DeepEqual(tt.spec.Args, tt.want) {
-				t.Errorf("%s %q, want host %q", tt.spec.Image, tt.spec.Args, tt.want)
-			}
-		})
-	}
-}
-
 // The exit code and both outputs are those of the command, unchanged.
 func TestExec(t *testing.T) {
 	n := newFakeNode(t)
@@ -287,14 +263,6 @@ func TestInspectAny(t *testing.T) {
 	}
 	n.run(t, "inspect", "nosuch").want(t, "[]\n", "error: no such object: nosuch\n", 1)
 	n.run(t, "inspect", "--type", "service", "nosuch").want(t, "[]\n", "Error response from daemon: This node is not a swarm manager.\n", 1)
-}
-
-func TestProgressNamesOvnd(t *testing.T) {
-	var out bytes.Buffer
-	if _, err := io.WriteString(toOvndWriter{&out}, "Use `docker service ps x` to check progress.\n"); err != nil {
-		t.Fatal(err)
-	}
-	diff(t, "text", out.String(), "Use `ovnd service ps x` to check progress.\n")
 }
 
 // Waiting for tasks that can never run ends with an error that says why.

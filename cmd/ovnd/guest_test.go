@@ -3,7 +3,6 @@
 package main
 
 import (
-	"fmt"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -11,60 +10,12 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
-
-func TestParseExpires(t *testing.T) {
-	now := time.Date(2030, 1, 30, 12, 0, 0, 0, time.FixedZone("", 3600))
-	for text, want := range map[string]int64{
-		"": 0, "never": -1, "15s": 15, "1ms": 1, "12h": 43200, "7d": 604800, "2w": 1209600, "1w1d1h": 694800,
-		"2030-01-30": 43199, "2030-01-30 13:00": 3600, "2030-01-30T13:00:00Z": 7200,
-	} {
-		if got, err := parseExpires(text, now); got != want || err != nil {
-			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
-		}
-	}
-	for _, text := range []string{"0", "0d", "7", "-1h", "soon", "2030-01-29", "99999999999999d", "1d1w", "1d\n"} {
-		if got, err := parseExpires(text, now); err == nil {
-			t.Errorf("%q: %d", text, got)
-		}
-	}
-}
-
-func TestParseBandwidth(t *testing.T) {
-	for text, want := range map[string]int64{"5MB": 5e6, "5m": 5e6, "40Mbit/s": 5e6, "100": 100, "0": 0, "1bit": 0, "fast": 0} {
-		if got, err := parseBandwidth(text); got != want || (err != nil) != (want == 0) {
-			t.Errorf("%q: %d, %v; want %d", text, got, err, want)
-		}
-	}
-}
-
-func TestParseForwards(t *testing.T) {
-	for line, want := range map[string]string{
-		"5432 db:5432":                   "127.0.0.1:5432>db:5432/",
-		"db:5432 8080 web:80 dns:53/udp": ">db:5432/ 127.0.0.1:8080>web:80/ >dns:53/udp",
-		"[::1]:53 10.0.0.2:53/udp web":   "[::1]:53>10.0.0.2:53/udp >web/",
-		"/tmp/udp db:1 localhost:2 db:2": "/tmp/udp>db:1/ localhost:2>db:2/",
-		"10.0.0.2:53/udp 10.0.0.3:80":    ">10.0.0.2:53/udp >10.0.0.3:80/",
-		"5432":                           `"5432": want NAME:PORT`,
-		"8080 web":                       `"web": want NAME:PORT`,
-		"web:80/sctp":                    `"web:80/sctp": want NAME:PORT, without scheme and path`,
-		"70000 web:80":                   `"70000": want a port, ADDR:PORT or the path of a unix socket`,
-	} {
-		reqs, err := parseForwards(types.ForwardRequest{}, strings.Fields(line))
-		var got []string
-		for _, r := range reqs {
-			got = append(got, fmt.Sprintf("%s>%s/%s", r.Listen, r.Target, r.Protocol))
-		}
-		if err != nil {
-			got = []string{err.Error()}
-		}
-		diff(t, line, strings.Join(got, " "), want)
-	}
-}
 
 func TestInviteCreate(t *testing.T) {
 	n := newFakeNode(t)
-	end := time.Now().Add(7 * day)
+	end := time.Now().Add(7 * cli.Day)
 	n.on("POST /ovnd/invitations", http.StatusCreated, types.Invitation{Name: "carol", Networks: []string{"a"}, Uses: 1, ExpiresAt: end, Token: "OVNDINV-1-x"})
 	n.run(t, "invite", "create", "carol", "--network", "a", "--uses", "1").want(t, "Invitation carol lets one machine use a until "+end.Format("Jan 2")+
 		" (a week: --expires changes that).\nTo join as a guest, run the following command. Keep it secret; it is not shown again.\n\n    ovnd up --join OVNDINV-1-x\n\n", "", 0)
@@ -116,7 +67,7 @@ func TestUpRefusesForGuests(t *testing.T) {
 	if r := up("--join", "OVNDINV-1-x"); r.code != 1 || !strings.HasPrefix(r.err, "Ignored, because this is a guest: --advertise-addr.\n") {
 		t.Errorf("a damaged token, and a member's option in the environment: %+v", r)
 	}
-	t.Setenv(guestOnlyEnv, "1")
+	t.Setenv(cli.GuestOnlyEnv, "1")
 	for _, r := range []result{up(), up("--join", "SWMTKN-1-x", "192.0.2.1"), ovndCommand(t, "--state-dir", shortDir(t), "upgrade")} {
 		if r.code != 1 || !strings.Contains(r.err, "needs Linux: ") {
 			t.Errorf("%+v", r)

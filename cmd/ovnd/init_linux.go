@@ -8,6 +8,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // forwarded are the signals that the first process of a container passes on to the
@@ -26,7 +28,7 @@ func runAsInit() int {
 	pid, err := startSecond()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "ovnd:", err)
-		return exitOwnFailure
+		return cli.ExitOwnFailure
 	}
 	go func() {
 		for s := range signals {
@@ -40,7 +42,7 @@ func runAsInit() int {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
 			fmt.Fprintln(os.Stderr, "ovnd: wait for the command:", err)
-			return exitOwnFailure
+			return cli.ExitOwnFailure
 		case ended == pid && status.Signaled():
 			return 128 + int(status.Signal()) // as a shell reports it
 		case ended == pid:

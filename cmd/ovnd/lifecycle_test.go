@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // TestLeaveKeepsContainers: containers without networks of the swarm outlive it, with their
@@ -51,7 +52,7 @@ func TestLeaveKeepsContainers(t *testing.T) {
 
 // httpGet returns the body at a URL, or "" after an error.
 func httpGet(url string) string {
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: statusTimeout}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
 	resp, err := client.Get(url)
 	if err != nil {
 		return ""

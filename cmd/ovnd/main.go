@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	dockercli "github.com/docker/cli/cli"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 func main() { os.Exit(dispatch()) }
@@ -25,31 +27,31 @@ func dispatch() int {
 			return code
 		}
 	}
-	return exitOwnFailure // the last role matches always
+	return cli.ExitOwnFailure // the last role matches always
 }
 
 // execute runs one command line and returns its exit code.
-func execute(ctx context.Context, c *cli, args []string) int {
-	c.args = args
-	out := &stickyWriter{w: c.out}
-	c.out = out
+func execute(ctx context.Context, c *cli.CLI, args []string) int {
+	c.Args = args
+	out := &cli.StickyWriter{W: c.Out}
+	c.Out = out
 	root := newRootCommand(c)
 	root.SetArgs(args)
-	root.SetIn(c.in)
-	root.SetOut(c.out)
-	root.SetErr(c.err)
-	answered := c.watchSilence(ctx)
+	root.SetIn(c.In)
+	root.SetOut(c.Out)
+	root.SetErr(c.Err)
+	answered := c.WatchSilence(ctx)
 	err := root.ExecuteContext(ctx)
 	answered()
-	if err == nil && out.err != nil {
-		err = fmt.Errorf("cannot write the output: %w", out.err)
+	if err == nil && out.Err != nil {
+		err = fmt.Errorf("cannot write the output: %w", out.Err)
 	}
 	if err == nil {
 		return 0
 	}
-	text, code := c.explain(err), exitFailed
-	if e, ok := errors.AsType[*exitError](err); ok {
-		text, code = e.text, e.code
+	text, code := c.Explain(err), cli.ExitFailed
+	if e, ok := errors.AsType[*cli.ExitError](err); ok {
+		text, code = e.Text, e.Code
 	} else if e, ok := errors.AsType[dockercli.StatusError](err); ok && e.StatusCode != 0 {
 		code = e.StatusCode // of the command that `exec` ran, for example
 		if e.Status == fmt.Sprintf("exit status %d", code) {
@@ -58,7 +60,7 @@ func execute(ctx context.Context, c *cli, args []string) int {
 		text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
 	}
 	if text != "" {
-		fmt.Fprintln(c.err, text+c.suggestName(ctx, text))
+		fmt.Fprintln(c.Err, text+c.SuggestName(ctx, text))
 	}
 	return code
 }

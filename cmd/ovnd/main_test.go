@@ -17,6 +17,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
 // childEnv makes the test binary run as a program that the tests start.
@@ -27,13 +31,28 @@ func TestMain(m *testing.M) {
 		os.Exit(dispatch())
 	}
 	if kind := os.Getenv(childEnv); kind != "" {
-		childMain(kind)
+		runChild(kind)
 	}
 	// The user's environment must not select a node.
 	for _, name := range []string{"OVND_HOST", "OVND_STATE_DIR"} {
 		_ = os.Unsetenv(name)
 	}
 	os.Exit(m.Run())
+}
+
+// runChild is a program that a test starts.
+func runChild(kind string) {
+	time.AfterFunc(time.Minute, func() { os.Exit(8) }) // even if the test was killed
+	switch kind {
+	case "arguments": // the arguments that other users see, then the token
+		cmdline, _ := os.ReadFile("/proc/self/cmdline")
+		fmt.Println(strings.Join(strings.Split(strings.TrimRight(string(cmdline), "\x00"), "\x00")[1:], " "), os.Getenv(tokenarg.MovedEnv))
+	case "serve": // a node that stops slowly
+		serveDown(os.Args[1])
+	case "command": // a command in its own process
+		os.Exit(dispatch())
+	}
+	os.Exit(0)
 }
 
 // A result is the result of a command.
@@ -51,7 +70,7 @@ func ovndCommand(t *testing.T, args ...string) result {
 func ovndWithInput(t *testing.T, input string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code := execute(t.Context(), &cli{in: strings.NewReader(input), out: &out, err: &errs}, args)
+	code := execute(t.Context(), &cli.CLI{In: strings.NewReader(input), Out: &out, Err: &errs}, args)
 	return result{out.String(), errs.String(), code}
 }
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra/doc"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // TestPackageFiles writes the additional files of packages to the directory in
@@ -23,7 +25,7 @@ func TestPackageFiles(t *testing.T) {
 	if err := os.MkdirAll(man, 0o755); err != nil { //nolint:gosec // of a package
 		t.Fatal(err)
 	}
-	root := newRootCommand(&cli{})
+	root := newRootCommand(&cli.CLI{})
 	root.DisableAutoGenTag = true
 	built, err := time.Parse(time.RFC3339, os.Getenv("OVND_PACKAGE_DATE"))
 	if err != nil {

@@ -9,13 +9,15 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 const commandsPage = "../../docs/cli.md"
 
 // docs/cli.md contains the help text of every command.
 func TestCommandsPage(t *testing.T) {
-	want := page(newRootCommand(&cli{}))
+	want := page(newRootCommand(&cli.CLI{}))
 	if os.Getenv("OVND_UPDATE") != "" {
 		if err := os.WriteFile(commandsPage, []byte(want), 0o644); err != nil { //nolint:gosec // a page of the documentation
 			t.Fatal(err)
@@ -33,7 +35,7 @@ func TestCommandsPage(t *testing.T) {
 // page returns the help texts of all commands, in the order of the overview.
 func page(root *cobra.Command) string {
 	var index, text strings.Builder
-	eachCommand(root, func(cmd *cobra.Command) {
+	cli.EachCommand(root, func(cmd *cobra.Command) {
 		if cmd != root && !cmd.IsAvailableCommand() || cmd.HasParent() && cmd.Parent().Name() == "completion" {
 			return
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
@@ -18,7 +19,7 @@ import (
 // per line. All of them must keep working.
 func TestReleasedCommands(t *testing.T) {
 	present := make(map[string]bool)
-	for _, line := range commandLines(newRootCommand(&cli{})) {
+	for _, line := range commandLines(newRootCommand(&cli.CLI{})) {
 		present[line] = true
 		present[withoutShorthand.ReplaceAllString(line, "$1 ")] = true // newer versions may have a shorthand
 	}
@@ -34,7 +35,7 @@ var withoutShorthand = regexp.MustCompile(`( --\S+) -\w `)
 // commandLines lists commands as "ovnd network ls", aliases as "ovnd network list ="
 // and flags as "ovnd network ls --quiet -q bool".
 func commandLines(root *cobra.Command) (lines []string) {
-	eachCommand(root, func(cmd *cobra.Command) {
+	cli.EachCommand(root, func(cmd *cobra.Command) {
 		path := cmd.CommandPath()
 		lines = append(lines, path)
 		for _, alias := range cmd.Aliases {
@@ -62,7 +63,7 @@ func TestReleasedREADME(t *testing.T) {
 	n := 0
 	for line := range strings.Lines(testdata(t, "readme.txt")) {
 		args := strings.Fields(line)[1:]
-		root := newRootCommand(&cli{})
+		root := newRootCommand(&cli.CLI{})
 		cmd, rest, err := root.Traverse(args)
 		if err == nil && !cmd.DisableFlagParsing {
 			err = cmd.ParseFlags(rest)

@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"github.com/moby/term"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // A role is one of the programs that this binary contains. The node starts the binary
@@ -25,5 +27,5 @@ func always() bool { return true }
 // commandLine runs the command line of this process.
 func commandLine() int {
 	in, out, errs := term.StdStreams() // on Windows it enables escape sequences
-	return execute(context.Background(), &cli{in: in, out: out, err: errs}, os.Args[1:])
+	return execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, os.Args[1:])
 }

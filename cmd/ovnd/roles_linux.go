@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/image"
@@ -29,7 +30,7 @@ func roles() []role {
 		{"replacement for gosu, su-exec and setpriv in containers", always, func() int { container.MaybeStandIn(); return notThis }},
 		{"doctor's child that tries namespaces, ovnd-doctor", always, func() int { doctor.MaybeProbe(); return notThis }},
 		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
-		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return probe(os.Args[2:]) }},
+		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return trial.Probe(os.Args[2:]) }},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
 		{"node and command line", always, commandLine},

@@ -6,6 +6,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/docker"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/guests"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
 	"github.com/ovnd/ovnd/internal/buildinfo"
 )
 
@@ -16,62 +22,59 @@ type systemCommands struct {
 	example string
 }
 
-func newRootCommand(c *cli) *cobra.Command {
+func newRootCommand(c *cli.CLI) *cobra.Command {
 	system := newSystemCommands(c)
-	root := newGroup("ovnd [OPTIONS] COMMAND", "Overlay networks in user space: a rootless Docker Swarm node",
+	root := cli.NewGroup("ovnd [OPTIONS] COMMAND", "Overlay networks in user space: a rootless Docker Swarm node",
 		system.up,
 		system.down,
 		system.enable,
 		system.disable,
 		system.upgrade,
-		newStatusCommand(c),
+		observe.NewStatusCommand(c),
 		system.doctor,
 		system.demo,
 		system.bench,
-		newRunCommand(c),
-		newInviteCommand(c),
-		newGuestCommand(c),
+		access.NewRunCommand(c),
+		guests.NewInviteCommand(c),
+		guests.NewGuestCommand(c),
 		system.attach,
 		system.plugin,
-		newProxyCommand(c),
-		newForwardCommand(c),
-		newExposeCommand(c),
-		newNcCommand(c),
-		newPingCommand(c),
-		newCaptureCommand(c),
-		newUICommand(c),
-		newEnvCommand(c),
+		access.NewProxyCommand(c),
+		access.NewForwardCommand(c),
+		access.NewExposeCommand(c),
+		access.NewNcCommand(c),
+		access.NewPingCommand(c),
+		observe.NewCaptureCommand(c),
+		observe.NewUICommand(c),
+		access.NewEnvCommand(c),
 	)
 	root.Example = system.example
 	cobra.EnableCommandSorting = false
 	// `service create --host` is another flag than the global one, which comes first.
 	root.TraverseChildren = true
-	addDockerCommands(root, c)
-	root.AddCommand(newInfoCommand(c), newSystemCommand(c))
-	addConfigInit(root, c)
+	docker.AddCommands(root, c)
+	root.AddCommand(docker.NewInfoCommand(c), docker.NewSystemCommand(c))
+	lifecycle.AddConfigInit(root, c)
 
-	flags := root.PersistentFlags()
-	flags.StringVarP(&c.host, "host", "H", "", "Node to talk to, as unix:///path or ssh://user@server (env OVND_HOST)")
-	flags.StringVar(&c.stateDir, "state-dir", "", "Directory of the node's state (env OVND_STATE_DIR)")
-	flags.StringVar(&c.logLevel, "log-level", "info", `Log messages of this level and above ("debug", "info", "warn", "error")`)
+	c.AddGlobalFlags(root)
 	version, commit, _ := buildinfo.Read()
 	root.Version = version + ", build " + cmp.Or(commit, "unknown")
 	root.SetVersionTemplate("ovnd version {{.Version}}\n")
 	root.InitDefaultCompletionCmd()
-	setUsage(root)
+	cli.SetUsage(root)
 	return root
 }
 
 // newGuestOnlyCommands returns the commands of macOS and Windows, where package daemon takes the
 // place of a node.
-func newGuestOnlyCommands(c *cli) systemCommands {
+func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 	const (
 		atLogin = `to start the guest at login, add "ovnd up" to your login items or scheduled tasks`
 		reach   = `"ovnd forward" and "ovnd proxy" lead to the networks, and "ovnd expose" from them`
 		onLinux = "run it on a server or in a virtual machine"
 	)
 	return systemCommands{
-		up: newGuestUpCommand(c), down: newGuestDownCommand(c), doctor: newGuestDoctorCommand(c),
+		up: lifecycle.NewGuestUpCommand(c), down: lifecycle.NewGuestDownCommand(c), doctor: lifecycle.NewGuestDoctorCommand(c),
 		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
 		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
 		demo:    needsLinux("demo", onLinux), bench: needsLinux("bench", onLinux),

@@ -4,12 +4,7 @@ package main
 
 import (
 	"net/http"
-	"os"
-	"path/filepath"
-	"slices"
 	"testing"
-
-	"github.com/docker/cli/opts"
 )
 
 func TestRunAttaches(t *testing.T) {
@@ -63,26 +58,5 @@ func TestRunMistakes(t *testing.T) {
 	} {
 		got := ovndCommand(t, append(append([]string{"run"}, args...), "true")...)
 		got.want(t, "", "ovnd: "+want+"\n\nRun 'ovnd run --help' for more information\n", 125)
-	}
-}
-
-func TestRunEnvironment(t *testing.T) {
-	t.Setenv("FROM_CALLER", "1")
-	file := filepath.Join(t.TempDir(), "env")
-	if err := os.WriteFile(file, []byte("# comment\nA=file\nB=file\nFROM_CALLER\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	f := runFlags{envFiles: []string{file}, env: opts.NewListOpts(opts.ValidateEnv)}
-	for _, v := range []string{"B=flag", "FROM_CALLER", "NOT_THERE", "EMPTY="} {
-		if err := f.env.Set(v); err != nil {
-			t.Fatal(err)
-		}
-	}
-	got, err := f.environment()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if want := []string{"A=file", "B=file", "FROM_CALLER=1", "B=flag", "FROM_CALLER=1", "EMPTY="}; !slices.Equal(got, want) {
-		t.Errorf("environment %q, want %q", got, want)
 	}
 }

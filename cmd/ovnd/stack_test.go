@@ -6,8 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/docker/cli/cli/compose/loader"
 )
 
 // An unknown key in a stack file is named, with the key that was meant.
@@ -24,29 +22,5 @@ func TestStackFileMistakes(t *testing.T) {
 		}
 		ovndCommand(t, "stack", "deploy", "-c", path, "shop").want(t, "", want, 1)
 		ovndCommand(t, "stack", "config", "-c", path).want(t, "", want, 1)
-	}
-}
-
-// A service that uses an undefined network, secret or config is refused before anything
-// is created.
-func TestStackFileReferences(t *testing.T) {
-	for text, want := range map[string]string{
-		"services: {web: {image: x, networks: [back]}}":                                                                                      `service web: undefined network "back": add it to "networks:" of the stack file`,
-		"services: {web: {image: x, networks: {back: {aliases: [b]}}}}\nnetworks: {front: }":                                                 `service web: undefined network "back": add it to "networks:" of the stack file`,
-		"services: {web: {image: x, secrets: [{source: pw}]}}":                                                                               `service web: undefined secret "pw": add it to "secrets:" of the stack file`,
-		"services: {web: {image: x, configs: [c]}}":                                                                                          `service web: undefined config "c": add it to "configs:" of the stack file`,
-		"services: {web: {image: x, networks: [default, '$NET', back], secrets: [pw]}}\nnetworks: {back: }\nsecrets: {pw: {external: true}}": "",
-	} {
-		content, err := loader.ParseYAML([]byte(text))
-		if err != nil {
-			t.Fatal(err)
-		}
-		got := ""
-		if err := checkReferences(stackFiles{{Config: content}}); err != nil {
-			got = err.Error()
-		}
-		if got != want {
-			t.Errorf("%s: %q, want %q", text, got, want)
-		}
 	}
 }

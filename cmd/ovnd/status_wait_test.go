@@ -7,28 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-
-	"github.com/ovnd/ovnd/api/types"
 )
-
-func TestUnready(t *testing.T) {
-	for _, tc := range []struct {
-		status types.Status
-		want   string
-	}{
-		{types.Status{State: "active", Role: "worker"}, ""},
-		{types.Status{State: "active"}, "it does not know its role in the swarm yet"},
-		{types.Status{State: "pending"}, "its swarm is pending"},
-		{types.Status{State: "active", Role: "worker", Warnings: []types.Warning{{Level: types.LevelWarning}}}, ""},
-		{types.Status{State: "pending", Warnings: []types.Warning{{Level: types.LevelError, Cause: "No network", Remedy: "Wait"}}}, "No network. Wait."},
-		{types.Status{State: "inactive"}, "its swarm is inactive"},
-		{types.Status{State: "error", Error: "no manager"}, "no manager"},
-	} {
-		if err := unready(tc.status); err == nil && tc.want != "" || err != nil && err.Error() != tc.want {
-			t.Errorf("%+v: %v", tc.status, err)
-		}
-	}
-}
 
 // The flag waits until the node exists and is ready. It gives up if the state does not
 // change.

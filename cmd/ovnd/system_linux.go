@@ -1,13 +1,20 @@
 package main
 
-func newSystemCommands(c *cli) systemCommands {
-	if guestOnly() {
+import (
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
+)
+
+func newSystemCommands(c *cli.CLI) systemCommands {
+	if cli.GuestOnly() {
 		return newGuestOnlyCommands(c)
 	}
 	return systemCommands{
-		up: newUpCommand(c), down: newDownCommand(c), enable: newEnableCommand(c), disable: newDisableCommand(c),
-		upgrade: newUpgradeCommand(c), doctor: newDoctorCommand(c), demo: newDemoCommand(c), bench: newBenchCommand(c),
-		attach: newAttachCommand(c), plugin: newPluginCommand(c),
+		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
+		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
+		attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
 		example: `  ovnd demo                                              # try everything, leave nothing
   ovnd up                                                # start a node and a swarm
   ovnd network create --attachable my_net

@@ -2,7 +2,9 @@
 
 package main
 
-func newSystemCommands(c *cli) systemCommands { return newGuestOnlyCommands(c) }
+import "github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+
+func newSystemCommands(c *cli.CLI) systemCommands { return newGuestOnlyCommands(c) }
 
 // roles lists all roles. A process takes the first one that matches.
 func roles() []role {

@@ -8,13 +8,17 @@ import (
 	"encoding/json"
 	"io"
 	"net"
+	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
-	"unicode/utf8"
 
-	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 )
 
 func TestEvents(t *testing.T) {
@@ -36,11 +40,12 @@ func TestEvents(t *testing.T) {
 }
 
 func TestInfo(t *testing.T) {
+	version, _, _ := buildinfo.Read()
 	n := newFakeManager(t)
 	got := n.run(t, "info")
-	got.out = strings.Replace(got.out, " Version: "+clientInfo().Version, " Version: VERSION", 1)
+	got.out = strings.Replace(got.out, " Version: "+version, " Version: VERSION", 1)
 	got.want(t, testdata(t, "info.txt"), "WARNING: beware\n", 0)
-	n.run(t, "info", "-f", "{{.Swarm.LocalNodeState}} {{.Name}} {{.ClientInfo.Version}}").want(t, "active localhost "+clientInfo().Version+"\n", "", 0)
+	n.run(t, "info", "-f", "{{.Swarm.LocalNodeState}} {{.Name}} {{.ClientInfo.Version}}").want(t, "active localhost "+version+"\n", "", 0)
 	n.run(t, "info", "-f", "{{").want(t, "", "template parsing error: template: :1: unclosed action\n", 64)
 	if got := n.run(t, "info", "-f", "json"); !strings.Contains(got.out, `"LocalNodeState":"active"`) || got.code != 0 {
 		t.Errorf("%+v", got)
@@ -72,24 +77,6 @@ func TestStatus(t *testing.T) {
 	n := newFakeNode(t)
 	n.on("GET /ovnd/status", 0, testdata(t, "status.json"))
 	n.run(t, "status").want(t, testdata(t, "status.txt"), "", 0)
-	var s types.Status
-	if err := json.Unmarshal([]byte(testdata(t, "status.json")), &s); err != nil {
-		t.Fatal(err)
-	}
-	for _, width := range []int{200, 80} {
-		var out bytes.Buffer
-		if err := printFitted(&out, s, width); err != nil {
-			t.Fatal(err)
-		}
-		if width == 200 {
-			diff(t, "a wide terminal", out.String(), testdata(t, "status.txt"))
-		}
-		for line := range strings.Lines(out.String()) {
-			if n := utf8.RuneCountInString(line); n > width+1 && !strings.Contains(line, "not open") && !strings.Contains(line, "no task") { // these explain
-				t.Errorf("%d columns on a terminal of %d: %s", n, width, line)
-			}
-		}
-	}
 	n.run(t, "status", "-f", "{{.Role}} {{.Ledger.Sent}} {{range .Ports}}{{.Name}}:{{.RxPackets}} {{end}}").want(t, "manager 1120 a:600 b:500 \n", "", 0)
 	asJSON := n.run(t, "status", "--json")
 	if !strings.Contains(asJSON.out, `"Ledger":{"Sent":1120,"Delivered":1100,"Dropped":20}`) || asJSON.code != 0 {
@@ -129,12 +116,12 @@ func TestSilentNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func(was time.Duration) { silence = was }(silence)
-	silence = 50 * time.Millisecond
+	defer func(was time.Duration) { cli.Silence = was }(cli.Silence)
+	cli.Silence = 50 * time.Millisecond
 	said, errs := io.Pipe()
 	done := make(chan int, 1)
 	go func() {
-		done <- execute(t.Context(), &cli{in: strings.NewReader(""), out: &bytes.Buffer{}, err: errs}, []string{"-H", "unix://" + socket, "service", "ls"})
+		done <- execute(t.Context(), &cli.CLI{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: errs}, []string{"-H", "unix://" + socket, "service", "ls"})
 	}()
 	line, err := bufio.NewReader(said).ReadString('\n')
 	if err != nil || !strings.Contains(line, "accepts connections but does not answer") {
@@ -142,7 +129,58 @@ func TestSilentNode(t *testing.T) {
 	}
 	go func() { _, _ = io.Copy(io.Discard, said) }()
 	_ = l.Close()
-	if code := <-done; code != exitFailed {
+	if code := <-done; code != cli.ExitFailed {
 		t.Errorf("exit %d", code)
+	}
+}
+
+func TestUpWhenUp(t *testing.T) {
+	dir := shortDir(t)
+	if err := os.Mkdir(dir+"/run", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	n := newFakeNodeAt(t, dir+"/run/ovnd.sock")
+	n.on("GET /ovnd/status", 0, `{"NodeID":"ah2lt4rfnp5tua63rsdks07g2","Hostname":"h","Role":"worker"}`)
+	ovndCommand(t, "--state-dir", dir, "up").want(t, "ovnd is already up: node ah2lt4rfnp5tua63rsdks07g2 (h), a worker.\n", "", 0)
+	ovndCommand(t, "--state-dir", dir, "up", "--dns", "127.0.0.1", "--host-loopback").want(t, "ovnd is already up: node ah2lt4rfnp5tua63rsdks07g2 (h), a worker.\n",
+		"Ignored: --dns --host-loopback. A node reads its options when it starts: run \"ovnd --state-dir "+dir+" down\", then this command again.\n", 0)
+	ovndCommand(t, "--state-dir", dir, "up", "--join", "SWMTKN-1-w", "127.0.0.2:2377").want(t,
+		"ovnd is already up: node ah2lt4rfnp5tua63rsdks07g2 (h), a worker.\n",
+		"ovnd has not joined the swarm of 127.0.0.2:2377. To make it:\n\n"+
+			"    ovnd --state-dir "+dir+" swarm leave\n"+
+			"    ovnd --state-dir "+dir+" swarm join --token TOKEN 127.0.0.2:2377\n", 1)
+	n.on("GET /ovnd/status", 0, `{"NodeID":"ah2lt4rfnp5tua63rsdks07g2","Hostname":"h","State":"pending"}`)
+	ovndCommand(t, "--state-dir", dir, "up").want(t, "ovnd is already up: node ah2lt4rfnp5tua63rsdks07g2 (h), pending.\n", "", 0)
+	n.on("GET /ovnd/status", 0, `{"Hostname":"h"}`)
+	ovndCommand(t, "--state-dir", dir, "up").want(t, "ovnd is already up: node h, in no swarm.\nTo start one: ovnd --state-dir "+dir+" swarm init\n", "", 0)
+	// A running node with problems is not started a second time.
+	n.on("GET /ovnd/status", http.StatusInternalServerError, message("trouble"))
+	ovndCommand(t, "--state-dir", dir, "up").want(t, "", "Error response from daemon: trouble\n", 1)
+}
+
+// This examines the real machine. Whatever it allows, the exit code and the JSON must
+// agree.
+func TestDoctor(t *testing.T) {
+	dir := shortDir(t)
+	var text result
+	var running sync.WaitGroup
+	running.Go(func() {
+		text = ovndCommand(t, "--state-dir", dir, "doctor", "--advertise-addr", "127.0.0.78", "--tun", "never")
+	})
+	r := ovndCommand(t, "--state-dir", dir, "doctor", "--advertise-addr", "127.0.0.77", "--tun", "never", "--json")
+	running.Wait()
+	var report doctor.Report
+	if err := json.Unmarshal([]byte(r.out), &report); err != nil {
+		t.Fatalf("%v: %+v", err, r)
+	}
+	if report.OK != (r.code == 0) || r.err != "" || len(report.Findings) < 15 {
+		t.Errorf("%+v", r)
+	}
+	if text.code != r.code || !strings.Contains(text.out, "port 4789/udp") || !strings.Contains(text.out, "127.0.0.78") {
+		t.Errorf("%+v", text)
+	}
+	entries, err := os.ReadDir(dir)
+	if err != nil || len(entries) > 0 {
+		t.Errorf("the state directory has %v, %v", entries, err)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // The messages are those of docker 28.2.2, except for the program's name.
@@ -126,12 +128,12 @@ func TestHelp(t *testing.T) {
 
 // Every command and flag has a help text. Wrapped text fits 80 columns, as in docker.
 func TestEveryCommandHasHelp(t *testing.T) {
-	eachCommand(newRootCommand(&cli{}), func(cmd *cobra.Command) {
+	cli.EachCommand(newRootCommand(&cli.CLI{}), func(cmd *cobra.Command) {
 		if cmd.Short == "" {
 			t.Errorf("%s has no short help", cmd.CommandPath())
 		}
 		for line := range strings.Lines(cmd.UsageString()) {
-			if strings.Contains(line, "--") && !strings.Contains(line, "ovnd ") && len(line) > usualHelp {
+			if strings.Contains(line, "--") && !strings.Contains(line, "ovnd ") && len(line) > cli.UsualHelp {
 				t.Errorf("%s: %d columns: %s", cmd.CommandPath(), len(line), line)
 			}
 		}
@@ -157,25 +159,6 @@ func TestUnreachableNode(t *testing.T) {
 	}
 }
 
-func TestHost(t *testing.T) {
-	t.Setenv("DOCKER_HOST", "unix:///docker.sock")
-	c := &cli{stateDir: "/tmp/x"}
-	wantHost(t, c, "unix:///tmp/x/run/ovnd.sock")
-	t.Setenv("OVND_STATE_DIR", "/tmp/y")
-	wantHost(t, c, "unix:///tmp/x/run/ovnd.sock")
-	wantHost(t, &cli{}, "unix:///tmp/y/run/ovnd.sock")
-	t.Setenv("OVND_HOST", "unix:///env.sock")
-	wantHost(t, &cli{}, "unix:///env.sock")
-	wantHost(t, &cli{host: "unix:///flag.sock"}, "unix:///flag.sock")
-}
-
-func wantHost(t *testing.T, c *cli, want string) {
-	t.Helper()
-	if got, err := c.apiHost(); got != want || err != nil {
-		t.Errorf("host %q, %v, want %q", got, err, want)
-	}
-}
-
 func TestOutputCannotBeWritten(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
@@ -185,6 +168,23 @@ func TestOutputCannotBeWritten(t *testing.T) {
 	n := newFakeNode(t)
 	n.on("GET /networks", 0, networkList)
 	var errs bytes.Buffer
-	code := execute(t.Context(), &cli{out: full, err: &errs}, []string{"-H", n.host, "network", "ls"})
+	code := execute(t.Context(), &cli.CLI{Out: full, Err: &errs}, []string{"-H", n.host, "network", "ls"})
 	result{"", errs.String(), code}.want(t, "", "cannot write the output: write /dev/full: no space left on device\n", 1)
+}
+
+// Invalid targets are reported before anything is opened.
+func TestInvalidTargets(t *testing.T) {
+	for _, args := range [][]string{
+		{"forward", "5432", "http://db:80/"},
+		{"forward", "5432", "db:0"},
+		{"nc", "", "80"},
+		{"nc", "http://web", "80"},
+		{"nc", "web", "0"},
+		{"expose", "api:80/sctp", "3000"},
+		{"proxy", "-l", "127.0.0.1:99999"},
+	} {
+		if r := ovndCommand(t, append([]string{"--state-dir", t.TempDir()}, args...)...); r.code != 1 || strings.Contains(r.err, "ovnd up") {
+			t.Errorf("%q: %+v", args, r)
+		}
+	}
 }

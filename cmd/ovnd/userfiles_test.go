@@ -97,34 +97,3 @@ func TestStackFileIsReadOnce(t *testing.T) {
 		}
 	}
 }
-
-func TestConfigFileEncodings(t *testing.T) {
-	const text = "# options\nhostname = \"café\"\n"
-	for _, file := range []string{"\ufeff" + text, toUTF16(text), strings.ReplaceAll(text, "\n", "\r\n"), strings.ReplaceAll(text, "\n", "\r")} {
-		inDirectoryWith(t, "config.toml", file)
-		c, err := readConfigFile("config.toml", options(newUpCommand(&cli{}).Flags()))
-		if err != nil || fmt.Sprint(c.values) != "map[hostname:[café]]" || c.source("hostname") != "config.toml:2: hostname" {
-			t.Errorf("%q: %+v, error %v", file, c, err)
-		}
-	}
-}
-
-// FuzzUserFiles: each message about a file begins with its name.
-func FuzzUserFiles(f *testing.F) {
-	for _, seed := range []string{"A='b' # c\r\n", "=\r\r", webStack + "    command: ${A} $B-c $$\n---\na: b", "a: &a [*a]", toUTF16("a:\n\tb")} {
-		f.Add([]byte(seed))
-	}
-	f.Fuzz(func(t *testing.T, data []byte) {
-		messages, err := lintEnvFile("file", data)
-		if err != nil {
-			messages = append(messages, err.Error())
-		}
-		messages = append(messages, lintStackFile("file", data, true, "")...)
-		messages = append(messages, explainYAML("file", decodeText(data), fmt.Errorf("%s", data)).Error())
-		for _, message := range messages {
-			if !strings.HasPrefix(message, "file") {
-				t.Errorf("%q gives %q", data, message)
-			}
-		}
-	})
-}

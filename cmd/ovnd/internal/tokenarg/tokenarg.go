@@ -7,6 +7,7 @@
 package tokenarg
 
 import (
+	"os"
 	"slices"
 	"strings"
 )
@@ -64,4 +65,11 @@ func tokenFlag(args []string) string {
 		return "--token"
 	}
 	return ""
+}
+
+// TakeEnv returns a variable and removes it, so that no child process inherits it.
+func TakeEnv(name string) string {
+	v := os.Getenv(name)
+	_ = os.Unsetenv(name) // fails for impossible names only
+	return v
 }

@@ -1,0 +1,102 @@
+package access
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+func NewPingCommand(c *cli.CLI) *cobra.Command {
+	var req types.PingRequest
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "ping [OPTIONS] NAME",
+		Short: "Show the path to a service or task: node, round-trip times, MTU",
+		Long: `Show the path from this node to each task behind a name: virtual address, node and
+session; the round-trip times to the node and to the task; and the largest packet
+that arrives. NAME is a service, a task or an address. The exit code is 1 if no task
+answers.`,
+		Example: `  ovnd ping web
+  ovnd ping --network my_net 10.0.1.5`,
+		Args: cli.OneArg,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			api, err := c.API()
+			if err != nil {
+				return err
+			}
+			defer api.Close()
+			req.Name = args[0]
+			p, err := api.Ping(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			if asJSON {
+				err = json.NewEncoder(c.Out).Encode(p)
+			} else {
+				err = printPing(c.Out, p)
+			}
+			for _, e := range p.Endpoints {
+				if e.RoundTrip > 0 {
+					return err
+				}
+			}
+			return cli.Exit(cli.ExitFailed, "")
+		},
+	}
+	cmd.Flags().StringVar(&req.Network, "network", "", "Network on which to look for NAME (default one of the node's that has it)")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")
+	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks) // the flag exists
+	return cmd
+}
+
+func printPing(w io.Writer, p types.PingResponse) error {
+	fmt.Fprintf(w, "From %s on network %s, MTU %d\n", p.From, p.Network, p.MTU)
+	if p.VIP.IsValid() {
+		how := "this node sends each connection to the next task"
+		if p.Way != "direct" {
+			how = "this node's proxy connects to the next task"
+		}
+		fmt.Fprintf(w, "%s is service %s: %s\n", p.VIP, p.Service, how)
+	}
+	tw := tabwriter.NewWriter(w, 0, 1, 3, ' ', 0)
+	fmt.Fprintln(tw, "\nTASK\tADDRESS\tNODE\tSEALED WITH\tNODE RTT\tTASK RTT\tPATH MTU")
+	for _, e := range p.Endpoints {
+		at := "this node"
+		if !e.Local {
+			at = strings.TrimSpace(e.Node + " " + address(e))
+		}
+		answer := fmt.Sprintf("%s\t%d", roundTrip(e.RoundTrip), e.PathMTU)
+		if e.Error != "" {
+			answer = e.Error
+		}
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(e.Name, "-"), e.Address, at, cmp.Or(e.Session, "-"), roundTrip(e.NodeRoundTrip), answer)
+	}
+	return tw.Flush()
+}
+
+// address returns where the node of a task is, or the path to it if NAT lies between.
+func address(e types.PingEndpoint) string {
+	switch {
+	case e.Path != "":
+		return "(" + e.Path + ")"
+	case !e.IP.IsValid():
+		return "unknown"
+	}
+	return e.IP.String()
+}
+
+func roundTrip(seconds float64) string {
+	if seconds == 0 {
+		return "-"
+	}
+	return time.Duration(seconds * float64(time.Second)).Round(time.Microsecond).String()
+}

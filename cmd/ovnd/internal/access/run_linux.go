@@ -1,0 +1,71 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// start runs the job in a sandbox, or with a proxy on a guest that has no sandboxes.
+func (f *runFlags) start(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (code int, err error) {
+	if len(job.attach.Networks) == 0 {
+		s, err := api.Status(ctx)
+		switch {
+		case err != nil || s.Guest == nil: // maybe a `docker run`
+			return cli.ExitOwnFailure, fmt.Errorf("%w. For a container image: ovnd container run", errNoNetwork)
+		case cli.AccessEnded(s):
+			return cli.ExitOwnFailure, cli.EndedError(s)
+		}
+		if err := f.connect(&job.attach, existingNetworks(ctx, api, s.Guest.Networks)); err != nil {
+			return cli.ExitOwnFailure, err
+		}
+	}
+	answer, err := api.Attach(ctx, job.attach)
+	switch {
+	case err == nil:
+		c.Warn(answer.Warnings)
+		return f.runInSandbox(ctx, c, api, job, answer.Spec)
+	case errors.Is(err, ovnd.ErrNoNode):
+		return cli.ExitOwnFailure, err
+	}
+	if s, wrong := api.Status(ctx); wrong == nil && !s.TUN.Sandboxes && (s.Guest != nil || f.replace != "") {
+		return f.runWithProxy(ctx, c, api, job)
+	}
+	return cli.ExitOwnFailure, err
+}
+
+// existingNetworks returns a guest's networks without those that were removed. If none is left it
+// returns all, so that the node says why they fail.
+func existingNetworks(ctx context.Context, api *ovnd.Client, invited []string) []string {
+	names := slices.DeleteFunc(slices.Clone(invited), func(name string) bool {
+		_, err := api.Services(ctx, []string{name})
+		return err != nil
+	})
+	if len(names) == 0 {
+		return invited
+	}
+	return names
+}
+
+func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob, spec sandbox.Spec) (code int, err error) {
+	defer func() {
+		if err != nil && code == cli.ExitOwnFailure {
+			// Return the addresses now. If this fails, the node takes them back after a timeout.
+			_ = api.Release(ctx, types.ReleaseRequest{ID: spec.ID, Token: spec.Token})
+		}
+	}()
+	if f.replace != "" {
+		stop, err := replaceService(ctx, c, api, types.ReplaceRequest{Service: f.replace, Sandbox: spec.ID})
+		if err != nil {
+			return cli.ExitOwnFailure, err
+		}
+		defer stop()
+	}
+	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
+}

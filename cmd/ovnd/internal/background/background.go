@@ -1,0 +1,130 @@
+package background
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// ReadyEnv has the number of the descriptor or handle on which a node in the background
+// reports the result of its start: one line of JSON, a startReport. The end of the
+// file without one means that the process died.
+const ReadyEnv = "OVND_READY_FD"
+
+// A startReport is the result of a node's start.
+type startReport struct {
+	Ready bool   `json:",omitempty"`
+	Error string `json:",omitempty"`
+}
+
+// A reporter sends the first report it is given. A nil reporter sends none.
+type reporter struct{ pipe *os.File }
+
+// openReport opens the descriptor of ReadyEnv, and unsets the variable so that no
+// other node uses it. It returns nil if there is none.
+func openReport() (*reporter, error) {
+	v, ok := os.LookupEnv(ReadyEnv)
+	if !ok {
+		return nil, nil
+	}
+	fd, err := strconv.Atoi(v)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %q is not a descriptor", ReadyEnv, v)
+	}
+	if err := os.Unsetenv(ReadyEnv); err != nil {
+		return nil, err
+	}
+	return &reporter{os.NewFile(uintptr(fd), "ready pipe")}, nil
+}
+
+func (r *reporter) send(report startReport) {
+	if r == nil || r.pipe == nil {
+		return
+	}
+	// The process that waited for it may have ended; the node lives on.
+	_ = json.NewEncoder(r.pipe).Encode(report)
+	_ = r.pipe.Close()
+	r.pipe = nil
+}
+
+// Start runs the command line args again with --foreground in a
+// session of its own, and returns when that node is ready. If the node fails to
+// start, or if ctx ends, nothing is left running.
+func Start(ctx context.Context, args []string, joinToken string, paths statedir.Paths) error {
+	child := exec.Command(OwnProgram())
+	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
+	child.Env = os.Environ()
+	if joinToken != "" {
+		child.Env = append(child.Env, tokenarg.MovedEnv+"="+joinToken)
+	}
+	return StartCommand(ctx, child, paths)
+}
+
+// StartCommand starts a node, as Start does.
+func StartCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
+	if err := closeInheritedFiles(); err != nil {
+		return err
+	}
+	log, err := openLog(paths)
+	if err != nil {
+		return err
+	}
+	defer log.Close() // the child writes to it
+	ours, theirs, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer ours.Close()
+	child.Stdout, child.Stderr = log, log
+	err = startDetached(child, theirs)
+	_ = theirs.Close() // so that only the child holds it
+	if err != nil {
+		return fmt.Errorf("node: %w", err)
+	}
+	stop := context.AfterFunc(ctx, func() { _ = Terminate(child.Process) })
+	defer stop()
+	var report startReport
+	if json.NewDecoder(ours).Decode(&report) == nil && report.Ready {
+		return child.Process.Release()
+	}
+	// The process state below says how it ended.
+	_ = child.Wait()
+	switch {
+	case ctx.Err() != nil:
+		return errors.New("interrupted: the node was stopped")
+	case report.Error != "":
+		return errors.New(report.Error)
+	default:
+		return fmt.Errorf("the node ended before it was ready (%v): see %s", child.ProcessState, paths.LogFile)
+	}
+}
+
+// Run runs a node or guest in this process. If `up` started the process in the background, it
+// reports the result of the start there. run must call ready when the start has succeeded.
+func Run(run func(ready func()) error) error {
+	report, err := openReport()
+	if err == nil {
+		err = closeInheritedFiles()
+	}
+	if err != nil {
+		return err
+	}
+	if report != nil {
+		// A node in the background must not keep the caller's working directory busy.
+		if err := os.Chdir("/"); err != nil {
+			return err
+		}
+	}
+	err = run(func() { report.send(startReport{Ready: true}) })
+	if err != nil {
+		report.send(startReport{Error: err.Error()})
+	}
+	return err
+}

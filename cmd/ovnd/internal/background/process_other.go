@@ -1,0 +1,17 @@
+//go:build !linux
+
+package background
+
+import "os"
+
+// openFilesDir lists the descriptors of this process, except on Windows.
+const openFilesDir = "/dev/fd"
+
+// OwnProgram returns the path of this program.
+func OwnProgram() string {
+	path, err := os.Executable()
+	if err != nil {
+		return os.Args[0]
+	}
+	return path
+}

@@ -1,0 +1,44 @@
+package background
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+
+	"golang.org/x/sys/windows"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// closeInheritedFiles does nothing: a child inherits only the handles that it is given.
+func closeInheritedFiles() error { return nil }
+
+// startDetached starts a process without a console, and passes it the pipe for its startReport.
+func startDetached(child *exec.Cmd, report *os.File) error {
+	handle := windows.Handle(report.Fd())
+	if err := windows.SetHandleInformation(handle, windows.HANDLE_FLAG_INHERIT, windows.HANDLE_FLAG_INHERIT); err != nil {
+		return err
+	}
+	child.Env = append(child.Env, fmt.Sprintf("%s=%d", ReadyEnv, handle))
+	child.SysProcAttr = &syscall.SysProcAttr{
+		CreationFlags:              windows.DETACHED_PROCESS | windows.CREATE_NEW_PROCESS_GROUP,
+		AdditionalInheritedHandles: []syscall.Handle{syscall.Handle(handle)},
+	}
+	return child.Start()
+}
+
+// Terminate ends a process. Windows has no signal for one without a console.
+func Terminate(p *os.Process) error { return p.Kill() }
+
+// renewLog copies the log and empties it, because Windows does not rename an open file.
+func renewLog(paths statedir.Paths) error {
+	text, err := os.ReadFile(paths.LogFile)
+	if err == nil {
+		err = os.WriteFile(paths.LogFile+".1", text, 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	return os.Truncate(paths.LogFile, 0)
+}

@@ -1,0 +1,67 @@
+package cli
+
+import (
+	"cmp"
+	"io"
+	"os"
+	"runtime"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// A CLI has what the commands share: streams and global flags.
+type CLI struct {
+	Args     []string // of the command line, without the program
+	In       io.Reader
+	Out, Err io.Writer
+
+	asks     atomic.Bool // whether this command asks a node
+	Host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of StateDir
+	StateDir string
+	LogLevel string
+}
+
+// Paths returns the files of the node that the flags select.
+func (c *CLI) Paths() (statedir.Paths, error) {
+	dir := c.StateDirOrEnv()
+	if dir == "" && GuestOnly() {
+		dir = statedir.Default() // the guest's daemon has its socket there, on Linux too
+	}
+	return statedir.Resolve(dir)
+}
+
+func (c *CLI) StateDirOrEnv() string {
+	return expandHome(cmp.Or(c.StateDir, os.Getenv("OVND_STATE_DIR")))
+}
+
+// Program returns the beginning of a command line for this node, quoted for a shell.
+func (c *CLI) Program() string {
+	if IsSSH(c.Host) {
+		return "ovnd -H " + ShellQuote(c.Host)
+	}
+	if c.StateDir != "" {
+		return "ovnd --state-dir " + ShellQuote(expandHome(c.StateDir))
+	}
+	return "ovnd"
+}
+
+// GuestOnlyEnv makes the program behave on Linux as on macOS and Windows. It is for tests.
+const GuestOnlyEnv = "OVND_GUEST_ONLY"
+
+// GuestOnly reports whether this program can start only guests, and no nodes.
+func GuestOnly() bool { return runtime.GOOS != "linux" || os.Getenv(GuestOnlyEnv) != "" }
+
+// StopSignals end a command that runs until it is interrupted.
+var StopSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP}
+
+// AddGlobalFlags adds the flags that all commands have.
+func (c *CLI) AddGlobalFlags(root *cobra.Command) {
+	flags := root.PersistentFlags()
+	flags.StringVarP(&c.Host, "host", "H", "", "Node to talk to, as unix:///path or ssh://user@server (env OVND_HOST)")
+	flags.StringVar(&c.StateDir, "state-dir", "", "Directory of the node's state (env OVND_STATE_DIR)")
+	flags.StringVar(&c.LogLevel, "log-level", "info", `Log messages of this level and above ("debug", "info", "warn", "error")`)
+}

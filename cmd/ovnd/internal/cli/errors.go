@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/client"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+)
+
+// Exit codes, as Docker's.
+const (
+	ExitFailed        = 1
+	ExitBadFormat     = 64  // the template of --format is wrong
+	ExitNotExecutable = 126 // `run` cannot execute its command
+	ExitNotFound      = 127 // `run` did not find its command
+	ExitOwnFailure    = 125 // a flag is wrong, or `run` failed before its command started
+)
+
+// An ExitError is an error with an exit code of its own. Its text is printed
+// unless it is empty.
+type ExitError struct {
+	Code int
+	Text string
+}
+
+// Exit returns an [ExitError].
+func Exit(code int, text string) error { return &ExitError{code, text} }
+
+func (e *ExitError) Error() string { return e.Text }
+
+// WithoutDaemon returns the text of a node's error without Docker's introduction.
+func WithoutDaemon(err error) string {
+	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
+}
+
+// grpcPrefix is what gRPC puts in front of SwarmKit's error messages.
+var grpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// Explain returns the text that the user sees for err.
+func (c *CLI) Explain(err error) string {
+	if text, ok := c.explainSSH(err.Error()); ok {
+		return text
+	}
+	// `service scale` passes on only the text of an error.
+	const noNode = "failed to connect to the docker API at "
+	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
+		return InOwnName(grpcPrefix.ReplaceAllString(err.Error(), ""))
+	}
+	host, hostErr := c.APIHost()
+	if hostErr != nil {
+		return hostErr.Error()
+	}
+	switch {
+	case IsSSH(host):
+		return fmt.Sprintf("Cannot connect to the ovnd node at %s: %v", host, err)
+	case GuestOnly():
+		return fmt.Sprintf(`No guest is running here. Start one with "%s up", or manage a swarm with "ovnd -H ssh://user@server".`, c.Program())
+	}
+	return fmt.Sprintf(`Cannot connect to the ovnd node at %s. Is it running? Start one with "%s up".`, host, c.Program())
+}
+
+// quotedCommands replaces Docker's name in the command lines of a text.
+var quotedCommands = strings.NewReplacer(`"docker `, `"ovnd `, "`docker ", "`ovnd ")
+
+// InOwnName returns a text of the node with ovnd's name in the command lines: the node speaks
+// to both programs.
+func InOwnName(text string) string { return quotedCommands.Replace(text) }
+
+// missing matches messages about a network or service that does not exist.
+var missing = regexp.MustCompile(`\b(network|service) (\S+) not found|no such (?:task or )?(service): (\S+)`)
+
+// listTimeout limits the request for names that may be meant.
+const listTimeout = 2 * time.Second
+
+// SuggestName returns a hint if a message is about a network or service that does not exist,
+// and one with a similar name does. A message has one hint only.
+func (c *CLI) SuggestName(ctx context.Context, message string) string {
+	found := missing.FindStringSubmatch(message)
+	if found == nil || strings.Contains(message, "Did you mean ") {
+		return ""
+	}
+	api, err := c.Docker()
+	if err != nil {
+		return ""
+	}
+	defer api.Close() //nolint:errcheck // nothing was written
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	defer cancel()
+	// On an error there is nothing to suggest.
+	var names []string
+	if found[1] == "network" {
+		list, _ := api.NetworkList(ctx, client.NetworkListOptions{})
+		for _, n := range list.Items {
+			if n.Name == found[2] { // not found among the swarm's
+				return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", n.Name)
+			}
+			names = append(names, n.Name)
+		}
+	} else {
+		list, _ := api.ServiceList(ctx, client.ServiceListOptions{})
+		for _, s := range list.Items {
+			names = append(names, s.Spec.Name)
+		}
+	}
+	return Suggest(found[2]+found[4], "", names)
+}

@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/distribution/reference"
+)
+
+// ProxyPort is the default port of a proxy: SOCKS's port (RFC 1928 §3).
+const ProxyPort = "1080"
+
+// ListenAddr reads a local address to listen on: PORT, ADDR, ADDR:PORT or the path of
+// a unix socket, which has a slash.
+func ListenAddr(s string) (string, error) {
+	if strings.Contains(s, "/") {
+		return filepath.Abs(expandHome(s))
+	}
+	if _, err := strconv.ParseUint(s, 10, 16); err == nil {
+		return "127.0.0.1:" + s, nil
+	}
+	if addr, err := netip.ParseAddr(s); err == nil {
+		return net.JoinHostPort(addr.String(), ProxyPort), nil
+	}
+	_, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return "", fmt.Errorf("%q: want a port, ADDR:PORT or the path of a unix socket", s)
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return "", fmt.Errorf("%q: %q is not a port from 0 to 65535", s, port)
+	}
+	return s, nil
+}
+
+// ParsePort reads a port from 1 to 65535.
+func ParsePort(s string) (uint16, error) {
+	n, err := strconv.ParseUint(s, 10, 16)
+	if err != nil || n == 0 {
+		return 0, fmt.Errorf("%q is not a port from 1 to 65535", s)
+	}
+	return uint16(n), nil
+}
+
+func IsImageReference(name string) bool {
+	_, err := reference.ParseNormalizedNamed(name)
+	return err == nil
+}

@@ -1,0 +1,2 @@
+// Package docker has Docker's commands, with ovnd's defaults, options and checks.
+package docker

@@ -1,0 +1,227 @@
+package docker
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/docker/cli/cli/streams"
+	"github.com/docker/cli/opts"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// topCommands are Docker's top-level commands that ovnd has, in the order of the help
+// text. `info` is ovnd's own, because Docker's runs every plugin of the docker CLI.
+var topCommands = []string{
+	"network", "node", "swarm", "service", "ps", "exec", "logs", "stop", "kill", "wait", "top", "port", "container",
+	"inspect", "events", "version", "image", "volume", "stack", "config", "secret",
+}
+
+// subcommands lists the subcommands of Docker's groups that ovnd has. A group that is
+// missing here is complete.
+var subcommands = map[string][]string{
+	"image":   {"import", "inspect", "load", "ls", "prune", "pull", "push", "rm", "save", "tag"},
+	"network": {"connect", "create", "disconnect", "inspect", "ls", "prune", "rm"},
+	"volume":  {"create", "inspect", "ls", "prune", "rm"},
+	"swarm":   {"init", "join", "join-token", "leave", "unlock", "unlock-key", "update"},
+}
+
+// hiddenFlags concern registries, Windows and parts of Docker that ovnd lacks. The node
+// refuses those that it cannot ignore.
+var hiddenFlags = []string{
+	"no-resolve-image", "resolve-image", "credential-spec", "isolation",
+	"config-only", "config-from", "ipam-driver", "ipam-opt", "aux-address",
+	"external-ca", "size",
+}
+
+// AddCommands adds Docker's own commands to root, with ovnd's defaults and
+// options. They reach the node through a dockerCLI.
+func AddCommands(root *cobra.Command, c *cli.CLI) {
+	d := newDockerCLI(c)
+	cmds := dockerCommands(d, topCommands...)
+	for name, keep := range subcommands {
+		removeOthers(cmds[name], keep)
+	}
+	for _, cmd := range cmds {
+		cli.EachCommand(cmd, d.adopt)
+	}
+	d.adoptService(cmds["service"])
+	d.adoptNetwork(cmds["network"])
+	d.adoptNode(cmds["node"])
+	d.adoptSwarm(cmds["swarm"])
+	keepOutputOnError(cli.Find(cmds["image"], "save"))
+	keepOutputOnError(cli.Find(cmds["container"], "export"))
+	adoptInspect(cmds["inspect"])
+	d.adoptTop(cmds["top"])
+	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
+	d.adoptStack(cmds["stack"])
+	before(cli.Find(cmds["stack"], "deploy"), d.compareNetworks)
+	d.showReplacements(cli.Find(cmds["stack"], "services"))
+	d.adoptVersion(cmds["version"])
+	for _, name := range topCommands {
+		sortCommands(cmds[name])
+		root.AddCommand(cmds[name])
+	}
+}
+
+// adoptService adds ovnd's options and help to `service`.
+func (d *dockerCLI) adoptService(service *cobra.Command) {
+	for _, name := range []string{"create", "rollback", "scale", "update"} {
+		before(cli.Find(service, name), d.showProgress)
+	}
+	for _, name := range []string{"create", "update"} {
+		before(cli.Find(service, name), setLogDriver)
+		before(cli.Find(service, name), d.warnAddresses)
+	}
+	d.showReplacements(cli.Find(service, "ls"))
+	create := cli.Find(service, "create")
+	create.Long, create.Example = createHelp, createExample
+	addSidecar(create)
+}
+
+// warnAddresses prints a warning for addresses that the user wants for a service's tasks:
+// Docker's client drops them.
+func (d *dockerCLI) warnAddresses(cmd *cobra.Command, _ []string) error {
+	cmd.Flags().Visit(func(f *pflag.Flag) { // --network or --network-add
+		networks, ok := f.Value.(*opts.NetworkOpt)
+		if !ok {
+			return
+		}
+		for _, n := range networks.Value() {
+			if n.IPv4Address.IsValid() || n.IPv6Address.IsValid() || n.MacAddress != "" {
+				fmt.Fprintf(d.err, "WARNING: --%s %s: the address has no effect, because the swarm chooses those of tasks\n", f.Name, n.Target)
+			}
+		}
+	})
+	return nil
+}
+
+const createHelp = `Create a new service.
+
+IMAGE is a container image: of the swarm's nodes (see "ovnd image") or of a registry.
+If there is none, it names a program of the nodes, and COMMAND and ARG are its
+arguments. "host/NAME", "host COMMAND" and paths are always programs. "ovnd/whoami"
+is built in: a small server that says which task answered.`
+
+const createExample = `  ovnd service create --replicas 5 --network my_net --name web -p 8080:80 nginx
+  ovnd service create --network my_net --name who ovnd/whoami
+  ovnd service create --network my_net --name files /usr/bin/python3 -m http.server -d /usr/share/doc`
+
+// setLogDriver makes --log-opt reach the node: Docker's client drops these options
+// unless --log-driver is given too.
+func setLogDriver(cmd *cobra.Command, _ []string) error {
+	flags := cmd.Flags()
+	if !flags.Changed("log-opt") || flags.Changed("log-driver") {
+		return nil
+	}
+	return flags.Set("log-driver", "json-file")
+}
+
+// before makes a command run do first, after the hooks that it already has.
+func before(cmd *cobra.Command, do func(cmd *cobra.Command, args []string) error) {
+	first := cmd.PreRunE
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		if first != nil {
+			if err := first(cmd, args); err != nil {
+				return err
+			}
+		}
+		return do(cmd, args)
+	}
+}
+
+// removeOthers removes all subcommands except the named ones.
+func removeOthers(group *cobra.Command, names []string) {
+	for _, cmd := range group.Commands() {
+		if !slices.Contains(names, cmd.Name()) {
+			group.RemoveCommand(cmd)
+		}
+	}
+}
+
+// sortCommands puts subcommands in the order of the help text.
+func sortCommands(group *cobra.Command) {
+	sorted := slices.SortedFunc(slices.Values(group.Commands()), func(a, b *cobra.Command) int { return cmp.Compare(a.Name(), b.Name()) })
+	group.RemoveCommand(sorted...)
+	group.AddCommand(sorted...)
+}
+
+// adopt makes one of Docker's commands use this node, and replaces Docker's name in its
+// help.
+func (d *dockerCLI) adopt(cmd *cobra.Command) {
+	own := cmd.PreRunE
+	cmd.PreRunE = d.connect
+	if own != nil {
+		before(cmd, own)
+	}
+	if cmd.Flags().Lookup("with-registry-auth") != nil {
+		before(cmd, d.loadCredentials)
+	}
+	if cmd.Flags().Lookup("env-file") != nil {
+		before(cmd, d.checkEnvFlags)
+	}
+	cmd.Hidden = false // DOCKER_HIDE_LEGACY_COMMANDS is about Docker's CLI
+	cmd.Short, cmd.Example = toOvnd(cmd.Short), toOvnd(cmd.Example)
+	cmd.Use = strings.ReplaceAll(cmd.Use, "docker cp", "ovnd container cp")
+	if names, ok := cmd.Annotations[cli.DockerPaths]; ok {
+		cmd.Annotations = maps.Clone(cmd.Annotations)
+		cmd.Annotations[cli.DockerPaths] = toOvnd(names)
+	}
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		f.Usage = toOvnd(f.Usage)
+		if slices.Contains(hiddenFlags, f.Name) {
+			f.Hidden = true
+		}
+	})
+}
+
+// dockerNames contains the replacements of toOvnd. Creating it for each text took a tenth
+// of the time of every command.
+var dockerNames = strings.NewReplacer(
+	"docker system events, ", "", "docker system info, ", "", // groups that ovnd lacks
+	"docker ", "ovnd ", "Docker objects", "tasks, networks, services and nodes", "driver=bridge", "driver=overlay",
+)
+
+// toOvnd replaces Docker's name in help texts.
+func toOvnd(text string) string { return dockerNames.Replace(text) }
+
+// showProgress prepares the output of a command that waits for a service.
+func (d *dockerCLI) showProgress(cmd *cobra.Command, args []string) error {
+	if !d.out.IsTerminal() {
+		to := io.Writer(d.out)
+		if quiet, err := cmd.Flags().GetBool("quiet"); err == nil && quiet {
+			to = d.err // the output is the service's ID alone
+		}
+		d.client.progress = newProgressWriter(to)
+		if to == io.Writer(d.out) {
+			d.out = streams.NewOut(d.client.progress)
+		}
+	}
+	return d.renameOutput(cmd, args)
+}
+
+// renameOutput replaces Docker's name in the progress output of a command.
+func (d *dockerCLI) renameOutput(*cobra.Command, []string) error {
+	out := streams.NewOut(toOvndWriter{d.out})
+	out.SetIsTerminal(d.out.IsTerminal())
+	d.out = out
+	return nil
+}
+
+// A toOvndWriter replaces Docker's name in the text written through it. Docker's
+// commands write whole messages.
+type toOvndWriter struct{ w io.Writer }
+
+func (t toOvndWriter) Write(p []byte) (int, error) {
+	text := strings.ReplaceAll(cli.InOwnName(string(p)), "the same docker engine version", "the same ovnd version")
+	if _, err := io.WriteString(t.w, text); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}

@@ -1,0 +1,196 @@
+package docker
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/distribution/reference"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// hostImage is the image of a service that runs a program whose name is no valid image
+// reference. The program is the first argument then.
+const hostImage = "host"
+
+// An apiClient is Docker's client with ovnd's changes. It asks no registry, accepts
+// paths as images, prints the node's warnings, and stops waiting for tasks that can
+// never run. It serves one command.
+type apiClient struct {
+	client.APIClient
+	cli    *cli.CLI
+	cmd    *cobra.Command // nil during shell completion
+	before []string       // IDs of the service's tasks before the update
+	listed []string       // IDs of the services in the last list
+
+	progress *progressWriter // prints why tasks fail; nil on a terminal
+}
+
+// NetworkCreate implements client.NetworkAPIClient. Docker's command ignores warnings.
+func (s *apiClient) NetworkCreate(ctx context.Context, name string, o client.NetworkCreateOptions) (client.NetworkCreateResult, error) {
+	res, err := s.APIClient.NetworkCreate(ctx, name, o)
+	s.cli.Warn(res.Warning)
+	return res, err
+}
+
+// SwarmInit implements client.SwarmManagementAPIClient.
+func (s *apiClient) SwarmInit(ctx context.Context, o client.SwarmInitOptions) (client.SwarmInitResult, error) {
+	o.ListenAddr = s.listenAddr(o.ListenAddr)
+	return s.APIClient.SwarmInit(ctx, o)
+}
+
+// SwarmJoin implements client.SwarmManagementAPIClient.
+func (s *apiClient) SwarmJoin(ctx context.Context, o client.SwarmJoinOptions) (res client.SwarmJoinResult, err error) {
+	o.ListenAddr = s.listenAddr(o.ListenAddr)
+	err = s.cli.WhileJoining(ctx, o.RemoteAddrs[0], func() error {
+		res, err = s.APIClient.SwarmJoin(ctx, o)
+		return err
+	})
+	if err == nil {
+		host, _ := s.cli.APIHost() // the client was made from it
+		s.cli.TellHealth(ctx, host)
+	}
+	return res, err
+}
+
+// cli.ListenAddr replaces Docker's default, all addresses of the machine, by ovnd's, the
+// advertised address.
+func (s *apiClient) listenAddr(addr string) string {
+	if s.cmd.Flags().Changed("listen-addr") {
+		return addr
+	}
+	return ""
+}
+
+// ServiceCreate implements client.ServiceAPIClient.
+func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	o.QueryRegistry = false // the node does
+	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil {
+		programImage(spec, nil)
+	}
+	res, err := s.APIClient.ServiceCreate(ctx, o)
+	if s.cmd.Name() == "deploy" { // which ignores warnings
+		for _, warning := range res.Warnings {
+			fmt.Fprintln(s.cli.Err, warning)
+		}
+	}
+	return res, err
+}
+
+// ServerVersion implements client.APIClient. The guests of macOS and Windows lack that call.
+func (s *apiClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
+	res, err := s.APIClient.ServerVersion(ctx, o)
+	if !cerrdefs.IsNotImplemented(err) {
+		return res, err
+	}
+	host, _ := s.cli.APIHost() // the client was made from it
+	status, err := cli.Status(ctx, host)
+	res = client.ServerVersionResult{Version: status.Version, Os: runtime.GOOS, Arch: runtime.GOARCH}
+	res.Platform.Name = guestPlatform
+	return res, err
+}
+
+// ServiceList implements client.ServiceAPIClient.
+func (s *apiClient) ServiceList(ctx context.Context, o client.ServiceListOptions) (client.ServiceListResult, error) {
+	res, err := s.APIClient.ServiceList(ctx, o)
+	s.listed = nil
+	for _, service := range res.Items {
+		s.listed = append(s.listed, service.ID)
+	}
+	return res, err
+}
+
+// ServiceUpdate implements client.ServiceAPIClient.
+func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	o.QueryRegistry = false
+	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && !cli.IsImageReference(spec.Image) {
+		old, err := s.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+		if err != nil {
+			return client.ServiceUpdateResult{}, err
+		}
+		programImage(spec, old.Service.Spec.TaskTemplate.ContainerSpec)
+	}
+	tasks, err := s.APIClient.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", id)})
+	if err != nil {
+		return client.ServiceUpdateResult{}, err
+	}
+	for _, t := range tasks.Items {
+		s.before = append(s.before, t.ID)
+	}
+	return s.APIClient.ServiceUpdate(ctx, id, o)
+}
+
+// TaskList implements client.TaskAPIClient. Docker's commands wait for a service by
+// listing its tasks. They would wait for ever if a node may not publish the service's
+// port and rejects every task; TaskList returns an error then.
+func (s *apiClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
+	res, err := s.APIClient.TaskList(ctx, o)
+	if err != nil {
+		return res, err
+	}
+	showActivities(res.Items)
+	if _, waiting := o.Filters["_up-to-date"]; !waiting {
+		return res, nil
+	}
+	fresh := slices.DeleteFunc(slices.Clone(res.Items), func(t swarm.Task) bool { return slices.Contains(s.before, t.ID) })
+	for _, t := range fresh {
+		if strings.Contains(t.Status.Err, "cannot publish port") {
+			return res, fmt.Errorf("%s\nThe service exists and keeps trying to start its tasks: \"ovnd service rm %s\" removes it", t.Status.Err, s.serviceName(ctx, t.ServiceID))
+		}
+	}
+	if s.progress != nil {
+		s.progress.tellFailures(fresh, func(id string) string { return s.cli.Program() + " service logs " + s.serviceName(ctx, id) })
+	} else {
+		showFailures(res.Items)
+		fitErrors(res.Items, cli.TerminalWidth())
+	}
+	return res, nil
+}
+
+// serviceName returns a service's name for a message, or its ID if the node does not
+// answer.
+func (s *apiClient) serviceName(ctx context.Context, id string) string {
+	res, err := s.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
+	if err != nil {
+		return id
+	}
+	return res.Service.Spec.Name
+}
+
+// programImage rewrites a spec whose image is no valid reference, such as a path: the
+// image becomes `host`, and the path its command. A relative path becomes absolute,
+// because tasks start in another directory. If the old spec also has the image `host` and
+// its arguments were kept, the new program replaces the old one in them.
+func programImage(spec, old *swarm.ContainerSpec) {
+	if spec.Image == "" || cli.IsImageReference(spec.Image) {
+		return
+	}
+	program := spec.Image
+	if strings.HasPrefix(program, ".") {
+		if abs, err := filepath.Abs(program); err == nil {
+			program = abs
+		}
+	}
+	spec.Image = hostImage
+	if len(spec.Command) > 0 {
+		return // --entrypoint names the program
+	}
+	args := spec.Args
+	if old != nil && isHostImage(old.Image) && len(args) > 0 && slices.Equal(args, old.Args) {
+		args = args[1:]
+	}
+	spec.Args = append([]string{program}, args...)
+}
+
+func isHostImage(image string) bool {
+	ref, err := reference.ParseNormalizedNamed(image)
+	return err == nil && reference.FamiliarName(ref) == hostImage
+}

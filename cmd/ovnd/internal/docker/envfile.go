@@ -1,0 +1,88 @@
+package docker
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/docker/cli/opts"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// checkEnvFlags checks the files of --env-file and --label-file.
+func (d *dockerCLI) checkEnvFlags(cmd *cobra.Command, _ []string) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		list, ok := f.Value.(*opts.ListOpts)
+		if !ok || f.Name != "env-file" && f.Name != "label-file" {
+			return
+		}
+		for _, path := range list.GetSlice() {
+			if err == nil {
+				err = checkEnvFile(d.c.Err, path)
+			}
+		}
+	})
+	return err
+}
+
+// checkEnvFile warns of values that Docker's parser takes literally, although Compose and shells
+// do not. It returns an error for a file that the parser would misread or refuse.
+func checkEnvFile(warnings io.Writer, path string) error {
+	data, ok := cli.PeekFile(path)
+	if !ok {
+		return nil
+	}
+	found, err := lintEnvFile(path, data)
+	for _, warning := range found {
+		fmt.Fprintln(warnings, "WARNING:", warning)
+	}
+	return err
+}
+
+// lintEnvFile is checkEnvFile for the contents of a file. No message has a value, which may be a
+// password.
+func lintEnvFile(path string, data []byte) (warnings []string, err error) {
+	text := strings.TrimPrefix(string(data), "\ufeff")
+	switch {
+	case cli.IsUTF16(data):
+		return nil, fmt.Errorf("%s is not UTF-8 text, perhaps UTF-16: save it as UTF-8", path)
+	case strings.Contains(strings.TrimRight(text, "\r\n"), "\r") && !strings.Contains(strings.TrimRight(text, "\r\n"), "\n"):
+		return nil, fmt.Errorf("%s: its lines end in CR alone, which makes them one line: save it with LF or CRLF", path)
+	}
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimLeft(strings.TrimSuffix(line, "\r"), " \t")
+		name, value, _ := strings.Cut(line, "=")
+		switch {
+		case !utf8.ValidString(line):
+			return warnings, fmt.Errorf("%s:%d: this is not UTF-8 text: save the file as UTF-8", path, i+1)
+		case strings.Contains(line, "\r"):
+			warnings = append(warnings, fmt.Sprintf("%s:%d: a CR alone does not end the line: save the file with LF or CRLF", path, i+1))
+		case strings.TrimSpace(line) == "" || line[0] == '#':
+		case name == "" || strings.ContainsAny(name, " \t"):
+			return warnings, fmt.Errorf(`%s:%d: want NAME=VALUE on one line, without "export" and without blanks before "="`, path, i+1)
+		case literalPart(value) != "":
+			warnings = append(warnings, fmt.Sprintf("%s:%d: the value of %s includes %s", path, i+1, name, literalPart(value)))
+		}
+	}
+	return warnings, nil
+}
+
+// literalPart names a part of a value that Compose would remove or replace, with the remedy. It
+// returns "" if there is none.
+func literalPart(value string) string {
+	switch {
+	case strings.HasPrefix(value, `"`), strings.HasPrefix(value, "'"):
+		return "the quotes: remove them unless they belong to it"
+	case strings.Contains(value, " #"), strings.Contains(value, "\t#"):
+		return `the "#" and the text behind it: put a comment on its own line`
+	case strings.TrimSpace(value) != value:
+		return "blanks at its start or end: remove them unless they belong to it"
+	case strings.Contains(value, "${"):
+		return `"${...}" as it stands: variables are not replaced in this file`
+	}
+	return ""
+}

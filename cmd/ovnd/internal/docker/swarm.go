@@ -1,0 +1,91 @@
+package docker
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/guest"
+)
+
+// adoptSwarm gives Docker's `swarm` commands ovnd's defaults, sources of join tokens
+// and hints. "ovnd up" both starts a node and joins a swarm.
+func (d *dockerCLI) adoptSwarm(group *cobra.Command) {
+	for _, name := range []string{"init", "join"} {
+		cmd := cli.Find(group, name)
+		listen := cmd.Flags().Lookup("listen-addr")
+		listen.DefValue = "" // see apiClient.cli.ListenAddr
+		listen.Usage += " (default the advertised address)"
+		cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
+	}
+	for _, name := range []string{"unlock-key", "update"} {
+		before(cli.Find(group, name), d.renameOutput)
+	}
+	group.AddCommand(newBackupCommand(d.c))
+	d.adoptInit(cli.Find(group, "init"))
+	d.adoptJoin(cli.Find(group, "join"))
+	d.adoptJoinToken(cli.Find(group, "join-token"))
+}
+
+func (d *dockerCLI) adoptInit(cmd *cobra.Command) {
+	cmd.Long = `Initialize a swarm on a node that runs and is in none.
+"ovnd up" does it when it starts a new node.`
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := d.silently(run, cmd, args); err != nil {
+			return err
+		}
+		return cli.PrintInitialized(cmd.Context(), d.out, d.Client(), d.host)
+	}
+}
+
+func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
+	cmd.Long = `Join a swarm with a node that runs and is in none.
+"ovnd up HOST:PORT" starts a new node and does it.`
+	cmd.PostRun = func(*cobra.Command, []string) { fmt.Fprintln(d.c.Err, cli.ManagersMay) }
+	source := cli.TokenSource{Flag: "--token"}
+	cmd.Flags().StringVar(&source.File, "token-file", "", cli.TokenFileHelp)
+	before(cmd, func(cmd *cobra.Command, _ []string) error {
+		flag := cmd.Flags().Lookup("token")
+		source.Value = flag.Value.String()
+		token, err := source.Read(d.in)
+		if err != nil {
+			return err
+		}
+		if guest.IsToken(token) {
+			return errors.New("this token is an invitation: a guest starts with \"ovnd up --join TOKEN\"")
+		}
+		return flag.Value.Set(token)
+	})
+}
+
+func (d *dockerCLI) adoptJoinToken(cmd *cobra.Command) {
+	cmd.ValidArgs = []string{"worker", "manager"}
+	cmd.Example = `  ovnd swarm join-token worker
+  ovnd swarm join-token -q worker >~/token && ovnd up --join-token-file ~/token 192.0.2.11:2377`
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if quiet, err := cmd.Flags().GetBool("quiet"); err != nil || quiet {
+			return run(cmd, args)
+		}
+		if err := d.silently(run, cmd, args); err != nil {
+			return err
+		}
+		if cmd.Flags().Changed("rotate") {
+			fmt.Fprintf(d.out, "Successfully rotated %s join token.\n\n", args[0])
+		}
+		return cli.PrintJoinCommand(cmd.Context(), d.out, d.Client(), d.host, swarm.NodeRole(args[0]))
+	}
+}
+
+// silently runs a command and discards its output.
+func (d *dockerCLI) silently(run func(*cobra.Command, []string) error, cmd *cobra.Command, args []string) error {
+	defer func(out *streams.Out) { d.out = out }(d.out)
+	d.out = streams.NewOut(io.Discard)
+	return run(cmd, args)
+}

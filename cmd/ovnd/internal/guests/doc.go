@@ -1,0 +1,2 @@
+// Package guests has a manager's commands for invitations and guests: invite and guest.
+package guests

@@ -1,0 +1,101 @@
+package lifecycle
+
+import (
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/node"
+)
+
+// addAddressFlags adds the addresses of a node.
+func addAddressFlags(flags *pflag.FlagSet, advertise, listen, dataPath *string) {
+	flags.StringVar(advertise, "advertise-addr", "", `Advertised address (format: "<ip|interface|name>[:port]")`)
+	flags.StringVar(listen, "listen-addr", "", `Listen address (format: "<ip|interface>[:port]") (default the advertised address)`)
+	flags.StringVar(dataPath, "data-path-addr", "", `Address or interface to use for data path traffic (format: "<ip|interface>")`)
+}
+
+// parseNodeAddr reads an IP address or the name of an interface, each with an optional
+// port, for a flag.
+func parseNodeAddr(flag, s string) (netip.AddrPort, error) {
+	at, err := node.ParseAddr(flag, s)
+	if err == nil && at.Addr().Is6() && at.Addr().IsLinkLocalUnicast() {
+		return at, fmt.Errorf("%s: %s is a link-local address, which means another machine on every link: name a global or unique local address", flag, at.Addr())
+	}
+	return at, err
+}
+
+func addPoolFlags(flags *pflag.FlagSet, pools *[]string, size *uint32) {
+	flags.StringSliceVar(pools, "default-addr-pool", nil, "default address pool in CIDR format")
+	flags.Uint32Var(size, "default-addr-pool-mask-length", 24, "default address pool subnet mask length")
+}
+
+func parsePools(pools []string) ([]netip.Prefix, error) {
+	var parsed []netip.Prefix
+	for _, s := range pools {
+		p, err := netip.ParsePrefix(s)
+		if err != nil {
+			return nil, fmt.Errorf("--default-addr-pool: %q is not an address range such as 10.0.0.0/8", s)
+		}
+		parsed = append(parsed, p)
+	}
+	return parsed, nil
+}
+
+// serviceName matches the names that SwarmKit accepts.
+var serviceName = regexp.MustCompile(`^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`)
+
+// parseSidecars reads NAME and NAME=PORT.
+func parseSidecars(list []string) (map[string]uint16, error) {
+	if len(list) == 0 {
+		return nil, nil
+	}
+	services := make(map[string]uint16)
+	for _, s := range list {
+		name, portText, named := strings.Cut(s, "=")
+		if !serviceName.MatchString(name) {
+			return nil, fmt.Errorf("--service %q: %q is not the name of a service", s, name)
+		}
+		if _, twice := services[name]; twice {
+			return nil, fmt.Errorf("--service %q: service %s is given twice, and a node can have one application of a service", s, name)
+		}
+		var port uint16
+		if named {
+			var err error
+			if port, err = cli.ParsePort(portText); err != nil {
+				return nil, fmt.Errorf("--service %q: %w", s, err)
+			}
+		}
+		services[name] = port
+	}
+	return services, nil
+}
+
+// metricsPort is the default port of `up --metrics`, that of dockerd's metrics.
+const metricsPort = 9323
+
+// metricsAddr reads the value of `up --metrics`: PORT, ADDR or ADDR:PORT. An empty one
+// returns the zero AddrPort.
+func metricsAddr(s string) (netip.AddrPort, error) {
+	if s == "" {
+		return netip.AddrPort{}, nil
+	}
+	at, err := netip.ParseAddrPort(s)
+	if port, wrong := strconv.ParseUint(s, 10, 16); wrong == nil {
+		at, err = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(port)), nil
+	} else if addr, wrong := netip.ParseAddr(s); wrong == nil {
+		at, err = netip.AddrPortFrom(addr, metricsPort), nil
+	}
+	switch {
+	case err != nil || at.Port() == 0:
+		return netip.AddrPort{}, fmt.Errorf("--metrics: %q: want a port, or a loopback ADDR[:PORT] such as 127.0.0.1:%d", s, metricsPort)
+	case !at.Addr().IsLoopback():
+		return netip.AddrPort{}, fmt.Errorf("--metrics: %s is not a loopback address: metrics are for this machine alone, since they need no password", at.Addr())
+	}
+	return at, nil
+}

@@ -1,0 +1,271 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/pelletier/go-toml/v2"
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// The options of `up` come from the command line, the environment, the configuration
+// file and the node's last start, in this order of precedence. The flags define them: a
+// new flag is also an option of the file and the environment, without further code.
+
+// notOptions are the flags of `up` that concern one call only.
+var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help"}
+
+// maxConfigFile limits the configuration file, in bytes.
+const maxConfigFile = 1 << 20
+
+// options returns the flags that are options, in the order of the help text.
+func options(flags *pflag.FlagSet) (list []*pflag.Flag) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		global := f.Name == "host" || f.Name == "state-dir"
+		if !global && !f.Hidden && !slices.Contains(notOptions, f.Name) {
+			list = append(list, f)
+		}
+	})
+	return list
+}
+
+// envName returns the environment variable of an option.
+func envName(option string) string {
+	return "OVND_" + strings.ToUpper(strings.ReplaceAll(option, "-", "_"))
+}
+
+// optionSources maps the name of an option that is not on the command line to the
+// source of its value.
+type optionSources map[string]string
+
+// readOptions sets the flags that are not on the command line from the other sources.
+func readOptions(flags *pflag.FlagSet, c *cli.CLI) (optionSources, error) {
+	sources := optionSources{}
+	set := func(f *pflag.Flag, source string, values ...string) error {
+		for _, v := range values {
+			if err := flags.Set(f.Name, v); err != nil {
+				if want := plainValue(f); want != "" {
+					return fmt.Errorf("%s: %q: %s", source, v, want)
+				}
+				return fmt.Errorf("%s: %q is no value for it: %w", source, v, errors.Unwrap(err))
+			}
+		}
+		f.Changed, sources[f.Name] = true, source // also for an empty list
+		return nil
+	}
+	list := options(flags)
+	for _, f := range list {
+		if v := os.Getenv(envName(f.Name)); v != "" && !f.Changed {
+			if err := set(f, envName(f.Name), v); err != nil {
+				return nil, err
+			}
+		}
+	}
+	file, err := readConfigFile(configFile(), list)
+	if err != nil {
+		return nil, err
+	}
+	for _, f := range list {
+		if values := file.values[f.Name]; values != nil && !f.Changed {
+			if err := set(f, file.source(f.Name), values...); err != nil {
+				return nil, err
+			}
+		}
+	}
+	last := recall(c, flags)
+	for _, f := range list {
+		if values := last[f.Name]; values != nil && !f.Changed {
+			if err := set(f, "--"+f.Name+" of the last start", values...); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return sources, nil
+}
+
+// explain makes an error name the source of a value, instead of the flag with which the
+// error begins.
+func (s optionSources) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	flag, rest, _ := strings.Cut(err.Error(), ":")
+	if source := s[strings.TrimPrefix(flag, "--")]; source != "" && strings.HasPrefix(flag, "--") {
+		return errors.New(source + ":" + rest)
+	}
+	return err
+}
+
+// configFile returns the path of the configuration file (XDG Base Directory
+// Specification), or "" if this user has no home directory.
+func configFile() string {
+	dir := os.Getenv("XDG_CONFIG_HOME")
+	if !filepath.IsAbs(dir) {
+		home, err := os.UserHomeDir()
+		if err != nil {
+			return ""
+		}
+		dir = filepath.Join(home, ".config")
+	}
+	return filepath.Join(dir, "ovnd", "config.toml")
+}
+
+// A configuration is the parsed configuration file.
+type configuration struct {
+	path, text string
+	values     map[string][]string // by option
+}
+
+// source returns the file and line of an option, for messages.
+func (c *configuration) source(option string) string {
+	key := regexp.MustCompile(`(?m)^[ \t]*["']?` + regexp.QuoteMeta(option) + `["']?[ \t]*=`)
+	at := key.FindStringIndex(c.text)
+	if at == nil {
+		return c.path + ": " + option
+	}
+	return fmt.Sprintf("%s:%d: %s", c.path, 1+strings.Count(c.text[:at[0]], "\n"), option)
+}
+
+// readConfigFile reads the file at path. It returns an empty configuration if there is
+// none.
+func readConfigFile(path string, list []*pflag.Flag) (*configuration, error) {
+	c := &configuration{path: path, values: make(map[string][]string)}
+	// A home directory that this user may not enter belongs to another user, for example
+	// in a container that runs as root with the image's HOME.
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) {
+		return c, nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxConfigFile+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > maxConfigFile {
+		return nil, fmt.Errorf("%s has more than %d bytes", path, maxConfigFile)
+	}
+	c.text = cli.DecodeText(text)
+	into := reflect.New(configType(list))
+	dec := toml.NewDecoder(strings.NewReader(c.text)).DisallowUnknownFields()
+	if err := dec.Decode(into.Interface()); err != nil {
+		return nil, c.explain(err, list)
+	}
+	for i, f := range list {
+		if v := into.Elem().Field(i); !v.IsNil() {
+			c.values[f.Name] = flagValues(v.Elem())
+		}
+	}
+	return c, nil
+}
+
+// configType returns a struct type with a field for each option. The field is a
+// pointer, and nil if the file lacks the option.
+func configType(list []*pflag.Flag) reflect.Type {
+	fields := make([]reflect.StructField, 0, len(list))
+	for i, f := range list {
+		kind := reflect.TypeFor[string]()
+		switch f.Value.Type() {
+		case "bool":
+			kind = reflect.TypeFor[bool]()
+		case "uint16":
+			kind = reflect.TypeFor[uint16]()
+		case "uint32":
+			kind = reflect.TypeFor[uint32]()
+		case "stringSlice", "list":
+			kind = reflect.TypeFor[[]string]()
+		}
+		fields = append(fields, reflect.StructField{
+			Name: fmt.Sprintf("Option%d", i), Type: reflect.PointerTo(kind), Tag: reflect.StructTag(fmt.Sprintf("toml:%q", f.Name)),
+		})
+	}
+	return reflect.StructOf(fields)
+}
+
+// flagValues returns the values of a decoded option as strings for its flag.
+func flagValues(v reflect.Value) []string {
+	list, ok := reflect.TypeAssert[[]string](v)
+	if !ok {
+		return []string{fmt.Sprint(v.Interface())}
+	}
+	if list == nil {
+		return []string{}
+	}
+	return list
+}
+
+// explain adds file and line to a decoding error. For an unknown option it suggests a
+// similar one.
+func (c *configuration) explain(err error, list []*pflag.Flag) error {
+	if missing, ok := errors.AsType[*toml.StrictMissingError](err); ok {
+		names := make([]string, 0, len(list))
+		for _, f := range list {
+			names = append(names, f.Name)
+		}
+		first := &missing.Errors[0]
+		line, _ := first.Position()
+		key := strings.Join(first.Key(), ".")
+		return fmt.Errorf("%s:%d: there is no option %q%s", c.path, line, key, cli.Suggest(key, "", names))
+	}
+	if wrong, ok := errors.AsType[*toml.DecodeError](err); ok {
+		line, _ := wrong.Position()
+		if err := cli.PasteError(c.path, c.text, line); err != nil {
+			return err
+		}
+		message := strings.TrimPrefix(wrong.Error(), "toml: ")
+		if want := c.wantedValue(line, message, list); want != "" {
+			message = want
+		}
+		return fmt.Errorf("%s:%d: %s", c.path, line, message)
+	}
+	return fmt.Errorf("%s: %w", c.path, err)
+}
+
+// wantedValue returns which value the option in a line needs, or "" if the decoder's
+// message is not about the value's type.
+func (c *configuration) wantedValue(line int, message string, list []*pflag.Flag) string {
+	about := func(part string) bool { return strings.Contains(message, part) }
+	if !slices.ContainsFunc([]string{"at start of value", "cannot decode", "cannot be stored", "expected newline"}, about) {
+		return ""
+	}
+	name, _, _ := strings.Cut(strings.Split(c.text, "\n")[line-1], "=")
+	name = strings.Trim(name, " \t\"'")
+	i := slices.IndexFunc(list, func(f *pflag.Flag) bool { return f.Name == name })
+	if i < 0 {
+		return "want text in quotes" // in a list of several lines
+	}
+	if want := plainValue(list[i]); want != "" {
+		return name + ": " + want
+	}
+	if kind := list[i].Value.Type(); kind == "stringSlice" || kind == "list" {
+		return fmt.Sprintf(`%s: want a list: %[1]s = ["...", "..."]`, name)
+	}
+	return fmt.Sprintf(`%s: want text in quotes: %[1]s = "..."`, name)
+}
+
+// plainValue returns which value an option needs that is a number or a truth value, or
+// "" for text and lists.
+func plainValue(f *pflag.Flag) string {
+	switch f.Value.Type() {
+	case "bool":
+		return "want true or false"
+	case "uint16":
+		return "want a number from 0 to 65535"
+	case "uint32":
+		return "want a number"
+	}
+	return ""
+}

@@ -1,0 +1,74 @@
+package lifecycle
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/node"
+)
+
+// memberOptions are the flags of `up` that have no meaning for a guest.
+var memberOptions = []string{
+	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
+	"images", "label", "listen-addr", "no-port-mapping", "no-relay", "node-generic-resource", "restore", "service",
+}
+
+// startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
+// state directory.
+func startsGuest(c *cli.CLI, cfg *node.Config) (bool, error) {
+	paths, err := c.Paths()
+	if err != nil {
+		return false, err
+	}
+	wasGuest := hasGuest(paths) && !cfg.Ephemeral
+	switch {
+	case cfg.JoinToken == "":
+		return wasGuest, nil
+	case guest.IsToken(cfg.JoinToken) && node.Paths(paths).HasSwarm() && !cfg.Ephemeral:
+		return false, memberError(c, paths.StateDir)
+	case guest.IsToken(cfg.JoinToken):
+		return true, nil
+	case wasGuest:
+		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s up\" and \"%[2]s swarm leave\"", paths.StateDir, c.Program())
+	case cfg.JoinAddr == "":
+		return false, errNoAddress
+	}
+	return false, nil
+}
+
+var errNoAddress = errors.New("a join token needs the address of a manager: ovnd up --join TOKEN HOST:2377")
+
+// limitToGuest removes a member's options from cfg. It refuses those of the command line, and names
+// those of other sources, which may be meant for other nodes.
+func limitToGuest(c *cli.CLI, cfg *node.Config, flags *pflag.FlagSet, given []string) error {
+	var refused, ignored []string
+	for _, name := range memberOptions {
+		if slices.Contains(given, name) {
+			refused = append(refused, "--"+name)
+		} else if flags.Changed(name) {
+			ignored = append(ignored, "--"+name)
+		}
+	}
+	if len(refused) > 0 {
+		return fmt.Errorf("a guest runs no tasks and listens on no port of the swarm: leave out %s", strings.Join(refused, " and "))
+	}
+	if len(ignored) > 0 {
+		fmt.Fprintf(c.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
+	}
+	*cfg = node.Config{
+		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
+		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs,
+		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback,
+		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Log: cfg.Log,
+	}
+	return nil
+}
+
+var errNoManager = errors.New(tokenarg.Env + " has a join token, but no manager is named: \"ovnd up HOST:PORT\" joins its swarm; unset " + tokenarg.Env + " to start a new one")

@@ -1,0 +1,450 @@
+package lifecycle
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/docker/cli/opts"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/node"
+)
+
+// upFlags are the flags of `up`.
+type upFlags struct {
+	guestFlags
+	imageDir                    string
+	restore                     restoreFlags
+	advertise, listen, dataPath string
+	dataPathPort                uint16
+	availability                string
+	pools                       []string
+	poolMask                    uint32
+	labels                      opts.ListOpts
+	metrics                     string
+	noPortMapping               bool
+	hostLoopback, noRelay       bool
+	tun                         string
+	services                    []string
+	publish                     []string
+	images                      string
+	mirrors, insecure           []string
+	resources                   []string
+}
+
+func NewUpCommand(c *cli.CLI) *cobra.Command {
+	f := upFlags{labels: opts.NewListOpts(opts.ValidateLabel)}
+	cmd := &cobra.Command{
+		Use:   "up [OPTIONS] [HOST:PORT]",
+		Short: "Start a node, with a new swarm or in an existing one, or a guest",
+		// Other programs call it so.
+		SuggestFor: []string{"start", "init", "join"},
+		Long: `Start a node in the background and return when it is ready. A node that was in
+a swarm returns to it. A new node, and one that has left its swarm, starts a
+swarm, or joins the one of the manager at HOST:PORT with a join token.
+
+With an invitation (see "ovnd invite create") the machine becomes a guest: it uses
+the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
+the invitation. Later "ovnd up" alone returns, and a new invitation replaces the old.
+
+Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
+file: see "ovnd config init". For its next start the node remembers --hostname,
+--label, --dns, --proxy, --metrics, --host-loopback, --no-relay,
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
+--insecure-registry; an empty value forgets.`,
+		Example: `  ovnd up
+  ovnd up --join SWMTKN-1-... 192.0.2.11:2377
+  ovnd up --join OVNDINV-1-...
+  ovnd up --join-token-file ~/token 192.0.2.11:2377
+  ovnd up --state-dir ~/n2 --advertise-addr 127.0.0.3 --join SWMTKN-1-... 127.0.0.2:2377`,
+		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, args) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cli.IsSSH(c.Host) {
+				return c.NeedLocal("up")
+			}
+			given := givenFlags(cmd)
+			cfg, err := f.configured(cmd, c, args)
+			if err != nil {
+				return err
+			}
+			isGuest, err := startsGuest(c, &cfg)
+			if isGuest {
+				err = limitToGuest(c, &cfg, cmd.Flags(), given)
+			}
+			if err != nil {
+				return err
+			}
+			// A second signal ends the program at once.
+			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
+			context.AfterFunc(ctx, stop)
+			defer stop()
+			if err := f.restore.run(ctx, c, &cfg, f.foreground); err != nil {
+				return err
+			}
+			if f.foreground {
+				return runForeground(ctx, cfg, func() error { return remember(c, cmd.Flags(), given) })
+			}
+			if isGuest {
+				return upGuest(ctx, c, guestStart{token: cfg.JoinToken, manager: cfg.JoinAddr, given: given, stop: stopByAPI})
+			}
+			return runUp(ctx, c, &cfg, &f.join, given)
+		},
+	}
+	f.add(cmd)
+	return cmd
+}
+
+// configured returns the node's configuration. Options that are not on the command line
+// come from the environment, the configuration file and the node's last start.
+func (f *upFlags) configured(cmd *cobra.Command, c *cli.CLI, args []string) (node.Config, error) {
+	sources, err := readOptions(cmd.Flags(), c)
+	if err != nil {
+		return node.Config{}, err
+	}
+	cfg, err := f.config(c, args)
+	return cfg, sources.explain(err)
+}
+
+// args accepts a manager's address only with a token or for a guest, and requires the address
+// with a join token. A node that is in a swarm needs no token: one in the environment was for
+// another node.
+func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
+	paths, err := c.Paths()
+	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && hasGuest(paths)
+	given, invited := f.join.Given(), guest.IsToken(f.join.Peek())
+	inEnv := given && f.join.Value == "" && f.join.File == ""
+	switch {
+	case len(args) > 0 && (given || wasGuest):
+		return cli.OneArg(cmd, args)
+	case len(args) == 1:
+		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], tokenarg.Env)
+	case len(args) > 0:
+		return cli.NoArgs(cmd, args)
+	case inEnv && (member && (!invited || !f.ephemeral) || wasGuest && !invited):
+		return os.Unsetenv(tokenarg.Env)
+	case !given || invited || f.join.File != "": // startsGuest checks a file's token
+		return nil
+	case inEnv:
+		return errNoManager
+	}
+	return errNoAddress
+}
+
+func (f *upFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	f.guestFlags.add(flags, "Join the swarm of the manager at HOST:PORT with this token, or as a guest with this invitation")
+	f.restore.add(flags)
+	addAddressFlags(flags, &f.advertise, &f.listen, &f.dataPath)
+	flags.Uint16Var(&f.dataPathPort, "data-path-port", 0, "UDP port of the data path, for a new swarm (1024 - 49151, default 4789)")
+	addPoolFlags(flags, &f.pools, &f.poolMask)
+	flags.StringVar(&f.availability, "availability", "active", `Availability of the node ("active", "pause", "drain")`)
+	flags.Var(&f.labels, "label", "Set metadata on the node, as engine.labels")
+	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
+	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
+	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
+	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
+	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
+	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
+	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
+	flags.StringVar(&f.imageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)")
+	flags.StringVar(&f.images, "images", node.ImagesFirst, `Meaning of a name that both a registry's image and a program of this machine have: the image ("images-first") or the program ("programs-first"); for managers`)
+	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
+	flags.StringSliceVar(&f.insecure, "insecure-registry", nil, "Registry that the node may use without TLS: HOST[:PORT] or an address range; repeat for more (loopback addresses are always allowed)")
+	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
+	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
+	cli.CompleteValues(cmd, "images", node.ImagesFirst, node.ProgramsFirst)
+	cli.CompleteValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
+}
+
+func (f *upFlags) config(c *cli.CLI, args []string) (node.Config, error) {
+	log, err := newLogger(c)
+	if err != nil {
+		return node.Config{}, err
+	}
+	cfg := node.Config{
+		Ephemeral:     f.ephemeral,
+		Hostname:      f.hostname,
+		DataPathPort:  f.dataPathPort,
+		Availability:  swarm.NodeAvailability(f.availability),
+		SubnetSize:    f.poolMask,
+		HostLoopback:  f.hostLoopback,
+		NoRelay:       f.noRelay,
+		NoPortMapping: f.noPortMapping,
+		TUN:           f.tun,
+		Images:        f.images,
+		ProxyNetworks: f.proxyNetworks,
+		Resources:     f.resources,
+		Log:           log,
+	}
+	if cfg.JoinToken, err = f.join.Read(c.In); err != nil {
+		return cfg, err
+	}
+	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
+		return cfg, err
+	}
+	if cfg.Services, err = parseSidecars(f.services); err != nil {
+		return cfg, err
+	}
+	if labels := f.labels.GetSlice(); len(labels) > 0 {
+		cfg.Labels = opts.ConvertKVStringsToMap(labels)
+	}
+	if len(args) > 0 {
+		cfg.JoinAddr = args[0]
+	}
+	if dir := c.StateDirOrEnv(); dir != "" {
+		if cfg.StateDir, err = filepath.Abs(dir); err != nil {
+			return cfg, fmt.Errorf("--state-dir: %w", err)
+		}
+	}
+	if f.imageDir != "" {
+		if cfg.ImageDir, err = filepath.Abs(f.imageDir); err != nil {
+			return cfg, fmt.Errorf("--image-dir: %w", err)
+		}
+	}
+	if cfg.DefaultAddrPool, err = parsePools(f.pools); err != nil {
+		return cfg, err
+	}
+	if cfg.Registries, err = image.ParseRegistries(f.mirrors, f.insecure); err != nil {
+		return cfg, err
+	}
+	for _, s := range f.publish {
+		addr, err := netip.ParseAddr(s)
+		if err != nil {
+			return cfg, fmt.Errorf("--publish-addr: %q is not an IP address", s)
+		}
+		cfg.PublishAddrs = append(cfg.PublishAddrs, addr)
+	}
+	return cfg, f.addresses(&cfg)
+}
+
+func (f *upFlags) addresses(cfg *node.Config) (err error) {
+	if name, port, ok := node.SplitHostName(f.advertise); ok {
+		cfg.AdvertiseName, cfg.AdvertiseAddr = name, netip.AddrPortFrom(netip.Addr{}, port)
+	} else if f.advertise != "" {
+		if cfg.AdvertiseAddr, err = parseNodeAddr("--advertise-addr", f.advertise); err != nil {
+			return err
+		}
+		cfg.AdvertiseInterface = !node.IsAddress(f.advertise)
+	}
+	if f.listen != "" {
+		if cfg.ListenAddr, err = parseNodeAddr("--listen-addr", f.listen); err != nil {
+			return err
+		}
+	}
+	if f.dataPath != "" {
+		addr, err := parseNodeAddr("--data-path-addr", f.dataPath)
+		if err != nil {
+			return err
+		}
+		if addr.Port() != 0 {
+			return fmt.Errorf("--data-path-addr: %q has a port: --data-path-port sets it", f.dataPath)
+		}
+		cfg.DataPathAddr = addr.Addr()
+	}
+	if cfg.MetricsAddr, err = metricsAddr(f.metrics); err != nil {
+		return err
+	}
+	if f.dns != "" {
+		addr, err := parseNodeAddr("--dns", f.dns)
+		if err != nil {
+			return err
+		}
+		cfg.DNSAddr = withDNSPort(addr)
+	}
+	return nil
+}
+
+// runForeground runs the node in this process. If `up` started it in the background, it
+// reports the result of the start to that process. It calls started when the node is
+// ready.
+func runForeground(ctx context.Context, cfg node.Config, started func() error) error {
+	if tokenarg.TakeEnv(outsideEnv) != "" {
+		cfg.JoinAddr, cfg.JoinToken = "", ""
+	}
+	cfg.Moved = startAgain(cfg.JoinToken)
+	sd := openSystemd()
+	defer context.AfterFunc(ctx, sd.stopping)()
+	return background.Run(func(ready func()) error {
+		n, err := node.New(cfg)
+		if err != nil {
+			return err
+		}
+		return n.Run(ctx, func() {
+			if err := started(); err != nil {
+				cfg.Log.Warn("the options are not remembered", "error", err)
+			}
+			ready()
+			sd.ready(ctx, cfg.StateDir)
+		})
+	})
+}
+
+// runUp starts the node in the background and prints its role. given has the names of
+// the flags on the command line.
+func runUp(ctx context.Context, c *cli.CLI, cfg *node.Config, join *cli.TokenSource, given []string) error {
+	paths, err := c.Paths()
+	if err != nil {
+		return err
+	}
+	host := paths.APIHost()
+	status, err := cli.Status(ctx, host)
+	switch {
+	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
+		return alreadyGuest(ctx, c, host, guestStart{given: given}, status)
+	case err == nil:
+		tellUp(c, "already up", status)
+		reconnect(ctx, c, host, knownManager(paths, cfg))
+		cli.PrintWarnings(c.Err, status.Warnings)
+		tellIgnored(c, given)
+		return checkSameSwarm(c, paths, cfg, join, status)
+	case !errors.Is(err, ovnd.ErrNoNode):
+		return err
+	}
+	if err := node.Paths(paths).ForgetLeft(); err != nil {
+		return err
+	}
+	member, other := node.Paths(paths).HasSwarm() && !cfg.Ephemeral, node.Paths(paths).OtherMachine()
+	if err := startNode(ctx, c, cfg, paths); err != nil {
+		return err
+	}
+	defer c.TellHealth(ctx, host)
+	defer tellTUN(ctx, c, host)
+	if warning := node.Paths(paths).CleanupWarning(cfg); warning != "" {
+		fmt.Fprintln(c.Err, "WARNING:", warning)
+	}
+	if member {
+		reconnect(ctx, c, host, knownManager(paths, cfg))
+	}
+	if status, err = cli.Status(ctx, host); err != nil {
+		return err
+	}
+	if !member && status.NodeID != "" {
+		return printNew(ctx, c, cfg, host)
+	}
+	if other == "" {
+		tellUp(c, "up again", status)
+	} else {
+		tellUp(c, "up", status)
+		fmt.Fprintf(c.Err, "WARNING: this node ran on machine %s before. If that machine uses the same home directory, give each machine a directory of its own with --state-dir.\n", other)
+	}
+	return checkSameSwarm(c, paths, cfg, join, status)
+}
+
+// knownManager returns the address on the command line if it is that of a manager of the node's swarm.
+func knownManager(paths statedir.Paths, cfg *node.Config) string {
+	if cfg.JoinToken != "" && node.Paths(paths).Joined(cfg) {
+		return cfg.JoinAddr
+	}
+	return ""
+}
+
+// startNode starts the node in the background with the options of this command line.
+func startNode(ctx context.Context, c *cli.CLI, cfg *node.Config, paths statedir.Paths) error {
+	start := func() error { return background.Start(ctx, c.Args, cfg.JoinToken, paths) }
+	if cfg.JoinToken != "" && (cfg.Ephemeral || !node.Paths(paths).HasSwarm()) {
+		return c.WhileJoining(ctx, cfg.JoinAddr, start)
+	}
+	return start()
+}
+
+// printNew prints the role of a new node.
+func printNew(ctx context.Context, c *cli.CLI, cfg *node.Config, host string) error {
+	api, err := cli.NewDockerClient(host)
+	if err != nil {
+		return err
+	}
+	defer api.Close() //nolint:errcheck // nothing was written
+	if cfg.JoinToken != "" {
+		defer fmt.Fprintln(c.Out, cli.ManagersMay)
+		return cli.PrintJoined(ctx, c.Out, api)
+	}
+	return cli.PrintInitialized(ctx, c.Out, api, host)
+}
+
+// tellTUN prints a warning if the node's tasks have no sandboxes.
+func tellTUN(ctx context.Context, c *cli.CLI, host string) {
+	s, err := cli.Status(ctx, host)
+	if err != nil || s.TUN.Sandboxes {
+		return
+	}
+	fmt.Fprintf(c.Err, "\nThis node has no namespaces or TUN devices for tasks (%s).\nPrograms are ordinary processes: each listens on the port in its variable PORT and reaches networks through a proxy.\n", s.TUN.Reason)
+	if s.TUN.NoContainers == "" {
+		fmt.Fprintln(c.Err, "Container images run as on other nodes.")
+	} else {
+		fmt.Fprintf(c.Err, "Container images cannot run: %s\n", s.TUN.NoContainers)
+	}
+}
+
+// tellUp prints the state of a node that was there before this command.
+func tellUp(c *cli.CLI, how string, s types.Status) {
+	fmt.Fprintf(c.Out, "ovnd is %s: %s.\n", how, cli.Describe(s))
+	if s.Error != "" {
+		fmt.Fprintf(c.Err, "WARNING: %s\n", cli.InOwnName(s.Error))
+	}
+}
+
+// checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
+// The error says how to move the node there. If cfg names none and the node has none,
+// it prints how to start one.
+func checkSameSwarm(c *cli.CLI, paths statedir.Paths, cfg *node.Config, f *cli.TokenSource, s types.Status) error {
+	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
+		fmt.Fprintf(c.Out, "To start one: %s swarm init\n", c.Program())
+	}
+	if cfg.JoinToken == "" || node.Paths(paths).Joined(cfg) {
+		return nil
+	}
+	if s.Guest != nil {
+		return fmt.Errorf("a guest runs in %s: give a node a directory of its own with --state-dir, or run \"%s down\" first", paths.StateDir, c.Program())
+	}
+	program, leave, token := c.Program(), "", " --token TOKEN"
+	if f.Value == "" {
+		token = " --token-file " + cli.ShellQuote(f.File)
+	}
+	if f.Value == "" && f.File == "" {
+		token = "" // the environment has it
+	}
+	switch {
+	case s.Role == string(swarm.NodeRoleManager):
+		leave = "    " + program + " swarm leave --force    # gives up the swarm that it manages\n"
+	case s.NodeID != "":
+		leave = "    " + program + " swarm leave\n"
+	}
+	return fmt.Errorf("ovnd has not joined the swarm of %s. To make it:\n\n%s    %s swarm join%s %s",
+		cfg.JoinAddr, leave, program, token, cfg.JoinAddr)
+}
+
+// startAgain returns a function that replaces this process by a new one with the
+// same command line, environment, directory and join token. Call it before anything
+// changes them.
+func startAgain(joinToken string) func() error {
+	dir, wrong := os.Getwd()
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, background.ReadyEnv+"=") })
+	if joinToken != "" {
+		env = append(env, tokenarg.MovedEnv+"="+joinToken)
+	}
+	return func() error {
+		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
+			return err
+		}
+		return syscall.Exec(background.OwnProgram(), os.Args, env)
+	}
+}

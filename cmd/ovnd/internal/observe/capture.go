@@ -1,0 +1,90 @@
+package observe
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/dataplane/capture"
+)
+
+func NewCaptureCommand(c *cli.CLI) *cobra.Command {
+	req := types.CaptureRequest{}
+	var file string
+	var count int
+	cmd := &cobra.Command{
+		Use:   "capture [OPTIONS] [TARGET [FILTER...]]",
+		Short: "Capture packets of a task, a network or between nodes",
+		Long: `Write the packets of TARGET as pcapng, which Wireshark and tcpdump read. TARGET is
+a task, a command of "ovnd run", or a network; without it, everything on this node is
+captured. Comments name the tasks, and the reason if a packet was dropped.
+
+FILTER is in tcpdump's syntax: ip, ip6, tcp, udp, sctp, icmp, icmp6, proto, host,
+net, port, portrange with src or dst, less, greater, tcp[tcpflags] & tcp-syn != 0,
+and, or, not, parentheses.
+
+Encrypted networks are captured in clear text, before packets are sealed. Packets
+appear as their sender's kernel hands them over: up to 64 KiB, with checksums left
+to the network.`,
+		Example: `  ovnd capture my-test.1 | wireshark -k -i -
+  ovnd capture my_net tcp port 80 | tcpdump -r -
+  ovnd capture --drops -c 10 -w drops.pcapng
+  ovnd capture --underlay | tshark -r -`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				req.Target, req.Filter = args[0], strings.Join(args[1:], " ")
+			}
+			if count < 0 {
+				return fmt.Errorf("--count %d: it must not be negative", count)
+			}
+			out := c.Out
+			if file == "" || file == "-" {
+				if f, ok := c.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+					return fmt.Errorf("a capture is binary data: write it to a file with --write FILE, or pipe it to \"tcpdump -r -\" or \"wireshark -k -i -\"")
+				}
+			}
+			api, err := c.API()
+			if err != nil {
+				return err
+			}
+			in, err := api.Capture(cmd.Context(), req)
+			if err != nil {
+				return err
+			}
+			defer in.Close() //nolint:errcheck // only read
+			if file != "" && file != "-" {
+				f, err := os.Create(file)
+				if err != nil {
+					return err
+				}
+				defer f.Close() // Copy's writes have no buffer
+				out = f
+			}
+			return copyCapture(c, cmd, out, in, count)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVarP(&file, "write", "w", "", "File to write instead of the standard output")
+	flags.IntVarP(&count, "count", "c", 0, "Stop after this many packets")
+	flags.IntVarP(&req.Snaplen, "snapshot-length", "s", 0, "Bytes to capture of each packet (default all)")
+	flags.BoolVar(&req.DropsOnly, "drops", false, "Capture only packets that were dropped")
+	flags.BoolVar(&req.Underlay, "underlay", false, "Capture the datagrams between nodes, with their VXLAN headers")
+	return cmd
+}
+
+// copyCapture copies a capture until it ends or the user interrupts it, and prints the
+// number of packets.
+func copyCapture(c *cli.CLI, cmd *cobra.Command, out io.Writer, in io.Reader, count int) error {
+	packets, lost, err := capture.Copy(out, in, count)
+	if cmd.Context().Err() != nil {
+		err = nil
+	}
+	fmt.Fprintf(c.Err, "%d packets captured, %d missed because there were too many\n", packets, lost)
+	return err
+}

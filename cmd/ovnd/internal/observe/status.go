@@ -1,0 +1,292 @@
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/docker/cli/cli/command/formatter"
+	"github.com/docker/cli/templates"
+	units "github.com/docker/go-units"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+func NewStatusCommand(c *cli.CLI) *cobra.Command {
+	var format string
+	var asJSON bool
+	var wait waitFlag
+	cmd := &cobra.Command{
+		Use:   "status [OPTIONS]",
+		Short: "Show the node's peers, ports and packet counts, or a guest's services",
+		Example: `  ovnd status
+  ovnd status --format '{{json .Ledger}}'`,
+		Args: cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if asJSON {
+				format = formatter.JSONFormatKey
+			}
+			write, err := statusWriter(format)
+			if err != nil {
+				return cli.Exit(cli.ExitBadFormat, "template parsing error: "+err.Error())
+			}
+			api, err := c.API()
+			if err != nil {
+				return err
+			}
+			s, err := wait.status(cmd.Context(), api)
+			if err != nil {
+				return err
+			}
+			if out := cli.OutStream(c.Out); format == "" && out.IsTerminal() {
+				return printFitted(out, s, cli.TerminalWidth())
+			}
+			return write(c.Out, s)
+		},
+	}
+	cmd.Flags().StringVarP(&format, "format", "f", "", cli.InspectFormatHelp)
+	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")
+	wait.add(cmd)
+	return cmd
+}
+
+func statusWriter(format string) (func(io.Writer, types.Status) error, error) {
+	switch format {
+	case "":
+		return printStatus, nil
+	case formatter.JSONFormatKey:
+		format = formatter.JSONFormat
+	}
+	tmpl, err := templates.Parse(format)
+	if err != nil {
+		return nil, err
+	}
+	return func(w io.Writer, s types.Status) error {
+		if err := tmpl.Execute(w, s); err != nil {
+			return fmt.Errorf("template parsing error: %w", err)
+		}
+		_, err := fmt.Fprintln(w)
+		return err
+	}, nil
+}
+
+// printStatus prints the node, a table for each kind of port and peer, and the packet
+// totals.
+func printStatus(w io.Writer, s types.Status) error {
+	tw := tabwriter.NewWriter(w, 0, 1, columnGap, ' ', 0)
+	printTables(tw, s)
+	if err := tw.Flush(); err != nil {
+		return err
+	}
+	printDrops(w, s)
+	return nil
+}
+
+// printTables prints the node and the tables, with tabs between their columns.
+func printTables(tw io.Writer, s types.Status) {
+	if s.Guest != nil {
+		printGuest(tw, s)
+		printReachable(tw, s.Guest.Services)
+		printPortStates(tw, slices.DeleteFunc(slices.Clone(s.Ports), func(p types.PortState) bool { return p.Network == "" }))
+		printProxies(tw, s.Proxies)
+		return
+	}
+	printNode(tw, s)
+	printNetworkStates(tw, s.Networks)
+	printPeerStates(tw, s.Peers)
+	printSessions(tw, s.Peers)
+	printPortStates(tw, s.Ports)
+	printServices(tw, s)
+	printPublished(tw, s.Published)
+	printProxies(tw, s.Proxies)
+	printSidecars(tw, s.Sidecars)
+}
+
+func printNode(w io.Writer, s types.Status) {
+	line := func(label string, value any) { fmt.Fprintf(w, "%s:\t%v\n", label, value) }
+	line("Node", strings.TrimSpace(s.Hostname+" "+s.NodeID))
+	state := s.State
+	if s.Role != "" {
+		state = s.Role + ", " + s.State
+	}
+	if s.Error != "" {
+		state += ": " + cli.InOwnName(s.Error)
+	}
+	line("Swarm", state)
+	line("Running", running(s))
+	line("State", s.StateDir)
+	line("API", "unix://"+s.Addresses.API)
+	if s.Addresses.Roaming {
+		line("Address", s.Addresses.Advertise.String()+", behind NAT or a firewall")
+	} else if s.Addresses.Advertise.IsValid() {
+		line("Address", s.Addresses.Advertise)
+	}
+	if s.Addresses.Control.IsValid() {
+		line("Swarm port", s.Addresses.Control.String()+"/tcp")
+	}
+	if s.Addresses.Gossip.IsValid() {
+		line("Gossip port", s.Addresses.Gossip.String()+"/tcp+udp")
+	}
+	if s.Addresses.DataPath.IsValid() {
+		line("Data port", s.Addresses.DataPath.String()+"/udp")
+	}
+	if s.Addresses.DNS.IsValid() {
+		line("DNS", s.Addresses.DNS.String()+"/tcp+udp")
+	}
+	if len(s.Managers) > 0 {
+		line("Managers", strings.Join(s.Managers, ", "))
+	}
+	if s.Relay != nil && len(s.Relay.Via) > 0 {
+		line("Relays", strings.Join(s.Relay.Via, ", "))
+	}
+	printSealing(w, s)
+	printTUN(w, s.TUN)
+}
+
+func running(s types.Status) string {
+	return fmt.Sprintf("%s (pid %d, version %s)", strings.ToLower(units.HumanDuration(time.Duration(s.Uptime)*time.Second)), s.PID, s.Version)
+}
+
+func printNetworkStates(w io.Writer, networks []types.NetworkState) {
+	if len(networks) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nNETWORK\tID\tVXLAN ID\tMTU\tSUBNET\tENDPOINTS\tHERE\tPEERS\tDROPPED")
+	for _, n := range networks {
+		var subnets []string
+		for _, p := range n.Subnets {
+			subnets = append(subnets, p.String())
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%d\t%d\t%d\t%d\n", n.Name, formatter.TruncateID(n.ID), n.VNI, n.MTU,
+			strings.Join(subnets, ","), n.Endpoints, n.LocalEndpoints, n.Peers, sum(n.Drops))
+	}
+}
+
+func printPeerStates(w io.Writer, peers []types.PeerState) {
+	if len(peers) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nPEER\tADDRESS\tNETWORKS\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
+	for _, p := range peers {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cmp.Or(p.Hostname, p.Name), peerAddress(p), strings.Join(p.Networks, ","), traffic(p.Traffic))
+	}
+}
+
+// peerAddress returns a peer's address, or the path to it if NAT lies between.
+func peerAddress(p types.PeerState) string {
+	switch {
+	case p.Path == "":
+		return p.IP.String()
+	case p.RoundTrip == 0:
+		return p.Path
+	}
+	return fmt.Sprintf("%s, %.3g ms", p.Path, 1000*p.RoundTrip)
+}
+
+func printPortStates(w io.Writer, ports []types.PortState) {
+	if len(ports) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nPORT\tADDRESS\tNETWORK\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
+	for _, p := range ports {
+		var addrs []string
+		for _, a := range p.Addresses {
+			addrs = append(addrs, a.String())
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, strings.Join(addrs, ","), p.Network, traffic(p.Traffic))
+	}
+}
+
+func printPublished(w io.Writer, ports []types.PublishedPort) {
+	if len(ports) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nPUBLISHED\tSERVICE\tSTATE")
+	for _, p := range ports {
+		addrs := make([]string, 0, len(p.Addrs))
+		for _, a := range p.Addrs {
+			addrs = append(addrs, a.String())
+		}
+		state := "open at " + strings.Join(addrs, ", ")
+		if p.At != 0 {
+			state = fmt.Sprintf("open as port %d at %s, until this node may open port %d (see ovnd doctor)", p.At, strings.Join(addrs, ", "), p.Port)
+		}
+		if p.Error != "" {
+			state = "not open: " + p.Error
+		}
+		fmt.Fprintf(w, "%d/%s\t%s\t%s\n", p.Port, p.Protocol, p.Service, state)
+	}
+}
+
+func traffic(t types.Traffic) string {
+	return fmt.Sprintf("%d\t%s\t%d\t%s", t.RxPackets, units.HumanSize(float64(t.RxBytes)), t.TxPackets, units.HumanSize(float64(t.TxBytes)))
+}
+
+// printDrops prints what follows the tables: packet totals, and the warnings at the end.
+func printDrops(w io.Writer, s types.Status) {
+	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
+		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals))
+	}
+	if s.Guest != nil {
+		printGuestTotals(w, s)
+	} else {
+		fmt.Fprintf(w, "\n%sPackets: %s\n", dropped(s.Drops), ledger(s.Ledger))
+	}
+	printRelay(w, s.Relay)
+	if len(s.Warnings) > 0 {
+		fmt.Fprintln(w)
+		cli.PrintWarnings(w, s.Warnings)
+	}
+}
+
+func dropped(byReason map[string]uint64) string {
+	if len(byReason) == 0 {
+		return "Dropped: none\n"
+	}
+	return "Dropped:\n" + counts(byReason)
+}
+
+// printRelay prints the packets that went over TLS, gossip included.
+func printRelay(w io.Writer, r *types.RelayState) {
+	if r == nil || r.Sent+r.Received+r.Forwarded+sum(r.Drops) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "Relay: %d sent, %d received, %d forwarded, %d dropped\n%s", r.Sent, r.Received, r.Forwarded, sum(r.Drops), counts(r.Drops))
+}
+
+// counts returns a line for each reason, most frequent first.
+func counts(byReason map[string]uint64) string {
+	mostFirst := func(a, b string) int {
+		return cmp.Or(cmp.Compare(byReason[b], byReason[a]), cmp.Compare(a, b))
+	}
+	var list strings.Builder
+	for _, reason := range slices.SortedFunc(maps.Keys(byReason), mostFirst) {
+		fmt.Fprintf(&list, "%12d  %s\n", byReason[reason], reason)
+	}
+	return list.String()
+}
+
+// ledger returns the packet totals, and whether every packet is accounted for. Packets
+// that are being forwarded at this moment are sent but not yet delivered.
+func ledger(l types.Ledger) string {
+	sums := fmt.Sprintf("%d sent, %d delivered, %d dropped", l.Sent, l.Delivered, l.Dropped)
+	if missing := int64(l.Sent - l.Delivered - l.Dropped); missing != 0 {
+		return sums + ", " + strconv.FormatInt(missing, 10) + " being forwarded"
+	}
+	return sums
+}
+
+func sum(counts map[string]uint64) (total uint64) {
+	for _, n := range counts {
+		total += n
+	}
+	return total
+}
