@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -169,7 +170,7 @@ func (c *Client) reason() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.err == nil {
-		return noManager(errors.New("still connecting to " + c.identity.describeManagers()))
+		return noManager(errors.New("still connecting to " + strings.Join(c.identity.managers(), ", ")))
 	}
 	return c.err
 }

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -225,8 +224,6 @@ func (id *identity) managers() (list []string) {
 	}
 	return list
 }
-
-func (id *identity) describeManagers() string { return strings.Join(id.managers(), ", ") }
 
 // postpone moves a manager that answers, but cannot serve, to the end.
 func (id *identity) postpone(addr string) {

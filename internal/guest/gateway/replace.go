@@ -40,9 +40,9 @@ type Replacement struct {
 	notices chan string
 	target  netip.Addr // of a guest's endpoint
 
-	ctx    context.Context // its cause is Err
-	cancel context.CancelCauseFunc
-	done   chan struct{} // closed when the tasks serve again
+	ctx  context.Context // its cause is Err
+	end  context.CancelCauseFunc
+	done chan struct{} // closed when the tasks serve again
 }
 
 // A proxy is a replacement's endpoint on one network.
@@ -110,7 +110,7 @@ func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.Servic
 	if err := r.takeLease(ctx, o, networks, by); err != nil {
 		return nil, err
 	}
-	r.ctx, r.cancel = context.WithCancelCause(context.Background())
+	r.ctx, r.end = context.WithCancelCause(context.Background())
 	err := r.openProxies(networks, by, dial)
 	if err == nil {
 		err = g.addReplacement(r)
@@ -272,8 +272,6 @@ func (r *Replacement) checkService(o *model.Outline) {
 		r.end(fmt.Errorf("the networks or ports of service %s have changed: start the program again", r.service.Name))
 	}
 }
-
-func (r *Replacement) end(why error) { r.cancel(why) }
 
 func (r *Replacement) release() {
 	g := r.g

@@ -240,7 +240,9 @@ func (s *session) answer(m *wire.Message) error {
 		answer = &wire.Message{ID: m.ID, Error: s.g.refusalOf(err)}
 	}
 	if m.Attach != nil && len(m.Attach.Names) > 0 || m.Replace != nil { // so that the guest sees its own change
-		s.g.views.updateAll(s.inv.Networks)
+		for _, id := range s.g.views.current().idsOf(s.inv.Networks) {
+			s.g.views.update(id)
+		}
 		if err := s.sync(); err != nil {
 			return err
 		}

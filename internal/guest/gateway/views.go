@@ -159,15 +159,6 @@ func (v *views) update(networkID string) {
 	}
 }
 
-// updateAll updates the networks with these names.
-func (v *views) updateAll(names []string) {
-	for id, one := range v.current().networks {
-		if slices.Contains(names, one.network.Name) {
-			v.update(id)
-		}
-	}
-}
-
 func (v *views) close() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
