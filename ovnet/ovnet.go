@@ -9,11 +9,13 @@ import (
 	"net/http"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // ErrEnded is wrapped by all errors after the guest's access has ended: its invitation has expired
@@ -43,8 +45,9 @@ type Config struct {
 // A Net is a guest on the networks of one invitation. All methods are safe for concurrent use.
 type Net struct {
 	client   *guest.Client
-	net      *endpoint.Net
-	networks []string
+	stacks   *endpoint.Stacks
+	networks endpoint.Selection
+	endpoint endpoint.Endpoint
 	http     *http.Transport
 	closing  sync.Once
 }
@@ -65,7 +68,9 @@ func Join(ctx context.Context, cfg Config) (*Net, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ovnet: join: %w", err)
 	}
-	n := &Net{client: client, net: endpoint.New(client, cfg.Log), networks: slices.Clone(cfg.Networks)}
+	n := &Net{client: client, stacks: endpoint.NewStacks(byName{client}, client.Attach, cfg.Log)}
+	n.networks = n.stacks.Select(slices.Clone(cfg.Networks))
+	n.endpoint = endpoint.Endpoint{Networks: n.networks, Names: n.stacks.Names()}
 	n.http = &http.Transport{ // as http.DefaultTransport, without a proxy
 		DialContext:           n.DialContext,
 		ForceAttemptHTTP2:     true,
@@ -74,7 +79,7 @@ func Join(ctx context.Context, cfg Config) (*Net, error) {
 		TLSHandshakeTimeout:   10 * time.Second,
 		ExpectContinueTimeout: time.Second,
 	}
-	if err := n.check(ctx); err != nil {
+	if err := n.check(ctx, cfg.Networks); err != nil {
 		_ = n.Close()
 		return nil, fmt.Errorf("ovnet: join: %w", err)
 	}
@@ -82,12 +87,24 @@ func Join(ctx context.Context, cfg Config) (*Net, error) {
 }
 
 // check returns an error if access has ended, or a chosen network is not in the invitation.
-func (n *Net) check(ctx context.Context) error {
-	if len(n.networks) == 0 || n.client.Status().Manager == "" {
+func (n *Net) check(ctx context.Context, networks []string) error {
+	if len(networks) == 0 || !n.client.Connected() {
 		return n.client.Err()
 	}
-	_, err := n.net.Networks(ctx, n.networks)
+	_, err := n.networks.Snapshots(ctx)
 	return err
+}
+
+// byName is a guest whose default networks are in the order of their names, as [Config.Networks] says.
+type byName struct{ *guest.Client }
+
+// Networks implements [endpoint.Link].
+func (c byName) Networks(ctx context.Context, terms []string) ([]*directory.Snapshot, error) {
+	list, err := c.Client.Networks(ctx, terms)
+	if len(terms) == 0 {
+		slices.SortStableFunc(list, func(a, b *directory.Snapshot) int { return strings.Compare(a.Name, b.Name) })
+	}
+	return list, err
 }
 
 // version returns the version of this module in the running program.
@@ -104,13 +121,14 @@ func version() string {
 
 // Networks returns the names of the networks that the guest uses now, in the order of name lookups.
 func (n *Net) Networks(ctx context.Context) ([]string, error) {
-	return n.net.Networks(ctx, n.networks)
+	list, err := n.networks.Snapshots(ctx)
+	return endpoint.NetworkNames(list), err
 }
 
 // Resolver returns a resolver for the names that tasks on the networks see: services, tasks.NAME,
 // containers, SRV and PTR records. It answers without a round trip. Like every resolver of package
 // net it also reads the machine's hosts file, which [Net.DialContext] does not.
-func (n *Net) Resolver() *net.Resolver { return n.net.Resolver(n.networks) }
+func (n *Net) Resolver() *net.Resolver { return n.endpoint.Resolver() }
 
 // HTTPClient returns a new client whose requests go to the networks. All clients of a Net share one
 // *[http.Transport]: clone it before changing it.
@@ -135,7 +153,7 @@ func (n *Net) Leave() error { return n.end(n.client.Leave) }
 func (n *Net) end(closeClient func() error) (err error) {
 	n.closing.Do(func() {
 		n.http.CloseIdleConnections()
-		n.net.Close()
+		n.stacks.Close()
 		err = closeClient()
 	})
 	return err

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
@@ -28,7 +27,7 @@ func (n *Net) Dial(network, address string) (net.Conn, error) {
 // The error wraps a *[net.DNSError] for an unknown name, syscall.ENETUNREACH for an address outside
 // the networks, and syscall.ECONNREFUSED for a closed port or a service without a ready task.
 func (n *Net) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	c, err := n.net.DialContext(ctx, n.networks, strings.TrimSuffix(network, "4"), address)
+	c, err := n.endpoint.DialContext(ctx, strings.TrimSuffix(network, "4"), address)
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		op.Net, op.Err = network, dialError(op.Err, address)
 	}
@@ -38,12 +37,12 @@ func (n *Net) DialContext(ctx context.Context, network, address string) (net.Con
 // dialError adds the error that package net returns in the same situation.
 func dialError(err error, address string) error {
 	switch {
-	case errors.Is(err, endpoint.ErrNoName):
+	case errors.Is(err, neterr.ErrNoName):
 		host, _, _ := net.SplitHostPort(address) // the dial has parsed it
 		return &net.DNSError{Err: strings.Replace(err.Error(), "no such name", "no such host", 1), Name: host, IsNotFound: true}
-	case errors.Is(err, endpoint.ErrOutside):
+	case errors.Is(err, neterr.ErrOutside):
 		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
-	case errors.Is(err, endpoint.ErrUnavailable):
+	case errors.Is(err, neterr.ErrUnavailable):
 		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}
 	return err
@@ -64,7 +63,7 @@ func (n *Net) Listen(network, address string) (net.Listener, error) {
 	if network != "tcp" && network != "tcp4" {
 		return nil, &net.OpError{Op: "listen", Net: network, Err: net.UnknownNetworkError(network)}
 	}
-	return n.net.Listen(n.networks, address)
+	return n.networks.Listen(address)
 }
 
 // ListenPacket is like [Net.Listen] for "udp" and "udp4". WriteTo takes a *[net.UDPAddr] on the
@@ -74,5 +73,5 @@ func (n *Net) ListenPacket(network, address string) (net.PacketConn, error) {
 	if network != "udp" && network != "udp4" {
 		return nil, &net.OpError{Op: "listen", Net: network, Err: net.UnknownNetworkError(network)}
 	}
-	return n.net.ListenPacket(n.networks, address)
+	return n.networks.ListenPacket(address)
 }

@@ -40,7 +40,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	if addrs, ok := c.names[q.name]; ok {
 		return c.addresses(q, addrs, 0), false
 	}
-	if q.name == localhost || strings.HasSuffix(q.name, "."+localhost) { // RFC 6761 §6.3
+	if isLocalhost(q.name) {
 		return c.addresses(q, loopback[:], 0), false
 	}
 	var room [8]*index
@@ -52,16 +52,17 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	if target, ok := c.aliases[name]; ok {
 		name = target
 	}
-	if r, on := find(networks, name); r != nil {
-		// A service's name can arrive before its tasks.
-		if r.empty() && (on.snap.Young() || mayLearn(networks, name)) {
-			return nil, true
-		}
+	r, on, learning := meaning(networks, name)
+	if r != nil && !learning {
 		reply = c.addresses(q, append(slices.Clip(r.v4), r.v6...), on.snap.Version)
-	} else if reply = c.service(q, networks); reply == nil {
-		if mayLearn(networks, name) {
-			return nil, true
-		}
+	} else if r == nil {
+		reply = c.service(q, networks)
+	}
+	switch {
+	case reply != nil:
+	case learning:
+		return nil, true
+	default:
 		reply = c.nonexistent(q, networks)
 	}
 	if reply != nil && len(reply.Answer) == 0 {
@@ -70,21 +71,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	return reply, false
 }
 
-const localhost = "localhost"
-
 var loopback = [...]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
-
-// mayLearn reports whether name could be one that becomes known while one of the networks is
-// young.
-func mayLearn(networks []*index, name string) bool {
-	if _, _, service, ok := splitSRV(name); ok {
-		name = service
-	}
-	return slices.ContainsFunc(networks, func(ix *index) bool {
-		host, _ := strings.CutSuffix(serviceOf(name), "."+ix.name)
-		return ix.snap.Young() && !ix.snap.Ingress && !strings.Contains(host, ".")
-	})
-}
 
 // networks appends the indexes of the client's networks to list, in order.
 func (c *client) networks(list []*index) []*index {

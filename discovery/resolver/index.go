@@ -322,33 +322,3 @@ func domainName(name string) (string, bool) {
 	_, ok := dns.IsDomainName(name)
 	return dns.Fqdn(name), ok
 }
-
-// find returns the record of name and its network. It searches the networks in order,
-// first for the whole name, then for HOST.NETWORK. The first record with addresses has
-// priority over the first one without. name must be in lower case and without the final
-// dot.
-func find(networks []*index, name string) (r *record, on *index) {
-	for _, ix := range networks {
-		if found := ix.lookup(name); found != nil && (r == nil || !found.empty()) {
-			r, on = found, ix
-			if !r.empty() {
-				return r, on
-			}
-		}
-	}
-	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
-		host, network := name[:i], name[i+1:]
-		for _, ix := range networks {
-			if ix.name != network {
-				continue
-			}
-			if found := ix.lookup(host); found != nil && (r == nil || !found.empty()) {
-				r, on = found, ix
-				if !r.empty() {
-					return r, on
-				}
-			}
-		}
-	}
-	return r, on
-}

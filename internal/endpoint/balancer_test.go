@@ -10,8 +10,6 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
-// The calls that need a manager are tested in node/e2e, through package ovnet.
-
 func backendsAt(hosts ...byte) (list []*directory.Endpoint) {
 	for _, h := range hosts {
 		list = append(list, &directory.Endpoint{Addr: netip.AddrFrom4([4]byte{10, 0, 0, h})})
@@ -52,17 +50,5 @@ func TestBalancer(t *testing.T) {
 		if !slices.Equal(got, step.want) || failures != step.failures {
 			t.Errorf("%s: backends %v after %d failures, want %v after %d", step.what, got, failures, step.want, step.failures)
 		}
-	}
-}
-
-func TestMayLearn(t *testing.T) {
-	young := scope{{Name: "Staging", YoungUntil: time.Now().Add(time.Hour)}}
-	for name, want := range map[string]bool{"db": true, "tasks.db": true, "db.staging.": true, "example.com": false} {
-		if got := young.mayLearn(name); got != want {
-			t.Errorf("mayLearn(%q) = %v, want %v", name, got, want)
-		}
-	}
-	if (scope{{Name: "staging"}}).mayLearn("db") {
-		t.Error("a lookup waits on a network that is not young")
 	}
 }

@@ -8,74 +8,146 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
-	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
-const (
-	// lookupInterval is the time between two lookups of a name that may still become known.
-	lookupInterval = 20 * time.Millisecond
-	// maxTries is the number of backends to dial for one connection.
-	maxTries = 8
-)
-
-// DialContext connects to HOST:PORT on the networks; no networks means all invited ones. network
-// is "tcp" or "udp". The backends of a VIP get connections in turn. If one refuses or does not
-// answer, the next is tried. The connection's RemoteAddr is the backend's.
+// Dial connects to a port of a name or an IP address. network is "tcp" or "udp". If one of several
+// addresses refuses or does not answer, the next is tried.
 //
-// The error is a *net.OpError. It wraps ErrNoName, ErrOutside, ErrUnavailable, a syscall.Errno, the
-// context's error, or an error of the guest's client.
-func (n *Net) DialContext(ctx context.Context, networks []string, network, addr string) (net.Conn, error) {
-	c, err := n.dial(ctx, networks, network, addr)
+// The error wraps one of package neterr, a syscall.Errno, the context's error, or an error of the
+// Networks.
+func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) (net.Conn, error) {
+	if network != "tcp" && network != "udp" {
+		return nil, net.UnknownNetworkError(network)
+	}
+	t, err := e.resolve(ctx, name, e.outside(ctx, name))
+	if err != nil {
+		return nil, err
+	}
+	if e.DialTimeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, e.DialTimeout)
+		defer cancel()
+	}
+	if t.Network == nil {
+		return e.dialOutside(ctx, network, t.Addrs, port)
+	}
+	h, err := e.Networks.Host(ctx, t.Network.ID)
+	if err != nil {
+		return nil, err
+	}
+	otherFamily := func(a netip.Addr) bool { return a.Is4() != h.Addr().Is4() }
+	if slices.ContainsFunc(t.Addrs, func(a netip.Addr) bool { return !otherFamily(a) }) {
+		t.Addrs = slices.DeleteFunc(t.Addrs, otherFamily)
+	}
+	c, _, err := dialFirst(ctx, h.DialContext, network, t.Addrs, port)
+	if first, ok := errors.AsType[*net.OpError](err); ok {
+		return nil, first // the tasks of a service fail alike, and there may be hundreds
+	}
+	return c, err
+}
+
+// outside returns the fallback for names and addresses outside of the networks. It asks the machine's
+// resolver at most once.
+func (e *Endpoint) outside(ctx context.Context, name string) fallback {
+	asked := false
+	return func(s scope, unknown error) (Target, error) {
+		addr, notAddr := netip.ParseAddr(name)
+		switch {
+		case e.Egress == nil, asked, s.internal() && notAddr != nil:
+			return Target{}, unknown
+		case s.internal():
+			return Target{}, fmt.Errorf("%w: %s is --internal", neterr.ErrForbidden, s)
+		case notAddr == nil:
+			return Target{Addrs: []netip.Addr{addr}}, nil
+		}
+		asked = true
+		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+		if dns, ok := errors.AsType[*net.DNSError](err); ok && !dns.IsTemporary && !dns.IsTimeout {
+			return Target{}, unknown
+		}
+		if err != nil {
+			return Target{}, fmt.Errorf("%w, and this machine's resolver does not answer: %w", unknown, err)
+		}
+		return Target{Addrs: addrs}, nil
+	}
+}
+
+// dialOutside connects from the machine, to those of addrs that the egress permits.
+func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
+	var ways []eyeballs.Way[net.Conn]
+	for _, addr := range addrs {
+		if to, ok := e.Egress(network, netip.AddrPortFrom(addr.Unmap(), port)); ok {
+			ways = append(ways, func(ctx context.Context) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, network, to.String())
+			})
+		}
+	}
+	if len(ways) > 0 {
+		return eyeballs.First(ctx, ways...)
+	}
+	s, err := e.scope(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return nil, fmt.Errorf("%w: it is neither an address of %s nor one outside that the proxy may reach", neterr.ErrForbidden, s)
+}
+
+type dialFunc func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
+
+// dialFirst dials the addresses in order, each after the one before has failed or has had a head
+// start, and returns the first connection with the index of its address.
+func dialFirst(ctx context.Context, dial dialFunc, network string, addrs []netip.Addr, port uint16) (c net.Conn, index int, err error) {
+	if len(addrs) == 1 {
+		c, err = dial(ctx, network, netip.AddrPortFrom(addrs[0], port))
+		return c, 0, err
+	}
+	type try struct {
+		net.Conn
+		index int
+	}
+	ways := make([]eyeballs.Way[try], len(addrs))
+	for i := range ways {
+		ways[i] = func(ctx context.Context) (try, error) {
+			c, err := dial(ctx, network, netip.AddrPortFrom(addrs[i], port))
+			return try{c, i}, err
+		}
+	}
+	first, err := eyeballs.First(ctx, ways...)
+	return first.Conn, first.index, err
+}
+
+// DialContext is [Endpoint.Dial] with the address and the errors of package net: address is HOST:PORT,
+// and the error is a *net.OpError.
+func (e *Endpoint) DialContext(ctx context.Context, network, address string) (c net.Conn, err error) {
+	name, port, err := splitHostPort(network, address)
+	if err == nil {
+		c, err = e.Dial(ctx, network, name, port)
+	}
 	if err == nil {
 		return c, nil
-	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
-		err = op.Err
 	}
 	if ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		err = userstack.ContextError(ctx)
 	}
-	return nil, &net.OpError{Op: "dial", Net: network, Addr: hostPort{network, addr}, Err: err}
+	return nil, opError("dial", network, address, err)
 }
 
-// A hostPort is an address as the caller wrote it.
+// opError returns err as an error about the address that the caller wrote.
+func opError(op, network, address string, err error) error {
+	if inner, ok := errors.AsType[*net.OpError](err); ok && inner.Op == op {
+		err = inner.Err
+	}
+	return &net.OpError{Op: op, Net: network, Addr: hostPort{network, address}, Err: err}
+}
+
 type hostPort struct{ network, addr string }
 
 func (a hostPort) Network() string { return a.network }
 func (a hostPort) String() string  { return a.addr }
-
-func (n *Net) dial(ctx context.Context, networks []string, network, addr string) (net.Conn, error) {
-	if network != "tcp" && network != "udp" {
-		return nil, net.UnknownNetworkError(network)
-	}
-	name, port, err := splitHostPort(network, addr)
-	if err != nil {
-		return nil, err
-	}
-	snap, addrs, err := n.Resolve(ctx, networks, name)
-	if err != nil {
-		return nil, err
-	}
-	h, err := n.sharedHost(ctx, snap.ID)
-	if err != nil {
-		return nil, err
-	}
-	to := netip.AddrPortFrom(addrs[0], port)
-	switch {
-	case len(addrs) > 1 || !n.isVIP(snap, to.Addr()):
-		c, _, err := dialFirst(ctx, h, network, addrs, port)
-		return c, err
-	case network == "udp":
-		return n.dialVIPDatagrams(ctx, h, to)
-	default:
-		return n.dialVIPStream(ctx, h, to)
-	}
-}
 
 // splitHostPort parses HOST:PORT. The port is a number or a name such as "http".
 func splitHostPort(network, addr string) (host string, port uint16, err error) {
@@ -88,79 +160,4 @@ func splitHostPort(network, addr string) (host string, port uint16, err error) {
 	}
 	number, err := (&net.Resolver{PreferGo: true}).LookupPort(context.Background(), network, portText) // asks no server
 	return host, uint16(number), err
-}
-
-// Resolve returns the addresses of a name or an IP address, in random order, and their network.
-// On a network that its manager has just joined it waits until the names are known. Errors wrap
-// ErrNoName, ErrOutside or ErrUnavailable, unless the networks cannot be used.
-func (n *Net) Resolve(ctx context.Context, networks []string, name string) (*directory.Snapshot, []netip.Addr, error) {
-	for {
-		s, err := n.scope(ctx, networks)
-		if err != nil {
-			return nil, nil, err
-		}
-		if addr, err := netip.ParseAddr(name); err == nil {
-			snap, err := s.networkOf(addr.Unmap())
-			return snap, []netip.Addr{addr.Unmap()}, err
-		}
-		learning := s.mayLearn(name) // before the lookup, which then sees all that was learned
-		addrs, id, known := n.names.Lookup(s.forResolver(), name)
-		addrs = slices.DeleteFunc(slices.Clone(addrs), netip.Addr.Is6)
-		snap := n.client.Store().Load(id)
-		switch {
-		case len(addrs) > 0 && snap != nil:
-			return snap, addrs, nil
-		case !learning && known:
-			return nil, nil, fmt.Errorf("%w: no task of %s accepts connections now", ErrUnavailable, name)
-		case !learning:
-			return nil, nil, fmt.Errorf("%w on %s", ErrNoName, s)
-		}
-		if err := n.pause(ctx); err != nil {
-			return nil, nil, err
-		}
-	}
-}
-
-// pause waits between two lookups.
-func (n *Net) pause(ctx context.Context) error {
-	select {
-	case <-time.After(lookupInterval):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-n.ctx.Done():
-		return net.ErrClosed
-	}
-}
-
-// mayLearn reports whether name could become known on a young network. Domains outside do not wait
-// for that.
-func (s scope) mayLearn(name string) bool {
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	name = strings.TrimPrefix(strings.TrimPrefix(name, "tasks."), "members.")
-	return slices.ContainsFunc(s, func(snap *directory.Snapshot) bool {
-		return snap.Young() && !strings.Contains(strings.TrimSuffix(name, "."+strings.ToLower(snap.Name)), ".")
-	})
-}
-
-// dialFirst dials the addresses in order, each after the one before has failed or has had a head
-// start, and returns the first connection with the index of its address.
-func dialFirst(ctx context.Context, h *host, network string, addrs []netip.Addr, port uint16) (c net.Conn, index int, err error) {
-	if len(addrs) == 1 || network == "udp" {
-		c, err = h.stack.DialContext(ctx, network, netip.AddrPortFrom(addrs[0], port))
-		return c, 0, err
-	}
-	type try struct {
-		net.Conn
-		index int
-	}
-	ways := make([]eyeballs.Way[try], min(len(addrs), maxTries))
-	for i := range ways {
-		ways[i] = func(ctx context.Context) (try, error) {
-			c, err := h.stack.DialContext(ctx, network, netip.AddrPortFrom(addrs[i], port))
-			return try{c, i}, err
-		}
-	}
-	first, err := eyeballs.First(ctx, ways...)
-	return first.Conn, first.index, err
 }

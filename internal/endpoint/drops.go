@@ -7,7 +7,7 @@ import (
 )
 
 // Drops counts the received packets that the stacks have dropped, by reason. The reasons begin with "stack_".
-func (n *Net) Drops() map[string]uint64 { return n.drops.total() }
+func (s *Stacks) Drops() map[string]uint64 { return s.drops.total() }
 
 // stackDrops sums up the drops of all stacks, also of closed ones. The zero value is ready.
 type stackDrops struct {

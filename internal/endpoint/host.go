@@ -1,14 +1,15 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
-	"github.com/ovnd/ovnd/internal/guest"
 )
 
 const (
@@ -18,80 +19,84 @@ const (
 	idleInterval = 250 * time.Millisecond
 )
 
-// A host is one address on a network, with its stack.
+// A host is a [Host] with a portable stack on a port.
 type host struct {
-	endpoint *guest.Endpoint
-	stack    *userstack.Stack
+	stacks *Stacks
+	port   Port
+	stack  *userstack.Stack
 
 	ctx     context.Context // ends when the host begins to close
 	cancel  context.CancelFunc
-	lost    error         // why the endpoint ended by itself; read it after done is closed
+	lost    error         // why the port ended by itself; read it after done is closed
 	retired chan struct{} // close it to close the host after its last connection
 	done    chan struct{} // closed when the address is released
 }
 
-// attach returns a host with a new address. It ends with its endpoint, or with the Net.
-func (n *Net) attach(ctx context.Context, networkID string) (*host, error) {
-	ctx, cancel := n.bound(ctx)
-	defer cancel()
-	endpoint, err := n.client.Attach(ctx, networkID)
+// attach returns a host with a new address.
+func (s *Stacks) attach(ctx context.Context, networkID string) (*host, error) {
+	port, err := s.newPort(ctx, networkID)
 	if err != nil {
-		return nil, n.explain(err)
+		return nil, cmp.Or(s.err(), err)
 	}
-	stack, err := userstack.New(userstack.Config{Addr: endpoint.Addr(), MTU: endpoint.MTU(), Send: n.client.Send})
+	return s.newHost(port)
+}
+
+// newHost starts a stack on port. The host ends with the port, or with s.
+func (s *Stacks) newHost(port Port) (*host, error) {
+	stack, err := userstack.New(userstack.Config{Addr: port.Addr(), MTU: port.MTU(), Send: port.Send})
 	if err != nil {
-		endpoint.Close()
+		port.Close()
 		return nil, err
 	}
-	endpoint.SetDeliver(stack.Deliver)
-	h := &host{endpoint: endpoint, stack: stack, retired: make(chan struct{}), done: make(chan struct{})}
-	h.ctx, h.cancel = context.WithCancel(n.ctx)
-	if !n.start(func() { n.runHost(h) }) {
-		n.runHost(h) // closes it at once
+	port.SetDeliver(stack.Deliver)
+	h := &host{stacks: s, port: port, stack: stack, retired: make(chan struct{}), done: make(chan struct{})}
+	h.ctx, h.cancel = context.WithCancel(s.ctx)
+	if !s.start(func() { s.runHost(h) }) {
+		s.runHost(h) // closes it at once
 		return nil, net.ErrClosed
 	}
 	return h, nil
 }
 
-// explain replaces err if the cause is that the networks can no longer be used.
-func (n *Net) explain(err error) error {
-	if cause := n.err(); cause != nil {
-		return cause
-	}
-	return err
+// Addr implements [Host].
+func (h *host) Addr() netip.Addr { return h.stack.Addr() }
+
+// Ping implements [Host]. VIPs do not answer.
+func (h *host) Ping(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
+	return h.stack.Ping(ctx, to, size)
 }
 
 // runHost waits for the end of h, and releases its stack and address.
-func (n *Net) runHost(h *host) {
+func (s *Stacks) runHost(h *host) {
 	defer close(h.done)
-	n.drops.add(h.stack)
-	defer n.drops.retire(h.stack)
+	s.drops.add(h.stack)
+	defer s.drops.retire(h.stack)
 	lost := h.wait()
 	h.lost = lost
 	h.cancel()
 	if lost != nil {
-		n.log.Warn("address lost", "address", h.stack.Addr(), "error", lost)
+		s.log.Warn("address lost", "address", h.stack.Addr(), "error", lost)
 		h.stack.CloseWithError(fmt.Errorf("address %s is lost: %w", h.stack.Addr(), lost))
-	} else if n.client.Status().Manager != "" {
+	} else if s.link.Connected() {
 		ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 		h.stack.Drain(ctx)
 		cancel()
 	}
 	h.stack.Close()
-	h.endpoint.Close()
+	h.port.Close()
 }
 
-// wait returns when the host should close. It returns an error if the endpoint is lost.
+// wait returns when the host should close. It returns an error if the port is lost.
 func (h *host) wait() error {
 	retired := h.retired
 	var check <-chan time.Time
 	for {
 		select {
-		case <-h.endpoint.Done():
-			if err := h.endpoint.Err(); !errors.Is(err, net.ErrClosed) {
+		case <-h.port.Done():
+			if err := h.port.Err(); !errors.Is(err, net.ErrClosed) {
 				return err
 			}
-			return nil // the client was closed
+			return nil // the link was closed
 		case <-h.ctx.Done():
 			return nil
 		case <-retired:
@@ -114,14 +119,14 @@ func (h *host) close() {
 // usable reports whether h exists and has not begun to close.
 func (h *host) usable() bool { return h != nil && h.ctx.Err() == nil }
 
-// sharedHost returns the host from which the guest dials on a network. It attaches at the first
+// sharedHost returns the host from which programs dial on a network. It attaches at the first
 // call, and again after the address was lost.
-func (n *Net) sharedHost(ctx context.Context, networkID string) (*host, error) {
-	if h := n.attached(networkID); h.usable() {
+func (s *Stacks) sharedHost(ctx context.Context, networkID string) (*host, error) {
+	if h := s.attached(networkID); h.usable() {
 		return h, nil
 	}
 	// The attachment continues if this caller gives up: others may wait for it.
-	result := n.attaching.DoChan(networkID, func() (any, error) { return n.attachShared(networkID) })
+	result := s.attaching.DoChan(networkID, func() (any, error) { return s.attachShared(networkID) })
 	select {
 	case r := <-result:
 		if r.Err != nil {
@@ -133,29 +138,29 @@ func (n *Net) sharedHost(ctx context.Context, networkID string) (*host, error) {
 	}
 }
 
-func (n *Net) attached(networkID string) *host {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.shared[networkID]
+func (s *Stacks) attached(networkID string) *host {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.shared[networkID]
 }
 
-func (n *Net) attachShared(networkID string) (*host, error) {
-	if h := n.attached(networkID); h.usable() {
+func (s *Stacks) attachShared(networkID string) (*host, error) {
+	if h := s.attached(networkID); h.usable() {
 		return h, nil
 	}
-	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, requestTimeout)
 	defer cancel()
-	h, err := n.attach(ctx, networkID)
+	h, err := s.attach(ctx, networkID)
 	if err != nil {
 		return nil, err
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for id, old := range n.shared {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, old := range s.shared {
 		if !old.usable() {
-			delete(n.shared, id) // its network may be gone for good
+			delete(s.shared, id) // its network may be gone for good
 		}
 	}
-	n.shared[networkID] = h
+	s.shared[networkID] = h
 	return h, nil
 }

@@ -1,8 +1,8 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -25,16 +25,16 @@ type nameKey struct{ networkID, name string }
 // A namedHost is the address of a name. All listeners of the name share it.
 type namedHost struct {
 	*host
-	listeners int // guarded by Net.naming
+	listeners int // guarded by Stacks.naming
 }
 
 // Listen accepts TCP connections at [NAME][.NETWORK]:PORT. Each name has its own address, and
 // resolves until its last listener is closed. Without a name, the listener is on the address from
-// which the guest dials. The default network is the first of networks, or the only invited one.
+// which programs dial. The default network is the first that the user named, or the only one.
 // The error is a *net.OpError.
-func (n *Net) Listen(networks []string, addr string) (net.Listener, error) {
+func (n Selection) Listen(addr string) (net.Listener, error) {
 	var l net.Listener
-	release, err := n.bind(networks, "tcp", addr, func(h *host, port uint16) (err error) {
+	release, err := n.bind("tcp", addr, func(h *host, port uint16) (err error) {
 		l, err = h.stack.Listen(port)
 		return err
 	})
@@ -56,10 +56,10 @@ func (l *listener) Close() error {
 }
 
 // ListenPacket is like Listen, for UDP. The socket can also send to VIPs of its network.
-func (n *Net) ListenPacket(networks []string, addr string) (net.PacketConn, error) {
-	c := &packetConn{net: n, backends: make(map[netip.AddrPort]netip.AddrPort), vips: make(map[netip.AddrPort]netip.AddrPort)}
-	release, err := n.bind(networks, "udp", addr, func(h *host, port uint16) (err error) {
-		c.networkID = h.endpoint.NetworkID()
+func (n Selection) ListenPacket(addr string) (net.PacketConn, error) {
+	c := &packetConn{stacks: n.stacks, backends: make(map[netip.AddrPort]netip.AddrPort), vips: make(map[netip.AddrPort]netip.AddrPort)}
+	release, err := n.bind("udp", addr, func(h *host, port uint16) (err error) {
+		c.networkID = h.port.NetworkID()
 		c.udp, err = h.stack.ListenPacket(port)
 		return err
 	})
@@ -72,24 +72,21 @@ func (n *Net) ListenPacket(networks []string, addr string) (net.PacketConn, erro
 
 // bind calls open with the host and the port of addr. The caller calls release when it has closed
 // the socket, any number of times.
-func (n *Net) bind(networks []string, network, addr string, open func(h *host, port uint16) error) (release func(), err error) {
-	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
+func (n Selection) bind(network, addr string, open func(h *host, port uint16) error) (release func(), err error) {
+	ctx, cancel := context.WithTimeout(n.stacks.ctx, requestTimeout)
 	defer cancel()
 	name, port, err := splitHostPort(network, addr)
 	if err == nil {
-		release, err = n.bindName(ctx, networks, name, func(h *host) error { return open(h, port) })
+		release, err = n.bindName(ctx, name, func(h *host) error { return open(h, port) })
 	}
 	if err == nil {
 		return sync.OnceFunc(release), nil
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "listen" {
-		err = op.Err
-	}
-	return nil, &net.OpError{Op: "listen", Net: network, Addr: hostPort{network, addr}, Err: n.explain(err)}
+	return nil, opError("listen", network, addr, cmp.Or(n.stacks.err(), err))
 }
 
-func (n *Net) bindName(ctx context.Context, networks []string, name string, open func(*host) error) (release func(), err error) {
-	s, err := n.scope(ctx, networks)
+func (n Selection) bindName(ctx context.Context, name string, open func(*host) error) (release func(), err error) {
+	s, err := n.Snapshots(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -99,14 +96,14 @@ func (n *Net) bindName(ctx context.Context, networks []string, name string, open
 		}
 		name = ""
 	}
-	name, snap, err := s.splitName(name, len(networks) > 0)
+	name, snap, err := scope(s).splitName(name, len(n.terms) > 0)
 	if err != nil {
 		return nil, err
 	}
 	if name != "" {
-		return n.bindNamed(ctx, nameKey{snap.ID, strings.ToLower(name)}, open)
+		return n.stacks.bindNamed(ctx, nameKey{snap.ID, strings.ToLower(name)}, open)
 	}
-	h, err := n.sharedHost(ctx, snap.ID)
+	h, err := n.stacks.sharedHost(ctx, snap.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -114,9 +111,9 @@ func (n *Net) bindName(ctx context.Context, networks []string, name string, open
 }
 
 // bindOwnAddr calls open with the shared host that has addr.
-func (n *Net) bindOwnAddr(s scope, addr netip.Addr, open func(*host) error) error {
+func (n Selection) bindOwnAddr(s scope, addr netip.Addr, open func(*host) error) error {
 	for _, snap := range s {
-		if h := n.attached(snap.ID); h.usable() && h.stack.Addr() == addr {
+		if h := n.stacks.attached(snap.ID); h.usable() && h.stack.Addr() == addr {
 			return open(h)
 		}
 	}
@@ -135,38 +132,38 @@ func (s scope) splitName(text string, ordered bool) (name string, snap *director
 		return name, s[i], nil
 	case len(s) > 1 && !ordered:
 		return "", nil, fmt.Errorf("the invitation has several networks (%s): add one to the name, as in %s.%s",
-			strings.Join(s.names(), ", "), name, s[0].Name)
+			strings.Join(NetworkNames(s), ", "), name, s[0].Name)
 	}
 	return name, s[0], nil
 }
 
 // bindNamed calls open with the host of a name. A new name is announced only after that, so that no
 // client finds the port closed.
-func (n *Net) bindNamed(ctx context.Context, key nameKey, open func(*host) error) (release func(), err error) {
-	n.naming.Lock()
-	defer n.naming.Unlock()
-	named := n.named[key]
+func (s *Stacks) bindNamed(ctx context.Context, key nameKey, open func(*host) error) (release func(), err error) {
+	s.naming.Lock()
+	defer s.naming.Unlock()
+	named := s.named[key]
 	if named != nil && named.usable() {
 		err = open(named.host)
 	} else {
-		named, err = n.attachNamed(ctx, key, open)
+		named, err = s.attachNamed(ctx, key, open)
 	}
 	if err != nil {
 		return nil, err
 	}
 	named.listeners++
-	n.named[key] = named
-	return func() { n.releaseName(key, named) }, nil
+	s.named[key] = named
+	return func() { s.releaseName(key, named) }, nil
 }
 
-func (n *Net) attachNamed(ctx context.Context, key nameKey, open func(*host) error) (*namedHost, error) {
-	h, err := n.attach(ctx, key.networkID)
+func (s *Stacks) attachNamed(ctx context.Context, key nameKey, open func(*host) error) (*namedHost, error) {
+	h, err := s.attach(ctx, key.networkID)
 	if err != nil {
 		return nil, err
 	}
 	err = open(h)
 	if err == nil {
-		err = n.announce(ctx, h, key.name)
+		err = s.announce(ctx, h, key.name)
 	}
 	if err != nil {
 		h.close()
@@ -177,23 +174,23 @@ func (n *Net) attachNamed(ctx context.Context, key nameKey, open func(*host) err
 
 // announce gives h a name, and waits until the manager has sent it to its guests, so that the
 // caller can dial it at once.
-func (n *Net) announce(ctx context.Context, h *host, name string) error {
-	if err := h.endpoint.Announce(ctx, name); err != nil {
+func (s *Stacks) announce(ctx context.Context, h *host, name string) error {
+	if err := h.port.Announce(ctx, name); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, nameTimeout)
 	defer cancel()
-	changes, stop := n.client.Store().Subscribe()
+	changes, stop := s.link.Store().Subscribe()
 	defer stop()
 	for {
-		addrs, _, _ := n.names.Lookup(resolver.Scope{Networks: []string{h.endpoint.NetworkID()}}, name)
+		addrs, _, _ := s.names.Lookup(resolver.Scope{Networks: []string{h.port.NetworkID()}}, name)
 		if slices.Contains(addrs, h.stack.Addr()) {
 			return nil
 		}
 		select {
 		case <-changes:
 		case <-ctx.Done():
-			n.log.Warn("the name is accepted, but not in the directory yet", "name", name)
+			s.log.Warn("the name is accepted, but not in the directory yet", "name", name)
 			return nil
 		}
 	}
@@ -201,23 +198,23 @@ func (n *Net) announce(ctx context.Context, h *host, name string) error {
 
 // releaseName withdraws a name after its last listener. The address stays as long as it has
 // connections.
-func (n *Net) releaseName(key nameKey, named *namedHost) {
-	n.naming.Lock()
-	defer n.naming.Unlock()
+func (s *Stacks) releaseName(key nameKey, named *namedHost) {
+	s.naming.Lock()
+	defer s.naming.Unlock()
 	named.listeners--
 	if named.listeners > 0 {
 		return
 	}
-	if n.named[key] == named {
-		delete(n.named, key)
+	if s.named[key] == named {
+		delete(s.named, key)
 	}
 	if !named.usable() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(named.ctx, nameTimeout)
 	defer cancel()
-	if err := named.endpoint.Announce(ctx); err != nil && named.usable() {
-		n.log.Warn("the name stays until its connections have ended", "name", key.name, "error", err)
+	if err := named.port.Announce(ctx); err != nil && named.usable() {
+		s.log.Warn("the name stays until its connections have ended", "name", key.name, "error", err)
 	}
 	close(named.retired)
 }

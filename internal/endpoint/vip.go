@@ -11,69 +11,75 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
-	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
-// maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
-const maxVIPFlows = 1024
+const (
+	// maxTries is the number of backends to dial for one connection.
+	maxTries = 8
+	// maxVIPFlows limits the ports of VIPs for which one PacketConn remembers the backend.
+	maxVIPFlows = 1024
+)
+
+// DialContext implements [Host]. The backends of a VIP get connections in turn. If one refuses or does
+// not answer, the next is tried. A TCP connection's RemoteAddr is the backend's.
+func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+	s, t := h.stacks, vipPort{h.port.NetworkID(), directory.TCP, to}
+	if snap := s.link.Store().Load(t.networkID); snap == nil || !s.isVIP(snap, to.Addr()) {
+		return h.stack.DialContext(ctx, network, to)
+	}
+	backends, err := h.awaitBackends(ctx, t)
+	if err != nil {
+		return nil, err
+	}
+	if network == "udp" {
+		t.protocol = directory.UDP
+		return h.dialVIPDatagrams(ctx, t, backends)
+	}
+	order := s.balancer.order(t, backends, maxTries, time.Now())
+	c, index, err := dialFirst(ctx, h.stack.DialContext, network, order, to.Port())
+	if err == nil {
+		s.balancer.connected(t, order, index, time.Now())
+	}
+	return c, err
+}
 
 // isVIP reports whether addr is the VIP of a service, even of one without tasks.
-func (n *Net) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
-	if snap.VIPs.At(addr) != nil {
-		return true
-	}
-	if snap.Endpoints.At(addr) != nil {
-		return false
-	}
-	return slices.ContainsFunc(n.client.Services(snap.ID), func(s guest.Service) bool { return s.VIP == addr })
+func (s *Stacks) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
+	return snap.VIPs.At(addr) != nil || snap.Endpoints.At(addr) == nil && s.link.IsVIP(snap.ID, addr)
 }
 
 // backends returns the backends of t that accept new connections now, sorted by address.
-func (n *Net) backends(t vipPort) ([]*directory.Endpoint, error) {
-	if snap := n.client.Store().Load(t.networkID); snap != nil {
+func (s *Stacks) backends(t vipPort) ([]*directory.Endpoint, error) {
+	if snap := s.link.Store().Load(t.networkID); snap != nil {
 		if service := snap.VIPs.At(t.vip.Addr()); service != nil && len(service.Backends) > 0 {
 			return service.Backends, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: no task behind %s accepts connections now", ErrUnavailable, t.vip.Addr())
+	return nil, fmt.Errorf("%w: no task behind %s accepts connections now", neterr.ErrUnavailable, t.vip.Addr())
 }
 
 // awaitBackends is like backends, but waits while the network is young.
-func (n *Net) awaitBackends(ctx context.Context, t vipPort) ([]*directory.Endpoint, error) {
+func (h *host) awaitBackends(ctx context.Context, t vipPort) ([]*directory.Endpoint, error) {
 	for {
-		snap := n.client.Store().Load(t.networkID)
-		young := snap != nil && snap.Young()
-		backends, err := n.backends(t)
+		snap := h.stacks.link.Store().Load(t.networkID)
+		young := snap != nil && snap.Young() && h.usable()
+		backends, err := h.stacks.backends(t)
 		if err == nil || !young {
 			return backends, err
 		}
-		if err := n.pause(ctx); err != nil {
+		if err := pause(ctx); err != nil {
 			return nil, err
 		}
 	}
 }
 
-func (n *Net) dialVIPStream(ctx context.Context, h *host, vip netip.AddrPort) (net.Conn, error) {
-	t := vipPort{h.endpoint.NetworkID(), directory.TCP, vip}
-	backends, err := n.awaitBackends(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	order := n.balancer.order(t, backends, maxTries, time.Now())
-	c, index, err := dialFirst(ctx, h, "tcp", order, vip.Port())
-	if err == nil {
-		n.balancer.connected(t, order, index, time.Now())
-	}
-	return c, err
-}
-
 // datagramBackend returns the backend for the next datagram of a flow to t: current as long as it
 // is a backend, else the next in turn. Without any backend, a flow stays with current, which may
 // be draining.
-func (n *Net) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrPort, error) {
-	backends, err := n.backends(t)
+func (s *Stacks) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrPort, error) {
+	backends, err := s.backends(t)
 	if err != nil {
 		if current.IsValid() {
 			return current, nil
@@ -86,28 +92,23 @@ func (n *Net) datagramBackend(t vipPort, current netip.AddrPort) (netip.AddrPort
 	if found {
 		return current, nil
 	}
-	return netip.AddrPortFrom(n.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port()), nil
+	return netip.AddrPortFrom(s.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port()), nil
 }
 
-func (n *Net) dialVIPDatagrams(ctx context.Context, h *host, vip netip.AddrPort) (net.Conn, error) {
-	t := vipPort{h.endpoint.NetworkID(), directory.UDP, vip}
-	backends, err := n.awaitBackends(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	backend := netip.AddrPortFrom(n.balancer.order(t, backends, 1, time.Now())[0], vip.Port())
+func (h *host) dialVIPDatagrams(ctx context.Context, t vipPort, backends []*directory.Endpoint) (net.Conn, error) {
+	backend := netip.AddrPortFrom(h.stacks.balancer.order(t, backends, 1, time.Now())[0], t.vip.Port())
 	c, err := h.stack.DialContext(ctx, "udp", backend)
 	if err != nil {
 		return nil, err
 	}
-	return &vipConn{UDPConn: c.(*userstack.UDPConn), net: n, target: t, backend: backend}, nil
+	return &vipConn{UDPConn: c.(*userstack.UDPConn), stacks: h.stacks, target: t, backend: backend}, nil
 }
 
 // A vipConn is a UDP socket that is connected to a VIP. It moves to another backend when its own
 // is gone, so that a long-lived sender outlives an update of the service.
 type vipConn struct {
 	*userstack.UDPConn
-	net    *Net
+	stacks *Stacks
 	target vipPort
 
 	mu      sync.Mutex
@@ -128,7 +129,7 @@ func (c *vipConn) Write(b []byte) (int, error) {
 func (c *vipConn) follow() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	next, err := c.net.datagramBackend(c.target, c.backend)
+	next, err := c.stacks.datagramBackend(c.target, c.backend)
 	if err != nil || next == c.backend {
 		return err
 	}
@@ -141,7 +142,7 @@ func (c *vipConn) follow() error {
 type packetConn struct {
 	net.PacketConn // is udp, without the methods that would bypass the translation
 	udp            *userstack.UDPConn
-	net            *Net
+	stacks         *Stacks
 	networkID      string
 	release        func() // called after each Close
 
@@ -165,21 +166,21 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 
 // translate returns the endpoint that gets a datagram to an address.
 func (c *packetConn) translate(to netip.AddrPort) (netip.AddrPort, error) {
-	snap := c.net.client.Store().Load(c.networkID)
+	snap := c.stacks.link.Store().Load(c.networkID)
 	if snap == nil {
 		return to, nil // the socket is closed, or soon will be
 	}
 	if _, err := (scope{snap}).networkOf(to.Addr()); err != nil {
 		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
 	}
-	isVIP := c.net.isVIP(snap, to.Addr())
+	isVIP := c.stacks.isVIP(snap, to.Addr())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !isVIP {
 		delete(c.vips, to) // the caller now expects answers from the backend itself
 		return to, nil
 	}
-	backend, err := c.net.datagramBackend(vipPort{c.networkID, directory.UDP, to}, c.backends[to])
+	backend, err := c.stacks.datagramBackend(vipPort{c.networkID, directory.UDP, to}, c.backends[to])
 	if err != nil {
 		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"syscall"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
@@ -43,9 +45,9 @@ func failureOf(err error) failure {
 	switch {
 	case errors.Is(err, ErrNoName):
 		return failure{replyHostUnreachable, http.StatusBadGateway, "dns_error"}
-	case errors.Is(err, ErrUnavailable):
+	case errors.Is(err, ErrUnavailable), cerrdefs.IsUnavailable(err):
 		return failure{replyHostUnreachable, http.StatusServiceUnavailable, "destination_unavailable"}
-	case errors.Is(err, ErrForbidden):
+	case errors.Is(err, ErrForbidden), cerrdefs.IsPermissionDenied(err):
 		return failure{replyNotAllowed, http.StatusForbidden, "destination_ip_prohibited"}
 	case neterr.Is(err, syscall.ECONNREFUSED), neterr.Is(err, syscall.ECONNRESET):
 		return failure{replyRefused, http.StatusBadGateway, "connection_refused"}

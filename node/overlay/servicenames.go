@@ -12,7 +12,7 @@ import (
 // worker knows the services only of networks that it has joined. replace is as in [AttachRequest].
 func (o *Overlay) NameWarnings(networkID, networkName string, names []string, replace string) (warnings []string) {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		if name != "" && name != replace && o.hasServiceName(networkID, name) {
+		if name != "" && name != replace && o.HasServiceName(networkID, name) {
 			warnings = append(warnings, fmt.Sprintf(
 				`a service on network %s has the name %q too, so clients may reach either: choose another name, or take the service's place with "ovnd run --replace"`,
 				networkName, name))
@@ -21,8 +21,8 @@ func (o *Overlay) NameWarnings(networkID, networkName string, names []string, re
 	return warnings
 }
 
-// hasServiceName reports whether a service has this name or alias on a network.
-func (o *Overlay) hasServiceName(networkID, name string) bool {
+// HasServiceName reports whether a service has this name or alias on a network.
+func (o *Overlay) HasServiceName(networkID, name string) bool {
 	same := func(other string) bool { return strings.EqualFold(other, name) }
 	if all := o.allServices.Load(); all != nil && slices.ContainsFunc(*all, func(s cluster.ServiceNames) bool {
 		aliases, on := s.Networks[networkID]

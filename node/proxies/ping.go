@@ -3,17 +3,15 @@ package proxies
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"math"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
-
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
@@ -26,58 +24,32 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	if err != nil {
 		return types.PingResponse{}, err
 	}
-	from, host, release, err := p.pingSource(ctx, m, req)
-	if err != nil {
-		return types.PingResponse{}, err
-	}
+	networks, release := p.pingNetworks(m, req)
 	defer release()
-	addrs, err := p.resolvePing(ctx, host, req.Name)
-	if err != nil {
-		return types.PingResponse{}, err
-	}
-	snap := p.endpoints.overlay.Store.Load(host.NetworkID)
-	if snap == nil {
-		return types.PingResponse{}, overlay.ErrLeftSwarm
-	}
-	paths := pinger{m: m, snap: snap, hostnames: m.Hostnames()}
-	return sessions.Pinger{From: from.Addr(), MTU: snap.MTU, Echo: from.Ping, Describe: paths.describe}.Ping(ctx, snap, addrs)
+	return p.hub.Ping(ctx, networks, req.Name, math.MaxUint16, pinger{m, m.Hostnames()}.describe)
 }
 
-// A pingSource is an address of this node on a network.
-type pingSource interface {
-	Addr() netip.Addr
-	Ping(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
-}
-
-// pingSource returns the address to ping from: the node's load balancer if the node is
+// pingNetworks returns the network to ping on. The source is the node's load balancer if the node is
 // on the network, or else an endpoint that the node attaches for this purpose.
-func (p *Proxies) pingSource(ctx context.Context, m *overlay.Membership, req types.PingRequest) (from pingSource, host DialHost, release func(), err error) {
-	id := req.Network
-	if id == "" {
-		id = p.networkOf(req.Name)
+func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (networks endpoint.Networks, release func()) {
+	o, term := p.endpoints.overlay, req.Network
+	if term == "" {
+		term = p.networkOf(req.Name)
 	}
-	for _, snap := range p.endpoints.overlay.Store.Networks() {
-		if b := m.BalancerOf(snap.ID); b != nil && refersTo(id, snap.ID, snap.Name) {
-			return b, DialHost{NetworkID: snap.ID, Network: snap.Name}, func() {}, nil
+	for _, snap := range o.Store.Networks() {
+		if b := m.BalancerOf(snap.ID); b != nil && refersTo(term, snap.ID, snap.Name) {
+			return oneNetwork{o.Store, snap.ID, b}, func() {}
 		}
 	}
-	if own, found := p.endpoints.overlay.Local.Find(id); found {
-		id = own.Name // for the error
+	if own, found := o.Local.Find(term); found {
+		term = own.Name // for the error
 	}
-	names, err := p.orOnly(ctx, slices.DeleteFunc([]string{id}, func(s string) bool { return s == "" }))
-	if err != nil {
-		return nil, host, nil, err
+	var terms []string
+	if term != "" {
+		terms = []string{term}
 	}
-	hosts, err := p.attached(ctx, names)
-	if err != nil {
-		return nil, host, nil, err
-	}
-	list, err := hosts.list(ctx)
-	if err != nil {
-		hosts.Close()
-		return nil, host, nil, err
-	}
-	return list[0], list[0], hosts.Close, nil
+	hosts := p.shared(terms)
+	return hosts, hosts.Close
 }
 
 // networkOf returns the ID of a network of this node that has this name or address, or
@@ -95,53 +67,21 @@ func (p *Proxies) networkOf(name string) string {
 		return id
 	}
 	for _, snap := range p.endpoints.overlay.Store.Networks() {
-		if !snap.Ingress && sessions.TaskNamed(snap, name) != nil {
+		if !snap.Ingress && endpoint.TaskNamed(snap, name) != nil {
 			return snap.ID
 		}
 	}
 	return ""
 }
 
-// resolvePing returns the addresses of a name. On a network that was just joined it waits
-// until the names are known.
-func (p *Proxies) resolvePing(ctx context.Context, host DialHost, name string) ([]netip.Addr, error) {
-	if addr, err := netip.ParseAddr(name); err == nil {
-		return []netip.Addr{addr.Unmap()}, nil
-	}
-	c := dialRequest{d: &overlayDialer{endpoints: p.endpoints}, hosts: []DialHost{host}, name: name}
-	for {
-		young := c.young()
-		addrs, _, known := c.lookup()
-		if snap := p.endpoints.overlay.Store.Load(host.NetworkID); snap != nil && len(addrs) == 0 {
-			if ep := sessions.TaskNamed(snap, name); ep != nil {
-				return []netip.Addr{ep.Addr}, nil
-			}
-		}
-		switch {
-		case len(addrs) > 0:
-			return addrs, nil
-		case known && !young:
-			return nil, cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("no task of %s accepts connections now", name))
-		case !young:
-			return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("%s does not exist on %s: choose another network with --network", name, c.networks()))
-		}
-		select {
-		case <-time.After(lookupInterval):
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-}
-
-// A pinger measures the paths to the endpoints of one network.
+// A pinger describes the paths to other nodes.
 type pinger struct {
 	m         *overlay.Membership
-	snap      *directory.Snapshot
 	hostnames map[netip.Addr]string
 }
 
 // describe describes the path to an endpoint's node.
-func (p *pinger) describe(ctx context.Context, ep *directory.Endpoint) types.PingEndpoint {
+func (p pinger) describe(ctx context.Context, snap *directory.Snapshot, ep *directory.Endpoint) types.PingEndpoint {
 	out := types.PingEndpoint{IP: ep.VTEP, Node: p.hostnames[ep.VTEP], Local: ep.VTEP == p.m.VTEP()}
 	if !out.Local && ep.VTEP.IsValid() {
 		out.Path, out.NodeRoundTrip = p.m.PathTo(ep.VTEP, p.hostnames)
@@ -149,17 +89,17 @@ func (p *pinger) describe(ctx context.Context, ep *directory.Endpoint) types.Pin
 			to := netip.AddrPortFrom(ep.VTEP, config.DefaultGossipPort)
 			out.NodeRoundTrip = min(handshake(ctx, to), handshake(ctx, to)).Seconds() // the first one may wake an idle machine
 		}
-		out.Session = p.session(ep)
+		out.Session = p.session(snap, ep)
 	}
 	return out
 }
 
 // session describes the encryption session with the node of an endpoint.
-func (p *pinger) session(ep *directory.Endpoint) string {
-	if !p.snap.Encrypted {
+func (p pinger) session(snap *directory.Snapshot, ep *directory.Endpoint) string {
+	if !snap.Encrypted {
 		return ""
 	}
-	s := p.m.Session(p.snap, ep.Owner)
+	s := p.m.Session(snap, ep.Owner)
 	return cmp.Or(s.Cipher, "none: "+s.Reason)
 }
 

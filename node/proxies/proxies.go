@@ -63,18 +63,10 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 		}
 	}
 	p.hub = sessions.New(sessions.Config{
-		Secret: p.Secret, Log: p.log, OtherUser: p.taskDialer,
+		Secret: p.Secret, Log: p.log, OtherUser: p.taskNetworks, Names: o.Names, Egress: p.egress, Expose: p.expose,
 		Networks: func(terms []string) sessions.Networks { return p.shared(terms) },
 	})
 	return p, nil
-}
-
-// taskDialer returns the dialer of the task without TUN that has this user name, or nil.
-func (p *Proxies) taskDialer(user string) proxy.Dialer {
-	if hosts := p.TaskHosts(user); hosts != nil {
-		return &overlayDialer{endpoints: p.endpoints, hosts: hosts}
-	}
-	return nil
 }
 
 // Join allows connections to the networks of a swarm.

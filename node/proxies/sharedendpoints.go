@@ -5,15 +5,14 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
 // of its networks. It replaces an endpoint that was lost. It implements sessions.Networks.
 type sharedHosts struct {
+	hostNetworks
 	endpoints *nodeEndpoints
 	auto      bool                     // no network was named: use the only one at the time
 	shown     atomic.Pointer[[]string] // networks' names
@@ -32,27 +31,9 @@ type heldEndpoint struct {
 
 func (p *Proxies) shared(networks []string) *sharedHosts {
 	h := &sharedHosts{endpoints: p.endpoints, auto: len(networks) == 0, networks: networks}
+	h.hostNetworks = hostNetworks{p.endpoints.overlay.Store, h.list}
 	h.shown.Store(new(append([]string{}, networks...)))
 	return h
-}
-
-// attached returns the endpoints on these networks, all of which must exist.
-func (p *Proxies) attached(ctx context.Context, networks []string) (*sharedHosts, error) {
-	h := p.shared(networks)
-	if _, err := h.list(ctx); err != nil {
-		h.Close() // some networks may exist
-		return nil, err
-	}
-	return h, nil
-}
-
-// orOnly returns networks, or the swarm's only one if networks is empty.
-func (p *Proxies) orOnly(ctx context.Context, networks []string) ([]string, error) {
-	if len(networks) > 0 {
-		return networks, nil
-	}
-	name, err := p.endpoints.onlyNetwork(ctx)
-	return []string{name}, err
 }
 
 // list returns the endpoints. It opens those that are missing.
@@ -80,7 +61,7 @@ func (h *sharedHosts) list(ctx context.Context) ([]DialHost, error) {
 		}
 		ep := h.held[i].nodeEndpoint
 		nw := &ep.att.Network
-		out[i] = DialHost{StackHost: ep.StackHost, NetworkID: nw.ID, Network: nw.Name, Internal: nw.Internal}
+		out[i] = DialHost{StackHost: ep.StackHost, NetworkID: nw.ID, Network: nw.Name}
 	}
 	h.showLocked()
 	return out, nil
@@ -149,34 +130,4 @@ func (h *sharedHosts) Used() bool { return h.used.Swap(false) }
 func (h *sharedHosts) Attach(ctx context.Context) error {
 	_, err := h.list(ctx)
 	return err
-}
-
-// DialContext implements proxy.Dialer.
-func (h *sharedHosts) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
-	d := overlayDialer{endpoints: h.endpoints, hosts: h.list}
-	return d.DialContext(ctx, network, addr)
-}
-
-// Snapshots returns those of the networks, when they know their names.
-func (h *sharedHosts) Snapshots(ctx context.Context) ([]*directory.Snapshot, error) {
-	hosts, err := h.list(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var snaps []*directory.Snapshot
-	for _, host := range hosts {
-		snap := h.endpoints.overlay.Store.Load(host.NetworkID)
-		for snap != nil && snap.Young() {
-			select {
-			case <-time.After(lookupInterval):
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-			snap = h.endpoints.overlay.Store.Load(host.NetworkID)
-		}
-		if snap != nil {
-			snaps = append(snaps, snap)
-		}
-	}
-	return snaps, nil
 }

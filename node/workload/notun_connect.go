@@ -120,7 +120,7 @@ func (t *Task) dialHosts(context.Context) (list []proxies.DialHost, err error) {
 	}
 	for _, in := range t.interfaces.own() {
 		if h, ok := in.port.(*overlay.StackHost); ok {
-			list = append(list, proxies.DialHost{StackHost: h, NetworkID: in.NetworkID, Network: in.NetworkName, Internal: in.attachment.Network.Internal})
+			list = append(list, proxies.DialHost{StackHost: h, NetworkID: in.NetworkID, Network: in.NetworkName})
 		}
 	}
 	return list, nil

@@ -32,7 +32,10 @@ func (h *Hub) Authenticate(own proxy.Dialer) func(user, password string) proxy.D
 		case h.cfg.OtherUser == nil:
 			return nil
 		}
-		return h.cfg.OtherUser(user)
+		if networks := h.cfg.OtherUser(user); networks != nil {
+			return h.dialer(networks)
+		}
+		return nil
 	}
 }
 

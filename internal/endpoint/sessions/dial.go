@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"strconv"
 	"strings"
 	"syscall"
@@ -13,18 +12,41 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
-	"github.com/ovnd/ovnd/netstack/proxy"
+	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
-// dialTimeout bounds the attempts to connect to all addresses of a name. Each
-// address gets at least minAttemptTimeout.
-const (
-	dialTimeout       = 10 * time.Second
-	minAttemptTimeout = 2 * time.Second
-)
+// dialTimeout limits the attempts to connect to all addresses of a name.
+const dialTimeout = 10 * time.Second
 
-// SplitTarget parses NAME:PORT.
-func SplitTarget(s string) (name string, port uint16, err error) {
+// Endpoint returns the endpoint by which the hub's sessions reach networks.
+func (h *Hub) Endpoint(networks endpoint.Networks) *endpoint.Endpoint {
+	return &endpoint.Endpoint{Networks: networks, Names: h.cfg.Names, Egress: h.cfg.Egress, DialTimeout: dialTimeout}
+}
+
+// A dialer connects for the clients of proxies and forwards. It implements [proxy.Dialer].
+type dialer struct{ endpoint *endpoint.Endpoint }
+
+func (h *Hub) dialer(networks endpoint.Networks) dialer { return dialer{h.Endpoint(networks)} }
+
+// DialContext implements [proxy.Dialer].
+func (d dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	name, port, err := splitTarget(addr)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %w", addr, neterr.ErrNoName, err)
+	}
+	conn, err := d.endpoint.Dial(ctx, network, name, port)
+	switch {
+	case errors.Is(err, syscall.ETIMEDOUT), errors.Is(err, context.DeadlineExceeded):
+		return nil, fmt.Errorf("%s: no answer: %w", addr, err)
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	return conn, nil
+}
+
+// splitTarget parses NAME:PORT.
+func splitTarget(s string) (name string, port uint16, err error) {
 	name, portText, err := net.SplitHostPort(s)
 	if err != nil || name == "" {
 		return "", 0, errors.New("want NAME:PORT")
@@ -39,54 +61,12 @@ func SplitTarget(s string) (name string, port uint16, err error) {
 	return name, uint16(n), nil
 }
 
-// An AddrDialer connects to an address.
-type AddrDialer func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
-
-// DialEach tries the addresses in order and returns the first connection.
-func DialEach(ctx context.Context, network string, addrs []netip.Addr, port uint16, dial AddrDialer) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	var last error
-	for i, a := range addrs {
-		deadline, _ := ctx.Deadline()
-		each := max(time.Until(deadline)/time.Duration(len(addrs)-i), minAttemptTimeout)
-		attempt, cancelOne := context.WithTimeout(ctx, each)
-		conn, err := dial(attempt, network, netip.AddrPortFrom(a, port))
-		cancelOne()
-		if err == nil {
-			return conn, nil
-		}
-		last = err
-		if ctx.Err() != nil {
-			break
-		}
-	}
-	if errors.Is(last, syscall.ETIMEDOUT) || errors.Is(last, context.DeadlineExceeded) {
-		return nil, fmt.Errorf("no answer: %w", last)
-	}
-	return nil, last
-}
-
-// LookupOutside asks the machine's resolver for a name that no network has. Its errors wrap unknown,
-// which says so.
-func LookupOutside(ctx context.Context, name string, unknown error) ([]netip.Addr, error) {
-	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-	var dnsErr *net.DNSError
+// connectError gives err the class from which the API derives its status code.
+func connectError(err error) error {
 	switch {
-	case err == nil:
-		return addrs, nil
-	case errors.As(err, &dnsErr) && !dnsErr.IsTemporary && !dnsErr.IsTimeout:
-		return nil, unknown
-	}
-	return nil, fmt.Errorf("%w, and this machine's resolver does not answer: %w", unknown, err)
-}
-
-// ConnectError gives err the class from which the API derives its status code.
-func ConnectError(err error) error {
-	switch {
-	case errors.Is(err, proxy.ErrNoName):
+	case errors.Is(err, neterr.ErrNoName):
 		return cerrdefs.ErrNotFound.WithMessage(err.Error())
-	case errors.Is(err, proxy.ErrForbidden):
+	case errors.Is(err, neterr.ErrForbidden):
 		return cerrdefs.ErrPermissionDenied.WithMessage(err.Error())
 	case cerrdefs.IsNotFound(err), cerrdefs.IsInvalidArgument(err), cerrdefs.IsPermissionDenied(err):
 		return err

@@ -31,7 +31,9 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 		s.state.Protocol = protocol
 	}
 	f := &proxy.Forward{
-		Dial:    func(ctx context.Context) (net.Conn, error) { return networks.DialContext(ctx, protocol, req.Target) },
+		Dial: func(ctx context.Context) (net.Conn, error) {
+			return h.dialer(networks).DialContext(ctx, protocol, req.Target)
+		},
 		Refused: func(err error) { s.notices.Notify(refusal + err.Error()) },
 		Anybody: req.AllUsers, Log: h.cfg.Log,
 	}
@@ -53,7 +55,7 @@ func checkForward(req types.ForwardRequest, protocol string) error {
 	if protocol != "tcp" && protocol != "udp" {
 		return invalid("invalid protocol %q: tcp and udp can be forwarded", protocol)
 	}
-	if _, _, err := SplitTarget(req.Target); err != nil {
+	if _, _, err := splitTarget(req.Target); err != nil {
 		return invalid("invalid target %q: %v", req.Target, err)
 	}
 	if at, err := netip.ParseAddrPort(req.Listen); err == nil && !at.Addr().IsLoopback() && !req.AllUsers {

@@ -1,6 +1,6 @@
 // Package sessions holds the sessions by which a user's programs use networks without an interface:
 // proxies, forwarded ports and exposed programs. Nodes and guests share it, on every system. They differ
-// in their [Networks].
+// in their [Config].
 package sessions
 
 import (
@@ -18,23 +18,21 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/apicore"
-	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// Networks are the networks of one session. The Dialer connects to names and addresses outside of them
-// from the machine itself.
+// Networks are the networks of one session.
 type Networks interface {
-	proxy.Dialer
+	endpoint.Networks
 	// Attach gets an address on each network now. It fails if one does not exist.
 	Attach(ctx context.Context) error
 	// Names returns the networks' names as far as they are known. It never blocks.
 	Names() []string
-	// Snapshots returns the networks' directories.
-	Snapshots(ctx context.Context) ([]*directory.Snapshot, error)
 	Close()
 }
 
@@ -44,9 +42,14 @@ type Config struct {
 	Secret string
 	// Networks returns the networks that a user has named, or the default ones for no terms.
 	Networks func(terms []string) Networks
-	// OtherUser returns the dialer of a proxy user other than "ovnd", or nil. It is optional.
-	OtherUser func(user string) proxy.Dialer
-	Log       *slog.Logger
+	// OtherUser returns the networks of a proxy user other than "ovnd", or nil. It is optional.
+	OtherUser func(user string) endpoint.Networks
+	// Names and Egress are as in [endpoint.Endpoint].
+	Names  *resolver.Server
+	Egress endpoint.Egress
+	// Expose makes a program appear on networks. ctx is only for the start.
+	Expose func(ctx context.Context, cfg ExposeConfig) (Exposure, error)
+	Log    *slog.Logger
 }
 
 // A Hub holds sessions. All methods are safe for concurrent use.
@@ -97,10 +100,10 @@ func (h *Hub) attached(ctx context.Context, terms []string) (Networks, error) {
 // Connect implements [apicore.ProxyBackend].
 func (h *Hub) Connect(ctx context.Context, req types.ConnectRequest) (apicore.ProxyStream, error) {
 	networks := h.cfg.Networks(req.Networks)
-	far, err := networks.DialContext(ctx, "tcp", req.Target)
+	far, err := h.dialer(networks).DialContext(ctx, "tcp", req.Target)
 	if err != nil {
 		networks.Close()
-		return nil, ConnectError(err)
+		return nil, connectError(err)
 	}
 	return func(near net.Conn) {
 		defer networks.Close()

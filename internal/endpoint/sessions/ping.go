@@ -10,9 +10,13 @@ import (
 	"syscall"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
 const (
@@ -39,20 +43,29 @@ func pingSizes(mtu int) []int {
 	return sizes
 }
 
-// A Pinger measures the paths from one address to the endpoints of its network.
-type Pinger struct {
-	From netip.Addr
-	MTU  int // of that address, in bytes
-	// Echo sends one echo request of size bytes; 0: a small one.
-	Echo func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
-	// Describe returns what is known about the path to an endpoint's node.
-	Describe func(context.Context, *directory.Endpoint) types.PingEndpoint
+// A Describe returns what is known about the path to an endpoint's node.
+type Describe func(context.Context, *directory.Snapshot, *directory.Endpoint) types.PingEndpoint
+
+// A pinger measures the paths from one address to the endpoints of its network.
+type pinger struct {
+	from endpoint.Host
+	mtu  int // of that address, in bytes
 }
 
-// Ping measures the paths to addresses. A VIP stands for its backends.
-func (p Pinger) Ping(ctx context.Context, snap *directory.Snapshot, addrs []netip.Addr) (types.PingResponse, error) {
-	out := types.PingResponse{Network: snap.Name, MTU: p.MTU, From: p.From}
-	endpoints := pinged(snap, addrs, &out)
+// Ping measures the paths to the endpoints that have a name or address. A VIP stands for its backends.
+// maxMTU is the largest packet that hosts of networks send, in bytes.
+func (h *Hub) Ping(ctx context.Context, networks endpoint.Networks, name string, maxMTU int, describe Describe) (types.PingResponse, error) {
+	t, err := h.Endpoint(networks).Resolve(ctx, name)
+	if err != nil {
+		return types.PingResponse{}, pingError(name, err)
+	}
+	from, err := networks.Host(ctx, t.Network.ID)
+	if err != nil {
+		return types.PingResponse{}, err
+	}
+	p := pinger{from, min(t.Network.MTU, maxMTU)}
+	out := types.PingResponse{Network: t.Network.Name, MTU: p.mtu, From: from.Addr()}
+	endpoints := pinged(t.Network, t.Addrs, &out)
 	out.Endpoints = make([]types.PingEndpoint, len(endpoints))
 	var work sync.WaitGroup
 	turns := make(chan struct{}, pingAtOnce)
@@ -60,21 +73,23 @@ func (p Pinger) Ping(ctx context.Context, snap *directory.Snapshot, addrs []neti
 		work.Go(func() {
 			turns <- struct{}{}
 			defer func() { <-turns }()
-			out.Endpoints[i] = p.measure(ctx, ep)
+			out.Endpoints[i] = p.measure(ctx, ep, describe(ctx, t.Network, ep))
 		})
 	}
 	work.Wait()
 	return out, ctx.Err()
 }
 
-// TaskNamed returns the endpoint of a task by its name without the ID, such as web.1.
-func TaskNamed(snap *directory.Snapshot, name string) *directory.Endpoint {
-	for _, ep := range snap.Endpoints.All() {
-		if ep.Kind == directory.Task && strings.HasPrefix(ep.Name, name+".") && strings.Count(ep.Name, ".") == strings.Count(name, ".")+1 {
-			return ep
-		}
+func pingError(name string, err error) error {
+	const advice = `choose another network with --network. "ovnd status" lists the services`
+	switch {
+	case errors.Is(err, neterr.ErrNoName):
+		where := strings.TrimPrefix(err.Error(), neterr.ErrNoName.Error())
+		return cerrdefs.ErrNotFound.WithMessage(name + " does not exist" + where + ": " + advice)
+	case errors.Is(err, neterr.ErrOutside):
+		return cerrdefs.ErrNotFound.WithMessage(name + ": " + err.Error() + ": " + advice)
 	}
-	return nil
+	return connectError(err)
 }
 
 // pinged returns the endpoints behind addresses. If one address is a VIP, they are the
@@ -99,8 +114,8 @@ func pinged(snap *directory.Snapshot, addrs []netip.Addr, out *types.PingRespons
 	return list[:min(len(list), maxPinged)]
 }
 
-func (p Pinger) measure(ctx context.Context, ep *directory.Endpoint) types.PingEndpoint {
-	out := p.Describe(ctx, ep)
+// measure adds an endpoint's round trip and path MTU to out.
+func (p pinger) measure(ctx context.Context, ep *directory.Endpoint, out types.PingEndpoint) types.PingEndpoint {
 	out.Name, out.Address = ep.Name, ep.Addr
 	var last error
 	for range pingCount {
@@ -124,20 +139,20 @@ func (p Pinger) measure(ctx context.Context, ep *directory.Endpoint) types.PingE
 	return out
 }
 
-func (p Pinger) echo(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
+func (p pinger) echo(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, PingTimeout)
 	defer cancel()
-	return p.Echo(ctx, to, size)
+	return p.from.Ping(ctx, to, size)
 }
 
 // pathMTU returns the size of the largest packet that is answered. It sends all sizes
 // at once, because each packet that is too large costs the whole timeout.
-func (p Pinger) pathMTU(ctx context.Context, to netip.Addr) int {
-	if _, err := p.echo(ctx, to, p.MTU); err == nil {
-		return p.MTU
+func (p pinger) pathMTU(ctx context.Context, to netip.Addr) int {
+	if _, err := p.echo(ctx, to, p.mtu); err == nil {
+		return p.mtu
 	}
 	var work sync.WaitGroup
-	sizes := pingSizes(p.MTU)
+	sizes := pingSizes(p.mtu)
 	for i, size := range sizes {
 		work.Go(func() {
 			if _, err := p.echo(ctx, to, size); err != nil {

@@ -33,8 +33,8 @@ type networkPort struct {
 
 func (p networkPort) String() string { return strconv.Itoa(int(p.number)) + "/" + p.protocol }
 
-// ExposedProgram checks a request and returns its program.
-func ExposedProgram(req types.ExposeRequest) (*Program, error) {
+// exposedProgram checks a request and returns its program.
+func exposedProgram(req types.ExposeRequest) (*Program, error) {
 	protocol := cmp.Or(req.Protocol, "tcp")
 	switch {
 	case protocol != "tcp" && protocol != "udp":
@@ -48,9 +48,9 @@ func ExposedProgram(req types.ExposeRequest) (*Program, error) {
 	return &Program{notices: make(notices, maxNotices), targets: targets}, nil
 }
 
-// LoopbackProgram returns the program that listens on 127.0.0.1 at a service's declared ports, such as
+// loopbackProgram returns the program that listens on 127.0.0.1 at a service's declared ports, such as
 // "80/tcp". The machine's other ports stay out of the network's reach.
-func LoopbackProgram(service string, ports []string) (*Program, error) {
+func loopbackProgram(service string, ports []string) (*Program, error) {
 	p := &Program{notices: make(notices, maxNotices), targets: make(map[networkPort]netip.AddrPort)}
 	for _, text := range ports {
 		number, protocol, _ := strings.Cut(text, "/")
@@ -95,13 +95,6 @@ func (p *Program) Dial(ctx context.Context, protocol string, port uint16) (net.C
 // Active returns the number of open TCP connections of Dial.
 func (p *Program) Active() int { return int(p.active.Load()) }
 
-// Warn queues a warning for the user, unless it is empty.
-func (p *Program) Warn(text string) {
-	if text != "" {
-		p.Notify("warning: " + text)
-	}
-}
-
 func (p *Program) ports() string { return list(maps.Keys(p.targets)) }
 
 // list returns the values sorted, without duplicates, and separated by commas.
@@ -112,14 +105,6 @@ func list[T fmt.Stringer](values iter.Seq[T]) string {
 	}
 	slices.Sort(texts)
 	return strings.Join(slices.Compact(texts), ", ")
-}
-
-// State describes the program as name on networks. addr may be zero.
-func (p *Program) State(kind, name string, addr netip.Addr, networks ...string) types.ProxyState {
-	if addr.IsValid() {
-		name += " (" + addr.String() + ")"
-	}
-	return types.ProxyState{Kind: kind, Listen: name + " " + p.ports(), Target: list(maps.Values(p.targets)), Networks: networks}
 }
 
 type countedConn struct {

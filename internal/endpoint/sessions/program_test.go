@@ -21,7 +21,7 @@ func TestLoopbackProgram(t *testing.T) {
 		ports[i] = netip.MustParseAddrPort(ln.Addr().String()).Port()
 	}
 	declared, private := ports[0], ports[1]
-	p, err := LoopbackProgram("web", []string{networkPort{"tcp", declared}.String(), "9/sctp"})
+	p, err := loopbackProgram("web", []string{networkPort{"tcp", declared}.String(), "9/sctp"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestLoopbackProgram(t *testing.T) {
 			t.Errorf("notice about %s: %s", port, notice)
 		}
 	}
-	if _, err := LoopbackProgram("web", nil); err == nil || !strings.Contains(err.Error(), "expose --replace web:PORT") {
+	if _, err := loopbackProgram("web", nil); err == nil || !strings.Contains(err.Error(), "expose --replace web:PORT") {
 		t.Errorf("a service without ports: %v", err)
 	}
 }

@@ -30,11 +30,12 @@ func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Sessi
 		networks.Close()
 		return nil, err
 	}
+	own := h.dialer(networks)
 	server := proxy.New(proxy.Config{
-		Authenticate: h.Authenticate(networks), Own: networks, Anybody: anybody, Log: h.cfg.Log,
+		Authenticate: h.Authenticate(own), Own: own, Anybody: anybody, Log: h.cfg.Log,
 		PACKey: h.pacKey(),
 		PAC: func(ctx context.Context) (proxy.PAC, error) {
-			snaps, err := networks.Snapshots(ctx)
+			snaps, err := own.endpoint.Complete(ctx)
 			return pacOf(snaps), err
 		},
 	})

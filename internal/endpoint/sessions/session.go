@@ -41,12 +41,6 @@ type Session struct {
 	err    error // of run; valid once done is closed
 }
 
-// Add starts the session of an exposed program. It lasts until run returns, which run does when its
-// context ends at the latest.
-func (h *Hub) Add(state types.ProxyState, program *Program, active func() int, run func(context.Context) error) *Session {
-	return h.start(&Session{state: state, active: active, notices: program.notices}, run)
-}
-
 // start calls run in a goroutine and registers the session, so that status shows it.
 func (h *Hub) start(s *Session, run func(context.Context) error) *Session {
 	ctx, cancel := context.WithCancelCause(context.Background())

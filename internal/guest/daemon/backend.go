@@ -24,10 +24,10 @@ import (
 
 // A Backend answers the API's calls for one guest. All methods are safe for concurrent use.
 type Backend struct {
-	*sessions.Hub // OpenProxy, OpenForward, Connect, ProxyEnv and OpenOwn
+	*sessions.Hub // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
 
 	client *guest.Client
-	net    *endpoint.Net
+	stacks *endpoint.Stacks
 	log    *slog.Logger
 
 	stop     context.CancelFunc
@@ -42,8 +42,8 @@ func NewBackend(c *guest.Client, dir string, log *slog.Logger) (*Backend, error)
 		return nil, fmt.Errorf("state directory: %w", err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	b := &Backend{client: c, net: endpoint.New(c, log), log: log, stop: stop}
-	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Log: log})
+	b := &Backend{client: c, stacks: endpoint.NewStacks(c, c.Attach, log), log: log, stop: stop}
+	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Names: b.stacks.Names(), Egress: b.egress, Expose: b.expose, Log: log})
 	b.watching.Go(func() {
 		select {
 		case <-c.Done():
@@ -73,7 +73,7 @@ func (b *Backend) Close() {
 	b.stop()
 	b.watching.Wait()
 	b.Hub.Close()
-	b.net.Close()
+	b.stacks.Close()
 }
 
 // Reconnect implements [apicore.ReconnectBackend].

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -11,20 +12,8 @@ import (
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
-
-// OpenExpose implements [apicore.ProxyBackend].
-func (b *Backend) OpenExpose(ctx context.Context, req types.ExposeRequest) (types.ProxySession, apicore.ProxySession, error) {
-	program, err := sessions.ExposedProgram(req)
-	if err != nil {
-		return types.ProxySession{}, nil, err
-	}
-	cfg := endpoint.ExposeConfig{Name: req.Name, Replace: req.Replace}
-	if len(req.Networks) > 0 {
-		cfg.Network = req.Networks[0]
-	}
-	return b.expose(ctx, cfg, program)
-}
 
 // Replaceable implements [apicore.ServiceBackend].
 func (b *Backend) Replaceable(ctx context.Context, service string) (types.ReplaceTarget, error) {
@@ -47,35 +36,74 @@ func (b *Backend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (ty
 	if i := slices.IndexFunc(services, func(s types.ReachableService) bool { return s.Name == target.Service }); i >= 0 {
 		ports = services[i].Ports
 	}
-	program, err := sessions.LoopbackProgram(target.Service, ports)
-	if err != nil {
-		return types.ProxySession{}, nil, err
-	}
-	return b.expose(ctx, endpoint.ExposeConfig{Name: target.Service, Replace: true}, program)
+	return b.ReplaceByLoopback(ctx, target.Service, ports)
 }
 
-func (b *Backend) expose(ctx context.Context, cfg endpoint.ExposeConfig, program *sessions.Program) (types.ProxySession, apicore.ProxySession, error) {
-	cfg.Dial = program.Dial
-	e, err := b.net.Expose(ctx, cfg)
+// expose gives a program an address of its own, with a name or in a service's place.
+func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessions.Exposure, error) {
+	snap, err := b.exposedNetwork(ctx, cfg)
 	if err != nil {
-		return types.ProxySession{}, nil, err
+		return sessions.Exposure{}, err
 	}
-	program.Warn(e.Warning())
-	kind := "expose"
+	port, err := b.client.Attach(ctx, snap.ID)
+	if err != nil {
+		return sessions.Exposure{}, err
+	}
+	name := cfg.Name
 	if cfg.Replace {
-		kind = "replace"
+		name = ""
 	}
-	state := program.State(kind, cfg.Name, e.Addr(), e.NetworkName())
-	s := b.Add(state, program, e.Active, func(ctx context.Context) error {
-		defer e.Close()
-		select {
-		case <-e.Done():
-			return e.Err()
-		case <-ctx.Done():
-			return nil
+	e, err := b.stacks.Expose(ctx, port, name, cfg.Program.Dial)
+	if err != nil {
+		return sessions.Exposure{}, err
+	}
+	var r *guest.Replacement
+	if cfg.Replace {
+		r, err = port.Replace(ctx, cfg.Name)
+		if err != nil {
+			return sessions.Exposure{}, cmp.Or(e.Close(), err)
 		}
+		if r.Warning() != "" {
+			cfg.Program.Notify("warning: " + r.Warning())
+		}
+	}
+	serve := func(ctx context.Context) error { return serveExposed(ctx, e, r) }
+	return sessions.Exposure{Addr: port.Addr().Addr(), Networks: []string{snap.Name}, Active: e.Active, Serve: serve}, nil
+}
+
+func (b *Backend) exposedNetwork(ctx context.Context, cfg sessions.ExposeConfig) (*directory.Snapshot, error) {
+	if !cfg.Replace || cfg.Network != "" {
+		return b.client.Network(ctx, cfg.Network)
+	}
+	all, err := b.networks(nil).Snapshots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// If none has the service, the manager's refusal says why.
+	i := slices.IndexFunc(all, func(snap *directory.Snapshot) bool {
+		return slices.ContainsFunc(b.client.Services(snap.ID), func(s guest.Service) bool {
+			return s.Name == cfg.Name || slices.Contains(s.Aliases, cfg.Name)
+		})
 	})
-	return types.ProxySession{Networks: state.Networks, Address: e.Addr()}, s, nil
+	return all[max(i, 0)], nil
+}
+
+// serveExposed waits for the end of ctx, the address or the replacement, and closes both. r may be nil.
+func serveExposed(ctx context.Context, e *endpoint.Exposed, r *guest.Replacement) (err error) {
+	var restored <-chan struct{}
+	if r != nil {
+		restored = r.Done()
+	}
+	select {
+	case <-restored:
+		err = r.Err()
+	case <-e.Done():
+	case <-ctx.Done():
+	}
+	if r != nil {
+		r.Close()
+	}
+	return cmp.Or(e.Close(), err)
 }
 
 // ReplaceSession returns a replacement as a session of the API. Its warning is the first notice.

@@ -19,7 +19,7 @@ import (
 // and maps by empty ones, as in a node's status.
 func (b *Backend) Describe(s *types.Status) {
 	g, snaps := b.client.Status(), b.client.Store().Networks()
-	maps.Copy(g.Stats.Drops, b.net.Drops())
+	maps.Copy(g.Stats.Drops, b.stacks.Drops())
 	s.NodeID, s.Hostname = g.ID, g.Hostname
 	s.Role, s.State = "guest", "active"
 	switch {
@@ -109,7 +109,7 @@ func sentence(err error) string {
 
 // Services implements [apicore.ServiceBackend].
 func (b *Backend) Services(ctx context.Context, terms []string) ([]types.ReachableService, error) {
-	snaps, err := networks{b, terms}.current(ctx)
+	snaps, err := b.networks(terms).Snapshots(ctx)
 	return b.reachable(snaps), err
 }
 
