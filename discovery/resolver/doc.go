@@ -4,9 +4,9 @@
 // # The swarm's names
 //
 // Each question is answered from the current snapshot of each network of the
-// client, in the order of its interfaces. The first network with an address of the
-// name wins, and the answer has addresses of that network alone. Names do not
-// resolve on the ingress network.
+// client, in the order of its interfaces. The first network that has the name
+// wins, even while no task of it is ready, and the answer has addresses of that
+// network alone. Names do not resolve on the ingress network.
 //
 //	NAME, service alias          the VIP; of a dnsrr service, its tasks
 //	tasks.NAME, tasks.alias      the tasks that take new connections

@@ -59,34 +59,27 @@ func isLocalhost(name string) bool {
 	return name == localhost || strings.HasSuffix(name, "."+localhost)
 }
 
-// find returns the record of name and its network. It searches the networks in order,
-// first for the whole name, then for HOST.NETWORK. The first record with addresses has
-// priority over the first one without. name must be in lower case and without the final
-// dot.
-func find(networks []*index, name string) (r *record, on *index) {
+// find returns the record of name and its network. It searches the networks in order, first for the
+// whole name, then for HOST.NETWORK. A name ends at the first network that has it, even without a task:
+// while staging's database is down, its clients must not reach production's. name must be in lower case
+// and without the final dot.
+func find(networks []*index, name string) (*record, *index) {
 	for _, ix := range networks {
-		if found := ix.lookup(name); found != nil && (r == nil || !found.empty()) {
-			r, on = found, ix
-			if !r.empty() {
-				return r, on
-			}
+		if r := ix.lookup(name); r != nil {
+			return r, ix
 		}
 	}
 	for i := strings.LastIndexByte(name, '.'); i > 0; i = strings.LastIndexByte(name[:i], '.') {
-		host, network := name[:i], name[i+1:]
 		for _, ix := range networks {
-			if ix.name != network {
+			if ix.name != name[i+1:] {
 				continue
 			}
-			if found := ix.lookup(host); found != nil && (r == nil || !found.empty()) {
-				r, on = found, ix
-				if !r.empty() {
-					return r, on
-				}
+			if r := ix.lookup(name[:i]); r != nil {
+				return r, ix
 			}
 		}
 	}
-	return r, on
+	return nil, nil
 }
 
 // mayLearn reports whether name could be one that becomes known while one of the networks is

@@ -289,9 +289,9 @@ func TestDraining(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
-	// Another network with a running task for the name is preferred.
+	// A later network with a running task of that name does not take over.
 	two := serve(t, New(Config{Store: s}), both)
-	if got := addresses(exchange(t, "udp", two, question("rr", dns.TypeA))); !slices.Equal(got, []string{"10.20.0.3"}) {
+	if got := addresses(exchange(t, "udp", two, question("rr", dns.TypeA))); len(got) > 0 {
 		t.Errorf("rr: %v", got)
 	}
 }

@@ -43,7 +43,7 @@ type Scope struct {
 	// While the store has no snapshot of one of them, unknown names of a single label
 	// are answered with SERVFAIL.
 	Networks []string
-	// All selects every network of the store, in the order of their names. It is for
+	// All selects every network of the store, in the store's order. It is for
 	// the host. Upstreams with the served address are then ignored.
 	All bool
 

@@ -73,7 +73,8 @@ func (c *Client) Network(ctx context.Context, term string) (*directory.Snapshot,
 
 // networks makes snapshots of the managers' directories. They stay while there is no connection.
 type networks struct {
-	store *directory.Store
+	store   *directory.Store
+	invited func() []string // the names in the invitation, in its order
 
 	mu      sync.Mutex
 	byID    map[string]*network
@@ -90,7 +91,7 @@ type network struct {
 }
 
 func newNetworks() *networks {
-	return &networks{store: directory.NewStore(), byID: make(map[string]*network)}
+	return &networks{store: directory.NewStore(), invited: func() []string { return nil }, byID: make(map[string]*network)}
 }
 
 // apply applies changes of a network.
@@ -138,6 +139,7 @@ func (ns *networks) beginLocked(id string, info *wire.Network) {
 		ID: id, VNI: nominalVNI, Name: wire.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
 		Internal: info.Internal, Encrypted: info.Encrypted, Attachable: true,
 	}
+	n.base.Rank = slices.Index(ns.invited(), n.base.Name)
 	for _, p := range info.Subnets {
 		n.base.Subnets = append(n.base.Subnets, directory.Subnet{Prefix: p})
 	}

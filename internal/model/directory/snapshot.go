@@ -15,6 +15,8 @@ type Snapshot struct {
 	ID      string // SwarmKit's network ID, 25 characters
 	Name    string
 	VNI     encap.VNI
+	// Rank orders the networks of a guest as its invitation does. It is 0 on a member.
+	Rank int
 
 	Subnets []Subnet
 	MTU     int // bytes, of the inner IP packet

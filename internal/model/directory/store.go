@@ -31,10 +31,10 @@ func (s *Store) Load(networkID string) *Snapshot {
 	return (*s.networks.Load())[networkID]
 }
 
-// Networks returns the current snapshots of all networks, sorted by name.
+// Networks returns the current snapshots of all networks, sorted by rank and name.
 func (s *Store) Networks() []*Snapshot {
 	return slices.SortedFunc(maps.Values(*s.networks.Load()), func(a, b *Snapshot) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 }
 
