@@ -20,7 +20,7 @@ func TestEngines(t *testing.T) {
 		t.Skip("it makes users, which takes root")
 	}
 	ovnd := filepath.Join(t.TempDir(), "ovnd")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", ovnd, "github.com/ovnd/ovnd/cmd/ovnd").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", ovnd, "github.com/ovnd/ovnd/cmd/ovnd").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	for name, engine := range map[string]struct {

@@ -22,6 +22,9 @@ const (
 // TestFootprint bounds the memory of nodes. The long form also prints their CPU time
 // while they are idle.
 func TestFootprint(t *testing.T) {
+	if !soaking() {
+		t.Parallel()
+	}
 	h := lab.New(t).Host("machine")
 	m := newNode(t, h, "n1", "127.0.0.2")
 	start := time.Now()

@@ -23,6 +23,7 @@ func (n *node) eventuallyWithin(patience time.Duration, what string, cond func()
 	deadline := time.Now().Add(patience)
 	pause := 5 * time.Millisecond
 	for {
+		began := time.Now()
 		err := cond()
 		if err == nil {
 			return
@@ -30,7 +31,9 @@ func (n *node) eventuallyWithin(patience time.Duration, what string, cond func()
 		if time.Now().After(deadline) {
 			n.t.Fatalf("not within %v: %s: %v", patience, what, err)
 		}
-		time.Sleep(pause)
+		// A condition that starts a command costs CPU time, which the nodes need to fulfil it.
+		rest := min(2*time.Since(began), 500*time.Millisecond)
+		time.Sleep(max(pause, rest))
 		pause = min(2*pause, 200*time.Millisecond)
 	}
 }
