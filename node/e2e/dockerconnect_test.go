@@ -47,7 +47,7 @@ func TestNetworkChangesSurvive(t *testing.T) {
 // there for any program.
 func TestUpgradeChangedNetworks(t *testing.T) {
 	t.Parallel()
-	fromEarlier(t, []string{secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
+	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := oneMachine(t)
 		n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier)
 		startChangedContainers(n)

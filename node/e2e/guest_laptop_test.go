@@ -32,10 +32,20 @@ const laptopPage = "from the laptop"
 // TestGuestDaemon runs the daemon of macOS and Windows on Linux.
 func TestGuestDaemon(t *testing.T) {
 	t.Parallel()
-	l := newLaptop(t)
+	l := newLaptop(t, ovndPath)
+	l.runOnLinux(ovndPath)
+	l.scenario(t)
+	run := subtests(t, l.node, l.manager)
+	run("a manager's program replaces the service", l.replaceOnManager)
+	run("no manager", l.noManager)
+}
+
+// runOnLinux makes the laptop use a Linux program, which behaves as on macOS and Windows.
+func (l *laptop) runOnLinux(ovnd string) {
 	l.env = []string{"OVND_GUEST_ONLY=1"}
-	l.ovnd, l.user = ovndPath, filepath.Join(t.TempDir(), "userprogram")
-	goTool(t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
+	l.exe, l.ovnd = ovnd, ovnd
+	l.user = filepath.Join(l.t.TempDir(), "userprogram")
+	goTool(l.t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
 	l.launch = func(program string, args ...string) *exec.Cmd {
 		n := *l.node
 		n.exe = program
@@ -45,10 +55,6 @@ func TestGuestDaemon(t *testing.T) {
 		l.start(append([]string{"up", "--foreground"}, args...)...)
 		l.waitReady()
 	}
-	l.scenario(t)
-	run := subtests(t, l.node, l.manager)
-	run("a manager's program replaces the service", l.replaceOnManager)
-	run("no manager", l.noManager)
 }
 
 func (l *laptop) replaceOnManager(t *testing.T) {
@@ -86,15 +92,18 @@ func goTool(t *testing.T, env []string, args ...string) {
 	}
 }
 
-// newLaptop starts a manager with the service web on the network staging, which is not attachable.
-func newLaptop(t *testing.T) *laptop {
+// newLaptop starts a manager with the given program, and the service web on the network staging,
+// which is not attachable.
+func newLaptop(t *testing.T, managerProgram string) *laptop {
 	t.Helper()
 	lab.Program(t, "curl")
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	for _, h := range hosts {
 		h.Up("lo")
 	}
-	m := newNode(t, hosts[0], "server", addrs[0]).up()
+	m := newNode(t, hosts[0], "server", addrs[0])
+	m.exe = managerProgram
+	m.up()
 	m.must("network", "create", "-d", "overlay", "--subnet", "10.10.0.0/24", "staging")
 	m.serve("web", "--network", "staging", "-p", "8080:80", "--env", "COLOUR=blue", "ovnd/whoami")
 	return &laptop{node: newNode(t, hosts[1], "laptop", addrs[1]), manager: m}

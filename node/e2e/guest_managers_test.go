@@ -161,13 +161,11 @@ func testLastUse(t *testing.T, inviting *node, managers ...*node) {
 	}
 }
 
-// TestGuestsInMixedSwarm has an earlier release lead the swarm, allocate the guest's address and run the task.
-func TestGuestsInMixedSwarm(t *testing.T) {
+// TestGuestsWithReleaseAsLeader has an earlier release lead the swarm, allocate the guest's address and run the task.
+func TestGuestsWithReleaseAsLeader(t *testing.T) {
 	t.Parallel()
-	if !withReleases() {
-		t.Skip("of make soak, or with " + releasesEnv)
-	}
-	fromEarlier(t, []string{firstRelease, secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
+	needReleases(t)
+	fromEarlier(t, firstRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 		old := newNode(t, hosts[0], "old", addrs[0]).upInBackground(earlier).tolerateAbsence()
 		m := newNode(t, hosts[1], "new", addrs[1]).up(old.managerArgs()...)
@@ -179,8 +177,9 @@ func TestGuestsInMixedSwarm(t *testing.T) {
 		g := laptopOf(t, hosts[2], "laptop", m.must("invite", "create", "-q", "--network", "plain", "--network", "sealed", "--replace", "a", "--addr", old.addr, "--addr", m.addr, "team"))
 		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
 		g.waitSucceeds("run", "--network", "sealed", "--", "curl", "-fsS", "-m", "3", "http://b/")
-		if r := g.run("run", "--replace", "a", "--", "sleep", "1"); r.code != 0 || !strings.Contains(r.stderr, "older version") {
-			t.Errorf("a replacement does not warn of the old node: %+v", r)
+		r := g.run("run", "--replace", "a", "--", "sleep", "1")
+		if warned := strings.Contains(r.stderr, "older version"); r.code != 0 || warned == hasGuests(t, earlier) {
+			t.Errorf("a replacement has to warn of nodes that do not know guests, and of no others: %+v", r)
 		}
 		old.waitPrints("a\nb", "service", "ls", "--format", "{{.Name}}")
 		newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum

@@ -31,11 +31,7 @@ func TestOvnet(t *testing.T) {
 	whoami(m, "idle", 0, "-d", "--network", "front")
 	whoami(m, "db", 2, "-d", "--network", "back", "--env", "ECHO_PORT=7{{.Task.Slot}}")
 	tests := filepath.Join(filepath.Dir(m.stateDir), "ovnet.test")
-	args := []string{"test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", tests}
-	if os.Getenv("OVND_RACE") != "" {
-		args = append(args, "-race")
-	}
-	goCommand(t, "../../ovnet", args...)
+	goTool(t, raceBuildEnv(), "test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", tests, "../../ovnet")
 	fetch := buildOutside(t, "../../ovnet/examples/fetch")
 	if info, err := os.Stat(fetch); err != nil || info.Size() > maxOvnetProgram {
 		t.Errorf("the example is too large: %v, error %v", info, err)
@@ -165,7 +161,7 @@ func TestWineOvnet(t *testing.T) {
 		t.Skip("set OVND_WINE=1: building for Windows takes minutes")
 	}
 	t.Parallel()
-	l := newLaptop(t)
+	l := newLaptop(t, ovndPath)
 	w := newWine(t, l.node)
 	token := l.manager.must("invite", "create", "-q", "ci", "--network", "staging")
 	l.launch = func(exe string, args ...string) *exec.Cmd {

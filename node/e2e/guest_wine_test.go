@@ -17,7 +17,7 @@ func TestWine(t *testing.T) {
 		t.Skip("set OVND_WINE=1: building for Windows takes minutes")
 	}
 	t.Parallel()
-	l := newLaptop(t)
+	l := newLaptop(t, ovndPath)
 	w := newWine(t, l.node)
 	l.ovnd, l.user = w.build("github.com/ovnd/ovnd/cmd/ovnd"), w.build("./testdata/userprogram")
 	l.launch = w.command

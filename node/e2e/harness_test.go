@@ -43,18 +43,15 @@ func TestMain(m *testing.M) {
 		fatal(err)
 	}
 	ovndPath = filepath.Join(dir, "ovnd")
-	args := []string{"build", "-ldflags", "-s -w", "-o", ovndPath} // images of the tests have a copy
-	if os.Getenv("OVND_RACE") != "" {
-		args = append(args, "-race")
-	}
-	build := exec.Command("go", append(args, "github.com/ovnd/ovnd/cmd/ovnd")...)
+	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", ovndPath, "github.com/ovnd/ovnd/cmd/ovnd") // images of the tests have a copy
+	build.Env = append(os.Environ(), raceBuildEnv()...)
 	build.Stderr = os.Stderr
 	if err := build.Run(); err != nil {
 		fatal(fmt.Errorf("go build: %w", err))
 	}
 	// Tests wait for most of their time, so more of them run in parallel. A value on
 	// the command line has priority.
-	_ = flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0)))
+	_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.GOMAXPROCS(0)))
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)
@@ -159,6 +156,7 @@ func (n *node) checkLog() {
 			n.t.Errorf("%s: %s", n.name, bad)
 		}
 	}
+	n.checkRaces()
 	if n.t.Failed() {
 		n.dumpLog()
 	}
@@ -236,6 +234,7 @@ func (n *node) command(ctx context.Context, args ...string) *exec.Cmd {
 	home := filepath.Dir(n.stateDir)
 	cmd.Dir = home
 	cmd.Env = append(os.Environ(), "OVND_STATE_DIR="+n.stateDir, "HOME="+home, "XDG_RUNTIME_DIR=", "OVND_HOST=")
+	cmd.Env = append(cmd.Env, n.raceEnv()...)
 	cmd.Env = append(cmd.Env, n.env...)
 	ordinaryUser(cmd)
 	return cmd

@@ -113,7 +113,7 @@ func TestImagesOfEarlierVersions(t *testing.T) {
 	if os.Getenv("OVND_SOAK") == "" {
 		t.Skip("it builds earlier versions: OVND_SOAK=1 does")
 	}
-	for _, version := range []string{"a5526c0", "87db9a8"} { // a release, and a later commit without recipes
+	for _, version := range []string{secondRelease, "87db9a8"} { // a release, and a later commit without recipes
 		t.Run(version, func(t *testing.T) { checkImagesOf(t, earlierProgram(t, version)) })
 	}
 }

@@ -95,14 +95,15 @@ func TestPathsRest(t *testing.T) {
 	nodes[0].waitPath(nodes[1], "direct")
 }
 
-// Nodes of the last release keep sessions and paths ahead of need. They go on with nodes whose paths
-// rest: as the relay, and behind NAT.
+// Nodes of a release go on with nodes whose paths rest: as the relay, and behind NAT. The third
+// release keeps sessions and paths ahead of need.
 func TestPathsWithEarlierRelease(t *testing.T) {
-	if !withReleases() {
-		t.Skip("needs the programs of the releases")
-	}
+	needReleases(t)
 	t.Parallel()
-	earlier := earlierProgram(t, thirdRelease)
+	fromEarlier(t, thirdRelease, pathsWithRelease)
+}
+
+func pathsWithRelease(t *testing.T, earlier string) {
 	net := newInternet(t, "198.51.100", site{name: "server"}, site{name: "old", lan: "192.168.1"}, home, runner, site{name: "public"})
 	server := newNode(t, net.machines["server"].host, "server", net.machines["server"].public).upInBackground(earlier)
 	server.must("network", "create", "--attachable", "--subnet", "10.10.0.0/16", "plain")

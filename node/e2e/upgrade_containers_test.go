@@ -13,7 +13,7 @@ import (
 // continue, and the new version controls them.
 func TestUpgradeContainers(t *testing.T) {
 	t.Parallel()
-	fromEarlier(t, []string{secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
+	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
 		before := describeContainers(n)
 		n.upgrade()
@@ -34,11 +34,9 @@ func TestUpgradeContainers(t *testing.T) {
 // TestUpgradeStateDir starts the new version in the state directory of an earlier one that
 // was stopped, as after a reboot.
 func TestUpgradeStateDir(t *testing.T) {
-	if !withReleases() {
-		t.Skip("of make soak")
-	}
+	needReleases(t)
 	t.Parallel()
-	fromEarlier(t, []string{secondRelease, thirdRelease}, func(t *testing.T, earlier string) {
+	fromEarlier(t, secondRelease, func(t *testing.T, earlier string) {
 		n := nodeWithContainers(t, earlier)
 		n.mustDocker("unpause", "paused")
 		n.byOwner(earlier, "down")

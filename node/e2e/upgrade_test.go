@@ -7,28 +7,17 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 
 	"github.com/ovnd/ovnd/lab"
 )
 
-// The commits of the releases.
-const (
-	firstRelease  = "5a7e056"
-	secondRelease = "a5526c0" // the first with images and containers
-	thirdRelease  = "69bd0b2" // the first that reaches nodes behind NAT
-)
-
-// releasesEnv names a directory with the programs of the releases, as ovnd-COMMIT.
-const releasesEnv = "OVND_RELEASES"
-
 // TestUpgrade replaces the nodes of a swarm one by one, while tasks, commands of `ovnd run`
 // and a connection continue.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	fromEarlier(t, []string{firstRelease, secondRelease, thirdRelease}, upgradeSwarm)
+	fromEarlier(t, firstRelease, upgradeSwarm)
 }
 
 func upgradeSwarm(t *testing.T, earlier string) {
@@ -174,48 +163,4 @@ func (n *node) byOwner(program string, args ...string) {
 		text, _ := os.ReadFile(n.log)
 		n.t.Fatalf("%s %s: %v: %s", program, args, err, text)
 	}
-}
-
-// withReleases reports whether tests use the programs of the releases.
-func withReleases() bool { return soaking() || os.Getenv(releasesEnv) != "" }
-
-// fromEarlier runs a test with the program of each release. The short form runs it once, with
-// a copy of the program under test, unless releasesEnv is set.
-func fromEarlier(t *testing.T, releases []string, test func(t *testing.T, program string)) {
-	lab.SkipShort(t)
-	if !withReleases() {
-		releases = []string{"copy"}
-	}
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) { test(t, earlierProgram(t, release)) })
-	}
-}
-
-// makingProgram is held while earlierProgram makes a file that tests share.
-var makingProgram sync.Mutex
-
-// earlierProgram returns the program of a release, or for "copy" the one under test in
-// another file.
-func earlierProgram(t *testing.T, release string) string {
-	t.Helper()
-	if dir := os.Getenv(releasesEnv); dir != "" {
-		return filepath.Join(dir, "ovnd-"+release)
-	}
-	makingProgram.Lock()
-	defer makingProgram.Unlock()
-	program := ovndPath + "-" + release // which is removed after the last test
-	if _, err := os.Stat(program); err == nil {
-		return program
-	}
-	// By another process: one that this one starts at the same time would keep the file
-	// open for writing, and it could not be executed.
-	cmd := exec.Command("cp", ovndPath, program)
-	if release != "copy" {
-		cmd = exec.Command("sh", "-ec", `git archive "$0" | tar x --no-same-owner -C "$1" && cd "$1" && go build -o "$2" ./cmd/ovnd`, release, t.TempDir(), program)
-		cmd.Dir = "../.." // git archive only contains the current directory
-	}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("make the program of %s: %v: %s\nThe lab has no network: run \"go mod download\" in that commit, or set %s", release, err, out, releasesEnv)
-	}
-	return program
 }
