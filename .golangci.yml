@@ -42,4 +42,3 @@ linters:
       - {path: _test\.go, linters: [revive], text: unused-parameter}
 formatters: {enable: [gofumpt, goimports]}
 issues: {uniq-by-line: false, max-issues-per-linter: 0, max-same-issues: 0}
-run: {timeout: 10m}

@@ -4,13 +4,17 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./cluster ./crypto/... ./dataplane/... ./discovery/... ./nat/... ./netstack/... ./sandbox/... ./api/... ./internal/guest... ./internal/endpoint/... ./internal/model/... ./ovnet ./node ./node/config ./node/overlay ./node/proxies ./node/images ./node/workload ./node/containers
+RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
+	$(filter-out %/e2e,$(shell $(GO) list ./node/...)) $(RACEMORE)
+RACEMORE ?= ./ovnet ./sandbox/...
+RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
+# The released commits, oldest first. node/e2e reads this line.
 RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test api race lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test api release compat race race-build lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -36,12 +40,23 @@ api: $(BIN)/apicheck ## every exported Go name of the released versions is still
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
+release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
+
+$(BIN)/releases/ovnd-%:
+	.ci/release $* $@
+
+compat: release ## upgrades from the newest release, and swarms and guests that mix it with this version
+	OVND_RELEASES=$(abspath $(BIN)/releases) $(GO) test -vet=off -count=1 -timeout 20m -run 'Upgrade|Release' ./node/e2e
+
 # Here and by fuzz nothing is vetted: that takes minutes for all dependencies, and
 # lint has done it.
-race: ## the packages that share memory between goroutines, every byte of a flow, and whole nodes
+race: ## the packages that share memory between goroutines, every byte of a flow, whole nodes and guests
 	CGO_ENABLED=1 OVND_LAB_IN_SHORT=1 $(GO) test -race -vet=off -short $(RACEPKGS)
 	CGO_ENABLED=1 OVND_LAB_IN_SHORT=1 $(GO) test -race -vet=off -short -run TestVerify ./bench
-	CGO_ENABLED=1 OVND_LAB_IN_SHORT=1 OVND_RACE=1 $(GO) test -vet=off -short -count=1 -run '$(RACENODES)' ./node/e2e
+	OVND_LAB_IN_SHORT=1 OVND_RACE=1 $(GO) test -vet=off -short -count=1 -timeout 20m -run '$(RACENODES)|$(RACEGUESTS)' ./node/e2e
+
+race-build: ## compiles what race needs
+	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACEPKGS) ./bench ./cmd/ovnd ./ovnet >/dev/null
 
 # golangci-lint vets too, but says nothing of assembly and of generated code. The last
 # command checks the files for Kubernetes, goreleaser and nfpm against those programs' types.
@@ -70,10 +85,7 @@ $(BIN)/govulncheck: tools/go.mod
 	$(GO) -C tools build -o ../$@ golang.org/x/vuln/cmd/govulncheck
 
 fuzz: ## every fuzz target, FUZZTIME each
-	@set -e; for pkg in $$($(GO) list $(FUZZPKGS)); do \
-	  for target in $$($(GO) test -vet=off -list '^Fuzz' $$pkg | grep '^Fuzz' || true); do \
-	    echo "== $$pkg $$target"; $(GO) test -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) $$pkg; \
-	  done; done
+	.ci/fuzz $(FUZZTIME) $(FUZZPKGS)
 
 bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard
