@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // slowness is how long the child continues after it has confirmed that it will stop.
@@ -59,4 +62,30 @@ func TestDownWaits(t *testing.T) {
 func TestDownTwice(t *testing.T) {
 	dir := shortDir(t)
 	ovndCommand(t, "--state-dir", dir, "down").want(t, "No node is running in "+dir+".\n", "", 0)
+}
+
+// A guest whose manager is away starts in the background. It remembers its options, although it leaves
+// the working directory to which --state-dir is relative.
+func TestGuestInBackground(t *testing.T) {
+	t.Chdir(shortDir(t))
+	t.Setenv(cli.GuestOnlyEnv, "1")
+	t.Setenv(childEnv, "command")
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	manager, err := net.Listen("tcp", "127.0.0.1:0") // it never answers
+	check(t, err)
+	defer manager.Close()
+	identity, err := json.Marshal(map[string]any{
+		"Version": 1, "InvitationID": "test", "Pin": make([]byte, 20), "Key": make([]byte, 32),
+		"Entries": []string{manager.Addr().String()}, "Welcome": map[string]string{"guest": "test"},
+	})
+	check(t, err)
+	check(t, os.MkdirAll("state/guest", 0o700))
+	check(t, os.WriteFile("state/guest/guest.json", identity, 0o600))
+	if r := ovndCommand(t, "--state-dir", "state", "up", "--hostname", "laptop"); r.code != 0 {
+		t.Fatalf("%+v", r)
+	}
+	ovndCommand(t, "--state-dir", "state", "down").want(t, "Guest stopped.\n", "", 0)
+	if options, err := os.ReadFile("state/options.json"); string(options) != `{"hostname":["laptop"]}` {
+		t.Errorf("remembered %q, %v", options, err)
+	}
 }

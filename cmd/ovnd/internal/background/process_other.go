@@ -7,8 +7,8 @@ import "os"
 // openFilesDir lists the descriptors of this process, except on Windows.
 const openFilesDir = "/dev/fd"
 
-// OwnProgram returns the path of this program.
-func OwnProgram() string {
+// ownProgram returns the path of this program.
+func ownProgram() string {
 	path, err := os.Executable()
 	if err != nil {
 		return os.Args[0]

@@ -44,8 +44,8 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 	return child.Start()
 }
 
-// Terminate asks a process to stop.
-func Terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
+// terminate asks a process to stop.
+func terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
 
 // renewLog starts a new log file as standard output and error, so that the trace of a panic
 // is in it, too.

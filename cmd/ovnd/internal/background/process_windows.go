@@ -28,8 +28,8 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 	return child.Start()
 }
 
-// Terminate ends a process. Windows has no signal for one without a console.
-func Terminate(p *os.Process) error { return p.Kill() }
+// terminate ends a process. Windows has no signal for one without a console.
+func terminate(p *os.Process) error { return p.Kill() }
 
 // renewLog copies the log and empties it, because Windows does not rename an open file.
 func renewLog(paths statedir.Paths) error {

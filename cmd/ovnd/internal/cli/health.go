@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 )
 
 const (
@@ -58,19 +59,13 @@ func (c *CLI) Warn(warnings []string) {
 	}
 }
 
-// statusTimeout limits a status request to a node that accepts connections but does not
-// answer.
-const statusTimeout = 10 * time.Second
-
 func Status(ctx context.Context, host string) (types.Status, error) {
 	api, err := NewClient(host)
 	if err != nil {
 		return types.Status{}, err
 	}
 	defer api.Close()
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
-	return api.Status(ctx)
+	return background.StatusOf(ctx, api)
 }
 
 func Describe(s types.Status) string {

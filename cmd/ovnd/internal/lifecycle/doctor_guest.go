@@ -13,6 +13,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
@@ -39,7 +40,7 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 				return err
 			}
 			found := []doctor.Finding{passed("system", fmt.Sprintf("%s/%s, state in %s", runtime.GOOS, runtime.GOARCH, paths.StateDir))}
-			switch s, err := cli.Status(cmd.Context(), paths.APIHost()); {
+			switch s, err := background.Status(cmd.Context(), paths); {
 			case errors.Is(err, ovnd.ErrNoNode):
 				found = append(found, passed("guest", "none is running"))
 			case err != nil || s.Guest == nil:

@@ -49,26 +49,9 @@ func TestEnable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "systemd/user", u.name); u.path != want {
-		t.Errorf("the unit is %s, want %s", u.path, want)
+	if want := filepath.Join(os.Getenv("XDG_CONFIG_HOME"), "systemd/user", u.Name); u.Path != want {
+		t.Errorf("the unit is %s, want %s", u.Path, want)
 	}
-	text := u.text("/opt/100% $mine/ovnd")
-	for _, want := range []string{"ExecStart=\"/opt/100%% $$mine/ovnd\" --state-dir \"" + dir + "\" up --foreground\n", "Type=notify\n", "\"PATH="} {
-		if !strings.Contains(text, want) {
-			t.Errorf("no %s in\n%s", want, text)
-		}
-	}
-	verifyUnit(t, u.text("/bin/true"))
-	t.Run("variable", func(t *testing.T) { // systemd replaces variables in commands only
-		t.Setenv("XDG_STATE_HOME", "/$x/100%")
-		t.Setenv("https_proxy", "http://proxy.test:3128")
-		text := u.text("/bin/true")
-		for _, want := range []string{"\"XDG_STATE_HOME=/$x/100%%\"\n", "\"https_proxy=http://proxy.test:3128\"\n"} {
-			if !strings.Contains(text, want) {
-				t.Errorf("no %s in\n%s", want, text)
-			}
-		}
-	})
 
 	ovnd := func(command string) string {
 		got := ovndCommand(t, "--state-dir", dir, command)
@@ -77,17 +60,17 @@ func TestEnable(t *testing.T) {
 		}
 		return got.out
 	}
-	if got := ovnd("enable"); got != "The node starts with the machine: "+u.path+"\n" {
+	if got := ovnd("enable"); got != "The node starts with the machine: "+u.Path+"\n" {
 		t.Errorf("enable: %s", got)
 	}
 	uid := fmt.Sprint(os.Getuid())
 	diff(t, "enable", told(), "systemctl --user show-environment\nloginctl show-user "+uid+" --property=Linger\nloginctl enable-linger\n"+
-		"systemctl --user daemon-reload\nsystemctl --user enable --now "+u.name+"\n")
+		"systemctl --user daemon-reload\nsystemctl --user enable --now "+u.Name+"\n")
 	ovnd("enable") // the second call must remember that lingering was off at first
 	told()
 	ovnd("disable")
-	diff(t, "disable", told(), "systemctl --user disable --now "+u.name+"\nloginctl disable-linger\nsystemctl --user daemon-reload\n")
-	if _, err := os.Stat(u.path); err == nil {
+	diff(t, "disable", told(), "systemctl --user disable --now "+u.Name+"\nloginctl disable-linger\nsystemctl --user daemon-reload\n")
+	if _, err := os.Stat(u.Path); err == nil {
 		t.Error("the unit is left")
 	}
 	if got := ovnd("disable"); !strings.HasPrefix(got, "There is no unit") || told() != "" {
@@ -130,33 +113,14 @@ func TestEnableInVain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(u.path); err == nil {
-		t.Errorf("%s is left behind", u.path)
+	if _, err := os.Stat(u.Path); err == nil {
+		t.Errorf("%s is left behind", u.Path)
 	}
-	if err := os.WriteFile(u.path, nil, 0o600); err != nil {
+	if err := os.WriteFile(u.Path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ovndCommand(t, "--state-dir", dir, "enable")
-	if _, err := os.Stat(u.path); err != nil {
+	if _, err := os.Stat(u.Path); err != nil {
 		t.Error(err)
-	}
-}
-
-// verifyUnit checks a unit with systemd, if it is installed.
-func verifyUnit(t *testing.T, text string) {
-	t.Helper()
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Log("no systemd-analyze on this machine")
-		return
-	}
-	file := filepath.Join(t.TempDir(), "ovnd.service")
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command(analyze, "verify", "--user", "--man=no", file)
-	cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+t.TempDir())
-	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
-		t.Errorf("%v: %s\n%s", err, out, text)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 	"github.com/spf13/pflag"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
@@ -50,11 +51,11 @@ func envName(option string) string {
 type optionSources map[string]string
 
 // readOptions sets the flags that are not on the command line from the other sources.
-func readOptions(flags *pflag.FlagSet, c *cli.CLI) (optionSources, error) {
+func (u *upCall) readOptions() (optionSources, error) {
 	sources := optionSources{}
 	set := func(f *pflag.Flag, source string, values ...string) error {
 		for _, v := range values {
-			if err := flags.Set(f.Name, v); err != nil {
+			if err := u.flags.Set(f.Name, v); err != nil {
 				if want := plainValue(f); want != "" {
 					return fmt.Errorf("%s: %q: %s", source, v, want)
 				}
@@ -64,7 +65,7 @@ func readOptions(flags *pflag.FlagSet, c *cli.CLI) (optionSources, error) {
 		f.Changed, sources[f.Name] = true, source // also for an empty list
 		return nil
 	}
-	list := options(flags)
+	list := options(u.flags)
 	for _, f := range list {
 		if v := os.Getenv(envName(f.Name)); v != "" && !f.Changed {
 			if err := set(f, envName(f.Name), v); err != nil {
@@ -83,7 +84,7 @@ func readOptions(flags *pflag.FlagSet, c *cli.CLI) (optionSources, error) {
 			}
 		}
 	}
-	last := recall(c, flags)
+	last := u.recall()
 	for _, f := range list {
 		if values := last[f.Name]; values != nil && !f.Changed {
 			if err := set(f, "--"+f.Name+" of the last start", values...); err != nil {
@@ -268,4 +269,47 @@ func plainValue(f *pflag.Flag) string {
 		return "want a number"
 	}
 	return ""
+}
+
+// rememberedOptions are stored in the state directory for the node's next start. The node
+// itself stores its name, labels and addresses; the name of a guest without a node is stored here.
+var rememberedOptions = []string{
+	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
+	"proxy", "proxy-network", "publish-addr", "registry-mirror",
+}
+
+// recall returns the remembered options of the node's last start.
+func (u *upCall) recall() background.Options {
+	values, err := background.LoadOptions(u.paths)
+	if err != nil {
+		fmt.Fprintf(u.c.Err, "WARNING: the options of the last start cannot be read: %v\n", err)
+	}
+	if u.flags.Changed("proxy") {
+		delete(values, "proxy-network") // it was for the other proxy
+	}
+	return values
+}
+
+// remember stores those options of the command line that are remembered.
+func (u *upCall) remember() error {
+	if ephemeral, err := u.flags.GetBool("ephemeral"); err != nil || ephemeral {
+		return err
+	}
+	values := u.recall()
+	changed := false
+	for _, name := range u.given {
+		if !slices.Contains(rememberedOptions, name) && (name != "hostname" || !cli.GuestOnly()) {
+			continue
+		}
+		changed = true
+		f := u.flags.Lookup(name)
+		values[name] = []string{f.Value.String()}
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			values[name] = list.GetSlice()
+		}
+	}
+	if !changed {
+		return nil
+	}
+	return values.Save(u.paths)
 }

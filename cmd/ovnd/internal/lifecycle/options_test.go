@@ -28,14 +28,13 @@ func parseUp(t *testing.T, stateDir string, args ...string) (*pflag.FlagSet, err
 	if err := up.ParseFlags(args); err != nil {
 		t.Fatal(err)
 	}
-	given := givenFlags(up)
-	sources, err := readOptions(up.Flags(), c)
+	u, err := new(guestFlags).newCall(c, up, nil)
 	if err == nil && slices.Contains(args, "--hostname") {
-		err = remember(c, up.Flags(), given) // like a node after its start
+		err = u.remember() // like a node after its start
 	}
 	if err == nil {
-		_, err = (&upFlags{guestFlags: guestFlags{proxy: up.Flag("proxy").Value.String()}, labels: opts.NewListOpts(nil)}).config(c, nil)
-		err = sources.explain(err)
+		_, err = (&upFlags{guestFlags: guestFlags{proxy: up.Flag("proxy").Value.String()}, labels: opts.NewListOpts(nil)}).config(u)
+		err = u.sources.explain(err)
 	}
 	return up.Flags(), err
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/node"
 )
@@ -30,7 +31,7 @@ func (f *restoreFlags) add(flags *pflag.FlagSet) {
 
 // run restores the backup, if there is one to restore. A supervisor starts a node in the foreground
 // again and again with one command line, so there a swarm that exists is no error.
-func (f *restoreFlags) run(ctx context.Context, c *cli.CLI, cfg *node.Config, foreground bool) error {
+func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, foreground bool) error {
 	if f.file == "" {
 		if f.keyFile != "" {
 			return errors.New(`--unlock-key-file needs --restore: "ovnd swarm unlock" unlocks a node that runs`)
@@ -40,15 +41,12 @@ func (f *restoreFlags) run(ctx context.Context, c *cli.CLI, cfg *node.Config, fo
 	if cfg.JoinToken != "" || cfg.Ephemeral {
 		return errors.New("--restore starts the swarm of the backup: leave out --join and --ephemeral")
 	}
-	paths, err := c.Paths()
-	if err != nil {
-		return err
-	}
+	c, paths := u.c, node.Paths(u.paths)
 	switch {
-	case foreground && (node.Paths(paths).HasSwarm() || os.Getenv(outsideEnv) != ""):
+	case foreground && (paths.HasSwarm() || os.Getenv(background.OutsideEnv) != ""):
 		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", paths.StateDir)
 		return nil
-	case node.Paths(paths).HasSwarm():
+	case paths.HasSwarm():
 		return fmt.Errorf("--restore: %w: restore with another --state-dir, or run \"%[2]s swarm leave --force\" and \"%[2]s down\" first", node.ErrHasSwarm, c.Program())
 	}
 	restored, err := f.restore(ctx, c, cfg)

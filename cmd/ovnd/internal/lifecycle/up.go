@@ -3,11 +3,14 @@ package lifecycle
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"os"
+	"os/signal"
 	"strings"
-	"time"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -15,7 +18,120 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
+
+// dnsPort is the default port of `up --dns`: port 53 needs root.
+const dnsPort = 5353
+
+// guestFlags are the flags that `up` has on every system.
+type guestFlags struct {
+	join                  cli.TokenSource
+	hostname              string
+	dns, proxy            string
+	proxyNetworks         []string
+	ephemeral, foreground bool
+}
+
+func (f *guestFlags) add(flags *pflag.FlagSet, joinUsage string) {
+	f.join.Add(flags, "join", joinUsage, "join-token-file")
+	flags.StringVar(&f.hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
+	flags.StringVar(&f.dns, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
+	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
+	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
+	flags.BoolVar(&f.ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
+	flags.BoolVar(&f.foreground, "foreground", false, "Stay in the foreground and log to standard error")
+}
+
+// proxyAddr returns the address of --proxy, or "" if there is none.
+func (f *guestFlags) proxyAddr() (string, error) {
+	if f.proxy == "" {
+		if len(f.proxyNetworks) > 0 {
+			return "", errors.New("--proxy-network needs --proxy")
+		}
+		return "", nil
+	}
+	addr, err := cli.ListenAddr(f.proxy)
+	if err != nil {
+		return "", fmt.Errorf("--proxy: %w", err)
+	}
+	return addr, nil
+}
+
+func withDNSPort(addr netip.AddrPort) netip.AddrPort {
+	return netip.AddrPortFrom(addr.Addr(), cmp.Or(addr.Port(), dnsPort))
+}
+
+// An upCall is one call of `up`, for a node or a guest.
+type upCall struct {
+	c       *cli.CLI
+	flags   *pflag.FlagSet
+	given   []string      // see givenFlags
+	sources optionSources // of the other options
+	paths   statedir.Paths
+	log     *slog.Logger // writes to standard error, which is the log file in the background
+	token   string       // empty: the identity in the state directory
+	manager string       // empty: the addresses that the node or guest knows
+}
+
+// runE returns the body of `up`. It reads what is the same on every system, and calls up.
+func (f *guestFlags) runE(c *cli.CLI, up func(context.Context, *upCall) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if cli.IsSSH(c.Host) {
+			return c.NeedLocal("up")
+		}
+		u, err := f.newCall(c, cmd, args)
+		if err != nil {
+			return err
+		}
+		// A second signal ends the program at once.
+		ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+		context.AfterFunc(ctx, stop)
+		defer stop()
+		return up(ctx, u)
+	}
+}
+
+func (f *guestFlags) newCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *upCall, err error) {
+	u = &upCall{c: c, flags: cmd.Flags(), given: givenFlags(cmd)}
+	if len(args) > 0 {
+		u.manager = args[0]
+	}
+	if u.paths, err = c.Paths(); err != nil {
+		return nil, err
+	}
+	if u.sources, err = u.readOptions(); err != nil {
+		return nil, err
+	}
+	var level slog.Level
+	if err := level.UnmarshalText([]byte(c.LogLevel)); err != nil {
+		return nil, u.sources.explain(fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, c.LogLevel))
+	}
+	u.log = slog.New(slog.NewTextHandler(background.StandardError(u.paths), &slog.HandlerOptions{Level: level}))
+	u.token, err = f.join.Read(c.In)
+	return u, err
+}
+
+// runHere runs a node or guest in this process, and remembers its options when it calls ready.
+func (u *upCall) runHere(ctx context.Context, run func(ready func()) error) error {
+	return background.Run(ctx, u.paths, cli.Describe, func(ready func()) error {
+		return run(func() {
+			if err := u.remember(); err != nil {
+				u.log.Warn("the options are not remembered", "error", err)
+			}
+			ready()
+		})
+	})
+}
+
+// start runs this command line in the background. If joining, it says when the manager takes long.
+func (u *upCall) start(ctx context.Context, joining bool) error {
+	start := func() error { return background.Start(ctx, u.c.Args, u.token, u.paths) }
+	if joining {
+		return u.c.WhileJoining(ctx, u.manager, start)
+	}
+	return start()
+}
 
 // givenFlags returns the names of the options on the command line, except those that
 // only matter when a node joins.
@@ -28,26 +144,9 @@ func givenFlags(cmd *cobra.Command) (given []string) {
 	return given
 }
 
-// newLogger returns the node's log. It writes to standard error, which is the log file if
-// the node runs in the background.
-func newLogger(c *cli.CLI) (*slog.Logger, error) {
-	var level slog.Level
-	if err := level.UnmarshalText([]byte(c.LogLevel)); err != nil {
-		return nil, fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, c.LogLevel)
-	}
-	paths, err := c.Paths()
-	if err != nil {
-		return nil, err
-	}
-	return slog.New(slog.NewTextHandler(background.StandardError(paths), &slog.HandlerOptions{Level: level})), nil
-}
-
-// stopTimeout is longer than a node or guest takes to kill every sandbox and stop.
-const stopTimeout = time.Minute
-
 // reconnect passes the manager of the command line, and the proxy of the environment, to a member
 // or guest that runs already.
-func reconnect(ctx context.Context, c *cli.CLI, host, manager string) {
+func (u *upCall) reconnect(ctx context.Context, manager string) {
 	req := types.ReconnectRequest{
 		Manager: manager,
 		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
@@ -56,12 +155,12 @@ func reconnect(ctx context.Context, c *cli.CLI, host, manager string) {
 	if req.Manager == "" && req.Proxy == "" {
 		return
 	}
-	api, err := cli.NewClient(host)
+	api, err := cli.NewClient(u.paths.APIHost())
 	if err == nil {
 		defer api.Close()
 		err = api.Reconnect(ctx, req)
 	}
 	if err != nil {
-		fmt.Fprintf(c.Err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, c.Program())
+		fmt.Fprintf(u.c.Err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, u.c.Program())
 	}
 }

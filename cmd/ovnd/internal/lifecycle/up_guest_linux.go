@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
-
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
@@ -22,21 +19,17 @@ var memberOptions = []string{
 
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
 // state directory.
-func startsGuest(c *cli.CLI, cfg *node.Config) (bool, error) {
-	paths, err := c.Paths()
-	if err != nil {
-		return false, err
-	}
-	wasGuest := hasGuest(paths) && !cfg.Ephemeral
+func (u *upCall) startsGuest(cfg *node.Config) (bool, error) {
+	wasGuest := hasGuest(u.paths) && !cfg.Ephemeral
 	switch {
 	case cfg.JoinToken == "":
 		return wasGuest, nil
-	case guest.IsToken(cfg.JoinToken) && node.Paths(paths).HasSwarm() && !cfg.Ephemeral:
-		return false, memberError(c, paths.StateDir)
+	case guest.IsToken(cfg.JoinToken) && node.Paths(u.paths).HasSwarm() && !cfg.Ephemeral:
+		return false, u.memberError()
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil
 	case wasGuest:
-		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s up\" and \"%[2]s swarm leave\"", paths.StateDir, c.Program())
+		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s up\" and \"%[2]s swarm leave\"", u.paths.StateDir, u.c.Program())
 	case cfg.JoinAddr == "":
 		return false, errNoAddress
 	}
@@ -47,12 +40,12 @@ var errNoAddress = errors.New("a join token needs the address of a manager: ovnd
 
 // limitToGuest removes a member's options from cfg. It refuses those of the command line, and names
 // those of other sources, which may be meant for other nodes.
-func limitToGuest(c *cli.CLI, cfg *node.Config, flags *pflag.FlagSet, given []string) error {
+func (u *upCall) limitToGuest(cfg *node.Config) error {
 	var refused, ignored []string
 	for _, name := range memberOptions {
-		if slices.Contains(given, name) {
+		if slices.Contains(u.given, name) {
 			refused = append(refused, "--"+name)
-		} else if flags.Changed(name) {
+		} else if u.flags.Changed(name) {
 			ignored = append(ignored, "--"+name)
 		}
 	}
@@ -60,7 +53,7 @@ func limitToGuest(c *cli.CLI, cfg *node.Config, flags *pflag.FlagSet, given []st
 		return fmt.Errorf("a guest runs no tasks and listens on no port of the swarm: leave out %s", strings.Join(refused, " and "))
 	}
 	if len(ignored) > 0 {
-		fmt.Fprintf(c.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
+		fmt.Fprintf(u.c.Err, "Ignored, because this is a guest: %s.\n", strings.Join(ignored, " "))
 	}
 	*cfg = node.Config{
 		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,

@@ -1,22 +1,16 @@
 package lifecycle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"slices"
-	"strings"
-	"syscall"
 
 	"github.com/docker/cli/opts"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -24,7 +18,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/node"
 )
@@ -77,51 +70,35 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
   ovnd up --join-token-file ~/token 192.0.2.11:2377
   ovnd up --state-dir ~/n2 --advertise-addr 127.0.0.3 --join SWMTKN-1-... 127.0.0.2:2377`,
 		Args: func(cmd *cobra.Command, args []string) error { return f.args(c, cmd, args) },
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if cli.IsSSH(c.Host) {
-				return c.NeedLocal("up")
-			}
-			given := givenFlags(cmd)
-			cfg, err := f.configured(cmd, c, args)
-			if err != nil {
-				return err
-			}
-			isGuest, err := startsGuest(c, &cfg)
-			if isGuest {
-				err = limitToGuest(c, &cfg, cmd.Flags(), given)
-			}
-			if err != nil {
-				return err
-			}
-			// A second signal ends the program at once.
-			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM)
-			context.AfterFunc(ctx, stop)
-			defer stop()
-			if err := f.restore.run(ctx, c, &cfg, f.foreground); err != nil {
-				return err
-			}
-			if f.foreground {
-				return runForeground(ctx, cfg, func() error { return remember(c, cmd.Flags(), given) })
-			}
-			if isGuest {
-				return upGuest(ctx, c, guestStart{token: cfg.JoinToken, manager: cfg.JoinAddr, given: given, stop: stopByAPI})
-			}
-			return runUp(ctx, c, &cfg, &f.join, given)
-		},
+		RunE: f.runE(c, f.up),
 	}
 	f.add(cmd)
 	return cmd
 }
 
-// configured returns the node's configuration. Options that are not on the command line
-// come from the environment, the configuration file and the node's last start.
-func (f *upFlags) configured(cmd *cobra.Command, c *cli.CLI, args []string) (node.Config, error) {
-	sources, err := readOptions(cmd.Flags(), c)
+// up is `up` on Linux.
+func (f *upFlags) up(ctx context.Context, u *upCall) error {
+	cfg, err := f.config(u)
 	if err != nil {
-		return node.Config{}, err
+		return u.sources.explain(err)
 	}
-	cfg, err := f.config(c, args)
-	return cfg, sources.explain(err)
+	isGuest, err := u.startsGuest(&cfg)
+	if isGuest {
+		err = u.limitToGuest(&cfg)
+	}
+	if err != nil {
+		return err
+	}
+	if err := f.restore.run(ctx, u, &cfg, f.foreground); err != nil {
+		return err
+	}
+	switch {
+	case f.foreground:
+		return u.runNode(ctx, cfg)
+	case isGuest:
+		return u.upGuest(ctx)
+	}
+	return u.upNode(ctx, &cfg, &f.join)
 }
 
 // args accepts a manager's address only with a token or for a guest, and requires the address
@@ -175,12 +152,10 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	cli.CompleteValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
 }
 
-func (f *upFlags) config(c *cli.CLI, args []string) (node.Config, error) {
-	log, err := newLogger(c)
-	if err != nil {
-		return node.Config{}, err
-	}
-	cfg := node.Config{
+func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
+	cfg = node.Config{
+		JoinToken:     u.token,
+		JoinAddr:      u.manager,
 		Ephemeral:     f.ephemeral,
 		Hostname:      f.hostname,
 		DataPathPort:  f.dataPathPort,
@@ -193,10 +168,7 @@ func (f *upFlags) config(c *cli.CLI, args []string) (node.Config, error) {
 		Images:        f.images,
 		ProxyNetworks: f.proxyNetworks,
 		Resources:     f.resources,
-		Log:           log,
-	}
-	if cfg.JoinToken, err = f.join.Read(c.In); err != nil {
-		return cfg, err
+		Log:           u.log,
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err
@@ -207,13 +179,8 @@ func (f *upFlags) config(c *cli.CLI, args []string) (node.Config, error) {
 	if labels := f.labels.GetSlice(); len(labels) > 0 {
 		cfg.Labels = opts.ConvertKVStringsToMap(labels)
 	}
-	if len(args) > 0 {
-		cfg.JoinAddr = args[0]
-	}
-	if dir := c.StateDirOrEnv(); dir != "" {
-		if cfg.StateDir, err = filepath.Abs(dir); err != nil {
-			return cfg, fmt.Errorf("--state-dir: %w", err)
-		}
+	if cfg.StateDir, err = chosenStateDir(u.c); err != nil {
+		return cfg, err
 	}
 	if f.imageDir != "" {
 		if cfg.ImageDir, err = filepath.Abs(f.imageDir); err != nil {
@@ -273,66 +240,52 @@ func (f *upFlags) addresses(cfg *node.Config) (err error) {
 	return nil
 }
 
-// runForeground runs the node in this process. If `up` started it in the background, it
-// reports the result of the start to that process. It calls started when the node is
-// ready.
-func runForeground(ctx context.Context, cfg node.Config, started func() error) error {
-	if tokenarg.TakeEnv(outsideEnv) != "" {
+// runNode runs the node in this process.
+func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
+	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
 	}
-	cfg.Moved = startAgain(cfg.JoinToken)
-	sd := openSystemd()
-	defer context.AfterFunc(ctx, sd.stopping)()
-	return background.Run(func(ready func()) error {
+	cfg.Moved = background.Restarter(cfg.JoinToken)
+	return u.runHere(ctx, func(ready func()) error {
 		n, err := node.New(cfg)
 		if err != nil {
 			return err
 		}
-		return n.Run(ctx, func() {
-			if err := started(); err != nil {
-				cfg.Log.Warn("the options are not remembered", "error", err)
-			}
-			ready()
-			sd.ready(ctx, cfg.StateDir)
-		})
+		return n.Run(ctx, ready)
 	})
 }
 
-// runUp starts the node in the background and prints its role. given has the names of
-// the flags on the command line.
-func runUp(ctx context.Context, c *cli.CLI, cfg *node.Config, join *cli.TokenSource, given []string) error {
-	paths, err := c.Paths()
-	if err != nil {
-		return err
-	}
-	host := paths.APIHost()
+// upNode starts the node in the background and prints its role.
+func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSource) error {
+	c, paths := u.c, node.Paths(u.paths)
+	host := u.paths.APIHost()
 	status, err := cli.Status(ctx, host)
 	switch {
 	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
-		return alreadyGuest(ctx, c, host, guestStart{given: given}, status)
+		return u.alreadyGuest(ctx, status)
 	case err == nil:
 		tellUp(c, "already up", status)
-		reconnect(ctx, c, host, knownManager(paths, cfg))
+		u.reconnect(ctx, knownManager(paths, cfg))
 		cli.PrintWarnings(c.Err, status.Warnings)
-		tellIgnored(c, given)
+		u.tellIgnored()
 		return checkSameSwarm(c, paths, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
 	}
-	if err := node.Paths(paths).ForgetLeft(); err != nil {
+	if err := paths.ForgetLeft(); err != nil {
 		return err
 	}
-	member, other := node.Paths(paths).HasSwarm() && !cfg.Ephemeral, node.Paths(paths).OtherMachine()
-	if err := startNode(ctx, c, cfg, paths); err != nil {
+	member, other := paths.HasSwarm() && !cfg.Ephemeral, paths.OtherMachine()
+	if err := u.start(ctx, cfg.JoinToken != "" && !member); err != nil {
 		return err
 	}
 	defer c.TellHealth(ctx, host)
 	defer tellTUN(ctx, c, host)
-	if warning := node.Paths(paths).CleanupWarning(cfg); warning != "" {
+	if warning := paths.CleanupWarning(cfg); warning != "" {
 		fmt.Fprintln(c.Err, "WARNING:", warning)
 	}
 	if member {
-		reconnect(ctx, c, host, knownManager(paths, cfg))
+		u.reconnect(ctx, knownManager(paths, cfg))
 	}
 	if status, err = cli.Status(ctx, host); err != nil {
 		return err
@@ -350,20 +303,11 @@ func runUp(ctx context.Context, c *cli.CLI, cfg *node.Config, join *cli.TokenSou
 }
 
 // knownManager returns the address on the command line if it is that of a manager of the node's swarm.
-func knownManager(paths statedir.Paths, cfg *node.Config) string {
-	if cfg.JoinToken != "" && node.Paths(paths).Joined(cfg) {
+func knownManager(paths node.Paths, cfg *node.Config) string {
+	if cfg.JoinToken != "" && paths.Joined(cfg) {
 		return cfg.JoinAddr
 	}
 	return ""
-}
-
-// startNode starts the node in the background with the options of this command line.
-func startNode(ctx context.Context, c *cli.CLI, cfg *node.Config, paths statedir.Paths) error {
-	start := func() error { return background.Start(ctx, c.Args, cfg.JoinToken, paths) }
-	if cfg.JoinToken != "" && (cfg.Ephemeral || !node.Paths(paths).HasSwarm()) {
-		return c.WhileJoining(ctx, cfg.JoinAddr, start)
-	}
-	return start()
 }
 
 // printNew prints the role of a new node.
@@ -405,11 +349,11 @@ func tellUp(c *cli.CLI, how string, s types.Status) {
 // checkSameSwarm returns an error if the running node is not in the swarm that cfg names.
 // The error says how to move the node there. If cfg names none and the node has none,
 // it prints how to start one.
-func checkSameSwarm(c *cli.CLI, paths statedir.Paths, cfg *node.Config, f *cli.TokenSource, s types.Status) error {
+func checkSameSwarm(c *cli.CLI, paths node.Paths, cfg *node.Config, f *cli.TokenSource, s types.Status) error {
 	if cfg.JoinToken == "" && s.NodeID == "" && s.State != string(swarm.LocalNodeStateLocked) {
 		fmt.Fprintf(c.Out, "To start one: %s swarm init\n", c.Program())
 	}
-	if cfg.JoinToken == "" || node.Paths(paths).Joined(cfg) {
+	if cfg.JoinToken == "" || paths.Joined(cfg) {
 		return nil
 	}
 	if s.Guest != nil {
@@ -430,21 +374,4 @@ func checkSameSwarm(c *cli.CLI, paths statedir.Paths, cfg *node.Config, f *cli.T
 	}
 	return fmt.Errorf("ovnd has not joined the swarm of %s. To make it:\n\n%s    %s swarm join%s %s",
 		cfg.JoinAddr, leave, program, token, cfg.JoinAddr)
-}
-
-// startAgain returns a function that replaces this process by a new one with the
-// same command line, environment, directory and join token. Call it before anything
-// changes them.
-func startAgain(joinToken string) func() error {
-	dir, wrong := os.Getwd()
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, background.ReadyEnv+"=") })
-	if joinToken != "" {
-		env = append(env, tokenarg.MovedEnv+"="+joinToken)
-	}
-	return func() error {
-		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
-			return err
-		}
-		return syscall.Exec(background.OwnProgram(), os.Args, env)
-	}
 }

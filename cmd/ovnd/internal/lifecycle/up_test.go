@@ -21,6 +21,8 @@ import (
 )
 
 func TestUpConfig(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv("XDG_STATE_HOME", shortDir(t))
 	tests := []struct {
 		name string
 		args []string
@@ -57,7 +59,11 @@ func TestUpConfig(t *testing.T) {
 			if tt.want.JoinAddr != "" {
 				hosts = []string{tt.want.JoinAddr}
 			}
-			got, err := f.config(c, hosts)
+			u, err := f.newCall(c, cmd, hosts)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got, err := f.config(u)
 			if err != nil || got.Log == nil {
 				t.Fatal(err, got.Log)
 			}

@@ -8,7 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"time"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
@@ -58,17 +61,17 @@ func (r *reporter) send(report startReport) {
 // session of its own, and returns when that node is ready. If the node fails to
 // start, or if ctx ends, nothing is left running.
 func Start(ctx context.Context, args []string, joinToken string, paths statedir.Paths) error {
-	child := exec.Command(OwnProgram())
+	child := exec.Command(ownProgram())
 	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
 	if joinToken != "" {
 		child.Env = append(child.Env, tokenarg.MovedEnv+"="+joinToken)
 	}
-	return StartCommand(ctx, child, paths)
+	return startCommand(ctx, child, paths)
 }
 
-// StartCommand starts a node, as Start does.
-func StartCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
+// startCommand starts a node, as Start does.
+func startCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
 	if err := closeInheritedFiles(); err != nil {
 		return err
 	}
@@ -88,7 +91,7 @@ func StartCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) er
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
-	stop := context.AfterFunc(ctx, func() { _ = Terminate(child.Process) })
+	stop := context.AfterFunc(ctx, func() { _ = terminate(child.Process) })
 	defer stop()
 	var report startReport
 	if json.NewDecoder(ours).Decode(&report) == nil && report.Ready {
@@ -107,8 +110,11 @@ func StartCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) er
 }
 
 // Run runs a node or guest in this process. If `up` started the process in the background, it
-// reports the result of the start there. run must call ready when the start has succeeded.
-func Run(run func(ready func()) error) error {
+// reports the result of the start there, and so it does to systemd, which also shows the text of describe.
+// run must call ready when the start has succeeded.
+func Run(ctx context.Context, paths statedir.Paths, describe func(types.Status) string, run func(ready func()) error) error {
+	sd := openSystemd()
+	defer context.AfterFunc(ctx, sd.stopping)()
 	report, err := openReport()
 	if err == nil {
 		err = closeInheritedFiles()
@@ -122,9 +128,29 @@ func Run(run func(ready func()) error) error {
 			return err
 		}
 	}
-	err = run(func() { report.send(startReport{Ready: true}) })
+	err = run(func() {
+		report.send(startReport{Ready: true})
+		sd.ready(ctx, paths, describe)
+	})
 	if err != nil {
 		report.send(startReport{Error: err.Error()})
 	}
 	return err
+}
+
+// Status asks the daemon of these directories for its status.
+func Status(ctx context.Context, paths statedir.Paths) (types.Status, error) {
+	api, err := ovnd.New(paths.APIHost())
+	if err != nil {
+		return types.Status{}, err
+	}
+	defer api.Close()
+	return StatusOf(ctx, api)
+}
+
+// StatusOf asks a daemon for its status, and gives up if it accepts connections but does not answer.
+func StatusOf(ctx context.Context, api *ovnd.Client) (types.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	return api.Status(ctx)
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package lifecycle
+package background
 
 import (
 	"context"
@@ -12,6 +12,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // A serviceManager is systemd's end of the socket. It reads the node's messages.
@@ -42,7 +45,7 @@ func (m serviceManager) next(t *testing.T, within time.Duration) string {
 }
 
 func TestSystemd(t *testing.T) {
-	dir := shortDir(t)
+	dir := t.TempDir()
 	for _, socket := range []string{dir + "/notify", "\x00ovnd-test-" + strconv.Itoa(os.Getpid())} {
 		manager := newServiceManager(t, socket)
 		t.Setenv("NOTIFY_SOCKET", strings.Replace(socket, "\x00", "@", 1))
@@ -66,7 +69,7 @@ func TestSystemd(t *testing.T) {
 
 // The watchdog gets messages only while the node answers.
 func TestSystemdWatchdog(t *testing.T) {
-	dir := shortDir(t)
+	dir := t.TempDir()
 	manager := newServiceManager(t, dir+"/notify")
 	t.Setenv("NOTIFY_SOCKET", dir+"/notify")
 	t.Setenv("WATCHDOG_USEC", "100000")
@@ -76,7 +79,7 @@ func TestSystemdWatchdog(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	sd.ready(ctx, dir)
+	sd.ready(ctx, statedir.Paths{APISocket: dir + "/run/ovnd.sock"}, func(s types.Status) string { return "node " + s.NodeID })
 	if got := manager.next(t, 10*time.Second); got != "READY=1\nSTATUS=ready" {
 		t.Errorf("%q", got)
 	}
@@ -92,7 +95,7 @@ func TestSystemdWatchdog(t *testing.T) {
 		fmt.Fprint(w, `{"NodeID":"x","Hostname":"h","Role":"worker"}`)
 	}))
 	for range 3 {
-		if got := manager.next(t, 10*time.Second); got != "WATCHDOG=1\nSTATUS=node x (h), a worker" {
+		if got := manager.next(t, 10*time.Second); got != "WATCHDOG=1\nSTATUS=node x" {
 			t.Errorf("%q", got)
 		}
 	}
@@ -106,11 +109,11 @@ func TestNoSystemd(t *testing.T) {
 		if sd != nil {
 			t.Errorf("%q: %+v", socket, sd)
 		}
-		sd.ready(t.Context(), "")
+		sd.ready(t.Context(), statedir.Paths{}, nil)
 		sd.stopping()
 	}
 	// The variables belong to another process and are ignored.
-	dir := shortDir(t)
+	dir := t.TempDir()
 	newServiceManager(t, dir+"/notify")
 	t.Setenv("NOTIFY_SOCKET", dir+"/notify")
 	t.Setenv("WATCHDOG_USEC", "100000")

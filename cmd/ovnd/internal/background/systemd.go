@@ -1,4 +1,4 @@
-package lifecycle
+package background
 
 import (
 	"context"
@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
@@ -51,24 +51,19 @@ func (s *systemd) send(lines ...string) {
 
 // ready reports that the node has started. Until ctx ends it also notifies the
 // watchdog, as long as the node answers on its socket.
-func (s *systemd) ready(ctx context.Context, stateDir string) {
-	if s == nil {
-		return
-	}
+func (s *systemd) ready(ctx context.Context, paths statedir.Paths, describe func(types.Status) string) {
 	s.send("READY=1", "STATUS=ready")
-	paths, err := statedir.Resolve(stateDir)
-	if err != nil || s.watchdog == 0 {
-		return // the node itself has resolved them
+	if s != nil && s.watchdog > 0 {
+		go s.watch(ctx, paths, describe)
 	}
-	go s.watch(ctx, paths.APIHost())
 }
 
 // watch notifies the watchdog twice per period, as sd_watchdog_enabled(3) recommends.
-func (s *systemd) watch(ctx context.Context, host string) {
+func (s *systemd) watch(ctx context.Context, paths statedir.Paths, describe func(types.Status) string) {
 	for {
 		asked, cancel := context.WithTimeout(ctx, s.watchdog/2)
-		if status, err := cli.Status(asked, host); err == nil {
-			s.send("WATCHDOG=1", "STATUS="+cli.Describe(status))
+		if status, err := Status(asked, paths); err == nil {
+			s.send("WATCHDOG=1", "STATUS="+describe(status))
 		}
 		cancel()
 		select {

@@ -5,18 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
-	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/buildinfo"
-	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 )
@@ -42,67 +37,40 @@ forgets.`,
 			}
 			return nil
 		},
-		RunE: func(cmd *cobra.Command, args []string) error { return f.up(cmd, c, args) },
+		RunE: f.runE(c, f.up),
 	}
 	f.add(cmd.Flags(), "Join as a guest with this invitation")
 	return cmd
 }
 
-func (f *guestFlags) up(cmd *cobra.Command, c *cli.CLI, args []string) error {
-	if cli.IsSSH(c.Host) {
-		return c.NeedLocal("up")
-	}
-	given := givenFlags(cmd)
-	sources, err := readOptions(cmd.Flags(), c)
+// up is `up` where package daemon takes the place of a node.
+func (f *guestFlags) up(ctx context.Context, u *upCall) error {
+	cfg, err := f.guestConfig(u)
 	if err != nil {
-		return err
+		return u.sources.explain(err)
 	}
-	cfg, err := f.guestConfig(c, args)
-	if err != nil {
-		return sources.explain(err)
-	}
-	// A second signal ends the program at once.
-	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop)
-	defer stop()
 	if !f.foreground {
-		start := guestStart{token: cfg.Token, given: given, stop: func(ctx context.Context, host string) error { return stopGuest(ctx, c, host) }}
-		if len(args) > 0 {
-			start.manager = args[0]
-		}
-		return upGuest(ctx, c, start)
+		return u.upGuest(ctx)
 	}
-	return background.Run(func(ready func()) error {
-		return daemon.Run(ctx, cfg, func(types.Status) {
-			if err := remember(c, cmd.Flags(), given); err != nil {
-				cfg.Log.Warn("the options are not remembered", "error", err)
-			}
-			ready()
-		})
+	return u.runHere(ctx, func(ready func()) error {
+		return daemon.Run(ctx, cfg, func(types.Status) { ready() })
 	})
 }
 
-func (f *guestFlags) guestConfig(c *cli.CLI, managers []string) (cfg daemon.Config, err error) {
-	paths, err := c.Paths()
-	if err != nil {
-		return cfg, err
-	}
-	cfg = daemon.Config{StateDir: paths.StateDir, Managers: managers, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks}
+func (f *guestFlags) guestConfig(u *upCall) (cfg daemon.Config, err error) {
+	cfg = daemon.Config{StateDir: u.paths.StateDir, Token: u.token, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks, Log: u.log}
 	cfg.Version, _, _ = buildinfo.Read()
-	if cfg.Token, err = f.join.Read(c.In); err != nil {
-		return cfg, err
+	if u.manager != "" {
+		cfg.Managers = []string{u.manager}
 	}
-	_, running := paths.Running()
-	if !guest.IsToken(cfg.Token) && (cfg.Token != "" || !running && (f.ephemeral || !hasGuest(paths))) {
+	_, running := u.paths.Running()
+	if !guest.IsToken(u.token) && (u.token != "" || !running && (f.ephemeral || !hasGuest(u.paths))) {
 		return cfg, errors.New(`a node needs Linux: here "ovnd up --join OVNDINV-..." joins as a guest, with an invitation that "ovnd invite create" prints on a manager`)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err
 	}
-	if cfg.DNSAddr, err = f.dnsAddr(); err != nil {
-		return cfg, err
-	}
-	cfg.Log, err = newLogger(c)
+	cfg.DNSAddr, err = f.dnsAddr()
 	return cfg, err
 }
 
@@ -140,52 +108,11 @@ again. "ovnd swarm leave" ends the access.`,
 				fmt.Fprintf(c.Out, "No guest is running in %s.\n", paths.StateDir)
 				return nil
 			}
-			if err := stopGuest(cmd.Context(), c, paths.APIHost()); err != nil {
+			if err := background.Stop(cmd.Context(), paths); err != nil {
 				return err
 			}
 			fmt.Fprintln(c.Out, "Guest stopped.")
 			return nil
 		},
 	}
-}
-
-// stopGuest stops the guest of the state directory, by a signal if its socket is gone.
-func stopGuest(ctx context.Context, c *cli.CLI, host string) error {
-	paths, err := c.Paths()
-	if err != nil {
-		return err
-	}
-	api, err := ovnd.New(host)
-	if err != nil {
-		return err
-	}
-	defer api.Close()
-	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
-	defer cancel()
-	_, err = api.Down(ctx)
-	if errors.Is(err, ovnd.ErrNoNode) {
-		err = terminateGuest(paths)
-	}
-	if err != nil {
-		return err
-	}
-	if err := paths.WaitStopped(ctx); err != nil {
-		return fmt.Errorf("the guest has not stopped (%w): see %s", err, paths.LogFile)
-	}
-	return nil
-}
-
-func terminateGuest(paths statedir.Paths) error {
-	pid, running := paths.Running()
-	if !running {
-		return nil
-	}
-	if pid <= 0 {
-		return errors.New("the guest is starting: try again")
-	}
-	process, err := os.FindProcess(pid)
-	if err != nil {
-		return err
-	}
-	return background.Terminate(process)
 }

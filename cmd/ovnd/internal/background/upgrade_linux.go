@@ -1,0 +1,210 @@
+package background
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+const (
+	// restartTimeout is how long systemd may take to start the node again.
+	restartTimeout = time.Minute
+	// restartInterval is the time between two requests meanwhile.
+	restartInterval = 50 * time.Millisecond
+	// OutsideEnv tells a node that had left its swarm not to join again, whatever its
+	// command line says.
+	OutsideEnv = "OVND_STAY_OUTSIDE"
+)
+
+// ErrNotRunning reports that no node runs in a state directory.
+var ErrNotRunning = errors.New("no node is running")
+
+// Upgrade replaces the running node by this program. The tasks keep running, and the other nodes do not
+// notice if it is back within ten seconds. before is the old node's status. The error is [ErrNotRunning]
+// if there is no node.
+func Upgrade(ctx context.Context, paths statedir.Paths) (before types.Status, err error) {
+	n, err := findNode(paths)
+	if errors.Is(err, os.ErrNotExist) {
+		return before, ErrNotRunning
+	}
+	if err != nil {
+		return before, err
+	}
+	defer n.close()
+	if before, err = Status(ctx, paths); err != nil {
+		return before, err
+	}
+	startedByUp := statedir.SameFile(paths.LogFile, n.file("fd/2"))
+	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
+		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, and have what started the node kill it (SIGKILL) and start it again within 10 seconds", n.pid, programOf(n.pid))
+	}
+	if err := endProcess(n.pidfd, unix.SIGKILL); err != nil {
+		return before, err
+	}
+	if !startedByUp {
+		return before, awaitRestart(ctx, paths)
+	}
+	return before, n.replace(ctx, paths, before.State == string(swarm.LocalNodeStateInactive))
+}
+
+// A runningNode is the process of a running node, with the information that is needed
+// to start it again.
+type runningNode struct {
+	pid, pidfd int
+	exe        *os.File // its program, even if the file was replaced
+	args, env  []string
+}
+
+// findNode returns the node that runs in these directories. The error wraps
+// [os.ErrNotExist] if there is none.
+func findNode(paths statedir.Paths) (*runningNode, error) {
+	pidfd, pid, err := paths.Holder()
+	if err != nil {
+		return nil, err
+	}
+	n := &runningNode{pid: pid, pidfd: pidfd}
+	n.args, err = n.strings("cmdline")
+	if err == nil {
+		n.env, err = n.strings("environ")
+	}
+	if err == nil {
+		n.exe, err = os.Open(n.file("exe"))
+	}
+	if err != nil || len(n.args) == 0 {
+		n.close()
+		return nil, fmt.Errorf("the node's process cannot be examined: %w", err)
+	}
+	return n, nil
+}
+
+func (n *runningNode) close() {
+	_ = unix.Close(n.pidfd)
+	_ = n.exe.Close() // nil is an error only
+}
+
+func (n *runningNode) file(name string) string { return fmt.Sprintf("/proc/%d/%s", n.pid, name) }
+
+// strings reads a file of /proc with strings that end with NUL.
+func (n *runningNode) strings(name string) ([]string, error) {
+	text, err := os.ReadFile(n.file(name))
+	return strings.Split(string(bytes.TrimSuffix(text, []byte{0})), "\x00"), err
+}
+
+func (n *runningNode) variable(name string) string {
+	for _, v := range n.env {
+		if value, ok := strings.CutPrefix(v, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// replace starts this program in place of the killed node. If that fails, it starts
+// the node's previous program.
+func (n *runningNode) replace(ctx context.Context, paths statedir.Paths, outside bool) error {
+	err := startCommand(ctx, n.restartCommand(ownProgram(), paths, outside), paths)
+	if err == nil {
+		return nil
+	}
+	previous := n.restartCommand(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths, outside)
+	if wrong := startCommand(context.WithoutCancel(ctx), previous, paths); wrong != nil {
+		return fmt.Errorf("%w\nThe previous version does not start either: %w", err, wrong)
+	}
+	return fmt.Errorf("%w\nThe previous version runs again", err)
+}
+
+// restartCommand returns the node's command line for another program.
+func (n *runningNode) restartCommand(program string, paths statedir.Paths, outside bool) *exec.Cmd {
+	args := slices.Clone(n.args[1:])
+	// The directory may be relative to a working directory that this process does not
+	// know.
+	if paths.RuntimeDir == filepath.Join(paths.StateDir, "run") {
+		args = append(args, "--state-dir="+paths.StateDir)
+	}
+	cmd := exec.Command(program, args...)
+	cmd.Args[0] = n.args[0]
+	cmd.Env = slices.DeleteFunc(slices.Clone(n.env), func(v string) bool {
+		return strings.HasPrefix(v, ReadyEnv+"=") || strings.HasPrefix(v, OutsideEnv+"=")
+	})
+	if outside {
+		cmd.Env = append(cmd.Env, OutsideEnv+"=1")
+	}
+	// The first release leaves a token that was an argument in the variable for users.
+	if token := n.variable(tokenarg.Env); token != "" && n.variable(tokenarg.MovedEnv) == "" {
+		cmd.Env = append(cmd.Env, tokenarg.MovedEnv+"="+token)
+	}
+	if dir := n.variable("PWD"); dir != "" {
+		if info, err := os.Stat(dir); err == nil && info.IsDir() {
+			cmd.Dir = dir
+		}
+	}
+	return cmd
+}
+
+// awaitRestart waits until systemd has restarted the killed node, as after a crash.
+func awaitRestart(ctx context.Context, paths statedir.Paths) error {
+	ctx, cancel := context.WithTimeout(ctx, restartTimeout)
+	defer cancel()
+	for {
+		_, err := Status(ctx, paths)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(restartInterval):
+		case <-ctx.Done():
+			return fmt.Errorf("systemd has not started the node again within %v: see \"systemctl --user status ovnd\"", restartTimeout)
+		}
+	}
+}
+
+// programOf returns the path of a process's program.
+func programOf(pid int) string {
+	path, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))
+	if err != nil {
+		return "unknown"
+	}
+	return strings.TrimSuffix(path, " (deleted)")
+}
+
+// OtherProgram returns the path of a process's program, or "" if that is this program or unknown.
+func OtherProgram(pid int) string {
+	exe := fmt.Sprintf("/proc/%d/exe", pid)
+	if _, err := os.Stat(exe); err != nil || statedir.SameFile(exe, ownProgram()) {
+		return ""
+	}
+	return programOf(pid)
+}
+
+// Restarter returns a function that replaces this process by a new one with the
+// same command line, environment, directory and join token. Call it before anything
+// changes them.
+func Restarter(joinToken string) func() error {
+	dir, wrong := os.Getwd()
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, ReadyEnv+"=") })
+	if joinToken != "" {
+		env = append(env, tokenarg.MovedEnv+"="+joinToken)
+	}
+	return func() error {
+		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
+			return err
+		}
+		return syscall.Exec(ownProgram(), os.Args, env)
+	}
+}
