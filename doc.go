@@ -3,23 +3,26 @@
 //
 // # Layers
 //
-// Imports point down. docs/imports.txt has every permitted import, and a test holds it.
+// Imports point down, also between the directories of the root and of internal/. docs/imports.txt has
+// every permitted import, and tests hold both.
 //
-//	commands       cmd/ovnd, doctor, bench
+//	commands       cmd/ovnd with a package for each group of commands, doctor, bench
 //	node           node, which starts and connects its parts: node/overlay, node/workload, …
-//	control plane  cluster (SwarmKit), discovery (NetworkDB), api (Docker's API)
-//	guests         ovnet, internal/guest/daemon, internal/endpoint, internal/guest, internal/guest/wire
+//	guests         ovnet, internal/guest: the client, its daemon, the manager's gateway, their wire
+//	endpoint       internal/endpoint: dial, listen, resolve, ping and expose without an interface
+//	control plane  cluster (SwarmKit), discovery (NetworkDB, DNS), api (Docker's API)
 //	tasks          sandbox, image, containerfs, plugin
-//	packets        dataplane, netstack (gVisor), nat, crypto, encap
-//	model          internal/model
+//	packets        dataplane, netstack and internal/stacklink (gVisor), nat, crypto
+//	model          api/types, internal/model, internal/model/directory (the snapshots), encap
+//	helpers        internal/disk, internal/netutil, internal/backoff, …
 //
 // # Where to start reading
 //
 //	a packet from a task to the wire      dataplane/out.go
 //	a packet from the wire to a task      dataplane/in.go
-//	a name, and a connection to a VIP     discovery/resolver/answer.go, dataplane/vip
+//	a name, and a connection to a VIP     discovery/resolver/lookup.go, dataplane/vip
 //	a path through NAT                    nat/doc.go
-//	a guest's connection to a service     internal/endpoint/dial.go, internal/guest/wire/doc.go
+//	a proxy's or a guest's connection     internal/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
 //	how a task starts                     node/workload/start.go
 //

@@ -3,6 +3,7 @@ package node
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +18,7 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/moby/v2/daemon/libnetwork/": "cluster discovery discovery/internal/netdb",
 	"github.com/moby/moby/v2/daemon/cluster/":    "cluster",
 	"github.com/moby/moby/v2/daemon/server":      "api cluster internal/apicore internal/guest/daemon node",
-	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/apicore internal/model node",
+	"github.com/moby/moby/api/":                  "api api/client api/types cluster cmd/ovnd internal/apicore internal/guest/gateway internal/model node",
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",
@@ -67,6 +68,56 @@ func TestImportsPointDown(t *testing.T) {
 		pkg := strings.TrimPrefix(fields[0], module)
 		for _, imported := range fields[1:] {
 			checkEdge(t, policy, pkg, imported)
+		}
+	}
+}
+
+// treeOf returns the part of the tree that a package is in: a directory of the root or of internal/.
+// The API's types are a part of their own, below the API's server.
+func treeOf(pkg string) string {
+	parts := strings.Split(pkg, "/")
+	if parts[0] == "internal" || pkg == "api/types" {
+		return parts[0] + "/" + parts[1]
+	}
+	return parts[0]
+}
+
+// TestTreesAreLayers: no part of the tree imports one that imports it, directly or through others.
+func TestTreesAreLayers(t *testing.T) {
+	below := make(map[string][]string)
+	for pkg, imports := range mayImport(t) {
+		for _, imported := range imports {
+			if from, to := treeOf(pkg), treeOf(imported); from != to && !slices.Contains(below[from], to) {
+				below[from] = append(below[from], to)
+			}
+		}
+	}
+	done := make(map[string]bool)
+	var visit func(path []string, tree string)
+	visit = func(path []string, tree string) {
+		if i := slices.Index(path, tree); i >= 0 {
+			t.Fatalf("imports point both ways: %s -> %s", strings.Join(path[i:], " -> "), tree)
+		}
+		if done[tree] {
+			return
+		}
+		for _, next := range below[tree] {
+			visit(append(path, tree), next)
+		}
+		done[tree] = true
+	}
+	for tree := range below {
+		visit(nil, tree)
+	}
+}
+
+func TestPackagesStaySmall(t *testing.T) {
+	const maxFiles = 60 // without tests
+	for pkg := range mayImport(t) {
+		files, _ := filepath.Glob(filepath.Join("..", pkg, "*.go")) // the pattern is valid
+		files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
+		if len(files) > maxFiles {
+			t.Errorf("%s has %d files: divide it", pkg, len(files))
 		}
 	}
 }

@@ -34,8 +34,8 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test -short ./encap ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/endpoint/userstack ./internal/endpoint
-          ./internal/endpoint/sessions ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd/internal/background
+          go test -short ./encap ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
+          ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:
