@@ -19,7 +19,7 @@ func TestFields(t *testing.T) {
 		moved *moved
 		byID  map[int]*head
 		count uint32
-	}{[]*longer{{7, 8}}, &moved{1, 2}, nil, 3}
+	}{[]*longer{{a: 7, added: 8}}, &moved{added: 1, a: 2}, nil, 3}
 
 	var list []*head
 	var count *uint32
