@@ -23,7 +23,7 @@ func (c *Client) Send(frames [][]byte) {
 	}
 	for _, frame := range frames {
 		if dropped := c.held.add(frame); dropped != nil {
-			c.counters.Drop(wire.DropDisconnected, wire.WirePackets(dropped))
+			c.counters.Drop(wire.DropDisconnected, wire.CountPackets(dropped))
 		}
 	}
 	signal(c.retry)

@@ -55,8 +55,8 @@ func planOf(frame []byte) (plan pkt.Plan, ok bool) {
 	return plan, err == nil
 }
 
-// WirePackets returns the number of wire packets that a frame stands for.
-func WirePackets(frame []byte) int {
+// CountPackets returns the number of wire packets that a frame stands for.
+func CountPackets(frame []byte) int {
 	plan, _ := planOf(frame)
 	return max(plan.Count(), 1)
 }
