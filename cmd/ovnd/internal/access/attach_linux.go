@@ -34,6 +34,7 @@ type attachFlags struct {
 	detach bool
 }
 
+// NewAttachCommand returns `attach`.
 func NewAttachCommand(c *cli.CLI) *cobra.Command {
 	var f attachFlags
 	cmd := &cobra.Command{

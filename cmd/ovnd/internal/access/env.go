@@ -39,6 +39,7 @@ func defaultShell() shell {
 	return shells["sh"]
 }
 
+// NewEnvCommand returns `env`.
 func NewEnvCommand(c *cli.CLI) *cobra.Command {
 	var unset bool
 	var shellName string

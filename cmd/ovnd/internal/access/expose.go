@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewExposeCommand returns `expose`.
 func NewExposeCommand(c *cli.CLI) *cobra.Command {
 	req := types.ExposeRequest{}
 	cmd := &cobra.Command{

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewForwardCommand returns `forward`.
 func NewForwardCommand(c *cli.CLI) *cobra.Command {
 	var shared types.ForwardRequest
 	cmd := &cobra.Command{

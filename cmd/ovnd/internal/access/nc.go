@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewNcCommand returns `nc`.
 func NewNcCommand(c *cli.CLI) *cobra.Command {
 	req := types.ConnectRequest{}
 	cmd := &cobra.Command{

@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -11,10 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewPingCommand returns `ping`.
 func NewPingCommand(c *cli.CLI) *cobra.Command {
 	var req types.PingRequest
 	var asJSON bool
@@ -28,14 +31,9 @@ answers.`,
 		Example: `  ovnd ping web
   ovnd ping --network my_net 10.0.1.5`,
 		Args: cli.OneArg,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			api, err := c.API()
-			if err != nil {
-				return err
-			}
-			defer api.Close()
+		RunE: c.WithAPI(func(ctx context.Context, api *ovnd.Client, args []string) error {
 			req.Name = args[0]
-			p, err := api.Ping(cmd.Context(), req)
+			p, err := api.Ping(ctx, req)
 			if err != nil {
 				return err
 			}
@@ -50,7 +48,7 @@ answers.`,
 				}
 			}
 			return cli.Exit(cli.ExitFailed, "")
-		},
+		}),
 	}
 	cmd.Flags().StringVar(&req.Network, "network", "", "Network on which to look for NAME (default one of the node's that has it)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")

@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
+// NewPluginCommand returns `plugin`.
 func NewPluginCommand(c *cli.CLI) *cobra.Command {
 	install := &cobra.Command{
 		Use:   "install ENGINE",

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewProxyCommand returns `proxy`.
 func NewProxyCommand(c *cli.CLI) *cobra.Command {
 	req := types.ProxyRequest{}
 	cmd := &cobra.Command{

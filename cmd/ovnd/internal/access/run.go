@@ -38,6 +38,7 @@ func addDockerSwitches(flags *pflag.FlagSet) {
 	}
 }
 
+// NewRunCommand returns `run`.
 func NewRunCommand(c *cli.CLI) *cobra.Command {
 	f := runFlags{env: opts.NewListOpts(opts.ValidateEnv)}
 	cmd := &cobra.Command{

@@ -56,8 +56,7 @@ func existingNetworks(ctx context.Context, api *ovnd.Client, invited []string) [
 func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob, spec sandbox.Spec) (code int, err error) {
 	defer func() {
 		if err != nil && code == cli.ExitOwnFailure {
-			// Return the addresses now. If this fails, the node takes them back after a timeout.
-			_ = api.Release(ctx, types.ReleaseRequest{ID: spec.ID, Token: spec.Token})
+			release(ctx, api, spec)
 		}
 	}()
 	if f.replace != "" {

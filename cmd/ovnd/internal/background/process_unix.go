@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"syscall"
 
@@ -18,7 +19,11 @@ import (
 // closeInheritedFiles keeps child processes from inheriting files that the shell
 // left open: a node outlives its shell, and its tasks are other people's programs.
 func closeInheritedFiles() error {
-	dir, err := os.Open(openFilesDir)
+	openFiles := "/dev/fd"
+	if runtime.GOOS == "linux" {
+		openFiles = "/proc/self/fd" // a container may lack the link
+	}
+	dir, err := os.Open(openFiles)
 	if err != nil {
 		return fmt.Errorf("list open files: %w", err)
 	}

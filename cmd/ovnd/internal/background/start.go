@@ -61,7 +61,7 @@ func (r *reporter) send(report startReport) {
 // session of its own, and returns when that node is ready. If the node fails to
 // start, or if ctx ends, nothing is left running.
 func Start(ctx context.Context, args []string, joinToken string, paths statedir.Paths) error {
-	child := exec.Command(ownProgram())
+	child := exec.Command(tokenarg.OwnProgram())
 	child.Args, _ = tokenarg.Remove(append(append([]string{os.Args[0]}, args...), "--foreground"))
 	child.Env = os.Environ()
 	if joinToken != "" {

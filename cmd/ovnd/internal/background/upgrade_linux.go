@@ -118,7 +118,7 @@ func (n *runningNode) variable(name string) string {
 // replace starts this program in place of the killed node. If that fails, it starts
 // the node's previous program.
 func (n *runningNode) replace(ctx context.Context, paths statedir.Paths, outside bool) error {
-	err := startCommand(ctx, n.restartCommand(ownProgram(), paths, outside), paths)
+	err := startCommand(ctx, n.restartCommand(tokenarg.OwnProgram(), paths, outside), paths)
 	if err == nil {
 		return nil
 	}
@@ -186,7 +186,7 @@ func programOf(pid int) string {
 // OtherProgram returns the path of a process's program, or "" if that is this program or unknown.
 func OtherProgram(pid int) string {
 	exe := fmt.Sprintf("/proc/%d/exe", pid)
-	if _, err := os.Stat(exe); err != nil || statedir.SameFile(exe, ownProgram()) {
+	if _, err := os.Stat(exe); err != nil || statedir.SameFile(exe, tokenarg.OwnProgram()) {
 		return ""
 	}
 	return programOf(pid)
@@ -205,6 +205,6 @@ func Restarter(joinToken string) func() error {
 		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
 			return err
 		}
-		return syscall.Exec(ownProgram(), os.Args, env)
+		return syscall.Exec(tokenarg.OwnProgram(), os.Args, env)
 	}
 }

@@ -34,6 +34,7 @@ func (c *CLI) Paths() (statedir.Paths, error) {
 	return statedir.Resolve(dir)
 }
 
+// StateDirOrEnv returns the state directory that the user named, or "".
 func (c *CLI) StateDirOrEnv() string {
 	return expandHome(cmp.Or(c.StateDir, os.Getenv("OVND_STATE_DIR")))
 }

@@ -45,6 +45,7 @@ func (c *CLI) Docker() (*client.Client, error) {
 	return NewDockerClient(host)
 }
 
+// NewDockerClient returns a client for the Docker part of the API at host.
 func NewDockerClient(host string) (*client.Client, error) {
 	version, _, _ := buildinfo.Read()
 	options := []client.Opt{client.WithHost(host)}
@@ -93,6 +94,7 @@ func (c *CLI) API() (*ovnd.Client, error) {
 	return NewClient(host)
 }
 
+// NewClient returns a client for ovnd's own part of the API at host.
 func NewClient(host string) (*ovnd.Client, error) {
 	if !IsSSH(host) {
 		return ovnd.New(host)

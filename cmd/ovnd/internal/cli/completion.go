@@ -16,19 +16,7 @@ func (c *CLI) CompleteNetworks(cmd *cobra.Command, _ []string, _ string) ([]cobr
 	if g := c.guestStatus(cmd.Context()); g != nil {
 		return g.Networks, cobra.ShellCompDirectiveNoFileComp
 	}
-	api, err := c.Docker()
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveError
-	}
-	list, err := api.NetworkList(cmd.Context(), client.NetworkListOptions{})
-	if err != nil {
-		return nil, cobra.ShellCompDirectiveError
-	}
-	var names []cobra.Completion
-	for _, n := range list.Items {
-		names = append(names, n.Name)
-	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+	return completions(c.networkNames(cmd.Context()))
 }
 
 // CompleteServices returns the names of a manager's services, or of those that a guest may replace.
@@ -36,19 +24,40 @@ func (c *CLI) CompleteServices(cmd *cobra.Command, _ []string, _ string) ([]cobr
 	if g := c.guestStatus(cmd.Context()); g != nil {
 		return g.Replace, cobra.ShellCompDirectiveNoFileComp
 	}
+	return completions(c.serviceNames(cmd.Context()))
+}
+
+func completions(names []string, err error) ([]cobra.Completion, cobra.ShellCompDirective) {
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	return names, cobra.ShellCompDirectiveNoFileComp
+}
+
+func (c *CLI) networkNames(ctx context.Context) (names []string, err error) {
 	api, err := c.Docker()
 	if err != nil {
-		return nil, cobra.ShellCompDirectiveError
+		return nil, err
 	}
-	list, err := api.ServiceList(cmd.Context(), client.ServiceListOptions{})
+	defer api.Close() //nolint:errcheck // nothing was written
+	list, err := api.NetworkList(ctx, client.NetworkListOptions{})
+	for _, n := range list.Items {
+		names = append(names, n.Name)
+	}
+	return names, err
+}
+
+func (c *CLI) serviceNames(ctx context.Context) (names []string, err error) {
+	api, err := c.Docker()
 	if err != nil {
-		return nil, cobra.ShellCompDirectiveError
+		return nil, err
 	}
-	var names []cobra.Completion
+	defer api.Close() //nolint:errcheck // nothing was written
+	list, err := api.ServiceList(ctx, client.ServiceListOptions{})
 	for _, s := range list.Items {
 		names = append(names, s.Spec.Name)
 	}
-	return names, cobra.ShellCompDirectiveNoFileComp
+	return names, err
 }
 
 // CompleteReachable returns the names of the services that this machine can reach.
@@ -69,11 +78,8 @@ func (c *CLI) CompleteByAPI(list func(context.Context, *ovnd.Client) ([]string, 
 		}
 		defer api.Close()
 		names, err := list(cmd.Context(), api)
-		if err != nil {
-			return nil, cobra.ShellCompDirectiveError
-		}
 		slices.Sort(names)
-		return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return slices.Contains(args, name) }), cobra.ShellCompDirectiveNoFileComp
+		return completions(slices.DeleteFunc(slices.Compact(names), func(name string) bool { return slices.Contains(args, name) }), err)
 	}
 }
 
@@ -93,6 +99,7 @@ func CompleteValues(cmd *cobra.Command, flag string, values ...cobra.Completion)
 	_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 }
 
+// ServiceNames returns the names and aliases of services.
 func ServiceNames(services []types.ReachableService) (names []string) {
 	for _, s := range services {
 		names = append(append(names, s.Name), s.Aliases...)

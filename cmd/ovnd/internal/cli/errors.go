@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 // Exit codes, as Docker's.
 const (
 	ExitFailed        = 1
-	ExitBadFormat     = 64  // the template of --format is wrong
+	exitBadFormat     = 64  // the template of --format is wrong
 	ExitNotExecutable = 126 // `run` cannot execute its command
 	ExitNotFound      = 127 // `run` did not find its command
 	ExitOwnFailure    = 125 // a flag is wrong, or `run` failed before its command started
@@ -85,28 +86,15 @@ func (c *CLI) SuggestName(ctx context.Context, message string) string {
 	if found == nil || strings.Contains(message, "Did you mean ") {
 		return ""
 	}
-	api, err := c.Docker()
-	if err != nil {
-		return ""
-	}
-	defer api.Close() //nolint:errcheck // nothing was written
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	// On an error there is nothing to suggest.
-	var names []string
+	list := c.serviceNames
 	if found[1] == "network" {
-		list, _ := api.NetworkList(ctx, client.NetworkListOptions{})
-		for _, n := range list.Items {
-			if n.Name == found[2] { // not found among the swarm's
-				return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", n.Name)
-			}
-			names = append(names, n.Name)
-		}
-	} else {
-		list, _ := api.ServiceList(ctx, client.ServiceListOptions{})
-		for _, s := range list.Items {
-			names = append(names, s.Spec.Name)
-		}
+		list = c.networkNames
+	}
+	names, _ := list(ctx)                                          // on an error there is nothing to suggest
+	if found[1] == "network" && slices.Contains(names, found[2]) { // not found among the swarm's
+		return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", found[2])
 	}
 	return Suggest(found[2]+found[4], "", names)
 }

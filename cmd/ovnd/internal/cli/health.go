@@ -59,6 +59,7 @@ func (c *CLI) Warn(warnings []string) {
 	}
 }
 
+// Status asks the node or guest at host for its status.
 func Status(ctx context.Context, host string) (types.Status, error) {
 	api, err := NewClient(host)
 	if err != nil {
@@ -68,6 +69,7 @@ func Status(ctx context.Context, host string) (types.Status, error) {
 	return background.StatusOf(ctx, api)
 }
 
+// Describe returns a node's or guest's name and role, as part of a sentence.
 func Describe(s types.Status) string {
 	switch {
 	case s.State == string(swarm.LocalNodeStateLocked):

@@ -24,6 +24,7 @@ type TokenSource struct {
 	Value, File string
 }
 
+// Add defines the flag for the token, and the one for its file.
 func (s *TokenSource) Add(flags *pflag.FlagSet, name, usage, fileName string) {
 	s.Flag = "--" + name
 	flags.StringVar(&s.Value, name, "", usage)

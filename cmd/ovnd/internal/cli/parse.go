@@ -45,6 +45,7 @@ func ParsePort(s string) (uint16, error) {
 	return uint16(n), nil
 }
 
+// IsImageReference reports whether name is a valid reference to an image.
 func IsImageReference(name string) bool {
 	_, err := reference.ParseNormalizedNamed(name)
 	return err == nil

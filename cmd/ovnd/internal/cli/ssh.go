@@ -17,6 +17,7 @@ import (
 // the directories in which users without root install programs.
 var remoteProgram = []string{"sh", "-c", `PATH="$PATH:$HOME/.local/bin:$HOME/bin:$HOME/go/bin" exec ovnd "$@"`, "ovnd"}
 
+// IsSSH reports whether an API address leads to another machine by SSH.
 func IsSSH(host string) bool { return strings.HasPrefix(host, "ssh://") }
 
 // Remote reports whether the command goes to another machine.

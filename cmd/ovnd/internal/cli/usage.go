@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -95,6 +96,7 @@ func meantBy(root *cobra.Command, name string) (paths []string) {
 	return paths
 }
 
+// TerminalWidth returns the columns that output may use.
 func TerminalWidth() int {
 	width, _, err := term.GetSize(int(os.Stdout.Fd()))
 	if err != nil || width == 0 {
@@ -239,25 +241,23 @@ func knownSubcommand(cmd *cobra.Command, args []string) error {
 		cmd.Root().Name(), cmd.CommandPath(), args[0], hint, usage, cmd.CommandPath())
 }
 
-func NoArgs(cmd *cobra.Command, args []string) error {
-	if len(args) == 0 {
-		return nil
-	}
-	return UsageError(cmd, "accepts no arguments", "Run")
-}
+// Checks of the number of arguments, with Docker's messages.
+var (
+	NoArgs   = argCount(0, 0, "accepts no arguments", "Run")
+	OneArg   = argCount(1, 1, "requires 1 argument", "Run")
+	TwoArgs  = argCount(2, 2, "requires 2 arguments", "Run")
+	SomeArgs = argCount(1, math.MaxInt, "requires at least 1 argument", "See")
+	// OptionalArg accepts one argument or none.
+	OptionalArg = argCount(0, 1, "requires at most 1 argument", "Run")
+)
 
-func OneArg(cmd *cobra.Command, args []string) error {
-	if len(args) == 1 {
+func argCount(least, most int, mistake, hint string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) < least || len(args) > most {
+			return UsageError(cmd, mistake, hint)
+		}
 		return nil
 	}
-	return UsageError(cmd, "requires 1 argument", "Run")
-}
-
-func SomeArgs(cmd *cobra.Command, args []string) error {
-	if len(args) > 0 {
-		return nil
-	}
-	return UsageError(cmd, "requires at least 1 argument", "See")
 }
 
 // UsageError words a usage error as Docker does: its hints begin with Run or See.
@@ -266,19 +266,14 @@ func UsageError(cmd *cobra.Command, mistake, hint string) error {
 		cmd.Root().Name(), cmd.CommandPath(), mistake, cmd.UseLine(), hint, cmd.CommandPath())
 }
 
+// InspectFormatHelp is the help text of --format for a single object.
 const InspectFormatHelp = `Format output using a custom template:
 'json':             Print in JSON format
 'TEMPLATE':         Print output using the given Go template.
 Refer to https://docs.docker.com/go/formatting/ for more information about formatting output with templates`
 
+// Find returns a subcommand, which must exist.
 func Find(group *cobra.Command, name string) *cobra.Command {
 	i := slices.IndexFunc(group.Commands(), func(cmd *cobra.Command) bool { return cmd.Name() == name })
 	return group.Commands()[i]
-}
-
-func TwoArgs(cmd *cobra.Command, args []string) error {
-	if len(args) == 2 {
-		return nil
-	}
-	return UsageError(cmd, "requires 2 arguments", "Run")
 }

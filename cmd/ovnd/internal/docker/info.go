@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/docker/cli/cli/command/formatter"
-	"github.com/docker/cli/templates"
 	units "github.com/docker/go-units"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/api/types/system"
@@ -23,6 +21,7 @@ type infoData struct {
 	ClientInfo clientVersion
 }
 
+// NewInfoCommand returns `info`.
 func NewInfoCommand(c *cli.CLI) *cobra.Command {
 	var format string
 	cmd := &cobra.Command{
@@ -55,12 +54,9 @@ func NewInfoCommand(c *cli.CLI) *cobra.Command {
 }
 
 func formatInfo(w io.Writer, data infoData, format string) error {
-	if format == formatter.JSONFormatKey {
-		format = formatter.JSONFormat
-	}
-	tmpl, err := templates.Parse(format)
+	tmpl, err := cli.ParseFormat(format)
 	if err != nil {
-		return cli.Exit(cli.ExitBadFormat, "template parsing error: "+err.Error())
+		return err
 	}
 	err = tmpl.Execute(w, data)
 	fmt.Fprintln(w)

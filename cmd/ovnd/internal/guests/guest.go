@@ -42,17 +42,14 @@ func guestRow(g types.Guest) map[string]string {
 	if g.State == types.GuestEnded {
 		status, expires = fmt.Sprintf("ended %s: %s", cli.Relative(g.EndedAt), g.EndReason), "-"
 	}
-	addrs := make([]string, len(g.Addresses))
-	for i, a := range g.Addresses {
-		addrs[i] = a.String()
-	}
 	return row{
 		"ID": formatter.TruncateID(g.ID), "Name": g.Name, "Invitation": g.Invitation, "Networks": strings.Join(g.Networks, ","),
 		"From": g.From.String(), "Expires": expires, "Status": status, "State": g.State, "Joined": cli.Relative(g.JoinedAt),
-		"Manager": g.Manager, "Addresses": strings.Join(addrs, ","), "OS": g.OS, "Version": g.Version, "EndReason": g.EndReason,
+		"Manager": g.Manager, "Addresses": cli.Join(g.Addresses, ","), "OS": g.OS, "Version": g.Version, "EndReason": g.EndReason,
 	}
 }
 
+// NewGuestCommand returns `guest`.
 func NewGuestCommand(c *cli.CLI) *cobra.Command {
 	cmd := cli.NewGroup("guest", "Manage the machines that have joined by an invitation",
 		guests.newInspectCommand(c),

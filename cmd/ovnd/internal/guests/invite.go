@@ -53,6 +53,7 @@ var invitations = objectKind[types.Invitation]{
 	},
 }
 
+// NewInviteCommand returns `invite`.
 func NewInviteCommand(c *cli.CLI) *cobra.Command {
 	cmd := cli.NewGroup("invite", "Let laptops and CI jobs use networks as guests",
 		newInviteCreateCommand(c),

@@ -1,7 +1,6 @@
 package lifecycle
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 
@@ -14,10 +13,7 @@ import (
 // failed.
 func writeReport(c *cli.CLI, report doctor.Report, subject string, asJSON bool) (err error) {
 	if asJSON {
-		enc := json.NewEncoder(c.Out)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		err = enc.Encode(report)
+		err = cli.PrintJSON(c.Out, report)
 	} else {
 		err = printReport(c.Out, report, subject)
 	}

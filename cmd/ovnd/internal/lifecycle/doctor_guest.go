@@ -23,6 +23,7 @@ import (
 // managerTimeout limits doctor's connection to a manager.
 const managerTimeout = 3 * time.Second
 
+// NewGuestDoctorCommand returns `doctor` for macOS and Windows.
 func NewGuestDoctorCommand(c *cli.CLI) *cobra.Command {
 	var managers []string
 	var asJSON bool

@@ -29,6 +29,7 @@ type doctorFlags struct {
 	asJSON    bool
 }
 
+// NewDoctorCommand returns `doctor`.
 func NewDoctorCommand(c *cli.CLI) *cobra.Command {
 	var f doctorFlags
 	cmd := &cobra.Command{

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewDownCommand returns `down`.
 func NewDownCommand(c *cli.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",

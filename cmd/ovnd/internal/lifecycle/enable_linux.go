@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewEnableCommand returns `enable`.
 func NewEnableCommand(c *cli.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:     "enable",
@@ -29,6 +30,7 @@ of its last start and of the file that "ovnd config init" writes.`,
 	}
 }
 
+// NewDisableCommand returns `disable`.
 func NewDisableCommand(c *cli.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:     "disable",

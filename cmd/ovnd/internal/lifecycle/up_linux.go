@@ -44,6 +44,7 @@ type upFlags struct {
 	resources                   []string
 }
 
+// NewUpCommand returns `up`.
 func NewUpCommand(c *cli.CLI) *cobra.Command {
 	f := upFlags{labels: opts.NewListOpts(opts.ValidateLabel)}
 	cmd := &cobra.Command{

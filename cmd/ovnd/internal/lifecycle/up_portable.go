@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/daemon"
 )
 
+// NewGuestUpCommand returns `up` for macOS and Windows.
 func NewGuestUpCommand(c *cli.CLI) *cobra.Command {
 	var f guestFlags
 	cmd := &cobra.Command{
@@ -31,12 +32,7 @@ Each option can also come from the environment, as OVND_PROXY, or from a file: s
 forgets.`,
 		Example: `  ovnd up --join OVNDINV-1-...
   ovnd up --join-token-file invitation.txt --proxy 1080 swarm.example.com`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 1 {
-				return cli.UsageError(cmd, "requires at most 1 argument", "Run")
-			}
-			return nil
-		},
+		Args: cli.OptionalArg,
 		RunE: f.runE(c, f.up),
 	}
 	f.add(cmd.Flags(), "Join as a guest with this invitation")
@@ -89,6 +85,7 @@ func (f *guestFlags) dnsAddr() (netip.AddrPort, error) {
 	return withDNSPort(at), nil
 }
 
+// NewGuestDownCommand returns `down` for macOS and Windows.
 func NewGuestDownCommand(c *cli.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",

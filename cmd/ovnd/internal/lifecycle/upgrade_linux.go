@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewUpgradeCommand returns `upgrade`.
 func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
 	return &cobra.Command{
 		Use:   "upgrade",

@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -9,11 +10,13 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/dataplane/capture"
 )
 
+// NewCaptureCommand returns `capture`.
 func NewCaptureCommand(c *cli.CLI) *cobra.Command {
 	req := types.CaptureRequest{}
 	var file string
@@ -36,7 +39,7 @@ to the network.`,
   ovnd capture my_net tcp port 80 | tcpdump -r -
   ovnd capture --drops -c 10 -w drops.pcapng
   ovnd capture --underlay | tshark -r -`,
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: c.WithAPI(func(ctx context.Context, api *ovnd.Client, args []string) error {
 			if len(args) > 0 {
 				req.Target, req.Filter = args[0], strings.Join(args[1:], " ")
 			}
@@ -49,11 +52,7 @@ to the network.`,
 					return fmt.Errorf("a capture is binary data: write it to a file with --write FILE, or pipe it to \"tcpdump -r -\" or \"wireshark -k -i -\"")
 				}
 			}
-			api, err := c.API()
-			if err != nil {
-				return err
-			}
-			in, err := api.Capture(cmd.Context(), req)
+			in, err := api.Capture(ctx, req)
 			if err != nil {
 				return err
 			}
@@ -66,8 +65,8 @@ to the network.`,
 				defer f.Close() // Copy's writes have no buffer
 				out = f
 			}
-			return copyCapture(c, cmd, out, in, count)
-		},
+			return copyCapture(ctx, c, out, in, count)
+		}),
 	}
 	flags := cmd.Flags()
 	flags.StringVarP(&file, "write", "w", "", "File to write instead of the standard output")
@@ -80,9 +79,9 @@ to the network.`,
 
 // copyCapture copies a capture until it ends or the user interrupts it, and prints the
 // number of packets.
-func copyCapture(c *cli.CLI, cmd *cobra.Command, out io.Writer, in io.Reader, count int) error {
+func copyCapture(ctx context.Context, c *cli.CLI, out io.Writer, in io.Reader, count int) error {
 	packets, lost, err := capture.Copy(out, in, count)
-	if cmd.Context().Err() != nil {
+	if ctx.Err() != nil {
 		err = nil
 	}
 	fmt.Fprintf(c.Err, "%d packets captured, %d missed because there were too many\n", packets, lost)

@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 	"text/tabwriter"
-	"time"
 
 	"github.com/docker/cli/cli/command/formatter"
-	"github.com/docker/cli/templates"
 	units "github.com/docker/go-units"
 	"github.com/spf13/cobra"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
+// NewStatusCommand returns `status`.
 func NewStatusCommand(c *cli.CLI) *cobra.Command {
 	var format string
 	var asJSON bool
@@ -34,9 +34,9 @@ func NewStatusCommand(c *cli.CLI) *cobra.Command {
 			if asJSON {
 				format = formatter.JSONFormatKey
 			}
-			write, err := statusWriter(format)
+			tmpl, err := cli.ParseFormat(format)
 			if err != nil {
-				return cli.Exit(cli.ExitBadFormat, "template parsing error: "+err.Error())
+				return err
 			}
 			api, err := c.API()
 			if err != nil {
@@ -46,36 +46,23 @@ func NewStatusCommand(c *cli.CLI) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if out := cli.OutStream(c.Out); format == "" && out.IsTerminal() {
+			switch out := cli.OutStream(c.Out); {
+			case format == "" && out.IsTerminal():
 				return printFitted(out, s, cli.TerminalWidth())
+			case format == "":
+				return printStatus(c.Out, s)
 			}
-			return write(c.Out, s)
+			if err := tmpl.Execute(c.Out, s); err != nil {
+				return fmt.Errorf("template parsing error: %w", err)
+			}
+			fmt.Fprintln(c.Out)
+			return nil
 		},
 	}
 	cmd.Flags().StringVarP(&format, "format", "f", "", cli.InspectFormatHelp)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")
 	wait.add(cmd)
 	return cmd
-}
-
-func statusWriter(format string) (func(io.Writer, types.Status) error, error) {
-	switch format {
-	case "":
-		return printStatus, nil
-	case formatter.JSONFormatKey:
-		format = formatter.JSONFormat
-	}
-	tmpl, err := templates.Parse(format)
-	if err != nil {
-		return nil, err
-	}
-	return func(w io.Writer, s types.Status) error {
-		if err := tmpl.Execute(w, s); err != nil {
-			return fmt.Errorf("template parsing error: %w", err)
-		}
-		_, err := fmt.Fprintln(w)
-		return err
-	}, nil
 }
 
 // printStatus prints the node, a table for each kind of port and peer, and the packet
@@ -129,18 +116,10 @@ func printNode(w io.Writer, s types.Status) {
 	} else if s.Addresses.Advertise.IsValid() {
 		line("Address", s.Addresses.Advertise)
 	}
-	if s.Addresses.Control.IsValid() {
-		line("Swarm port", s.Addresses.Control.String()+"/tcp")
-	}
-	if s.Addresses.Gossip.IsValid() {
-		line("Gossip port", s.Addresses.Gossip.String()+"/tcp+udp")
-	}
-	if s.Addresses.DataPath.IsValid() {
-		line("Data port", s.Addresses.DataPath.String()+"/udp")
-	}
-	if s.Addresses.DNS.IsValid() {
-		line("DNS", s.Addresses.DNS.String()+"/tcp+udp")
-	}
+	printPort(w, "Swarm port", s.Addresses.Control, "tcp")
+	printPort(w, "Gossip port", s.Addresses.Gossip, "tcp+udp")
+	printPort(w, "Data port", s.Addresses.DataPath, "udp")
+	printPort(w, "DNS", s.Addresses.DNS, "tcp+udp")
 	if len(s.Managers) > 0 {
 		line("Managers", strings.Join(s.Managers, ", "))
 	}
@@ -151,30 +130,40 @@ func printNode(w io.Writer, s types.Status) {
 	printTUN(w, s.TUN)
 }
 
+func printPort(w io.Writer, label string, at netip.AddrPort, protocols string) {
+	if at.IsValid() {
+		fmt.Fprintf(w, "%s:\t%s/%s\n", label, at, protocols)
+	}
+}
+
+// printHeader begins a table, unless it has no rows.
+func printHeader(w io.Writer, rows int, columns string) {
+	if rows > 0 {
+		fmt.Fprintln(w, "\n"+columns)
+	}
+}
+
+func orDash(addr netip.Addr) string {
+	if !addr.IsValid() {
+		return "-"
+	}
+	return addr.String()
+}
+
 func running(s types.Status) string {
-	return fmt.Sprintf("%s (pid %d, version %s)", strings.ToLower(units.HumanDuration(time.Duration(s.Uptime)*time.Second)), s.PID, s.Version)
+	return fmt.Sprintf("%s (pid %d, version %s)", cli.Seconds(float64(s.Uptime)), s.PID, s.Version)
 }
 
 func printNetworkStates(w io.Writer, networks []types.NetworkState) {
-	if len(networks) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nNETWORK\tID\tVXLAN ID\tMTU\tSUBNET\tENDPOINTS\tHERE\tPEERS\tDROPPED")
+	printHeader(w, len(networks), "NETWORK\tID\tVXLAN ID\tMTU\tSUBNET\tENDPOINTS\tHERE\tPEERS\tDROPPED")
 	for _, n := range networks {
-		var subnets []string
-		for _, p := range n.Subnets {
-			subnets = append(subnets, p.String())
-		}
 		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%d\t%d\t%d\t%d\n", n.Name, formatter.TruncateID(n.ID), n.VNI, n.MTU,
-			strings.Join(subnets, ","), n.Endpoints, n.LocalEndpoints, n.Peers, sum(n.Drops))
+			cli.Join(n.Subnets, ","), n.Endpoints, n.LocalEndpoints, n.Peers, sum(n.Drops))
 	}
 }
 
 func printPeerStates(w io.Writer, peers []types.PeerState) {
-	if len(peers) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nPEER\tADDRESS\tNETWORKS\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
+	printHeader(w, len(peers), "PEER\tADDRESS\tNETWORKS\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
 	for _, p := range peers {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cmp.Or(p.Hostname, p.Name), peerAddress(p), strings.Join(p.Networks, ","), traffic(p.Traffic))
 	}
@@ -192,32 +181,18 @@ func peerAddress(p types.PeerState) string {
 }
 
 func printPortStates(w io.Writer, ports []types.PortState) {
-	if len(ports) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nPORT\tADDRESS\tNETWORK\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
+	printHeader(w, len(ports), "PORT\tADDRESS\tNETWORK\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
 	for _, p := range ports {
-		var addrs []string
-		for _, a := range p.Addresses {
-			addrs = append(addrs, a.String())
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, strings.Join(addrs, ","), p.Network, traffic(p.Traffic))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", p.Name, cli.Join(p.Addresses, ","), p.Network, traffic(p.Traffic))
 	}
 }
 
 func printPublished(w io.Writer, ports []types.PublishedPort) {
-	if len(ports) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nPUBLISHED\tSERVICE\tSTATE")
+	printHeader(w, len(ports), "PUBLISHED\tSERVICE\tSTATE")
 	for _, p := range ports {
-		addrs := make([]string, 0, len(p.Addrs))
-		for _, a := range p.Addrs {
-			addrs = append(addrs, a.String())
-		}
-		state := "open at " + strings.Join(addrs, ", ")
+		state := "open at " + cli.Join(p.Addrs, ", ")
 		if p.At != 0 {
-			state = fmt.Sprintf("open as port %d at %s, until this node may open port %d (see ovnd doctor)", p.At, strings.Join(addrs, ", "), p.Port)
+			state = fmt.Sprintf("open as port %d at %s, until this node may open port %d (see ovnd doctor)", p.At, cli.Join(p.Addrs, ", "), p.Port)
 		}
 		if p.Error != "" {
 			state = "not open: " + p.Error

@@ -31,9 +31,7 @@ func printGuest(w io.Writer, s types.Status) {
 	}
 	line("Running", running(s))
 	line("State", s.StateDir)
-	if s.Addresses.DNS.IsValid() {
-		line("DNS", s.Addresses.DNS.String()+"/tcp+udp")
-	}
+	printPort(w, "DNS", s.Addresses.DNS, "tcp+udp")
 	if !s.TUN.Sandboxes && s.TUN.Reason != "" {
 		line("Programs", "via a proxy: "+s.TUN.Reason)
 	}
@@ -41,16 +39,9 @@ func printGuest(w io.Writer, s types.Status) {
 
 // printReachable prints the services that a guest can reach.
 func printReachable(w io.Writer, services []types.ReachableService) {
-	if len(services) == 0 {
-		return
-	}
-	fmt.Fprintln(w, "\nSERVICE\tALIASES\tNETWORK\tVIP\tPORTS\tTASKS")
+	printHeader(w, len(services), "SERVICE\tALIASES\tNETWORK\tVIP\tPORTS\tTASKS")
 	for _, v := range services {
-		vip := "-"
-		if v.VIP.IsValid() {
-			vip = v.VIP.String()
-		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", v.Name, cmp.Or(strings.Join(v.Aliases, ","), "-"), v.Network, vip,
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\n", v.Name, cmp.Or(strings.Join(v.Aliases, ","), "-"), v.Network, orDash(v.VIP),
 			cmp.Or(strings.Join(v.Ports, ","), "-"), v.Tasks)
 	}
 }

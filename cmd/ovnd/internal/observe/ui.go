@@ -30,6 +30,7 @@ import (
 // maxUIEvents is the number of events on the page.
 const maxUIEvents = 100
 
+// NewUICommand returns `ui`.
 func NewUICommand(c *cli.CLI) *cobra.Command {
 	var port uint16
 	var noBrowser bool

@@ -4,7 +4,6 @@ package tokenarg
 
 import (
 	"os"
-	"runtime"
 	"syscall"
 )
 
@@ -15,22 +14,11 @@ func init() {
 	if token == "" {
 		return
 	}
-	err := execSelf(args, token)
+	err := os.Setenv(MovedEnv, token)
+	if err == nil {
+		err = syscall.Exec(OwnProgram(), args, os.Environ()) // returns only if it fails
+	}
 	_, _ = os.Stderr.WriteString("WARNING: other users of this machine can read the join token in the arguments of this process (" +
 		err.Error() + "): use --join-token-file or " + Env + "\n")
 	_ = os.Unsetenv(MovedEnv)
-}
-
-// execSelf returns only if it fails.
-func execSelf(args []string, token string) (err error) {
-	program := "/proc/self/exe"
-	if runtime.GOOS != "linux" {
-		if program, err = os.Executable(); err != nil {
-			return err
-		}
-	}
-	if err := os.Setenv(MovedEnv, token); err != nil {
-		return err
-	}
-	return syscall.Exec(program, args, os.Environ())
 }

@@ -8,6 +8,7 @@ package tokenarg
 
 import (
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -72,4 +73,15 @@ func TakeEnv(name string) string {
 	v := os.Getenv(name)
 	_ = os.Unsetenv(name) // fails for impossible names only
 	return v
+}
+
+// OwnProgram returns the path of this program. On Linux it is valid also if the file was replaced.
+func OwnProgram() string {
+	if runtime.GOOS == "linux" {
+		return "/proc/self/exe"
+	}
+	if path, err := os.Executable(); err == nil {
+		return path
+	}
+	return os.Args[0]
 }

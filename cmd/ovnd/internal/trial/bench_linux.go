@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
+// NewBenchCommand returns `bench`.
 func NewBenchCommand(c *cli.CLI) *cobra.Command {
 	return cli.NewGroup("bench", "Measure overlay networks on this machine, and compare them with others",
 		newBenchEncapCommand(c),
@@ -45,14 +46,23 @@ func (b *benchRun) addFlags(cmd *cobra.Command, rounds int, window time.Duration
 	b.output.addFlags(cmd)
 }
 
-// inLab runs a benchmark in new namespaces: this program starts itself again there and
-// exits with its status.
-func (b *benchRun) inLab(ctx context.Context, run func(context.Context, bench.Progress) (*report.Report, error)) error {
+// inLab checks cfg and runs its benchmark in new namespaces: this program starts itself again there and
+// exits with its status. progress is that field of cfg.
+func inLab[C any, P interface {
+	*C
+	Check() error
+}](ctx context.Context, b *benchRun, cfg P, progress *bench.Progress, run func(context.Context, C) (*report.Report, error)) error {
+	if err := cfg.Check(); err != nil {
+		return err
+	}
 	if err := b.output.prepare(); err != nil {
 		return err
 	}
 	lab.Enter()
-	return b.here(ctx, run)
+	return b.here(ctx, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+		*progress = p
+		return run(ctx, *cfg)
+	})
 }
 
 // here runs a benchmark and shows its report, even if it is interrupted.
@@ -118,13 +128,7 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.Impairment.Loss, cfg.Impairment.Reorder = loss/100, reorder/100
-			if err := cfg.Check(); err != nil {
-				return err
-			}
-			return run.inLab(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-				cfg.Progress = p
-				return bench.RunPath(ctx, cfg)
-			})
+			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunPath)
 		},
 	}
 	run.addFlags(cmd, 4, 400*time.Millisecond)
@@ -168,13 +172,7 @@ func newBenchVIPCommand(c *cli.CLI) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.MTUs, cfg.Subjects = []int{1500}, bench.VIPSubjects
-			if err := cfg.Check(); err != nil {
-				return err
-			}
-			return run.inLab(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-				cfg.Progress = p
-				return bench.RunVIP(ctx, cfg)
-			})
+			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunVIP)
 		},
 	}
 	run.addFlags(cmd, 5, 500*time.Millisecond)
@@ -193,13 +191,7 @@ func newBenchDNSCommand(c *cli.CLI) *cobra.Command {
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
-			if err := cfg.Check(); err != nil {
-				return err
-			}
-			return run.inLab(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-				cfg.Progress = p
-				return bench.RunDNS(ctx, cfg)
-			})
+			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunDNS)
 		},
 	}
 	run.addFlags(cmd, 5, time.Second)
@@ -216,13 +208,7 @@ func newBenchScaleCommand(c *cli.CLI) *cobra.Command {
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
-			if err := cfg.Check(); err != nil {
-				return err
-			}
-			return run.inLab(cmd.Context(), func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-				cfg.Progress = p
-				return bench.RunScale(ctx, cfg)
-			})
+			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunScale)
 		},
 	}
 	run.addFlags(cmd, 3, 100*time.Millisecond)

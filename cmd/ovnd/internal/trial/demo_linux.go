@@ -2,7 +2,6 @@ package trial
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
+// NewDemoCommand returns `demo`.
 func NewDemoCommand(c *cli.CLI) *cobra.Command {
 	var asJSON, keep, encrypted bool
 	var tun string
@@ -94,10 +94,7 @@ func runDemo(ctx context.Context, c *cli.CLI, cfg demo.Config, asJSON bool) erro
 		return err
 	}
 	if asJSON {
-		enc := json.NewEncoder(c.Out)
-		enc.SetEscapeHTML(false)
-		enc.SetIndent("", "  ")
-		if err := enc.Encode(report); err != nil {
+		if err := cli.PrintJSON(c.Out, report); err != nil {
 			return err
 		}
 	} else if cfg.Keep {
