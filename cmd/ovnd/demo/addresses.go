@@ -37,7 +37,7 @@ func (w *walk) chooseAddresses() error {
 		if addr.As4()[3] != 255 && portsFree(addr) {
 			name := names[len(w.machines)]
 			w.machines = append(w.machines, &machine{
-				name: name, addr: addr, self: w.cfg.Self, readyEnv: w.cfg.ReadyEnv, demoDir: w.dir,
+				name: name, addr: addr, self: w.cfg.Self, demoDir: w.dir,
 				tun: w.cfg.TUN, stateDir: filepath.Join(w.dir, name), logFile: filepath.Join(w.dir, name+".log"),
 			})
 		}

@@ -16,9 +16,6 @@ import (
 type Config struct {
 	// Self is the path of the ovnd program.
 	Self string
-	// ReadyEnv is the environment variable with the number of the descriptor on which
-	// `up --foreground` reports the result of its start.
-	ReadyEnv string
 	// Out receives the steps while they run; nil: no output. Width is its number of
 	// columns; 0: 100.
 	Out   io.Writer

@@ -13,6 +13,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 )
 
 // demoEnv is set to the demo's directory in every process of a demo.
@@ -20,19 +23,15 @@ const demoEnv = "OVND_DEMO"
 
 // A machine is one node with an address of its own, or a guest, which needs none.
 type machine struct {
-	name, self, readyEnv string
-	addr                 netip.Addr
-	demoDir              string
-	tun                  string // of `up`; empty: its default
-	stateDir, logFile    string
+	name, self        string
+	addr              netip.Addr
+	demoDir           string
+	tun               string // of `up`; empty: its default
+	stateDir, logFile string
 
 	process *os.Process
 	ended   chan struct{} // closed when the node's process has
 }
-
-// tokenEnv passes the join token to `ovnd up`: every user can read arguments, only this
-// one the environment.
-const tokenEnv = "OVND_JOIN_TOKEN"
 
 // environment returns the environment for the nodes: that of this process, without
 // variables that select another node or a proxy.
@@ -40,7 +39,7 @@ func (m *machine) environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return strings.HasSuffix(strings.ToUpper(name), "_PROXY") ||
-			slices.Contains([]string{"OVND_HOST", "OVND_STATE_DIR", tokenEnv, m.readyEnv, demoEnv}, name)
+			slices.Contains([]string{"OVND_HOST", "OVND_STATE_DIR", tokenarg.Env, background.ReadyEnv, demoEnv}, name)
 	})
 	return append(env, "OVND_STATE_DIR="+m.stateDir, demoEnv+"="+m.demoDir)
 }
@@ -57,11 +56,6 @@ func (m *machine) upWithToken(ctx context.Context, token string, args ...string)
 		return err
 	}
 	defer log.Close()
-	ours, theirs, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer ours.Close()
 	up := []string{"up", "--foreground", "--hostname", m.name}
 	if m.addr.IsValid() {
 		up = append(up, "--advertise-addr", m.addr.String())
@@ -70,32 +64,26 @@ func (m *machine) upWithToken(ctx context.Context, token string, args ...string)
 		up = append(up, "--tun", m.tun)
 	}
 	cmd := exec.Command(m.self, append(up, args...)...)
-	cmd.Env = append(m.environment(), m.readyEnv+"=3")
+	cmd.Env = m.environment()
 	if token != "" {
-		cmd.Env = append(cmd.Env, tokenEnv+"="+token)
+		cmd.Env = append(cmd.Env, tokenarg.Env+"="+token)
 	}
-	cmd.ExtraFiles = []*os.File{theirs}
-	cmd.Stdout, cmd.Stderr = log, log
 	// In a session of its own the node gets no Ctrl-C: the demo stops its nodes in
 	// order.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	err = cmd.Start()
-	_ = theirs.Close() // so that only the node holds it
+	pipe, err := background.Spawn(cmd, log)
 	if err != nil {
 		return err
 	}
+	defer pipe.Close()
 	m.process, m.ended = cmd.Process, make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // the log has the reason
 		close(m.ended)
 	}()
-	stop := context.AfterFunc(ctx, func() { _ = ours.SetReadDeadline(time.Now()) })
+	stop := context.AfterFunc(ctx, func() { _ = pipe.SetReadDeadline(time.Now()) })
 	defer stop()
-	var report struct {
-		Ready bool
-		Error string
-	}
-	if err := json.NewDecoder(ours).Decode(&report); err != nil {
+	var report background.Report
+	if err := json.NewDecoder(pipe).Decode(&report); err != nil {
 		return errors.Join(ctx.Err(), fmt.Errorf("%s ended before it was ready: %s", m.name, m.lastWords()))
 	}
 	if !report.Ready {

@@ -22,7 +22,7 @@ func testMachine(t *testing.T, kind string) *machine {
 	t.Setenv("OVND_HOST", "unix:///elsewhere.sock")
 	dir := t.TempDir()
 	m := &machine{
-		name: "hsp1", self: "/proc/self/exe", readyEnv: testReadyEnv, addr: netip.MustParseAddr("127.0.0.3"),
+		name: "hsp1", self: "/proc/self/exe", addr: netip.MustParseAddr("127.0.0.3"),
 		demoDir: dir, stateDir: filepath.Join(dir, "hsp1"), logFile: filepath.Join(dir, "hsp1.log"),
 	}
 	t.Cleanup(func() { _ = m.down(0) })
@@ -34,7 +34,7 @@ func TestNodeUpAndDown(t *testing.T) {
 	if err := m.up(t.Context(), "--join", "TOKEN", "127.0.0.2:2377"); err != nil {
 		t.Fatal(err)
 	}
-	const want = "up: up --foreground --hostname hsp1 --advertise-addr 127.0.0.3 --join TOKEN 127.0.0.2:2377"
+	const want = "up: up --foreground --hostname hsp1 --advertise-addr 127.0.0.3 --join (hidden) 127.0.0.2:2377"
 	if got := m.lastWords(); got != want {
 		t.Errorf("command line %q, want %q", got, want)
 	}

@@ -9,12 +9,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 )
 
 // childEnv makes the test binary replace ovnd.
 const childEnv = "OVND_DEMO_TEST_CHILD"
-
-const testReadyEnv = "OVND_DEMO_TEST_READY"
 
 func TestMain(m *testing.M) {
 	if kind := os.Getenv(childEnv); kind != "" {
@@ -44,7 +44,7 @@ func childMain(kind string) {
 		<-stop
 		os.Exit(0)
 	}
-	if os.Getenv(testReadyEnv) != "3" {
+	if os.Getenv(background.ReadyEnv) != "3" {
 		os.Exit(9)
 	}
 	if kind == "stubborn" { // before the demo has noticed that it runs

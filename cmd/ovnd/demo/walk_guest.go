@@ -24,7 +24,7 @@ func (w *walk) inviteGuest(ctx context.Context, s *stepRun) (err error) {
 	}
 	m := w.manager()
 	guest := &machine{
-		name: laptop, self: m.self, readyEnv: m.readyEnv, demoDir: m.demoDir, tun: m.tun,
+		name: laptop, self: m.self, demoDir: m.demoDir, tun: m.tun,
 		stateDir: filepath.Join(w.dir, laptop), logFile: filepath.Join(w.dir, laptop+".log"),
 	}
 	defer func() { err = errors.Join(err, guest.down(changeTimeout)) }()

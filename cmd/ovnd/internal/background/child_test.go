@@ -46,7 +46,7 @@ func childMain(kind string) {
 	}
 	switch kind {
 	case "ready":
-		report.send(startReport{Ready: true})
+		report.send(Report{Ready: true})
 		<-stop
 	case "chatter": // 1¼ times the size limit of the log
 		log := StandardError(pathsOf(os.Stderr))
@@ -54,10 +54,10 @@ func childMain(kind string) {
 			_, _ = log.Write(append(bytes.Repeat([]byte("x"), 1023), '\n'))
 		}
 		fmt.Fprintln(os.Stderr, "the last word")
-		report.send(startReport{Ready: true})
+		report.send(Report{Ready: true})
 		<-stop
 	case "fail":
-		report.send(startReport{Error: "port 4789 is taken"})
+		report.send(Report{Error: "port 4789 is taken"})
 		os.Exit(1)
 	case "die":
 		os.Exit(3)

@@ -41,7 +41,7 @@ func closeInheritedFiles() error {
 	return nil
 }
 
-// startDetached starts a process in a session of its own, and passes it the pipe for its startReport.
+// startDetached starts a process in a session of its own, and passes it the pipe for its Report.
 func startDetached(child *exec.Cmd, report *os.File) error {
 	child.Env = append(child.Env, ReadyEnv+"=3")
 	child.ExtraFiles = []*os.File{report}

@@ -14,7 +14,7 @@ import (
 // closeInheritedFiles does nothing: a child inherits only the handles that it is given.
 func closeInheritedFiles() error { return nil }
 
-// startDetached starts a process without a console, and passes it the pipe for its startReport.
+// startDetached starts a process without a console, and passes it the pipe for its Report.
 func startDetached(child *exec.Cmd, report *os.File) error {
 	handle := windows.Handle(report.Fd())
 	if err := windows.SetHandleInformation(handle, windows.HANDLE_FLAG_INHERIT, windows.HANDLE_FLAG_INHERIT); err != nil {

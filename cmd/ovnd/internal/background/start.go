@@ -17,12 +17,12 @@ import (
 )
 
 // ReadyEnv has the number of the descriptor or handle on which a node in the background
-// reports the result of its start: one line of JSON, a startReport. The end of the
+// reports the result of its start: one line of JSON, a Report. The end of the
 // file without one means that the process died.
 const ReadyEnv = "OVND_READY_FD"
 
-// A startReport is the result of a node's start.
-type startReport struct {
+// A Report is the result of a node's start.
+type Report struct {
 	Ready bool   `json:",omitempty"`
 	Error string `json:",omitempty"`
 }
@@ -47,7 +47,7 @@ func openReport() (*reporter, error) {
 	return &reporter{os.NewFile(uintptr(fd), "ready pipe")}, nil
 }
 
-func (r *reporter) send(report startReport) {
+func (r *reporter) send(report Report) {
 	if r == nil || r.pipe == nil {
 		return
 	}
@@ -80,21 +80,15 @@ func startCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) er
 		return err
 	}
 	defer log.Close() // the child writes to it
-	ours, theirs, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer ours.Close()
-	child.Stdout, child.Stderr = log, log
-	err = startDetached(child, theirs)
-	_ = theirs.Close() // so that only the child holds it
+	pipe, err := Spawn(child, log)
 	if err != nil {
 		return fmt.Errorf("node: %w", err)
 	}
+	defer pipe.Close()
 	stop := context.AfterFunc(ctx, func() { _ = terminate(child.Process) })
 	defer stop()
-	var report startReport
-	if json.NewDecoder(ours).Decode(&report) == nil && report.Ready {
+	var report Report
+	if json.NewDecoder(pipe).Decode(&report) == nil && report.Ready {
 		return child.Process.Release()
 	}
 	// The process state below says how it ended.
@@ -107,6 +101,21 @@ func startCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) er
 	default:
 		return fmt.Errorf("the node ended before it was ready (%v): see %s", child.ProcessState, paths.LogFile)
 	}
+}
+
+// Spawn starts a node in a session of its own, with its output in log. It returns the pipe on which
+// the node sends its [Report]. The caller closes it.
+func Spawn(child *exec.Cmd, log *os.File) (pipe *os.File, err error) {
+	ours, theirs, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	defer theirs.Close() // so that only the child holds it
+	child.Stdout, child.Stderr = log, log
+	if err := startDetached(child, theirs); err != nil {
+		return nil, errors.Join(err, ours.Close())
+	}
+	return ours, nil
 }
 
 // Run runs a node or guest in this process. If `up` started the process in the background, it
@@ -129,11 +138,11 @@ func Run(ctx context.Context, paths statedir.Paths, describe func(types.Status) 
 		}
 	}
 	err = run(func() {
-		report.send(startReport{Ready: true})
+		report.send(Report{Ready: true})
 		sd.ready(ctx, paths, describe)
 	})
 	if err != nil {
-		report.send(startReport{Error: err.Error()})
+		report.send(Report{Error: err.Error()})
 	}
 	return err
 }

@@ -46,23 +46,17 @@ func (b *benchRun) addFlags(cmd *cobra.Command, rounds int, window time.Duration
 	b.output.addFlags(cmd)
 }
 
-// inLab checks cfg and runs its benchmark in new namespaces: this program starts itself again there and
-// exits with its status. progress is that field of cfg.
-func inLab[C any, P interface {
-	*C
-	Check() error
-}](ctx context.Context, b *benchRun, cfg P, progress *bench.Progress, run func(context.Context, C) (*report.Report, error)) error {
-	if err := cfg.Check(); err != nil {
+// inLab calls check, and then runs a benchmark in new namespaces: this program starts itself again there
+// and exits with its status.
+func (b *benchRun) inLab(ctx context.Context, check func() error, run func(context.Context, bench.Progress) (*report.Report, error)) error {
+	if err := check(); err != nil {
 		return err
 	}
 	if err := b.output.prepare(); err != nil {
 		return err
 	}
 	lab.Enter()
-	return b.here(ctx, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
-		*progress = p
-		return run(ctx, *cfg)
-	})
+	return b.here(ctx, run)
 }
 
 // here runs a benchmark and shows its report, even if it is interrupted.
@@ -128,7 +122,10 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.Impairment.Loss, cfg.Impairment.Reorder = loss/100, reorder/100
-			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunPath)
+			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+				cfg.Progress = p
+				return bench.RunPath(ctx, cfg)
+			})
 		},
 	}
 	run.addFlags(cmd, 4, 400*time.Millisecond)
@@ -172,7 +169,10 @@ func newBenchVIPCommand(c *cli.CLI) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
 			cfg.MTUs, cfg.Subjects = []int{1500}, bench.VIPSubjects
-			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunVIP)
+			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+				cfg.Progress = p
+				return bench.RunVIP(ctx, cfg)
+			})
 		},
 	}
 	run.addFlags(cmd, 5, 500*time.Millisecond)
@@ -191,7 +191,10 @@ func newBenchDNSCommand(c *cli.CLI) *cobra.Command {
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
-			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunDNS)
+			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+				cfg.Progress = p
+				return bench.RunDNS(ctx, cfg)
+			})
 		},
 	}
 	run.addFlags(cmd, 5, time.Second)
@@ -208,7 +211,10 @@ func newBenchScaleCommand(c *cli.CLI) *cobra.Command {
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
-			return inLab(cmd.Context(), &run, &cfg, &cfg.Progress, bench.RunScale)
+			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
+				cfg.Progress = p
+				return bench.RunScale(ctx, cfg)
+			})
 		},
 	}
 	run.addFlags(cmd, 3, 100*time.Millisecond)

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
@@ -43,7 +42,7 @@ tasks are ordinary processes, and the demo shows what works for them.`,
 			// All these signals stop the nodes first, even if the user repeats them.
 			ctx, stop := signal.NotifyContext(cmd.Context(), unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
 			defer stop()
-			cfg := demo.Config{ReadyEnv: background.ReadyEnv, Keep: keep, TUN: tun}
+			cfg := demo.Config{Keep: keep, TUN: tun}
 			cfg.Bare = tun == node.TUNNever || tun == node.TUNAuto && sandbox.Check(ctx) != nil
 			if cfg.Bare && encrypted {
 				return errors.New("demo: --encrypted needs namespaces and TUN devices, which this machine or --tun does not allow")
