@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	dockercli "github.com/docker/cli/cli"
+	"github.com/moby/term"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
@@ -63,4 +64,25 @@ func execute(ctx context.Context, c *cli.CLI, args []string) int {
 		fmt.Fprintln(c.Err, text+c.SuggestName(ctx, text))
 	}
 	return code
+}
+
+// A role is one of the programs that this binary contains. The node starts the binary
+// again in other roles, so that users install a single file.
+type role struct {
+	name string
+	// matches reports whether this process was started in the role.
+	matches func() bool
+	// run returns the exit status.
+	run func() int
+}
+
+// A role returns notThis if its own code finds that it does not match.
+const notThis = -1
+
+func always() bool { return true }
+
+// commandLine runs the command line of this process.
+func commandLine() int {
+	in, out, errs := term.StdStreams() // on Windows it enables escape sequences
+	return execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, os.Args[1:])
 }

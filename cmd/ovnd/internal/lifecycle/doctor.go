@@ -1,12 +1,24 @@
 package lifecycle
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
+	"net"
+	"os/exec"
+	"runtime"
+	"time"
 
+	"github.com/spf13/cobra"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/doctor"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/nat/connect"
 )
 
 // writeReport prints the result of `doctor` for a "node" or "guest". It returns an error if a check has
@@ -62,4 +74,91 @@ func verdict(r doctor.Report, subject string) string {
 		return fmt.Sprintf("A %s can run here; %d of %d checks gave a warning.", subject, r.Warnings, len(r.Findings))
 	}
 	return "A " + subject + " can run here; all checks passed."
+}
+
+// managerTimeout limits doctor's connection to a manager.
+const managerTimeout = 3 * time.Second
+
+// NewGuestDoctorCommand returns `doctor` for macOS and Windows.
+func NewGuestDoctorCommand(c *cli.CLI) *cobra.Command {
+	var managers []string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "doctor [OPTIONS]",
+		Short: "Check whether this machine can be a guest, and how to fix it",
+		Long: `Check the running guest, its access and its path to a manager, the managers of --peer,
+and the SSH client. Each line has the result and, where there is a problem, the
+remedy. The command changes nothing. The exit code is 1 if a check fails, else 0.`,
+		Example: `  ovnd doctor --peer swarm.example.com`,
+		Args:    cli.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			paths, err := c.Paths()
+			if err != nil {
+				return err
+			}
+			found := []doctor.Finding{passed("system", fmt.Sprintf("%s/%s, state in %s", runtime.GOOS, runtime.GOARCH, paths.StateDir))}
+			switch s, err := background.Status(cmd.Context(), paths); {
+			case errors.Is(err, ovnd.ErrNoNode):
+				found = append(found, passed("guest", "none is running"))
+			case err != nil || s.Guest == nil:
+				found = append(found, doctor.Finding{Check: "guest", Level: doctor.Fail, Found: fmt.Sprint("it does not answer: ", err), Remedy: "see " + paths.LogFile})
+			default:
+				found = append(found, guestFindings(cmd.Context(), s)...)
+			}
+			for _, m := range managers {
+				found = append(found, checkManager(cmd.Context(), swarmdir.ManagerAddr(m)))
+			}
+			return writeReport(c, doctor.NewReport(append(found, checkSSH())), "guest", asJSON)
+		},
+	}
+	cmd.Flags().StringSliceVar(&managers, "peer", nil, "Check the connection to this manager too (HOST or HOST:PORT)")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "Print in JSON format")
+	return cmd
+}
+
+func passed(check, found string) doctor.Finding {
+	return doctor.Finding{Check: check, Level: doctor.OK, Found: found}
+}
+
+// guestFindings checks a running guest.
+func guestFindings(ctx context.Context, s types.Status) []doctor.Finding {
+	if cli.AccessEnded(s) {
+		return []doctor.Finding{{Check: "access", Level: doctor.Fail, Found: s.Error, Remedy: "with a new invitation: ovnd up --join TOKEN"}}
+	}
+	found := []doctor.Finding{passed("access", "invitation "+s.Guest.Invitation+cli.Until(s.Guest.ExpiresAt, time.Now()))}
+	path := passed("manager", cli.GuestConnection(s))
+	switch {
+	case s.Guest.Manager == "":
+		path.Level, path.Remedy = doctor.Fail, "if the manager has a new address: ovnd up HOST:PORT"
+		for _, m := range s.Managers {
+			found = append(found, checkManager(ctx, m))
+		}
+	case s.Guest.Link.Path != "udp" && s.Guest.Link.TxPackets > 0: // an idle guest does not try UDP
+		path.Level, path.Remedy = doctor.Warn, "UDP is faster: let it pass to "+s.Guest.Manager
+	}
+	return append(append(found, path), healthFindings(s.Warnings)...)
+}
+
+// checkManager connects to a manager's swarm port, via the environment's proxy if it has one.
+func checkManager(ctx context.Context, addr string) doctor.Finding {
+	ctx, cancel := context.WithTimeout(ctx, managerTimeout)
+	defer cancel()
+	conn, err := connect.Dial(ctx, addr, func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "tcp", addr) })
+	if err == nil {
+		_ = conn.Close() // nothing was written
+		return passed(addr, "accepts TCP connections")
+	}
+	remedy := "open that TCP port on the manager's side, or set HTTPS_PROXY if this network needs a proxy"
+	if runtime.GOOS == "darwin" {
+		remedy += "; for a manager in the LAN, allow the terminal in Privacy & Security, Local Network"
+	}
+	return doctor.Finding{Check: addr, Level: doctor.Fail, Found: err.Error(), Remedy: remedy}
+}
+
+func checkSSH() doctor.Finding {
+	path, err := exec.LookPath("ssh")
+	if err != nil {
+		return doctor.Finding{Check: "ssh", Level: doctor.Warn, Found: "not installed: only -H ssh:// needs it", Remedy: "install the OpenSSH client"}
+	}
+	return passed("ssh", path)
 }

@@ -1,0 +1,121 @@
+package docker
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// adoptNetwork gives Docker's `network` commands ovnd's defaults.
+func (d *dockerCLI) adoptNetwork(group *cobra.Command) {
+	create := cli.Find(group, "create")
+	create.Example = `  ovnd network create my_net
+  ovnd network create --attachable --subnet 10.10.0.0/16 my_net
+  ovnd network create --opt encrypted my_net
+  ovnd network create --opt com.docker.network.driver.mtu=1400 my_net`
+	driver := create.Flags().Lookup("driver")
+	driver.DefValue = "overlay"
+	_ = driver.Value.Set(driver.DefValue) // a string takes every value
+	create.Flags().Lookup("attachable").Usage = `Let "ovnd run" and "ovnd attach" connect to the network`
+	before(create, checkSubnets)
+
+	cli.Find(group, "ls").Example = `  ovnd network ls --filter driver=overlay
+  ovnd network ls --format 'table {{.ID}}\t{{.Name}}\t{{.Labels}}'`
+	cli.Find(group, "inspect").Example = `  ovnd network inspect my_net
+  ovnd network inspect --format '{{(index .IPAM.Config 0).Subnet}}' my_net`
+	cli.Find(group, "inspect").Flags().Lookup("verbose").Usage = "Show the endpoints of the whole swarm, not only this node's"
+	before(cli.Find(group, "rm"), d.renameOutput)
+	prune := cli.Find(group, "prune")
+	run := prune.RunE
+	prune.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		if _, cancelled := err.(interface{ Cancelled() }); cancelled {
+			return nil // the user said no
+		}
+		return err
+	}
+}
+
+// checkSubnets names the flag of a subnet that is none: Docker's client says "no '/'".
+func checkSubnets(cmd *cobra.Command, _ []string) error {
+	subnets, err := cmd.Flags().GetStringSlice("subnet")
+	if err != nil {
+		return err
+	}
+	for _, s := range subnets {
+		if _, err := netip.ParsePrefix(s); err != nil {
+			return fmt.Errorf("--subnet: %q is not an address range such as 10.10.0.0/16", s)
+		}
+	}
+	return nil
+}
+
+// adoptNode makes `node ls` end with the warnings that the nodes have reported.
+func (d *dockerCLI) adoptNode(group *cobra.Command) {
+	cli.Find(group, "ls").PostRunE = func(cmd *cobra.Command, _ []string) error {
+		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") {
+			return nil
+		}
+		nodes, err := d.Client().NodeList(cmd.Context(), client.NodeListOptions{})
+		for _, n := range nodes.Items {
+			if n.Status.State != swarm.NodeStateReady {
+				continue
+			}
+			for _, line := range model.NodeWarnings(n) {
+				fmt.Fprintf(d.err, "WARNING: node %q: %s\n", n.Description.Hostname, line)
+			}
+		}
+		return err
+	}
+}
+
+// inspectTypes are the object types that `inspect` finds on a node.
+var inspectTypes = []string{"container", "network", "service", "task", "node"}
+
+// adoptInspect limits Docker's `inspect` to the types that a node has.
+func adoptInspect(inspect *cobra.Command) {
+	inspect.Example = `  ovnd inspect my-test my_net
+  ovnd inspect --type task --format '{{.Status.State}}' js3kw89zbb09`
+	run := inspect.RunE
+	inspect.RunE = func(cmd *cobra.Command, args []string) error {
+		flag := cmd.Flags().Lookup("type")
+		if kind := flag.Value.String(); kind != "" && !slices.Contains(inspectTypes, kind) {
+			return fmt.Errorf(`unknown type: %q: must be one of "%s"`, kind, strings.Join(inspectTypes, `", "`))
+		}
+		return run(cmd, args)
+	}
+}
+
+// keepOutputOnError makes a command replace the file of its flag --output only if it succeeds.
+// Docker's commands replace it by whatever has arrived before an error.
+func keepOutputOnError(cmd *cobra.Command) {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		output := cmd.Flags().Lookup("output").Value
+		path := output.String()
+		info, err := os.Lstat(path)
+		if path == "" || err == nil && !info.Mode().IsRegular() { // the command refuses other types
+			return run(cmd, args)
+		}
+		partial := filepath.Join(filepath.Dir(path), ".ovnd-"+rand.Text()[:8]+".partial")
+		defer os.Remove(partial)
+		if err := output.Set(partial); err != nil {
+			return err
+		}
+		if err := run(cmd, args); err != nil {
+			return err
+		}
+		return os.Rename(partial, path)
+	}
+}
