@@ -16,6 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/creack/pty"
+
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/internal/buildinfo"
@@ -182,5 +184,18 @@ func TestDoctor(t *testing.T) {
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) > 0 {
 		t.Errorf("the state directory has %v, %v", entries, err)
+	}
+}
+
+// A capture is binary data, which would garble a terminal.
+func TestCaptureRefusesTerminal(t *testing.T) {
+	control, terminal, err := pty.Open()
+	check(t, err)
+	defer control.Close()
+	defer terminal.Close()
+	var errs strings.Builder
+	execute(t.Context(), &cli.CLI{Out: terminal, Err: &errs}, []string{"-H", newFakeNode(t).host, "capture"})
+	if !strings.Contains(errs.String(), "a capture is binary data") {
+		t.Errorf("%q", &errs)
 	}
 }

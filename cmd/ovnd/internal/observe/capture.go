@@ -2,13 +2,13 @@ package observe
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -47,10 +47,8 @@ to the network.`,
 				return fmt.Errorf("--count %d: it must not be negative", count)
 			}
 			out := c.Out
-			if file == "" || file == "-" {
-				if f, ok := c.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-					return fmt.Errorf("a capture is binary data: write it to a file with --write FILE, or pipe it to \"tcpdump -r -\" or \"wireshark -k -i -\"")
-				}
+			if (file == "" || file == "-") && cli.OutStream(out).IsTerminal() {
+				return errors.New(`a capture is binary data: write it to a file with --write FILE, or pipe it to "tcpdump -r -" or "wireshark -k -i -"`)
 			}
 			in, err := api.Capture(ctx, req)
 			if err != nil {
