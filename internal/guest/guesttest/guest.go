@@ -144,7 +144,7 @@ func GuestHost(t testing.TB, c *guest.Client, e *guest.Endpoint) *Host {
 // packets leave through all of them.
 func (s *Swarm) Task(network, name string, managers ...*Manager) *Host {
 	n, addr := s.Network(network), s.Announce(network, directory.Endpoint{Name: name})
-	var ports []*dataplane.StackPort
+	ports := make([]*dataplane.StackPort, 0, len(managers))
 	h := newHost(s.t, userstack.Config{Addr: addr, MTU: MTU, Send: func(frames [][]byte) {
 		for _, port := range ports {
 			for _, frame := range frames {
