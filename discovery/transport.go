@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/netutil/gate"
 )
 
 // Memberlist reads a whole message, up to 20 MiB, before it can tell whether the sender
@@ -24,7 +26,8 @@ const (
 	// maxStrangerStreams and maxStrangerBytes limit the connections from all addresses
 	// outside of gossip together: these are nodes that are about to join, and
 	// strangers. A new node needs one or two connections and sends some kilobytes.
-	// maxAddrStreams limits the connections from one such address.
+	// maxAddrStreams limits the connections from one such address or IPv6 /64. A new one
+	// evicts an old one.
 	maxStrangerStreams = 256
 	maxAddrStreams     = 64
 	maxStrangerBytes   = 64 << 20
@@ -59,7 +62,7 @@ func listen(cfg *Config) (memberlist.NodeAwareTransport, error) {
 func limitStreams(base memberlist.NodeAwareTransport, linked *linked, log *slog.Logger) *transport {
 	t := &transport{
 		NodeAwareTransport: base,
-		limits:             &streamLimits{log: log, open: make(map[netip.Addr]int)},
+		limits:             &streamLimits{log: log, logged: rate.Sometimes{Interval: time.Minute}, open: make(map[netip.Addr]int)},
 		linked:             linked,
 		streams:            make(chan net.Conn),
 	}
@@ -118,15 +121,15 @@ func (t *transport) deliver(s *stream) {
 
 // streamLimits counts the connections from other nodes and strangers.
 type streamLimits struct {
-	log     *slog.Logger
-	logged  rate.Sometimes
-	refused atomic.Uint64
+	log       *slog.Logger
+	logged    rate.Sometimes
+	refused   atomic.Uint64
+	strangers gate.Gate // connections from addresses that were no member's
 
-	mu        sync.Mutex
-	isMember  func(netip.Addr) bool // whether the address belongs to a node in gossip; nil: to none
-	open      map[netip.Addr]int    // connections by address
-	strangers int                   // connections from addresses that were no member's
-	bytes     int64                 // received on open connections of strangers
+	mu       sync.Mutex
+	isMember func(netip.Addr) bool // whether the address belongs to a node in gossip; nil: to none
+	open     map[netip.Addr]int    // connections of members, by address
+	bytes    int64                 // received on open connections of strangers
 }
 
 // setMembers sets the function that reports whether an address belongs to a node in
@@ -143,28 +146,34 @@ func (l *streamLimits) admit(conn net.Conn) *stream {
 	if ap, err := netip.ParseAddrPort(conn.RemoteAddr().String()); err == nil {
 		s.addr = ap.Addr().Unmap().WithZone("")
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	s.stranger = l.isMember == nil || !l.isMember(s.addr)
-	limit := maxMemberStreams
-	if s.stranger {
-		limit = maxAddrStreams
-	}
-	if l.open[s.addr] >= limit || s.stranger && l.strangers >= maxStrangerStreams {
+	if !l.count(s) {
 		l.refuse(s.addr, "too many connections")
 		return nil
 	}
-	l.open[s.addr]++
 	if s.stranger {
-		l.strangers++
+		l.strangers.Enter(s, maxStrangerStreams, maxAddrStreams)
 	}
 	return s
+}
+
+// count decides whether s is a stranger's. It reports false if it is one too many of a member.
+func (l *streamLimits) count(s *stream) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s.stranger = l.isMember == nil || !l.isMember(s.addr)
+	switch {
+	case s.stranger:
+	case l.open[s.addr] >= maxMemberStreams:
+		return false
+	default:
+		l.open[s.addr]++
+	}
+	return true
 }
 
 // refuse counts a refused connection, and logs one per minute.
 func (l *streamLimits) refuse(addr netip.Addr, reason string) {
 	l.refused.Add(1)
-	l.logged.Interval = time.Minute
 	l.logged.Do(func() {
 		l.log.Warn("gossip connection refused", "from", addr, "reason", reason, "refused", l.refused.Load())
 	})
@@ -212,15 +221,15 @@ func (s *stream) release() {
 	l := s.limits
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !s.closed {
-		s.closed = true
+	switch {
+	case s.closed:
+	case s.stranger:
+		l.strangers.Leave(s)
+		l.bytes -= s.read
+	case l.open[s.addr] == 1:
+		delete(l.open, s.addr)
+	default:
 		l.open[s.addr]--
-		if l.open[s.addr] == 0 {
-			delete(l.open, s.addr)
-		}
-		if s.stranger {
-			l.strangers--
-			l.bytes -= s.read
-		}
 	}
+	s.closed = true
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -73,11 +74,16 @@ func TestStreamLimits(t *testing.T) {
 		}
 	}
 	stranger := netip.MustParseAddr("203.0.113.1")
-	for range maxStrangerStreams / maxAddrStreams {
-		fill(stranger, maxAddrStreams)
-		stranger = stranger.Next()
+	for i := range 2 * maxStrangerStreams { // beyond the limit, each evicts an old one
+		conn, _ := connect(netip.AddrFrom4([4]byte{203, 0, 113, byte(i % 8)}))
+		if conn == nil {
+			t.Fatal("idle connections keep a new node out")
+		}
+		open = append(open, conn)
 	}
-	fill(stranger, 0)
+	if alive := slices.DeleteFunc(slices.Clone(open), func(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }); len(alive) != maxStrangerStreams {
+		t.Errorf("strangers have %d connections, want %d", len(alive), maxStrangerStreams)
+	}
 	fill(member, maxMemberStreams)
 	for _, conn := range open {
 		conn.Close()
@@ -103,7 +109,7 @@ func TestStreamLimits(t *testing.T) {
 	if n := send(connect(member)); n <= maxStrangerBytes {
 		t.Errorf("read only %d bytes from a node in gossip", n)
 	}
-	if l := limited.limits; len(l.open) != 0 || l.strangers != 0 || l.bytes != 0 {
-		t.Errorf("after all connections ended: %v, %d from unknown nodes, %d bytes", l.open, l.strangers, l.bytes)
+	if l := limited.limits; len(l.open) != 0 || l.bytes != 0 {
+		t.Errorf("after all connections ended: %v, %d bytes", l.open, l.bytes)
 	}
 }
