@@ -139,7 +139,7 @@ func (s *startConfig) completeAddrs() error {
 	}
 	if !s.ListenAddr.Addr().IsValid() {
 		listen := s.AdvertiseAddr.Addr()
-		if !isLocal(listen) { // a router forwards its ports
+		if !netmon.IsLocal(listen) { // a router forwards its ports
 			listen = anywhere(listen)
 		}
 		s.ListenAddr = netip.AddrPortFrom(listen, s.ListenAddr.Port())
@@ -164,7 +164,7 @@ func anywhere(family netip.Addr) netip.Addr {
 // BindAddr returns the address at which this machine receives what others send to addr: addr
 // itself or, if a router has that and forwards its ports, the machine's default address.
 func BindAddr(addr netip.Addr) netip.Addr {
-	if !isLocal(addr) {
+	if !netmon.IsLocal(addr) {
 		if local, err := defaultAddr(""); err == nil && local.Is4() == addr.Is4() && !local.IsLoopback() {
 			return local
 		}

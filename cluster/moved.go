@@ -6,13 +6,11 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
@@ -50,10 +48,10 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 		}
 		s.AdvertiseAddr = netip.AddrPortFrom(addr, cmp.Or(cfg.AdvertiseAddr.Port(), old.AdvertiseAddr.Port()))
 	case s.Fixed:
-		if advertise == listen && !isLocal(advertise) {
+		if advertise == listen && !netmon.IsLocal(advertise) {
 			return fmt.Errorf("this machine does not have the address %s, which was chosen for the node: wait until it has, or choose another one with --advertise-addr", advertise)
 		}
-	case advertise.IsValid() && advertise == listen && !cfg.ListenAddr.Addr().IsValid() && !isLocal(advertise):
+	case advertise.IsValid() && advertise == listen && !cfg.ListenAddr.Addr().IsValid() && !netmon.IsLocal(advertise):
 		addr, err := defaultAddr(towards)
 		if err != nil {
 			return err
@@ -66,7 +64,7 @@ func (s *startConfig) follow(cfg *Config, towards string) error {
 	switch {
 	case cfg.ListenAddr.Addr().IsValid():
 		s.ListenAddr = cfg.ListenAddr
-	case s.AdvertiseName != "" && listen == advertise && !isLocal(s.AdvertiseAddr.Addr()): // a router forwards the ports
+	case s.AdvertiseName != "" && listen == advertise && !netmon.IsLocal(s.AdvertiseAddr.Addr()): // a router forwards the ports
 		s.ListenAddr = netip.AddrPortFrom(anywhere(s.AdvertiseAddr.Addr()), old.ListenAddr.Port())
 	case old.ListenAddr == old.AdvertiseAddr:
 		s.ListenAddr = s.AdvertiseAddr
@@ -90,7 +88,7 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 	r, _ := c.current()
 	had := r.config()
 	addr := had.AdvertiseAddr.Addr()
-	if !addr.IsValid() || isLocal(addr) && had.AdvertiseName == "" && !had.offline {
+	if !addr.IsValid() || netmon.IsLocal(addr) && had.AdvertiseName == "" && !had.offline {
 		return addr, false
 	}
 	sc := had
@@ -104,27 +102,14 @@ func (c *Cluster) Moved() (now netip.Addr, moved bool) {
 // checkLocal returns an error if this machine does not have an address. The error names
 // the flag to use.
 func (s *startConfig) checkLocal() error {
-	if a := s.ListenAddr.Addr(); a.IsValid() && !isLocal(a) {
+	if a := s.ListenAddr.Addr(); a.IsValid() && !netmon.IsLocal(a) {
 		return fmt.Errorf("this machine does not have the address %s, on which the node listened: choose another one with --advertise-addr, or with --listen-addr if the advertised address is not this machine's", a)
 	}
 	forwarded := s.ListenAddr.Addr().IsUnspecified() && s.DataPathAddr == s.AdvertiseAddr.Addr() // by a router
-	if a := s.DataPathAddr; a.IsValid() && !forwarded && !isLocal(a) {
+	if a := s.DataPathAddr; a.IsValid() && !forwarded && !netmon.IsLocal(a) {
 		return fmt.Errorf("this machine does not have the address %s of the data path: choose another one with --data-path-addr", a)
 	}
 	return nil
-}
-
-// isLocal reports whether a socket of this machine can bind an address.
-func isLocal(a netip.Addr) bool {
-	if a.IsUnspecified() {
-		return true
-	}
-	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
-	if err != nil {
-		return !errors.Is(err, unix.EADDRNOTAVAIL)
-	}
-	_ = conn.Close() // nothing was written
-	return true
 }
 
 // An addressRecord corrects this manager's address in the swarm's state. SwarmKit
@@ -266,7 +251,7 @@ func (s *startConfig) resume(cfg *Config, towards string) error {
 	had := s.AdvertiseAddr.Addr()
 	next := *s
 	next.offline = false
-	if had.IsValid() && !isLocal(had) && len(netmon.Addrs()) == 0 && !cfg.AdvertiseAddr.Addr().IsLoopback() {
+	if had.IsValid() && !netmon.IsLocal(had) && len(netmon.Addrs()) == 0 && !cfg.AdvertiseAddr.Addr().IsLoopback() {
 		s.offline = true
 		return nil
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"google.golang.org/grpc/connectivity"
+
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 // A manager restarts with another address. All parts use the new address, and the swarm
@@ -123,7 +125,7 @@ func TestFollow(t *testing.T) {
 	} {
 		t.Run(tt.what, func(t *testing.T) {
 			sc := startConfig{ListenAddr: tt.listen, AdvertiseAddr: tt.advertise, DataPathAddr: tt.advertise.Addr()}
-			if !isLocal(sc.DataPathAddr) {
+			if !netmon.IsLocal(sc.DataPathAddr) {
 				sc.DataPathAddr = netip.MustParseAddr("127.0.0.1")
 			}
 			err := sc.follow(&Config{ListenAddr: tt.givenListen, AdvertiseAddr: tt.givenAdverise}, "")

@@ -58,7 +58,7 @@ func (c *sessionConn) isStale(ctx context.Context) bool {
 	if _, err := netmon.AddrTowards(c.remote.String()); err != nil {
 		return false // the link may return, and failed attempts would increase the agent's backoff
 	}
-	if !isLocal(c.local.AddrPort().Addr().Unmap()) {
+	if !netmon.IsLocal(c.local.AddrPort().Addr().Unmap()) {
 		return true
 	}
 	// Another network may use the same addresses, and the address of a proxy's tunnel never changes.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 // Init starts a swarm with this node as its manager, and returns the node's ID. It
@@ -150,7 +152,7 @@ func (c *Cluster) requestAddrsLocked(listen, advertise, dataPath, joinAddr strin
 	if err := sc.completeAddrs(); err != nil {
 		return sc, err
 	}
-	if listen == dockerListenAddr && !chosen && !isLocal(sc.ListenAddr.Addr()) {
+	if listen == dockerListenAddr && !chosen && !netmon.IsLocal(sc.ListenAddr.Addr()) {
 		sc.ListenAddr = netip.AddrPortFrom(anywhere(sc.ListenAddr.Addr()), sc.ListenAddr.Port())
 	}
 	return sc, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 const (
@@ -47,7 +48,7 @@ type swarmPort struct {
 
 // unusedListenAddr returns the address for SwarmKit's own listener.
 func unusedListenAddr(listen netip.AddrPort) netip.AddrPort {
-	if isLocal(loopback) {
+	if netmon.IsLocal(loopback) {
 		return netip.AddrPortFrom(loopback, 0)
 	}
 	return netip.AddrPortFrom(listen.Addr(), 0)

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -13,6 +14,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 const (
@@ -156,11 +159,21 @@ func isLoopback(host string) bool {
 func newTransport() *http.Transport {
 	return &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		DialContext:           dialRegistry,
 		ForceAttemptHTTP2:     true,
 		MaxIdleConnsPerHost:   parallelLayers,
 		IdleConnTimeout:       time.Minute,
 		TLSHandshakeTimeout:   10 * time.Second,
 		ResponseHeaderTimeout: stallTimeout,
 	}
+}
+
+// dialRegistry returns a connection that fails at once when the machine moves to another network. A
+// download then continues on a new one.
+func dialRegistry(ctx context.Context, network, addr string) (net.Conn, error) {
+	c, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return netmon.Follow(c), nil
 }
