@@ -10,6 +10,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/protobuf/ptypes"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -44,10 +46,8 @@ func (tc *taskController) reportActivities(ctx context.Context) (_ context.Conte
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
-			select {
-			case <-reporting.Done():
+			if !backoff.Sleep(reporting, activityInterval) {
 				return
-			case <-time.After(activityInterval):
 			}
 			next := status
 			next.Message = cmp.Or(*latest.Load(), preparingMessage)

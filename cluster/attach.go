@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -164,9 +165,7 @@ func (a *attachments) requestTask(ctx context.Context, ag *agent.Agent, w *waite
 		if code := status.Code(err); ctx.Err() == nil && code != codes.Unavailable && code != codes.Canceled {
 			return "", err
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, retryInterval) {
 			return "", a.noManagerAnswers()
 		}
 	}
@@ -314,10 +313,7 @@ func (a *attachments) releaseLater(taskID string) {
 	a.table.Lock()
 	a.release[taskID] = struct{}{}
 	a.table.Unlock()
-	select {
-	case a.pending <- struct{}{}:
-	default:
-	}
+	syncs.Signal(a.pending)
 }
 
 func (a *attachments) toRelease() []string {

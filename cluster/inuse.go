@@ -10,6 +10,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/api/naming"
 	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -32,9 +34,7 @@ func removeNetwork(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.
 		if err == nil || time.Now().After(end) || !usedByOrphan(ctx, ctl, err) {
 			return removed, nameUser(ctx, ctl, n, err)
 		}
-		select {
-		case <-time.After(orphanInterval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, orphanInterval) {
 			return nil, nameUser(ctx, ctl, n, err)
 		}
 	}

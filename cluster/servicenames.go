@@ -9,6 +9,8 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // ServiceHooks tell a manager's node which services the swarm has, including services
@@ -58,10 +60,7 @@ func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) erro
 			w.told = services
 			w.whileMember(func() { w.cfg.Services.ServicesChanged(slices.Clone(services)) })
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(servicesInterval):
-		}
+		backoff.Sleep(ctx, servicesInterval)
 		return nil
 	})
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/store"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // swarmAPI describes and changes the swarm as a whole.
@@ -67,9 +69,7 @@ func waitSwarm(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.Clust
 		if err == nil || !errors.Is(err, errNoSwarm) {
 			return cl, err
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return nil, ctx.Err()
 		}
 	}

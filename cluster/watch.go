@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Actions on the swarm's objects.
@@ -58,10 +59,7 @@ func onChanges(ctx context.Context, conn *grpc.ClientConn, kind string, actions 
 				cancel(err)
 				return
 			}
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
+			syncs.Signal(changed)
 		}
 	}()
 	for {

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Times and limits of the state machine. Those of sessions are WireGuard's.
@@ -183,12 +185,7 @@ func (e *Engine) Today() time.Time {
 	return run
 }
 
-func (e *Engine) kick() {
-	select {
-	case e.kicks <- struct{}{}:
-	default:
-	}
-}
+func (e *Engine) kick() { syncs.Signal(e.kicks) }
 
 func (e *Engine) changed(node string) {
 	if e.cfg.Changed != nil {

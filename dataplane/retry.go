@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // maxPendingICMP limits the ICMP errors that wait for the retrier.
@@ -42,18 +43,11 @@ func newRetrier(s *Switch, shard int) *retrier {
 }
 
 // schedule tells the retrier that packets wait. It does not block.
-func (r *retrier) schedule() { signal(r.wake) }
+func (r *retrier) schedule() { syncs.Signal(r.wake) }
 
 // retrySoon tells the retrier that a session or a claim has changed, so that
 // packets waiting for it may be sent or delivered. It does not block.
-func (r *retrier) retrySoon() { signal(r.changed) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (r *retrier) retrySoon() { syncs.Signal(r.changed) }
 
 func (r *retrier) run(ctx context.Context) error {
 	var due <-chan time.Time // nil while no packets wait

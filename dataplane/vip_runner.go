@@ -8,6 +8,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A vipRunner does the work for flows to VIPs that is not part of a packet's path: it
@@ -46,7 +47,7 @@ func (v *vipRunner) close() {
 }
 
 // checkSoon tells the runner that a network has changed. It does not block.
-func (v *vipRunner) checkSoon() { signal(v.changed) }
+func (v *vipRunner) checkSoon() { syncs.Signal(v.changed) }
 
 func (v *vipRunner) run(ctx context.Context) error {
 	begin := time.Now()

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // deleteDelay is how long the records of a node are kept after it has left gossip
@@ -166,7 +168,7 @@ func (l *loop) noteNode(ev networkdb.WatchEvent) {
 			clear(l.failed)
 		}
 		l.failed[addr] = true
-		signal(l.nodeLeft)
+		syncs.Signal(l.nodeLeft)
 	} else {
 		delete(l.failed, addr)
 	}

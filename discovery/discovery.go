@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/link"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // DefaultPort is the port of gossip, TCP and UDP, as in Docker. All nodes of a swarm
@@ -228,7 +229,7 @@ func (d *Discovery) SetKeys(keys []Key) error {
 	if same {
 		return nil
 	}
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	if err := save(d.path(keysFile), ring, true); err != nil {
 		d.cfg.Log.Warn("cannot save the gossip keys: after a restart this node will need a manager", "error", err)
 	}
@@ -258,7 +259,7 @@ func (d *Discovery) Join(managers []string) {
 		return
 	}
 	d.managers = hosts
-	signal(d.joinNow)
+	syncs.Signal(d.joinNow)
 }
 
 // JoinNetwork joins a network. Its snapshot appears in the store with the endpoints of
@@ -288,7 +289,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	d.networks[cfg.ID] = n
 	n.serviceNames = d.services.names(map[string]*network{cfg.ID: n})[cfg.ID]
 	d.publishLocked(n)
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	return nil
 }
 
@@ -304,7 +305,7 @@ func (d *Discovery) LeaveNetwork(id string) {
 	delete(d.conflicts, id)
 	d.dirtyPeers = true
 	d.cfg.Store.Remove(id)
-	signal(d.wake)
+	syncs.Signal(d.wake)
 }
 
 // AddEndpoint announces an endpoint of this node, or its changes. It is in the
@@ -321,7 +322,7 @@ func (d *Discovery) AddEndpoint(networkID string, ep directory.Endpoint) error {
 		return err
 	}
 	d.publishLocked(n)
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	return nil
 }
 
@@ -335,7 +336,7 @@ func (d *Discovery) RemoveEndpoint(networkID, endpointID string) error {
 		return fmt.Errorf("endpoint %s on network %s does not belong to this node", endpointID, networkID)
 	}
 	d.publishLocked(n)
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	return nil
 }
 
@@ -392,12 +393,4 @@ func (d *Discovery) wanted() (keys []Key, entries map[string]map[string]entry) {
 		entries[id] = m
 	}
 	return d.keys, entries
-}
-
-// signal sends to a channel with room for one, unless it is full.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -109,7 +111,7 @@ func (d *Discovery) beginDrain(networkID, endpointID string) (*drain, error) {
 		return nil, err
 	}
 	d.publishLocked(n)
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	w := &drain{
 		networkID: networkID, endpointID: endpointID,
 		id: drainID(endpointID), version: d.version, began: time.Now(), acked: make(map[string]bool),
@@ -202,7 +204,7 @@ func (d *Discovery) Applied(networkID string, version uint64) {
 		return
 	}
 	if n.acks.apply(version) && n.acks.list(time.Now()) {
-		signal(d.wake)
+		syncs.Signal(d.wake)
 	}
 	d.notifyLocked()
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/records"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // identityTable is the NetworkDB table of records.IdentityRecord. On each network each
@@ -380,7 +381,7 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 		}
 		d.publishLocked(n)
 	}
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -65,7 +66,7 @@ func (l *loop) joinOnce(ctx context.Context, g *gossip) bool {
 	}
 	if first && g.answered.Load() {
 		l.cfg.Log.Info("gossip joined", "nodes", len(g.db.ClusterPeers()))
-		signal(l.reached)
+		syncs.Signal(l.reached)
 		g.joining.Go(func() { g.resync(ctx) })
 	}
 	if err != nil {

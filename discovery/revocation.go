@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // revocationTable is the NetworkDB table of revocations, which package crypto encodes.
@@ -73,7 +74,7 @@ func (d *Discovery) OnRevocations(verify func(crypto.Revocation) (signer string,
 	ids := slices.Sorted(maps.Keys(d.revoked.known))
 	d.saveRevocationsLocked()
 	d.revoked.reread = true
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	d.mu.Unlock()
 	if len(ids) > 0 {
 		revoked(ids)
@@ -109,7 +110,7 @@ func (d *Discovery) PublishRevocations(list []crypto.Revocation) error {
 	if len(news) > 0 {
 		d.saveRevocationsLocked()
 	}
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	d.mu.Unlock()
 	if len(news) > 0 && revoked != nil {
 		revoked(news)

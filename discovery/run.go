@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -82,7 +83,7 @@ func (d *Discovery) Run(ctx context.Context) error {
 	if name := l.saved.Name; name != "" {
 		l.former = []string{name}
 	}
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	for {
 		select {
 		case <-ctx.Done():
@@ -225,7 +226,7 @@ func (l *loop) restart(former []string) {
 	l.services.forgetAll()
 	l.mu.Unlock()
 	l.rename(directory.NewName()) // known endpoints have to be confirmed again
-	signal(l.wake)
+	syncs.Signal(l.wake)
 }
 
 // learn handles an event of NetworkDB.

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/discovery/records"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // serviceTable is the NetworkDB table of records.ServiceRecord, on swarmNetwork.
@@ -77,7 +78,7 @@ func (d *Discovery) PublishServices(list []ServiceNames) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.services.own, d.services.changed = own, true
-	signal(d.wake)
+	syncs.Signal(d.wake)
 	return nil
 }
 

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A tick reads the nodes on each network from NetworkDB, which has no events with them, and does
@@ -99,7 +101,7 @@ func (l *loop) tick() {
 			l.rereadRevocations()
 		}
 		if l.incomplete {
-			signal(l.wake)
+			syncs.Signal(l.wake)
 		}
 	}
 	// Save the addresses to join at once: if this process is killed while the manager
@@ -159,7 +161,7 @@ func (l *loop) watchNetworks() {
 func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (changed bool) {
 	id, now := n.cfg.ID, time.Now()
 	if n.acks.list(now) {
-		signal(l.wake)
+		syncs.Signal(l.wake)
 	}
 	members := l.gossip.members(id)
 	n.noteMembers(members, l.gossip.active, now)

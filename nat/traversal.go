@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -112,10 +113,7 @@ func (t *Traversal) request(change func(*requests)) {
 	t.mu.Lock()
 	change(&t.requests)
 	t.mu.Unlock()
-	select {
-	case t.signal <- struct{}{}:
-	default:
-	}
+	syncs.Signal(t.signal)
 }
 
 // SetLocalAddrs sets the machine's addresses of both families, the best first. They are candidates

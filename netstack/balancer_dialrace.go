@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -165,12 +166,7 @@ func (t *try) start(ctx context.Context, r *race) error {
 	return err
 }
 
-func (r *race) notify() {
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
-}
+func (r *race) notify() { syncs.Signal(r.wake) }
 
 // next returns the time of the next action, if no handshake ends before.
 func (r *race) next() time.Time {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -260,12 +261,7 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 }
 
 // wake makes Run retry the ports soon.
-func (i *Ingress) wake() {
-	select {
-	case i.woke <- struct{}{}:
-	default:
-	}
-}
+func (i *Ingress) wake() { syncs.Signal(i.woke) }
 
 // dial connects to the next backend of the service that publishes p.
 func (i *Ingress) dial(ctx context.Context, p *ingressPort) (net.Conn, error) {

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
@@ -245,10 +246,7 @@ func (h *hostPort) accept(l *net.TCPListener) {
 				h.log.Warn("published port cannot accept connections, trying again", "error", err)
 			}
 			delay = min(cmp.Or(2*delay, 5*time.Millisecond), time.Second)
-			select {
-			case <-time.After(delay):
-			case <-h.ctx.Done():
-			}
+			backoff.Sleep(h.ctx, delay)
 		}
 	}
 }

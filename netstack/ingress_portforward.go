@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.
@@ -68,10 +69,7 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 			return cfg.DialFrom(ctx, network, client)
 		},
 		wake: func() {
-			select {
-			case f.woke <- struct{}{}:
-			default:
-			}
+			syncs.Signal(f.woke)
 		},
 	}
 	f.all.want(keyOf(cfg.Port))

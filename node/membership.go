@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/workload"
@@ -43,10 +44,7 @@ func (h *swarmHooks) update(f func(*swarmChanges)) {
 	h.mu.Lock()
 	f(&h.pending)
 	h.mu.Unlock()
-	select {
-	case h.changed <- struct{}{}:
-	default:
-	}
+	syncs.Signal(h.changed)
 }
 
 // Keys implements cluster.Hooks.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -107,7 +108,7 @@ func (s *subsystems) running() []*subsystem.Subsystem {
 // undoJoin leaves a swarm that the node has joined but whose networks it cannot serve,
 // so that the next start joins again.
 func (n *Node) undoJoin(swarm *subsystem.Subsystem) {
-	if subsystem.Closed(swarm.Done()) {
+	if syncs.Closed(swarm.Done()) {
 		return // never joined
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), clusterTimeout)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -28,10 +30,7 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 		if time.Since(begin) > maxLearningWait {
 			return q.failure(dns.RcodeServerFailure)
 		}
-		select {
-		case <-time.After(learningInterval):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, learningInterval)
 		reply, learning = c.known(q)
 	}
 	if reply == nil {

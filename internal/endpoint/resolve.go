@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
@@ -79,8 +80,8 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 				return t, err
 			}
 		}
-		if err := pause(ctx); err != nil {
-			return Target{}, err
+		if !backoff.Sleep(ctx, lookupInterval) {
+			return Target{}, ctx.Err()
 		}
 	}
 }
@@ -92,19 +93,9 @@ func (e *Endpoint) Complete(ctx context.Context) ([]*directory.Snapshot, error) 
 		if err != nil || !s.young() {
 			return s, err
 		}
-		if err := pause(ctx); err != nil {
-			return nil, err
+		if !backoff.Sleep(ctx, lookupInterval) {
+			return nil, ctx.Err()
 		}
-	}
-}
-
-// pause waits between two lookups.
-func pause(ctx context.Context) error {
-	select {
-	case <-time.After(lookupInterval):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 
@@ -143,7 +134,7 @@ func (e *Endpoint) serveDNS(ctx context.Context, c net.Conn) {
 			_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...))
 			return
 		}
-		if pause(ctx) != nil {
+		if !backoff.Sleep(ctx, lookupInterval) {
 			return
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
@@ -69,8 +70,8 @@ func (h *host) awaitBackends(ctx context.Context, t vipPort) ([]*directory.Endpo
 		if err == nil || !young {
 			return backends, err
 		}
-		if err := pause(ctx); err != nil {
-			return nil, err
+		if !backoff.Sleep(ctx, lookupInterval) {
+			return nil, ctx.Err()
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -188,7 +189,7 @@ func (c *Client) waitReady(ctx context.Context) (*session, error) {
 		case s != nil && !s.hasEnded():
 			return s, nil
 		}
-		signal(c.retry)
+		syncs.Signal(c.retry)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -205,13 +206,6 @@ func (c *Client) waitReadyFor(ctx context.Context, timeout time.Duration) error 
 	defer cancel()
 	_, err := c.waitReady(ctx)
 	return err
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // setReady lets packets and requests use a connection.
@@ -257,9 +251,9 @@ func (c *Client) Store() *directory.Store { return c.networks.store }
 // NetworkChanged checks the connection, or tries the managers at once.
 func (c *Client) NetworkChanged() {
 	if s := c.ready.Load(); s != nil {
-		signal(s.suspect)
+		syncs.Signal(s.suspect)
 	}
-	signal(c.retry)
+	syncs.Signal(c.retry)
 }
 
 // SetManager adds a manager's address, HOST[:PORT], which is tried first from now on.

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Limits of heldPackets: frames, and the bytes of one.
@@ -26,7 +27,7 @@ func (c *Client) Send(frames [][]byte) {
 			c.counters.Drop(wire.DropDisconnected, wire.CountPackets(dropped))
 		}
 	}
-	signal(c.retry)
+	syncs.Signal(c.retry)
 }
 
 // deliver passes a received super-packet to its endpoint.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Replaceable describes a service whose place the guest may take.
@@ -70,7 +71,7 @@ func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, e
 	}
 	c.replacements[r.service] = r
 	if s := c.ready.Load(); s != nil {
-		signal(s.suspect) // the keep-alives get more frequent
+		syncs.Signal(s.suspect) // the keep-alives get more frequent
 	}
 	return r, nil
 }

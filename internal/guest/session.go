@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -67,14 +68,7 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 
-func (s *session) hasEnded() bool {
-	select {
-	case <-s.ended:
-		return true
-	default:
-		return false
-	}
-}
+func (s *session) hasEnded() bool { return syncs.Closed(s.ended) }
 
 // serve reads until the connection fails, and then releases everything of the session.
 func (s *session) serve(ctx context.Context) error {
@@ -183,7 +177,7 @@ func (c *Client) request(ctx context.Context, m *wire.Message) (*wire.Message, e
 
 func (s *session) noteActivity() {
 	if !s.busy.Load() && s.busy.CompareAndSwap(false, true) {
-		signal(s.activity)
+		syncs.Signal(s.activity)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -159,7 +160,7 @@ func (c *conn) sendControl(kind Kind, addr netip.Addr, head, b []byte) bool {
 	return true
 }
 
-func (c *conn) kick() { signal(c.wake) }
+func (c *conn) kick() { syncs.Signal(c.wake) }
 
 // check sends a ping at once.
 func (c *conn) check() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -143,7 +144,7 @@ func (r *Relay) checkLinksLocked(now int64) {
 		case l.idle(now):
 			l.conn.close()
 		case l.conn.suspect(now) || now > l.conn.renew:
-			signal(l.check)
+			syncs.Signal(l.check)
 		}
 	}
 }

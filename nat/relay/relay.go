@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Kind is what a packet between two nodes belongs to.
@@ -138,7 +139,7 @@ func (r *Relay) spawnLocked(f func()) bool {
 }
 
 // changed has maintain look at relays and waiting packets again.
-func (r *Relay) changed() { signal(r.wake) }
+func (r *Relay) changed() { syncs.Signal(r.wake) }
 
 // touch notes that packets flow, unless they are gossip, which never ends. All connections to
 // relays are checked then, so that the next one is known to work when one fails.
@@ -156,14 +157,6 @@ func (r *Relay) touch(kind Kind, now int64) {
 	defer r.mu.Unlock()
 	for _, l := range r.order {
 		l.conn.kick()
-	}
-}
-
-// signal wakes the receiver of a channel that has room for one value.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 
@@ -230,7 +223,7 @@ func (r *Relay) replanLocked() {
 		r.relays = append([]netip.AddrPort{entry}, r.listed...)
 	}
 	for _, l := range r.links {
-		signal(l.retry)
+		syncs.Signal(l.retry)
 	}
 	r.changed()
 }
@@ -241,7 +234,7 @@ func (r *Relay) NetworkChanged() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, l := range r.links {
-		signal(l.retry)
+		syncs.Signal(l.retry)
 		if l.conn != nil {
 			l.conn.check()
 		}

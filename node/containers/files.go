@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
@@ -38,7 +38,7 @@ func (s *Store) files(id string) (root *containerfs.Root, done func(), err error
 		}
 		c.op.Lock() // prevents a start meanwhile
 		rec, t := c.snapshot()
-		if t != nil || subsystem.Closed(c.removed) {
+		if t != nil || syncs.Closed(c.removed) {
 			c.op.Unlock()
 			time.Sleep(interval)
 			continue

@@ -9,7 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/workload"
 )
 
@@ -28,7 +28,7 @@ func (s *Store) Adopt(t *workload.Task) {
 	c.becomeRunningLocked(t)
 	rec := c.rec
 	c.mu.Unlock()
-	if !subsystem.Closed(t.Ended()) {
+	if !syncs.Closed(t.Ended()) {
 		c.restoreTask(t, &rec)
 	}
 	go func() { c.supervise(t, c.reattach(t)) }()

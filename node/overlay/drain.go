@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/nat"
 )
 
@@ -23,10 +24,7 @@ func (m *Membership) Drain(ctx context.Context, endpoints map[string]string) err
 	err := g.Wait()
 	// A client's SYN may be on its way since just before its node knew: only when it has
 	// arrived does the task's sandbox show the handshake.
-	select {
-	case <-time.After(min(longest*3/2, maxHandshake)):
-	case <-ctx.Done():
-	}
+	backoff.Sleep(ctx, min(longest*3/2, maxHandshake))
 	return err
 }
 

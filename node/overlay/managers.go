@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
@@ -37,7 +38,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-m.traverse.links:
-			signal(m.traverse.linkNews)
+			syncs.Signal(m.traverse.linkNews)
 		case <-time.After(managersInterval):
 		}
 	}
@@ -85,12 +86,4 @@ func (m *Membership) setManagers() {
 	t.SetHints(hints)
 	t.setManagers(managers)
 	m.disc.Join(gossip)
-}
-
-// signal wakes the receiver of a channel that has room for one value.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
@@ -66,7 +67,7 @@ func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed f
 	})
 	t.relay = relay.New(relay.Config{
 		Addr: gossip, Credentials: o.Swarm.Credentials, Removed: removed, Receive: t.Receive,
-		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Changed: func() { signal(t.links) }, Log: o.log,
+		Serve: !encap.IsNodeAddr(gossip) && !o.cfg.NoRelay, Changed: func() { syncs.Signal(t.links) }, Log: o.log,
 	})
 	t.SetLocalAddrs(netmon.Addrs())
 	return t
@@ -77,8 +78,8 @@ func (t *traversal) networkChanged() {
 	t.SetLocalAddrs(netmon.Addrs())
 	t.NetworkChanged()
 	t.relay.NetworkChanged()
-	signal(t.networkNews)
-	signal(t.mapping.networkNews)
+	syncs.Signal(t.networkNews)
+	syncs.Signal(t.mapping.networkNews)
 }
 
 // blockedPeers returns the nodes with real addresses whose data port does not answer.

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -43,9 +44,7 @@ func (n *networks) waitIngress(ctx context.Context) (*netstack.Ingress, error) {
 		if in := n.ingress(); in != nil {
 			return in, nil
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 20*time.Millisecond) {
 			return nil, errors.New("the swarm has given this node no address on the ingress network")
 		}
 	}

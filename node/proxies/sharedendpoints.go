@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // sharedHosts are the shared endpoints of one proxy, forward or connection, one on each
@@ -70,7 +70,7 @@ func (h *sharedHosts) list(ctx context.Context) ([]DialHost, error) {
 // holdLocked opens the endpoint on network i if it is missing.
 func (h *sharedHosts) holdLocked(ctx context.Context, i int) error {
 	held := &h.held[i]
-	if held.nodeEndpoint != nil && !subsystem.Closed(held.gone) {
+	if held.nodeEndpoint != nil && !syncs.Closed(held.gone) {
 		return nil
 	}
 	if held.nodeEndpoint != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -50,11 +50,11 @@ func (b Backend) running(ctx context.Context, id string) (*Task, error) {
 		return nil, err
 	}
 	switch session := t.initSession(); {
-	case session == nil, subsystem.Closed(session.Exited()):
+	case session == nil, syncs.Closed(session.Exited()):
 		return nil, NotRunning(id)
-	case subsystem.Closed(session.Done()):
+	case syncs.Closed(session.Done()):
 		return nil, NotConnected(id)
-	case !subsystem.Closed(session.Started()):
+	case !syncs.Closed(session.Started()):
 		return nil, NotRunning(id)
 	}
 	return t, nil

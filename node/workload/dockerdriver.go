@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/netutil/peercred"
 	"github.com/ovnd/ovnd/plugin"
 	"github.com/ovnd/ovnd/sandbox"
@@ -129,9 +130,7 @@ func waitNetns(ctx context.Context, pid int, path string) (*os.File, error) {
 		if !errors.Is(err, errNoNetns) {
 			return f, err
 		}
-		select {
-		case <-time.After(2 * time.Millisecond):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, 2*time.Millisecond) {
 			return nil, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/sandbox"
@@ -75,7 +76,7 @@ func (t *Task) healthChanged(now health.State) {
 	} else if now.Status != health.Healthy {
 		return
 	}
-	if !subsystem.Closed(reached) {
+	if !syncs.Closed(reached) {
 		close(reached)
 	}
 	t.publish(action, nil)

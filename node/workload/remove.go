@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -63,7 +63,7 @@ func (t *Task) endLocked() {
 	t.closePortsLocked()
 	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
-	if t.session != nil && subsystem.Closed(t.session.Exited()) {
+	if t.session != nil && syncs.Closed(t.session.Exited()) {
 		exit = t.session.ExitStatus()
 	}
 	if t.owner == ownerCommand {

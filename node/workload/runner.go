@@ -19,9 +19,9 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
@@ -98,7 +98,7 @@ func (r *Runner) WaitJoined(ctx context.Context) error {
 	r.mu.Lock()
 	joined := r.joined
 	r.mu.Unlock()
-	if subsystem.Closed(joined) {
+	if syncs.Closed(joined) {
 		return nil
 	}
 	select {

@@ -11,7 +11,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -174,7 +174,7 @@ func (t *Task) waitFor(ctx context.Context, step <-chan struct{}) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if !subsystem.Closed(step) {
+	if !syncs.Closed(step) {
 		return &StartError{t.Exit()}
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/node/internal/subsystem"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -222,7 +222,7 @@ func (t *Task) Wait(ctx context.Context) (model.ExitStatus, error) {
 	select {
 	case <-session.Exited():
 	case <-session.Done():
-		if !subsystem.Closed(session.Exited()) {
+		if !syncs.Closed(session.Exited()) {
 			return model.ExitStatus{}, errors.New("the exit status is unknown: the init has gone")
 		}
 	case <-ctx.Done():

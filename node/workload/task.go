@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -99,7 +100,7 @@ func (t *Task) Name() string { return *t.name.Load() }
 // Ended returns a channel that is closed when the task has ended and left its networks.
 func (t *Task) Ended() <-chan struct{} { return t.ended }
 
-func (t *Task) hasEnded() bool { return subsystem.Closed(t.ended) }
+func (t *Task) hasEnded() bool { return syncs.Closed(t.ended) }
 
 // commandExited reports whether the command of an `ovnd run` has ended. Its sandbox may still
 // be delivering its last data.
@@ -108,7 +109,7 @@ func (t *Task) commandExited() bool {
 		return false
 	}
 	session := t.initSession()
-	return t.hasEnded() || session != nil && subsystem.Closed(session.Exited())
+	return t.hasEnded() || session != nil && syncs.Closed(session.Exited())
 }
 
 // initSession returns the connection to the task's init, or nil before it has connected.

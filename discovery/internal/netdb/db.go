@@ -12,6 +12,8 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Config configures a DB.
@@ -127,7 +129,7 @@ func (db *DB) Close() {
 		for {
 			select {
 			case <-time.After(leavePollInterval):
-				signal(db.wakeRounds)
+				syncs.Signal(db.wakeRounds)
 			case <-left:
 				return
 			}
@@ -146,9 +148,9 @@ func (db *DB) Changes() <-chan struct{} { return db.changes }
 // noteChange invalidates the digests, and wakes everything that depends on the state.
 func (db *DB) noteChange() {
 	db.generation.Add(1)
-	signal(db.wakeRounds)
-	signal(db.wakeDigests)
-	signal(db.changes)
+	syncs.Signal(db.wakeRounds)
+	syncs.Signal(db.wakeDigests)
+	syncs.Signal(db.changes)
 }
 
 // noteOwnChange is noteChange for a change of this node's entries on a network.
@@ -177,12 +179,4 @@ func (db *DB) UpdateEntry(table, id, key string, value []byte) error {
 func (db *DB) DeleteEntry(table, id, key string) error {
 	defer db.noteOwnChange(id)
 	return db.NetworkDB.DeleteEntry(table, id, key)
-}
-
-// signal sends to a channel with room for one, unless it is full.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
 }

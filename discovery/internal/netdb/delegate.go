@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A gatedTransport delivers nothing until open is closed, so that memberlist's goroutines do not
@@ -20,7 +22,7 @@ type gatedTransport struct {
 // is the only sign that it may have queued a suspicion or a refutation.
 func (t *gatedTransport) PacketCh() <-chan *memberlist.Packet {
 	<-t.open
-	signal(t.received)
+	syncs.Signal(t.received)
 	return t.NodeAwareTransport.PacketCh()
 }
 

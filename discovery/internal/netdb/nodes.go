@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A node's metadata is NetworkDB's, then metaMarker and a byte of flags. NetworkDB reads only
@@ -58,7 +60,7 @@ func (db *DB) SetIdle(idle bool) {
 func (db *DB) announceMeta() {
 	// The only error is that the message was not sent yet. Without a timeout the call would wait.
 	_ = db.lib.members.UpdateNode(time.Nanosecond)
-	signal(db.wakeRounds)
+	syncs.Signal(db.wakeRounds)
 }
 
 // liveNodes returns copies of the other live nodes, in random order.

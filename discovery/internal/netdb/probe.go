@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -44,7 +45,7 @@ func (db *DB) runProbes() {
 func (db *DB) probe(n *nodeState) {
 	probeNode(db.lib.members, n)
 	if db.lib.broadcasts.NumQueued() > 0 {
-		signal(db.wakeRounds)
+		syncs.Signal(db.wakeRounds)
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 // LockFile in the state directory is locked while a daemon runs there.
@@ -98,9 +100,7 @@ func (p Paths) WaitStopped(ctx context.Context) error {
 		if _, running := p.Running(); !running {
 			return nil
 		}
-		select {
-		case <-time.After(lockInterval):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, lockInterval) {
 			return ctx.Err()
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -105,9 +106,6 @@ func (h *Hub) attachOwn(ctx context.Context, networks Networks) {
 			told = text
 			h.cfg.Log.Warn("the proxy of --proxy cannot reach its networks yet", "error", text)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, retryInterval)
 	}
 }

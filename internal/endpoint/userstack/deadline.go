@@ -4,6 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A deadline is the time after which the reads or the writes of a socket fail. The zero value has
@@ -39,10 +41,7 @@ func (d *deadline) updateLocked(wake chan<- struct{}) {
 	d.passed.Store(left <= 0)
 	switch {
 	case left <= 0:
-		select {
-		case wake <- struct{}{}:
-		default:
-		}
+		syncs.Signal(wake)
 	case d.timer != nil:
 		d.timer.Reset(left)
 	default:

@@ -25,6 +25,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -176,10 +177,8 @@ func (s *Stack) Idle() bool {
 // Close discards it.
 func (s *Stack) Drain(ctx context.Context) {
 	for slices.ContainsFunc(s.stack.RegisteredEndpoints(), awaitsFINAck) {
-		select {
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, drainInterval) {
 			return
-		case <-time.After(drainInterval):
 		}
 	}
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -155,7 +156,7 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 	}
 	if news.all || change.Outline {
 		g.views.invalidate()
-		signal(g.outdated)
+		syncs.Signal(g.outdated)
 		g.upkeep.wake()
 	}
 	if news.all {
@@ -166,18 +167,11 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 	for _, id := range news.guests {
 		if s := g.session(id); s != nil {
 			s.checkAccess()
-			signal(s.wake)
+			syncs.Signal(s.wake)
 		}
 	}
 	if change.Removed && len(change.Leases) > 0 {
 		g.leaseRemoved(change.Leases[0].ID)
-	}
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
 	}
 }
 

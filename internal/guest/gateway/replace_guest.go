@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // replacingSilence gives a service back to its tasks: the guest has missed three keep-alives.
@@ -98,7 +99,7 @@ func (s *session) watchReplacement(r *Replacement) {
 			r.end(context.Cause(s.ctx))
 			return
 		case <-r.ctx.Done():
-			signal(s.wake)
+			syncs.Signal(s.wake)
 			return
 		}
 	}

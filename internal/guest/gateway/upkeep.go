@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -50,11 +51,11 @@ func (u *upkeep) note(guestID string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.pending[guestID] = true
-	signal(u.noted)
+	syncs.Signal(u.noted)
 }
 
 // wake asks for a sweep.
-func (u *upkeep) wake() { signal(u.woken) }
+func (u *upkeep) wake() { syncs.Signal(u.woken) }
 
 func (u *upkeep) takePending() []string {
 	u.mu.Lock()

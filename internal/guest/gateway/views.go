@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // endpointsPerMessage keeps a directory's messages far below their limit.
@@ -136,7 +137,7 @@ func (v *views) publishLocked(next *picture) {
 		return
 	}
 	for _, s := range v.g.allSessions() {
-		signal(s.wake)
+		syncs.Signal(s.wake)
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"io"
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -52,10 +54,7 @@ type barrier struct {
 func (b *barrier) probeArrived(counter uint64) {
 	b.passed.Store(max(b.passed.Load(), counter+1))
 	b.timedOut.Store(false)
-	select {
-	case b.progress <- struct{}{}:
-	default:
-	}
+	syncs.Signal(b.progress)
 }
 
 // wait returns when a probe with at least this counter has arrived. If UDP has stopped passing, only

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A Store contains the current snapshot of each network that this node has joined.
@@ -114,10 +116,7 @@ func (s *subscription) add(id string) {
 	}
 	s.mu.Unlock()
 
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	syncs.Signal(s.wake)
 }
 
 func (s *subscription) next() (id string, ok bool) {

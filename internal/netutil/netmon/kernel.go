@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // openRoutes returns a socket that receives a message for each change of a link, an address or a
@@ -44,9 +46,6 @@ func signalReads(f *os.File, also error, signal chan<- struct{}) {
 		if _, err := f.Read(discarded[:]); err != nil && !errors.Is(err, also) {
 			return
 		}
-		select {
-		case signal <- struct{}{}:
-		default:
-		}
+		syncs.Signal(signal)
 	}
 }

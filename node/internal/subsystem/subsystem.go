@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // A Subsystem is a part of the node that runs until it is stopped or fails. Each
@@ -35,7 +37,7 @@ func (s *Subsystem) Done() <-chan struct{} { return s.done }
 
 // Err returns the error with which the subsystem has ended, or nil while it runs.
 func (s *Subsystem) Err() error {
-	if !Closed(s.done) {
+	if !syncs.Closed(s.done) {
 		return nil
 	}
 	return s.err
@@ -63,14 +65,4 @@ func AnyEnded(list ...*Subsystem) chan struct{} {
 		}()
 	}
 	return ended
-}
-
-// Closed reports whether c is closed.
-func Closed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
