@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,13 +10,13 @@ import (
 	"slices"
 	"strconv"
 	"sync/atomic"
-	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
@@ -143,13 +142,9 @@ func (t *tunnel) Close() {
 
 func (t *tunnel) accept() {
 	for {
-		c, err := t.listener.AcceptTCP()
-		if errors.Is(err, net.ErrClosed) {
-			return
-		}
+		c, err := netutil.Accept(t.ctx, t.listener.AcceptTCP, nil)
 		if err != nil {
-			time.Sleep(100 * time.Millisecond) // too many open files
-			continue
+			return
 		}
 		select {
 		case t.open <- struct{}{}:

@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"errors"
+	"context"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
@@ -20,8 +21,6 @@ const (
 	// managerPoll is the time between two looks: SwarmKit reports no event for it.
 	managerWait = 10 * time.Second
 	managerPoll = 2 * time.Millisecond
-	// acceptDelay is the pause after a failed accept, for example with too many open files.
-	acceptDelay = 100 * time.Millisecond
 	// Connections that have not sent their ClientHello yet: in all, and from one address.
 	maxSilent       = 1024
 	maxSilentOfAddr = 256
@@ -87,15 +86,11 @@ func (p *swarmPort) end() error {
 
 func (p *swarmPort) accept(l *net.TCPListener) {
 	for {
-		conn, err := l.AcceptTCP()
-		switch {
-		case errors.Is(err, net.ErrClosed):
+		conn, err := netutil.Accept(context.Background(), l.AcceptTCP, nil)
+		if err != nil {
 			return
-		case err != nil:
-			time.Sleep(acceptDelay)
-		default:
-			go p.route(conn)
 		}
+		go p.route(conn)
 	}
 }
 

@@ -12,10 +12,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
-	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -218,36 +217,23 @@ func (h *hostPort) idle() bool {
 	return len(h.conns) == 0
 }
 
-// accept accepts connections until the listener is closed. After an error, such as too many
-// open files, it tries again after a delay that grows to one second.
+// accept accepts connections until the listener is closed.
 func (h *hostPort) accept(l *net.TCPListener) {
-	delay := time.Duration(0)
 	for {
 		select {
 		case h.slots <- struct{}{}:
 		case <-h.ctx.Done():
 			return
 		}
-		c, err := l.AcceptTCP()
-		if err == nil {
-			delay = 0
-			h.work.Go(func() {
-				defer func() { <-h.slots }()
-				h.serve(c)
-			})
-			continue
-		}
-		<-h.slots
-		if errors.Is(err, net.ErrClosed) {
+		c, err := netutil.Accept(h.ctx, l.AcceptTCP, h.log)
+		if err != nil {
+			<-h.slots
 			return
 		}
-		if !errors.Is(err, syscall.ECONNABORTED) {
-			if delay == 0 {
-				h.log.Warn("published port cannot accept connections, trying again", "error", err)
-			}
-			delay = min(cmp.Or(2*delay, 5*time.Millisecond), time.Second)
-			backoff.Sleep(h.ctx, delay)
-		}
+		h.work.Go(func() {
+			defer func() { <-h.slots }()
+			h.serve(c)
+		})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -39,12 +40,6 @@ func toFull(a netip.AddrPort) tcpip.FullAddress {
 // addrPort returns the address in gossip and the port of an address that gVisor has
 // reported.
 func addrPort(a net.Addr) netip.AddrPort {
-	var ap netip.AddrPort
-	switch a := a.(type) {
-	case *net.TCPAddr:
-		ap = a.AddrPort()
-	case *net.UDPAddr:
-		ap = a.AddrPort()
-	}
+	ap := netutil.AddrPort(a)
 	return netip.AddrPortFrom(fromInner(ap.Addr()), ap.Port())
 }

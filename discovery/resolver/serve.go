@@ -14,6 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 const (
@@ -54,7 +56,7 @@ func (s *Server) Serve(ctx context.Context, scope Scope, udp net.PacketConn, tcp
 	c := s.client(scope)
 	c.udp, c.tcp = udp, tcp
 	if scope.All {
-		c.own = addrPort(udp.LocalAddr())
+		c.own = netutil.AddrPort(udp.LocalAddr())
 	}
 
 	g, gctx := errgroup.WithContext(ctx)
@@ -92,14 +94,6 @@ func (s *Server) client(scope Scope) *client {
 		c.aliases[strings.ToLower(alias)] = strings.ToLower(name)
 	}
 	return c
-}
-
-func addrPort(a net.Addr) netip.AddrPort {
-	if u, ok := a.(*net.UDPAddr); ok {
-		p := u.AddrPort()
-		return netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
-	}
-	return netip.AddrPort{}
 }
 
 // serveUDP answers questions immediately if possible. Each forwarded question has a

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -54,7 +55,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 	}
 	a.flows.work.Go(func() { a.receive(ctx) })
 	a.flows.work.Go(func() { a.flows.ExpireUntil(ctx.Done()) })
-	if _, err := c.Write(appendReply(nil, replySucceeded, addrPort(relay.LocalAddr()))); err == nil {
+	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(relay.LocalAddr()))); err == nil {
 		_ = c.SetDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, c.in) // until the client closes the connection
 	}
@@ -97,7 +98,7 @@ func (a *association) run(f *flow, addr string) {
 		a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err)
 		return // SOCKS has no message for this
 	}
-	head := appendDatagramHead(make([]byte, 0, datagramHead), addrPort(far.RemoteAddr()))
+	head := appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
 	f.relay(far, head, func(datagram []byte) {
 		if c := a.client.Load(); c != nil {
 			// Datagrams that do not fit or arrive too late are lost.

@@ -8,8 +8,8 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -102,30 +102,24 @@ func accept(ctx context.Context, ln net.Listener, conns *connections, log *slog.
 		case <-ctx.Done():
 			return nil
 		}
-		c, err := ln.Accept()
-		switch {
-		case err == nil:
-			conns.active.Add(1)
-			work.Go(func() {
-				defer func() {
-					conns.active.Add(-1)
-					<-slots
-				}()
-				defer func() { _ = c.Close() }()
-				stop := context.AfterFunc(ctx, func() { _ = c.Close() })
-				defer stop()
-				serve(ctx, c)
-			})
-			continue
-		case ctx.Err() != nil:
+		c, err := netutil.Accept(ctx, ln.Accept, log)
+		if err != nil {
 			<-slots
-			return nil
-		case errors.Is(err, net.ErrClosed):
-			<-slots
+			if ctx.Err() != nil {
+				return nil
+			}
 			return err
 		}
-		<-slots
-		log.Debug("proxy cannot accept connections, trying again", "error", err)
-		time.Sleep(acceptDelay)
+		conns.active.Add(1)
+		work.Go(func() {
+			defer func() {
+				conns.active.Add(-1)
+				<-slots
+			}()
+			defer func() { _ = c.Close() }()
+			stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+			defer stop()
+			serve(ctx, c)
+		})
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // PACPath is the path at which a [Server] serves its proxy auto-config file.
@@ -75,7 +77,7 @@ func literal(v any) []byte {
 }
 
 func (s *Server) servePAC(w http.ResponseWriter, r *http.Request, c net.Conn) {
-	at := addrPort(c.LocalAddr())
+	at := netutil.AddrPort(c.LocalAddr())
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, !at.IsValid():
 		refuse(w, r, "ovnd: the PAC file is read with GET, from a proxy on a TCP port.", http.StatusBadRequest)

@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // TestStrangers: a client without credentials is served if it is a process of this user.
@@ -82,7 +84,7 @@ func TestSender(t *testing.T) {
 	defer ln.Close()
 	_, c := connected(t, ln)
 	relay, socket := udpSocket(t, 0), udpSocket(t, 0)
-	from := addrPort(socket.LocalAddr())
+	from := netutil.AddrPort(socket.LocalAddr())
 	for name, find := range map[string]func(local, remote net.Addr) (diagSocket, error){"sock_diag": peerSocket, "/proc/net": listedSocket} {
 		s, err := senderOf(c, relay, "0.0.0.0:0")
 		if err != nil {
@@ -102,7 +104,7 @@ func TestSender(t *testing.T) {
 				t.Errorf("%s: refused datagram %d of the client", name, i)
 			}
 		}
-		if s.sent(addrPort(udpSocket(t, 0).LocalAddr())) {
+		if s.sent(netutil.AddrPort(udpSocket(t, 0).LocalAddr())) {
 			t.Errorf("%s: accepted a datagram from another socket", name)
 		}
 		_ = socket.Close()
@@ -121,7 +123,7 @@ func TestUnknownSender(t *testing.T) {
 	if s, err := senderOf(c, relay, "0.0.0.0:0"); !errors.Is(err, errUnknownSender) {
 		t.Errorf("client that names no port: %+v, %v, want errUnknownSender", s, err)
 	}
-	port := addrPort(socket.LocalAddr()).Port()
+	port := netutil.AddrPort(socket.LocalAddr()).Port()
 	s, err := senderOf(c, relay, fmt.Sprintf("0.0.0.0:%d", port))
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // The tests of this file run on every system.
@@ -59,7 +61,7 @@ func TestSystemNamesOwnSockets(t *testing.T) {
 	if !isOwnSocket(a.LocalAddr(), b.LocalAddr()) {
 		t.Error("this process's UDP socket is not its own")
 	}
-	if isOwnSocket(a.LocalAddr(), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: int(addrPort(b.LocalAddr()).Port())}) {
+	if isOwnSocket(a.LocalAddr(), &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: int(netutil.AddrPort(b.LocalAddr()).Port())}) {
 		t.Error("a UDP socket that does not exist is this user's")
 	}
 }

@@ -6,9 +6,10 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 const (
@@ -16,9 +17,6 @@ const (
 	handshakeTimeout = 10 * time.Second
 	// idleTimeout ends idle HTTP connections.
 	idleTimeout = 2 * time.Minute
-	// acceptDelay is how long a listener waits after an error, such as too many open
-	// files, before it tries again.
-	acceptDelay = 20 * time.Millisecond
 	// maxConnections is the number of connections that one server serves at the same
 	// time. Others wait in the kernel's backlog.
 	maxConnections = 16 << 10
@@ -156,7 +154,7 @@ func OwnProcess(c net.Conn) bool {
 	if c.RemoteAddr().Network() == "unix" {
 		return true
 	}
-	if !addrPort(c.RemoteAddr()).Addr().IsLoopback() {
+	if !netutil.AddrPort(c.RemoteAddr()).Addr().IsLoopback() {
 		return false
 	}
 	return isOwnSocket(c.LocalAddr(), c.RemoteAddr())
@@ -164,18 +162,6 @@ func OwnProcess(c net.Conn) bool {
 
 // isLocal reports whether the other end of a TCP connection is a socket of this machine.
 func isLocal(c net.Conn) bool {
-	local, remote := addrPort(c.LocalAddr()), addrPort(c.RemoteAddr())
+	local, remote := netutil.AddrPort(c.LocalAddr()), netutil.AddrPort(c.RemoteAddr())
 	return remote.Addr().IsLoopback() || remote.Addr() == local.Addr()
-}
-
-// addrPort returns the address of a TCP or UDP socket, and the zero AddrPort for others.
-func addrPort(a net.Addr) netip.AddrPort {
-	var ap netip.AddrPort
-	switch a := a.(type) {
-	case *net.TCPAddr:
-		ap = a.AddrPort()
-	case *net.UDPAddr:
-		ap = a.AddrPort()
-	}
-	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
 }

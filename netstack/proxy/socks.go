@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // serveSOCKS serves a client that speaks SOCKS5 to its end.
@@ -92,7 +94,7 @@ func (s *Server) refused(c *client) {
 
 // reply tells the client that its request has failed.
 func (c *client) reply(why byte) {
-	_, _ = c.Write(appendReply(nil, why, addrPort(nil))) // fails only if the client has disconnected
+	_, _ = c.Write(appendReply(nil, why, netutil.AddrPort(nil))) // fails only if the client has disconnected
 }
 
 // connect serves CONNECT.
@@ -104,7 +106,7 @@ func (s *Server) connect(ctx context.Context, c *client, dialer Dialer, addr str
 		c.reply(failureOf(err).reply)
 		return
 	}
-	if _, err := c.Write(appendReply(nil, replySucceeded, addrPort(far.LocalAddr()))); err != nil {
+	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr()))); err != nil {
 		_ = far.Close()
 		return
 	}

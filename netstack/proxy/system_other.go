@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -35,5 +36,5 @@ func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, 
 func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
 	table, err := listSockets(udp)
-	return err == nil && ownedBy(table, udp, addrPort(local), addrPort(remote), isThisUser)
+	return err == nil && ownedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser)
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // overflowUID is the user ID that the kernel reports for users without a mapping in a
@@ -83,7 +85,7 @@ func listedSocket(_, remote net.Addr) (diagSocket, error) {
 	if err4 != nil && err6 != nil {
 		return diagSocket{}, fmt.Errorf("list UDP sockets: %w", errors.Join(err4, err6))
 	}
-	at := addrPort(remote)
+	at := netutil.AddrPort(remote)
 	var found []diagSocket
 	for _, l := range append(four, six...) {
 		addr, _ := netip.AddrFromSlice(l.LocalAddr)

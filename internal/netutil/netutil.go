@@ -1,0 +1,55 @@
+// Package netutil has what ovnd's servers share around package net. The packages below it have one job
+// each.
+package netutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+)
+
+// AddrPort returns the address of a TCP or UDP socket, with IPv4 unmapped, and the zero AddrPort for
+// other kinds.
+func AddrPort(a net.Addr) (ap netip.AddrPort) {
+	if a, ok := a.(interface{ AddrPort() netip.AddrPort }); ok {
+		ap = a.AddrPort()
+	}
+	return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
+}
+
+// Accept returns the next connection of a listener, or an error once that is closed or ctx has ended.
+// After other errors, such as too many open files, it retries with backoff. log gets the first of them, and
+// may be nil.
+func Accept[C net.Conn](ctx context.Context, accept func() (C, error), log *slog.Logger) (C, error) {
+	for failures := 0; ; failures++ {
+		c, err := accept()
+		if err == nil || errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
+			return c, err
+		}
+		if failures == 0 && log != nil {
+			log.Warn("cannot accept connections, trying again", "error", err)
+		}
+		backoff.Sleep(ctx, backoff.Delay(5*time.Millisecond, time.Second, failures))
+	}
+}
+
+// ListenDNS opens the UDP and the TCP socket of `up --dns`. With port 0 both get the same free one.
+func ListenDNS(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err error) {
+	udp, err = net.ListenUDP(localsock.Family("udp", addr.String()), net.UDPAddrFromAddrPort(addr))
+	if err == nil {
+		at := netip.AddrPortFrom(addr.Addr(), AddrPort(udp.LocalAddr()).Port())
+		tcp, err = net.ListenTCP(localsock.Family("tcp", at.String()), net.TCPAddrFromAddrPort(at))
+		if err == nil {
+			return udp, tcp, nil
+		}
+		_ = udp.Close()
+	}
+	return nil, nil, fmt.Errorf("--dns %s: %w: choose another address or port", addr, err)
+}
