@@ -12,21 +12,33 @@ import (
 
 // buildOvnd connects the hosts with a data plane of ovnd on each.
 func (p *plane) buildOvnd() error {
+	if err := p.startSwitches(encap.InnerMTU(p.setup.mtu, p.setup.ipv6), func(int, *switchSpec) {}); err != nil {
+		return err
+	}
+	p.reachInside()
+	return nil
+}
+
+// startSwitches links the hosts and starts a data plane on each. change adapts the specification of a
+// side. One with a Host gets no device.
+func (p *plane) startSwitches(mtu int, change func(side int, spec *switchSpec)) error {
 	p.link()
-	p.mtu = encap.InnerMTU(p.setup.mtu, p.setup.ipv6)
+	p.mtu = mtu
 	under := p.setup.under()
 	for i, e := range p.ends {
-		spec := switchSpec{
-			Underlay: netip.AddrPortFrom(under[i], encap.VXLANPort), MTU: p.mtu, Workers: p.setup.workers, Subnet: innerSubnet,
-		}
+		spec := switchSpec{Underlay: netip.AddrPortFrom(under[i], encap.VXLANPort), MTU: mtu, Workers: p.setup.workers, Subnet: innerSubnet}
 		for j := range p.ends {
 			spec.Endpoints = append(spec.Endpoints, switchEndpoint{Addr: inner[j], VTEP: under[j], Local: i == j})
 		}
-		if err := p.startSwitch(e, spec, []*lab.Host{e.host}); err != nil {
+		change(i, &spec)
+		taps := []*lab.Host{e.host}
+		if spec.Host != nil {
+			taps = nil
+		}
+		if err := p.startSwitch(e, spec, taps); err != nil {
 			return err
 		}
 	}
-	p.reachInside()
 	return nil
 }
 
@@ -40,20 +52,14 @@ func (p *plane) buildSealed(cipher directory.Cipher) error {
 	if err != nil {
 		return err
 	}
-	p.link()
-	p.mtu = encap.EncryptedInnerMTU(p.setup.mtu, p.setup.ipv6)
-	under := p.setup.under()
-	for i, e := range p.ends {
-		spec := switchSpec{
-			Underlay: netip.AddrPortFrom(under[i], encap.VXLANPort), MTU: p.mtu, Workers: p.setup.workers, Subnet: innerSubnet,
-			Sealed: sealed[i],
+	err = p.startSwitches(encap.EncryptedInnerMTU(p.setup.mtu, p.setup.ipv6), func(side int, spec *switchSpec) {
+		spec.Sealed = sealed[side]
+		for j := range spec.Endpoints {
+			spec.Endpoints[j].Owner = nodes[j]
 		}
-		for j := range p.ends {
-			spec.Endpoints = append(spec.Endpoints, switchEndpoint{Addr: inner[j], VTEP: under[j], Local: i == j, Owner: nodes[j]})
-		}
-		if err := p.startSwitch(e, spec, []*lab.Host{e.host}); err != nil {
-			return err
-		}
+	})
+	if err != nil {
+		return err
 	}
 	p.reachInside()
 	return p.introduce()

@@ -160,24 +160,11 @@ func (p *plane) acrossHost(side int, host hostSpec) error {
 	if p.setup.ipv6 {
 		return errIPv4Only
 	}
-	p.link()
-	p.mtu = encap.InnerMTU(p.setup.mtu, false)
 	p.proxied, p.noICMP = true, true
-	under := p.setup.under()
-	for i, e := range p.ends {
-		spec := switchSpec{
-			Underlay: netip.AddrPortFrom(under[i], encap.VXLANPort), MTU: p.mtu, Workers: p.setup.workers, Subnet: innerSubnet,
-		}
-		for j := range p.ends {
-			spec.Endpoints = append(spec.Endpoints, switchEndpoint{Addr: inner[j], VTEP: under[j], Local: i == j && i != side})
-		}
-		taps := []*lab.Host{e.host}
+	return p.startSwitches(encap.InnerMTU(p.setup.mtu, false), func(i int, spec *switchSpec) {
 		if i == side {
-			spec.Host, taps = &host, nil
+			spec.Host = &host
+			spec.Endpoints[side].Local = false
 		}
-		if err := p.startSwitch(e, spec, taps); err != nil {
-			return err
-		}
-	}
-	return nil
+	})
 }
