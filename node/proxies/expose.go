@@ -69,7 +69,7 @@ func (p *Proxies) expose(ctx context.Context, cfg sessions.ExposeConfig) (e sess
 func (p *Proxies) warnOfService(ctx context.Context, ep *nodeEndpoint, program *sessions.Program) {
 	o, network := p.endpoints.overlay, &ep.att.Network
 	if !o.HasServiceName(network.ID, ep.name) {
-		_, _ = p.hub.Endpoint(oneNetwork{o.Store, network.ID, ep}).Complete(ctx) // after an error there is nothing to learn
+		_, _ = p.hub.Endpoint(p.networkOfHost(network.ID, ep)).Complete(ctx) // after an error there is nothing to learn
 	}
 	if o.HasServiceName(network.ID, ep.name) {
 		program.Notify(fmt.Sprintf("warning: a service on network %s has the name %s too, so clients reach it or this program by chance: "+

@@ -1,6 +1,7 @@
 package proxies
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -26,10 +27,23 @@ type DialHost struct {
 
 var errChanging = errors.New("the proxy is joining or leaving a network: try again")
 
+// A networkHost is an address of this node on a network.
+type networkHost struct {
+	networkID string
+	host      endpoint.Host
+}
+
 // hostNetworks are the networks of some hosts of this node. They implement [endpoint.Networks].
 type hostNetworks struct {
 	store *directory.Store
-	hosts HostsFunc
+	hosts func(ctx context.Context) ([]networkHost, error)
+}
+
+// networkOfHost returns the network of one host.
+func (p *Proxies) networkOfHost(networkID string, host endpoint.Host) hostNetworks {
+	return hostNetworks{p.endpoints.overlay.Store, func(context.Context) ([]networkHost, error) {
+		return []networkHost{{networkID, host}}, nil
+	}}
 }
 
 // Snapshots implements [endpoint.Networks].
@@ -40,7 +54,7 @@ func (n hostNetworks) Snapshots(ctx context.Context) ([]*directory.Snapshot, err
 	}
 	snaps := make([]*directory.Snapshot, len(hosts))
 	for i, h := range hosts {
-		snaps[i] = n.store.Load(h.NetworkID)
+		snaps[i] = n.store.Load(h.networkID)
 		if snaps[i] == nil {
 			return nil, errChanging
 		}
@@ -51,40 +65,25 @@ func (n hostNetworks) Snapshots(ctx context.Context) ([]*directory.Snapshot, err
 // Host implements [endpoint.Networks].
 func (n hostNetworks) Host(ctx context.Context, networkID string) (endpoint.Host, error) {
 	hosts, err := n.hosts(ctx)
-	if err != nil {
-		return nil, err
+	if i := slices.IndexFunc(hosts, func(h networkHost) bool { return h.networkID == networkID }); i >= 0 {
+		return hosts[i].host, nil
 	}
-	i := slices.IndexFunc(hosts, func(h DialHost) bool { return h.NetworkID == networkID })
-	if i < 0 {
-		return nil, errChanging
-	}
-	return hosts[i].StackHost, nil
+	return nil, cmp.Or(err, errChanging)
 }
-
-// oneNetwork is the network of one host. It implements [endpoint.Networks].
-type oneNetwork struct {
-	store *directory.Store
-	id    string
-	host  endpoint.Host
-}
-
-// Snapshots implements [endpoint.Networks].
-func (n oneNetwork) Snapshots(context.Context) ([]*directory.Snapshot, error) {
-	if snap := n.store.Load(n.id); snap != nil {
-		return []*directory.Snapshot{snap}, nil
-	}
-	return nil, overlay.ErrLeftSwarm
-}
-
-// Host implements [endpoint.Networks].
-func (n oneNetwork) Host(context.Context, string) (endpoint.Host, error) { return n.host, nil }
 
 // taskNetworks returns the networks of the task without TUN that has this user name, or nil.
 func (p *Proxies) taskNetworks(user string) endpoint.Networks {
-	if hosts := p.TaskHosts(user); hosts != nil {
-		return hostNetworks{p.endpoints.overlay.Store, hosts}
+	list := p.TaskHosts(user)
+	if list == nil {
+		return nil
 	}
-	return nil
+	return hostNetworks{p.endpoints.overlay.Store, func(ctx context.Context) (hosts []networkHost, err error) {
+		all, err := list(ctx)
+		for _, h := range all {
+			hosts = append(hosts, networkHost{h.NetworkID, h.StackHost})
+		}
+		return hosts, err
+	}}
 }
 
 // egress permits the addresses outside that sandboxes may reach too.

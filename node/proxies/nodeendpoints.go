@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -203,10 +205,7 @@ func (e *nodeEndpoints) membership() (*overlay.Membership, error) {
 func (e *nodeEndpoints) leave() {
 	e.mu.Lock()
 	e.joined = nil
-	all := make([]*nodeEndpoint, 0, len(e.all))
-	for ep := range e.all {
-		all = append(all, ep)
-	}
+	all := slices.Collect(maps.Keys(e.all))
 	e.mu.Unlock()
 	for _, ep := range all {
 		e.close(ep)
@@ -226,30 +225,30 @@ func (e *nodeEndpoints) owner(taskID string) *nodeEndpoint {
 }
 
 // share returns the endpoint that all proxies share on a network. It opens one if
-// there is none. The caller must call release once.
-func (e *nodeEndpoints) share(ctx context.Context, network string) (ep *nodeEndpoint, release func(), err error) {
+// there is none. The caller must release it once.
+func (e *nodeEndpoints) share(ctx context.Context, network string) (*nodeEndpoint, error) {
 	if ep := e.use(network); ep != nil {
-		return ep, e.releaser(ep), nil
+		return ep, nil
 	}
 	e.opening.Lock()
 	defer e.opening.Unlock()
 	if ep := e.use(network); ep != nil { // opened meanwhile
-		return ep, e.releaser(ep), nil
+		return ep, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
 	defer cancel()
-	ep, err = e.open(ctx, endpointConfig{network: network, name: "proxy-" + e.hostname})
+	ep, err := e.open(ctx, endpointConfig{network: network, name: "proxy-" + e.hostname})
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !e.all[ep] {
-		return nil, nil, overlay.ErrLeftSwarm
+		return nil, overlay.ErrLeftSwarm
 	}
 	ep.refs++
 	e.shared[ep.att.Network.ID] = ep
-	return ep, e.releaser(ep), nil
+	return ep, nil
 }
 
 // use returns the shared endpoint of a network and counts one more user, or nil
@@ -270,17 +269,14 @@ func (e *nodeEndpoints) use(network string) *nodeEndpoint {
 	return nil
 }
 
-// releaser returns a function that ends one use of a shared endpoint.
-func (e *nodeEndpoints) releaser(ep *nodeEndpoint) func() {
-	return sync.OnceFunc(func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		ep.refs--
-		if ep.refs > 0 || !e.all[ep] {
-			return
-		}
+// release ends one use of a shared endpoint.
+func (e *nodeEndpoints) release(ep *nodeEndpoint) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	ep.refs--
+	if ep.refs == 0 && e.all[ep] {
 		ep.idle = time.AfterFunc(endpointIdleTimeout, func() { e.closeIdle(ep) })
-	})
+	}
 }
 
 // onlyNetwork returns the swarm's only attachable network, for calls that name

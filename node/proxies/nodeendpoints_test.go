@@ -30,8 +30,7 @@ func TestIdleTimerTooLate(t *testing.T) {
 	if !e.all[ep] || e.shared["id"] != ep {
 		t.Error("closed an endpoint in use")
 	}
-	release := e.releaser(ep)
 	e.forgetLocked(ep)
-	release()
+	e.release(ep)
 	e.closeIdle(ep) // would use the timer, which is gone
 }

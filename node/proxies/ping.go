@@ -38,7 +38,7 @@ func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (ne
 	}
 	for _, snap := range o.Store.Networks() {
 		if b := m.BalancerOf(snap.ID); b != nil && refersTo(term, snap.ID, snap.Name) {
-			return oneNetwork{o.Store, snap.ID, b}, func() {}
+			return p.networkOfHost(snap.ID, b), func() {}
 		}
 	}
 	if own, found := o.Local.Find(term); found {

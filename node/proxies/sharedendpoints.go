@@ -14,74 +14,65 @@ import (
 type sharedHosts struct {
 	hostNetworks
 	endpoints *nodeEndpoints
-	auto      bool                     // no network was named: use the only one at the time
+	terms     []string                 // the networks as they were named; none: the only one at the time
 	shown     atomic.Pointer[[]string] // networks' names
 	used      atomic.Bool              // since the last call of Used
 
-	mu       sync.Mutex
-	closed   bool
-	networks []string // as they were named
-	held     []heldEndpoint
+	mu     sync.Mutex
+	closed bool
+	held   []*nodeEndpoint // for the first networks
 }
 
-type heldEndpoint struct {
-	*nodeEndpoint
-	release func()
-}
-
-func (p *Proxies) shared(networks []string) *sharedHosts {
-	h := &sharedHosts{endpoints: p.endpoints, auto: len(networks) == 0, networks: networks}
+func (p *Proxies) shared(terms []string) *sharedHosts {
+	h := &sharedHosts{endpoints: p.endpoints, terms: terms}
 	h.hostNetworks = hostNetworks{p.endpoints.overlay.Store, h.list}
-	h.shown.Store(new(append([]string{}, networks...)))
+	h.Release()
 	return h
 }
 
 // list returns the endpoints. It opens those that are missing.
-func (h *sharedHosts) list(ctx context.Context) ([]DialHost, error) {
+func (h *sharedHosts) list(ctx context.Context) ([]networkHost, error) {
 	h.used.Store(true)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.closed {
 		return nil, net.ErrClosed
 	}
-	if len(h.networks) == 0 {
-		name, err := h.endpoints.onlyNetwork(ctx)
-		if err != nil {
-			return nil, err
+	hosts := make([]networkHost, max(len(h.terms), 1))
+	for i := range hosts {
+		if i == len(h.held) || syncs.Closed(h.held[i].gone) {
+			if err := h.holdLocked(ctx, i); err != nil {
+				return nil, err
+			}
 		}
-		h.networks = []string{name}
+		hosts[i] = networkHost{h.held[i].att.Network.ID, h.held[i]}
 	}
-	if h.held == nil {
-		h.held = make([]heldEndpoint, len(h.networks))
-	}
-	out := make([]DialHost, len(h.held))
-	for i := range h.held {
-		if err := h.holdLocked(ctx, i); err != nil {
-			return nil, err
-		}
-		ep := h.held[i].nodeEndpoint
-		nw := &ep.att.Network
-		out[i] = DialHost{StackHost: ep.StackHost, NetworkID: nw.ID, Network: nw.Name}
-	}
-	h.showLocked()
-	return out, nil
+	return hosts, nil
 }
 
-// holdLocked opens the endpoint on network i if it is missing.
-func (h *sharedHosts) holdLocked(ctx context.Context, i int) error {
-	held := &h.held[i]
-	if held.nodeEndpoint != nil && !syncs.Closed(held.gone) {
-		return nil
+// holdLocked opens the endpoint on network i, which is the next one or was lost.
+func (h *sharedHosts) holdLocked(ctx context.Context, i int) (err error) {
+	var term string
+	switch {
+	case len(h.terms) > 0:
+		term = h.terms[i]
+	case len(h.held) > 0:
+		term = h.held[0].att.Network.Name
+	default:
+		term, err = h.endpoints.onlyNetwork(ctx)
+		if err != nil {
+			return err
+		}
 	}
-	if held.nodeEndpoint != nil {
-		held.release()
-	}
-	*held = heldEndpoint{}
-	ep, release, err := h.endpoints.share(ctx, h.networks[i])
+	ep, err := h.endpoints.share(ctx, term)
 	if err != nil {
 		return err
 	}
-	*held = heldEndpoint{ep, release}
+	if i == len(h.held) {
+		h.held = append(h.held, nil)
+	}
+	h.held[i] = ep // a lost endpoint needs no release
+	h.showLocked()
 	return nil
 }
 
@@ -90,11 +81,10 @@ func (h *sharedHosts) Names() []string { return *h.shown.Load() }
 
 // showLocked updates the result of Names.
 func (h *sharedHosts) showLocked() {
-	names := append([]string{}, h.networks...)
-	for i := range h.held {
-		if ep := h.held[i].nodeEndpoint; ep != nil {
-			names[i] = ep.att.Network.Name
-		}
+	names := make([]string, max(len(h.terms), len(h.held)))
+	copy(names, h.terms)
+	for i, ep := range h.held {
+		names[i] = ep.att.Network.Name
 	}
 	h.shown.Store(&names)
 }
@@ -111,15 +101,10 @@ func (h *sharedHosts) Close() {
 func (h *sharedHosts) Release() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, held := range h.held {
-		if held.nodeEndpoint != nil {
-			held.release()
-		}
+	for _, ep := range h.held {
+		h.endpoints.release(ep)
 	}
 	h.held = nil
-	if h.auto {
-		h.networks = nil
-	}
 	h.showLocked()
 }
 
