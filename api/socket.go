@@ -4,16 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 	"github.com/ovnd/ovnd/internal/netutil/peercred"
 )
 
@@ -79,22 +78,12 @@ func openPrivateDir(path string) (*os.File, error) {
 
 // removeStale removes the socket at path if nobody listens on it.
 func removeStale(path string) error {
-	info, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	conn, err := localsock.RemoveStale(path)
+	if err != nil {
+		return fmt.Errorf("%w: move it away", err)
+	}
+	if conn == nil {
 		return nil
-	}
-	if err != nil {
-		return err
-	}
-	if info.Mode().Type() != fs.ModeSocket {
-		return fmt.Errorf("%s exists and is not a socket: move it away", path)
-	}
-	conn, err := net.DialTimeout("unix", path, time.Second)
-	if errors.Is(err, syscall.ECONNREFUSED) {
-		return os.Remove(path)
-	}
-	if err != nil {
-		return fmt.Errorf("%s exists and cannot be checked: %w", path, err)
 	}
 	defer func() { _ = conn.Close() }() // nothing was written
 	who := "a process"

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/node/images"
 )
 
@@ -91,17 +93,9 @@ func (s *apiSocket) serve(ln net.Listener) {
 
 func (s *apiSocket) accept(ln net.Listener) {
 	for {
-		conn, err := ln.Accept()
-		if errors.Is(err, net.ErrClosed) {
+		conn, err := netutil.Accept(context.Background(), ln.Accept, s.log)
+		if err != nil {
 			return
-		}
-		if err != nil { // a lack of descriptors or memory
-			select {
-			case <-time.After(100 * time.Millisecond):
-				continue
-			case <-s.done:
-				return
-			}
 		}
 		select {
 		case s.conns <- conn:

@@ -328,12 +328,8 @@ func (n *networks) stopBalancerLocked(j *joinedNetwork) {
 // ingress returns the server of published ports, or nil while this node has no
 // address on the ingress network.
 func (n *networks) ingress() *netstack.Ingress {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, j := range n.joined {
-		if j.balancer != nil && j.balancer.ingress != nil {
-			return j.balancer.ingress
-		}
+	if b, _ := n.IngressBalancer(); b != nil {
+		return b.ingress
 	}
 	return nil
 }

@@ -6,20 +6,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"runtime"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
 // listenPath listens on a unix socket to which only this user may connect.
 func listenPath(listen string) (net.Listener, error) {
-	if err := removeStaleSocket(listen); err != nil {
-		return nil, err
+	inUse, err := localsock.RemoveStale(listen)
+	if inUse != nil {
+		_ = inUse.Close() // nothing was written
+		err = fmt.Errorf("%s: another program listens there", listen)
+	}
+	if err != nil {
+		return nil, invalid("%v: choose another path", err)
 	}
 	// On Linux the socket file gets the mode that the socket has when it is bound. On macOS the umask
 	// decides until the Chmod below.
@@ -39,27 +44,4 @@ func listenPath(listen string) (net.Listener, error) {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return ln, nil
-}
-
-// removeStaleSocket removes a socket on which no process listens.
-func removeStaleSocket(path string) error {
-	info, err := os.Lstat(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err == nil && info.Mode().Type() != fs.ModeSocket {
-		return invalid("%s exists and is not a socket: choose another path", path)
-	}
-	if err != nil {
-		return err
-	}
-	conn, err := net.DialTimeout("unix", path, time.Second)
-	if errors.Is(err, unix.ECONNREFUSED) {
-		return os.Remove(path)
-	}
-	if err == nil {
-		_ = conn.Close() // nothing was written
-		err = errors.New("another program listens there")
-	}
-	return invalid("%s: %v: choose another path", path, fmt.Sprint(err))
 }

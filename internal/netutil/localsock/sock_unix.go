@@ -5,9 +5,12 @@ package localsock
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
+	"syscall"
+	"time"
 )
 
 // Dial connects to the daemon at path. If none runs, the error wraps [fs.ErrNotExist] or
@@ -30,4 +33,26 @@ func Listen(path string) (net.Listener, error) {
 		return nil, errors.Join(err, ln.Close())
 	}
 	return ln, nil
+}
+
+// RemoveStale removes the unix socket at path if no process listens on it. If one does, it returns a
+// connection to it, which the caller closes.
+func RemoveStale(path string) (inUse net.Conn, err error) {
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case info.Mode().Type() != fs.ModeSocket:
+		return nil, fmt.Errorf("%s exists and is not a socket", path)
+	}
+	conn, err := net.DialTimeout("unix", path, time.Second)
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return nil, os.Remove(path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s exists and cannot be checked: %w", path, err)
+	}
+	return conn, nil
 }
