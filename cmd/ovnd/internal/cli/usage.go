@@ -45,7 +45,11 @@ Run '{{.CommandPath}} COMMAND --help' for more information on a command.
 {{- end}}
 `
 
-const narrowestHelp, UsualHelp = 40, 80 // columns
+// Widths of help texts, in columns.
+const (
+	narrowestHelp = 40
+	UsualHelp     = 80 // without a terminal
+)
 
 func init() {
 	cobra.AddTemplateFunc("flagUsages", func(cmd *cobra.Command) string {
