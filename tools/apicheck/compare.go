@@ -41,7 +41,7 @@ func (v *version) api(exempt []string) (*types.Package, error) {
 func move(object types.Object, pkg *types.Package, name string) types.Object {
 	switch o := object.(type) {
 	case *types.TypeName:
-		*o = *types.NewTypeName(o.Pos(), pkg, name, o.Type()) // in place, because the type points to it
+		*o = *types.NewTypeName(o.Pos(), pkg, name, genericOf(o.Type())) // in place, because the type points to it
 		return o
 	case *types.Const:
 		return types.NewConst(o.Pos(), pkg, name, o.Type(), o.Val())
@@ -50,6 +50,21 @@ func move(object types.Object, pkg *types.Package, name string) types.Object {
 	default:
 		return types.NewVar(o.Pos(), pkg, name, o.Type())
 	}
+}
+
+// genericOf returns G for an alias A[P, Q] = G[P, Q], which apidiff would take for another type. It
+// returns other types unchanged.
+func genericOf(t types.Type) types.Type {
+	alias, isAlias := t.(*types.Alias)
+	named, isNamed := types.Unalias(t).(*types.Named)
+	if !isAlias || !isNamed || alias.TypeParams().Len() == 0 {
+		return t
+	}
+	same := func(p *types.TypeParam, arg types.Type) bool { return types.Identical(p, arg) }
+	if slices.EqualFunc(slices.Collect(alias.TypeParams().TypeParams()), slices.Collect(named.TypeArgs().Types()), same) {
+		return named.Origin()
+	}
+	return t
 }
 
 // incompatibleChanges compares two merged packages.

@@ -18,6 +18,7 @@ var released = files{
 		func (*Config) Check() error { return nil }
 		func New(Config) {}`,
 	"a/limit.go": "package a\nconst Limit = 1",
+	"a/set.go":   "package a\ntype Set[K comparable] struct{}\nfunc (Set[K]) Has(K) bool { return false }",
 	"b/b.go":     "package b\nimport \"example.com/m/a\"\nfunc Default() *a.Config { return nil }",
 	"lab/lab.go": "package lab\nfunc Helper() {}",
 	"cmd/c.go":   "package main\nfunc Exported() {}\nfunc main() {}",
@@ -29,6 +30,13 @@ const listed = "// # Packages for other programs\n//\n//   - [example.com/m/a/co
 
 func moved(fields, methods string) files {
 	return files{"doc.go": listed, "a/a.go": aliasLeft, "a/config/c.go": "package config\nimport \"io\"\ntype Config struct{" + fields + "}\n" + methods}
+}
+
+func movedGeneric(methods string) files {
+	return files{
+		"a/set.go":          "package a\nimport \"example.com/m/internal/set\"\ntype Set[K comparable] = set.Set[K]",
+		"internal/set/s.go": "package set\ntype Set[K comparable] struct{}\n" + methods,
+	}
 }
 
 func TestChanges(t *testing.T) {
@@ -45,6 +53,8 @@ func TestChanges(t *testing.T) {
 		"moved without field": {moved("Out io.Writer", check), "a.Config.Name: removed"},
 		"moved, other type":   {moved("Name string; Out io.Reader", check), "a.Config.Out: changed from io.Writer to io.Reader"},
 		"moved, no method":    {moved("Name string; Out io.Writer", ""), "Check: removed"},
+		"moved generic":       {edits: movedGeneric("func (Set[K]) Has(K) bool { return false }")},
+		"generic, no method":  {movedGeneric(""), "Has: removed"},
 		"accepted change":     {edits: files{"a/limit.go": "package a\nconst Limit = 2"}},
 		"other value":         {files{"a/limit.go": "package a\nconst Limit = 3"}, "a.Limit: value changed"},
 		"removed function":    {files{"b/b.go": "package b"}, "b.Default: removed"},
