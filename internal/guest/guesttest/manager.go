@@ -22,7 +22,7 @@ import (
 
 // A Manager is a gateway with its node. It ends with the test.
 type Manager struct {
-	*gateway.Gateway // Resume replaces it
+	*gateway.Gateway //lockcheck:ignore only Resume replaces it, on the test's goroutine
 	Swarm            *Swarm
 	Events           *model.EventLog
 
