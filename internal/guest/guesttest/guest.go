@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,21 +145,25 @@ func GuestHost(t testing.TB, c *guest.Client, e *guest.Endpoint) *Host {
 // packets leave through all of them.
 func (s *Swarm) Task(network, name string, managers ...*Manager) *Host {
 	n, addr := s.Network(network), s.Announce(network, directory.Endpoint{Name: name})
-	ports := make([]*dataplane.StackPort, 0, len(managers))
+	ports := make([]atomic.Pointer[dataplane.StackPort], len(managers)) // the host may answer while they are added
 	h := newHost(s.t, userstack.Config{Addr: addr, MTU: MTU, Send: func(frames [][]byte) {
-		for _, port := range ports {
+		for i := range ports {
+			port := ports[i].Load()
+			if port == nil {
+				continue
+			}
 			for _, frame := range frames {
 				port.Inject([][]byte{bytes.Clone(frame)})
 			}
 		}
 	}})
-	for _, m := range managers {
+	for i, m := range managers {
 		m.member.sw.SetNetwork(snapshotOf(n))
 		port, err := m.member.sw.AddStackPort(dataplane.StackPortConfig{
 			NetworkID: n.ID, EndpointID: name, MAC: encap.EndpointMAC(h.Addr()), Addrs: []netip.Addr{h.Addr()}, MTU: MTU, Deliver: h.Deliver,
 		})
 		Check(s.t, err)
-		ports = append(ports, port)
+		ports[i].Store(port)
 	}
 	return h
 }
