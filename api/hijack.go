@@ -15,6 +15,8 @@ import (
 	mobytypes "github.com/moby/moby/api/types"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/backoff"
 )
 
 const (
@@ -63,12 +65,8 @@ func hijack(ctx context.Context, w http.ResponseWriter, r *http.Request, multipl
 func (h *hijacked) awaitRead(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	tick := time.NewTicker(answerInterval)
-	defer tick.Stop()
 	for h.unread() > 0 {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, answerInterval) {
 			return
 		}
 	}
@@ -118,12 +116,8 @@ func (h *hijacked) finish(reader <-chan struct{}) {
 
 // waitGone returns true when the client has disconnected, and false if ctx ends first.
 func (h *hijacked) waitGone(ctx context.Context) bool {
-	tick := time.NewTicker(goneInterval)
-	defer tick.Stop()
 	for !h.gone() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, goneInterval) {
 			return false
 		}
 	}

@@ -37,14 +37,7 @@ type reaper struct{ *localNode }
 // remove managers, which takes a majority of the others. The last manager compacts its log.
 func (r *reaper) run(ctx context.Context) {
 	down, log := make(downNodes), compactor{}
-	tick := aligned.NewTicker(reapInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range aligned.Ticks(ctx.Done(), reapInterval) {
 		if !r.IsManager() {
 			clear(down)
 			log = compactor{}

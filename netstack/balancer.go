@@ -217,23 +217,17 @@ func (b *Balancer) Update(snap *directory.Snapshot) {
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the balancer. Call it once.
 func (b *Balancer) Run(ctx context.Context) error {
-	tick := aligned.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			b.shutdown()
-			return nil
-		case now := <-tick.C:
-			b.expireHandshakes(now)
-			b.resetGone(now)
-			b.udp.Expire(now)
-			b.late.settle(now)
-			b.removeVIPs()
-			b.local.count()
-			b.loop.waits.tick()
-		}
+	for now := range aligned.Ticks(ctx.Done(), time.Second) {
+		b.expireHandshakes(now)
+		b.resetGone(now)
+		b.udp.Expire(now)
+		b.late.settle(now)
+		b.removeVIPs()
+		b.local.count()
+		b.loop.waits.tick()
 	}
+	b.shutdown()
+	return nil
 }
 
 func (b *Balancer) shutdown() {

@@ -239,20 +239,14 @@ func (e *Egress) Flush() { e.loop.flush() }
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
-	tick := aligned.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			e.shutdown()
-			return nil
-		case now := <-tick.C:
-			e.flows.Expire(now)
-			e.local.count()
-			e.probe()
-			e.loop.waits.tick()
-		}
+	for now := range aligned.Ticks(ctx.Done(), time.Second) {
+		e.flows.Expire(now)
+		e.local.count()
+		e.probe()
+		e.loop.waits.tick()
 	}
+	e.shutdown()
+	return nil
 }
 
 func (e *Egress) shutdown() {

@@ -56,18 +56,10 @@ func openAPISocket(path string) (net.Listener, error) {
 // serve accepts connections until Close, at ln and at the listeners that replace
 // it.
 func (s *apiSocket) serve(ln net.Listener) {
-	tick := aligned.NewTicker(socketCheckInterval)
-	defer tick.Stop()
 	file, _ := os.Lstat(s.path)
 	s.work.Go(func() { s.accept(ln) })
 	warned := false
-	for {
-		select {
-		case <-s.done:
-			_ = ln.Close() // removes the socket
-			return
-		case <-tick.C:
-		}
+	for range aligned.Ticks(s.done, socketCheckInterval) {
 		if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, file) {
 			continue
 		}
@@ -89,6 +81,7 @@ func (s *apiSocket) serve(ln net.Listener) {
 		file, _ = os.Lstat(s.path)
 		s.work.Go(func() { s.accept(next) })
 	}
+	_ = ln.Close() // removes the socket
 }
 
 func (s *apiSocket) accept(ln net.Listener) {

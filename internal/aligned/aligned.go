@@ -6,6 +6,7 @@
 package aligned
 
 import (
+	"iter"
 	"sync"
 	"time"
 )
@@ -58,5 +59,21 @@ func (t *Ticker) Stop() {
 	if t.timer != nil {
 		t.timer.Stop()
 		t.timer = nil
+	}
+}
+
+// Ticks yields the ticks of a [Ticker] until done is closed.
+func Ticks(done <-chan struct{}, d time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		tick := NewTicker(d)
+		defer tick.Stop()
+		for more := true; more; {
+			select {
+			case <-done:
+				return
+			case now := <-tick.C:
+				more = yield(now)
+			}
+		}
 	}
 }

@@ -254,6 +254,9 @@ func TestExpose(t *testing.T) {
 	p.end(lost)
 	<-exposed.Done()
 	expect(t, "Close", exposed.Close(), lost)
+	if drops := server.Drops(); drops["stack_forward_failed"] == 0 {
+		t.Errorf("the drops of a closed stack are forgotten: %v", drops)
+	}
 	expect(t, "the program's client", second(ask(c)), syscall.ECONNRESET)
 }
 

@@ -51,7 +51,7 @@ func (s *Stacks) newHost(port Port) (*host, error) {
 	port.SetDeliver(stack.Deliver)
 	h := &host{stacks: s, port: port, stack: stack, retired: make(chan struct{}), done: make(chan struct{})}
 	h.ctx, h.cancel = context.WithCancel(s.ctx)
-	if !s.start(func() { s.runHost(h) }) {
+	if !s.start(h) {
 		s.runHost(h) // closes it at once
 		return nil, net.ErrClosed
 	}
@@ -66,11 +66,21 @@ func (h *host) Ping(ctx context.Context, to netip.Addr, size int) (time.Duration
 	return h.stack.Ping(ctx, to, size)
 }
 
+// start runs h in a goroutine that Close waits for. It returns false after Close.
+func (s *Stacks) start(h *host) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ctx.Err() != nil {
+		return false
+	}
+	s.hosts[h] = true
+	s.work.Go(func() { s.runHost(h) })
+	return true
+}
+
 // runHost waits for the end of h, and releases its stack and address.
 func (s *Stacks) runHost(h *host) {
 	defer close(h.done)
-	s.drops.add(h.stack)
-	defer s.drops.retire(h.stack)
 	lost := h.wait()
 	h.lost = lost
 	h.cancel()
@@ -84,6 +94,16 @@ func (s *Stacks) runHost(h *host) {
 	}
 	h.stack.Close()
 	h.port.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.hosts, h)
+	h.addDrops(s.drops)
+}
+
+func (h *host) addDrops(total map[string]uint64) {
+	for reason, n := range h.stack.Drops() {
+		total["stack_"+reason] += n
+	}
 }
 
 // wait returns when the host should close. It returns an error if the port is lost.

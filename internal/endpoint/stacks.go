@@ -51,7 +51,6 @@ type Stacks struct {
 	log      *slog.Logger
 	names    *resolver.Server
 	balancer *balancer
-	drops    stackDrops
 
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
@@ -63,6 +62,8 @@ type Stacks struct {
 
 	mu     sync.Mutex
 	shared map[string]*host // by network ID
+	hosts map[*host]bool // all that run
+	drops map[string]uint64 // of those that have ended
 }
 
 // NewStacks returns the stacks of a link, whose ports come from attach. A nil log discards. The caller
@@ -76,6 +77,8 @@ func NewStacks[P Port](link Link, attach func(ctx context.Context, networkID str
 		balancer: newBalancer(),
 		named:    make(map[nameKey]*namedHost),
 		shared:   make(map[string]*host),
+		hosts: make(map[*host]bool),
+		drops: make(map[string]uint64),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -93,15 +96,15 @@ func (s *Stacks) Close() {
 	s.work.Wait()
 }
 
-// start runs f in a goroutine that Close waits for. It returns false after Close.
-func (s *Stacks) start(f func()) bool {
+// Drops counts the received packets that the stacks have dropped, by reason. The reasons begin with "stack_".
+func (s *Stacks) Drops() map[string]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ctx.Err() != nil {
-		return false
+	total := maps.Clone(s.drops)
+	for h := range s.hosts {
+		h.addDrops(total)
 	}
-	s.work.Go(f)
-	return true
+	return total
 }
 
 // err returns why the networks can no longer be used, or nil.

@@ -262,15 +262,8 @@ func (t *Table[K, F]) Expire(now time.Time) {
 
 // ExpireUntil calls Expire every second until done is closed.
 func (t *Table[K, F]) ExpireUntil(done <-chan struct{}) {
-	tick := aligned.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-done:
-			return
-		case now := <-tick.C:
-			t.Expire(now)
-		}
+	for now := range aligned.Ticks(done, time.Second) {
+		t.Expire(now)
 	}
 }
 

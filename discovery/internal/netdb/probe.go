@@ -24,16 +24,9 @@ const (
 
 // runProbes detects failures and reconnects to failed nodes until the DB is closed.
 func (db *DB) runProbes() {
-	tick := aligned.NewTicker(db.lib.config.ProbeInterval)
-	defer tick.Stop()
 	p := prober{db: db}
 	r := reconnector{db: db, slots: make(chan struct{}, maxReconnects)}
-	for {
-		select {
-		case <-tick.C:
-		case <-db.ctx.Done():
-			return
-		}
+	for range aligned.Ticks(db.ctx.Done(), db.lib.config.ProbeInterval) {
 		r.tick(time.Now())
 		if n, ok := p.next(); ok && p.isDue(&n) {
 			db.probe(&n)

@@ -94,14 +94,9 @@ func (db *DB) Doubt(id string) {
 // runRepairs syncs what no digest has confirmed for syncInterval, and lets NetworkDB reap, until the
 // DB is closed.
 func (db *DB) runRepairs() {
-	tick := aligned.NewTicker(reapPeriod)
-	defer tick.Stop()
-	for ticks := 1; ; ticks++ {
-		select {
-		case <-tick.C:
-		case <-db.ctx.Done():
-			return
-		}
+	ticks := 0
+	for range aligned.Ticks(db.ctx.Done(), reapPeriod) {
+		ticks++
 		reapState(db.NetworkDB)
 		if ticks%int(nodeReapPeriod/reapPeriod) == 0 {
 			reapDeadNode(db.NetworkDB)

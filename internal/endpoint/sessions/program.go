@@ -22,7 +22,6 @@ import (
 type Program struct {
 	notices
 	targets map[networkPort]netip.AddrPort
-	active  atomic.Int64
 }
 
 // A networkPort is a port that clients on the network ask for.
@@ -82,18 +81,9 @@ func (p *Program) Dial(ctx context.Context, protocol string, port uint16) (net.C
 	conn, err := new(net.Dialer).DialContext(ctx, protocol, to.String())
 	if err != nil {
 		p.Notify(fmt.Sprintf("a client was refused: %v: does the program listen on %s?", err, to))
-		return nil, err
 	}
-	tcp, ok := conn.(*net.TCPConn)
-	if !ok {
-		return conn, nil
-	}
-	p.active.Add(1)
-	return &countedConn{TCPConn: tcp, closed: sync.OnceFunc(func() { p.active.Add(-1) })}, nil
+	return conn, err
 }
-
-// Active returns the number of open TCP connections of Dial.
-func (p *Program) Active() int { return int(p.active.Load()) }
 
 func (p *Program) ports() string { return list(maps.Keys(p.targets)) }
 
@@ -105,15 +95,4 @@ func list[T fmt.Stringer](values iter.Seq[T]) string {
 	}
 	slices.Sort(texts)
 	return strings.Join(slices.Compact(texts), ", ")
-}
-
-type countedConn struct {
-	*net.TCPConn
-	closed func()
-}
-
-// Close implements [net.Conn].
-func (c *countedConn) Close() error {
-	c.closed()
-	return c.TCPConn.Close()
 }

@@ -292,6 +292,14 @@ func (r *Replacement) release() {
 	g.log.Info("the tasks of a service serve again", "service", r.service.Name, "error", r.Err())
 }
 
+// Active returns the number of open connections and UDP flows.
+func (r *Replacement) Active() (n int) {
+	for _, p := range r.proxies {
+		n += p.stack.Forwarded()
+	}
+	return n
+}
+
 // Notices returns a channel that says which connections still go to the tasks, if there are any.
 func (r *Replacement) Notices() <-chan string { return r.notices }
 

@@ -170,21 +170,15 @@ func inheritedConfig() (cfg config, err error) {
 // the node reads.
 func takeDescriptors(files []*os.File) ([]int, error) {
 	defer sys.CloseFiles(files)
-	fds := make([]int, 0, len(files))
-	for _, f := range files {
-		// Not f.Fd(): that would make the device blocking for the node too.
-		raw, err := f.SyscallConn()
+	fds, err := sys.Descriptors(files)
+	if err != nil {
+		return nil, err
+	}
+	for i, old := range fds {
+		fds[i], err = unix.FcntlInt(uintptr(old), unix.F_DUPFD_CLOEXEC, protocol.FirstFreeFD)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", f.Name(), err)
+			return nil, fmt.Errorf("duplicate %s: %w", files[i].Name(), err)
 		}
-		var fd int
-		cerr := raw.Control(func(old uintptr) {
-			fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, protocol.FirstFreeFD)
-		})
-		if err := errors.Join(cerr, err); err != nil {
-			return nil, fmt.Errorf("duplicate %s: %w", f.Name(), err)
-		}
-		fds = append(fds, fd)
 	}
 	return fds, nil
 }
