@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"sync"
@@ -61,9 +62,9 @@ type Stacks struct {
 	named  map[nameKey]*namedHost
 
 	mu     sync.Mutex
-	shared map[string]*host // by network ID
-	hosts map[*host]bool // all that run
-	drops map[string]uint64 // of those that have ended
+	shared map[string]*host  // by network ID
+	hosts  map[*host]bool    // all that run
+	drops  map[string]uint64 // of those that have ended
 }
 
 // NewStacks returns the stacks of a link, whose ports come from attach. A nil log discards. The caller
@@ -77,8 +78,8 @@ func NewStacks[P Port](link Link, attach func(ctx context.Context, networkID str
 		balancer: newBalancer(),
 		named:    make(map[nameKey]*namedHost),
 		shared:   make(map[string]*host),
-		hosts: make(map[*host]bool),
-		drops: make(map[string]uint64),
+		hosts:    make(map[*host]bool),
+		drops:    make(map[string]uint64),
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
