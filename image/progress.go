@@ -6,6 +6,8 @@ import (
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"github.com/ovnd/ovnd/internal/aligned"
 )
 
 // progressInterval is the time between two reports about a download.
@@ -24,14 +26,8 @@ func (s *Store) watchDownload(l v1.Descriptor, o *PullOptions) (stop func()) {
 	done := make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		tick := time.NewTicker(progressInterval)
-		defer tick.Stop()
-		for reported := int64(0); ; {
-			select {
-			case <-done:
-				return
-			case <-tick.C:
-			}
+		reported := int64(0)
+		for range aligned.Ticks(done, progressInterval) {
 			if n, ok := s.received.Load(l.Digest); ok && n != reported {
 				reported = n.(int64)
 				o.tell(Progress{ID: short(l.Digest), Status: statusDownloading, Current: reported, Total: l.Size})

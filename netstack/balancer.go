@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
@@ -200,10 +201,8 @@ func (b *Balancer) Flush() { b.loop.flush() }
 func (b *Balancer) Update(snap *directory.Snapshot) {
 	b.updating.Lock()
 	defer b.updating.Unlock()
-	select {
-	case <-b.done:
+	if syncs.Closed(b.done) {
 		return
-	default:
 	}
 	if snap.Version < b.snap.Load().Version {
 		return

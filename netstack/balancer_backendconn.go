@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -151,15 +152,7 @@ func (b *Balancer) localConn(c *localConn, bk *backend) (net.Conn, error) {
 
 // streamConn adds a connection to bk to the balancer's table, and returns it.
 func (b *Balancer) streamConn(s *side, bk *backend) (net.Conn, error) {
-	entry := &backendConn{backend: bk}
-	c := newStreamConn(s.ep, &s.queue, func() { b.conns.remove(entry) })
-	entry.owner = c
-	if !b.conns.add(entry) {
-		c.reset()
-		return nil, net.ErrClosed
-	}
-	b.counters.connections.Add(1)
-	return c, nil
+	return b.track(newStreamConn(s.ep, &s.queue, nil), &backendConn{backend: bk}, &b.counters.connections)
 }
 
 func (b *Balancer) dialDatagrams(a *selection) (net.Conn, error) {
@@ -181,13 +174,17 @@ func (b *Balancer) dialDatagrams(a *selection) (net.Conn, error) {
 
 // datagramConn is streamConn for UDP.
 func (b *Balancer) datagramConn(ep tcpip.Endpoint, queue *waiter.Queue, bk *backend) (net.Conn, error) {
-	entry := &backendConn{backend: bk, datagrams: true}
-	c := newDatagramConn(ep, queue, func() { b.conns.remove(entry) })
+	return b.track(newDatagramConn(ep, queue, nil), &backendConn{backend: bk, datagrams: true}, &b.counters.flows)
+}
+
+// track keeps c in the balancer's table until it is closed, and counts it.
+func (b *Balancer) track(c *stackConn, entry *backendConn, count *atomic.Uint64) (net.Conn, error) {
 	entry.owner = c
+	c.closed = func() { b.conns.remove(entry) }
 	if !b.conns.add(entry) {
 		c.reset()
 		return nil, net.ErrClosed
 	}
-	b.counters.flows.Add(1)
+	count.Add(1)
 	return c, nil
 }

@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // Listen accepts connections from the network to a port of the balancer's own address,
@@ -20,10 +21,8 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 	}
 	b.updating.Lock()
 	defer b.updating.Unlock()
-	select {
-	case <-b.done:
+	if syncs.Closed(b.done) {
 		return nil, net.ErrClosed
-	default:
 	}
 	at := netip.AddrPortFrom(b.cfg.Addr.Addr(), port)
 	ln, err := gonet.ListenTCP(b.stack, stacklink.ToFull(at), stacklink.ProtocolOf(at.Addr()))
@@ -61,12 +60,8 @@ func (l *stackListener) Close() (err error) {
 // Accept implements [net.Listener]. Its error is [net.ErrClosed] after Close.
 func (l *stackListener) Accept() (net.Conn, error) {
 	c, err := l.TCPListener.Accept()
-	if err != nil {
-		select {
-		case <-l.closed:
-			return nil, net.ErrClosed
-		default:
-		}
+	if err != nil && syncs.Closed(l.closed) {
+		return nil, net.ErrClosed
 	}
 	return c, err
 }

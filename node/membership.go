@@ -207,9 +207,7 @@ func (n *Node) beginMembership(ctx context.Context) error {
 
 // markJoined lets waitStarted return. Only runMembership calls it, also through beginMembership.
 func (h *swarmHooks) markJoined() {
-	select {
-	case <-h.joined:
-	default:
+	if !syncs.Closed(h.joined) {
 		close(h.joined)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 	"github.com/ovnd/ovnd/sandbox/sockets"
@@ -234,12 +235,10 @@ func (e *Exec) files() (fds []int, done func(), err error) {
 
 // start returns a process that has ended before Exec saw it running.
 func (p *Process) start() (*Process, error) {
-	select {
-	case <-p.running:
+	if syncs.Closed(p.running) {
 		return p, nil
-	default:
-		return nil, &protocol.ExitError{Code: p.status.Code, Err: errors.New(p.status.Error)}
 	}
+	return nil, &protocol.ExitError{Code: p.status.Code, Err: errors.New(p.status.Error)}
 }
 
 func (s *Session) addProcess() (*Process, error) {
@@ -280,12 +279,10 @@ func (p *Process) Wait(ctx context.Context) (ExitStatus, error) {
 		return ExitStatus{}, ctx.Err()
 	case <-p.session.done:
 	}
-	select {
-	case <-p.ended:
+	if syncs.Closed(p.ended) {
 		return p.status, nil
-	default:
-		return ExitStatus{}, ErrDetached
 	}
+	return ExitStatus{}, ErrDetached
 }
 
 // listen handles messages of the shim until the connection ends.
@@ -364,10 +361,8 @@ func (s *Session) begin(at time.Time, pidfd int) error {
 func (s *Session) end(status ExitStatus) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	select {
-	case <-s.exited:
+	if syncs.Closed(s.exited) {
 		return errUnexpected
-	default:
 	}
 	s.status = status
 	close(s.exited)
@@ -381,10 +376,8 @@ func (s *Session) executed(id uint64, pidfd int) error {
 	if p == nil {
 		return errUnexpected
 	}
-	select {
-	case <-p.running:
+	if syncs.Closed(p.running) {
 		return errUnexpected
-	default:
 	}
 	p.pid = hostPID(pidfd)
 	close(p.running)

@@ -248,6 +248,9 @@ func (c *Client) announceLocked() {
 // no real VNI, no VTEPs or peers, and only endpoints with names.
 func (c *Client) Store() *directory.Store { return c.networks.store }
 
+// Connected reports whether packets reach a manager now.
+func (c *Client) Connected() bool { return c.ready.Load() != nil }
+
 // NetworkChanged checks the connection, or tries the managers at once.
 func (c *Client) NetworkChanged() {
 	if s := c.ready.Load(); s != nil {

@@ -101,6 +101,9 @@ func (e *Endpoint) NetworkID() string { return e.networkID }
 // MTU returns the MTU for the endpoint's interface. Received packets may be as large as the network's.
 func (e *Endpoint) MTU() int { return e.mtu }
 
+// Send is [Client.Send].
+func (e *Endpoint) Send(frames [][]byte) { e.c.Send(frames) }
+
 // SetDeliver sets the function that gets the endpoint's packets, as [Client.Send] takes them, with the
 // number of their wire packets. It may change the frame and call Send, and must neither keep the frame
 // nor block. Two goroutines call it.

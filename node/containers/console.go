@@ -9,6 +9,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -117,10 +118,8 @@ func (c *console) end() {
 		_ = c.stdin.Close() // the command has ended
 		c.stdin = nil
 	}
-	select {
-	case <-c.began:
+	if syncs.Closed(c.began) {
 		c.began = make(chan struct{})
-	default:
 	}
 	for client := range c.clients {
 		client.out[0].end()

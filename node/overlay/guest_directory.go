@@ -21,17 +21,13 @@ var errNoLease = errors.New("its address has ended: a guest's addresses end when
 // follow copies the manager's directory to the node's until ctx ends.
 func (g *guestLeases) follow(ctx context.Context) error {
 	changes, cancel := g.client.Store().Subscribe()
-	defer cancel()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case id := <-changes:
-			g.mu.Lock()
-			g.publishLocked(id)
-			g.mu.Unlock()
-		}
+	context.AfterFunc(ctx, cancel) // closes the channel
+	for id := range changes {
+		g.mu.Lock()
+		g.publishLocked(id)
+		g.mu.Unlock()
 	}
+	return nil
 }
 
 // publishLocked publishes the manager's snapshot of a network, with the guest's own endpoints. A network

@@ -360,17 +360,13 @@ func (n *networks) BalancerOf(id string) *Balancer {
 // follow passes changes of the directory to the data plane until ctx ends.
 func (n *networks) follow(ctx context.Context) error {
 	changes, cancel := n.store.Subscribe()
-	defer cancel()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case id := <-changes:
-			n.mu.Lock()
-			n.syncLocked(id)
-			n.mu.Unlock()
-		}
+	context.AfterFunc(ctx, cancel) // closes the channel
+	for id := range changes {
+		n.mu.Lock()
+		n.syncLocked(id)
+		n.mu.Unlock()
 	}
+	return nil
 }
 
 // syncLocked passes the current snapshot of a network to the data plane and the load

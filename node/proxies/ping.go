@@ -6,7 +6,6 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -109,7 +108,7 @@ func handshake(ctx context.Context, to netip.AddrPort) time.Duration {
 	ctx, cancel := context.WithTimeout(ctx, sessions.PingTimeout)
 	defer cancel()
 	begin := time.Now()
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(to.Addr().String(), strconv.Itoa(int(to.Port()))))
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", to.String())
 	if err != nil {
 		return 0
 	}

@@ -110,16 +110,9 @@ func (w *walk) bareScale(ctx context.Context, s *stepRun) error {
 		if _, err := w.ovnd(ctx, s, w.manager(), "service", "scale", "--detach", fmt.Sprintf("%s=%d", service, n)); err != nil {
 			return err
 		}
-		want := fmt.Sprintf("%d/%d", n, n)
-		seen, ok, err := eventually(ctx, 2*changeTimeout, func(ctx context.Context) (string, bool, error) {
-			tasks, err := w.runningTasks(ctx, service)
-			w.tasks = tasks
-			return fmt.Sprintf("%d/%d", len(tasks), n), len(tasks) == n, err
-		})
-		if err != nil {
+		if err := w.awaitReplicas(ctx, s, n, 2*changeTimeout); err != nil {
 			return err
 		}
-		s.check(want, seen, ok)
 	}
 	return nil
 }

@@ -201,12 +201,17 @@ func (w *walk) scale(ctx context.Context, s *stepRun) error {
 			return err
 		}
 	}
-	seen, ok, err := eventually(ctx, changeTimeout, func(ctx context.Context) (string, bool, error) {
+	return w.awaitReplicas(ctx, s, replicas, changeTimeout)
+}
+
+// awaitReplicas checks that the service gets n running tasks, and remembers them.
+func (w *walk) awaitReplicas(ctx context.Context, s *stepRun, n int, timeout time.Duration) error {
+	seen, ok, err := eventually(ctx, timeout, func(ctx context.Context) (string, bool, error) {
 		tasks, err := w.runningTasks(ctx, service)
 		w.tasks = tasks
-		return fmt.Sprintf("%d/%d", len(tasks), replicas), len(tasks) == replicas, err
+		return fmt.Sprintf("%d/%d", len(tasks), n), len(tasks) == n, err
 	})
-	s.check(fmt.Sprintf("%d/%d", replicas, replicas), seen, ok)
+	s.check(fmt.Sprintf("%d/%d", n, n), seen, ok)
 	return err
 }
 
