@@ -263,7 +263,7 @@ func (tc *taskController) Terminate(ctx context.Context) error {
 // of ctx, because the agent does not wait when it stops.
 func (tc *taskController) Remove(ctx context.Context) error {
 	tc.cancel()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout+killTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeTimeout+2*killTimeout) // a cancelled stop still drains
 	defer cancel()
 	if err := tc.lock(ctx); err != nil {
 		return err

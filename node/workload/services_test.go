@@ -1,6 +1,7 @@
 package workload_test
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"net"
@@ -91,6 +92,32 @@ func TestServiceTaskGetsTrafficWhileReady(t *testing.T) {
 		t.Errorf("exit %+v, %v; want the code of the signal's handler", exit, err)
 	}
 	workloadtest.Eventually(t, "the endpoint is withdrawn", func() bool { return endpoint(n) == nil })
+}
+
+// The swarm cancels a task's shutdown when it removes the task, for example because the service is scaled
+// up again. The task still drains: here a connection waits for a server that does not accept it.
+func TestCancelledShutdownStillDrains(t *testing.T) {
+	n := workloadtest.Start(t)
+	s := n.Runner.Services()
+	spec := serviceTask(t, n, `await() { until cat $2 | busybox grep -q "$1"; do sleep 0.01; done; }
+		trap exit TERM
+		httpd -f -p 0.0.0.0:80 & await ':0050 .* 0A ' /proc/net/tcp
+		kill -STOP $!; await ') T ' /proc/$!/stat
+		sleep 1000 | busybox nc 127.0.0.1 80 & await ' 0A 00000000:00000001 ' /proc/net/tcp
+		touch /up; wait`)
+	spec.Health = &cluster.HealthConfig{Test: []string{"CMD", "test", "-e", "/up"}, Interval: 20 * time.Millisecond, Retries: 1 << 20}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := errors.Join(s.PrepareTask(ctx, spec), s.StartTask(ctx, "t1")); err != nil {
+		t.Fatal(err)
+	}
+	workloadtest.Eventually(t, "the task gets traffic", func() bool { return endpoint(n) != nil && !endpoint(n).Pending })
+	cancel()
+	began := time.Now()
+	_ = s.ShutdownTask(ctx, "t1") // it may report the cancellation
+	if took := time.Since(began); took < time.Second {
+		t.Errorf("the stop signal came after %v, while a connection waited", took)
+	}
 }
 
 // The log and the files of a task that has ended stay until the swarm removes it.

@@ -28,6 +28,8 @@ const (
 	// ReconnectWait is how long a call waits for an init that has not reconnected to a
 	// restarted node yet. Inits try once a second.
 	ReconnectWait = 2 * time.Second
+	// drainGrace is how long a drain goes on after its caller has given up.
+	drainGrace = 3 * time.Second
 )
 
 // NotRunning returns the error for a call that needs a running container.
@@ -96,8 +98,12 @@ func StopSignal(name string) (syscall.Signal, error) {
 }
 
 // drain takes a task out of its service's names and load balancers, on all nodes. It then waits
-// for the connections that clients have begun before.
-func (t *Task) drain(ctx context.Context) {
+// for the connections that clients have begun before. The swarm cancels a stop when it removes the
+// task, which must not cut those off.
+func (t *Task) drain(caller context.Context) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(caller))
+	defer cancel()
+	defer context.AfterFunc(caller, func() { time.AfterFunc(drainGrace, cancel) })()
 	t.mu.Lock()
 	endpoints := make(map[string]string)
 	if t.becomeStoppingLocked() && t.state == stateDraining {
