@@ -29,16 +29,18 @@ func TestCostOfPath(t *testing.T) {
 	} {
 		cfg := quick()
 		cfg.Subjects, cfg.Baselines, cfg.Tests = []string{subject}, nil, []string{bench.TestTCP}
-		cfg.Rounds = 3
-		r := run(t, cfg)
 		least := map[string]float64{"calls": math.MaxFloat64, "copies": math.MaxFloat64, "allocs": math.MaxFloat64}
-		for _, round := range r.Benchmarks[0].Results[0].Rounds {
+		tooMuch := func() bool {
+			return least["calls"] > most.calls || least["copies"] > most.copies || least["allocs"] > most.allocs
+		}
+		for round := 0; round < 3 && tooMuch(); round++ {
+			values := run(t, cfg).Benchmarks[0].Results[0].Rounds[0].Values
 			for name := range least {
-				least[name] = min(least[name], round.Values[name])
+				least[name] = min(least[name], values[name])
 			}
 		}
 		t.Logf("%s: %.0f calls a gigabyte, %.2f copies, %.0f objects", subject, least["calls"], least["copies"], least["allocs"])
-		if least["calls"] > most.calls || least["copies"] > most.copies || least["allocs"] > most.allocs {
+		if tooMuch() {
 			t.Errorf("%s: want at most %.0f calls, %.1f copies and %.0f allocations", subject, most.calls, most.copies, most.allocs)
 		}
 	}
