@@ -14,7 +14,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test api release compat race race-build lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long api release compat race race-build lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -29,7 +29,7 @@ packages: build $(BIN)/nfpm ## a .deb and an .rpm in bin/, for GOARCH
 $(BIN)/nfpm:
 	GOARCH= GOBIN=$(abspath $(BIN)) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 
-check: lint api test race ## what has to pass before a change lands
+check: lint api test long race ## what has to pass before a change lands
 
 test:
 	$(GO) test -timeout 40m ./...
@@ -39,6 +39,9 @@ api: $(BIN)/apicheck ## every exported Go name of the released versions is still
 
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
+
+long: ## the tests of whole nodes that test leaves out
+	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 20m ./node/e2e
 
 release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
 
@@ -59,12 +62,13 @@ race-build: ## compiles what race needs
 	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACEPKGS) ./bench ./cmd/ovnd ./ovnet >/dev/null
 
 # golangci-lint vets too, but says nothing of assembly and of generated code. The last
-# command checks the files for Kubernetes, goreleaser and nfpm against those programs' types.
+# command checks the files for Kubernetes, goreleaser and nfpm against those programs' types. It
+# compiles for minutes, so it runs only if one of them or the check has changed since the last release.
 lint: $(BIN)/golangci-lint locks deadcode
 	$(GO) vet ./discovery/records $$($(GO) list -f '{{if .SFiles}}{{.ImportPath}}{{end}}' ./...)
 	$(BIN)/golangci-lint run --allow-parallel-runners ./...
 	$(GO) -C tools test -vet=off ./...
-	$(GO) -C packaging/check test -vet=off ./...
+	git diff --quiet $(lastword $(RELEASES)) -- .goreleaser.yaml packaging/check 'packaging/*.yaml' || $(GO) -C packaging/check test -vet=off ./...
 
 locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions that need one end in Locked
 	$(BIN)/lockcheck -test=false ./...
@@ -108,6 +112,7 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 	cd $(BIN)/goals && ./ovnd bench scale --out scale
 
 soak: cross ## the long forms of the tests: hours, not minutes
+	$(GO) -C packaging/check test -vet=off ./...
 	OVND_SOAK=1 $(GO) test -count=1 -timeout 4h ./...
 
 first-hour: packages ## a new user's first hour in a clean container; needs Docker and debootstrap

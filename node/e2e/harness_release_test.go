@@ -64,6 +64,8 @@ func fromEarlier(t *testing.T, oldest string, test func(t *testing.T, program st
 	}
 	releases := releasesSince(t, oldest)
 	switch {
+	case !withReleases() && os.Getenv("OVND_CI") != "":
+		t.Skip("CI runs it with the newest release, in make compat")
 	case !withReleases():
 		releases = []string{"copy"}
 	case !soaking():

@@ -26,6 +26,22 @@ import (
 // ovndPath is the program under test.
 var ovndPath string
 
+// longTests take a third of this package's CPU time. `make long` runs them, and so do CI, `make soak`
+// and a -run that names them.
+const longTests = "^Test(PublicStacks|DockerNode|WithoutTUN|MixedTUN|ImagesWithoutTUN|Images|ContainersOfClients|NetworkChangesSurvive|Backup|RestoredDir)$"
+
+// selectTests sets the defaults of -run and -skip.
+func selectTests() {
+	flag.Parse()
+	switch {
+	case flag.Lookup("test.run").Value.String() != "" || flag.Lookup("test.skip").Value.String() != "" || soaking():
+	case os.Getenv("OVND_LONG") != "":
+		_ = flag.Set("test.run", longTests)
+	default:
+		_ = flag.Set("test.skip", longTests)
+	}
+}
+
 func TestMain(m *testing.M) {
 	if os.Getenv(agentEnv) != "" {
 		agentMain()
@@ -52,6 +68,7 @@ func TestMain(m *testing.M) {
 	// Tests wait for most of their time, so more of them run in parallel. A value on
 	// the command line has priority.
 	_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.GOMAXPROCS(0)))
+	selectTests()
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)
