@@ -61,9 +61,14 @@ func greeter(ctx context.Context, l *net.TCPListener, request bool) error {
 	}
 }
 
-// hasRequest reads the byte that a client has sent. It does not wait.
+// hasRequest reads the byte that a client has sent. It waits only for a client that has connected
+// before TCP_DEFER_ACCEPT was set.
 func hasRequest(conn int) bool {
-	n, _, _ := unix.Recvfrom(conn, make([]byte, 1), unix.MSG_DONTWAIT)
+	n, _, err := unix.Recvfrom(conn, make([]byte, 1), unix.MSG_DONTWAIT)
+	if errors.Is(err, unix.EAGAIN) {
+		n, _ = unix.Poll([]unix.PollFd{{Fd: int32(conn), Events: unix.POLLIN}}, int(connectTimeout.Milliseconds()))
+		return n != 0 && hasRequest(conn)
+	}
 	return n == 1
 }
 
