@@ -13,15 +13,10 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
-const (
-	// unresponsiveTime is how long to skip a backend that did not answer, if there are
-	// others. After that, one connection tries it again.
-	unresponsiveTime = roundrobin.SkipTime
-	// minSilence is the time without an accepted connection after which a backend that
-	// does not answer counts as unresponsive. A shorter silence is packet loss or a
-	// slow backend. minSilence is shorter than any dial timeout.
-	minSilence = 900 * time.Millisecond
-)
+// minSilence is the time without an accepted connection after which a backend that
+// does not answer counts as unresponsive. A shorter silence is packet loss or a
+// slow backend. minSilence is shorter than any dial timeout.
+const minSilence = 900 * time.Millisecond
 
 // A backend is one endpoint of a service. It exists until the endpoint leaves the
 // service.
@@ -61,7 +56,7 @@ func (b *backend) failed(noAnswer bool) {
 }
 
 func (b *backend) markUnresponsive(now time.Time) {
-	b.unresponsive.Store(now.Add(unresponsiveTime).UnixNano())
+	b.unresponsive.Store(now.Add(roundrobin.SkipTime).UnixNano())
 }
 
 // answered records that the backend has accepted a connection, and the duration of the

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// SkipTime is how long a backend that did not answer counts as [Unresponsive].
+// SkipTime is how long a backend that did not answer counts as [Unresponsive]. Then it is tried again.
 const SkipTime = 5 * time.Second
 
 // A State says whether a backend may get a connection.
