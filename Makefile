@@ -42,6 +42,7 @@ $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 
 long: ## the tests of whole nodes that test leaves out
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 20m ./node/e2e
+	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 20m -run TestEngines ./plugin
 
 release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
 

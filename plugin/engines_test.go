@@ -13,8 +13,8 @@ import (
 // Debian than CI has, takes some minutes more and runs with OVND_SOAK only.
 func TestEngines(t *testing.T) {
 	ci := os.Getenv("OVND_CI") != ""
-	if !ci && os.Getenv("OVND_SOAK") == "" {
-		t.Skip("OVND_SOAK=1 runs it")
+	if os.Getenv("OVND_LONG") == "" && os.Getenv("OVND_SOAK") == "" {
+		t.Skip("make long and make soak run it")
 	}
 	if os.Geteuid() != 0 {
 		t.Skip("it makes users, which takes root")

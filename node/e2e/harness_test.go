@@ -67,7 +67,7 @@ func TestMain(m *testing.M) {
 	}
 	// Tests wait for most of their time, so more of them run in parallel. A value on
 	// the command line has priority.
-	_ = flag.Set("test.parallel", strconv.Itoa(4*runtime.GOMAXPROCS(0)))
+	_ = flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0)))
 	selectTests()
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory

@@ -158,9 +158,10 @@ done
 
 # A transfer of some seconds, during which something ends and comes back.
 during() {
-	as 2 "$ovnd" run --network sealed -- curl -sf --limit-rate 12M http://web-sealed/big | sha256sum | cut -d' ' -f1 >"$dir/got" &
+	rm -f "$dir/begun"
+	as 2 "$ovnd" run --network sealed -- curl -sf --limit-rate 12M http://web-sealed/big | tee "$dir/begun" | sha256sum | cut -d' ' -f1 >"$dir/got" &
 	local transfer=$!
-	sleep 2
+	soon test -s "$dir/begun"
 	"$@"
 	wait $transfer
 	cmp "$dir/got" "$dir/want"
