@@ -3,21 +3,17 @@ package wire
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
-	"encoding/base32"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"net"
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 const (
-	tokenPrefix  = "OVNDINV-"
-	tokenVersion = "1-"
-
 	// Sizes in bytes.
 	idLen     = 10
 	pinLen    = 20
@@ -31,8 +27,8 @@ const (
 	DefaultPort = "2377"
 )
 
-// lowerBase32 has only characters that a double click selects, and that DNS names may have.
-var lowerBase32 = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+// lowerBase32 spells IDs.
+var lowerBase32 = tokentext.Base32
 
 // A Pin is the digest of an invitation's public key, by which a guest knows the managers.
 type Pin [pinLen]byte
@@ -53,7 +49,8 @@ type Token struct {
 
 // IsToken reports whether s is meant as an invitation, of any version.
 func IsToken(s string) bool {
-	return strings.HasPrefix(strings.ToUpper(strings.TrimSpace(s)), tokenPrefix)
+	found, _ := tokentext.Find(s) // without a token it is empty
+	return strings.HasPrefix(found.Token, tokentext.InvitationPrefix)
 }
 
 // InvitationID returns the ID as the API shows it.
@@ -66,40 +63,48 @@ func (t *Token) Encode() string {
 		addr = strings.TrimSuffix(addr, ":"+DefaultPort)
 		b = append(append(b, byte(len(addr))), addr...)
 	}
-	b = binary.BigEndian.AppendUint32(b, crc32.ChecksumIEEE(b))
-	return tokenPrefix + tokenVersion + lowerBase32.EncodeToString(b)
+	return tokentext.EncodeInvitation(b)
 }
 
-var errDamaged = errors.New("the invitation is incomplete or mistyped: copy it again")
-
-// ParseToken reads a token in any case, and ignores the white space of wrapped lines. Errors do not
-// quote it.
+// ParseToken reads an invitation as [tokentext.Find] does. The address in a pasted command replaces those
+// in the token. Errors do not quote s.
 func ParseToken(s string) (*Token, error) {
-	if !IsToken(s) {
-		return nil, fmt.Errorf(`not an invitation: those begin with %s, and "ovnd invite create" prints one on a manager`, tokenPrefix)
+	found, err := tokentext.Find(s)
+	if errors.Is(err, tokentext.ErrSeveral) {
+		return nil, fmt.Errorf("invalid invitation: %w", err)
 	}
-	s = strings.ToLower(strings.Join(strings.Fields(s), ""))
-	text, ok := strings.CutPrefix(s, strings.ToLower(tokenPrefix)+tokenVersion)
-	if !ok {
-		return nil, errors.New("the invitation is mistyped, or was made by a newer version of ovnd: copy it again, or upgrade")
+	if !IsToken(found.Token) {
+		return nil, fmt.Errorf(`not an invitation: those begin with %s, and "ovnd invite create" prints one on a manager`, tokentext.InvitationPrefix)
 	}
-	b, err := lowerBase32.DecodeString(text)
-	if err != nil || len(b) < fixedLen+crc32.Size {
-		return nil, errDamaged
+	payload, err := tokentext.DecodeInvitation(found.Token)
+	if err != nil {
+		return nil, err
 	}
-	b, sum := b[:len(b)-crc32.Size], b[len(b)-crc32.Size:]
-	if crc32.ChecksumIEEE(b) != binary.BigEndian.Uint32(sum) {
-		return nil, errDamaged
+	t, err := parsePayload(payload)
+	if err != nil || found.Manager == "" {
+		return t, err
+	}
+	addr, err := ManagerAddr(found.Manager)
+	if err != nil {
+		return nil, err
+	}
+	t.Managers = []string{addr}
+	return t, nil
+}
+
+func parsePayload(b []byte) (*Token, error) {
+	if len(b) < fixedLen {
+		return nil, tokentext.ErrDamaged
 	}
 	t := &Token{ID: [idLen]byte(b), Pin: Pin(b[idLen:]), Secret: [secretLen]byte(b[idLen+pinLen:])}
 	for b = b[fixedLen:]; len(b) > 0; {
 		end := 1 + int(b[0])
 		if end > len(b) || len(t.Managers) == MaxManagers {
-			return nil, errDamaged
+			return nil, tokentext.ErrDamaged
 		}
 		addr, err := ManagerAddr(string(b[1:end]))
 		if err != nil {
-			return nil, errDamaged
+			return nil, tokentext.ErrDamaged
 		}
 		t.Managers, b = append(t.Managers, addr), b[end:]
 	}
@@ -108,6 +113,9 @@ func ParseToken(s string) (*Token, error) {
 
 // ManagerAddr checks HOST[:PORT] and returns HOST:PORT.
 func ManagerAddr(s string) (string, error) {
+	if tokentext.Contains(s) {
+		return "", errors.New("a token was given as the address of a manager: want HOST or HOST:PORT")
+	}
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		host, port = strings.TrimSuffix(strings.TrimPrefix(s, "["), "]"), DefaultPort

@@ -28,9 +28,24 @@ func exampleToken() *Token {
 func TestTokenAsPeopleCopyIt(t *testing.T) {
 	want := exampleToken()
 	text := want.Encode()
-	for _, s := range []string{text, " " + text + "\r\n", strings.ToUpper(text), strings.ToLower(text), text[:60] + "\n  " + text[60:]} {
+	for _, s := range []string{
+		text, " " + text + "\r\n", strings.ToUpper(text), strings.ToLower(text), text[:60] + "\n  " + text[60:],
+		`"` + text + `"`, "\ufeff" + text, "ovnd up --join " + text,
+	} {
 		if got, err := ParseToken(s); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%q: %+v, %v", s, got, err)
+		}
+	}
+}
+
+func TestTokenAndAddress(t *testing.T) {
+	text := exampleToken().Encode()
+	if got, err := ParseToken("ovnd up --join " + text + " public.example"); err != nil || !reflect.DeepEqual(got.Managers, []string{"public.example:2377"}) {
+		t.Errorf("a pasted command with an address: %+v, %v", got, err)
+	}
+	for _, s := range []string{text, `"` + text + `"`} {
+		if addr, err := ManagerAddr(s); err == nil || strings.Contains(err.Error(), text[20:40]) {
+			t.Errorf("a token as an address: %q, %v", addr, err)
 		}
 	}
 }
