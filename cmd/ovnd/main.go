@@ -14,6 +14,8 @@ import (
 	"github.com/moby/term"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 func main() { os.Exit(dispatch()) }
@@ -33,6 +35,10 @@ func dispatch() int {
 
 // execute runs one command line and returns its exit code.
 func execute(ctx context.Context, c *cli.CLI, args []string) int {
+	if err := tokenarg.Check(append([]string{"ovnd"}, args...)); err != nil {
+		fmt.Fprintln(c.Err, err)
+		return cli.ExitFailed
+	}
 	c.Args = args
 	out := &cli.StickyWriter{W: c.Out}
 	c.Out = out
@@ -61,7 +67,7 @@ func execute(ctx context.Context, c *cli.CLI, args []string) int {
 		text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
 	}
 	if text != "" {
-		fmt.Fprintln(c.Err, text+c.SuggestName(ctx, text))
+		fmt.Fprintln(c.Err, tokentext.Redact(text+c.SuggestName(ctx, text)))
 	}
 	return code
 }

@@ -78,7 +78,7 @@ func TestSwarmJoinAndLeave(t *testing.T) {
 	n.on("GET /info", 0, `{"Swarm":{"NodeID":"x","LocalNodeState":"active"}}`)
 	n.run(t, "swarm", "join", "--token", "SWMTKN-1-w", "192.0.2.11:2377").want(t, "This node joined a swarm as a worker.\n", cli.ManagersMay+"\n", 0)
 	n.on("POST /swarm/join", http.StatusBadRequest, message("invalid join token"))
-	n.run(t, "swarm", "join", "--token", "x", "192.0.2.11:2377").want(t, "", "Error response from daemon: invalid join token\n", 1)
+	n.run(t, "swarm", "join", "--token", "SWMTKN-1-x", "192.0.2.11:2377").want(t, "", "Error response from daemon: invalid join token\n", 1)
 
 	n.on("POST /swarm/leave", 0, nil)
 	n.run(t, "swarm", "leave").want(t, "Node left the swarm.\n", "", 0)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"os"
 	"runtime"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 // A CLI has what the commands share: streams and global flags.
@@ -28,6 +30,9 @@ type CLI struct {
 // Paths returns the files of the node that the flags select.
 func (c *CLI) Paths() (statedir.Paths, error) {
 	dir := c.StateDirOrEnv()
+	if tokentext.Contains(dir) {
+		return statedir.Paths{}, errors.New("OVND_STATE_DIR has a token: want a directory")
+	}
 	if dir == "" && GuestOnly() {
 		dir = statedir.Default() // the guest's daemon has its socket there, on Linux too
 	}

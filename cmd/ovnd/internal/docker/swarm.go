@@ -53,14 +53,14 @@ func (d *dockerCLI) adoptJoin(cmd *cobra.Command) {
 	before(cmd, func(cmd *cobra.Command, _ []string) error {
 		flag := cmd.Flags().Lookup("token")
 		source.Value = flag.Value.String()
-		token, err := source.Read(d.in)
+		found, err := source.Read(d.in)
 		if err != nil {
 			return err
 		}
-		if guest.IsToken(token) {
+		if guest.IsToken(found.Token) {
 			return errors.New("this token is an invitation: a guest starts with \"ovnd up --join TOKEN\"")
 		}
-		return flag.Value.Set(token)
+		return flag.Value.Set(found.Token)
 	})
 }
 

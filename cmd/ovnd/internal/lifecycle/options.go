@@ -18,6 +18,8 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 // The options of `up` come from the command line, the environment, the configuration
@@ -55,6 +57,9 @@ func (u *upCall) readOptions() (optionSources, error) {
 	sources := optionSources{}
 	set := func(f *pflag.Flag, source string, values ...string) error {
 		for _, v := range values {
+			if tokentext.Contains(v) {
+				return fmt.Errorf("%s: this is a token: give it with --join, --join-token-file or %s", source, tokenarg.Env)
+			}
 			if err := u.flags.Set(f.Name, v); err != nil {
 				if want := plainValue(f); want != "" {
 					return fmt.Errorf("%s: %q: %s", source, v, want)

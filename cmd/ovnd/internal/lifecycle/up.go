@@ -72,6 +72,8 @@ type upCall struct {
 	log     *slog.Logger // writes to standard error, which is the log file in the background
 	token   string       // empty: the identity in the state directory
 	manager string       // empty: the addresses that the node or guest knows
+
+	emptyToken error // see [cli.TokenSource.EmptyError]
 }
 
 // runE returns the body of `up`. It reads what is the same on every system, and calls up.
@@ -108,8 +110,20 @@ func (f *guestFlags) newCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *
 		return nil, u.sources.explain(fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, c.LogLevel))
 	}
 	u.log = slog.New(slog.NewTextHandler(background.StandardError(u.paths), &slog.HandlerOptions{Level: level}))
-	u.token, err = f.join.Read(c.In)
+	u.emptyToken = f.join.EmptyError()
+	found, err := f.join.Read(c.In)
+	u.token = found.Token
+	u.manager = cmp.Or(u.manager, found.Manager)
 	return u, err
+}
+
+// passedToken returns the token for a process with the same command line. A pasted command may have named
+// the manager, which that command line then lacks.
+func (u *upCall) passedToken() string {
+	if u.token == "" || u.manager == "" || u.flags.NArg() > 0 {
+		return u.token
+	}
+	return "--join " + u.token + " " + u.manager
 }
 
 // runHere runs a node or guest in this process, and remembers its options when it calls ready.
@@ -126,7 +140,7 @@ func (u *upCall) runHere(ctx context.Context, run func(ready func()) error) erro
 
 // start runs this command line in the background. If joining, it says when the manager takes long.
 func (u *upCall) start(ctx context.Context, joining bool) error {
-	start := func() error { return background.Start(ctx, u.c.Args, u.token, u.paths) }
+	start := func() error { return background.Start(ctx, u.c.Args, u.passedToken(), u.paths) }
 	if joining {
 		return u.c.WhileJoining(ctx, u.manager, start)
 	}

@@ -83,6 +83,9 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	if err != nil {
 		return u.sources.explain(err)
 	}
+	if u.emptyToken != nil && f.needsToken(u) {
+		return u.emptyToken
+	}
 	isGuest, err := u.startsGuest(&cfg)
 	if isGuest {
 		err = u.limitToGuest(&cfg)
@@ -102,16 +105,28 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	return u.upNode(ctx, &cfg, &f.join)
 }
 
+// needsToken reports whether a call without a token would start a new swarm, or names a manager to join.
+func (f *upFlags) needsToken(u *upCall) bool {
+	if u.manager != "" {
+		return f.ephemeral || !hasGuest(u.paths)
+	}
+	if _, running := u.paths.Running(); running || f.restore.file != "" || os.Getenv(background.OutsideEnv) != "" {
+		return false
+	}
+	return f.ephemeral || !hasGuest(u.paths) && !node.Paths(u.paths).HasSwarm()
+}
+
 // args accepts a manager's address only with a token or for a guest, and requires the address
 // with a join token. A node that is in a swarm needs no token: one in the environment was for
 // another node.
 func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 	paths, err := c.Paths()
 	member, wasGuest := err == nil && node.Paths(paths).HasSwarm(), err == nil && hasGuest(paths)
-	given, invited := f.join.Given(), guest.IsToken(f.join.Peek())
+	found := f.join.Peek()
+	given, invited := f.join.Given(), guest.IsToken(found.Token)
 	inEnv := given && f.join.Value == "" && f.join.File == ""
 	switch {
-	case len(args) > 0 && (given || wasGuest):
+	case len(args) > 0 && (given || wasGuest || f.join.EmptyError() != nil):
 		return cli.OneArg(cmd, args)
 	case len(args) == 1:
 		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], tokenarg.Env)
@@ -119,7 +134,7 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 		return cli.NoArgs(cmd, args)
 	case inEnv && (member && (!invited || !f.ephemeral) || wasGuest && !invited):
 		return os.Unsetenv(tokenarg.Env)
-	case !given || invited || f.join.File != "": // startsGuest checks a file's token
+	case found.Token == "" || invited || found.Manager != "" || f.join.File != "": // checked when the token is read
 		return nil
 	case inEnv:
 		return errNoManager
@@ -245,8 +260,9 @@ func (f *upFlags) addresses(cfg *node.Config) (err error) {
 func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 	if tokenarg.TakeEnv(background.OutsideEnv) != "" {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
+		u.token = ""
 	}
-	cfg.Moved = background.Restarter(cfg.JoinToken)
+	cfg.Moved = background.Restarter(u.passedToken())
 	return u.runHere(ctx, func(ready func()) error {
 		n, err := node.New(cfg)
 		if err != nil {

@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,8 @@ func (f *guestFlags) up(ctx context.Context, u *upCall) error {
 	})
 }
 
+var errNeedsLinux = errors.New(`a node needs Linux: here "ovnd up --join OVNDINV-..." joins as a guest, with an invitation that "ovnd invite create" prints on a manager`)
+
 func (f *guestFlags) guestConfig(u *upCall) (cfg daemon.Config, err error) {
 	cfg = daemon.Config{StateDir: u.paths.StateDir, Token: u.token, Ephemeral: f.ephemeral, Hostname: f.hostname, ProxyNetworks: f.proxyNetworks, Log: u.log}
 	cfg.Version, _, _ = buildinfo.Read()
@@ -61,7 +64,7 @@ func (f *guestFlags) guestConfig(u *upCall) (cfg daemon.Config, err error) {
 	}
 	_, running := u.paths.Running()
 	if !guest.IsToken(u.token) && (u.token != "" || !running && (f.ephemeral || !hasGuest(u.paths))) {
-		return cfg, errors.New(`a node needs Linux: here "ovnd up --join OVNDINV-..." joins as a guest, with an invitation that "ovnd invite create" prints on a manager`)
+		return cfg, cmp.Or(u.emptyToken, errNeedsLinux)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err

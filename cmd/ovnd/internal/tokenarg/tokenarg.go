@@ -7,10 +7,13 @@
 package tokenarg
 
 import (
+	"fmt"
 	"os"
 	"runtime"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 const (
@@ -20,52 +23,89 @@ const (
 	// itself. It takes precedence over all other sources.
 	MovedEnv = "OVND_MOVED_JOIN_TOKEN"
 	// Hidden replaces the token in the arguments.
-	Hidden = "(hidden)"
+	Hidden = tokentext.Hidden
 )
 
 // Remove replaces the token of `up --join` or `swarm join --token` in the command
 // line args, and returns it separately. Without a token in args, token is empty.
 func Remove(args []string) (clean []string, token string) {
-	flag := tokenFlag(args)
+	flag := tokenFlag(command(args))
 	if flag == "" {
 		return args, ""
 	}
-	for i, a := range args {
-		if value, ok := strings.CutPrefix(a, flag+"="); ok {
-			token = value
-			clean = slices.Clone(args)
-			clean[i] = flag + "=" + Hidden
-		} else if a == flag && i+1 < len(args) {
-			token = args[i+1]
-			clean = slices.Clone(args)
-			clean[i+1] = Hidden
+	for i := 0; i < len(args); i++ {
+		value, joined := strings.CutPrefix(args[i], flag+"=")
+		isValue := joined || i > 0 && args[i-1] == flag
+		if !isValue || value == "" || value == Hidden {
+			clean = append(clean, args[i])
+			continue
 		}
-	}
-	if token == "" || token == Hidden {
-		return args, ""
+		clean = append(clean, strings.TrimSuffix(args[i], value)+Hidden)
+		parts := wrappedParts(value, args[i+1:])
+		token = strings.Join(append([]string{value}, parts...), " ")
+		i += len(parts)
 	}
 	return clean, token
 }
 
-// tokenFlag returns the name of the flag for a join token in the command line's
-// command, or "" if the command has none.
-func tokenFlag(args []string) string {
-	var words []string
-	for i := 1; i < len(args) && len(words) < 2; i++ {
+// wrappedParts returns those of the next arguments that complete a token. A shell splits a wrapped token
+// that is not in quotes.
+func wrappedParts(token string, next []string) []string {
+	if _, err := tokentext.Find(token); err != nil {
+		return nil
+	}
+	for n := range len(next) + 1 {
+		if found, _ := tokentext.Find(token + " " + strings.Join(next[:n], " ")); found.Complete {
+			return next[:n]
+		}
+	}
+	return nil
+}
+
+// command returns the first two words of a command line that are neither the program nor global flags.
+func command(args []string) (words [2]string) {
+	for i, n := 1, 0; i < len(args) && n < len(words); i++ {
 		switch a := args[i]; {
 		case slices.Contains([]string{"-H", "--host", "--state-dir", "--log-level"}, a):
 			i++ // its value
 		case !strings.HasPrefix(a, "-"):
-			words = append(words, a)
+			words[n] = a
+			n++
 		}
 	}
+	return words
+}
+
+// tokenFlag returns the name of a command's flag for a token, or "" if it has none.
+func tokenFlag(words [2]string) string {
 	switch {
-	case len(words) > 0 && words[0] == "up":
+	case words[0] == "up":
 		return "--join"
-	case slices.Equal(words, []string{"swarm", "join"}):
+	case words == [2]string{"swarm", "join"}:
 		return "--token"
 	}
 	return ""
+}
+
+// startPrograms are the commands whose arguments may be meant for another program, such as a nested ovnd.
+var startPrograms = []string{"run", "exec", "container", "service"}
+
+// Check returns an error if the command line args has a token where ovnd would take it for a name, an
+// address or a path, and so store or show it.
+func Check(args []string) error {
+	words := command(args)
+	clean, _ := Remove(args)
+	if slices.Contains(startPrograms, words[0]) {
+		clean = clean[:slices.Index(clean, words[0])]
+	}
+	i := slices.IndexFunc(clean, tokentext.Contains)
+	switch flag := tokenFlag(words); {
+	case i < 0:
+		return nil
+	case flag != "":
+		return fmt.Errorf("argument %d is a token: give it with %s TOKEN", i, flag)
+	}
+	return fmt.Errorf(`argument %d is a token, but this command takes none: "ovnd up --join TOKEN" joins with it`, i)
 }
 
 // TakeEnv returns a variable and removes it, so that no child process inherits it.
