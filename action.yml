@@ -4,8 +4,8 @@ branding: {icon: share-2, color: blue}
 
 inputs:
   invitation:
-    description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end.
-    default: ""
+    description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end. An empty value is an error.
+    default: none
   version:
     description: Release to take, such as 1.2.3. "source" builds the action's own commit, which needs Go on the runner; so does "latest" while there is no release.
     default: latest
@@ -14,7 +14,7 @@ inputs:
     default: ""
   token:
     description: Token with which the runner joins the swarm that "join" names as a worker, from a secret or from the output "token" of another job.
-    default: ""
+    default: none
   passphrase:
     description: Encrypts the output "token", and decrypts the input "token" in the other job. Without it GitHub keeps the token from other jobs. Keep it in a secret.
     default: ""

@@ -151,6 +151,15 @@ func startJob(t *testing.T, release string, inputs map[string]string) *runner {
 	return job
 }
 
+func TestActionRefusesEmptySecret(t *testing.T) {
+	for _, input := range []string{"INPUT_INVITATION", "INPUT_TOKEN"} {
+		out := newRunner(t).run("! bash action/action.sh main", map[string]string{input: "", "INPUT_VERSION": "source"})
+		if !strings.Contains(out, "is empty") {
+			t.Errorf("%s: %q", input, out)
+		}
+	}
+}
+
 // testGuestJob runs a job that uses the first one's network by an invitation, and leaves at its end.
 func testGuestJob(t *testing.T, first *runner, release string) {
 	invitation := strings.TrimSpace(first.run("ovnd invite create -q --network app ci", nil))

@@ -2,13 +2,25 @@
 # The GitHub action: "main" installs ovnd and starts a node, "post" stops it at the job's end.
 set -euo pipefail
 
-VERSION=${INPUT_VERSION:-latest} JOIN=${INPUT_JOIN:-} TOKEN=${INPUT_TOKEN:-} NETWORK=${INPUT_NETWORK:-}
-ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION:-}
+VERSION=${INPUT_VERSION:-latest} JOIN=${INPUT_JOIN:-} TOKEN=${INPUT_TOKEN-none} NETWORK=${INPUT_NETWORK:-}
+ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION-none}
 unset INPUT_INVITATION INPUT_TOKEN INPUT_PASSPHRASE # the node must not inherit them
 export OVND_STATE_DIR="$RUNNER_TEMP/ovnd/state"
 bin="$RUNNER_TEMP/ovnd/bin"
 releases=https://github.com/ovnd/ovnd/releases
 PATH="$bin:$PATH"
+
+# The default "none" tells an input that is left out from a secret that is not set, which must not start a swarm.
+check_secrets() {
+	case "$INVITATION,$TOKEN" in
+	,none | none, | ,)
+		echo "::error::the input \"invitation\" or \"token\" is empty: check that its secret is set, or leave it out to start a swarm"
+		exit 1
+		;;
+	esac
+	[ "$INVITATION" != none ] || INVITATION=
+	[ "$TOKEN" != none ] || TOKEN=
+}
 
 install_ovnd() {
 	mkdir -p "$bin"
@@ -68,8 +80,8 @@ start_node() {
 	fi
 	if [ -n "$INVITATION" ]; then
 		[ -z "$TOKEN" ] || { echo "::error::give this action either an invitation or a token"; exit 1; }
-		[[ "$INVITATION" == OVNDINV-* ]] || { echo "::error::the invitation does not begin with OVNDINV-: \"ovnd invite create -q\" prints one"; exit 1; }
-		echo "::add-mask::$INVITATION"
+		[[ "$INVITATION" == *OVNDINV-* ]] || { echo "::error::the invitation lacks OVNDINV-: \"ovnd invite create -q\" prints one"; exit 1; }
+		sed '/[[:graph:]]/!d; s/^/::add-mask::/' <<<"$INVITATION" # a wrapped one has several lines
 		TOKEN=$INVITATION
 	fi
 	# An ephemeral node or guest leaves the swarm when the post step stops it. If the runner
@@ -90,6 +102,7 @@ start_node() {
 
 case $1 in
 main)
+	check_secrets
 	install_ovnd
 	allow_namespaces
 	start_node
