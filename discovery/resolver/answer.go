@@ -18,6 +18,12 @@ func (c *client) answer(q *query) *dns.Msg {
 	if learning {
 		return nil
 	}
+	if reply == nil {
+		var pending bool
+		if reply, pending = c.answerGuest(q); pending {
+			return nil
+		}
+	}
 	count := &c.s.stats.local
 	if reply == nil {
 		reply, count = c.refuse(q), &c.s.stats.refused
@@ -54,7 +60,7 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	}
 	r, on, learning := meaning(networks, name)
 	if r != nil && !learning {
-		reply = c.addresses(q, append(slices.Clip(r.v4), r.v6...), on.snap.Version)
+		reply = c.addresses(q, r.addresses(), on.snap.Version)
 	} else if r == nil {
 		reply = c.service(q, networks)
 	}
@@ -63,6 +69,9 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	case learning:
 		return nil, true
 	default:
+		if g, ok := c.guestName(q.name, networks); ok && !g.contested {
+			return c.fromGuest(q, g), false
+		}
 		reply = c.nonexistent(q, networks)
 	}
 	if reply != nil && len(reply.Answer) == 0 {
@@ -116,26 +125,28 @@ func (c *client) fromHosts(q *query) *dns.Msg {
 	if addrs := c.hostsEntry(q); len(addrs) > 0 {
 		return c.addresses(q, addrs, 0)
 	}
-	asksAddress := q.q.Qtype == dns.TypeA || q.q.Qtype == dns.TypeAAAA
-	if c.inside == nil && c.scope.NdotsSet && asksAddress && !strings.Contains(q.name, ".") {
+	if c.inside == nil && c.scope.NdotsSet && q.asksAddress() && !strings.Contains(q.name, ".") {
 		return q.reply() // the client continues with its search domains
 	}
 	return nil
 }
 
-// hostsEntry returns the addresses of q's name in the host's /etc/hosts, if the client
+// hostsEntry returns the addresses in the host's /etc/hosts that answer q.
+func (c *client) hostsEntry(q *query) []netip.Addr {
+	if !q.asksAddress() && q.q.Qtype != dns.TypeANY {
+		return nil
+	}
+	return c.hostsAddresses(q.name)
+}
+
+// hostsAddresses returns the addresses of a name in the host's /etc/hosts, if the client
 // uses that file. It ignores loopback addresses: there they mean the host, not the
 // sandbox.
-func (c *client) hostsEntry(q *query) []netip.Addr {
+func (c *client) hostsAddresses(name string) []netip.Addr {
 	if c.s.cfg.Hosts == nil || c.inside != nil || c.scope.Internal {
 		return nil
 	}
-	switch q.q.Qtype {
-	case dns.TypeA, dns.TypeAAAA, dns.TypeANY:
-	default:
-		return nil
-	}
-	addrs := slices.Clone(c.s.cfg.Hosts.Lookup(q.name))
+	addrs := slices.Clone(c.s.cfg.Hosts.Lookup(name))
 	if !c.scope.All {
 		addrs = slices.DeleteFunc(addrs, netip.Addr.IsLoopback)
 	}

@@ -33,6 +33,14 @@
 // Just after a network was joined not all its names are known. Questions that may
 // be about them (NAME, tasks.NAME, NAME.NETWORK) wait for some seconds at most.
 //
+// # Names of guests
+//
+// Guests are not trusted, so their names rank last: behind the swarm's names on all of the
+// client's networks, the host's /etc/hosts, and the name servers with each search domain.
+// The name servers are asked again every 5 s. While they fail, a guest gets only a name of
+// one label that they have never answered. NAME.NETWORK needs no name server, unless
+// NETWORK is a domain outside too. The names below a guest's are not the swarm's.
+//
 // # What stays inside
 //
 // Nobody outside is asked about the swarm's names, whatever the type: a wildcard

@@ -34,6 +34,9 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 		reply, learning = c.known(q)
 	}
 	if reply == nil {
+		reply = c.rankGuest(ctx, q)
+	}
+	if reply == nil {
 		reply = c.refuse(q)
 	}
 	if reply == nil {
@@ -112,8 +115,7 @@ func (c *client) noUpstream(q *query) *dns.Msg {
 // client does so itself, but only with the domains at its start, not those of a VPN
 // that was connected later; and musl does not do it with ndots:0.
 func (c *client) expansions(q *query) (names []string) {
-	if c.scope.All || c.scope.NdotsSet || q.name == "" || strings.Contains(q.name, ".") ||
-		q.q.Qtype != dns.TypeA && q.q.Qtype != dns.TypeAAAA {
+	if c.scope.All || c.scope.NdotsSet || q.name == "" || strings.Contains(q.name, ".") || !q.asksAddress() {
 		return nil
 	}
 	for _, domain := range c.searchDomains() {

@@ -73,6 +73,7 @@ type index struct {
 	snap    *directory.Snapshot
 	name    string // of the network, in lower case
 	records directory.Map[string, *record]
+	guests  directory.Map[string, *record] // the names that guests have chosen; see guests.go
 }
 
 // A record contains the answers for a name. If no task of the name accepts new
@@ -92,6 +93,9 @@ var noRecord record
 
 func (r *record) empty() bool { return len(r.v4)+len(r.v6) == 0 }
 
+// addresses returns the record's addresses of both families. The caller must not change them.
+func (r *record) addresses() []netip.Addr { return append(slices.Clip(r.v4), r.v6...) }
+
 // newIndex returns the index of snap. The cost is proportional to the difference
 // from old, which may be nil.
 func newIndex(snap *directory.Snapshot, old *index) *index {
@@ -102,14 +106,15 @@ func newIndex(snap *directory.Snapshot, old *index) *index {
 	if old == nil || old.routesOnly() {
 		old = &index{snap: new(directory.Snapshot)}
 	}
-	c := changes{removed: make(map[any]struct{}), records: make(map[string]*record)}
+	c := changes{removed: make(map[any]struct{}), records: make(additions), guests: make(additions)}
 	for addr := range snap.Endpoints.Changes(&old.snap.Endpoints, same) {
 		c.endpoint(old.snap.Endpoints.At(addr), snap.Endpoints.At(addr))
 	}
 	for id := range snap.Services.Changes(&old.snap.Services, same) {
 		c.service(old.snap.Services.At(id), snap.Services.At(id))
 	}
-	ix.records = c.applyTo(&old.records)
+	ix.records = c.apply(c.records, &old.records)
+	ix.guests = c.apply(c.guests, &old.guests)
 	return ix
 }
 
@@ -129,6 +134,9 @@ func (ix *index) lookup(name string) *record {
 	return nil
 }
 
+// lookupGuest is like lookup for the names of guests.
+func (ix *index) lookupGuest(name string) *record { return ix.guests.At(name) }
+
 // serviceOf returns NAME for tasks.NAME and members.NAME, and other names unchanged.
 func serviceOf(name string) string {
 	for _, prefix := range []string{tasksPrefix, membersPrefix} {
@@ -141,9 +149,13 @@ func serviceOf(name string) string {
 
 // changes collects the difference between two snapshots by name.
 type changes struct {
-	removed map[any]struct{}   // endpoints and services
-	records map[string]*record // changed records by name, with the added data
+	removed map[any]struct{} // endpoints and services
+	records additions
+	guests  additions
 }
+
+// additions are the changed records by name, with the added data.
+type additions map[string]*record
 
 // endpoint records that now has replaced was. Either may be nil.
 func (c *changes) endpoint(was, now *directory.Endpoint) {
@@ -154,8 +166,12 @@ func (c *changes) endpoint(was, now *directory.Endpoint) {
 		if ep == was {
 			c.removed[ep] = struct{}{}
 		}
+		own := c.records
+		if ep.IsGuest() {
+			own = c.guests
+		}
 		for _, name := range append([]string{ep.Name}, ep.TaskAliases...) {
-			if r := c.record(name); ep == now {
+			if r := own.record(name); ep == now {
 				r.endpoints = append(r.endpoints, ep)
 			}
 		}
@@ -171,14 +187,14 @@ func (c *changes) noteServiceMember(ep *directory.Endpoint, added bool) {
 		if name == "" {
 			continue
 		}
-		if r := c.record(membersPrefix + name); added {
+		if r := c.records.record(membersPrefix + name); added {
 			r.members = append(r.members, ep)
 		}
 		if !ep.Pending {
 			continue // the service's record covers the others
 		}
 		for _, name := range []string{name, tasksPrefix + name} {
-			if r := c.record(name); added {
+			if r := c.records.record(name); added {
 				r.notReady = append(r.notReady, ep)
 			}
 		}
@@ -198,7 +214,7 @@ func (c *changes) service(was, now *directory.Service) {
 			if name == "" {
 				continue
 			}
-			r, tasks := c.record(name), c.record(tasksPrefix+name)
+			r, tasks := c.records.record(name), c.records.record(tasksPrefix+name)
 			if svc == now {
 				r.services, tasks.tasks = append(r.services, svc), append(tasks.tasks, svc)
 			}
@@ -206,22 +222,22 @@ func (c *changes) service(was, now *directory.Service) {
 	}
 }
 
-func (c *changes) record(name string) *record {
+func (a additions) record(name string) *record {
 	name = strings.ToLower(name)
-	r := c.records[name]
+	r := a[name]
 	if r == nil {
 		r = new(record)
 		if name != "" { // nobody can look up the empty name
-			c.records[name] = r
+			a[name] = r
 		}
 	}
 	return r
 }
 
-// applyTo returns old with the changes applied.
-func (c *changes) applyTo(old *directory.Map[string, *record]) directory.Map[string, *record] {
+// apply returns old with the additions, and without the removed endpoints and services.
+func (c *changes) apply(added additions, old *directory.Map[string, *record]) directory.Map[string, *record] {
 	next := old.Edit()
-	for name, r := range c.records {
+	for name, r := range added {
 		if was := old.At(name); was != nil {
 			r.endpoints = appendKept(r.endpoints, was.endpoints, c.removed)
 			r.services = appendKept(r.services, was.services, c.removed)

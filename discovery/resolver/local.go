@@ -11,11 +11,19 @@ func (s *Server) AnswerLocally(scope Scope, query []byte) (reply []byte, learnin
 	if q != nil {
 		msg, learning = c.known(q)
 		if msg == nil {
-			msg = q.failure(dns.RcodeNameError)
+			msg = c.guestOrNothing(q)
 		}
 	}
 	if msg == nil {
 		return nil, false
 	}
 	return pack(msg, dns.MaxMsgSize, nil), learning
+}
+
+// guestOrNothing answers a question that would be forwarded if there were anything outside.
+func (c *client) guestOrNothing(q *query) *dns.Msg {
+	if g, ok := c.guestName(q.name, c.networks(nil)); ok {
+		return c.fromGuest(q, g)
+	}
+	return q.failure(dns.RcodeNameError)
 }

@@ -1,6 +1,7 @@
 package resolver
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -12,20 +13,55 @@ import (
 type Meaning struct {
 	Network *directory.Snapshot // that has the name; nil: none
 	Addrs   []netip.Addr        // in random order; empty if no task of the name accepts new connections
-	// Learning is set if there is no address yet, but a network that was just joined may still learn
-	// one. The caller should ask again.
+	// Learning is set if a network that was just joined may still learn the name or its address. The
+	// caller should ask again. Addrs are then empty, or a guest's.
 	Learning bool
+	// Contested is set if only a guest has the name, and it may exist outside. A caller that can connect
+	// outside must prefer that; see [Server.Outranked].
+	Contested bool
+	// Others are the later networks on which the name means another service or container.
+	Others []*directory.Snapshot
 }
 
 // Meaning looks a name up on scope's networks, as a DNS question does. It does not use upstreams.
 func (s *Server) Meaning(scope Scope, name string) Meaning {
 	c := &client{s: s, scope: scope}
 	var room [8]*index
-	r, on, learning := meaning(c.networks(room[:0]), strings.ToLower(strings.TrimSuffix(name, ".")))
+	name, networks := canonical(name), c.networks(room[:0])
+	r, on, learning := meaning(networks, name)
+	m := Meaning{Learning: learning}
 	if r == nil {
-		return Meaning{Learning: learning}
+		g, ok := c.guestName(name, networks)
+		if !ok {
+			return m
+		}
+		r, on, m.Contested = g.record, g.on, g.contested
 	}
-	return Meaning{Network: on.snap, Addrs: shuffled(append(slices.Clip(r.v4), r.v6...)), Learning: learning}
+	m.Network, m.Addrs, m.Others = on.snap, shuffled(r.addresses()), others(networks, name, r, on)
+	return m
+}
+
+// others returns the networks on which name has another owner than that of r, which is on network on.
+func others(networks []*index, name string, r *record, on *index) (list []*directory.Snapshot) {
+	for _, ix := range networks {
+		other := cmp.Or(ix.lookup(name), ix.lookupGuest(name))
+		if ix != on && other != nil && other.owner(name) != r.owner(name) {
+			list = append(list, ix.snap)
+		}
+	}
+	return list
+}
+
+// owner returns the name of a service or container that has the record of name. Nothing is known about a
+// service without tasks, so name is taken for its own.
+func (r *record) owner(name string) string {
+	if services := slices.Concat(r.services, r.tasks); len(services) > 0 {
+		return strings.ToLower(services[0].Name)
+	}
+	if endpoints := slices.Concat(r.endpoints, r.members, r.notReady); len(endpoints) > 0 {
+		return strings.ToLower(cmp.Or(endpoints[0].ServiceName, endpoints[0].Name))
+	}
+	return serviceOf(name)
 }
 
 // Lookup is [Server.Meaning] with the ID of the network. known says whether a network has the name.
@@ -64,8 +100,13 @@ func isLocalhost(name string) bool {
 // while staging's database is down, its clients must not reach production's. name must be in lower case
 // and without the final dot.
 func find(networks []*index, name string) (*record, *index) {
+	return findIn(networks, name, (*index).lookup)
+}
+
+// findIn is find among the names that lookup knows.
+func findIn(networks []*index, name string, lookup func(*index, string) *record) (*record, *index) {
 	for _, ix := range networks {
-		if r := ix.lookup(name); r != nil {
+		if r := lookup(ix, name); r != nil {
 			return r, ix
 		}
 	}
@@ -74,7 +115,7 @@ func find(networks []*index, name string) (*record, *index) {
 			if ix.name != name[i+1:] {
 				continue
 			}
-			if r := ix.lookup(name[:i]); r != nil {
+			if r := lookup(ix, name[:i]); r != nil {
 				return r, ix
 			}
 		}

@@ -43,7 +43,7 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 		return nil, headerOnly(packet, dns.RcodeFormatError)
 	}
 	q = &query{msg: msg, q: msg.Question[0]}
-	q.name = strings.ToLower(strings.TrimSuffix(q.q.Name, "."))
+	q.name = canonical(q.q.Name)
 	opts := 0
 	for _, rr := range msg.Extra {
 		if opt, ok := rr.(*dns.OPT); ok {
@@ -62,6 +62,11 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 	}
 	return q, nil
 }
+
+// canonical returns name in lower case and without the final dot.
+func canonical(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+
+func (q *query) asksAddress() bool { return q.q.Qtype == dns.TypeA || q.q.Qtype == dns.TypeAAAA }
 
 // refusal returns the error for questions of an unsupported kind, otherwise nil.
 func (q *query) refusal(opts int) *dns.Msg {

@@ -80,6 +80,9 @@ type Server struct {
 	health   upstreamHealth
 	inFlight atomic.Int64 // questions being forwarded
 	stats    counters
+
+	verdictTTL   time.Duration // how long a search for a guest's name outside stays valid
+	hostVerdicts verdicts      // of the machine's resolver
 }
 
 // New returns a server. [Server.Serve] answers queries.
@@ -99,7 +102,7 @@ func New(cfg Config) *Server {
 	if cfg.Connections == 0 {
 		cfg.Connections = 32
 	}
-	return &Server{cfg: cfg, log: cfg.Log, indexes: newIndexes(cfg.Store)}
+	return &Server{cfg: cfg, log: cfg.Log, indexes: newIndexes(cfg.Store), verdictTTL: ttl * time.Second}
 }
 
 // Stats are counters since the server was created. Every query counts once in Queries

@@ -42,6 +42,7 @@ type client struct {
 	// resolv.conf contains them.
 	search     []string
 	unanswered unanswered
+	verdicts   verdicts
 	inside     *insideClient // nil: use the host's name servers
 
 	udp      net.PacketConn
@@ -87,7 +88,7 @@ func (s *Server) client(scope Scope) *client {
 	}
 	c.search = c.searchDomains()
 	for name, addrs := range scope.Names {
-		name = strings.ToLower(strings.TrimSuffix(name, "."))
+		name = canonical(name)
 		c.names[name] = append(c.names[name], addrs...)
 	}
 	for alias, name := range scope.Aliases {
