@@ -25,6 +25,8 @@ type PingResponse struct {
 	Way     string     `json:"Way,omitempty"`
 	// Endpoints to which the name leads, by address.
 	Endpoints []PingEndpoint `json:"Endpoints"`
+	// Warnings are for the user, such as that several networks have the name.
+	Warnings []string `json:"Warnings,omitempty"`
 }
 
 // PingEndpoint is the way to one endpoint.

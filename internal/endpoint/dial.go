@@ -23,7 +23,7 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 	if network != "tcp" && network != "udp" {
 		return nil, net.UnknownNetworkError(network)
 	}
-	t, err := e.resolve(ctx, name, e.outside(ctx, name))
+	t, err := e.Locate(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +57,7 @@ func (e *Endpoint) outside(ctx context.Context, name string) fallback {
 	return func(s scope, unknown error) (Target, error) {
 		addr, notAddr := netip.ParseAddr(name)
 		switch {
-		case e.Egress == nil, asked, s.internal() && notAddr != nil:
+		case e.Egress == nil, asked, notAddr != nil && !e.resolvesOutside(s):
 			return Target{}, unknown
 		case s.internal():
 			return Target{}, fmt.Errorf("%w: %s is --internal", neterr.ErrForbidden, s)

@@ -52,6 +52,10 @@ type Endpoint struct {
 	Names    *resolver.Server // answers from the store that has the snapshots of Networks
 	// Egress lets connections leave the networks. If it is nil, nothing outside is dialed or resolved.
 	Egress Egress
+	// NoOutsideNames keeps names on the networks: only IP addresses use the Egress.
+	NoOutsideNames bool
+	// Warn is told of each lookup of a name that several networks have. It may be nil, and must not block.
+	Warn func(text string)
 	// DialTimeout limits a dial from the time when the addresses are known. 0 leaves that to the host.
 	DialTimeout time.Duration
 }

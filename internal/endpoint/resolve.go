@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
@@ -22,7 +23,7 @@ const lookupInterval = 20 * time.Millisecond
 // A Target is what a name or an address means.
 type Target struct {
 	Network *directory.Snapshot // nil: outside of the networks
-	Addrs   []netip.Addr        // in random order; not empty
+	Addrs   []netip.Addr        // in random order; not empty, except with an error
 }
 
 // A fallback looks for a name or address that the networks do not have. If it finds nothing, it
@@ -33,7 +34,9 @@ type fallback func(s scope, unknown error) (Target, error)
 // task by its name without the ID, such as web.1. Its errors wrap neterr's ErrNoName, ErrOutside or
 // ErrUnavailable, unless the networks cannot be used.
 func (e *Endpoint) Resolve(ctx context.Context, name string) (Target, error) {
-	return e.resolve(ctx, name, func(s scope, unknown error) (Target, error) {
+	inside := *e
+	inside.Egress = nil
+	return inside.resolve(ctx, name, func(s scope, unknown error) (Target, error) {
 		for _, snap := range s {
 			if ep := TaskNamed(snap, name); ep != nil {
 				return Target{snap, []netip.Addr{ep.Addr}}, nil
@@ -41,6 +44,12 @@ func (e *Endpoint) Resolve(ctx context.Context, name string) (Target, error) {
 		}
 		return Target{}, unknown
 	})
+}
+
+// Locate returns where [Endpoint.Dial] would connect to. For a service without a ready task it returns
+// the network together with the error.
+func (e *Endpoint) Locate(ctx context.Context, name string) (Target, error) {
+	return e.resolve(ctx, name, e.outside(ctx, name))
 }
 
 // TaskNamed returns the endpoint of a task by its name without the ID, or nil.
@@ -68,12 +77,10 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 			return Target{snap, []netip.Addr{addr.Unmap()}}, nil
 		}
 		young := s.young() // before the lookup, which then sees all that was learned
-		switch m := e.Names.Meaning(s.forResolver(), name); {
-		case len(m.Addrs) > 0:
-			return Target{m.Network, m.Addrs}, nil
+		switch m := e.meaning(ctx, s, name); {
 		case m.Learning:
 		case m.Network != nil:
-			return Target{}, fmt.Errorf("%w: no task of %s accepts connections now", neterr.ErrUnavailable, name)
+			return e.target(name, m)
 		default:
 			t, err := otherwise(s, fmt.Errorf("%w on %s", neterr.ErrNoName, s))
 			if !young || !errors.Is(err, neterr.ErrNoName) {
@@ -84,6 +91,42 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 			return Target{}, ctx.Err()
 		}
 	}
+}
+
+// meaning looks a name up on the networks. As in DNS, a name outside outranks a guest's.
+func (e *Endpoint) meaning(ctx context.Context, s scope, name string) resolver.Meaning {
+	m := e.Names.Meaning(s.forResolver(), name)
+	if m.Contested && e.resolvesOutside(s) && e.Names.Outranked(ctx, name, net.DefaultResolver.LookupNetIP) {
+		return resolver.Meaning{Learning: m.Learning}
+	}
+	return m
+}
+
+// resolvesOutside reports whether names may lead out of the networks.
+func (e *Endpoint) resolvesOutside(s scope) bool {
+	return e.Egress != nil && !e.NoOutsideNames && !s.internal()
+}
+
+// target returns the target of a name that a network has.
+func (e *Endpoint) target(name string, m resolver.Meaning) (Target, error) {
+	if warning := Ambiguity(name, m); warning != "" && e.Warn != nil {
+		e.Warn(warning)
+	}
+	if len(m.Addrs) == 0 {
+		return Target{Network: m.Network}, fmt.Errorf("%w: no task of %s accepts connections now", neterr.ErrUnavailable, name)
+	}
+	return Target{m.Network, m.Addrs}, nil
+}
+
+// Ambiguity returns a warning with the full names if name means different things on several networks,
+// otherwise "".
+func Ambiguity(name string, m resolver.Meaning) string {
+	if len(m.Others) == 0 {
+		return ""
+	}
+	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	return fmt.Sprintf("%s is on several networks, and means %[1]s.%s here: write that or %[1]s.%[3]s to choose",
+		name, m.Network.Name, strings.Join(NetworkNames(m.Others), " or "+name+"."))
 }
 
 // Complete returns the snapshots of the networks, once they know all their names.

@@ -25,7 +25,12 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	}
 	networks, release := p.pingNetworks(m, req)
 	defer release()
-	return p.hub.Ping(ctx, networks, req.Name, math.MaxUint16, pinger{m, m.Hostnames()}.describe)
+	out, err := p.hub.Ping(ctx, networks, req.Name, math.MaxUint16, pinger{m, m.Hostnames()}.describe)
+	meaning := p.endpoints.overlay.Names.Meaning(resolver.Scope{All: true}, req.Name)
+	if warning := endpoint.Ambiguity(req.Name, meaning); warning != "" && req.Network == "" {
+		out.Warnings = append(out.Warnings, warning)
+	}
+	return out, err
 }
 
 // pingNetworks returns the network to ping on. The source is the node's load balancer if the node is

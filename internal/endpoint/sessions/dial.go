@@ -7,6 +7,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -16,8 +17,12 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
-// dialTimeout limits the attempts to connect to all addresses of a name.
-const dialTimeout = 10 * time.Second
+const (
+	// dialTimeout limits the attempts to connect to all addresses of a name.
+	dialTimeout = 10 * time.Second
+	// maxWarnings limits the different warnings of one session.
+	maxWarnings = 256
+)
 
 // Endpoint returns the endpoint by which the hub's sessions reach networks.
 func (h *Hub) Endpoint(networks endpoint.Networks) *endpoint.Endpoint {
@@ -28,6 +33,32 @@ func (h *Hub) Endpoint(networks endpoint.Networks) *endpoint.Endpoint {
 type dialer struct{ endpoint *endpoint.Endpoint }
 
 func (h *Hub) dialer(networks endpoint.Networks) dialer { return dialer{h.Endpoint(networks)} }
+
+// namedDialer returns the dialer for a destination that the user has named on the networks, as with
+// forward and nc. It never asks the machine's resolver, which may know another machine by that name.
+func (h *Hub) namedDialer(networks endpoint.Networks, warn func(text string)) dialer {
+	d := h.dialer(networks)
+	d.endpoint.NoOutsideNames = true
+	d.endpoint.Warn = warn
+	return d
+}
+
+// warnOnce returns a function that logs each warning once, and tells it to the client of a session.
+// It ignores all after the first maxWarnings.
+func (h *Hub) warnOnce(to notices) func(text string) {
+	var mu sync.Mutex
+	told := make(map[string]bool)
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if told[text] || len(told) == maxWarnings {
+			return
+		}
+		told[text] = true
+		h.cfg.Log.Warn("ambiguous name", "warning", text)
+		to.Notify("warning: " + text)
+	}
+}
 
 // DialContext implements [proxy.Dialer].
 func (d dialer) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {

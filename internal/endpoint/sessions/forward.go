@@ -23,17 +23,17 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 	}
 	s := &Session{
 		notices: make(notices, maxNotices),
-		state:   types.ProxyState{Kind: "forward", Target: req.Target, Networks: networks.Names()},
+		state:   types.ProxyState{Kind: "forward", Target: req.Target},
 	}
+	to := &target{all: h.namedDialer(networks, h.warnOnce(s.notices)), addr: req.Target, notify: s.notices.Notify}
+	s.state.Networks = to.open(ctx, networks.Names())
 	refusal := "a connection was reset: "
 	if protocol == "udp" {
 		refusal = "a datagram was dropped: "
 		s.state.Protocol = protocol
 	}
 	f := &proxy.Forward{
-		Dial: func(ctx context.Context) (net.Conn, error) {
-			return h.dialer(networks).DialContext(ctx, protocol, req.Target)
-		},
+		Dial:    func(ctx context.Context) (net.Conn, error) { return to.dial(ctx, protocol) },
 		Refused: func(err error) { s.notices.Notify(refusal + err.Error()) },
 		Anybody: req.AllUsers, Log: h.cfg.Log,
 	}

@@ -55,7 +55,10 @@ type pinger struct {
 // Ping measures the paths to the endpoints that have a name or address. A VIP stands for its backends.
 // maxMTU is the largest packet that hosts of networks send, in bytes.
 func (h *Hub) Ping(ctx context.Context, networks endpoint.Networks, name string, maxMTU int, describe Describe) (types.PingResponse, error) {
-	t, err := h.Endpoint(networks).Resolve(ctx, name)
+	var warnings []string
+	e := h.Endpoint(networks)
+	e.Warn = func(text string) { warnings = append(warnings, text) }
+	t, err := e.Resolve(ctx, name)
 	if err != nil {
 		return types.PingResponse{}, pingError(name, err)
 	}
@@ -64,7 +67,7 @@ func (h *Hub) Ping(ctx context.Context, networks endpoint.Networks, name string,
 		return types.PingResponse{}, err
 	}
 	p := pinger{from, min(t.Network.MTU, maxMTU)}
-	out := types.PingResponse{Network: t.Network.Name, MTU: p.mtu, From: from.Addr()}
+	out := types.PingResponse{Network: t.Network.Name, MTU: p.mtu, From: from.Addr(), Warnings: warnings}
 	endpoints := pinged(t.Network, t.Addrs, &out)
 	out.Endpoints = make([]types.PingEndpoint, len(endpoints))
 	var work sync.WaitGroup

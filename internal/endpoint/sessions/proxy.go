@@ -30,7 +30,8 @@ func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Sessi
 		networks.Close()
 		return nil, err
 	}
-	own := h.dialer(networks)
+	own, warnings := h.dialer(networks), make(notices, maxNotices)
+	own.endpoint.Warn = h.warnOnce(warnings)
 	server := proxy.New(proxy.Config{
 		Authenticate: h.Authenticate(own), Own: own, Anybody: anybody, Log: h.cfg.Log,
 		PACKey: h.pacKey(),
@@ -40,7 +41,7 @@ func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Sessi
 		},
 	})
 	s := &Session{
-		active: server.Active, networks: networks.Names,
+		active: server.Active, networks: networks.Names, notices: warnings,
 		state: types.ProxyState{Kind: "proxy", Listen: ln.Addr().String(), Networks: networks.Names()},
 	}
 	if at, ok := ln.Addr().(*net.TCPAddr); ok {

@@ -37,6 +37,9 @@ answers.`,
 			if err != nil {
 				return err
 			}
+			for _, warning := range p.Warnings {
+				fmt.Fprintln(c.Err, "WARNING:", warning)
+			}
 			if asJSON {
 				err = json.NewEncoder(c.Out).Encode(p)
 			} else {
