@@ -14,7 +14,7 @@ type Meaning struct {
 	Network *directory.Snapshot // that has the name; nil: none
 	Addrs   []netip.Addr        // in random order; empty if no task of the name accepts new connections
 	// Learning is set if a network that was just joined may still learn the name or its address. The
-	// caller should ask again. Addrs are then empty, or a guest's.
+	// caller should ask again.
 	Learning bool
 	// Contested is set if only a guest has the name, and it may exist outside. A caller that can connect
 	// outside must prefer that; see [Server.Outranked].
@@ -74,15 +74,15 @@ func (s *Server) Lookup(scope Scope, name string) (addrs []netip.Addr, networkID
 }
 
 // meaning decides what a name means, for DNS and for every other way to a service. It returns the
-// name's record and its network, or nil. learning is true if there is no address yet, but one may still
-// become known. name must be in lower case and without the final dot.
+// name's record and its network, or nil. learning is true if a network that was just joined may still
+// change the result. name must be in lower case and without the final dot.
 func meaning(networks []*index, name string) (r *record, on *index, learning bool) {
 	if isLocalhost(name) {
 		return nil, nil, false
 	}
 	r, on = find(networks, name)
 	if r != nil && !r.empty() {
-		return r, on, false
+		return r, on, mayLearn(networks[:slices.Index(networks, on)], name) // an earlier network would win
 	}
 	// A service's name can arrive before its tasks.
 	return r, on, r != nil && on.snap.Young() || mayLearn(networks, name)

@@ -320,3 +320,15 @@ func TestTruncatedWithoutTCP(t *testing.T) {
 		t.Errorf("%d records, truncated %v, want all 40", len(got.Answer), got.Truncated)
 	}
 }
+
+// While staging's names are arriving, production's database must not stand in for its own.
+func TestYoungNetworkKeepsItsRank(t *testing.T) {
+	store := world()
+	publishWith(store, "id-ngx_net", func(snap *directory.Snapshot) { snap.YoungUntil = time.Now().Add(time.Hour) })
+	s := New(Config{Store: store})
+	for name, want := range map[string]bool{"only": true, "only.other.net": false, "my-test": false} {
+		if got := s.Meaning(both, name).Learning; got != want {
+			t.Errorf("%s: Learning = %t, want %t", name, got, want)
+		}
+	}
+}
