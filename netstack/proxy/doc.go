@@ -3,6 +3,10 @@
 // requests in absolute form (RFC 9112 §3.2.2); the first byte of a connection tells them
 // apart. A [Dialer] connects to what clients name.
 //
+// A plain HTTP request arrives as if the client had connected to the server itself: the proxy removes
+// the scheme and host from the URL and its own Proxy- fields, and changes no other byte in either
+// direction. So Connection, Upgrade and the framing of bodies stay between the two ends.
+//
 // # Authentication
 //
 // A client sends a user name and a password, by RFC 1929 or HTTP's Basic scheme. A process
@@ -20,5 +24,6 @@
 //	host unreachable         4 host unreachable         502 destination_ip_unroutable
 //	network unreachable      3 network unreachable      502 destination_ip_unroutable
 //	address not permitted    2 not allowed              403 destination_ip_prohibited
+//	no HTTP response         -                          502 http_protocol_error
 //	anything else            1 general failure          500 proxy_internal_error
 package proxy

@@ -57,6 +57,8 @@ func failureOf(err error) failure {
 		return failure{replyHostUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
 	case errors.Is(err, context.DeadlineExceeded), neterr.Is(err, syscall.ETIMEDOUT), errors.As(err, &netErr) && netErr.Timeout():
 		return failure{replyTTLExpired, http.StatusGatewayTimeout, "connection_timeout"}
+	case errors.Is(err, errNoResponse):
+		return failure{replyFailure, http.StatusBadGateway, "http_protocol_error"}
 	}
 	return failure{replyFailure, http.StatusInternalServerError, "proxy_internal_error"}
 }

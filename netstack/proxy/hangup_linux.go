@@ -14,7 +14,7 @@ import (
 const hangUpInterval = 250 * time.Millisecond
 
 // dialFor dials on behalf of a client. It stops when the client has closed its
-// connection, which would otherwise occupy one of the server's slots.
+// connection without leaving data, because the dial occupies one of the server's slots.
 func dialFor(ctx context.Context, client net.Conn, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -22,7 +22,7 @@ func dialFor(ctx context.Context, client net.Conn, dial func(context.Context) (n
 	check = func() {
 		switch {
 		case ctx.Err() != nil: // dial has returned
-		case hasClosed(client):
+		case hasClosed(client) && !hasUnread(client):
 			cancel()
 		default:
 			time.AfterFunc(hangUpInterval, check)
@@ -48,6 +48,21 @@ func hasClosed(c net.Conn) bool {
 		return errors.Is(err, errNoSocket) || err == nil && peer.inode == 0
 	}
 	return false
+}
+
+// hasUnread reports whether the kernel has data for c (SIOCINQ).
+func hasUnread(c net.Conn) bool {
+	socket, ok := c.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return false
+	}
+	var n int
+	_ = raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCINQ) }) // n stays 0 after a close
+	return n > 0
 }
 
 // hungUp reports whether the other end of a unix socket was closed (POLLHUP, poll(2)).

@@ -66,14 +66,11 @@ func (s silent) DialContext(ctx context.Context, _, _ string) (net.Conn, error) 
 }
 
 // If a client closes its connection while the proxy still connects, its slot is
-// free at once, even if it has already sent data.
+// free at once, unless it has sent data.
 func TestClientLeavesWhileDialing(t *testing.T) {
 	for name, ask := range map[string]string{
-		"SOCKS":             "\x05\x01\x00\x05\x01\x00\x03\x01a\x00\x50",
-		"SOCKS, early data": "\x05\x01\x00\x05\x01\x00\x03\x01a\x00\x50GET / HTTP/1.0\r\n\r\n",
-		"HTTP":              "CONNECT a:80 HTTP/1.1\r\nHost: a:80\r\n\r\n",
-		"HTTP, early data":  "CONNECT a:80 HTTP/1.1\r\nHost: a:80\r\n\r\nGET / HTTP/1.0\r\n\r\n",
-		"plain HTTP":        "GET http://a/ HTTP/1.1\r\nHost: a\r\n\r\n",
+		"SOCKS": "\x05\x01\x00\x05\x01\x00\x03\x01a\x00\x50",
+		"HTTP":  "CONNECT a:80 HTTP/1.1\r\nHost: a:80\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
 			ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -98,7 +95,7 @@ func TestForwardsClientLeavesWhileDialing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- f.Serve(ctx, ln) }()
-	leaves(t, ln.Addr(), "early", dialer, f.Active)
+	leaves(t, ln.Addr(), "", dialer, f.Active)
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)

@@ -1,121 +1,138 @@
 package proxy
 
 import (
+	"bytes"
+	"cmp"
 	"context"
-	"log/slog"
+	"errors"
+	"io"
 	"net"
 	"net/http"
-	"net/http/httputil"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
-// An httpProxy serves the HTTP clients of one listener. It is the [net.Listener] of an
-// [http.Server], and returns connections after their first byte was read.
+// lingerTimeout is how long the proxy discards input before it closes a connection. Unread input would
+// turn the close into a reset, which can destroy the last response (RFC 9112 §9.6).
+const lingerTimeout = 500 * time.Millisecond
+
+// An httpProxy serves the HTTP clients of one listener.
 type httpProxy struct {
-	s     *Server
-	addr  net.Addr
-	conns chan net.Conn
-	done  chan struct{}
+	s      *Server
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
-type clientKey struct{}
-
-func newHTTPProxy(s *Server, addr net.Addr) *httpProxy {
-	return &httpProxy{s: s, addr: addr, conns: make(chan net.Conn), done: make(chan struct{})}
+func newHTTPProxy(s *Server, _ net.Addr) *httpProxy {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &httpProxy{s, ctx, cancel}
 }
 
-// run serves until ctx ends.
+// run ends all requests when ctx ends.
 func (w *httpProxy) run(ctx context.Context) {
-	srv := &http.Server{
-		Handler: http.HandlerFunc(w.handle), ReadHeaderTimeout: handshakeTimeout, IdleTimeout: idleTimeout,
-		BaseContext: func(net.Listener) context.Context { return ctx },
-		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, clientKey{}, c) },
-		ErrorLog:    slog.NewLogLogger(w.s.cfg.Log.Handler(), slog.LevelDebug),
-	}
-	var closing sync.WaitGroup
-	closing.Go(func() {
-		<-ctx.Done()
-		close(w.done)
-		_ = srv.Close() // its error is that of a connection
-	})
-	_ = srv.Serve(w) // until then
-	closing.Wait()
+	<-ctx.Done()
+	w.cancel()
 }
 
-// Accept implements [net.Listener].
-func (w *httpProxy) Accept() (net.Conn, error) {
-	select {
-	case c := <-w.conns:
-		return c, nil
-	case <-w.done:
-		return nil, net.ErrClosed
-	}
-}
+func (w *httpProxy) serve(c *client) { w.s.serveHTTP(w.ctx, c) }
 
-// Close implements [net.Listener].
-func (w *httpProxy) Close() error { return nil }
-
-// Addr implements [net.Listener].
-func (w *httpProxy) Addr() net.Addr { return w.addr }
-
-// An httpClient is a client whose connection the HTTP server closes.
-type httpClient struct {
-	*client
-	once   sync.Once
-	closed chan struct{}
-}
-
-// Close implements [net.Conn].
-func (c *httpClient) Close() error {
-	c.once.Do(func() { close(c.closed) })
-	return c.Conn.Close()
-}
-
-// serve serves a client until its connection is closed.
-func (w *httpProxy) serve(c *client) {
-	_ = c.SetDeadline(time.Time{}) // the HTTP server sets its own
-	wc := &httpClient{client: c, closed: make(chan struct{})}
-	select {
-	case w.conns <- wc:
-		<-wc.closed
-	case <-w.done:
+// serveHTTP serves a client that speaks HTTP to its end.
+func (s *Server) serveHTTP(ctx context.Context, c *client) {
+	defer c.linger()
+	for {
+		req, err := readRequestHead(c.in)
+		if err != nil {
+			c.rejectHead(err)
+			return
+		}
+		_ = c.SetDeadline(time.Time{}) // a closed connection fails below
+		req.Request = req.WithContext(ctx)
+		if !s.handle(c, req) || req.Close {
+			return
+		}
+		_ = c.SetDeadline(time.Now().Add(idleTimeout))
+		if _, err := c.in.Peek(1); err != nil {
+			return
+		}
+		_ = c.SetDeadline(time.Now().Add(handshakeTimeout))
 	}
 }
 
-// handle answers one request.
-func (w *httpProxy) handle(rw http.ResponseWriter, r *http.Request) {
-	c := r.Context().Value(clientKey{}).(*httpClient) // set by ConnContext
-	if w.s.cfg.PAC != nil && !r.URL.IsAbs() && r.URL.Path == PACPath {
-		w.s.servePAC(rw, r, c.Conn)
+// linger closes the connection for writing, and discards input for a short time.
+func (c *client) linger() {
+	splice.CloseWrite(c.Conn)
+	_ = c.SetDeadline(time.Now().Add(lingerTimeout))
+	_, _ = io.Copy(io.Discard, c.in)
+}
+
+// rejectHead answers a request that could not be read, unless the connection is to blame.
+func (c *client) rejectHead(err error) {
+	if _, broken := errors.AsType[*net.OpError](err); broken || errors.Is(err, io.EOF) {
 		return
 	}
-	dialer := w.s.admit(c.Conn, r)
-	switch {
-	case r.Method != http.MethodConnect && !r.URL.IsAbs():
-		refuse(rw, r, "This is a proxy of ovnd (SOCKS5 and HTTP), not a web server. \"ovnd env\" prints the settings for it.", http.StatusBadRequest)
-	case dialer == nil:
-		rw.Header().Set("Proxy-Authenticate", `Basic realm="ovnd"`)
-		refuse(rw, r, "ovnd: the proxy needs a user and a password. \"ovnd env\" prints them.", http.StatusProxyAuthRequired)
-		w.s.refused(c.client)
-	case r.Method == http.MethodConnect:
-		w.connect(rw, r, c, dialer)
-	case r.URL.Scheme != "http":
-		refuse(rw, r, "ovnd: use CONNECT for "+r.URL.Scheme, http.StatusNotImplemented)
-	default:
-		w.forward(rw, r, dialer)
+	status := http.StatusBadRequest
+	if errors.Is(err, errHeadTooLarge) {
+		status = http.StatusRequestHeaderFieldsTooLarge
 	}
+	rw := newOwnResponse()
+	http.Error(rw, "ovnd: invalid HTTP request: "+err.Error(), status)
+	rw.send(c, &http.Request{Close: true})
 }
 
-// refuse answers a request with an error. It does not wait for the request's body, which may
-// never come.
-func refuse(rw http.ResponseWriter, r *http.Request, why string, status int) {
-	if r.ContentLength != 0 {
-		rw.Header().Set("Connection", "close")
+// An ownResponse collects a response that comes from the proxy itself. It is an [http.ResponseWriter].
+type ownResponse struct {
+	bytes.Buffer
+	header http.Header
+	status int
+}
+
+func newOwnResponse() *ownResponse {
+	return &ownResponse{header: make(http.Header), status: http.StatusOK}
+}
+
+func (w *ownResponse) Header() http.Header    { return w.header }
+func (w *ownResponse) WriteHeader(status int) { w.status = status }
+
+// send writes the response to r, and reports whether another request may follow. It does not wait for
+// the body of r, which may never come.
+func (w *ownResponse) send(c *client, r *http.Request) (keep bool) {
+	resp := http.Response{
+		ProtoMajor: 1, ProtoMinor: 1, StatusCode: w.status, Header: w.header, Request: r,
+		Body: io.NopCloser(w), ContentLength: int64(w.Len()), Close: r.Close || r.ContentLength != 0,
 	}
-	http.Error(rw, why, status)
+	var whole bytes.Buffer
+	_ = resp.Write(&whole) // buffers do not fail
+	_, err := c.Write(whole.Bytes())
+	return err == nil && !resp.Close
+}
+
+// handle answers one request, and reports whether another may follow.
+func (s *Server) handle(c *client, req *httpRequest) (keep bool) {
+	rw, r := newOwnResponse(), req.Request
+	if s.cfg.PAC != nil && !r.URL.IsAbs() && r.URL.Path == PACPath {
+		s.servePAC(rw, r, c.Conn)
+		return rw.send(c, r)
+	}
+	dialer := s.admit(c.Conn, r)
+	switch {
+	case r.Method != http.MethodConnect && !r.URL.IsAbs():
+		http.Error(rw, "This is a proxy of ovnd (SOCKS5 and HTTP), not a web server. \"ovnd env\" prints the settings for it.", http.StatusBadRequest)
+	case dialer == nil:
+		rw.Header().Set("Proxy-Authenticate", `Basic realm="ovnd"`)
+		http.Error(rw, "ovnd: the proxy needs a user and a password. \"ovnd env\" prints them.", http.StatusProxyAuthRequired)
+		s.refused(c)
+	case r.Method == http.MethodConnect:
+		s.tunnel(c, r, dialer)
+		return false
+	case r.URL.Scheme != "http":
+		http.Error(rw, "ovnd: use CONNECT for "+r.URL.Scheme, http.StatusNotImplemented)
+	default:
+		return s.forward(c, req, dialer)
+	}
+	return rw.send(c, r)
 }
 
 // admit returns the Dialer of a request's client, and nil if it is refused.
@@ -131,58 +148,60 @@ func (s *Server) admit(c net.Conn, r *http.Request) Dialer {
 	return s.authenticated(c, user, password)
 }
 
-// connect serves CONNECT.
-func (w *httpProxy) connect(rw http.ResponseWriter, r *http.Request, c *httpClient, dialer Dialer) {
-	// The server notices a closed connection only after reading what the client has sent.
-	far, err := dialFor(r.Context(), c.Conn, func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", r.Host) })
+// tunnel serves CONNECT.
+func (s *Server) tunnel(c *client, r *http.Request, dialer Dialer) {
+	far, err := c.dial(r.Context(), dialer, r.Host)
 	if err != nil {
-		w.fail(rw, r, err)
+		r.Close = true // early data may follow
+		s.fail(c, r, err)
 		return
 	}
 	stop := context.AfterFunc(r.Context(), func() { _ = far.Close() })
 	defer stop()
-	_, buffered, err := http.NewResponseController(rw).Hijack()
+	_, _ = io.WriteString(c, "HTTP/1.1 200 Connection established\r\n\r\n") // a client that has closed may have left data
+	c.carry(far, nil)
+}
+
+// forward serves a request in absolute form, and reports whether another may follow. Each has a
+// connection of its own: the next may be for another server, or another user.
+func (s *Server) forward(c *client, req *httpRequest, dialer Dialer) (keep bool) {
+	far, err := dialer.DialContext(req.Context(), "tcp", net.JoinHostPort(req.URL.Hostname(), cmp.Or(req.URL.Port(), "80")))
 	if err != nil {
-		_ = far.Close()
-		return
+		return s.fail(c, req.Request, err)
 	}
-	defer func() { _ = c.Close() }()
-	if _, err := c.Write([]byte("HTTP/1.1 200 Connection established\r\n\r\n")); err != nil {
-		_ = far.Close()
-		return
+	defer func() { _ = far.Close() }()
+	stop := context.AfterFunc(req.Context(), func() { _ = far.Close() })
+	defer stop()
+	r := startRelay(c, req, far)
+	resp, err := r.respond()
+	switch {
+	case errors.Is(err, errNoResponse):
+		req.Close = true
+		s.fail(c, req.Request, err)
+		splice.CloseWrite(c.Conn)
+	case err == nil && resp.StatusCode == http.StatusSwitchingProtocols:
+		if r.finish() {
+			r.tunnel()
+		}
+		return false
+	case err == nil && !resp.Close:
+		return r.finish()
+	case err == nil, errors.Is(err, io.EOF), resp == nil:
+		splice.CloseWrite(c.Conn)
+	default:
+		splice.Reset(c.Conn) // otherwise a body without a length would seem complete
 	}
-	c.carry(far, buffered.Reader)
+	r.finish()
+	return false
 }
 
-// forward serves a request in absolute form. Each has a connection of its own: one name may
-// stand for different addresses to two clients.
-func (w *httpProxy) forward(rw http.ResponseWriter, r *http.Request, dialer Dialer) {
-	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, DisableCompression: true}
-	defer transport.CloseIdleConnections()
-	p := httputil.ReverseProxy{
-		Transport: transport, FlushInterval: -1,
-		Rewrite: func(p *httputil.ProxyRequest) {
-			// Keep what earlier proxies added.
-			for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
-				if v, ok := p.In.Header[name]; ok {
-					p.Out.Header[name] = v
-				}
-			}
-			p.Out.Header.Del("Proxy-Authorization")
-			p.Out.Host = p.In.Host
-		},
-		ErrorHandler: w.fail,
-		ErrorLog:     slog.NewLogLogger(w.s.cfg.Log.Handler(), slog.LevelDebug),
-	}
-	p.ServeHTTP(rw, r)
-}
-
-// fail answers a request that failed, with the reason (RFC 9209 §2).
-func (w *httpProxy) fail(rw http.ResponseWriter, r *http.Request, err error) {
-	w.s.cfg.Log.Debug("proxy could not connect", "to", r.Host, "error", err)
-	f := failureOf(err)
+// fail answers a request that failed, with the reason (RFC 9209 §2). It reports whether another may follow.
+func (s *Server) fail(c *client, r *http.Request, err error) (keep bool) {
+	s.cfg.Log.Debug("proxy could not connect", "to", r.Host, "error", err)
+	f, rw := failureOf(err), newOwnResponse()
 	rw.Header().Set("Proxy-Status", "ovnd; error="+f.kind+"; details="+structured(err.Error()))
 	http.Error(rw, "ovnd: "+err.Error(), f.status)
+	return rw.send(c, r)
 }
 
 // structured returns text as a string of RFC 8941 §3.3.3.

@@ -80,15 +80,15 @@ func (s *Server) servePAC(w http.ResponseWriter, r *http.Request, c net.Conn) {
 	at := netutil.AddrPort(c.LocalAddr())
 	switch {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, !at.IsValid():
-		refuse(w, r, "ovnd: the PAC file is read with GET, from a proxy on a TCP port.", http.StatusBadRequest)
+		http.Error(w, "ovnd: the PAC file is read with GET, from a proxy on a TCP port.", http.StatusBadRequest)
 		return
 	case !s.mayReadPAC(r, c):
-		refuse(w, r, "ovnd: the PAC file needs the key in the URL that \"ovnd status\" prints.", http.StatusForbidden)
+		http.Error(w, "ovnd: the PAC file needs the key in the URL that \"ovnd status\" prints.", http.StatusForbidden)
 		return
 	}
 	pac, err := s.cfg.PAC(r.Context())
 	if err != nil {
-		refuse(w, r, "ovnd: "+err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, "ovnd: "+err.Error(), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ns-proxy-autoconfig")

@@ -55,9 +55,7 @@ func (s *Server) authenticate(c *client) (Dialer, error) {
 			answer = methodNone
 		}
 	}
-	if _, err := c.Write([]byte{socksVersion, answer}); err != nil {
-		return nil, err
-	}
+	c.answer(socksVersion, answer)
 	if dialer == nil {
 		s.refused(c)
 	}
@@ -66,9 +64,7 @@ func (s *Server) authenticate(c *client) (Dialer, error) {
 
 // password authenticates a client by user name and password.
 func (s *Server) password(c *client) (Dialer, error) {
-	if _, err := c.Write([]byte{socksVersion, methodPassword}); err != nil {
-		return nil, err
-	}
+	c.answer(socksVersion, methodPassword)
 	user, password, err := readPassword(c.in)
 	if err != nil {
 		return nil, err
@@ -79,9 +75,7 @@ func (s *Server) password(c *client) (Dialer, error) {
 	if dialer == nil {
 		status = failed
 	}
-	if _, err := c.Write([]byte{passwordVersion, status}); err != nil {
-		return nil, err
-	}
+	c.answer(passwordVersion, status)
 	if dialer == nil {
 		s.refused(c)
 	}
@@ -92,24 +86,34 @@ func (s *Server) refused(c *client) {
 	s.cfg.Log.Warn("proxy client refused: no valid credentials, and not a process of this user", "client", c.RemoteAddr())
 }
 
+// answer sends a message of the handshake. It ignores errors: a client may send its request and its data
+// at once and close, and they still have to arrive.
+func (c *client) answer(message ...byte) { _, _ = c.Write(message) }
+
+// dial connects to the destination of a client that has sent its request.
+func (c *client) dial(ctx context.Context, dialer Dialer, addr string) (net.Conn, error) {
+	dial := func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) }
+	if c.in.Buffered() > 0 {
+		return dial(ctx) // the data has to arrive even if the client closes
+	}
+	return dialFor(ctx, c.Conn, dial)
+}
+
 // reply tells the client that its request has failed.
 func (c *client) reply(why byte) {
-	_, _ = c.Write(appendReply(nil, why, netutil.AddrPort(nil))) // fails only if the client has disconnected
+	c.answer(appendReply(nil, why, netutil.AddrPort(nil))...)
 }
 
 // connect serves CONNECT.
 func (s *Server) connect(ctx context.Context, c *client, dialer Dialer, addr string) {
 	_ = c.SetDeadline(time.Time{}) // the client has sent its request
-	far, err := dialFor(ctx, c.Conn, func(ctx context.Context) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) })
+	far, err := c.dial(ctx, dialer, addr)
 	if err != nil {
 		s.cfg.Log.Debug("proxy could not connect", "to", addr, "error", err)
 		c.reply(failureOf(err).reply)
 		return
 	}
-	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr()))); err != nil {
-		_ = far.Close()
-		return
-	}
+	c.answer(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr()))...)
 	stop := context.AfterFunc(ctx, func() { _ = far.Close() })
 	defer stop()
 	c.carry(far, nil)

@@ -55,7 +55,7 @@ func copyStream(dst, src net.Conn) error {
 			_ = src.SetWriteDeadline(time.Now().Add(lastWrite)) // src may wait for us to read
 			return nil
 		case errors.Is(err, io.EOF):
-			closeWrite(dst)
+			CloseWrite(dst)
 			return nil
 		case err != nil:
 			return err
@@ -81,7 +81,8 @@ func readerOf(c net.Conn) reader {
 	}
 }
 
-func closeWrite(c net.Conn) {
+// CloseWrite closes c for writing (half-close), or completely if it has no method CloseWrite.
+func CloseWrite(c net.Conn) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite() // the other direction sees a broken connection too
 		return
