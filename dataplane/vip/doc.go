@@ -61,7 +61,7 @@ const (
 	// Translated means that the packet was rewritten. Forward it to its new
 	// destination.
 	Translated
-	// Consumed means that the packet was for the table. Do not forward it.
+	// Consumed means that the packet was for the table, or waits in it. Do not forward it.
 	Consumed
 	// Full means that the packet needs a flow for which there is no room. Drop it.
 	Full

@@ -23,25 +23,32 @@ const (
 )
 
 // fragments stores the flows of fragmented datagrams, since only the first fragment has
-// ports. Fragments that arrive before the first one are not translated, and are lost.
+// ports. Fragments that arrive before the first one wait for it: see reorder.go.
 type fragments struct {
-	mu   sync.Mutex
-	ring [maxFragments]fragment
-	next int
+	mu         sync.Mutex
+	ring       [maxFragments]datagram
+	next       int
+	early      []earlyFragment // the oldest first
+	earlyBytes int
 }
 
-// A fragment identifies a fragmented datagram (RFC 791 §3.2) and contains its flow.
-type fragment struct {
+// A datagramID has the values that all fragments of a datagram share (RFC 791 §3.2).
+type datagramID struct {
 	src, dst [2]uint64
 	id       uint32
 	protocol uint8
-	flow     *flow
-	noted    uint32 // by the clock of Tables
 }
 
-// identity returns the values that all fragments of a datagram share.
-func (p *packet) identity() (i fragment, ok bool) {
-	i = fragment{protocol: p.protocol}
+// A datagram is one whose first fragment has passed.
+type datagram struct {
+	datagramID
+	flow  *flow  // nil: it needs no NAT
+	noted uint32 // by the clock of Tables; 0: the slot is empty
+}
+
+// identity returns the ID of a fragment's datagram.
+func (p *packet) identity() (i datagramID, ok bool) {
+	i = datagramID{protocol: p.protocol}
 	i.src, i.dst = p.words()
 	switch {
 	case !p.v6:
@@ -66,42 +73,48 @@ func (s *fragments) note(p *packet, f *flow, sent bool) {
 	if sent {
 		i.src, i.dst = f.outKey.local, f.outKey.remote
 	}
-	i.flow, i.noted = f, f.table.tables.clock.Load()
+	s.add(f.table, i, f)
+}
+
+// add stores the flow of a datagram, or nil, and releases the fragments that wait for it.
+func (s *fragments) add(t *Table, id datagramID, f *flow) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ring[s.next] = i
+	s.addLocked(datagram{id, f, t.tables.clock.Load()})
+	s.releaseLocked(t, id)
+}
+
+func (s *fragments) addLocked(d datagram) {
+	s.ring[s.next] = d
 	s.next = (s.next + 1) % maxFragments
 }
 
-// find returns the flow of a fragment that is not the first.
-func (s *fragments) find(p *packet) *flow {
-	want, ok := p.identity()
-	if !ok {
-		return nil
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// findLocked returns the flow of a datagram, or nil. known is false if its first fragment
+// has not passed.
+func (s *fragments) findLocked(id datagramID, now uint32) (f *flow, known bool) {
 	for n := range maxFragments { // newest first
-		i := &s.ring[(s.next-1-n+2*maxFragments)%maxFragments]
-		if i.flow == nil {
-			return nil
+		d := &s.ring[(s.next-1-n+2*maxFragments)%maxFragments]
+		if d.noted == 0 || now > d.noted+fragmentTimeout {
+			break
 		}
-		if i.id == want.id && i.src == want.src && i.dst == want.dst && i.protocol == want.protocol {
-			if i.flow.table.tables.clock.Load()-i.noted > fragmentTimeout {
-				return nil
-			}
-			return i.flow
+		if d.datagramID == id {
+			return d.flow, true
 		}
 	}
-	return nil
+	return nil, false
 }
 
-// fragmentOut and fragmentIn handle a fragment that is not the first.
+// fragmentOut handles a fragment from the sandbox that is not the first. A kernel sends
+// them in order.
 func (t *Table) fragmentOut(p *packet) Verdict {
-	if t.live.Load() == 0 {
+	id, ok := p.identity()
+	if !ok || t.live.Load() == 0 {
 		return Pass
 	}
-	f := t.fragments.find(p)
+	s := &t.fragments
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, _ := s.findLocked(id, t.tables.clock.Load())
 	if f == nil {
 		return Pass
 	}
@@ -109,11 +122,34 @@ func (t *Table) fragmentOut(p *packet) Verdict {
 	return Translated
 }
 
-func (t *Table) fragmentIn(p *packet) Verdict {
-	f := t.fragments.find(p)
-	if f == nil {
+// fragmentIn handles a fragment for the sandbox that is not the first. frame is p with
+// its metadata.
+func (t *Table) fragmentIn(frame []byte, p *packet) Verdict {
+	id, ok := p.identity()
+	if !ok {
 		return Pass
 	}
-	f.toClient.apply(p, false)
-	return Translated
+	s, now := &t.fragments, t.tables.clock.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, known := s.findLocked(id, now)
+	switch {
+	case f != nil:
+		f.toClient.apply(p, false)
+		return Translated
+	case !known && p.protocol == encap.ProtocolUDP && t.udp.Load() > 0 && s.holdLocked(id, frame, now):
+		return Consumed
+	}
+	return Pass
+}
+
+// passIn handles a packet for the sandbox that has ports and belongs to no flow.
+func (t *Table) passIn(p *packet) Verdict {
+	if !p.more || p.protocol != encap.ProtocolUDP {
+		return Pass
+	}
+	if id, ok := p.identity(); ok {
+		t.fragments.add(t, id, nil)
+	}
+	return Pass
 }

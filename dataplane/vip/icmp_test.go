@@ -74,21 +74,13 @@ func TestClientUnreachable(t *testing.T) {
 // All fragments of a datagram go the same way as the first one, in both directions.
 func TestFragments(t *testing.T) {
 	p := newPort(t, newRoundRobin("10.10.0.11", "10.10.0.12"))
-	rest := func(from, to netip.Addr, id uint16) []byte {
-		frame := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+8)
-		h := encap.PutIPv4(frame[pkt.MetaLen:], from, to, encap.ProtocolUDP, 8)
-		h.SetID(id)
-		h[6], h[7] = 0, 2 // offset 16
-		h.UpdateChecksum()
-		return frame
-	}
 	for i, id := range []uint16{5, 6} {
 		client := netip.AddrPortFrom(client4.Addr(), uint16(4000+i))
 		sent, v := p.send(message{from: client, to: service4, udp: true, data: 8, id: id})
 		if v != Translated {
 			t.Fatal(v)
 		}
-		frame := rest(client.Addr(), service4.Addr(), id)
+		frame := laterFragment(client.Addr(), service4.Addr(), id)
 		ip, _ := encap.ParseIP(frame[pkt.MetaLen:])
 		if v := p.Out(frame, ip, p.b, false); v != Translated || ip.Dst() != sent.to.Addr() || !encap.IPv4(ip.Packet).ChecksumOK() {
 			t.Errorf("second fragment: %v to %s, want the backend of the first one", v, ip.Dst())
@@ -96,19 +88,19 @@ func TestFragments(t *testing.T) {
 		if _, v := p.answer(message{from: sent.to, to: client, udp: true, data: 8, id: id}); v != Translated {
 			t.Fatal(v)
 		}
-		frame = rest(sent.to.Addr(), client.Addr(), id)
+		frame = laterFragment(sent.to.Addr(), client.Addr(), id)
 		ip, _ = encap.ParseIP(frame[pkt.MetaLen:])
 		if v := p.In(frame); v != Translated || ip.Src() != service4.Addr() || !encap.IPv4(ip.Packet).ChecksumOK() {
 			t.Errorf("second fragment of the answer: %v from %s, want it from the VIP", v, ip.Src())
 		}
 	}
-	frame := rest(client4.Addr(), service4.Addr(), 7)
+	frame := laterFragment(client4.Addr(), service4.Addr(), 7)
 	ip, _ := encap.ParseIP(frame[pkt.MetaLen:])
 	if v := p.Out(frame, ip, p.b, false); v != Pass {
 		t.Errorf("fragment without a first one: verdict %v, want Pass", v)
 	}
 	p.all.Look(p.all.clock.Load()+fragmentTimeout+1, p)
-	frame = rest(client4.Addr(), service4.Addr(), 6)
+	frame = laterFragment(client4.Addr(), service4.Addr(), 6)
 	ip, _ = encap.ParseIP(frame[pkt.MetaLen:])
 	if v := p.Out(frame, ip, p.b, false); v != Pass {
 		t.Errorf("fragment of a later datagram with the same identification: verdict %v, want Pass", v)

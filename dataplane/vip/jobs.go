@@ -18,18 +18,28 @@ const (
 	exhausted                // no backend is left
 )
 
-// A Job is work for a flow that must not be done while a packet is forwarded.
+// A Job is work that must not be done while a packet is forwarded.
 type Job struct {
-	flow *flow
-	why  reason
+	flow  *flow
+	why   reason
+	early *releasedFragment // instead of the others
 }
 
-// Owner returns the owner of the flow's table.
-func (j Job) Owner() any { return j.flow.table.owner }
+// Owner returns the owner of the job's table.
+func (j Job) Owner() any {
+	if j.early != nil {
+		return j.early.owner
+	}
+	return j.flow.table.owner
+}
 
 // Run does the job. It returns a packet to send, after its metadata, or nil. The packet
-// is a SYN from the port's sandbox or, if toClient is set, a reset to the sandbox.
+// is a SYN from the port's sandbox or, if toClient is set, a reset or a fragment for the
+// sandbox.
 func (j Job) Run() (frame []byte, toClient bool) {
+	if j.early != nil {
+		return j.early.frame, true
+	}
 	f, t := j.flow, j.flow.table
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,14 +13,14 @@ func (t *Table) In(frame []byte) Verdict {
 	case p.protocol == encap.ProtocolICMP || p.protocol == encap.ProtocolICMPv6:
 		return t.icmpIn(&p)
 	case p.offset != 0:
-		return t.fragmentIn(&p)
+		return t.fragmentIn(frame, &p)
 	case !p.isFlow() || p.protocol == encap.ProtocolTCP && p.tcp().HeaderLen() < encap.TCPHeaderLen:
 		return Pass
 	}
 	k := p.inKey()
 	f := t.find(&k)
 	if f == nil {
-		return Pass
+		return t.passIn(&p)
 	}
 	if p.protocol == encap.ProtocolUDP {
 		if f.state.Load()&replied == 0 {

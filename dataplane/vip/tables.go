@@ -114,8 +114,8 @@ type Owner interface {
 	// Has reports whether the endpoint with an ID has the address on the network of
 	// a table's owner. known is false if the network does not exist.
 	Has(owner any, addr netip.Addr, endpointID string) (has, known bool)
-	// Reset delivers a reset to the sandbox of a table's owner. frame begins with
-	// metadata and is lent.
+	// Reset delivers a reset, or a fragment that has waited, to the sandbox of a table's
+	// owner. frame begins with metadata and is lent.
 	Reset(owner any, frame []byte)
 }
 
@@ -129,12 +129,15 @@ func (a *Tables) Look(now uint32, o Owner) {
 	a.mu.Lock()
 	all := make([]*Table, 0, len(a.tables))
 	for t := range a.tables {
-		if t.live.Load() > 0 {
+		if t.live.Load() > 0 || t.fragments.holdsAny() {
 			all = append(all, t)
 		}
 	}
 	a.mu.Unlock()
 	for _, t := range all {
 		t.expire(now, o)
+		for frame := t.fragments.takeOverdue(now); frame != nil; frame = t.fragments.takeOverdue(now) {
+			o.Reset(t.owner, frame)
+		}
 	}
 }
