@@ -208,6 +208,30 @@ func TestPacketsOverUDP(t *testing.T) {
 	}
 }
 
+func TestFragmentsStayInOrder(t *testing.T) {
+	guest, manager := newPair(t, nil)
+	manager.useUDP(t, listenUDP(t), true)
+	guest.useUDP(t, dialUDP(t, manager.udp), true)
+	eventually(t, "UDP passes", manager.UDP)
+	whole := make([]byte, 20+2000)
+	encap.PutIPv4(whole, netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.3"), encap.ProtocolUDP, 2000)
+	whole[6] = 0 // it may be fragmented
+	copy(whole[20:], count(0, 2000))
+	var want []byte
+	for fragment := range encap.IPv4(whole).Fragments(make([]byte, 1450), 1450) {
+		want = append(want, fragment[40:]...)
+		manager.Send([][]byte{append(make([]byte, pkt.MetaLen), fragment...)})
+	}
+	manager.Send([][]byte{tcpFrame(count(0, 1), 1360)})
+	if got, _ := guest.take(t, 1); len(got) != 1 { // nobody reads the TLS connection yet
+		t.Fatal("the last fragment has overtaken the first")
+	}
+	go guest.Read()
+	if got, _ := guest.take(t, len(want)); !bytes.Equal(got, want) {
+		t.Error("the fragments differ")
+	}
+}
+
 // A guest has the keys, so it can seal probes with a forged source. The cookie keeps the manager from
 // sending packets there.
 func TestManagerSendsOnlyWhereAnAckWasRead(t *testing.T) {

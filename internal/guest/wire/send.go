@@ -34,12 +34,19 @@ func (l *Link) Send(frames [][]byte) {
 		switch {
 		case !ok:
 			l.cfg.Counters.Drop(DropMalformed, 1)
-		case p != nil && plan.Len() <= MTU:
+		case p != nil && plan.Len() <= MTU && !l.staysInOrder(frame):
 			l.sendDatagrams(p, &plan)
 		default:
 			l.enqueue(&plan)
 		}
 	}
+}
+
+// staysInOrder reports whether a valid frame takes the TLS connection at any size. A task's fragments are
+// larger than MTU, except for the last one, which would overtake them. Released guests lose it then.
+func (l *Link) staysInOrder(frame []byte) bool {
+	ip := encap.IPv4(frame[pkt.MetaLen:])
+	return l.cfg.Manager && (ip.MoreFragments() || ip.FragmentOffset() != 0)
 }
 
 func planOf(frame []byte) (plan pkt.Plan, ok bool) {
