@@ -141,6 +141,7 @@ func (s *Stack) Drops() map[string]uint64 {
 		"bad_checksum":        link.BadChecksum,
 		"wrong_address":       s.foreign.Load(),
 		"receive_buffer_full": stats.UDP.ReceiveBufferErrors.Value(),
+		"reassembly_timeout":  stats.ICMP.V4.PacketsSent.TimeExceeded.Value(), // each one tells a datagram's sender
 		"backlog_full":        stats.TCP.ListenOverflowSynDrop.Value() + stats.TCP.ForwardMaxInFlightDrop.Value(),
 	}
 	if f := s.forwarder.Load(); f != nil {
