@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -69,6 +70,7 @@ type Client struct {
 	networks *networks
 	counters wire.Counters
 	held     heldPackets
+	conns    conntrack.Table
 
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
 	byAddr atomic.Pointer[map[netip.Addr]*Endpoint] // never changed once stored

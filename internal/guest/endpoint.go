@@ -161,6 +161,7 @@ func (c *Client) dropEndpointLocked(e *Endpoint, reason error) {
 	e.err = reason
 	close(e.done)
 	delete(c.endpoints, e.key)
+	c.conns.Forget(e.addr.Addr())
 	c.indexLocked()
 	for _, r := range c.replacements {
 		if r.endpoint == e {

@@ -1,9 +1,12 @@
 package guest
 
 import (
+	"context"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -17,6 +20,9 @@ const (
 // Send sends super-packets of the guest's endpoints, each after its virtio metadata. It neither blocks
 // nor keeps them.
 func (c *Client) Send(frames [][]byte) {
+	for _, frame := range frames {
+		c.conns.Sent(frame)
+	}
 	if s := c.ready.Load(); s != nil {
 		s.noteActivity()
 		s.link.Send(frames)
@@ -35,11 +41,27 @@ func (c *Client) deliver(frame []byte, packets int) {
 	_, dst := wire.Addrs(frame)
 	if e := (*c.byAddr.Load())[dst]; e != nil {
 		if deliver := e.deliver.Load(); deliver != nil {
+			c.conns.Received(frame)
 			(*deliver)(frame, packets)
 			return
 		}
 	}
 	c.counters.Drop(wire.DropNoEndpoint, packets)
+}
+
+// showConnections lets a new manager see the idle TCP connections too, so that it can reset them when the
+// guest's access ends. It repeats that, because the peers' nodes may not know yet where the guest is.
+func (s *session) showConnections(ctx context.Context) {
+	for _, pause := range []time.Duration{0, 2 * time.Second, 20 * time.Second} {
+		if !backoff.Sleep(ctx, pause) {
+			return
+		}
+		frames := s.c.conns.KeepAlives()
+		if len(frames) == 0 {
+			return
+		}
+		s.link.Send(frames)
+	}
 }
 
 // heldPackets keeps the latest small packets while there is no connection. TCP's retransmissions among

@@ -77,7 +77,10 @@ func (s *session) serve(ctx context.Context) error {
 	var helpers sync.WaitGroup
 	helpers.Go(func() { s.watch(ctx, cancel) })
 	helpers.Go(func() {
-		if err := s.c.resume(ctx, s); err != nil && !errors.Is(err, errLinkLost) {
+		switch err := s.c.resume(ctx, s); {
+		case err == nil:
+			s.showConnections(ctx)
+		case !errors.Is(err, errLinkLost):
 			s.c.identity.postpone(s.manager)
 			cancel(err)
 		}

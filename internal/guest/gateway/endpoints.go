@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -43,12 +44,14 @@ var (
 
 // An endpoint is a guest's port of the switch.
 type endpoint struct {
+	guestID string
 	key     string
 	leaseID string
 	addr    netip.Prefix
 	network model.Network
 	record  directory.Endpoint
 	port    *dataplane.StackPort
+	conns   *conntrack.Table // of all the guest's endpoints
 }
 
 // fromGuest passes a super-packet to the port that has its source address. The switch keeps it on that
@@ -61,12 +64,14 @@ func (s *session) fromGuest(frame []byte, packets int) {
 	case !allow(s.upload, frame):
 		s.counters.Drop(wire.DropBandwidth, packets)
 	default:
+		s.conns.Sent(frame)
 		ep.port.Inject([][]byte{frame})
 	}
 }
 
 // toGuest takes a super-packet from the switch.
 func (s *session) toGuest(frame []byte, packets int) {
+	s.conns.Received(frame)
 	switch {
 	case s.closed.Load():
 		s.counters.Drop(wire.DropDisconnected, packets)
@@ -213,12 +218,13 @@ func (s *session) checkRoom(view *view) error {
 
 func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {
 	addr := l.Addrs[view.network.ID]
-	ep = &endpoint{key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
+	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + guestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	if ep.port, err = s.g.openPort(view.network, &ep.record, s.toGuest); err != nil {
 		return nil, err
 	}
+	s.g.parking.remove(l.ID)
 	s.endpoints[key] = ep
 	s.indexPorts()
 	return ep, nil
@@ -284,6 +290,7 @@ func (s *session) closeEndpoint(ep *endpoint) {
 // detach closes an endpoint and releases its address.
 func (s *session) detach(key string) {
 	if ep := s.endpoints[key]; ep != nil {
+		ep.resetLeftovers()
 		s.closeEndpoint(ep)
 	}
 	if l := s.g.registry.leaseByName(endpointPrefix + s.guestID + "-" + key); l != nil {

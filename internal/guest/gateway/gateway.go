@@ -7,6 +7,7 @@
 //	door.go         a stranger's connection becomes a session, or is refused
 //	session.go      one connected guest: its requests, and its end
 //	endpoints.go    its addresses, names and packets
+//	resets.go       the peers of its TCP connections learn of its end
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
 //	upkeep.go       records follow connections, and what nobody uses is released
@@ -84,6 +85,7 @@ type Gateway struct {
 	views    *views
 	door     *door
 	upkeep   *upkeep
+	parking  *parking
 	budget   *sendq.Budget
 	past     wire.Counters // of sessions that have ended, and of datagrams for none
 	started  time.Time
@@ -109,6 +111,7 @@ func New(cfg Config) *Gateway {
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.views, g.upkeep = newViews(g), newUpkeep(g)
+	g.parking = newParking(g)
 	return g
 }
 
@@ -124,6 +127,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.endAll(refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname))
 	g.connections.Wait()
 	parts.Wait()
+	g.parking.close()
 	g.views.close()
 	g.setSocket(false)
 	return nil
@@ -169,6 +173,9 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 			s.checkAccess()
 			syncs.Signal(s.wake)
 		}
+	}
+	if len(news.guests) > 0 {
+		g.parking.changed()
 	}
 	if change.Removed && len(change.Leases) > 0 {
 		g.leaseRemoved(change.Leases[0].ID)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
 
@@ -40,6 +42,7 @@ type session struct {
 	upload        *rate.Limiter                            // nil: no limit
 	download      *rate.Limiter                            // likewise
 	ports         atomic.Pointer[map[netip.Addr]*endpoint] // never changed once stored
+	conns         *conntrack.Table                         // set before the first port
 	recordVersion atomic.Uint64                            // of the record that names this session; 0: none yet
 
 	ctx    context.Context // its cause is what the guest is told
@@ -119,6 +122,7 @@ func (s *session) end(why error) {
 // run serves a registered session to its end.
 func (s *session) run(hello *wire.Hello) {
 	defer close(s.done)
+	s.conns = s.g.parking.connsOf(s.guestID)
 	s.checkAccess() // it may have ended before the session was registered
 	if !s.inv.Expires.IsZero() {
 		defer time.AfterFunc(time.Until(s.inv.Expires)+time.Millisecond, s.checkAccess).Stop()
@@ -269,12 +273,20 @@ func (s *session) releaseLeases(ctx context.Context, keep []string) {
 	}
 }
 
-// release takes the guest off the networks. It keeps its addresses.
+// release takes the guest off the networks. It keeps its addresses, and its TCP connections if it may come back.
 func (s *session) release() {
 	for service := range s.replacements {
 		s.restore(service)
 	}
+	why := context.Cause(s.ctx)
+	if errors.Is(why, wire.ErrEnded) {
+		resetConnections(s.g.ctx, slices.Collect(maps.Values(s.endpoints)), resetInterval)
+	}
 	for _, ep := range s.endpoints {
+		if errors.Is(why, errGoodbye) {
+			ep.resetLeftovers()
+		}
+		s.g.parking.add(ep)
 		s.closeEndpoint(ep)
 	}
 }

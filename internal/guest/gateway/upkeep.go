@@ -121,6 +121,7 @@ func (u *upkeep) record(ctx context.Context, id string) {
 // sweep mends records, and releases what nobody uses. It reports whether there is anything to look after.
 func (u *upkeep) sweep(ctx context.Context) bool {
 	g := u.g
+	g.parking.sweep()
 	invitations, leases := g.registry.allInvitations(), g.registry.allLeases()
 	if len(invitations)+len(leases) == 0 {
 		return false

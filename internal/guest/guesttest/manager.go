@@ -29,6 +29,8 @@ type Manager struct {
 	member *member
 	stop   func()
 
+	unreachable atomic.Bool
+
 	mu    sync.Mutex
 	conns []*conn
 }
@@ -195,12 +197,26 @@ func (m *Manager) accept(l net.Listener) {
 		if err != nil {
 			return
 		}
-		c := &conn{Conn: raw}
-		m.mu.Lock()
-		m.conns = append(m.conns, c)
-		m.Accept(c)
-		m.mu.Unlock()
+		m.serve(raw)
 	}
+}
+
+func (m *Manager) serve(raw net.Conn) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.unreachable.Load() {
+		_ = raw.Close() // the guest notices
+		return
+	}
+	c := &conn{Conn: raw}
+	m.conns = append(m.conns, c)
+	m.Accept(c)
+}
+
+// SetUnreachable closes the manager's present and new TCP connections, or accepts new ones again.
+func (m *Manager) SetUnreachable(unreachable bool) {
+	m.unreachable.Store(unreachable)
+	m.Disconnect()
 }
 
 // Mute discards all that the manager writes to its present TCP connections.

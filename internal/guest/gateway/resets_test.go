@@ -1,0 +1,108 @@
+package gateway_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/guesttest"
+)
+
+// openSession connects a guest to a new task of some managers, and returns the task's end.
+func openSession(t *testing.T, c *guest.Client, managers ...*guesttest.Manager) net.Conn {
+	t.Helper()
+	const port = 5432
+	task := managers[0].Swarm.Task("staging", "db", managers...)
+	l, err := task.Listen(port)
+	guesttest.Check(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), guesttest.Patience)
+	defer cancel()
+	near, err := guesttest.GuestHost(t, c, guesttest.Attach(t, c, "staging")).DialContext(ctx, "tcp", netip.AddrPortFrom(task.Addr(), port))
+	guesttest.Check(t, err)
+	far, err := l.Accept()
+	guesttest.Check(t, err)
+	for _, way := range [][2]net.Conn{{near, far}, {far, near}} {
+		_, err = way[0].Write([]byte{1})
+		guesttest.Check(t, err)
+		_, err = way[1].Read(make([]byte, 1))
+		guesttest.Check(t, err)
+	}
+	return far
+}
+
+func wantReset(t *testing.T, conn net.Conn) {
+	t.Helper()
+	conn.SetReadDeadline(time.Now().Add(guesttest.Patience))
+	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("the task reads %v, want a reset", err)
+	}
+}
+
+// vanish makes a guest fall silent, as a machine does that loses power.
+func vanish(m *guesttest.Manager, c *guest.Client) {
+	m.SetUnreachable(true)
+	m.WaitForState(c.Status().ID, types.GuestDisconnected)
+}
+
+func TestPeersLearnOfTheEnd(t *testing.T) {
+	for name, end := range map[string]func(*guesttest.Manager, *guest.Client) error{
+		"guest rm": func(m *guesttest.Manager, c *guest.Client) error {
+			return m.RemoveGuest(context.Background(), c.Status().ID)
+		},
+		"invite rm": func(m *guesttest.Manager, _ *guest.Client) error {
+			return m.RemoveInvitation(context.Background(), "team")
+		},
+		"address released": func(m *guesttest.Manager, _ *guest.Client) error {
+			m.Swarm.RemoveLease(m.Swarm.Leases()[0])
+			return nil
+		},
+		"close": func(_ *guesttest.Manager, c *guest.Client) error { return c.Close() },
+	} {
+		for state, prepare := range map[string]func(*guesttest.Manager, *guest.Client){
+			"connected": func(*guesttest.Manager, *guest.Client) {}, "vanished": vanish,
+		} {
+			if name == "close" && state == "vanished" {
+				continue // no manager learns of it
+			}
+			t.Run(state+", "+name, func(t *testing.T) {
+				m := guesttest.Start(t)
+				c := m.Join(types.InviteRequest{})
+				conn := openSession(t, c, m)
+				prepare(m, c)
+				guesttest.Check(t, end(m, c))
+				wantReset(t, conn)
+			})
+		}
+	}
+}
+
+// The second manager sees no packet of the connection, unless the guest shows it.
+func TestIdleConnectionIsResetAfterAMove(t *testing.T) {
+	a := guesttest.Start(t)
+	b := a.Swarm.Manager("b")
+	c := guesttest.Join(t, guest.Config{Token: a.Invite(types.InviteRequest{}), Managers: []string{a.Addr()}})
+	conn := openSession(t, c, a, b)
+	a.Stop()
+	guesttest.Eventually(t, "a packet has passed the second manager", func() bool {
+		listed, _ := b.Guest(t.Context(), c.Status().ID)
+		return listed.Link != nil && listed.Link.RxPackets > 0
+	})
+	guesttest.Check(t, b.RemoveGuest(t.Context(), c.Status().ID))
+	wantReset(t, conn)
+}
+
+func TestConnectionOutlivesAnAbsence(t *testing.T) {
+	m := guesttest.Start(t)
+	c := m.Join(types.InviteRequest{})
+	conn := guesttest.GuestHost(t, c, guesttest.Attach(t, c, "staging")).Dial(m.Swarm.Task("staging", "db", m).Addr())
+	guesttest.Echo(t, conn)
+	vanish(m, c)
+	m.SetUnreachable(false)
+	guesttest.Echo(t, conn)
+}
