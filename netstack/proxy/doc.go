@@ -13,6 +13,7 @@
 // of the node's user needs none: for a loopback connection the kernel tells which user has
 // the socket at the other end (sock_diag(7) on Linux, the sysctl pcblist_n on macOS,
 // GetExtendedTcpTable on Windows). A client whose user stays unknown needs the password.
+// Where macOS hides the sockets of other processes, see [UserCheckLimit].
 //
 // # Errors
 //

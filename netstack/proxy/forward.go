@@ -53,7 +53,7 @@ func (f *Forward) Serve(ctx context.Context, ln net.Listener) error {
 	f.init()
 	return accept(ctx, ln, &f.conns, f.Log, func(ctx context.Context, c net.Conn) {
 		if !f.Anybody && !OwnProcess(c) {
-			f.refuse(c, errors.New("it does not belong to a process of this user, or was closed before that was known"))
+			f.refuse(c, errors.New(cmp.Or(UserCheckLimit(), "it does not belong to a process of this user, or was closed before that was known")))
 			return
 		}
 		far, err := dialFor(ctx, c, f.Dial)

@@ -47,7 +47,16 @@ func loopbackUDP(t *testing.T) *net.UDPConn {
 	return closing(net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}))(t)
 }
 
+// needSocketUsers skips a test on a system that does not name the users of sockets.
+func needSocketUsers(t *testing.T) {
+	t.Helper()
+	if limit := UserCheckLimit(); limit != "" {
+		t.Skip(limit)
+	}
+}
+
 func TestSystemNamesOwnSockets(t *testing.T) {
+	needSocketUsers(t)
 	ln := closing(net.Listen("tcp4", "127.0.0.1:0"))(t)
 	closing(net.Dial("tcp4", ln.Addr().String()))(t)
 	accepted := closing(ln.Accept())(t)
@@ -103,6 +112,7 @@ func TestForwardUDP(t *testing.T) {
 }
 
 func TestForwardUDPReportsDrops(t *testing.T) {
+	needSocketUsers(t)
 	socket, refused := loopbackUDP(t), make(chan error, 10)
 	// This datagram's socket is closed before the forward starts, so its user is unknown.
 	gone, client := loopbackUDP(t), loopbackUDP(t)

@@ -160,6 +160,10 @@ func OwnProcess(c net.Conn) bool {
 	return isOwnSocket(c.LocalAddr(), c.RemoteAddr())
 }
 
+// UserCheckLimit returns "" if this system names the user of a connection. Otherwise it returns a sentence
+// for the user that says which clients [OwnProcess] accepts now.
+func UserCheckLimit() string { return userCheckLimit() }
+
 // isLocal reports whether the other end of a TCP connection is a socket of this machine.
 func isLocal(c net.Conn) bool {
 	local, remote := netutil.AddrPort(c.LocalAddr()), netutil.AddrPort(c.RemoteAddr())

@@ -32,9 +32,12 @@ func userOf(c net.Conn, _ net.Addr) (u clientUser, ok bool) {
 func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, remote) }
 
 // isOwnSocket reports whether this user has the socket of this machine at remote that is connected to
-// local, or for UDP may send there. It is false if the system does not tell.
+// local, or for UDP may send there. If the system hides its sockets, admitsUnlisted decides.
 func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
 	table, err := listSockets(udp)
-	return err == nil && ownedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser)
+	if err == nil && ownedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser) {
+		return true
+	}
+	return netutil.AddrPort(remote).Addr().IsLoopback() && admitsUnlisted()
 }

@@ -3,6 +3,8 @@
 package proxy
 
 import (
+	"net/netip"
+	"slices"
 	"syscall"
 	"unsafe"
 
@@ -72,4 +74,17 @@ func isThisUser(pid uint32) bool {
 	}
 	ours, err := windows.GetCurrentProcessToken().GetTokenUser()
 	return err == nil && ours.User.Sid.Equals(theirs.User.Sid)
+}
+
+// admitsUnlisted is false, and userCheckLimit empty: Windows lists the sockets of all users.
+func admitsUnlisted() bool   { return false }
+func userCheckLimit() string { return "" }
+
+// HasWildcardSocket reports whether a socket has the port of at on all addresses of its family.
+func HasWildcardSocket(udp bool, at netip.AddrPort) bool {
+	table, _ := listSockets(udp) // without a list only the bind can tell
+	return slices.ContainsFunc(table, func(s tableSocket) bool {
+		addr := s.local.Addr()
+		return s.local.Port() == at.Port() && addr.IsUnspecified() && addr.Is4() == at.Addr().Is4()
+	})
 }

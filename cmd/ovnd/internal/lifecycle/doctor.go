@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/nat/connect"
+	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 // writeReport prints the result of `doctor` for a "node" or "guest". It returns an error if a check has
@@ -104,6 +105,9 @@ remedy. The command changes nothing. The exit code is 1 if a check fails, else 0
 				found = append(found, doctor.Finding{Check: "guest", Level: doctor.Fail, Found: fmt.Sprint("it does not answer: ", err), Remedy: "see " + paths.LogFile})
 			default:
 				found = append(found, guestFindings(cmd.Context(), s)...)
+			}
+			if limit := proxy.UserCheckLimit(); limit != "" {
+				found = append(found, doctor.Finding{Check: "local users", Level: doctor.Warn, Found: limit})
 			}
 			for _, m := range managers {
 				found = append(found, checkManager(cmd.Context(), swarmdir.ManagerAddr(m)))
