@@ -1,35 +1,126 @@
 package sessions
 
 import (
+	"context"
+	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
-// listenLocal listens on ADDR:PORT or at the path of a unix socket, to which only this
-// user may connect.
+const (
+	// freePortAttempts limits the search for a port that is free on both loopback addresses.
+	freePortAttempts = 16
+	// udpSendBuffer holds the largest datagram. macOS sends none that is larger than the buffer, whose
+	// default is 9,216 bytes.
+	udpSendBuffer = 256 << 10
+)
+
+// listenConfig refuses an address whose port another program has on all addresses. macOS and Windows
+// would bind it, and divert that program's local clients.
+var listenConfig = net.ListenConfig{Control: func(network, address string, _ syscall.RawConn) error {
+	at, err := netip.ParseAddrPort(address)
+	if err == nil && at.Port() != 0 && !at.Addr().IsUnspecified() && wouldHide(strings.HasPrefix(network, "udp"), at) {
+		return errors.New("another program has this port on all addresses")
+	}
+	return nil
+}}
+
+// listenLocal listens on ADDR:PORT, on localhost:PORT, or at the path of a unix socket, to which only this
+// user may connect. For localhost the listener's address is that of IPv4.
 func listenLocal(listen string) (net.Listener, error) {
 	if filepath.IsAbs(listen) {
 		return listenPath(listen)
 	}
-	ln, err := net.Listen(localsock.Family("tcp", listen), listen)
+	all, err := bind(listen, func(address string) (net.Listener, net.Addr, error) {
+		ln, err := listenConfig.Listen(context.Background(), localsock.Family("tcp", address), address)
+		if err != nil {
+			return nil, nil, err
+		}
+		return ln, ln.Addr(), nil
+	})
 	if err != nil {
-		return nil, invalid("%v: choose another address or port", err)
+		return nil, err
 	}
-	return ln, nil
+	return mergeListeners(all), nil
 }
 
-// listenUDP opens a UDP socket at ADDR:PORT.
+// listenUDP opens a UDP socket at ADDR:PORT. For localhost:PORT it is that of IPv4.
 func listenUDP(listen string) (*net.UDPConn, error) {
-	at, err := netip.ParseAddrPort(listen)
-	if err != nil {
+	if port, ok := localhostPort(listen); ok {
+		listen = netip.AddrPortFrom(loopback, port).String()
+	}
+	if _, err := netip.ParseAddrPort(listen); err != nil {
 		return nil, invalid("%s: a UDP port is forwarded from an IP address and a port", listen)
 	}
-	socket, err := net.ListenUDP(localsock.Family("udp", listen), net.UDPAddrFromAddrPort(at))
+	all, err := bind(listen, bindUDP)
+	if err != nil {
+		return nil, err
+	}
+	return all[0], nil
+}
+
+func bindUDP(address string) (*net.UDPConn, net.Addr, error) {
+	c, err := listenConfig.ListenPacket(context.Background(), localsock.Family("udp", address), address)
+	if err != nil {
+		return nil, nil, err
+	}
+	socket := c.(*net.UDPConn)
+	_ = socket.SetWriteBuffer(udpSendBuffer) // the system's limit may be lower
+	return socket, socket.LocalAddr(), nil
+}
+
+// localhostPort returns the port of localhost:PORT.
+func localhostPort(listen string) (port uint16, ok bool) {
+	text, ok := strings.CutPrefix(strings.ToLower(listen), "localhost:")
+	n, err := strconv.ParseUint(text, 10, 16)
+	return uint16(n), ok && err == nil
+}
+
+// A binder opens a socket on an address, and returns the address that it has got.
+type binder[S io.Closer] func(address string) (S, net.Addr, error)
+
+// bind opens one socket, or for localhost:PORT one on each loopback address, IPv4 first.
+func bind[S io.Closer](listen string, open binder[S]) (all []S, err error) {
+	port, ok := localhostPort(listen)
+	if !ok {
+		socket, _, err := open(listen)
+		if err != nil {
+			return nil, invalid("%v: choose another address or port", err)
+		}
+		return []S{socket}, nil
+	}
+	for range freePortAttempts {
+		if all, err = bindLocalhost(port, open); err == nil || port != 0 {
+			break
+		}
+	}
+	return all, err
+}
+
+// bindLocalhost opens a port on 127.0.0.1, and on ::1 if the machine has that address. It fails if one of
+// them is taken: clients of localhost would reach either program.
+func bindLocalhost[S io.Closer](port uint16, open binder[S]) ([]S, error) {
+	four, at, err := open(netip.AddrPortFrom(loopback, port).String())
 	if err != nil {
 		return nil, invalid("%v: choose another address or port", err)
 	}
-	return socket, nil
+	six, _, err := open(netip.AddrPortFrom(netip.IPv6Loopback(), netutil.AddrPort(at).Port()).String())
+	if err == nil {
+		return []S{four, six}, nil
+	}
+	probe, _, noIPv6 := open("[::1]:0")
+	if noIPv6 != nil {
+		return []S{four}, nil
+	}
+	_ = probe.Close() // neither has been used
+	_ = four.Close()
+	return nil, invalid("%v: choose another port, or give %s to leave ::1 to the other program", err, at)
 }

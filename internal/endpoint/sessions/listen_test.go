@@ -4,6 +4,8 @@ package sessions
 
 import (
 	"net"
+	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -40,5 +42,31 @@ func TestListenLocal(t *testing.T) {
 	defer all.Close()
 	if at := all.Addr().String(); !strings.HasPrefix(at, "0.0.0.0:") {
 		t.Errorf("for 0.0.0.0 it listens on %s", at)
+	}
+}
+
+func TestListenPathIsPrivate(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "s")
+	ln, err := listenLocal(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 || ln.Addr().String() != path {
+		t.Errorf("%s: %v, %v", ln.Addr(), info, err)
+	}
+	_ = ln.Close()
+	if _, err := os.Stat(path); err == nil {
+		t.Error("the file outlives the listener")
+	}
+}
+
+// Linux refuses such a listener by itself, so only this test runs the probe there.
+func TestWildcardTaken(t *testing.T) {
+	port := otherProgram(t, "tcp4", "0.0.0.0")
+	if !wildcardTaken(netip.MustParseAddrPort("127.0.0.1:" + port)) {
+		t.Errorf("the listener on *:%s is not noticed", port)
+	}
+	if wildcardTaken(netip.MustParseAddrPort("127.0.0.1:0")) {
+		t.Error("a free port is taken")
 	}
 }

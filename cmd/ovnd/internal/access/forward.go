@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,8 +26,8 @@ func NewForwardCommand(c *cli.CLI) *cobra.Command {
 		Use:   "forward [OPTIONS] [LOCAL] NAME[:PORT[/udp]]...",
 		Short: "Forward local ports to addresses on a network",
 		Long: `Listen on LOCAL and forward connections to NAME:PORT on a network, until you
-interrupt it. LOCAL is a port of 127.0.0.1, ADDR:PORT or the path of a unix
-socket. Only programs of this user can connect.
+interrupt it. LOCAL is a port of localhost (127.0.0.1 and ::1), ADDR:PORT or the
+path of a unix socket. Only programs of this user can connect.
 
 Without LOCAL it listens on PORT. If it cannot, it takes PORT + 8000 for a port below
 1024, and else a free port. Without PORT it forwards all ports that the service NAME
@@ -121,6 +122,9 @@ func namesThisMachine(ctx context.Context, api *ovnd.Client, first, second types
 // openForwards opens all forwards, and prints them if that succeeds.
 func openForwards(ctx context.Context, c *cli.CLI, api *ovnd.Client, reqs []types.ForwardRequest) (opened []*ovnd.Session, err error) {
 	var lines []string
+	if i := slices.IndexFunc(reqs, func(r types.ForwardRequest) bool { return !filepath.IsAbs(r.Listen) }); i >= 0 {
+		tellUserCheck(c, reqs[i].Listen, reqs[i].AllUsers)
+	}
 	for _, given := range reqs {
 		ports, err := declaredPorts(ctx, api, given)
 		if err != nil {
@@ -187,7 +191,7 @@ func openForward(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.Fo
 	}
 	var first error
 	for _, p := range ports {
-		req.Listen = "127.0.0.1:" + strconv.Itoa(p)
+		req.Listen = "localhost:" + strconv.Itoa(p)
 		s, err := api.OpenForward(ctx, req)
 		if err != nil {
 			first = cmp.Or(first, err)

@@ -7,6 +7,7 @@ import (
 	"log"
 	"net"
 	"os/signal"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 // NewProxyCommand returns `proxy`.
@@ -35,6 +37,7 @@ automatic proxy configuration, and then uses the proxy only for the networks.`,
 				return err
 			}
 			return keepSession(c, cmd, func(ctx context.Context, api *ovnd.Client) (*ovnd.Session, error) {
+				tellUserCheck(c, req.Listen, req.AllUsers)
 				return api.OpenProxy(ctx, req)
 			}, func(s *ovnd.Session) {
 				fmt.Fprintf(c.Out, "SOCKS5 and HTTP proxy at %s for %s. Press Ctrl-C to stop.\n\n", s.Listen, strings.Join(s.Networks, ", "))
@@ -44,7 +47,7 @@ automatic proxy configuration, and then uses the proxy only for the networks.`,
 	}
 	flags := cmd.Flags()
 	addProxyNetworks(c, cmd, &req.Networks)
-	flags.StringVarP(&req.Listen, "listen", "l", "127.0.0.1:"+cli.ProxyPort, "Address and port of this machine, or path of a unix socket")
+	flags.StringVarP(&req.Listen, "listen", "l", "localhost:"+cli.ProxyPort, "Port of localhost (127.0.0.1 and ::1), ADDR:PORT, or path of a unix socket")
 	addAllUsers(flags, &req.AllUsers)
 	return cmd
 }
@@ -58,6 +61,13 @@ func addProxyNetworks(c *cli.CLI, cmd *cobra.Command, networks *[]string) {
 
 func addAllUsers(flags *pflag.FlagSet, all *bool) {
 	flags.BoolVar(all, "all-users", false, "Accept all users of this machine without a password")
+}
+
+// tellUserCheck prints a warning if the system cannot limit the clients of a port to this user.
+func tellUserCheck(c *cli.CLI, listen string, allUsers bool) {
+	if limit := proxy.UserCheckLimit(); limit != "" && !allUsers && !filepath.IsAbs(listen) {
+		fmt.Fprintf(c.Err, "WARNING: %s.\n", limit)
+	}
 }
 
 // keepSession opens a proxy or an endpoint on the node and calls tell. It keeps the session open until

@@ -68,8 +68,8 @@ func TestPrintEnv(t *testing.T) {
 
 func TestParseForwards(t *testing.T) {
 	for line, want := range map[string]string{
-		"5432 db:5432":                   "127.0.0.1:5432>db:5432/",
-		"db:5432 8080 web:80 dns:53/udp": ">db:5432/ 127.0.0.1:8080>web:80/ >dns:53/udp",
+		"5432 db:5432":                   "localhost:5432>db:5432/",
+		"db:5432 8080 web:80 dns:53/udp": ">db:5432/ localhost:8080>web:80/ >dns:53/udp",
 		"[::1]:53 10.0.0.2:53/udp web":   "[::1]:53>10.0.0.2:53/udp >web/",
 		"/tmp/udp db:1 localhost:2 db:2": "/tmp/udp>db:1/ localhost:2>db:2/",
 		"10.0.0.2:53/udp 10.0.0.3:80":    ">10.0.0.2:53/udp >10.0.0.3:80/",

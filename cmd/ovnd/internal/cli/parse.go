@@ -16,13 +16,16 @@ import (
 const ProxyPort = "1080"
 
 // ListenAddr reads a local address to listen on: PORT, ADDR, ADDR:PORT or the path of
-// a unix socket, which has a slash.
+// a unix socket, which has a slash. PORT alone is one of localhost, which is 127.0.0.1 and ::1.
 func ListenAddr(s string) (string, error) {
 	if strings.Contains(s, "/") {
 		return filepath.Abs(expandHome(s))
 	}
 	if _, err := strconv.ParseUint(s, 10, 16); err == nil {
-		return "127.0.0.1:" + s, nil
+		return "localhost:" + s, nil
+	}
+	if s == "localhost" {
+		return "localhost:" + ProxyPort, nil
 	}
 	if addr, err := netip.ParseAddr(s); err == nil {
 		return net.JoinHostPort(addr.String(), ProxyPort), nil

@@ -15,7 +15,7 @@ func TestListenAddr(t *testing.T) {
 		t.Fatal(err)
 	}
 	for in, want := range map[string]string{
-		"1080": "127.0.0.1:1080", "0": "127.0.0.1:0", "127.0.0.3": "127.0.0.3:1080", "::1": "[::1]:1080",
+		"1080": "localhost:1080", "0": "localhost:0", "localhost": "localhost:1080", "127.0.0.3": "127.0.0.3:1080", "::1": "[::1]:1080",
 		"127.0.0.3:9": "127.0.0.3:9", "[::1]:9": "[::1]:9", "localhost:9": "localhost:9",
 		"/run/x.sock": "/run/x.sock", "./x.sock": filepath.Join(wd, "x.sock"),
 		"web": "", "70000": "", "": "", "127.0.0.1:70000": "", "localhost:http": "",

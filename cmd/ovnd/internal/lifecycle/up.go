@@ -37,7 +37,7 @@ func (f *guestFlags) add(flags *pflag.FlagSet, joinUsage string) {
 	f.join.Add(flags, "join", joinUsage, "join-token-file")
 	flags.StringVar(&f.hostname, "hostname", "", "Name of the node (default the machine's host name, with a number if it has several nodes)")
 	flags.StringVar(&f.dns, "dns", "", "Answer DNS queries of this machine for services and tasks at ADDR[:PORT] (default port 5353)")
-	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of 127.0.0.1, or the path of a unix socket")
+	flags.StringVar(&f.proxy, "proxy", "", "Serve a SOCKS5 and HTTP proxy for this user's programs at ADDR[:PORT] (default port 1080), a PORT of localhost, or the path of a unix socket")
 	flags.StringSliceVar(&f.proxyNetworks, "proxy-network", nil, "Network that the proxy connects to; repeat for more (default a guest's networks, or the only attachable one)")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "Leave the swarm and delete the state when the node stops")
 	flags.BoolVar(&f.foreground, "foreground", false, "Stay in the foreground and log to standard error")
