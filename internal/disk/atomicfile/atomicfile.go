@@ -10,8 +10,8 @@ import (
 // leave at most one such file behind, and a file must have only one writer at a time.
 const TempSuffix = ".tmp"
 
-// Write replaces the file at path, with mode 0600. After a crash of the program the file has the old
-// or the new content.
+// Write replaces the file at path, with mode 0600 or a private ACL. After a crash of the program the
+// file has the old or the new content.
 func Write(path string, data []byte) error { return replace(path, data, false) }
 
 // WriteSynced is like [Write], and the promise also holds after a crash of the machine. It can take
@@ -20,7 +20,7 @@ func WriteSynced(path string, data []byte) error { return replace(path, data, tr
 
 func replace(path string, data []byte, sync bool) error {
 	temp := path + TempSuffix
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := createPrivate(temp)
 	if err != nil {
 		return err
 	}
@@ -32,5 +32,5 @@ func replace(path string, data []byte, sync bool) error {
 		os.Remove(temp)
 		return err
 	}
-	return os.Rename(temp, path)
+	return rename(temp, path)
 }
