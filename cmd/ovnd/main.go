@@ -12,6 +12,7 @@ import (
 
 	dockercli "github.com/docker/cli/cli"
 	"github.com/moby/term"
+	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
@@ -89,6 +90,9 @@ func always() bool { return true }
 
 // commandLine runs the command line of this process.
 func commandLine() int {
+	if len(os.Args) > 1 {
+		cobra.MousetrapHelpText = "" // or cobra refuses to run from a shortcut of Windows, as at login
+	}
 	in, out, errs := term.StdStreams() // on Windows it enables escape sequences
 	return execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, os.Args[1:])
 }
