@@ -49,6 +49,9 @@ func startDetached(child *exec.Cmd, report *os.File) error {
 	return child.Start()
 }
 
+// jobLimits is 0: only Windows has job objects.
+func jobLimits() uint32 { return 0 }
+
 // terminate asks a process to stop.
 func terminate(p *os.Process) error { return p.Signal(unix.SIGTERM) }
 

@@ -1,6 +1,7 @@
 package background
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,17 +15,27 @@ import (
 // closeInheritedFiles does nothing: a child inherits only the handles that it is given.
 func closeInheritedFiles() error { return nil }
 
-// startDetached starts a process without a console, and passes it the pipe for its Report.
+// startDetached starts a process without a console and, if it may, outside of this process's job object. It
+// passes it the pipe for its Report.
 func startDetached(child *exec.Cmd, report *os.File) error {
 	handle := windows.Handle(report.Fd())
 	if err := windows.SetHandleInformation(handle, windows.HANDLE_FLAG_INHERIT, windows.HANDLE_FLAG_INHERIT); err != nil {
 		return err
 	}
 	child.Env = append(child.Env, fmt.Sprintf("%s=%d", ReadyEnv, handle))
-	child.SysProcAttr = &syscall.SysProcAttr{
-		CreationFlags:              windows.DETACHED_PROCESS | windows.CREATE_NEW_PROCESS_GROUP,
-		AdditionalInheritedHandles: []syscall.Handle{syscall.Handle(handle)},
+	attributes := func(flags uint32) *syscall.SysProcAttr {
+		return &syscall.SysProcAttr{
+			CreationFlags:              windows.DETACHED_PROCESS | windows.CREATE_NEW_PROCESS_GROUP | flags,
+			AdditionalInheritedHandles: []syscall.Handle{syscall.Handle(handle)},
+		}
 	}
+	unstarted := *child // a Cmd starts only once
+	child.SysProcAttr = attributes(windows.CREATE_BREAKAWAY_FROM_JOB)
+	if err := child.Start(); !errors.Is(err, windows.ERROR_ACCESS_DENIED) {
+		return err
+	}
+	*child = unstarted // the job forbids it: see LifetimeWarning
+	child.SysProcAttr = attributes(0)
 	return child.Start()
 }
 

@@ -140,6 +140,9 @@ func (u *upCall) runHere(ctx context.Context, run func(ready func()) error) erro
 
 // start runs this command line in the background. If joining, it says when the manager takes long.
 func (u *upCall) start(ctx context.Context, joining bool) error {
+	if warning := background.LifetimeWarning(); warning != "" {
+		fmt.Fprintln(u.c.Err, "WARNING:", warning)
+	}
 	start := func() error { return background.Start(ctx, u.c.Args, u.passedToken(), u.paths) }
 	if joining {
 		return u.c.WhileJoining(ctx, u.manager, start)
