@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [macos-15, macos-15-intel, windows-2025, windows-11-arm]
+        os: [macos-15, macos-15-intel, macos-latest, windows-2025, windows-11-arm]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     defaults:
@@ -34,8 +34,8 @@ jobs:
         run: go install ./cmd/ovnd
       - name: Test the portable packages
         run: >-
-          go test -short ./encap ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
-          ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd/internal/background
+          go test -short ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
+          ./internal/netutil/sendq ./internal/tokentext ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./netstack/udpflow ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:

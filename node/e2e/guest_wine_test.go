@@ -23,7 +23,10 @@ func TestWine(t *testing.T) {
 	l.launch = w.command
 	l.boot = func(args ...string) { l.prints("", l.ovnd, append([]string{"up"}, args...)...) }
 	run := subtests(t, l.node, l.manager)
-	for _, pkg := range []string{"internal/disk/statedir", "internal/netutil/localsock", "internal/guest/daemon", "netstack/proxy"} {
+	for _, pkg := range []string{
+		"internal/disk/atomicfile", "internal/disk/statedir", "internal/netutil/localsock", "internal/guest/daemon", "netstack/proxy",
+		"internal/endpoint/sessions", "cmd/ovnd/internal/background",
+	} {
 		run("tests of "+pkg, func(t *testing.T) {
 			exe := filepath.Join(w.dir, filepath.Base(pkg)+".test.exe")
 			goTool(t, windowsEnv, "test", "-c", "-vet=off", "-overlay", w.overlay, "-o", exe, "github.com/ovnd/ovnd/"+pkg)
