@@ -196,7 +196,7 @@ func (p *proxied) forward(t *testing.T) {
 	unix := n.attend(n.command(context.Background(), "forward", "--network", "net", path, "tasks.rr:80"))
 	tcp.waitOutput("127.0.0.1:9000 leads to web:80 on net")
 	unix.waitOutput(path + " leads to")
-	for _, args := range [][]string{{"http://127.0.0.1:9000/"}, {"--unix-socket", path, "http://x/"}} {
+	for _, args := range [][]string{{"http://127.0.0.1:9000/"}, {"http://[::1]:9000/"}, {"--unix-socket", path, "http://x/"}} {
 		r := n.program(nil, "curl", append([]string{"-sS", "--max-time", "30", "--noproxy", "*"}, args...)...)
 		if r.code != 0 || line(r.stdout, "task") == "" {
 			t.Errorf("%v: %+v", args, r)
