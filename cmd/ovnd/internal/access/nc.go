@@ -2,8 +2,11 @@ package access
 
 import (
 	"errors"
+	"io"
 	"net"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -41,7 +44,7 @@ is no node.`,
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+cli.WithoutDaemon(err))
 			}
 			defer s.Close() //nolint:errcheck // pipe has reported the result
-			if err := c.Pipe(s); err != nil {
+			if err := pipe(c, s); err != nil {
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+err.Error())
 			}
 			return nil
@@ -49,4 +52,55 @@ is no node.`,
 	}
 	addProxyNetworks(c, cmd, &req.Networks)
 	return cmd
+}
+
+// inputIdle is how long nc waits for more input after the far end has finished sending.
+const inputIdle = time.Second
+
+// A halfCloser is a connection that can be closed for writing.
+type halfCloser interface {
+	io.ReadWriter
+	CloseWrite() error
+}
+
+// pipe is [cli.CLI.Pipe], but lets input that is still flowing finish: the far end may have closed only
+// its own direction.
+func pipe(c *cli.CLI, conn halfCloser) error {
+	u := &upload{halfCloser: conn, ended: make(chan error, 1)}
+	if err := c.Pipe(u); err != nil || cli.TerminalFile(c.In) != nil {
+		return err
+	}
+	for {
+		before := u.steps.Load()
+		select {
+		case err := <-u.ended:
+			return err
+		case <-time.After(inputIdle):
+		}
+		if before%2 == 0 && u.steps.Load() == before {
+			return nil
+		}
+	}
+}
+
+// An upload is a connection that reports the progress of its one writer.
+type upload struct {
+	halfCloser
+	steps atomic.Int64 // odd during a write
+	ended chan error   // gets the first error, or nil after the half-close
+}
+
+func (u *upload) Write(b []byte) (int, error) {
+	u.steps.Add(1)
+	defer u.steps.Add(1)
+	n, err := u.halfCloser.Write(b)
+	if err != nil {
+		u.ended <- err
+	}
+	return n, err
+}
+
+func (u *upload) CloseWrite() error {
+	defer func() { u.ended <- nil }()
+	return u.halfCloser.CloseWrite()
 }
