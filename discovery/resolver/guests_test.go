@@ -128,3 +128,17 @@ func TestGuestNamesWithoutNameServers(t *testing.T) {
 		t.Errorf("on internal networks api is %q, want %s", got, guestAddr)
 	}
 }
+
+// A guest is not on the ingress network, and has the ports from its manager.
+func TestSRVOnGuests(t *testing.T) {
+	store, scope := guestWorld()
+	publishWith(store, "id-back_net", func(snap *directory.Snapshot) {
+		snap.ServicePorts = map[string][]directory.Port{"kafka": {{Name: "broker", Target: 9092}}}
+	})
+	server := serve(t, New(Config{Store: store}), scope)
+	for name, want := range map[string]int{"_9092._tcp.kafka": 1, "_broker._tcp.tasks.queue": 1, "_9092._udp.kafka": 0} {
+		if got := exchange(t, "udp", server, question(name, dns.TypeSRV)); len(got.Answer) != want {
+			t.Errorf("%s: got %v, want %d records", name, got, want)
+		}
+	}
+}

@@ -27,7 +27,7 @@ func (c *client) service(q *query, networks []*index) *dns.Msg {
 	if q.q.Qtype == dns.TypeSRV || q.q.Qtype == dns.TypeANY {
 		asked := q.q.Name[len(q.q.Name)-len(name)-1:] // with the client's upper and lower case
 		for i, svc := range slices.Concat(r.services, r.tasks) {
-			for _, p := range c.ports(svc.ID, port[1:], proto[1:]) {
+			for _, p := range matching(c.publishedPorts(svc, on), port[1:], proto[1:]) {
 				q.addService(reply, svc, p, i >= len(r.services), asked, on)
 			}
 		}
@@ -42,20 +42,22 @@ func splitSRV(full string) (port, proto, name string, ok bool) {
 	return port, proto, name, ok && strings.HasPrefix(port, "_") && strings.HasPrefix(proto, "_")
 }
 
-// ports returns the published ports of the service with that name or target number,
-// and that protocol. Only the ingress network has them.
-func (c *client) ports(serviceID, name, proto string) []directory.Port {
-	var out []directory.Port
+// publishedPorts returns the ports that a service of a network publishes in ingress mode.
+func (c *client) publishedPorts(svc *directory.Service, on *index) []directory.Port {
 	for _, snap := range c.s.cfg.Store.Networks() {
-		svc := snap.Services.At(serviceID)
-		if !snap.Ingress || svc == nil {
-			continue
+		if published := snap.Services.At(svc.ID); snap.Ingress && published != nil {
+			return published.Ports
 		}
-		for _, p := range svc.Ports {
-			named := strings.EqualFold(p.Name, name) || strconv.Itoa(int(p.Target)) == name
-			if named && p.Protocol.String() == proto {
-				out = append(out, p)
-			}
+	}
+	return on.snap.ServicePorts[svc.Name]
+}
+
+// matching returns the ports with that name or target number, and that protocol.
+func matching(ports []directory.Port, name, proto string) (out []directory.Port) {
+	for _, p := range ports {
+		named := strings.EqualFold(p.Name, name) || strconv.Itoa(int(p.Target)) == name
+		if named && p.Protocol.String() == proto {
+			out = append(out, p)
 		}
 	}
 	return out

@@ -219,7 +219,10 @@ func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service 
 		if !ok {
 			continue
 		}
-		out := wire.Service{Name: s.Name, Aliases: on.Aliases, VIP: on.VIP}
+		out := wire.Service{Name: s.Name, Aliases: on.Aliases, VIP: on.VIP, Ingress: []wire.IngressPort{}}
+		for _, p := range s.Ports {
+			out.Ingress = append(out.Ingress, wire.IngressPort{Name: p.Name, Protocol: uint8(p.Protocol), Target: p.Target})
+		}
 		for _, p := range g.declaredPorts(s) {
 			if p.Protocol == directory.TCP {
 				out.TCP = append(out.TCP, p.Target)

@@ -173,6 +173,15 @@ type Service struct {
 	VIP     netip.Addr `json:"vip,omitzero"`
 	TCP     []uint16   `json:"tcp,omitempty"` // the ports that it declares
 	UDP     []uint16   `json:"udp,omitempty"`
+	// Ingress are the ports that it publishes in ingress mode, for SRV records. Older managers omit the field.
+	Ingress []IngressPort `json:"ingress,omitzero"`
+}
+
+// An IngressPort is a port of a service's tasks that is published in ingress mode.
+type IngressPort struct {
+	Name     string `json:"name,omitempty"`
+	Protocol uint8  `json:"protocol,omitempty"` // 0 TCP, 1 UDP, 2 SCTP
+	Target   uint16 `json:"target"`
 }
 
 // Codes of an [Error].

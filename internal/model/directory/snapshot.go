@@ -45,6 +45,9 @@ type Snapshot struct {
 	// network, including those without tasks, as far as the managers have published
 	// them.
 	ServiceNames map[string]struct{}
+	// ServicePorts are the ports that services publish in ingress mode, by the service's name and
+	// without the published number. Only guests have them: members use the ingress network.
+	ServicePorts map[string][]Port
 
 	// Peers are the underlay addresses of the nodes on this network, including this
 	// node. Only they may send packets of the network. The value is the node's gossip
