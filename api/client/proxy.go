@@ -107,6 +107,12 @@ func (c *Client) Env(ctx context.Context) (types.ProxyEnv, error) {
 	return call[types.ProxyEnv](ctx, c, http.MethodGet, "/ovnd/env", nil)
 }
 
+// StartOwnProxy starts the proxy of `up --proxy` on a running node that has none. It lasts until the node
+// stops.
+func (c *Client) StartOwnProxy(ctx context.Context, req types.ProxyRequest) (types.ProxyEnv, error) {
+	return call[types.ProxyEnv](ctx, c, http.MethodPost, "/ovnd/env", req)
+}
+
 // Connect returns a connection from the node to a name and port on a network. CloseWrite
 // closes one direction.
 func (c *Client) Connect(ctx context.Context, body types.ConnectRequest) (*Stream, error) {

@@ -6,7 +6,9 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"sync"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
@@ -50,6 +52,8 @@ type proxyAPI struct {
 	backend ProxyBackend
 	stop    context.Context // ends with the server
 	upgrade Upgrader
+
+	starting sync.Mutex // held by startOwn
 }
 
 // An Upgrader takes over a request's connection and sends status 101. After an error the handler can
@@ -61,13 +65,14 @@ func ProxyRoutes(stop context.Context, backend ProxyBackend, upgrade Upgrader) [
 	if backend == nil {
 		return nil
 	}
-	a := &proxyAPI{backend, stop, upgrade}
+	a := &proxyAPI{backend: backend, stop: stop, upgrade: upgrade}
 	return []router.Route{
 		router.NewPostRoute("/ovnd/proxy", session(stop, checkProxy, backend.OpenProxy)),
 		router.NewPostRoute("/ovnd/forward", session(stop, checkForward, backend.OpenForward)),
 		router.NewPostRoute("/ovnd/expose", session(stop, checkExpose, backend.OpenExpose)),
 		router.NewPostRoute("/ovnd/connect", a.connect),
 		router.NewGetRoute("/ovnd/env", a.env),
+		router.NewPostRoute("/ovnd/env", a.startOwn),
 	}
 }
 
@@ -153,6 +158,40 @@ func (a *proxyAPI) env(_ context.Context, w http.ResponseWriter, _ *http.Request
 		return err
 	}
 	return httputils.WriteJSON(w, http.StatusOK, env)
+}
+
+// An ownProxyOpener is a [ProxyBackend] that can open the proxy of `up --proxy` while it runs.
+type ownProxyOpener interface {
+	OpenOwn(addr string, networks []string) (serve func(context.Context), err error)
+}
+
+// startOwn starts the proxy of `up --proxy`, which lasts as long as the server, and answers as env does.
+func (a *proxyAPI) startOwn(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	var req types.ProxyRequest
+	if err := httputils.ReadJSON(r, &req); err != nil {
+		return err
+	}
+	if err := checkProxy(req); err != nil {
+		return err
+	}
+	if req.AllUsers {
+		return Invalid("the node's own proxy does not accept all users: POST /ovnd/proxy opens one that does")
+	}
+	opener, ok := a.backend.(ownProxyOpener)
+	if !ok {
+		return cerrdefs.ErrNotImplemented.WithMessage("this node starts its proxy only when it starts")
+	}
+	a.starting.Lock()
+	defer a.starting.Unlock()
+	if env, err := a.backend.ProxyEnv(); err == nil {
+		return cerrdefs.ErrConflict.WithMessage("this node has a proxy on " + env.Listen)
+	}
+	serve, err := opener.OpenOwn(req.Listen, req.Networks)
+	if err != nil {
+		return err
+	}
+	go serve(a.stop)
+	return a.env(ctx, w, r, vars)
 }
 
 func checkProxy(req types.ProxyRequest) error {

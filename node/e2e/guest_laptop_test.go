@@ -279,7 +279,13 @@ func (l *laptop) restart(t *testing.T) {
 	withPassword := l.proxyURL()
 	l.prints("stopped", l.ovnd, "down")
 	l.fails("ovnd up", "nc", "web", "80")
-	l.boot("--proxy", "1080")
+	l.boot("--proxy", "")
+	l.fails("no proxy", "env")
+	for range 2 { // the running guest starts it, and then has it
+		if r := l.call("", l.ovnd, "up", "--proxy", "1080"); r.code != 0 || strings.Contains(r.stderr, "Ignored") {
+			t.Errorf("up --proxy of a running guest: %+v", r)
+		}
+	}
 	if r := l.curl(withPassword, "http://web/"); line(r.stdout, "task") == "" {
 		t.Errorf("with the last run's password: %+v", r)
 	}

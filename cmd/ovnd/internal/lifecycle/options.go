@@ -295,14 +295,14 @@ func (u *upCall) recall() background.Options {
 	return values
 }
 
-// remember stores those options of the command line that are remembered.
-func (u *upCall) remember() error {
+// remember stores those of the named options that are remembered.
+func (u *upCall) remember(names []string) error {
 	if ephemeral, err := u.flags.GetBool("ephemeral"); err != nil || ephemeral {
 		return err
 	}
 	values := u.recall()
 	changed := false
-	for _, name := range u.given {
+	for _, name := range names {
 		if !slices.Contains(rememberedOptions, name) && (name != "hostname" || !cli.GuestOnly()) {
 			continue
 		}

@@ -30,7 +30,7 @@ func parseUp(t *testing.T, stateDir string, args ...string) (*pflag.FlagSet, err
 	}
 	u, err := new(guestFlags).newCall(c, up, nil)
 	if err == nil && slices.Contains(args, "--hostname") {
-		err = u.remember() // like a node after its start
+		err = u.remember(u.given) // like a node after its start
 	}
 	if err == nil {
 		_, err = (&upFlags{guestFlags: guestFlags{proxy: up.Flag("proxy").Value.String()}, labels: opts.NewListOpts(nil)}).config(u)

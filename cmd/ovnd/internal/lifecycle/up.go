@@ -73,7 +73,8 @@ type upCall struct {
 	token   string       // empty: the identity in the state directory
 	manager string       // empty: the addresses that the node or guest knows
 
-	emptyToken error // see [cli.TokenSource.EmptyError]
+	proxy      types.ProxyRequest // of --proxy; Listen is empty without one
+	emptyToken error              // see [cli.TokenSource.EmptyError]
 }
 
 // runE returns the body of `up`. It reads what is the same on every system, and calls up.
@@ -110,6 +111,8 @@ func (f *guestFlags) newCall(c *cli.CLI, cmd *cobra.Command, args []string) (u *
 		return nil, u.sources.explain(fmt.Errorf(`--log-level: %q is not "debug", "info", "warn" or "error"`, c.LogLevel))
 	}
 	u.log = slog.New(slog.NewTextHandler(background.StandardError(u.paths), &slog.HandlerOptions{Level: level}))
+	u.proxy.Listen, _ = f.proxyAddr() // the configuration reports an error
+	u.proxy.Networks = f.proxyNetworks
 	u.emptyToken = f.join.EmptyError()
 	found, err := f.join.Read(c.In)
 	u.token = found.Token
@@ -130,7 +133,7 @@ func (u *upCall) passedToken() string {
 func (u *upCall) runHere(ctx context.Context, run func(ready func()) error) error {
 	return background.Run(ctx, u.paths, cli.Describe, func(ready func()) error {
 		return run(func() {
-			if err := u.remember(); err != nil {
+			if err := u.remember(u.given); err != nil {
 				u.log.Warn("the options are not remembered", "error", err)
 			}
 			ready()
@@ -161,9 +164,10 @@ func givenFlags(cmd *cobra.Command) (given []string) {
 	return given
 }
 
-// reconnect passes the manager of the command line, and the proxy of the environment, to a member
-// or guest that runs already.
+// reconnect passes the manager and --proxy of the command line, and the proxy of the environment, to a
+// member or guest that runs already.
 func (u *upCall) reconnect(ctx context.Context, manager string) {
+	u.applyProxy(ctx)
 	req := types.ReconnectRequest{
 		Manager: manager,
 		Proxy:   cmp.Or(os.Getenv("HTTPS_PROXY"), os.Getenv("https_proxy")),
