@@ -2,7 +2,7 @@
 // managers, follows the directories of its networks, and carries the packets of its endpoints. It knows
 // neither TCP/IP stacks nor devices.
 //
-// One goroutine connects and reads (connect.go), one for each connection watches it (session.go), and
+// One goroutine connects and reads (connect.go, dial.go), one for each connection watches it (session.go), and
 // the UDP socket has one. Endpoints and replacements outlive connections: each new one resumes them.
 package guest
 
@@ -59,7 +59,9 @@ type Config struct {
 	Dir               string
 	Hostname, Version string // for the managers' lists; Hostname's default is the machine's
 	NoUDP             bool
-	Log               *slog.Logger // nil discards
+	// Dial connects to a manager, in tests. nil: by TCP, directly or via HTTPS_PROXY.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+	Log  *slog.Logger // nil discards
 }
 
 // A Client is a guest. All methods are safe for concurrent use.

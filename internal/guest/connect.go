@@ -2,11 +2,9 @@ package guest
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"runtime"
 	"strings"
 	"time"
@@ -15,14 +13,10 @@ import (
 
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
-	"github.com/ovnd/ovnd/nat/connect"
 )
 
 const (
-	// dialTimeout limits one round of TCP and TLS handshakes, and welcomeTimeout the answer to a hello,
-	// for which a manager may have to write to raft.
-	dialTimeout    = 5 * time.Second
+	// welcomeTimeout limits the answer to a hello, for which a manager may have to write to raft.
 	welcomeTimeout = 15 * time.Second
 
 	// The pause between two rounds grows from minBackoff to maxBackoff. While a packet or a request
@@ -98,73 +92,12 @@ func (c *Client) pause(ctx context.Context, delay time.Duration) {
 	}
 }
 
-// A managerConn is a connection after its TLS handshake.
-type managerConn struct {
-	*tls.Conn
-	manager   string
-	direct    bool // not via a proxy
-	handshake time.Duration
-}
-
-// dial returns the first manager that proves the invitation's key.
-func (c *Client) dial(ctx context.Context) (*managerConn, error) {
-	config, err := c.identity.tlsConfig()
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	managers := c.identity.managers()
-	ways := make([]eyeballs.Way[*managerConn], len(managers))
-	for i, addr := range managers {
-		ways[i] = func(ctx context.Context) (*managerConn, error) { return dialManager(ctx, addr, config) }
-	}
-	return eyeballs.First(ctx, ways...)
-}
-
-// A directConn does not lead through a proxy.
-type directConn struct{ net.Conn }
-
-// NetConn returns the socket, as [tls.Conn.NetConn] does.
-func (c directConn) NetConn() net.Conn { return c.Conn }
-
-func dialManager(ctx context.Context, addr string, config *tls.Config) (*managerConn, error) {
-	direct := func(ctx context.Context) (net.Conn, error) {
-		conn, err := (&net.Dialer{KeepAlive: -1}).DialContext(ctx, "tcp", addr) // the link has its own
-		return directConn{conn}, err
-	}
-	conn, err := connect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
-		conn, began := &managerConn{Conn: tls.Client(raw, config), manager: addr}, time.Now()
-		err := conn.HandshakeContext(ctx)
-		_, conn.direct = raw.(directConn)
-		conn.handshake = time.Since(began)
-		return conn, explainAlert(err)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", addr, err)
-	}
-	return conn, nil
-}
-
-// explainAlert translates the TLS alerts of managers. crypto/tls has no type for them.
-func explainAlert(err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case strings.HasSuffix(err.Error(), "remote error: tls: internal error"):
-		return errUnknown
-	case strings.HasSuffix(err.Error(), "remote error: tls: no application protocol"):
-		return wire.ErrWrongManager
-	}
-	return err
-}
-
 // errNotSaved ends a guest that could not come back as itself.
 var errNotSaved = errors.New("choose another state directory")
 
 // open returns a connection on which a manager has welcomed the guest.
 func (c *Client) open(ctx context.Context) (*session, error) {
-	conn, err := c.dial(ctx)
+	conn, err := firstOf(ctx, c.identity.managers(), c.dial)
 	if err != nil {
 		return nil, err
 	}

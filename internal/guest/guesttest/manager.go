@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -54,9 +55,24 @@ func (s *Swarm) Manager(name string) *Manager {
 	return m
 }
 
-// OfflineManager starts a manager without sockets. Tests pass their connections to Accept.
+// OfflineManager starts a manager without sockets. Tests pass their connections to Accept, or use
+// [Swarm.Dial].
 func (s *Swarm) OfflineManager(name string) *Manager {
-	return s.newManager(name, netip.MustParseAddrPort("192.0.2.1:2377")) // it cannot be bound
+	addr := netip.AddrFrom4([4]byte{192, 0, 2, name[0]}) // it cannot be bound
+	m := s.newManager(name, netip.AddrPortFrom(addr, 2377))
+	s.offline.Store(m.Addr(), m)
+	return m
+}
+
+// Dial connects to an offline manager by a pipe. It is for [guest.Config].
+func (s *Swarm) Dial(_ context.Context, addr string) (net.Conn, error) {
+	m, ok := s.offline.Load(addr)
+	if !ok {
+		return nil, syscall.ECONNREFUSED
+	}
+	near, far := net.Pipe()
+	m.(*Manager).serve(far)
+	return near, nil
 }
 
 // listen returns a listener whose port is free for UDP too. Its random address keeps it so.

@@ -23,7 +23,8 @@ import (
 
 // A Swarm is the state that raft and gossip share between managers. It is safe for concurrent use.
 type Swarm struct {
-	t testing.TB
+	t       testing.TB
+	offline sync.Map // of *Manager, by address
 
 	mu        sync.Mutex
 	changed   *sync.Cond // on mu: the log has grown, or a manager may read on

@@ -1,0 +1,121 @@
+package guest
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+	"github.com/ovnd/ovnd/nat/connect"
+)
+
+const (
+	// lookupTimeout outlasts two dead name servers, for each of which resolvers wait 5 s.
+	lookupTimeout = 15 * time.Second
+	// handshakeTimeout limits a TCP handshake, and a TLS handshake.
+	handshakeTimeout = 5 * time.Second
+)
+
+// lookupIP is replaced by tests.
+var lookupIP = net.DefaultResolver.LookupNetIP
+
+// A managerConn is a connection after its TLS handshake.
+type managerConn struct {
+	*tls.Conn
+	manager   string
+	direct    bool // not via a proxy
+	handshake time.Duration
+}
+
+// firstOf returns the first connection that dial makes to one of the addresses, which it tries in order.
+func firstOf[A any, C io.Closer](ctx context.Context, addrs []A, dial func(context.Context, A) (C, error)) (C, error) {
+	ways := make([]eyeballs.Way[C], len(addrs))
+	for i, addr := range addrs {
+		ways[i] = func(ctx context.Context) (C, error) { return dial(ctx, addr) }
+	}
+	return eyeballs.First(ctx, ways...)
+}
+
+// dial connects to a manager that proves the invitation's key.
+func (c *Client) dial(ctx context.Context, addr string) (*managerConn, error) {
+	config, err := c.identity.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	if c.cfg.Dial != nil {
+		raw, err := c.cfg.Dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		return handshake(ctx, raw, addr, config)
+	}
+	direct := func(ctx context.Context) (net.Conn, error) { return dialDirect(ctx, addr) }
+	conn, err := connect.Handshake(ctx, addr, direct, func(ctx context.Context, raw net.Conn) (*managerConn, error) {
+		return handshake(ctx, raw, addr, config)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", addr, err)
+	}
+	return conn, nil
+}
+
+// A directConn does not lead through a proxy.
+type directConn struct{ net.Conn }
+
+// NetConn returns the socket, as [tls.Conn.NetConn] does.
+func (c directConn) NetConn() net.Conn { return c.Conn }
+
+// dialDirect connects by TCP. The lookup of a name does not count against the time of the handshake.
+func dialDirect(ctx context.Context, addr string) (net.Conn, error) {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	ips, err := lookup(ctx, host)
+	if err != nil {
+		return nil, err
+	}
+	dialer := &net.Dialer{Timeout: handshakeTimeout, KeepAlive: -1} // the link has its own keep-alives
+	return firstOf(ctx, ips, func(ctx context.Context, ip netip.Addr) (net.Conn, error) {
+		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(ip.Unmap().String(), port))
+		return directConn{conn}, err
+	})
+}
+
+func lookup(ctx context.Context, host string) ([]netip.Addr, error) {
+	if ip, err := netip.ParseAddr(host); err == nil {
+		return []netip.Addr{ip}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	return lookupIP(ctx, "ip", host)
+}
+
+func handshake(ctx context.Context, raw net.Conn, addr string, config *tls.Config) (*managerConn, error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	conn, began := &managerConn{Conn: tls.Client(raw, config), manager: addr}, time.Now()
+	err := conn.HandshakeContext(ctx)
+	_, conn.direct = raw.(directConn)
+	conn.handshake = time.Since(began)
+	return conn, explainAlert(err)
+}
+
+// explainAlert translates the TLS alerts of managers. crypto/tls has no type for them.
+func explainAlert(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case strings.HasSuffix(err.Error(), "remote error: tls: internal error"):
+		return errUnknown
+	case strings.HasSuffix(err.Error(), "remote error: tls: no application protocol"):
+		return wire.ErrWrongManager
+	}
+	return err
+}
