@@ -20,6 +20,8 @@ const (
 	// pings, and gives the connection up after pingTimeout and four round trips.
 	suspectAfter = time.Second
 	pingTimeout  = 2500 * time.Millisecond
+	// clockStep is how long a round trip may take that Windows' clock measures as 0.
+	clockStep = 16 * time.Millisecond
 	// requestTimeout limits a request, with the wait for a manager.
 	requestTimeout = 15 * time.Second
 )
@@ -213,15 +215,15 @@ func (s *session) watch(ctx context.Context, fail func(error)) {
 // ping sends a ping, and calls fail later unless something has come from the manager. Timers look,
 // because the write blocks on a dead connection that is full.
 func (s *session) ping(fail func(error)) {
-	asked, received := time.Now(), s.c.counters.Stats().RxPackets
+	heard, received := s.link.Heard(), s.c.counters.Stats().RxPackets
 	ifSilent := func(f func()) func() {
 		return func() {
-			if !s.hasEnded() && s.link.Silence() >= time.Since(asked) && s.c.counters.Stats().RxPackets == received {
+			if !s.hasEnded() && s.link.Heard() == heard && s.c.counters.Stats().RxPackets == received {
 				f()
 			}
 		}
 	}
-	slack := 4 * max(s.link.RoundTrip(), s.firstRoundTrip)
+	slack := 4 * max(s.link.RoundTrip(), s.firstRoundTrip, clockStep)
 	time.AfterFunc(slack, ifSilent(func() { s.checkAddress(fail) }))
 	time.AfterFunc(pingTimeout+slack, ifSilent(func() { fail(errors.New(s.manager + " does not answer pings")) }))
 	_ = s.link.Ping() // the reader gets the error

@@ -21,7 +21,7 @@ import (
 const minPing = header.IPv4MinimumSize + header.ICMPv4MinimumSize
 
 // Ping sends an echo request of size bytes, IP header included, and returns the time until
-// the answer.
+// the answer. The time is never 0, which callers take for no answer, even if the clock has not moved.
 func Ping(ctx context.Context, s *stack.Stack, from, to netip.Addr, size int) (time.Duration, error) {
 	if !to.Is4() {
 		return 0, fmt.Errorf("ping %s: networks carry pings over IPv4 only", to)
@@ -56,7 +56,7 @@ func Ping(ctx context.Context, s *stack.Stack, from, to netip.Addr, size int) (t
 		}
 		_, err := ep.Read(&bytes.Buffer{}, tcpip.ReadOptions{})
 		if err == nil {
-			return time.Since(begin), nil
+			return max(time.Since(begin), time.Microsecond), nil
 		}
 		if _, again := err.(*tcpip.ErrWouldBlock); !again {
 			return 0, ToError(err)

@@ -65,7 +65,8 @@ type Link struct {
 	queue sendQueue
 	path  atomic.Pointer[path] // nil: no UDP
 
-	lastHeard atomic.Int64 // on the TLS connection; like all times of a link, since born
+	heard     atomic.Uint64 // frames
+	lastHeard atomic.Int64  // on the TLS connection; like all times of a link, since born
 	lastPing  atomic.Int64
 	roundTrip atomic.Int64
 }
@@ -83,6 +84,10 @@ func (l *Link) now() int64 { return int64(time.Since(l.born)) }
 // Silence returns for how long nothing has come on the TLS connection.
 func (l *Link) Silence() time.Duration { return time.Duration(l.now() - l.lastHeard.Load()) }
 
+// Heard returns the number of frames that have come on the TLS connection. Unlike times it tells whether one
+// has come after an event: Windows' clock moves in steps of up to 15.6 ms.
+func (l *Link) Heard() uint64 { return l.heard.Load() }
+
 // RoundTrip returns the time that the last ping took, or 0.
 func (l *Link) RoundTrip() time.Duration { return time.Duration(l.roundTrip.Load()) }
 
@@ -93,6 +98,7 @@ func (l *Link) Read() (*Message, error) {
 		if _, err := io.ReadFull(l.cfg.Conn, header[:]); err != nil {
 			return nil, err
 		}
+		l.heard.Add(1)
 		l.lastHeard.Store(l.now())
 		m, err := l.readFrame(l.cfg.Conn, header)
 		if m != nil || err != nil {
