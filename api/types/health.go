@@ -12,6 +12,7 @@ const (
 const (
 	WarnNoNetwork       = "no-network"
 	WarnNoManager       = "no-manager"
+	WarnNoLeader        = "no-leader"
 	WarnNoPeers         = "no-peers"
 	WarnProxyPassword   = "proxy-password"
 	WarnDuplicate       = "duplicate-identity"

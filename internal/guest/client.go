@@ -284,6 +284,7 @@ type Status struct {
 	Manager           string   // of the connection; empty: there is none, and Err says why
 	Err               error
 	Ended             bool   // for good
+	NoLeader          bool   // the manager is cut off, or the swarm has no quorum
 	UDP               bool   // packets travel in datagrams
 	Cipher            string // see [wire.Link.Cipher]
 	RoundTrip         time.Duration
@@ -305,5 +306,6 @@ func (c *Client) Status() Status {
 	}
 	st.Manager, st.RoundTrip = s.manager, cmp.Or(s.link.RoundTrip(), s.firstRoundTrip)
 	st.UDP, st.Cipher = s.link.UDP(), s.link.Cipher()
+	st.NoLeader = s.noLeader.Load()
 	return st
 }

@@ -232,6 +232,13 @@ func (id *identity) postpone(addr string) {
 	id.last = addr
 }
 
+// prefer moves one manager to the front, and another one to the end.
+func (id *identity) prefer(first, last string) {
+	id.mu.Lock()
+	defer id.mu.Unlock()
+	id.first, id.last = first, last
+}
+
 func (id *identity) setWelcome(manager string, w wire.Welcome) error {
 	id.mu.Lock()
 	defer id.mu.Unlock()

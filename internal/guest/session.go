@@ -45,6 +45,9 @@ type session struct {
 	activity chan struct{} // has an element when busy was set
 	suspect  chan struct{} // has an element when the connection should be checked now
 
+	noLeader   atomic.Bool   // the manager has said so
+	leaderLost chan struct{} // has an element when noLeader was set
+
 	mu      sync.Mutex
 	lastID  uint64
 	waiting map[uint64]chan<- *wire.Message
@@ -55,7 +58,7 @@ func newSession(c *Client, conn *managerConn) *session {
 		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
 		link:   wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
 		synced: make(chan struct{}), ended: make(chan struct{}),
-		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1),
+		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), leaderLost: make(chan struct{}, 1),
 		waiting: make(map[uint64]chan<- *wire.Message),
 	}
 }
@@ -78,6 +81,7 @@ func (s *session) serve(ctx context.Context) error {
 	defer context.AfterFunc(ctx, s.link.Abort)()
 	var helpers sync.WaitGroup
 	helpers.Go(func() { s.watch(ctx, cancel) })
+	helpers.Go(func() { s.followLeader(ctx, cancel) })
 	helpers.Go(func() {
 		switch err := s.c.resume(ctx, s); {
 		case err == nil:
@@ -118,6 +122,8 @@ func (s *session) read() error {
 			synced()
 		case m.Lost != nil:
 			s.c.lose(m.Lost)
+		case m.Leader != nil:
+			s.setLeader(m.Leader.Known)
 		}
 	}
 }

@@ -36,3 +36,46 @@ func TestCoarseClock(t *testing.T) {
 		wantConnections(t, m, 1)
 	})
 }
+
+func TestGuestLeavesAManagerThatIsCutOff(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, a *guesttest.Manager, cfg guest.Config) {
+		b, c := a.Swarm.OfflineManager("b"), a.Swarm.OfflineManager("c")
+		client := guesttest.Join(t, cfg)
+		e := guesttest.Attach(t, client, "staging")
+
+		// Without a quorum no manager is better.
+		for _, m := range []*guesttest.Manager{a, b, c} {
+			m.SetCutOff(true)
+		}
+		time.Sleep(5 * time.Minute)
+		if st := client.Status(); st.Manager != a.Addr() || !st.NoLeader {
+			t.Errorf("without a quorum: %+v", st)
+		}
+		wantConnections(t, a, 1)
+		wantConnections(t, b, 0)
+
+		c.SetCutOff(false)
+		time.Sleep(20 * time.Second)
+		if st := client.Status(); st.Manager != c.Addr() || st.NoLeader {
+			t.Fatalf("beside a manager with a leader: %+v", st)
+		}
+		a.SetCutOff(false)
+		time.Sleep(time.Minute)
+		guesttest.Check(t, e.Announce(t.Context(), "laptop"))
+		wantConnections(t, c, 1)
+	})
+}
+
+func TestGuestWaitsForAnElection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, a *guesttest.Manager, cfg guest.Config) {
+		a.Swarm.OfflineManager("b")
+		client := guesttest.Join(t, cfg)
+		a.SetCutOff(true)
+		time.Sleep(1500 * time.Millisecond)
+		a.SetCutOff(false)
+		time.Sleep(time.Minute)
+		if st := client.Status(); st.Manager != a.Addr() || st.NoLeader {
+			t.Errorf("after an election: %+v", st)
+		}
+	})
+}

@@ -94,6 +94,12 @@ func warnings(g guest.Status) (list []types.Warning) {
 		}
 		add(types.WarnNoManager, sentence(g.Err), `The guest connects again by itself. Check that a manager runs and that this network lets the `+
 			`connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
+	case g.NoLeader:
+		list = append(list, types.Warning{
+			Code: types.WarnNoLeader, Level: types.LevelWarning,
+			Cause:  fmt.Sprintf("The manager at %s reaches too few of the other managers, so new addresses are refused and services may be missing", g.Manager),
+			Remedy: "The guest moves by itself when it reaches a manager that has a leader. If this lasts, tell the swarm's administrator",
+		})
 	}
 	return list
 }

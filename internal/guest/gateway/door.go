@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // certainAfter is how long a manager must have followed raft before it tells a guest that the swarm has no
@@ -70,7 +71,7 @@ func (g *Gateway) serve(conn net.Conn, from netip.Addr) {
 	if tcp, ok := conn.(interface{ SetKeepAlive(bool) error }); ok {
 		_ = tcp.SetKeepAlive(false) // the link has its own
 	}
-	s, hello := g.handshake(conn, from)
+	s, first := g.handshake(conn, from)
 	evicted := g.door.pending.Leave(conn)
 	if s == nil {
 		reason := refusedHandshake
@@ -81,18 +82,23 @@ func (g *Gateway) serve(conn net.Conn, from netip.Addr) {
 		return
 	}
 	defer s.link.Close()
-	reason, err := g.admit(s, hello)
+	if first.Hello == nil {
+		s.tellLeader()
+		return
+	}
+	reason, err := g.admit(s, first.Hello)
 	g.door.count(reason)
 	if err != nil {
 		g.log.Debug("refused a guest", "from", from, "error", err)
 		_ = s.link.Write(&wire.Message{Error: g.refusalOf(err)}) // the connection ends anyway
 		return
 	}
-	s.run(hello)
+	s.run(first.Hello)
 }
 
-// handshake returns a session whose key is proved but not admitted yet, or nil.
-func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Hello) {
+// handshake returns a session whose key is proved but not admitted yet, or nil. Its first message has
+// Hello or AskLeader.
+func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Message) {
 	ctx, cancel := context.WithTimeout(g.ctx, helloTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -115,19 +121,19 @@ func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Hel
 	}
 	s := newSession(g, secure, inv, guestID, from)
 	m, err := s.link.Read()
-	if err != nil || m.Hello == nil {
+	if err != nil || m.Hello == nil && !m.AskLeader {
 		s.link.Close()
 		return nil, nil
 	}
-	s.name = cmp.Or(directory.CleanHostname(m.Hello.Hostname), "guest")
-	s.os, s.version = directory.CleanHostname(m.Hello.OS), directory.CleanHostname(m.Hello.Version)
-	return s, m.Hello
+	return s, m
 }
 
 // admit decides about a session, and registers it. reason is for the counters, and empty without an error.
 func (g *Gateway) admit(s *session, hello *wire.Hello) (reason string, err error) {
 	ctx, cancel := context.WithTimeout(g.ctx, 2*storeTimeout)
 	defer cancel()
+	s.name = cmp.Or(directory.CleanHostname(hello.Hostname), "guest")
+	s.os, s.version = directory.CleanHostname(hello.OS), directory.CleanHostname(hello.Version)
 	if g.registry.guest(s.guestID) == nil {
 		if reason, err := g.admitNew(ctx, s, hello); err != nil {
 			return reason, err
@@ -227,6 +233,7 @@ func (g *Gateway) tryRegister(s *session) (old *session, err error) {
 		return nil, refusal(wire.CodeUnavailable, "manager %s has %d guests, which is its limit", g.cfg.Hostname, maxSessions)
 	}
 	g.sessions[s.guestID] = s
+	syncs.Signal(g.registered)
 	return nil, nil
 }
 

@@ -8,6 +8,7 @@
 //	session.go      one connected guest: its requests, and its end
 //	endpoints.go    its addresses, names and packets
 //	resets.go       the peers of its TCP connections learn of its end
+//	leader.go       guests learn that this manager is cut off
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
 //	upkeep.go       records follow connections, and what nobody uses is released
@@ -22,6 +23,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
@@ -94,6 +96,8 @@ type Gateway struct {
 	stop        context.CancelFunc
 	connections sync.WaitGroup // their goroutines
 	outdated    chan struct{}  // has an element if the views need a refresh
+	registered  chan struct{}  // has an element after a new session
+	noLeader    atomic.Bool    // as of watchLeader's last look
 
 	mu           sync.Mutex
 	sessions     map[string]*session     // by guest ID
@@ -106,7 +110,7 @@ type Gateway struct {
 func New(cfg Config) *Gateway {
 	g := &Gateway{
 		cfg: cfg, log: cfg.Log, registry: newRegistry(), door: newDoor(), budget: sendq.NewBudget(queueBudget),
-		started: time.Now(), outdated: make(chan struct{}, 1),
+		started: time.Now(), outdated: make(chan struct{}, 1), registered: make(chan struct{}, 1),
 		sessions: make(map[string]*session), replacements: make(map[string]*Replacement),
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
@@ -120,6 +124,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	var parts sync.WaitGroup
 	parts.Go(func() { g.cfg.Swarm.FollowStore(ctx, g.storeChanged) })
 	parts.Go(func() { g.upkeep.run(ctx) })
+	parts.Go(func() { g.watchLeader(ctx) })
 	g.follow(ctx)
 	g.mu.Lock()
 	g.stop() // no connection or replacement begins after it

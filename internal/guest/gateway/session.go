@@ -57,6 +57,7 @@ type session struct {
 	endpoints    map[string]*endpoint    // by key
 	replacements map[string]*Replacement // by service name
 	sent         *picture
+	toldNoLeader bool
 }
 
 func newSession(g *Gateway, conn *tls.Conn, inv *invitation, guestID string, from netip.Addr) *session {
@@ -294,7 +295,7 @@ func (s *session) release() {
 // sync sends first, if there is such a message, and then what has changed for the guest.
 func (s *session) sync(first ...*wire.Message) error {
 	now := s.g.views.current()
-	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv.Networks))
+	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv.Networks), s.leaderNews())
 	s.sent = now
 	if len(messages) == 0 {
 		return nil

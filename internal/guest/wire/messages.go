@@ -34,6 +34,8 @@ type Message struct {
 	Replace *Replace `json:"replace,omitempty"` // answered by Target
 	Restore *Replace `json:"restore,omitempty"` // ends a replacement
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
+	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
+	AskLeader bool `json:"askLeader,omitempty"`
 
 	// From the manager. An Error without an ID is the last message.
 	Error     *Error     `json:"error,omitempty"`
@@ -44,6 +46,7 @@ type Message struct {
 	// Overview follows the first directories, and is repeated when it changes.
 	Overview *Overview `json:"overview,omitempty"`
 	Lost     *Lost     `json:"lost,omitempty"`
+	Leader   *Leader   `json:"leader,omitempty"`
 }
 
 // Hello is a guest's first message.
@@ -116,6 +119,11 @@ type Lost struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	Service  string `json:"service,omitempty"`
 	Reason   string `json:"reason"`
+}
+
+// Leader reports whether the manager has a leader of raft. A guest assumes one until it is told otherwise.
+type Leader struct {
+	Known bool `json:"known"`
 }
 
 // Overview has what a guest knows of the swarm besides directories.
