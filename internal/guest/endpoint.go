@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 // keyLen is the length of an endpoint's key.
@@ -115,14 +116,33 @@ func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
 	if err := e.Err(); err != nil {
 		return err
 	}
-	attach := &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: slices.Clone(names)}
+	attach := e.resumeRequest(slices.Clone(names))
 	if _, err := e.c.request(ctx, &wire.Message{Attach: attach}); err != nil {
 		return err
 	}
 	e.c.mu.Lock()
 	defer e.c.mu.Unlock()
 	e.names = attach.Names
+	if s := e.c.ready.Load(); s != nil && len(names) > 0 {
+		syncs.Signal(s.suspect) // the keep-alives get more frequent
+	}
 	return nil
+}
+
+func (e *Endpoint) resumeRequest(names []string) *wire.Attach {
+	return &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: names, Pings: true}
+}
+
+// hasNames reports whether an endpoint has a DNS name.
+func (c *Client) hasNames() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range c.endpoints {
+		if len(e.names) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Done returns a channel that is closed when the endpoint is closed or lost: with its network, its
@@ -192,7 +212,7 @@ func (c *Client) resume(ctx context.Context, s *session) error {
 	c.mu.Lock()
 	for _, e := range c.endpoints {
 		if e.addr.IsValid() { // or else Attach repeats its own request
-			attach := &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: e.names}
+			attach := e.resumeRequest(e.names)
 			all.Go(func() error { return e.resume(waiting, s, attach) })
 		}
 	}

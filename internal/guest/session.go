@@ -192,10 +192,19 @@ func (s *session) noteActivity() {
 	}
 }
 
+// pingInterval returns the longest time between two pings. It is short while others wait for this guest's
+// names or a service's place if it vanishes.
+func (c *Client) pingInterval() time.Duration {
+	if c.hasNames() {
+		return min(c.keepAlive(), wire.NamedKeepAlive)
+	}
+	return c.keepAlive()
+}
+
 // watch sends the keep-alives, and calls fail when the connection is dead. An idle guest wakes only for
 // a keep-alive.
 func (s *session) watch(ctx context.Context, fail func(error)) {
-	keepAlive := time.NewTimer(s.c.keepAlive())
+	keepAlive := time.NewTimer(s.c.pingInterval())
 	defer keepAlive.Stop()
 	for {
 		select {
@@ -209,12 +218,12 @@ func (s *session) watch(ctx context.Context, fail func(error)) {
 				return
 			}
 			s.busy.Store(false)
-			if s.link.Silence() < suspectAfter && s.c.keepAlive() == wire.KeepAlive {
+			if s.link.Silence() < suspectAfter && s.c.pingInterval() == wire.KeepAlive {
 				continue
 			}
 		}
 		s.ping(fail)
-		keepAlive.Reset(s.c.keepAlive())
+		keepAlive.Reset(s.c.pingInterval())
 	}
 }
 

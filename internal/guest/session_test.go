@@ -3,9 +3,14 @@
 package guest_test
 
 import (
+	"context"
+	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
@@ -77,5 +82,46 @@ func TestGuestWaitsForAnElection(t *testing.T) {
 		if st := client.Status(); st.Manager != a.Addr() || st.NoLeader {
 			t.Errorf("after an election: %+v", st)
 		}
+	})
+}
+
+// A line carries a guest's connections until its machine vanishes. Then it passes nothing, not even a close.
+type line struct {
+	net.Conn
+	cut *atomic.Bool
+}
+
+func (l line) Write(b []byte) (int, error) {
+	if l.cut.Load() {
+		return len(b), nil
+	}
+	return l.Conn.Write(b)
+}
+
+func (l line) Close() error {
+	if l.cut.Load() {
+		return l.SetReadDeadline(time.Now())
+	}
+	return l.Conn.Close()
+}
+
+func TestVanishedMachineLosesItsNames(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager, cfg guest.Config) {
+		next := guesttest.Attach(t, guesttest.Join(t, cfg), "staging")
+		var cut atomic.Bool
+		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			if cut.Load() {
+				return nil, net.ErrClosed
+			}
+			conn, err := m.Swarm.Dial(ctx, addr)
+			return line{conn, &cut}, err
+		}
+		guesttest.Check(t, guesttest.Attach(t, guesttest.Join(t, cfg), "staging").Announce(t.Context(), "api"))
+		time.Sleep(5 * time.Minute)
+		wantConnections(t, m, 2)
+		guesttest.WantError(t, next.Announce(t.Context(), "api"), cerrdefs.ErrConflict, "in use")
+		cut.Store(true)
+		time.Sleep(11 * time.Second)
+		guesttest.Check(t, next.Announce(t.Context(), "api"))
 	})
 }

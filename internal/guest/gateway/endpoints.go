@@ -52,6 +52,7 @@ type endpoint struct {
 	record  directory.Endpoint
 	port    *dataplane.StackPort
 	conns   *conntrack.Table // of all the guest's endpoints
+	pings   bool             // the guest pings every wire.NamedKeepAlive
 }
 
 // fromGuest passes a super-packet to the port that has its source address. The switch keeps it on that
@@ -119,6 +120,7 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 		return nil, invalid("the endpoint is on another network")
 	}
 	ep.record.TaskAliases = req.Names
+	ep.pings = req.Pings && len(req.Names) > 0
 	if err := s.g.cfg.Networks.AddEndpoint(ep.network.ID, ep.record); err != nil {
 		s.closeEndpoint(ep)
 		return nil, err

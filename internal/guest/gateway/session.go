@@ -21,6 +21,8 @@ import (
 const (
 	// silenceLimit ends the session of a guest that has missed three keep-alives.
 	silenceLimit = 3*wire.KeepAlive + 5*time.Second
+	// namedSilenceLimit is the same for a guest with DNS names, which its successor may need.
+	namedSilenceLimit = 3*wire.NamedKeepAlive + time.Second
 	// lastWordTimeout is how long a session that ends may take to say why.
 	lastWordTimeout = 500 * time.Millisecond
 	// maxRequests is the number of requests that wait. Beyond it the connection is not read.
@@ -186,10 +188,9 @@ func (s *session) serve(hello *wire.Hello, requests <-chan *wire.Message) error 
 		case <-s.ctx.Done():
 			return nil
 		case <-silence.C:
-			if s.link.Silence() >= silenceLimit {
+			if s.silenceLeft() <= 0 {
 				return errSilent
 			}
-			silence.Reset(silenceLimit - s.link.Silence())
 		case <-s.wake:
 			err = s.sync()
 		case m := <-requests:
@@ -200,7 +201,18 @@ func (s *session) serve(hello *wire.Hello, requests <-chan *wire.Message) error 
 		if err != nil {
 			return err
 		}
+		silence.Reset(s.silenceLeft())
 	}
+}
+
+// silenceLeft returns for how much longer the guest may be silent.
+func (s *session) silenceLeft() time.Duration {
+	for _, ep := range s.endpoints {
+		if ep.pings {
+			return namedSilenceLimit - s.link.Silence()
+		}
+	}
+	return silenceLimit - s.link.Silence()
 }
 
 // welcome also lets the link use UDP, if the manager has a socket.

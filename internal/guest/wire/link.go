@@ -35,6 +35,8 @@ const (
 const (
 	// KeepAlive is the longest time between two pings of a guest.
 	KeepAlive = 25 * time.Second
+	// NamedKeepAlive is the same while it has DNS names, if it has promised so: see [Attach].
+	NamedKeepAlive = 3 * time.Second
 	// ReplacingKeepAlive is the same while it replaces a service.
 	ReplacingKeepAlive = 1500 * time.Millisecond
 )

@@ -82,6 +82,8 @@ type Attach struct {
 	// Resume means that the endpoint has an address already, and wants no other.
 	Resume bool     `json:"resume,omitempty"`
 	Names  []string `json:"names,omitempty"`
+	// Pings promises a ping every NamedKeepAlive while the endpoint has names.
+	Pings bool `json:"pings,omitempty"`
 }
 
 // Attached answers Attach.
