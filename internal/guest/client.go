@@ -74,6 +74,7 @@ type Client struct {
 	held     heldPackets
 	conns    conntrack.Table
 
+	latest atomic.Pointer[session]                  // from before its hello
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
 	byAddr atomic.Pointer[map[netip.Addr]*Endpoint] // never changed once stored
 
@@ -144,14 +145,10 @@ func (c *Client) Leave() error {
 
 // end says goodbye, and stops everything. It returns an error if no manager has answered.
 func (c *Client) end(leave bool) error {
-	s, err := c.ready.Load(), c.reason()
+	err := c.reason()
 	c.setDisconnected(net.ErrClosed, true)
-	if s != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
-		defer cancel()
-		defer context.AfterFunc(ctx, s.link.Abort)()
-		s.link.Flush(goodbyeTimeout / 2)
-		_, err = s.request(ctx, &wire.Message{Goodbye: &wire.Goodbye{Leave: leave}})
+	if s := c.latest.Load(); s != nil && !s.hasEnded() {
+		err = s.goodbye(leave)
 	}
 	c.stop()
 	c.goroutines.Wait()

@@ -103,14 +103,15 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 	}
 	s, first := newSession(c, conn), !c.identity.hasJoined()
 	s.kept = c.endpointKeys()
-	w, err := c.greet(ctx, s.link, s.kept)
+	c.latest.Store(s)
+	w, err := s.greet(ctx)
 	if err != nil {
-		s.link.Close()
+		s.abandon()
 		c.identity.postpone(conn.manager)
 		return nil, err
 	}
 	if err := c.identity.setWelcome(conn.manager, *w); err != nil && first {
-		s.link.Close()
+		s.abandon()
 		return nil, fmt.Errorf("%w: %w", err, errNotSaved)
 	}
 	if w.Index != 0 && conn.direct && !c.cfg.NoUDP {
@@ -122,24 +123,37 @@ func (c *Client) open(ctx context.Context) (*session, error) {
 	return s, nil
 }
 
-func (c *Client) greet(ctx context.Context, link *wire.Link, endpoints []string) (*wire.Welcome, error) {
-	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
-	defer cancel()
-	defer context.AfterFunc(ctx, link.Abort)()
+// sendHello sends the first message, unless the guest has been closed.
+func (s *session) sendHello() error {
+	defer close(s.greeted)
+	c := s.c
+	if err := c.Err(); err != nil {
+		return err
+	}
 	hello := &wire.Hello{
 		Hostname: c.cfg.Hostname, OS: runtime.GOOS + "/" + runtime.GOARCH, Version: c.cfg.Version,
-		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Endpoints: endpoints,
+		Ephemeral: c.cfg.Dir == "", AES: wire.HasAES(), Endpoints: s.kept,
 	}
 	if !c.identity.hasJoined() {
 		hello.Secret = c.identity.secret
 	}
-	if err := link.Write(&wire.Message{Hello: hello}); err != nil {
+	return s.link.Write(&wire.Message{Hello: hello})
+}
+
+func (s *session) greet(ctx context.Context) (*wire.Welcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, welcomeTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, s.link.Abort)()
+	if err := s.sendHello(); err != nil {
 		return nil, err
 	}
-	m, err := link.Read()
+	m, err := s.link.Read()
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("waiting for the manager's welcome: %w", err)
+	case m.ID != 0: // the answer to a goodbye has overtaken the welcome
+		s.answer(m)
+		return nil, errLinkLost
 	case m.Error != nil:
 		return nil, m.Error
 	case m.Welcome == nil || m.Welcome.GuestID == "":

@@ -38,6 +38,7 @@ type session struct {
 	local          net.Addr
 	firstRoundTrip time.Duration
 	kept           []string      // keys of the endpoints in its hello
+	greeted        chan struct{} // closed when its hello is sent, or will not be
 	synced         chan struct{} // closed when the first directories have arrived
 	ended          chan struct{}
 
@@ -56,8 +57,8 @@ type session struct {
 func newSession(c *Client, conn *managerConn) *session {
 	return &session{
 		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
-		link:   wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
-		synced: make(chan struct{}), ended: make(chan struct{}),
+		link:    wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
+		greeted: make(chan struct{}), synced: make(chan struct{}), ended: make(chan struct{}),
 		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), leaderLost: make(chan struct{}, 1),
 		waiting: make(map[uint64]chan<- *wire.Message),
 	}
@@ -155,6 +156,24 @@ func (s *session) request(ctx context.Context, m *wire.Message) (*wire.Message, 
 		return nil, m.Error
 	}
 	return m, nil
+}
+
+// goodbye tells the manager that the guest stops. It need not have been welcomed yet: the manager may have
+// stored it already.
+func (s *session) goodbye(leave bool) error {
+	ctx, cancel := context.WithTimeout(context.Background(), goodbyeTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, s.link.Abort)()
+	<-s.greeted
+	s.link.Flush(goodbyeTimeout / 2)
+	_, err := s.request(ctx, &wire.Message{Goodbye: &wire.Goodbye{Leave: leave}})
+	return err
+}
+
+// abandon releases a session that will not be served.
+func (s *session) abandon() {
+	close(s.ended)
+	s.link.Close()
 }
 
 func (s *session) takeWaiter(id uint64) chan<- *wire.Message {

@@ -125,3 +125,19 @@ func TestVanishedMachineLosesItsNames(t *testing.T) {
 		guesttest.Check(t, next.Announce(t.Context(), "api"))
 	})
 }
+
+func TestCancelledJoinSaysGoodbye(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager, cfg guest.Config) {
+		ctx, cancel := context.WithCancel(t.Context())
+		m.BeforeWrite(func() {
+			cancel()
+			time.Sleep(100 * time.Millisecond)
+		})
+		_, err := guest.Join(ctx, cfg)
+		guesttest.WantError(t, err, context.Canceled, "")
+		time.Sleep(time.Second)
+		if list, _ := m.Guests(t.Context()); len(list) != 1 || list[0].State != types.GuestEnded {
+			t.Errorf("the manager lists %+v, want one guest that has ended", list)
+		}
+	})
+}
