@@ -29,11 +29,12 @@ func TestGuestCommands(t *testing.T) {
 			g := newNode(t, hosts[1+i], kind.name, "")
 			g.env, g.log = []string{kind.env}, filepath.Join(g.stateDir, "ovnd.log")
 			t.Cleanup(func() { g.run("down") })
-			token := m.must("invite", "create", "-q", kind.name, "--network", "staging", "--replace", service, "--uses", "1")
+			token := m.must("invite", "create", "-q", kind.name, "--network", "staging", "--replace", service, "--uses", "2")
 			g.mustPrint("Networks: staging. No tasks run on this machine.", "up", "--hostname", g.name, "--join", token)
 			g.mustPrint("already up, as a guest until", "up", "--join", token)
 			useAsGuest(g, service)
 			replaceAsGuest(m, g, service)
+			g.mustPrint("Joined as a guest", "up", "--join", token) // the second use
 			changeInvitation(m, g)
 		})
 	}

@@ -18,7 +18,8 @@ import (
 // hasGuest reports whether a state directory has a guest's identity.
 func hasGuest(paths statedir.Paths) bool { return guest.HasState(paths.GuestDir()) }
 
-// upGuest starts a guest in the background. It stops one that runs with another invitation.
+// upGuest starts a guest in the background. With a token it first stops one that runs with another
+// invitation, or whose access has ended.
 func (u *upCall) upGuest(ctx context.Context) (err error) {
 	invitation := ""
 	if u.token != "" {
@@ -33,16 +34,15 @@ func (u *upCall) upGuest(ctx context.Context) (err error) {
 		return err
 	case old.Guest == nil:
 		return u.memberError()
-	case invitation == "" || invitation == old.Guest.InvitationID:
+	case invitation == "" || invitation == old.Guest.InvitationID && !cli.AccessEnded(old):
 		return u.alreadyGuest(ctx, old)
 	default:
-		fmt.Fprintf(u.c.Err, "Stopping the guest of invitation %s, to use the new one.\n", old.Guest.Invitation)
-		if err := background.Stop(ctx, u.paths); err != nil {
+		if err := u.stopGuest(ctx, old); err != nil {
 			return err
 		}
 	}
 	err = u.start(ctx, true)
-	if err != nil && old.Guest != nil && hasGuest(u.paths) {
+	if err != nil && old.Guest != nil && !cli.AccessEnded(old) && hasGuest(u.paths) {
 		return fmt.Errorf("%w\n\"%s up\" returns to invitation %s", err, u.c.Program(), old.Guest.Invitation)
 	}
 	if err != nil {
@@ -56,6 +56,16 @@ func (u *upCall) upGuest(ctx context.Context) (err error) {
 		return u.tellGuest("ovnd is up again, as a guest", s)
 	}
 	return u.tellGuest("Joined as a guest", s)
+}
+
+// stopGuest stops a running guest to make way for a join.
+func (u *upCall) stopGuest(ctx context.Context, s types.Status) error {
+	why := "to use the new one"
+	if cli.AccessEnded(s) {
+		why = "whose access has ended"
+	}
+	fmt.Fprintf(u.c.Err, "Stopping the guest of invitation %s, %s.\n", s.Guest.Invitation, why)
+	return background.Stop(ctx, u.paths)
 }
 
 // memberError refuses an invitation for the state directory of a swarm's member.
