@@ -23,11 +23,14 @@ const (
 	DropBandwidth
 	// DropDisconnected: there is no connection.
 	DropDisconnected
+	// DropUnverified: a probe beyond the limit for addresses that have not returned a cookie.
+	DropUnverified
 	dropReasons
 )
 
 var dropNames = [dropReasons]string{
 	"guest_malformed", "guest_queue_full", "guest_send", "guest_bad_sealed", "guest_replayed", "guest_address", "guest_bandwidth", "guest_disconnected",
+	"guest_unverified",
 }
 
 // Counters count the wire packets of one end. Packets given to [Link.Send] are sent or dropped. Those

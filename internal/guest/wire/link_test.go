@@ -264,6 +264,28 @@ func TestManagerSendsOnlyWhereAnAckWasRead(t *testing.T) {
 	})
 }
 
+// A guest that forges the source of its probes gets few acks sent there.
+func TestAcksToAnUnverifiedAddressAreLimited(t *testing.T) {
+	const probes = 50
+	guest, manager := newPair(t, nil)
+	manager.useUDP(t, listenUDP(t), true)
+	guest.useUDP(t, dialUDP(t, manager.udp), true)
+	eventually(t, "UDP passes", manager.UDP)
+	victim, p := dialUDP(t, manager.udp), manager.path.Load()
+	for range probes {
+		probe := make([]byte, MTU+overhead)
+		guest.path.Load().seal(datagramProbe, probe, len(probe))
+		victim.Write(probe)
+	}
+	eventually(t, "most probes are dropped", func() bool { return manager.counters.Stats().Drops["guest_unverified"] >= probes/2 })
+
+	// The guest's own address is verified, also after a pause, when its probes have no cookie.
+	guest.path.Load().lastProof.Store(never)
+	p.unverified.SetBurst(0)
+	guest.path.Load().probe(guest.now())
+	eventually(t, "UDP passes again", guest.UDP)
+}
+
 func TestGuestThatDoesNotRead(t *testing.T) {
 	const frames, perFrame = 600, 48
 	_, manager := newPair(t, sendq.NewBudget(4*sendq.ChunkLen))

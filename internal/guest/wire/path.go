@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
 	"golang.zx2c4.com/wireguard/replay"
 
 	"github.com/ovnd/ovnd/crypto/aead"
@@ -37,13 +38,18 @@ const (
 	probeInterval = int64(time.Second)
 	pathLifetime  = int64(3500 * time.Millisecond)
 	never         = math.MinInt64 / 2
+
+	// A link's acks to addresses that have not returned their cookie: a burst, and then one in an interval.
+	unverifiedBurst    = 5
+	unverifiedInterval = 2 * time.Second
 )
 
 // A path is the UDP side of a link.
 //
 // An ack has a cookie for the address from which the probe came. The guest's next probes repeat it, and
 // only such a probe makes the manager send to that address. So both directions pass full-size datagrams
-// before they get packets, and a guest cannot aim a manager at a third party.
+// before they get packets. A guest that forges its source can aim only a few acks at a third party, none
+// larger than its probe.
 type path struct {
 	link           *Link
 	socket         *Socket
@@ -54,6 +60,7 @@ type path struct {
 	window         replay.Filter // of the socket's goroutine
 	cookieKey      [16]byte      // of the manager
 	barrier        barrier       // of the manager
+	unverified     *rate.Limiter // of the manager
 
 	to        atomic.Pointer[netip.AddrPort] // zero at the guest, whose socket is connected
 	cookie    atomic.Uint64                  // of the last ack
@@ -100,6 +107,7 @@ func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) 
 	}
 	rand.Read(p.cookieKey[:])
 	p.barrier.progress = make(chan struct{}, 1)
+	p.unverified = rate.NewLimiter(rate.Every(unverifiedInterval), unverifiedBurst)
 	p.to.Store(new(netip.AddrPort))
 	p.lastProbe.Store(never)
 	p.lastProof.Store(never)
@@ -171,6 +179,10 @@ func (p *path) handleProbe(d []byte, from netip.AddrPort) {
 	if cookie == right {
 		p.to.Store(&from)
 		p.lastProof.Store(now)
+	}
+	if from != *p.to.Load() && !p.unverified.Allow() {
+		p.link.cfg.Counters.Drop(DropUnverified, 1)
+		return
 	}
 	p.sendProbe(datagramAck, right, from)
 }
