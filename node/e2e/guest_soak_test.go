@@ -26,7 +26,7 @@ func TestThousandGuests(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	m := singleNode(t)
-	m.must("network", "create", "-d", "overlay", "--subnet", "10.50.0.0/21", "net")
+	m.must("network", "create", "-d", "overlay", "--subnet", "10.50.0.0/20", "net")
 	m.serve("web", "--network", "net", "ovnd/whoami")
 	crowd := m.command(context.Background(), m.must("invite", "create", "-q", "--network", "net", "ci"), fmt.Sprint(count))
 	crowd.Path, crowd.Stderr = program, os.Stderr

@@ -181,13 +181,13 @@ func (g *Gateway) admitNew(ctx context.Context, s *session, hello *wire.Hello) (
 
 // enrol stores a new guest, as the next use of its invitation.
 func (g *Gateway) enrol(ctx context.Context, s *session, ephemeral bool) (reason string, err error) {
-	if g.upkeep.liveGuests.Load() >= maxGuests {
-		return refusedBusy, refusal(wire.CodeDenied, "the swarm has %d guests, which is its limit: a manager has to remove some", maxGuests)
-	}
 	for g.registry.guest(s.guestID) == nil {
 		rec := &guest{ID: s.guestID, InvitationID: s.inv.ID, Number: g.registry.uses(s.inv.ID) + 1, Ephemeral: ephemeral, Joined: s.since, JoinedFrom: s.from}
 		if s.inv.Uses > 0 && rec.Number > s.inv.Uses {
 			return refusedUsedUp, refusal(wire.CodeDenied, "invitation %s is used up: other machines have joined by it. Ask for a new one", s.inv.Name)
+		}
+		if err := g.makeRoomForGuest(ctx, s.inv); err != nil {
+			return refusedBusy, err
 		}
 		s.describe(rec)
 		data, _ := json.Marshal(rec) // it has only plain fields
@@ -199,7 +199,6 @@ func (g *Gateway) enrol(ctx context.Context, s *session, ephemeral bool) (reason
 			return refusedStore, err
 		}
 	}
-	g.upkeep.liveGuests.Add(1)
 	return "", nil
 }
 
@@ -229,8 +228,9 @@ func (g *Gateway) tryRegister(s *session) (old *session, err error) {
 		return old, nil
 	case g.ctx.Err() != nil:
 		return nil, refusal(wire.CodeUnavailable, "manager %s stops", g.cfg.Hostname)
-	case len(g.sessions) >= maxSessions:
-		return nil, refusal(wire.CodeUnavailable, "manager %s has %d guests, which is its limit", g.cfg.Hostname, maxSessions)
+	}
+	if err := g.checkSessionsLocked(s.inv); err != nil {
+		return nil, err
 	}
 	g.sessions[s.guestID] = s
 	syncs.Signal(g.registered)

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -169,17 +168,7 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 		}
 	}
 	if !allocated() {
-		if err := s.checkRoom(view); err != nil {
-			return model.Lease{}, err
-		}
-		data, _ := json.Marshal(holder{Guest: s.guestID, Endpoint: req.Endpoint}) // it has only plain fields
-		ctx, cancel := context.WithTimeout(s.ctx, 2*storeTimeout)
-		defer cancel()
-		_, err := s.g.cfg.Swarm.CreateLease(ctx, model.Lease{Name: name, Networks: []string{req.Network}, Data: data})
-		if err != nil && !cerrdefs.IsAlreadyExists(err) {
-			return model.Lease{}, leaseError(err)
-		}
-		if err := registry.waitFor(ctx, allocated); err != nil {
+		if err := s.createLease(name, req, view, allocated); err != nil {
 			return model.Lease{}, err
 		}
 	}
@@ -188,6 +177,27 @@ func (s *session) lease(req *wire.Attach, view *view) (model.Lease, error) {
 		return model.Lease{}, invalid("the endpoint is on another network")
 	}
 	return l.Lease, nil
+}
+
+// createLease asks raft for an endpoint's address, and waits until it is allocated.
+func (s *session) createLease(name string, req *wire.Attach, view *view, allocated func() bool) error {
+	evict, err := s.g.addresses.reserve(s, name, view)
+	if err != nil {
+		return err
+	}
+	defer s.g.addresses.settle(name)
+	ctx, cancel := context.WithTimeout(s.ctx, 2*storeTimeout)
+	defer cancel()
+	if evict != "" {
+		s.g.log.Info("releasing an address of a disconnected guest: a new one needs it", "network", view.network.Name, "lease", evict)
+		s.g.removeLease(ctx, evict)
+	}
+	data, _ := json.Marshal(holder{Guest: s.guestID, Endpoint: req.Endpoint}) // it has only plain fields
+	_, err = s.g.cfg.Swarm.CreateLease(ctx, model.Lease{Name: name, Networks: []string{req.Network}, Data: data})
+	if err != nil && !cerrdefs.IsAlreadyExists(err) {
+		return leaseError(err)
+	}
+	return s.g.registry.waitFor(ctx, allocated)
 }
 
 // leaseError lets a guest read that a subnet is full.
@@ -203,19 +213,6 @@ func (s *session) leaseGone(view *view) error {
 		return refusal(wire.CodeUnavailable, "manager %s has just started", s.g.cfg.Hostname)
 	}
 	return notFound("the guest was away for so long that its address on network %s was released: start the program again", view.network.Name)
-}
-
-// checkRoom leaves half of each network to its tasks.
-func (s *session) checkRoom(view *view) error {
-	pool := cmp.Or(view.network.IPRange, view.network.Subnets[0].Prefix) // a swarm's network has one subnet
-	half := 1 << min(pool.Addr().BitLen()-pool.Bits(), 24) / 2
-	switch {
-	case len(s.g.registry.leasesOf(s.guestID)) >= wire.MaxEndpoints:
-		return refusal(wire.CodeDenied, "a guest can have %d addresses", wire.MaxEndpoints)
-	case s.g.registry.leasesOn(view.network.ID) >= half:
-		return refusal(wire.CodeDenied, "guests have %d addresses, half of the subnet or its --ip-range, and the rest is for tasks: a manager has to remove guests, or create the network with a larger --subnet", half)
-	}
-	return nil
 }
 
 func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {

@@ -161,8 +161,8 @@ func TestLimitsOfAddresses(t *testing.T) {
 		text    string
 	}{
 		"guest":    {subnet: "10.3.0.0/16", limit: 64, text: "a guest can have 64 addresses"},
-		"subnet":   {subnet: "10.3.0.0/28", limit: 8, text: "the rest is for tasks"},
-		"ip-range": {subnet: "10.3.0.0/24", ipRange: netip.MustParsePrefix("10.3.0.0/28"), limit: 8, text: "the rest is for tasks"},
+		"subnet":   {subnet: "10.3.0.0/29", limit: 4, text: "the rest is for tasks"},
+		"ip-range": {subnet: "10.3.0.0/24", ipRange: netip.MustParsePrefix("10.3.0.0/29"), limit: 4, text: "the rest is for tasks"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {

@@ -7,6 +7,7 @@
 //	door.go         a stranger's connection becomes a session, or is refused
 //	session.go      one connected guest: its requests, and its end
 //	endpoints.go    its addresses, names and packets
+//	shares.go       no invitation or guest uses up what others need
 //	resets.go       the peers of its TCP connections learn of its end
 //	leader.go       guests learn that this manager is cut off
 //	views.go        what guests see of a network
@@ -81,16 +82,17 @@ type Config struct {
 // A Gateway serves guests while its node is a manager. It lives as long as the node's membership. All
 // methods are safe for concurrent use.
 type Gateway struct {
-	cfg      Config
-	log      *slog.Logger
-	registry *registry
-	views    *views
-	door     *door
-	upkeep   *upkeep
-	parking  *parking
-	budget   *sendq.Budget
-	past     wire.Counters // of sessions that have ended, and of datagrams for none
-	started  time.Time
+	cfg       Config
+	log       *slog.Logger
+	registry  *registry
+	views     *views
+	door      *door
+	upkeep    *upkeep
+	parking   *parking
+	addresses *addressPool
+	budget    *sendq.Budget
+	past      wire.Counters // of sessions that have ended, and of datagrams for none
+	started   time.Time
 
 	ctx         context.Context // ends with Run
 	stop        context.CancelFunc
@@ -116,6 +118,7 @@ func New(cfg Config) *Gateway {
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.views, g.upkeep = newViews(g), newUpkeep(g)
 	g.parking = newParking(g)
+	g.addresses = &addressPool{g: g, requests: make(map[string]claim)}
 	return g
 }
 

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/tls"
@@ -31,7 +32,6 @@ type registry struct {
 	leases      map[string]*lease
 	byName      map[string]*lease
 	byGuest     map[string]map[string]*lease // endpoints' leases, by guest ID and key
-	onNetwork   map[string]int               // their number, by network ID
 }
 
 // news says whom a change concerns.
@@ -51,7 +51,7 @@ func (r *registry) resetLocked() {
 	r.since = time.Time{}
 	r.invitations, r.guests, r.used = make(map[string]*invitation), make(map[string]*guest), make(map[string]int)
 	r.leases, r.byName = make(map[string]*lease), make(map[string]*lease)
-	r.byGuest, r.onNetwork = make(map[string]map[string]*lease), make(map[string]int)
+	r.byGuest = make(map[string]map[string]*lease)
 }
 
 func (r *registry) apply(c model.StoreChange) (n news) {
@@ -145,7 +145,6 @@ func (r *registry) indexLocked(l *lease) {
 		r.byGuest[l.Guest] = make(map[string]*lease)
 	}
 	r.byGuest[l.Guest][l.Endpoint] = l
-	r.onNetwork[l.Networks[0]]++
 }
 
 func (r *registry) unindexLocked(l *lease) {
@@ -161,10 +160,6 @@ func (r *registry) unindexLocked(l *lease) {
 	}
 	if len(r.byGuest[l.Guest]) == 0 {
 		delete(r.byGuest, l.Guest)
-	}
-	r.onNetwork[l.Networks[0]]--
-	if r.onNetwork[l.Networks[0]] == 0 {
-		delete(r.onNetwork, l.Networks[0])
 	}
 }
 
@@ -243,11 +238,40 @@ func (r *registry) addrsOf(guestID string) (addrs []netip.Addr) {
 	return addrs
 }
 
-// leasesOn returns the number of guests' addresses on a network.
-func (r *registry) leasesOn(networkID string) int {
+// claimsOn returns the guests' addresses on a network, by the names of their leases.
+func (r *registry) claimsOn(networkID string) map[string]claim {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.onNetwork[networkID]
+	claims, gone := make(map[string]claim), new(guest)
+	for guestID, leases := range r.byGuest {
+		for _, l := range leases {
+			if l.Networks[0] == networkID {
+				claims[l.Name] = claim{networkID: networkID, guest: cmp.Or(r.guests[guestID], gone), leaseID: l.ID}
+			}
+		}
+	}
+	return claims
+}
+
+// liveGuests returns the guests of an invitation whose access has not ended, and the number of those of
+// other invitations.
+func (r *registry) liveGuests(invitationID string) (own []*guest, others int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	live := make(map[string]bool, len(r.invitations))
+	for id, inv := range r.invitations {
+		live[id] = inv.live(time.Now())
+	}
+	for _, g := range r.guests {
+		switch {
+		case g.EndReason != "" || !live[g.InvitationID]:
+		case g.InvitationID == invitationID:
+			own = append(own, g)
+		default:
+			others++
+		}
+	}
+	return own, others
 }
 
 // allInvitations returns the invitations, the oldest first.

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/aligned"
@@ -33,10 +32,9 @@ const (
 // upkeep writes to raft what no request waits for, on one goroutine. All managers sweep: each step can be
 // repeated, so none has to lead.
 type upkeep struct {
-	g          *Gateway
-	liveGuests atomic.Int64 // as of the last sweep, plus this manager's new ones
-	noted      chan struct{}
-	woken      chan struct{}
+	g     *Gateway
+	noted chan struct{}
+	woken chan struct{}
 
 	mu      sync.Mutex
 	pending map[string]bool // guests whose session has begun or ended
@@ -149,7 +147,6 @@ func (u *upkeep) sweep(ctx context.Context) bool {
 			past = append(past, rec)
 		}
 	}
-	u.liveGuests.Store(int64(len(guests) - len(past)))
 	for _, l := range leases {
 		if u.isUnused(outline, l) {
 			g.removeLease(ctx, l.ID)
