@@ -82,12 +82,15 @@ func (s *session) toGuest(frame []byte, packets int) {
 	}
 }
 
-// bandwidth returns the limiter for one direction of a guest, or nil.
-func bandwidth(inv *invitation) *rate.Limiter {
-	if inv.Bandwidth == 0 {
-		return nil
+// limitBandwidth gives the session its guest's limiters, which outlive it. Otherwise each connection would
+// have a new burst.
+func (s *session) limitBandwidth() {
+	if s.inv.Bandwidth == 0 {
+		return
 	}
-	return rate.NewLimiter(rate.Limit(inv.Bandwidth), int(min(max(inv.Bandwidth/4, 2*pkt.MaxSuper), 1<<30)))
+	l := limit{rate.Limit(s.inv.Bandwidth), int(min(max(s.inv.Bandwidth/4, 2*pkt.MaxSuper), 1<<30))}
+	s.upload = s.g.door.uploads.ofLimit(s.guestID, l)
+	s.download = s.g.door.downloads.ofLimit(s.guestID, l)
 }
 
 func allow(l *rate.Limiter, frame []byte) bool { return l == nil || l.AllowN(time.Now(), len(frame)) }

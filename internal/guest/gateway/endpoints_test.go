@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -151,6 +152,23 @@ func TestBandwidth(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBandwidthOutlivesAConnection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager) {
+		g, network := joinRaw(t, m, types.InviteRequest{Bandwidth: 10_000}), m.Swarm.Network("staging").ID
+		nobody := m.Swarm.Announce("staging", directory.Endpoint{Name: "nobody"}).Addr()
+		for range 2 { // each round sends most of the burst
+			answer, err := g.request(wire.Message{Attach: &wire.Attach{Endpoint: "a", Network: network}})
+			guesttest.Check(t, err)
+			g.link.Send(slices.Repeat([][]byte{guesttest.Datagram(answer.Attached.Addr.Addr(), nobody, 1000)}, 100))
+			synctest.Wait()
+			guesttest.Check(t, g.connect(m, wire.Hello{Endpoints: []string{"a"}}))
+		}
+		if total := m.Counters().Total; total.Drops["guest_bandwidth"] == 0 {
+			t.Errorf("a new connection has had a new burst: %+v", total)
+		}
+	})
 }
 
 func TestLimitsOfAddresses(t *testing.T) {

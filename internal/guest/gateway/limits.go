@@ -56,12 +56,15 @@ func newLimiters[K comparable](l limit) *limiters[K] {
 	return &limiters[K]{limit: l, byKey: byKey}
 }
 
-func (ls *limiters[K]) of(key K) *rate.Limiter {
+func (ls *limiters[K]) of(key K) *rate.Limiter { return ls.ofLimit(key, ls.limit) }
+
+// ofLimit is like of, for keys that each have a limit of their own.
+func (ls *limiters[K]) ofLimit(key K, own limit) *rate.Limiter {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	l, ok := ls.byKey.Get(key)
 	if !ok {
-		l = ls.limit.limiter()
+		l = own.limiter()
 		ls.byKey.Add(key, l)
 	}
 	return l
@@ -83,7 +86,8 @@ type door struct {
 	handshakes                *rate.Limiter
 	addrHandshakes            *limiters[netip.Prefix]
 	joins, connects, requests *limiters[string]
-	enrolling                 chan struct{} // has an element while a new guest is stored
+	uploads, downloads        *limiters[string] // bytes, by guest ID
+	enrolling                 chan struct{}     // has an element while a new guest is stored
 
 	mu       sync.Mutex
 	accepted uint64
@@ -94,6 +98,7 @@ func newDoor() *door {
 	return &door{
 		handshakes: handshakeRate.limiter(), addrHandshakes: newLimiters[netip.Prefix](addrHandshakeRate),
 		joins: newLimiters[string](joinRate), connects: newLimiters[string](connectRate), requests: newLimiters[string](requestRate),
+		uploads: newLimiters[string](limit{}), downloads: newLimiters[string](limit{}),
 		enrolling: make(chan struct{}, 1), refused: make(map[string]uint64),
 	}
 }

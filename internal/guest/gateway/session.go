@@ -64,7 +64,7 @@ type session struct {
 
 func newSession(g *Gateway, conn *tls.Conn, inv *invitation, guestID string, from netip.Addr) *session {
 	s := &session{
-		g: g, inv: inv, guestID: guestID, from: from, since: time.Now(), upload: bandwidth(inv), download: bandwidth(inv),
+		g: g, inv: inv, guestID: guestID, from: from, since: time.Now(),
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 		endpoints: make(map[string]*endpoint), replacements: make(map[string]*Replacement),
 	}
@@ -126,6 +126,7 @@ func (s *session) end(why error) {
 func (s *session) run(hello *wire.Hello) {
 	defer close(s.done)
 	s.conns = s.g.parking.connsOf(s.guestID)
+	s.limitBandwidth()
 	s.checkAccess() // it may have ended before the session was registered
 	if !s.inv.Expires.IsZero() {
 		defer time.AfterFunc(time.Until(s.inv.Expires)+time.Millisecond, s.checkAccess).Stop()
