@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,6 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state"
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"github.com/moby/swarmkit/v2/manager/state/store"
+	"github.com/moby/swarmkit/v2/template"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -226,7 +228,7 @@ func (g *guestStore) Outline() *model.Outline {
 	if node == nil {
 		return o
 	}
-	addrs := make(map[string]string)
+	ownID, addrs := g.NodeID(), make(map[string]string)
 	for _, m := range node.GetMemberlist() {
 		addrs[m.NodeID] = m.Addr
 	}
@@ -239,8 +241,9 @@ func (g *guestStore) Outline() *model.Outline {
 			}
 		}
 		services, _ := store.FindServices(tx, store.ByRuntime("container"))
+		self := store.GetNode(tx, ownID)
 		for _, s := range services {
-			o.Services = append(o.Services, outlineOf(s))
+			o.Services = append(o.Services, outlineOf(s, self))
 		}
 		managers, _ := store.FindNodes(tx, store.ByRole(swarmapi.NodeRoleManager))
 		for _, n := range managers {
@@ -251,11 +254,30 @@ func (g *guestStore) Outline() *model.Outline {
 	return o
 }
 
-func outlineOf(s *swarmapi.Service) model.ServiceOutline {
+// filledEnv returns a service's variables as a task in slot 1 on node would have them. The service's ID
+// stands for the task's. node may be nil.
+func filledEnv(s *swarmapi.Service, node *swarmapi.Node) []string {
+	task := &swarmapi.Task{ID: s.ID, ServiceID: s.ID, Slot: 1, ServiceAnnotations: s.Spec.Annotations}
+	var description *swarmapi.NodeDescription
+	if node != nil && node.Description != nil && node.Description.Platform != nil {
+		task.NodeID, description = node.ID, node.Description
+	}
+	ctx := template.NewContext(description, task)
+	env := slices.Clone(s.Spec.Task.GetContainer().Env)
+	for i, kv := range env {
+		if name, value, _ := strings.Cut(kv, "="); strings.Contains(value, "{{") {
+			value, _ = ctx.Expand(value) // a template that fails stays as it is, and no task runs
+			env[i] = name + "=" + value
+		}
+	}
+	return env
+}
+
+func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 	c := s.Spec.Task.GetContainer()
 	o := model.ServiceOutline{
-		ID: s.ID, Name: s.Spec.Annotations.Name, Image: c.Image, Hostname: c.Hostname, Env: c.Env,
-		Networks: make(map[string]model.ServiceNetwork),
+		ID: s.ID, Name: s.Spec.Annotations.Name, Image: c.Image, Hostname: c.Hostname, Env: filledEnv(s, self),
+		Labels: s.Spec.Annotations.Labels, Networks: make(map[string]model.ServiceNetwork),
 	}
 	o.Way, _ = directory.ParseWay(s.Spec.Annotations.Labels[directory.LabelWay]) // checked at creation
 	for _, n := range slices.Concat(s.Spec.Task.Networks, s.Spec.Networks) {

@@ -48,7 +48,8 @@ type Outline struct {
 // A ServiceOutline describes a service.
 type ServiceOutline struct {
 	ID, Name, Image, Hostname string
-	Env                       []string
+	Env                       []string // with templates filled in, as for a task in slot 1
+	Labels                    map[string]string
 	Way                       directory.Way
 	Networks                  map[string]ServiceNetwork // by ID, with the ingress network if it publishes there
 	// Ports are published in ingress mode, HostPorts in host mode.
