@@ -1,0 +1,17 @@
+package proctree
+
+import "golang.org/x/sys/unix"
+
+// zombie is SZOMB of sys/proc.h.
+const zombie = 5
+
+// List returns the processes that this one can see.
+func List() (all []Process, err error) {
+	procs, err := unix.SysctlKinfoProcSlice("kern.proc.all")
+	for i := range procs {
+		if p := &procs[i]; p.Proc.P_stat != zombie {
+			all = append(all, Process{PID: int(p.Proc.P_pid), Parent: int(p.Eproc.Ppid), Started: uint64(p.Proc.P_starttime.Nano())})
+		}
+	}
+	return all, err
+}
