@@ -110,6 +110,7 @@ func (s *Server) attach(ctx context.Context, p *peer) (protocol.AttachMessage, e
 		sys.CloseFDs(fds)
 		return m, err
 	}
+	p.session.anySocket = m.AnySocket
 	if m.Sockets {
 		p.session.sockets = sockets.NewPool(func() error { return p.session.send(protocol.NodeMessage{Kind: protocol.NodeSockets}) }, nil)
 	}

@@ -42,6 +42,7 @@ type Session struct {
 	exited    chan struct{}
 	done      chan struct{}
 	sockets   *sockets.Pool
+	anySocket bool // the shim answers protocol.NodeSocket
 	shimPID   int
 
 	mu        sync.Mutex

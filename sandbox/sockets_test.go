@@ -109,3 +109,36 @@ func TestNoSockets(t *testing.T) {
 		t.Errorf("error %v, want %v", err, sockets.ErrNone)
 	}
 }
+
+// A node finds the server on a sandbox's loopback address, and connects to it.
+func TestDialLoopback(t *testing.T) {
+	n := newFakeNode(t)
+	s := n.spec(3)
+	to := netip.MustParseAddrPort("127.0.0.1:3000")
+	greet := helper(t, "greet", to.String())
+	startCLI(t, testRun{Spec: s, Args: greet.Args, Env: greet.Env}).expect("listening")
+	n.mu.Lock()
+	session := n.sessions[s.ID]
+	n.mu.Unlock()
+	if got, err := session.Listeners(); len(got) != 1 || got[0].Addr != to {
+		t.Errorf("listeners %v, %v; want %s", got, err, to)
+	}
+	for _, session.anySocket = range []bool{false, true} { // false: the shim of an older version
+		c, err := session.Dial(t.Context(), "tcp", to)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := io.ReadAll(c); string(got) != c.LocalAddr().String() {
+			t.Errorf("the server sees %q, error %v", got, err)
+		}
+		c.Close()
+	}
+	if _, err := session.Dial(t.Context(), "tcp", netip.MustParseAddrPort("127.0.0.1:81")); !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("connection to a closed port: error %v", err)
+	}
+	c, err := session.Dial(t.Context(), "udp", to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+}

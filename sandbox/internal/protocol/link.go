@@ -23,11 +23,12 @@ const (
 // A Link is a shim's connection to its node, or to the next node at the same
 // socket. Its goroutine connects and receives; the shim's main goroutine sends.
 type Link struct {
-	spec     *model.Spec
-	Queues   []int // descriptors, in the order of spec.Interfaces
-	Resolver []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
-	Inside   []netip.Addr
-	Sockets  bool // the shim provides sockets
+	spec      *model.Spec
+	Queues    []int // descriptors, in the order of spec.Interfaces
+	Resolver  []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
+	Inside    []netip.Addr
+	Sockets   bool // the shim provides sockets
+	AnySocket bool // and answers NodeSocket
 
 	mu    sync.Mutex
 	state CommandState
@@ -140,7 +141,7 @@ func (l *Link) introduce(conn *Conn) (CommandState, error) {
 	}
 	return state, conn.Send(AttachMessage{
 		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.spec.Interfaces,
-		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, State: state,
+		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, AnySocket: l.AnySocket, State: state,
 	}, fds...)
 }
 

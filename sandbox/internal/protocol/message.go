@@ -25,9 +25,10 @@ type AttachMessage struct {
 	ID         string            `json:"id"`
 	Token      string            `json:"token"`
 	Interfaces []model.Interface `json:"interfaces"`
-	Resolver   bool              `json:"resolver,omitempty"` // has the resolver's two sockets
-	Inside     []netip.Addr      `json:"inside,omitempty"`   // see Resolver.Servers
-	Sockets    bool              `json:"sockets,omitempty"`  // the shim answers NodeSockets
+	Resolver   bool              `json:"resolver,omitempty"`   // has the resolver's two sockets
+	Inside     []netip.Addr      `json:"inside,omitempty"`     // see Resolver.Servers
+	Sockets    bool              `json:"sockets,omitempty"`    // the shim answers NodeSockets
+	AnySocket  bool              `json:"any_socket,omitempty"` // the shim answers NodeSocket
 	State      CommandState      `json:"state"`
 }
 
@@ -159,6 +160,7 @@ const (
 	NodeConsole  NodeKind = "console"  // the console of a new node; descriptors: standard files
 	NodeResize   NodeKind = "resize"   // set the terminal's size to Rows and Columns
 	NodeSockets  NodeKind = "sockets"  // provide TCP sockets; only for a shim with that option
+	NodeSocket   NodeKind = "socket"   // open a socket of Family and Type, and send it on the descriptor; only with AnySocket
 )
 
 // A NodeMessage is a message from a node to a shim.
@@ -171,6 +173,9 @@ type NodeMessage struct {
 
 	Rows    uint16 `json:"rows,omitempty"`
 	Columns uint16 `json:"columns,omitempty"`
+
+	Family int `json:"family,omitempty"`
+	Type   int `json:"type,omitempty"`
 }
 
 // An ExecCommand is a command to execute. It may be longer than a message.
@@ -199,6 +204,8 @@ func parseNodeMessage(b []byte, n int) (m NodeMessage, err error) {
 	valid := true
 	switch m.Kind {
 	case NodeAttached, NodeRefused, NodeGone, NodeGoodbye, NodeAck, NodeResize, NodeSockets:
+	case NodeSocket:
+		files = 1
 	case NodeConsole:
 		files = StdFiles
 	case NodeSignal, NodeStop:

@@ -72,6 +72,7 @@ func run(control *protocol.Conn, cfg config, fds []int) error {
 	r := &shim{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
 	r.link = protocol.NewLink(&r.cfg.Spec, fds)
 	r.link.Sockets = providesSockets(&r.cfg.Spec)
+	r.link.AnySocket = true
 	if cfg.Spec.Resolver {
 		split := len(fds) - protocol.ResolverSockets
 		r.link.Queues, r.link.Resolver = fds[:split:split], fds[split:]
@@ -330,6 +331,8 @@ func (r *shim) handleNodeEvent(e protocol.LinkEvent) {
 		fds := sockets.Open()
 		r.sendNode(protocol.ShimMessage{Kind: protocol.EventSockets}, fds...)
 		sys.CloseFDs(fds)
+	case protocol.NodeSocket:
+		sendSocket(e.FDs[0], e.Message.Family, e.Message.Type)
 	case protocol.NodeResize:
 		if r.log != nil {
 			r.log.Console.Resize(e.Message.Rows, e.Message.Columns)
@@ -442,4 +445,14 @@ func (r *shim) sendControl(m protocol.ControlMessage) {
 // namespace.
 func providesSockets(s *model.Spec) bool {
 	return protocol.HasOwnNetwork(s) && !s.Bare && sockets.Prepared(sys.ProcSys)
+}
+
+// sendSocket sends a new socket of this network namespace. After an error the receiver reads the end of
+// its connection.
+func sendSocket(receiver, family, kind int) {
+	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	if err == nil {
+		_ = unix.Sendmsg(receiver, []byte{0}, unix.UnixRights(fd), nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
+		_ = unix.Close(fd)
+	}
 }

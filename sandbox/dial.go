@@ -1,0 +1,98 @@
+package sandbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/sandbox/internal/netdev"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
+)
+
+// Listeners returns the sockets on which the processes of the sandbox listen.
+func (s *Session) Listeners() ([]listeners.Socket, error) {
+	sockets, err := listeners.InNamespace(s.shimPID)
+	return slices.DeleteFunc(sockets, func(s listeners.Socket) bool { return s.Addr == netdev.ResolverAddr }), err
+}
+
+// Dial connects to an address as a process of the sandbox would, also to its loopback addresses. network is
+// "tcp" or "udp".
+func (s *Session) Dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+	fd, err := s.newSocket(ctx, network, to.Addr())
+	if err != nil {
+		return nil, fmt.Errorf("open a socket in the sandbox: %w", err)
+	}
+	f := os.NewFile(uintptr(fd), "socket of a sandbox")
+	defer func() { _ = f.Close() }()
+	if err := connect(ctx, f, to); err != nil {
+		return nil, fmt.Errorf("connect to %s in the sandbox: %w", to, err)
+	}
+	return net.FileConn(f)
+}
+
+// newSocket returns a non-blocking socket from the shim.
+func (s *Session) newSocket(ctx context.Context, network string, to netip.Addr) (fd int, err error) {
+	m := protocol.NodeMessage{Kind: protocol.NodeSocket, Family: unix.AF_INET6, Type: unix.SOCK_DGRAM}
+	if to.Is4() {
+		m.Family = unix.AF_INET
+	}
+	if network == "tcp" {
+		m.Type = unix.SOCK_STREAM
+	}
+	switch {
+	case s.anySocket:
+		return s.requestSocket(ctx, m)
+	case network == "tcp" && to.Is4():
+		return s.Socket(ctx, netip.AddrPortFrom(to, 0))
+	}
+	return -1, errors.New(`UDP and IPv6 need "ovnd run" of the node's version`)
+}
+
+func (s *Session) requestSocket(ctx context.Context, m protocol.NodeMessage) (fd int, err error) {
+	answer, theirs, err := protocol.ControlPair()
+	if err != nil {
+		return -1, err
+	}
+	defer func() { _ = answer.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = answer.Close() })()
+	err = s.send(m, int(theirs.Fd()))
+	_ = theirs.Close()
+	if err != nil {
+		return -1, err
+	}
+	_, fds, err := answer.Receive()
+	if len(fds) != 1 {
+		sys.CloseFDs(fds)
+		return -1, fmt.Errorf("its init has sent none: %w", cmp.Or(ctx.Err(), err, protocol.ErrMessageSize))
+	}
+	return fds[0], nil
+}
+
+// connect connects a non-blocking socket, and waits for the handshake.
+func connect(ctx context.Context, socket *os.File, to netip.AddrPort) error {
+	var addr unix.Sockaddr = &unix.SockaddrInet6{Addr: to.Addr().As16(), Port: int(to.Port())}
+	if to.Addr().Is4() {
+		addr = &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}
+	}
+	raw, err := socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = socket.SetWriteDeadline(time.Unix(0, 0)) })()
+	var result error
+	err = raw.Write(func(fd uintptr) (done bool) {
+		result = unix.Connect(int(fd), addr) // a repeated call returns the result of the first
+		return !errors.Is(result, unix.EINPROGRESS) && !errors.Is(result, unix.EALREADY)
+	})
+	return cmp.Or(err, result)
+}
