@@ -7,6 +7,8 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -51,16 +53,25 @@ type Replacement struct {
 	warning  string
 	done     chan struct{}
 	err      error // guarded by the client's mutex
+
+	requesting sync.Mutex // held during a request, so that the manager gets the latest ports last
+	ports      wire.Ports
 }
 
-// Replace takes a service's place.
-func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, error) {
+const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
+
+// Replace takes a service's place at some ports. The tasks keep the other ports, and get the TCP
+// connections that the endpoint refuses.
+func (e *Endpoint) Replace(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
 	c := e.c
-	t, err := targetOf(c.request(ctx, &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: e.key}}))
+	t, err := targetOf(c.request(ctx, &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: e.key, Ports: ports}}))
 	if err != nil {
 		return nil, err
 	}
-	r := &Replacement{endpoint: e, service: t.Service, warning: wire.Printable(t.Warning), done: make(chan struct{})}
+	if !t.Partial {
+		t.Warning = strings.TrimPrefix(t.Warning+"; "+oldManagerWarning, "; ")
+	}
+	r := &Replacement{endpoint: e, service: t.Service, warning: wire.Printable(t.Warning), ports: ports, done: make(chan struct{})}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -74,6 +85,16 @@ func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, e
 		syncs.Signal(s.suspect) // the keep-alives get more frequent
 	}
 	return r, nil
+}
+
+// SetPorts changes the ports that lead to the endpoint.
+func (r *Replacement) SetPorts(ctx context.Context, ports wire.Ports) {
+	r.requesting.Lock()
+	r.ports = ports
+	r.requesting.Unlock()
+	if s := r.endpoint.c.ready.Load(); s != nil && r.Err() == nil {
+		_ = r.resume(ctx, s) // if it fails, the replacement ends or the next connection repeats it
+	}
 }
 
 // Warning returns a remark of the manager for the user, or "".
@@ -148,7 +169,9 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 }
 
 func (r *Replacement) resume(ctx context.Context, s *session) error {
-	_, err := s.request(ctx, &wire.Message{Replace: &wire.Replace{Service: r.service, Endpoint: r.endpoint.key}})
+	r.requesting.Lock()
+	defer r.requesting.Unlock()
+	_, err := s.request(ctx, &wire.Message{Replace: &wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: r.ports}})
 	if err == nil && r.Err() != nil { // closed meanwhile
 		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/netstack"
@@ -139,10 +140,12 @@ func idleServices(snap *directory.Snapshot) (list []types.ServiceCounters) {
 }
 
 // Replace makes a sandbox's address, given by its attachment, the only backend of a service.
+//
+// Deprecated: It does not reach programs on the sandbox's loopback addresses. Use POST /ovnd/replace.
 func (g *Guest) Replace(ctx context.Context, attachmentID, service string) (*guest.Replacement, error) {
 	l := g.leases.find(attachmentID)
 	if l == nil {
 		return nil, ErrNotConnected
 	}
-	return l.endpoint.Replace(ctx, service)
+	return l.endpoint.Replace(ctx, service, wire.Ports{})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -59,7 +60,7 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 	}
 	var r *guest.Replacement
 	if cfg.Replace {
-		r, err = port.Replace(ctx, cfg.Name)
+		r, err = port.Replace(ctx, cfg.Name, wire.Ports{})
 		if err != nil {
 			return sessions.Exposure{}, cmp.Or(e.Close(), err)
 		}

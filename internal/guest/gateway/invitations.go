@@ -133,8 +133,10 @@ func newInvitation(req *types.InviteRequest, o *model.Outline) (*invitation, err
 		}
 	}
 	for _, term := range req.Replace {
-		s := findService(o, term)
+		s, err := findReplaceable(o, term, inv.Networks)
 		switch {
+		case err != nil:
+			return nil, err
 		case s == nil:
 			return nil, notFound(`--replace: service %s not found: "ovnd service ls" lists them`, term)
 		case len(sharedNetworks(o, s, inv.Networks)) == 0:

@@ -20,12 +20,14 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
 
-// A Dial connects to the program that has taken a service's place. network is "tcp" or "udp".
+// A Dial connects to the program that has taken a service's place. network is "tcp" or "udp". If the
+// error wraps [syscall.ECONNREFUSED], the service's tasks get the connection.
 type Dial = func(ctx context.Context, network string, port uint16) (net.Conn, error)
 
 // A Replacement leads a service's connections to a program. The manager has a proxy on each of the service's
@@ -38,7 +40,8 @@ type Replacement struct {
 	proxies []*proxy
 	warning string
 	notices chan string
-	target  netip.Addr // of a guest's endpoint
+	target  netip.Addr                  // of a guest's endpoint
+	ports   *atomic.Pointer[wire.Ports] // that lead to target
 
 	ctx  context.Context // its cause is Err
 	end  context.CancelCauseFunc
@@ -51,6 +54,7 @@ type proxy struct {
 	record  directory.Endpoint
 	stack   *userstack.Stack
 	port    atomic.Pointer[dataplane.StackPort]
+	turn    atomic.Uint64 // of the round robin over the tasks
 }
 
 func findService(o *model.Outline, term string) *model.ServiceOutline {
@@ -59,6 +63,35 @@ func findService(o *model.Outline, term string) *model.ServiceOutline {
 		return nil
 	}
 	return &o.Services[i]
+}
+
+// findReplaceable is like findService, and also finds a service by its alias on the networks of some names,
+// or on any if names is nil. It fails if several services have the alias.
+func findReplaceable(o *model.Outline, term string, names []string) (*model.ServiceOutline, error) {
+	exact := findService(o, term)
+	if exact != nil && (names == nil || len(sharedNetworks(o, exact, names)) > 0) {
+		return exact, nil
+	}
+	var found []string
+	for _, s := range o.Services {
+		if slices.ContainsFunc(networksOf(o, &s), func(n model.Network) bool {
+			return (names == nil || slices.Contains(names, n.Name)) && containsFold(s.Networks[n.ID].Aliases, term)
+		}) {
+			found = append(found, s.Name)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return exact, nil
+	case 1:
+		return findService(o, found[0]), nil
+	}
+	slices.Sort(found)
+	return nil, invalid("%s is an alias of the services %s: give one of these names", term, strings.Join(found, ", "))
+}
+
+func containsFold(names []string, name string) bool {
+	return slices.ContainsFunc(names, func(other string) bool { return strings.EqualFold(other, name) })
 }
 
 // networksOf returns the networks of a service, with the ingress network.
@@ -171,7 +204,7 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 	}
 	forward := dial(r)
 	for _, p := range r.proxies {
-		p.stack.Forward(forward)
+		p.stack.Forward(p.orTasks(forward, r.g.cfg.Store))
 		if err := r.g.cfg.Networks.AddEndpoint(p.network.ID, p.record); err != nil {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
@@ -204,32 +237,6 @@ func (p *proxy) open(g *Gateway, addr netip.Prefix) error {
 	}
 	p.port.Store(port)
 	return nil
-}
-
-// caveats says which connections still go to the tasks, or returns "".
-func (r *Replacement) caveats() string {
-	var texts []string
-	if slices.ContainsFunc(r.proxies, func(p *proxy) bool {
-		return hasOldNodes(r.g.cfg.Store.Load(p.network.ID), r.g.cfg.Networks.Switch().VTEP())
-	}) {
-		texts = append(texts, "Docker's nodes and those with an older version of ovnd share their connections between this program and the tasks")
-	}
-	if len(r.service.HostPorts) > 0 {
-		texts = append(texts, "ports that are published in host mode still lead to the tasks")
-	}
-	return strings.Join(texts, "; ")
-}
-
-// hasOldNodes reports whether a node on a network ignores [directory.Endpoint.Replaces].
-func hasOldNodes(snap *directory.Snapshot, self netip.Addr) bool {
-	if snap == nil {
-		return false
-	}
-	able := map[netip.Addr]bool{self: true}
-	for _, id := range snap.Identities {
-		able[id.VTEP] = able[id.VTEP] || id.Features.Has(directory.FeatureReplace)
-	}
-	return slices.ContainsFunc(slices.Collect(maps.Keys(snap.Peers)), func(vtep netip.Addr) bool { return !able[vtep] })
 }
 
 // addReplacement starts the goroutine that releases a replacement when it ends.

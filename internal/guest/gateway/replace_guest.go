@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -18,24 +20,28 @@ const replacingSilence = 4 * wire.ReplacingKeepAlive
 
 // replaceable returns a service whose place the guest may take. Other services are all alike to it.
 func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutline, *wire.Target, error) {
-	i := slices.IndexFunc(s.inv.Replace, func(allowed string) bool { return strings.EqualFold(allowed, name) })
-	if i < 0 {
+	s.g.views.refresh()
+	o := s.g.views.current().outline
+	service, err := findReplaceable(o, name, s.inv.Networks)
+	if containsFold(s.inv.Replace, name) {
+		service, err = findService(o, name), nil
+	} else if err == nil && (service == nil || !containsFold(s.inv.Replace, service.Name)) {
 		allowed := "no service"
 		if len(s.inv.Replace) > 0 {
 			allowed = "only " + strings.Join(s.inv.Replace, ", ")
 		}
 		return nil, nil, nil, refusal(wire.CodeDenied, "invitation %s allows to replace %s: ask for one with --replace %s", s.inv.Name, allowed, name)
 	}
-	s.g.views.refresh()
-	o := s.g.views.current().outline
-	service := findService(o, s.inv.Replace[i])
+	if err != nil {
+		return nil, nil, nil, err
+	}
 	if service == nil || len(sharedNetworks(o, service, s.inv.Networks)) == 0 {
 		return nil, nil, nil, notFound("service %s does not exist on the networks of invitation %s now", name, s.inv.Name)
 	}
 	if _, err := s.g.checkFree(o, service, s.guestID); err != nil {
 		return nil, nil, nil, err
 	}
-	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks)}, nil
+	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks), Partial: true}, nil
 }
 
 func (s *session) inquire(name string) (*wire.Target, error) {
@@ -60,26 +66,36 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 	}
 	if old := s.replacements[service.Name]; old != nil && old.Err() == nil {
 		if old.target != ep.addr.Addr() {
-			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first", service.Name)
+			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first, or give all ports to one command", service.Name)
 		}
+		old.ports.Store(&req.Ports)
 		return target, nil
 	}
 	s.restore(service.Name)
-	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name}, ep.dialer)
+	ports := new(atomic.Pointer[wire.Ports])
+	ports.Store(&req.Ports)
+	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name}, func(r *Replacement) Dial { return ep.dialer(r, ports) })
 	if err != nil {
 		return nil, err
 	}
-	r.target = ep.addr.Addr()
+	r.target, r.ports = ep.addr.Addr(), ports
 	s.replacements[service.Name] = r
 	s.g.connections.Go(func() { s.watchReplacement(r) })
 	target.Warning = r.warning
 	return target, nil
 }
 
-// dialer connects to the endpoint from the replacement's proxy on its network.
-func (ep *endpoint) dialer(r *Replacement) Dial {
+// dialer connects to some ports of the endpoint, from the replacement's proxy on its network.
+func (ep *endpoint) dialer(r *Replacement, ports *atomic.Pointer[wire.Ports]) Dial {
 	from := r.proxies[slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.ID == ep.network.ID })]
 	return func(ctx context.Context, network string, port uint16) (net.Conn, error) {
+		taken := ports.Load().TCP
+		if network == "udp" {
+			taken = ports.Load().UDP
+		}
+		if taken != nil && !slices.Contains(taken, port) {
+			return nil, syscall.ECONNREFUSED
+		}
 		return from.stack.DialContext(ctx, network, netip.AddrPortFrom(ep.addr.Addr(), port))
 	}
 }

@@ -18,11 +18,11 @@ func (g *Gateway) ownService(ctx context.Context, term string) (*model.Outline, 
 		return nil, nil, err
 	}
 	o := g.cfg.Swarm.Outline()
-	s := findService(o, term)
+	s, err := findReplaceable(o, term, nil)
 	if s == nil {
-		return nil, nil, notFound(`service %s not found: "ovnd service ls" lists them`, term)
+		return nil, nil, cmp.Or(err, notFound(`service %s not found: "ovnd service ls" lists them`, term))
 	}
-	_, err := g.checkFree(o, s, "")
+	_, err = g.checkFree(o, s, "")
 	return o, s, err
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -144,7 +145,13 @@ func GuestHost(t testing.TB, c *guest.Client, e *guest.Endpoint) *Host {
 // Task announces an endpoint, and returns a host with its address on the switches of some managers. Its
 // packets leave through all of them.
 func (s *Swarm) Task(network, name string, managers ...*Manager) *Host {
-	n, addr := s.Network(network), s.Announce(network, directory.Endpoint{Name: name})
+	return s.TaskOf(model.ServiceOutline{}, network, name, managers...)
+}
+
+// TaskOf is like Task, for a task of a service.
+func (s *Swarm) TaskOf(service model.ServiceOutline, network, name string, managers ...*Manager) *Host {
+	n := s.Network(network)
+	addr := s.Announce(network, directory.Endpoint{Name: name, ServiceID: service.ID, ServiceName: service.Name})
 	ports := make([]atomic.Pointer[dataplane.StackPort], len(managers)) // the host may answer while they are added
 	h := newHost(s.t, userstack.Config{Addr: addr, MTU: MTU, Send: func(frames [][]byte) {
 		for i := range ports {

@@ -100,6 +100,14 @@ type Detach struct {
 type Replace struct {
 	Service  string `json:"service"` // name
 	Endpoint string `json:"endpoint,omitempty"`
+	// Ports are those that lead to the endpoint. The same request with other ports changes them.
+	Ports
+}
+
+// Ports are ports by protocol. A list that is nil has all ports, and an empty one none.
+type Ports struct {
+	TCP []uint16 `json:"tcp,omitzero"`
+	UDP []uint16 `json:"udp,omitzero"`
 }
 
 // Target describes a service whose place a guest may take.
@@ -108,6 +116,8 @@ type Target struct {
 	Networks []string `json:"networks"` // names; those of the invitation only
 	Env      []string `json:"env,omitempty"`
 	Warning  string   `json:"warning,omitempty"`
+	// Partial means that the tasks keep the ports that the endpoint does not serve.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // Goodbye releases all addresses. It is answered, and then the connection ends.

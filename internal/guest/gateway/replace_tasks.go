@@ -1,0 +1,102 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
+)
+
+// This file has the connections that still reach the tasks of a replaced service.
+
+// maxTaskTries is the number of tasks to dial for one connection.
+const maxTaskTries = 8
+
+// orTasks returns the dial for the clients of one proxy: to the program, and to the service's tasks if
+// the program refuses the port. It uses the tasks' addresses on the client's own network.
+func (p *proxy) orTasks(program Dial, store *directory.Store) Dial {
+	return func(ctx context.Context, network string, port uint16) (net.Conn, error) {
+		conn, err := program(ctx, network, port)
+		if !errors.Is(err, syscall.ECONNREFUSED) {
+			return conn, err
+		}
+		tasks := replacedTasks(store.Load(p.network.ID), p.record.ServiceID)
+		if len(tasks) == 0 {
+			return nil, err
+		}
+		first := int(p.turn.Add(1) % uint64(len(tasks)))
+		ways := make([]eyeballs.Way[net.Conn], min(len(tasks), maxTaskTries))
+		for i := range ways {
+			to := netip.AddrPortFrom(tasks[(first+i)%len(tasks)].Addr, port)
+			ways[i] = func(ctx context.Context) (net.Conn, error) { return p.stack.DialContext(ctx, network, to) }
+		}
+		return eyeballs.First(ctx, ways...)
+	}
+}
+
+// replacedTasks returns the tasks that would get a service's new connections without a replacement.
+func replacedTasks(snap *directory.Snapshot, serviceID string) []*directory.Endpoint {
+	if snap == nil || snap.Services.At(serviceID) == nil {
+		return nil
+	}
+	s := snap.Services.At(serviceID)
+	return slices.DeleteFunc(slices.Concat(s.Backends, s.Draining), func(ep *directory.Endpoint) bool { return ep.Replaces || ep.Disabled })
+}
+
+// caveats says which connections pass the program by, or returns "".
+func (r *Replacement) caveats() string {
+	var texts []string
+	if slices.ContainsFunc(r.proxies, func(p *proxy) bool {
+		return hasOldNodes(r.g.cfg.Store.Load(p.network.ID), r.g.cfg.Networks.Switch().VTEP())
+	}) {
+		texts = append(texts, "Docker's nodes and those with an older version of ovnd share their connections between this program and the tasks")
+	}
+	if len(r.service.HostPorts) > 0 {
+		texts = append(texts, "ports that are published in host mode still lead to the tasks")
+	}
+	if slices.ContainsFunc(r.proxies, func(p *proxy) bool { return !p.record.VIP.IsValid() }) {
+		texts = append(texts, "the service has endpoint mode dnsrr, so clients that keep the tasks' addresses, as nginx does, still reach the tasks: reload them now and afterwards")
+	}
+	if traefikUsesTasks(&r.service) {
+		texts = append(texts, "Traefik takes the tasks' addresses from the API and still reaches the tasks: add the service label traefik.swarm.lbswarm=true (Traefik 2: traefik.docker.lbswarm=true)")
+	}
+	return strings.Join(texts, "; ")
+}
+
+// traefikUsesTasks reports whether a service has labels for Traefik, and none that makes it use the VIP.
+func traefikUsesTasks(s *model.ServiceOutline) (uses bool) {
+	for name, value := range s.Labels {
+		name = strings.ToLower(name)
+		on, _ := strconv.ParseBool(value) // anything else is false
+		if name == "traefik.enable" && !on || on && (name == "traefik.swarm.lbswarm" || name == "traefik.docker.lbswarm") {
+			return false
+		}
+		uses = uses || strings.HasPrefix(name, "traefik.")
+	}
+	return uses
+}
+
+// hasOldNodes reports whether a node on a network ignores [directory.Endpoint.Replaces].
+func hasOldNodes(snap *directory.Snapshot, self netip.Addr) bool {
+	if snap == nil {
+		return false
+	}
+	able := map[netip.Addr]bool{self: true}
+	for _, id := range snap.Identities {
+		able[id.VTEP] = able[id.VTEP] || id.Features.Has(directory.FeatureReplace)
+	}
+	for vtep := range snap.Peers {
+		if !able[vtep] {
+			return true
+		}
+	}
+	return false
+}
