@@ -14,6 +14,15 @@ type ProxyRequest struct {
 	Listen string `json:"Listen"`
 	// AllUsers accepts clients without credentials, whichever user they belong to.
 	AllUsers bool `json:"AllUsers,omitempty"`
+	// Upstream leads to destinations outside of the networks. Nil: the node's own environment counts.
+	Upstream *UpstreamProxy `json:"Upstream,omitempty"`
+}
+
+// An UpstreamProxy has the values of HTTP_PROXY, HTTPS_PROXY and NO_PROXY.
+type UpstreamProxy struct {
+	HTTP    string `json:"HTTP,omitempty"`
+	HTTPS   string `json:"HTTPS,omitempty"`
+	NoProxy string `json:"NoProxy,omitempty"`
 }
 
 // ForwardRequest is the body of POST /ovnd/forward. Until the request ends, TCP
@@ -44,6 +53,18 @@ type ExposeRequest struct {
 	Target netip.AddrPort `json:"Target"`
 	// Replace makes the program take the place of the service Name.
 	Replace bool `json:"Replace,omitempty"`
+	// Localhost means that the program may listen on Target's port of ::1 instead.
+	Localhost bool `json:"Localhost,omitempty"`
+	// More are further ports of the same endpoint, at most 63.
+	More []ExposedPort `json:"More,omitempty"`
+}
+
+// An ExposedPort is a further port of an [ExposeRequest], with the same fields as its first.
+type ExposedPort struct {
+	Port      uint16         `json:"Port"`
+	Protocol  string         `json:"Protocol,omitempty"`
+	Target    netip.AddrPort `json:"Target"`
+	Localhost bool           `json:"Localhost,omitempty"`
 }
 
 // ConnectRequest is the body of POST /ovnd/connect. When the connection is
@@ -63,6 +84,8 @@ type ProxySession struct {
 	Networks []string `json:"Networks"`
 	// Address of the endpoint, for expose.
 	Address netip.Addr `json:"Address,omitzero"`
+	// Ports such as "80/tcp" are those of the endpoint, or those that a replaced service declares.
+	Ports []string `json:"Ports,omitempty"`
 	// Env has the environment variables, as NAME=VALUE, that make programs use the
 	// proxy.
 	Env []string `json:"Env,omitempty"`

@@ -71,7 +71,7 @@ func Handshake[C io.Closer](ctx context.Context, addr string, direct func(contex
 	return eyeballs.First(ctx, way(direct), way(func(ctx context.Context) (net.Conn, error) { return Via(ctx, proxy, addr) }))
 }
 
-// Via connects to addr (host:port) via a proxy. The other end must not speak first. After the
+// Via connects to addr (host:port) via a proxy. After the
 // proxy has refused the password, Via returns that error for a while without asking again: many
 // wrong attempts lock an account.
 func Via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
@@ -83,7 +83,8 @@ func Via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
 	return c, err
 }
 
-func via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
+// DialProxy connects to a proxy itself.
+func DialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, proxyTime)
 	defer cancel()
 	var d interface {
@@ -101,6 +102,25 @@ func via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("proxy: %w", err)
 	}
+	return c, nil
+}
+
+// Authorization returns the value of Proxy-Authorization for the user of a proxy's URL; empty for nil.
+func Authorization(user *url.Userinfo) string {
+	if user == nil {
+		return ""
+	}
+	password, _ := user.Password()
+	return "Basic " + base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+password))
+}
+
+func via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, proxyTime)
+	defer cancel()
+	c, err := DialProxy(ctx, proxy)
+	if err != nil {
+		return nil, err
+	}
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	err = request(c, addr, proxy.User)
 	if !stop() && err == nil {
@@ -117,14 +137,12 @@ func via(ctx context.Context, proxy *url.URL, addr string) (net.Conn, error) {
 func request(c net.Conn, addr string, user *url.Userinfo) error {
 	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: addr}, Host: addr, Header: http.Header{}}
 	if user != nil {
-		password, _ := user.Password()
-		req.Header.Set("Proxy-Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user.Username()+":"+password)))
+		req.Header.Set("Proxy-Authorization", Authorization(user))
 	}
 	if err := req.Write(c); err != nil {
 		return err
 	}
-	// Nothing follows the response yet: in TLS the client speaks first.
-	resp, err := http.ReadResponse(bufio.NewReader(c), req)
+	resp, err := http.ReadResponse(bufio.NewReader(byteReader{c}), req)
 	if err != nil {
 		return err
 	}
@@ -136,3 +154,8 @@ func request(c net.Conn, addr string, user *url.Userinfo) error {
 	}
 	return nil
 }
+
+// A byteReader reads one byte at a time, so that the greeting of a server stays in the connection.
+type byteReader struct{ r io.Reader }
+
+func (b byteReader) Read(p []byte) (int, error) { return b.r.Read(p[:min(len(p), 1)]) }

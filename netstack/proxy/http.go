@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -165,7 +164,7 @@ func (s *Server) tunnel(c *client, r *http.Request, dialer Dialer) {
 // forward serves a request in absolute form, and reports whether another may follow. Each has a
 // connection of its own: the next may be for another server, or another user.
 func (s *Server) forward(c *client, req *httpRequest, dialer Dialer) (keep bool) {
-	far, err := dialer.DialContext(req.Context(), "tcp", net.JoinHostPort(req.URL.Hostname(), cmp.Or(req.URL.Port(), "80")))
+	far, err := req.dial(dialer)
 	if err != nil {
 		return s.fail(c, req.Request, err)
 	}

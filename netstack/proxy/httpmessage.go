@@ -83,9 +83,10 @@ func fieldName(line []byte) string {
 
 // An httpRequest is the head of a request. Its body is still in the client's connection.
 type httpRequest struct {
-	*http.Request        // for an absolute URL, without path and query
-	path          string // of an absolute URL, with the query, as sent
-	fields        []byte // as sent
+	*http.Request           // for an absolute URL, without path and query
+	path          string    // of an absolute URL, with the query, as sent
+	fields        []byte    // as sent
+	upstream      *Upstream // nil: the request goes to its server
 }
 
 func readRequestHead(in *bufio.Reader) (*httpRequest, error) {
@@ -126,7 +127,13 @@ func (r *httpRequest) forServer() []byte {
 	case !strings.HasPrefix(target, "/"):
 		target = "/" + target
 	}
+	if r.upstream != nil {
+		target = "http://" + r.URL.Host + r.path
+	}
 	head := fmt.Appendf(nil, "%s %s %s\r\n", r.Method, target, r.Proto)
+	if r.upstream != nil && r.upstream.Authorization != "" {
+		head = fmt.Appendf(head, "Proxy-Authorization: %s\r\n", r.upstream.Authorization)
+	}
 	if !slices.ContainsFunc(slices.Collect(bytes.Lines(r.fields)), func(line []byte) bool { return fieldName(line) == "host" }) {
 		head = fmt.Appendf(head, "Host: %s\r\n", r.Host)
 	}

@@ -48,7 +48,7 @@ func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Conte
 		return func(context.Context) {}, nil
 	}
 	networks := h.cfg.Networks(terms)
-	s, err := h.serveProxy(networks, addr, false)
+	s, err := h.serveProxy(networks, addr, false, nil)
 	if err != nil {
 		return nil, fmt.Errorf("--proxy: %w", err)
 	}

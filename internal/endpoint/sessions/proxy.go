@@ -16,7 +16,7 @@ func (h *Hub) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.Prox
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	s, err := h.serveProxy(networks, req.Listen, req.AllUsers)
+	s, err := h.serveProxy(networks, req.Listen, req.AllUsers, req.Upstream)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
@@ -24,13 +24,13 @@ func (h *Hub) OpenProxy(ctx context.Context, req types.ProxyRequest) (types.Prox
 }
 
 // serveProxy starts a proxy. It closes networks when that ends, or fails to start.
-func (h *Hub) serveProxy(networks Networks, listen string, anybody bool) (*Session, error) {
+func (h *Hub) serveProxy(networks Networks, listen string, anybody bool, upstream *types.UpstreamProxy) (*Session, error) {
 	ln, err := listenLocal(listen)
 	if err != nil {
 		networks.Close()
 		return nil, err
 	}
-	own, warnings := h.dialer(networks), make(notices, maxNotices)
+	own, warnings := chainingDialer{h.dialer(networks), upstream}, make(notices, maxNotices)
 	own.endpoint.Warn = h.warnOnce(warnings)
 	server := proxy.New(proxy.Config{
 		Authenticate: h.Authenticate(own), Own: own, Anybody: anybody, Log: h.cfg.Log,
