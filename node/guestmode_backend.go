@@ -79,22 +79,11 @@ type guestServices struct {
 
 // OpenReplace implements api.ServiceBackend.
 func (s guestServices) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, api.ProxySession, error) {
-	if req.Sandbox == "" {
-		return s.Backend.OpenReplace(ctx, req)
-	}
-	target, err := s.Replaceable(ctx, req.Service)
+	box, err := s.node.sandboxOf(req)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	_, att, err := s.node.replacingSandbox(req.Sandbox, target)
-	if err != nil {
-		return types.ProxySession{}, nil, err
-	}
-	r, err := s.node.networks.Replace(ctx, att.TaskID, req.Service)
-	if err != nil {
-		return types.ProxySession{}, nil, err
-	}
-	return types.ProxySession{Networks: target.Networks, Address: att.Addrs[0].Addr()}, daemon.ReplaceSession(r), nil
+	return s.ReplaceIn(ctx, req, box)
 }
 
 // guestNetworks are the networks of the invitation and the machine's own. It implements

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -116,28 +117,9 @@ func (b serviceBackend) OpenReplace(ctx context.Context, req types.ReplaceReques
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	if req.Sandbox == "" {
-		return b.proxies.OpenReplace(ctx, target.Service, ports)
-	}
-	return b.replaceBySandbox(ctx, req.Sandbox, target)
-}
-
-// replaceBySandbox makes a sandbox take a service's place, until one of them ends.
-func (n *Node) replaceBySandbox(ctx context.Context, id string, target types.ReplaceTarget) (types.ProxySession, api.ProxySession, error) {
-	t, att, err := n.replacingSandbox(id, target)
+	box, err := b.sandboxOf(req)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
-	session, err := n.replace(ctx, target.Service, n.sandboxDial(att))
-	if err != nil {
-		return types.ProxySession{}, nil, err
-	}
-	go func() {
-		select {
-		case <-t.Ended():
-			session.Close()
-		case <-session.Done():
-		}
-	}()
-	return types.ProxySession{Networks: target.Networks}, session, nil
+	return b.proxies.ReplaceByCommand(ctx, sessions.ReplaceConfig{Request: req, Target: target, Ports: ports, Sandbox: box})
 }

@@ -2,46 +2,26 @@ package node
 
 import (
 	"context"
-	"fmt"
-	"net"
-	"net/netip"
 	"slices"
-	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/node/overlay"
-	"github.com/ovnd/ovnd/node/workload"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 )
 
-// replacingSandbox returns a sandbox that is to take a service's place, and its first attachment to
-// one of the service's networks.
-func (n *Node) replacingSandbox(id string, target types.ReplaceTarget) (*workload.Task, cluster.Attachment, error) {
-	t := n.tasks.Task(id)
+// sandboxOf returns the sandbox that is to take a service's place, or nil if the request names none.
+func (n *Node) sandboxOf(req types.ReplaceRequest) (box *sessions.Sandbox, err error) {
+	if req.Sandbox == "" {
+		return box, nil
+	}
+	t := n.tasks.Task(req.Sandbox)
 	if t == nil {
-		return nil, cluster.Attachment{}, cerrdefs.ErrNotFound.WithMessage("no sandbox has the ID " + id)
+		return nil, cerrdefs.ErrNotFound.WithMessage("no sandbox has the ID " + req.Sandbox)
 	}
-	for _, att := range t.Attachments() {
-		if slices.Contains(target.Networks, att.Network.Name) {
-			return t, att, nil
-		}
-	}
-	return nil, cluster.Attachment{}, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
-		"sandbox %s is on no network of service %s: add --network with one of %s", t.Name(), target.Service, strings.Join(target.Networks, ", ")))
-}
-
-// sandboxDial returns a function that connects to the ports of a sandbox's attachment.
-func (n *Node) sandboxDial(att cluster.Attachment) func(ctx context.Context, network string, port uint16) (net.Conn, error) {
-	return func(ctx context.Context, network string, port uint16) (net.Conn, error) {
-		m := n.current()
-		if m == nil {
-			return nil, overlay.ErrLeftSwarm
-		}
-		return m.DialTask(ctx, network, netip.AddrPort{}, att.Network.ID, netip.AddrPortFrom(att.Addrs[0].Addr(), port))
-	}
+	return &sessions.Sandbox{Listeners: t.Listeners, Dial: t.DialInside, Ended: t.Ended()}, nil
 }
 
 // leaser implements overlay.Leaser.

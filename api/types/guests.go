@@ -156,13 +156,18 @@ type ReplaceTarget struct {
 }
 
 // ReplaceRequest is the body of POST /ovnd/replace. Until the request ends, a service's name, VIPs and
-// published ports lead to a program of this machine, at the ports that clients ask for. It is answered
-// like a [ProxyRequest].
+// published ports lead to a program of this machine, at the ports that clients ask for. The tasks keep the
+// ports that the program does not serve. It is answered like a [ProxyRequest].
 type ReplaceRequest struct {
 	Service string `json:"Service"`
 	// Sandbox is the ID of the sandbox in which the program runs, from an [AttachResponse]. Empty: the
-	// program listens on 127.0.0.1.
+	// program listens on 127.0.0.1 or ::1.
 	Sandbox string `json:"Sandbox,omitempty"`
+	// Reporter is a loopback address at which `ovnd run` answers each connection with the sockets of its
+	// command. Without a sandbox only these are reached; without either, those of any program.
+	Reporter netip.AddrPort `json:"Reporter,omitzero"`
+	// Ports such as "80/tcp,53/udp" count as ports that the service declares.
+	Ports string `json:"Ports,omitempty"`
 }
 
 // A Replacement says who has taken a service's place. GET /ovnd/replacements lists them on a manager.

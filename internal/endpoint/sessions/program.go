@@ -1,8 +1,8 @@
 package sessions
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"maps"
@@ -11,15 +11,23 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
-
-	"github.com/ovnd/ovnd/api/types"
 )
 
-// A Program is a program of this machine that serves some ports on a network. All other ports are closed.
+// maxRemembered limits the notices that a program remembers so as not to repeat them.
+const maxRemembered = 256
+
+// A Program is a program of this machine that serves some ports on a network. Its other ports are closed,
+// or in a service's place stay with the tasks.
 type Program struct {
 	notices
-	targets map[networkPort]netip.AddrPort
+	targets  map[networkPort]localAddr // nil: it is a command
+	command  *command
+	replaces bool
+
+	mu      sync.Mutex
+	refused map[networkPort]string // the last notice about each port that has refused its last client
 }
 
 // A networkPort is a port that clients on the network ask for.
@@ -30,67 +38,111 @@ type networkPort struct {
 
 func (p networkPort) String() string { return strconv.Itoa(int(p.number)) + "/" + p.protocol }
 
-// exposedProgram checks a request and returns its program.
-func exposedProgram(req types.ExposeRequest) (*Program, error) {
-	protocol := cmp.Or(req.Protocol, "tcp")
-	switch {
-	case protocol != "tcp" && protocol != "udp":
-		return nil, invalid("invalid protocol %q: tcp and udp can be exposed", req.Protocol)
-	case req.Port == 0 || req.Target.Port() == 0 || !req.Target.IsValid():
-		return nil, invalid("want a port on the network, and an address and port of this machine")
-	case len(req.Networks) > 1:
-		return nil, invalid("a program is exposed on one network: give --network once")
-	}
-	targets := map[networkPort]netip.AddrPort{{protocol, req.Port}: req.Target}
-	return &Program{notices: make(notices, maxNotices), targets: targets}, nil
-}
-
-// loopbackProgram returns the program that listens on 127.0.0.1 at a service's declared ports, such as
-// "80/tcp". The machine's other ports stay out of the network's reach.
-func loopbackProgram(service string, ports []string) (*Program, error) {
-	p := &Program{notices: make(notices, maxNotices), targets: make(map[networkPort]netip.AddrPort)}
-	for _, text := range ports {
+// parsePorts returns the TCP and UDP ports among texts such as "80/tcp".
+func parsePorts(texts []string) (ports []networkPort) {
+	for _, text := range texts {
 		number, protocol, _ := strings.Cut(text, "/")
 		port, err := strconv.ParseUint(number, 10, 16)
 		if err == nil && (protocol == "tcp" || protocol == "udp") {
-			p.targets[networkPort{protocol, uint16(port)}] = netip.AddrPortFrom(loopback, uint16(port))
+			ports = append(ports, networkPort{protocol, uint16(port)})
 		}
 	}
-	if len(p.targets) == 0 {
-		return nil, invalid("service %s declares no port, and ovnd does not open all ports of this machine to it: "+
-			"name the port with \"ovnd expose --replace %[1]s:PORT LOCAL_PORT\"", service)
-	}
-	return p, nil
+	return ports
 }
 
-// Target returns the address that serves a port on the network. protocol is "tcp" or "udp".
-func (p *Program) Target(protocol string, port uint16) (to netip.AddrPort, ok bool) {
-	to, ok = p.targets[networkPort{protocol, port}]
-	return to, ok
+func newProgram(replaces bool) *Program {
+	return &Program{notices: make(notices, maxNotices), replaces: replaces, refused: make(map[networkPort]string)}
 }
 
-// Dial connects to the program for a client that has asked for port. It reports failures as notices.
+// errNotServed refuses a port of which the user knows that it does not lead to the program.
+var errNotServed = errors.New("the program does not serve the port")
+
+// Dial connects to the program for a client that has asked for port. protocol is "tcp" or "udp". The
+// error wraps [syscall.ECONNREFUSED], and its cause becomes a notice.
 func (p *Program) Dial(ctx context.Context, protocol string, port uint16) (net.Conn, error) {
-	to, ok := p.Target(protocol, port)
-	if !ok {
-		p.Notify(fmt.Sprintf("a client was refused: it asked for port %s, and only %s is open", networkPort{protocol, port}, p.ports()))
-		return nil, syscall.ECONNREFUSED
+	asked := networkPort{protocol, port}
+	conn, err := p.dial(ctx, asked)
+	switch {
+	case err == nil:
+		p.setRefused(asked, "")
+		return conn, nil
+	case errors.Is(err, errNotServed):
+	case p.replaces:
+		p.setRefused(asked, fmt.Sprintf("port %s stays with the tasks for now: %v", asked, err))
+	default:
+		p.Notify(fmt.Sprintf("a client of port %s was refused: %v", asked, err))
 	}
-	conn, err := new(net.Dialer).DialContext(ctx, protocol, to.String())
-	if err != nil {
-		p.Notify(fmt.Sprintf("a client was refused: %v: does the program listen on %s?", err, to))
-	}
-	return conn, err
+	return nil, fmt.Errorf("%w: %w", syscall.ECONNREFUSED, err)
 }
 
-func (p *Program) ports() string { return list(maps.Keys(p.targets)) }
+func (p *Program) dial(ctx context.Context, port networkPort) (net.Conn, error) {
+	t, ok := p.targets[port]
+	switch {
+	case p.command != nil:
+		return p.command.dial(ctx, port)
+	case ok:
+		return t.dial(ctx, port.protocol)
+	case p.replaces:
+		return nil, errNotServed
+	}
+	return nil, fmt.Errorf("only %s is open", strings.Join(p.portNames(), ", "))
+}
 
-// list returns the values sorted, without duplicates, and separated by commas.
-func list[T fmt.Stringer](values iter.Seq[T]) string {
-	var texts []string
+// setRefused tells the user when a port's clients begin to go to the tasks, and with an empty notice when
+// they return.
+func (p *Program) setRefused(port networkPort, notice string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case p.refused[port] == notice:
+	case notice == "":
+		delete(p.refused, port)
+		p.Notify(fmt.Sprintf("port %s leads to this machine now", port))
+	default:
+		if len(p.refused) >= maxRemembered {
+			clear(p.refused)
+		}
+		p.refused[port] = notice
+		p.Notify(notice)
+	}
+}
+
+// Target returns the address that serves a port of an exposed program now. It does not block.
+func (p *Program) Target(protocol string, port uint16) (to netip.AddrPort, ok bool) {
+	t, ok := p.targets[networkPort{protocol, port}]
+	return t.bound(protocol), ok
+}
+
+// Ports returns the ports that Dial may accept. tcp is nil if that can be any. changed gets a value when
+// they have changed.
+func (p *Program) Ports() (tcp, udp []uint16, changed <-chan struct{}) {
+	if p.command != nil {
+		return nil, p.command.udpPorts(), p.command.changed
+	}
+	tcp, udp = []uint16{}, []uint16{}
+	for port := range p.targets {
+		if port.protocol == "udp" {
+			udp = append(udp, port.number)
+		} else {
+			tcp = append(tcp, port.number)
+		}
+	}
+	return tcp, udp, nil
+}
+
+// portNames returns the ports that the user or the service has named.
+func (p *Program) portNames() []string {
+	if p.command != nil {
+		return sortedTexts(slices.Values(p.command.declared))
+	}
+	return sortedTexts(maps.Keys(p.targets))
+}
+
+// sortedTexts returns the values sorted, and without duplicates.
+func sortedTexts[T fmt.Stringer](values iter.Seq[T]) (texts []string) {
 	for v := range values {
 		texts = append(texts, v.String())
 	}
 	slices.Sort(texts)
-	return strings.Join(slices.Compact(texts), ", ")
+	return slices.Compact(texts)
 }

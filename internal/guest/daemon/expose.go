@@ -22,13 +22,17 @@ func (b *Backend) Replaceable(ctx context.Context, service string) (types.Replac
 	return types.ReplaceTarget{Service: r.Service, Networks: nonNil(r.Networks), Env: nonNil(r.Env)}, err
 }
 
-// OpenReplace implements [apicore.ServiceBackend] for a program on 127.0.0.1. Only the ports that the
-// service declares lead there.
+// OpenReplace implements [apicore.ServiceBackend] for an ordinary process.
 func (b *Backend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (types.ProxySession, apicore.ProxySession, error) {
 	if req.Sandbox != "" {
-		return types.ProxySession{}, nil, cerrdefs.ErrInvalidArgument.WithMessage("this guest has no sandboxes: let the program listen on 127.0.0.1")
+		return types.ProxySession{}, nil, cerrdefs.ErrInvalidArgument.WithMessage("this guest has no sandboxes: let the program listen on localhost")
 	}
-	target, err := b.client.Replaceable(ctx, req.Service)
+	return b.ReplaceIn(ctx, req, nil)
+}
+
+// ReplaceIn is like OpenReplace for a command in box, which may be nil.
+func (b *Backend) ReplaceIn(ctx context.Context, req types.ReplaceRequest, box *sessions.Sandbox) (types.ProxySession, apicore.ProxySession, error) {
+	target, err := b.Replaceable(ctx, req.Service)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
@@ -37,7 +41,7 @@ func (b *Backend) OpenReplace(ctx context.Context, req types.ReplaceRequest) (ty
 	if i := slices.IndexFunc(services, func(s types.ReachableService) bool { return s.Name == target.Service }); i >= 0 {
 		ports = services[i].Ports
 	}
-	return b.ReplaceByLoopback(ctx, target.Service, ports)
+	return b.Replace(ctx, sessions.ReplaceConfig{Request: req, Target: target, Ports: ports, Sandbox: box})
 }
 
 // expose gives a program an address of its own, with a name or in a service's place.
@@ -60,7 +64,8 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 	}
 	var r *guest.Replacement
 	if cfg.Replace {
-		r, err = port.Replace(ctx, cfg.Name, wire.Ports{})
+		tcp, udp, _ := cfg.Program.Ports()
+		r, err = port.Replace(ctx, cfg.Name, wire.Ports{TCP: tcp, UDP: udp})
 		if err != nil {
 			return sessions.Exposure{}, cmp.Or(e.Close(), err)
 		}
@@ -68,7 +73,7 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 			cfg.Program.Notify("warning: " + r.Warning())
 		}
 	}
-	serve := func(ctx context.Context) error { return serveExposed(ctx, e, r) }
+	serve := func(ctx context.Context) error { return serveExposed(ctx, e, r, cfg.Program) }
 	return sessions.Exposure{Addr: port.Addr().Addr(), Networks: []string{snap.Name}, Active: e.Active, Serve: serve}, nil
 }
 
@@ -76,50 +81,45 @@ func (b *Backend) exposedNetwork(ctx context.Context, cfg sessions.ExposeConfig)
 	if !cfg.Replace || cfg.Network != "" {
 		return b.client.Network(ctx, cfg.Network)
 	}
-	all, err := b.networks(nil).Snapshots(ctx)
+	target, err := b.client.Replaceable(ctx, cfg.Name)
 	if err != nil {
 		return nil, err
 	}
-	// If none has the service, the manager's refusal says why.
-	i := slices.IndexFunc(all, func(snap *directory.Snapshot) bool {
-		return slices.ContainsFunc(b.client.Services(snap.ID), func(s guest.Service) bool {
-			return s.Name == cfg.Name || slices.Contains(s.Aliases, cfg.Name)
-		})
-	})
-	return all[max(i, 0)], nil
+	if len(target.Networks) > 0 {
+		cfg.Network = target.Networks[0]
+	}
+	return b.client.Network(ctx, cfg.Network)
 }
 
 // serveExposed waits for the end of ctx, the address or the replacement, and closes both. r may be nil.
-func serveExposed(ctx context.Context, e *endpoint.Exposed, r *guest.Replacement) (err error) {
-	var restored <-chan struct{}
-	if r != nil {
-		restored = r.Done()
+func serveExposed(ctx context.Context, e *endpoint.Exposed, r *guest.Replacement, program *sessions.Program) error {
+	if r == nil {
+		select {
+		case <-e.Done():
+		case <-ctx.Done():
+		}
+		return e.Close()
 	}
-	select {
-	case <-restored:
-		err = r.Err()
-	case <-e.Done():
-	case <-ctx.Done():
-	}
-	if r != nil {
-		r.Close()
-	}
+	err := followPorts(ctx, r, program, e.Done())
+	r.Close()
 	return cmp.Or(e.Close(), err)
 }
 
-// ReplaceSession returns a replacement as a session of the API. Its warning is the first notice.
-func ReplaceSession(r *guest.Replacement) apicore.ProxySession {
-	s := replaceSession{r, make(chan string, 1)}
-	if warning := r.Warning(); warning != "" {
-		s.notices <- "warning: " + warning
+// followPorts tells the manager when a program's ports change. It returns the replacement's error, or nil
+// after ctx or lost.
+func followPorts(ctx context.Context, r *guest.Replacement, program *sessions.Program, lost <-chan struct{}) error {
+	_, _, changed := program.Ports()
+	for {
+		select {
+		case <-changed:
+			tcp, udp, _ := program.Ports()
+			r.SetPorts(ctx, wire.Ports{TCP: tcp, UDP: udp})
+		case <-r.Done():
+			return r.Err()
+		case <-lost:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
 	}
-	return s
 }
-
-type replaceSession struct {
-	*guest.Replacement
-	notices chan string
-}
-
-// Notices implements [apicore.ProxySession].
-func (s replaceSession) Notices() <-chan string { return s.notices }

@@ -1,0 +1,30 @@
+package sessions
+
+import (
+	"errors"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+)
+
+// isBound reports whether a program listens on an address. It tries to bind the address, and so cannot tell
+// for a port that needs privileges.
+func isBound(protocol string, at netip.AddrPort) bool {
+	family, kind := unix.AF_INET6, unix.SOCK_DGRAM
+	var addr unix.Sockaddr = &unix.SockaddrInet6{Addr: at.Addr().As16(), Port: int(at.Port())}
+	if at.Addr().Is4() {
+		family, addr = unix.AF_INET, &unix.SockaddrInet4{Addr: at.Addr().As4(), Port: int(at.Port())}
+	}
+	if protocol == "tcp" {
+		kind = unix.SOCK_STREAM
+	}
+	fd, err := unix.Socket(family, kind|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = unix.Close(fd) }()
+	if protocol == "tcp" { // so that only a listener is in the way, and this socket is in no server's
+		_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1)
+	}
+	return errors.Is(unix.Bind(fd, addr), unix.EADDRINUSE)
+}
