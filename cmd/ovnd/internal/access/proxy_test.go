@@ -46,7 +46,7 @@ func TestParseExpose(t *testing.T) {
 		{".:80", "3000", ""},
 	} {
 		var req types.ExposeRequest
-		err := parseExpose(&req, tc.name, tc.local)
+		_, err := parseExpose(&req, []string{tc.name, tc.local})
 		got := ""
 		if err == nil {
 			got = fmt.Sprintf("%s %d %s %s", req.Name, req.Port, req.Protocol, req.Target)

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
@@ -51,15 +53,19 @@ its proxies may be out of reach: -e HTTP_PROXY passes one on.
 
 A guest uses all its networks unless --network is given. On macOS, on Windows
 and on a guest without TUN devices the command is an ordinary process that gets
-the variables of a proxy, as from "ovnd env".
+the variables of a proxy, as from "ovnd env". That one reaches the internet via
+the shell's own proxy, if there is one.
 
 With --replace the service's name, VIP and published ports lead to the command
-until it ends. The command gets the service's environment variables, not its
-secrets, and has to listen on the service's ports.`,
+until it ends, at the ports on which it listens. The tasks keep the other ports.
+If the command listens on localhost only, the service has to declare the port, or
+--replace has to name it. The command gets the service's environment variables,
+except those that could run code on this machine, and not its secrets.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server
-  ovnd run --replace web -- npm run dev`,
+  ovnd run --replace web -- npm run dev
+  ovnd run --replace api:8000 -- python manage.py runserver`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			code, err := f.run(cmd.Context(), c, args)
@@ -86,7 +92,7 @@ secrets, and has to listen on the service's ports.`,
 	flags.StringSliceVar(&f.envFiles, "env-file", nil, "Read in a file of environment variables")
 	flags.StringVarP(&f.hostname, "hostname", "h", "", "Host name")
 	flags.StringVarP(&f.workdir, "workdir", "w", "", "Working directory")
-	flags.StringVar(&f.replace, "replace", "", "Take the place of this service, on its networks")
+	flags.StringVar(&f.replace, "replace", "", "Take the place of a service, on its networks: SERVICE[:PORT[/udp],...]")
 	_ = cmd.RegisterFlagCompletionFunc("replace", c.CompleteServices)
 	addDockerSwitches(flags)
 	return cmd
@@ -106,9 +112,10 @@ func (f *runFlags) addNetworkFlags(c *cli.CLI, cmd *cobra.Command, nameUsage str
 // A runJob is a command with its networks and environment.
 type runJob struct {
 	args       []string
-	attach     types.AttachRequest // without networks if the user has named none
-	serviceEnv []string            // of the replaced service
-	env        []string            // of the flags
+	attach     types.AttachRequest  // without networks if the user has named none
+	replace    types.ReplaceRequest // without a service if none is replaced
+	serviceEnv []string             // of the replaced service
+	env        []string             // of the flags
 }
 
 // run runs args on the networks. It returns the command's exit code or, with an error, Docker's
@@ -131,18 +138,50 @@ func (f *runFlags) run(ctx context.Context, c *cli.CLI, args []string) (code int
 	}
 	defer api.Close()
 	if f.replace != "" {
-		service, err := api.Replaceable(ctx, f.replace)
-		if err == nil && len(job.attach.Networks) == 0 {
-			err = f.connect(&job.attach, service.Networks)
-		}
-		if err != nil {
+		if err := f.lookUpService(ctx, c, api, job); err != nil {
 			return cli.ExitOwnFailure, err
 		}
-		f.replace = service.Service
-		job.attach.Replace = service.Service
-		job.serviceEnv = portableEnv(c, service.Env)
 	}
 	return f.start(ctx, c, api, job)
+}
+
+// lookUpService adds the service of --replace to a job, with its networks and variables.
+func (f *runFlags) lookUpService(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (err error) {
+	if job.replace, err = parseReplace(f.replace); err != nil {
+		return err
+	}
+	service, err := api.Replaceable(ctx, job.replace.Service)
+	if err != nil {
+		return err
+	}
+	job.replace.Service, job.attach.Replace = service.Service, service.Service
+	var left []string
+	job.serviceEnv, left = harmlessEnv(service.Env)
+	if len(left) > 0 {
+		fmt.Fprintf(c.Err, "ovnd: leaving out the service's %q: such variables choose the code, files or proxies of this machine's programs. -e NAME=VALUE sets one.\n", left)
+	}
+	if len(job.attach.Networks) > 0 {
+		return nil
+	}
+	return f.connect(&job.attach, service.Networks)
+}
+
+// parseReplace reads SERVICE[:PORT[/PROTOCOL],...].
+func parseReplace(text string) (req types.ReplaceRequest, err error) {
+	service, ports, hasPorts := strings.Cut(text, ":")
+	req.Service = service
+	if !hasPorts {
+		return req, nil
+	}
+	for port := range strings.SplitSeq(ports, ",") {
+		number, protocol := splitProtocol(port)
+		protocol = cmp.Or(protocol, "tcp")
+		if _, err := cli.ParsePort(number); err != nil || protocol != "tcp" && protocol != "udp" {
+			return req, fmt.Errorf("--replace %s: want SERVICE, or SERVICE:PORT with /udp behind it for UDP", text)
+		}
+		req.Ports = strings.TrimPrefix(req.Ports+","+number+"/"+protocol, ",")
+	}
+	return req, nil
 }
 
 var errNoNetwork = errors.New("a command needs a network: give --network NAME (\"ovnd network ls\" lists them)")

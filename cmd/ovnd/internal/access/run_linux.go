@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -60,7 +59,8 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 		}
 	}()
 	if f.replace != "" {
-		stop, err := replaceService(ctx, c, api, types.ReplaceRequest{Service: f.replace, Sandbox: spec.ID})
+		job.replace.Sandbox = spec.ID
+		stop, err := replaceService(ctx, c, api, job.replace)
 		if err != nil {
 			return cli.ExitOwnFailure, err
 		}
