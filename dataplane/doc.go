@@ -10,9 +10,9 @@
 //
 // # Packet paths
 //
-//	outbound (out.go):  sandbox → TUN → checks → NAT → route → encapsulate → batch → seal → underlay
-//	                                                    └──→ TUN of a local port
-//	inbound (in.go):    underlay → open → checks → join → TUN → sandbox
+//	outbound (out.go):  sandbox → TUN → checks → NAT → rules → route → encapsulate → batch → seal → underlay
+//	                                                            └──→ TUN of a local port
+//	inbound (in.go):    underlay → open → checks → join → rules → TUN → sandbox
 //	stacks:             stack → Inject → checks → …        … → Deliver → stack
 //
 // A worker is a goroutine that forwards in both directions (worker.go). It waits

@@ -102,6 +102,13 @@ const (
 	// DropNoRelay: for a node behind NAT, to which there is no path yet: no relay took the
 	// packet.
 	DropNoRelay
+	// DropDenied: the rules of a service or an invitation forbid it.
+	DropDenied
+	// DropUnknownSource: for a service with rules, from an address whose owner the managers
+	// have not named in time.
+	DropUnknownSource
+	// DropFlowsFull: a port with rules has too many flows, and most of them are this source's.
+	DropFlowsFull
 
 	numDrops
 )
@@ -113,6 +120,7 @@ var dropNames = [numDrops]string{
 	"vlan", "ethertype", "wrong_mac", "stolen_source", "foreign_source", "split_horizon", "ecn", "queue",
 	"foreign_vip", "no_hub", "stack_loop", "stack_full", "clear_text", "unknown_session", "bad_sealed", "replayed",
 	"foreign_node", "unclaimed_source", "no_session", "handshake", "vip_full", "no_relay",
+	"denied", "unknown_source", "flows_full",
 }
 
 // String returns the name that [Stats] and `ovnd status` use.

@@ -20,8 +20,8 @@ Functions stand in the order in which a packet passes them:
     hands its own to [StackPort.Inject].
  2. forward parses one and checks source, destination and size.
  3. translate applies NAT to flows to service VIPs (package vip).
- 4. route picks the next hop: a port of this node, a VTEP of a plain network or a
-    node of an encrypted one.
+ 4. route applies the rules of ports (firewall.go). nextHop picks a port of this node,
+    a VTEP of a plain network or a node of an encrypted one.
  5. addPlain (plain.go) and addSealed (sealed.go) write the outer headers.
  6. out_send.go collects wire packets into batches, seals them and sends each batch
     with one system call.
@@ -212,8 +212,15 @@ func (f *forwarder) translate(p *packet) {
 	f.route(p)
 }
 
-// route passes a packet to the next hop of its destination.
+// route passes a packet on, if the rules permit it.
 func (f *forwarder) route(p *packet) {
+	if f.permits(p) {
+		f.nextHop(p)
+	}
+}
+
+// nextHop passes a packet to the next hop of its destination.
+func (f *forwarder) nextHop(p *packet) {
 	switch {
 	case p.net.star && p.port != p.net.hub:
 		f.sendToHub(p)

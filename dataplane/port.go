@@ -38,11 +38,12 @@ type Port struct {
 	cfg     PortConfig
 	slot    int
 	queues  []*tun.Queue
-	stack   *stackEnd    // nil for a device
-	flows   *vip.Table   // NAT of flows to VIPs; nil for a stack
-	alias   *vip.Alias   // nil without PortConfig.Alias
-	writers []portWriter // by shard
-	traffic []traffic    // by shard
+	stack   *stackEnd             // nil for a device
+	flows   *vip.Table            // NAT of flows to VIPs; nil for a stack
+	alias   *vip.Alias            // nil without PortConfig.Alias
+	guard   atomic.Pointer[guard] // nil: it has no rules
+	writers []portWriter          // by shard
+	traffic []traffic             // by shard
 	drops   [numDrops]atomic.Uint64
 	account *account
 
@@ -135,6 +136,7 @@ func (s *Switch) insertLocked(p *Port) {
 		}
 		p.writers = append(p.writers, writer)
 	}
+	s.guardNewPortLocked(p)
 }
 
 // receiver returns the forwarder of the goroutine with a shard, if it receives datagrams of other
@@ -172,6 +174,7 @@ func (s *Switch) removeLocked(p *Port) {
 	s.publishLocked(p.cfg.NetworkID)
 	s.waitForReaders()
 	p.closeFlows()
+	p.dropHeld(p.guard.Load())
 	s.closeAccountLocked(p.cfg.NetworkID)
 }
 
@@ -214,6 +217,9 @@ func (p *Port) has(a netip.Addr) bool { return slices.Contains(p.cfg.Addrs, a) }
 
 // WriteSuper implements [pkt.Writer].
 func (w *portWriter) WriteSuper(pieces []unix.Iovec, packets, size int) {
+	if !w.admits(packets, pieces...) {
+		return
+	}
 	if w.queue == nil {
 		if len(pieces) > 1 || !w.forwardRewritten(unsafeBytes(&pieces[0]), packets, size) {
 			w.write(joinPieces(w.scratch, pieces), packets, size)
@@ -279,9 +285,16 @@ func (w *portWriter) count(err error, packets, size int) {
 	w.drops[why].Add(uint64(packets))
 }
 
-// writeDrop returns the drop reason for an error of a write to a device.
+// writeDrop returns the drop reason for an error of a write to a port.
 func writeDrop(err error) Drop {
-	if errors.Is(err, unix.EIO) || errors.Is(err, unix.EBADFD) {
+	switch {
+	case errors.Is(err, errDenied):
+		return DropDenied
+	case errors.Is(err, errUnknownSource):
+		return DropUnknownSource
+	case errors.Is(err, errFlowsFull):
+		return DropFlowsFull
+	case errors.Is(err, unix.EIO), errors.Is(err, unix.EBADFD):
 		return DropPortDown
 	}
 	return DropPortWrite

@@ -179,5 +179,7 @@ func (r *retrier) deliverClaimed(n *network, f *sessionFrame) {
 		n.ledgers[r.shard].drop(v.why, 1)
 		return
 	}
-	v.port.writers[r.shard].write(f.frame, 1, len(ip.Packet))
+	if w := &v.port.writers[r.shard]; w.admits(1, pkt.Piece(f.frame)) {
+		w.write(f.frame, 1, len(ip.Packet))
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -90,6 +91,7 @@ type Switch struct {
 	workers   []*worker
 	retrier   *retrier
 	vips      *vipRunner
+	guards    *guardRunner
 	injectors []*injector
 	sessions  *crypto.Engine // nil: no encrypted networks
 	control   *control
@@ -110,6 +112,7 @@ type Switch struct {
 	mu          sync.Mutex // one writer at a time; guards the following fields
 	nets        map[string]*directory.Snapshot
 	ports       []*Port // by slot, nil where free
+	rules       map[portAddr]firewall.Rules
 	accounts    map[string]*account
 	plainPeers  map[netip.Addr]*plainPeer
 	sealedPeers map[*crypto.Peer]*sealedPeer
@@ -125,15 +128,16 @@ func New(cfg Config) (*Switch, error) {
 		return nil, fmt.Errorf("data plane: %w", err)
 	}
 	// Each goroutine that forwards has its own counters (a shard): workers, the
-	// retrier, the injectors, the datagrams from relays, the vipRunner and the control
-	// messages.
+	// retrier, the injectors, the guardRunner, the datagrams from relays, the vipRunner and
+	// the control messages.
 	injectors := max(cfg.Workers, minInjectors)
-	shards := cfg.Workers + 1 + injectors + 3
+	shards := cfg.Workers + 1 + injectors + 4
 	s := &Switch{
 		cfg: cfg, log: cfg.Log, local: under.Local(), vtep: cfg.VTEP, under: under,
 		epochs:      make([]epoch, shards),
 		strays:      make([]ledger, shards),
 		nets:        make(map[string]*directory.Snapshot),
+		rules:       make(map[portAddr]firewall.Rules),
 		accounts:    make(map[string]*account),
 		plainPeers:  make(map[netip.Addr]*plainPeer),
 		sessions:    cfg.Sessions,
@@ -157,6 +161,7 @@ func New(cfg Config) (*Switch, error) {
 	for i := range injectors {
 		s.injectors = append(s.injectors, newInjector(s, cfg.Workers+1+i))
 	}
+	s.guards = newGuardRunner(s, shards-4)
 	s.relays = newRelayReceiver(s, shards-3)
 	s.vips = newVIPRunner(s, shards-2)
 	return s, nil
@@ -186,6 +191,7 @@ func (s *Switch) Run(ctx context.Context) error {
 	}
 	g.Go(func() error { return s.retrier.run(gctx) })
 	g.Go(func() error { return s.vips.run(gctx) })
+	g.Go(func() error { return s.guards.run(gctx) })
 	g.Go(func() error { return s.relays.run(gctx.Done()) })
 	g.Go(func() error {
 		<-gctx.Done()
@@ -326,6 +332,9 @@ func (s *Switch) publishLocked(id string) {
 	s.removePlainPeersLocked(next)
 	s.removeSealedPeersLocked(next)
 	s.vips.checkSoon()
+	if len(s.rules) > 0 {
+		s.guards.reviewSoon()
+	}
 	s.retrier.retrySoon()
 }
 

@@ -100,8 +100,8 @@ func (v *vipRunner) runJob(j vip.Job) {
 }
 
 // network returns the network of a port, nil if the port was closed.
-func (v *vipRunner) network(p *Port) *network {
-	t := v.sw.table.Load()
+func (f *forwarder) network(p *Port) *network {
+	t := f.sw.table.Load()
 	if p.slot >= len(t.ports) || t.ports[p.slot].port != p {
 		return nil
 	}

@@ -1,6 +1,9 @@
 package encap
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"net/netip"
+)
 
 // TCPHeaderLen is the size of a TCP header without options, in bytes.
 const TCPHeaderLen = 20
@@ -82,3 +85,27 @@ func (t TCP) Options() []byte { return t[TCPHeaderLen:t.HeaderLen()] }
 
 // Payload returns the data after the header, which aliases t.
 func (t TCP) Payload() []byte { return t[t.HeaderLen():] }
+
+// NewTCPSegment returns an IP packet with a TCP segment without data and options, such as a reset.
+func NewTCPSegment(from, to netip.AddrPort, flags uint16, seq, ack uint32) []byte {
+	header := IPv4HeaderLen
+	if from.Addr().Is6() {
+		header = IPv6HeaderLen
+	}
+	packet := make([]byte, header+TCPHeaderLen)
+	if from.Addr().Is6() {
+		PutIPv6(packet, from.Addr(), to.Addr(), ProtocolTCP, defaultTTL, TCPHeaderLen)
+	} else {
+		PutIPv4(packet, from.Addr(), to.Addr(), ProtocolTCP, TCPHeaderLen)
+	}
+	t := TCP(packet[header:])
+	binary.BigEndian.PutUint16(t, from.Port())
+	binary.BigEndian.PutUint16(t[2:], to.Port())
+	t.SetSeq(seq)
+	binary.BigEndian.PutUint32(t[8:], ack)
+	t[12] = TCPHeaderLen / 4 << 4
+	t.SetFlags(flags)
+	ip := IP{Packet: packet, Transport: header, Protocol: ProtocolTCP}
+	t.SetChecksum(Checksum(t, ip.PseudoSum(len(t))))
+	return packet
+}

@@ -1,7 +1,6 @@
 package vip
 
 import (
-	"encoding/binary"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
@@ -118,28 +117,7 @@ func (f *flow) resetSegment() []byte { return f.segment(encap.TCPFlagRST, f.ack.
 // metadata.
 func (f *flow) segment(flags uint16, seq, ack uint32) []byte {
 	client, service := f.outKey.ends()
-	v6 := client.Addr().Is6()
-	header := encap.IPv4HeaderLen
-	if v6 {
-		header = encap.IPv6HeaderLen
-	}
-	frame := make([]byte, pkt.MetaLen+header+encap.TCPHeaderLen)
-	packet := frame[pkt.MetaLen:]
-	if v6 {
-		encap.PutIPv6(packet, service.Addr(), client.Addr(), encap.ProtocolTCP, 64, encap.TCPHeaderLen)
-	} else {
-		encap.PutIPv4(packet, service.Addr(), client.Addr(), encap.ProtocolTCP, encap.TCPHeaderLen)
-	}
-	t := encap.TCP(packet[header:])
-	binary.BigEndian.PutUint16(t, service.Port())
-	binary.BigEndian.PutUint16(t[2:], client.Port())
-	t.SetSeq(seq)
-	binary.BigEndian.PutUint32(t[8:], ack)
-	t[12] = encap.TCPHeaderLen / 4 << 4
-	t.SetFlags(flags)
-	ip := encap.IP{Packet: packet, Transport: header, Protocol: encap.ProtocolTCP}
-	t.SetChecksum(encap.Checksum(t, ip.PseudoSum(len(t))))
-	return frame
+	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(service, client, flags, seq, ack)...)
 }
 
 // expire removes flows that had no packet for too long, or whose backend was removed.

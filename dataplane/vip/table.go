@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"net/netip"
 	"sync"
 	"sync/atomic"
 
@@ -38,6 +39,14 @@ func (t *Table) Close() {
 	t.closed = true
 	t.index.Load().each(t.release)
 	t.index.Store(nil)
+}
+
+// Each calls f for each flow, with the client's and the backend's end as packets on the wire have them.
+func (t *Table) Each(f func(protocol uint8, client, backend netip.AddrPort)) {
+	t.index.Load().each(func(one *flow) {
+		client, backend := one.inKey.ends()
+		f(one.inKey.protocol(), client, backend)
+	})
 }
 
 func (t *Table) find(k *key) *flow { return t.index.Load().find(k, k.hash(t.tables.seed)) }

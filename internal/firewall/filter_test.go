@@ -1,0 +1,223 @@
+package firewall
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"testing"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+var (
+	server = netip.MustParseAddrPort("10.0.0.1:80")
+	own    = netip.MustParseAddrPort("10.0.0.1:40000") // a client port of the same address
+	api    = netip.MustParseAddrPort("10.0.0.2:50000")
+	web    = netip.MustParseAddrPort("10.0.0.3:50000")
+)
+
+const syn, ack, rst, fin = encap.TCPFlagSYN, encap.TCPFlagACK, encap.TCPFlagRST, encap.TCPFlagFIN
+
+type rulesFunc func(Query) Verdict
+
+func (f rulesFunc) Decide(q Query) Verdict { return f(q) }
+func (rulesFunc) Connections() []Flow      { return nil }
+
+// accepts returns rules that allow all outbound flows, and inbound ones from some addresses.
+func accepts(from ...netip.AddrPort) Rules {
+	return rulesFunc(func(q Query) Verdict {
+		for _, a := range from {
+			if a.Addr() == q.Remote.Addr() {
+				return Allow
+			}
+		}
+		if q.Inbound {
+			return Deny
+		}
+		return Allow
+	})
+}
+
+// settled returns a filter that has run for a while.
+func settled(r Rules) *Filter {
+	f := New(r)
+	f.Adopt(nil)
+	ticks(f, youngSeconds)
+	return f
+}
+
+func ticks(f *Filter, n int) (probes int) {
+	for range n {
+		probes += len(f.Tick())
+	}
+	return probes
+}
+
+func segment(from, to netip.AddrPort, flags uint16) []byte {
+	return encap.NewTCPSegment(from, to, flags, 100, 200)
+}
+
+func packetOf(from, to netip.AddrPort, protocol uint8, payload []byte) []byte {
+	b := make([]byte, encap.IPv4HeaderLen+len(payload))
+	copy(encap.PutIPv4(b, from.Addr(), to.Addr(), protocol, len(payload)).Payload(), payload)
+	return b
+}
+
+func datagram(from, to netip.AddrPort) []byte {
+	header := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, from.Port()), to.Port())
+	return packetOf(from, to, encap.ProtocolUDP, append(header, 0, 8, 0, 0))
+}
+
+func icmp(from, to netip.AddrPort, kind byte) []byte {
+	return packetOf(from, to, encap.ProtocolICMP, []byte{kind, 0, 0, 0, 0, 7, 0, 1})
+}
+
+// fragment returns b as a fragment at an offset.
+func fragment(b []byte, offset int) []byte {
+	binary.BigEndian.PutUint16(b[6:], 0x2000|uint16(offset/8))
+	return b
+}
+
+// A step is a packet, whose addresses give its direction, and what has to happen to it.
+type step struct {
+	packet []byte
+	want   Action
+}
+
+func play(t *testing.T, f *Filter, steps ...step) {
+	t.Helper()
+	for i, s := range steps {
+		filter := f.In
+		if encap.IPv4(s.packet).Src() == server.Addr() {
+			filter = f.Out
+		}
+		if got := filter(s.packet); got != s.want {
+			t.Errorf("step %d: action %d, want %d", i, got, s.want)
+		}
+	}
+}
+
+func TestFilter(t *testing.T) {
+	for name, steps := range map[string][]step{
+		"allowed":              {{segment(api, server, syn), Pass}, {segment(server, api, syn|ack), Pass}, {datagram(api, server), Pass}, {icmp(api, server, icmpEcho), Pass}},
+		"denied":               {{segment(web, server, syn), Reject}, {datagram(web, server), Reject}, {icmp(web, server, icmpEcho), Reject}, {packetOf(web, server, 132, nil), Reject}},
+		"odd flags":            {{segment(web, server, syn|fin), Reject}, {segment(web, server, syn|rst), Reject}, {segment(web, server, 0), Reject}, {segment(web, server, syn|ack), Reject}, {segment(web, server, rst), Drop}},
+		"answers":              {{segment(own, web, syn), Pass}, {segment(web, own, syn|ack), Pass}, {datagram(server, web), Pass}, {datagram(web, server), Pass}},
+		"no SYN answers":       {{segment(own, web, syn), Pass}, {segment(web, own, syn), Reject}, {segment(web, own, ack), Pass}},
+		"ping answers":         {{icmp(web, own, icmpEchoReply), Drop}, {icmp(own, web, icmpEcho), Pass}, {icmp(web, own, icmpEchoReply), Pass}, {icmp(web, own, icmpEcho), Reject}},
+		"ICMP errors":          {{icmp(web, own, icmpUnreachable), Pass}, {icmp(web, own, icmpTimeExceeded), Pass}, {icmp(web, own, 5), Reject}},
+		"fragments":            {{fragment(datagram(api, server), 1400), Pass}, {fragment(datagram(web, server), 0), Reject}, {fragment(datagram(web, server), 1400), Drop}},
+		"answers in fragments": {{datagram(own, web), Pass}, {fragment(datagram(web, own), 1400), Pass}},
+		"tiny fragments":       {{fragment(segment(api, server, ack), 8), Drop}, {fragment(packetOf(api, server, encap.ProtocolTCP, make([]byte, 8)), 0), Drop}},
+		// It may answer a connection that the table has lost: a reset would end that.
+		"a stray segment":               {{segment(web, own, ack), Drop}},
+		"a connection from before":      {{segment(server, web, ack), Abort}, {segment(web, server, ack), Abort}},
+		"an own connection from before": {{segment(own, web, ack), Pass}, {segment(web, own, ack), Pass}},
+	} {
+		t.Run(name, func(t *testing.T) { play(t, settled(accepts(api)), steps...) })
+	}
+}
+
+// A server's late answer must not let a client in that the new rules forbid.
+func TestAnswerOpensNothing(t *testing.T) {
+	play(t, New(accepts()), step{datagram(server, web), Reject}, step{datagram(web, server), Reject}, step{segment(web, server, ack), Drop})
+}
+
+// A port with limited outbound flows cannot pass its packets off as answers.
+func TestLimitedPort(t *testing.T) {
+	f := New(rulesFunc(func(q Query) Verdict {
+		if q.Inbound || q.Remote == api {
+			return Allow
+		}
+		return Deny
+	}))
+	f.Adopt(nil)
+	play(t, f, step{datagram(server, web), Reject}, step{segment(server, web, ack), Reject}, step{icmp(server, web, icmpUnreachable), Drop},
+		step{fragment(datagram(server, web), 8), Drop}, step{segment(own, api, syn), Pass},
+		step{segment(web, server, syn), Pass}, step{segment(server, web, syn|ack), Pass}, step{segment(server, web, syn), Reject})
+}
+
+func TestReview(t *testing.T) {
+	f := settled(accepts(api, web))
+	play(t, f, step{segment(api, server, syn), Pass}, step{segment(web, server, syn), Pass}, step{datagram(web, server), Pass}, step{segment(own, web, syn), Pass})
+	f.SetRules(accepts(api))
+	if probes := len(f.Review()) + len(f.Review()) + ticks(f, 10); probes != maxProbes {
+		t.Errorf("%d probes of one connection, want %d", probes, maxProbes)
+	}
+	play(t, f, step{segment(api, server, ack), Pass}, step{segment(web, own, ack), Pass},
+		step{segment(web, server, ack), Abort}, step{segment(server, web, ack), Abort}, step{datagram(server, web), Reject}, step{datagram(web, server), Reject})
+	f.SetRules(accepts(api, web))
+	f.Review()
+	play(t, f, step{datagram(web, server), Pass})
+}
+
+// A flow that the old rules allowed must not enter the table after the review.
+func TestReviewDuringDecision(t *testing.T) {
+	var f *Filter
+	f = settled(rulesFunc(func(Query) Verdict {
+		f.SetRules(accepts())
+		f.Review()
+		return Allow
+	}))
+	play(t, f, step{datagram(web, server), Reject})
+}
+
+func TestTimeouts(t *testing.T) {
+	f := settled(accepts(api))
+	play(t, f, step{segment(own, web, syn), Pass}, step{segment(web, own, syn|ack), Pass}, step{datagram(own, web), Pass}, step{datagram(web, own), Pass})
+	ticks(f, outboundTimeout+1)
+	play(t, f, step{datagram(web, own), Reject}, step{segment(web, own, fin|ack), Pass}, step{segment(own, web, fin|ack), Pass})
+	ticks(f, closedTimeout+1)
+	if n := len(f.table.flows) + len(f.table.opened) + len(f.table.peers); n != 0 {
+		t.Errorf("%d entries remain", n)
+	}
+}
+
+func TestFullTable(t *testing.T) {
+	const limit = 100
+	f := settled(accepts(api, web))
+	f.table.limit = limit
+	passed := func(from netip.Addr, n int) (count int) {
+		for port := range n {
+			if f.In(datagram(netip.AddrPortFrom(from, uint16(1000+port)), server)) == Pass {
+				count++
+			}
+		}
+		return count
+	}
+	if greedy, modest := passed(web.Addr(), 2*limit), passed(api.Addr(), limit/4); greedy != limit || modest != limit/4 || len(f.table.flows) != limit {
+		t.Errorf("%d and %d flows passed, and the table has %d; want %d, %d and %d", greedy, modest, len(f.table.flows), limit, limit/4, limit)
+	}
+	play(t, f, step{datagram(web, server), Full}, step{datagram(netip.MustParseAddrPort("10.0.0.9:1"), server), Reject}, step{segment(own, api, syn), Pass})
+}
+
+func TestNoAllocation(t *testing.T) {
+	f := settled(accepts(api))
+	first, in, out, denied := segment(api, server, syn), segment(api, server, ack), segment(server, api, ack), segment(web, server, syn)
+	if n := testing.AllocsPerRun(100, func() { f.In(first); f.In(in); f.Out(out); f.In(denied) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+// No packet crashes a filter or its answers, and only ICMP errors pass rules that allow nothing.
+func FuzzFilter(f *testing.F) {
+	for _, b := range [][]byte{segment(web, server, syn), segment(web, server, ack), datagram(web, server), icmp(web, server, icmpEcho), fragment(datagram(web, server), 8)} {
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		switch settled(accepts()).In(b) {
+		case Pass:
+			if ip := encap.IPv4(b); ip.Protocol() != encap.ProtocolICMP || ip.Payload()[0] == icmpEcho {
+				t.Errorf("% x passes", b)
+			}
+		case Reject:
+			Refusal(b)
+		}
+	})
+}
+
+func BenchmarkKnownFlow(b *testing.B) {
+	f, p := settled(accepts(api)), segment(api, server, ack)
+	for b.Loop() {
+		f.In(p)
+	}
+}
