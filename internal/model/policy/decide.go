@@ -1,0 +1,138 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// Decide says whether the remote end of q may reach a service on the network of snap. It ignores the
+// query's direction.
+func (p *Policy) Decide(snap *directory.Snapshot, serviceID string, q firewall.Query) firewall.Verdict {
+	if !p.HasRules(serviceID) {
+		return firewall.Ignore
+	}
+	from := q.Remote.Addr()
+	src := p.sourceOf(snap, from)
+	if src != nil && p.isOwn(snap, src, serviceID) {
+		return firewall.Allow
+	}
+	rules := p.rulesOf(p.services[serviceID])
+	for i := range rules {
+		r := &rules[i]
+		if (q.AnyPort || r.Ports.Contains(q.Protocol, q.Local.Port())) && p.allows(snap, r, from, src) {
+			return firewall.Allow
+		}
+	}
+	// An address that neither managers nor gossip know in time lies behind an external VTEP.
+	if src == nil && (!q.Late || snap.Endpoints.At(from) != nil) {
+		return firewall.Unknown
+	}
+	return firewall.Deny
+}
+
+// sourceOf returns the owner of an address, or nil if it is unknown or gossip has another one.
+func (p *Policy) sourceOf(snap *directory.Snapshot, addr netip.Addr) *source {
+	src, ep := p.sources[address{snap.ID, addr}], snap.Endpoints.At(addr)
+	switch {
+	case src == nil || ep == nil:
+		return src
+	case src.Kind == KindProxy && ep.Kind == directory.LoadBalancer: // a manager has leased the address for it
+		return &source{Owner: &Owner{Kind: KindBalancer, Machine: src.Machine}}
+	case ep.ServiceID != "" && ep.ServiceID != src.ServiceID:
+		return nil
+	case ep.ServiceID == "" && ep.Name != "" && src.Kind == KindTask && !strings.HasSuffix(ep.Name, src.id):
+		return nil
+	}
+	return src
+}
+
+// isOwn reports whether src counts as the service itself.
+func (p *Policy) isOwn(snap *directory.Snapshot, src *source, serviceID string) bool {
+	if src.Kind == KindBalancer {
+		return p.machineOf(snap, src).services[serviceID]
+	}
+	return slices.Contains(src.services, serviceID)
+}
+
+func (p *Policy) machineOf(snap *directory.Snapshot, src *source) machine {
+	if m := p.machines[machineOn{snap.ID, src.Machine}]; m != nil {
+		return *m
+	}
+	return machine{}
+}
+
+// allows reports whether a rule lists an address, or its owner src, which may be nil.
+func (p *Policy) allows(snap *directory.Snapshot, r *rule, from netip.Addr, src *source) bool {
+	switch {
+	case r.Any, slices.ContainsFunc(r.Prefixes, func(prefix netip.Prefix) bool { return prefix.Contains(from) }):
+		return true
+	case src == nil:
+		return false
+	case src.Kind == KindBalancer:
+		return r.allowsClientOf(p.machineOf(snap, src))
+	case r.Nodes && src.isNodes(), slices.ContainsFunc(src.services, func(id string) bool { return r.services[id] }):
+		return true
+	}
+	return src.Kind == KindGuest && slices.ContainsFunc(r.Invitations, func(pattern string) bool {
+		return matches(pattern, strings.ToLower(src.Invitation))
+	})
+}
+
+// allowsClientOf reports whether a load balancer may have a client that the rule lists. Its node has checked the
+// client, and a node that lies gains only what its own endpoints may do. Any node may serve external VTEPs.
+func (r *rule) allowsClientOf(m machine) bool {
+	if r.Nodes && m.nodes || len(r.Prefixes) > 0 {
+		return true
+	}
+	few, many := r.services, m.services
+	if len(many) < len(few) {
+		few, many = many, few
+	}
+	for id := range few {
+		if many[id] {
+			return true
+		}
+	}
+	return false
+}
+
+// Explain names the rule by which a service refuses a flow, with the remedy. It returns "" if the flow is
+// not denied. The text has no other names than those of the service and the source.
+func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.Flow) string {
+	if p.Decide(snap, serviceID, firewall.Query{Flow: f}) != firewall.Deny {
+		return ""
+	}
+	s, source := p.services[serviceID], p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
+	ports, what := Ports{}, "other protocols than TCP and UDP"
+	if f.Protocol == encap.ProtocolTCP || f.Protocol == encap.ProtocolUDP {
+		ports = Ports{Protocol: f.Protocol, First: f.Local.Port(), Last: f.Local.Port()}
+		what = "port " + ports.String()
+	}
+	remedy := fmt.Sprintf("it needs the label %s%s=%s", LabelPrefix, ports, source)
+	for _, r := range p.rulesOf(s) {
+		if r.Ports.Contains(f.Protocol, f.Local.Port()) {
+			remedy = fmt.Sprintf("add %s to its label %s", source, r.Key)
+			break
+		}
+	}
+	return fmt.Sprintf("service %s does not allow %s for %s: %s", s.Name, what, source, remedy)
+}
+
+// nameOf returns how a rule would list a source.
+func (p *Policy) nameOf(src *source, addr netip.Addr) string {
+	switch {
+	case src.Kind == KindGuest:
+		return invitePrefix + src.Invitation
+	case src.isNodes():
+		return sourceNodes
+	case p.services[src.ServiceID] != nil:
+		return p.services[src.ServiceID].Name
+	}
+	return addr.String()
+}

@@ -1,0 +1,10 @@
+// Package policy has the swarm's network policy: who may reach which port of which service.
+//
+//	rules.go    the labels ovnd.allow.* of a service
+//	state.go    what managers tell the nodes: all services, and the owner of each address
+//	policy.go   the state, indexed for decisions
+//	decide.go   whether a flow is allowed, and why not
+//
+// Rules name services, and managers say which addresses these have. Gossip is not signed, so it can
+// only cast doubt on an address, and never give it an owner.
+package policy

@@ -1,0 +1,205 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+const (
+	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
+	LabelPrefix = "ovnd.allow."
+	// LabelStack is Docker's label for the stack of a service.
+	LabelStack = "com.docker.stack.namespace"
+
+	maxRules   = 256 // of a service
+	maxSources = 256 // of a rule
+)
+
+// Sources that are no names of services.
+const (
+	sourceAny    = "any"
+	sourceNodes  = "nodes"
+	invitePrefix = "invite:"
+)
+
+var (
+	serviceRE    = regexp.MustCompile(`^[a-z0-9*][a-z0-9*_-]*$`)
+	invitationRE = regexp.MustCompile(`^[a-z0-9*][a-z0-9*_.@-]*$`)
+)
+
+// Ports are a range of TCP or UDP ports. The zero value stands for all ports of all protocols.
+type Ports struct {
+	Protocol    uint8 // encap.ProtocolTCP or encap.ProtocolUDP
+	First, Last uint16
+}
+
+// ParsePorts parses "80", "8000-8099", "53/udp" or "all". A port without a protocol is TCP's.
+func ParsePorts(text string) (Ports, error) {
+	text = strings.ToLower(strings.TrimSpace(text))
+	if text == "all" {
+		return Ports{}, nil
+	}
+	numbers, protocol, hasProtocol := strings.Cut(text, "/")
+	first, last, isRange := strings.Cut(numbers, "-")
+	if !isRange {
+		last = first
+	}
+	p := Ports{Protocol: encap.ProtocolTCP, First: parsePort(first), Last: parsePort(last)}
+	if protocol == "udp" {
+		p.Protocol = encap.ProtocolUDP
+	}
+	if p.First == 0 || p.Last < p.First || hasProtocol && protocol != "udp" && protocol != "tcp" {
+		return Ports{}, errors.New(`want a port from 1 to 65535, a range such as 8000-8099, either with "/udp", or "all"`)
+	}
+	return p, nil
+}
+
+// parsePort returns 0 for anything but a port number.
+func parsePort(text string) uint16 {
+	n, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return 0
+	}
+	return uint16(n)
+}
+
+// Contains reports whether p includes a port of a protocol.
+func (p Ports) Contains(protocol uint8, port uint16) bool {
+	return p == Ports{} || p.Protocol == protocol && p.First <= port && port <= p.Last
+}
+
+// String returns the form that ParsePorts reads.
+func (p Ports) String() string {
+	if p == (Ports{}) {
+		return "all"
+	}
+	text := strconv.Itoa(int(p.First))
+	if p.Last != p.First {
+		text += "-" + strconv.Itoa(int(p.Last))
+	}
+	if p.Protocol == encap.ProtocolUDP {
+		text += "/udp"
+	}
+	return text
+}
+
+// A Rule is one label: some ports, and the sources that may reach them.
+type Rule struct {
+	Key   string
+	Ports Ports
+
+	Any         bool
+	Nodes       bool     // commands, proxies and containers on members
+	Services    []string // patterns in lower case, in which * stands for any text
+	Invitations []string // likewise
+	Prefixes    []netip.Prefix
+}
+
+// Labels returns those of some labels that are meant as rules, valid or not; nil if there are none.
+func Labels(all map[string]string) (rules map[string]string) {
+	for key, value := range all {
+		if !isRuleKey(key) {
+			continue
+		}
+		if rules == nil {
+			rules = make(map[string]string)
+		}
+		rules[key] = value
+	}
+	return rules
+}
+
+// isRuleKey includes near misses: a typing error must not leave a service open.
+func isRuleKey(key string) bool {
+	const stem = "ovnd.allow"
+	key = strings.TrimSpace(key)
+	return len(key) >= len(stem) && strings.EqualFold(key[:len(stem)], stem)
+}
+
+// ParseRules returns the rules among a service's labels, sorted by key. The error names each invalid label,
+// which allows nothing.
+func ParseRules(labels map[string]string) (rules []Rule, err error) {
+	labels = Labels(labels)
+	if len(labels) > maxRules {
+		return nil, fmt.Errorf("%d labels %s*: a service can have %d; use ranges of ports", len(labels), LabelPrefix, maxRules)
+	}
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		r, err := parseRule(key, labels[key])
+		if err != nil {
+			errs = append(errs, fmt.Errorf("label %q: %w", key, err))
+			continue
+		}
+		rules = append(rules, r)
+	}
+	return rules, errors.Join(errs...)
+}
+
+func parseRule(key, value string) (r Rule, err error) {
+	ports, ok := strings.CutPrefix(strings.ToLower(strings.TrimSpace(key)), LabelPrefix)
+	if !ok {
+		return r, fmt.Errorf("want %sPORT or %sall", LabelPrefix, LabelPrefix)
+	}
+	r.Key = strings.TrimSpace(key)
+	if r.Ports, err = ParsePorts(ports); err != nil {
+		return r, fmt.Errorf("after %q: %w", LabelPrefix, err)
+	}
+	sources := strings.FieldsFunc(value, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
+	if len(sources) > maxSources {
+		return r, fmt.Errorf("%d sources: a rule can have %d; use * in names", len(sources), maxSources)
+	}
+	for _, source := range sources {
+		if err := r.addSource(strings.ToLower(source)); err != nil {
+			return r, fmt.Errorf("source %q: %w", source, err)
+		}
+	}
+	return r, nil
+}
+
+func (r *Rule) addSource(source string) error {
+	invitation, isInvitation := strings.CutPrefix(source, invitePrefix)
+	switch {
+	case source == sourceAny:
+		r.Any = true
+	case source == sourceNodes:
+		r.Nodes = true
+	case isInvitation && invitationRE.MatchString(invitation):
+		r.Invitations = append(r.Invitations, invitation)
+	case serviceRE.MatchString(source):
+		r.Services = append(r.Services, source)
+	default:
+		return r.addPrefix(source)
+	}
+	return nil
+}
+
+func (r *Rule) addPrefix(source string) error {
+	if !strings.Contains(source, "/") {
+		source += "/32"
+	}
+	prefix, err := netip.ParsePrefix(source)
+	switch {
+	case err != nil:
+		return fmt.Errorf("want the name of a service, %sNAME, %s, %s, or addresses such as 10.0.1.0/28", invitePrefix, sourceNodes, sourceAny)
+	case !prefix.Addr().Is4():
+		return errors.New("networks of the swarm have only IPv4 addresses")
+	}
+	r.Prefixes = append(r.Prefixes, prefix.Masked())
+	return nil
+}
+
+// matches reports whether a name in lower case fits a pattern. Patterns have no special character but *.
+func matches(pattern, name string) bool {
+	ok, _ := path.Match(pattern, name) // it fails only for other characters
+	return ok
+}

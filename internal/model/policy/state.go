@@ -1,0 +1,122 @@
+package policy
+
+import (
+	"maps"
+	"net/netip"
+)
+
+// ProxySuffix ends the container ID under which a node asks for the addresses of its proxies.
+const ProxySuffix = ".proxy"
+
+// A State is the managers' knowledge that decisions need, or a change of it. It travels and is stored as JSON.
+// Its services and owners never change: a new one replaces them. In a change nil removes one.
+type State struct {
+	// Services are all of the swarm, by ID.
+	Services map[string]*Service `json:",omitempty"`
+	// Owners are those with addresses on the networks of services that have rules, by the ID of their task,
+	// node or lease.
+	Owners map[string]*Owner `json:",omitempty"`
+}
+
+// A Service is a source of connections, and may have rules.
+type Service struct {
+	Name   string
+	Stack  string            `json:",omitempty"`
+	Labels map[string]string `json:",omitempty"` // only its rules
+}
+
+// NewService describes a service with all its labels.
+func NewService(name string, labels map[string]string) *Service {
+	return &Service{Name: name, Stack: labels[LabelStack], Labels: Labels(labels)}
+}
+
+// A Kind says what has an address. Owners of unknown kinds match only "any" and their addresses.
+type Kind string
+
+// The kinds of owners.
+const (
+	// KindTask is a task of a service.
+	KindTask Kind = "task"
+	// KindReplacement is the proxies by which a program takes a service's place.
+	KindReplacement Kind = "replacement"
+	// KindContainer is a container or a command on a member.
+	KindContainer Kind = "container"
+	// KindProxy is a member's proxy, or a manager's command that takes a service's place.
+	KindProxy Kind = "proxy"
+	// KindGuest is an endpoint of a guest.
+	KindGuest Kind = "guest"
+	// KindBalancer is the load balancers of a node that applies the rules to their clients.
+	KindBalancer Kind = "balancer"
+	// KindOpenBalancer is those of a node of Docker, or of a version without rules.
+	KindOpenBalancer Kind = "open-balancer"
+)
+
+// An Owner has an address on each of some networks.
+type Owner struct {
+	Kind    Kind
+	Machine string                `json:",omitempty"` // ID of its node or guest
+	Addrs   map[string]netip.Addr `json:",omitempty"` // by network ID
+
+	// Of a task or a replacement. Tasks outlive the removal of their service, so they have its name too.
+	ServiceID string   `json:",omitempty"`
+	Service   *Service `json:",omitempty"`
+	// LendsTo is the machine on which the service's program runs outside a sandbox of its own: that of a sidecar,
+	// or the guest or manager that has taken its place. Its owners of KindProxy and KindGuest count as the service.
+	LendsTo string `json:",omitempty"`
+
+	Invitation string `json:",omitempty"` // of a guest
+}
+
+// Empty reports whether s has no entries.
+func (s *State) Empty() bool { return len(s.Services)+len(s.Owners) == 0 }
+
+// Clone returns a copy that shares the services and owners.
+func (s *State) Clone() State { return State{maps.Clone(s.Services), maps.Clone(s.Owners)} }
+
+// Merge adds a later change to the change s.
+func (s *State) Merge(later State) {
+	s.Services, s.Owners = merge(s.Services, later.Services), merge(s.Owners, later.Owners)
+}
+
+// Apply applies a change to the state s.
+func (s *State) Apply(change State) {
+	s.Merge(change)
+	dropRemoved(s.Services, change.Services)
+	dropRemoved(s.Owners, change.Owners)
+}
+
+func merge[V any](into, from map[string]*V) map[string]*V {
+	if into == nil {
+		return maps.Clone(from)
+	}
+	maps.Copy(into, from)
+	return into
+}
+
+func dropRemoved[V any](from, change map[string]*V) {
+	for id, v := range change {
+		if v == nil {
+			delete(from, id)
+		}
+	}
+}
+
+// HasRules reports whether any service has rules.
+func (s *State) HasRules() bool {
+	for _, service := range s.Services {
+		if len(service.Labels) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// A Change is a manager's news of the state. One without entries says that there is none.
+type Change struct {
+	State
+	// Reset means that State replaces all that was known.
+	Reset bool `json:",omitempty"`
+	// Version is the index in raft's log that the manager has applied. Leader is set if it leads raft.
+	Version uint64 `json:",omitempty"`
+	Leader  bool   `json:",omitempty"`
+}
