@@ -21,7 +21,9 @@ import (
 	"github.com/moby/swarmkit/v2/manager"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -106,6 +108,10 @@ type Config struct {
 	CheckPorts func([]directory.Port) error `json:"-"`
 	// MayManage returns why a node cannot become a manager; may be nil.
 	MayManage func(nodeID string) error `json:"-"`
+	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the
+	// swarm's invitations. Both may be nil.
+	LeaseOwners func([]model.Record, []model.Lease) map[string]*policy.Owner `json:"-"`
+	Invitations func() []string                                              `json:"-"`
 	// HostNetwork reports whether a name or ID is that of a network of this machine alone,
 	// such as one of driver bridge; may be nil.
 	HostNetwork func(target string) bool `json:"-"`

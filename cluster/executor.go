@@ -38,6 +38,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 		labels = make(map[string]string)
 	}
 	labels[LabelOvnd] = "true"
+	labels[spec.LabelRules] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	labels[LabelUlimits] = ownUlimits()

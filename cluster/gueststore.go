@@ -56,11 +56,18 @@ func (g *guestStore) HasLeader() bool {
 // FollowStore reports records, leases and their changes while this node is a manager, until ctx ends.
 // report must not block.
 func (g *guestStore) FollowStore(ctx context.Context, report func(model.StoreChange)) {
+	g.whileStore(ctx, func(node *raft.Node) {
+		g.followStore(ctx, node, report)
+		report(model.StoreChange{Reset: true})
+	})
+}
+
+// whileStore calls follow whenever this node has a store, until ctx ends.
+func (g *guestStore) whileStore(ctx context.Context, follow func(*raft.Node)) {
 	for ctx.Err() == nil {
 		_, changed := g.current()
 		if node := g.raftNode(); node != nil {
-			g.followStore(ctx, node, report)
-			report(model.StoreChange{Reset: true})
+			follow(node)
 			continue
 		}
 		var soon <-chan time.Time

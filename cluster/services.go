@@ -298,6 +298,7 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 	m := spec.Manager{
 		NodeID: a.NodeID(), Node: a.nodeDescription(),
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
+		Invitations: a.cfg.Invitations,
 	}
 	return m.Service(ctx, spec.NewSwarm(ctx, ctl), req)
 }

@@ -19,6 +19,9 @@ func (c Credentials) TLS(removed func(nodeID string) bool) *tls.Config {
 	}
 }
 
+// IsManager reports whether a verified certificate of the swarm is a manager's.
+func IsManager(cert *x509.Certificate) bool { return hasRole(cert, roleManager) }
+
 // verifyNode accepts certificates of nodes that are in this swarm and were not removed from it.
 func (c Credentials) verifyNode(chain []*x509.Certificate, removed func(nodeID string) bool) error {
 	if len(chain) == 0 {

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -241,6 +242,11 @@ func (b *Balancer) shutdown() {
 	b.work.Done()
 	b.work.Wait()
 	b.loop.stop()
+}
+
+// Connections returns the balancer's TCP connections, as if clients had opened all.
+func (b *Balancer) Connections() []firewall.Flow {
+	return stacklink.Connections(b.stack, func(uint16) bool { return true })
 }
 
 // Stats returns the balancer's counters.

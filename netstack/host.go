@@ -13,7 +13,9 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // HostConfig describes a [Host]. Addr, MTU and Send are required.
@@ -88,6 +90,14 @@ func (h *Host) Run(ctx context.Context) error { return h.e.Run(ctx) }
 
 // Stats counts connections and flows to the host.
 func (h *Host) Stats() EgressStats { return h.e.Stats() }
+
+// Connections returns the host's TCP connections that pass the switch.
+func (h *Host) Connections() []firewall.Flow {
+	return stacklink.Connections(h.dialer.stack, func(port uint16) bool {
+		_, serves := h.e.target(encap.ProtocolTCP, netip.AddrPortFrom(h.addr, port))
+		return serves
+	})
+}
 
 // Addr returns the endpoint's address.
 func (h *Host) Addr() netip.Addr { return h.addr }

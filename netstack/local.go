@@ -28,6 +28,8 @@ type LocalSocket struct {
 	// Carried is called now and then with the number of packets since the last call,
 	// and their bytes with IP headers.
 	Carried func(sent, received Carried)
+	// Watch gets a function that resets the connection, and returns one that is called at its end. It may be nil.
+	Watch func(reset func()) (closed func())
 }
 
 // Carried counts packets and bytes.
@@ -58,6 +60,7 @@ type localConn struct {
 	mu             sync.Mutex
 	closed         bool
 	onClose        func()  // called once, after Close or reset; may be nil
+	unwatch        func()  // see LocalSocket.Watch; may be nil
 	sent, received Carried // counted so far
 }
 
@@ -129,6 +132,7 @@ func (d *localDialer) start(ctx context.Context, from, to netip.AddrPort) (c *lo
 		d.conns = make(map[*localConn]struct{})
 	}
 	d.conns[c] = struct{}{}
+	c.watch(s.Watch)
 	if errors.Is(err, errConnecting) {
 		d.work.Add(1) // under the lock, so that nothing is added after close
 	}
@@ -188,6 +192,14 @@ func (c Carried) since(old Carried) Carried {
 	return Carried{c.Packets - old.Packets, c.Bytes - old.Bytes}
 }
 
+func (c *localConn) watch(watch func(reset func()) (closed func())) {
+	if watch != nil {
+		c.mu.Lock() // a reset waits
+		defer c.mu.Unlock()
+		c.unwatch = watch(c.reset)
+	}
+}
+
 // whenClosed makes Close and reset call f, once.
 func (c *localConn) whenClosed(f func()) {
 	c.mu.Lock()
@@ -203,7 +215,7 @@ func (c *localConn) whenClosed(f func()) {
 func (c *localConn) Close() error {
 	c.count()
 	c.mu.Lock()
-	closed, f := c.closed, c.onClose
+	closed, f, unwatch := c.closed, c.onClose, c.unwatch
 	c.closed = true
 	c.mu.Unlock()
 	if closed {
@@ -213,6 +225,9 @@ func (c *localConn) Close() error {
 	c.dialer.mu.Lock()
 	delete(c.dialer.conns, c)
 	c.dialer.mu.Unlock()
+	if unwatch != nil {
+		unwatch()
+	}
 	if f != nil {
 		f()
 	}

@@ -47,6 +47,13 @@ func (n *Node) currentGateway() (*gateway.Gateway, error) {
 	return nil, overlay.ErrNoSwarm
 }
 
+func (n *Node) invitationNames() []string {
+	if g := n.gateway.Load(); g != nil {
+		return g.InvitationNames()
+	}
+	return nil
+}
+
 // imagePorts returns the ports that an image of this node exposes.
 func (n *Node) imagePorts(name string) (ports []directory.Port) {
 	img, err := n.images.Get(name)

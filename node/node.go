@@ -31,6 +31,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/netstack"
@@ -152,7 +153,10 @@ func (n *Node) build() (err error) {
 		Hostname: n.cfg.Hostname, EngineVersion: version, Labels: n.engineLabels(), Resources: n.cfg.Resources,
 		ListenAddr: n.cfg.ListenAddr, AdvertiseAddr: n.cfg.AdvertiseAddr,
 		AdvertiseInterface: n.cfg.AdvertiseInterface, AdvertiseName: n.cfg.AdvertiseName,
-		Protocols:    map[string]func(net.Conn){overlay.RelayProtocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest},
+		Protocols: map[string]func(net.Conn){
+			overlay.RelayProtocol: n.overlay.AcceptRelay, wire.Protocol: n.acceptGuest, access.Protocol: n.overlay.AcceptRules,
+		},
+		LeaseOwners: gateway.LeaseOwners, Invitations: n.invitationNames,
 		Warnings:     n.warningsForManagers,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
@@ -163,8 +167,8 @@ func (n *Node) build() (err error) {
 	if err != nil {
 		return err
 	}
-	n.overlay.Swarm, n.overlay.Control = n.cluster, n.cluster
-	n.proxies.Replace = n.replace
+	n.overlay.Swarm, n.overlay.Control, n.overlay.Policy = n.cluster, n.cluster, n.cluster
+	n.overlay.Invitations, n.proxies.Replace = n.invitationNames, n.replace
 	n.overlay.Leaser = leaser{n.cluster}
 	n.sandboxd, err = n.tasks.Listen()
 	return err

@@ -30,6 +30,7 @@ type Manager struct {
 	CheckPorts  func([]directory.Port) error
 	CheckTask   func(*Task) error
 	HostNetwork func(target string) bool
+	Invitations func() []string
 }
 
 // A Request asks for a new service or for a change of one.
@@ -63,7 +64,8 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
-	return s, append(warnings, warn(sw, s, req.Current)...), nil
+	warnings = slices.Concat(warnings, warn(sw, s, req.Current), m.warnRules(sw, s, req.Current))
+	return s, warnings, nil
 }
 
 // convert returns SwarmKit's form of the request, with a name and the IDs of its networks.
@@ -89,7 +91,8 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	if req.EncodedRegistryAuth != "" {
 		s.Task.GetContainer().PullOptions = &swarmapi.ContainerSpec_PullOptions{RegistryAuth: req.EncodedRegistryAuth}
 	}
-	return &s, nil
+	constrainForRules(&s, req.Current)
+	return &s, checkRules(&s, nets)
 }
 
 // check returns all reasons why this swarm cannot run s.

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -82,7 +83,7 @@ func (r *Relay) newConn(s *stream, t *tls.Conn, reader *bufio.Reader) *conn {
 	c := &conn{relay: r, stream: s, tls: t, reader: reader, wake: make(chan struct{}, 1), done: make(chan struct{})}
 	c.queue.Budget = r.budget
 	c.node = t.ConnectionState().PeerCertificates[0].Subject.CommonName
-	c.manager = isManager(t.ConnectionState().PeerCertificates[0])
+	c.manager = crypto.IsManager(t.ConnectionState().PeerCertificates[0])
 	c.opened = r.now()
 	c.expires = t.ConnectionState().PeerCertificates[0].NotAfter
 	c.heard.Store(c.opened)

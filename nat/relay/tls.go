@@ -2,12 +2,10 @@ package relay
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"net"
-	"slices"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/netutil/alpn"
 )
 
 // Protocol is the ALPN name of this protocol.
@@ -19,18 +17,10 @@ var ErrUnsupported = errors.New("the other end does not speak " + Protocol)
 
 // handshakeError returns ErrUnsupported for the alert of a server that knows other protocols only.
 func handshakeError(err error) error {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Err.Error() == tls.AlertError(alertNoProtocol).Error() {
+	if alpn.Refused(err) {
 		return ErrUnsupported
 	}
 	return err
-}
-
-// alertNoProtocol is no_application_protocol (RFC 7301 section 3.2).
-const alertNoProtocol = 120
-
-// isManager reports whether a verified certificate of the swarm is a manager's.
-func isManager(cert *x509.Certificate) bool {
-	return slices.Contains(cert.Subject.OrganizationalUnit, "swarm-manager")
 }
 
 // tlsConfig returns the TLS configuration for both ends: each requires the other's swarm

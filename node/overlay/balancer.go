@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -52,30 +51,32 @@ func (w *stackWire) close() error {
 // one network. On the ingress network it also serves the published ports.
 type Balancer struct {
 	*netstack.Balancer
-	wire    stackWire
-	stack   *subsystem.Subsystem
-	ingress *netstack.Ingress    // nil except on the ingress network
-	ports   *subsystem.Subsystem // of ingress
+	wire      stackWire
+	stack     *subsystem.Subsystem
+	ingress   *netstack.Ingress    // nil except on the ingress network
+	ports     *subsystem.Subsystem // of ingress
+	unprotect func()
 }
 
 // startBalancer starts a load balancer with the endpoint lb on the network of snap.
-func startBalancer(log *slog.Logger, sw *dataplane.Switch, snap *directory.Snapshot, lb *directory.Endpoint, addr netip.Prefix, drops *netstack.Drops, sockets *localSockets) (*Balancer, error) {
+func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoint, addr netip.Prefix) (*Balancer, error) {
 	b := &Balancer{}
 	var err error
 	b.Balancer, err = netstack.NewBalancer(netstack.BalancerConfig{
-		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: log, Drops: drops,
-		Local: sockets.from(log, snap.ID, sw, &b.wire),
+		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: n.log, Drops: n.drops,
+		Local: n.sockets.from(n.log, snap.ID, n.sw, &b.wire),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("balancer of network %s: %w", snap.Name, err)
 	}
 	b.stack = subsystem.Start(context.Background(), "balancer of "+snap.Name, b.Run)
-	err = b.wire.connect(sw, dataplane.StackPortConfig{
+	b.unprotect = n.rules.ProtectVIPs(snap.ID, addr.Addr(), b.Connections)
+	err = b.wire.connect(n.sw, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
 		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
 	})
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("balancer of network %s: %w", snap.Name, err), b.stack.Stop(stackTimeout))
+		return nil, errors.Join(fmt.Errorf("balancer of network %s: %w", snap.Name, err), b.stop())
 	}
 	b.Update(snap)
 	return b, nil
@@ -103,5 +104,6 @@ func (b *Balancer) stop() error {
 	}
 	// The stack first: its last packets, resets, leave through the port.
 	errs = append(errs, b.stack.Stop(stackTimeout), b.wire.close())
+	b.unprotect()
 	return errors.Join(errs...)
 }

@@ -44,6 +44,7 @@ func (m *Membership) Warnings() []types.Warning {
 	}
 	h.checkPeers()
 	h.checkRelay()
+	h.checkRules()
 	h.checkNetworks()
 	slices.SortStableFunc(h.found, func(a, b types.Warning) int { return cmp.Compare(a.Level, b.Level) })
 	return h.found

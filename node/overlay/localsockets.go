@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/sockets"
@@ -82,5 +83,17 @@ func (l *localSockets) from(log *slog.Logger, networkID string, sw *dataplane.Sw
 				p.Carried(end.port, dataplane.Count(sent), dataplane.Count(received))
 			}
 		}}, true
+	}
+}
+
+// obeyRules returns those of the sockets whose connections the rules allow, and resets them when that changes.
+func obeyRules(rules *access.Enforcer, networkID string, open netstack.LocalSockets) netstack.LocalSockets {
+	return func(ctx context.Context, from, to netip.AddrPort) (s netstack.LocalSocket, ok bool) {
+		b := access.Bypass{NetworkID: networkID, From: from.Addr(), To: to}
+		if rules.Allows(b) {
+			s, ok = open(ctx, from, to)
+			s.Watch = func(reset func()) (closed func()) { return rules.Watch(b, reset) }
+		}
+		return s, ok
 	}
 }

@@ -25,7 +25,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() {
-		if err := netmon.Watch(ctx, m.traverse.networkChanged); err != nil {
+		if err := netmon.Watch(ctx, func() { m.traverse.networkChanged(); m.subscriber.Wake() }); err != nil {
 			m.log.Warn("changes of the network are noticed late", "error", err)
 		}
 	})
@@ -39,6 +39,7 @@ func (m *Membership) followManagers(ctx context.Context) error {
 		case <-changed:
 		case <-m.traverse.links:
 			syncs.Signal(m.traverse.linkNews)
+			m.subscriber.Wake()
 		case <-time.After(managersInterval):
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -52,16 +53,18 @@ type Membership struct {
 
 // peering has the parts of a membership that talk to other nodes: gossip, sealing and NAT traversal.
 type peering struct {
-	addrs    [2]netip.Addr // advertised, and of the data path
-	disc     *discovery.Discovery
-	sealing  *sealing
-	traverse *traversal
-	services *[]cluster.ServiceNames // last published; nil: none yet
+	addrs      [2]netip.Addr // advertised, and of the data path
+	disc       *discovery.Discovery
+	sealing    *sealing
+	traverse   *traversal
+	feed       *access.Feed
+	subscriber *access.Subscriber
+	services   *[]cluster.ServiceNames // last published; nil: none yet
 
 	restart chan string                // see Restart
 	address atomic.Pointer[netip.Addr] // of the machine towards the managers, as last seen
 
-	relay, paths, sessions, gossip, network *subsystem.Subsystem
+	relay, paths, sessions, gossip, network, policy *subsystem.Subsystem
 }
 
 // StartMembership binds data path and gossip to the node's addresses in its swarm. With
@@ -100,6 +103,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 	}
 	m.publish, m.publishAll = o.publishAddrs()
 	m.address.Store(&m.addrs[0])
+	m.connectRules()
 	m.setManagers()
 	m.start(ctx)
 	m.restoreBalancers()
@@ -161,6 +165,7 @@ func (m *Membership) start(ctx context.Context) {
 	m.sessions = subsystem.Start(ctx, "sessions", m.sealing.engine.Run)
 	m.gossip = subsystem.Start(ctx, "discovery", m.disc.Run)
 	m.network = subsystem.Start(ctx, "managers and network", m.followManagers)
+	m.policy = subsystem.Start(ctx, "rules", m.followRules)
 	m.overlay.relay.Store(m.traverse.relay)
 	m.ended = subsystem.AnyEnded(m.dataPath, m.sessions, m.gossip, m.directory, m.gateway)
 }
@@ -198,6 +203,7 @@ func (m *Membership) Stop() error {
 	return errors.Join(
 		err,
 		m.network.Stop(dataplaneTimeout),
+		m.policy.Stop(dataplaneTimeout),
 		m.directory.Stop(dataplaneTimeout),
 		m.gateway.Stop(dataplaneTimeout),
 		m.sessions.Stop(dataplaneTimeout),

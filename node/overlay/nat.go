@@ -97,6 +97,7 @@ func (t *traversal) blockedPeers() (list []netip.Addr) {
 func (m *Membership) Reconnect() {
 	m.setManagers()
 	m.traverse.relay.NetworkChanged()
+	m.subscriber.Wake()
 }
 
 // run finds paths until ctx ends. Behind NAT it also asks the router for a port.

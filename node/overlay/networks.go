@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
@@ -45,6 +46,7 @@ type networks struct {
 	hostname string
 	drops    *netstack.Drops
 	sockets  *localSockets
+	rules    *access.Enforcer
 	// publish are the machine's addresses at which published ports are served. With
 	// publishAll they are served at all other addresses too.
 	publish      []netip.Addr
@@ -84,6 +86,7 @@ func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr,
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
 		drops: drops, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
+		rules:  access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log),
 		joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -301,7 +304,7 @@ func (n *networks) publishLBLocked(id string, j *joinedNetwork) {
 
 func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.Prefix) {
 	snap := n.store.Load(id)
-	b, err := startBalancer(n.log, n.sw, snap, j.lb, addr, n.drops, n.sockets)
+	b, err := n.startBalancer(snap, j.lb, addr)
 	if err != nil {
 		n.log.Error("cannot start the load balancer of a network", "network", snap.Name, "error", err)
 		return

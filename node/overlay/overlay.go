@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/resolver"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/nat/relay"
@@ -64,7 +65,10 @@ type Overlay struct {
 	Swarm    Swarm              // set it before the first membership
 	Control  Control            // likewise; nil: the node is reachable, and has no other managers
 	Leaser   Leaser             // likewise; nil: sandboxes replace no services
-	FlowFile string             // see [dataplane.Config]; likewise
+	Policy   access.Store       // likewise, with Control; nil: services have no rules
+	// Invitations returns the names of the invitations, on a manager. Set it with Policy.
+	Invitations func() []string
+	FlowFile    string // see [dataplane.Config]; likewise
 
 	addrs       allocator
 	log         *slog.Logger
@@ -72,6 +76,7 @@ type Overlay struct {
 	stateDir    string
 	sockets     localSockets
 	allServices atomic.Pointer[[]cluster.ServiceNames] // of the swarm, on a manager
+	feed        atomic.Pointer[access.Feed]            // of the membership; nil: there is none
 	relay       atomic.Pointer[relay.Relay]            // of the membership; nil: there is none
 }
 

@@ -12,6 +12,7 @@ func (m *Membership) Retire() error {
 	return errors.Join(
 		err,
 		m.network.Stop(dataplaneTimeout),
+		m.policy.Stop(dataplaneTimeout),
 		m.sessions.Stop(dataplaneTimeout),
 		m.paths.Stop(dataplaneTimeout),
 		m.relay.Stop(dataplaneTimeout),

@@ -41,7 +41,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
 		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
-		Local: m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire),
+		Local: obeyRules(m.rules, cfg.NetworkID, m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire)),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Name, err)

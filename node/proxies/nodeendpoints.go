@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -79,7 +80,7 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 		return nil, err
 	}
 	containerID := randomid.New()
-	att, err := e.overlay.Swarm.AttachNetwork(ctx, containerID, cfg.network, nil)
+	att, err := e.overlay.Swarm.AttachNetwork(ctx, containerID+policy.ProxySuffix, cfg.network, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 
 // connectLocked connects the devices of an init to the switch, and starts its resolver.
 func (t *Task) connectLocked(a sandbox.Attachment) error {
+	t.netPID.Store(int32(a.PID))
 	if t.bare && !t.ownDevice {
 		return t.connectWithoutTUNLocked(a)
 	}
@@ -63,6 +64,7 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	for i, p := range in.Addrs {
 		addrs[i] = p.Addr()
 	}
+	t.protectLocked(in, t.Connections)
 	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
@@ -139,6 +141,10 @@ func (t *Task) disconnectLocked() {
 }
 
 func (t *Task) disconnectDeviceLocked(in *networkInterface) {
+	if in.unprotect != nil {
+		defer in.unprotect() // when the port is gone
+		in.unprotect = nil
+	}
 	if in.port == nil {
 		return
 	}

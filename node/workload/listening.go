@@ -5,12 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
-
-	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/backoff"
@@ -67,11 +64,10 @@ func (t *Task) waitListening(ctx context.Context) error {
 func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone <-chan struct{}) {
 	ports, _ := targetPorts(task) // an error concerns nodes without TUN only
 	ports = slices.DeleteFunc(ports, func(p directory.Port) bool { return p.Protocol != directory.TCP })
-	fs, err := procfs.NewFS(filepath.Join("/proc", strconv.Itoa(pid)))
-	if err != nil || len(ports) == 0 {
+	if len(ports) == 0 {
 		return
 	}
-	for wait := backoff.New(listenFirst, listenInterval); !listens(fs, ports); {
+	for wait := backoff.New(listenFirst, listenInterval); !listens(pid, ports); {
 		select {
 		case <-time.After(wait.Next()):
 		case <-gone:
@@ -84,13 +80,12 @@ func untilSandboxListens(ctx context.Context, pid int, task *cluster.Task, gone 
 
 // listens reports whether a process listens on one of the ports, or whether that cannot
 // be known.
-func listens(fs procfs.FS, ports []directory.Port) bool {
-	open, err := fs.NetTCP() //nolint:staticcheck // netlink would need a socket in the sandbox's namespace
+func listens(pid int, ports []directory.Port) bool {
+	sockets, err := tcpSockets(pid)
 	if err != nil {
 		return true
 	}
-	open6, _ := fs.NetTCP6() //nolint:staticcheck // the same; the file does not exist without IPv6
-	for _, s := range slices.Concat(open, open6) {
+	for _, s := range sockets {
 		if s.St == tcpListen && slices.ContainsFunc(ports, func(p directory.Port) bool { return uint64(p.Target) == s.LocalPort }) {
 			return true
 		}

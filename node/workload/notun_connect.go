@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -65,6 +67,13 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 		return errors.New("a task without TUN has sent devices")
 	}
 	for _, in := range t.interfaces {
+		var started atomic.Pointer[overlay.StackHost]
+		t.protectLocked(in, func() []firewall.Flow {
+			if h := started.Load(); h != nil {
+				return h.Connections()
+			}
+			return nil
+		})
 		h, err := t.membership.StartHost(overlay.HostConfig{
 			NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 			Addr: in.Addrs[0], MTU: in.MTU, Target: t.local.target, Refused: t.warnNotListening(t.local),
@@ -72,6 +81,7 @@ func (t *Task) connectWithoutTUNLocked(a sandbox.Attachment) error {
 		if err != nil {
 			return fmt.Errorf("interface %s: %w", in.Name, err)
 		}
+		started.Store(h)
 		if err := t.announceLocked(in, h); err != nil {
 			return err
 		}

@@ -46,6 +46,9 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	case spec.Restored:
 		return errUnknownTask
 	}
+	if err := s.runner.awaitRules(ctx, spec); err != nil {
+		return err
+	}
 	t, err := s.runner.Prepare(ctx, serviceRequest(spec))
 	if err == nil {
 		t.publish(events.ActionCreate, nil)

@@ -47,6 +47,7 @@ type Task struct {
 	name     atomic.Pointer[string]
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
+	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
 	// backupEdges counts the pauses of backups and their ends; edgesAtCheck is its value when the
 	// last health check began.
 	backupEdges, edgesAtCheck atomic.Uint32

@@ -64,3 +64,12 @@ func (c *replayed) Read(b []byte) (int, error) {
 func (c *replayed) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, struct{ io.Reader }{c})
 }
+
+// alertNoProtocol is no_application_protocol (RFC 7301 section 3.2).
+const alertNoProtocol = 120
+
+// Refused reports whether a client's handshake has failed because the server knows only other protocols.
+func Refused(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Err.Error() == tls.AlertError(alertNoProtocol).Error()
+}

@@ -1,0 +1,152 @@
+package spec
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moby/moby/v2/errdefs"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+const (
+	// LabelRules is "true" on nodes that enforce the rules of services.
+	LabelRules = "ovnd.rules"
+	// rulesConstraint keeps a service with rules away from other nodes, also from those that join later. A task
+	// whose node fulfils a new constraint is not restarted.
+	rulesConstraint = "engine.labels." + LabelRules + "==true"
+	// sidecarImage is that of services whose program runs beside a node.
+	sidecarImage = "ovnd/sidecar"
+)
+
+func enforcesRules(n *swarmapi.Node) bool {
+	value, _ := engineLabel(n, LabelRules)
+	return value == "true"
+}
+
+// NetworksOf returns the IDs of a service's networks, without ingress. During an update tasks are still on
+// those of its previous spec.
+func NetworksOf(s *swarmapi.Service) (ids []string) {
+	for _, spec := range []*swarmapi.ServiceSpec{&s.Spec, s.PreviousSpec} {
+		if spec == nil {
+			continue
+		}
+		for _, n := range slices.Concat(spec.Task.Networks, spec.Networks) {
+			ids = append(ids, n.Target)
+		}
+	}
+	return ids
+}
+
+// OwnerOfTask returns a task or an attachment as the owner of its addresses; nil if t is nil or has ended.
+func OwnerOfTask(t *swarmapi.Task) *policy.Owner {
+	if t == nil || t.Status.State > swarmapi.TaskStateRunning {
+		return nil
+	}
+	o := &policy.Owner{Kind: policy.KindContainer, Machine: t.NodeID, Addrs: addrsOf(t.Networks)}
+	if c := t.Spec.GetContainer(); c != nil {
+		o.Kind, o.ServiceID = policy.KindTask, t.ServiceID
+		o.Service = &policy.Service{Name: t.ServiceAnnotations.Name, Stack: t.ServiceAnnotations.Labels[policy.LabelStack]}
+		if _, command := imageNames(c.Image); command == sidecarImage {
+			o.LendsTo = t.NodeID
+		}
+	}
+	if a := t.Spec.GetAttachment(); a != nil && strings.HasSuffix(a.ContainerID, policy.ProxySuffix) {
+		o.Kind = policy.KindProxy
+	}
+	return o
+}
+
+// OwnerOfNode returns a node as the owner of the addresses of its load balancers; nil if n is nil.
+func OwnerOfNode(n *swarmapi.Node) *policy.Owner {
+	if n == nil {
+		return nil
+	}
+	o := &policy.Owner{Kind: policy.KindOpenBalancer, Machine: n.ID, Addrs: addrsOf(n.Attachments)}
+	if enforcesRules(n) {
+		o.Kind = policy.KindBalancer
+	}
+	return o
+}
+
+func addrsOf(attachments []*swarmapi.NetworkAttachment) map[string]netip.Addr {
+	addrs := make(map[string]netip.Addr, len(attachments))
+	for _, na := range attachments {
+		if na == nil || na.Network == nil || len(na.Addresses) == 0 {
+			continue
+		}
+		if p, err := netip.ParsePrefix(na.Addresses[0]); err == nil {
+			addrs[na.Network.ID] = p.Addr()
+		}
+	}
+	return addrs
+}
+
+// constrainForRules adds rulesConstraint to a service with rules, and removes it with the last rule.
+func constrainForRules(s *swarmapi.ServiceSpec, current *swarmapi.Service) {
+	isOurs := func(c string) bool { return strings.ReplaceAll(c, " ", "") == rulesConstraint }
+	switch p := s.Task.Placement; {
+	case len(policy.Labels(s.Annotations.Labels)) == 0:
+		if p != nil && current != nil && len(policy.Labels(current.Spec.Annotations.Labels)) > 0 {
+			p.Constraints = slices.DeleteFunc(slices.Clone(p.Constraints), isOurs)
+		}
+	case p == nil:
+		s.Task.Placement = &swarmapi.Placement{Constraints: []string{rulesConstraint}}
+	case !slices.ContainsFunc(p.Constraints, isOurs):
+		p.Constraints = append(slices.Clone(p.Constraints), rulesConstraint)
+	}
+}
+
+// checkRules refuses rules that are invalid, or would have no effect.
+func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
+	var p problems
+	_, err := policy.ParseRules(s.Annotations.Labels)
+	p.add(errdefs.InvalidParameter(err))
+	for _, key := range slices.Sorted(maps.Keys(policy.Labels(s.Task.GetContainer().Labels))) {
+		p.add(invalid("label %q is on the containers, where it protects nothing: give it to the service, by --label or below deploy.labels", key))
+	}
+	if len(policy.Labels(s.Annotations.Labels)) == 0 {
+		return p.err()
+	}
+	if forOthers(s) {
+		p.add(invalid("Docker's nodes cannot enforce the labels %s*: remove them, or the constraint engine.labels.%s!=true", policy.LabelPrefix, LabelOvnd))
+	}
+	if slices.ContainsFunc(networks, func(n *swarmapi.Network) bool { return n.Spec.Annotations.Name == HostNetwork && onNetwork(s, n.ID) }) {
+		p.add(invalid("the labels %s* protect only overlay networks, and the service is on the machine's: remove them, or --network host", policy.LabelPrefix))
+	}
+	return p.err()
+}
+
+// warnRules returns the warnings for new or changed rules.
+func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
+	own := policy.NewService(s.Annotations.Name, s.Annotations.Labels)
+	if len(own.Labels) == 0 || current != nil && reflect.DeepEqual(own.Labels, policy.Labels(current.Spec.Annotations.Labels)) {
+		return nil
+	}
+	if services, err := sw.Services(); err == nil && m.Invitations != nil {
+		state := policy.State{Services: map[string]*policy.Service{"": own}}
+		for _, other := range services {
+			if other.Spec.Task.GetContainer() != nil {
+				state.Services[other.ID] = policy.NewService(other.Spec.Annotations.Name, other.Spec.Annotations.Labels)
+			}
+		}
+		warnings = policy.New(state).Warnings(own, m.Invitations())
+	}
+	nodes, _ := sw.Nodes() // without them there is no warning
+	var unable []string
+	for _, n := range nodes {
+		if n.Description != nil && !enforcesRules(n) {
+			unable = append(unable, Hostname(n))
+		}
+	}
+	if len(unable) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and it refuses what the load balancers there pass on; "+
+			"upgrade ovnd there, or let clients on Docker's nodes use the name tasks.%[2]s", someNodes(unable), s.Annotations.Name))
+	}
+	return warnings
+}

@@ -1,0 +1,15 @@
+// Package access brings the swarm's rules (package policy) from the managers to the ports of a node's switch.
+//
+//	raft → Feed ══ TLS ══ Subscriber → Enforcer → the switch's ports (package firewall)
+//	       a manager      every node, managers too
+//
+//	feed.go        a manager sends the policy and its changes
+//	subscriber.go  a node follows one manager
+//	enforcer.go    it keeps the policy, also on disk
+//	ports.go       which ports have rules
+//	rules.go       the decision for a port
+//	bypass.go      connections that do not pass the switch
+//
+// The destination's node decides, so no sender can skip the rules. Only a load balancer that proxies hides its
+// clients: its own port has the rules of its VIPs.
+package access

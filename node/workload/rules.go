@@ -1,0 +1,91 @@
+package workload
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+// tcpTimeWait is TCP_TIME_WAIT of the kernel's include/net/tcp_states.h.
+const tcpTimeWait = 6
+
+// awaitRules returns when the node has the rules of a new task's service.
+func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
+	m, err := r.Membership()
+	if err != nil {
+		return err
+	}
+	patience, cancel := context.WithTimeout(ctx, attachTimeout)
+	defer cancel()
+	return m.Rules().Await(patience, spec.ServiceID, spec.ServiceLabels)
+}
+
+// protectLocked applies the rules of the task's service to an interface. Call it before the switch has the
+// interface's port.
+func (t *Task) protectLocked(in *networkInterface, connections func() []firewall.Flow) {
+	if in.attachment == nil || in.attachment.Service == nil {
+		return
+	}
+	in.unprotect = t.membership.Rules().Protect(in.NetworkID, in.addr(), access.Service{
+		ID: in.attachment.Service.ID, HadRules: len(policy.Labels(t.spec.ServiceLabels)) > 0,
+		Published: in.attachment.Service.Ports, Connections: connections,
+	})
+}
+
+// Connections returns the open TCP connections of the task's sandbox.
+func (t *Task) Connections() []firewall.Flow {
+	flows, err := connectionsOf(int(t.netPID.Load()))
+	if !t.hasEnded() {
+		t.warn("list its connections: new rules end them only at their next packet", err)
+	}
+	return flows
+}
+
+// connectionsOf returns the TCP connections in the network namespace of a process.
+func connectionsOf(pid int) (flows []firewall.Flow, err error) {
+	sockets, err := tcpSockets(pid)
+	listening := make(map[uint64]bool)
+	for _, s := range sockets {
+		listening[s.LocalPort] = listening[s.LocalPort] || s.St == tcpListen
+	}
+	for _, s := range sockets {
+		if s.St == tcpListen || s.St == tcpTimeWait {
+			continue
+		}
+		f := firewall.Flow{Protocol: encap.ProtocolTCP, Local: addrPortOf(s.LocalAddr, s.LocalPort), Remote: addrPortOf(s.RemAddr, s.RemPort)}
+		f.Inbound = listening[s.LocalPort]
+		flows = append(flows, f)
+	}
+	return flows, err
+}
+
+// tcpSockets returns the TCP sockets in the network namespace of a process.
+func tcpSockets(pid int) (procfs.NetTCP, error) {
+	fs, err := procfs.NewFS(filepath.Join("/proc", strconv.Itoa(pid)))
+	if err != nil {
+		return nil, err
+	}
+	open, err := fs.NetTCP() //nolint:staticcheck // netlink would need a socket in the sandbox's namespace
+	if err != nil {
+		return nil, fmt.Errorf("sockets of process %d: %w", pid, err)
+	}
+	open6, _ := fs.NetTCP6() //nolint:staticcheck // the same; the file does not exist without IPv6
+	return slices.Concat(open, open6), nil
+}
+
+func addrPortOf(ip net.IP, port uint64) netip.AddrPort {
+	addr, _ := netip.AddrFromSlice(ip)
+	return netip.AddrPortFrom(addr.Unmap(), uint16(port))
+}
