@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"net/netip"
 	"syscall"
 
 	"github.com/moby/moby/api/types/container"
@@ -43,6 +44,12 @@ type NetworkBackend interface {
 	// for nodes without a session the error. It returns nil if the network is not
 	// encrypted or this node has no endpoint on it.
 	Sealing(id string) *types.NetworkSealing
+}
+
+// A PacketsBackend is a [NetworkBackend] that knows which packets are sealed.
+type PacketsBackend interface {
+	// Packets returns the value of [types.Peer].Packets for a peer on a network.
+	Packets(networkID string, peer netip.Addr) string
 }
 
 // A SwarmNetworkBackend is a [NetworkBackend] that also knows the predefined networks

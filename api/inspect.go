@@ -72,6 +72,15 @@ func inspectNetwork(n network.Network, snap *directory.Snapshot, self string, ve
 	return out
 }
 
+// addPackets says for each peer whether a network's packets to it are sealed.
+func addPackets(backend NetworkBackend, networkID string, peers []types.Peer) {
+	if b, ok := backend.(PacketsBackend); ok {
+		for i := range peers {
+			peers[i].Packets = b.Packets(networkID, peers[i].IP)
+		}
+	}
+}
+
 // containerKey returns the key of an endpoint in Containers: the container's ID, or
 // Docker's name for the sandbox of a load balancer.
 func containerKey(snap *directory.Snapshot, ep *directory.Endpoint) string {

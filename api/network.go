@@ -141,6 +141,7 @@ func (a *networkAPI) inspect(ctx context.Context, w http.ResponseWriter, r *http
 	out := inspectNetwork(n, snap, self, verbose)
 	if verbose {
 		out.Sealing = a.backend.Sealing(n.ID)
+		addPackets(a.backend, n.ID, out.Peers)
 	}
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }

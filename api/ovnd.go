@@ -137,5 +137,6 @@ func (a *ovndAPI) verbose(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	}
 	out := verboseNetwork(snap, self)
 	out.Sealing = a.networks.backend.Sealing(n.ID)
+	addPackets(a.networks.backend, n.ID, out.Peers)
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }

@@ -17,6 +17,9 @@ type sources struct {
 	owners   map[string]*sealedPeer
 	// withPath are the nodes that have a path, by VTEP.
 	withPath map[netip.Addr]*sealedPeer
+	// sealedTo are the nodes of a plain network that get no VXLAN although no NAT lies between, by
+	// VTEP. One is nil while its key is unknown.
+	sealedTo map[netip.Addr]*sealedPeer
 	// routesVia counts the routes by VTEP. The next version takes it over.
 	routesVia map[*plainPeer]int
 }
@@ -42,6 +45,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 	case snap.Encrypted:
 		n.addSealedPeersLocked(s)
 	default:
+		n.addSealingsLocked(s)
 		n.addMembersLocked(s)
 		n.addSealedPeersLocked(s)
 	}
@@ -78,7 +82,7 @@ func (n *network) addPortsLocked(s *Switch) {
 // addMembersLocked adds the VTEPs that may send on a plain network.
 func (n *network) addMembersLocked(s *Switch) {
 	for addr, name := range n.snap.Peers {
-		if s.foreign(addr) && !s.crosses(addr) {
+		if _, sealed := n.from.sealedTo[addr]; s.foreign(addr) && !s.crosses(addr) && !sealed {
 			n.vteps[addr] = networkVTEP{peer: s.plainPeerLocked(addr), docker: directory.IsDocker(name)}
 		}
 	}
@@ -103,7 +107,7 @@ func (n *network) resembles(old *network) bool {
 		slices.Equal(n.snap.Subnets, old.snap.Subnets) &&
 		slices.Equal(n.snap.StaticVTEPs, old.snap.StaticVTEPs) &&
 		n.from.balancer == old.from.balancer && n.hub == old.hub &&
-		maps.Equal(n.from.owners, old.from.owners)
+		maps.Equal(n.from.owners, old.from.owners) && maps.Equal(n.from.sealedTo, old.from.sealedTo)
 }
 
 // A compilation computes the routes of a network.
@@ -215,6 +219,7 @@ func (c *compilation) routeLocked(addr netip.Addr) (r route, ok bool) {
 // endpoint whose owner is unknown.
 func (c *compilation) remoteRouteLocked(ep *directory.Endpoint) (r route, ok bool) {
 	r.mac = ep.MAC
+	node, sealed := c.from.sealedTo[ep.VTEP]
 	switch {
 	case c.hub != nil:
 		r.port = c.hub
@@ -225,6 +230,8 @@ func (c *compilation) remoteRouteLocked(ep *directory.Endpoint) (r route, ok boo
 	case c.crosses(ep.VTEP):
 		r.via.node = c.from.withPath[ep.VTEP]
 		return r, r.via.node != nil
+	case sealed:
+		r.via.node, r.awaitsKey = node, node == nil
 	default:
 		r.via.vtep = c.plainPeerLocked(ep.VTEP)
 	}

@@ -28,7 +28,7 @@ type guardRunner struct {
 
 func newGuardRunner(s *Switch, shard int) *guardRunner {
 	return &guardRunner{
-		forwarder: newForwarder(s, shard), refusals: make(chan refusal, maxRefusals),
+		forwarder: newForwarder(s, shard, nil), refusals: make(chan refusal, maxRefusals),
 		changed: make(chan struct{}, 1), holding: make(chan struct{}, 1),
 	}
 }

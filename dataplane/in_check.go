@@ -28,6 +28,10 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 		return verdict{why: DropUnknownVNI}, ip
 	}
 	from, ok := v.net.vteps[w.run.from]
+	if !ok && v.net.from.sealedTo[w.run.from] != nil {
+		v.why = DropClearText
+		return v, ip
+	}
 	if !ok {
 		v.why = DropUnknownVTEP
 		if err == nil {

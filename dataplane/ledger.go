@@ -77,7 +77,7 @@ const (
 	DropStackLoop
 	// DropStackFull: too many packets are waiting between two stacks in this process.
 	DropStackFull
-	// DropClearText: a VXLAN frame of an encrypted network.
+	// DropClearText: a VXLAN frame of an encrypted network, or from a node that has to seal.
 	DropClearText
 	// DropUnknownSession: encrypted for a session that this node does not have, or no
 	// longer has.

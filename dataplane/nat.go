@@ -73,7 +73,7 @@ type relayedDatagram struct {
 }
 
 func newRelayReceiver(s *Switch, shard int) *relayReceiver {
-	r := &relayReceiver{forwarder: newForwarder(s, shard), queue: make(chan relayedDatagram, maxRelayed)}
+	r := &relayReceiver{forwarder: newForwarder(s, shard, s.ring()), queue: make(chan relayedDatagram, maxRelayed)}
 	r.spare.New = func() any { b := make([]byte, 0, 2048); return &b }
 	r.in = newInbound(&r.forwarder, nil)
 	r.in.relayed = true

@@ -2,12 +2,14 @@ package dataplane
 
 import (
 	"errors"
+	"math/rand/v2"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
+	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 )
@@ -62,20 +64,21 @@ func (p *packet) lookup() { p.to, p.known = p.net.fib.Get(p.ip.Dst()) }
 // A forwarder forwards packets from ports of this node. It is for one goroutine at a
 // time.
 type forwarder struct {
-	sw        *Switch
-	shard     int // index of its counters
-	epoch     *epoch
-	tx        *transmitter
-	tunWriter *tunWriter
-	dropped   Drop   // the reason of the last drop, for taps
-	fragments []byte // memory of tooBigForPath
+	sw         *Switch
+	shard      int // index of its counters
+	epoch      *epoch
+	tx         *transmitter
+	tunWriter  *tunWriter
+	dropped    Drop   // the reason of the last drop, for taps
+	fragments  []byte // memory of tooBigForPath
+	fragmentID uint16 // its last one for a packet with DF
 }
 
-func newForwarder(s *Switch, shard int) forwarder {
-	ring := s.ring()
+// newForwarder returns a forwarder. ring may be nil.
+func newForwarder(s *Switch, shard int, ring *uring.Ring) forwarder {
 	return forwarder{
 		sw: s, shard: shard, epoch: &s.epochs[shard],
-		tx: newTransmitter(s, shard, ring), tunWriter: newTUNWriter(ring),
+		tx: newTransmitter(s, shard, ring), tunWriter: newTUNWriter(ring), fragmentID: uint16(rand.Uint32()),
 	}
 }
 
@@ -235,6 +238,8 @@ func (f *forwarder) nextHop(p *packet) {
 		f.sendToVTEP(p)
 	case p.to.via.node != nil:
 		f.sendToNode(p)
+	case p.to.awaitsKey:
+		f.awaitKey(p)
 	case p.known:
 		f.drop(p.port, DropNoEndpoint, p.plan.Count())
 	case !p.net.snap.Contains(p.ip.Dst()):
@@ -319,7 +324,7 @@ func (f *forwarder) sendToNode(p *packet) {
 	if path := to.path.Load(); path != nil {
 		path.use()
 	}
-	if mtu := to.mtu(p.net.mtu); p.plan.Len() > mtu {
+	if mtu := p.net.sealedMTU(to); p.plan.Len() > mtu {
 		f.tooBigForPath(p, mtu)
 		return
 	}

@@ -189,7 +189,7 @@ func (s *Switch) removePendingLocked(id string) (packets int) {
 		}
 	}
 	if a := s.accounts[id]; a != nil {
-		for _, f := range a.unclaimed.take(ofNetwork) {
+		for _, f := range append(a.unclaimed.take(ofNetwork), a.keyless.take(ofNetwork)...) {
 			packets += f.packets
 		}
 	}

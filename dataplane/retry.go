@@ -25,10 +25,7 @@ type pendingICMP struct {
 // errors that a stack's own goroutine must not deliver (transmitter.deferICMP). It
 // sleeps while no packets wait.
 type retrier struct {
-	sw       *Switch
-	shard    int // index of its counters
-	epoch    *epoch
-	tx       *transmitter
+	forwarder
 	wake     chan struct{} // packets are waiting
 	changed  chan struct{} // some of them may no longer have to wait
 	deferred chan pendingICMP
@@ -36,8 +33,8 @@ type retrier struct {
 
 func newRetrier(s *Switch, shard int) *retrier {
 	return &retrier{
-		sw: s, shard: shard, epoch: &s.epochs[shard], tx: newTransmitter(s, shard, nil),
-		wake: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		forwarder: newForwarder(s, shard, nil),
+		wake:      make(chan struct{}, 1), changed: make(chan struct{}, 1),
 		deferred: make(chan pendingICMP, maxPendingICMP),
 	}
 }
@@ -112,12 +109,13 @@ func (r *retrier) retryPending() (pending bool) {
 	defer r.epoch.leave()
 	t, now := r.sw.table.Load(), time.Now()
 	for _, n := range t.networks {
+		r.retryKeyless(n, now)
 		for _, p := range n.sealedPeers {
 			r.retrySession(t, p, now)
 			pending = pending || !p.pending.empty()
 		}
 		r.retryUnclaimed(n, now)
-		pending = pending || !n.unclaimed.empty()
+		pending = pending || !n.unclaimed.empty() || !n.keyless.empty()
 	}
 	r.tx.flush()
 	return pending

@@ -60,7 +60,7 @@ func (p *sealedPeer) addrFor(session *crypto.Session, port uint16) *udp.Addr {
 }
 
 // addSealedPeersLocked adds the nodes with which sealed packets are exchanged: all nodes of an
-// encrypted network, and on a plain one those that have a path.
+// encrypted network, and on a plain one those that have a path or seal.
 func (n *network) addSealedPeersLocked(s *Switch) {
 	n.sealedPeers = make(map[*crypto.Peer]*sealedPeer)
 	n.from.owners = make(map[string]*sealedPeer)
@@ -72,7 +72,7 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 		// An earlier node at the same address may still have a record.
 		name, member := n.snap.Peers[identity.VTEP]
 		hasPath := crosses || probes && (!member || name == identity.Name)
-		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !hasPath {
+		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !hasPath && !n.sealsWith(identity) {
 			continue
 		}
 		p := s.sealedPeerLocked(id, policy)
@@ -85,6 +85,11 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 			n.from.withPath[identity.VTEP] = p
 		}
 	}
+}
+
+func (n *network) sealsWith(node directory.Identity) bool {
+	p := n.from.sealedTo[node.VTEP]
+	return p != nil && p.crypto.NodeID() == node.NodeID
 }
 
 // PolicyOf returns the cipher policy for a network with the option c.

@@ -117,7 +117,7 @@ func (w *sealedWorld) start(id string, h *lab.Host, addr netip.Addr) *sealedNode
 	}
 	n.engine.SetEpochs(epoch)
 	if err := h.Do(func() (err error) {
-		cfg := dataplane.Config{Underlay: netip.AddrPortFrom(addr, encap.VXLANPort), Sessions: n.engine}
+		cfg := dataplane.Config{Underlay: netip.AddrPortFrom(addr, encap.VXLANPort), Sessions: n.engine, Seal: directory.SealPublic}
 		if w.traversal != nil {
 			cfg.Traversal = w.traversal(n)
 		}

@@ -84,7 +84,7 @@ type injector struct {
 }
 
 func newInjector(s *Switch, worker int) *injector {
-	i := &injector{forwarder: newForwarder(s, worker)}
+	i := &injector{forwarder: newForwarder(s, worker, s.ring())}
 	i.tx.deferICMP = true
 	return i
 }

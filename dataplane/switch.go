@@ -49,6 +49,9 @@ type Config struct {
 	// Sessions encrypts packets between nodes on encrypted networks. nil: such
 	// networks are refused.
 	Sessions *crypto.Engine
+	// Seal says with which nodes plain networks are sealed. It needs Sessions, and the other
+	// nodes have to know it.
+	Seal directory.SealMode
 	// Traversal finds paths to nodes behind NAT, with sealed packets. nil: none can be
 	// reached. It may be a [PathWatcher].
 	Traversal Traversal

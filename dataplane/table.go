@@ -37,7 +37,7 @@ type network struct {
 	// address to which it could be sent in clear text.
 	vteps map[netip.Addr]networkVTEP // allowed senders, by underlay address
 	learn []*plainPeer               // VTEPs behind which addresses are learned
-	// On plain networks only nodes that have a path.
+	// On plain networks only nodes that have a path or seal.
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
@@ -67,10 +67,12 @@ type route struct {
 	mac   encap.MAC
 	group bool // the broadcast address of a subnet
 	vip   bool // a service's address, which every node has
+	// awaitsKey is set instead of via while it is not known whether the address's node can seal.
+	awaitsKey bool
 }
 
 // A nextHop is the other node of a route: a VTEP on a plain network, a node on an
-// encrypted one or behind NAT.
+// encrypted one, behind NAT or on a public path.
 type nextHop struct {
 	vtep *plainPeer
 	node *sealedPeer
@@ -89,6 +91,7 @@ type account struct {
 	ledgers    []ledger // by shard
 	neighbours neighbours
 	unclaimed  pendingSession // packets whose source gossip has not announced yet
+	keyless    pendingSession // packets for a node whose key gossip has not brought yet
 	held       atomic.Int64   // wire packets that wait for a session or for gossip
 }
 

@@ -22,7 +22,7 @@ type vipRunner struct {
 }
 
 func newVIPRunner(s *Switch, shard int) *vipRunner {
-	v := &vipRunner{forwarder: newForwarder(s, shard), tables: vip.NewTables(), changed: make(chan struct{}, 1)}
+	v := &vipRunner{forwarder: newForwarder(s, shard, s.ring()), tables: vip.NewTables(), changed: make(chan struct{}, 1)}
 	v.tables.Hold(v.awaitsSession)
 	if s.cfg.FlowFile != "" {
 		if err := v.tables.Persist(s.cfg.FlowFile, v.warnNotSaved); err != nil {
@@ -115,9 +115,10 @@ func (v *vipRunner) awaitsSession(owner any, addr netip.Addr) bool {
 	if n == nil {
 		return false
 	}
-	to := n.fib.At(addr).via.node
+	r := n.fib.At(addr)
+	to := r.via.node
 	if to == nil {
-		return false
+		return r.awaitsKey
 	}
 	session := to.crypto.Sending()
 	if session == nil {

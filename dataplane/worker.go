@@ -52,7 +52,7 @@ func newWorker(s *Switch, number int) (*worker, error) {
 		_ = unix.Close(epoll)
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
-	w := &worker{forwarder: newForwarder(s, number), epoll: epoll, wake: wake}
+	w := &worker{forwarder: newForwarder(s, number, s.ring()), epoll: epoll, wake: wake}
 	w.tunReader = newTUNReader(w.tunWriter.ring)
 	w.in = newInbound(&w.forwarder, nil)
 	watched := map[int32]int{wakeEvent: wake}

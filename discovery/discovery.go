@@ -28,6 +28,8 @@ const DefaultPort = 7946
 
 // Config configures a Discovery.
 type Config struct {
+	// Seal is announced to the other nodes.
+	Seal          directory.SealMode
 	Hostname      string     // announced to the other nodes
 	BindAddr      netip.Addr // to listen on; unspecified: all addresses of the machine; zero behind NAT: none
 	AdvertiseAddr netip.Addr // at which the other nodes reach this one; behind NAT: its encap.NodeAddr

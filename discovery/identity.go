@@ -21,7 +21,7 @@ import (
 
 // identityTable is the NetworkDB table of records.IdentityRecord. On each network each
 // ovnd node has one entry, under its gossip name. On plain networks it is for nodes
-// behind NAT, whose packets are encrypted on the way.
+// behind NAT or on public paths, whose packets are encrypted on the way.
 const identityTable = "ovnd_identity_table"
 
 // trust has this node's identity, and the results of handshakes with other nodes.
@@ -367,7 +367,7 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 	if n := len(id.Signature); n == 0 || n > crypto.MaxSignatureLen {
 		return fmt.Errorf("identity of this node: signature of %d bytes, want 1 to %d", n, crypto.MaxSignatureLen)
 	}
-	id.Hostname, id.Features = directory.CleanHostname(d.cfg.Hostname), directory.OwnFeatures
+	id.Hostname, id.Features = directory.CleanHostname(d.cfg.Hostname), directory.OwnFeatures|d.cfg.Seal.Features()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trust.own, d.trust.sign = id, sign

@@ -46,6 +46,7 @@ type network struct {
 	local        map[string]directory.Endpoint // by endpoint ID, those of this node
 	entries      map[string]entry              // by endpoint ID, the announced records of local
 	remote       map[string]remote             // by endpoint ID, as gossiped or remembered
+	legacy       map[string]bool               // see directory.Snapshot
 	members      map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address
 	acks         acks
 	serviceNames map[string]struct{} // of all services on the network, in lower case
@@ -146,4 +147,21 @@ func (n *network) setMembers(members map[netip.Addr]string) (changed bool) {
 	n.members, n.work.changed = members, true
 	n.noteAll()
 	return true
+}
+
+// setLegacy records which members are among the legacy nodes. It reports whether they have changed.
+func (n *network) setLegacy(nodes []Node) (changed bool) {
+	var legacy map[string]bool
+	for _, node := range nodes {
+		if !node.Legacy || n.members[node.Addr] != node.Name {
+			continue
+		}
+		if legacy == nil {
+			legacy = make(map[string]bool)
+		}
+		legacy[node.Name] = true
+	}
+	changed = !maps.Equal(legacy, n.legacy)
+	n.legacy = legacy
+	return changed
 }

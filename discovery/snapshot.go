@@ -77,7 +77,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		n.updateIdentities()
 	}
 	snap.Identities = n.announced()
-	snap.Peers = n.peers()
+	snap.Peers, snap.Legacy = n.peers(), n.legacy
 	return snap, conflicts
 }
 

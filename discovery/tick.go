@@ -166,6 +166,7 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 	members := l.gossip.members(id)
 	n.noteMembers(members, l.gossip.active, now)
 	changed = n.setMembers(members)
+	changed = n.setLegacy(l.status.Nodes) || changed
 	if n.expire(now, l.gossip.inGossip(id)) {
 		l.dirtyPeers, changed = true, true
 	}

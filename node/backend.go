@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 
@@ -242,6 +243,14 @@ var (
 	_ api.SwarmNetworkBackend = networkBackend{}
 	_ api.SwarmBackend        = swarmBackend{}
 )
+
+// Packets implements api.PacketsBackend.
+func (b networkBackend) Packets(networkID string, peer netip.Addr) string {
+	if m := b.node.current(); m != nil {
+		return m.Packets(networkID, peer)
+	}
+	return ""
+}
 
 // Sealing implements api.NetworkBackend.
 func (b networkBackend) Sealing(id string) *types.NetworkSealing {

@@ -138,6 +138,8 @@ type PeerCounters struct {
 	// Path is how packets reach it, if NAT lies between: "direct", "by HOST", or "looking
 	// for a path".
 	Path string `json:"Path,omitempty"`
+	// Packets is [PacketsSealed], [PacketsClear] or [PacketsMixed].
+	Packets string `json:"Packets,omitempty"`
 	// RoundTrip in seconds: the last TCP handshake of gossip with it, at most a few minutes
 	// old; if NAT lies between, that of Path. 0: not measured.
 	RoundTrip float64 `json:"RoundTrip"`

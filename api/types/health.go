@@ -23,6 +23,7 @@ const (
 	WarnRelayDrops       = "relay-drops"
 	WarnSubnetOverlap    = "subnet-overlap"
 	WarnPortNotOpen      = "port-not-open"
+	WarnClearText        = "clear-text"
 	WarnNoKeys           = "no-keys"
 	WarnAccessEnded      = "access-ended"
 	WarnRulesOutdated    = "rules-outdated"

@@ -64,3 +64,11 @@ type NetworkSealing struct {
 	// Drops counts the network's dropped packets on this node by reason.
 	Drops map[string]uint64 `json:"Drops"`
 }
+
+// How the packets of networks travel to a peer.
+const (
+	PacketsSealed = "sealed"
+	PacketsClear  = "clear"
+	// PacketsMixed means that those of encrypted networks are sealed, and the others clear.
+	PacketsMixed = "partly clear"
+)

@@ -123,6 +123,8 @@ type PeerState struct {
 	// Path is how packets reach the node, if NAT lies between: "direct", "by HOST", or
 	// "looking for a path".
 	Path string `json:"Path,omitempty"`
+	// Packets is [PacketsSealed], [PacketsClear] or [PacketsMixed].
+	Packets string `json:"Packets,omitempty"`
 	// RoundTrip in seconds, to the node or to the relay of Path. 0: not measured.
 	RoundTrip float64 `json:"RoundTrip,omitempty"`
 	// Networks that both have joined, by name.

@@ -123,6 +123,8 @@ type Peer struct {
 	IP   netip.Addr `json:"IP"`
 	// Hostname is empty for this node, for Docker's nodes and for older versions.
 	Hostname string `json:"Hostname,omitempty"`
+	// Packets is [PacketsSealed] or [PacketsClear], in verbose answers. It is empty for this node.
+	Packets string `json:"Packets,omitempty"`
 }
 
 // StaticVTEP is a VTEP outside the swarm. Either the addresses behind it are

@@ -85,6 +85,9 @@ type Config struct {
 	// HostLoopback lets sandboxes reach the machine's 127.0.0.1 at the address of
 	// the gateway bridge.
 	HostLoopback bool
+	// Seal says with which nodes the packets of plain networks are sealed: "public" (the
+	// default), "all" or "none".
+	Seal string
 	// NoRelay keeps this node from forwarding packets between nodes behind NAT.
 	NoRelay bool
 	// NoPortMapping keeps a node behind NAT from asking its router for a port.

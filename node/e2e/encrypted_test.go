@@ -109,7 +109,7 @@ func TestSessions(t *testing.T) {
 		})
 	}
 	out := m.must("status")
-	for _, want := range []string{"SEALED WITH", "Sealing:", "first tried"} {
+	for _, want := range []string{"SESSION WITH", "Sealing:", "first tried"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("status has no %q:\n%s", want, out)
 		}

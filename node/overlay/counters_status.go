@@ -184,7 +184,7 @@ func (m *Membership) peerCounters(stats dataplane.Stats, roundTrips map[netip.Ad
 		}
 		c := types.PeerCounters{
 			IP: p.VTEP, Hostname: hostnames[p.VTEP], Networks: []string{},
-			Traffic: TrafficOf(p.In, p.Out), RoundTrip: roundTrips[p.VTEP].Seconds(),
+			Traffic: TrafficOf(p.In, p.Out), RoundTrip: roundTrips[p.VTEP].Seconds(), Packets: m.Packets("", p.VTEP),
 		}
 		if path, trip := m.PathTo(p.VTEP, hostnames); path != "" {
 			c.Path, c.RoundTrip = path, trip

@@ -43,6 +43,7 @@ func (m *Membership) Warnings() []types.Warning {
 		h.checkIdentity()
 	}
 	h.checkPeers()
+	h.checkExposed()
 	h.checkRelay()
 	h.checkRules()
 	h.checkNetworks()
@@ -187,7 +188,7 @@ func (h *health) checkOverlaps() {
 func (h *health) checkNetworks() {
 	h.checkOverlaps()
 	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
-	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && (encrypted || h.Roams()) {
+	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && (encrypted || h.Roams() || h.sealsPlain()) {
 		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs a manager once")
 	}
 	var st types.Status

@@ -137,7 +137,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 	traverse := o.newTraversal(at.gossip, at.underlay, sealing.isRemoved, disc)
 	sw, err := dataplane.New(dataplane.Config{
 		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep,
-		Sessions: sealing.engine, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
+		Sessions: sealing.engine, Seal: o.seal, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
 	})
 	roams := encap.IsNodeAddr(at.vtep)
 	if err != nil && roams && at.underlay.Port() != 0 {
@@ -269,7 +269,7 @@ func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery
 	}
 	return discovery.New(discovery.Config{
 		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: config.DefaultGossipPort,
-		VTEP: at.vtep, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
+		VTEP: at.vtep, Seal: o.seal, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
 	})
 }
 

@@ -136,6 +136,7 @@ func (m *Membership) addPeers(st *types.Status, stats dataplane.Stats, sessions 
 	m.sealing.addSessions(find, sessions)
 	for addr, p := range peers {
 		p.Path, p.RoundTrip = m.PathTo(addr, hostnames)
+		p.Packets = m.Packets("", addr)
 	}
 	for _, addr := range slices.SortedFunc(maps.Keys(peers), netip.Addr.Compare) {
 		p := peers[addr]

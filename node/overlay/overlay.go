@@ -3,6 +3,7 @@ package overlay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -73,6 +74,7 @@ type Overlay struct {
 	addrs       allocator
 	log         *slog.Logger
 	cfg         *config.Config
+	seal        directory.SealMode
 	stateDir    string
 	sockets     localSockets
 	allServices atomic.Pointer[[]cluster.ServiceNames] // of the swarm, on a manager
@@ -82,7 +84,11 @@ type Overlay struct {
 
 // Open loads the node's own networks from its state directory.
 func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay, error) {
-	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, stateDir: stateDir}
+	seal, err := directory.ParseSealMode(cfg.Seal)
+	if err != nil {
+		return nil, fmt.Errorf("--seal %w", err)
+	}
+	o := &Overlay{Store: directory.NewStore(), log: cfg.Log, cfg: cfg, seal: seal, stateDir: stateDir}
 	o.addrs = swarmAllocator{o}
 	o.HostConf = resolver.NewHostConf(ResolvConfPath, o.log)
 	o.HostConf.Original = sandbox.OriginalResolv
@@ -90,7 +96,6 @@ func Open(cfg *config.Config, stateDir string, events *model.EventLog) (*Overlay
 		Store: o.Store, Upstreams: o.HostConf.Upstreams, Search: o.HostConf.Search,
 		Hosts: resolver.NewHostsFile("/etc/hosts", o.log), Log: o.log,
 	})
-	var err error
 	o.Local, err = openLocalNetworks(o.log, o.Store, events, filepath.Join(stateDir, "localnetworks.json"), o.takenSubnets)
 	return o, err
 }

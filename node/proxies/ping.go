@@ -98,12 +98,21 @@ func (p pinger) describe(ctx context.Context, snap *directory.Snapshot, ep *dire
 	return out
 }
 
-// session describes the encryption session with the node of an endpoint.
+// session describes the encryption session with the node of an endpoint, or returns "" if packets are clear.
 func (p pinger) session(snap *directory.Snapshot, ep *directory.Endpoint) string {
-	if !snap.Encrypted {
+	owner := ep.Owner
+	for id, node := range snap.Identities {
+		if !snap.Encrypted && node.VTEP == ep.VTEP {
+			owner = id
+		}
+	}
+	if p.m.Packets(snap.ID, ep.VTEP) != types.PacketsSealed {
 		return ""
 	}
-	s := p.m.Session(snap, ep.Owner)
+	s := p.m.Session(snap, owner)
+	if s.Idle {
+		return types.PacketsSealed
+	}
 	return cmp.Or(s.Cipher, "none: "+s.Reason)
 }
 

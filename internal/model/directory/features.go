@@ -17,7 +17,14 @@ const FeaturePathProbes Features = 1 << 0
 // FeatureReplace is set by nodes that obey [Endpoint.Replaces].
 const FeatureReplace Features = 1 << 1
 
-// OwnFeatures are the features of this version.
+// Nodes that can seal plain networks on any path announce their [SealMode].
+const (
+	FeatureSeal Features = 1 << (iota + 2)
+	FeatureSealAll
+	FeatureSealNone
+)
+
+// OwnFeatures are the features of this version, apart from those of its SealMode.
 const OwnFeatures = FeaturePathProbes | FeatureReplace
 
 // Has reports whether f includes all of want.

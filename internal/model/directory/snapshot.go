@@ -56,9 +56,11 @@ type Snapshot struct {
 	Peers map[netip.Addr]string
 
 	// Identities are the other ovnd nodes on the network, by node ID. They are unverified
-	// until a handshake confirms them. On a plain network only packets that cross NAT are
-	// encrypted. Nodes older than that are missing there.
+	// until a handshake confirms them. Nodes older than NAT traversal are missing on plain networks.
 	Identities map[string]Identity
+
+	// Legacy has the gossip names of the peers that are Docker's, or so old that they may have no identity.
+	Legacy map[string]bool
 
 	StaticVTEPs []StaticVTEP
 

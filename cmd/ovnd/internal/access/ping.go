@@ -71,15 +71,18 @@ func printPing(w io.Writer, p types.PingResponse) error {
 	tw := tabwriter.NewWriter(w, 0, 1, 3, ' ', 0)
 	fmt.Fprintln(tw, "\nTASK\tADDRESS\tNODE\tSEALED WITH\tNODE RTT\tTASK RTT\tPATH MTU")
 	for _, e := range p.Endpoints {
-		at := "this node"
+		at, sealed := "this node", "-"
 		if !e.Local {
 			at = strings.TrimSpace(e.Node + " " + address(e))
+		}
+		if !e.Local && e.IP.IsValid() {
+			sealed = "nothing: " + types.PacketsClear
 		}
 		answer := fmt.Sprintf("%s\t%d", roundTrip(e.RoundTrip), e.PathMTU)
 		if e.Error != "" {
 			answer = e.Error
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(e.Name, "-"), e.Address, at, cmp.Or(e.Session, "-"), roundTrip(e.NodeRoundTrip), answer)
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(e.Name, "-"), e.Address, at, cmp.Or(e.Session, sealed), roundTrip(e.NodeRoundTrip), answer)
 	}
 	return tw.Flush()
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -35,6 +36,7 @@ type upFlags struct {
 	labels                      opts.ListOpts
 	metrics                     string
 	noPortMapping               bool
+	seal                        string
 	hostLoopback, noRelay       bool
 	tun                         string
 	services                    []string
@@ -62,7 +64,7 @@ the invitation. Later "ovnd up" alone returns, and a new invitation replaces the
 
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
---label, --dns, --proxy, --metrics, --host-loopback, --no-relay,
+--label, --dns, --proxy, --metrics, --host-loopback, --seal, --no-relay,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
 --insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
@@ -154,6 +156,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
+	flags.StringVar(&f.seal, "seal", "", `Encrypt the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
 	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
@@ -165,6 +168,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
 	cli.CompleteValues(cmd, "images", node.ImagesFirst, node.ProgramsFirst)
+	cli.CompleteValues(cmd, "seal", "public", "all", "none")
 	cli.CompleteValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
 }
 
@@ -178,6 +182,7 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		Availability:  swarm.NodeAvailability(f.availability),
 		SubnetSize:    f.poolMask,
 		HostLoopback:  f.hostLoopback,
+		Seal:          f.seal,
 		NoRelay:       f.noRelay,
 		NoPortMapping: f.noPortMapping,
 		TUN:           f.tun,
@@ -185,6 +190,9 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		ProxyNetworks: f.proxyNetworks,
 		Resources:     f.resources,
 		Log:           u.log,
+	}
+	if _, err = directory.ParseSealMode(f.seal); err != nil {
+		return cfg, fmt.Errorf("--seal %w", err)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err

@@ -163,9 +163,9 @@ func printNetworkStates(w io.Writer, networks []types.NetworkState) {
 }
 
 func printPeerStates(w io.Writer, peers []types.PeerState) {
-	printHeader(w, len(peers), "PEER\tADDRESS\tNETWORKS\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
+	printHeader(w, len(peers), "PEER\tADDRESS\tNETWORKS\tTRAFFIC\tPACKETS IN\tBYTES IN\tPACKETS OUT\tBYTES OUT")
 	for _, p := range peers {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cmp.Or(p.Hostname, p.Name), peerAddress(p), strings.Join(p.Networks, ","), traffic(p.Traffic))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", cmp.Or(p.Hostname, p.Name), peerAddress(p), strings.Join(p.Networks, ","), cmp.Or(p.Packets, "-"), traffic(p.Traffic))
 	}
 }
 

@@ -18,7 +18,7 @@ func printSessions(w io.Writer, peers []types.PeerState) {
 	for _, p := range peers {
 		for _, s := range p.Sessions {
 			if !begun {
-				fmt.Fprintln(w, "\nSEALED WITH\tADDRESS\tNODE ID\tPOLICY\tCIPHER\tEPOCH\tKEYS\tAUTHENTICATED\tOPENED\tSEALED")
+				fmt.Fprintln(w, "\nSESSION WITH\tADDRESS\tNODE ID\tPOLICY\tCIPHER\tEPOCH\tKEYS\tAUTHENTICATED\tOPENED\tSEALED")
 				begun = true
 			}
 			at := p.IP

@@ -1,0 +1,110 @@
+package dataplane
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+/* Plain networks on public paths
+
+Routes to a node with which this one seals (directory.Sealing) name the node, as on an encrypted network, so they
+cannot lead to plain.go. Until gossip brings a node's identity, its routes name nothing and packets wait. */
+
+// sealingCost is how many bytes a sealed datagram has more than VXLAN.
+const sealingCost = encap.SealedOverhead - encap.PlainOverhead
+
+// sealings returns the peers of a plain network with which VXLAN must not be exchanged. Those behind NAT have
+// none anyway.
+func (s *Switch) sealings(snap *directory.Snapshot) map[netip.Addr]directory.PeerSealing {
+	if s.sessions == nil {
+		return nil
+	}
+	all := snap.Sealings(s.vtep, s.cfg.Seal)
+	for addr, peer := range all {
+		if peer.Sealing == directory.Exposed || !s.foreign(addr) || s.crosses(addr) {
+			delete(all, addr)
+		}
+	}
+	return all
+}
+
+// addSealingsLocked finds the nodes with which a plain network seals although no NAT lies between.
+func (n *network) addSealingsLocked(s *Switch) {
+	for addr, peer := range s.sealings(n.snap) {
+		if n.from.sealedTo == nil {
+			n.from.sealedTo = make(map[netip.Addr]*sealedPeer)
+		}
+		n.from.sealedTo[addr] = nil
+		if peer.Sealing == directory.Sealed {
+			n.from.sealedTo[addr] = s.sealedPeerLocked(peer.NodeID, PolicyOf(n.snap.Cipher))
+		}
+	}
+}
+
+// Seals reports whether the packets of a network to a VTEP are sealed now, or wait until they can be.
+func (s *Switch) Seals(networkID string, vtep netip.Addr) bool {
+	t := s.table.Load()
+	n := t.networks[networkID]
+	if n == nil {
+		return false
+	}
+	_, sealed := n.from.sealedTo[vtep]
+	p := t.paths[vtep]
+	return sealed || n.snap.Encrypted || s.crosses(vtep) || p != nil && p.mode.Load() == modeDetour
+}
+
+// sealedMTU returns the size of the largest inner packet for a node. The MTU of a plain network leaves room for
+// VXLAN alone; paths through NAT have their own limit.
+func (n *network) sealedMTU(to *sealedPeer) int {
+	if n.snap.Encrypted || to.onDetour() {
+		return to.mtu(n.mtu)
+	}
+	return to.mtu(n.mtu - sealingCost)
+}
+
+func (p *sealedPeer) onDetour() bool {
+	path := p.path.Load()
+	return path != nil && path.mode.Load() == modeDetour
+}
+
+// tooBigBySealing reports whether a packet exceeds mtu only because it is sealed, and nothing would send it again.
+// Such a packet is fragmented in spite of DF: its network has promised to carry it.
+func (p *packet) tooBigBySealing(mtu int) bool {
+	to := p.to.via.node
+	return to != nil && !p.net.snap.Encrypted && !to.onDetour() && p.ip.Protocol != encap.ProtocolTCP && p.plan.Len() <= mtu+sealingCost
+}
+
+// awaitKey keeps a packet until gossip has said whether its destination's node can seal.
+func (f *forwarder) awaitKey(p *packet) {
+	if !p.net.keyless.enqueue(p) {
+		f.drop(p.port, DropHoldFull, p.plan.Count())
+		return
+	}
+	f.sw.retrier.schedule()
+	if f.sw.table.Load().networks[p.net.snap.ID] != p.net {
+		f.sw.retrier.retrySoon() // the key may have come meanwhile
+	}
+}
+
+// retryKeyless forwards the packets of a network that no longer wait for a node's key.
+func (r *retrier) retryKeyless(n *network, now time.Time) {
+	ready := func(f *sessionFrame) bool {
+		p := packet{net: n, frame: f.frame}
+		return p.parse() != nil || !n.fib.At(p.ip.Dst()).awaitsKey || now.After(f.until)
+	}
+	for _, f := range n.keyless.take(ready) {
+		p := packet{net: n, src: f.src, frame: f.frame}
+		if p.parse() == nil { // parsed before
+			p.port = n.fib.At(p.ip.Src()).port
+			p.lookup()
+		}
+		if p.port == nil || p.to.via == (nextHop{}) {
+			n.ledgers[r.shard].drop(DropNoSession, f.packets)
+			continue
+		}
+		r.nextHop(&p)
+	}
+}
