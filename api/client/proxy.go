@@ -159,5 +159,5 @@ func upgrade(conn net.Conn, body []byte) (*Stream, error) {
 		return nil, answerError(resp, io.LimitReader(resp.Body, maxAnswer))
 	}
 	socket, _ := conn.(*net.UnixConn)
-	return &Stream{UnixConn: socket, conn: conn, in: in}, nil
+	return &Stream{UnixConn: socket, conn: conn, in: in, answer: resp}, nil
 }

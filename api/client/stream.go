@@ -4,6 +4,9 @@ import (
 	"bufio"
 	"errors"
 	"net"
+	"net/http"
+
+	"github.com/ovnd/ovnd/api/types"
 	"time"
 )
 
@@ -13,6 +16,16 @@ type Stream struct {
 	*net.UnixConn
 	conn net.Conn
 	in   *bufio.Reader
+
+	answer *http.Response // to [Client.Connect]; otherwise nil
+}
+
+// Warnings returns the node's warnings about the target of [Client.Connect], for the user.
+func (s *Stream) Warnings() []string {
+	if s.answer == nil {
+		return nil
+	}
+	return s.answer.Header.Values(types.WarningHeader)
 }
 
 // Read implements [net.Conn].

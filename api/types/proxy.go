@@ -76,6 +76,9 @@ type ConnectRequest struct {
 	Target string `json:"Target"`
 }
 
+// WarningHeader is a header of the answer to a [ConnectRequest], with a warning for the user.
+const WarningHeader = "Ovnd-Warning"
+
 // ProxySession describes what the node has opened, in one line of JSON.
 type ProxySession struct {
 	// Listen is the address or path on the machine; empty for expose.

@@ -135,7 +135,7 @@ func (a *proxyAPI) connect(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err := checkTarget(req.Target); err != nil {
 		return err
 	}
-	carry, err := a.backend.Connect(ctx, req)
+	carry, err := a.backend.Connect(withWarnings(ctx, w.Header()), req)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,9 @@ func Upgrade(_ context.Context, w http.ResponseWriter, _ *http.Request) (net.Con
 	if err != nil {
 		return nil, fmt.Errorf("cannot take over the connection: %w", err)
 	}
-	_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n") // the next write fails too
+	_, _ = io.WriteString(conn, "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n") // the next write fails too
+	_ = w.Header().Write(conn)
+	_, _ = io.WriteString(conn, "\r\n")
 	return WithBuffered(conn, buffered.Reader), nil
 }
 

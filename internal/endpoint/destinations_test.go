@@ -100,6 +100,9 @@ func TestForwardGoesWhereItSays(t *testing.T) {
 			t.Fatalf("a forward to a name that does not exist leads to %s", got)
 		}
 	}
+	if got, err := c.connect("dbs"); err == nil {
+		t.Errorf("nc to a name that does not exist leads to %s", got)
+	}
 	wantNotice(t, session, bothHaveDB)
 	wantNotice(t, late, "warning: dbs:80: no such name on network staging, prod")
 	w.service("prod", "dbs", true).start()

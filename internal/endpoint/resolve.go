@@ -124,9 +124,7 @@ func Ambiguity(name string, m resolver.Meaning) string {
 	if len(m.Others) == 0 {
 		return ""
 	}
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	return fmt.Sprintf("%s is on several networks, and means %[1]s.%s here: write that or %[1]s.%[3]s to choose",
-		name, m.Network.Name, strings.Join(NetworkNames(m.Others), " or "+name+"."))
+	return directory.AmbiguityWarning(name, m.Network.Name, NetworkNames(m.Others))
 }
 
 // Complete returns the snapshots of the networks, once they know all their names.

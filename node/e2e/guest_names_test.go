@@ -53,6 +53,11 @@ func TestNameMeansOneThing(t *testing.T) {
 		}
 	}
 	waitAll("staging_db")
+	for _, way := range []string{"n1 nc", "linux nc", "portable nc", "portable run"} {
+		if r := ways[way](); !strings.Contains(r.stderr, "db.prod") {
+			t.Errorf("%s does not warn of the other db: %+v", way, r)
+		}
+	}
 	m.must("service", "scale", "staging_db=0")
 	m.waitPrints("", "service", "ps", "-q", "staging_db")
 	waitAll("")

@@ -100,7 +100,7 @@ func (h *Hub) attached(ctx context.Context, terms []string) (Networks, error) {
 // Connect implements [apicore.ProxyBackend].
 func (h *Hub) Connect(ctx context.Context, req types.ConnectRequest) (apicore.ProxyStream, error) {
 	networks := h.cfg.Networks(req.Networks)
-	far, err := h.dialer(networks).DialContext(ctx, "tcp", req.Target)
+	far, err := h.namedDialer(networks, func(text string) { apicore.Warn(ctx, text) }).DialContext(ctx, "tcp", req.Target)
 	if err != nil {
 		networks.Close()
 		return nil, connectError(err)

@@ -2,6 +2,7 @@ package access
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"strings"
@@ -44,6 +45,9 @@ is no node.`,
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+cli.WithoutDaemon(err))
 			}
 			defer s.Close() //nolint:errcheck // pipe has reported the result
+			for _, warning := range s.Warnings() {
+				fmt.Fprintln(c.Err, "WARNING:", warning)
+			}
 			if err := pipe(c, s); err != nil {
 				return cli.Exit(cli.ExitFailed, "ovnd nc: "+err.Error())
 			}
