@@ -85,6 +85,8 @@ type ProxySession struct {
 	Listen string `json:"Listen,omitempty"`
 	// Networks by name.
 	Networks []string `json:"Networks"`
+	// Outside is set for a forward to an IP address that is on none of the networks.
+	Outside bool `json:"Outside,omitempty"`
 	// Address of the endpoint, for expose.
 	Address netip.Addr `json:"Address,omitzero"`
 	// Ports such as "80/tcp" are those of the endpoint, or those that a replaced service declares.

@@ -110,10 +110,9 @@ func TestForwardGoesWhereItSays(t *testing.T) {
 		t.Errorf("a service that was created later: %q, %v", got, err)
 	}
 
-	outside, session := c.openForward("192.0.2.1:80")
-	wantNotice(t, session, "on none of the networks")
-	if got, err := askOnce(net.Dial("tcp", outside.Listen)); got != "company" {
-		t.Errorf("an address outside leads to %q, %v", got, err)
+	outside, _ := c.openForward("192.0.2.1:80")
+	if got, err := askOnce(net.Dial("tcp", outside.Listen)); got != "company" || !outside.Outside {
+		t.Errorf("an address outside leads to %q (%v), as %+v", got, err, outside)
 	}
 }
 

@@ -26,7 +26,8 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 		state:   types.ProxyState{Kind: "forward", Target: req.Target},
 	}
 	to := &target{all: h.namedDialer(networks, h.warnOnce(s.notices)), addr: req.Target, notify: s.notices.Notify}
-	s.state.Networks = to.open(ctx, networks.Names())
+	on, outside := to.open(ctx, networks.Names())
+	s.state.Networks = on
 	refusal := "a connection was reset: "
 	if protocol == "udp" {
 		refusal = "a datagram was dropped: "
@@ -48,7 +49,9 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 		defer networks.Close()
 		return serve(ctx)
 	})
-	return s.answer(), s, nil
+	answer := s.answer()
+	answer.Outside = outside
+	return answer, s, nil
 }
 
 func checkForward(req types.ForwardRequest, protocol string) error {

@@ -23,18 +23,17 @@ type target struct {
 	pinned *dialer // nil: not found yet
 }
 
-// open looks the target up for the first time, and returns the names of the networks that it can be on.
-func (t *target) open(ctx context.Context, networks []string) []string {
+// open looks the target up for the first time. It returns the names of the networks that the target can
+// be on, and whether it is an address outside of them.
+func (t *target) open(ctx context.Context, networks []string) (on []string, outside bool) {
 	found, err := t.pin(ctx)
-	switch {
-	case found.Network != nil:
-		return []string{found.Network.Name}
-	case err != nil:
-		t.notify(fmt.Sprintf("warning: %s: %v: connections fail until that changes", t.addr, err))
-	default:
-		t.notify(fmt.Sprintf("warning: %s is on none of the networks: this machine connects to it directly", t.addr))
+	if found.Network != nil {
+		return []string{found.Network.Name}, false
 	}
-	return networks
+	if err != nil {
+		t.notify(fmt.Sprintf("warning: %s: %v: connections fail until that changes", t.addr, err))
+	}
+	return networks, err == nil
 }
 
 // pin looks the target up, and pins it if that succeeds or finds a service without tasks.

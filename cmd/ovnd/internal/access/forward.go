@@ -17,6 +17,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // NewForwardCommand returns `forward`.
@@ -126,7 +127,7 @@ func openForwards(ctx context.Context, c *cli.CLI, api *ovnd.Client, reqs []type
 		tellUserCheck(c, reqs[i].Listen, reqs[i].AllUsers)
 	}
 	for _, given := range reqs {
-		ports, err := declaredPorts(ctx, api, given)
+		ports, err := declaredPorts(ctx, c, api, given)
 		if err != nil {
 			return opened, err
 		}
@@ -139,7 +140,7 @@ func openForwards(ctx context.Context, c *cli.CLI, api *ovnd.Client, reqs []type
 			if req.Protocol == "udp" {
 				req.Target += "/udp"
 			}
-			lines = append(lines, fmt.Sprintf("%s leads to %s on %s.", s.Listen, req.Target, strings.Join(s.Networks, ", ")))
+			lines = append(lines, fmt.Sprintf("%s leads to %s %s.", s.Listen, req.Target, whereTo(s)))
 		}
 	}
 	fmt.Fprintln(c.Out, strings.Join(lines, "\n"), "Press Ctrl-C to stop.")
@@ -147,7 +148,7 @@ func openForwards(ctx context.Context, c *cli.CLI, api *ovnd.Client, reqs []type
 }
 
 // declaredPorts returns a request for each port of a service, or req itself if it names a port.
-func declaredPorts(ctx context.Context, api *ovnd.Client, req types.ForwardRequest) (reqs []types.ForwardRequest, err error) {
+func declaredPorts(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ForwardRequest) (reqs []types.ForwardRequest, err error) {
 	name := req.Target
 	if strings.Contains(name, ":") {
 		return []types.ForwardRequest{req}, nil
@@ -156,13 +157,14 @@ func declaredPorts(ctx context.Context, api *ovnd.Client, req types.ForwardReque
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return s.Name == name || slices.Contains(s.Aliases, name) })
+	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return hasName(s, name) })
 	switch {
 	case i < 0:
 		return nil, fmt.Errorf("%s is no service of the networks: for another name, give %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
 	case len(services[i].Ports) == 0:
 		return nil, fmt.Errorf("service %s declares no ports: give %[1]s:PORT", name)
 	}
+	warnOfNamesakes(c, name, services[i], services)
 	req.Networks = []string{services[i].Network}
 	for _, declared := range services[i].Ports {
 		port, protocol := splitProtocol(declared)
@@ -170,6 +172,31 @@ func declaredPorts(ctx context.Context, api *ovnd.Client, req types.ForwardReque
 		reqs = append(reqs, req)
 	}
 	return reqs, nil
+}
+
+func hasName(s types.ReachableService, name string) bool {
+	return slices.ContainsFunc(append([]string{s.Name}, s.Aliases...), func(own string) bool { return strings.EqualFold(own, name) })
+}
+
+// warnOfNamesakes prints a warning if name means another service than chosen on another network.
+func warnOfNamesakes(c *cli.CLI, name string, chosen types.ReachableService, all []types.ReachableService) {
+	var others []string
+	for _, s := range all {
+		if hasName(s, name) && s.Name != chosen.Name && s.Network != chosen.Network {
+			others = append(others, s.Network)
+		}
+	}
+	if len(others) > 0 {
+		fmt.Fprintln(c.Err, "WARNING:", directory.AmbiguityWarning(name, chosen.Network, slices.Compact(others)))
+	}
+}
+
+// whereTo says where the target of a forward is.
+func whereTo(s *ovnd.Session) string {
+	if s.Outside {
+		return "from this machine, outside of the networks"
+	}
+	return "on " + strings.Join(s.Networks, ", ")
 }
 
 // Ports below firstUserPort may need root. Adding userPortOffset turns 80 into 8080, and 443 into 8443.
