@@ -129,6 +129,9 @@ func TestResolver(t *testing.T) {
 	if names, err := r.LookupAddr(t.Context(), vip[0]); err != nil || len(vip) != 1 || names[0] != "web.front." {
 		t.Errorf("web is %v, which is %v, error %v", vip, names, err)
 	}
+	if _, records, err := r.LookupSRV(t.Context(), "80", "tcp", "tasks.web"); len(records) != 3 || records[0].Port != 80 {
+		t.Errorf("tasks.web has the SRV records %v, error %v", records, err)
+	}
 	for _, name := range []string{"nonesuch", "db", "example.com"} {
 		if err := notFound(second(r.LookupHost(t.Context(), name))); err != nil {
 			t.Errorf("%s: %v", name, err)

@@ -246,6 +246,7 @@ func (n *network) delete(addr netip.Addr) {
 
 func (n *network) setServices(list []wire.Service) {
 	n.services, n.base.ServiceNames = make([]Service, len(list)), make(map[string]struct{})
+	n.base.ServicePorts = make(map[string][]directory.Port, len(list))
 	for i, s := range list {
 		out := Service{Name: wire.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP}
 		for _, port := range s.TCP {
@@ -258,7 +259,19 @@ func (n *network) setServices(list []wire.Service) {
 			n.base.ServiceNames[strings.ToLower(name)] = struct{}{}
 		}
 		n.services[i] = out
+		n.base.ServicePorts[out.Name] = ingressPorts(s, out.Ports)
 	}
+}
+
+// ingressPorts returns the ports for a service's SRV records. An older manager sends only the declared ones.
+func ingressPorts(s wire.Service, declared []directory.Port) (ports []directory.Port) {
+	if s.Ingress == nil {
+		return declared
+	}
+	for _, p := range s.Ingress {
+		ports = append(ports, directory.Port{Name: p.Name, Protocol: directory.Protocol(p.Protocol), Target: p.Target})
+	}
+	return ports
 }
 
 // keep removes all networks but these.

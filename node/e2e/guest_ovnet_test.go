@@ -26,7 +26,7 @@ func TestOvnet(t *testing.T) {
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
 	m.must("network", "create", "-d", "overlay", "front")
 	m.must("network", "create", "-d", "overlay", "back")
-	whoami(m, "web", 3, "-d", "--network", "front")
+	whoami(m, "web", 3, "-d", "--network", "front", "--publish", "8080:80")
 	whoami(m, "moving", 1, "-d", "--network", "front")
 	whoami(m, "idle", 0, "-d", "--network", "front")
 	whoami(m, "db", 2, "-d", "--network", "back", "--env", "ECHO_PORT=7{{.Task.Slot}}")
