@@ -24,8 +24,6 @@ import (
 )
 
 const (
-	// guestSuffix ends the name of each endpoint of a guest: HOST.KEY.guest.
-	guestSuffix = ".guest"
 	// maxNameBytes limits an endpoint's names together: they must fit its gossip record.
 	maxNameBytes = 640
 	// Lengths of an endpoint's key and of a DNS label. In the patterns they would cost each start of the
@@ -130,8 +128,8 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 	return &wire.Attached{Addr: ep.addr}, nil
 }
 
-// checkNames refuses names that would take another's traffic. Those of services count on every network,
-// because a task that is on two looks a name up on both.
+// checkNames refuses the names of services, on any network. The resolver ranks a guest's names last, but
+// Docker's and older nodes do not, and a name is free while its task restarts.
 func (s *session) checkNames(now *picture, view *view, names []string) error {
 	if len(names) > wire.MaxNames || len(strings.Join(names, "")) > maxNameBytes {
 		return invalid("an endpoint of a guest can have %d names, with %d bytes together", wire.MaxNames, maxNameBytes)
@@ -140,7 +138,7 @@ func (s *session) checkNames(now *picture, view *view, names []string) error {
 		if len(name) > maxLabel || !labelRE.MatchString(name) {
 			return invalid("invalid name %q: a guest's names have 1 to 63 of [a-zA-Z0-9_-], and no dots", name)
 		}
-		if now.serviceNames[strings.ToLower(name)] {
+		if now.isServiceName(name) {
 			return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("the name %s belongs to a service: choose another, or take the service's place with --replace", name))
 		}
 	}
@@ -221,7 +219,7 @@ func (s *session) leaseGone(view *view) error {
 func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {
 	addr := l.Addrs[view.network.ID]
 	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
-		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + guestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	if ep.port, err = s.g.openPort(view.network, &ep.record, s.toGuest); err != nil {
 		return nil, err
@@ -306,7 +304,7 @@ func (s *session) whyLost(ep *endpoint, now *picture) string {
 		return fmt.Sprintf("network %s was removed, or the guest's address there", ep.network.Name)
 	}
 	for _, name := range ep.record.TaskAliases {
-		if now.serviceNames[strings.ToLower(name)] {
+		if now.isServiceName(name) {
 			return fmt.Sprintf("a new service has the name %s: choose another", name)
 		}
 	}

@@ -82,6 +82,7 @@ func TestBadAttach(t *testing.T) {
 func TestNames(t *testing.T) {
 	m := guesttest.Start(t)
 	m.Swarm.AddService(model.ServiceOutline{Name: "db", Hostname: "primary"}, "prod")
+	m.Swarm.AddService(model.ServiceOutline{Name: "pg16", Hostname: "{{.Service.Name}}{{ .Task.Slot }}-a"}, "prod")
 	m.Swarm.Announce("staging", directory.Endpoint{Name: "container"})
 	carol, dave := m.Join(types.InviteRequest{Name: "carol"}), m.Join(types.InviteRequest{Name: "dave"})
 	named, e := guesttest.Attach(t, carol, "staging"), guesttest.Attach(t, dave, "staging")
@@ -92,7 +93,7 @@ func TestNames(t *testing.T) {
 	for name, want := range map[string]string{
 		"tasks.web": "no dots", strings.Repeat("a", 64): "1 to 63",
 		"DB": "belongs to a service", "db-alias": "belongs to a service", "primary": "belongs to a service",
-		"container": "in use", "API": "in use",
+		"pg1612-a": "belongs to a service", "container": "in use", "API": "in use",
 	} {
 		guesttest.WantError(t, e.Announce(t.Context(), name), nil, want)
 	}

@@ -191,7 +191,7 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 	for _, n := range networks {
 		addr, on := r.lease.Addrs[n.ID], r.service.Networks[n.ID]
 		p := &proxy{network: n, record: directory.Endpoint{
-			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(by.By) + guestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way, Replaces: true,
 		}}
 		if n.Ingress {

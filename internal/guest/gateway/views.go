@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -248,10 +249,37 @@ func (g *Gateway) declaredPorts(s *model.ServiceOutline) (ports []directory.Port
 	return slices.Compact(ports)
 }
 
+// anySlot stands for a task's slot in a key of [picture.serviceNames]. No name of a guest contains it.
+const anySlot = "#"
+
+var (
+	slotTemplate    = regexp.MustCompile(`{{-? *\.Task\.Slot *-?}}`)
+	serviceTemplate = regexp.MustCompile(`{{-? *\.Service\.Name *-?}}`)
+)
+
+// hostnamePattern returns the host name of a service's tasks in lower case, with anySlot for their slot.
+func hostnamePattern(s model.ServiceOutline) string {
+	return strings.ToLower(slotTemplate.ReplaceAllLiteralString(serviceTemplate.ReplaceAllLiteralString(s.Hostname, s.Name), anySlot))
+}
+
+// isServiceName reports whether name is the name or alias of a service, or the host name of one of its
+// present or future tasks.
+func (p *picture) isServiceName(name string) bool {
+	name = strings.ToLower(name)
+	for start := range len(name) {
+		for end := start; end < len(name) && '0' <= name[end] && name[end] <= '9'; end++ {
+			if p.serviceNames[name[:start]+anySlot+name[end+1:]] {
+				return true
+			}
+		}
+	}
+	return p.serviceNames[name]
+}
+
 func serviceNames(o *model.Outline) map[string]bool {
 	names := make(map[string]bool)
 	for _, s := range o.Services {
-		names[strings.ToLower(s.Name)], names[strings.ToLower(s.Hostname)] = true, true
+		names[strings.ToLower(s.Name)], names[hostnamePattern(s)] = true, true
 		for _, on := range s.Networks {
 			for _, alias := range on.Aliases {
 				names[strings.ToLower(alias)] = true
