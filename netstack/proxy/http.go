@@ -18,26 +18,6 @@ import (
 // turn the close into a reset, which can destroy the last response (RFC 9112 §9.6).
 const lingerTimeout = 500 * time.Millisecond
 
-// An httpProxy serves the HTTP clients of one listener.
-type httpProxy struct {
-	s      *Server
-	ctx    context.Context
-	cancel context.CancelFunc
-}
-
-func newHTTPProxy(s *Server, _ net.Addr) *httpProxy {
-	ctx, cancel := context.WithCancel(context.Background())
-	return &httpProxy{s, ctx, cancel}
-}
-
-// run ends all requests when ctx ends.
-func (w *httpProxy) run(ctx context.Context) {
-	<-ctx.Done()
-	w.cancel()
-}
-
-func (w *httpProxy) serve(c *client) { w.s.serveHTTP(w.ctx, c) }
-
 // serveHTTP serves a client that speaks HTTP to its end.
 func (s *Server) serveHTTP(ctx context.Context, c *client) {
 	defer c.linger()
@@ -158,7 +138,7 @@ func (s *Server) tunnel(c *client, r *http.Request, dialer Dialer) {
 	stop := context.AfterFunc(r.Context(), func() { _ = far.Close() })
 	defer stop()
 	_, _ = io.WriteString(c, "HTTP/1.1 200 Connection established\r\n\r\n") // a client that has closed may have left data
-	c.carry(far, nil)
+	c.carry(far)
 }
 
 // forward serves a request in absolute form, and reports whether another may follow. Each has a

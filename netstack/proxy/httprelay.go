@@ -111,5 +111,5 @@ func (r *relay) tunnel() {
 	_ = r.far.SetWriteDeadline(time.Time{})
 	early, _ := r.in.Peek(r.in.Buffered())
 	_, _ = r.client.Write(early) // carry notices a failure
-	r.client.carry(r.far, nil)
+	r.client.carry(r.far)
 }

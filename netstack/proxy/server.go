@@ -6,7 +6,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil"
@@ -73,13 +72,7 @@ func (s *Server) Active() int { return s.conns.count() }
 // returns nil when their goroutines have ended. ln is a TCP or a unix socket; the file mode
 // of a unix socket decides who may connect. Serve may be called for several listeners.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
-	ctx, cancel := context.WithCancel(ctx)
-	web := newHTTPProxy(s, ln.Addr())
-	var work sync.WaitGroup
-	work.Go(func() { web.run(ctx) })
-	defer work.Wait()
-	defer cancel()
-	return accept(ctx, ln, &s.conns, s.cfg.Log, func(ctx context.Context, c net.Conn) { s.serve(ctx, c, web) })
+	return accept(ctx, ln, &s.conns, s.cfg.Log, s.serve)
 }
 
 // A client is the connection of one client.
@@ -93,7 +86,7 @@ type client struct {
 func (c *client) Read(b []byte) (int, error) { return c.in.Read(b) }
 
 // serve serves one client to its end.
-func (s *Server) serve(ctx context.Context, conn net.Conn, web *httpProxy) {
+func (s *Server) serve(ctx context.Context, conn net.Conn) {
 	_ = conn.SetDeadline(time.Now().Add(handshakeTimeout)) // a closed connection fails below
 	c := &client{Conn: conn, in: bufio.NewReader(conn), splice: s.cfg.Splice}
 	first, err := c.in.Peek(1)
@@ -104,19 +97,14 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, web *httpProxy) {
 		s.serveSOCKS(ctx, c)
 		return
 	}
-	web.serve(c)
+	s.serveHTTP(ctx, c)
 }
 
 // carry copies between a client and the far end until both directions have ended. Data
-// that the client sent before it got an answer is in its buffer, or in ahead, which
-// comes first and may be nil.
-func (c *client) carry(far net.Conn, ahead *bufio.Reader) {
+// that the client sent before it got an answer is in its buffer.
+func (c *client) carry(far net.Conn) {
 	_ = c.SetDeadline(time.Time{})
-	for _, r := range []*bufio.Reader{ahead, c.in} {
-		if r == nil || r.Buffered() == 0 {
-			continue
-		}
-		early, _ := r.Peek(r.Buffered())
+	if early, _ := c.in.Peek(c.in.Buffered()); len(early) > 0 {
 		if _, err := far.Write(early); err != nil {
 			_ = far.Close()
 			return

@@ -116,5 +116,5 @@ func (s *Server) connect(ctx context.Context, c *client, dialer Dialer, addr str
 	c.answer(appendReply(nil, replySucceeded, netutil.AddrPort(far.LocalAddr()))...)
 	stop := context.AfterFunc(ctx, func() { _ = far.Close() })
 	defer stop()
-	c.carry(far, nil)
+	c.carry(far)
 }
