@@ -70,11 +70,11 @@ func checkForward(req types.ForwardRequest, protocol string) error {
 // listenForward opens the socket of a forward. The caller must call serve, which closes it.
 func listenForward(f *proxy.Forward, protocol, listen string) (at net.Addr, serve func(context.Context) error, err error) {
 	if protocol == "udp" {
-		socket, err := listenUDP(listen)
+		sockets, err := listenUDP(listen)
 		if err != nil {
 			return nil, nil, err
 		}
-		return socket.LocalAddr(), func(ctx context.Context) error { return f.ServeUDP(ctx, socket) }, nil
+		return sockets[0].LocalAddr(), func(ctx context.Context) error { return serveUDP(ctx, f, sockets) }, nil
 	}
 	ln, err := listenLocal(listen)
 	if err != nil {

@@ -11,8 +11,11 @@ import (
 	"strings"
 	"syscall"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 const (
@@ -52,19 +55,22 @@ func listenLocal(listen string) (net.Listener, error) {
 	return mergeListeners(all), nil
 }
 
-// listenUDP opens a UDP socket at ADDR:PORT. For localhost:PORT it is that of IPv4.
-func listenUDP(listen string) (*net.UDPConn, error) {
-	if port, ok := localhostPort(listen); ok {
-		listen = netip.AddrPortFrom(loopback, port).String()
-	}
-	if _, err := netip.ParseAddrPort(listen); err != nil {
+// listenUDP opens the UDP sockets of ADDR:PORT or localhost:PORT, IPv4 first.
+func listenUDP(listen string) ([]*net.UDPConn, error) {
+	_, isLocalhost := localhostPort(listen)
+	if _, err := netip.ParseAddrPort(listen); err != nil && !isLocalhost {
 		return nil, invalid("%s: a UDP port is forwarded from an IP address and a port", listen)
 	}
-	all, err := bind(listen, bindUDP)
-	if err != nil {
-		return nil, err
+	return bind(listen, bindUDP)
+}
+
+// serveUDP serves all sockets until ctx ends or one of them fails.
+func serveUDP(ctx context.Context, f *proxy.Forward, sockets []*net.UDPConn) error {
+	group, ctx := errgroup.WithContext(ctx)
+	for _, socket := range sockets {
+		group.Go(func() error { return f.ServeUDP(ctx, socket) })
 	}
-	return all[0], nil
+	return group.Wait()
 }
 
 func bindUDP(address string) (*net.UDPConn, net.Addr, error) {

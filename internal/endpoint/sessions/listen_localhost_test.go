@@ -1,12 +1,15 @@
 package sessions
 
 import (
+	"context"
 	"net"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 func portOf(at net.Addr) string { return strconv.Itoa(int(netutil.AddrPort(at).Port())) }
@@ -14,6 +17,13 @@ func portOf(at net.Addr) string { return strconv.Itoa(int(netutil.AddrPort(at).P
 func hasIPv6() bool {
 	probe, err := net.Listen("tcp", "[::1]:0")
 	return err == nil && probe.Close() == nil
+}
+
+func loopbackHosts() []string {
+	if hasIPv6() {
+		return []string{"127.0.0.1", "::1"}
+	}
+	return []string{"127.0.0.1"}
 }
 
 // otherProgram listens on a free port of host, and returns the port.
@@ -33,11 +43,7 @@ func TestListenOnLocalhost(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
-	hosts := []string{"127.0.0.1"}
-	if hasIPv6() {
-		hosts = append(hosts, "::1")
-	}
-	for _, host := range hosts {
+	for _, host := range loopbackHosts() {
 		client, err := net.Dial("tcp", net.JoinHostPort(host, portOf(ln.Addr())))
 		if err != nil {
 			t.Fatal(err)
@@ -52,6 +58,34 @@ func TestListenOnLocalhost(t *testing.T) {
 	_ = ln.Close()
 	if _, err := ln.Accept(); err == nil || !strings.HasPrefix(ln.Addr().String(), "127.0.0.1:") {
 		t.Errorf("the closed listener on %s: %v", ln.Addr(), err)
+	}
+}
+
+func TestForwardUDPOnLocalhost(t *testing.T) {
+	dialed := make(chan struct{}, 2)
+	f := &proxy.Forward{Dial: func(context.Context) (net.Conn, error) {
+		dialed <- struct{}{}
+		return nil, net.ErrClosed
+	}}
+	at, serve, err := listenForward(f, "udp", "localhost:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- serve(t.Context()) }()
+	t.Cleanup(func() { <-ended })
+	for _, host := range loopbackHosts() {
+		client, err := net.Dial("udp", net.JoinHostPort(host, portOf(at)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		_, _ = client.Write([]byte("x"))
+		select {
+		case <-dialed:
+		case <-time.After(time.Minute):
+			t.Fatalf("a datagram to %s is not forwarded", host)
+		}
 	}
 }
 
