@@ -64,6 +64,7 @@ func (l *Link) writeQueue() {
 	for c := l.nextChunk(nil); c != nil; c = l.nextChunk(c) {
 		if l.write(c.Frames) == nil {
 			l.cfg.Counters.sent(c.Packets, c.Bytes)
+			sendq.WaitUnsent(l.cfg.Conn)
 		} else {
 			l.cfg.Counters.Drop(DropDisconnected, c.Packets)
 		}

@@ -6,3 +6,6 @@ import "net"
 
 // LimitUnsent does nothing: only Linux and macOS have TCP_NOTSENT_LOWAT.
 func LimitUnsent(net.Conn) {}
+
+// WaitUnsent does nothing either.
+func WaitUnsent(net.Conn) {}

@@ -4,6 +4,7 @@ package sendq
 
 import (
 	"net"
+	"runtime"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -15,6 +16,33 @@ const maxUnsent = 16 << 10
 // LimitUnsent makes packets wait in the [Queue], where CoDel sees their delay, instead of in the
 // kernel's. Without it the queue works, with more delay under load.
 func LimitUnsent(conn net.Conn) {
+	if raw := socketOf(conn); raw != nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
+	}
+}
+
+// WaitUnsent makes the limit of [LimitUnsent] hold on macOS, whose kernel applies it to poll but not to
+// write. Call it after each write. It returns at the write deadline at the latest, and when conn is closed.
+func WaitUnsent(conn net.Conn) {
+	if runtime.GOOS == "darwin" {
+		waitWritable(conn)
+	}
+}
+
+func waitWritable(conn net.Conn) {
+	raw := socketOf(conn)
+	if raw == nil {
+		return
+	}
+	// The next write reports a failed connection.
+	_ = raw.Write(func(fd uintptr) (done bool) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)
+		return n > 0 || err != nil
+	})
+}
+
+// socketOf returns the socket below a connection, or nil.
+func socketOf(conn net.Conn) syscall.RawConn {
 	for {
 		wrapper, ok := conn.(interface{ NetConn() net.Conn })
 		if !ok {
@@ -24,9 +52,8 @@ func LimitUnsent(conn net.Conn) {
 	}
 	socket, ok := conn.(syscall.Conn)
 	if !ok {
-		return
+		return nil
 	}
-	if raw, err := socket.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, maxUnsent) })
-	}
+	raw, _ := socket.SyscallConn() // nil after an error
+	return raw
 }
