@@ -47,6 +47,7 @@ func TestBadConfig(t *testing.T) {
 	homeless := new(wire.Token).Encode()
 	for text, cfg := range map[string]guest.Config{
 		"needs an invitation":     {Dir: t.TempDir()},
+		"given as the directory":  {Token: homeless, Hostname: homeless},
 		"not an invitation":       {Token: "SWMTKN-1-x"},
 		"incomplete or mistyped":  {Token: homeless[:len(homeless)-3]},
 		"no address of a manager": {Token: homeless},

@@ -17,6 +17,8 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
 const (
@@ -76,6 +78,9 @@ type identity struct {
 func invalid(err error) error { return cerrdefs.ErrInvalidArgument.WithMessage(err.Error()) }
 
 func openIdentity(cfg *Config) (*identity, error) {
+	if tokentext.Contains(cfg.Dir) || tokentext.Contains(cfg.Hostname) {
+		return nil, invalid(errors.New("a token was given as the directory or the host name"))
+	}
 	id := &identity{dir: cfg.Dir}
 	err := id.load()
 	switch {
@@ -109,6 +114,7 @@ func (id *identity) load() (err error) {
 	defer id.mu.Unlock()
 	if id.state, err = id.read(stateFile); err == nil {
 		id.saved = id.state.encode()
+		id.state.Entries = slices.DeleteFunc(id.state.Entries, tokentext.Contains) // older versions took a token for an address
 	}
 	return err
 }
@@ -136,7 +142,7 @@ func (id *identity) write(file string, b []byte, write func(string, []byte) erro
 	if id.dir == "" {
 		return nil
 	}
-	err := os.MkdirAll(id.dir, 0o700)
+	err := localsock.MkdirPrivate(id.dir)
 	if err == nil {
 		err = write(filepath.Join(id.dir, file), b)
 	}

@@ -30,3 +30,6 @@ func PrivateDir(dir string) error {
 	}
 	return os.Chmod(dir, 0o700)
 }
+
+// MkdirPrivate creates dir for this user alone, unless it exists.
+func MkdirPrivate(dir string) error { return os.MkdirAll(dir, 0o700) }

@@ -20,6 +20,14 @@ func PrivateDir(dir string) error {
 	return nil
 }
 
+// MkdirPrivate creates dir for this user alone, unless it exists.
+func MkdirPrivate(dir string) error {
+	if info, err := os.Stat(dir); err == nil && info.IsDir() {
+		return nil
+	}
+	return privateDir(dir)
+}
+
 func privateDir(dir string) error {
 	token, err := windows.GetCurrentProcessToken().GetTokenUser()
 	if err != nil {
