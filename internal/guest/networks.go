@@ -74,7 +74,12 @@ func (c *Client) Network(ctx context.Context, term string) (*directory.Snapshot,
 // Networks returns the networks that a user's terms mean, in that order; see [Client.Network]. No terms
 // means all, in the order of the invitation. The result is never empty: without a directory it is
 // unknown whether a name is on a network.
+//
+// Like a packet, the call makes the guest check a silent connection, whose directory may be stale.
 func (c *Client) Networks(ctx context.Context, terms []string) ([]*directory.Snapshot, error) {
+	if s := c.ready.Load(); s != nil {
+		s.noteActivity()
+	}
 	if len(terms) == 0 {
 		return c.allNetworks(ctx)
 	}

@@ -85,6 +85,19 @@ func TestGuestWaitsForAnElection(t *testing.T) {
 	})
 }
 
+// A lookup that finds nothing sends no packet, but the directory may be stale because the connection is dead.
+func TestLookupChecksTheConnection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, m *guesttest.Manager, cfg guest.Config) {
+		c := guesttest.Join(t, cfg)
+		time.Sleep(2 * time.Second)
+		m.Mute()
+		_, err := c.Networks(t.Context(), nil)
+		guesttest.Check(t, err)
+		time.Sleep(5 * time.Second)
+		wantConnections(t, m, 2)
+	})
+}
+
 // A line carries a guest's connections until its machine vanishes. Then it passes nothing, not even a close.
 type line struct {
 	net.Conn
