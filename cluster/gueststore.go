@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // recordKind is the name of the extension whose resources are ovnd's records. SwarmKit replicates
@@ -254,7 +255,7 @@ func (g *guestStore) Outline() *model.Outline {
 		}
 		managers, _ := store.FindNodes(tx, store.ByRole(swarmapi.NodeRoleManager))
 		for _, n := range managers {
-			o.Managers = append(o.Managers, model.ManagerOutline{ID: n.ID, Hostname: spec.Hostname(n), Addr: addrs[n.ID], Down: isDown(n)})
+			o.Managers = append(o.Managers, model.ManagerOutline{ID: n.ID, Hostname: spec.Hostname(n), Addr: addrs[n.ID], Down: isDown(n), Old: !spec.EnforcesRules(n)})
 		}
 	})
 	slices.SortFunc(o.Services, func(a, b model.ServiceOutline) int { return cmp.Compare(a.Name, b.Name) })
@@ -286,6 +287,7 @@ func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 		ID: s.ID, Name: s.Spec.Annotations.Name, Image: c.Image, Hostname: c.Hostname, Env: filledEnv(s, self),
 		Labels: s.Spec.Annotations.Labels, Networks: make(map[string]model.ServiceNetwork),
 	}
+	o.HasRules = len(policy.Labels(s.Spec.Annotations.Labels)) > 0
 	o.Way, _ = directory.ParseWay(s.Spec.Annotations.Labels[directory.LabelWay]) // checked at creation
 	for _, n := range slices.Concat(s.Spec.Task.Networks, s.Spec.Networks) {
 		o.Networks[n.Target] = model.ServiceNetwork{Aliases: n.Aliases}

@@ -87,7 +87,7 @@ func (t TCP) Options() []byte { return t[TCPHeaderLen:t.HeaderLen()] }
 func (t TCP) Payload() []byte { return t[t.HeaderLen():] }
 
 // NewTCPSegment returns an IP packet with a TCP segment without data and options, such as a reset.
-func NewTCPSegment(from, to netip.AddrPort, flags uint16, seq, ack uint32) []byte {
+func NewTCPSegment(from, to netip.AddrPort, flags uint16, seq, ack uint32, window uint16) []byte {
 	header := IPv4HeaderLen
 	if from.Addr().Is6() {
 		header = IPv6HeaderLen
@@ -105,6 +105,7 @@ func NewTCPSegment(from, to netip.AddrPort, flags uint16, seq, ack uint32) []byt
 	binary.BigEndian.PutUint32(t[8:], ack)
 	t[12] = TCPHeaderLen / 4 << 4
 	t.SetFlags(flags)
+	binary.BigEndian.PutUint16(t[14:], window)
 	ip := IP{Packet: packet, Transport: header, Protocol: ProtocolTCP}
 	t.SetChecksum(Checksum(t, ip.PseudoSum(len(t))))
 	return packet

@@ -128,5 +128,8 @@ func (b serviceBackend) OpenReplace(ctx context.Context, req types.ReplaceReques
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}
+	if err := b.protectSandbox(req.Sandbox, target.Service); err != nil {
+		return types.ProxySession{}, nil, err
+	}
 	return b.proxies.ReplaceByCommand(ctx, sessions.ReplaceConfig{Request: req, Target: target, Ports: ports, Sandbox: box})
 }

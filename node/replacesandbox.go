@@ -24,6 +24,19 @@ func (n *Node) sandboxOf(req types.ReplaceRequest) (box *sessions.Sandbox, err e
 	return &sessions.Sandbox{Listeners: t.Listeners, Dial: t.DialInside, Ended: t.Ended()}, nil
 }
 
+// protectSandbox applies a service's rules to the addresses of the sandbox that takes its place, if there is one.
+func (n *Node) protectSandbox(id, service string) error {
+	t := n.tasks.Task(id)
+	if t == nil {
+		return nil
+	}
+	s, err := n.cluster.GetService(service, false)
+	if err == nil {
+		t.ObeyRulesOf(s.ID, s.Spec.Labels)
+	}
+	return err
+}
+
 // leaser implements overlay.Leaser.
 type leaser struct{ *cluster.Cluster }
 

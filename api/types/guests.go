@@ -13,6 +13,9 @@ type InviteRequest struct {
 	Networks []string `json:"Networks"`
 	// Replace names the services whose place guests may take.
 	Replace []string `json:"Replace,omitempty"`
+	// Allow limits guests to some ports of services, each as SERVICE:PORT. PORT may be a range, end in "/udp", or
+	// be "all". Earlier versions ignore the field: check that the answer has it.
+	Allow []string `json:"Allow,omitempty"`
 	// Expires is the number of seconds after which access ends. 0: a week; negative: never.
 	Expires int64 `json:"Expires,omitempty"`
 	// Uses is the number of machines that may join. 0: any number.
@@ -39,6 +42,7 @@ type Invitation struct {
 	// Networks and Replace are names: they also cover a network or service that is created again.
 	Networks  []string  `json:"Networks"`
 	Replace   []string  `json:"Replace,omitempty"`
+	Allow     []string  `json:"Allow,omitempty"`
 	State     string    `json:"State"`
 	CreatedAt time.Time `json:"CreatedAt"`
 	// ExpiresAt is zero if the invitation never expires.
@@ -122,6 +126,8 @@ type GuestStatus struct {
 	ExpiresAt    time.Time `json:"ExpiresAt,omitzero"`
 	// Networks are the names in the invitation.
 	Networks []string `json:"Networks"`
+	// Allow are the SERVICE:PORT to which its invitation is limited.
+	Allow []string `json:"Allow,omitempty"`
 	// Replace names the services whose place it may take.
 	Replace []string `json:"Replace,omitempty"`
 	// Manager is the address of the present connection; empty if there is none.

@@ -24,7 +24,8 @@ const (
 	sidecarImage = "ovnd/sidecar"
 )
 
-func enforcesRules(n *swarmapi.Node) bool {
+// EnforcesRules reports whether a node has [LabelRules].
+func EnforcesRules(n *swarmapi.Node) bool {
 	value, _ := engineLabel(n, LabelRules)
 	return value == "true"
 }
@@ -68,7 +69,7 @@ func OwnerOfNode(n *swarmapi.Node) *policy.Owner {
 		return nil
 	}
 	o := &policy.Owner{Kind: policy.KindOpenBalancer, Machine: n.ID, Addrs: addrsOf(n.Attachments)}
-	if enforcesRules(n) {
+	if EnforcesRules(n) {
 		o.Kind = policy.KindBalancer
 	}
 	return o
@@ -140,7 +141,7 @@ func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmap
 	nodes, _ := sw.Nodes() // without them there is no warning
 	var unable []string
 	for _, n := range nodes {
-		if n.Description != nil && !enforcesRules(n) {
+		if n.Description != nil && !EnforcesRules(n) {
 			unable = append(unable, Hostname(n))
 		}
 	}

@@ -117,7 +117,7 @@ func (f *flow) resetSegment() []byte { return f.segment(encap.TCPFlagRST, f.ack.
 // metadata.
 func (f *flow) segment(flags uint16, seq, ack uint32) []byte {
 	client, service := f.outKey.ends()
-	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(service, client, flags, seq, ack)...)
+	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(service, client, flags, seq, ack, 0)...)
 }
 
 // expire removes flows that had no packet for too long, or whose backend was removed.

@@ -157,7 +157,7 @@ func TestBalancerAndBypass(t *testing.T) {
 	if n.verdict(lb, api, vip) != allow || n.verdict(lb, web, vip) != deny || n.verdict(db, lb, netip.AddrPortFrom(db, 80)) != allow {
 		t.Error("the balancer has to check its clients, and the task to trust it")
 	}
-	if why := n.Explain("net", firewall.Flow{Protocol: encap.ProtocolTCP, Local: vip, Remote: netip.AddrPortFrom(web, 1)}); !strings.Contains(why, "ovnd.allow.80") {
+	if why := n.Explain("net", encap.ProtocolTCP, web, vip); !strings.Contains(why, "ovnd.allow.80") {
 		t.Errorf("explanation %q", why)
 	}
 }

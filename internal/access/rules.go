@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -70,11 +69,7 @@ func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firew
 		return firewall.Deny
 	}
 	for _, p := range s.Published {
-		protocol := encap.ProtocolTCP
-		if p.Protocol == directory.UDP {
-			protocol = encap.ProtocolUDP
-		}
-		if q.AnyPort || q.Protocol == protocol && q.Local.Port() == p.Target {
+		if q.AnyPort || q.Protocol == p.Protocol.Number() && q.Local.Port() == p.Target {
 			return firewall.Allow
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+	"syscall"
 
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
@@ -43,7 +44,20 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 	if slices.ContainsFunc(t.Addrs, func(a netip.Addr) bool { return !otherFamily(a) }) {
 		t.Addrs = slices.DeleteFunc(t.Addrs, otherFamily)
 	}
-	c, _, err := dialFirst(ctx, h.DialContext, network, t.Addrs, port)
+	return dialInside(ctx, h, network, t.Addrs, port)
+}
+
+// dialInside connects from a host to the first of some addresses that answers, and names the rule that refuses it.
+func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
+	c, _, err := dialFirst(ctx, h.DialContext, network, addrs, port)
+	if err == nil && network == "udp" || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
+		if denied := Denial(ctx, h, network, netip.AddrPortFrom(addrs[0], port)); denied != nil {
+			if c != nil {
+				_ = c.Close()
+			}
+			return nil, denied
+		}
+	}
 	if first, ok := errors.AsType[*net.OpError](err); ok {
 		return nil, first // the tasks of a service fail alike, and there may be hundreds
 	}

@@ -53,7 +53,7 @@ func ticks(f *Filter, n int) (probes int) {
 }
 
 func segment(from, to netip.AddrPort, flags uint16) []byte {
-	return encap.NewTCPSegment(from, to, flags, 100, 200)
+	return encap.NewTCPSegment(from, to, flags, 100, 200, 0)
 }
 
 func packetOf(from, to netip.AddrPort, protocol uint8, payload []byte) []byte {

@@ -15,9 +15,9 @@ func Refusal(b []byte) []byte {
 	case encap.ProtocolTCP:
 		tcp, from, to := segmentOf(ip)
 		if tcp.Flags()&encap.TCPFlagACK == 0 { // RFC 9293 §3.10.7.1
-			return encap.NewTCPSegment(to, from, encap.TCPFlagRST|encap.TCPFlagACK, 0, tcp.Seq()+1)
+			return encap.NewTCPSegment(to, from, encap.TCPFlagRST|encap.TCPFlagACK, 0, tcp.Seq()+1, 0)
 		}
-		return encap.NewTCPSegment(to, from, encap.TCPFlagRST, tcp.Ack(), 0)
+		return encap.NewTCPSegment(to, from, encap.TCPFlagRST, tcp.Ack(), 0, 0)
 	case encap.ProtocolUDP:
 		why = encap.PortUnreachable
 	}
@@ -32,7 +32,7 @@ func Refusal(b []byte) []byte {
 // Reset returns the reset that the receiver of an aborted TCP segment gets in its place.
 func Reset(b []byte) []byte {
 	tcp, from, to := segmentOf(b)
-	return encap.NewTCPSegment(from, to, encap.TCPFlagRST, tcp.Seq(), 0)
+	return encap.NewTCPSegment(from, to, encap.TCPFlagRST, tcp.Seq(), 0, 0)
 }
 
 func segmentOf(ip encap.IPv4) (tcp encap.TCP, from, to netip.AddrPort) {

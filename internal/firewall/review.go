@@ -74,5 +74,5 @@ func (e *entry) probe(k key, probes [][]byte) [][]byte {
 	}
 	e.probes++
 	flow := k.flow(true)
-	return append(probes, encap.NewTCPSegment(flow.Remote, flow.Local, encap.TCPFlagACK, 0, 0))
+	return append(probes, encap.NewTCPSegment(flow.Remote, flow.Local, encap.TCPFlagACK, 0, 0, 0))
 }

@@ -66,13 +66,14 @@ type Config struct {
 
 // A Client is a guest. All methods are safe for concurrent use.
 type Client struct {
-	cfg      Config
-	log      *slog.Logger
-	identity *identity
-	networks *networks
-	counters wire.Counters
-	held     heldPackets
-	conns    conntrack.Table
+	cfg          Config
+	log          *slog.Logger
+	identity     *identity
+	networks     *networks
+	counters     wire.Counters
+	held         heldPackets
+	conns        conntrack.Table
+	explanations explanations
 
 	latest atomic.Pointer[session]                  // from before its hello
 	ready  atomic.Pointer[session]                  // has resumed the endpoints; nil: none
@@ -275,17 +276,17 @@ type Status struct {
 	ID, Hostname, Invitation string
 	InvitationID             string
 	ExpiresAt                time.Time // zero: never
-	// Networks and Replace are the names in the invitation.
-	Networks, Replace []string
-	Managers          []string // all known addresses
-	Manager           string   // of the connection; empty: there is none, and Err says why
-	Err               error
-	Ended             bool   // for good
-	NoLeader          bool   // the manager is cut off, or the swarm has no quorum
-	UDP               bool   // packets travel in datagrams
-	Cipher            string // see [wire.Link.Cipher]
-	RoundTrip         time.Duration
-	Stats             wire.Stats
+	// Networks, Replace and Allow are the lists in the invitation.
+	Networks, Replace, Allow []string
+	Managers                 []string // all known addresses
+	Manager                  string   // of the connection; empty: there is none, and Err says why
+	Err                      error
+	Ended                    bool   // for good
+	NoLeader                 bool   // the manager is cut off, or the swarm has no quorum
+	UDP                      bool   // packets travel in datagrams
+	Cipher                   string // see [wire.Link.Cipher]
+	RoundTrip                time.Duration
+	Stats                    wire.Stats
 }
 
 // Status returns the guest's state. It asks nobody.
@@ -293,7 +294,7 @@ func (c *Client) Status() Status {
 	w := c.identity.welcome()
 	st := Status{
 		ID: w.GuestID, Hostname: c.cfg.Hostname, Invitation: w.Invitation, ExpiresAt: w.Expires,
-		Networks: slices.Clone(w.Networks), Replace: slices.Clone(w.Replace), Managers: c.identity.managers(),
+		Networks: slices.Clone(w.Networks), Replace: slices.Clone(w.Replace), Allow: slices.Clone(w.Allow), Managers: c.identity.managers(),
 		InvitationID: c.identity.invitationID(), Ended: c.Err() != nil, Stats: c.counters.Stats(),
 	}
 	s := c.ready.Load()

@@ -162,6 +162,7 @@ func (s *session) greet(ctx context.Context) (*wire.Welcome, error) {
 	w := m.Welcome
 	w.GuestID, w.Invitation = wire.Printable(w.GuestID), wire.Printable(w.Invitation)
 	w.Networks, w.Replace = printable(w.Networks), printable(w.Replace)
+	w.Allow = printable(w.Allow)
 	return w, nil
 }
 

@@ -22,6 +22,9 @@ import (
 // keyLen is the length of an endpoint's key.
 const keyLen = 10
 
+// ErrUnnamed is the error of [Endpoint.Announce] for a guest whose invitation is for single ports.
+var ErrUnnamed = cerrdefs.ErrPermissionDenied.WithMessage("the guests of an invitation with --allow can have no names: ask for one without it")
+
 // An Endpoint is an address of the guest on a network. It outlives connections and managers.
 type Endpoint struct {
 	c         *Client
@@ -117,8 +120,12 @@ func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
 		return err
 	}
 	attach := e.resumeRequest(slices.Clone(names))
-	if _, err := e.c.request(ctx, &wire.Message{Attach: attach}); err != nil {
+	m, err := e.c.request(ctx, &wire.Message{Attach: attach})
+	if err != nil {
 		return err
+	}
+	if m.Attached != nil && m.Attached.Unnamed {
+		return ErrUnnamed
 	}
 	e.c.mu.Lock()
 	defer e.c.mu.Unlock()

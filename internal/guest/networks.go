@@ -28,10 +28,11 @@ const (
 
 // A Service is a service on one of the guest's networks, with or without tasks.
 type Service struct {
-	Name    string
-	Aliases []string
-	VIP     netip.Addr       // invalid in mode dnsrr
-	Ports   []directory.Port // that it declares: Protocol and Target
+	Name     string
+	Aliases  []string
+	VIP      netip.Addr       // invalid in mode dnsrr
+	Ports    []directory.Port // that it declares: Protocol and Target
+	HasRules bool
 }
 
 // Services returns the services of a network, by name. The caller must not change them.
@@ -253,7 +254,7 @@ func (n *network) setServices(list []wire.Service) {
 	n.services, n.base.ServiceNames = make([]Service, len(list)), make(map[string]struct{})
 	n.base.ServicePorts = make(map[string][]directory.Port, len(list))
 	for i, s := range list {
-		out := Service{Name: wire.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP}
+		out := Service{Name: wire.Printable(s.Name), Aliases: printable(s.Aliases), VIP: s.VIP, HasRules: s.HasRules}
 		for _, port := range s.TCP {
 			out.Ports = append(out.Ports, directory.Port{Protocol: directory.TCP, Target: port})
 		}

@@ -51,6 +51,7 @@ type ServiceOutline struct {
 	Env                       []string // with templates filled in, as for a task in slot 1
 	Labels                    map[string]string
 	Way                       directory.Way
+	HasRules                  bool
 	Networks                  map[string]ServiceNetwork // by ID, with the ingress network if it publishes there
 	// Ports are published in ingress mode, HostPorts in host mode.
 	Ports, HostPorts []directory.Port
@@ -67,4 +68,5 @@ type ManagerOutline struct {
 	ID, Hostname string
 	Addr         string // HOST:PORT; empty while it joins
 	Down         bool
+	Old          bool // it is Docker's, or runs a version without rules
 }

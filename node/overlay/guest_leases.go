@@ -220,7 +220,7 @@ func (l *guestLease) announceLocked(ctx context.Context, names []string) error {
 	if slices.Equal(names, l.announced) {
 		return nil
 	}
-	if err := l.endpoint.Announce(ctx, names...); err != nil {
+	if err := l.endpoint.Announce(ctx, names...); err != nil && !errors.Is(err, guest.ErrUnnamed) {
 		return err
 	}
 	l.announced = names

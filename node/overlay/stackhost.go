@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -21,8 +22,10 @@ type PortTarget func(p directory.Protocol, port uint16) (to netip.AddrPort, ok b
 // is connected to a port of the switch.
 type StackHost struct {
 	*netstack.Host
-	wire  stackWire
-	stack *subsystem.Subsystem
+	wire      stackWire
+	stack     *subsystem.Subsystem
+	networkID string
+	rules     *access.Enforcer
 }
 
 // A HostConfig describes the endpoint of a StackHost.
@@ -37,7 +40,7 @@ type HostConfig struct {
 // StartHost connects a new network stack to the switch.
 func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	m.wake()
-	h := &StackHost{}
+	h := &StackHost{networkID: cfg.NetworkID, rules: m.rules}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
 		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
@@ -55,6 +58,11 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 		return nil, errors.Join(fmt.Errorf("endpoint %s: %w", cfg.Name, err), h.stack.Stop(stackTimeout))
 	}
 	return h, nil
+}
+
+// Explain names the rule that refuses the host's flows to an address, or returns "".
+func (h *StackHost) Explain(_ context.Context, protocol uint8, to netip.AddrPort) string {
+	return h.rules.Explain(h.networkID, protocol, h.Addr(), to)
 }
 
 // Close implements [io.Closer]. It resets open connections.

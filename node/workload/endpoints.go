@@ -64,7 +64,7 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	for i, p := range in.Addrs {
 		addrs[i] = p.Addr()
 	}
-	t.protectLocked(in, t.Connections)
+	t.protectLocked(in, t.connections)
 	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),

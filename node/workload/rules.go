@@ -35,17 +35,36 @@ func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
 // protectLocked applies the rules of the task's service to an interface. Call it before the switch has the
 // interface's port.
 func (t *Task) protectLocked(in *networkInterface, connections func() []firewall.Flow) {
-	if in.attachment == nil || in.attachment.Service == nil {
+	var service access.Service
+	switch {
+	case in.attachment == nil:
+		return
+	case in.attachment.Service != nil:
+		b := in.attachment.Service
+		service = access.Service{ID: b.ID, HadRules: len(policy.Labels(t.spec.ServiceLabels)) > 0, Published: b.Ports}
+	case t.standsFor != nil:
+		service = *t.standsFor
+	default:
 		return
 	}
-	in.unprotect = t.membership.Rules().Protect(in.NetworkID, in.addr(), access.Service{
-		ID: in.attachment.Service.ID, HadRules: len(policy.Labels(t.spec.ServiceLabels)) > 0,
-		Published: in.attachment.Service.Ports, Connections: connections,
-	})
+	service.Connections = connections
+	in.unprotect = t.membership.Rules().Protect(in.NetworkID, in.addr(), service)
 }
 
-// Connections returns the open TCP connections of the task's sandbox.
-func (t *Task) Connections() []firewall.Flow {
+// ObeyRulesOf applies the rules of a service with some labels to a sandbox that takes its place.
+func (t *Task) ObeyRulesOf(serviceID string, labels map[string]string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.standsFor = &access.Service{ID: serviceID, HadRules: len(policy.Labels(labels)) > 0}
+	for _, in := range t.interfaces {
+		if in.port != nil && in.unprotect == nil {
+			t.protectLocked(in, t.connections)
+		}
+	}
+}
+
+// connections returns the open TCP connections of the task's sandbox.
+func (t *Task) connections() []firewall.Flow {
 	flows, err := connectionsOf(int(t.netPID.Load()))
 	if !t.hasEnded() {
 		t.warn("list its connections: new rules end them only at their next packet", err)

@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -76,6 +77,7 @@ type Task struct {
 	session    *sandbox.Session // nil until the init has connected
 	resolver   taskResolver
 	checker    *subsystem.Subsystem // runs the health check; nil: not started
+	standsFor  *access.Service      // the service whose place a command takes; nil: none
 	paused     bool
 	expelled   string             // why the node has ended it; empty: it has not
 	started    time.Time          // of its command; zero before

@@ -133,6 +133,9 @@ func (p pinger) measure(ctx context.Context, ep *directory.Endpoint, out types.P
 	}
 	if out.RoundTrip == 0 {
 		out.Error = "no answer"
+		if denied := endpoint.Denial(ctx, p.from, "icmp", netip.AddrPortFrom(ep.Addr, 0)); denied != nil {
+			last = denied
+		}
 		if !errors.Is(last, syscall.ETIMEDOUT) {
 			out.Error = last.Error()
 		}

@@ -26,6 +26,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -150,6 +151,11 @@ func (s *Stack) Drops() map[string]uint64 {
 	}
 	maps.DeleteFunc(drops, func(_ string, n uint64) bool { return n == 0 })
 	return drops
+}
+
+// Connections returns the stack's TCP connections, as if peers had opened all.
+func (s *Stack) Connections() []firewall.Flow {
+	return stacklink.Connections(s.stack, func(uint16) bool { return true })
 }
 
 // Ping sends an echo request of size bytes, IP header included, and returns the time until the

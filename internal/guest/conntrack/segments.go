@@ -1,11 +1,11 @@
 package conntrack
 
 import (
-	"encoding/binary"
 	"net/netip"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/firewall"
 )
 
 // HasOpen reports whether one of the guest's addresses has an open connection.
@@ -55,16 +55,25 @@ func (t *Table) KeepAlives() (frames [][]byte) {
 
 // segment returns a segment without data from the guest to the peer.
 func (k key) segment(flags uint16, seq, ack uint32, window uint16) []byte {
-	frame := make([]byte, pkt.MetaLen+encap.IPv4HeaderLen+encap.TCPHeaderLen)
-	ip := encap.PutIPv4(frame[pkt.MetaLen:], netip.AddrFrom4(k.guest), netip.AddrFrom4(k.peer), encap.ProtocolTCP, encap.TCPHeaderLen)
-	tcp := encap.TCP(frame[pkt.MetaLen+encap.IPv4HeaderLen:])
-	binary.BigEndian.PutUint16(tcp, k.guestPort)
-	binary.BigEndian.PutUint16(tcp[2:], k.peerPort)
-	tcp.SetSeq(seq)
-	binary.BigEndian.PutUint32(tcp[8:], ack)
-	tcp[12] = encap.TCPHeaderLen / 4 << 4
-	tcp.SetFlags(flags)
-	binary.BigEndian.PutUint16(tcp[14:], window)
-	tcp.SetChecksum(encap.Checksum(tcp, ip.PseudoSum(encap.ProtocolTCP, len(tcp))))
-	return frame
+	guest, peer := k.ends()
+	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(guest, peer, flags, seq, ack, window)...)
+}
+
+func (k key) ends() (guest, peer netip.AddrPort) {
+	return netip.AddrPortFrom(netip.AddrFrom4(k.guest), k.guestPort), netip.AddrPortFrom(netip.AddrFrom4(k.peer), k.peerPort)
+}
+
+// Flows returns the open connections of one of the guest's addresses. Their direction is a guess.
+func (t *Table) Flows(addr netip.Addr) (flows []firewall.Flow) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for k, c := range t.conns {
+		f := firewall.Flow{Protocol: encap.ProtocolTCP}
+		f.Local, f.Remote = k.ends()
+		f.Inbound = f.LooksInbound()
+		if f.Local.Addr() == addr && c.isOpen() {
+			flows = append(flows, f)
+		}
+	}
+	return flows
 }

@@ -32,7 +32,7 @@ func (b *Backend) Describe(s *types.Status) {
 	s.Proxies = b.States()
 	s.Warnings = append(warnings(g), s.Warnings...)
 	s.Guest = &types.GuestStatus{
-		Invitation: g.Invitation, InvitationID: g.InvitationID, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace,
+		Invitation: g.Invitation, InvitationID: g.InvitationID, ExpiresAt: g.ExpiresAt, Networks: nonNil(g.Networks), Replace: g.Replace, Allow: g.Allow,
 		Manager: g.Manager, Link: Link(g), Services: b.reachable(snaps),
 	}
 	s.Networks = make([]types.NetworkState, len(snaps))

@@ -50,6 +50,9 @@ type endpoint struct {
 	port    *dataplane.StackPort
 	conns   *conntrack.Table // of all the guest's endpoints
 	pings   bool             // the guest pings every wire.NamedKeepAlive
+
+	unlimit   func()            // lifts the limits of its invitation; nil: it has none
+	unprotect map[string]func() // lift the rules of replaced services, by their IDs
 }
 
 // fromGuest passes a super-packet to the port that has its source address. The switch keeps it on that
@@ -103,6 +106,11 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 	if len(req.Endpoint) > maxKey || !keyRE.MatchString(req.Endpoint) {
 		return nil, invalid("invalid key of an endpoint")
 	}
+	// A refusal would tell which names exist.
+	unnamed := s.inv.limited() && len(req.Names) > 0
+	if unnamed {
+		req.Names = nil
+	}
 	if err := s.checkNames(now, view, req.Names); err != nil {
 		return nil, err
 	}
@@ -125,7 +133,7 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 		s.closeEndpoint(ep)
 		return nil, err
 	}
-	return &wire.Attached{Addr: ep.addr}, nil
+	return &wire.Attached{Addr: ep.addr, Unnamed: unnamed}, nil
 }
 
 // checkNames refuses the names of services, on any network. The resolver ranks a guest's names last, but
@@ -221,7 +229,9 @@ func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpo
 	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
+	s.guard(ep)
 	if ep.port, err = s.g.openPort(view.network, &ep.record, s.toGuest); err != nil {
+		ep.unguard()
 		return nil, err
 	}
 	s.g.parking.remove(l.ID)
@@ -285,6 +295,7 @@ func (s *session) closeEndpoint(ep *endpoint) {
 	s.indexPorts()
 	s.g.withdraw(ep.network.ID, &ep.record)
 	s.g.closePort(ep.network.ID, ep.port)
+	ep.unguard()
 }
 
 // detach closes an endpoint and releases its address.

@@ -10,6 +10,8 @@
 //	shares.go       no invitation or guest uses up what others need
 //	resets.go       the peers of its TCP connections learn of its end
 //	leader.go       guests learn that this manager is cut off
+//	allow.go        invitations for single ports
+//	rules.go        the rules of its ports
 //	views.go        what guests see of a network
 //	replace.go      a program takes a service's place
 //	upkeep.go       records follow connections, and what nobody uses is released
@@ -28,6 +30,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -65,6 +68,7 @@ type Networks interface {
 	AddEndpoint(id string, ep directory.Endpoint) error
 	RemoveEndpoint(id, endpointID string) error
 	Switch() *dataplane.Switch
+	Rules() *access.Enforcer
 }
 
 // Config describes a Gateway. All fields are required.

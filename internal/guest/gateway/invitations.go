@@ -75,7 +75,7 @@ func (g *Gateway) CreateInvitation(ctx context.Context, req types.InviteRequest)
 	token := inv.newToken()
 	token.Managers = req.Managers
 	if len(token.Managers) == 0 {
-		token.Managers = g.managerAddrs(outline)
+		token.Managers = g.managerAddrs(outline, inv)
 	}
 	if err := g.storeInvitation(ctx, inv); err != nil {
 		return types.Invitation{}, err
@@ -133,19 +133,29 @@ func newInvitation(req *types.InviteRequest, o *model.Outline) (*invitation, err
 		}
 	}
 	for _, term := range req.Replace {
-		s, err := findReplaceable(o, term, inv.Networks)
-		switch {
-		case err != nil:
+		s, err := inv.serviceFor("--replace", term, o)
+		if err != nil {
 			return nil, err
-		case s == nil:
-			return nil, notFound(`--replace: service %s not found: "ovnd service ls" lists them`, term)
-		case len(sharedNetworks(o, s, inv.Networks)) == 0:
-			return nil, invalid("--replace: service %s is on none of the invitation's networks: add one of its own with --network", s.Name)
-		case !slices.Contains(inv.Replace, s.Name):
+		}
+		if !slices.Contains(inv.Replace, s.Name) {
 			inv.Replace = append(inv.Replace, s.Name)
 		}
 	}
-	return inv, nil
+	return inv, inv.addGrants(req.Allow, o)
+}
+
+// serviceFor returns the service on the invitation's networks that the value of a flag names.
+func (i *invitation) serviceFor(flag, term string, o *model.Outline) (*model.ServiceOutline, error) {
+	s, err := findReplaceable(o, term, i.Networks)
+	switch {
+	case err != nil:
+		return nil, err
+	case s == nil:
+		return nil, notFound(`%s: service %s not found: "ovnd service ls" lists them`, flag, term)
+	case len(sharedNetworks(o, s, i.Networks)) == 0:
+		return nil, invalid("%s: service %s is on none of the invitation's networks: add one of its own with --network", flag, s.Name)
+	}
+	return s, nil
 }
 
 // newToken gives the invitation its ID, key and secret.
@@ -162,15 +172,15 @@ func (i *invitation) newToken() *wire.Token {
 }
 
 // managerAddrs returns the addresses of the managers, this one's first.
-func (g *Gateway) managerAddrs(o *model.Outline) (addrs []string) {
+func (g *Gateway) managerAddrs(o *model.Outline, inv *invitation) (addrs []string) {
 	_, advertise, _ := g.cfg.Swarm.Addrs()
 	if name := g.cfg.Swarm.AdvertisedName(); name != "" {
 		addrs = append(addrs, net.JoinHostPort(name, strconv.Itoa(int(advertise.Port()))))
 	}
 	addrs = append(addrs, advertise.String())
-	for _, m := range o.Managers {
-		if m.Addr != "" && m.ID != g.cfg.Swarm.NodeID() {
-			addrs = append(addrs, m.Addr)
+	for _, addr := range inv.managersFor(o) {
+		if !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
 		}
 	}
 	return addrs[:min(len(addrs), wire.MaxManagers)]
@@ -210,7 +220,7 @@ func (g *Gateway) storeInvitation(ctx context.Context, inv *invitation) error {
 
 func (g *Gateway) describeInvitation(inv *invitation) types.Invitation {
 	out := types.Invitation{
-		ID: inv.ID, Name: inv.Name, Networks: inv.Networks, Replace: inv.Replace, State: types.InvitationActive,
+		ID: inv.ID, Name: inv.Name, Networks: inv.Networks, Replace: inv.Replace, Allow: inv.grantTexts(), State: types.InvitationActive,
 		CreatedAt: inv.Created, ExpiresAt: inv.Expires, RemovedAt: inv.Removed,
 		Used: g.registry.uses(inv.ID), Uses: inv.Uses, Bandwidth: inv.Bandwidth,
 	}

@@ -26,8 +26,9 @@ type invitation struct {
 	Key               []byte // seed of the Ed25519 key by which guests know the managers
 	SecretHash        []byte // SHA-256
 	Networks, Replace []string
-	Uses              int   `json:",omitempty"`
-	Bandwidth         int64 `json:",omitempty"`
+	Allow             []grant `json:",omitempty"` // empty: all of the networks
+	Uses              int     `json:",omitempty"`
+	Bandwidth         int64   `json:",omitempty"`
 	Created           time.Time
 	Expires, Removed  time.Time `json:",omitzero"`
 

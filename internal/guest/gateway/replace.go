@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
@@ -50,11 +51,12 @@ type Replacement struct {
 
 // A proxy is a replacement's endpoint on one network.
 type proxy struct {
-	network model.Network
-	record  directory.Endpoint
-	stack   *userstack.Stack
-	port    atomic.Pointer[dataplane.StackPort]
-	turn    atomic.Uint64 // of the round robin over the tasks
+	network   model.Network
+	record    directory.Endpoint
+	stack     *userstack.Stack
+	port      atomic.Pointer[dataplane.StackPort]
+	turn      atomic.Uint64 // of the round robin over the tasks
+	unprotect func()
 }
 
 func findService(o *model.Outline, term string) *model.ServiceOutline {
@@ -197,7 +199,7 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 		if n.Ingress {
 			p.record.Ports = r.service.Ports
 		}
-		if err := p.open(r.g, addr); err != nil {
+		if err := p.open(r.g, addr, &r.service); err != nil {
 			return fmt.Errorf("network %s: %w", n.Name, err)
 		}
 		r.proxies = append(r.proxies, p)
@@ -216,7 +218,7 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 	return nil
 }
 
-func (p *proxy) open(g *Gateway, addr netip.Prefix) error {
+func (p *proxy) open(g *Gateway, addr netip.Prefix, service *model.ServiceOutline) error {
 	snap, err := g.cfg.Networks.Acquire(p.network)
 	if err != nil {
 		return err
@@ -230,8 +232,12 @@ func (p *proxy) open(g *Gateway, addr netip.Prefix) error {
 	if err != nil {
 		return err
 	}
+	p.unprotect = g.cfg.Networks.Rules().Protect(p.network.ID, addr.Addr(), access.Service{
+		ID: service.ID, HadRules: service.HasRules, Published: p.record.Ports, Connections: p.stack.Connections,
+	})
 	port, err := g.openPort(p.network, &p.record, p.stack.Deliver)
 	if err != nil {
+		p.unprotect()
 		p.stack.Close()
 		return err
 	}
@@ -288,6 +294,7 @@ func (r *Replacement) release() {
 	for _, p := range r.proxies {
 		p.stack.Close() // first: its resets leave through the port
 		g.closePort(p.network.ID, p.port.Load())
+		p.unprotect()
 	}
 	if g.cfg.Swarm.HasLeader() {
 		g.removeLease(g.ctx, r.lease.ID)

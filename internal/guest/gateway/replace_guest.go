@@ -22,7 +22,7 @@ const replacingSilence = 4 * wire.ReplacingKeepAlive
 func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutline, *wire.Target, error) {
 	s.g.views.refresh()
 	o := s.g.views.current().outline
-	service, err := findReplaceable(o, name, s.inv.Networks)
+	service, err := findReplaceable(s.inv.seenOutline(o), name, s.inv.Networks)
 	if containsFold(s.inv.Replace, name) {
 		service, err = findService(o, name), nil
 	} else if err == nil && (service == nil || !containsFold(s.inv.Replace, service.Name)) {
@@ -80,6 +80,9 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 	}
 	r.target, r.ports = ep.addr.Addr(), ports
 	s.replacements[service.Name] = r
+	for _, own := range s.endpoints {
+		s.protect(own, service)
+	}
 	s.g.connections.Go(func() { s.watchReplacement(r) })
 	target.Warning = r.warning
 	return target, nil
@@ -125,5 +128,8 @@ func (s *session) restore(service string) {
 	if r := s.replacements[service]; r != nil {
 		delete(s.replacements, service)
 		r.Close()
+		for _, ep := range s.endpoints {
+			ep.liftRules(r.service.ID)
+		}
 	}
 }

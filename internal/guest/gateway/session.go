@@ -220,7 +220,7 @@ func (s *session) silenceLeft() time.Duration {
 func (s *session) welcome(hello *wire.Hello) *wire.Welcome {
 	w := &wire.Welcome{
 		GuestID: s.guestID, Invitation: s.inv.Name, Expires: s.inv.Expires, Networks: s.inv.Networks, Replace: s.inv.Replace,
-		AES: hello.AES && wire.HasAES(),
+		Allow: s.inv.grantTexts(), AES: hello.AES && wire.HasAES(),
 	}
 	s.g.mu.Lock()
 	socket := s.g.socket
@@ -246,6 +246,8 @@ func (s *session) answer(m *wire.Message) error {
 		answer.Target, err = s.inquire(m.Inquire.Service)
 	case m.Replace != nil:
 		answer.Target, err = s.replace(m.Replace)
+	case m.Explain != nil:
+		answer.Explanation = s.explain(m.Explain)
 	case m.Restore != nil:
 		s.restore(m.Restore.Service)
 	default:
@@ -308,7 +310,7 @@ func (s *session) release() {
 // sync sends first, if there is such a message, and then what has changed for the guest.
 func (s *session) sync(first ...*wire.Message) error {
 	now := s.g.views.current()
-	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv.Networks), s.leaderNews())
+	messages := slices.Concat(first, s.dropLost(now), now.changes(s.sent, s.inv), s.leaderNews())
 	s.sent = now
 	if len(messages) == 0 {
 		return nil

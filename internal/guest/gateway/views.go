@@ -220,7 +220,7 @@ func (g *Gateway) servicesOn(o *model.Outline, networkID string) []wire.Service 
 		if !ok {
 			continue
 		}
-		out := wire.Service{Name: s.Name, Aliases: on.Aliases, VIP: on.VIP, Ingress: []wire.IngressPort{}}
+		out := wire.Service{Name: s.Name, HasRules: s.HasRules, Aliases: on.Aliases, VIP: on.VIP, Ingress: []wire.IngressPort{}}
 		for _, p := range s.Ports {
 			out.Ingress = append(out.Ingress, wire.IngressPort{Name: p.Name, Protocol: uint8(p.Protocol), Target: p.Target})
 		}
@@ -289,21 +289,21 @@ func serviceNames(o *model.Outline) map[string]bool {
 	return names
 }
 
-// changes returns the messages that bring a guest of some networks from an older picture, or from nil,
+// changes returns the messages that bring a guest of an invitation from an older picture, or from nil,
 // to this one.
-func (p *picture) changes(old *picture, names []string) (messages []*wire.Message) {
-	first := old == nil
+func (p *picture) changes(old *picture, inv *invitation) (messages []*wire.Message) {
+	first, names := old == nil, inv.Networks
 	if first {
 		old = new(picture)
 	}
 	ids := p.idsOf(names)
 	for _, id := range ids {
 		if p.networks[id] != old.networks[id] {
-			messages = append(messages, p.networks[id].changes(old.networks[id])...)
+			messages = append(messages, p.networks[id].changes(old.networks[id], inv)...)
 		}
 	}
 	if first || !slices.Equal(ids, old.idsOf(names)) || !slices.Equal(p.managers, old.managers) {
-		messages = append(messages, &wire.Message{Overview: &wire.Overview{Managers: p.managers, Networks: ids}})
+		messages = append(messages, &wire.Message{Overview: &wire.Overview{Managers: inv.managersFor(p.outline), Networks: ids}})
 	}
 	return messages
 }
@@ -319,21 +319,26 @@ func (p *picture) idsOf(names []string) (ids []string) {
 }
 
 // changes is like [picture.changes] for one network.
-func (v *view) changes(old *view) (messages []*wire.Message) {
+func (v *view) changes(old *view, inv *invitation) (messages []*wire.Message) {
 	d := &wire.Directory{ID: v.network.ID}
 	if old == nil {
 		old, d.Network = new(view), v.info
 	}
-	if !reflect.DeepEqual(v.services, old.services) {
-		d.Services = v.services
+	if services := inv.seenServices(v.services); !reflect.DeepEqual(services, inv.seenServices(old.services)) {
+		d.Services = services
 	}
+	seen := func(ep *wire.Endpoint) bool { return ep != nil && inv.sees(ep.ServiceName) }
 	for addr := range v.endpoints.Changes(&old.endpoints, func(a, b *wire.Endpoint) bool { return a == b }) {
+		ep := v.endpoints.At(addr)
+		if !seen(ep) && !seen(old.endpoints.At(addr)) {
+			continue
+		}
 		if len(d.Set)+len(d.Delete) == endpointsPerMessage {
 			d.More = true
 			messages = append(messages, &wire.Message{Directory: d})
 			d = &wire.Directory{ID: d.ID}
 		}
-		if ep := v.endpoints.At(addr); ep != nil {
+		if seen(ep) {
 			d.Set = append(d.Set, *ep)
 		} else {
 			d.Delete = append(d.Delete, addr)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model"
@@ -100,6 +101,7 @@ func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
 		swarm: s, name: name, addr: addr, sw: sw, store: directory.NewStore(),
 		networks: make(map[string]model.Network), acquired: make(map[string]int),
 	}}
+	m.member.rules = access.NewEnforcer(sw, m.member.store, "", slog.New(slog.DiscardHandler))
 	m.member.locked(func(s *Swarm) { s.members = append(s.members, m.member) })
 	s.Edit(func(o *model.Outline) {
 		o.Managers = append(o.Managers, model.ManagerOutline{ID: name, Hostname: name, Addr: addr.String()})
@@ -107,6 +109,17 @@ func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
 	m.Resume()
 	s.t.Cleanup(m.Stop)
 	return m
+}
+
+// RunSwitch runs the goroutines of the manager's switch, which answer denied packets.
+func (m *Manager) RunSwitch() {
+	ctx, stop := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() { done <- m.member.sw.Run(ctx) }()
+	m.Swarm.t.Cleanup(func() {
+		stop()
+		Check(m.Swarm.t, <-done)
+	})
 }
 
 // Resume starts a stopped manager again, with a new gateway. Each image exposes port 8080/tcp.

@@ -12,6 +12,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -26,6 +27,7 @@ type member struct {
 	addr  netip.AddrPort
 	sw    *dataplane.Switch
 	store *directory.Store
+	rules *access.Enforcer
 
 	// The swarm's mutex guards these.
 	cutOff      bool
@@ -38,6 +40,8 @@ func (m *member) NodeID() string            { return m.name }
 func (m *member) AdvertisedName() string    { return "" }
 func (m *member) CheckManager() error       { return nil }
 func (m *member) Switch() *dataplane.Switch { return m.sw }
+
+func (m *member) Rules() *access.Enforcer { return m.rules }
 
 func (m *member) Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr) {
 	return m.addr, m.addr, m.addr.Addr()

@@ -33,6 +33,7 @@ type Message struct {
 	Inquire *Replace `json:"inquire,omitempty"` // whether Replace would work; answered by Target
 	Replace *Replace `json:"replace,omitempty"` // answered by Target
 	Restore *Replace `json:"restore,omitempty"` // ends a replacement
+	Explain *Explain `json:"explain,omitempty"` // answered by Explanation
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
 	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
 	AskLeader bool `json:"askLeader,omitempty"`
@@ -47,6 +48,8 @@ type Message struct {
 	Overview *Overview `json:"overview,omitempty"`
 	Lost     *Lost     `json:"lost,omitempty"`
 	Leader   *Leader   `json:"leader,omitempty"`
+	// Explanation names a rule. It is empty if none refuses the flow.
+	Explanation string `json:"explanation,omitempty"`
 }
 
 // Hello is a guest's first message.
@@ -69,6 +72,8 @@ type Welcome struct {
 	Expires    time.Time `json:"expires,omitzero"`
 	Networks   []string  `json:"networks"` // names
 	Replace    []string  `json:"replace,omitempty"`
+	// Allow are the SERVICE:PORT to which the invitation is limited; empty: it has none.
+	Allow []string `json:"allow,omitempty"`
 	// Index is in the header of the link's datagrams. 0: the manager has no UDP socket.
 	Index uint32 `json:"index,omitempty"`
 	AES   bool   `json:"aes,omitempty"` // or else ChaCha20-Poly1305
@@ -89,6 +94,15 @@ type Attach struct {
 // Attached answers Attach.
 type Attached struct {
 	Addr netip.Prefix `json:"addr"`
+	// Unnamed means that the manager has ignored the names, because the invitation is for single ports.
+	Unnamed bool `json:"unnamed,omitempty"`
+}
+
+// Explain asks which rule refuses an endpoint's flows to an address.
+type Explain struct {
+	Endpoint string         `json:"endpoint"`
+	Protocol uint8          `json:"protocol"` // as in the IP header
+	To       netip.AddrPort `json:"to"`
 }
 
 // Detach releases the address of an endpoint.
@@ -193,6 +207,8 @@ type Service struct {
 	VIP     netip.Addr `json:"vip,omitzero"`
 	TCP     []uint16   `json:"tcp,omitempty"` // the ports that it declares
 	UDP     []uint16   `json:"udp,omitempty"`
+	// HasRules means that it accepts only some connections.
+	HasRules bool `json:"rules,omitempty"`
 	// Ingress are the ports that it publishes in ingress mode, for SRV records. Older managers omit the field.
 	Ingress []IngressPort `json:"ingress,omitzero"`
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/ovnd/ovnd/encap"
 )
 
 // A Service is a service on one network. It is part of a snapshot, and immutable.
@@ -47,6 +49,18 @@ func (p Protocol) String() string {
 		return "sctp"
 	}
 	return fmt.Sprintf("protocol %d", uint8(p))
+}
+
+// Number returns the protocol's number in the IP header.
+func (p Protocol) Number() uint8 {
+	const sctp = 132
+	switch p {
+	case TCP:
+		return encap.ProtocolTCP
+	case UDP:
+		return encap.ProtocolUDP
+	}
+	return sctp
 }
 
 // A Port is a published port of a service.

@@ -19,7 +19,8 @@ func (p *Policy) Decide(snap *directory.Snapshot, serviceID string, q firewall.Q
 	}
 	from := q.Remote.Addr()
 	src := p.sourceOf(snap, from)
-	if src != nil && p.isOwn(snap, src, serviceID) {
+	// A load balancer sends pings only for "ovnd ping", which measures the path.
+	if src != nil && (p.isOwn(snap, src, serviceID) || src.Kind == KindBalancer && q.Protocol == encap.ProtocolICMP && !q.AnyPort) {
 		return firewall.Allow
 	}
 	rules := p.rulesOf(p.services[serviceID])
@@ -109,7 +110,7 @@ func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.
 		return ""
 	}
 	s, source := p.services[serviceID], p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
-	ports, what := Ports{}, "other protocols than TCP and UDP"
+	ports, what := Ports{}, "ping"
 	if f.Protocol == encap.ProtocolTCP || f.Protocol == encap.ProtocolUDP {
 		ports = Ports{Protocol: f.Protocol, First: f.Local.Port(), Last: f.Local.Port()}
 		what = "port " + ports.String()

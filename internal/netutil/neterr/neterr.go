@@ -20,3 +20,14 @@ func Is(err error, errno syscall.Errno) bool {
 	code, ok := errors.AsType[syscall.Errno](err)
 	return errors.Is(err, errno) || ok && errors.Is(Errno(errno), code)
 }
+
+// Denied is the refusal of a connection by a rule, which its text names. It wraps [ErrForbidden] and the
+// system's "connection refused".
+type Denied string
+
+func (e Denied) Error() string { return "connection refused: " + string(e) }
+
+// Unwrap returns the errors that e wraps.
+func (Denied) Unwrap() []error {
+	return []error{ErrForbidden, syscall.ECONNREFUSED, Errno(syscall.ECONNREFUSED)}
+}

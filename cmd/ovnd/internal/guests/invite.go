@@ -29,9 +29,9 @@ var invitations = objectKind[types.Invitation]{
 	ended: func(i types.Invitation) bool {
 		return i.State == types.InvitationExpired || i.State == types.InvitationRemoved
 	},
-	table: "table {{.ID}}\t{{.Name}}\t{{.Networks}}\t{{.Replace}}\t{{.Uses}}\t{{.Expires}}\t{{.State}}",
+	table: "table {{.ID}}\t{{.Name}}\t{{.Networks}}\t{{.Allow}}\t{{.Replace}}\t{{.Uses}}\t{{.Expires}}\t{{.State}}",
 	header: formatter.SubHeaderContext{
-		"ID": "ID", "Name": "NAME", "Networks": "NETWORKS", "Replace": "MAY REPLACE", "Uses": "USES",
+		"ID": "ID", "Name": "NAME", "Networks": "NETWORKS", "Allow": "LIMITED TO", "Replace": "MAY REPLACE", "Uses": "USES",
 		"Expires": "EXPIRES", "State": "STATE", "Created": "CREATED",
 	},
 	row: func(i types.Invitation) map[string]string {
@@ -41,7 +41,7 @@ var invitations = objectKind[types.Invitation]{
 		}
 		return row{
 			"ID": formatter.TruncateID(i.ID), "Name": i.Name, "Networks": strings.Join(i.Networks, ","),
-			"Replace": strings.Join(i.Replace, ","), "Uses": uses, "Expires": expiry(i.ExpiresAt), "State": i.State,
+			"Allow": strings.Join(i.Allow, ","), "Replace": strings.Join(i.Replace, ","), "Uses": uses, "Expires": expiry(i.ExpiresAt), "State": i.State,
 			"Created": cli.Relative(i.CreatedAt),
 		}
 	},
@@ -83,6 +83,7 @@ A guest reaches the given networks, attachable or not, and nothing else. It runs
 tasks and gets no secrets. The token is printed only once.`,
 		Example: `  ovnd invite create carol --network staging_default --uses 1
   ovnd invite create dev --network staging_default --replace staging_web --expires 12h
+  ovnd invite create contractor --network shop_default --allow web:80
   ovnd invite create ci --network test --expires never --addr swarm.example.com -q`,
 		Args:              cli.OneArg,
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -95,6 +96,8 @@ tasks and gets no secrets. The token is printed only once.`,
 			switch {
 			case err != nil:
 				return err
+			case len(req.Allow) > 0 && len(made.Allow) == 0:
+				return errors.Join(errors.New(`--allow: this manager runs an earlier version, which would ignore it: run "ovnd upgrade" there`), api.RemoveInvitation(ctx, made.ID))
 			case f.quiet:
 				fmt.Fprintln(c.Out, made.Token)
 				return nil
@@ -109,6 +112,7 @@ tasks and gets no secrets. The token is printed only once.`,
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.req.Networks, "network", nil, "Network that guests may use; repeat for more")
 	flags.StringSliceVar(&f.req.Replace, "replace", nil, "Service whose place guests may take, and whose environment variables they may read; repeat for more")
+	flags.StringSliceVar(&f.req.Allow, "allow", nil, `Limit guests to this SERVICE:PORT, and hide other names; PORT may be a range, end in "/udp", or be "all"; repeat for more`)
 	flags.StringVar(&f.expires, "expires", "", `End of access: a duration (15s, 12h, 7d, 2w), a date (2030-01-31, at its end), a time (2030-01-31T18:00) or "never" (default a week)`)
 	flags.IntVar(&f.req.Uses, "uses", 0, "Number of machines that may join (default any number)")
 	flags.StringVar(&f.bandwidth, "bandwidth", "", "Limit for each guest and direction, a second: bytes (5MB) or bits (40Mbit)")
@@ -217,6 +221,9 @@ func printInvitation(w io.Writer, i types.Invitation, defaultEnd bool) {
 		end += " (a week: --expires changes that)"
 	}
 	fmt.Fprintf(w, "Invitation %s lets %s use %s%s.\n", i.Name, machines, strings.Join(i.Networks, ", "), end)
+	if len(i.Allow) > 0 {
+		fmt.Fprintf(w, "Its guests reach only %s.\n", strings.Join(i.Allow, ", "))
+	}
 	if len(i.Replace) > 0 {
 		fmt.Fprintf(w, "Its guests may replace %s, and read the environment variables.\n", strings.Join(i.Replace, ", "))
 	}

@@ -26,6 +26,9 @@ func printGuest(w io.Writer, s types.Status) {
 		line("Manager", cli.GuestConnection(s))
 	}
 	line("Networks", strings.Join(g.Networks, ", "))
+	if len(g.Allow) > 0 {
+		line("May reach", strings.Join(g.Allow, ", "))
+	}
 	if len(g.Replace) > 0 {
 		line("May replace", strings.Join(g.Replace, ", "))
 	}

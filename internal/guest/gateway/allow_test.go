@@ -1,0 +1,83 @@
+package gateway_test
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// The manager limits a guest that sends what it likes, and tells it no other names.
+func TestInvitationForOnePort(t *testing.T) {
+	m := guesttest.Start(t)
+	m.RunSwitch()
+	web := m.Swarm.TaskOf(m.Swarm.AddService(model.ServiceOutline{Name: "shop_web"}, "staging"), "staging", "shop_web.1", m)
+	db := m.Swarm.TaskOf(m.Swarm.AddService(model.ServiceOutline{Name: "db"}, "staging"), "staging", "db.1", m)
+	web.Forward(greets("web"))
+	c := m.Join(types.InviteRequest{Name: "contractor", Networks: []string{"staging"}, Allow: []string{"SHOP_web:7", "shop_web:50-59/udp"}})
+	e := guesttest.Attach(t, c, "staging")
+	host := guesttest.GuestHost(t, c, e)
+
+	guesttest.Echo(t, host.Dial(web.Addr()))
+	wantGreeting(t, host, "udp", netip.AddrPortFrom(web.Addr(), 53), "web")
+	guesttest.Echo(t, db.Dial(host.Addr())) // answers pass
+	for _, to := range []netip.AddrPort{netip.AddrPortFrom(web.Addr(), 53), netip.AddrPortFrom(db.Addr(), guesttest.EchoPort)} {
+		if _, err := host.DialContext(t.Context(), "tcp", to); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("%s: %v, want a refusal", to, err)
+		}
+		if why := e.Explain(t.Context(), encap.ProtocolTCP, to); !strings.Contains(why, "contractor allows only shop_web:7, shop_web:50-59/udp") {
+			t.Errorf("%s: explanation %q", to, why)
+		}
+	}
+
+	snap, services := c.Store().Load(e.NetworkID()), c.Services(e.NetworkID())
+	if snap.Endpoints.At(db.Addr()) != nil || snap.Endpoints.At(web.Addr()) == nil || len(services) != 1 || len(services[0].Ports) != 1 {
+		t.Errorf("the guest knows %d endpoints and the services %v", snap.Endpoints.Len(), services)
+	}
+	for _, name := range []string{"db", "free"} {
+		if err := e.Announce(t.Context(), name); !errors.Is(err, guest.ErrUnnamed) {
+			t.Errorf("the name %s: %v", name, err)
+		}
+	}
+}
+
+// A manager that does not know the limits must not find the networks.
+func TestEarlierManagersAdmitToNothing(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+	m.Swarm.Edit(func(o *model.Outline) {
+		o.Managers = append(o.Managers, model.ManagerOutline{ID: "old", Addr: "old.test:2377", Old: true})
+	})
+	c := m.Join(types.InviteRequest{Name: "contractor", Networks: []string{"staging"}, Allow: []string{"web:80"}})
+	var old struct {
+		Name     string
+		Networks []string
+	}
+	guesttest.Check(t, json.Unmarshal(m.Swarm.Records()["ovnd/invitation/contractor/0"].Data, &old))
+	if old.Name != "contractor" || len(old.Networks) > 0 || slices.Contains(c.Status().Managers, "old.test:2377") {
+		t.Errorf("an earlier version reads %+v, and the guest knows the managers %v", old, c.Status().Managers)
+	}
+}
+
+func TestInvalidGrants(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "web"}, "staging")
+	m.Swarm.AddService(model.ServiceOutline{Name: "far"}, "prod")
+	for grant, text := range map[string]string{"web": "web:all", ":80": "SERVICE:PORT", "web:http": "1 to 65535", "far:80": "none of the invitation's networks", "nope:80": "not found"} {
+		_, err := m.CreateInvitation(t.Context(), types.InviteRequest{Name: "x", Networks: []string{"staging"}, Allow: []string{grant}})
+		if err == nil || !strings.Contains(err.Error(), text) || !cerrdefs.IsInvalidArgument(err) && !cerrdefs.IsNotFound(err) {
+			t.Errorf("%s: %v, want %q", grant, err, text)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package gateway
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// This file gives a guest's ports their rules. While a guest is in a service's place, all its addresses count
+// as that service: the manager cannot know at which of them the program listens.
+
+// guard applies the invitation's limits and the rules of replaced services to a new endpoint, before its port
+// exists. The caller must call unguard.
+func (s *session) guard(ep *endpoint) {
+	ep.unprotect = make(map[string]func())
+	if s.inv.limited() {
+		ep.unlimit = s.g.cfg.Networks.Rules().Limit(ep.network.ID, ep.addr.Addr(), func(q firewall.Query) bool {
+			return s.inv.allows(s.g.cfg.Store.Load(ep.network.ID), q)
+		})
+	}
+	for _, r := range s.replacements {
+		s.protect(ep, &r.service)
+	}
+}
+
+func (ep *endpoint) unguard() {
+	if ep.unlimit != nil {
+		ep.unlimit()
+	}
+	for id := range ep.unprotect {
+		ep.liftRules(id)
+	}
+}
+
+// protect applies a service's rules to an endpoint, if that is on one of the service's networks.
+func (s *session) protect(ep *endpoint, service *model.ServiceOutline) {
+	if _, on := service.Networks[ep.network.ID]; !on {
+		return
+	}
+	ep.unprotect[service.ID] = s.g.cfg.Networks.Rules().Protect(ep.network.ID, ep.addr.Addr(), access.Service{
+		ID: service.ID, HadRules: service.HasRules, Connections: func() []firewall.Flow { return ep.conns.Flows(ep.addr.Addr()) },
+	})
+}
+
+func (ep *endpoint) liftRules(serviceID string) {
+	if release := ep.unprotect[serviceID]; release != nil {
+		delete(ep.unprotect, serviceID)
+		release()
+	}
+}
+
+// explain names the rule that refuses a flow from one of the guest's endpoints, or returns "".
+func (s *session) explain(req *wire.Explain) string {
+	ep := s.endpoints[req.Endpoint]
+	if ep == nil || !req.To.Addr().Is4() {
+		return ""
+	}
+	out := firewall.Flow{Protocol: req.Protocol, Remote: req.To}
+	if !s.inv.allows(s.g.cfg.Store.Load(ep.network.ID), firewall.Query{Flow: out}) {
+		return fmt.Sprintf("invitation %s allows only %s: ask for one with another --allow", s.inv.Name, strings.Join(s.inv.grantTexts(), ", "))
+	}
+	return s.g.cfg.Networks.Rules().Explain(ep.network.ID, req.Protocol, ep.addr.Addr(), req.To)
+}
