@@ -20,6 +20,10 @@ const (
 	// sandbox a look covers all processes, and only UDP depends on it.
 	sandboxInterval = 250 * time.Millisecond
 	machineInterval = time.Second
+	// listPatience is how long a client waits for a new listing: load balancers give up after 1.5 s. Then
+	// the last one counts, if it is younger than maxListAge.
+	listPatience = 500 * time.Millisecond
+	maxListAge   = 5 * time.Second
 	// firstEphemeralPort is the lowest port that Linux, macOS or Windows chooses for a client.
 	firstEphemeralPort = 32768
 )
@@ -42,25 +46,61 @@ type command struct {
 	connect  DialFunc
 	changed  chan struct{} // signaled when udp has changed
 
-	listing  sync.Mutex // held during a call of list
-	listedAt time.Time  // when the last one began
-	sockets  []listeners.Socket
-	listErr  error
+	listing sync.Mutex // held during a call of list
 
-	mu  sync.Mutex
-	udp []uint16 // the ports that it serves; at most maxExposedPorts
+	mu   sync.Mutex
+	last listing
+	udp  []uint16 // the ports that it serves; at most maxExposedPorts
+}
+
+// A listing is the result of one look at the sockets.
+type listing struct {
+	began   time.Time
+	sockets []listeners.Socket
+	err     error
+}
+
+func (c *command) lastListing() listing {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.last
 }
 
 // current returns the sockets as they are now. Callers that wait together share one listing.
-func (c *command) current() ([]listeners.Socket, error) {
+func (c *command) current() listing {
 	asked := time.Now()
 	c.listing.Lock()
 	defer c.listing.Unlock()
-	if !c.listedAt.After(asked) {
-		c.listedAt = time.Now()
-		c.sockets, c.listErr = c.list()
+	if l := c.lastListing(); l.began.After(asked) {
+		return l
 	}
-	return c.sockets, c.listErr
+	l := listing{began: time.Now()}
+	l.sockets, l.err = c.list()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last = l
+	return l
+}
+
+// socketsAt returns the sockets of a port for a client, in time.
+func (c *command) socketsAt(port networkPort) ([]listeners.Socket, error) {
+	fresh := make(chan listing, 1)
+	go func() { fresh <- c.current() }()
+	var l listing
+	select {
+	case l = <-fresh:
+	case <-time.After(listPatience):
+		l = c.lastListing()
+		if l.began.IsZero() {
+			l = <-fresh
+		} else if time.Since(l.began) > maxListAge {
+			l.err = errors.New("that takes too long")
+		}
+	}
+	if l.err != nil {
+		return nil, fmt.Errorf("list the command's sockets: %w", l.err)
+	}
+	return listeners.At(l.sockets, port.protocol, port.number), nil
 }
 
 // serves reports whether clients of the network may reach a socket.
@@ -71,11 +111,10 @@ func (c *command) serves(s listeners.Socket) bool {
 
 // dial connects a client of the network.
 func (c *command) dial(ctx context.Context, port networkPort) (net.Conn, error) {
-	sockets, err := c.current()
+	sockets, err := c.socketsAt(port)
 	if err != nil {
-		return nil, fmt.Errorf("list the command's sockets: %w", err)
+		return nil, err
 	}
-	sockets = listeners.At(sockets, port.protocol, port.number)
 	isOwn := func(s listeners.Socket) bool { return s.Own }
 	switch {
 	case slices.ContainsFunc(sockets, c.serves):
@@ -105,9 +144,9 @@ func (c *command) dialOwn(ctx context.Context, sockets []listeners.Socket) (net.
 // watch calls seen with the sockets at intervals, until ctx ends.
 func (c *command) watch(ctx context.Context, interval time.Duration, seen func([]listeners.Socket)) {
 	for backoff.Sleep(ctx, interval) {
-		if sockets, err := c.current(); err == nil { // the next client reports an error
-			c.updateUDP(sockets)
-			seen(sockets)
+		if l := c.current(); l.err == nil { // the next client reports an error
+			c.updateUDP(l.sockets)
+			seen(l.sockets)
 		}
 	}
 }

@@ -51,8 +51,8 @@ func (l *localPorts) update(ctx context.Context, sockets []listeners.Socket) {
 func (l *localPorts) forward(ctx context.Context, port uint16) *localPort {
 	ctx, stop := context.WithCancel(ctx)
 	p := &localPort{stop: stop, forward: proxy.Forward{Log: l.log, Dial: func(ctx context.Context) (net.Conn, error) {
-		sockets, err := l.command.current()
-		if sockets = listeners.At(sockets, "tcp", port); len(sockets) == 0 {
+		sockets, err := l.command.socketsAt(networkPort{"tcp", port})
+		if len(sockets) == 0 {
 			return nil, cmp.Or(err, errNotServed)
 		}
 		return l.command.dialOwn(ctx, sockets)

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil"
@@ -85,10 +87,16 @@ func replacing(t *testing.T, req types.ReplaceRequest, box *Sandbox, ports ...st
 	return p
 }
 
-// below returns the address at which the sockets of a process's descendants are reported.
-func below(t *testing.T, root int) netip.AddrPort {
+// reporter reports the machine's sockets as those of a command, or of other programs.
+func reporter(t *testing.T, own bool) netip.AddrPort {
 	t.Helper()
-	at, stop, err := listeners.Report(root)
+	at, stop, err := listeners.Report(func() ([]listeners.Socket, error) {
+		sockets, err := listeners.Below(os.Getpid())
+		for i := range sockets {
+			sockets[i].Own = own
+		}
+		return sockets, err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +117,7 @@ func TestLocalhostIsBothAddresses(t *testing.T) {
 			if got, _ := exposed.Target(protocol, 80); got != at {
 				t.Errorf("%s: a node dials %s, want %s", protocol, got, at)
 			}
-			command := replacing(t, types.ReplaceRequest{Reporter: below(t, os.Getppid())}, nil, networkPort{protocol, at.Port()}.String())
+			command := replacing(t, types.ReplaceRequest{Reporter: reporter(t, true)}, nil, networkPort{protocol, at.Port()}.String())
 			wantReached(t, command, protocol, at.Port(), at)
 		}
 	}
@@ -118,12 +126,12 @@ func TestLocalhostIsBothAddresses(t *testing.T) {
 func TestOnlyTheCommandIsReached(t *testing.T) {
 	at := serveAt(t, "tcp", "127.0.0.1")
 	port := networkPort{"tcp", at.Port()}.String()
-	other := replacing(t, types.ReplaceRequest{Reporter: below(t, os.Getpid())}, nil, port, "1/tcp")
+	other := replacing(t, types.ReplaceRequest{Reporter: reporter(t, false)}, nil, port, "1/tcp")
 	wantRefused(t, other, at.Port(), "another program")
 	wantRefused(t, other, at.Port(), "") // said once
 	wantRefused(t, other, 1, "stays with the tasks")
-	wantRefused(t, replacing(t, types.ReplaceRequest{Reporter: below(t, os.Getppid())}, nil), at.Port(), "--replace web:"+port)
-	wantReached(t, replacing(t, types.ReplaceRequest{Reporter: below(t, os.Getppid()), Ports: port}, nil), "tcp", at.Port(), at)
+	wantRefused(t, replacing(t, types.ReplaceRequest{Reporter: reporter(t, true)}, nil), at.Port(), "--replace web:"+port)
+	wantReached(t, replacing(t, types.ReplaceRequest{Reporter: reporter(t, true), Ports: port}, nil), "tcp", at.Port(), at)
 }
 
 // A client of the API that names no process gets the service's ports of localhost, and no others.
@@ -178,4 +186,25 @@ func TestLocalPortsLeadIntoTheSandbox(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Close()
+}
+
+// A client does not wait for a suspended `ovnd run`: its load balancer would give up.
+func TestSlowListing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sockets := []listeners.Socket{{Protocol: "tcp", Addr: netip.MustParseAddrPort("127.0.0.1:80"), Own: true}}
+		answers := make(chan []listeners.Socket, 1)
+		defer close(answers)
+		answers <- sockets
+		c := replacing(t, types.ReplaceRequest{}, &Sandbox{Listeners: func() ([]listeners.Socket, error) { return <-answers, nil }}).command
+		c.current()
+		if got, err := c.socketsAt(networkPort{"tcp", 80}); !slices.Equal(got, sockets) {
+			t.Errorf("with a recent listing: %v, %v", got, err)
+		}
+		time.Sleep(maxListAge)
+		answers <- sockets // late, and so it is old
+		synctest.Wait()
+		if got, err := c.socketsAt(networkPort{"tcp", 80}); err == nil {
+			t.Errorf("with an old listing: %v", got)
+		}
+	})
 }

@@ -22,8 +22,8 @@ const (
 	maxReport = 8 << 20
 )
 
-// Report answers each connection to a new port of 127.0.0.1 with [Below] root as JSON, until stop is called.
-func Report(root int) (at netip.AddrPort, stop func(), err error) {
+// Report answers each connection to a new port of 127.0.0.1 with the result of list as JSON, until stop is called.
+func Report(list func() ([]Socket, error)) (at netip.AddrPort, stop func(), err error) {
 	ln, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		return at, nil, err
@@ -35,7 +35,7 @@ func Report(root int) (at netip.AddrPort, stop func(), err error) {
 				return
 			}
 			var r report
-			if r.Sockets, err = Below(root); err != nil {
+			if r.Sockets, err = list(); err != nil {
 				r.Error = err.Error()
 			}
 			_ = c.SetDeadline(time.Now().Add(reportTimeout)) // the client notices errors

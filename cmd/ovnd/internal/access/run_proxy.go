@@ -33,7 +33,7 @@ func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 	}
 	defer watchSession(ctx, c, proxy, "the command has lost its networks")()
 	if f.replace != "" {
-		reporter, stopReports, err := listeners.Report(os.Getpid())
+		reporter, stopReports, err := listeners.Report(func() ([]listeners.Socket, error) { return listeners.Below(os.Getpid()) })
 		if err != nil {
 			return cli.ExitOwnFailure, fmt.Errorf("--replace: %w", err)
 		}
