@@ -17,12 +17,13 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
+	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
 // Listeners returns the sockets on which the processes of the sandbox listen.
 func (s *Session) Listeners() ([]listeners.Socket, error) {
-	sockets, err := listeners.InNamespace(s.shimPID)
-	return slices.DeleteFunc(sockets, func(s listeners.Socket) bool { return s.Addr == netdev.ResolverAddr }), err
+	all, err := listeners.InNamespace(s.shimPID)
+	return slices.DeleteFunc(all, func(s listeners.Socket) bool { return s.Addr == netdev.ResolverAddr }), err
 }
 
 // Dial connects to an address as a process of the sandbox would, also to its loopback addresses. network is
@@ -49,13 +50,17 @@ func (s *Session) newSocket(ctx context.Context, network string, to netip.Addr) 
 	if network == "tcp" {
 		m.Type = unix.SOCK_STREAM
 	}
-	switch {
-	case s.anySocket:
+	if s.anySocket {
 		return s.requestSocket(ctx, m)
-	case network == "tcp" && to.Is4():
-		return s.Socket(ctx, netip.AddrPortFrom(to, 0))
 	}
-	return -1, errors.New(`UDP and IPv6 need "ovnd run" of the node's version`)
+	err = sockets.ErrNone
+	if network == "tcp" {
+		fd, err = s.Socket(ctx, netip.AddrPortFrom(to, 0))
+	}
+	if errors.Is(err, sockets.ErrNone) {
+		return -1, errors.New(`"ovnd run" is older than the node: use the same version for both`)
+	}
+	return fd, err
 }
 
 func (s *Session) requestSocket(ctx context.Context, m protocol.NodeMessage) (fd int, err error) {
