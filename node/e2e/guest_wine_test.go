@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -65,8 +66,24 @@ func (w *wine) peculiarities(t *testing.T, l *laptop) {
 	l.prints("Register-ArgumentCompleter", l.ovnd, "completion", "powershell")
 	l.prints("windows", l.ovnd, "version")
 	l.prints("dave", l.ovnd, "doctor")
-	l.prints("blue", l.ovnd, "run", "--replace", "web", "--", "cmd", "/c", "echo %COLOUR%")
+	w.replaceByCommand(l)
 	l.prints("stopped", l.ovnd, "down")
+}
+
+// replaceByCommand checks that a server below cmd gets the service's variables, and ends with `run`. It
+// gets no clients: Wine names no process for a listening TCP socket.
+func (w *wine) replaceByCommand(l *laptop) {
+	server := "Z:" + strings.ReplaceAll(l.user, "/", `\`)
+	s := l.attend(l.launch(l.ovnd, "run", "--replace", "web", "--", "cmd", "/c", server+" serve 127.0.0.1:80 %COLOUR%-page"))
+	s.waitOutput("serving")
+	l.prints("blue-page", l.user, "get", "http://127.0.0.1/")
+	s.process.Kill()
+	l.eventually("the server has ended", func() error {
+		if r := l.program(nil, "curl", "-sS", "--noproxy", "*", "http://127.0.0.1/"); r.code == 0 {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
 }
 
 var windowsEnv = []string{"GOOS=windows", "GOARCH=amd64", "CGO_ENABLED=0"}
