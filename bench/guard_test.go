@@ -18,14 +18,15 @@ func TestCostOfPath(t *testing.T) {
 	lab.SkipShort(t)
 	for subject, most := range map[string]struct{ calls, copies, allocs float64 }{
 		// Two TUN devices and two sockets make four copies. The rest are headers.
-		bench.Ovnd:       {200_000, 4.4, 500},
-		bench.OvndChaCha: {270_000, 4.4, 500},
-		bench.OvndAES:    {270_000, 4.4, 500},
-		bench.OvndGuest:  {400_000, 4.4, 5000}, // the TLS connection and the probes allocate
-		bench.OvndLocal:  {130_000, 2.2, 500},
-		bench.OvndVIP:    {130_000, 2.2, 500},
-		bench.OvndVIPVia: {300_000, 4.4, 120_000}, // packets of netstack; a busy machine has more of them
-		bench.OvndEgress: {0, 0, 120_000},         // calls and copies are unknown
+		bench.Ovnd:          {200_000, 4.4, 500},
+		bench.OvndManyRules: {200_000, 4.4, 2000}, // its timers allocate, its packets do not
+		bench.OvndChaCha:    {270_000, 4.4, 500},
+		bench.OvndAES:       {270_000, 4.4, 500},
+		bench.OvndGuest:     {400_000, 4.4, 5000}, // the TLS connection and the probes allocate
+		bench.OvndLocal:     {130_000, 2.2, 500},
+		bench.OvndVIP:       {130_000, 2.2, 500},
+		bench.OvndVIPVia:    {300_000, 4.4, 120_000}, // packets of netstack; a busy machine has more of them
+		bench.OvndEgress:    {0, 0, 120_000},         // calls and copies are unknown
 	} {
 		cfg := quick()
 		cfg.Subjects, cfg.Baselines, cfg.Tests = []string{subject}, nil, []string{bench.TestTCP}

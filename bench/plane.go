@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	sinkPort   = 5201 // the first of sinkPorts
-	iperf3Port = 5301
-	benchVNI   = 4242
+	sinkPort     = 5201 // the first of sinkPorts
+	iperf3Port   = 5301
+	benchVNI     = 4242
+	benchNetwork = "bench" // ID and name
 )
 
 // sinkPorts are the ports on which a sink listens, see [traffic.Sink].
@@ -54,12 +55,13 @@ func (s *setup) under() [2]netip.Addr {
 
 // An end is one side of a plane: the host of a source or a sink.
 type end struct {
-	host  *lab.Host
-	addr  netip.AddrPort // of its sink, through the plane; zero if it cannot be reached
-	bind  netip.AddrPort // where its sink listens; addr if it is zero
-	wrap  []string       // program and arguments that execute the sink; may be nil
-	sink  *child         // nil if it cannot be reached
-	tools []*process     // the plane's own processes on this host; none if the plane is in the kernel
+	host   *lab.Host
+	addr   netip.AddrPort // of its sink, through the plane; zero if it cannot be reached
+	bind   netip.AddrPort // where its sink listens; addr if it is zero
+	wrap   []string       // program and arguments that execute the sink; may be nil
+	sink   *child         // nil if it cannot be reached
+	others []*lab.Host    // hosts of further endpoints on its switch
+	tools  []*process     // the plane's own processes on this host; none if the plane is in the kernel
 }
 
 // A plane is a path from a source on one host to a sink on another, usually in both

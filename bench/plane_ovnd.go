@@ -31,7 +31,7 @@ func (p *plane) startSwitches(mtu int, change func(side int, spec *switchSpec)) 
 			spec.Endpoints = append(spec.Endpoints, switchEndpoint{Addr: inner[j], VTEP: under[j], Local: i == j})
 		}
 		change(i, &spec)
-		taps := []*lab.Host{e.host}
+		taps := append([]*lab.Host{e.host}, e.others...)
 		if spec.Host != nil {
 			taps = nil
 		}

@@ -31,7 +31,8 @@ type switchSpec struct {
 	// Gateway, if valid, makes the network a star around a gateway that opens
 	// connections from the host.
 	Gateway netip.Addr `json:"gateway,omitzero"`
-	Host    *hostSpec  `json:"host,omitempty"` // nil: no endpoint without a device
+	Host    *hostSpec  `json:"host,omitempty"`  // nil: no endpoint without a device
+	Rules   *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
 	// Sealed, if not nil, makes the network encrypted.
 	Sealed *sealedSpec `json:"sealed,omitempty"`
 	// NAT lies between this node and the others; they have addresses made from their IDs.
@@ -82,7 +83,13 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		r.spec.VIP.addTo(snap)
 	}
 	sw.SetNetwork(snap)
-	if err := r.addPorts(sw, snap); err != nil {
+	if r.spec.Rules != nil {
+		err = r.spec.Rules.enforce(ctx, sw, snap)
+	}
+	if err == nil {
+		err = r.addPorts(sw, snap)
+	}
+	if err != nil {
 		sw.Close()
 		return err
 	}
@@ -159,7 +166,7 @@ func (s switchSpec) owners() map[netip.Addr]string {
 // snapshot returns the network that the specification describes.
 func (s switchSpec) snapshot() *directory.Snapshot {
 	snap := &directory.Snapshot{
-		Version: 1, ID: "bench", Name: "bench", VNI: benchVNI, MTU: s.MTU,
+		Version: 1, ID: benchNetwork, Name: benchNetwork, VNI: benchVNI, MTU: s.MTU,
 		Subnets: []directory.Subnet{{Prefix: s.Subnet, Gateway: s.Gateway}},
 		Peers:   make(map[netip.Addr]string),
 	}

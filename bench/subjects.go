@@ -24,6 +24,9 @@ const (
 	OvndChaCha  = "ovnd-chacha20-poly1305"
 	OvndAES     = "ovnd-aes-256-gcm"
 	OvndLocal   = "ovnd-local"
+	// Ovnd with rules for the sink: one, and 10 for each of 1,000 services.
+	OvndRules     = "ovnd-rules"
+	OvndManyRules = "ovnd-rules-many"
 	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and via a relay.
 	OvndNAT    = "ovnd-nat"
 	OvndRelay  = "ovnd-relay"
@@ -66,6 +69,8 @@ var subjects = []subjectSpec{
 	{Pasta, "pasta", report.KindPeer, false, "pasta", (*plane).buildPasta},
 	{RootlessKit, "rootlesskit, published port", report.KindPeer, false, "rootlesskit", (*plane).buildRootlessKit},
 	{Ovnd, "ovnd, plain", report.KindOvnd, false, "", (*plane).buildOvnd},
+	{OvndRules, "ovnd, one rule", report.KindOvnd, false, "", (*plane).buildRules},
+	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, "", (*plane).buildManyRules},
 	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, "", (*plane).buildChaCha},
 	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
 	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},
