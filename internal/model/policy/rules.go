@@ -105,6 +105,24 @@ type Rule struct {
 	Prefixes    []netip.Prefix
 }
 
+// Sources returns the rule's sources as a label lists them.
+func (r *Rule) Sources() []string {
+	sources := slices.Clone(r.Services)
+	for _, name := range r.Invitations {
+		sources = append(sources, invitePrefix+name)
+	}
+	for _, prefix := range r.Prefixes {
+		sources = append(sources, prefix.String())
+	}
+	if r.Nodes {
+		sources = append(sources, sourceNodes)
+	}
+	if r.Any {
+		sources = append(sources, sourceAny)
+	}
+	return sources
+}
+
 // Labels returns those of some labels that are meant as rules, valid or not; nil if there are none.
 func Labels(all map[string]string) (rules map[string]string) {
 	for key, value := range all {

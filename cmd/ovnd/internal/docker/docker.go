@@ -62,6 +62,7 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	d.adoptStack(cmds["stack"])
 	before(cli.Find(cmds["stack"], "deploy"), d.compareNetworks)
+	d.deferRuleWarnings(cli.Find(cmds["stack"], "deploy"))
 	d.showReplacements(cli.Find(cmds["stack"], "services"))
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
@@ -80,6 +81,7 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 		before(cli.Find(service, name), d.warnAddresses)
 	}
 	d.showReplacements(cli.Find(service, "ls"))
+	d.showRules(cli.Find(service, "inspect"))
 	create := cli.Find(service, "create")
 	create.Long, create.Example = createHelp, createExample
 	addSidecar(create)

@@ -1,0 +1,47 @@
+package docker
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+func serviceWith(name string, labels map[string]string) *swarm.Service {
+	labels[policy.LabelStack] = "shop"
+	return &swarm.Service{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: name, Labels: labels}}}
+}
+
+func TestPrintRules(t *testing.T) {
+	db := serviceWith("shop_db", map[string]string{"ovnd.allow.5432": "invite:dba api", "ovnd.allow.53/udp": "", "ovnd.allow.all": "nodes,10.0.1.0/28"})
+	for service, want := range map[*swarm.Service]string{
+		serviceWith("shop_api", map[string]string{}): "",
+		db: `Rules:
+ All ports:    from 10.0.1.0/28, nodes
+ Port 53/udp:  from nobody
+ Port 5432:    from api, invite:dba
+ All else is refused, except for the service's own tasks.
+`,
+	} {
+		var out strings.Builder
+		if err := printRules(&out, service); err != nil || out.String() != want {
+			t.Errorf("%s: %v\n%s\nwant\n%s", service.Spec.Name, err, &out, want)
+		}
+	}
+}
+
+func TestStackWarnsOnlyOfUnknownSources(t *testing.T) {
+	db := serviceWith("shop_db", map[string]string{"ovnd.allow.5432": "api, typo, invite:dba"})
+	ofManager := policy.New(policy.State{}).Warnings(policy.NewService(db.Spec.Name, db.Spec.Labels), nil)
+	s := &stackRules{services: make(map[string]*policy.Service), held: make(map[string][]string)}
+	if now := s.hold(&db.Spec, append(slices.Clone(ofManager), "other")); !slices.Equal(now, []string{"other"}) {
+		t.Errorf("printed at once: %q", now)
+	}
+	s.hold(&serviceWith("shop_api", map[string]string{}).Spec, nil)
+	if got := s.remaining(); len(got) != 2 || !slices.Equal(got, ofManager[1:]) {
+		t.Errorf("got %q, want those of typo and invite:dba", got)
+	}
+}
