@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
 )
@@ -30,6 +31,9 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	warnings, err = options.Container.Check(&request, s.cfg.Cgroup.Controllers())
 	if err != nil {
 		return nil, invalidOption("%v", err)
+	}
+	if keys := slices.Sorted(maps.Keys(policy.Labels(rec.Config.Labels))); len(keys) > 0 {
+		return nil, invalidOption("label %q protects nothing on a container, because only services have rules: remove it, or run the container as a service with this label", keys[0])
 	}
 	for _, settings := range rec.Networks {
 		more, err := options.Container.Check(settings, nil)

@@ -113,3 +113,11 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 		}
 	}
 }
+
+func TestRulesAreRefused(t *testing.T) {
+	config := &container.Config{Labels: map[string]string{"ovnd.allow.80": "web"}}
+	rec := &record{Config: config, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
+	if _, err := new(Store).checkOptions(rec); err == nil || !strings.Contains(err.Error(), "only services have rules") {
+		t.Errorf("a container with a rule: %v", err)
+	}
+}
