@@ -72,6 +72,7 @@ func (w *walk) steps() []step {
 		{"Outside addresses, through the gateway bridge", false, w.outside},
 		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.createDNSRR},
+		{"A rule allows one client, refuses another, and restarts no task", false, w.addRule},
 		{"Scale up, and down again", false, w.scale},
 		{"A task dies and is replaced", false, w.killTask},
 		{"Remove everything", false, w.remove},
