@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // An executor implements SwarmKit's exec.Executor: the agent describes and configures
@@ -39,6 +40,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	}
 	labels[LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
+	labels[model.EngineLabelHostIP] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	labels[LabelUlimits] = ownUlimits()

@@ -52,6 +52,17 @@ func (s *fallbackPorts) publish(ports []*swarmapi.PortConfig) {
 	}
 }
 
+// lowest returns the lowest published port. A setting for a higher one would close it again.
+func (s *fallbackPorts) lowest() uint32 {
+	lowest := uint32(math.MaxUint16)
+	for p := range s.published {
+		if p.number != 0 {
+			lowest = min(lowest, p.number)
+		}
+	}
+	return lowest
+}
+
 // publishedPorts returns the ports that a service publishes, including ports that the
 // allocator chose.
 func publishedPorts(s *swarmapi.Service) (ports []*swarmapi.PortConfig) {
@@ -108,8 +119,11 @@ func warnFallbackPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Se
 		if all && len(nodes) > 1 {
 			who = "the nodes"
 		}
-		warnings = append(warnings, fmt.Sprintf("Port %d/%s answers at port %d: %s may not open ports below 1024. To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d",
-			p.PublishedPort, directory.Protocol(p.Protocol), port, who, p.PublishedPort))
+		warnings = append(warnings, fmt.Sprintf("Port %d/%s answers at port %d: %s may not open ports below 1024",
+			p.PublishedPort, directory.Protocol(p.Protocol), port, who))
+	}
+	if len(warnings) > 0 {
+		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", s.lowest())
 	}
 	return warnings
 }

@@ -17,8 +17,8 @@ import (
 const (
 	// LabelRules is "true" on nodes that enforce the rules of services.
 	LabelRules = "ovnd.rules"
-	// rulesConstraint keeps a service with rules away from other nodes, also from those that join later. A task
-	// whose node fulfils a new constraint is not restarted.
+	// rulesConstraint keeps a service with rules away from other nodes. A task whose node fulfils a new
+	// constraint is not restarted.
 	rulesConstraint = "engine.labels." + LabelRules + "==true"
 	// sidecarImage is that of services whose program runs beside a node.
 	sidecarImage = "ovnd/sidecar"
@@ -88,20 +88,7 @@ func addrsOf(attachments []*swarmapi.NetworkAttachment) map[string]netip.Addr {
 	return addrs
 }
 
-// constrainForRules adds rulesConstraint to a service with rules, and removes it with the last rule.
-func constrainForRules(s *swarmapi.ServiceSpec, current *swarmapi.Service) {
-	isOurs := func(c string) bool { return strings.ReplaceAll(c, " ", "") == rulesConstraint }
-	switch p := s.Task.Placement; {
-	case len(policy.Labels(s.Annotations.Labels)) == 0:
-		if p != nil && current != nil && len(policy.Labels(current.Spec.Annotations.Labels)) > 0 {
-			p.Constraints = slices.DeleteFunc(slices.Clone(p.Constraints), isOurs)
-		}
-	case p == nil:
-		s.Task.Placement = &swarmapi.Placement{Constraints: []string{rulesConstraint}}
-	case !slices.ContainsFunc(p.Constraints, isOurs):
-		p.Constraints = append(slices.Clone(p.Constraints), rulesConstraint)
-	}
-}
+func hasRules(s *swarmapi.ServiceSpec) bool { return len(policy.Labels(s.Annotations.Labels)) > 0 }
 
 // checkRules refuses rules that are invalid, or would have no effect.
 func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
@@ -111,7 +98,7 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	for _, key := range slices.Sorted(maps.Keys(policy.Labels(s.Task.GetContainer().Labels))) {
 		p.add(invalid("label %q is on the containers, where it protects nothing: give it to the service, by --label or below deploy.labels", key))
 	}
-	if len(policy.Labels(s.Annotations.Labels)) == 0 {
+	if !hasRules(s) {
 		return p.err()
 	}
 	if forOthers(s) {

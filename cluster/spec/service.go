@@ -91,8 +91,11 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	if req.EncodedRegistryAuth != "" {
 		s.Task.GetContainer().PullOptions = &swarmapi.ContainerSpec_PullOptions{RegistryAuth: req.EncodedRegistryAuth}
 	}
-	constrainForRules(&s, req.Current)
-	return &s, checkRules(&s, nets)
+	constrain(&s, req.Current)
+	var p problems
+	p.add(checkRules(&s, nets))
+	p.add(checkHostIPs(&s))
+	return &s, p.err()
 }
 
 // check returns all reasons why this swarm cannot run s.

@@ -115,7 +115,9 @@ func translate(t *swarmapi.Task) (_ *Task, err error) {
 		return nil, err
 	}
 	task.HostNetwork = slices.ContainsFunc(t.Networks, onHost)
-	task.Ports = taskPorts(t.Endpoint)
+	if task.Ports, err = taskPorts(t.Endpoint, spec.Labels); err != nil {
+		return nil, err
+	}
 	return task, nil
 }
 
@@ -330,15 +332,22 @@ func virtualIP(e *swarmapi.Endpoint, networkID string) netip.Addr {
 	return netip.Addr{}
 }
 
-func taskPorts(e *swarmapi.Endpoint) []TaskPort {
+// taskPorts returns a port for each address at which it opens. labels are the container's.
+func taskPorts(e *swarmapi.Endpoint, labels map[string]string) ([]TaskPort, error) {
 	if e == nil {
-		return nil
+		return nil, nil
 	}
 	ports := make([]TaskPort, 0, len(e.Ports))
 	for _, p := range e.Ports {
-		ports = append(ports, TaskPort{Port: portFromAPI(p), HostMode: p.PublishMode == swarmapi.PublishModeHost})
+		addrs, err := hostIPs(p, labels)
+		if err != nil {
+			return nil, err
+		}
+		for _, addr := range addrs {
+			ports = append(ports, TaskPort{Port: portFromAPI(p), HostMode: p.PublishMode == swarmapi.PublishModeHost, HostIP: addr})
+		}
 	}
-	return ports
+	return ports, nil
 }
 
 // portFromAPI converts a port that has been checked. directory.Protocol has the same

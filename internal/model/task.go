@@ -97,6 +97,7 @@ type TaskPort struct {
 	// HostMode ports are opened only on the task's node; Published 0 means any free
 	// port. Other ports, in ingress mode, are opened on every node.
 	HostMode bool
+	HostIP   netip.Addr `json:",omitzero"` // of a HostMode port; zero: the addresses of all published ports
 }
 
 // A HealthConfig configures a health check. Zero values stand for Docker's defaults.

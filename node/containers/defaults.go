@@ -97,17 +97,22 @@ func warnLowPorts(hc *container.HostConfig, lowest uint16) (warnings []string) {
 	if hc.NetworkMode == network.NetworkHost {
 		return nil
 	}
+	needed := uint64(lowest)
 	for port, bindings := range hc.PortBindings {
 		for _, b := range bindings {
 			n, err := strconv.ParseUint(b.HostPort, 10, 16)
 			if err != nil || n == 0 || n >= uint64(lowest) {
 				continue
 			}
-			warnings = append(warnings, fmt.Sprintf("Port %d/%s is published as port %d, or the port that 'docker ps' shows: this user may not open ports below %d. To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d",
-				n, port.Proto(), directory.StandIns(uint16(n))[0], lowest, n))
+			warnings = append(warnings, fmt.Sprintf("Port %d/%s is published as port %d, or the port that 'docker ps' shows: this user may not open ports below %d",
+				n, port.Proto(), directory.StandIns(uint16(n))[0], lowest))
+			needed = min(needed, n)
 		}
 	}
 	slices.Sort(warnings)
+	if len(warnings) > 0 {
+		warnings[len(warnings)-1] += fmt.Sprintf(". To change that: sudo sysctl net.ipv4.ip_unprivileged_port_start=%d", needed)
+	}
 	return warnings
 }
 

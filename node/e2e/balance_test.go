@@ -260,8 +260,9 @@ func TestPublishedPortRefused(t *testing.T) {
 	needsOrdinaryUser(t, "root may open port 80")
 	t.Parallel()
 	m := singleNode(t)
-	r := m.run("service", "create", "--update-monitor", brief, "--name", "low", "-p", "80:80", "ovnd/whoami")
-	if r.code != 0 || !strings.Contains(r.stderr, "Port 80/tcp answers at port 8080: node n1") || !strings.Contains(r.stderr, "ip_unprivileged_port_start") {
+	r := m.run("service", "create", "--update-monitor", brief, "--name", "low", "-p", "80:80", "-p", "443:80", "ovnd/whoami")
+	if r.code != 0 || !strings.Contains(r.stderr, "Port 80/tcp answers at port 8080: node n1") || strings.Count(r.stderr, "sysctl") != 1 ||
+		!strings.Contains(r.stderr, "ip_unprivileged_port_start=80") {
 		t.Errorf("port 80 of an ordinary user: exit %d, %q", r.code, r.stderr)
 	}
 	m.must("service", "rm", "low")

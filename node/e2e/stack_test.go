@@ -68,3 +68,67 @@ networks:
     driver_opts:
       encrypted: "true"
 `
+
+// A file for Compose deploys again and again: changed configs and secrets roll out and back, unused versions
+// go, and a port with an address opens there only, also after the node's restart.
+func TestComposeFileAgain(t *testing.T) {
+	t.Parallel()
+	m := singleNode(t)
+	dir := filepath.Dir(m.stateDir)
+	deploy := func(page, password string) {
+		t.Helper()
+		for name, text := range map[string]string{"compose.yaml": composeFile, "page.html": page, "password": password} {
+			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.must("stack", "deploy", "-c", "compose.yaml", "shop")
+	}
+	expect := func(want string) {
+		t.Helper()
+		got := m.must("service", "inspect", "--format", "{{with .Spec.TaskTemplate.ContainerSpec}}{{(index .Configs 0).ConfigName}} {{(index .Secrets 0).SecretName}}{{end}}", "shop_web")
+		if got != want {
+			t.Fatalf("the service has %q, want %q", got, want)
+		}
+	}
+	onlyOnLoopback := func() {
+		t.Helper()
+		m.waitAnswer("http://127.0.0.1:9090/")
+		if text, err := m.tryGet("http://" + m.addr + ":9090/"); err == nil {
+			t.Errorf("the port for 127.0.0.1 is open at the node's address: %q", text)
+		}
+	}
+	deploy("first", "one")
+	onlyOnLoopback()
+	m.kill()
+	m.up()
+	onlyOnLoopback()
+
+	deploy("second", "one")
+	expect("shop_page-v2 shop_password")
+	m.must("service", "rollback", "--detach", "shop_web")
+	expect("shop_page shop_password")
+	deploy("second", "two")
+	expect("shop_page-v2 shop_password-v2")
+	m.eventually("the earlier versions are gone", func() error {
+		deploy("second", "two")
+		if left := m.must("config", "ls", "--format", "{{.Name}}") + " " + m.must("secret", "ls", "--format", "{{.Name}}"); left != "shop_page-v2 shop_password-v2" {
+			return fmt.Errorf("%q", left)
+		}
+		return nil
+	})
+	deploy("third", "two")
+	expect("shop_page-v3 shop_password-v2")
+}
+
+const composeFile = `services:
+  web:
+    image: ovnd/whoami
+    ports: ["127.0.0.1:9090:80"]
+    configs: [{source: page, target: /page.html}]
+    secrets: [password]
+configs:
+  page: {file: ./page.html}
+secrets:
+  password: {file: ./password}
+`

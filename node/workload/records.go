@@ -60,11 +60,17 @@ type taskRecord struct {
 	Started  time.Time
 	Ready    bool
 	// HostPorts are a service's ports in host mode. A container records its own.
-	HostPorts []directory.Port `json:",omitempty"`
-	Local     localPorts       `json:",omitempty"`
-	Device    bool             `json:",omitempty"`
-	Stored    bool             `json:",omitempty"` // ownerContainer
+	HostPorts []portRecord `json:",omitempty"`
+	Local     localPorts   `json:",omitempty"`
+	Device    bool         `json:",omitempty"`
+	Stored    bool         `json:",omitempty"` // ownerContainer
 	Exit      *sandbox.ExitStatus
+}
+
+// A portRecord is a port in host mode.
+type portRecord struct {
+	directory.Port
+	HostIP netip.Addr `json:",omitzero"`
 }
 
 // saveLocked writes the task's record. A task that was never launched need not be restored.
@@ -94,7 +100,7 @@ func (t *Task) recordLocked() *record {
 	}
 	if t.owner == ownerService {
 		for _, p := range t.ports {
-			rec.Task.HostPorts = append(rec.Task.HostPorts, p.Port)
+			rec.Task.HostPorts = append(rec.Task.HostPorts, portRecord{p.Port, p.hostIP})
 		}
 	}
 	if !t.state.live() {
@@ -119,7 +125,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
 		for _, p := range saved.HostPorts {
-			t.ports = append(t.ports, hostPort{Port: p})
+			t.ports = append(t.ports, hostPort{Port: p.Port, hostIP: p.HostIP})
 		}
 	}
 	t.becomeRestoredLocked(saved)

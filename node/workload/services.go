@@ -70,7 +70,7 @@ func serviceRequest(spec *cluster.Task) Request {
 	}
 	for _, p := range spec.Ports {
 		if p.HostMode {
-			req.Ports = append(req.Ports, Port{Protocol: p.Protocol, Target: p.Target, First: p.Published, Last: p.Published})
+			req.Ports = append(req.Ports, Port{Protocol: p.Protocol, Target: p.Target, First: p.Published, Last: p.Published, HostIP: p.HostIP})
 		}
 	}
 	return req

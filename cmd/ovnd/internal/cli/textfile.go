@@ -11,7 +11,7 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// MaxCheckedFile is the size in bytes up to which stack files and env files are checked.
+// MaxCheckedFile is the largest size in bytes of a stack file, and that up to which env files are checked.
 const MaxCheckedFile = 16 << 20
 
 // DecodeText returns the text of a file as editors save it: UTF-8, or UTF-16 with a byte order

@@ -61,8 +61,10 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	d.adoptStack(cmds["stack"])
+	before(cli.Find(cmds["stack"], "deploy"), d.showProgress)
 	before(cli.Find(cmds["stack"], "deploy"), d.compareNetworks)
 	d.deferRuleWarnings(cli.Find(cmds["stack"], "deploy"))
+	d.keepVersions(cli.Find(cmds["stack"], "deploy"))
 	d.showReplacements(cli.Find(cmds["stack"], "services"))
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {

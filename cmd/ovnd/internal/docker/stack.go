@@ -27,6 +27,11 @@ func (d *dockerCLI) adoptStack(stack *cobra.Command) {
 			if err != nil {
 				return err
 			}
+			done, err := d.translateFiles(cmd, files)
+			if err != nil {
+				return err
+			}
+			defer done()
 			err = run(cmd, args)
 			return files.blame(err, explainStackFile(err))
 		}

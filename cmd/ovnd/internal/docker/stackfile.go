@@ -17,7 +17,6 @@ import (
 	"github.com/docker/cli/cli/compose/schema"
 	"github.com/docker/cli/cli/compose/template"
 	composetypes "github.com/docker/cli/cli/compose/types"
-	"github.com/docker/cli/cli/streams"
 	"github.com/docker/cli/opts"
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
@@ -29,7 +28,7 @@ import (
 type stackFiles []composetypes.ConfigFile
 
 // checkStackFiles parses a command's stack files, and warns of what Docker's command would misread
-// silently. It returns no files if one cannot be read here: that command reads or reports it.
+// silently.
 func (d *dockerCLI) checkStackFiles(cmd *cobra.Command) (files stackFiles, err error) {
 	paths, err := cmd.Flags().GetStringSlice("compose-file")
 	if err != nil || len(paths) == 0 {
@@ -38,9 +37,9 @@ func (d *dockerCLI) checkStackFiles(cmd *cobra.Command) (files stackFiles, err e
 	skip, _ := cmd.Flags().GetBool("skip-interpolation") // only `stack config` has it
 	dir := filepath.Dir(paths[0])
 	for _, path := range paths {
-		data, ok := d.peekStackFile(path)
-		if !ok {
-			return nil, nil
+		data, err := d.readStackFile(path)
+		if err != nil {
+			return nil, err
 		}
 		if path == "-" {
 			path = "standard input"
@@ -62,14 +61,22 @@ func (d *dockerCLI) checkStackFiles(cmd *cobra.Command) (files stackFiles, err e
 	return files, nil
 }
 
-// peekStackFile is like cli.PeekFile. For "-" it reads standard input, and keeps it for the next reader.
-func (d *dockerCLI) peekStackFile(path string) (data []byte, ok bool) {
+// readStackFile reads a file, or standard input for "-".
+func (d *dockerCLI) readStackFile(path string) ([]byte, error) {
+	from := io.Reader(d.in)
 	if path != "-" {
-		return cli.PeekFile(path)
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		from = f
 	}
-	data, err := io.ReadAll(io.LimitReader(d.in, cli.MaxCheckedFile))
-	d.in = streams.NewIn(io.NopCloser(io.MultiReader(bytes.NewReader(data), d.in)))
-	return data, err == nil && len(data) < cli.MaxCheckedFile
+	data, err := io.ReadAll(io.LimitReader(from, cli.MaxCheckedFile+1))
+	if len(data) > cli.MaxCheckedFile {
+		return nil, fmt.Errorf("%s: a stack file has at most %d MiB: is it the right file?", path, cli.MaxCheckedFile>>20)
+	}
+	return data, err
 }
 
 // yamlError matches the errors of the YAML parser, with their line if they have one.

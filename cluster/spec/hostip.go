@@ -1,0 +1,71 @@
+package spec
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// hostIPLabels returns the keys of a service's labels that give a port its addresses, sorted.
+func hostIPLabels(labels map[string]string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(labels)), func(key string) bool { return !strings.HasPrefix(key, model.LabelHostIP) })
+}
+
+func hasHostIPs(s *swarmapi.ServiceSpec) bool {
+	c := s.Task.GetContainer()
+	return c != nil && len(hostIPLabels(c.Labels)) > 0
+}
+
+func hostIPLabel(p *swarmapi.PortConfig) string {
+	port := portFromAPI(p)
+	return model.HostIPLabel(port.Published, port.Protocol.String())
+}
+
+// hostIPs returns the addresses at which a port opens. The zero address stands for the usual ones.
+func hostIPs(p *swarmapi.PortConfig, labels map[string]string) (addrs []netip.Addr, err error) {
+	key := hostIPLabel(p)
+	list, ok := labels[key]
+	if !ok || p.PublishMode != swarmapi.PublishModeHost {
+		return []netip.Addr{{}}, nil
+	}
+	for text := range strings.SplitSeq(list, ",") {
+		addr, err := netip.ParseAddr(strings.Trim(text, " []"))
+		if err != nil {
+			return nil, invalid("label %s: %q is no IP address: write one such as 127.0.0.1", key, text)
+		}
+		if addr = addr.Unmap(); !slices.Contains(addrs, addr) {
+			addrs = append(addrs, addr)
+		}
+	}
+	return addrs, nil
+}
+
+// checkHostIPs refuses addresses that would have no effect, and so leave a port open to all.
+func checkHostIPs(s *swarmapi.ServiceSpec) error {
+	var p problems
+	for _, key := range hostIPLabels(s.Annotations.Labels) {
+		p.add(invalid("label %s is on the service, where it has no effect: give it to the containers, by --container-label", key))
+	}
+	var ports []*swarmapi.PortConfig
+	if s.Endpoint != nil {
+		ports = s.Endpoint.Ports
+	}
+	labels := s.Task.GetContainer().Labels
+	for _, key := range hostIPLabels(labels) {
+		i := slices.IndexFunc(ports, func(port *swarmapi.PortConfig) bool {
+			return port.PublishMode == swarmapi.PublishModeHost && hostIPLabel(port) == key
+		})
+		if i < 0 {
+			p.add(invalid("label %s: the service publishes no such port in host mode: publish it with mode=host, or remove the label", key))
+			continue
+		}
+		_, err := hostIPs(ports[i], labels)
+		p.add(err)
+	}
+	return p.err()
+}
