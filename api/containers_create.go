@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
@@ -48,16 +47,15 @@ func (a *containerAPI) create(ctx context.Context, w http.ResponseWriter, r *htt
 // checkPlatform returns an error of class not found if the node has an image only for
 // another platform. Clients then pull the image for the platform that they want.
 func (a *containerAPI) checkPlatform(name, platform string) error {
-	wanted, err := wantedArchitecture(platform)
-	if err != nil || wanted == "" || a.images == nil {
+	wanted, err := wantedPlatform(platform)
+	if err != nil || platform == "" || a.images == nil {
 		return err
 	}
 	img, err := a.images.Get(name)
-	if err != nil || img.Config.Architecture == "" || img.Config.Architecture == wanted {
+	if err != nil {
 		return nil //nolint:nilerr // CreateContainer reports a missing image
 	}
-	return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("image with reference %s was found but does not match the specified platform: wanted %s, actual: %s/%s",
-		name, platform, img.Config.OS, img.Config.Architecture))
+	return checkRunsOn(wanted, name, img)
 }
 
 // readCreate reads the request and converts the fields of older clients to today's.

@@ -58,6 +58,8 @@ type ImportImage struct {
 	Name    string // empty: the image has no name
 	Comment string
 	Changes []string // instructions of a Dockerfile that change no files
+	// Architecture and Variant are those of the image's CPU. Empty: the node's.
+	Architecture, Variant string
 }
 
 // imageRoutes serves Docker's calls about images. Without a store, missingRoutes
@@ -135,10 +137,10 @@ func imageNames(img *image.Image) (tags, digests []string) {
 	return tags, digests
 }
 
-func (s imageServer) inspect(_ context.Context, w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
-	img, err := s.images.Get(vars["name"])
+func (s imageServer) inspect(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	img, err := s.getFor(r, "platform", vars["name"])
 	if err != nil {
-		return imageError(err)
+		return err
 	}
 	tags, digests := imageNames(img)
 	c := img.Config
@@ -214,10 +216,10 @@ func (s imageServer) parent(img *image.Image) (string, error) {
 	return "", nil
 }
 
-func (s imageServer) history(_ context.Context, w http.ResponseWriter, _ *http.Request, vars map[string]string) error {
-	img, err := s.images.Get(vars["name"])
+func (s imageServer) history(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+	img, err := s.getFor(r, "platform", vars["name"])
 	if err != nil {
-		return imageError(err)
+		return err
 	}
 	list := []imagetypes.HistoryResponseItem{}
 	layer := len(img.Layers)
@@ -237,7 +239,11 @@ func (s imageServer) history(_ context.Context, w http.ResponseWriter, _ *http.R
 }
 
 func (s imageServer) load(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-	names, err := s.images.Load(ctx, r.Body)
+	wanted, err := queryPlatforms(r, "platform")
+	if err != nil {
+		return err
+	}
+	names, err := s.loadPlatforms(ctx, r.Body, wanted)
 	out := newProgressWriter(w)
 	if err != nil {
 		out.failed(err) // clients look for it there
@@ -264,8 +270,8 @@ func (s imageServer) save(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	names = s.savedNames(names)
 	for _, n := range names { // before the response has begun
-		if _, err := s.images.Get(n); err != nil {
-			return imageError(err)
+		if _, err := s.getFor(r, "platform", n); err != nil {
+			return err
 		}
 	}
 	if err := sendFiles(w, "application/x-tar", func(w io.Writer) error { return s.images.Save(ctx, w, names) }); err != nil {
@@ -312,9 +318,9 @@ func (s imageServer) remove(_ context.Context, w http.ResponseWriter, r *http.Re
 	if err := httputils.ParseForm(r); err != nil {
 		return err
 	}
-	img, err := s.images.Get(vars["name"])
+	img, err := s.getFor(r, "platforms", vars["name"])
 	if err != nil {
-		return imageError(err)
+		return err
 	}
 	removed, err := s.images.Remove(vars["name"], httputils.BoolValue(r, "force"))
 	if err != nil {

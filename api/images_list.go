@@ -108,7 +108,7 @@ func manifestSummary(img *image.Image, users []string) imagetypes.ManifestSummar
 		ID: img.Manifest, Available: true, Kind: imagetypes.ManifestKindImage,
 		Descriptor: ocispec.Descriptor{MediaType: ocispec.MediaTypeImageManifest, Digest: digest.Digest(img.Manifest)},
 		ImageData: &imagetypes.ImageProperties{
-			Platform:   ocispec.Platform{OS: img.Config.OS, Architecture: img.Config.Architecture, Variant: img.Config.Variant},
+			Platform:   img.Platform(),
 			Containers: append([]string{}, users...),
 		},
 	}

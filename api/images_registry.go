@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
 	"github.com/distribution/reference"
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/moby/moby/api/types/events"
@@ -28,17 +27,17 @@ func (s imageServer) create(ctx context.Context, w http.ResponseWriter, r *http.
 	if err := httputils.ParseForm(r); err != nil {
 		return err
 	}
+	platform, err := newImagePlatform(r.Form.Get("platform"))
+	if err != nil {
+		return err
+	}
 	if r.Form.Get("fromImage") == "" {
-		return s.importFiles(ctx, w, r)
+		return s.importFiles(ctx, w, r, platform)
 	}
 	name := taggedName(strings.TrimSuffix(r.Form.Get("fromImage"), ":"), r.Form.Get("tag"))
 	named, err := reference.ParseNormalizedNamed(name)
 	if err != nil {
 		return invalid("%v", err)
-	}
-	platform, err := wantedPlatform(r.Form.Get("platform"))
-	if err != nil {
-		return err
 	}
 	auth := requestAuth(r)
 	out := newProgressWriter(w)
@@ -47,7 +46,7 @@ func (s imageServer) create(ctx context.Context, w http.ResponseWriter, r *http.
 	if reference.IsNameOnly(named) { // as with --all-tags
 		tags, err := s.images.Tags(ctx, name, o)
 		if err != nil {
-			return cerrdefs.ErrNotFound.WithMessage(err.Error())
+			return pullError(err)
 		}
 		names = names[:0]
 		for _, tag := range tags {
@@ -58,10 +57,13 @@ func (s imageServer) create(ctx context.Context, w http.ResponseWriter, r *http.
 		before, _ := s.images.Get(name) // nil if the node lacks it
 		img, err := s.images.Pull(ctx, name, o)
 		if err != nil {
-			return out.fail(cerrdefs.ErrNotFound.WithMessage(err.Error()))
+			return out.fail(pullError(err))
 		}
 		name = image.Familiar(name)
 		s.publish(events.ActionPull, name, reference.FamiliarName(named), img)
+		if err := checkRunsOn(platform, name, img); err != nil { // an image without an index offers no choice
+			return out.fail(err)
+		}
 		status := "Status: Downloaded newer image for "
 		if before != nil && before.Manifest == img.Manifest {
 			status = "Status: Image is up to date for "
@@ -71,21 +73,13 @@ func (s imageServer) create(ctx context.Context, w http.ResponseWriter, r *http.
 	return nil
 }
 
-// wantedPlatform parses a platform such as "linux/arm64". None means that of the node.
-func wantedPlatform(platform string) (p ocispec.Platform, err error) {
-	if platform == "" {
-		return p, nil
+// pullError returns the error with the class that selects Docker's HTTP status. A registry
+// that does not answer may have the image.
+func pullError(err error) error {
+	if image.IsUnanswered(err) || image.IsTemporary(err) {
+		return cerrdefs.ErrUnknown.WithMessage(err.Error())
 	}
-	if p, err = platforms.Parse(platform); err != nil {
-		return p, invalid("invalid platform: %v", err)
-	}
-	return p, nil
-}
-
-// wantedArchitecture returns the architecture of a platform.
-func wantedArchitecture(platform string) (string, error) {
-	p, err := wantedPlatform(platform)
-	return p.Architecture, err
+	return cerrdefs.ErrNotFound.WithMessage(err.Error())
 }
 
 // taggedName joins a repository with a tag or a digest.
@@ -101,12 +95,15 @@ func taggedName(repository, tag string) string {
 
 // importFiles makes an image of an archive of files, which comes with the request or from a
 // web server.
-func (s imageServer) importFiles(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+func (s imageServer) importFiles(ctx context.Context, w http.ResponseWriter, r *http.Request, platform ocispec.Platform) error {
 	from, files := r.Form.Get("fromSrc"), r.Body
 	if from == "" {
 		return invalid("what to pull or import is missing: give fromImage or fromSrc")
 	}
-	req := ImportImage{Name: taggedName(r.Form.Get("repo"), r.Form.Get("tag")), Comment: r.Form.Get("message"), Changes: r.Form["changes"]}
+	req := ImportImage{
+		Name: taggedName(r.Form.Get("repo"), r.Form.Get("tag")), Comment: r.Form.Get("message"), Changes: r.Form["changes"],
+		Architecture: platform.Architecture, Variant: platform.Variant,
+	}
 	if req.Comment == "" {
 		req.Comment = "Imported from " + from
 	}
@@ -193,6 +190,13 @@ func (s imageServer) push(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if reference.IsNameOnly(named) {
 		if names, err = s.namesOf(named.Name()); err != nil {
 			return err
+		}
+	}
+	if r.Form.Get("platform") != "" && !olderThan(httputils.VersionFromContext(ctx), "1.46") { // earlier clients send it without a meaning
+		for _, name := range names {
+			if _, err := s.getFor(r, "platform", name); err != nil {
+				return err
+			}
 		}
 	}
 	out := newProgressWriter(w)

@@ -127,6 +127,7 @@ func TestImport(t *testing.T) {
 		{"fromSrc=" + url.QueryEscape(web.URL+"/other.tar"), "", http.StatusBadRequest, "404"},
 		{"fromSrc=-", "no archive", http.StatusBadRequest, "not a tar archive"},
 		{"fromSrc=-&repo=Upper", files.String(), http.StatusBadRequest, "invalid image name"},
+		{"fromSrc=-&platform=windows/amd64", files.String(), http.StatusBadRequest, "only images for linux"},
 		{"", "", http.StatusBadRequest, "fromImage or fromSrc"},
 	} {
 		if status, _, out := request(t, c, "POST", "/images/create?"+tc.query, "application/x-tar", tc.body); status != tc.status || !strings.Contains(out, tc.answer) {

@@ -13,9 +13,11 @@ import (
 	"path"
 	"slices"
 
+	"github.com/containerd/platforms"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/moby/go-archive/compression"
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -47,6 +49,8 @@ type imageArchive struct {
 	// the compressed ones.
 	plain map[v1.Hash]v1.Descriptor
 	named []*Image // the images that have got their names
+	// wanted are the platforms to load; empty: all. skipped are those of the other images.
+	wanted, skipped []ocispec.Platform
 	// commits wait for the disk while the next files are read.
 	commits errgroup.Group
 }
@@ -55,17 +59,26 @@ type imageArchive struct {
 // buildx or skopeo, compressed or not. It returns their names, and the IDs of
 // images without a name.
 func (s *Store) Load(ctx context.Context, r io.Reader) (loaded []string, err error) {
+	return s.LoadPlatforms(ctx, r, nil)
+}
+
+// LoadPlatforms is like Load, but skips the images that are for none of the wanted
+// platforms. It returns an error if no image is left. Without platforms it skips none.
+func (s *Store) LoadPlatforms(ctx context.Context, r io.Reader, wanted []ocispec.Platform) (loaded []string, err error) {
 	plain, err := decompress(r)
 	if err != nil {
 		return nil, fmt.Errorf("read the archive: %w", err)
 	}
 	defer plain.Close() //nolint:errcheck // it was read to the end
-	a := &imageArchive{store: s, files: make(map[string]v1.Descriptor), links: make(map[string]string), plain: make(map[v1.Hash]v1.Descriptor)}
+	a := &imageArchive{store: s, wanted: wanted, files: make(map[string]v1.Descriptor), links: make(map[string]string), plain: make(map[v1.Hash]v1.Descriptor)}
 	a.commits.SetLimit(parallelCommits)
 	s.loading.RLock() // protects blobs without a reference from Prune
 	err = a.read(ctx, tar.NewReader(plain))
 	if err = errors.Join(err, a.commits.Wait()); err == nil {
 		loaded, err = a.images()
+	}
+	if err == nil && len(loaded) == 0 && len(wanted) > 0 {
+		err = fmt.Errorf("the archive has no image for %s, only for %s", formatPlatforms(wanted), formatPlatforms(a.skipped))
 	}
 	for i := 0; s.early && err == nil && i < len(a.named); i++ {
 		err = s.repairWithoutRecipes(ctx, a.named[i])
@@ -75,8 +88,8 @@ func (s *Store) Load(ctx context.Context, r io.Reader) (loaded []string, err err
 		_, serr := s.sweep() // images that are complete have names
 		return nil, fmt.Errorf("load images: %w", errors.Join(err, serr))
 	}
-	if len(a.plain) > 0 {
-		_, _ = s.sweep() // compressed layers that no manifest names; else the next sweep removes them
+	if len(a.plain)+len(a.skipped) > 0 {
+		_, _ = s.sweep() // layers that no manifest names; else the next sweep removes them
 	}
 	return loaded, nil
 }
@@ -219,11 +232,11 @@ func (a *imageArchive) images() (loaded []string, err error) {
 		return nil, err
 	}
 	for _, d := range index.Manifests {
-		name, err := a.fromLayout(d)
+		names, err := a.fromLayout(d)
 		if err != nil {
 			return loaded, err
 		}
-		loaded = append(loaded, name)
+		loaded = append(loaded, names...)
 	}
 	return loaded, nil
 }
@@ -234,6 +247,12 @@ func (a *imageArchive) saved(img savedImage) ([]string, error) {
 	config, err := a.file(img.Config)
 	if err != nil {
 		return nil, err
+	}
+	if len(a.wanted) > 0 {
+		var c v1.ConfigFile
+		if err := a.json(img.Config, &c); err != nil || !a.accept(configPlatform(&c)) {
+			return nil, err
+		}
 	}
 	have, err := a.store.withID(config.Digest.String())
 	if err != nil {
@@ -302,7 +321,7 @@ func layerType(head []byte) types.MediaType {
 }
 
 // fromLayout stores an image of an OCI layout, whose manifest is already a blob.
-func (a *imageArchive) fromLayout(d v1.Descriptor) (string, error) {
+func (a *imageArchive) fromLayout(d v1.Descriptor) ([]string, error) {
 	names := []string{d.Annotations["io.containerd.image.name"]}
 	if names[0] == "" {
 		names[0] = d.Annotations["org.opencontainers.image.ref.name"]
@@ -311,37 +330,60 @@ func (a *imageArchive) fromLayout(d v1.Descriptor) (string, error) {
 		names = nil
 	}
 	for d.MediaType.IsIndex() {
-		var err error
-		if d, err = a.forThisMachine(d); err != nil {
-			return "", err
+		chosen, err := a.fromIndex(d)
+		if err != nil || chosen == nil {
+			return nil, err
+		}
+		d = *chosen
+	}
+	if len(a.wanted) > 0 {
+		img, err := a.store.byDigest(d.Digest.String())
+		if err != nil || !a.accept(img.Platform()) {
+			return nil, err
 		}
 	}
-	named, err := a.name(d.Digest, names)
-	if err != nil {
-		return "", err
+	return a.name(d.Digest, names)
+}
+
+// accept reports whether an image of a platform is to be loaded, and notes the platform if not.
+func (a *imageArchive) accept(p ocispec.Platform) bool {
+	if slices.ContainsFunc(a.wanted, func(w ocispec.Platform) bool { return platforms.OnlyStrict(w).Match(p) }) {
+		return true
 	}
-	return named[0], nil
+	a.skipped = append(a.skipped, p)
+	return false
 }
 
 // isTag reports whether a layout's reference consists of a tag only, as skopeo
 // writes it.
 func isTag(ref string) bool { return !bytes.ContainsAny([]byte(ref), ":/@") }
 
-// forThisMachine returns the image for this platform from an index.
-func (a *imageArchive) forThisMachine(d v1.Descriptor) (v1.Descriptor, error) {
+// fromIndex returns the image of an index that is for a wanted platform, or nil. Without
+// wanted platforms it returns the one for this machine.
+func (a *imageArchive) fromIndex(d v1.Descriptor) (*v1.Descriptor, error) {
 	b, err := a.store.readBlob(d.Digest)
 	if err != nil {
-		return d, err
+		return nil, err
 	}
 	index, err := v1.ParseIndexManifest(bytes.NewReader(b))
 	if err != nil {
-		return d, err
+		return nil, err
 	}
 	complete := slices.DeleteFunc(index.Manifests, func(m v1.Descriptor) bool { return !a.store.hasBlob(m.Digest) })
-	if d, err = (&PullOptions{}).choose(complete); err != nil {
-		return d, fmt.Errorf("the archive: %w", err)
+	if len(a.wanted) == 0 {
+		if d, err = (&PullOptions{}).choose(complete); err != nil {
+			return nil, fmt.Errorf("the archive: %w", err)
+		}
+		return &d, nil
 	}
-	return d, nil
+	matching := slices.DeleteFunc(complete, func(m v1.Descriptor) bool { return m.Platform == nil || !a.accept(specOf(m.Platform)) })
+	switch len(matching) {
+	case 0:
+		return nil, nil
+	case 1:
+		return &matching[0], nil
+	}
+	return nil, fmt.Errorf("a node keeps one platform of an image: choose one of %s", platformNames(matching))
 }
 
 // name checks that an image is complete and adds its names. An image without names

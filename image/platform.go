@@ -12,6 +12,13 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
+// Platform returns the platform in the image's configuration.
+func (img *Image) Platform() ocispec.Platform { return configPlatform(img.Config) }
+
+func configPlatform(c *v1.ConfigFile) ocispec.Platform {
+	return ocispec.Platform{OS: c.OS, Architecture: c.Architecture, Variant: c.Variant}
+}
+
 // platform returns the platform that the options ask for.
 func (o *PullOptions) platform() ocispec.Platform {
 	if o.Architecture == "" || o.Architecture == runtime.GOARCH && o.Variant == "" {
@@ -62,6 +69,18 @@ func platformNames(index []v1.Descriptor) string {
 		}
 	}
 	return strings.Join(names, ", ")
+}
+
+// formatPlatforms lists platforms for a message, each once.
+func formatPlatforms(list []ocispec.Platform) string {
+	var names []string
+	for _, p := range list {
+		if p.OS != "unknown" { // the platform of attestations
+			names = append(names, platforms.Format(p))
+		}
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), ", ")
 }
 
 // processorLevel returns the newest x86-64 level whose instructions this CPU has. It

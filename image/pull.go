@@ -266,8 +266,7 @@ func explainPull(n Name, from source, err error) error {
 	if answered {
 		code = te.StatusCode
 	}
-	_, failed := errors.AsType[*url.Error](err)
-	missing := code == http.StatusNotFound || failed && !answered
+	missing := code == http.StatusNotFound || IsUnanswered(err)
 	switch {
 	case code == http.StatusUnauthorized, code == http.StatusForbidden, isUnknownRepository(err):
 		err = fmt.Errorf("pull access denied for %s, repository does not exist or may require 'docker login %s': %w", what, registry, err)
@@ -287,6 +286,13 @@ func explainPull(n Name, from source, err error) error {
 		return unavailable{err}
 	}
 	return err
+}
+
+// IsUnanswered reports whether err means that a request to a registry got no response.
+func IsUnanswered(err error) bool {
+	_, answered := transportError(err)
+	_, failed := errors.AsType[*url.Error](err)
+	return failed && !answered
 }
 
 func isUnknownRepository(err error) bool {

@@ -37,7 +37,7 @@ func remotePlatforms(desc *remote.Descriptor) ([]ocispec.Platform, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []ocispec.Platform{{OS: c.OS, Architecture: c.Architecture, Variant: c.Variant}}, nil
+	return []ocispec.Platform{configPlatform(c)}, nil
 }
 
 // Platforms returns the platforms for which an image exists, in the store or in its
@@ -48,8 +48,7 @@ func (s *Store) Platforms(img *Image) []ocispec.Platform {
 			return list
 		}
 	}
-	c := img.Config
-	return []ocispec.Platform{{OS: c.OS, Architecture: c.Architecture, Variant: c.Variant}}
+	return []ocispec.Platform{img.Platform()}
 }
 
 func (s *Store) indexedPlatforms(digest string) ([]ocispec.Platform, error) {

@@ -1,6 +1,7 @@
 package images
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"runtime"
@@ -17,7 +18,7 @@ import (
 func (im *Images) Import(ctx context.Context, files io.Reader, req api.ImportImage) (*image.Image, error) {
 	now := v1.Time{Time: time.Now().UTC()}
 	config := &v1.ConfigFile{
-		Created: now, OS: "linux", Architecture: runtime.GOARCH,
+		Created: now, OS: "linux", Architecture: cmp.Or(req.Architecture, runtime.GOARCH), Variant: req.Variant,
 		History: []v1.History{{Created: now, Comment: req.Comment}},
 	}
 	if err := ApplyInstructions(&config.Config, req.Changes); err != nil {
