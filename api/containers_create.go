@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -119,6 +120,9 @@ func readCreate(r *http.Request, version string) (*CreateContainer, []string, er
 // setMAC sets the MAC address on the container's main network.
 func (c *CreateContainer) setMAC(mac network.HardwareAddr) {
 	name := string(c.HostConfig.NetworkMode)
+	if name == network.NetworkBridge && c.Networks[name] == nil && len(c.Networks) > 0 {
+		name = slices.Min(slices.Collect(maps.Keys(c.Networks))) // it is not on the default network
+	}
 	if c.Networks[name] == nil {
 		c.Networks[name] = &network.EndpointSettings{}
 	}

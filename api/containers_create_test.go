@@ -23,3 +23,17 @@ func TestLegacyMAC(t *testing.T) {
 		}
 	}
 }
+
+// The container-wide MAC address does not add the default network to those that a client names.
+func TestLegacyMACOnNamedNetwork(t *testing.T) {
+	body := `{"Image": "app", "MacAddress": "02:42:ac:11:00:99", "NetworkingConfig": {"EndpointsConfig": {"inner": {}}}}`
+	r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/containers/create", strings.NewReader(body))
+	r.Header.Set("Content-Type", jsonType)
+	req, _, err := readCreate(r, "1.43")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(req.Networks) != 1 || len(req.Networks["inner"].MacAddress) == 0 {
+		t.Errorf("networks %+v", req.Networks)
+	}
+}

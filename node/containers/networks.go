@@ -21,7 +21,8 @@ func (rec *record) isolated() bool {
 }
 
 // nameNetworks replaces the IDs of a new container's networks by names, and adds the
-// network of --network.
+// network of --network. As in Docker, a container that names networks gets the default one
+// only if it is among them: the others may be internal.
 func (s *Store) nameNetworks(ctx context.Context, rec *record) {
 	all := s.cfg.Overlay.Local.List()
 	ofSwarm, _ := s.cfg.Overlay.Networks(ctx) // none outside of a swarm
@@ -37,7 +38,8 @@ func (s *Store) nameNetworks(ctx context.Context, rec *record) {
 		networks[known(term)] = settings
 	}
 	mode := rec.HostConfig.NetworkMode
-	if !mode.IsContainer() && networks[known(string(mode))] == nil {
+	onlyNamed := mode == network.NetworkBridge && len(networks) > 0
+	if !mode.IsContainer() && !onlyNamed && networks[known(string(mode))] == nil {
 		networks[known(string(mode))] = &network.EndpointSettings{}
 	}
 	if mode.IsContainer() {

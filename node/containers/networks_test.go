@@ -28,3 +28,15 @@ func TestConnectDuringStart(t *testing.T) {
 		t.Errorf("networks %+v, %d addresses of the swarm", got, s.node.Swarm.Attached())
 	}
 }
+
+// A container gets the default network only if it names no other one.
+func TestNamedNetworksReplaceTheDefault(t *testing.T) {
+	s := newTestStore(t)
+	id := s.create("true", func(c *api.CreateContainer) {
+		c.HostConfig.NetworkMode = network.NetworkBridge
+		c.Networks = map[string]*network.EndpointSettings{overlaytest.Network.Name: {}}
+	})
+	if got := s.inspect(id).Networks; len(got) != 1 || got[0].Name != overlaytest.Network.Name {
+		t.Errorf("networks %+v", got)
+	}
+}
