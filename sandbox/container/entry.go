@@ -38,6 +38,9 @@ func (m *Mount) attachEntry(source int) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		links := 0
 		target, err = openOrMake(above, name, false, &links)
+		if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
+			target, err = coverDirectory(above, filepath.Dir(m.Target), name)
+		}
 	}
 	if err != nil {
 		return err

@@ -375,7 +375,7 @@ func (m *Mount) attach(source int, private []string) error {
 	if same, err := isDirectory(target); err != nil || same != isDir {
 		return errors.Join(err, otherKind(m.Source))
 	}
-	if m.CopyUp {
+	if m.CopyUp && isDir {
 		if err := copyUp(target, source, m.owners); err != nil {
 			return fmt.Errorf("copy the image's files: %w", err)
 		}
