@@ -279,6 +279,12 @@ func (a *containerAPI) commit(ctx context.Context, w http.ResponseWriter, r *htt
 	if err != nil {
 		return err
 	}
+	name := imageRef(r.Form.Get("repo"), r.Form.Get("tag"))
+	if name != "" {
+		if _, err := parseNewName(name); err != nil {
+			return err
+		}
+	}
 	id, err := a.stored.CommitContainer(ctx, c.ID, CommitContainer{
 		Repository: r.Form.Get("repo"), Tag: r.Form.Get("tag"), Author: r.Form.Get("author"), Comment: r.Form.Get("comment"),
 		Changes: r.Form["changes"], Config: &config, Pause: httputils.BoolValueOrDefault(r, "pause", true),
@@ -286,7 +292,7 @@ func (a *containerAPI) commit(ctx context.Context, w http.ResponseWriter, r *htt
 	if err != nil {
 		return err
 	}
-	a.events.Publish(ContainerEvent(c, "commit", map[string]string{"imageID": id, "imageRef": imageRef(r.Form.Get("repo"), r.Form.Get("tag"))}))
+	a.events.Publish(ContainerEvent(c, "commit", map[string]string{"imageID": id, "imageRef": name}))
 	return httputils.WriteJSON(w, http.StatusCreated, container.CommitResponse{ID: id})
 }
 

@@ -302,9 +302,9 @@ func (s imageServer) tag(_ context.Context, w http.ResponseWriter, r *http.Reque
 		return err
 	}
 	name := taggedName(r.Form.Get("repo"), r.Form.Get("tag"))
-	n, err := image.ParseName(name)
+	n, err := parseNewName(name)
 	if err != nil {
-		return invalid("%v", err)
+		return err
 	}
 	if err := s.images.Tag(vars["name"], name); err != nil {
 		return imageError(err)
@@ -312,6 +312,18 @@ func (s imageServer) tag(_ context.Context, w http.ResponseWriter, r *http.Reque
 	s.publishNamed(events.ActionTag, n.String())
 	w.WriteHeader(http.StatusCreated)
 	return nil
+}
+
+// parseNewName parses a name that an image is to get. It must not look like an image's ID.
+func parseNewName(name string) (image.Name, error) {
+	n, err := image.ParseName(name)
+	if err != nil {
+		return n, invalid("%v", err)
+	}
+	if image.Familiar(n.Repository) == "sha256" {
+		return n, invalid("refusing to create an ambiguous tag using digest algorithm as name: %s looks like an image ID; choose another name", name)
+	}
+	return n, nil
 }
 
 func (s imageServer) remove(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {

@@ -35,17 +35,19 @@ func (s imageServer) filter(r *http.Request, known ...string) (f imageFilter, er
 		}
 		f.dangling = &dangling
 	}
-	if f.before, err = f.until(time.Now()); err != nil {
-		return f, err
+	for _, term := range f.filters["until"] {
+		until, err := parseTime(term, time.Now())
+		if err != nil {
+			return f, invalid("invalid filter 'until': %w", err)
+		}
+		f.onlyBefore(until)
 	}
 	for _, name := range f.filters["before"] {
 		img, err := s.images.Get(name)
 		if err != nil {
 			return f, imageError(err)
 		}
-		if f.before.IsZero() || img.Created().Before(f.before) {
-			f.before = img.Created()
-		}
+		f.onlyBefore(img.Created())
 	}
 	for _, name := range f.filters["since"] {
 		img, err := s.images.Get(name)
@@ -57,6 +59,13 @@ func (s imageServer) filter(r *http.Request, known ...string) (f imageFilter, er
 		}
 	}
 	return f, nil
+}
+
+// onlyBefore adds an upper bound of the creation time. The earliest one counts.
+func (f *imageFilter) onlyBefore(t time.Time) {
+	if f.before.IsZero() || t.Before(f.before) {
+		f.before = t
+	}
 }
 
 func (f imageFilter) match(img *image.Image) bool {

@@ -71,6 +71,7 @@ func TestImageFilters(t *testing.T) {
 		`{"before":["team/app:1"]}`:                     "other:1 team/base:1",
 		`{"since":["team/base:1"]}`:                     "team/app:1",
 		`{"until":["2026-01-15"]}`:                      "other:1 team/base:1",
+		`{"until":["2026-03-01","2026-01-15"]}`:         "other:1 team/base:1",
 		`{"label!":["kind=app"]}`:                       "other:1 team/base:1",
 		`{"reference":["other"]}`:                       "other:1", // and not the image's other name
 		`{"reference":["docker.io/team/*"]}`:            "team/app:1 team/base:1",

@@ -108,8 +108,8 @@ func (s imageServer) importFiles(ctx context.Context, w http.ResponseWriter, r *
 		req.Comment = "Imported from " + from
 	}
 	if req.Name != "" {
-		if _, err := image.ParseName(req.Name); err != nil {
-			return invalid("%v", err)
+		if _, err := parseNewName(req.Name); err != nil {
+			return err
 		}
 	}
 	out := newProgressWriter(w)

@@ -90,6 +90,7 @@ func TestImages(t *testing.T) {
 	ask("GET", `/images/json?filters={"dangling":["maybe"]}`, "", http.StatusBadRequest)
 	ask("POST", "/images/team/app:1/tag?repo=other&tag=2", "", http.StatusCreated)
 	ask("POST", "/images/team/app:1/tag?repo=Upper", "", http.StatusBadRequest)
+	ask("POST", "/images/team/app:1/tag?repo=sha256&tag=1", "", http.StatusBadRequest)
 	ask("GET", "/images/nothing/json", "", http.StatusNotFound)
 	if out := ask("GET", "/images/other:2/json", "", http.StatusOK); !strings.Contains(out, `"RepoTags":["other:2","team/app:1"]`) {
 		t.Errorf("inspect answers %s", out)
