@@ -168,16 +168,19 @@ func (a *containerAPI) list(_ context.Context, w http.ResponseWriter, r *http.Re
 	if q.images, err = derivedImages(a.images, q.filters["ancestor"]); err != nil {
 		return err
 	}
-	list, err := q.choose(a.backend.Containers())
+	all := a.backend.Containers()
+	list, err := q.choose(all)
 	if err != nil {
 		return err
 	}
 	now, size := time.Now(), isTrue(r.URL.Query().Get("size"))
 	ids := make(map[string]string) // of images, by name
+	linked := linkNames(all)
 	out := make([]container.Summary, 0, len(list))
 	for _, c := range list {
 		s := summary(c, now)
 		s.Image = a.imageName(c, ids)
+		s.Names = append(s.Names, linked["/"+c.Name]...)
 		if size && c.Sizes != nil {
 			s.SizeRw, s.SizeRootFs = c.Sizes()
 		}
@@ -212,6 +215,9 @@ func (a *containerAPI) inspect(ctx context.Context, w http.ResponseWriter, r *ht
 	}
 	out := inspectContainer(c)
 	out.ExecIDs = a.execs.running(c.ID)
+	hc := *out.HostConfig // the original is the backend's
+	hc.Links = a.inspectLinks(c)
+	out.HostConfig = &hc
 	if c.Sizes != nil && isTrue(r.URL.Query().Get("size")) {
 		written, all := c.Sizes()
 		out.SizeRw, out.SizeRootFs = &written, &all

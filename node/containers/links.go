@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/api/types/network"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // RemoveLink implements api.StoredContainers.
@@ -21,7 +22,7 @@ func (s *Store) RemoveLink(id, alias string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	hc := *c.rec.HostConfig
-	i := slices.IndexFunc(hc.Links, func(l string) bool { _, a := splitLink(l); return a == alias })
+	i := slices.IndexFunc(hc.Links, func(l string) bool { _, a := model.SplitLink(l); return a == alias })
 	if i < 0 {
 		return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("container %s has no link %s", c.rec.Name, alias))
 	}
@@ -31,20 +32,11 @@ func (s *Store) RemoveLink(id, alias string) error {
 	return nil
 }
 
-func splitLink(link string) (name, alias string) {
-	name, alias, ok := strings.Cut(link, ":")
-	name = strings.TrimPrefix(name, "/")
-	if !ok {
-		return name, name
-	}
-	return name, alias[strings.LastIndexByte(alias, '/')+1:]
-}
-
 // linkNames returns the names in links, with the containers that they refer to.
 func linkNames(links []string) map[string]string {
 	names := make(map[string]string, len(links))
 	for _, l := range links {
-		name, alias := splitLink(l)
+		name, alias := model.SplitLink(l)
 		names[alias] = name
 	}
 	return names
@@ -57,7 +49,7 @@ func (s *Store) links(rec *record) (env, hosts []string, err error) {
 		return nil, nil, nil // on other networks the resolver knows the links
 	}
 	for _, l := range rec.HostConfig.Links {
-		name, alias := splitLink(l)
+		name, alias := model.SplitLink(l)
 		c := s.named(name)
 		if c == nil {
 			return nil, nil, cerrdefs.ErrNotFound.WithMessage("could not get container for " + name + ": No such container: " + name)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
@@ -85,7 +86,7 @@ func checkModes(hc *container.HostConfig) error {
 // is not of class not found: the docker CLI would pull the image.
 func (s *Store) checkReferences(hc *container.HostConfig) error {
 	for _, l := range hc.Links {
-		if name, _ := splitLink(l); s.named(name) == nil && hc.NetworkMode == network.NetworkBridge { // on other networks it may come later
+		if name, _ := model.SplitLink(l); s.named(name) == nil && hc.NetworkMode == network.NetworkBridge { // on other networks it may come later
 			return invalidOption("could not get container for %s: No such container: %s", name, name)
 		}
 	}
