@@ -24,6 +24,9 @@ const maxProbeOutput = 4096
 // probeOutputTimeout limits the wait for the output of a health command that has ended.
 const probeOutputTimeout = time.Second
 
+// killedOutputTimeout is the same for a command that timed out. Its output was read while it ran.
+const killedOutputTimeout = 50 * time.Millisecond
+
 // A checkFunc runs one health check.
 type checkFunc = func(context.Context) (code int, output string, err error)
 
@@ -120,10 +123,11 @@ func probe(ctx context.Context, session *sandbox.Session, args []string) (code i
 		_, _ = io.Copy(io.Discard, r) // so that the command does not block
 	}()
 	exit, err := p.Wait(ctx)
+	linger := probeOutputTimeout
 	if err != nil {
 		_ = p.Signal(unix.SIGKILL) // it timed out
-		return 0, "", err
+		linger = killedOutputTimeout
 	}
-	_ = r.SetReadDeadline(time.Now().Add(probeOutputTimeout)) // a child that it left may keep the pipe open
-	return exit.Code, string(<-text), nil
+	_ = r.SetReadDeadline(time.Now().Add(linger)) // a child that it left may keep the pipe open
+	return exit.Code, string(<-text), err
 }

@@ -4,13 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 
+	"github.com/moby/sys/user"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -55,11 +56,10 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 // networkSysctls allows the command two things that otherwise need capabilities:
 // listening on ports below 1024 and ICMP echo sockets.
 func networkSysctls(sys string) error {
-	// Only one gid is mapped, and the kernel refuses a larger range.
-	gid := strconv.Itoa(unix.Getegid())
+	mapped, _ := user.CurrentProcessGIDMap() // without it only this process's group may ping
 	for _, s := range []struct{ name, value string }{
 		{"net/ipv4/ip_unprivileged_port_start", "0"},
-		{"net/ipv4/ping_group_range", gid + " " + gid},
+		{"net/ipv4/ping_group_range", pingGroups(int64(unix.Getegid()), mapped)},
 	} {
 		err := os.WriteFile(filepath.Join(sys, s.name), []byte(s.value), 0)
 		// In containers /proc/sys may be read-only. The sandbox is useful without these
@@ -69,6 +69,21 @@ func networkSysctls(sys string) error {
 		}
 	}
 	return nil
+}
+
+// pingGroups returns the widest value of ping_group_range that begins with the group own. The
+// kernel refuses IDs that are not mapped, and compares the IDs outside of the namespace.
+func pingGroups(own int64, mapped []user.IDMap) string {
+	last := own
+	if i := slices.IndexFunc(mapped, func(m user.IDMap) bool { return m.ID == own }); i >= 0 {
+		highest := mapped[i].ParentID
+		for _, m := range mapped[i:] {
+			if end := m.ParentID + m.Count - 1; m.ID >= own && end > highest {
+				last, highest = m.ID+m.Count-1, end
+			}
+		}
+	}
+	return fmt.Sprintf("%d %d", own, min(last, math.MaxInt32))
 }
 
 // CreateInterface creates the device and returns its queues. hasIPv6 is set if the namespace

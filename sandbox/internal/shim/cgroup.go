@@ -3,6 +3,7 @@ package shim
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -53,6 +54,9 @@ func setSysctls(t *protocol.Task) error {
 	}
 	slices.Sort(names)
 	for _, name := range names {
+		if name == "net.ipv4.ping_group_range" && isAllGroups(t.Sysctls[name]) {
+			continue // the default; the kernel refuses IDs that this namespace lacks
+		}
 		path := filepath.Join("/proc/sys", strings.ReplaceAll(name, ".", "/"))
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err == nil {
@@ -64,4 +68,11 @@ func setSysctls(t *protocol.Task) error {
 		}
 	}
 	return nil
+}
+
+// isAllGroups reports whether a range of group IDs has all that images use.
+func isAllGroups(value string) bool {
+	var first, last uint32
+	_, err := fmt.Sscan(value, &first, &last)
+	return err == nil && first == 0 && last >= math.MaxUint16
 }

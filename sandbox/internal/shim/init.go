@@ -133,8 +133,8 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := unix.Sethostname([]byte(model.Hostname(&cfg.Spec))); err != nil {
-		return nil, fmt.Errorf("set hostname: %w", err)
+	if err := setKernelNames(&cfg.Spec); err != nil {
+		return nil, err
 	}
 	files, err := netdev.Setup(&cfg.Spec)
 	if err != nil {
@@ -156,6 +156,20 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 		files = append(files, sockets...)
 	}
 	return append(files, nodeDir...), nil
+}
+
+// setKernelNames sets the host name and the NIS domain name of this UTS namespace.
+func setKernelNames(s *model.Spec) error {
+	if err := unix.Sethostname([]byte(model.Hostname(s))); err != nil {
+		return fmt.Errorf("set hostname: %w", err)
+	}
+	if s.Domain == "" {
+		return nil
+	}
+	if err := unix.Setdomainname([]byte(s.Domain)); err != nil {
+		return fmt.Errorf("--domainname %s: %w (it may have 64 bytes)", s.Domain, err)
+	}
+	return nil
 }
 
 // inheritedConfig reads the configuration and leaves protocol.ConfigFD open.
