@@ -79,6 +79,7 @@ func translate(t *swarmapi.Task) (_ *Task, err error) {
 		ReadOnly:      spec.ReadOnly,
 		CapAdd:        spec.CapabilityAdd,
 		Init:          spec.Init != nil && spec.Init.Value,
+		NoInit:        spec.Init != nil && !spec.Init.Value,
 		Groups:        spec.Groups,
 		CapDrop:       spec.CapabilityDrop,
 		StopSignal:    spec.StopSignal,

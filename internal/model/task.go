@@ -51,6 +51,7 @@ type Task struct {
 	CapAdd, CapDrop []string
 	Unconfined      bool     // run a container's processes without Docker's seccomp profile
 	Init            bool     // a small init in front of a container's command
+	NoInit          bool     `json:",omitempty"` // the service says --init=false, which only inspect tells from the default
 	Seccomp         string   // another profile than Docker's, in its JSON format; empty: none
 	NoNewPrivileges bool     // set-user-ID programs of a container get no rights
 	OOMScoreAdj     int      // of a container's processes; 0: the node's

@@ -41,8 +41,8 @@ func (t *Task) describeSpec(c *model.Container) {
 	spec, r := t.spec, t.runner
 	c.Image, c.Labels, c.Dir, c.User = spec.Image, spec.Labels, spec.Dir, spec.User
 	c.Host = &container.HostConfig{CapAdd: spec.CapAdd, CapDrop: spec.CapDrop, GroupAdd: spec.Groups, Sysctls: spec.Sysctls, OomScoreAdj: spec.OOMScoreAdj}
-	if spec.Init {
-		c.Host.Init = new(true)
+	if spec.Init || spec.NoInit {
+		c.Host.Init = new(spec.Init)
 	}
 	if img := r.cfg.Images.Of(t.id); img != nil {
 		all := withImageDefaults(spec, img)

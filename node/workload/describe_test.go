@@ -69,6 +69,15 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
+func TestDescribeWithoutInit(t *testing.T) {
+	r, rec := joinedRunner(t), serviceRecord()
+	rec.Task.Task.NoInit = true
+	addTask(r, rec)
+	if init := r.Backend().Containers()[0].Host.Init; init == nil || *init {
+		t.Errorf("Init is %v, want false", init)
+	}
+}
+
 // TestDescribeImageTask: a task from an image shows the image's command and environment.
 func TestDescribeImageTask(t *testing.T) {
 	r := joinedRunner(t)
