@@ -205,12 +205,21 @@ func TestServiceCreateImage(t *testing.T) {
 			if want := []string{"10.0.0.9 db"}; !slices.Equal(got.Hosts, want) {
 				t.Errorf("hosts %q, want %q", got.Hosts, want)
 			}
-			for _, c := range n.calls {
-				if strings.HasPrefix(c.path, "/distribution") {
-					t.Errorf("a registry was asked: %s", c)
-				}
-			}
 		})
+	}
+}
+
+// A service has the platforms of its image, and the node pins the image.
+func TestServicePlatforms(t *testing.T) {
+	n := serviceNode(t)
+	n.on("GET /distribution/team/app:1/json", 0, `{"Descriptor":{"digest":"sha256:`+strings.Repeat("a", 64)+`"},"Platforms":[
+		{"os":"linux","architecture":"s390x"},{"os":"linux","architecture":"arm","variant":"v6"},{"os":"linux","architecture":"arm","variant":"v7"}]}`)
+	n.run(t, "service", "create", "-d", "team/app:1").want(t, serviceID+"\n", "", 0)
+	body := n.last(t, "POST /services/create").body
+	for _, want := range []string{`"Image":"team/app:1"`, `"Platforms":[{"Architecture":"s390x","OS":"linux"},{"OS":"linux"}]`} {
+		if !strings.Contains(body, want) {
+			t.Errorf("the request lacks %s: %s", want, body)
+		}
 	}
 }
 

@@ -162,6 +162,9 @@ func testWrongArchitecture(t *testing.T, n *node) {
 	foreign := filepath.Join(t.TempDir(), "image.tar")
 	newLayer(t).save(foreign, "s390x", map[string]v1.Config{"team/other:1": {Entrypoint: []string{"/entrypoint"}}})
 	n.must("image", "load", "-i", foreign)
-	n.must("service", "create", "-d", "--name", "other", "--restart-condition", "none", "team/other:1")
+	n.must("service", "create", "-d", "--name", "other", "--restart-condition", "none", "--no-resolve-image", "team/other:1")
+	n.must("service", "create", "-d", "--name", "unplaced", "team/other:1")
+	n.waitMentions("unsupported platform", "service", "ps", "--no-trunc", "--format", "{{.Error}}", "unplaced")
+	n.must("service", "rm", "unplaced")
 	n.waitMentions("s390x", "service", "ps", "--no-trunc", "--format", "{{.Error}}", "other")
 }

@@ -152,11 +152,14 @@ func (im *Images) Digest(ctx context.Context, name, encodedAuth string) (digest 
 	if err != nil {
 		return "", nil, err
 	}
+	if isProgram(parsed) {
+		return "", nil, nil
+	}
 	if img, err := im.Get(name); err == nil {
 		return img.Digest(), im.Platforms(img), nil
 	}
 	n := namedImage{Name: parsed, program: programOf(parsed)}
-	if isProgram(parsed) || n.program != "" && im.programsFirst {
+	if n.program != "" && im.programsFirst {
 		return "", nil, nil
 	}
 	if n.auth.Auth, err = api.RegistryAuth(encodedAuth); err != nil {

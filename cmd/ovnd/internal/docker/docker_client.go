@@ -21,7 +21,7 @@ import (
 // reference. The program is the first argument then.
 const hostImage = "host"
 
-// An apiClient is Docker's client with ovnd's changes. It asks no registry, accepts
+// An apiClient is Docker's client with ovnd's changes. It pins no images, accepts
 // paths as images, prints the node's warnings, and stops waiting for tasks that can
 // never run. It serves one command.
 type apiClient struct {
@@ -72,9 +72,12 @@ func (s *apiClient) listenAddr(addr string) string {
 
 // ServiceCreate implements client.ServiceAPIClient.
 func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
-	o.QueryRegistry = false // the node does
 	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil {
 		programImage(spec, nil)
+	}
+	if o.QueryRegistry {
+		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
+		o.QueryRegistry = false // the node pins the image
 	}
 	res, err := s.APIClient.ServiceCreate(ctx, o)
 	if s.cmd.Name() == "deploy" { // which ignores warnings
@@ -110,13 +113,16 @@ func (s *apiClient) ServiceList(ctx context.Context, o client.ServiceListOptions
 
 // ServiceUpdate implements client.ServiceAPIClient.
 func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	o.QueryRegistry = false
 	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil && !cli.IsImageReference(spec.Image) {
 		old, err := s.ServiceInspect(ctx, id, client.ServiceInspectOptions{})
 		if err != nil {
 			return client.ServiceUpdateResult{}, err
 		}
 		programImage(spec, old.Service.Spec.TaskTemplate.ContainerSpec)
+	}
+	if o.QueryRegistry {
+		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
+		o.QueryRegistry = false // the node pins the image
 	}
 	tasks, err := s.APIClient.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", id)})
 	if err != nil {

@@ -1,0 +1,35 @@
+package docker
+
+import (
+	"context"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+)
+
+// setPlatforms records the platforms for which a task's image exists, so that the scheduler
+// passes over other nodes. Unlike Docker's client it leaves the image's name as it is: the
+// manager decides what that means, and reports an image that it cannot find.
+func (s *apiClient) setPlatforms(ctx context.Context, task *swarm.TaskSpec, encodedAuth string) {
+	if task.ContainerSpec == nil {
+		return
+	}
+	found, _ := s.DistributionInspect(ctx, task.ContainerSpec.Image, client.DistributionInspectOptions{EncodedRegistryAuth: encodedAuth})
+	var platforms []swarm.Platform
+	for _, p := range found.Platforms {
+		next := swarm.Platform{OS: p.OS, Architecture: p.Architecture}
+		if next.Architecture == "arm" {
+			next.Architecture = "" // nodes report armv7l and the like, which SwarmKit would not match
+		}
+		if !slices.Contains(platforms, next) {
+			platforms = append(platforms, next)
+		}
+	}
+	if task.Placement == nil && len(platforms) > 0 {
+		task.Placement = &swarm.Placement{}
+	}
+	if task.Placement != nil {
+		task.Placement.Platforms = platforms // also none: those of a former image must not stay
+	}
+}
