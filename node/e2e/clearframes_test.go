@@ -18,7 +18,7 @@ import (
 // address of a node on that network. On a plain network they would be accepted.
 func TestClearFramesAreRefused(t *testing.T) {
 	t.Parallel()
-	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	hosts, addrs := threeMachines(t, privateLAN, 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
 	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
 	for _, tc := range []struct {

@@ -214,7 +214,7 @@ type clearSwarm struct {
 }
 
 func newClearSwarm(t *testing.T, count int, before bool) *clearSwarm {
-	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	hosts, addrs := threeMachines(t, privateLAN, 24)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up()
 	s := &clearSwarm{t: t, nodes: []*node{m}}
 	create := func() {

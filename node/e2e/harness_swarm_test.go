@@ -60,6 +60,9 @@ func oneMachine(t *testing.T) ([3]*lab.Host, [3]string) {
 	return [3]*lab.Host{h, h, h}, [3]string{"127.0.0.2", "127.0.0.3", "127.0.0.4"}
 }
 
+// privateLAN is a format for threeMachines. Between its addresses plain networks are not sealed.
+const privateLAN = "192.168.50.%d"
+
 // threeMachines returns three hosts on one Ethernet. format creates addresses from the
 // numbers 11, 12 and 13.
 func threeMachines(t *testing.T, format string, bits int) ([3]*lab.Host, [3]string) {
