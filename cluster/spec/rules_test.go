@@ -1,0 +1,95 @@
+package spec
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/moby/moby/api/types/swarm"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/orchestrator"
+)
+
+// enforcingNode returns a node of a version with rules.
+func enforcingNode(name string) *swarmapi.Node {
+	n := testNode(name, "1024")
+	n.Description.Engine.Labels[LabelRules] = "true"
+	return n
+}
+
+// labelled returns the service db with labels, each as KEY=VALUE.
+func labelled(labels ...string) swarm.ServiceSpec {
+	s := publishing()
+	s.Name, s.Labels = "db", make(map[string]string)
+	for _, label := range labels {
+		key, value, _ := strings.Cut(label, "=")
+		s.Labels[key] = value
+	}
+	return s
+}
+
+func submit(t *testing.T, ctl *fakeControl, req Request) (*swarmapi.ServiceSpec, string, error) {
+	t.Helper()
+	m := Manager{Invitations: func() []string { return []string{"dba"} }}
+	s, warnings, err := m.Service(t.Context(), NewSwarm(t.Context(), ctl), req)
+	return s, strings.Join(warnings, "\n"), err
+}
+
+func TestRulesAreChecked(t *testing.T) {
+	onContainers, onDocker := labelled(), labelled("ovnd.allow.80=any")
+	onContainers.TaskTemplate.ContainerSpec.Labels = map[string]string{"ovnd.allow.80": "any"}
+	onDocker.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"engine.labels.ovnd!=true"}}
+	for name, tt := range map[string]struct {
+		spec         swarm.ServiceSpec
+		err, warning string
+	}{
+		"valid":              {spec: labelled("ovnd.allow.80=web, db, invite:dba, nodes, 10.0.0.0/8")},
+		"port":               {spec: labelled("ovnd.allow.http=any"), err: `"ovnd.allow.http"`},
+		"typing error":       {spec: labelled("ovnd.allow80=any"), err: "want ovnd.allow.PORT"},
+		"on containers":      {spec: onContainers, err: "deploy.labels"},
+		"on Docker's nodes":  {spec: onDocker, err: "Docker's nodes cannot enforce"},
+		"unknown service":    {spec: labelled("ovnd.allow.80=wbe"), warning: "names wbe, but there is no such service"},
+		"unknown invitation": {spec: labelled("ovnd.allow.80=invite:bob"), warning: "no such invitation"},
+	} {
+		ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}, services: []*swarmapi.Service{{ID: "web", Spec: *containerService(nil)}}}
+		_, warning, err := submit(t, ctl, Request{Spec: tt.spec})
+		if (err == nil) != (tt.err == "") || err != nil && !strings.Contains(err.Error(), tt.err) {
+			t.Errorf("%s: error %v, want %q", name, err, tt.err)
+		}
+		if (warning == "") != (tt.warning == "") || !strings.Contains(warning, tt.warning) {
+			t.Errorf("%s: warning %q, want %q", name, warning, tt.warning)
+		}
+	}
+}
+
+// The first rule moves only the tasks on nodes that cannot enforce it, and the removal of the last one moves none.
+func TestRulesConstrainTasks(t *testing.T) {
+	current, old := enforcingNode("current"), testNode("old", "1024")
+	ctl := &fakeControl{nodes: []*swarmapi.Node{current, old}}
+	update := func(before *swarmapi.Service, spec swarm.ServiceSpec) (*swarmapi.Service, string) {
+		s, warning, err := submit(t, ctl, Request{Spec: spec, Current: before})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return &swarmapi.Service{Spec: *s}, warning
+	}
+	moves := func(from, to *swarmapi.Service, n *swarmapi.Node) bool {
+		return orchestrator.IsTaskDirty(to, &swarmapi.Task{Spec: from.Spec.Task}, n)
+	}
+	open, _ := update(nil, labelled())
+	protected, warning := update(open, labelled("ovnd.allow.80=any"))
+	if moves(open, protected, current) || !moves(open, protected, old) || !strings.Contains(warning, "old cannot enforce") {
+		t.Errorf("the first rule gives %v, and the warning %q", protected.Spec.Task.Placement, warning)
+	}
+
+	// A client sends the constraint back.
+	again, last := labelled("ovnd.allow.81=any"), labelled()
+	again.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{rulesConstraint}}
+	last.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.role==worker", rulesConstraint}}
+	if s, _ := update(protected, again); !slices.Equal(s.Spec.Task.Placement.Constraints, []string{rulesConstraint}) {
+		t.Errorf("another rule gives %v", s.Spec.Task.Placement)
+	}
+	if s, _ := update(protected, last); moves(protected, s, current) || !slices.Equal(s.Spec.Task.Placement.Constraints, []string{"node.role==worker"}) {
+		t.Errorf("the removal of the last rule gives %v", s.Spec.Task.Placement)
+	}
+}
