@@ -52,6 +52,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "cni" {
 		cniMain(os.Args[2:])
 	}
+	if len(os.Args) > 1 && os.Args[1] == "probe" {
+		proberMain(os.Args[2], os.Args[3])
+	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
 		fmt.Println("agent:", err)

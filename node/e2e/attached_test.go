@@ -18,7 +18,7 @@ import (
 // with the engine's resolv.conf. It attaches the agent to networks.
 const containerScript = `
 exec 3<&0
-unshare -Urnm sh -c 'mount --bind "$RESOLV_CONF" /etc/resolv.conf && exec "$0"' "$AGENT" <&3 &
+unshare -Urnm sh -c 'mount --bind "$RESOLV_CONF" /etc/resolv.conf && exec "$0" $AGENT_ARGS' "$AGENT" <&3 &
 while [ "$(readlink /proc/$!/ns/net)" = "$(readlink /proc/self/ns/net)" ] || ! grep -q resolv.conf /proc/$!/mounts; do sleep 0.01; done
 $ATTACH "$@" && wait`
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -52,6 +53,7 @@ func TestDockerNode(t *testing.T) {
 		m.manage = m.ovnd.up().must
 		m.docker.must("swarm", "join", "--advertise-addr", m.docker.addr, "--token", m.ovnd.token("worker"), m.ovnd.addr+":2377")
 		m.check()
+		m.rules()
 		m.guests()
 		if r := m.ovnd.run("service", "create", "-q", "-d", "--name", "anywhere", engineImage); r.code != 0 || !strings.Contains(r.stderr, "--constraint engine.labels.ovnd==true") {
 			t.Errorf("a service that may land on either: exit %d, %s", r.code, r.stderr)
@@ -94,6 +96,10 @@ func (m *mixed) check() {
 		if slices.Sort(peers); !slices.Equal(peers, []string{m.ovnd.addr, m.docker.addr}) {
 			m.Errorf("peers: %q", peers)
 		}
+	}
+	m.ovnd.waitPackets(m.docker.addr, types.PacketsClear)
+	if w := m.ovnd.waitWarning(types.WarnClearText); !strings.Contains(w.Remedy, "Docker") {
+		m.Errorf("the warning is %+v", w)
 	}
 	m.services()
 	m.placement()
@@ -156,6 +162,18 @@ func (m *mixed) placement() {
 		})
 		m.manage("service", "rm", "kept")
 	}
+}
+
+// rules: a service with rules stays off Docker's node, and they hold for the containers there.
+func (m *mixed) rules() {
+	m.Helper()
+	r := m.ovnd.run(append([]string{"service", "create", "-d", "--mode", "global", "--label", "ovnd.allow.7001=nodes"}, echoService(m.T)...)...)
+	expectError(m.T, r, 0, "docker1", "cannot enforce rules")
+	m.theirs.expectRules(m.theirs.waitNames("tasks.db", 1)[0])
+	if nodes := m.manage("service", "ps", "--format", "{{.Node}}", "db"); nodes != m.ovnd.name {
+		m.Errorf("db has tasks on %q", nodes)
+	}
+	m.manage("service", "rm", "db")
 }
 
 // sealed: a Docker manager allows both nodes on an encrypted network. No data passes

@@ -28,6 +28,7 @@ func TestImagesWithoutTUN(t *testing.T) {
 			return m.run(curlAfter("http://app/", "run", "--network", "net", "--")...)
 		})
 	})
+	subtests(t, m, n)("rules", func(*testing.T) { testTunlessRules(m, n) })
 	n.runSubtests(
 		subtest{"connections", testTunlessConnections},
 		subtest{"environment", testTunlessEnvironment},
@@ -36,6 +37,26 @@ func TestImagesWithoutTUN(t *testing.T) {
 		subtest{"restart of the node", testTunlessRestart},
 	)
 	checkStatus(t, n)
+}
+
+// testTunlessRules: rules protect containers on veth from clients on both nodes.
+func testTunlessRules(m, n *node) {
+	clients := []*sandbox{m.startAgent("--network", "net"), n.startAgent("--network", "net")}
+	hosts := append(clients[0].waitNames("tasks.app", 2), "app")
+	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=far", "app")
+	for _, c := range clients {
+		for _, host := range hosts {
+			c.expectRefused(hostPort(host, 80))
+		}
+	}
+	testTunlessConnections(n.t, n)
+	m.must("service", "update", "-d", "--label-add", "ovnd.allow.80=nodes", "app")
+	for _, c := range clients {
+		for _, host := range hosts {
+			c.open(hostPort(host, 80))
+		}
+		c.stdin.Close()
+	}
 }
 
 // curlAfter returns a command line that ends with curl for a URL.

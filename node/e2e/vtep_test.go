@@ -3,14 +3,17 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -59,6 +62,25 @@ func testKernelVTEP(t *testing.T, option string) {
 	verbose := n.must("network", "inspect", "--verbose", "net")
 	if !strings.Contains(verbose, "192.0.2.20") {
 		t.Errorf("inspect --verbose does not show the VTEP:\n%s", verbose)
+	}
+	n.waitWarning(types.WarnClearText)
+	checkRulesForVTEP(a, kernel)
+}
+
+// checkRulesForVTEP: a rule lists the hosts behind a VTEP by a CIDR, and not as nodes.
+func checkRulesForVTEP(a *sandbox, kernel *lab.Host) {
+	n := a.node
+	n.must(append([]string{"service", "create", "-d", "--label", "ovnd.allow.7001=10.10.0.192/28"}, echoService(n.t)...)...)
+	addrs := append(a.waitNames("tasks.db", 1), a.waitNames("db", 1)...)
+	for _, addr := range addrs {
+		n.eventually("the kernel reaches "+addr, func() error { return kernelEcho(kernel, netip.MustParseAddr(addr)) })
+	}
+	n.must("service", "update", "-d", "--label-add", "ovnd.allow.7001=nodes", "db")
+	a.expectRules("db")
+	for _, addr := range addrs {
+		if err := kernelEcho(kernel, netip.MustParseAddr(addr)); !errors.Is(err, syscall.ECONNREFUSED) {
+			n.t.Errorf("the kernel to %s: %v, want a refusal", addr, err)
+		}
 	}
 }
 

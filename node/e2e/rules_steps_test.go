@@ -1,0 +1,200 @@
+package e2e
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
+)
+
+// shortSilence is the timeout for echoes that must not come, and get no refusal.
+const shortSilence = 300 * time.Millisecond
+
+// hostileClient: a container that makes its own packets gets none to a task whose rules do not list it.
+func (s *ruleSwarm) hostileClient(t *testing.T) {
+	s.setAll(ruleModel{"web": {"7000": {"shop_db"}, "7000/udp": {"shop_db"}}, "api": {"7000": {"shop_db"}}})
+	hostile := s.client("container")
+	for name, n := range map[string]*node{"web": s.nodes[0], "api": s.nodes[1]} { // on another node, and on its own
+		victim := s.client(name)
+		addr := func(c *ruleClient) netip.Addr { return netip.MustParseAddr(c.addrIn("10.10.")) }
+		own, forged := hostilePackets(s.hostileAddr(), addr(victim)), hostilePackets(addr(s.client("shop_db")), addr(victim))
+		before, denied := s.received(victim), n.status().Drops["denied"]
+		s.mustAsk(hostile, request{Raw: slices.Concat(forged, own)})
+		n.eventuallyWithin(dialPatience, "the packets are dropped", func() error {
+			if drops := n.status().Drops; drops["denied"] < denied+uint64(len(own)) {
+				return fmt.Errorf("%v, want %d more than %d denied", drops, len(own), denied)
+			}
+			return nil
+		})
+		if after := s.received(victim); after != before {
+			t.Errorf("%s had received\n%s\nand now\n%s", name, before, after)
+		}
+	}
+}
+
+func (s *ruleSwarm) hostileAddr() netip.Addr {
+	return netip.MustParseAddr(s.lookup("container", 1)[0])
+}
+
+// received returns the counters of a task's kernel that a stranger's packets would change.
+func (s *ruleSwarm) received(c *ruleClient) string {
+	wanted := []string{"InUnknownProtos", "ReasmReqds", "InMsgs", "PassiveOpens", "OutRsts", "InErrs", "InDatagrams", "NoPorts", "InErrors"}
+	lines := strings.Split(s.mustAsk(c, request{}).Counters, "\n")
+	var list []string
+	for i := 0; i+1 < len(lines); i += 2 {
+		names, values := strings.Fields(lines[i]), strings.Fields(lines[i+1])
+		for j, name := range names {
+			if slices.Contains(wanted, name) {
+				list = append(list, names[0]+name+"="+values[j])
+			}
+		}
+	}
+	return strings.Join(list, " ")
+}
+
+// hostilePackets returns packets that pass for answers, or hide their ports in fragments.
+func hostilePackets(from, to netip.Addr) (packets [][]byte) {
+	const syn, ack, fin, rst = encap.TCPFlagSYN, encap.TCPFlagACK, encap.TCPFlagFIN, encap.TCPFlagRST
+	for i, flags := range []uint16{0, syn, ack, syn | ack, syn | fin, syn | rst, fin, fin | ack} {
+		for _, ports := range [][2]uint16{{40000, 7000}, {80, 7000}, {80, 40000}} {
+			packets = append(packets, encap.NewTCPSegment(netip.AddrPortFrom(from, ports[0]+uint16(i)), netip.AddrPortFrom(to, ports[1]), flags, 1, 1))
+		}
+	}
+	packet := func(protocol uint8, fragment uint16, payload ...byte) {
+		b := make([]byte, encap.IPv4HeaderLen+len(payload))
+		copy(encap.PutIPv4(b, from, to, protocol, len(payload)).Payload(), payload)
+		binary.BigEndian.PutUint16(b[4:], uint16(len(packets))) // the kernel corrects the checksum
+		binary.BigEndian.PutUint16(b[6:], fragment)
+		packets = append(packets, b)
+	}
+	const moreFragments, gre = 0x2000, 47
+	datagram := []byte{0, 53, 0x1b, 0x59, 0, 8, 0, 0} // from port 53 to 7001
+	packet(encap.ProtocolUDP, 0, datagram...)
+	packet(encap.ProtocolUDP, moreFragments, datagram...)
+	packet(encap.ProtocolUDP, 1, datagram...)
+	packet(encap.ProtocolTCP, 3, datagram...)
+	packet(encap.ProtocolICMP, 0, 8, 0, 0xf7, 0xff, 0, 0, 0, 0) // echo
+	packet(encap.ProtocolICMP, 0, 0, 0, 0xff, 0xff, 0, 0, 0, 0) // echo reply
+	packet(gre, 0, datagram...)
+	return packets
+}
+
+// ingress: published ports work in spite of rules, and the ingress network is no way around them.
+func (s *ruleSwarm) ingress(t *testing.T) {
+	s.setAll(ruleModel{"web": {"7000": nil}, "api": {"7000": nil}})
+	outside := startHostAgent(s.nodes[1])
+	for _, n := range s.nodes {
+		for _, port := range []int{8001, 8002} {
+			outside.open(hostPort(n.addr, port))
+			outside.mustAsk(nil, "exchange")
+		}
+	}
+	outside.stdin.Close()
+	for from, to := range map[string]string{"api": "web", "web": "api"} {
+		vips := strings.Fields(s.m.must("service", "inspect", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}", to))
+		vip, _, _ := strings.Cut(vips[slices.IndexFunc(vips, func(a string) bool { return strings.HasPrefix(a, "10.0.") })], "/")
+		var row []probe
+		for _, host := range []string{s.client(to).addrIn("10.0."), vip} {
+			for _, port := range []int{7000, 7001} {
+				row = append(row, probe{target: target{"tcp", host, port}}, probe{target: target{"udp", host, port}})
+			}
+		}
+		if err := s.convergeRow(s.client(from), row, func(*ruleClient, probe, outcome) bool { return false }); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// gatewayBridge: the bridge to the outside is no way around the rules either.
+func (s *ruleSwarm) gatewayBridge(t *testing.T) {
+	addr := s.client("web").addrIn("172.")
+	tries := request{Patience: shortSilence, Open: []probe{{target: target{"tcp", addr, 7000}}, {target: target{"udp", addr, 7000}}}}
+	for _, got := range s.mustAsk(s.client("command"), tries).Outcomes {
+		if addr == "" || got.Result == echoed {
+			t.Errorf("a command to %q of a task on its node: %s", addr, got.Result)
+		}
+	}
+}
+
+// counters: denied packets are counted, and none is missing.
+func (s *ruleSwarm) counters(t *testing.T) {
+	if out := s.m.must("status"); !strings.Contains(out, "denied") {
+		t.Errorf("status lacks the drop reason:\n%s", out)
+	}
+	if text := s.m.get("http://" + ruleMetrics + "/metrics"); !regexp.MustCompile(`reason="denied".*} [1-9]`).MatchString(text) {
+		t.Errorf("the metrics lack the drop reason:\n%s", text)
+	}
+	for _, n := range s.nodes {
+		checkStatus(t, n)
+	}
+}
+
+// sealed: nothing of all this traffic was on the wire in clear, and commands say so.
+func (s *ruleSwarm) sealed(t *testing.T) {
+	s.wire.expectUnseen(plainCanary, "VXLAN of net", "VXLAN of ingress")
+	for _, n := range s.nodes {
+		for _, other := range s.nodes {
+			if n != other {
+				n.waitPackets(other.addr, types.PacketsSealed)
+			}
+		}
+	}
+	s.m.checkSaysSealed("net", "api-only", true)
+}
+
+// withoutManager: a worker that restarts alone applies the rules that it had. If it has lost them, its tasks
+// accept nothing.
+func (s *ruleSwarm) withoutManager(t *testing.T) {
+	s.setAll(ruleModel{"web": {"7000": {"api"}}, "api": {"7000": {"web"}, "7001/udp": {"nodes"}}})
+	w := s.nodes[1]
+	restore := withoutManagers(t, w.host)
+	w.kill()
+	w.up()
+	s.forgetProxied()
+	failsClosed := func(_ *ruleClient, _ probe, got outcome) bool { return got.Result != echoed }
+	s.converge(failsClosed)
+	s.checkKept(true)
+
+	w.kill()
+	if err := os.WriteFile(filepath.Join(w.stateDir, "discovery", "rules.json"), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.up()
+	w.waitWarning(types.WarnRulesOutdated)
+	s.forgetProxied()
+	addr := s.client("api").addrIn("10.10.")
+	tries := request{Patience: shortSilence, Open: []probe{{target: target{"tcp", addr, 7001}}, {target: target{"udp", addr, 7000}}}}
+	for _, got := range s.mustAsk(s.client("container"), tries).Outcomes {
+		if got.Result == echoed {
+			t.Error("a node that has lost its rules lets a forbidden client in")
+		}
+	}
+	restore()
+	s.converge(failsClosed)
+	s.checkKept(true)
+}
+
+// forgetProxied closes the connections that a node's restart may end: all but those between the addresses of
+// sandboxes.
+func (s *ruleSwarm) forgetProxied() {
+	for _, c := range s.clients {
+		var list []target
+		for to := range c.kept {
+			direct := slices.ContainsFunc(s.clients, func(server *ruleClient) bool { return server.addrIn("10.10.") == to.Host })
+			if !direct || c.tcpOnly || to.Proto == "udp" {
+				list = append(list, to)
+				delete(c.kept, to)
+			}
+		}
+		s.mustAsk(c, request{Forget: list})
+	}
+}
