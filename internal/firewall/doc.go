@@ -49,7 +49,7 @@ const (
 type Rules interface {
 	// Decide must not block: the switch's workers call it.
 	Decide(Query) Verdict
-	// Connections returns the port's open TCP connections, as far as they can be known. It may block.
+	// Connections returns the port's open TCP connections and connected UDP sockets, as far as they can be known. It may block.
 	Connections() []Flow
 }
 

@@ -116,7 +116,7 @@ func (f *Filter) firstPacket(p *packet, late bool) Action {
 		case verdict == Deny:
 			return f.refuse(p, flow)
 		}
-		switch f.table.add(p.key, openedBy(flow)|p.marks(), review) {
+		switch f.table.add(p.key, p.firstState(flow), review) {
 		case added:
 			return Pass
 		case tableFull:
@@ -151,7 +151,7 @@ func (f *Filter) refuse(p *packet, flow Flow) Action {
 		return Reject
 	}
 	// The port answers a forbidden client. Later answers must not open the way for it either.
-	f.table.add(p.key, inbound|denied|p.marks(), f.table.reviews.Load())
+	f.table.add(p.key, p.firstState(flow)|denied, f.table.reviews.Load())
 	if flow.Protocol == encap.ProtocolTCP {
 		return Abort
 	}

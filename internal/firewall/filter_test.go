@@ -150,6 +150,20 @@ func TestReview(t *testing.T) {
 	play(t, f, step{datagram(web, server), Pass})
 }
 
+// Sockets can mislead: a server may have closed its listener, and a client may use the port of one.
+func TestAdoptKeepsKnownDirections(t *testing.T) {
+	f := settled(accepts(web))
+	play(t, f, step{segment(web, server, syn), Pass}, step{datagram(web, server), Pass}, step{segment(server, api, syn), Pass})
+	f.SetRules(accepts())
+	f.Adopt([]Flow{
+		{Protocol: encap.ProtocolTCP, Local: server, Remote: web},
+		{Protocol: encap.ProtocolUDP, Local: server, Remote: web},
+		{Protocol: encap.ProtocolTCP, Local: server, Remote: api, Inbound: true},
+	})
+	f.Review()
+	play(t, f, step{segment(web, server, ack), Abort}, step{datagram(web, server), Reject}, step{segment(api, server, ack), Pass})
+}
+
 // A flow that the old rules allowed must not enter the table after the review.
 func TestReviewDuringDecision(t *testing.T) {
 	var f *Filter

@@ -167,3 +167,11 @@ func (p *packet) marks() state {
 	}
 	return seen
 }
+
+// firstState returns the state of a flow whose first known packet is p.
+func (p *packet) firstState(flow Flow) state {
+	if p.role == roleSegment {
+		return openedBy(flow) | p.marks() | guessed
+	}
+	return openedBy(flow) | p.marks()
+}

@@ -15,12 +15,14 @@ func (f *Filter) Adopt(flows []Flow) {
 	f.adopted.Store(true)
 }
 
-// adopt adds a flow if there is room, or corrects its direction.
+// adopt adds a flow if there is room, or corrects a guess of its direction.
 func (t *table) adopt(k key, direction state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, known := t.flows[k]
 	switch {
+	case known && !e.has(guessed):
+		return
 	case known:
 		t.removeLocked(k, e)
 	case len(t.flows) >= t.limit:
@@ -28,7 +30,7 @@ func (t *table) adopt(k key, direction state) {
 	default:
 		e = entry{last: t.clock.Load(), state: seenIn | seenOut}
 	}
-	e.state = e.state&^inbound | direction
+	e.state = e.state&^(inbound|guessed) | direction
 	t.insertLocked(k, e)
 }
 

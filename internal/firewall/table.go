@@ -28,7 +28,8 @@ const (
 	seenOut
 	finIn
 	finOut
-	denied // the rules have forbidden it after its start
+	denied  // the rules have forbidden it after its start
+	guessed // nobody saw the SYN, so the direction may be wrong
 )
 
 func openedBy(f Flow) state {
