@@ -63,7 +63,7 @@ func (t *Task) ObeyRulesOf(serviceID string, labels map[string]string) {
 	}
 }
 
-// connections returns the open TCP connections of the task's sandbox.
+// connections returns the open connections of the task's sandbox.
 func (t *Task) connections() []firewall.Flow {
 	flows, err := connectionsOf(int(t.netPID.Load()))
 	if !t.hasEnded() {
@@ -72,22 +72,38 @@ func (t *Task) connections() []firewall.Flow {
 	return flows
 }
 
-// connectionsOf returns the TCP connections in the network namespace of a process.
-func connectionsOf(pid int) (flows []firewall.Flow, err error) {
-	sockets, err := tcpSockets(pid)
+// connectionsOf returns the TCP connections and the connected UDP sockets in the network namespace of a process.
+func connectionsOf(pid int) ([]firewall.Flow, error) {
+	tcp, err := tcpSockets(pid)
+	return slices.Concat(flowsOf(encap.ProtocolTCP, procfs.NetIPSocket(tcp)), flowsOf(encap.ProtocolUDP, udpSockets(pid))), err
+}
+
+// flowsOf returns the flows of a protocol's sockets. One is inbound if a server has its port, or may have had it.
+func flowsOf(protocol uint8, sockets procfs.NetIPSocket) (flows []firewall.Flow) {
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
-		listening[s.LocalPort] = listening[s.LocalPort] || s.St == tcpListen
+		listening[s.LocalPort] = listening[s.LocalPort] || s.RemPort == 0
 	}
 	for _, s := range sockets {
-		if s.St == tcpListen || s.St == tcpTimeWait {
+		if s.RemPort == 0 || s.St == tcpTimeWait {
 			continue
 		}
-		f := firewall.Flow{Protocol: encap.ProtocolTCP, Local: addrPortOf(s.LocalAddr, s.LocalPort), Remote: addrPortOf(s.RemAddr, s.RemPort)}
-		f.Inbound = listening[s.LocalPort]
+		f := firewall.Flow{Protocol: protocol, Local: addrPortOf(s.LocalAddr, s.LocalPort), Remote: addrPortOf(s.RemAddr, s.RemPort)}
+		f.Inbound = listening[s.LocalPort] || f.LooksInbound()
 		flows = append(flows, f)
 	}
-	return flows, err
+	return flows
+}
+
+// udpSockets returns the UDP sockets in the network namespace of a process. It leaves errors to tcpSockets.
+func udpSockets(pid int) procfs.NetIPSocket {
+	fs, err := procfs.NewFS(filepath.Join("/proc", strconv.Itoa(pid)))
+	if err != nil {
+		return nil
+	}
+	open, _ := fs.NetUDP()
+	open6, _ := fs.NetUDP6()
+	return procfs.NetIPSocket(slices.Concat(open, open6))
 }
 
 // tcpSockets returns the TCP sockets in the network namespace of a process.
