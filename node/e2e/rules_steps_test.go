@@ -66,7 +66,7 @@ func hostilePackets(from, to netip.Addr) (packets [][]byte) {
 	const syn, ack, fin, rst = encap.TCPFlagSYN, encap.TCPFlagACK, encap.TCPFlagFIN, encap.TCPFlagRST
 	for i, flags := range []uint16{0, syn, ack, syn | ack, syn | fin, syn | rst, fin, fin | ack} {
 		for _, ports := range [][2]uint16{{40000, 7000}, {80, 7000}, {80, 40000}} {
-			packets = append(packets, encap.NewTCPSegment(netip.AddrPortFrom(from, ports[0]+uint16(i)), netip.AddrPortFrom(to, ports[1]), flags, 1, 1))
+			packets = append(packets, encap.NewTCPSegment(netip.AddrPortFrom(from, ports[0]+uint16(i)), netip.AddrPortFrom(to, ports[1]), flags, 1, 1, 1024))
 		}
 	}
 	packet := func(protocol uint8, fragment uint16, payload ...byte) {
