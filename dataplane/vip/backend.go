@@ -83,7 +83,7 @@ func (t *Table) sourcePort(client, to netip.AddrPort, protocol uint8, newPort bo
 			}
 		}
 		newPort = false
-		from = netip.AddrPortFrom(client.Addr(), uint16(1024+rand.IntN(1<<16-1024)))
+		from = netip.AddrPortFrom(client.Addr(), uint16(firstClientPort+rand.IntN(1<<16-firstClientPort)))
 	}
 	return second, second.IsValid()
 }

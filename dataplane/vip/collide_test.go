@@ -28,6 +28,17 @@ func TestTwoVIPs(t *testing.T) {
 	}
 }
 
+// A port that NAT chooses is one of a client, so that no filter takes the flow for an inbound one.
+func TestNATPortIsEphemeral(t *testing.T) {
+	p := newPort(t, newRoundRobin("10.10.0.11"))
+	for i := range byte(50) {
+		service := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 10, 1, i}), 80)
+		if m, v := p.send(message{from: client4, to: service, udp: true}); v != Translated || m.from != client4 && m.from.Port() < firstClientPort {
+			t.Fatalf("packet to %s leaves from %s: %v", service, m.from, v)
+		}
+	}
+}
+
 // The client already has a direct connection to the backend from the same port,
 // which the table does not know. Packets that do not answer the SYN belong to that
 // connection, and the backend gets another SYN from a different port.
