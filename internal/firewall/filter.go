@@ -31,6 +31,7 @@ const youngSeconds = 3
 type Filter struct {
 	rules   atomic.Pointer[Rules]
 	adopted atomic.Bool // the table has the connections that were open at the start
+	newPort atomic.Bool // see SetNewPort
 	table   table
 }
 
@@ -41,6 +42,10 @@ func New(rules Rules) *Filter {
 	f.SetRules(rules)
 	return f
 }
+
+// SetNewPort says that the port has never been without the filter. Any flow from before it is one of a node that
+// has restarted, and had the same rules.
+func (f *Filter) SetNewPort() { f.newPort.Store(true) }
 
 // SetRules replaces the rules. Open flows obey them after the next call of Review.
 func (f *Filter) SetRules(rules Rules) { f.rules.Store(&rules) }
@@ -132,11 +137,15 @@ func (f *Filter) decide(p *packet, late bool) (Verdict, Flow) {
 	rules, flow := f.Rules(), p.key.flow(p.inbound)
 	verdict := rules.Decide(Query{Flow: flow, Late: late})
 	mayAnswer := p.role == roleSegment || p.role == roleDatagram && f.table.clock.Load() < youngSeconds
-	if verdict == Allow && !p.inbound && mayAnswer && flow.LooksInbound() {
-		flow.Inbound = true
-		verdict = rules.Decide(Query{Flow: flow})
+	if verdict != Allow || p.inbound || !mayAnswer || !flow.LooksInbound() {
+		return verdict, flow
 	}
-	return verdict, flow
+	answered := p.key.flow(true)
+	verdict = rules.Decide(Query{Flow: answered})
+	if verdict != Allow && p.role == roleDatagram && f.newPort.Load() {
+		return Allow, flow // no forbidden client has got through, so this is no answer
+	}
+	return verdict, answered
 }
 
 // refuse returns the action for the first packet of a forbidden flow. A TCP segment gets a reset only if it

@@ -150,6 +150,16 @@ func TestReview(t *testing.T) {
 	play(t, f, step{datagram(web, server), Pass})
 }
 
+// A new task may send from a low port at once, although that looks like an answer to a forbidden client.
+func TestFirstDatagramOfNewPort(t *testing.T) {
+	f := New(accepts(api))
+	f.SetNewPort()
+	play(t, f, step{datagram(server, web), Pass}, step{datagram(web, server), Pass}, step{datagram(server, api), Pass})
+	f.SetRules(accepts())
+	f.Review()
+	play(t, f, step{datagram(web, server), Pass}, step{datagram(api, server), Reject}) // api's may be from before a restart
+}
+
 // Sockets can mislead: a server may have closed its listener, and a client may use the port of one.
 func TestAdoptKeepsKnownDirections(t *testing.T) {
 	f := settled(accepts(web))
