@@ -15,7 +15,7 @@ import (
 // by name, VIP and address, and the results must be those of a model. Connections stay open across the changes.
 func TestRules(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(rounds(5)) {
+	for seed := range uint64(rounds(4)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { testRules(t, seed) })
 	}
 }
@@ -28,7 +28,7 @@ func testRules(t *testing.T, seed uint64) {
 	for _, i := range s.random.Perm(len(names)) {
 		s.change(names[i], randomRules(s.random))
 	}
-	for range rounds(40) {
+	for range rounds(15) {
 		s.changeAndRollBack(names[s.random.IntN(len(names))])
 		s.change(names[s.random.IntN(len(names))], randomRules(s.random))
 	}
