@@ -40,6 +40,12 @@ func Accept[C net.Conn](ctx context.Context, accept func() (C, error), log *slog
 	}
 }
 
+// AllowLargeDatagrams lets a socket send datagrams of any size. macOS sends none that is larger than the
+// socket's buffer, whose default is 9,216 bytes.
+func AllowLargeDatagrams(c *net.UDPConn) {
+	_ = c.SetWriteBuffer(256 << 10) // the system's limit may be lower
+}
+
 // ListenDNS opens the UDP and the TCP socket of `up --dns`. With port 0 both get the same free one.
 func ListenDNS(addr netip.AddrPort) (udp *net.UDPConn, tcp *net.TCPListener, err error) {
 	udp, err = net.ListenUDP(localsock.Family("udp", addr.String()), net.UDPAddrFromAddrPort(addr))

@@ -42,6 +42,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		return
 	}
 	defer func() { _ = relay.Close() }()
+	netutil.AllowLargeDatagrams(relay)
 	sender, err := senderOf(c.Conn, relay, want)
 	if err != nil {
 		s.cfg.Log.Warn("SOCKS client may not use UDP", "client", c.RemoteAddr(), "error", err)

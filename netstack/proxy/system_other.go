@@ -7,6 +7,7 @@ import (
 	"net"
 
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/socktable"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -35,8 +36,8 @@ func (clientUser) owns(local, remote net.Addr) bool { return isOwnSocket(local, 
 // local, or for UDP may send there. If the system hides its sockets, admitsUnlisted decides.
 func isOwnSocket(local, remote net.Addr) bool {
 	_, udp := local.(*net.UDPAddr)
-	table, err := listSockets(udp)
-	if err == nil && ownedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser) {
+	table, err := socktable.List(udp)
+	if err == nil && socktable.OwnedBy(table, udp, netutil.AddrPort(local), netutil.AddrPort(remote), isThisUser) {
 		return true
 	}
 	return netutil.AddrPort(remote).Addr().IsLoopback() && admitsUnlisted()

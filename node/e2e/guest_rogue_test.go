@@ -111,7 +111,7 @@ func (c *confinement) testLearns(t *testing.T) {
 	if words := regexp.MustCompile(`\b[a-z0-9]{25}\b`).ReplaceAllString(heard, "ID"); strings.Contains(words, "prod") { // a random ID may contain it
 		t.Errorf("the guest has heard of prod: %s", heard)
 	}
-	for _, secret := range []string{c.prod, "10.30.", "database", "ingress", "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", c.m.status().NodeID} {
+	for _, secret := range []string{c.prod, "10.30.", "database", c.ingress, `:"ingress"`, "open sesame", "password", "webmode", "dbkey", "SWMTKN", "CERTIFICATE", "others", c.m.status().NodeID} {
 		if strings.Contains(heard, secret) {
 			t.Errorf("the guest has heard %q: %s", secret, heard)
 		}
@@ -189,7 +189,7 @@ func (c *confinement) testReplaces(t *testing.T) {
 	dev := joinAsRogue(t, c.laptop, c.m.addr, invitation)
 	own := dev.attach("a", c.staging)
 	dev.refused("only web", replace("database"))
-	if target := dev.ask(&wire.Message{Inquire: &wire.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode] }" {
+	if target := dev.ask(&wire.Message{Inquire: &wire.Replace{Service: "web"}}).Target; fmt.Sprint(target) != "&{web [staging] [MODE=webmode]  true}" {
 		t.Errorf("of the service it learns %+v", target)
 	}
 	if answer := dev.ask(replace("web")); answer.Error != nil {

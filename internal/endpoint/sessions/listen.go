@@ -21,9 +21,6 @@ import (
 const (
 	// freePortAttempts limits the search for a port that is free on both loopback addresses.
 	freePortAttempts = 16
-	// udpSendBuffer holds the largest datagram. macOS sends none that is larger than the buffer, whose
-	// default is 9,216 bytes.
-	udpSendBuffer = 256 << 10
 )
 
 // listenConfig refuses an address whose port another program has on all addresses. macOS and Windows
@@ -79,7 +76,7 @@ func bindUDP(address string) (*net.UDPConn, net.Addr, error) {
 		return nil, nil, err
 	}
 	socket := c.(*net.UDPConn)
-	_ = socket.SetWriteBuffer(udpSendBuffer) // the system's limit may be lower
+	netutil.AllowLargeDatagrams(socket)
 	return socket, socket.LocalAddr(), nil
 }
 

@@ -1,18 +1,20 @@
 package listeners
 
 import (
+	"github.com/ovnd/ovnd/internal/netutil/socktable"
 	"github.com/ovnd/ovnd/internal/proctree"
-	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
 func list(_ []proctree.Process, own map[int]bool) (sockets []Socket, err error) {
 	for _, protocol := range []string{"tcp", "udp"} {
-		bound, err := proxy.BoundSockets(protocol == "udp")
+		bound, err := socktable.List(protocol == "udp")
 		if err != nil {
 			return nil, err
 		}
 		for _, s := range bound {
-			sockets = append(sockets, Socket{protocol, s.Addr, own[s.PID]})
+			if protocol == "udp" || s.Remote.Addr().IsUnspecified() {
+				sockets = append(sockets, Socket{protocol, s.Local, own[int(s.Owner)]})
+			}
 		}
 	}
 	return sockets, nil

@@ -1,30 +1,29 @@
-package proxy
+// Package socktable lists the sockets of macOS and Windows, which hand out all of them at once. The parsers of
+// their lists build everywhere, so that tests on Linux cover them.
+package socktable
 
 import (
 	"encoding/binary"
 	"net/netip"
 )
 
-// macOS and Windows list all sockets at once. The parsers of their lists build everywhere, so that tests
-// on Linux cover them.
-
-// A tableSocket is one entry of such a list.
-type tableSocket struct {
-	local, remote netip.AddrPort
-	owner         uint32 // macOS: a user ID; Windows: a process ID
+// A Socket is one entry of a list.
+type Socket struct {
+	Local, Remote netip.AddrPort
+	Owner         uint32 // macOS: a user ID; Windows: a process ID
 }
 
-// ownedBy reports whether the table has a socket at remote that is connected to local, or for UDP may
+// OwnedBy reports whether the table has a socket at remote that is connected to local, or for UDP may
 // send there, and all such sockets have an owner that own accepts.
-func ownedBy(table []tableSocket, udp bool, local, remote netip.AddrPort, own func(owner uint32) bool) bool {
+func OwnedBy(table []Socket, udp bool, local, remote netip.AddrPort, own func(owner uint32) bool) bool {
 	found := false
 	for _, s := range table {
-		matches := s.local == remote && s.remote == local
+		matches := s.Local == remote && s.Remote == local
 		if udp {
-			at := s.local.Addr()
-			matches = s.local.Port() == remote.Port() && (at.IsUnspecified() || at == remote.Addr())
+			at := s.Local.Addr()
+			matches = s.Local.Port() == remote.Port() && (at.IsUnspecified() || at == remote.Addr())
 		}
-		if matches && !own(s.owner) {
+		if matches && !own(s.Owner) {
 			return false
 		}
 		found = found || matches
@@ -57,7 +56,7 @@ const (
 
 // parsePCBList parses macOS's list. After a header, each socket has several records that begin with
 // their length and kind, are padded to eight bytes, and have the xinpcb_n first.
-func parsePCBList(b []byte) (table []tableSocket) {
+func parsePCBList(b []byte) (table []Socket) {
 	const head = 8
 	var pcb []byte
 	for first := true; len(b) >= head; first = false {
@@ -74,10 +73,10 @@ func parsePCBList(b []byte) (table []tableSocket) {
 			if pcb[xnuPCBFlags]&xnuFlagIPv4 != 0 {
 				skip = 12
 			}
-			table = append(table, tableSocket{
-				local:  tableAddr(pcb[xnuPCBLocal+skip:xnuPCBLocal+16], pcb[xnuPCBLocalPort:]),
-				remote: tableAddr(pcb[xnuPCBRemote+skip:xnuPCBRemote+16], pcb[xnuPCBRemotePort:]),
-				owner:  binary.LittleEndian.Uint32(b[xnuSocketUID:]),
+			table = append(table, Socket{
+				Local:  tableAddr(pcb[xnuPCBLocal+skip:xnuPCBLocal+16], pcb[xnuPCBLocalPort:]),
+				Remote: tableAddr(pcb[xnuPCBRemote+skip:xnuPCBRemote+16], pcb[xnuPCBRemotePort:]),
+				Owner:  binary.LittleEndian.Uint32(b[xnuSocketUID:]),
 			})
 			pcb = nil
 		}
@@ -104,18 +103,18 @@ func mibRowOf(udp, ipv6 bool) mibRow {
 }
 
 // parse parses a list: the number of rows, and the rows.
-func (r mibRow) parse(b []byte) (table []tableSocket) {
+func (r mibRow) parse(b []byte) (table []Socket) {
 	if len(b) < 4 {
 		return nil
 	}
 	count := binary.LittleEndian.Uint32(b)
 	for b = b[4:]; count > 0 && len(b) >= r.size; b = b[r.size:] {
-		s := tableSocket{
-			local: tableAddr(b[r.local:r.local+r.addrLen], b[r.localPort:]),
-			owner: binary.LittleEndian.Uint32(b[r.size-4:]),
+		s := Socket{
+			Local: tableAddr(b[r.local:r.local+r.addrLen], b[r.localPort:]),
+			Owner: binary.LittleEndian.Uint32(b[r.size-4:]),
 		}
 		if r.remote != 0 {
-			s.remote = tableAddr(b[r.remote:r.remote+r.addrLen], b[r.remotePort:])
+			s.Remote = tableAddr(b[r.remote:r.remote+r.addrLen], b[r.remotePort:])
 		}
 		table = append(table, s)
 		count--

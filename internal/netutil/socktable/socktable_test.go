@@ -1,4 +1,4 @@
-package proxy
+package socktable
 
 import (
 	"bytes"
@@ -19,16 +19,16 @@ func TestOwnedBy(t *testing.T) {
 	for _, tc := range []struct {
 		what      string
 		udp, want bool
-		table     []tableSocket
+		table     []Socket
 	}{
-		{"own client", false, true, []tableSocket{{tableServer, tableClient, other}, {tableClient, tableServer, me}}},
-		{"another's client", false, false, []tableSocket{{tableServer, tableClient, me}, {tableClient, tableServer, other}}},
-		{"own connection from that port to another", false, false, []tableSocket{{tableClient, tableClient, me}}},
+		{"own client", false, true, []Socket{{tableServer, tableClient, other}, {tableClient, tableServer, me}}},
+		{"another's client", false, false, []Socket{{tableServer, tableClient, me}, {tableClient, tableServer, other}}},
+		{"own connection from that port to another", false, false, []Socket{{tableClient, tableClient, me}}},
 		{"not listed", false, false, nil},
-		{"own socket on all addresses", true, true, []tableSocket{{local: anywhere, owner: me}}},
-		{"a shared port", true, false, []tableSocket{{local: anywhere, owner: me}, {local: tableClient, owner: other}}},
+		{"own socket on all addresses", true, true, []Socket{{Local: anywhere, Owner: me}}},
+		{"a shared port", true, false, []Socket{{Local: anywhere, Owner: me}, {Local: tableClient, Owner: other}}},
 	} {
-		if got := ownedBy(tc.table, tc.udp, tableServer, tableClient, func(owner uint32) bool { return owner == me }); got != tc.want {
+		if got := OwnedBy(tc.table, tc.udp, tableServer, tableClient, func(owner uint32) bool { return owner == me }); got != tc.want {
 			t.Errorf("%s: %t, want %t", tc.what, got, tc.want)
 		}
 	}
@@ -56,14 +56,14 @@ func pcbList() []byte {
 }
 
 func TestParseSocketTables(t *testing.T) {
-	if got, want := parsePCBList(pcbList()), []tableSocket{{tableClient, tableServer, 501}}; !slices.Equal(got, want) {
+	if got, want := parsePCBList(pcbList()), []Socket{{tableClient, tableServer, 501}}; !slices.Equal(got, want) {
 		t.Errorf("macOS: %v, want %v", got, want)
 	}
 	// MIB_TCP6ROW_OWNER_PID. The tests under Wine read real lists for IPv4.
 	local, remote := netip.MustParseAddrPort("[::1]:50000"), netip.MustParseAddrPort("[::1]:1080")
 	row := packed(local.Addr().As16(), uint32(0), wirePort(local), uint16(0), remote.Addr().As16(), uint32(0), wirePort(remote), uint16(0), uint32(5), uint32(77))
 	list := slices.Concat(packed(uint32(1)), row, bytes.Repeat([]byte{9}, 200))
-	if got, want := mibRowOf(false, true).parse(list), []tableSocket{{local, remote, 77}}; !slices.Equal(got, want) {
+	if got, want := mibRowOf(false, true).parse(list), []Socket{{local, remote, 77}}; !slices.Equal(got, want) {
 		t.Errorf("Windows: %v, want %v", got, want)
 	}
 }

@@ -1,6 +1,6 @@
 //go:build windows
 
-package proxy
+package socktable
 
 import (
 	"net/netip"
@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// listSockets lists the machine's TCP or UDP sockets.
-func listSockets(udp bool) ([]tableSocket, error) {
+// List lists the machine's TCP or UDP sockets.
+func List(udp bool) ([]Socket, error) {
 	four, err := readSocketTable(udp, windows.AF_INET)
 	if err != nil {
 		return nil, err
@@ -56,35 +56,11 @@ func readSocketTable(udp bool, family uintptr) ([]byte, error) {
 	return nil, windows.ERROR_INSUFFICIENT_BUFFER
 }
 
-// isThisUser reports whether a process runs under this process's user.
-func isThisUser(pid uint32) bool {
-	process, err := windows.OpenProcess(windows.PROCESS_QUERY_LIMITED_INFORMATION, false, pid)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = windows.CloseHandle(process) }()
-	var token windows.Token
-	if windows.OpenProcessToken(process, windows.TOKEN_QUERY, &token) != nil {
-		return false
-	}
-	defer func() { _ = token.Close() }()
-	theirs, err := token.GetTokenUser()
-	if err != nil {
-		return false
-	}
-	ours, err := windows.GetCurrentProcessToken().GetTokenUser()
-	return err == nil && ours.User.Sid.Equals(theirs.User.Sid)
-}
-
-// admitsUnlisted is false, and userCheckLimit empty: Windows lists the sockets of all users.
-func admitsUnlisted() bool   { return false }
-func userCheckLimit() string { return "" }
-
-// HasWildcardSocket reports whether a socket has the port of at on all addresses of its family.
-func HasWildcardSocket(udp bool, at netip.AddrPort) bool {
-	table, _ := listSockets(udp) // without a list only the bind can tell
-	return slices.ContainsFunc(table, func(s tableSocket) bool {
-		addr := s.local.Addr()
-		return s.local.Port() == at.Port() && addr.IsUnspecified() && addr.Is4() == at.Addr().Is4()
+// HasWildcard reports whether a socket has the port of at on all addresses of its family.
+func HasWildcard(udp bool, at netip.AddrPort) bool {
+	table, _ := List(udp) // without a list only the bind can tell
+	return slices.ContainsFunc(table, func(s Socket) bool {
+		addr := s.Local.Addr()
+		return s.Local.Port() == at.Port() && addr.IsUnspecified() && addr.Is4() == at.Addr().Is4()
 	})
 }
