@@ -39,6 +39,7 @@ type Config struct {
 	Reconnect  ReconnectBackend // optional
 	Capture    CaptureBackend   // optional
 	Backup     BackupBackend    // optional
+	Leader     LeaderBackend    // optional
 	Metrics    http.Handler     // optional; serves /metrics
 	Events     *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
@@ -82,6 +83,7 @@ func New(cfg Config) (*Server, error) {
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture)),
 		routes(backupRoutes(streams, cfg.Backup)),
+		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)
 	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))

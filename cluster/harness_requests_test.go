@@ -110,6 +110,8 @@ func (req *request) do(ctx context.Context, c *Cluster) (any, error) {
 		}
 		sw.Spec.EncryptionConfig.AutoLockManagers = req.Data != "off"
 		return nil, c.Update(sw.Version.Index, sw.Spec, swarmbackend.UpdateFlags{})
+	case "handover":
+		return c.HandOver(ctx)
 	case "backup":
 		return c.Backup()
 	case "unlockkey":

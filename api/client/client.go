@@ -94,6 +94,11 @@ func (c *Client) Down(ctx context.Context) (types.DownResponse, error) {
 	return call[types.DownResponse](ctx, c, http.MethodPost, "/ovnd/down", nil)
 }
 
+// HandOver makes another manager the leader, if the node is the leader.
+func (c *Client) HandOver(ctx context.Context) (types.HandOverResponse, error) {
+	return call[types.HandOverResponse](ctx, c, http.MethodPost, "/ovnd/handover", nil)
+}
+
 // call makes one request and decodes its answer. Errors that the node answers
 // with have their class of containerd/errdefs and the node's own words.
 func call[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {

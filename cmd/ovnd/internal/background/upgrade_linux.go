@@ -37,8 +37,8 @@ var ErrNotRunning = errors.New("no node is running")
 
 // Upgrade replaces the running node by this program. The tasks keep running, and the other nodes do not
 // notice if it is back within ten seconds. before is the old node's status. The error is [ErrNotRunning]
-// if there is no node.
-func Upgrade(ctx context.Context, paths statedir.Paths) (before types.Status, err error) {
+// if there is no node. prepare is called just before the node ends.
+func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Status)) (before types.Status, err error) {
 	n, err := findNode(paths)
 	if errors.Is(err, os.ErrNotExist) {
 		return before, ErrNotRunning
@@ -54,6 +54,7 @@ func Upgrade(ctx context.Context, paths statedir.Paths) (before types.Status, er
 	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
 		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, and have what started the node kill it (SIGKILL) and start it again within 10 seconds", n.pid, programOf(n.pid))
 	}
+	prepare(before)
 	if err := endProcess(n.pidfd, unix.SIGKILL); err != nil {
 		return before, err
 	}

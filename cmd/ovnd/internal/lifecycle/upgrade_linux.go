@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
 // NewUpgradeCommand returns `upgrade`.
@@ -21,8 +25,9 @@ of "ovnd run" go on. Their connections to each other and to services pause for
 about a second. Connections to the outside, and those through proxies and published
 ports, end. If this version does not start, the previous one does again.
 
-Upgrade one node after the other, managers last. On a guest, commands and connections
-end, and containers with a restart policy start again.`,
+Upgrade one node after the other, managers last. A leader first hands the leadership
+over to another manager. On a guest, commands and connections end, and containers
+with a restart policy start again.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -39,7 +44,11 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !hasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot come back as itself: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
-	before, err := background.Upgrade(ctx, paths)
+	before, err := background.Upgrade(ctx, paths, func(s types.Status) {
+		if s.Role == "manager" && len(s.Managers) > 1 {
+			handOver(ctx, c, paths)
+		}
+	})
 	if errors.Is(err, background.ErrNotRunning) {
 		return fmt.Errorf("%w in %s: \"%s up\" starts this version", err, paths.StateDir, c.Program())
 	}
@@ -47,8 +56,11 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 		return err
 	}
 	after, err := background.Status(ctx, paths)
+	if errors.Is(err, context.DeadlineExceeded) { // it waits for an election
+		after, err = background.Status(ctx, paths)
+	}
 	if err != nil {
-		return err
+		return fmt.Errorf("this version has started, but does not answer yet: see \"%s status\": %w", c.Program(), err)
 	}
 	if after.Guest != nil {
 		fmt.Fprintf(c.Out, "The guest runs version %s now, after %s. Its commands and connections have ended.\n", after.Version, before.Version)
@@ -62,4 +74,22 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 		fmt.Fprintf(c.Err, "WARNING: systemd has started another program than this one, %s. Install this version there, or run \"%s enable\", then upgrade again.\n", other, c.Program())
 	}
 	return nil
+}
+
+// handOver makes another manager the leader, so that the swarm need not wait for an election.
+func handOver(ctx context.Context, c *cli.CLI, paths statedir.Paths) {
+	var res types.HandOverResponse
+	api, err := client.New(paths.APIHost())
+	if err == nil {
+		defer api.Close()
+		res, err = api.HandOver(ctx)
+	}
+	switch {
+	case cerrdefs.IsNotFound(err):
+		fmt.Fprintln(c.Out, "The running version cannot hand the leadership over: if it leads, the managers need about 10 s to elect another.")
+	case err != nil:
+		fmt.Fprintf(c.Err, "WARNING: %v. The managers need about 10 s to elect a leader.\n", err)
+	case res.Leader != "":
+		fmt.Fprintf(c.Out, "Handed the leadership over to %s.\n", res.Leader)
+	}
 }
