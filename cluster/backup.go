@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/ca"
@@ -17,6 +18,8 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/raft/storage"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // A Backup is the swarm's whole store at one instant. It contains all secrets and the key of the
@@ -27,6 +30,8 @@ type Backup struct {
 	// swarm's unlock key.
 	Store  []byte
 	Locked bool
+	// Elsewhere has the volumes of services on other nodes, as "VOLUME on NODE". Restore ignores it.
+	Elsewhere []string
 }
 
 // Backup returns the store of this manager. It needs no quorum.
@@ -52,6 +57,7 @@ func (c *Cluster) Backup() (*Backup, error) {
 	if _, err := signingCA(snapshot.Clusters[0]); err != nil {
 		return nil, err
 	}
+	b.Elsewhere = volumesElsewhere(snapshot, b.NodeID)
 	if b.Store, err = snapshot.Marshal(); err != nil {
 		return nil, err
 	}
@@ -64,6 +70,34 @@ func (c *Cluster) Backup() (*Backup, error) {
 		}
 	}
 	return b, err
+}
+
+// volumesElsewhere returns the volumes that other nodes have by their labels, or that their tasks use.
+func volumesElsewhere(s *swarmapi.StoreSnapshot, self string) (list []string) {
+	names := make(map[string]string) // of the other nodes, by ID
+	for _, n := range s.Nodes {
+		if n.ID == self {
+			continue
+		}
+		names[n.ID] = cmp.Or(spec.Hostname(n), n.ID)
+		for _, volume := range volumesOf(n) {
+			list = append(list, volume+" on "+names[n.ID])
+		}
+	}
+	for _, t := range s.Tasks {
+		if names[t.NodeID] == "" || !isWanted(t) || !hasRun(t) {
+			continue
+		}
+		volumes := spec.TaskVolumes(t)
+		if len(volumes) == 0 { // as of a global service
+			volumes = spec.LocalVolumes(&t.Spec)
+		}
+		for _, volume := range volumes {
+			list = append(list, volume+" on "+names[t.NodeID])
+		}
+	}
+	slices.Sort(list)
+	return slices.Compact(list)
 }
 
 func checkSnapshot(s *swarmapi.StoreSnapshot, nodeID string) error {
@@ -132,6 +166,7 @@ func (b *Backup) Restore(cfg Config, unlockKey string) error {
 		return err
 	}
 	keepOneManager(snapshot, b.NodeID)
+	renumberKeys(cl, time.Now())
 	self := &swarmapi.RaftMember{RaftID: uint64(rand.Int64()) + 1, NodeID: b.NodeID, Addr: sc.AdvertiseAddr.String()}
 	if err := d.writeRaft(dek, self, snapshot); err != nil {
 		return fmt.Errorf("write the raft log: %w", err)
@@ -159,6 +194,18 @@ func (d *stateDir) issueManagerCert(cl *swarmapi.Cluster, nodeID string) (dek []
 		return nil, err
 	}
 	return deks.GetKeys().CurrentDEK, nil
+}
+
+// renumberKeys gives the swarm's keys Lamport times that no node has seen. Agents compare only those, and the
+// lost manager has used the backup's next times for other keys. The swarm's clock starts below 65,536 and
+// ticks at a rotation, so it never catches up with the seconds of the real one.
+func renumberKeys(cl *swarmapi.Cluster, now time.Time) {
+	const ahead = 1 << 16 // for a machine whose clock is wrong
+	shift := uint64(max(now.Unix()-int64(cl.EncryptionKeyLamportClock), ahead))
+	cl.EncryptionKeyLamportClock += shift
+	for _, key := range cl.NetworkBootstrapKeys {
+		key.LamportTime += shift
+	}
 }
 
 // keepOneManager makes all other nodes workers.

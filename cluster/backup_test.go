@@ -6,8 +6,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	swarmapi "github.com/moby/swarmkit/v2/api"
 )
 
 // The backup of a follower in a locked swarm becomes the only manager, at another address.
@@ -53,9 +55,38 @@ func TestRestoreLockedFollower(t *testing.T) {
 			t.Errorf("node %s is a %s: %+v", n.ID, n.Spec.Role, n.ManagerStatus)
 		}
 	}
-	startChild(t, m.join("127.0.0.5", swarm.NodeRoleManager)).ready()
+	other := startChild(t, m.join("127.0.0.5", swarm.NodeRoleManager)).ready()
 	eventually(t, "its key is encrypted again", func() bool {
 		_, err := (&stateDir{path: cfg.StateDir}).credentials()
 		return errors.Is(err, errKeyLocked)
 	})
+	var leads string
+	if other.must(request{Op: "handover"}, &leads); leads != "" {
+		t.Errorf("a follower hands the leadership over to %q", leads)
+	}
+	eventually(t, "the handover", func() bool { return m.call(request{Op: "handover"}, &leads) == "" })
+	if leads != "node-5" {
+		t.Errorf("the leader hands over to %q", leads)
+	}
+}
+
+// Agents compare keys by their Lamport times. Those of a restored manager differ from all that the lost one
+// has used since the backup, also if that was restored itself.
+func TestRestoredKeysAreNew(t *testing.T) {
+	const year = 2 * 365 * 2 // rotations of two subsystems
+	now := time.Now()
+	restore := func(at time.Time) (first, clock uint64) {
+		cl := &swarmapi.Cluster{EncryptionKeyLamportClock: 65000, NetworkBootstrapKeys: []*swarmapi.EncryptionKey{{LamportTime: 64995}, {LamportTime: 65000}}}
+		renumberKeys(cl, at)
+		if last := cl.NetworkBootstrapKeys[1].LamportTime; last != cl.EncryptionKeyLamportClock || last-cl.NetworkBootstrapKeys[0].LamportTime != 5 {
+			t.Errorf("the keys have lost their order: %v", cl)
+		}
+		return cl.NetworkBootstrapKeys[0].LamportTime, cl.EncryptionKeyLamportClock
+	}
+	_, earlier := restore(now.Add(-time.Hour))
+	for at, used := range map[time.Time]uint64{now: earlier + year, time.Unix(0, 0): 65000 + year} {
+		if first, _ := restore(at); first <= used {
+			t.Errorf("at %v the first key has time %d, and nodes have seen %d", at, first, used)
+		}
+	}
 }

@@ -153,3 +153,13 @@ func hasVolume(n *swarmapi.Node, volume string) bool {
 	_, ok := n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume]
 	return ok
 }
+
+// volumesOf returns the volumes that a node has by its labels.
+func volumesOf(n *swarmapi.Node) (volumes []string) {
+	for key := range n.Spec.Annotations.Labels {
+		if volume, ok := strings.CutPrefix(key, spec.LabelVolumePrefix); ok {
+			volumes = append(volumes, volume)
+		}
+	}
+	return volumes
+}

@@ -21,6 +21,9 @@ const fence = "node.id==waiting-for-its-volume"
 // automatic is the value of the labels of nodes that the plan has set, and not a user.
 const automatic = "auto"
 
+// maxNodeLabels is the number of labels from which a node gets none for services that are not pinned.
+const maxNodeLabels = 1000
+
 // A volumePlan has the decisions of one pass of the volumePlacer. It changes its copies of the
 // nodes and tasks, and lists those that it has changed.
 type volumePlan struct {
@@ -70,18 +73,19 @@ func (p *volumePlan) decide() {
 	}
 }
 
-// labelNodes records where the slots of pinned services ran last, for volumes that no node has yet.
+// labelNodes records where the slots of services ran last. Volumes of services that are not pinned are
+// recorded for a later pin.
 func (p *volumePlan) labelNodes() {
 	last := make(map[slotKey]*swarmapi.Task)
 	for _, t := range p.tasks {
-		if p.policies[t.ServiceID] == spec.VolumesPin && hasRun(t) {
+		if p.policies[t.ServiceID] != spec.VolumesAny && hasRun(t) {
 			last[slotOf(t)] = t
 		}
 	}
 	labels := make(map[*swarmapi.Node][]string)
 	for _, t := range last {
 		if n := p.node(t.NodeID); n != nil {
-			labels[n] = append(labels[n], slices.DeleteFunc(spec.TaskVolumes(t), p.isKnown)...)
+			labels[n] = append(labels[n], slices.DeleteFunc(spec.TaskVolumes(t), func(volume string) bool { return !p.needsLabel(n, t, volume) })...)
 		}
 	}
 	for n, volumes := range labels {
@@ -96,6 +100,15 @@ func (p *volumePlan) labelNodes() {
 		}
 		p.changedNodes = append(p.changedNodes, n)
 	}
+}
+
+// needsLabel reports whether the node on which a task has run gets the label of a volume. A user who has moved
+// the volume and its label does not get the label back from a task that has ended.
+func (p *volumePlan) needsLabel(n *swarmapi.Node, t *swarmapi.Task, volume string) bool {
+	if p.policies[t.ServiceID] == spec.VolumesPin {
+		return !p.isKnown(volume)
+	}
+	return !hasVolume(n, volume) && len(n.Spec.Annotations.Labels) < maxNodeLabels && (isWanted(t) || !p.isKnown(volume))
 }
 
 func (p *volumePlan) node(id string) *swarmapi.Node {
@@ -203,6 +216,10 @@ func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (ho
 	if len(homes) == 0 {
 		return nil, fmt.Sprintf("no node has all of the volumes %s: see the labels %sNAME of the nodes", volumes, spec.LabelVolumePrefix)
 	}
+	if eligible := spec.Candidates(homes, placement); len(eligible) > p.wantedTasks(t.ServiceID) && !isUsersChoice(homes[0], t) {
+		return nil, fmt.Sprintf(`nodes %s each have a volume %s: choose one with "ovnd node update --label-add %s%s NODE"`,
+			hostnames(eligible), volumes, spec.LabelVolumePrefix, known[0])
+	}
 	for _, n := range homes {
 		if obstacle(n, placement) == "" {
 			return n, ""
@@ -211,17 +228,40 @@ func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (ho
 	return nil, fmt.Sprintf("waiting for node %s, which has volume %s: %s", spec.Hostname(homes[0]), volumes, obstacle(homes[0], placement))
 }
 
-// homes returns the nodes that have all volumes. If the slot's last node is one, it is the only one.
-func (p *volumePlan) homes(t *swarmapi.Task, volumes []string) (homes []*swarmapi.Node) {
-	ranOn := marks(t, markRanOn)
-	for _, n := range p.nodes {
-		if slices.ContainsFunc(volumes, func(volume string) bool { return !hasVolume(n, volume) }) {
-			continue
+func hostnames(nodes []*swarmapi.Node) string {
+	names := make([]string, len(nodes))
+	for i, n := range nodes {
+		names[i] = spec.Hostname(n)
+	}
+	slices.Sort(names)
+	return strings.Join(names, ", ")
+}
+
+// wantedTasks counts the slots of a service that are to have a task.
+func (p *volumePlan) wantedTasks(serviceID string) int {
+	slots := make(map[uint64]bool)
+	for _, t := range p.tasks {
+		if t.ServiceID == serviceID && isWanted(t) {
+			slots[t.Slot] = true
 		}
+	}
+	return len(slots)
+}
+
+// homes returns the nodes that have all volumes; only those that a user has labelled, if there are any. If the
+// slot's last node is among them, it is the only one.
+func (p *volumePlan) homes(t *swarmapi.Task, volumes []string) (homes []*swarmapi.Node) {
+	homes = slices.DeleteFunc(slices.Clone(p.nodes), func(n *swarmapi.Node) bool {
+		return slices.ContainsFunc(volumes, func(volume string) bool { return !hasVolume(n, volume) })
+	})
+	if chosen := slices.DeleteFunc(slices.Clone(homes), func(n *swarmapi.Node) bool { return !isUsersChoice(n, t) }); len(chosen) > 0 {
+		homes = chosen
+	}
+	ranOn := marks(t, markRanOn)
+	for _, n := range homes {
 		if len(ranOn) > 0 && strings.HasPrefix(ranOn[0], n.ID+" ") {
 			return []*swarmapi.Node{n}
 		}
-		homes = append(homes, n)
 	}
 	// Several nodes have a volume of one name if its tasks were spread before they were pinned.
 	slices.SortStableFunc(homes, func(a, b *swarmapi.Node) int { return cmp.Compare(p.siblingsOn(a, t), p.siblingsOn(b, t)) })

@@ -30,6 +30,7 @@ func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context
 		Labels: n.cfg.Labels, Locked: swarm.Locked, Volumes: volumes, Omitted: omitted,
 	}
 	result := types.BackupResult{Locked: swarm.Locked, Volumes: len(volumes), Omitted: len(omitted)}
+	result.Elsewhere, result.ElsewhereNames = len(swarm.Elsewhere), joinFirst(swarm.Elsewhere)
 	return result, func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, swarm.Store)
 		if err != nil {
@@ -40,6 +41,21 @@ func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context
 		}
 		return w.Close()
 	}, nil
+}
+
+// joinFirst joins as many names as fit into the trailer of an answer.
+func joinFirst(names []string) (text string) {
+	const limit = 1500
+	for i, name := range names {
+		if len(text)+len(name) > limit {
+			return fmt.Sprintf("%s and %d more", text, len(names)-i)
+		}
+		if i > 0 {
+			text += ", "
+		}
+		text += name
+	}
+	return text
 }
 
 // selectVolumes returns the volumes of a backup, and the named ones that it omits.

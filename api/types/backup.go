@@ -17,4 +17,7 @@ type BackupResult struct {
 	Locked  bool   `json:",omitempty"` // restoring it takes the swarm's unlock key
 	Volumes int    // in the archive
 	Omitted int    // named volumes of this node that are not
+	// Elsewhere counts the volumes of services on other nodes, which are not. ElsewhereNames names the first.
+	Elsewhere      int    `json:",omitempty"`
+	ElsewhereNames string `json:",omitempty"`
 }

@@ -70,6 +70,10 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	}
 	fmt.Fprintf(c.Err, "Backed up the swarm and %d of this node's %d volumes. Keep the archive secret: it has the swarm's secrets and keys.\n",
 		result.Volumes, result.Volumes+result.Omitted)
+	if result.Elsewhere > 0 {
+		c.Warn([]string{fmt.Sprintf("the backup lacks the volumes of other nodes: %s. Stop the service, and run there: %s container run --rm -v NAME:/from alpine tar -C /from -c . >NAME.tar",
+			result.ElsewhereNames, c.Program())})
+	}
 	if result.Locked {
 		fmt.Fprintf(c.Err, "Restoring it takes the present unlock key: \"%s swarm unlock-key\".\n", c.Program())
 	}
