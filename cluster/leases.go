@@ -175,7 +175,7 @@ func removeGuestLeases(ctx context.Context, ctl swarmapi.ControlClient, n *swarm
 		case !isLease(s):
 			return inUse(n, "service "+s.Spec.Annotations.Name)
 		case strings.HasPrefix(s.Spec.Annotations.Name, ownLeasePrefix):
-			return inUse(n, `a command of "ovnd run --replace"`)
+			return inUse(n, `a manager's proxy, or a command of "ovnd run --replace"`)
 		default:
 			leases = append(leases, s)
 		}

@@ -111,11 +111,19 @@ func (l *leasedBalancer) end() {
 // LeaseBalancer starts a load balancer on a network that the caller has acquired for a sandbox, if
 // the swarm gives the node none for that sandbox. replace is as in [AttachRequest].
 func (m *Membership) LeaseBalancer(ctx context.Context, networkID, replace string) error {
-	addrs := m.overlay.addrs
-	if IsLocalNetwork(networkID) || !addrs.leases(replace) || m.hasLease(networkID) {
+	if IsLocalNetwork(networkID) || !m.overlay.addrs.leases(replace) {
 		return nil
 	}
-	att, err := addrs.lease(ctx, networkID)
+	return m.EnsureLeasedBalancer(ctx, networkID)
+}
+
+// EnsureLeasedBalancer leases an address for the node's load balancer on a network that the caller has
+// acquired, unless it has one.
+func (m *Membership) EnsureLeasedBalancer(ctx context.Context, networkID string) error {
+	if m.hasLease(networkID) {
+		return nil
+	}
+	att, err := m.overlay.addrs.lease(ctx, networkID)
 	if err != nil {
 		return fmt.Errorf("address for this machine's load balancer: %w", err)
 	}

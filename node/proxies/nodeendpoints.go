@@ -35,6 +35,7 @@ type nodeEndpoint struct {
 	*overlay.StackHost
 	membership *overlay.Membership // the membership that it belongs to
 	att        cluster.Attachment
+	leased     bool // the network is not attachable
 	name       string
 	id         string        // of the endpoint
 	gone       chan struct{} // closed when the endpoint is closed or the swarm takes it away
@@ -70,7 +71,7 @@ func newNodeEndpoints(log *slog.Logger, o *overlay.Overlay, hostname string) *no
 type endpointConfig struct {
 	network string // name, ID or prefix
 	name    string
-	target  overlay.PortTarget
+	target  overlay.PortTarget // nil: the endpoint only connects to others
 }
 
 // open attaches the node to a network with a new endpoint.
@@ -80,13 +81,19 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 		return nil, err
 	}
 	containerID := randomid.New()
-	att, err := e.overlay.Swarm.AttachNetwork(ctx, containerID+policy.ProxySuffix, cfg.network, nil)
+	att, leased, err := e.attach(ctx, containerID, cfg)
 	if err != nil {
 		return nil, err
 	}
-	ep := &nodeEndpoint{membership: m, att: att, name: cfg.name, id: randomid.New(), gone: make(chan struct{})}
+	ep := &nodeEndpoint{membership: m, att: att, leased: leased, name: cfg.name, id: randomid.New(), gone: make(chan struct{})}
 	if err := e.start(ep, containerID, cfg.target); err != nil {
 		return nil, errors.Join(err, e.overlay.ReleaseAddress(att.TaskID))
+	}
+	if leased { // the swarm gives a node no load balancer for a lease
+		if err := m.EnsureLeasedBalancer(ctx, att.Network.ID); err != nil {
+			e.stop(ep)
+			return nil, err
+		}
 	}
 	e.mu.Lock()
 	current := e.joined == m
@@ -99,6 +106,24 @@ func (e *nodeEndpoints) open(ctx context.Context, cfg endpointConfig) (*nodeEndp
 		return nil, overlay.ErrLeftSwarm
 	}
 	return ep, nil
+}
+
+// attach returns an address for an endpoint. On a network that is not attachable a manager leases one, if the
+// endpoint only connects to others.
+func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endpointConfig) (att cluster.Attachment, leased bool, err error) {
+	o := e.overlay
+	att, err = o.Swarm.AttachNetwork(ctx, containerID+policy.ProxySuffix, cfg.network, nil)
+	if err == nil || cfg.target != nil || o.Leaser == nil || !o.Swarm.IsManager() {
+		return att, false, err
+	}
+	list, _ := o.Swarm.GetNetworks(ctx) // without it the first error stands
+	for i := range list {
+		if n := &list[i]; !n.Attachable && !n.Ingress && refersTo(cfg.network, n.ID, n.Name) {
+			att, err = o.Leaser.LeaseOwn(ctx, n.ID)
+			return att, true, err
+		}
+	}
+	return att, false, err
 }
 
 // start creates the endpoint's network stack and announces the endpoint.
@@ -213,6 +238,18 @@ func (e *nodeEndpoints) leave() {
 	}
 }
 
+// closeLeased closes the endpoints that only a manager may have.
+func (e *nodeEndpoints) closeLeased() {
+	e.mu.Lock()
+	all := slices.Collect(maps.Keys(e.all))
+	e.mu.Unlock()
+	for _, ep := range all {
+		if ep.leased {
+			e.close(ep)
+		}
+	}
+}
+
 // owner returns the endpoint that has this attachment, or nil.
 func (e *nodeEndpoints) owner(taskID string) *nodeEndpoint {
 	e.mu.Lock()
@@ -299,7 +336,7 @@ func (e *nodeEndpoints) onlyNetwork(ctx context.Context) (string, error) {
 		if !swarm.IsManager() {
 			return "", cerrdefs.ErrInvalidArgument.WithMessage("which network? A worker knows only the networks that it has joined: name one with --network")
 		}
-		return "", cerrdefs.ErrInvalidArgument.WithMessage("there is no attachable network: create one with \"ovnd network create --attachable NAME\"")
+		return "", cerrdefs.ErrInvalidArgument.WithMessage("there is no attachable network: name another with --network, or create one with \"ovnd network create --attachable NAME\"")
 	case 1:
 		return names[0], nil
 	}

@@ -78,6 +78,9 @@ func (p *Proxies) Leave() {
 	p.closeTasks()
 }
 
+// CloseLeased closes the node's endpoints on networks that are not attachable, after its demotion.
+func (p *Proxies) CloseLeased() { p.endpoints.closeLeased() }
+
 // Owns reports whether an endpoint of the node has this attachment.
 func (p *Proxies) Owns(taskID string) bool { return p.endpoints.owner(taskID) != nil }
 
