@@ -1,10 +1,12 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"net/http"
 
+	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
@@ -21,33 +23,56 @@ type CaptureBackend interface {
 	Capture(req types.CaptureRequest) (write func(ctx context.Context, w io.Writer) error, err error)
 }
 
-func captureRoutes(stop context.Context, backend CaptureBackend) []router.Route {
+const capturePath = "/ovnd/capture"
+
+func captureRoutes(streams context.Context, backend CaptureBackend, rm *forwarder) []router.Route {
 	if backend == nil {
 		return nil
 	}
-	return []router.Route{router.NewPostRoute("/ovnd/capture", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
-		var req types.CaptureRequest
-		if err := httputils.ReadJSON(r, &req); err != nil {
-			return err
-		}
-		if req.Snaplen < 0 || req.Snaplen > maxSnaplen {
-			return invalid("invalid Snaplen (%d): it must be from 0 to %d", req.Snaplen, maxSnaplen)
-		}
-		if req.Snaplen == 0 {
-			req.Snaplen = maxSnaplen
-		}
-		write, err := backend.Capture(req)
+	return []router.Route{router.NewPostRoute(capturePath, func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		req, err := readCapture(r)
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(stop, cancel)()
-		w.Header().Set("Content-Type", "application/x-pcapng")
-		w.WriteHeader(http.StatusOK)
-		_ = write(ctx, flushing{w, http.NewResponseController(w)}) // the status is sent already
-		return nil
+		notHere := sendCapture(ctx, streams, w, backend, req)
+		if !cerrdefs.IsNotFound(notHere) {
+			return notHere
+		}
+		conn, task, err := rm.dialTask(ctx, req.Target)
+		if conn == nil {
+			return cmp.Or(err, notHere)
+		}
+		req.Target = task
+		out := passOn(ctx, r, capturePath)
+		setJSON(out, req)
+		return rm.forward(ctx, w, conn, out)
 	})}
+}
+
+func readCapture(r *http.Request) (req types.CaptureRequest, err error) {
+	if err := httputils.ReadJSON(r, &req); err != nil {
+		return req, err
+	}
+	if req.Snaplen < 0 || req.Snaplen > maxSnaplen {
+		return req, invalid("invalid Snaplen (%d): it must be from 0 to %d", req.Snaplen, maxSnaplen)
+	}
+	req.Snaplen = cmp.Or(req.Snaplen, maxSnaplen)
+	return req, nil
+}
+
+// sendCapture sends packets until ctx or streams ends. After an error it has sent nothing.
+func sendCapture(ctx, streams context.Context, w http.ResponseWriter, backend CaptureBackend, req types.CaptureRequest) error {
+	write, err := backend.Capture(req)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(streams, cancel)()
+	w.Header().Set("Content-Type", "application/x-pcapng")
+	w.WriteHeader(http.StatusOK)
+	_ = write(ctx, flushing{w, http.NewResponseController(w)}) // the status is sent already
+	return nil
 }
 
 // flushing sends each write at once.

@@ -14,10 +14,8 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
-	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	"github.com/moby/moby/v2/errdefs"
 	"github.com/moby/sys/signal"
 )
@@ -33,13 +31,16 @@ type containerAPI struct {
 	execs   *execs
 	stored  StoredContainers // nil: none can be created
 	images  ImageBackend     // optional
+	remote  *forwarder
+	// forManager is set where the client is a manager on another node.
+	forManager *audit
 }
 
-func containerRoutes(cfg Config, e *execs) []router.Route {
+func containerRoutes(cfg Config, e *execs, rm *forwarder) []router.Route {
 	if cfg.Containers == nil {
 		return nil
 	}
-	a := &containerAPI{backend: cfg.Containers, swarm: cfg.Swarm, events: cfg.Events, execs: e, stored: cfg.Stored, images: cfg.Images}
+	a := &containerAPI{backend: cfg.Containers, swarm: cfg.Swarm, events: cfg.Events, execs: e, stored: cfg.Stored, images: cfg.Images, remote: rm}
 	if a.stored == nil {
 		return a.routes()
 	}
@@ -49,17 +50,17 @@ func containerRoutes(cfg Config, e *execs) []router.Route {
 func (a *containerAPI) routes() []router.Route {
 	return []router.Route{
 		router.NewGetRoute("/containers/json", a.list),
-		router.NewGetRoute("/containers/{name:.*}/json", a.inspect),
-		router.NewGetRoute("/containers/{name:.*}/logs", a.logs),
-		router.NewGetRoute("/containers/{name:.*}/top", a.top),
+		router.NewGetRoute("/containers/{name:.*}/json", a.remote.forTask("json", a.inspect)),
+		router.NewGetRoute("/containers/{name:.*}/logs", a.remote.forTask("logs", a.logs)),
+		router.NewGetRoute("/containers/{name:.*}/top", a.remote.forTask("top", a.top)),
 		router.NewPostRoute("/containers/{name:.*}/stop", a.stopOne),
 		router.NewPostRoute("/containers/{name:.*}/kill", a.kill),
 		router.NewPostRoute("/containers/{name:.*}/wait", a.wait),
 		router.NewPostRoute("/containers/{name:.*}/attach", a.attach),
-		router.NewPostRoute("/containers/{name:.*}/exec", a.execCreate),
-		router.NewGetRoute("/exec/{id:.*}/json", a.execInspect),
-		router.NewPostRoute("/exec/{id:.*}/start", a.execStart),
-		router.NewPostRoute("/exec/{id:.*}/resize", a.execResize),
+		router.NewPostRoute("/containers/{name:.*}/exec", a.remote.forTask("exec", a.execCreate)),
+		router.NewGetRoute("/exec/{id:.*}/json", a.remote.forExec("json", a.execInspect)),
+		router.NewPostRoute("/exec/{id:.*}/start", a.remote.forExec("start", a.execStart)),
+		router.NewPostRoute("/exec/{id:.*}/resize", a.remote.forExec("resize", a.execResize)),
 	}
 }
 
@@ -83,22 +84,12 @@ func (a *containerAPI) find(term string) (Container, error) {
 
 // hostOf returns the node that runs the task SERVICE.SLOT. Only managers know it.
 func (a *containerAPI) hostOf(task string) string {
-	if a.swarm == nil {
-		return "" // a guest
+	t, _ := locateTask(a.swarm, task)
+	if t == nil || !taskRuns(t) {
+		return ""
 	}
-	name, slot, _ := strings.Cut(task, ".")
-	service, err := a.swarm.GetService(name, false)
-	if err != nil {
-		return "" // no such task, or not a manager
-	}
-	tasks, _ := a.swarm.GetTasks(swarmbackend.TaskListOptions{})
-	for _, t := range tasks {
-		if t.ServiceID == service.ID && t.Status.State == swarm.TaskStateRunning && strings.HasPrefix(slot+".", strconv.Itoa(t.Slot)+".") {
-			n, _ := a.swarm.GetNode(t.NodeID)
-			return n.Description.Hostname
-		}
-	}
-	return ""
+	n, _ := a.swarm.GetNode(t.NodeID)
+	return n.Description.Hostname
 }
 
 func findContainer(list []Container, term string) (Container, error) {

@@ -20,14 +20,20 @@ type CounterBackend interface {
 	Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error)
 }
 
+const countersPath = "/ovnd/counters"
+
 // counterRoutes serves the counters, and metrics, which may be nil.
-func counterRoutes(b CounterBackend, metrics http.Handler) []router.Route {
+func counterRoutes(b CounterBackend, metrics http.Handler, rm *forwarder) []router.Route {
 	if b == nil {
 		return nil
 	}
 	list := []router.Route{
-		router.NewGetRoute("/ovnd/counters", func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-			return httputils.WriteJSON(w, http.StatusOK, b.Counters())
+		router.NewGetRoute(countersPath, func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+			c := b.Counters()
+			if isTrue(r.URL.Query().Get("all")) {
+				c.Others = rm.otherCounters(ctx)
+			}
+			return httputils.WriteJSON(w, http.StatusOK, c)
 		}),
 		apicore.PingRoute(b.Ping),
 	}

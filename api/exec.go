@@ -26,7 +26,7 @@ import (
 const resizeTimeout = 10 * time.Second
 
 // execCreate records a command; execStart starts it.
-func (a *containerAPI) execCreate(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+func (a *containerAPI) execCreate(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	req, keys, err := readExecCreate(r)
 	if err != nil {
 		return err
@@ -42,6 +42,10 @@ func (a *containerAPI) execCreate(_ context.Context, w http.ResponseWriter, r *h
 		return err
 	}
 	x := newExecution(c.ID, req, keys)
+	if a.forManager != nil {
+		x.id += "." + a.forManager.nodes.NodeID() // for forwarder.forExec
+		a.forManager.record(ctx, "exec", c.Name, "command", req.Cmd, "user", req.User)
+	}
 	if err := a.execs.add(x); err != nil {
 		return err
 	}

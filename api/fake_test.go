@@ -302,7 +302,7 @@ func (f *fakeNode) GetTasks(swarmbackend.TaskListOptions) ([]swarm.Task, error) 
 }
 
 func (f *fakeNode) GetService(id string, _ bool) (swarm.Service, error) {
-	if id == "my-test" {
+	if id == "my-test" || id == "ivcb6veswzb8lbiguopvgmfyr" {
 		return swarm.Service{ID: "ivcb6veswzb8lbiguopvgmfyr"}, nil
 	}
 	return swarm.Service{}, cerrdefs.ErrNotFound.WithMessage("service " + id + " not found")

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/channel"
 )
 
 const (
@@ -126,6 +127,9 @@ func (h *hijacked) waitGone(ctx context.Context) bool {
 
 // gone reports whether the client has closed both directions.
 func (h *hijacked) gone() bool {
+	if c, ok := h.Conn.(*channel.Conn); ok {
+		return c.Gone()
+	}
 	hungUp := false
 	err := h.control(func(fd int) {
 		fds := []unix.PollFd{{Fd: int32(fd)}}

@@ -39,7 +39,7 @@ func TestRoutesPage(t *testing.T) {
 	}
 	served := make(map[string]bool)
 	for _, list := range [][]router.Route{
-		systemRoutes(cfg, nil), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil),
+		systemRoutes(cfg, nil), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil, nil),
 		imageRoutes(cfg), volumeRoutes(cfg.Volumes, nil), swarmrouter.NewRouter(nil).Routes(),
 	} {
 		for _, r := range list {

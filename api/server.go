@@ -40,6 +40,7 @@ type Config struct {
 	Capture    CaptureBackend   // optional
 	Backup     BackupBackend    // optional
 	Leader     LeaderBackend    // optional
+	Nodes      NodeDialer       // optional; nil on a guest
 	Metrics    http.Handler     // optional; serves /metrics
 	Events     *EventLog
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
@@ -50,11 +51,12 @@ type Config struct {
 
 // Server serves the API. Create one with [New].
 type Server struct {
-	log        *slog.Logger
-	handler    http.Handler
-	execs      *execs
-	endStreams context.CancelFunc
-	grace      time.Duration // for pending requests
+	log         *slog.Logger
+	handler     http.Handler
+	forManagers http.Handler
+	execs       *execs
+	endStreams  context.CancelFunc
+	grace       time.Duration // for pending requests
 }
 
 // New returns a server for the backends in cfg.
@@ -67,26 +69,28 @@ func New(cfg Config) (*Server, error) {
 	}
 	streams, endStreams := context.WithCancel(context.Background())
 	s := &Server{log: cfg.Log, execs: newExecs(streams), endStreams: endStreams, grace: apicore.Grace}
+	rm := newForwarder(streams, cfg)
 	mux := apicore.NewMux(cfg.Log, cfg.System.System().Version,
 		routes(systemRoutes(cfg, streams.Done())),
 		routes(usageRoutes(cfg)),
 		routes(networkRoutes(cfg)),
 		swarmRoutes(cfg),
-		routes(containerRoutes(cfg, s.execs)),
+		routes(containerRoutes(cfg, s.execs, rm)),
 		routes(ovndRoutes(cfg)),
 		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
-		routes(counterRoutes(cfg.Counters, cfg.Metrics)),
+		routes(counterRoutes(cfg.Counters, cfg.Metrics, rm)),
 		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),
 		routes(apicore.ServiceRoutes(streams, cfg.Services)),
 		routes(guestRoutes(cfg.Guests)),
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
-		routes(captureRoutes(streams, cfg.Capture)),
+		routes(captureRoutes(streams, cfg.Capture, rm)),
 		routes(backupRoutes(streams, cfg.Backup)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)
 	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))
+	s.forManagers = http.MaxBytesHandler(apicore.NewMux(cfg.Log, cfg.System.System().Version, routes(channelRoutes(streams, cfg, s.execs))), apicore.MaxBody)
 	return s, nil
 }
 

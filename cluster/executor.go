@@ -41,6 +41,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
 	labels[model.EngineLabelHostIP] = "true"
+	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
 	labels[LabelUlimits] = ownUlimits()

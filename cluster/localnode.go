@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -72,6 +73,16 @@ func (l *localNode) IsManager() bool {
 func (l *localNode) Remotes() []string {
 	r, _ := l.current()
 	return r.remotes()
+}
+
+// KnowsManager reports whether a node is among the managers that the swarm has last named to this one.
+func (l *localNode) KnowsManager(nodeID string) bool {
+	r, _ := l.current()
+	if r == nil {
+		return false
+	}
+	node := r.snapshot().node
+	return node != nil && slices.ContainsFunc(node.Remotes(), func(p swarmapi.Peer) bool { return p.NodeID == nodeID })
 }
 
 // Addrs returns the addresses that this node uses in its swarm. They are zero outside

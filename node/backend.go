@@ -26,6 +26,7 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg.Networks, cfg.Swarm = networkBackend{n.cluster, n}, swarmBackend{n.cluster, n}
 	cfg.Ovnd, cfg.Counters, cfg.Reconnect = n, n, n
 	cfg.Proxies, cfg.Backup, cfg.Leader = n.proxies, n, n.cluster
+	cfg.Nodes = nodeDialer{n}
 	cfg.Guests, cfg.Services = serviceBackend{n}, serviceBackend{n}
 	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents)
 }
@@ -68,6 +69,9 @@ func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpen
 		defer serving.Wait()
 		serving.Go(func() { own(ctx) })
 		serving.Go(func() { scraped(ctx) })
+		if n.channel != nil { // a guest has none
+			serving.Go(func() { _ = srv.RunChannel(ctx, n.channel) }) // its listener fails only when it is closed
+		}
 		return srv.Run(ctx, ln)
 	}), nil
 }

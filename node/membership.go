@@ -196,7 +196,13 @@ func (n *Node) beginMembership(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	n.sharing = subsystem.Start(ctx, "images for other nodes", n.images.Share(m))
+	serveImages := n.images.Share(m)
+	n.sharing = subsystem.Start(ctx, "ports for other nodes", func(ctx context.Context) error {
+		var serving sync.WaitGroup
+		defer serving.Wait()
+		serving.Go(func() { n.serveChannel(ctx, m) })
+		return serveImages(ctx)
+	})
 	n.guests = n.startGateway(ctx, m)
 	n.proxies.Join(m)
 	n.tasks.Join(m, n.containers.Adopt)
@@ -252,6 +258,9 @@ func (n *Node) stopRetired() error {
 // applyChanges applies the swarm's decisions to the membership.
 func (n *Node) applyChanges(ctx context.Context, m *overlay.Membership, change swarmChanges) error {
 	m.Apply(change.Decisions)
+	if n.cluster.HasWorkerRole() {
+		n.proxies.CloseLeased()
+	}
 	for _, taskID := range change.orphans {
 		n.adopt(ctx, taskID)
 	}

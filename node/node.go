@@ -32,6 +32,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/channel"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/netstack"
@@ -73,7 +74,8 @@ type Node struct {
 	containers *containers.Store
 	cluster    *cluster.Cluster
 	sandboxd   *sandbox.Server      // the socket for the tasks' inits
-	sharing    *subsystem.Subsystem // serves images to other nodes; only runMembership uses it
+	channel    *channel.Listener    // for the requests of managers
+	sharing    *subsystem.Subsystem // serves images and channel to other nodes; only runMembership uses it
 	guests     *subsystem.Subsystem // runs gateway; likewise
 	retired    *overlay.Membership  // of the last swarm, while containers use its switch; only runMembership uses it
 
@@ -169,6 +171,7 @@ func (n *Node) build() (err error) {
 	}
 	n.overlay.Swarm, n.overlay.Control, n.overlay.Policy = n.cluster, n.cluster, n.cluster
 	n.overlay.Invitations, n.proxies.Replace = n.invitationNames, n.replace
+	n.channel = n.newChannel()
 	n.overlay.Leaser = leaser{n.cluster}
 	n.sandboxd, err = n.tasks.Listen()
 	return err

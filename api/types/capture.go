@@ -4,6 +4,7 @@ package types
 // format that ends with the request.
 type CaptureRequest struct {
 	// Target is a task or a command on this node by name, or a network by name or ID.
+	// On a manager it may be a task on another node.
 	// Empty: everything on this node.
 	Target string `json:"Target,omitempty"`
 	// Underlay captures the datagrams between nodes instead, as they are before they

@@ -42,6 +42,9 @@ type Counters struct {
 	// ReceiveOverflow counts datagrams that the kernel dropped because the node's receive
 	// buffer was full.
 	ReceiveOverflow uint64 `json:"ReceiveOverflow"`
+	// Others are the swarm's other nodes, by host name. Only a manager lists them, and
+	// only for GET /ovnd/counters?all=1.
+	Others []NodeCounters `json:"Others,omitempty"`
 	// Relay and Warnings are those of [Status].
 	Relay    *RelayState `json:"Relay,omitempty"`
 	Warnings []Warning   `json:"Warnings,omitempty"`
@@ -143,4 +146,13 @@ type PeerCounters struct {
 	// RoundTrip in seconds: the last TCP handshake of gossip with it, at most a few minutes
 	// old; if NAT lies between, that of Path. 0: not measured.
 	RoundTrip float64 `json:"RoundTrip"`
+}
+
+// NodeCounters is the answer of another node to a manager.
+type NodeCounters struct {
+	NodeID   string `json:"NodeID"`
+	Hostname string `json:"Hostname"`
+	// Counters is nil if the node has not answered. Error is the reason then.
+	Counters *Counters `json:"Counters,omitempty"`
+	Error    string    `json:"Error,omitempty"`
 }

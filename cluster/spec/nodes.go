@@ -16,6 +16,8 @@ const (
 	// LabelOvnd is "true". In a swarm with Docker nodes, services with the constraint
 	// engine.labels.ovnd!=true run only on those.
 	LabelOvnd = "ovnd"
+	// LabelChannel is "true" on nodes that answer on the channel from managers.
+	LabelChannel = "ovnd.channel"
 	// LabelAddr is the address that the node advertises. Managers record the source
 	// address of a node's connection, which is 127.0.0.1 for all nodes of one machine.
 	LabelAddr = "ovnd.addr"

@@ -90,6 +90,8 @@ type Config struct {
 	Seal string
 	// NoRelay keeps this node from forwarding packets between nodes behind NAT.
 	NoRelay bool
+	// NoRemoteAccess refuses exec, logs, top and capture from managers on other nodes.
+	NoRemoteAccess bool
 	// NoPortMapping keeps a node behind NAT from asking its router for a port.
 	NoPortMapping bool
 

@@ -76,6 +76,11 @@ func (c containerTest) execs() {
 	c.expect("", "", 143, "exec", "box", "sh", "-c", "kill $$")
 	c.expect("no-such-program", "", 127, "exec", "box", "no-such-program")
 	c.expect("", "", 126, "exec", "box", "/etc")
+	c.echoes()
+}
+
+// echoes sends 1 MB through a command.
+func (c containerTest) echoes() {
 	data := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
 	cmd := c.docker("exec", "-i", c.task, "cat")
 	var out bytes.Buffer

@@ -3,7 +3,6 @@ package images
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -29,8 +28,6 @@ const (
 	imageConnections = 256
 	// imageStallTimeout ends the connection of a node that takes no data.
 	imageStallTimeout = 30 * time.Second
-	// imageRetryDelay is the time between two checks for the ingress network.
-	imageRetryDelay = 2 * time.Second
 )
 
 // imageSharing serves this node's images to the other nodes of its swarm, and fetches
@@ -56,25 +53,13 @@ func (s *imageSharing) run(ctx context.Context, images http.Handler) error {
 	defer srv.Close() //nolint:errcheck // its listener has ended
 	stop := context.AfterFunc(ctx, func() { _ = srv.Close() })
 	defer stop()
-	for {
-		if b, _ := s.membership.IngressBalancer(); b != nil {
-			ln, err := b.Listen("tcp", imagePort)
-			if err == nil {
-				err = srv.Serve(tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-					return s.membership.TLSConfig()
-				}}))
-			}
-			if errors.Is(err, http.ErrServerClosed) {
-				return nil
-			}
-			s.log.Debug("cannot serve images to other nodes now", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(imageRetryDelay): // the network may come back
-		}
-	}
+	config := &tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return s.membership.TLSConfig()
+	}}
+	s.membership.ServeOnIngress(ctx, imagePort, func(ln net.Listener) error {
+		return srv.Serve(tls.NewListener(limitConnections(ln, imageConnections, imageStallTimeout), config))
+	})
+	return nil
 }
 
 // limitConnections returns a listener with at most n connections at a time. It closes those

@@ -80,8 +80,9 @@ func index[T any](list []T, key func(*T) string) map[string]T {
 	return m
 }
 
-// rows returns the rows of all sections. before is the previous reading, or nil.
-func rows(before, after *types.Counters) []row {
+// ownRows returns the rows of one node: first its own, then those of its peers, then the other sections.
+// before is the previous reading, or nil.
+func ownRows(before, after *types.Counters) []row {
 	r := newRater(before, after)
 	if before == nil {
 		before = &types.Counters{}

@@ -19,6 +19,7 @@ type topFlags struct {
 	cfg    top.Config
 	once   bool
 	asJSON bool
+	local  bool
 }
 
 // adoptTop makes Docker's `top` show the node's traffic if no container is named.
@@ -28,7 +29,8 @@ func (d *dockerCLI) adoptTop(cmd *cobra.Command) {
 	cmd.Short = "Show live traffic, or the processes of a task"
 	cmd.Long = `Show what passes the node, live: nodes, networks, services, tasks, and drops by
 reason. OPEN are open connections, RTT is the round trip. Without a terminal it
-prints lines. With a CONTAINER, show the processes in it.`
+prints lines. A manager shows the whole swarm, and marks the nodes that do not answer.
+With a CONTAINER, show the processes in it.`
 	cmd.Example = `  ovnd top
   ovnd top --network my_net --sort drops
   ovnd top --no-stream | grep web
@@ -39,6 +41,7 @@ prints lines. With a CONTAINER, show the processes in it.`
 	flags.StringVar(&f.cfg.Filter.Service, "service", "", "Show only this service and its tasks")
 	flags.StringVar(&f.cfg.Sort, "sort", "traffic", `Column to sort by ("traffic", "name", "in", "out", "packets", "open", "rtt", "drops")`)
 	flags.BoolVar(&f.once, "no-stream", false, "Print one reading, as lines, and end")
+	flags.BoolVar(&f.local, "local", false, "On a manager, show only what passes this node")
 	flags.BoolVar(&f.asJSON, "json", false, "Print the counters in JSON format, one object a line")
 	cli.CompleteValues(cmd, "sort", top.Orders()...)
 	processes, connect := cmd.RunE, cmd.PreRunE
@@ -72,7 +75,10 @@ func (f *topFlags) run(cmd *cobra.Command, c *cli.CLI) error {
 	ctx, stop := signal.NotifyContext(cmd.Context(), cli.StopSignals...)
 	defer stop()
 	cfg := f.cfg
-	cfg.Read, cfg.Out = api.Counters, c.Out
+	cfg.Read, cfg.Out = api.SwarmCounters, c.Out
+	if f.local {
+		cfg.Read = api.Counters
+	}
 	in, out := cli.TerminalFile(c.In), cli.TerminalFile(c.Out)
 	switch {
 	case f.asJSON:

@@ -280,7 +280,7 @@ func plainValue(f *pflag.Flag) string {
 // itself stores its name, labels and addresses; the name of a guest without a node is stored here.
 var rememberedOptions = []string{
 	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
-	"proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
+	"no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
 }
 
 // recall returns the remembered options of the node's last start.

@@ -36,6 +36,7 @@ type upFlags struct {
 	labels                      opts.ListOpts
 	metrics                     string
 	noPortMapping               bool
+	noRemoteAccess              bool
 	seal                        string
 	hostLoopback, noRelay       bool
 	tun                         string
@@ -65,8 +66,8 @@ the invitation. Later "ovnd up" alone returns, and a new invitation replaces the
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --metrics, --host-loopback, --seal, --no-relay,
---no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
---insecure-registry; an empty value forgets.`,
+--no-remote-access, --no-port-mapping, --publish-addr, --image-dir,
+--registry-mirror and --insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
@@ -158,6 +159,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.StringVar(&f.seal, "seal", "", `Encrypt the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
+	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top and capture from managers on other nodes")
 	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
@@ -174,22 +176,23 @@ func (f *upFlags) add(cmd *cobra.Command) {
 
 func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	cfg = node.Config{
-		JoinToken:     u.token,
-		JoinAddr:      u.manager,
-		Ephemeral:     f.ephemeral,
-		Hostname:      f.hostname,
-		DataPathPort:  f.dataPathPort,
-		Availability:  swarm.NodeAvailability(f.availability),
-		SubnetSize:    f.poolMask,
-		HostLoopback:  f.hostLoopback,
-		Seal:          f.seal,
-		NoRelay:       f.noRelay,
-		NoPortMapping: f.noPortMapping,
-		TUN:           f.tun,
-		Images:        f.images,
-		ProxyNetworks: f.proxyNetworks,
-		Resources:     f.resources,
-		Log:           u.log,
+		JoinToken:      u.token,
+		JoinAddr:       u.manager,
+		Ephemeral:      f.ephemeral,
+		Hostname:       f.hostname,
+		DataPathPort:   f.dataPathPort,
+		Availability:   swarm.NodeAvailability(f.availability),
+		SubnetSize:     f.poolMask,
+		HostLoopback:   f.hostLoopback,
+		Seal:           f.seal,
+		NoRelay:        f.noRelay,
+		NoRemoteAccess: f.noRemoteAccess,
+		NoPortMapping:  f.noPortMapping,
+		TUN:            f.tun,
+		Images:         f.images,
+		ProxyNetworks:  f.proxyNetworks,
+		Resources:      f.resources,
+		Log:            u.log,
 	}
 	if _, err = directory.ParseSealMode(f.seal); err != nil {
 		return cfg, fmt.Errorf("--seal %w", err)

@@ -26,7 +26,8 @@ func NewCaptureCommand(c *cli.CLI) *cobra.Command {
 		Short: "Capture packets of a task, a network or between nodes",
 		Long: `Write the packets of TARGET as pcapng, which Wireshark and tcpdump read. TARGET is
 a task, a command of "ovnd run", or a network; without it, everything on this node is
-captured. Comments name the tasks, and the reason if a packet was dropped.
+captured. On a manager the task may run on any node. Comments name the tasks, and the
+reason if a packet was dropped.
 
 FILTER is in tcpdump's syntax: ip, ip6, tcp, udp, sctp, icmp, icmp6, proto, host,
 net, port, portrange with src or dst, less, greater, tcp[tcpflags] & tcp-syn != 0,

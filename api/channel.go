@@ -1,0 +1,97 @@
+package api
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/channel"
+)
+
+// channelRoutes are all that a manager may call on another node. docs/security.md lists them.
+func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route {
+	if cfg.Containers == nil || cfg.Nodes == nil {
+		return nil
+	}
+	tasks := tasksOnly{cfg.Containers}
+	a := &containerAPI{backend: tasks, events: cfg.Events, execs: e, images: cfg.Images, forManager: &audit{cfg.Log, cfg.Nodes}}
+	logged := a.forManager.logged
+	list := []router.Route{
+		router.NewGetRoute("/containers/{name:.*}/json", logged("inspect", a.inspect)),
+		router.NewGetRoute("/containers/{name:.*}/logs", logged("logs", a.logs)),
+		router.NewGetRoute("/containers/{name:.*}/top", logged("top", a.top)),
+		router.NewPostRoute("/containers/{name:.*}/exec", a.execCreate), // it logs the command
+		router.NewGetRoute("/exec/{id:.*}/json", a.execInspect),
+		router.NewPostRoute("/exec/{id:.*}/start", a.execStart),
+		router.NewPostRoute("/exec/{id:.*}/resize", a.execResize),
+	}
+	if cfg.Capture != nil {
+		list = append(list, router.NewPostRoute(capturePath, a.captureTask(streams, cfg.Capture)))
+	}
+	if cfg.Counters != nil { // not logged: top asks every second
+		list = append(list, router.NewGetRoute(countersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+			return httputils.WriteJSON(w, http.StatusOK, cfg.Counters.Counters())
+		}))
+	}
+	return list
+}
+
+// RunChannel serves the managers that ln has admitted, until ctx ends. It is for the node that runs the
+// server: the listener's type is internal.
+func (s *Server) RunChannel(ctx context.Context, ln *channel.Listener) error {
+	return apicore.Server{Handler: s.forManagers, ConnContext: withManager, EndStreams: s.endStreams, Grace: s.grace, Log: s.log}.Run(ctx, ln)
+}
+
+type managerKey struct{}
+
+// withManager stores the node ID of a connection's manager in the context.
+func withManager(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, managerKey{}, c.(*channel.Conn).Peer())
+}
+
+// An audit logs what managers do on this node.
+type audit struct {
+	log   *slog.Logger
+	nodes NodeDialer
+}
+
+func (a *audit) record(ctx context.Context, action, task string, more ...any) {
+	a.log.Info("request of a manager", append([]any{"manager", ctx.Value(managerKey{}), "action", action, "task", task}, more...)...)
+}
+
+func (a *audit) logged(action string, next httputils.APIFunc) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
+		a.record(ctx, action, vars["name"])
+		return next(ctx, w, r, vars)
+	}
+}
+
+// tasksOnly hides the containers and commands of the node's user.
+type tasksOnly struct{ ContainerBackend }
+
+func (b tasksOnly) Containers() []Container {
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !isTask(c) || c.Stored != nil })
+}
+
+// captureTask serves captures whose target is one task.
+func (a *containerAPI) captureTask(streams context.Context, backend CaptureBackend) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		req, err := readCapture(r)
+		if err != nil {
+			return err
+		}
+		a.forManager.record(ctx, "capture", req.Target, "filter", req.Filter)
+		c, err := a.findRunning(req.Target)
+		if err != nil {
+			return err
+		}
+		req.Target = c.Name
+		return sendCapture(ctx, streams, w, backend, req)
+	}
+}

@@ -1,0 +1,81 @@
+package api
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+)
+
+// shortID is the length of a container's ID in lists.
+const shortID = 12
+
+// locateTask returns the task that term names, and the name of its container. term is that name, with or
+// without the task's ID, or at least 12 digits of the container's ID. Of the tasks of one slot it prefers
+// the running one, then the latest. Only managers know tasks: t is nil on other nodes.
+func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
+	term = strings.TrimPrefix(term, "/")
+	matches := taskMatcher(s, term)
+	if matches == nil {
+		return nil, ""
+	}
+	tasks, _ := s.GetTasks(swarmbackend.TaskListOptions{}) // none without a leader
+	for i := range tasks {
+		if next := &tasks[i]; (taskRuns(next) || containerOf(next) != "") && matches(next) && (t == nil || supersedes(next, t)) {
+			t = next
+		}
+	}
+	if t == nil {
+		return nil, ""
+	}
+	service, err := s.GetService(t.ServiceID, false)
+	if err != nil {
+		return nil, ""
+	}
+	return t, service.Spec.Name + "." + slotOf(t) + "." + t.ID
+}
+
+// taskMatcher returns a test for the tasks that term names, or nil if it cannot name any.
+func taskMatcher(s SwarmBackend, term string) func(*swarm.Task) bool {
+	name, rest, dotted := strings.Cut(term, ".")
+	switch {
+	case s == nil: // a guest
+		return nil
+	case dotted:
+		service, err := s.GetService(name, false)
+		if err != nil {
+			return nil
+		}
+		return func(t *swarm.Task) bool {
+			return t.ServiceID == service.ID && (rest == slotOf(t) || rest == slotOf(t)+"."+t.ID)
+		}
+	case len(term) >= shortID && strings.Trim(term, "0123456789abcdef") == "":
+		return func(t *swarm.Task) bool { return strings.HasPrefix(containerOf(t), term) }
+	}
+	return nil
+}
+
+// slotOf returns a task's slot, or its node's ID if the service is global.
+func slotOf(t *swarm.Task) string {
+	if t.Slot == 0 {
+		return t.NodeID
+	}
+	return strconv.Itoa(t.Slot)
+}
+
+func containerOf(t *swarm.Task) string {
+	if t.Status.ContainerStatus == nil {
+		return ""
+	}
+	return t.Status.ContainerStatus.ContainerID
+}
+
+func taskRuns(t *swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }
+
+func supersedes(a, b *swarm.Task) bool {
+	if taskRuns(a) != taskRuns(b) {
+		return taskRuns(a)
+	}
+	return a.CreatedAt.After(b.CreatedAt)
+}

@@ -1,0 +1,98 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/node/overlay"
+)
+
+const (
+	// channelTimeout limits a manager's wait for a connection to a node, hole punching included.
+	channelTimeout = 10 * time.Second
+	// channelRetry is the time between two attempts at a node that has just started.
+	channelRetry = 100 * time.Millisecond
+)
+
+var (
+	errRemoteAccessOff = errors.New(`it was started with --no-remote-access: run the command there`)
+	errNotOnIngress    = errors.New(`it is not on the ingress network, which carries the requests of managers: see "ovnd status" on both nodes`)
+)
+
+// newChannel returns this node's end of the channel from managers.
+func (n *Node) newChannel() *channel.Listener {
+	cfg := channel.Config{IsManager: n.cluster.KnowsManager, Log: n.log}
+	if n.cfg.NoRemoteAccess {
+		cfg.Refusal = errRemoteAccessOff
+	}
+	return channel.NewListener(cfg)
+}
+
+// serveChannel takes the connections of a swarm's managers until ctx ends.
+func (n *Node) serveChannel(ctx context.Context, m *overlay.Membership) {
+	m.ServeOnIngress(ctx, channel.Port, func(ln net.Listener) error { return n.channel.Serve(ln, m.TLSConfig) })
+}
+
+// nodeDialer implements api.NodeDialer.
+type nodeDialer struct{ node *Node }
+
+func (d nodeDialer) NodeID() string { return d.node.cluster.NodeID() }
+
+func (d nodeDialer) DialNode(ctx context.Context, to *swarm.Node) (net.Conn, error) {
+	m := d.node.current()
+	switch {
+	case m == nil:
+		return nil, overlay.ErrNoSwarm
+	case to.Description.Engine.Labels[spec.LabelChannel] != "true":
+		return nil, channel.ErrUnsupported
+	case to.Status.State == swarm.NodeStateDown:
+		return nil, errors.New("it is down")
+	}
+	config, err := m.TLSConfig()
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, channelTimeout, fmt.Errorf("it does not answer within %v", channelTimeout))
+	defer cancel()
+	conn, err := dialChannelPort(ctx, m, to.ID)
+	if err != nil {
+		return nil, err
+	}
+	c, err := channel.Open(ctx, conn, config, to.ID)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// dialChannelPort connects to a node. It waits for one that has just started, until ctx ends.
+func dialChannelPort(ctx context.Context, m *overlay.Membership, nodeID string) (net.Conn, error) {
+	for {
+		err := errNotOnIngress
+		if b, addr := m.IngressAddr(nodeID); b != nil {
+			var conn net.Conn
+			conn, err = b.DialContext(ctx, "tcp", netip.AddrPortFrom(addr, channel.Port))
+			switch {
+			case err == nil:
+				return conn, nil
+			case ctx.Err() != nil:
+				return nil, context.Cause(ctx)
+			case !errors.Is(err, syscall.ECONNREFUSED):
+				return nil, err
+			}
+		}
+		if !backoff.Sleep(ctx, channelRetry) {
+			return nil, err
+		}
+	}
+}
