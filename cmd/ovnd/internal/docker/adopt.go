@@ -63,6 +63,13 @@ func checkSubnets(cmd *cobra.Command, _ []string) error {
 
 // adoptNode makes `node ls` end with the warnings that the nodes have reported.
 func (d *dockerCLI) adoptNode(group *cobra.Command) {
+	cli.Find(group, "promote").PostRunE = d.warnOfTwoManagers
+	cli.Find(group, "update").PostRunE = func(cmd *cobra.Command, args []string) error {
+		if role, _ := cmd.Flags().GetString("role"); role != string(swarm.NodeRoleManager) {
+			return nil
+		}
+		return d.warnOfTwoManagers(cmd, args)
+	}
 	cli.Find(group, "ls").PostRunE = func(cmd *cobra.Command, _ []string) error {
 		if cmd.Flags().Changed("quiet") || cmd.Flags().Changed("format") {
 			return nil
@@ -78,6 +85,15 @@ func (d *dockerCLI) adoptNode(group *cobra.Command) {
 		}
 		return err
 	}
+}
+
+// warnOfTwoManagers prints a warning if the swarm has two managers, which fail more often than one.
+func (d *dockerCLI) warnOfTwoManagers(cmd *cobra.Command, _ []string) error {
+	nodes, _ := d.Client().NodeList(cmd.Context(), client.NodeListOptions{}) // the command has done its work
+	if managers := slices.DeleteFunc(nodes.Items, func(n swarm.Node) bool { return n.Spec.Role != swarm.NodeRoleManager }); len(managers) == 2 {
+		d.c.Warn([]string{"the swarm has two managers, and cannot be managed while either is down: promote a third node, or keep one manager and a backup"})
+	}
+	return nil
 }
 
 // inspectTypes are the object types that `inspect` finds on a node.

@@ -92,6 +92,7 @@ and the SSH client. Each line has the result and, where there is a problem, the
 remedy. The command changes nothing. The exit code is 1 if a check fails, else 0.`,
 		Example: `  ovnd doctor --peer swarm.example.com`,
 		Args:    cli.NoArgs,
+		PreRunE: needLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			paths, err := c.Paths()
 			if err != nil {
@@ -165,4 +166,9 @@ func checkSSH() doctor.Finding {
 		return doctor.Finding{Check: "ssh", Level: doctor.Warn, Found: "not installed: only -H ssh:// needs it", Remedy: "install the OpenSSH client"}
 	}
 	return passed("ssh", path)
+}
+
+// needLocal refuses a command that would act on this machine although the user has named another.
+func needLocal(c *cli.CLI) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error { return c.NeedLocal(cmd.Name()) }
 }

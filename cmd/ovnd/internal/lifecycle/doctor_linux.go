@@ -44,7 +44,8 @@ and to those of --peer. The exit code is 1 if a check fails, else 0.`,
 		Example: `  ovnd doctor
   ovnd doctor --peer 192.0.2.11
   ovnd doctor --tun require --json`,
-		Args: cli.NoArgs,
+		Args:    cli.NoArgs,
+		PreRunE: needLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return runDoctor(cmd.Context(), c, f)
 		},

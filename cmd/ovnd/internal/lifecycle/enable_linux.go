@@ -25,8 +25,9 @@ at each login, or at boot if this user may turn on lingering. It uses the option
 of its last start and of the file that "ovnd config init" writes.`,
 		Example: `  ovnd enable
   ovnd --state-dir ~/n2 enable    # a second unit, for another node`,
-		Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return enable(cmd.Context(), c) },
+		Args:    cli.NoArgs,
+		PreRunE: needLocal(c),
+		RunE:    func(cmd *cobra.Command, _ []string) error { return enable(cmd.Context(), c) },
 	}
 }
 
@@ -38,7 +39,8 @@ func NewDisableCommand(c *cli.CLI) *cobra.Command {
 		Short:   "Undo \"ovnd enable\"",
 		Long: `Stop the node that systemd started, and remove its unit. The node stays a member
 of the swarm: "ovnd up" starts it again.`,
-		Args: cli.NoArgs,
+		Args:    cli.NoArgs,
+		PreRunE: needLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			u, err := unitOf(c)
 			if err != nil {

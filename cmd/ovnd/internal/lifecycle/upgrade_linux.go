@@ -30,6 +30,7 @@ over to another manager. On a guest, commands and connections end, and container
 with a restart policy start again.`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    cli.NoArgs,
+		PreRunE: needLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return upgrade(cmd.Context(), c)
 		},
