@@ -1,12 +1,17 @@
 package netstack
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"sync"
+	"time"
 
+	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -25,7 +30,7 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 		return nil, net.ErrClosed
 	}
 	at := netip.AddrPortFrom(b.cfg.Addr.Addr(), port)
-	ln, err := gonet.ListenTCP(b.stack, stacklink.ToFull(at), stacklink.ProtocolOf(at.Addr()))
+	ln, err := b.listenTCP(at)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s on network %s: %w", at, b.cfg.Name, err)
 	}
@@ -38,6 +43,41 @@ func (b *Balancer) Listen(network string, port uint16) (net.Listener, error) {
 		}
 	})
 	return l, nil
+}
+
+// listenBacklog limits the connections that wait for Accept.
+const listenBacklog = 4096
+
+// listenTCP is [gonet.ListenTCP] with keepalives, which end the connections of a node that has vanished.
+func (b *Balancer) listenTCP(at netip.AddrPort) (*gonet.TCPListener, error) {
+	queue := new(waiter.Queue)
+	ep, err := b.stack.NewEndpoint(tcp.ProtocolNumber, stacklink.ProtocolOf(at.Addr()), queue)
+	if err != nil {
+		return nil, errors.New(err.String())
+	}
+	if err = ep.Bind(stacklink.ToFull(at)); err == nil {
+		err = ep.Listen(listenBacklog)
+	}
+	if err != nil {
+		ep.Close()
+		return nil, errors.New(err.String())
+	}
+	return gonet.NewTCPListener(b.stack, queue, keepAliveListener{ep, b.cfg.KeepAlive}), nil
+}
+
+// A keepAliveListener turns on keepalives for accepted connections. In gVisor they do not inherit them.
+type keepAliveListener struct {
+	tcpip.Endpoint
+	idle time.Duration
+}
+
+// Accept implements [tcpip.Endpoint].
+func (l keepAliveListener) Accept(peer *tcpip.FullAddress) (tcpip.Endpoint, *waiter.Queue, tcpip.Error) {
+	ep, queue, err := l.Endpoint.Accept(peer)
+	if err == nil {
+		stacklink.SetKeepAlive(ep, l.idle)
+	}
+	return ep, queue, err
 }
 
 // A stackListener closes only once, whether its user or the balancer closes it.
