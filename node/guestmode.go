@@ -22,6 +22,7 @@ type guestNode struct {
 	client   *guest.Client
 	networks *overlay.Guest  // of sandboxes and containers
 	programs *daemon.Backend // proxies, forwards and names for the machine's own programs
+	sidecars *daemon.Sidecars
 }
 
 // guestDir keeps a guest's identity.
@@ -92,6 +93,10 @@ func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error)
 		return err
 	}
 	defer g.programs.Close()
+	if g.sidecars, err = g.programs.StartSidecars(ctx, g.cfg.Services); err != nil {
+		return err
+	}
+	defer g.sidecars.Stop()
 	if g.sandboxd, err = g.tasks.Listen(); err != nil {
 		return err
 	}
@@ -109,6 +114,7 @@ func (g *guestNode) startAndServe(ctx context.Context, ready func()) (err error)
 		g.serve(ctx, s, ready)
 	}
 	g.log.Info("guest is stopping")
+	g.sidecars.Stop() // first: the last requests may need the proxy
 	stopping, cancel := context.WithTimeout(context.Background(), clusterTimeout)
 	defer cancel()
 	g.containers.StopAll(stopping)

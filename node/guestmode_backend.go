@@ -48,6 +48,7 @@ func (g *guestNode) leave() error {
 func (g *guestNode) Status(context.Context) (types.Status, error) {
 	st := g.processStatus()
 	st.Addresses.DNS = g.cfg.DNSAddr
+	st.Sidecars = g.sidecars.States()
 	g.programs.Describe(&st)
 	g.networks.AddStatus(&st)
 	return st, nil

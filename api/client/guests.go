@@ -45,6 +45,11 @@ func (c *Client) RemoveGuest(ctx context.Context, id string) error {
 	return err
 }
 
+// Instances lists the guests that serve sidecar services.
+func (c *Client) Instances(ctx context.Context) ([]types.Instance, error) {
+	return call[[]types.Instance](ctx, c, http.MethodGet, "/ovnd/instances", nil)
+}
+
 // Replacements lists the services whose place a program has taken.
 func (c *Client) Replacements(ctx context.Context) ([]types.Replacement, error) {
 	return call[[]types.Replacement](ctx, c, http.MethodGet, "/ovnd/replacements", nil)

@@ -13,6 +13,9 @@ type InviteRequest struct {
 	Networks []string `json:"Networks"`
 	// Replace names the services whose place guests may take.
 	Replace []string `json:"Replace,omitempty"`
+	// Services names the sidecar services of which guests may be instances. Earlier versions ignore the field:
+	// check that the answer has it.
+	Services []string `json:"Services,omitempty"`
 	// Allow limits guests to some ports of services, each as SERVICE:PORT. PORT may be a range, end in "/udp", or
 	// be "all". Earlier versions ignore the field: check that the answer has it.
 	Allow []string `json:"Allow,omitempty"`
@@ -39,9 +42,10 @@ const (
 type Invitation struct {
 	ID   string `json:"ID"`
 	Name string `json:"Name"`
-	// Networks and Replace are names: they also cover a network or service that is created again.
+	// Networks, Replace and Services are names: they also cover a network or service that is created again.
 	Networks  []string  `json:"Networks"`
 	Replace   []string  `json:"Replace,omitempty"`
+	Services  []string  `json:"Services,omitempty"`
 	Allow     []string  `json:"Allow,omitempty"`
 	State     string    `json:"State"`
 	CreatedAt time.Time `json:"CreatedAt"`
@@ -183,5 +187,24 @@ type Replacement struct {
 	// By is the name of the guest, or the host name of the manager.
 	By      string    `json:"By"`
 	GuestID string    `json:"GuestID,omitempty"`
+	Since   time.Time `json:"Since"`
+}
+
+// States of an [Instance].
+const (
+	InstanceStarting = "starting" // its application accepts no connections
+	InstanceReady    = "ready"
+	InstanceDraining = "draining" // it stops, and gets no new connections
+)
+
+// An Instance is a guest that serves a sidecar service. GET /ovnd/instances lists them on a manager.
+type Instance struct {
+	ID        string `json:"ID"`
+	Service   string `json:"Service"`
+	ServiceID string `json:"ServiceID"`
+	// Guest is the guest's name.
+	Guest   string    `json:"Guest"`
+	GuestID string    `json:"GuestID"`
+	State   string    `json:"State"`
 	Since   time.Time `json:"Since"`
 }

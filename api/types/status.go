@@ -67,6 +67,10 @@ type SidecarState struct {
 	Listens string `json:"Listens,omitempty"`
 	// Ready is true if the application gets the service's connections.
 	Ready bool `json:"Ready"`
+	// Error says why a guest is no instance of the service now.
+	Error string `json:"Error,omitempty"`
+	// Warning names the service's options that have no effect on a guest.
+	Warning string `json:"Warning,omitempty"`
 }
 
 // Addresses are the addresses on which a node listens, and the one that it

@@ -24,6 +24,12 @@ const (
 	sidecarImage = "ovnd/sidecar"
 )
 
+// IsSidecar reports whether image is that of a service that was created with --sidecar.
+func IsSidecar(image string) bool {
+	_, command := imageNames(image)
+	return command == sidecarImage
+}
+
 // EnforcesRules reports whether a node has [LabelRules].
 func EnforcesRules(n *swarmapi.Node) bool {
 	value, _ := engineLabel(n, LabelRules)
@@ -53,7 +59,7 @@ func OwnerOfTask(t *swarmapi.Task) *policy.Owner {
 	if c := t.Spec.GetContainer(); c != nil {
 		o.Kind, o.ServiceID = policy.KindTask, t.ServiceID
 		o.Service = &policy.Service{Name: t.ServiceAnnotations.Name, Stack: t.ServiceAnnotations.Labels[policy.LabelStack]}
-		if _, command := imageNames(c.Image); command == sidecarImage {
+		if IsSidecar(c.Image) {
 			o.LendsTo = t.NodeID
 		}
 	}

@@ -50,12 +50,14 @@ func targetOf(m *wire.Message, err error) (*wire.Target, error) {
 type Replacement struct {
 	endpoint *Endpoint
 	service  string
+	instance bool // it serves beside the tasks
 	warning  string
 	done     chan struct{}
 	err      error // guarded by the client's mutex
 
 	requesting sync.Mutex // held during a request, so that the manager gets the latest ports last
 	ports      wire.Ports
+	state      wire.State // of an instance
 }
 
 const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
@@ -63,15 +65,20 @@ const oldManagerWarning = "the manager has an older version of ovnd, so the port
 // Replace takes a service's place at some ports. The tasks keep the other ports, and get the TCP
 // connections that the endpoint refuses.
 func (e *Endpoint) Replace(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
+	return e.start(ctx, &Replacement{endpoint: e, service: service, ports: ports, done: make(chan struct{})})
+}
+
+// start asks the manager for r, and makes later connections resume it.
+func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, error) {
 	c := e.c
-	t, err := targetOf(c.request(ctx, &wire.Message{Replace: &wire.Replace{Service: service, Endpoint: e.key, Ports: ports}}))
+	t, err := targetOf(c.request(ctx, r.message()))
 	if err != nil {
 		return nil, err
 	}
-	if !t.Partial {
+	if !t.Partial && !r.instance {
 		t.Warning = strings.TrimPrefix(t.Warning+"; "+oldManagerWarning, "; ")
 	}
-	r := &Replacement{endpoint: e, service: t.Service, warning: wire.Printable(t.Warning), ports: ports, done: make(chan struct{})}
+	r.service, r.warning = t.Service, wire.Printable(t.Warning)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -85,6 +92,15 @@ func (e *Endpoint) Replace(ctx context.Context, service string, ports wire.Ports
 		syncs.Signal(s.suspect) // the keep-alives get more frequent
 	}
 	return r, nil
+}
+
+// message returns the request that starts or updates r.
+func (r *Replacement) message() *wire.Message {
+	req := wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: r.ports}
+	if r.instance {
+		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state}}
+	}
+	return &wire.Message{Replace: &req}
 }
 
 // SetPorts changes the ports that lead to the endpoint.
@@ -171,7 +187,7 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 func (r *Replacement) resume(ctx context.Context, s *session) error {
 	r.requesting.Lock()
 	defer r.requesting.Unlock()
-	_, err := s.request(ctx, &wire.Message{Replace: &wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: r.ports}})
+	_, err := s.request(ctx, r.message())
 	if err == nil && r.Err() != nil { // closed meanwhile
 		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
 	}

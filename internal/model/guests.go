@@ -52,6 +52,8 @@ type ServiceOutline struct {
 	Labels                    map[string]string
 	Way                       directory.Way
 	HasRules                  bool
+	Sidecar                   bool // it was created with --sidecar
+	HasHealthCmd              bool
 	Networks                  map[string]ServiceNetwork // by ID, with the ingress network if it publishes there
 	// Ports are published in ingress mode, HostPorts in host mode.
 	Ports, HostPorts []directory.Port

@@ -34,7 +34,7 @@ type Exposure struct {
 
 // OpenExpose implements [apicore.ProxyBackend].
 func (h *Hub) OpenExpose(ctx context.Context, req types.ExposeRequest) (types.ProxySession, apicore.ProxySession, error) {
-	program, err := exposedProgram(req)
+	program, err := ExposedProgram(req)
 	if err != nil {
 		return types.ProxySession{}, nil, err
 	}

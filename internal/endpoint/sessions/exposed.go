@@ -22,8 +22,8 @@ type localAddr struct {
 	localhost bool // it may listen on that port of ::1 instead
 }
 
-// exposedProgram checks a request and returns its program.
-func exposedProgram(req types.ExposeRequest) (*Program, error) {
+// ExposedProgram checks a request and returns its program.
+func ExposedProgram(req types.ExposeRequest) (*Program, error) {
 	switch {
 	case len(req.Networks) > 1:
 		return nil, invalid("a program is exposed on one network: give --network once")

@@ -108,7 +108,7 @@ func TestLocalhostIsBothAddresses(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1", "::1"} {
 		for _, protocol := range []string{"tcp", "udp"} {
 			at := serveAt(t, protocol, addr)
-			exposed, err := exposedProgram(types.ExposeRequest{Port: 80, Protocol: protocol, Target: netip.AddrPortFrom(listeners.Localhost[0], at.Port()), Localhost: true})
+			exposed, err := ExposedProgram(types.ExposeRequest{Port: 80, Protocol: protocol, Target: netip.AddrPortFrom(listeners.Localhost[0], at.Port()), Localhost: true})
 			if err != nil {
 				t.Fatal(err)
 			}

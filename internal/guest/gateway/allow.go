@@ -126,7 +126,7 @@ func serviceAt(snap *directory.Snapshot, addr netip.Addr) string {
 
 // sees reports whether the invitation's guests may learn of a service; "" stands for what belongs to none.
 func (i *invitation) sees(service string) bool {
-	return !i.limited() || containsFold(i.Replace, service) ||
+	return !i.limited() || containsFold(i.Replace, service) || containsFold(i.Services, service) ||
 		slices.ContainsFunc(i.Allow, func(g grant) bool { return strings.EqualFold(g.service, service) })
 }
 
@@ -182,7 +182,7 @@ func (i *invitation) seenPorts(service string, protocol directory.Protocol, decl
 // managersFor returns the addresses of the managers that can serve the invitation's guests.
 func (i *invitation) managersFor(o *model.Outline) (addrs []string) {
 	for _, m := range o.Managers {
-		if m.Addr != "" && !(i.limited() && m.Old) {
+		if m.Addr != "" && !(m.Old && (i.limited() || len(i.Services) > 0)) {
 			addrs = append(addrs, m.Addr)
 		}
 	}

@@ -61,6 +61,12 @@ func replacementEvent(l *lease, ended bool) events.Message {
 	if ended {
 		action = "restore"
 	}
+	if l.Instance {
+		action = "serve"
+		if ended {
+			action = "withdraw"
+		}
+	}
 	if l.Guest == "" { // a manager's own program
 		return event(events.ServiceEventType, action, l.ServiceID, map[string]string{"name": l.Service, "by": l.By})
 	}

@@ -96,6 +96,8 @@ func checkInvite(req *types.InviteRequest) (err error) {
 		return invalid("--network: an invitation can have %d networks", wire.MaxNetworks)
 	case len(req.Replace) > maxReplace:
 		return invalid("--replace: an invitation can have %d services", maxReplace)
+	case len(req.Services) > maxReplace:
+		return invalid("--service: an invitation can have %d services", maxReplace)
 	case req.Uses < 0 || req.Uses > maxGuests:
 		return invalid("--uses: want a number from 1 to %d, or 0 for any number of machines", maxGuests)
 	case req.Expires > int64(maxLifetime/time.Second):
@@ -141,7 +143,7 @@ func newInvitation(req *types.InviteRequest, o *model.Outline) (*invitation, err
 			inv.Replace = append(inv.Replace, s.Name)
 		}
 	}
-	return inv, inv.addGrants(req.Allow, o)
+	return inv, cmp.Or(inv.addServices(req.Services, o), inv.addGrants(req.Allow, o))
 }
 
 // serviceFor returns the service on the invitation's networks that the value of a flag names.
@@ -220,8 +222,8 @@ func (g *Gateway) storeInvitation(ctx context.Context, inv *invitation) error {
 
 func (g *Gateway) describeInvitation(inv *invitation) types.Invitation {
 	out := types.Invitation{
-		ID: inv.ID, Name: inv.Name, Networks: inv.Networks, Replace: inv.Replace, Allow: inv.grantTexts(), State: types.InvitationActive,
-		CreatedAt: inv.Created, ExpiresAt: inv.Expires, RemovedAt: inv.Removed,
+		ID: inv.ID, Name: inv.Name, Networks: inv.Networks, Replace: inv.Replace, Services: inv.Services, Allow: inv.grantTexts(),
+		State: types.InvitationActive, CreatedAt: inv.Created, ExpiresAt: inv.Expires, RemovedAt: inv.Removed,
 		Used: g.registry.uses(inv.ID), Uses: inv.Uses, Bandwidth: inv.Bandwidth,
 	}
 	switch {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
 	"net/netip"
@@ -17,6 +18,7 @@ const (
 	guestPrefix       = "ovnd/guest/"      // INVITATION-ID/NUMBER
 	endpointPrefix    = "ovnd-guest-"      // GUEST-ID-KEY
 	replacementPrefix = "ovnd-replace-"    // SERVICE-ID
+	instancePrefix    = "ovnd-instance-"   // a hash of the IDs of service and guest
 )
 
 // An invitation is stored as JSON. Values in the registry never change: a new one replaces them.
@@ -26,9 +28,10 @@ type invitation struct {
 	Key               []byte // seed of the Ed25519 key by which guests know the managers
 	SecretHash        []byte // SHA-256
 	Networks, Replace []string
-	Allow             []grant `json:",omitempty"` // empty: all of the networks
-	Uses              int     `json:",omitempty"`
-	Bandwidth         int64   `json:",omitempty"`
+	Services          []string `json:",omitempty"` // of which guests may be instances
+	Allow             []grant  `json:",omitempty"` // empty: all of the networks
+	Uses              int      `json:",omitempty"`
+	Bandwidth         int64    `json:",omitempty"`
 	Created           time.Time
 	Expires, Removed  time.Time `json:",omitzero"`
 
@@ -103,6 +106,18 @@ type holder struct {
 	Manager string `json:",omitempty"`
 	// Of a replacement.
 	ServiceID, Service, By string `json:",omitempty"`
+	// Instance means that the guest serves beside the service's tasks and other instances.
+	Instance bool `json:",omitempty"`
+}
+
+// leaseName returns the name of the holder's lease for a service. A service has one replacement, and one
+// instance for each guest. Two IDs are too long for a name.
+func (h holder) leaseName(serviceID string) string {
+	if !h.Instance {
+		return replacementPrefix + serviceID
+	}
+	sum := sha256.Sum256([]byte(serviceID + "/" + h.Guest))
+	return fmt.Sprintf("%s%x", instancePrefix, sum[:16])
 }
 
 type lease struct {

@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,15 +35,21 @@ type Dial = func(ctx context.Context, network string, port uint16) (net.Conn, er
 // A Replacement leads a service's connections to a program. The manager has a proxy on each of the service's
 // networks, which gossip announces as the only backend. So the program itself is on none of them, and can
 // open no connection there. Its lease has the proxies' addresses, and keeps others from taking the place.
+//
+// An instance of a sidecar service is a replacement that displaces nobody: its proxies are backends among others.
 type Replacement struct {
 	g       *Gateway
 	service model.ServiceOutline
+	by      holder
+	state   wire.State // of an instance; owned by its session
 	lease   model.Lease
 	proxies []*proxy
 	warning string
 	notices chan string
 	target  netip.Addr                  // of a guest's endpoint
 	ports   *atomic.Pointer[wire.Ports] // that lead to target
+
+	announcing sync.Mutex // held while the proxies are announced again or withdrawn
 
 	ctx  context.Context // its cause is Err
 	end  context.CancelCauseFunc
@@ -109,11 +116,11 @@ func sharedNetworks(o *model.Outline, s *model.ServiceOutline, names []string) [
 	})
 }
 
-// checkFree returns an error if somebody other than a guest has taken a service's place; anybody, if guestID
-// is empty. Otherwise it returns the lease that is in the way, or nil.
-func (g *Gateway) checkFree(o *model.Outline, s *model.ServiceOutline, guestID string) (stale *lease, err error) {
-	l := g.registry.leaseByName(replacementPrefix + s.ID)
-	if l == nil || guestID != "" && l.Guest == guestID || g.isAbandoned(o, l) {
+// checkFree returns an error if somebody other than the guest by has taken a service's place; anybody, if by
+// is no guest. Otherwise it returns the lease that is in the way, or nil.
+func (g *Gateway) checkFree(o *model.Outline, s *model.ServiceOutline, by holder) (stale *lease, err error) {
+	l := g.registry.leaseByName(by.leaseName(s.ID))
+	if l == nil || by.Guest != "" && l.Guest == by.Guest || g.isAbandoned(o, l) {
 		return l, nil
 	}
 	return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("service %s has been replaced by %s since %s: wait until that program has ended",
@@ -137,16 +144,16 @@ func isDown(o *model.Outline, nodeID string) bool {
 
 // replace takes a service's place. dial gets the replacement for which it connects.
 func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.ServiceOutline, by holder, dial func(*Replacement) Dial) (*Replacement, error) {
-	r := &Replacement{g: g, service: *s, notices: make(chan string, 1), done: make(chan struct{})}
+	r := &Replacement{g: g, service: *s, by: by, notices: make(chan string, 1), done: make(chan struct{})}
 	networks := networksOf(o, s)
 	if len(networks) == 0 {
 		return nil, invalid("service %s is on no network and publishes no port in ingress mode, so nothing can lead to another program", s.Name)
 	}
-	if err := r.takeLease(ctx, o, networks, by); err != nil {
+	if err := r.takeLease(ctx, o, networks); err != nil {
 		return nil, err
 	}
 	r.ctx, r.end = context.WithCancelCause(context.Background())
-	err := r.openProxies(networks, by, dial)
+	err := r.openProxies(networks, dial)
 	if err == nil {
 		err = g.addReplacement(r)
 	}
@@ -155,15 +162,15 @@ func (g *Gateway) replace(ctx context.Context, o *model.Outline, s *model.Servic
 		r.release()
 		return nil, err
 	}
-	g.log.Info("a program has taken a service's place", "service", s.Name, "by", by.By)
+	g.log.Info("a program serves a service", "service", s.Name, "by", by.By, "instance", by.Instance)
 	return r, nil
 }
 
-func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks []model.Network, by holder) error {
-	g, s := r.g, &r.service
+func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks []model.Network) error {
+	g, s, by := r.g, &r.service, r.by
 	ctx, cancel := context.WithTimeout(ctx, 2*storeTimeout)
 	defer cancel()
-	stale, err := g.checkFree(o, s, by.Guest)
+	stale, err := g.checkFree(o, s, by)
 	if err != nil {
 		return err
 	}
@@ -171,7 +178,7 @@ func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks 
 		g.removeLease(ctx, stale.ID)
 	}
 	by.Manager, by.ServiceID, by.Service = g.cfg.Swarm.NodeID(), s.ID, s.Name
-	want := model.Lease{Name: replacementPrefix + s.ID}
+	want := model.Lease{Name: by.leaseName(s.ID)}
 	want.Data, _ = json.Marshal(by) // it has only plain fields
 	for _, n := range networks {
 		if n.Ingress {
@@ -182,19 +189,20 @@ func (r *Replacement) takeLease(ctx context.Context, o *model.Outline, networks 
 	}
 	r.lease, err = g.cfg.Swarm.CreateLease(ctx, want)
 	if cerrdefs.IsAlreadyExists(err) && g.registry.waitFor(ctx, func() bool { return g.registry.leaseByName(want.Name) != nil }) == nil {
-		_, taken := g.checkFree(o, s, by.Guest) // another manager was quicker
+		_, taken := g.checkFree(o, s, by) // another manager was quicker
 		return cmp.Or(taken, errBehind)
 	}
 	return leaseError(err)
 }
 
 // openProxies opens all proxies, and then announces them.
-func (r *Replacement) openProxies(networks []model.Network, by holder, dial func(*Replacement) Dial) error {
+func (r *Replacement) openProxies(networks []model.Network, dial func(*Replacement) Dial) error {
 	for _, n := range networks {
 		addr, on := r.lease.Addrs[n.ID], r.service.Networks[n.ID]
 		p := &proxy{network: n, record: directory.Endpoint{
-			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
-			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way, Replaces: true,
+			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(r.by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
+			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way,
+			Replaces: !r.by.Instance, Pending: r.by.Instance,
 		}}
 		if n.Ingress {
 			p.record.Ports = r.service.Ports
@@ -206,7 +214,11 @@ func (r *Replacement) openProxies(networks []model.Network, by holder, dial func
 	}
 	forward := dial(r)
 	for _, p := range r.proxies {
-		p.stack.Forward(p.orTasks(forward, r.g.cfg.Store))
+		if r.by.Instance { // instances that passed refused connections on would pass them in a circle
+			p.stack.Forward(forward)
+		} else {
+			p.stack.Forward(p.orTasks(forward, r.g.cfg.Store))
+		}
 		if err := r.g.cfg.Networks.AddEndpoint(p.network.ID, p.record); err != nil {
 			return fmt.Errorf("network %s: %w", p.network.Name, err)
 		}
@@ -288,9 +300,11 @@ func (r *Replacement) checkService(o *model.Outline) {
 
 func (r *Replacement) release() {
 	g := r.g
+	r.announcing.Lock()
 	for _, p := range r.proxies {
 		g.withdraw(p.network.ID, &p.record)
 	}
+	r.announcing.Unlock()
 	for _, p := range r.proxies {
 		p.stack.Close() // first: its resets leave through the port
 		g.closePort(p.network.ID, p.port.Load())
@@ -303,7 +317,7 @@ func (r *Replacement) release() {
 	delete(g.replacements, r.lease.ID)
 	g.mu.Unlock()
 	close(r.done)
-	g.log.Info("the tasks of a service serve again", "service", r.service.Name, "error", r.Err())
+	g.log.Info("a program no longer serves a service", "service", r.service.Name, "by", r.by.By, "error", r.Err())
 }
 
 // Active returns the number of open connections and UDP flows.

@@ -38,7 +38,7 @@ func (s *session) replaceable(name string) (*model.Outline, *model.ServiceOutlin
 	if service == nil || len(sharedNetworks(o, service, s.inv.Networks)) == 0 {
 		return nil, nil, nil, notFound("service %s does not exist on the networks of invitation %s now", name, s.inv.Name)
 	}
-	if _, err := s.g.checkFree(o, service, s.guestID); err != nil {
+	if _, err := s.g.checkFree(o, service, holder{Guest: s.guestID}); err != nil {
 		return nil, nil, nil, err
 	}
 	return o, service, &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks), Partial: true}, nil
@@ -59,22 +59,37 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 	if err != nil {
 		return nil, err
 	}
+	r, err := s.route(o, service, req, false)
+	if err != nil {
+		return nil, err
+	}
+	target.Warning = r.warning
+	return target, nil
+}
+
+// route returns the guest's replacement or instance of a service, with the request's ports. It starts one if
+// there is none.
+func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wire.Replace, instance bool) (*Replacement, error) {
 	ep := s.endpoints[req.Endpoint]
 	// By ID: a network of the same name may have been created since the endpoint's was removed.
 	if ep == nil || !slices.ContainsFunc(networksOf(o, service), func(n model.Network) bool { return n.ID == ep.network.ID }) {
-		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name, strings.Join(target.Networks, ", "))
+		return nil, invalid("a program that replaces service %s has to be on one of its networks: %s", service.Name,
+			strings.Join(sharedNetworks(o, service, s.inv.Networks), ", "))
 	}
 	if old := s.replacements[service.Name]; old != nil && old.Err() == nil {
+		if old.by.Instance != instance {
+			return nil, refusal(wire.CodeConflict, "a guest cannot both replace service %s and be an instance of it: use another guest", service.Name)
+		}
 		if old.target != ep.addr.Addr() {
 			return nil, refusal(wire.CodeConflict, "this guest has replaced service %s already: stop that program first, or give all ports to one command", service.Name)
 		}
 		old.ports.Store(&req.Ports)
-		return target, nil
+		return old, nil
 	}
 	s.restore(service.Name)
 	ports := new(atomic.Pointer[wire.Ports])
 	ports.Store(&req.Ports)
-	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name}, func(r *Replacement) Dial { return ep.dialer(r, ports) })
+	r, err := s.g.replace(s.ctx, o, service, holder{Guest: s.guestID, By: s.name, Instance: instance}, func(r *Replacement) Dial { return ep.dialer(r, ports) })
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +99,7 @@ func (s *session) replace(req *wire.Replace) (*wire.Target, error) {
 		s.protect(own, service)
 	}
 	s.g.connections.Go(func() { s.watchReplacement(r) })
-	target.Warning = r.warning
-	return target, nil
+	return r, nil
 }
 
 // dialer connects to some ports of the endpoint, from the replacement's proxy on its network.

@@ -53,6 +53,9 @@ func replacedTasks(snap *directory.Snapshot, serviceID string) []*directory.Endp
 
 // caveats says which connections pass the program by, or returns "".
 func (r *Replacement) caveats() string {
+	if r.by.Instance {
+		return instanceCaveats(&r.service)
+	}
 	var texts []string
 	if slices.ContainsFunc(r.proxies, func(p *proxy) bool {
 		return hasOldNodes(r.g.cfg.Store.Load(p.network.ID), r.g.cfg.Networks.Switch().VTEP())

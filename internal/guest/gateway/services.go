@@ -22,7 +22,7 @@ func (g *Gateway) ownService(ctx context.Context, term string) (*model.Outline, 
 	if s == nil {
 		return nil, nil, cmp.Or(err, notFound(`service %s not found: "ovnd service ls" lists them`, term))
 	}
-	_, err = g.checkFree(o, s, "")
+	_, err = g.checkFree(o, s, holder{})
 	return o, s, err
 }
 
@@ -57,7 +57,7 @@ func (g *Gateway) Replacements(ctx context.Context) ([]types.Replacement, error)
 	}
 	list := []types.Replacement{}
 	for _, l := range g.registry.allLeases() {
-		if l.ServiceID != "" {
+		if l.ServiceID != "" && !l.Instance {
 			list = append(list, types.Replacement{Service: l.Service, ServiceID: l.ServiceID, By: l.By, GuestID: l.Guest, Since: l.Created})
 		}
 	}

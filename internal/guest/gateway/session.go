@@ -246,6 +246,8 @@ func (s *session) answer(m *wire.Message) error {
 		answer.Target, err = s.inquire(m.Inquire.Service)
 	case m.Replace != nil:
 		answer.Target, err = s.replace(m.Replace)
+	case m.Serve != nil:
+		answer.Target, err = s.serveInstance(m.Serve)
 	case m.Explain != nil:
 		answer.Explanation = s.explain(m.Explain)
 	case m.Restore != nil:
@@ -259,7 +261,7 @@ func (s *session) answer(m *wire.Message) error {
 	if err != nil {
 		answer = &wire.Message{ID: m.ID, Error: s.g.refusalOf(err)}
 	}
-	if m.Attach != nil && len(m.Attach.Names) > 0 || m.Replace != nil { // so that the guest sees its own change
+	if m.Attach != nil && len(m.Attach.Names) > 0 || m.Replace != nil || m.Serve != nil { // so that the guest sees its own change
 		for _, id := range s.g.views.current().idsOf(s.inv.Networks) {
 			s.g.views.update(id)
 		}

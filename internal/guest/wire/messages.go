@@ -32,7 +32,8 @@ type Message struct {
 	Detach  *Detach  `json:"detach,omitempty"`
 	Inquire *Replace `json:"inquire,omitempty"` // whether Replace would work; answered by Target
 	Replace *Replace `json:"replace,omitempty"` // answered by Target
-	Restore *Replace `json:"restore,omitempty"` // ends a replacement
+	Restore *Replace `json:"restore,omitempty"` // ends a replacement or an instance
+	Serve   *Serve   `json:"serve,omitempty"`   // answered by Target
 	Explain *Explain `json:"explain,omitempty"` // answered by Explanation
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
 	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
@@ -118,6 +119,23 @@ type Replace struct {
 	Ports
 }
 
+// Serve makes an endpoint one instance of a sidecar service. The same request with another state changes the
+// state. Without an endpoint it only asks whether that would work.
+type Serve struct {
+	Replace
+	State State `json:"state,omitempty"`
+}
+
+// A State says whether an instance gets new connections. Only a ready one does.
+type State string
+
+// The states of an instance.
+const (
+	Starting State = ""
+	Ready    State = "ready"
+	Draining State = "draining"
+)
+
 // Ports are ports by protocol. A list that is nil has all ports, and an empty one none.
 type Ports struct {
 	TCP []uint16 `json:"tcp,omitzero"`
@@ -132,6 +150,14 @@ type Target struct {
 	Warning  string   `json:"warning,omitempty"`
 	// Partial means that the tasks keep the ports that the endpoint does not serve.
 	Partial bool `json:"partial,omitempty"`
+	// Ports are those of a sidecar service, the main one first.
+	Ports []ServicePort `json:"ports,omitempty"`
+}
+
+// A ServicePort is a port on which a service's application listens.
+type ServicePort struct {
+	Protocol string `json:"protocol"` // "tcp" or "udp"
+	Port     uint16 `json:"port"`
 }
 
 // Goodbye releases all addresses. It is answered, and then the connection ends.

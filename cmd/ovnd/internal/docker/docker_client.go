@@ -105,6 +105,9 @@ func (s *apiClient) ServerVersion(ctx context.Context, o client.ServerVersionOpt
 func (s *apiClient) ServiceList(ctx context.Context, o client.ServiceListOptions) (client.ServiceListResult, error) {
 	res, err := s.APIClient.ServiceList(ctx, o)
 	s.listed = nil
+	if err == nil && o.Status {
+		s.countInstances(ctx, res.Items)
+	}
 	for _, service := range res.Items {
 		s.listed = append(s.listed, service.ID)
 	}
@@ -144,6 +147,7 @@ func (s *apiClient) TaskList(ctx context.Context, o client.TaskListOptions) (cli
 	}
 	showActivities(res.Items)
 	if _, waiting := o.Filters["_up-to-date"]; !waiting {
+		res.Items = s.addInstances(ctx, res.Items, o.Filters)
 		return res, nil
 	}
 	fresh := slices.DeleteFunc(slices.Clone(res.Items), func(t swarm.Task) bool { return slices.Contains(s.before, t.ID) })

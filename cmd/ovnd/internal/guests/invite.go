@@ -98,6 +98,8 @@ tasks and gets no secrets. The token is printed only once.`,
 				return err
 			case len(req.Allow) > 0 && len(made.Allow) == 0:
 				return errors.Join(errors.New(`--allow: this manager runs an earlier version, which would ignore it: run "ovnd upgrade" there`), api.RemoveInvitation(ctx, made.ID))
+			case len(req.Services) > 0 && len(made.Services) == 0:
+				return errors.Join(errors.New(`--service: this manager runs an earlier version, which would ignore it: run "ovnd upgrade" there`), api.RemoveInvitation(ctx, made.ID))
 			case f.quiet:
 				fmt.Fprintln(c.Out, made.Token)
 				return nil
@@ -112,6 +114,7 @@ tasks and gets no secrets. The token is printed only once.`,
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.req.Networks, "network", nil, "Network that guests may use; repeat for more")
 	flags.StringSliceVar(&f.req.Replace, "replace", nil, "Service whose place guests may take, and whose environment variables they may read; repeat for more")
+	flags.StringSliceVar(&f.req.Services, "service", nil, `Service of "service create --sidecar" of which guests may be instances, with "up --service"; repeat for more`)
 	flags.StringSliceVar(&f.req.Allow, "allow", nil, `Limit guests to this SERVICE:PORT, and hide other names; PORT may be a range, end in "/udp", or be "all"; repeat for more`)
 	flags.StringVar(&f.expires, "expires", "", `End of access: a duration (15s, 12h, 7d, 2w), a date (2030-01-31, at its end), a time (2030-01-31T18:00) or "never" (default a week)`)
 	flags.IntVar(&f.req.Uses, "uses", 0, "Number of machines that may join (default any number)")
@@ -120,6 +123,7 @@ tasks and gets no secrets. The token is printed only once.`,
 	flags.BoolVarP(&f.quiet, "quiet", "q", false, "Only display the token")
 	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks)
 	_ = cmd.RegisterFlagCompletionFunc("replace", c.CompleteServices)
+	_ = cmd.RegisterFlagCompletionFunc("service", c.CompleteServices)
 	cli.CompleteValues(cmd, "expires", "1h", "12h", "1d", "1w", "30d", "never")
 	return cmd
 }
@@ -223,6 +227,9 @@ func printInvitation(w io.Writer, i types.Invitation, defaultEnd bool) {
 	fmt.Fprintf(w, "Invitation %s lets %s use %s%s.\n", i.Name, machines, strings.Join(i.Networks, ", "), end)
 	if len(i.Allow) > 0 {
 		fmt.Fprintf(w, "Its guests reach only %s.\n", strings.Join(i.Allow, ", "))
+	}
+	if len(i.Services) > 0 {
+		fmt.Fprintf(w, "Its guests may be instances of %s: add --ephemeral --service %s=PORT to the command below.\n", strings.Join(i.Services, ", "), i.Services[0])
 	}
 	if len(i.Replace) > 0 {
 		fmt.Fprintf(w, "Its guests may replace %s, and read the environment variables.\n", strings.Join(i.Replace, ", "))

@@ -14,7 +14,7 @@ import (
 // memberOptions are the flags of `up` that have no meaning for a guest.
 var memberOptions = []string{
 	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"images", "label", "listen-addr", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal", "service",
+	"images", "label", "listen-addr", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal",
 }
 
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the
@@ -57,7 +57,7 @@ func (u *upCall) limitToGuest(cfg *node.Config) error {
 	}
 	*cfg = node.Config{
 		StateDir: cfg.StateDir, ImageDir: cfg.ImageDir, Ephemeral: cfg.Ephemeral, Hostname: cfg.Hostname,
-		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs,
+		JoinAddr: cfg.JoinAddr, JoinToken: cfg.JoinToken, PublishAddrs: cfg.PublishAddrs, Services: cfg.Services,
 		DNSAddr: cfg.DNSAddr, MetricsAddr: cfg.MetricsAddr, HostLoopback: cfg.HostLoopback,
 		ProxyAddr: cfg.ProxyAddr, ProxyNetworks: cfg.ProxyNetworks, TUN: cfg.TUN, Registries: cfg.Registries, Log: cfg.Log,
 	}

@@ -160,7 +160,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.seal, "seal", "", `Encrypt the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
 	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top and capture from managers on other nodes")
-	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node a task of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
+	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node or guest an instance of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
 	flags.StringVar(&f.imageDir, "image-dir", "", "Directory on a local disk for container images and the files of containers, if the state directory is on NFS (default the state directory)")

@@ -84,6 +84,7 @@ func printTables(tw io.Writer, s types.Status) {
 		printReachable(tw, s.Guest.Services)
 		printPortStates(tw, slices.DeleteFunc(slices.Clone(s.Ports), func(p types.PortState) bool { return p.Network == "" }))
 		printProxies(tw, s.Proxies)
+		printSidecars(tw, s.Sidecars)
 		return
 	}
 	printNode(tw, s)

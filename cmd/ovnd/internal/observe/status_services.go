@@ -41,10 +41,15 @@ func printSidecars(w io.Writer, sidecars []types.SidecarState) {
 	for _, s := range sidecars {
 		state := "takes traffic"
 		switch {
+		case s.Error != "":
+			state = s.Error
 		case s.Task == "":
 			state = fmt.Sprintf(`no task: create the service with "ovnd service create --sidecar --name %s" on a manager`, s.Service)
 		case !s.Ready:
 			state = "waiting for the application"
+		}
+		if s.Warning != "" {
+			state += " (" + s.Warning + ")"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Service, s.Listens, state)
 	}

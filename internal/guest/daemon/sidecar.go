@@ -1,0 +1,259 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/endpoint/sessions"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
+)
+
+const (
+	// The health check connects to the application. A refusal counts at once, a timeout after probeRetries in a row.
+	probeInterval      = time.Second
+	startProbeInterval = 250 * time.Millisecond
+	probeTimeout       = 2 * time.Second
+	probeRetries       = 3
+
+	// An instance that stops accepts connections for drainDelay, until all nodes know. It then waits for its open
+	// connections, up to drainTimeout in all.
+	drainDelay   = time.Second
+	drainTimeout = 8 * time.Second
+	drainPoll    = 50 * time.Millisecond
+
+	// registerTimeout limits one attempt to become an instance, and registerInterval is the time between two.
+	registerTimeout  = 20 * time.Second
+	registerInterval = 2 * time.Second
+)
+
+// Sidecars keeps the applications beside a guest registered as instances of their services.
+type Sidecars struct {
+	all     []*sidecar
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// A sidecar is the application of one service.
+type sidecar struct {
+	b       *Backend
+	service string
+	port    uint16 // replaces the service's first port; 0: none
+	state   atomic.Pointer[types.SidecarState]
+}
+
+// An instance is one registration of a sidecar.
+type instance struct {
+	*guest.Replacement
+	exposed *endpoint.Exposed
+	program *sessions.Program
+	ports   []types.ExposedPort
+}
+
+// StartSidecars makes applications on localhost instances of services. services has the application's port
+// for each name, or 0 if that is the service's. It fails if a manager refuses; a service that does not exist
+// yet is waited for. ctx is only for the start.
+func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16) (*Sidecars, error) {
+	running, stop := context.WithCancel(context.Background())
+	group := &Sidecars{stop: stop}
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		s := &sidecar{b: b, service: name, port: services[name]}
+		first, err := s.register(ctx)
+		if cerrdefs.IsPermissionDenied(err) || cerrdefs.IsInvalidArgument(err) {
+			group.Stop()
+			return nil, fmt.Errorf("cannot serve %s: %w", name, err)
+		}
+		s.report(first, false, err)
+		group.all = append(group.all, s)
+		group.running.Go(func() { s.run(running, first) })
+	}
+	return group, nil
+}
+
+// Stop drains the instances, and returns when they have ended.
+func (g *Sidecars) Stop() {
+	g.stop()
+	g.running.Wait()
+}
+
+// States says whether each application gets connections.
+func (g *Sidecars) States() []types.SidecarState {
+	states := make([]types.SidecarState, len(g.all))
+	for i, s := range g.all {
+		states[i] = *s.state.Load()
+	}
+	return states
+}
+
+// report records the state for status, and logs a new error. in is nil if err is not.
+func (s *sidecar) report(in *instance, ready bool, err error) {
+	state := &types.SidecarState{Service: s.service, Ready: ready}
+	if err != nil {
+		state.Error = err.Error()
+	} else {
+		state.Task = s.service + "." + s.b.client.Status().Hostname
+		state.Listens = fmt.Sprint("localhost:", in.ports[0].Target.Port())
+		state.Warning = in.Warning()
+	}
+	if old := s.state.Swap(state); err != nil && (old == nil || old.Error != state.Error) {
+		s.b.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
+	}
+}
+
+// run serves until ctx ends. It registers again when an instance ends, as after a change of the service's
+// ports. in may be nil.
+func (s *sidecar) run(ctx context.Context, in *instance) {
+	for {
+		if in != nil {
+			err := s.follow(ctx, in)
+			in.Close()
+			if err = cmp.Or(in.exposed.Close(), err); err != nil {
+				s.report(nil, false, err)
+			}
+		}
+		if !backoff.Sleep(ctx, registerInterval) {
+			return
+		}
+		var err error
+		if in, err = s.register(ctx); ctx.Err() == nil {
+			s.report(in, false, err)
+		}
+	}
+}
+
+// register takes an address, and makes it an instance that is not ready yet.
+func (s *sidecar) register(ctx context.Context) (*instance, error) {
+	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
+	defer cancel()
+	target, err := s.b.client.Servable(ctx, s.service)
+	if err != nil {
+		return nil, err
+	}
+	if len(target.Networks) == 0 {
+		return nil, fmt.Errorf("%w: no network", wire.ErrProtocol)
+	}
+	in := &instance{ports: localPorts(target.Ports, s.port)}
+	if len(in.ports) == 0 {
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the service names no port: publish one, or give the application's with --service %s=PORT", s.service))
+	}
+	first := in.ports[0]
+	in.program, err = sessions.ExposedProgram(types.ExposeRequest{Port: first.Port, Protocol: first.Protocol, Target: first.Target, Localhost: true, More: in.ports[1:]})
+	if err != nil {
+		return nil, err
+	}
+	snap, err := s.b.client.Network(ctx, target.Networks[0])
+	if err != nil {
+		return nil, err
+	}
+	port, err := s.b.client.Attach(ctx, snap.ID)
+	if err != nil {
+		return nil, err
+	}
+	if in.exposed, err = s.b.stacks.Expose(ctx, port, "", in.program.Dial); err != nil {
+		return nil, err
+	}
+	tcp, udp, _ := in.program.Ports()
+	if in.Replacement, err = port.Serve(ctx, target.Service, wire.Ports{TCP: tcp, UDP: udp}); err != nil {
+		return nil, cmp.Or(in.exposed.Close(), err)
+	}
+	if in.Warning() != "" {
+		s.b.log.Warn(in.Warning(), "service", s.service)
+	}
+	return in, nil
+}
+
+// localPorts maps a service's ports to the same ones on localhost. named, unless it is 0, replaces the first.
+func localPorts(declared []wire.ServicePort, named uint16) (ports []types.ExposedPort) {
+	if len(declared) == 0 && named != 0 {
+		declared = []wire.ServicePort{{Protocol: "tcp", Port: named}}
+	}
+	for _, p := range declared {
+		local := p.Port
+		if named != 0 && p.Port == declared[0].Port {
+			local = named
+		}
+		ports = append(ports, types.ExposedPort{Port: p.Port, Protocol: p.Protocol, Target: netip.AddrPortFrom(listeners.Localhost[0], local), Localhost: true})
+	}
+	return ports
+}
+
+// follow keeps an instance's state in step with the application's health. It returns why the instance has
+// ended, or drains it and returns nil when ctx ends.
+func (s *sidecar) follow(ctx context.Context, in *instance) error {
+	ready, timeouts := false, 0
+	for {
+		err := in.probe(ctx)
+		if timeouts++; !errors.Is(err, context.DeadlineExceeded) {
+			timeouts = 0
+		}
+		if now := err == nil || ready && timeouts > 0 && timeouts < probeRetries; now != ready && ctx.Err() == nil {
+			ready = now
+			s.setReady(ctx, in, ready)
+		}
+		interval := startProbeInterval
+		if ready {
+			interval = probeInterval
+		}
+		select {
+		case <-time.After(interval):
+		case <-in.Done():
+			return in.Err()
+		case <-ctx.Done():
+			in.drain(ready)
+			return nil
+		}
+	}
+}
+
+func (s *sidecar) setReady(ctx context.Context, in *instance, ready bool) {
+	state := wire.Starting
+	if ready {
+		state = wire.Ready
+	}
+	in.SetState(ctx, state)
+	s.report(in, ready, nil)
+	s.b.log.Info("the application's health has changed", "service", s.service, "ready", ready)
+}
+
+// probe connects to the application's first TCP port. An application without one counts as healthy.
+func (in *instance) probe(ctx context.Context) error {
+	i := slices.IndexFunc(in.ports, func(p types.ExposedPort) bool { return p.Protocol == "tcp" })
+	if i < 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	conn, err := in.program.Dial(ctx, "tcp", in.ports[i].Port)
+	if err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
+	_ = conn.Close() // nothing was written
+	return nil
+}
+
+// drain stops new connections if the instance is ready, and waits for the open ones.
+func (in *instance) drain(ready bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	if ready {
+		in.SetState(ctx, wire.Draining)
+		backoff.Sleep(ctx, drainDelay)
+	}
+	for in.exposed.Active() > 0 && in.Err() == nil && ctx.Err() == nil {
+		backoff.Sleep(ctx, drainPoll)
+	}
+}

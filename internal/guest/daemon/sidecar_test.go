@@ -1,0 +1,131 @@
+package daemon
+
+import (
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/guesttest"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+func startSidecar(t *testing.T, c *guest.Client, service string, port uint16) (*Sidecars, error) {
+	b, err := NewBackend(c, "", slog.New(slog.DiscardHandler))
+	guesttest.Check(t, err)
+	t.Cleanup(b.Close)
+	s, err := b.StartSidecars(t.Context(), map[string]uint16{service: port})
+	if err == nil {
+		t.Cleanup(s.Stop)
+	}
+	return s, err
+}
+
+// application echoes on a port of localhost.
+func application(t *testing.T) (net.Listener, uint16) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	guesttest.Check(t, err)
+	t.Cleanup(func() { l.Close() })
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			go func() { defer c.Close(); io.Copy(c, c) }()
+		}
+	}()
+	return l, l.Addr().(*net.TCPAddr).AddrPort().Port()
+}
+
+func waitForStates(t *testing.T, m *guesttest.Manager, want ...string) {
+	t.Helper()
+	guesttest.Eventually(t, "the instances have their states", func() bool {
+		list, _ := m.Instances(t.Context())
+		var got []string
+		for _, in := range list {
+			got = append(got, in.State)
+		}
+		slices.Sort(got)
+		return slices.Equal(got, want)
+	})
+}
+
+func TestInstancesFollowTheirApplications(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true, Env: []string{"PORT=80"}}, "staging")
+	token := m.Invite(types.InviteRequest{Services: []string{"shop"}})
+	join := func() *guest.Client { return guesttest.Join(t, guest.Config{Token: token}) }
+	_, port := application(t)
+	first, err := startSidecar(t, join(), "shop", port)
+	guesttest.Check(t, err)
+	app, port := application(t)
+	_, err = startSidecar(t, join(), "shop", port)
+	guesttest.Check(t, err)
+	waitForStates(t, m, types.InstanceReady, types.InstanceReady)
+	if list, _ := m.Replacements(t.Context()); len(list) > 0 {
+		t.Errorf("instances count as replacements: %v", list)
+	}
+
+	app.Close()
+	waitForStates(t, m, types.InstanceReady, types.InstanceStarting)
+
+	all := m.Swarm.Endpoints("staging")
+	ready := all[slices.IndexFunc(all, func(ep directory.Endpoint) bool { return ep.ServiceName == "shop" && !ep.Pending })]
+	if ready.Replaces {
+		t.Error("an instance displaces the tasks")
+	}
+	conn, err := m.Swarm.Task("staging", "client", m).DialContext(t.Context(), "tcp", netip.AddrPortFrom(ready.Addr, 80))
+	guesttest.Check(t, err)
+	guesttest.Echo(t, conn)
+	go first.Stop()
+	waitForStates(t, m, types.InstanceDraining, types.InstanceStarting)
+	guesttest.Echo(t, conn)
+	conn.Close()
+	waitForStates(t, m, types.InstanceStarting)
+}
+
+func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
+	m := guesttest.Start(t)
+	_, port := application(t)
+	s, err := startSidecar(t, m.Join(types.InviteRequest{Services: []string{"shop"}}), "shop", port)
+	guesttest.Check(t, err)
+	if state := s.States()[0]; state.Error == "" {
+		t.Errorf("without the service: %+v", state)
+	}
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging")
+	waitForStates(t, m, types.InstanceReady)
+	before, _ := m.Instances(t.Context())
+	m.Disconnect()
+	guesttest.Eventually(t, "the next connection resumes the instance", func() bool {
+		now, _ := m.Instances(t.Context())
+		return len(now) == 1 && now[0].ID != before[0].ID && now[0].State == types.InstanceReady
+	})
+}
+
+func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {
+	m := guesttest.Start(t)
+	m.Swarm.AddService(model.ServiceOutline{Name: "shop", Sidecar: true}, "staging")
+	m.Swarm.AddService(model.ServiceOutline{Name: "far", Sidecar: true}, "prod")
+	m.Swarm.AddService(model.ServiceOutline{Name: "db"}, "staging")
+	for name, want := range map[string]string{"db": "tasks of its own", "far": "none of the networks", "a b": "not the name"} {
+		_, err := m.CreateInvitation(t.Context(), types.InviteRequest{Name: "pods", Networks: []string{"staging"}, Services: []string{name}})
+		guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, want)
+	}
+	_, err := startSidecar(t, m.Join(types.InviteRequest{Name: "dev", Replace: []string{"shop"}}), "shop", 3000)
+	guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "--service shop")
+
+	c := m.Join(types.InviteRequest{Name: "pods", Services: []string{"shop", "later"}})
+	_, err = c.Replaceable(t.Context(), "shop")
+	guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "--replace shop")
+	_, err = startSidecar(t, c, "shop", 0)
+	guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "shop=PORT")
+	m.Swarm.AddService(model.ServiceOutline{Name: "later"}, "staging")
+	guesttest.Eventually(t, "a later service with tasks of its own is refused", func() bool {
+		_, err := c.Servable(t.Context(), "later")
+		return cerrdefs.IsInvalidArgument(err)
+	})
+}

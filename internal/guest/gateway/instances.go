@@ -1,0 +1,180 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// This file has the guests that are instances of sidecar services.
+
+// serviceNameRE matches the names that SwarmKit accepts, up to maxServiceName characters.
+var serviceNameRE = regexp.MustCompile(`^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$`)
+
+const maxServiceName = 63
+
+// addServices lets the invitation's guests be instances of some services, which need not exist yet.
+func (i *invitation) addServices(names []string, o *model.Outline) error {
+	for _, name := range names {
+		if len(name) > maxServiceName || !serviceNameRE.MatchString(name) {
+			return invalid("--service: %q is not the name of a service", name)
+		}
+		if s := findService(o, name); s != nil {
+			if err := i.checkSidecar(o, s); err != nil {
+				return err
+			}
+			name = s.Name
+		}
+		if !containsFold(i.Services, name) {
+			i.Services = append(i.Services, name)
+		}
+	}
+	return nil
+}
+
+// checkSidecar returns an error if a service cannot have the invitation's guests as instances.
+func (i *invitation) checkSidecar(o *model.Outline, s *model.ServiceOutline) error {
+	switch {
+	case !s.Sidecar:
+		return invalid(`--service: service %s runs tasks of its own: name one that was created with "ovnd service create --sidecar"`, s.Name)
+	case len(sharedNetworks(o, s, i.Networks)) == 0:
+		return invalid("--service: service %s is on none of the networks of invitation %s: they need a --network in common", s.Name, i.Name)
+	}
+	return nil
+}
+
+// servable returns a service of which the guest may be an instance.
+func (s *session) servable(name string) (*model.Outline, *model.ServiceOutline, error) {
+	if !containsFold(s.inv.Services, name) {
+		allowed := "no service"
+		if len(s.inv.Services) > 0 {
+			allowed = "only " + strings.Join(s.inv.Services, ", ")
+		}
+		return nil, nil, refusal(wire.CodeDenied, "invitation %s lets its guests serve %s: ask for one with --service %s", s.inv.Name, allowed, name)
+	}
+	s.g.views.refresh()
+	o := s.g.views.current().outline
+	service := findService(o, name)
+	if service == nil {
+		return nil, nil, notFound(`service %s does not exist: create it with "ovnd service create --sidecar --name %[1]s" on a manager`, name)
+	}
+	return o, service, s.inv.checkSidecar(o, service)
+}
+
+// serveInstance makes one of the guest's endpoints an instance of a service, or changes the instance's state.
+func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
+	o, service, err := s.servable(req.Service)
+	if err != nil {
+		return nil, err
+	}
+	target := &wire.Target{Service: service.Name, Networks: sharedNetworks(o, service, s.inv.Networks), Ports: sidecarPorts(service)}
+	if req.Endpoint == "" {
+		return target, nil
+	}
+	r, err := s.route(o, service, &req.Replace, true)
+	if err != nil {
+		return nil, err
+	}
+	target.Warning = r.warning
+	return target, r.setState(req.State)
+}
+
+// sidecarPorts returns the port in a service's variable PORT, and then the targets of its published ports.
+func sidecarPorts(s *model.ServiceOutline) (ports []wire.ServicePort) {
+	add := func(protocol directory.Protocol, number uint16) {
+		p := wire.ServicePort{Protocol: protocol.String(), Port: number}
+		if number != 0 && protocol != directory.SCTP && !slices.Contains(ports, p) {
+			ports = append(ports, p)
+		}
+	}
+	for _, variable := range s.Env {
+		value, isPort := strings.CutPrefix(variable, "PORT=")
+		if number, err := strconv.ParseUint(value, 10, 16); isPort && err == nil {
+			add(directory.TCP, uint16(number))
+		}
+	}
+	for _, p := range slices.Concat(s.Ports, s.HostPorts) {
+		add(p.Protocol, p.Target)
+	}
+	return ports
+}
+
+// instanceCaveats names the options of a service that have no effect on guests, or returns "".
+func instanceCaveats(s *model.ServiceOutline) string {
+	var texts []string
+	if s.HasHealthCmd {
+		texts = append(texts, "a guest runs no command of the swarm, so it checks the application's port instead of running --health-cmd")
+	}
+	if len(s.HostPorts) > 0 {
+		texts = append(texts, "ports that are published in host mode do not lead to guests")
+	}
+	return strings.Join(texts, "; ")
+}
+
+// setState announces whether an instance gets new connections.
+func (r *Replacement) setState(state wire.State) error {
+	if state == r.state {
+		return nil
+	}
+	r.announcing.Lock()
+	defer r.announcing.Unlock()
+	if err := r.Err(); err != nil {
+		return err
+	}
+	for _, p := range r.proxies {
+		record := p.record
+		record.Disabled = state == wire.Draining
+		record.Pending = state != wire.Ready && state != wire.Draining
+		if err := r.g.cfg.Networks.AddEndpoint(p.network.ID, record); err != nil {
+			return fmt.Errorf("network %s: %w", p.network.Name, err)
+		}
+	}
+	r.state = state
+	return nil
+}
+
+// Instances returns the guests that serve sidecar services, on any manager.
+func (g *Gateway) Instances(ctx context.Context) ([]types.Instance, error) {
+	if err := g.ready(ctx); err != nil {
+		return nil, err
+	}
+	list := []types.Instance{}
+	for _, l := range g.registry.allLeases() {
+		if l.Instance {
+			list = append(list, types.Instance{
+				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, State: g.instanceState(l), Since: l.Created,
+			})
+		}
+	}
+	slices.SortFunc(list, func(a, b types.Instance) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Guest, b.Guest), cmp.Compare(a.ID, b.ID))
+	})
+	return list, nil
+}
+
+// instanceState reads an instance's state from gossip. Every manager is on the networks of live invitations.
+func (g *Gateway) instanceState(l *lease) string {
+	for networkID, addr := range l.Addrs {
+		snap := g.cfg.Store.Load(networkID)
+		if snap == nil {
+			continue
+		}
+		switch ep := snap.Endpoints.At(addr.Addr()); {
+		case ep == nil || ep.Pending:
+		case ep.Disabled:
+			return types.InstanceDraining
+		default:
+			return types.InstanceReady
+		}
+	}
+	return types.InstanceStarting
+}
