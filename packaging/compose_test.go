@@ -110,7 +110,7 @@ func TestComposeSidecars(t *testing.T) {
 	t.Parallel()
 	apps := programs(t)
 	script := written(t, "compose/sidecars.yaml")
-	if strings.Count(script, "\n") != 11 {
+	if strings.Count(script, "\n") != 12 {
 		t.Fatalf("the file says:\n%s", script)
 	}
 	for i, files := range []string{"compose.yaml:sidecars.yaml", "compose.yaml:sidecars.yaml:sidecars-tun.yaml"} {
@@ -120,6 +120,10 @@ func TestComposeSidecars(t *testing.T) {
 			all := strings.Replace(script, "COMPOSE_FILE=compose.yaml:sidecars.yaml\n", "COMPOSE_FILE="+files+"\n", 1)
 			if len(all) != len(script)+len(files)-len("compose.yaml:sidecars.yaml") {
 				t.Fatalf("the file does not say which files it is of:\n%s", script)
+			}
+			if strings.HasSuffix(files, "tun.yaml") {
+				const up = "docker compose up -d --scale"
+				all = strings.Replace(all, up, written(t, "compose/sidecars-tun.yaml")+up, 1)
 			}
 			out, err := p.run(all)
 			if err != nil || strings.Count(out, "nginx on web") != 2 {

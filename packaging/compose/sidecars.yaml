@@ -1,23 +1,24 @@
-# Sidecars: three replicas of an ordinary application are the tasks of a service. Each
-# has a node beside it in the same network namespace. A client reaches the service by
-# name, through the proxy of its own sidecar. No container has privileges.
+# Sidecars: three replicas of an ordinary application are the instances of a service.
+# Each has a guest beside it in the same network namespace, with an invitation. A client
+# reaches the service by name, through the proxy of its own guest. No container has privileges.
 #
 #   packaging/image.sh import                # the image, without a registry
 #   cd packaging/compose
 #   export COMPOSE_FILE=compose.yaml:sidecars.yaml
 #   docker compose up -d manager
 #   docker compose exec -T manager ovnd status --wait
-#   export OVND_TOKEN=$(docker compose exec -T manager ovnd swarm join-token -q worker)
 #   docker compose exec -T manager ovnd network create -d overlay --attachable app
 #   docker compose exec -T manager ovnd service create -d --sidecar --name web --network app -p 8080:80
+#   export OVND_INVITATION=$(docker compose exec -T manager ovnd invite create -q web --network app --service web --expires never)
+#   export OVND_CLIENT_INVITATION=$(docker compose exec -T manager ovnd invite create -q client --network app)
 #   docker compose up -d --scale worker=0
 #   docker compose exec -T client-node ovnd status --wait
 #   docker compose run --rm -T client
 #   curl --retry 9 --retry-all-errors http://127.0.0.1:8080/
 #   docker compose down -v
 #
-# With sidecars-tun.yaml as a third file, the sidecars of the applications add a TUN
-# device: the applications have addresses on the network and need no proxy.
+# With sidecars-tun.yaml as a third file, the sidecars of the applications are workers
+# and add a TUN device: the applications have addresses on the network and need no proxy.
 
 x-sidecar: &sidecar
   image: ${OVND_IMAGE:-ovnd:latest}
@@ -29,11 +30,11 @@ x-sidecar: &sidecar
   tmpfs: [/tmp]
   environment:
     OVND_STATE_DIR: /tmp/ovnd
-    OVND_JOIN_TOKEN: ${OVND_TOKEN:-}
+    OVND_JOIN_TOKEN: ${OVND_INVITATION:-}
 
 x-web-node: &web-node
   <<: *sidecar
-  # The node leaves the swarm and deletes its state when the container ends.
+  # The sidecar drains its connections and deletes its state when the container ends.
   command: [up, --foreground, --ephemeral, --service, web, "manager:2377"]
 
 x-web: &web
@@ -51,6 +52,9 @@ services:
   client-node:
     <<: *sidecar
     hostname: client
+    environment:
+      OVND_STATE_DIR: /tmp/ovnd
+      OVND_JOIN_TOKEN: ${OVND_CLIENT_INVITATION:-}
     command: [up, --foreground, --ephemeral, --proxy, "127.0.0.1:1080", --proxy-network, app, "manager:2377"]
 
   client:

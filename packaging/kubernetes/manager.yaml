@@ -5,11 +5,11 @@
 #   kubectl apply -f manager.yaml
 #   kubectl -n ovnd rollout status statefulset/manager
 #
-# The secret with which sidecars join:
+# The secret with which sidecars join, as guests that may serve the service "web":
 #
 #   kubectl -n ovnd exec manager-0 -- ovnd network create -d overlay --attachable app
 #   kubectl create secret generic ovnd-join \
-#     --from-literal=token="$(kubectl -n ovnd exec manager-0 -- ovnd swarm join-token -q worker)" \
+#     --from-literal=token="$(kubectl -n ovnd exec manager-0 -- ovnd invite create -q pods --network app --service web --expires never)" \
 #     --from-literal=manager="$(kubectl -n ovnd get pod manager-0 -o jsonpath='{.status.hostIP}'):2377"
 apiVersion: v1
 kind: Namespace

@@ -1,12 +1,12 @@
-# An application with a node as its sidecar, native since Kubernetes 1.29: it
+# An application with a guest as its sidecar, native since Kubernetes 1.29: it
 # starts before the application and ends after it. The application needs no change: it
-# listens on its port, and is a task of the swarm's service "web".
+# listens on its port, and is an instance of the swarm's service "web".
 #
 #   kubectl -n ovnd exec manager-0 -- ovnd service create -d --sidecar --name web --network app -p 8080:80
 #   kubectl apply -f sidecar.yaml
 #
-# Pods must reach the manager's node at 2377/tcp and 7946, and each other at
-# 7946/tcp, 7946/udp and 4789/udp: check your NetworkPolicies.
+# Pods must reach the manager's node at 2377/tcp, and are faster if they also reach
+# 2377/udp: check your NetworkPolicies. manager.yaml says how to create the secret.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -19,7 +19,7 @@ spec:
     metadata:
       labels: {app: web}
     spec:
-      # Time for the node to leave the swarm after the application has ended.
+      # Time for the guest to drain and leave after the application has ended.
       terminationGracePeriodSeconds: 40
       securityContext:
         seccompProfile: {type: RuntimeDefault}
@@ -30,7 +30,7 @@ spec:
           args:
             - up
             - --foreground
-            # The node leaves the swarm and deletes its state when the pod ends.
+            # The guest leaves and deletes its state when the pod ends.
             - --ephemeral
             - --hostname=$(POD)
             - --service=web
