@@ -94,7 +94,8 @@ func TestNodeUpdate(t *testing.T) {
 	update(`{"Labels":{"a":"2","d":""},"Role":"worker","Availability":"active"}`, "--role", "worker", "--label-add", "a=2", "--label-add", "d", "--label-rm", "c", "localhost")
 	n.run(t, "node", "update", "--label-rm", "zz", "localhost").want(t, "", "key zz doesn't exist in node's labels\n", 1)
 
-	n.run(t, "node", "promote", "localhost").want(t, "Node ah2lt4rfnp5tua63rsdks07g2 is already a manager.\n", "", 0)
+	n.run(t, "node", "promote", "localhost").want(t, "Node ah2lt4rfnp5tua63rsdks07g2 is already a manager.\n",
+		"WARNING: the swarm has two managers, and cannot be managed while either is down: promote a third node, or keep one manager and a backup\n", 0)
 	n.run(t, "node", "demote", "localhost").want(t, "Manager localhost demoted in the swarm.\n", "", 0)
 	n.last(t, "POST /nodes/ah2lt4rfnp5tua63rsdks07g2/update").wantBody(t, `{"Labels":{"a":"b","c":""},"Role":"worker","Availability":"active"}`)
 	n.run(t, "node", "promote", "nosuch", "localhost").want(t, "", "Error response from daemon: node nosuch not found\n", 1)

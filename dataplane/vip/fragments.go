@@ -111,7 +111,7 @@ func (t *Table) fragmentOut(p *packet) Verdict {
 	if !ok || t.live.Load() == 0 {
 		return Pass
 	}
-	s := &t.fragments
+	s := t.fragments
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, _ := s.findLocked(id, t.tables.clock.Load())
@@ -129,7 +129,7 @@ func (t *Table) fragmentIn(frame []byte, p *packet) Verdict {
 	if !ok {
 		return Pass
 	}
-	s, now := &t.fragments, t.tables.clock.Load()
+	s, now := t.fragments, t.tables.clock.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f, known := s.findLocked(id, now)

@@ -34,7 +34,7 @@ func testRewrite(t *testing.T, v6, udp, partial bool) {
 	for range 2000 {
 		to := netip.AddrPortFrom(netip.MustParseAddr(addr), uint16(rand.Uint32()))
 		from := netip.AddrPortFrom(client.Addr(), uint16(rand.Uint32()))
-		f := &flow{table: &Table{tables: tables}, outKey: keyOf(kind(encap.ProtocolTCP)|outward, client, service)}
+		f := &flow{table: &Table{tables: tables, fragments: new(fragments)}, outKey: keyOf(kind(encap.ProtocolTCP)|outward, client, service)}
 		f.setNAT(client, service, from, netip.AddrPortFrom(to.Addr(), service.Port()))
 		frame := message{from: client, to: service, udp: udp, partial: partial, data: rand.IntN(40), seq: rand.Uint32(), flags: ack}.frame()
 		was := bytes.Clone(frame)

@@ -20,7 +20,7 @@ type Table struct {
 	moved    atomic.Int32 // direct flows with another source port, see outClash
 	// recentUDP records when the sandbox last sent datagrams to endpoints. nil: never.
 	recentUDP atomic.Pointer[recentUDP]
-	fragments fragments
+	fragments *fragments
 
 	mu     sync.Mutex // held by writers
 	closed bool

@@ -63,7 +63,7 @@ func (a *Tables) Stats() Stats {
 // New returns a table for a port. owner stands for the port in calls to [Owner] and
 // [Job.Owner]. Call Close when the port is closed.
 func (a *Tables) New(owner any) *Table {
-	t := &Table{tables: a, owner: owner}
+	t := &Table{tables: a, owner: owner, fragments: new(fragments)}
 	a.mu.Lock()
 	a.tables[t] = struct{}{}
 	a.mu.Unlock()

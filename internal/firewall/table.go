@@ -76,11 +76,11 @@ func (e entry) opener(k key) [4]byte {
 // A table has the flows of one port. A packet of a known flow takes the read lock, and the write lock at most
 // once a second.
 type table struct {
-	limit   int
 	clock   atomic.Uint32 // seconds since the start
 	reviews atomic.Uint32 // counts the calls of Review
 
 	mu          sync.RWMutex
+	limit       int
 	flows       map[key]entry
 	opened      counts  // flows by the address that opened them
 	peers       counts  // flows that are not denied, by remote address

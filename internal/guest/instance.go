@@ -15,7 +15,7 @@ func (c *Client) Servable(ctx context.Context, service string) (*wire.Target, er
 // Serve makes the endpoint an instance of a sidecar service, at some ports. The instance gets connections once
 // [Replacement.SetState] has made it ready.
 func (e *Endpoint) Serve(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
-	return e.start(ctx, &Replacement{endpoint: e, service: service, instance: true, ports: ports, done: make(chan struct{})})
+	return e.start(ctx, &Replacement{endpoint: e, service: service, instance: true, ports: &ports, done: make(chan struct{})})
 }
 
 // SetState says whether an instance gets new connections. The instance ends if the manager refuses.

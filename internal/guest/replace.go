@@ -56,16 +56,21 @@ type Replacement struct {
 	err      error // guarded by the client's mutex
 
 	requesting sync.Mutex // held during a request, so that the manager gets the latest ports last
-	ports      wire.Ports
+	ports      *wire.Ports
 	state      wire.State // of an instance
 }
 
 const oldManagerWarning = "the manager has an older version of ovnd, so the ports that this program does not serve are closed: upgrade it to leave them with the tasks"
 
-// Replace takes a service's place at some ports. The tasks keep the other ports, and get the TCP
+// Replace takes a service's place at all ports.
+func (e *Endpoint) Replace(ctx context.Context, service string) (*Replacement, error) {
+	return e.ReplacePorts(ctx, service, wire.Ports{})
+}
+
+// ReplacePorts takes a service's place at some ports. The tasks keep the other ports, and get the TCP
 // connections that the endpoint refuses.
-func (e *Endpoint) Replace(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
-	return e.start(ctx, &Replacement{endpoint: e, service: service, ports: ports, done: make(chan struct{})})
+func (e *Endpoint) ReplacePorts(ctx context.Context, service string, ports wire.Ports) (*Replacement, error) {
+	return e.start(ctx, &Replacement{endpoint: e, service: service, ports: &ports, done: make(chan struct{})})
 }
 
 // start asks the manager for r, and makes later connections resume it.
@@ -96,7 +101,7 @@ func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, err
 
 // message returns the request that starts or updates r.
 func (r *Replacement) message() *wire.Message {
-	req := wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: r.ports}
+	req := wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: *r.ports}
 	if r.instance {
 		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state}}
 	}
@@ -106,7 +111,7 @@ func (r *Replacement) message() *wire.Message {
 // SetPorts changes the ports that lead to the endpoint.
 func (r *Replacement) SetPorts(ctx context.Context, ports wire.Ports) {
 	r.requesting.Lock()
-	r.ports = ports
+	r.ports = &ports
 	r.requesting.Unlock()
 	if s := r.endpoint.c.ready.Load(); s != nil && r.Err() == nil {
 		_ = r.resume(ctx, s) // if it fails, the replacement ends or the next connection repeats it

@@ -14,7 +14,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/guesttest"
-	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -25,7 +24,7 @@ func replaceWeb(t *testing.T, m *guesttest.Manager) (*guest.Client, *guest.Endpo
 	m.Swarm.AddService(model.ServiceOutline{Name: "web", Env: []string{"A=1"}, HostPorts: []directory.Port{{Target: 80}}}, "staging", "prod")
 	c := m.Join(types.InviteRequest{Replace: []string{"web"}})
 	e := guesttest.Attach(t, c, "staging")
-	r, err := e.Replace(t.Context(), "web", wire.Ports{})
+	r, err := e.Replace(t.Context(), "web")
 	guesttest.Check(t, err)
 	return c, e, r
 }
@@ -45,7 +44,7 @@ func TestReplaceAndClose(t *testing.T) {
 		t.Errorf("%+v, %v; want %+v", got, err, want)
 	}
 	for _, second := range []*guest.Endpoint{e, guesttest.Attach(t, c, "staging")} {
-		_, err := second.Replace(t.Context(), "web", wire.Ports{})
+		_, err := second.Replace(t.Context(), "web")
 		guesttest.WantError(t, err, cerrdefs.ErrConflict, "has replaced service web already")
 	}
 	r.Close()

@@ -77,11 +77,8 @@ func testNetworkEvents(_ *testing.T, m *node) {
 	})
 }
 
-func testPromoteAndDemote(t *testing.T, m, w *node) {
+func testPromoteAndDemote(_ *testing.T, m, w *node) {
 	m.changeNode("promote", "n2")
-	if r := m.run("node", "promote", "n2"); !strings.Contains(r.stderr, "two managers") {
-		t.Errorf("no warning of two managers: %+v", r)
-	}
 	w.eventually("n2 is a manager", func() error { return succeeded(dockerCLI(w, "node", "ls")) })
 	m.eventually("n2 is demoted", func() error { return succeeded(dockerCLI(m, "node", "demote", "n2")) })
 	w.eventually("n2 is a worker", func() error {

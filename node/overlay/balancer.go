@@ -55,7 +55,7 @@ type Balancer struct {
 	stack     *subsystem.Subsystem
 	ingress   *netstack.Ingress    // nil except on the ingress network
 	ports     *subsystem.Subsystem // of ingress
-	unprotect func()
+	unprotect *func()              // a pointer, so that Balancer stays comparable
 }
 
 // startBalancer starts a load balancer with the endpoint lb on the network of snap.
@@ -70,7 +70,7 @@ func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoin
 		return nil, fmt.Errorf("balancer of network %s: %w", snap.Name, err)
 	}
 	b.stack = subsystem.Start(context.Background(), "balancer of "+snap.Name, b.Run)
-	b.unprotect = n.rules.ProtectVIPs(snap.ID, addr.Addr(), b.Connections)
+	b.unprotect = new(n.rules.ProtectVIPs(snap.ID, addr.Addr(), b.Connections))
 	err = b.wire.connect(n.sw, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
 		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
@@ -104,6 +104,6 @@ func (b *Balancer) stop() error {
 	}
 	// The stack first: its last packets, resets, leave through the port.
 	errs = append(errs, b.stack.Stop(stackTimeout), b.wire.close())
-	b.unprotect()
+	(*b.unprotect)()
 	return errors.Join(errs...)
 }

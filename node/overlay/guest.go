@@ -8,7 +8,6 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/guest"
-	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/netstack"
@@ -147,5 +146,5 @@ func (g *Guest) Replace(ctx context.Context, attachmentID, service string) (*gue
 	if l == nil {
 		return nil, ErrNotConnected
 	}
-	return l.endpoint.Replace(ctx, service, wire.Ports{})
+	return l.endpoint.Replace(ctx, service)
 }

@@ -65,7 +65,7 @@ func (b *Backend) expose(ctx context.Context, cfg sessions.ExposeConfig) (sessio
 	var r *guest.Replacement
 	if cfg.Replace {
 		tcp, udp, _ := cfg.Program.Ports()
-		r, err = port.Replace(ctx, cfg.Name, wire.Ports{TCP: tcp, UDP: udp})
+		r, err = port.ReplacePorts(ctx, cfg.Name, wire.Ports{TCP: tcp, UDP: udp})
 		if err != nil {
 			return sessions.Exposure{}, cmp.Or(e.Close(), err)
 		}

@@ -53,7 +53,7 @@ func TestOtherPortsStayWithTheTasks(t *testing.T) {
 	e := guesttest.Attach(t, c, "staging")
 	guesttest.GuestHost(t, c, e).Forward(greets("mine"))
 	m.Swarm.TaskOf(web, "prod", "web.1", m).Forward(greets("task"))
-	r, err := e.Replace(t.Context(), "web", wire.Ports{TCP: []uint16{80, 81}, UDP: []uint16{}})
+	r, err := e.ReplacePorts(t.Context(), "web", wire.Ports{TCP: []uint16{80, 81}, UDP: []uint16{}})
 	guesttest.Check(t, err)
 	client, proxy := m.Swarm.Task("prod", "client", m), proxiesOn(m.Swarm, "prod")[0].Addr
 

@@ -22,15 +22,15 @@ func NewExposeCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "expose [OPTIONS] NAME:PORT[/udp] LOCAL [NAME:PORT[/udp] LOCAL...]",
 		Short: "Give a local program an address on a network",
-		Long: `Add an endpoint called NAME to a network, with an address of its own, and forward
-its PORT to the local program that listens on LOCAL, until you interrupt it. LOCAL
-is a port of localhost (127.0.0.1 or ::1) or ADDR:PORT. Further pairs add ports of
-the same NAME. The endpoint's other ports are closed.
+		Long: `Add an endpoint called NAME to a network, with an address of its own, and
+forward its PORT to the local program that listens on LOCAL, until you interrupt
+it. LOCAL is a port of localhost (127.0.0.1 or ::1) or ADDR:PORT. Further pairs
+add ports of the same NAME. The endpoint's other ports are closed.
 
-With --replace NAME is a service, or its alias. At these ports its name, VIP and
-published ports lead to the local program until this command ends. Its tasks keep
-the other ports, and serve a TCP port while the program does not listen. A guest
-needs an invitation with --replace NAME.`,
+With --replace NAME is a service, or its alias. At these ports its name, VIP
+and published ports lead to the local program until this command ends. Its
+tasks keep the other ports, and serve a TCP port while the program does not
+listen. A guest needs an invitation with --replace NAME.`,
 		Example: `  ovnd expose api:80 3000
   ovnd expose --replace web:80 3000 web:9090 3001
   ovnd expose --network my_net dns:53/udp 127.0.0.1:5353`,
