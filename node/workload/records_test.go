@@ -70,7 +70,7 @@ func TestRecordOfTask(t *testing.T) {
 		"ready":       func(r *taskRecord) { r.Ready, r.Started = true, time.Unix(7, 0) },
 		"ended":       func(r *taskRecord) { r.Exit = &sandbox.ExitStatus{Code: 3} },
 		"container":   func(r *taskRecord) { r.Stored, r.Ready = true, true },
-		"host ports":  func(r *taskRecord) { r.HostPorts = []directory.Port{{Target: 53, Published: 32768}} },
+		"host ports":  func(r *taskRecord) { r.HostPorts = []portRecord{{Port: directory.Port{Target: 53, Published: 32768}}} },
 		"without TUN": func(r *taskRecord) { r.Local, r.Device = localPorts{{directory.TCP, 80, 20001}}, true },
 	} {
 		want := serviceRecord()
