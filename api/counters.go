@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+	"net/url"
+	"time"
 
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -42,6 +44,24 @@ func counterRoutes(b CounterBackend, metrics http.Handler, rm *forwarder) []rout
 			metrics.ServeHTTP(w, r)
 			return nil
 		}))
+	}
+	return list
+}
+
+// countersTimeout limits the wait for the counters of all other nodes.
+const countersTimeout = 2 * time.Second
+
+// otherCounters asks the other nodes for their counters.
+func (rm *forwarder) otherCounters(ctx context.Context) (list []types.NodeCounters) {
+	nodes, _ := rm.otherNodes() // a worker has only its own
+	for _, a := range askNodes[types.Counters](ctx, rm, nodes, url.URL{Path: countersPath}, countersTimeout) {
+		c := types.NodeCounters{NodeID: a.id, Hostname: a.hostname, Counters: a.value}
+		if a.err != nil {
+			c.Error = a.err.Error()
+		} else {
+			c.Counters.Others = nil
+		}
+		list = append(list, c)
 	}
 	return list
 }
