@@ -22,7 +22,7 @@ type BackupBackend interface {
 	Backup(req types.BackupRequest) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
 }
 
-func backupRoutes(stop context.Context, backend BackupBackend) []router.Route {
+func backupRoutes(stop context.Context, backend BackupBackend, _ *forwarder) []router.Route {
 	if backend == nil {
 		return nil
 	}
@@ -49,3 +49,6 @@ func backupRoutes(stop context.Context, backend BackupBackend) []router.Route {
 		return nil
 	})}
 }
+
+// backupRoutesForManagers are the routes that a manager calls on other nodes for its backup.
+func backupRoutesForManagers(context.Context, Config, *audit) []router.Route { return nil }

@@ -85,7 +85,7 @@ func New(cfg Config) (*Server, error) {
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
-		routes(backupRoutes(streams, cfg.Backup)),
+		routes(backupRoutes(streams, cfg.Backup, rm)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)
