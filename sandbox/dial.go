@@ -20,6 +20,13 @@ import (
 	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
+// Errors of [Session.Dial] before it has sent a packet.
+var (
+	ErrNoSocket = errors.New("open a socket in the sandbox")
+	// ErrOldShim comes with ErrNoSocket. Earlier shims provide only TCP over IPv4, or no sockets at all.
+	ErrOldShim = errors.New(`"ovnd run" is older than the node: use the same version for both`)
+)
+
 // Listeners returns the sockets on which the processes of the sandbox listen.
 func (s *Session) Listeners() ([]listeners.Socket, error) {
 	all, err := listeners.InNamespace(s.shimPID)
@@ -31,7 +38,7 @@ func (s *Session) Listeners() ([]listeners.Socket, error) {
 func (s *Session) Dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
 	fd, err := s.newSocket(ctx, network, to.Addr())
 	if err != nil {
-		return nil, fmt.Errorf("open a socket in the sandbox: %w", err)
+		return nil, fmt.Errorf("%w: %w", ErrNoSocket, err)
 	}
 	f := os.NewFile(uintptr(fd), "socket of a sandbox")
 	defer func() { _ = f.Close() }()
@@ -54,11 +61,11 @@ func (s *Session) newSocket(ctx context.Context, network string, to netip.Addr) 
 		return s.requestSocket(ctx, m)
 	}
 	err = sockets.ErrNone
-	if network == "tcp" {
-		fd, err = s.Socket(ctx, netip.AddrPortFrom(to, 0))
+	if network == "tcp" && to.Is4() {
+		fd, err = s.sockets.TakePlain(ctx)
 	}
 	if errors.Is(err, sockets.ErrNone) {
-		return -1, errors.New(`"ovnd run" is older than the node: use the same version for both`)
+		return -1, ErrOldShim
 	}
 	return fd, err
 }

@@ -142,3 +142,31 @@ func TestDialLoopback(t *testing.T) {
 	}
 	c.Close()
 }
+
+// A connection of Dial leaves through the sandbox's device, with the sandbox's address.
+func TestDialOtherSandbox(t *testing.T) {
+	n := newFakeNode(t)
+	client, server := n.spec(2), n.spec(3)
+	greet := helper(t, "greet", "0.0.0.0:80")
+	for _, s := range []Spec{client, server} {
+		startCLI(t, testRun{Spec: s, Args: greet.Args, Env: greet.Env}).expect("listening")
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer n.join(ctx, client.ID, server.ID)()
+	defer cancel()
+	session, to := n.session(client.ID), netip.MustParseAddrPort("10.10.0.3:80")
+	for _, session.anySocket = range []bool{true, false} { // false: the shim of an older version
+		c, err := session.Dial(ctx, "tcp", to)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := io.ReadAll(c)
+		if peer, _ := netip.ParseAddrPort(string(got)); peer.Addr() != netip.MustParseAddr("10.10.0.2") {
+			t.Errorf("the server sees %q, error %v", got, err)
+		}
+		c.Close()
+	}
+	if _, err := session.Dial(ctx, "udp", to); !errors.Is(err, ErrOldShim) {
+		t.Errorf("UDP with an older shim: error %v, want %v", err, ErrOldShim)
+	}
+}

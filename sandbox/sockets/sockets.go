@@ -121,6 +121,19 @@ func (p *Pool) Take(ctx context.Context, from netip.AddrPort) (fd int, err error
 	return fd, nil
 }
 
+// TakePlain returns a non-blocking IPv4 socket without the mark. Its packets take the namespace's own routes and
+// source addresses, as those of the processes there do. The caller closes the socket.
+func (p *Pool) TakePlain(ctx context.Context) (fd int, err error) {
+	if fd, err = p.take(ctx); err != nil {
+		return -1, err
+	}
+	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, 0); err != nil {
+		_ = unix.Close(fd)
+		return -1, fmt.Errorf("socket of another namespace: remove its mark: %w", err)
+	}
+	return fd, nil
+}
+
 // A Pool has sockets that no connection has used yet. All methods are safe for concurrent
 // use.
 type Pool struct {
