@@ -34,6 +34,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	if cfg.Capture != nil {
 		list = append(list, router.NewPostRoute(capturePath, a.captureTask(streams, cfg.Capture)))
 	}
+	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
 	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
 	if cfg.Counters != nil { // not logged: top asks every second
 		list = append(list, router.NewGetRoute(countersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {

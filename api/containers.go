@@ -76,7 +76,7 @@ func (a *containerAPI) find(term string) (Container, error) {
 		if host := a.hostOf(term); host != "" {
 			err = noSuchContainer(term + " on this node: it runs on " + host)
 		}
-	case slices.ContainsFunc(list, func(c Container) bool { return c.Labels["com.docker.swarm.service.name"] == term }):
+	case slices.ContainsFunc(list, func(c Container) bool { return serviceOf(c) == term }):
 		err = noSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
 	}
 	return c, err

@@ -33,8 +33,11 @@ func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
 	if err != nil {
 		return nil, ""
 	}
-	return t, service.Spec.Name + "." + slotOf(t) + "." + t.ID
+	return t, taskName(service.Spec.Name, t)
 }
+
+// taskName returns the name of a task's container.
+func taskName(service string, t *swarm.Task) string { return service + "." + slotOf(t) + "." + t.ID }
 
 // taskMatcher returns a test for the tasks that term names, or nil if it cannot name any.
 func taskMatcher(s SwarmBackend, term string) func(*swarm.Task) bool {

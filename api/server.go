@@ -38,6 +38,7 @@ type Config struct {
 	Counters   CounterBackend   // optional
 	Reconnect  ReconnectBackend // optional
 	Capture    CaptureBackend   // optional
+	Check      CheckBackend     // optional
 	Backup     BackupBackend    // optional
 	Leader     LeaderBackend    // optional
 	Nodes      NodeDialer       // optional; nil on a guest
@@ -85,6 +86,7 @@ func New(cfg Config) (*Server, error) {
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
+		routes(checkRoutes(cfg, rm)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything

@@ -23,6 +23,7 @@ func (g *guestNode) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg.AsGuest = &api.GuestConfig{Info: g.swarmInfo, Leave: g.leave, Refusal: daemon.NoManagement}
 	cfg.Networks, cfg.Ovnd, cfg.Counters = guestNetworks{g.overlay}, g, g
 	cfg.Proxies, cfg.Reconnect, cfg.Services = g.programs, g.programs, guestServices{g.programs, g}
+	cfg.Check = guestCheckBackend{checkBackend{g.Node}, g}
 	return g.serveAPI(ctx, cfg, g.programs.OpenOwn)
 }
 

@@ -44,6 +44,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		access.NewExposeCommand(c),
 		access.NewNcCommand(c),
 		access.NewPingCommand(c),
+		access.NewCheckCommand(c),
 		observe.NewCaptureCommand(c),
 		observe.NewUICommand(c),
 		access.NewEnvCommand(c),

@@ -77,6 +77,15 @@ func (p *Proxies) taskNetworks(user string) endpoint.Networks {
 	if list == nil {
 		return nil
 	}
+	return p.networksOf(list)
+}
+
+// TaskEndpoint returns an endpoint that connects as the proxy does for a task without TUN.
+func (p *Proxies) TaskEndpoint(hosts HostsFunc) *endpoint.Endpoint {
+	return p.hub.Endpoint(p.networksOf(hosts))
+}
+
+func (p *Proxies) networksOf(list HostsFunc) hostNetworks {
 	return hostNetworks{p.endpoints.overlay.Store, func(ctx context.Context) (hosts []networkHost, err error) {
 		all, err := list(ctx)
 		for _, h := range all {

@@ -29,6 +29,7 @@ func (d *daemon) server() apicore.Server {
 			apicore.StatusRoute(func(context.Context) (types.Status, error) { return d.status(), nil }),
 			apicore.DownRoute(func() { d.stop(errStopped) }),
 			apicore.PingRoute(d.backend.Ping),
+			apicore.CheckRoute(d.backend.Check),
 		},
 		apicore.Routes(apicore.ProxyRoutes(streams, d.backend, apicore.Upgrade)),
 		apicore.Routes(apicore.ServiceRoutes(streams, d.backend)),

@@ -251,6 +251,8 @@ var (
 	OneArg   = argCount(1, 1, "requires 1 argument", "Run")
 	TwoArgs  = argCount(2, 2, "requires 2 arguments", "Run")
 	SomeArgs = argCount(1, math.MaxInt, "requires at least 1 argument", "See")
+	// OneOrTwoArgs is for commands whose first argument is optional.
+	OneOrTwoArgs = argCount(1, 2, "requires 1 or 2 arguments", "Run")
 	// OptionalArg accepts one argument or none.
 	OptionalArg = argCount(0, 1, "requires at most 1 argument", "Run")
 )

@@ -1,0 +1,216 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/diagnose"
+)
+
+const (
+	// maxCheckSources limits the nodes from which a service's connection is tried.
+	maxCheckSources = 16
+	// traceTimeout limits the wait for another node's trace: the channel's 10 s, and the probe's 15 s.
+	traceTimeout = 25 * time.Second
+)
+
+// A CheckBackend tries connections from this node's containers. It is for the node that runs the server: its
+// types are internal.
+type CheckBackend interface {
+	// Trace tries a connection from a running container. It fails if the container cannot try.
+	Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
+	// OpenPorts returns those of a running container.
+	OpenPorts(id string) (diagnose.Ports, error)
+}
+
+// A GuestChecker is the [CheckBackend] of a guest.
+type GuestChecker interface {
+	// Check tries a connection from the guest itself, and refuses other sources.
+	Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error)
+	// View returns what the guest knows about the swarm.
+	View() diagnose.View
+}
+
+// A checker serves "ovnd check".
+type checker struct {
+	*forwarder
+	backend  CheckBackend
+	networks NetworkBackend
+	system   SystemBackend
+}
+
+func checkRoutes(cfg Config, rm *forwarder) []router.Route {
+	if cfg.Check == nil || cfg.Containers == nil {
+		return nil
+	}
+	c := &checker{forwarder: rm, backend: cfg.Check, networks: cfg.Networks, system: cfg.System}
+	return []router.Route{apicore.CheckRoute(c.check)}
+}
+
+func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
+	origins, service, err := c.origins(req.From)
+	guest, isGuest := c.backend.(GuestChecker)
+	switch {
+	case isGuest && len(origins) == 0:
+		return guest.Check(ctx, req)
+	case err != nil:
+		return types.CheckResponse{}, err
+	case len(origins) == 0:
+		return diagnose.NoSource(c.view(ctx), service), nil
+	}
+	sources := make([]diagnose.Source, len(origins))
+	var tracing sync.WaitGroup
+	for i, o := range origins {
+		tracing.Go(func() { sources[i] = c.trace(ctx, o, req) })
+	}
+	tracing.Wait()
+	return diagnose.Explain(ctx, c.view(ctx), req, sources), nil
+}
+
+// An origin is a container of this node, or a task of any node.
+type origin struct {
+	name, service string
+	containerID   string // of a container
+	nodeID        string // of a task
+}
+
+func localOrigin(c Container) origin {
+	return origin{name: c.Name, service: serviceOf(c), containerID: c.ID}
+}
+
+func serviceOf(c Container) string { return c.Labels["com.docker.swarm.service.name"] }
+
+func (c *checker) isManager() bool {
+	return c.swarm != nil && c.nodes != nil && strings.HasSuffix(c.swarm.Status(), "/manager")
+}
+
+// origins returns where to try from. For a service they are one task on each of its nodes, and may be none.
+func (c *checker) origins(from string) (list []origin, service string, err error) {
+	if from == "" {
+		return nil, "", invalid(`name the service, task or container to check from, as in "ovnd check web db:5432": only a guest checks from itself`)
+	}
+	local := c.containers.Containers()
+	if i := slices.IndexFunc(local, func(c Container) bool { return c.Name == from && c.Running() }); i >= 0 {
+		return []origin{localOrigin(local[i])}, "", nil
+	}
+	if c.isManager() {
+		s, err := c.swarm.GetService(from, false)
+		switch {
+		case err == nil && (s.Spec.Name == from || len(from) >= shortID):
+			list, err = c.serviceOrigins(&s)
+			return list, s.Spec.Name, err
+		case cerrdefs.IsUnavailable(err):
+			return nil, "", err
+		}
+		if t, name := locateTask(c.swarm, from); t != nil && canTry(t) {
+			service, _, _ = strings.Cut(name, ".")
+			return []origin{{name: name, service: service, nodeID: t.NodeID}}, "", nil
+		}
+	}
+	one, err := c.localContainer(local, from)
+	if err != nil {
+		return nil, "", err
+	}
+	return []origin{localOrigin(one)}, "", nil
+}
+
+// localContainer returns this node's running task of a service, or else its container by any of its names.
+func (c *checker) localContainer(local []Container, from string) (Container, error) {
+	if i := slices.IndexFunc(local, func(c Container) bool { return serviceOf(c) == from && c.Running() }); i >= 0 {
+		return local[i], nil
+	}
+	one, err := findContainer(local, from)
+	switch {
+	case err == nil && !one.Running():
+		return one, notRunning(from)
+	case !cerrdefs.IsNotFound(err):
+		return one, err
+	case strings.HasPrefix(from, "guest:"):
+		return one, invalid("%s is a guest: run the command there", from)
+	case c.isManager():
+		return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("service %s not found, and no running task or container has that name", from))
+	}
+	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command there", from))
+}
+
+// canTry reports whether a task may have a sandbox. One that cannot reach its database often stays in state starting.
+func canTry(t *swarm.Task) bool { return taskRuns(t) || t.Status.State == swarm.TaskStateStarting }
+
+// serviceOrigins returns one task on each of a service's nodes, a running one if there is any.
+func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
+	tasks, err := c.tasksOf(s.ID)
+	seen := make(map[string]bool) // nodes
+	for _, wanted := range []func(*swarm.Task) bool{taskRuns, canTry} {
+		for i := range tasks {
+			if t := &tasks[i]; wanted(t) && !seen[t.NodeID] && len(list) < maxCheckSources {
+				seen[t.NodeID] = true
+				list = append(list, origin{name: taskName(s.Spec.Name, t), service: s.Spec.Name, nodeID: t.NodeID})
+			}
+		}
+	}
+	return list, err
+}
+
+func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) diagnose.Source {
+	s := diagnose.Source{Name: o.name, Service: o.service}
+	if o.nodeID != "" && o.nodeID != c.nodes.NodeID() {
+		c.traceRemotely(ctx, o.nodeID, req, &s)
+		return s
+	}
+	if c.swarm != nil {
+		s.Node = c.system.System().Hostname
+	}
+	one, err := findContainer(c.containers.Containers(), cmp.Or(o.containerID, o.name))
+	if err != nil || !one.Running() {
+		s.Err = errors.New("it is not running")
+		return s
+	}
+	s.Trace, s.Err = c.backend.Trace(ctx, one.ID, req)
+	return s
+}
+
+// traceRemotely asks the node of a task for its trace, and completes s.
+func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.CheckRequest, s *diagnose.Source) {
+	node, err := c.swarm.GetNode(nodeID)
+	if err != nil {
+		s.Err = errors.New("its node has left the swarm")
+		return
+	}
+	query := url.Values{"task": {s.Name}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
+	a := askNodes[diagnose.Trace](ctx, c.forwarder, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout)[0]
+	s.Node, s.Trace = a.hostname, a.value
+	if a.err == nil {
+		return
+	}
+	s.Err = nodeError(a.err)
+	switch {
+	case errors.Is(a.err, channel.ErrUnsupported), node.Status.State == swarm.NodeStateDown:
+		s.Remedy = "Check from a task on a running node with this version of ovnd"
+	case errors.Is(a.err, syscall.ETIMEDOUT), strings.HasPrefix(a.err.Error(), "it does not answer"):
+		s.Remedy = fmt.Sprintf(`The path between this manager and the node may be broken: see "ovnd doctor --peer %s", or run the command there`, node.Status.Addr)
+	}
+}
+
+// nodeError rewords an error whose text calls a node "it".
+func nodeError(err error) error {
+	if rest, ok := strings.CutPrefix(err.Error(), "it "); ok {
+		return errors.New("the node " + rest)
+	}
+	return err
+}

@@ -1,0 +1,118 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+const (
+	// maxListed limits the names in one list of a message.
+	maxListed = 4
+	// maxChoices is the limit for lists from which the user chooses: networks and open ports.
+	maxChoices = 20
+	// maxText limits a text or a remedy, in bytes. Other nodes choose parts of them.
+	maxText = 1024
+)
+
+// A report is the steps so far.
+type report []types.CheckStep
+
+func step(name, result, text, remedy string) types.CheckStep {
+	return types.CheckStep{Step: name, Result: result, Text: text, Remedy: remedy}
+}
+
+func (r *report) ok(name, text string) { *r = append(*r, step(name, types.CheckOK, text, "")) }
+
+func (r *report) warn(name, text, remedy string) {
+	*r = append(*r, step(name, types.CheckWarn, text, remedy))
+}
+
+func (r *report) fail(name, text, remedy string) {
+	*r = append(*r, step(name, types.CheckFail, text, remedy))
+}
+
+func (r report) failed() bool { return len(r) > 0 && r[len(r)-1].Result == types.CheckFail }
+
+// response returns the steps with texts that are safe to print.
+func (r report) response() types.CheckResponse {
+	for i := range r {
+		r[i].Text, r[i].Remedy = printable(r[i].Text), printable(r[i].Remedy)
+	}
+	return types.CheckResponse{OK: !r.failed(), Steps: r}
+}
+
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return '?'
+	}, s[:min(len(s), maxText)])
+}
+
+// taskID matches the end of a task's name.
+var taskID = regexp.MustCompile(`\.[0-9a-z]{25}$`)
+
+// shortName returns a task's name without its ID, as commands accept it.
+func shortName(name string) string { return taskID.ReplaceAllString(name, "") }
+
+func (a Attempt) shortName() string { return cmp.Or(shortName(a.Name), a.Addr.String()) }
+
+func (a Attempt) String() string { return onNode(cmp.Or(a.Name, a.Addr.String()), a.Node) }
+
+func onNode(name, node string) string {
+	if node == "" {
+		return shortName(name)
+	}
+	return shortName(name) + " on node " + node
+}
+
+// networks names some networks in a sentence.
+func networks(names []string) string {
+	switch len(names) {
+	case 0:
+		return "no network"
+	case 1:
+		return "network " + names[0]
+	}
+	return "networks " + listUpTo(names, maxChoices)
+}
+
+func list(words []string) string { return listUpTo(words, maxListed) }
+
+func listUpTo(words []string, limit int) string {
+	if len(words) > limit {
+		return fmt.Sprintf("%s and %d more", strings.Join(words[:limit], ", "), len(words)-limit)
+	}
+	return strings.Join(words, ", ")
+}
+
+func firstOf(words []string) []string { return words[:min(len(words), maxListed)] }
+
+func texts[T fmt.Stringer](values []T) []string {
+	out := make([]string, len(values))
+	for i, v := range values {
+		out[i] = v.String()
+	}
+	return out
+}
+
+// addrText returns "" for an invalid address.
+func addrText(addr netip.Addr) string {
+	if !addr.IsValid() {
+		return ""
+	}
+	return addr.String()
+}
+
+func capitalize(s string) string {
+	_, size := utf8.DecodeRuneInString(s)
+	return strings.ToUpper(s[:size]) + s[size:]
+}

@@ -1,0 +1,90 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/node/workload"
+)
+
+// checkBackend implements api.CheckBackend for a member.
+type checkBackend struct{ node *Node }
+
+func (b checkBackend) task(id string) (*workload.Task, error) {
+	if t := b.node.tasks.Task(id); t != nil {
+		return t, nil
+	}
+	return nil, cerrdefs.ErrNotFound.WithMessage("it has just ended")
+}
+
+func (b checkBackend) Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error) {
+	t, err := b.task(id)
+	if err != nil {
+		return nil, err
+	}
+	m := b.node.current()
+	source, err := t.ProbeSource(func(_ context.Context, networkID string, protocol uint8, from netip.Addr, to netip.AddrPort) string {
+		if m == nil {
+			return ""
+		}
+		return m.Rules().Explain(networkID, protocol, from, to)
+	})
+	if err != nil {
+		return nil, err
+	}
+	source.Ping = b.node.Ping
+	if m != nil {
+		source.VTEP, source.Hostnames = m.VTEP(), m.Hostnames()
+	}
+	return source.Trace(ctx, req)
+}
+
+func (b checkBackend) OpenPorts(id string) (diagnose.Ports, error) {
+	t, err := b.task(id)
+	if err != nil {
+		return diagnose.Ports{}, err
+	}
+	return t.OpenPorts()
+}
+
+// guestCheckBackend implements api.CheckBackend and api.GuestChecker for a guest.
+type guestCheckBackend struct {
+	checkBackend
+	guest *guestNode
+}
+
+var _ api.GuestChecker = guestCheckBackend{}
+
+func (b guestCheckBackend) Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
+	return b.guest.programs.Check(ctx, req)
+}
+
+func (b guestCheckBackend) View() diagnose.View { return b.guest.programs.View() }
+
+func (b guestCheckBackend) Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error) {
+	t, err := b.task(id)
+	if err != nil {
+		return nil, err
+	}
+	source, err := t.ProbeSource(b.explain)
+	if err != nil {
+		return nil, err
+	}
+	source.Ping = b.guest.Ping
+	return source.Trace(ctx, req)
+}
+
+// explain asks the manager about the guest's own address: rules treat all addresses of a guest alike.
+func (b guestCheckBackend) explain(ctx context.Context, networkID string, protocol uint8, _ netip.Addr, to netip.AddrPort) string {
+	host, err := b.guest.programs.Source().Endpoint.Networks.Host(ctx, networkID) // fails for the machine's own networks
+	if e, ok := host.(endpoint.Explainer); ok && err == nil {
+		return e.Explain(ctx, protocol, to)
+	}
+	return ""
+}

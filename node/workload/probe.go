@@ -1,0 +1,190 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/diagnose/prober"
+	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+var (
+	errForeign = errors.New("it is a container of another engine, whose sockets ovnd cannot use")
+	errOldShim = errors.New("an earlier version of ovnd has started it, and its init cannot open such a socket: restart it")
+)
+
+// An ExplainFunc names the rule that refuses flows from an address, or returns "". protocol is the number in the IP header.
+type ExplainFunc func(ctx context.Context, networkID string, protocol uint8, from netip.Addr, to netip.AddrPort) string
+
+// ProbeSource returns the task as the source of a check. Its connections start where those of the task's programs
+// do: at a socket in its sandbox, or at its network stacks if it has no TUN device.
+func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
+	t = t.networkOwner()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.foreign:
+		return nil, errForeign
+	case t.bare && !t.ownDevice:
+		return &prober.Source{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts)}, nil
+	}
+	scope, box := t.resolverScopeLocked(), t.sandboxLocked()
+	networks := sandboxNetworks{store: t.runner.cfg.Overlay.Store}
+	for _, in := range t.interfaces.own() {
+		if slices.Contains(scope.Networks, in.NetworkID) {
+			networks.hosts = append(networks.hosts, sandboxHost{t, in.NetworkID, in.addr(), explain})
+		}
+	}
+	inside := &prober.Sandbox{Hosts: hostsFile(box.HostEntries()), Lookup: t.lookUp, Dial: t.dialForProbe, Internal: scope.Internal && !box.HostNetwork}
+	if !box.Resolver {
+		inside.Lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
+			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+		}
+	}
+	return &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: t.runner.cfg.Overlay.Names}, Sandbox: inside}, nil
+}
+
+// networkOwner returns the task whose network namespace t has joined, or else t.
+func (t *Task) networkOwner() *Task {
+	t.mu.Lock()
+	pid := t.box.JoinNetwork
+	t.mu.Unlock()
+	for _, other := range t.runner.all() {
+		if pid != 0 && other.InitPID() == pid {
+			return other
+		}
+	}
+	return t
+}
+
+func hostsFile(entries []sandbox.HostEntry) func(name string) []netip.Addr {
+	return func(name string) (addrs []netip.Addr) {
+		if strings.EqualFold(name, "localhost") {
+			return slices.Clone(listeners.Localhost)
+		}
+		for _, e := range entries {
+			if slices.ContainsFunc(e.Names, func(n string) bool { return strings.EqualFold(n, name) }) {
+				addrs = append(addrs, e.Addr)
+			}
+		}
+		return addrs
+	}
+}
+
+// dialForProbe is DialInside with errors that tell a missing socket from a failed connection.
+func (t *Task) dialForProbe(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+	c, err := t.DialInside(ctx, network, to)
+	switch {
+	case errors.Is(err, sandbox.ErrOldShim):
+		return nil, prober.SourceError{Err: errOldShim}
+	case errors.Is(err, sandbox.ErrNoSocket), errors.Is(err, sandbox.ErrDetached):
+		return nil, prober.SourceError{Err: err}
+	}
+	return c, err
+}
+
+// lookUp asks the task's resolver for a name, and then for the name in each of the task's search domains.
+func (t *Task) lookUp(ctx context.Context, name string) (addrs []netip.Addr, err error) {
+	r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return t.dialForProbe(ctx, "tcp", sandbox.ResolverAddr) // older shims have no UDP sockets
+	}}
+	c, err := r.Dial(ctx, "", "") // a lookup would hide the kind of the error
+	if err != nil {
+		return nil, err
+	}
+	_ = c.Close()
+	for _, domain := range append([]string{""}, t.resolvConf().Search...) {
+		addrs, err = r.LookupNetIP(ctx, "ip", strings.Trim(strings.TrimSuffix(name, ".")+"."+domain, ".")+".")
+		if err == nil || strings.HasSuffix(name, ".") {
+			break
+		}
+	}
+	return addrs, err
+}
+
+// sandboxNetworks are the networks on which a sandbox looks names up. They implement [endpoint.Networks].
+type sandboxNetworks struct {
+	store *directory.Store
+	hosts []sandboxHost
+}
+
+func (n sandboxNetworks) Snapshots(context.Context) ([]*directory.Snapshot, error) {
+	snaps := make([]*directory.Snapshot, len(n.hosts))
+	for i, h := range n.hosts {
+		if snaps[i] = n.store.Load(h.networkID); snaps[i] == nil {
+			return nil, overlay.ErrNotConnected
+		}
+	}
+	return snaps, nil
+}
+
+func (n sandboxNetworks) Host(_ context.Context, networkID string) (endpoint.Host, error) {
+	for _, h := range n.hosts {
+		if h.networkID == networkID {
+			return h, nil
+		}
+	}
+	return nil, overlay.ErrNotConnected
+}
+
+// A sandboxHost is an interface of a sandbox. It implements [endpoint.Host] and [endpoint.Explainer].
+type sandboxHost struct {
+	task      *Task
+	networkID string
+	addr      netip.Addr
+	explain   ExplainFunc
+}
+
+func (h sandboxHost) Addr() netip.Addr { return h.addr }
+
+func (h sandboxHost) DialContext(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
+	return h.task.dialForProbe(ctx, network, to)
+}
+
+func (sandboxHost) Ping(context.Context, netip.Addr, int) (time.Duration, error) {
+	return 0, errors.ErrUnsupported
+}
+
+func (h sandboxHost) Explain(ctx context.Context, protocol uint8, to netip.AddrPort) string {
+	return h.explain(ctx, h.networkID, protocol, h.addr, to)
+}
+
+// OpenPorts returns the sockets on which the task listens. Those of a task without TUN have the ports by which
+// its networks reach them.
+func (t *Task) OpenPorts() (diagnose.Ports, error) {
+	t.mu.Lock()
+	foreign, session, local, withoutTUN := t.foreign, t.session, t.local, t.bare && !t.ownDevice
+	t.mu.Unlock()
+	switch {
+	case foreign:
+		return diagnose.Ports{}, errForeign
+	case session == nil:
+		return diagnose.Ports{}, sandbox.ErrDetached
+	}
+	sockets, err := session.Listeners()
+	if withoutTUN {
+		sockets = local.open(sockets)
+	}
+	return diagnose.Ports{Sockets: sockets, WithoutTUN: withoutTUN}, err
+}
+
+// open returns a socket for each of the task's ports that leads to one of the machine's sockets.
+func (l localPorts) open(machine []listeners.Socket) (sockets []listeners.Socket) {
+	for _, p := range l {
+		protocol := p.Protocol.String()
+		if slices.Contains(listeners.OwnAddrs(listeners.At(machine, protocol, p.Local)), listeners.Localhost[0]) {
+			sockets = append(sockets, listeners.Socket{Protocol: protocol, Addr: netip.AddrPortFrom(netip.IPv6Unspecified(), p.Target)})
+		}
+	}
+	return sockets
+}
