@@ -22,7 +22,20 @@ type BackupBackend interface {
 	Backup(req types.BackupRequest) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
 }
 
-func backupRoutes(stop context.Context, backend BackupBackend, _ *forwarder) []router.Route {
+// A SwarmBackupBackend is a [BackupBackend] whose archives have the volumes of other nodes too.
+type SwarmBackupBackend interface {
+	// BackupSwarm is like Backup. ctx limits only the check.
+	BackupSwarm(ctx context.Context, req types.BackupRequest, others NodeVolumes) (result types.BackupResult, write func(context.Context, io.Writer) error, err error)
+}
+
+func planBackup(ctx context.Context, backend BackupBackend, req types.BackupRequest, rm *forwarder) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+	if b, ok := backend.(SwarmBackupBackend); ok && rm.nodes != nil {
+		return b.BackupSwarm(ctx, req, nodeVolumes{rm})
+	}
+	return backend.Backup(req)
+}
+
+func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []router.Route {
 	if backend == nil {
 		return nil
 	}
@@ -31,24 +44,21 @@ func backupRoutes(stop context.Context, backend BackupBackend, _ *forwarder) []r
 		if err := httputils.ReadJSON(r, &req); err != nil {
 			return err
 		}
-		result, write, err := backend.Backup(req)
-		if err != nil {
-			return err
-		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(stop, cancel)()
+		result, write, err := planBackup(ctx, backend, req, rm)
+		if err != nil {
+			return err
+		}
 		w.Header().Set("Content-Type", "application/gzip")
 		w.Header().Set("Trailer", types.BackupResultTrailer)
 		w.WriteHeader(http.StatusOK)
 		if err := write(ctx, w); err != nil {
-			result.Error = err.Error()[:min(len(err.Error()), maxTrailerError)]
+			result = types.BackupResult{Error: err.Error()[:min(len(err.Error()), maxTrailerError)]}
 		}
 		text, _ := json.Marshal(result) // it has only plain fields
 		w.Header().Set(types.BackupResultTrailer, string(text))
 		return nil
 	})}
 }
-
-// backupRoutesForManagers are the routes that a manager calls on other nodes for its backup.
-func backupRoutesForManagers(context.Context, Config, *audit) []router.Route { return nil }

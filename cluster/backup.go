@@ -18,8 +18,6 @@ import (
 	"github.com/moby/swarmkit/v2/manager/state/raft/storage"
 	"github.com/moby/swarmkit/v2/manager/state/store"
 	"go.etcd.io/raft/v3/raftpb"
-
-	"github.com/ovnd/ovnd/cluster/spec"
 )
 
 // A Backup is the swarm's whole store at one instant. It contains all secrets and the key of the
@@ -30,8 +28,10 @@ type Backup struct {
 	// swarm's unlock key.
 	Store  []byte
 	Locked bool
-	// Elsewhere has the volumes of services on other nodes, as "VOLUME on NODE". Restore ignores it.
-	Elsewhere []string
+	// Nodes are the other nodes, and Spares this manager's unused copies from an earlier restore. Restore
+	// ignores both.
+	Nodes  []BackupNode
+	Spares []VolumeCopy
 }
 
 // Backup returns the store of this manager. It needs no quorum.
@@ -57,7 +57,7 @@ func (c *Cluster) Backup() (*Backup, error) {
 	if _, err := signingCA(snapshot.Clusters[0]); err != nil {
 		return nil, err
 	}
-	b.Elsewhere = volumesElsewhere(snapshot, b.NodeID)
+	b.describeVolumes(snapshot)
 	if b.Store, err = snapshot.Marshal(); err != nil {
 		return nil, err
 	}
@@ -70,34 +70,6 @@ func (c *Cluster) Backup() (*Backup, error) {
 		}
 	}
 	return b, err
-}
-
-// volumesElsewhere returns the volumes that other nodes have by their labels, or that their tasks use.
-func volumesElsewhere(s *swarmapi.StoreSnapshot, self string) (list []string) {
-	names := make(map[string]string) // of the other nodes, by ID
-	for _, n := range s.Nodes {
-		if n.ID == self {
-			continue
-		}
-		names[n.ID] = cmp.Or(spec.Hostname(n), n.ID)
-		for _, volume := range volumesOf(n) {
-			list = append(list, volume+" on "+names[n.ID])
-		}
-	}
-	for _, t := range s.Tasks {
-		if names[t.NodeID] == "" || !isWanted(t) || !hasRun(t) {
-			continue
-		}
-		volumes := spec.TaskVolumes(t)
-		if len(volumes) == 0 { // as of a global service
-			volumes = spec.LocalVolumes(&t.Spec)
-		}
-		for _, volume := range volumes {
-			list = append(list, volume+" on "+names[t.NodeID])
-		}
-	}
-	slices.Sort(list)
-	return slices.Compact(list)
 }
 
 func checkSnapshot(s *swarmapi.StoreSnapshot, nodeID string) error {

@@ -106,6 +106,8 @@ type Config struct {
 	// CheckPorts returns why this node cannot publish ports. A manager calls it before
 	// it creates a service with such ports; may be nil.
 	CheckPorts func([]directory.Port) error `json:"-"`
+	// HasVolume reports whether this node has a volume; may be nil.
+	HasVolume func(name string) bool `json:"-"`
 	// MayManage returns why a node cannot become a manager; may be nil.
 	MayManage func(nodeID string) error `json:"-"`
 	// LeaseOwners returns the owners of leases, by ID, and Invitations the names of the

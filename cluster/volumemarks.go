@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,12 +142,20 @@ func checkNoPinnedVolumes(ctx context.Context, ctl swarmapi.ControlClient, n *sw
 		}
 		for _, volume := range spec.TaskVolumes(t) {
 			if hasVolume(n, volume) {
-				return errdefs.Conflict(fmt.Errorf("node %s has volume %s, for which service %s waits: with --force the service starts on another node, with an empty volume",
-					spec.Hostname(n), volume, t.ServiceAnnotations.Name))
+				return pinnedError(ctx, ctl, n, volume, t.ServiceAnnotations.Name)
 			}
 		}
 	}
 	return nil
+}
+
+func pinnedError(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node, volume, service string) error {
+	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+	if err != nil {
+		return err
+	}
+	effect := cmp.Or(afterRemoval(resp.Nodes, n.ID, volume), "starts the service on another node, with an empty volume")
+	return errdefs.Conflict(fmt.Errorf("node %s has volume %s, for which service %s waits: --force %s", spec.Hostname(n), volume, service, effect))
 }
 
 func hasVolume(n *swarmapi.Node, volume string) bool {

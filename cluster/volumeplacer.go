@@ -69,7 +69,7 @@ func (p *volumePlacer) lead(ctx context.Context, node *raft.Node) {
 			}
 		case <-due:
 			due = nil
-			if err := placeTasks(s); err != nil {
+			if err := p.placeTasks(s); err != nil {
 				p.log.Debug("cannot place tasks at their volumes yet", "error", err)
 				due = time.After(retryInterval)
 			}
@@ -97,13 +97,14 @@ func concernsVolumes(ev any) bool {
 
 // placeTasks makes a plan and carries it out. Nodes come first, and the first error ends it: the
 // places of tasks rely on the labels.
-func placeTasks(s *store.MemoryStore) error {
+func (p *volumePlacer) placeTasks(s *store.MemoryStore) error {
 	var plan *volumePlan
 	var err error
 	s.View(func(tx store.ReadTx) { plan, err = readVolumePlan(tx) })
 	if err != nil {
 		return err
 	}
+	plan.isDeleted = p.isDeleted
 	plan.decide()
 	var changes []func(store.Tx) error
 	for _, n := range plan.changedNodes {
@@ -126,6 +127,11 @@ func placeTasks(s *store.MemoryStore) error {
 		}
 		return nil
 	})
+}
+
+// isDeleted reports whether a node lacks a volume. The leader knows only its own.
+func (p *volumePlacer) isDeleted(nodeID, volume string) bool {
+	return p.cfg.HasVolume != nil && nodeID == p.NodeID() && !p.cfg.HasVolume(volume)
 }
 
 // readVolumePlan returns a plan for the services that have local volumes, or tasks that are held.

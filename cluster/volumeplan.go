@@ -30,6 +30,8 @@ type volumePlan struct {
 	nodes    []*swarmapi.Node
 	tasks    []*swarmapi.Task
 	policies map[string]string // by service ID
+	// isDeleted reports whether a node is known to lack a volume; may be nil.
+	isDeleted func(nodeID, volume string) bool
 
 	creating map[string]*swarmapi.Task // by volume: the task whose node is going to have it
 
@@ -51,6 +53,7 @@ func isWanted(t *swarmapi.Task) bool {
 func (p *volumePlan) decide() {
 	slices.SortFunc(p.tasks, func(a, b *swarmapi.Task) int { return a.Meta.CreatedAt.Compare(b.Meta.CreatedAt) })
 	p.labelNodes()
+	p.updateCopies()
 	p.creating = make(map[string]*swarmapi.Task)
 	for _, t := range p.tasks {
 		if isWanted(t) && !hasRun(t) && len(marks(t, markPlaced)) > 0 {
@@ -89,15 +92,15 @@ func (p *volumePlan) labelNodes() {
 		}
 	}
 	for n, volumes := range labels {
-		if len(volumes) == 0 {
-			continue
-		}
-		if n.Spec.Annotations.Labels == nil {
-			n.Spec.Annotations.Labels = make(map[string]string)
-		}
 		for _, volume := range volumes {
-			n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume] = automatic
+			setLabel(&n.Spec.Annotations, spec.LabelVolumePrefix+volume, automatic)
+			p.noteChanged(n)
 		}
+	}
+}
+
+func (p *volumePlan) noteChanged(n *swarmapi.Node) {
+	if !slices.Contains(p.changedNodes, n) {
 		p.changedNodes = append(p.changedNodes, n)
 	}
 }
@@ -111,9 +114,11 @@ func (p *volumePlan) needsLabel(n *swarmapi.Node, t *swarmapi.Task, volume strin
 	return !hasVolume(n, volume) && len(n.Spec.Annotations.Labels) < maxNodeLabels && (isWanted(t) || !p.isKnown(volume))
 }
 
-func (p *volumePlan) node(id string) *swarmapi.Node {
-	if i := slices.IndexFunc(p.nodes, func(n *swarmapi.Node) bool { return n.ID == id }); i >= 0 {
-		return p.nodes[i]
+func (p *volumePlan) node(id string) *swarmapi.Node { return findNode(p.nodes, id) }
+
+func findNode(nodes []*swarmapi.Node, id string) *swarmapi.Node {
+	if i := slices.IndexFunc(nodes, func(n *swarmapi.Node) bool { return n.ID == id }); i >= 0 {
+		return nodes[i]
 	}
 	return nil
 }
@@ -182,7 +187,7 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 	setMarks(t, markPlaced, "true")
 	if home != nil {
 		t.NodeID = home.ID
-		if isUsersChoice(home, t) { // the user has moved the files, so the task leaves none behind
+		if isUsersChoice(home, t) || inherits(home, t) { // the files have moved, so the task leaves none behind
 			setMarks(t, markRanOn, p.ranOnValue(home.ID))
 		}
 	}
@@ -193,13 +198,17 @@ func (p *volumePlan) place(t *swarmapi.Task) bool {
 // isUsersChoice reports whether a user has labelled a node with one of a task's volumes.
 func isUsersChoice(n *swarmapi.Node, t *swarmapi.Task) bool {
 	return slices.ContainsFunc(spec.TaskVolumes(t), func(volume string) bool {
-		return hasVolume(n, volume) && n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume] != automatic
+		value, ok := n.Spec.Annotations.Labels[spec.LabelVolumePrefix+volume]
+		return ok && value != automatic && value != inherited
 	})
 }
 
 // choose returns the node for a task, or why the task has to wait. Without either, no node has
 // its volumes yet, and the scheduler chooses.
 func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (home *swarmapi.Node, wait string) {
+	if wait := p.renamedCopy(t); wait != "" {
+		return nil, wait
+	}
 	var known []string
 	for _, volume := range spec.TaskVolumes(t) {
 		if first := p.creating[volume]; first != nil {
@@ -225,7 +234,8 @@ func (p *volumePlan) choose(t *swarmapi.Task, placement *swarmapi.Placement) (ho
 			return n, ""
 		}
 	}
-	return nil, fmt.Sprintf("waiting for node %s, which has volume %s: %s", spec.Hostname(homes[0]), volumes, obstacle(homes[0], placement))
+	return nil, fmt.Sprintf("waiting for node %s, which has volume %s: %s%s",
+		spec.Hostname(homes[0]), volumes, obstacle(homes[0], placement), p.remedies(homes[0], known))
 }
 
 func hostnames(nodes []*swarmapi.Node) string {
@@ -257,15 +267,20 @@ func (p *volumePlan) homes(t *swarmapi.Task, volumes []string) (homes []*swarmap
 	if chosen := slices.DeleteFunc(slices.Clone(homes), func(n *swarmapi.Node) bool { return !isUsersChoice(n, t) }); len(chosen) > 0 {
 		homes = chosen
 	}
-	ranOn := marks(t, markRanOn)
 	for _, n := range homes {
-		if len(ranOn) > 0 && strings.HasPrefix(ranOn[0], n.ID+" ") {
+		if ranLastOn(t, n) {
 			return []*swarmapi.Node{n}
 		}
 	}
 	// Several nodes have a volume of one name if its tasks were spread before they were pinned.
 	slices.SortStableFunc(homes, func(a, b *swarmapi.Node) int { return cmp.Compare(p.siblingsOn(a, t), p.siblingsOn(b, t)) })
 	return homes
+}
+
+// ranLastOn reports whether a task's predecessor ran on a node.
+func ranLastOn(t *swarmapi.Task, n *swarmapi.Node) bool {
+	ranOn := marks(t, markRanOn)
+	return len(ranOn) > 0 && strings.HasPrefix(ranOn[0], n.ID+" ")
 }
 
 // siblingsOn counts the tasks of t's service on a node.

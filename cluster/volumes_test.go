@@ -141,9 +141,6 @@ func TestLaterPin(t *testing.T) {
 	if task := pass(spec.VolumesPin, "", swarmapi.TaskStateNew); task.NodeID != "b" {
 		t.Errorf("the user has chosen b, and the task goes to %q: %s", task.NodeID, task.Status.Err)
 	}
-	if got := volumesElsewhere(&swarmapi.StoreSnapshot{Nodes: nodes}, "a"); !slices.Equal(got, []string{"data on b"}) {
-		t.Errorf("a backup on a lacks %q", got)
-	}
 }
 
 func TestAttachWithoutTasks(t *testing.T) {

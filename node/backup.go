@@ -2,105 +2,158 @@ package node
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/internal/backup"
 )
 
-// Backup implements api.BackupBackend.
+// maxOffered limits the volumes in another node's list.
+const maxOffered = 100 * api.MaxNodeVolumes
+
+var _ api.SwarmBackupBackend = (*Node)(nil)
+
+// Backup implements api.BackupBackend. The archive has no volumes of other nodes.
 func (n *Node) Backup(req types.BackupRequest) (types.BackupResult, func(context.Context, io.Writer) error, error) {
-	swarm, err := n.cluster.Backup()
+	return n.BackupSwarm(context.Background(), req, nil)
+}
+
+// BackupSwarm implements api.SwarmBackupBackend.
+func (n *Node) BackupSwarm(ctx context.Context, req types.BackupRequest, others api.NodeVolumes) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+	state, err := n.cluster.Backup()
 	if err != nil {
 		return types.BackupResult{}, nil, err
 	}
-	volumes, omitted, err := n.selectVolumes(req)
+	plan, err := n.planBackup(ctx, req, state, others)
 	if err != nil {
 		return types.BackupResult{}, nil, err
 	}
 	version, _, _ := Build()
 	m := backup.Manifest{
-		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: swarm.NodeID, Hostname: n.cfg.Hostname,
-		Labels: n.cfg.Labels, Locked: swarm.Locked, Volumes: volumes, Omitted: omitted,
+		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: state.NodeID, Hostname: n.cfg.Hostname,
+		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,
 	}
-	result := types.BackupResult{Locked: swarm.Locked, Volumes: len(volumes), Omitted: len(omitted)}
-	result.Elsewhere, result.ElsewhereNames = len(swarm.Elsewhere), joinFirst(swarm.Elsewhere)
-	return result, func(ctx context.Context, to io.Writer) error {
-		w, err := backup.NewWriter(to, m, swarm.Store)
+	return backupResult(plan, state.Locked), func(ctx context.Context, to io.Writer) error {
+		w, err := backup.NewWriter(to, m, state.Store)
 		if err != nil {
 			return err
 		}
 		if err := n.backUpVolumes(ctx, w, m.Volumes, !req.NoPause); err != nil {
 			return err
 		}
+		for i := range state.Nodes {
+			if err := fetchVolumes(ctx, w, others, &state.Nodes[i].Node, m.Copies, !req.NoPause); err != nil {
+				return fmt.Errorf("the volumes of node %s: %w", state.Nodes[i].Name, err)
+			}
+		}
 		return w.Close()
 	}, nil
 }
 
-// joinFirst joins as many names as fit into the trailer of an answer.
-func joinFirst(names []string) (text string) {
-	const limit = 1500
-	for i, name := range names {
-		if len(text)+len(name) > limit {
-			return fmt.Sprintf("%s and %d more", text, len(names)-i)
-		}
-		if i > 0 {
-			text += ", "
-		}
-		text += name
-	}
-	return text
-}
-
-// selectVolumes returns the volumes of a backup, and the named ones that it omits.
-func (n *Node) selectVolumes(req types.BackupRequest) (volumes, omitted []string, err error) {
-	for _, name := range req.Volumes {
-		if _, err := n.images.Volumes.Get(name); err != nil {
-			return nil, nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(`--volume %s: this node has no such volume: "ovnd volume ls" lists them`, name))
-		}
-	}
+func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *cluster.Backup, others api.NodeVolumes) (*backup.Plan, error) {
 	named, err := n.images.Volumes.Named()
-	volumes = slices.Clone(req.Volumes)
-	for _, name := range named {
-		switch {
-		case req.AllVolumes:
-			volumes = append(volumes, name)
-		case !slices.Contains(req.Volumes, name):
-			omitted = append(omitted, name)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range req.Volumes { // it may be anonymous
+		if _, err := n.images.Volumes.Get(name); err == nil {
+			named = append(named, name)
 		}
 	}
-	slices.Sort(volumes)
-	return slices.Compact(volumes), omitted, err
+	slices.Sort(named)
+	self := backup.Manager{Name: n.cfg.Hostname, Volumes: slices.Compact(named)}
+	for _, c := range state.Spares {
+		self.Spares = append(self.Spares, backup.Copy{NodeID: c.NodeID, Volume: c.Volume, As: c.As})
+	}
+	if !req.AllVolumes && len(req.Volumes) == 0 {
+		others = nil
+	}
+	want := backup.Selection{All: req.AllVolumes, Volumes: req.Volumes}
+	plan, err := backup.NewPlan(want, self, askSources(ctx, state.Nodes, others), api.MaxNodeVolumes)
+	if err != nil {
+		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	return plan, nil
 }
 
-// backUpVolumes adds volumes to an archive. With pause they are all of one instant.
-func (n *Node) backUpVolumes(ctx context.Context, w *backup.Writer, names []string, pause bool) error {
-	if len(names) == 0 {
+// askSources asks the other nodes for their volumes, unless others is nil.
+func askSources(ctx context.Context, nodes []cluster.BackupNode, others api.NodeVolumes) []backup.Source {
+	sources, targets := make([]backup.Source, len(nodes)), make([]swarm.Node, len(nodes))
+	var expected []string
+	for i := range nodes {
+		n := &nodes[i]
+		sources[i] = backup.Source{NodeID: n.Node.ID, Node: n.Name, Expected: validVolumes(n.Volumes), Err: errors.New("it was not asked")}
+		targets[i] = n.Node
+		expected = append(expected, n.Volumes...)
+	}
+	if others == nil {
+		return sources
+	}
+	for i, list := range others.List(ctx, targets, validVolumes(expected)) {
+		s := &sources[i]
+		if s.Err = list.Err; max(len(list.Volumes), len(list.Absent)) > maxOffered {
+			s.Err = fmt.Errorf("it lists more than %d volumes", maxOffered)
+		}
+		if s.Err == nil {
+			s.Offered, s.Absent = validVolumes(list.Volumes), list.Absent
+		}
+	}
+	return sources
+}
+
+// validVolumes returns the valid names of volumes, sorted and each once.
+func validVolumes(names []string) []string {
+	const maxLen = 255
+	names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return len(name) > maxLen || !images.VolumeName.MatchString(name) })
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// fetchVolumes adds those of the copies that are of one node.
+func fetchVolumes(ctx context.Context, w *backup.Writer, others api.NodeVolumes, from *swarm.Node, copies []backup.Copy, pause bool) error {
+	copies = slices.DeleteFunc(slices.Clone(copies), func(c backup.Copy) bool { return c.NodeID != from.ID })
+	if len(copies) == 0 {
 		return nil
 	}
-	root, err := containerfs.OpenFolder(n.images.Volumes.Dir())
-	if err != nil {
-		return err
+	names := make([]string, len(copies))
+	for i, c := range copies {
+		names[i] = c.Volume
 	}
-	defer root.Close() //nolint:errcheck // only read
-	if pause {
-		resume, err := n.tasks.PauseUsers(names)
-		if err != nil {
-			return err
+	return others.Fetch(ctx, from, names, pause, func(r io.Reader) error { return w.AddCopies(r, copies) })
+}
+
+func backupResult(p *backup.Plan, locked bool) types.BackupResult {
+	copies := make([]string, len(p.Copies))
+	for i, c := range p.Copies {
+		copies[i] = c.Volume + " on " + c.Node
+	}
+	// Together the texts fit into the 4 KiB of an HTTP trailer.
+	return types.BackupResult{
+		Locked: locked, Volumes: len(p.Own), Omitted: len(p.Omitted) + len(p.Superseded), Copies: len(p.Copies), Lacking: p.LackingCount,
+		CopyNames: joinFirst(copies, ", ", 500), LackingNames: joinFirst(p.Lacking, "; ", 1800),
+		Ambiguous: joinFirst(p.Ambiguous, "; ", 900), Superseded: joinFirst(p.Superseded, ", ", 300),
+	}
+}
+
+// joinFirst joins as many texts as fit into limit bytes of JSON, and counts the rest.
+func joinFirst(texts []string, separator string, limit int) string {
+	for i, text := range texts {
+		encoded, _ := json.Marshal(text) // strings always encode
+		if limit -= len(encoded); limit < 0 {
+			return fmt.Sprintf("%s and %d more", strings.Join(texts[:i], separator), len(texts)-i)
 		}
-		defer resume()
 	}
-	for _, name := range names {
-		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().Archive(ctx, root, name, to) })
-		if err != nil {
-			return fmt.Errorf("volume %s: %w", name, err)
-		}
-	}
-	return nil
+	return strings.Join(texts, separator)
 }

@@ -160,6 +160,7 @@ func (n *Node) build() (err error) {
 		},
 		LeaseOwners: gateway.LeaseOwners, Invitations: n.invitationNames,
 		Warnings:     n.warningsForManagers,
+		HasVolume:    n.images.Volumes.Has,
 		DataPathAddr: n.cfg.DataPathAddr, DataPathPort: n.cfg.DataPathPort,
 		JoinAddr: n.cfg.JoinAddr, JoinToken: n.cfg.JoinToken, Availability: n.cfg.Availability,
 		DefaultAddrPool: pool, SubnetSize: n.cfg.SubnetSize,

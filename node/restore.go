@@ -29,6 +29,17 @@ type Restored struct {
 	Created time.Time
 	Volumes []string
 	Missing []string // volumes that the manager had, and that neither the backup nor this node has
+	// Copies are the volumes of other nodes. Their services use them when those nodes have been removed.
+	Copies  []RestoredCopy
+	Lacking []string // describes the volumes of other nodes that the backup lacks
+	cluster.Placement
+}
+
+// A RestoredCopy is a volume of another node that [Restore] has put on this one.
+type RestoredCopy struct {
+	Node   string // its host name, or its ID if that is not unique
+	Volume string // the name on that node
+	As     string // the name on this node
 }
 
 // Restore turns the state directory of cfg into that of a backup's manager. The next Run is that
@@ -60,11 +71,10 @@ func Restore(ctx context.Context, cfg Config, archive io.Reader, unlockKey strin
 		return Restored{}, err
 	}
 	job := restoreJob{cfg: &cfg, archive: r, images: im, clusterDir: dirs.ClusterDir(), staging: filepath.Join(dirs.RunDir, "restoring")}
-	missing := slices.DeleteFunc(r.Manifest.Omitted, func(name string) bool {
-		_, err := im.Volumes.Get(name)
-		return err == nil
-	})
-	return Restored{r.Manifest.Created, r.Manifest.Volumes, missing}, job.run(ctx, unlockKey)
+	if err := job.run(ctx, unlockKey); err != nil {
+		return Restored{}, err
+	}
+	return job.result(), nil
 }
 
 // A restoreJob unpacks a backup into a staging directory, and then moves the parts to their places.
@@ -73,6 +83,55 @@ type restoreJob struct {
 	archive             *backup.Reader
 	images              *images.Images
 	clusterDir, staging string
+
+	copies    []backup.Copy // those of the manifest, with their names on this node
+	placement cluster.Placement
+}
+
+func (j *restoreJob) result() Restored {
+	m := &j.archive.Manifest
+	r := Restored{Created: m.Created, Volumes: m.Volumes, Lacking: m.Lacking, Placement: j.placement}
+	r.Missing = slices.DeleteFunc(m.Omitted, j.images.Volumes.Has)
+	for _, c := range j.copies {
+		r.Copies = append(r.Copies, RestoredCopy{Node: c.Node, Volume: c.Volume, As: c.As})
+	}
+	return r
+}
+
+// nameCopies renames the copies whose names this node has: it may be one of the former workers, with newer data.
+func (j *restoreJob) nameCopies() {
+	m := &j.archive.Manifest
+	taken := make(map[string]bool)
+	for _, name := range slices.Concat(m.Volumes, m.Omitted) {
+		taken[name] = true
+	}
+	for _, c := range m.Copies {
+		taken[c.As] = true
+	}
+	j.copies = slices.Clone(m.Copies)
+	for i := range j.copies {
+		if c := &j.copies[i]; j.images.Volumes.Has(c.As) {
+			c.Rename(func(name string) bool { return taken[name] || j.images.Volumes.Has(name) })
+			taken[c.As] = true
+		}
+	}
+}
+
+// restoreSwarm writes the manager's state to a directory.
+func (j *restoreJob) restoreSwarm(dir, unlockKey string) (err error) {
+	m := &j.archive.Manifest
+	copies := make([]cluster.VolumeCopy, len(j.copies))
+	for i, c := range j.copies {
+		copies[i] = cluster.VolumeCopy{NodeID: c.NodeID, Volume: c.Volume, As: c.As, Created: m.Created}
+	}
+	swarm := cluster.Backup{NodeID: m.NodeID, Store: j.archive.Swarm, Locked: m.Locked}
+	if j.placement, err = swarm.PlaceVolumes(unlockKey, m.Volumes, copies); err != nil {
+		return err
+	}
+	return swarm.Restore(cluster.Config{
+		StateDir: dir, ListenAddr: j.cfg.ListenAddr, AdvertiseAddr: j.cfg.AdvertiseAddr,
+		AdvertiseInterface: j.cfg.AdvertiseInterface, DataPathAddr: j.cfg.DataPathAddr,
+	}, unlockKey)
 }
 
 func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
@@ -90,12 +149,8 @@ func (j *restoreJob) run(ctx context.Context, unlockKey string) (err error) {
 	if err := os.MkdirAll(volumes, 0o700); err != nil {
 		return err
 	}
-	swarm := cluster.Backup{NodeID: m.NodeID, Store: j.archive.Swarm, Locked: m.Locked}
-	err = swarm.Restore(cluster.Config{
-		StateDir: state, ListenAddr: j.cfg.ListenAddr, AdvertiseAddr: j.cfg.AdvertiseAddr,
-		AdvertiseInterface: j.cfg.AdvertiseInterface, DataPathAddr: j.cfg.DataPathAddr,
-	}, unlockKey)
-	if err != nil {
+	j.nameCopies()
+	if err := j.restoreSwarm(state, unlockKey); err != nil {
 		return err
 	}
 	if err := j.archive.Finish(func(in io.Reader) error { return j.extract(ctx, volumes, in) }); err != nil {
@@ -128,6 +183,11 @@ func (j *restoreJob) commit(volumes, state string) error {
 	}
 	for _, name := range j.archive.Manifest.Volumes {
 		if err := os.Rename(filepath.Join(volumes, name), filepath.Join(j.images.Volumes.Dir(), name)); err != nil {
+			return err
+		}
+	}
+	for i, c := range j.archive.Manifest.Copies {
+		if err := os.Rename(filepath.Join(volumes, c.As), filepath.Join(j.images.Volumes.Dir(), j.copies[i].As)); err != nil {
 			return err
 		}
 	}

@@ -3,8 +3,8 @@ package types
 // A BackupRequest is the body of POST /ovnd/backup. The answer is the archive, followed by the
 // HTTP trailer BackupResultTrailer.
 type BackupRequest struct {
-	Volumes    []string // of this node
-	AllVolumes bool     // all named volumes of this node
+	Volumes    []string // of this node, or of services on other nodes
+	AllVolumes bool     // all named volumes of this node, and those of services on other nodes
 	NoPause    bool     // containers keep running while their volumes are copied
 }
 
@@ -15,9 +15,14 @@ const BackupResultTrailer = "Ovnd-Backup-Result"
 type BackupResult struct {
 	Error   string `json:",omitempty"` // why it is not
 	Locked  bool   `json:",omitempty"` // restoring it takes the swarm's unlock key
-	Volumes int    // in the archive
+	Volumes int    // of this node in the archive
 	Omitted int    // named volumes of this node that are not
-	// Elsewhere counts the volumes of services on other nodes, which are not. ElsewhereNames names the first.
-	Elsewhere      int    `json:",omitempty"`
-	ElsewhereNames string `json:",omitempty"`
+	// Copies counts the volumes of other nodes in the archive, and Lacking those of their services that are not.
+	Copies  int `json:",omitempty"`
+	Lacking int `json:",omitempty"`
+	// The following are texts for users. Each names the first volumes of its kind.
+	CopyNames    string `json:",omitempty"`
+	LackingNames string `json:",omitempty"` // with the reasons
+	Ambiguous    string `json:",omitempty"` // volumes in the archive whose name several nodes have
+	Superseded   string `json:",omitempty"` // unused copies from a restore, whose originals are in the archive
 }

@@ -83,6 +83,18 @@ func TaskVolumes(t *swarmapi.Task) []string {
 	return LocalVolumes(&expanded.Spec)
 }
 
+// VolumesOnNode returns the named volumes without options of a task of any mode, as its node calls them.
+func VolumesOnNode(t *swarmapi.Task, n *swarmapi.Node) []string {
+	if c := t.Spec.GetContainer(); c == nil || len(c.Mounts) == 0 {
+		return nil
+	}
+	expanded, err := expand(t, n.Description)
+	if err != nil {
+		return nil // its node rejects the task
+	}
+	return LocalVolumes(&expanded.Spec)
+}
+
 // IsGlobal reports whether a service has a task on each node.
 func IsGlobal(s *swarmapi.ServiceSpec) bool { return s.GetGlobal() != nil || s.GetGlobalJob() != nil }
 

@@ -43,6 +43,15 @@ func (t *Task) writesTo(volumes []string) bool {
 	})
 }
 
+// markVolumes lets the managers back up the named volumes of a service's task.
+func (t *Task) markVolumes() {
+	for _, m := range t.spec.Mounts {
+		if m.Type == cluster.MountVolume && m.Source != "" {
+			t.warn("mark its volume for backups", t.runner.cfg.Images.Volumes.MarkService(m.Source))
+		}
+	}
+}
+
 // noteBackups returns a health check that records whether a backup has paused the task meanwhile.
 // Such a check does not make it unhealthy, which would end a service's task.
 func (t *Task) noteBackups(check checkFunc) checkFunc {

@@ -88,6 +88,7 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 		}
 		return err
 	}
+	t.markVolumes()
 	t.publish(events.ActionStart, nil)
 	if err := t.waitHealthy(ctx); err != nil {
 		return err
@@ -209,6 +210,7 @@ func (s Services) TaskLogs(ctx context.Context, taskID string, o cluster.LogOpti
 // assigns it again: then it was taken away while the node was down.
 func (r *Runner) adoptServiceTask(t *Task) {
 	r.cfg.Images.Restore(t.id, t.spec)
+	t.markVolumes() // earlier versions did not
 	time.AfterFunc(claimTimeout, func() {
 		if r.Task(t.id) != t || r.cfg.Assigned(t.spec.ID) {
 			return

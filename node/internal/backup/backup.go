@@ -4,7 +4,8 @@
 //	swarm           the swarm's store, see cluster.Backup
 //	volumes/NAME/…  each volume as it is in the state directory, with the containers' user IDs
 //
-// in this order. The checksum at the end of the gzip stream shows that an archive is complete.
+// in this order. The volumes of the manager come first, then the copies of other nodes' volumes.
+// The checksum at the end of the gzip stream shows that an archive is complete.
 package backup
 
 import (
@@ -23,15 +24,16 @@ import (
 )
 
 const (
-	// format is the version of the archive's layout.
-	format = 1
+	// Versions of the archive's layout. An archive without copies has the first, which older programs read.
+	formatOwn    = 1
+	formatCopies = 2
 
 	manifestName = "backup.json"
 	swarmName    = "swarm"
 	volumesDir   = "volumes/"
 
 	// Limits of the entries that are read into memory, in bytes.
-	maxManifest = 1 << 20
+	maxManifest = 16 << 20
 	maxSwarm    = 1 << 30
 )
 
@@ -46,6 +48,36 @@ type Manifest struct {
 	Locked   bool              `json:",omitempty"` // the store is encrypted by the unlock key
 	Volumes  []string          `json:",omitempty"`
 	Omitted  []string          `json:",omitempty"` // the node's other named volumes
+	Copies   []Copy            `json:",omitempty"` // volumes of other nodes
+	Lacking  []string          `json:",omitempty"` // see Plan
+}
+
+// names returns the names of all volumes in the archive.
+func (m *Manifest) names() []string {
+	names := slices.Clone(m.Volumes)
+	for _, c := range m.Copies {
+		names = append(names, c.As)
+	}
+	return names
+}
+
+func (m *Manifest) checkNames() error {
+	names := m.names()
+	if len(slices.Compact(slices.Sorted(slices.Values(names)))) < len(names) {
+		return errors.New("it has two volumes of one name")
+	}
+	for _, c := range m.Copies {
+		if len(c.Node) > maxNodeName {
+			return errors.New("the name of a node is too long")
+		}
+		names = append(names, c.Volume, c.Node)
+	}
+	for _, name := range names {
+		if !fs.ValidPath(name) || name == "." || strings.Contains(name, "/") {
+			return fmt.Errorf("%q is not the name of a volume", name)
+		}
+	}
+	return nil
 }
 
 // A Writer writes an archive. Without Close the archive is incomplete, and readers refuse it.
@@ -54,9 +86,12 @@ type Writer struct {
 	tar *tar.Writer
 }
 
-// NewWriter begins an archive. The caller adds each of m.Volumes.
+// NewWriter begins an archive. The caller adds each of m.Volumes and m.Copies.
 func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
-	m.Format = format
+	m.Format = formatOwn
+	if len(m.Copies) > 0 {
+		m.Format = formatCopies
+	}
 	manifest, err := json.MarshalIndent(m, "", "  ")
 	if err != nil {
 		return nil, err
@@ -64,11 +99,10 @@ func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
 	if len(manifest) > maxManifest || len(swarm) > maxSwarm {
 		return nil, fmt.Errorf("a backup has room for %d MiB of the swarm's state and %d MiB of volume names", maxSwarm>>20, maxManifest>>20)
 	}
-	zip, err := gzip.NewWriterLevel(to, gzip.BestSpeed) // containers are paused meanwhile
+	w, err := NewVolumeWriter(to)
 	if err != nil {
 		return nil, err
 	}
-	w := &Writer{zip: zip, tar: tar.NewWriter(zip)}
 	if err := w.add(manifestName, manifest, m.Created); err != nil {
 		return nil, err
 	}
@@ -86,7 +120,7 @@ func (w *Writer) add(name string, content []byte, modified time.Time) error {
 // AddVolume adds a volume. write produces a tar stream whose names begin with the volume's.
 func (w *Writer) AddVolume(write func(io.Writer) error) error {
 	return pipe(write, func(r io.Reader) error {
-		return copyEntries(w.tar, tar.NewReader(r), func(name string) (string, error) { return volumesDir + name, nil })
+		return copyEntries(w.tar, tar.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
 	})
 }
 
@@ -121,13 +155,11 @@ func NewReader(from io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, notBackup(err)
 	}
-	if m := &r.Manifest; m.Format != format {
-		return nil, fmt.Errorf("the backup has format %d, and this program reads format %d: restore it with ovnd %s or later", m.Format, format, m.Version)
+	if m := &r.Manifest; m.Format != formatOwn && m.Format != formatCopies {
+		return nil, fmt.Errorf("the backup has format %d, and this program reads formats up to %d: restore it with ovnd %s or later", m.Format, formatCopies, m.Version)
 	}
-	for _, name := range r.Manifest.Volumes {
-		if !fs.ValidPath(name) || name == "." || strings.Contains(name, "/") {
-			return nil, damaged(fmt.Errorf("%q is not the name of a volume", name))
-		}
+	if err := r.Manifest.checkNames(); err != nil {
+		return nil, damaged(err)
 	}
 	if r.Swarm, err = r.read(swarmName, maxSwarm); err != nil {
 		return nil, damaged(err)
@@ -158,7 +190,7 @@ func (r *Reader) read(name string, limit int64) ([]byte, error) {
 // Finish reads the rest of the archive and checks its checksum. If there are volumes, extract
 // gets them as one tar stream whose names begin with those of the volumes.
 func (r *Reader) Finish(extract func(io.Reader) error) error {
-	if len(r.Manifest.Volumes) > 0 {
+	if len(r.Manifest.names()) > 0 {
 		if err := pipe(r.writeVolumes, extract); err != nil {
 			return err
 		}
@@ -171,31 +203,40 @@ func (r *Reader) Finish(extract func(io.Reader) error) error {
 
 func (r *Reader) writeVolumes(to io.Writer) error {
 	w := tar.NewWriter(to)
-	err := copyEntries(w, r.tar, func(name string) (string, error) {
+	volumes := slices.Sorted(slices.Values(r.Manifest.names()))
+	err := copyEntries(w, r.tar, renaming(func(name string) (string, error) {
 		rest, ok := strings.CutPrefix(name, volumesDir)
-		if volume, _, _ := strings.Cut(rest, "/"); !ok || !slices.Contains(r.Manifest.Volumes, volume) {
+		volume, _, _ := strings.Cut(rest, "/")
+		if _, listed := slices.BinarySearch(volumes, volume); !ok || !listed {
 			return "", fmt.Errorf("%q belongs to none of its volumes", name)
 		}
 		return rest, nil
-	})
+	}))
 	if err != nil {
 		return damaged(err)
 	}
 	return w.Close()
 }
 
-// copyEntries copies all entries, with other names.
-func copyEntries(to *tar.Writer, from *tar.Reader, rename func(string) (string, error)) error {
+// renaming returns an edit for copyEntries that changes the names of entries and of the targets of hard links.
+func renaming(rename func(string) (string, error)) func(*tar.Header) error {
+	return func(h *tar.Header) (err error) {
+		if h.Name, err = rename(h.Name); err == nil && h.Typeflag == tar.TypeLink {
+			h.Linkname, err = rename(h.Linkname)
+		}
+		return err
+	}
+}
+
+// copyEntries copies all entries. edit may change their headers.
+func copyEntries(to *tar.Writer, from *tar.Reader, edit func(*tar.Header) error) error {
 	for {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err == nil {
-			h.Name, err = rename(h.Name)
-		}
-		if err == nil && h.Typeflag == tar.TypeLink {
-			h.Linkname, err = rename(h.Linkname)
+			err = edit(h)
 		}
 		if err != nil {
 			return err

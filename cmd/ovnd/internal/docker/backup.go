@@ -26,8 +26,9 @@ func newBackupCommand(c *cli.CLI) *cobra.Command {
 networks, secrets, configs, join tokens and the key of the swarm's CA. Run it on
 a manager. "ovnd up --restore FILE" brings that manager back, on any machine.
 
-Volumes of this node are included on request. Containers that may write to them
-are paused while they are copied. Images are not included.`,
+Volumes are included on request: those of this node, and those of services on
+other nodes. Containers that may write to them are paused while they are copied.
+A warning names the volumes that the backup lacks. Images are not included.`,
 		Example: `  ovnd swarm backup swarm.tar.gz
   ovnd swarm backup --volumes - | ssh other 'umask 077; cat >swarm.tar.gz'`,
 		Args: cli.OneArg,
@@ -38,8 +39,8 @@ are paused while they are copied. Images are not included.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&req.AllVolumes, "volumes", false, "Include all named volumes of this node")
-	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include this volume; repeat for more")
+	flags.BoolVar(&req.AllVolumes, "volumes", false, "Include all named volumes of this node, and those of services on other nodes")
+	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include this volume, from each node that has it; repeat for more")
 	flags.BoolVar(&req.NoPause, "no-pause", false, "Keep containers running while their volumes are copied: a database's copy may be unusable")
 	return cmd
 }
@@ -68,16 +69,28 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	if err != nil {
 		return err
 	}
+	tellBackedUp(c, result)
+	return nil
+}
+
+func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 	fmt.Fprintf(c.Err, "Backed up the swarm and %d of this node's %d volumes. Keep the archive secret: it has the swarm's secrets and keys.\n",
-		result.Volumes, result.Volumes+result.Omitted)
-	if result.Elsewhere > 0 {
-		c.Warn([]string{fmt.Sprintf("the backup lacks the volumes of other nodes: %s. Stop the service, and run there: %s container run --rm -v NAME:/from alpine tar -C /from -c . >NAME.tar",
-			result.ElsewhereNames, c.Program())})
+		r.Volumes, r.Volumes+r.Omitted)
+	if r.Copies > 0 {
+		fmt.Fprintf(c.Err, "It also has the volumes of services on other nodes: %s.\n", r.CopyNames)
 	}
-	if result.Locked {
+	if r.Superseded != "" {
+		fmt.Fprintf(c.Err, "It leaves out this node's older copies from a restore, which \"%s volume rm\" deletes: %s.\n", c.Program(), r.Superseded)
+	}
+	if r.Ambiguous != "" {
+		c.Warn([]string{fmt.Sprintf("several nodes have a volume of one name: %s. Those of other nodes are VOLUME.NODE in the archive, and after a restore", r.Ambiguous)})
+	}
+	if r.Lacking > 0 {
+		c.Warn([]string{"the backup lacks volumes of other nodes: " + r.LackingNames})
+	}
+	if r.Locked {
 		fmt.Fprintf(c.Err, "Restoring it takes the present unlock key: \"%s swarm unlock-key\".\n", c.Program())
 	}
-	return nil
 }
 
 // writePrivateFile replaces a file by one with mode 0600, once write has succeeded.

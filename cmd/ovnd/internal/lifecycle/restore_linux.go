@@ -1,14 +1,11 @@
 package lifecycle
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
@@ -56,14 +53,6 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 	tellRestored(c, restored)
 	c.Args = append(c.Args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
 	return nil
-}
-
-func tellRestored(c *cli.CLI, r node.Restored) {
-	fmt.Fprintf(c.Out, "Restored the swarm as of %s. Volumes: %s.\n", r.Created.Local().Format(time.DateTime), cmp.Or(strings.Join(r.Volumes, ", "), "none"))
-	fmt.Fprintf(c.Out, "If its address has changed, run on each worker the command that \"%s swarm join-token worker\" prints here.\n", c.Program())
-	if len(r.Missing) > 0 {
-		fmt.Fprintf(c.Err, "WARNING: the backup lacks volumes that the manager had, so services start with empty ones: %s\n", strings.Join(r.Missing, ", "))
-	}
 }
 
 func (f *restoreFlags) restore(ctx context.Context, c *cli.CLI, cfg *node.Config) (none node.Restored, err error) {

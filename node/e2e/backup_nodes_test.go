@@ -1,0 +1,110 @@
+package e2e
+
+import (
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+)
+
+// withDatabases starts the services db, with the volume data on the worker, and own, with one on the
+// manager. Each volume has a file with its name. It returns the archive of their image.
+func withDatabases(m, w *node) (image string) {
+	image = saveImage(m.t, "team/app:1", runtime.GOARCH)
+	m.must("image", "load", "-i", image)
+	for service, at := range map[string]struct{ volume, node string }{"db": {"data", w.name}, "own": {"files", m.name}} {
+		m.serve(service, "--constraint", "node.hostname=="+at.node, "--mount", "src="+at.volume+",dst=/data", "--no-healthcheck",
+			"--restart-delay", "100ms", "team/app:1")
+	}
+	w.must("exec", "db.1", "sh", "-c", "echo data >/data/file")
+	m.must("exec", "own.1", "sh", "-c", "echo files >/data/file")
+	return image
+}
+
+func expectBackup(m *node, file string, texts ...string) {
+	m.t.Helper()
+	r := m.run("swarm", "backup", "--volumes", file)
+	for _, text := range texts {
+		if r.code != 0 || !strings.Contains(r.stderr, text) {
+			m.t.Fatalf("want a backup with %q: %+v", text, r)
+		}
+	}
+}
+
+// TestBackupOfWorker restores one archive twice: for a worker that lives, and without it.
+func TestBackupOfWorker(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	old := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(old.joinArgs()...)
+	image := withDatabases(old, w)
+	w.must("volume", "create", "private")
+	old.waitSucceeds("node", "update", "--label-add", "ovnd.volume.private", w.name)
+	dir := filepath.Dir(old.stateDir)
+	file, later := filepath.Join(dir, "swarm.tar.gz"), filepath.Join(dir, "later.tar.gz")
+	expectBackup(old, file, "on other nodes: data on n2.", "lacks volumes of other nodes: private on n2 (it gives only")
+	w.waitLog("action=backup")
+	w.must("exec", "db.1", "sh", "-c", "echo newer >/data/file")
+	old.down()
+
+	m := restoredNode(newNode(t, hosts[2], "living", addrs[2]), file)
+	if r := w.run("up", "--join", m.token("worker"), hostPort(m.addr, 2377)); r.code != 0 || strings.Contains(r.stderr, old.addr) {
+		t.Errorf("up with the new address: %+v", r)
+	}
+	m.waitPrints("newer", "exec", "db.1", "cat", "/data/file")
+	expectBackup(m, later, "on other nodes: data on n2.", "older copies from a restore")
+	w.down()
+	w.up("--no-remote-access")
+	expectBackup(m, later, "data, private on n2 (it was started with --no-remote-access")
+	w.down()
+	m.byOwner(ovndPath, "down")
+
+	m = restoredNode(newNode(t, hosts[2], "alone", addrs[2]), file)
+	m.must("image", "load", "-i", image)
+	for _, advice := range []string{"node rm --force n2", "service update --constraint-rm node.hostname==n2 db"} {
+		if !strings.Contains(strings.ReplaceAll(m.said(), "'", ""), advice) {
+			t.Fatalf("up does not advise %q: %s", advice, m.said())
+		}
+		m.waitSucceeds(strings.Fields(strings.Replace(advice, "update", "update -d", 1))...)
+	}
+	m.waitPrints("data", "exec", "db.1", "cat", "/data/file")
+	m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+}
+
+func restoredNode(n *node, file string) *node {
+	n.byOwner(ovndPath, "up", "--advertise-addr", n.addr, "--restore", file)
+	n.t.Cleanup(n.killByPID)
+	return n
+}
+
+// TestBackupAcrossReleases restores the archive of a release. The release refuses one with another
+// node's volumes, and reads one without.
+func TestBackupAcrossReleases(t *testing.T) {
+	needReleases(t)
+	t.Parallel()
+	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
+		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+		old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
+		w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, old.joinArgs()...)
+		image := withDatabases(old, w)
+		dir := filepath.Dir(old.stateDir)
+		released, without, with := filepath.Join(dir, "released"), filepath.Join(dir, "without"), filepath.Join(dir, "with")
+		old.byOwner(earlier, "swarm", "backup", "--volumes", released)
+		old.upgrade()
+		expectBackup(old, without, "data on n2 (it is Docker's node, or runs an earlier version")
+		w.upgrade()
+		old.waitMentions("ovnd.channel", "node", "inspect", w.name)
+		expectBackup(old, with, "on other nodes: data on n2.")
+		old.byOwner(ovndPath, "down")
+
+		m := restoredNode(newNode(t, hosts[2], "new", addrs[2]), released)
+		m.must("image", "load", "-i", image)
+		m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+		m.byOwner(ovndPath, "down")
+
+		m = newNode(t, hosts[2], "earlier", addrs[2])
+		m.exe = earlier
+		expectRefusal(t, m.run("up", "--advertise-addr", m.addr, "--restore", with), "the backup has format 2")
+		m.upInBackground(earlier, "--restore", without).waitPrints("files", "volume", "ls", "-q")
+	})
+}
