@@ -9,8 +9,10 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -184,4 +186,23 @@ func (u *upCall) reconnect(ctx context.Context, manager string) {
 	if err != nil {
 		fmt.Fprintf(u.c.Err, "WARNING: the node keeps its manager's address and its proxy: %v. Run \"%s down\", then this command again.\n", err, u.c.Program())
 	}
+}
+
+// awaitManager waits a moment for a node or guest that was given a manager's address: until it has tried
+// that, its warnings are about the former one. It returns the new status, or else s.
+func (u *upCall) awaitManager(ctx context.Context, s types.Status) types.Status {
+	const (
+		timeout  = 12 * time.Second // SwarmKit's agent pauses for up to 8 s between two attempts
+		interval = 50 * time.Millisecond
+	)
+	isConnecting := func(w types.Warning) bool { return w.Code == types.WarnNoManager || w.Code == types.WarnNoPeers }
+	for end := time.Now().Add(timeout); slices.ContainsFunc(s.Warnings, isConnecting) && time.Now().Before(end); {
+		time.Sleep(interval)
+		now, err := background.Status(ctx, u.paths)
+		if err != nil {
+			break // the next command reports it
+		}
+		s = now
+	}
+	return s
 }

@@ -78,6 +78,9 @@ func (u *upCall) memberError() error {
 func (u *upCall) alreadyGuest(ctx context.Context, s types.Status) error {
 	if !cli.AccessEnded(s) {
 		u.reconnect(ctx, u.manager)
+		if u.manager != "" {
+			s = u.awaitManager(ctx, s)
+		}
 	}
 	u.tellIgnored()
 	return u.tellGuest("ovnd is already up, as a guest", s)

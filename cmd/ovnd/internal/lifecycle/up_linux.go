@@ -293,7 +293,11 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		return u.alreadyGuest(ctx, status)
 	case err == nil:
 		tellUp(c, "already up", status)
-		u.reconnect(ctx, knownManager(paths, cfg))
+		manager := knownManager(paths, cfg)
+		u.reconnect(ctx, manager)
+		if manager != "" {
+			status = u.awaitManager(ctx, status)
+		}
 		cli.PrintWarnings(c.Err, status.Warnings)
 		u.tellIgnored()
 		return checkSameSwarm(c, paths, cfg, join, status)
