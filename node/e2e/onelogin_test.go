@@ -33,6 +33,7 @@ func TestOneLogin(t *testing.T) {
 	m.waitMentions("Running", "service", "ps", "--format", "{{.CurrentState}}", "private")
 	m.refuses("it runs on n3, but it was started with --no-remote-access", "exec", "private.1", "true")
 
+	m.waitMentions("web.1", "ping", "web") // before the manager is on its network
 	m.captureFour("web.1", func() {
 		if r := m.runWith(strings.NewReader("GET / HTTP/1.0\r\n\r\n"), "nc", "--network", "closed", "web", "80"); !strings.Contains(r.stdout, " 200 ") {
 			t.Errorf("nc: %+v", r)

@@ -6,7 +6,11 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/resolver"
@@ -39,6 +43,9 @@ func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (ne
 	o, term := p.endpoints.overlay, req.Network
 	if term == "" {
 		term = p.networkOf(req.Name)
+	}
+	if term == "" {
+		term = p.networkOfService(req.Name)
 	}
 	for _, snap := range o.Store.Networks() {
 		if b := m.BalancerOf(snap.ID); b != nil && refersTo(term, snap.ID, snap.Name) {
@@ -76,6 +83,30 @@ func (p *Proxies) networkOf(name string) string {
 		}
 	}
 	return ""
+}
+
+// networkOfService returns the ID of the first network on which a service has this name or alias, or "". A
+// manager knows it even if all tasks run on other nodes.
+func (p *Proxies) networkOfService(name string) string {
+	manager, ok := p.endpoints.overlay.Swarm.(interface {
+		GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
+	})
+	if !ok {
+		return ""
+	}
+	services, _ := manager.GetServices(swarmbackend.ServiceListOptions{}) // a worker gets none
+	byAlias := ""
+	for i := range services {
+		for _, n := range services[i].Spec.TaskTemplate.Networks {
+			if services[i].Spec.Name == name {
+				return n.Target
+			}
+			if byAlias == "" && slices.Contains(n.Aliases, name) {
+				byAlias = n.Target
+			}
+		}
+	}
+	return byAlias
 }
 
 // A pinger describes the paths to other nodes.
