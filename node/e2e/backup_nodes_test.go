@@ -46,6 +46,7 @@ func TestBackupOfWorker(t *testing.T) {
 	w.waitLog("action=backup")
 	w.must("exec", "db.1", "sh", "-c", "echo newer >/data/file")
 	old.down()
+	w.waitMentions("No manager answers", "status", "--format", "{{json .Warnings}}")
 
 	m := restoredNode(newNode(t, hosts[2], "living", addrs[2]), file)
 	if r := w.run("up", "--join", m.token("worker"), hostPort(m.addr, 2377)); r.code != 0 || strings.Contains(r.stderr, old.addr) {

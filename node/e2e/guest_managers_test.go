@@ -188,6 +188,14 @@ func TestGuestsWithReleaseAsLeader(t *testing.T) {
 		old.waitSucceeds("service", "scale", "-d", "a=2")
 		m.waitSucceeds("invite", "inspect", "team")
 		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
+
+		// Managers without guests take a lease for a service. Any newer one removes the network.
+		g.startAgent("--network", "sealed")
+		old.waitSucceeds("service", "rm", "b")
+		if !hasGuests(t, earlier) {
+			old.refuses("in use by service", "network", "rm", "sealed")
+		}
+		m.waitSucceeds("network", "rm", "sealed")
 	})
 }
 
@@ -237,7 +245,10 @@ func TestGuestFollowsRestore(t *testing.T) {
 	m := newNode(t, hosts[2], "restored", addrs[2])
 	m.byOwner(ovndPath, "up", "--advertise-addr", m.addr, "--restore", file)
 	t.Cleanup(m.killByPID)
-	g.must("up", hostPort(m.addr, 2377))
+	g.waitMentions("No manager answers", "status", "--format", "{{json .Warnings}}")
+	if r := g.run("up", hostPort(m.addr, 2377)); r.code != 0 || r.stderr != "" {
+		t.Errorf("up with the new address: %+v", r)
+	}
 	g.waitPage("web")
 	newNode(t, hosts[1], "second", "").refuses("used up", "up", "--join", invitation, m.addr)
 }
