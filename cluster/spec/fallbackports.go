@@ -101,7 +101,8 @@ func (s *fallbackPorts) of(p portKey) (port uint32, nodes []string, all bool) {
 
 // warnFallbackPorts returns a warning for each port for which nodes will use a fallback port.
 // current is the service that gets the ports, or nil for a new one.
-func warnFallbackPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Service) (warnings []string) {
+func warnFallbackPorts(sw *Swarm, service *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
+	e := service.Endpoint
 	if e == nil || len(e.Ports) == 0 {
 		return nil
 	}
@@ -110,8 +111,13 @@ func warnFallbackPorts(sw *Swarm, e *swarmapi.EndpointSpec, current *swarmapi.Se
 		return nil
 	}
 	s.publish(e.Ports)
+	onCandidates := &fallbackPorts{nodes: Candidates(s.nodes, service.Task.Placement), published: s.published}
 	for _, p := range e.Ports {
-		port, nodes, all := s.of(portKey{p.PublishedPort, p.Protocol})
+		opening := s
+		if p.PublishMode == swarmapi.PublishModeHost {
+			opening = onCandidates
+		}
+		port, nodes, all := opening.of(portKey{p.PublishedPort, p.Protocol})
 		if port == 0 {
 			continue
 		}

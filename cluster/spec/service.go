@@ -115,7 +115,7 @@ func (m *Manager) check(sw *Swarm, s *swarmapi.ServiceSpec, req Request) error {
 // If the swarm cannot be read, a warning is left out: it would not stop the request.
 func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
 	if current == nil || !reflect.DeepEqual(current.Spec.Endpoint, s.Endpoint) {
-		warnings = warnFallbackPorts(sw, s.Endpoint, current)
+		warnings = warnFallbackPorts(sw, s, current)
 	}
 	if current == nil {
 		warnings = append(warnings, warnMixed(sw, s)...)

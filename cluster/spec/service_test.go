@@ -97,6 +97,19 @@ func TestFallbackPortOfRequest(t *testing.T) {
 	}
 }
 
+// A port in host mode opens only on the nodes that the service may run on.
+func TestFallbackPortInHostMode(t *testing.T) {
+	for mode, want := range map[swarm.PortConfigPublishMode]int{swarm.PortConfigPublishModeHost: 0, swarm.PortConfigPublishModeIngress: 1} {
+		s := publishing(80)
+		s.EndpointSpec.Ports[0].PublishMode = mode
+		s.TaskTemplate.Placement = &swarm.Placement{Constraints: []string{"node.hostname==n1"}}
+		ctl := &fakeControl{nodes: []*swarmapi.Node{testNode("n1", "80"), testNode("n2", "1024")}}
+		if _, warnings, err := new(Manager).Service(t.Context(), NewSwarm(t.Context(), ctl), Request{Spec: s}); err != nil || len(warnings) != want {
+			t.Errorf("%s: %q, %v, want %d warnings", mode, warnings, err, want)
+		}
+	}
+}
+
 // A name that the manager does not know is refused, unless the manager's programs do not matter.
 func TestUnknownName(t *testing.T) {
 	m := Manager{NodeID: "manager", PinImage: func(_ context.Context, r ImageRequest) (string, string, error) {
