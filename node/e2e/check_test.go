@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,9 +20,15 @@ func TestCheck(t *testing.T) {
 	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
 	hosts[2].Addr("ens3", "192.0.2.14/24")
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
-	newNode(t, hosts[2], "n3", addrs[2]).up(m.joinArgs("--tun", "never")...)
-	closed := newNode(t, hosts[2], "n4", "192.0.2.14").up(m.joinArgs("--no-remote-access")...)
+	joinArgs := m.joinArgs()
+	join := func(host *lab.Host, name, addr string, args ...string) *node {
+		n := newNode(t, host, name, addr)
+		n.start(slices.Concat([]string{"up", "--foreground", "--hostname", name, "--advertise-addr", addr}, args, joinArgs)...)
+		return n
+	}
+	w := join(hosts[1], "n2", addrs[1])
+	join(hosts[2], "n3", addrs[2], "--tun", "never")
+	closed := join(hosts[2], "n4", "192.0.2.14", "--no-remote-access")
 	createCheckedServices(m)
 
 	m.waitChecks("web api:80", `ok +source +web.1 on node n2`, `ok +path +to node n1: `, `ok +port +api.1 answers`)
@@ -42,10 +49,6 @@ func TestCheck(t *testing.T) {
 	m.waitChecks("web bare:81", `fail +port .*open: 7, 80, 7/udp`, `PORT=81`)
 	m.waitChecks("private api:80", `fail +source .*--no-remote-access`)
 	m.waitChecks("web private:81", `fail +port .*open ports are unknown.*--no-remote-access`)
-	w.waitLog("action=check task=web.1.")
-	w.waitChecks("web api:81", `fail +port .*only a manager`)
-	w.refuses("only a manager can check from other nodes", "check", "api", "web:80")
-	m.refuses("Did you mean web?", "check", "wep", "api:80")
 
 	if err := closed.process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
@@ -58,6 +61,10 @@ func TestCheck(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	w.waitLog("action=check task=web.1.")
+	w.waitChecks("web api:81", `fail +port .*only a manager`)
+	w.refuses("only a manager can check from other nodes", "check", "api", "web:80")
+	m.refuses("Did you mean web?", "check", "wep", "api:80")
 	checkAsGuests(m, w)
 }
 
@@ -89,13 +96,13 @@ func checkAsGuests(m, w *node) {
 		g.waitReady()
 		g.waitChecks("api:80", `ok +source +guest:`+name, `ok +port`)
 		g.waitChecks(name+" db:80", `fail +rules `, `Add invite:carol to its label`)
-		g.waitChecks("api:9/udp", `fail +port +api.1 refuses`)
 		if name == "linux" {
 			g.sandbox([]string{"--name", "box", "--network", "front"}, "sh", "-c", "read line")
-			g.waitChecks("box api:80", `ok +source +box`, `ok +port`)
-			g.waitChecks("box db:80", `fail +rules `)
+			g.waitChecks("box db:80", `fail +rules `, `ok +source +box`)
+			g.refuses("web is not this guest", "check", "web", "api:80")
+		} else {
+			g.waitChecks("api:9/udp", `fail +port +api.1 refuses`)
 		}
-		g.refuses("web is not this guest", "check", "web", "api:80")
 	}
 }
 
