@@ -76,7 +76,9 @@ func (e *Endpoint) ReplacePorts(ctx context.Context, service string, ports wire.
 // start asks the manager for r, and makes later connections resume it.
 func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, error) {
 	c := e.c
-	t, err := targetOf(c.request(ctx, r.message()))
+	r.requesting.Lock()
+	t, err := targetOf(c.request(ctx, r.messageLocked()))
+	r.requesting.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -99,8 +101,8 @@ func (e *Endpoint) start(ctx context.Context, r *Replacement) (*Replacement, err
 	return r, nil
 }
 
-// message returns the request that starts or updates r.
-func (r *Replacement) message() *wire.Message {
+// messageLocked returns the request that starts or updates r.
+func (r *Replacement) messageLocked() *wire.Message {
 	req := wire.Replace{Service: r.service, Endpoint: r.endpoint.key, Ports: *r.ports}
 	if r.instance {
 		return &wire.Message{Serve: &wire.Serve{Replace: req, State: r.state}}
@@ -192,7 +194,7 @@ func (c *Client) resumeReplacements(ctx context.Context, s *session) {
 func (r *Replacement) resume(ctx context.Context, s *session) error {
 	r.requesting.Lock()
 	defer r.requesting.Unlock()
-	_, err := s.request(ctx, r.message())
+	_, err := s.request(ctx, r.messageLocked())
 	if err == nil && r.Err() != nil { // closed meanwhile
 		return s.link.Write(&wire.Message{Restore: &wire.Replace{Service: r.service}})
 	}
