@@ -1,0 +1,18 @@
+// Package flowlog is a node's flow log: who talked to whom, how often and how much. It has no payload.
+//
+//	packets → meter ─┐
+//	sockets → Conn ──┼→ Log → a file for each minute, later for each hour
+//	failed lookups ──┘
+//
+//	edge.go     what is counted
+//	log.go      the counts in memory
+//	conn.go     connections that do not pass the switch
+//	summary.go  sums, and the limits that keep scans and floods small
+//	store.go    the files, their compaction and expiry
+//	format.go   the contents of a file
+//	query.go    reading
+//
+// A connection is counted at its client's node, as the client sees it: once, whichever way it takes and
+// however many backends are tried. If it crosses nodes, the server's node counts it too, and marks it with its
+// [Edge.Origin]. That copy is for queries which the client's node does not answer.
+package flowlog

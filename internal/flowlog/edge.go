@@ -1,0 +1,110 @@
+package flowlog
+
+import (
+	"context"
+	"errors"
+	"os"
+	"syscall"
+)
+
+// A Kind says what a party is. Files contain its number.
+type Kind uint8
+
+// The kinds of parties.
+const (
+	Outside   Kind = iota // an address, or a DNS name that a client has looked up
+	Service               // any of its tasks
+	Guest                 // by host name
+	Container             // also a command of `ovnd run`
+	Node                  // its proxies and load balancers
+	numKinds
+)
+
+func (k Kind) String() string {
+	return [numKinds]string{"outside", "service", "guest", "container", "node"}[k]
+}
+
+// A Party is one end of a connection, by the name that it had at that time.
+type Party struct {
+	Kind Kind
+	Name string
+}
+
+// Many stands for the parties outside that were summed up.
+var Many = Party{Outside, "*"}
+
+// String returns the name, behind the kind unless that is a service or outside.
+func (p Party) String() string {
+	if p.Kind == Outside || p.Kind == Service {
+		return p.Name
+	}
+	return p.Kind.String() + ":" + p.Name
+}
+
+// SomeNode is the [Edge.Origin] of a client that gossip had not announced yet.
+const SomeNode = "?"
+
+// An Edge is what connections of one row have in common, apart from their verdict.
+type Edge struct {
+	From, To Party
+	Protocol uint8  // as in the IP header; 0 for a name that did not resolve
+	Port     uint16 // of the server; 0: none, or many
+	// Source is how a rule would list From. It is empty if no rule applies, or if that is not known.
+	Source string
+	// Origin is the ID of another node that counts these connections too, or [SomeNode]. Empty: none does.
+	Origin string
+}
+
+// A Verdict is the result of a connection attempt. Files contain its number.
+type Verdict uint8
+
+// The verdicts.
+const (
+	OK       Verdict = iota
+	Denied           // by a rule, an invitation or the egress
+	Refused          // by the server, or because a service has no task
+	NoAnswer         // in time
+	NoName           // the name did not resolve
+	// Two rows without an edge say what the log lacks.
+	omitted // connections beyond a limit
+	damaged // files
+	numVerdicts
+)
+
+func (v Verdict) String() string {
+	return [numVerdicts]string{"ok", "denied", "refused", "no-answer", "no-name", "omitted", "damaged"}[v]
+}
+
+// VerdictOf returns the verdict for the error of a dial.
+func VerdictOf(err error) Verdict {
+	switch {
+	case err == nil:
+		return OK
+	case errors.Is(err, syscall.ETIMEDOUT), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH),
+		errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return NoAnswer
+	}
+	return Refused
+}
+
+// A Key identifies a row of the log.
+type Key struct {
+	Edge
+	Verdict Verdict
+}
+
+// Counts are the figures of a row.
+type Counts struct {
+	Connections uint64 // that began; for UDP, flows between two ports
+	Bytes       uint64 // of payload, in both directions
+	First, Last int64  // Unix times of connections or bytes
+}
+
+func (c *Counts) add(more Counts) {
+	if c.First == 0 || more.First < c.First {
+		c.First = more.First
+	}
+	c.Last = max(c.Last, more.Last)
+	c.Connections += more.Connections
+	c.Bytes += more.Bytes
+}

@@ -1,0 +1,85 @@
+// Package naming gives the ends of flows the names that they have at that time.
+//
+//	owner.go  whose a port is, and the names that this owner has looked up
+//	port.go   the other end, by the network's directory
+package naming
+
+import (
+	"net/netip"
+	"sync"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/ovnd/ovnd/internal/flowlog"
+)
+
+// maxLookups limits the addresses whose names an owner remembers.
+const maxLookups = 4096
+
+// sourceNodes is how rules list containers, commands and proxies.
+const sourceNodes = "nodes"
+
+// An Identity is who an owner is.
+type Identity struct {
+	flowlog.Party
+	Source string // as in [flowlog.Edge]
+}
+
+// OfService returns the identity of a service's tasks.
+func OfService(name string) Identity {
+	return Identity{flowlog.Party{Kind: flowlog.Service, Name: name}, name}
+}
+
+// OfContainer returns the identity of a container or a command.
+func OfContainer(name string) Identity {
+	return Identity{flowlog.Party{Kind: flowlog.Container, Name: name}, sourceNodes}
+}
+
+// OfNode returns the identity of a node's proxies.
+func OfNode(hostname string) Identity {
+	return Identity{flowlog.Party{Kind: flowlog.Node, Name: hostname}, sourceNodes}
+}
+
+// An Owner has ports of the switch: a task, a guest or a proxy. All methods are safe for concurrent use.
+type Owner struct {
+	// Identity must not block. It is called for each flow.
+	Identity func() Identity
+	// Forwards means that the owner opens connections only for clients that are counted elsewhere.
+	Forwards bool
+
+	mu      sync.Mutex
+	lookups *simplelru.LRU[netip.Addr, string] // nil before the first
+}
+
+// LookedUp records the answer to a DNS question for addresses. Without any the name did not resolve.
+func (o *Owner) LookedUp(log *flowlog.Log, name string, addrs []netip.Addr) {
+	if len(addrs) == 0 {
+		log.Dialed(o.EdgeTo(name, 0, 0), flowlog.NoName)
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.lookups == nil {
+		o.lookups, _ = simplelru.NewLRU[netip.Addr, string](maxLookups, nil) // it fails only for size 0
+	}
+	for _, addr := range addrs {
+		o.lookups.Add(addr, name)
+	}
+}
+
+// EdgeTo returns the edge from the owner to a name or address outside.
+func (o *Owner) EdgeTo(name string, protocol uint8, port uint16) flowlog.Edge {
+	return flowlog.Edge{From: o.Identity().Party, To: flowlog.Party{Name: name}, Protocol: protocol, Port: port}
+}
+
+// nameOf returns the name that has last led the owner to an address, or else the address.
+func (o *Owner) nameOf(addr netip.Addr) string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.lookups != nil {
+		if name, ok := o.lookups.Get(addr); ok {
+			return name
+		}
+	}
+	return addr.String()
+}
