@@ -40,6 +40,7 @@ type Config struct {
 	Capture    CaptureBackend   // optional
 	Check      CheckBackend     // optional
 	Backup     BackupBackend    // optional
+	Flows      FlowBackend      // optional; needs Nodes
 	Leader     LeaderBackend    // optional
 	Nodes      NodeDialer       // optional; nil on a guest
 	Metrics    http.Handler     // optional; serves /metrics
@@ -88,6 +89,7 @@ func New(cfg Config) (*Server, error) {
 		routes(captureRoutes(streams, cfg.Capture, rm)),
 		routes(checkRoutes(cfg, rm)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
+		routes(flowRoutes(cfg, rm)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)

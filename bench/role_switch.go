@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack"
 )
@@ -33,6 +34,8 @@ type switchSpec struct {
 	Gateway netip.Addr `json:"gateway,omitzero"`
 	Host    *hostSpec  `json:"host,omitempty"`  // nil: no endpoint without a device
 	Rules   *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
+	// Flows, if not empty, is the directory of the flow log.
+	Flows string `json:"flows,omitempty"`
 	// Sealed, if not nil, makes the network encrypted.
 	Sealed *sealedSpec `json:"sealed,omitempty"`
 	// NAT lies between this node and the others; they have addresses made from their IDs.
@@ -57,6 +60,7 @@ type switchRole struct {
 	spec   switchSpec
 	sealer *sealer // nil: not encrypted
 	local  netstack.LocalSockets
+	flows  *flowlog.Log // nil: off
 }
 
 func (r *switchRole) run(ctx context.Context, ready func()) error {
@@ -83,6 +87,10 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		r.spec.VIP.addTo(snap)
 	}
 	sw.SetNetwork(snap)
+	if r.spec.Flows != "" {
+		r.flows = flowlog.New(r.spec.Flows, 0)
+		go r.flows.Run(ctx)
+	}
 	if r.spec.Rules != nil {
 		err = r.spec.Rules.enforce(ctx, sw, snap)
 	}
@@ -136,7 +144,7 @@ func (r *switchRole) addPorts(sw *dataplane.Switch, snap *directory.Snapshot) er
 		_, err := sw.AddPort(dataplane.PortConfig{
 			NetworkID: snap.ID, EndpointID: e.Addr.String(), Name: e.Addr.String(),
 			Addrs: []netip.Addr{e.Addr}, MAC: encap.EndpointMAC(e.Addr),
-			Queues: queues, MTU: r.spec.MTU,
+			Queues: queues, MTU: r.spec.MTU, Meter: r.meter(snap, e),
 		})
 		if err != nil {
 			return fmt.Errorf("port %s: %w", e.Addr, err)

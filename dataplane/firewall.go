@@ -145,7 +145,11 @@ func (w *portWriter) filter(g *guard, packets int, pieces []unix.Iovec) bool {
 func (w *portWriter) refuse(g *guard, action firewall.Action, packets int, pieces []unix.Iovec) {
 	w.count(actionError(action), packets, 0)
 	w.tapPieces(actionError(action), pieces)
-	w.sw.guards.tell(w.Port, g, action, unsafeBytes(&pieces[0])[pkt.MetaLen:], true)
+	head := unsafeBytes(&pieces[0])[pkt.MetaLen:]
+	if action == firewall.Reject {
+		w.cfg.Meter.In(head) // the log has denied attempts too
+	}
+	w.sw.guards.tell(w.Port, g, action, head, true)
 }
 
 // hold keeps a copy of a super-packet until the rules know its source. It returns false if there is no room.

@@ -173,6 +173,7 @@ func (r *guardRunner) fromPort(n *network, port *Port, b []byte) {
 		return // the switch made it
 	}
 	n.ledgers[r.shard].originated.add(1, len(b))
+	port.cfg.Meter.Out(b)
 	p.lookup()
 	if r.admitted(&p) {
 		r.nextHop(&p)

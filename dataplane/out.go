@@ -21,7 +21,8 @@ Functions stand in the order in which a packet passes them:
  1. readPort reads super-packets from a port's TUN queue; a stack in this process
     hands its own to [StackPort.Inject].
  2. forward parses one and checks source, destination and size.
- 3. translate applies NAT to flows to service VIPs (package vip).
+ 3. accept counts it for the flow log, and translate applies NAT to flows to service
+    VIPs (package vip).
  4. route applies the rules of ports (firewall.go). nextHop picks a port of this node,
     a VTEP of a plain network or a node of an encrypted one.
  5. addPlain (plain.go) and addSealed (sealed.go) write the outer headers.
@@ -169,10 +170,18 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port):
 		f.drop(p.port, DropTooBig, packets)
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
-	case p.needsNAT():
-		f.translate(&p)
 	default:
-		f.route(&p)
+		f.accept(&p)
+	}
+}
+
+// accept passes on a packet that its port may send. The flow log sees it before NAT.
+func (f *forwarder) accept(p *packet) {
+	p.port.cfg.Meter.Out(p.ip.Packet)
+	if p.needsNAT() {
+		f.translate(p)
+	} else {
+		f.route(p)
 	}
 }
 
@@ -282,16 +291,18 @@ func (f *forwarder) sendToHub(p *packet) {
 // sendToStack queues a packet from one stack of this process for another.
 func (f *forwarder) sendToStack(p *packet) {
 	to, packets := p.to.port, p.plan.Count()
-	switch {
-	case to == p.port:
+	if to == p.port {
 		f.drop(p.port, DropStackLoop, packets)
-	case !to.stack.queue.put(p.data(), packets):
+		return
+	}
+	to.cfg.Meter.In(p.ip.Packet) // first, since the stack may answer at once
+	if !to.stack.queue.put(p.data(), packets) {
 		f.drop(p.port, DropStackFull, packets)
-	default:
-		to.writers[f.shard].count(nil, packets, p.plan.WireLen())
-		if f.sw.taps.Load() != nil {
-			to.writers[f.shard].tap(nil, p.data())
-		}
+		return
+	}
+	to.writers[f.shard].count(nil, packets, p.plan.WireLen())
+	if f.sw.taps.Load() != nil {
+		to.writers[f.shard].tap(nil, p.data())
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 )
 
 // PortConfig describes a port: one sandbox's device on one network.
@@ -29,6 +30,8 @@ type PortConfig struct {
 	// Alias is another, optional address of the sandbox. Servers that listen on it, on
 	// ports below 32768, can also be reached at Addrs[0].
 	Alias netip.Addr
+	// Meter counts the port's flows for the node's flow log. It may be nil. The port closes it.
+	Meter *meter.Meter
 }
 
 // A Port is a TUN device that the switch reads and writes, or the switch's end of a
@@ -196,8 +199,9 @@ func (p *Port) Close() error {
 	return p.closeErr
 }
 
-// closeFlows ends the port's flows to VIPs. No worker uses the port any more.
+// closeFlows ends the port's flows. No worker uses the port any more.
 func (p *Port) closeFlows() {
+	p.cfg.Meter.Close()
 	if p.flows != nil {
 		p.flows.Close()
 	}
@@ -240,6 +244,7 @@ func (w *portWriter) writev(pieces []unix.Iovec, packets, size int) {
 func (w *portWriter) write(frame []byte, packets, size int) {
 	if w.queue == nil {
 		w.count(nil, packets, size) // first, since the stack may answer at once
+		w.cfg.Meter.In(frame[pkt.MetaLen:])
 		if w.sw.taps.Load() != nil {
 			w.tap(nil, frame)
 		}
@@ -257,13 +262,14 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 }
 
 // translate applies NAT to a packet for the port's sandbox, whose headers are in
-// frame, if it belongs to a flow to a VIP. It returns false if the NAT table
-// consumed the packet.
+// frame, if it belongs to a flow to a VIP, and shows the result to the port's meter.
+// It returns false if the NAT table consumed the packet.
 func (w *portWriter) translate(frame []byte, packets, size int) bool {
 	if w.alias != nil {
 		w.alias.In(frame)
 	}
 	if w.flows == nil || !w.flows.Live() || w.flows.In(frame) != vip.Consumed {
+		w.cfg.Meter.In(frame[pkt.MetaLen:])
 		return true
 	}
 	w.account.ledgers[w.shard].consumed.add(packets, size)

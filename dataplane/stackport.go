@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 )
 
 // StackPortConfig describes a stack port: a network stack of this process on one
@@ -45,6 +46,8 @@ type StackPortConfig struct {
 	// place and returns true. The switch then forwards it as if the stack had sent it.
 	// nil: the stack gets all packets.
 	Rewrite func(frame []byte, packets int) bool
+	// Meter is as in [PortConfig]. A port with a meter does not use Rewrite, which would hide the packets from it.
+	Meter *meter.Meter
 }
 
 // A BatchReceiver is a stack that processes the packets of a worker's turn together.
@@ -101,7 +104,7 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 		sw: s,
 		cfg: PortConfig{
 			NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name,
-			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU,
+			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU, Meter: cfg.Meter,
 		},
 		stack: &stackEnd{deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub},
 	}
@@ -182,7 +185,7 @@ func (w *portWriter) deliverToStack(frame []byte, packets int) {
 // packets that the stack must get. frame must not change until the worker's tunWriter
 // is flushed.
 func (w *portWriter) forwardRewritten(frame []byte, packets, size int) bool {
-	if w.forwarder == nil || w.stack.rewrite == nil {
+	if w.forwarder == nil || w.stack.rewrite == nil || w.cfg.Meter != nil {
 		return false
 	}
 	t := w.sw.table.Load()

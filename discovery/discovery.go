@@ -28,7 +28,8 @@ const DefaultPort = 7946
 
 // Config configures a Discovery.
 type Config struct {
-	// Seal is announced to the other nodes.
+	// Seal and FlowLog are announced to the other nodes.
+	FlowLog       bool
 	Seal          directory.SealMode
 	Hostname      string     // announced to the other nodes
 	BindAddr      netip.Addr // to listen on; unspecified: all addresses of the machine; zero behind NAT: none

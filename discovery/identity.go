@@ -368,6 +368,9 @@ func (d *Discovery) SetIdentity(id directory.Identity, sign func(crypto.Endpoint
 		return fmt.Errorf("identity of this node: signature of %d bytes, want 1 to %d", n, crypto.MaxSignatureLen)
 	}
 	id.Hostname, id.Features = directory.CleanHostname(d.cfg.Hostname), directory.OwnFeatures|d.cfg.Seal.Features()
+	if d.cfg.FlowLog {
+		id.Features |= directory.FeatureFlowLog
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.trust.own, d.trust.sign = id, sign

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -34,6 +35,9 @@ type HostConfig struct {
 	Drops   *Drops       // counts dropped packets; may be nil
 	// Local connects to sandboxes of this node without packets. It may be nil.
 	Local LocalSockets
+	// DialedLocal is called with the result of each such connection, which no meter of the switch sees. It
+	// returns the counter for its bytes, or nil. It may be nil.
+	DialedLocal func(to netip.AddrPort, err error) *flowlog.Conn
 
 	DialTimeout time.Duration // for DialContext, unless its context ends earlier; 0: 10 s
 }
@@ -46,6 +50,8 @@ type Host struct {
 	addr   netip.Addr
 	dialer stackDialer
 	dialed atomic.Int64 // open connections of DialContext
+	// dialedLocal is a pointer, so that Host stays comparable.
+	dialedLocal *func(to netip.AddrPort, err error) *flowlog.Conn
 }
 
 // NewHost returns a host that serves its ports immediately. Its goroutines end with
@@ -69,7 +75,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 		e.refused = func(to netip.AddrPort) { cfg.Refused(to.Port()) }
 	}
 	e.handle()
-	h := &Host{e: e, addr: cfg.Addr.Addr(), dialer: e.inward}
+	h := &Host{e: e, addr: cfg.Addr.Addr(), dialer: e.inward, dialedLocal: &cfg.DialedLocal}
 	h.dialer.timeout = cmp.Or(cfg.DialTimeout, inwardDialTimeout)
 	return h, nil
 }
@@ -137,13 +143,17 @@ func addrOf(network string, a netip.AddrPort) net.Addr {
 
 func (h *Host) dialTCP(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	local, ok, err := h.e.local.dial(ctx, netip.AddrPortFrom(h.addr, 0), to, h.dialer.timeout)
+	var flow *flowlog.Conn
+	if count := *h.dialedLocal; ok && count != nil {
+		flow = count(to, err)
+	}
 	if err != nil {
 		return nil, err
 	}
 	if ok {
 		h.dialed.Add(1)
 		local.whenClosed(h.closed)
-		return local, nil
+		return Counted(local, flow), nil
 	}
 	queue := &waiter.Queue{}
 	ep, err := h.dialer.dialTCP(ctx, queue, netip.AddrPortFrom(h.addr, 0), to)

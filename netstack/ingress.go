@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -45,6 +46,8 @@ type IngressConfig struct {
 	// HostPorts is shared by everything that publishes ports on this machine. If nil,
 	// the ingress uses its own.
 	HostPorts *HostPorts
+	// Flows is the node's flow log. It may be nil.
+	Flows *flowlog.Log
 }
 
 // An Ingress serves the published ports of a swarm at one node. It connects each client
@@ -237,7 +240,7 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
 		dial: func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p) },
-		wake: i.wake,
+		wake: i.wake, flows: i.cfg.Flows, server: func() (flowlog.Party, uint16) { return i.serverOf(p) },
 	}, p.open)
 	switch {
 	case err != nil && p.open == nil:
@@ -272,6 +275,16 @@ func (i *Ingress) dial(ctx context.Context, p *ingressPort) (net.Conn, error) {
 		return nil, errNoBackend
 	}
 	return i.cfg.Balancer.DialService(ctx, service.ID, port)
+}
+
+// serverOf returns the service of a port for the flow log. Until there is one, the node is the server.
+func (i *Ingress) serverOf(p *ingressPort) (flowlog.Party, uint16) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if p.service == nil {
+		return flowlog.Party{Kind: flowlog.Node, Name: i.cfg.Node}, p.port.Published
+	}
+	return flowlog.Party{Kind: flowlog.Service, Name: p.service.Name}, p.port.Target
 }
 
 // releaseLocked closes p unless it is still published or reserved.

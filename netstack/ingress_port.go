@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
@@ -37,6 +38,21 @@ type hostPortConfig struct {
 	releaseUDP func(port uint16) bool
 	// dial connects a client to the service or task behind the port.
 	dial func(ctx context.Context, client netip.AddrPort) (net.Conn, error)
+	// flows may be nil. server returns that service or task for it, and the port there.
+	flows  *flowlog.Log
+	server func() (flowlog.Party, uint16)
+}
+
+// connect dials for a client, and counts that in the flow log. The caller must close both results, unless
+// there is an error.
+func (c *hostPortConfig) connect(ctx context.Context, client netip.AddrPort) (net.Conn, *flowlog.Conn, error) {
+	far, err := c.dial(ctx, client)
+	if c.flows == nil {
+		return far, nil, err
+	}
+	e := flowlog.Edge{From: flowlog.Party{Name: client.Addr().Unmap().String()}, Protocol: c.port.Protocol.Number()}
+	e.To, e.Port = c.server()
+	return far, c.flows.Dialed(e, flowlog.VerdictOf(err)), err
 }
 
 // listenAddrs are the addresses of the host on which a port listens.
@@ -244,14 +260,14 @@ func (h *hostPort) serve(c *net.TCPConn) {
 		return
 	}
 	defer h.leave(c)
-	far, err := h.dial(h.ctx, c.RemoteAddr().(*net.TCPAddr).AddrPort())
+	far, flow, err := h.connect(h.ctx, c.RemoteAddr().(*net.TCPAddr).AddrPort())
 	if err != nil {
 		h.drops.add(dropPublishedUnserved)
 		h.log.Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
 		splice.Reset(c)
 		return
 	}
-	Splice(c, far)
+	Splice(Counted(c, flow), far)
 }
 
 func (h *hostPort) enter(c *net.TCPConn) bool {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -41,6 +42,9 @@ type PortForwardConfig struct {
 	ReleaseUDPPort func(port uint16) bool
 	// HostPorts is as in [IngressConfig].
 	HostPorts *HostPorts
+	// Flows is the node's flow log, and Task returns the task's name in it. Both may be nil together.
+	Flows *flowlog.Log
+	Task  func() flowlog.Party
 }
 
 // NewPortForward opens the port, or a free one if Published is 0. Run serves it. Errors are
@@ -71,6 +75,7 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 		wake: func() {
 			syncs.Signal(f.woke)
 		},
+		flows: cfg.Flows, server: func() (flowlog.Party, uint16) { return cfg.Task(), cfg.Port.Target },
 	}
 	f.all.want(keyOf(cfg.Port))
 	var err error

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -37,11 +38,15 @@ type relayFlow struct {
 	udpflow.Activity
 	key  relayKey
 	far  net.Conn
-	from []byte // control message that makes answers leave from key.local
+	flow *flowlog.Conn // may be nil
+	from []byte        // control message that makes answers leave from key.local
 }
 
 // Close implements [udpflow.Flow]. It ends the flow's goroutine.
-func (f *relayFlow) Close() { _ = f.far.Close() }
+func (f *relayFlow) Close() {
+	_ = f.far.Close()
+	f.flow.Close()
+}
 
 func newUDPRelay(h *hostPort, c *net.UDPConn) *udpRelay {
 	return &udpRelay{port: h, conn: c, flows: udpflow.NewTable[relayKey, *relayFlow](udpflow.Config[relayKey]{
@@ -64,6 +69,7 @@ func (r *udpRelay) run() {
 		}
 		if f := r.flow(relayKey{client, parsePacketInfo(oob[:info])}); f != nil {
 			f.Sent()
+			f.flow.Count(n)
 			_, _ = f.far.Write(buf[:n]) // after an error the flow's goroutine ends it
 		}
 	}
@@ -78,11 +84,11 @@ func (r *udpRelay) flow(key relayKey) *relayFlow {
 	f, isNew, err := r.flows.GetOrOpen(key, func() (*relayFlow, error) {
 		ctx, cancel := context.WithTimeout(r.port.ctx, relayDialTimeout)
 		defer cancel()
-		far, err := r.port.dial(ctx, key.client)
+		far, flow, err := r.port.connect(ctx, key.client)
 		if err != nil {
 			return nil, err
 		}
-		return &relayFlow{key: key, far: far, from: key.local.packetInfo()}, nil
+		return &relayFlow{key: key, far: far, flow: flow, from: key.local.packetInfo()}, nil
 	})
 	switch {
 	case errors.Is(err, udpflow.ErrFull):
@@ -121,6 +127,7 @@ func (r *udpRelay) answer(f *relayFlow) bool {
 		return false
 	}
 	f.Received()
+	f.flow.Count(n)
 	_, _, err = r.conn.WriteMsgUDPAddrPort(buf[:n], f.from, f.key.client)
 	return !errors.Is(err, net.ErrClosed)
 }

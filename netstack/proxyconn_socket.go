@@ -17,6 +17,10 @@ import (
 // A hostEnd is a TCP connection of the kernel: a [net.TCPConn] or a [hostSocket].
 type hostEnd interface {
 	net.Conn
+	socketCalls
+}
+
+type socketCalls interface {
 	CloseWrite() error
 	SetLinger(seconds int) error
 	SyscallConn() (syscall.RawConn, error)

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/flowlog"
 )
 
 // spliceFlags are the flags for splice(2).
@@ -18,9 +20,10 @@ const spliceFlags = unix.SPLICE_F_MOVE | unix.SPLICE_F_NONBLOCK
 // memory for it.
 type socketCopy struct {
 	from, to syscall.RawConn
-	err      error // of the last system call; io.EOF: the direction has ended
-	bulk     bool  // the last read filled a buffer, or half of one from a pipe
-	noSplice bool  // the socket does not support splice, like those of Multipath TCP
+	flows    [2]*flowlog.Conn // of the two sockets; may be nil
+	err      error            // of the last system call; io.EOF: the direction has ended
+	bulk     bool             // the last read filled a buffer, or half of one from a pipe
+	noSplice bool             // the socket does not support splice, like those of Multipath TCP
 
 	buf  *[copyBufferSize]byte // nil if rest is empty
 	rest []byte                // read and not yet written
@@ -32,7 +35,7 @@ type socketCopy struct {
 // (half-close). An error means that the connection is broken. The caller closes both
 // sockets when both directions have ended.
 func copySocket(to, from hostEnd, ended *directions) error {
-	c := &socketCopy{}
+	c := &socketCopy{flows: [...]*flowlog.Conn{flowOf(from), flowOf(to)}}
 	var err error
 	if c.from, err = from.SyscallConn(); err != nil {
 		return err
@@ -109,6 +112,9 @@ func (c *socketCopy) drain(fd uintptr) bool {
 		n, err = unix.Write(int(fd), c.rest)
 		n = max(n, 0)
 		c.rest = c.rest[n:]
+	}
+	for _, flow := range c.flows {
+		flow.Count(n)
 	}
 	switch {
 	case err == nil, errors.Is(err, unix.EINTR):

@@ -66,6 +66,7 @@ func (c *hostPair) upload(raw syscall.RawConn) error {
 		var res tcpip.ReadResult
 		res, terr = c.ep.Read(&w, tcpip.ReadOptions{})
 		growReceiveBuffer(c.ep, res.Count)
+		flowOf(c.far).Count(res.Count)
 		return !w.full
 	}
 	for {
@@ -150,7 +151,9 @@ func (c *hostPair) download(raw syscall.RawConn) error {
 		if r.left == 0 {
 			return ended || r.err != nil
 		}
-		_, terr = c.ep.Write(&r, tcpip.WriteOptions{})
+		var n int64
+		n, terr = c.ep.Write(&r, tcpip.WriteOptions{})
+		flowOf(c.far).Count(int(n))
 		return true
 	}
 	for {

@@ -23,6 +23,9 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		case <-changed:
 		case reason := <-restart:
 			n.log.Info("restarting the node", "reason", reason)
+			if err := (flowBackend{n}).SaveFlows(ctx); err != nil {
+				n.log.Warn("the flow log loses its last seconds", "error", err)
+			}
 			if err := n.cfg.Moved(); err != nil {
 				n.log.Error("cannot restart the node", "error", err)
 			}

@@ -33,6 +33,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/netstack"
@@ -74,6 +75,7 @@ type Node struct {
 	containers *containers.Store
 	cluster    *cluster.Cluster
 	sandboxd   *sandbox.Server      // the socket for the tasks' inits
+	flows      *flowlog.Log         // nil on a guest
 	channel    *channel.Listener    // for the requests of managers
 	sharing    *subsystem.Subsystem // serves images and channel to other nodes; only runMembership uses it
 	guests     *subsystem.Subsystem // runs gateway; likewise
@@ -145,6 +147,7 @@ func (n *Node) build() (err error) {
 	if err := n.buildLocal(); err != nil {
 		return err
 	}
+	n.openFlowLog()
 	pool := n.cfg.DefaultAddrPool
 	if n.cfg.JoinAddr == "" && !cluster.HasState(n.dirs.ClusterDir()) {
 		pool = n.overlay.NewSwarmPool(pool)

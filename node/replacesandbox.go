@@ -32,7 +32,7 @@ func (n *Node) protectSandbox(id, service string) error {
 	}
 	s, err := n.cluster.GetService(service, false)
 	if err == nil {
-		t.ObeyRulesOf(s.ID, s.Spec.Labels)
+		t.ObeyRulesOf(s.ID, s.Spec.Name, s.Spec.Labels)
 	}
 	return err
 }

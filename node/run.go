@@ -30,6 +30,8 @@ func (n *Node) runSubsystems(ctx context.Context, ready func()) error {
 			return err
 		}
 	}
+	flows := subsystem.Start(ctx, "flow log", func(ctx context.Context) error { n.flows.Run(ctx); return nil })
+	defer flows.Stop(flowSaveTimeout) //nolint:errcheck // a disk that hangs must not keep the node
 	s := &subsystems{
 		swarm:      subsystem.Start(ctx, "swarm", n.cluster.Run),
 		membership: subsystem.Start(ctx, "membership", n.runMembership),

@@ -26,6 +26,7 @@ const (
 	WarnClearText        = "clear-text"
 	WarnNoKeys           = "no-keys"
 	WarnAccessEnded      = "access-ended"
+	WarnFlowLog          = "flow-log"
 	WarnRulesOutdated    = "rules-outdated"
 	WarnRuleUnmatched    = "rule-unmatched"
 	WarnRulesNotEnforced = "rules-not-enforced"

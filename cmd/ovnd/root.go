@@ -45,6 +45,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		access.NewNcCommand(c),
 		access.NewPingCommand(c),
 		access.NewCheckCommand(c),
+		observe.NewFlowsCommand(c),
 		observe.NewCaptureCommand(c),
 		observe.NewUICommand(c),
 		access.NewEnvCommand(c),

@@ -69,6 +69,9 @@ type Scope struct {
 	// ([Conf.NdotsSet]). Unknown names of a single label then get an empty answer,
 	// after which the client tries its search domains, as in Docker.
 	NdotsSet bool
+	// Answered, if not nil, is called before the answer to each question for IPv4 addresses is sent. name is in
+	// lower case and without the final dot. addrs is empty if the name did not resolve.
+	Answered func(name string, addrs []netip.Addr)
 }
 
 // A Server answers queries for any number of scopes. All methods are safe for

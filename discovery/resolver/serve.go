@@ -123,15 +123,31 @@ func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
 			reply = q.failure(dns.RcodeServerFailure)
 		}
 		if reply != nil {
-			c.sendUDP(reply, q.size, from, out)
+			c.sendUDP(c.observe(q, reply), q.size, from, out)
 			continue
 		}
 		g.Go(func() error {
 			defer c.release()
-			c.sendUDP(c.resolve(ctx, q), q.size, from, nil)
+			c.sendUDP(c.observe(q, c.resolve(ctx, q)), q.size, from, nil)
 			return nil
 		})
 	}
+}
+
+// observe tells the scope of an answer, and returns it.
+func (c *client) observe(q *query, reply *dns.Msg) *dns.Msg {
+	if c.scope.Answered == nil || q.q.Qtype != dns.TypeA || reply == nil || reply.Truncated {
+		return reply
+	}
+	var addrs []netip.Addr
+	for _, rr := range reply.Answer {
+		if a, ok := rr.(*dns.A); ok {
+			addr, _ := netip.AddrFromSlice(a.A.To4())
+			addrs = append(addrs, addr)
+		}
+	}
+	c.scope.Answered(q.name, addrs)
+	return reply
 }
 
 // sendUDP sends reply, truncated to size bytes, unless it is nil. It ignores errors.
@@ -211,6 +227,7 @@ func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 			if reply == nil {
 				reply = c.resolveTCP(ctx, q)
 			}
+			c.observe(q, reply)
 		}
 		if reply == nil {
 			return

@@ -260,20 +260,3 @@ func (e *Enforcer) Health() Health {
 	v := e.view.Load()
 	return Health{HasRules: v.hasRules, Damaged: v.damaged, Lost: e.lost, Silence: time.Since(e.heard), NotSaved: e.saveErr}
 }
-
-// Explain names the rule that refuses flows from an address to an endpoint or a VIP of a network, or returns "".
-// protocol is the number in the IP header.
-func (e *Enforcer) Explain(networkID string, protocol uint8, from netip.Addr, to netip.AddrPort) string {
-	snap := e.networks.Load(networkID)
-	f := firewall.Flow{Protocol: protocol, Local: to, Remote: netip.AddrPortFrom(from, 0), Inbound: true}
-	if snap == nil {
-		return ""
-	}
-	if s := snap.VIPs.At(to.Addr()); s != nil {
-		return e.Policy().Explain(snap, s.ID, f)
-	}
-	if ep := snap.Endpoints.At(to.Addr()); ep != nil {
-		return e.Policy().Explain(snap, ep.ServiceID, f)
-	}
-	return ""
-}

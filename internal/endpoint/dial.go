@@ -24,9 +24,15 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 	if network != "tcp" && network != "udp" {
 		return nil, net.UnknownNetworkError(network)
 	}
+	observe := func(c net.Conn, err error) (net.Conn, error) {
+		if o, ok := e.Networks.(Observer); ok {
+			c = o.DialedOutside(ctx, network, name, port, c, err)
+		}
+		return c, err
+	}
 	t, err := e.Locate(ctx, name)
 	if err != nil {
-		return nil, err
+		return observe(nil, err)
 	}
 	if e.DialTimeout > 0 {
 		var cancel context.CancelFunc
@@ -34,7 +40,7 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 		defer cancel()
 	}
 	if t.Network == nil {
-		return e.dialOutside(ctx, network, t.Addrs, port)
+		return observe(e.dialOutside(ctx, network, t.Addrs, port))
 	}
 	h, err := e.Networks.Host(ctx, t.Network.ID)
 	if err != nil {

@@ -41,6 +41,13 @@ type Networks interface {
 	Host(ctx context.Context, networkID string) (Host, error)
 }
 
+// An Observer is [Networks] that learn of the dials which no host sees: those to the outside, and those whose name
+// does not resolve.
+type Observer interface {
+	// DialedOutside gets the results of a dial, and returns the connection to use.
+	DialedOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn
+}
+
 // An Egress returns the address that the machine dials for a destination outside of the networks, and
 // false if that is forbidden. network is "tcp" or "udp".
 type Egress func(network string, to netip.AddrPort) (netip.AddrPort, bool)

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"path/filepath"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -90,8 +91,12 @@ type Config struct {
 	Seal string
 	// NoRelay keeps this node from forwarding packets between nodes behind NAT.
 	NoRelay bool
-	// NoRemoteAccess refuses exec, logs, top and capture from managers on other nodes.
+	// NoRemoteAccess refuses all requests of managers on other nodes.
 	NoRemoteAccess bool
+	// NoFlowLog keeps the node from logging connections. FlowRetention is how long the log
+	// keeps them; 0: 30 days.
+	NoFlowLog     bool
+	FlowRetention time.Duration
 	// NoPortMapping keeps a node behind NAT from asking its router for a port.
 	NoPortMapping bool
 

@@ -286,13 +286,19 @@ func dialEcho(to target, patience time.Duration) (*echoConn, error) {
 	return c, nil
 }
 
+// probeText returns the message with a number.
+func probeText(to target, number int) []byte {
+	text := fmt.Appendf(nil, "%s %d", plainCanary, number)
+	if to.Proto == "udp" && to.Port == proberPorts[1] {
+		text = append(text, make([]byte, 3000)...)
+	}
+	return text
+}
+
 // exchange sends plainCanary and waits for its echo. It repeats a datagram each second.
 func (c *echoConn) exchange(patience time.Duration) error {
 	c.sent++
-	text := fmt.Appendf(nil, "%s %d", plainCanary, c.sent)
-	if c.to.Proto == "udp" && c.to.Port == proberPorts[1] {
-		text = append(text, make([]byte, 3000)...)
-	}
+	text := probeText(c.to, c.sent)
 	again := time.NewTicker(time.Second)
 	defer again.Stop()
 	_, err := c.Write(text)

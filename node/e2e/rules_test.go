@@ -23,6 +23,8 @@ func TestRules(t *testing.T) {
 func testRules(t *testing.T, seed uint64) {
 	s := newRuleSwarm(t, seed)
 	s.converge(func(*ruleClient, probe, outcome) bool { return true })
+	run := subtests(t, s.nodes[:]...)
+	run("flow log without rules", s.flowLog)
 	tasks := s.tasks()
 	names := slices.Sorted(maps.Keys(s.model))
 	for _, i := range s.random.Perm(len(names)) {
@@ -32,7 +34,7 @@ func testRules(t *testing.T, seed uint64) {
 		s.changeAndRollBack(names[s.random.IntN(len(names))])
 		s.change(names[s.random.IntN(len(names))], randomRules(s.random))
 	}
-	run := subtests(t, s.nodes[:]...)
+	run("flow log with rules", s.flowLog)
 	run("hostile client", s.hostileClient)
 	run("ingress", s.ingress)
 	run("gateway bridge", s.gatewayBridge)

@@ -74,6 +74,7 @@ func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoin
 	err = b.wire.connect(n.sw, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: lb.ID, Name: lb.Name, MAC: encap.EndpointMAC(addr.Addr()),
 		Addrs: []netip.Addr{addr.Addr()}, VIPs: true, Balancer: b, MTU: snap.MTU, Deliver: b.Deliver, Batch: b, Rewrite: b.Rewrite,
+		Meter: n.balancerMeter(snap.ID, addr.Addr()),
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("balancer of network %s: %w", snap.Name, err), b.stop())

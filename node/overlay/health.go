@@ -46,6 +46,7 @@ func (m *Membership) Warnings() []types.Warning {
 	h.checkExposed()
 	h.checkRelay()
 	h.checkRules()
+	h.checkFlowLog()
 	h.checkNetworks()
 	slices.SortStableFunc(h.found, func(a, b types.Warning) int { return cmp.Compare(a.Level, b.Level) })
 	return h.found

@@ -269,7 +269,7 @@ func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery
 	}
 	return discovery.New(discovery.Config{
 		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: config.DefaultGossipPort,
-		VTEP: at.vtep, Seal: o.seal, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
+		VTEP: at.vtep, Seal: o.seal, FlowLog: o.Flows != nil, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
 	})
 }
 

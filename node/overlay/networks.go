@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
@@ -47,6 +48,7 @@ type networks struct {
 	drops    *netstack.Drops
 	sockets  *localSockets
 	rules    *access.Enforcer
+	flows    *flowlog.Log // may be nil
 	// publish are the machine's addresses at which published ports are served. With
 	// publishAll they are served at all other addresses too.
 	publish      []netip.Addr
@@ -85,7 +87,7 @@ func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.V
 func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, nodesChanged func()) *networks {
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
-		drops: drops, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
+		drops: drops, flows: o.Flows, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
 		rules:  access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log),
 		joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
@@ -312,7 +314,7 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 	if snap.Ingress {
 		b.publishPorts(netstack.IngressConfig{
 			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
-			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts,
+			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts, Flows: n.flows,
 		}, snap)
 	}
 	j.balancer = b

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/nat/relay"
@@ -69,7 +70,8 @@ type Overlay struct {
 	Policy   access.Store       // likewise, with Control; nil: services have no rules
 	// Invitations returns the names of the invitations, on a manager. Set it with Policy.
 	Invitations func() []string
-	FlowFile    string // see [dataplane.Config]; likewise
+	FlowFile    string       // see [dataplane.Config]; likewise
+	Flows       *flowlog.Log // likewise; nil: connections are not logged
 
 	addrs       allocator
 	log         *slog.Logger

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -89,9 +91,16 @@ type Forward struct {
 // A DialFunc connects a client outside to a task.
 type DialFunc = func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error)
 
-// Forward serves a port at an address of the machine. If the address is unspecified or zero,
-// it uses those of all published ports.
+// Forward is ForwardTo with the node as the server in the flow log.
+//
+// Deprecated: use ForwardTo.
 func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	return m.ForwardTo(&naming.Owner{Identity: func() naming.Identity { return naming.OfNode(m.hostname) }}, p, at, dial)
+}
+
+// ForwardTo serves a port of a task at an address of the machine. If the address is unspecified or zero,
+// it uses those of all published ports.
+func (m *Membership) ForwardTo(task *naming.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	addrs, all := m.publish, m.publishAll
 	if at.IsValid() && !at.IsUnspecified() {
 		addrs, all = []netip.Addr{at}, false
@@ -99,6 +108,7 @@ func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*F
 	f, err := netstack.NewPortForward(netstack.PortForwardConfig{
 		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
 		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.hostPorts, DialFrom: dial,
+		Flows: m.flows, Task: func() flowlog.Party { return task.Identity().Party },
 	})
 	if err != nil {
 		return nil, err

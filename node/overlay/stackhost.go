@@ -9,6 +9,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -26,6 +28,8 @@ type StackHost struct {
 	stack     *subsystem.Subsystem
 	networkID string
 	rules     *access.Enforcer
+	flows     *flowlog.Log  // may be nil
+	owner     *naming.Owner // nil without flows
 }
 
 // A HostConfig describes the endpoint of a StackHost.
@@ -35,26 +39,34 @@ type HostConfig struct {
 	MTU                         int
 	Target                      PortTarget        // nil: all ports are closed
 	Refused                     func(port uint16) // is called when a connection was refused; may be nil
+	Owner                       *naming.Owner     // for the flow log; nil: its connections are not logged
 }
 
 // StartHost connects a new network stack to the switch.
 func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	m.wake()
 	h := &StackHost{networkID: cfg.NetworkID, rules: m.rules}
+	port := dataplane.StackPortConfig{
+		NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name, MAC: encap.EndpointMAC(cfg.Addr.Addr()),
+		Addrs: []netip.Addr{cfg.Addr.Addr()}, MTU: cfg.MTU,
+	}
+	var dialedLocal func(netip.AddrPort, error) *flowlog.Conn
+	if m.flows != nil && cfg.Owner != nil {
+		h.flows, h.owner = m.flows, cfg.Owner
+		port.Meter = m.Meter(cfg.NetworkID, cfg.Addr.Addr(), cfg.Owner)
+		dialedLocal = m.localCounter(cfg.NetworkID, cfg.Addr.Addr(), cfg.Owner)
+	}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
 		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
-		Local: obeyRules(m.rules, cfg.NetworkID, m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire)),
+		Local: obeyRules(m.rules, cfg.NetworkID, m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire)), DialedLocal: dialedLocal,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Name, err)
 	}
 	h.stack = subsystem.Start(context.Background(), "endpoint "+cfg.Name, h.Run)
-	err = h.wire.connect(m.sw, dataplane.StackPortConfig{
-		NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name, MAC: encap.EndpointMAC(cfg.Addr.Addr()),
-		Addrs: []netip.Addr{cfg.Addr.Addr()}, MTU: cfg.MTU, Deliver: h.Deliver, Batch: h,
-	})
-	if err != nil {
+	port.Deliver, port.Batch = h.Deliver, h
+	if err := h.wire.connect(m.sw, port); err != nil {
 		return nil, errors.Join(fmt.Errorf("endpoint %s: %w", cfg.Name, err), h.stack.Stop(stackTimeout))
 	}
 	return h, nil

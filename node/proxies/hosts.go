@@ -4,12 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -77,7 +81,7 @@ func (p *Proxies) taskNetworks(user string) endpoint.Networks {
 	if list == nil {
 		return nil
 	}
-	return p.networksOf(list)
+	return taskNetworks{p.networksOf(list), list}
 }
 
 // TaskEndpoint returns an endpoint that connects as the proxy does for a task without TUN.
@@ -93,6 +97,32 @@ func (p *Proxies) networksOf(list HostsFunc) hostNetworks {
 		}
 		return hosts, err
 	}}
+}
+
+// taskNetworks are the networks of a task without TUN. The flow log has a task's connections to the outside, but
+// not those of the node's user.
+type taskNetworks struct {
+	hostNetworks
+	list HostsFunc
+}
+
+// DialedOutside implements [endpoint.Observer].
+func (n taskNetworks) DialedOutside(ctx context.Context, network, name string, port uint16, c net.Conn, err error) net.Conn {
+	hosts, _ := n.list(ctx)
+	if len(hosts) == 0 { // the task has ended
+		return c
+	}
+	protocol, verdict := encap.ProtocolTCP, flowlog.VerdictOf(err)
+	if network == "udp" {
+		protocol = encap.ProtocolUDP
+	}
+	switch {
+	case errors.Is(err, neterr.ErrForbidden):
+		verdict = flowlog.Denied
+	case errors.Is(err, neterr.ErrNoName), errors.Is(err, neterr.ErrUnavailable):
+		protocol, port, verdict = 0, 0, flowlog.NoName
+	}
+	return hosts[0].CountOutside(uint8(protocol), strings.ToLower(strings.TrimSuffix(name, ".")), port, c, verdict)
 }
 
 // egress permits the addresses outside that sandboxes may reach too.

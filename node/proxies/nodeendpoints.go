@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
@@ -133,8 +134,13 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overl
 	if err != nil {
 		return err
 	}
+	id := naming.OfNode(e.hostname)
+	if target != nil {
+		id = naming.OfContainer(ep.name)
+	}
 	ep.StackHost, err = m.StartHost(overlay.HostConfig{
 		NetworkID: net.ID, EndpointID: ep.id, Name: ep.name, Addr: ep.att.Addrs[0], MTU: snap.MTU, Target: target,
+		Owner: &naming.Owner{Identity: func() naming.Identity { return id }},
 	})
 	if err == nil {
 		err = m.AddEndpoint(net.ID, directory.Endpoint{

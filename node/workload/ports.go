@@ -92,7 +92,7 @@ func (t *Task) OpenPort(p Port) error {
 func (t *Task) forwardLocked(p *hostPort) (err error) {
 	local, port := t.local, p.Port
 	m := t.membership
-	p.forward, err = m.Forward(port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	p.forward, err = m.ForwardTo(t.flows, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port)
 		}

@@ -52,7 +52,8 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 }
 
 // ObeyRulesOf applies the rules of a service with some labels to a sandbox that takes its place.
-func (t *Task) ObeyRulesOf(serviceID string, labels map[string]string) {
+func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
+	t.replaces.Store(&name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.standsFor = &access.Service{ID: serviceID, HadRules: len(policy.Labels(labels)) > 0}

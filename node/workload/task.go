@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
@@ -42,10 +43,12 @@ type Task struct {
 	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
 	bare    bool          // it has no namespaces: see sandbox.Spec
 	created time.Time
+	flows   *naming.Owner // of its ports, for the flow log
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
 	name     atomic.Pointer[string]
+	replaces atomic.Pointer[string]       // the name of standsFor
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
@@ -91,6 +94,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 		ended: make(chan struct{}), removed: make(chan struct{}),
 	}
 	t.name.Store(&box.Name)
+	t.flows = &naming.Owner{Identity: t.identity}
 	return t
 }
 

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -16,6 +17,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
@@ -51,8 +54,9 @@ type endpoint struct {
 	conns   *conntrack.Table // of all the guest's endpoints
 	pings   bool             // the guest pings every wire.NamedKeepAlive
 
-	unlimit   func()            // lifts the limits of its invitation; nil: it has none
-	unprotect map[string]func() // lift the rules of replaced services, by their IDs
+	unlimit   func()                  // lifts the limits of its invitation; nil: it has none
+	unprotect map[string]func()       // lift the rules of replaced services, by their IDs
+	standsFor *atomic.Pointer[string] // the name of one of those; nil: none
 }
 
 // fromGuest passes a super-packet to the port that has its source address. The switch keeps it on that
@@ -226,11 +230,11 @@ func (s *session) leaseGone(view *view) error {
 
 func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {
 	addr := l.Addrs[view.network.ID]
-	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
+	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, standsFor: new(atomic.Pointer[string]), leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
-	if ep.port, err = s.g.openPort(view.network, &ep.record, s.toGuest); err != nil {
+	if ep.port, err = s.g.openPort(view.network, &ep.record, s.ownerOf(ep), s.toGuest); err != nil {
 		ep.unguard()
 		return nil, err
 	}
@@ -238,6 +242,17 @@ func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpo
 	s.endpoints[key] = ep
 	s.indexPorts()
 	return ep, nil
+}
+
+// ownerOf returns how the flow log names an endpoint.
+func (s *session) ownerOf(ep *endpoint) *naming.Owner {
+	guest := naming.Identity{Party: flowlog.Party{Kind: flowlog.Guest, Name: hostLabel(s.name)}, Source: "invite:" + s.inv.Name}
+	return &naming.Owner{Identity: func() naming.Identity {
+		if service := ep.standsFor.Load(); service != nil {
+			return naming.Identity{Party: guest.Party, Source: *service}
+		}
+		return guest
+	}}
 }
 
 // hostLabel makes a DNS label of a host name.
@@ -249,15 +264,20 @@ func hostLabel(name string) string {
 	return label[:min(len(label), maxLabel)]
 }
 
-// openPort adds a port for an endpoint to the switch. The caller must call closePort.
-func (g *Gateway) openPort(network model.Network, ep *directory.Endpoint, deliver func(frame []byte, packets int)) (*dataplane.StackPort, error) {
+// openPort adds a port for an endpoint to the switch. The flow log has its connections unless owner is nil. The
+// caller must call closePort.
+func (g *Gateway) openPort(network model.Network, ep *directory.Endpoint, owner *naming.Owner, deliver func(frame []byte, packets int)) (*dataplane.StackPort, error) {
 	snap, err := g.cfg.Networks.Acquire(network)
 	if err != nil {
 		return nil, err
 	}
-	port, err := g.cfg.Networks.Switch().AddStackPort(dataplane.StackPortConfig{
+	cfg := dataplane.StackPortConfig{
 		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU, Deliver: deliver,
-	})
+	}
+	if owner != nil {
+		cfg.Meter = g.cfg.Networks.Meter(network.ID, ep.Addr, owner)
+	}
+	port, err := g.cfg.Networks.Switch().AddStackPort(cfg)
 	if err != nil {
 		g.cfg.Networks.Release(network.ID)
 	}

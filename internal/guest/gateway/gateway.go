@@ -31,6 +31,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -69,6 +71,7 @@ type Networks interface {
 	RemoveEndpoint(id, endpointID string) error
 	Switch() *dataplane.Switch
 	Rules() *access.Enforcer
+	Meter(networkID string, addr netip.Addr, owner *naming.Owner) *meter.Meter
 }
 
 // Config describes a Gateway. All fields are required.

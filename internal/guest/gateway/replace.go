@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -247,7 +248,8 @@ func (p *proxy) open(g *Gateway, addr netip.Prefix, service *model.ServiceOutlin
 	p.unprotect = g.cfg.Networks.Rules().Protect(p.network.ID, addr.Addr(), access.Service{
 		ID: service.ID, HadRules: service.HasRules, Published: p.record.Ports, Connections: p.stack.Connections,
 	})
-	port, err := g.openPort(p.network, &p.record, p.stack.Deliver)
+	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService(service.Name) }, Forwards: true}
+	port, err := g.openPort(p.network, &p.record, owner, p.stack.Deliver)
 	if err != nil {
 		p.unprotect()
 		p.stack.Close()

@@ -41,6 +41,7 @@ func (s *session) protect(ep *endpoint, service *model.ServiceOutline) {
 	if _, on := service.Networks[ep.network.ID]; !on {
 		return
 	}
+	ep.standsFor.Store(&service.Name)
 	ep.unprotect[service.ID] = s.g.cfg.Networks.Rules().Protect(ep.network.ID, ep.addr.Addr(), access.Service{
 		ID: service.ID, HadRules: service.HasRules, Connections: func() []firewall.Flow { return ep.conns.Flows(ep.addr.Addr()) },
 	})
@@ -50,6 +51,9 @@ func (ep *endpoint) liftRules(serviceID string) {
 	if release := ep.unprotect[serviceID]; release != nil {
 		delete(ep.unprotect, serviceID)
 		release()
+	}
+	if len(ep.unprotect) == 0 {
+		ep.standsFor.Store(nil)
 	}
 }
 

@@ -13,6 +13,8 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -42,6 +44,9 @@ func (m *member) CheckManager() error       { return nil }
 func (m *member) Switch() *dataplane.Switch { return m.sw }
 
 func (m *member) Rules() *access.Enforcer { return m.rules }
+
+// Meter implements gateway.Networks.
+func (*member) Meter(string, netip.Addr, *naming.Owner) *meter.Meter { return nil }
 
 func (m *member) Addrs() (listen, advertise netip.AddrPort, dataPath netip.Addr) {
 	return m.addr, m.addr, m.addr.Addr()

@@ -24,7 +24,10 @@ const (
 	FeatureSealNone
 )
 
-// OwnFeatures are the features of this version, apart from those of its SealMode.
+// FeatureFlowLog is set by nodes that count the connections of their clients in a flow log.
+const FeatureFlowLog Features = 1 << 5
+
+// OwnFeatures are the features of this version, apart from those that depend on its settings.
 const OwnFeatures = FeaturePathProbes | FeatureReplace
 
 // Has reports whether f includes all of want.

@@ -6,8 +6,10 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 )
@@ -81,4 +83,34 @@ func expandHome(path string) string {
 		return path
 	}
 	return filepath.Join(home, path[1:])
+}
+
+// daysAndWeeks matches the units that time.ParseDuration lacks, and what follows them. The digits
+// are limited so that the result fits a time.Duration.
+var daysAndWeeks = regexp.MustCompile(`^(?:(\d{1,3})w)?(?:(\d{1,4})d)?(.*)$`)
+
+// ParseDuration is like [time.ParseDuration], and also reads days and weeks, as in 1w2d12h. An empty text is 0.
+func ParseDuration(s string) (d time.Duration, ok bool) {
+	parts := daysAndWeeks.FindStringSubmatch(s)
+	if parts == nil {
+		return 0, false
+	}
+	weeks, _ := strconv.Atoi(parts[1]) // empty: 0
+	days, _ := strconv.Atoi(parts[2])
+	d = time.Duration(7*weeks+days) * Day
+	if parts[3] == "" {
+		return d, true
+	}
+	rest, err := time.ParseDuration(parts[3])
+	return d + rest, err == nil
+}
+
+// ParseTime reads a date, with or without the time of day and a zone. The default zone is local.
+func ParseTime(s string, local *time.Location) (t time.Time, ok bool) {
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
+		if t, err := time.ParseInLocation(layout, strings.Replace(s, " ", "T", 1), local); err == nil {
+			return t, true
+		}
+	}
+	return t, false
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"math"
 	"net/netip"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -164,32 +163,15 @@ func parseExpires(s string, now time.Time) (seconds int64, err error) {
 	return int64(math.Ceil(left.Seconds())), nil
 }
 
-// daysAndWeeks matches the units that time.ParseDuration lacks, and what follows them. The digits
-// are limited so that the result fits a time.Duration.
-var daysAndWeeks = regexp.MustCompile(`^(?:(\d{1,3})w)?(?:(\d{1,4})d)?(.*)$`)
-
 // timeLeft reads a duration, or returns the time until a local date or time.
 func timeLeft(s string, now time.Time) (left time.Duration, ok bool) {
 	if t, err := time.ParseInLocation(time.DateOnly, s, now.Location()); err == nil {
 		return t.AddDate(0, 0, 1).Add(-time.Second).Sub(now), true
 	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04"} {
-		if t, err := time.ParseInLocation(layout, strings.Replace(s, " ", "T", 1), now.Location()); err == nil {
-			return t.Sub(now), true
-		}
+	if t, ok := cli.ParseTime(s, now.Location()); ok {
+		return t.Sub(now), true
 	}
-	parts := daysAndWeeks.FindStringSubmatch(s)
-	if parts == nil {
-		return 0, false
-	}
-	weeks, _ := strconv.Atoi(parts[1]) // empty: 0
-	days, _ := strconv.Atoi(parts[2])
-	left = time.Duration(7*weeks+days) * cli.Day
-	if parts[3] == "" {
-		return left, true
-	}
-	rest, err := time.ParseDuration(parts[3])
-	return left + rest, err == nil
+	return cli.ParseDuration(s)
 }
 
 // parseBandwidth returns bytes a second, or 0 for an empty text.

@@ -279,7 +279,7 @@ func plainValue(f *pflag.Flag) string {
 // rememberedOptions are stored in the state directory for the node's next start. The node
 // itself stores its name, labels and addresses; the name of a guest without a node is stored here.
 var rememberedOptions = []string{
-	"dns", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-port-mapping", "no-relay",
+	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-port-mapping", "no-relay",
 	"no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
 }
 

@@ -14,7 +14,8 @@ import (
 // memberOptions are the flags of `up` that have no meaning for a guest.
 var memberOptions = []string{
 	"advertise-addr", "availability", "data-path-addr", "data-path-port", "default-addr-pool", "default-addr-pool-mask-length",
-	"images", "label", "listen-addr", "no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal",
+	"flow-retention", "images", "label", "listen-addr", "no-flow-log",
+	"no-port-mapping", "no-relay", "no-remote-access", "node-generic-resource", "restore", "seal",
 }
 
 // startsGuest reports whether cfg starts a guest. It returns an error if the token does not fit the

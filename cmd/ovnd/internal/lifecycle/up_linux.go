@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/docker/cli/opts"
 	"github.com/moby/moby/api/types/swarm"
@@ -37,6 +38,8 @@ type upFlags struct {
 	metrics                     string
 	noPortMapping               bool
 	noRemoteAccess              bool
+	noFlowLog                   bool
+	flowRetention               string
 	seal                        string
 	hostLoopback, noRelay       bool
 	tun                         string
@@ -66,8 +69,9 @@ the invitation. Later "ovnd up" alone returns, and a new invitation replaces the
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --metrics, --host-loopback, --seal, --no-relay,
---no-remote-access, --no-port-mapping, --publish-addr, --image-dir,
---registry-mirror and --insecure-registry; an empty value forgets.`,
+--no-remote-access, --no-flow-log, --flow-retention, --no-port-mapping,
+--publish-addr, --image-dir, --registry-mirror and --insecure-registry; an empty
+value forgets.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
@@ -159,7 +163,9 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.StringVar(&f.seal, "seal", "", `Encrypt the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
-	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top and capture from managers on other nodes")
+	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top, capture, check, flows and backups from managers on other nodes")
+	flags.BoolVar(&f.noFlowLog, "no-flow-log", false, `Do not log who talks to whom (see "ovnd flows")`)
+	flags.StringVar(&f.flowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)")
 	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node or guest an instance of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
 	flags.StringSliceVar(&f.publish, "publish-addr", nil, "Address of this machine on which published ports listen; repeat for more (default all addresses)")
 	flags.StringVar(&f.tun, "tun", node.TUNAuto, `If namespaces or TUN devices are missing, run tasks as ordinary processes ("auto") or refuse to start ("require"); "never" always runs ordinary processes`)
@@ -187,6 +193,7 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		Seal:           f.seal,
 		NoRelay:        f.noRelay,
 		NoRemoteAccess: f.noRemoteAccess,
+		NoFlowLog:      f.noFlowLog,
 		NoPortMapping:  f.noPortMapping,
 		TUN:            f.tun,
 		Images:         f.images,
@@ -196,6 +203,9 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	}
 	if _, err = directory.ParseSealMode(f.seal); err != nil {
 		return cfg, fmt.Errorf("--seal %w", err)
+	}
+	if cfg.FlowRetention, err = parseRetention(f.flowRetention); err != nil {
+		return cfg, err
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err
@@ -228,6 +238,15 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		cfg.PublishAddrs = append(cfg.PublishAddrs, addr)
 	}
 	return cfg, f.addresses(&cfg)
+}
+
+// parseRetention returns 0 for an empty text.
+func parseRetention(text string) (time.Duration, error) {
+	d, ok := cli.ParseDuration(text)
+	if !ok || text != "" && d < time.Hour {
+		return 0, fmt.Errorf("--flow-retention: %q: want an hour or more, such as 12h or 90d; --no-flow-log switches the log off", text)
+	}
+	return d, nil
 }
 
 func (f *upFlags) addresses(cfg *node.Config) (err error) {

@@ -49,6 +49,7 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 		if s.Role == "manager" && len(s.Managers) > 1 {
 			handOver(ctx, c, paths)
 		}
+		saveFlows(ctx, paths)
 	})
 	if errors.Is(err, background.ErrNotRunning) {
 		return fmt.Errorf("%w in %s: \"%s up\" starts this version", err, paths.StateDir, c.Program())
@@ -92,5 +93,14 @@ func handOver(ctx context.Context, c *cli.CLI, paths statedir.Paths) {
 		fmt.Fprintf(c.Err, "WARNING: %v. The managers need about 10 s to elect a leader.\n", err)
 	case res.Leader != "":
 		fmt.Fprintf(c.Out, "Handed the leadership over to %s.\n", res.Leader)
+	}
+}
+
+// saveFlows makes the node write its flow log. Guests and earlier versions have none, and a node that cannot
+// write it has a health warning.
+func saveFlows(ctx context.Context, paths statedir.Paths) {
+	if api, err := client.New(paths.APIHost()); err == nil {
+		defer api.Close()
+		_ = api.SaveFlows(ctx)
 	}
 }

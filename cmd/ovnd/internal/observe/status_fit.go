@@ -11,7 +11,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// columnGap is the number of spaces between two columns of `status`.
+// columnGap is the number of spaces between two columns.
 const columnGap = 3
 
 // lessNeeded are the columns of `status` that a narrow terminal leaves out, in this order.

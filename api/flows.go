@@ -1,0 +1,162 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/httputils"
+	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+const (
+	flowsPath = "/ovnd/flows"
+	// How long a manager waits for the other nodes: for their history, and for what is new.
+	flowsTimeout    = 20 * time.Second
+	newFlowsTimeout = 2 * time.Second
+	// fromNow is a node's position in a cursor if all that it has counted so far is to be skipped.
+	fromNow = math.MaxInt64
+)
+
+// A FlowBackend has a node's flow log.
+type FlowBackend interface {
+	// Flows returns the rows of this node that a query selects, with their Origin. If the query has a cursor,
+	// after is this node's position in it, or 0 if it has none. next is the position for the following query.
+	Flows(ctx context.Context, q types.FlowQuery, after int64) (r types.FlowReport, next int64, err error)
+	// SaveFlows writes the log to the disk.
+	SaveFlows(ctx context.Context) error
+}
+
+// flowAPI serves the flow log.
+type flowAPI struct {
+	backend FlowBackend
+	nodes   NodeDialer
+	rm      *forwarder
+}
+
+func flowRoutes(cfg Config, rm *forwarder) []router.Route {
+	if cfg.Flows == nil || cfg.Nodes == nil {
+		return nil
+	}
+	a := &flowAPI{cfg.Flows, cfg.Nodes, rm}
+	return []router.Route{
+		router.NewGetRoute(flowsPath, serveFlows(a.query)),
+		router.NewPostRoute(flowsPath+"/save", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+			if err := cfg.Flows.SaveFlows(ctx); err != nil {
+				return err
+			}
+			return httputils.WriteJSON(w, http.StatusOK, struct{}{})
+		}),
+	}
+}
+
+// flowRoutesForManagers serves this node's rows to a manager.
+func flowRoutesForManagers(cfg Config, audit *audit) []router.Route {
+	if cfg.Flows == nil {
+		return nil
+	}
+	a := &flowAPI{backend: cfg.Flows, nodes: cfg.Nodes}
+	return []router.Route{router.NewGetRoute(flowsPath, serveFlows(func(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
+		if q.Cursor == "" || q.Cursor == types.FlowsFromNow { // followers ask every second
+			audit.record(ctx, "flows", "")
+		}
+		return a.own(ctx, q)
+	}))}
+}
+
+func serveFlows(answer func(context.Context, types.FlowQuery) (types.FlowReport, error)) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		q, err := readFlowQuery(r.URL.Query())
+		if err != nil {
+			return err
+		}
+		report, err := answer(ctx, q)
+		if err != nil {
+			return err
+		}
+		return httputils.WriteJSON(w, http.StatusOK, report)
+	}
+}
+
+func readFlowQuery(v url.Values) (q types.FlowQuery, err error) {
+	q = types.FlowQuery{From: v.Get("from"), To: v.Get("to"), Denied: isTrue(v.Get("denied")), Local: isTrue(v.Get("local")), Cursor: v.Get("cursor")}
+	for key, t := range map[string]*time.Time{"since": &q.Since, "until": &q.Until} {
+		if text := v.Get(key); text != "" {
+			if *t, err = time.Parse(time.RFC3339, text); err != nil {
+				return q, invalid("%s=%q: want a time such as 2026-01-02T15:04:05Z", key, text)
+			}
+		}
+	}
+	if max(len(q.From), len(q.To)) > maxFlowName {
+		return q, invalid("from and to have at most %d bytes", maxFlowName)
+	}
+	return q, nil
+}
+
+// A cursor has the position of each node, as NODE:NUMBER with commas between.
+func cursorEntry(nodeID string, position int64) string { return fmt.Sprintf("%s:%d", nodeID, position) }
+
+// positionIn returns a node's position in a cursor, or 0.
+func positionIn(cursor, nodeID string) int64 {
+	if cursor == types.FlowsFromNow {
+		return fromNow
+	}
+	for entry := range strings.SplitSeq(cursor, ",") {
+		if number, ok := strings.CutPrefix(entry, nodeID+":"); ok {
+			position, _ := strconv.ParseInt(number, 10, 64)
+			return position
+		}
+	}
+	return 0
+}
+
+// own returns the rows of this node.
+func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
+	r, next, err := a.backend.Flows(ctx, q, positionIn(q.Cursor, a.nodes.NodeID()))
+	r.Cursor = cursorEntry(a.nodes.NodeID(), next)
+	return r, err
+}
+
+// query returns the flows of the swarm on a manager, and else those of this node.
+func (a *flowAPI) query(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
+	var sum flowSum
+	others := make(chan []nodeAnswer[types.FlowReport], 1)
+	nodes := a.nodesToAsk(q, &sum)
+	timeout := flowsTimeout
+	if q.Cursor != "" {
+		timeout = newFlowsTimeout
+	}
+	go func() {
+		others <- askNodes[types.FlowReport](ctx, a.rm, nodes, url.URL{Path: flowsPath, RawQuery: q.Values().Encode()}, timeout)
+	}()
+	own, err := a.own(ctx, q)
+	if err != nil && len(nodes) == 0 {
+		return own, err
+	}
+	self := nodeAnswer[types.FlowReport]{id: a.nodes.NodeID(), value: &own, err: err}
+	for _, answer := range append(<-others, self) {
+		sum.addNode(answer, q.Cursor)
+	}
+	return sum.report(), nil
+}
+
+// nodesToAsk returns the other nodes, if this one answers for the swarm.
+func (a *flowAPI) nodesToAsk(q types.FlowQuery, sum *flowSum) []swarm.Node {
+	if q.Local || !strings.HasSuffix(a.rm.swarm.Status(), "/manager") {
+		return nil
+	}
+	nodes, err := a.rm.otherNodes()
+	if err != nil {
+		sum.warn("only this node has answered, because it cannot list the others: " + err.Error())
+	}
+	sum.swarm = err == nil
+	return nodes
+}

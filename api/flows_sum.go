@@ -1,0 +1,134 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// Limits of what another node says.
+const (
+	maxFlowName     = 300 // bytes
+	maxFlowWarning  = 500
+	maxNodeWarnings = 8
+	maxFlowSources  = 256 // of one flow
+)
+
+// unknownOrigin is the Origin of a client that its server's node did not know.
+const unknownOrigin = "?"
+
+// A flowSum adds up the answers of nodes. A connection between two nodes is in both logs. The copy of the server's
+// node counts only if the client's node has not answered.
+type flowSum struct {
+	swarm    bool
+	partial  bool            // some node has not answered
+	answered map[string]bool // by node ID
+	rows     []types.Flow
+	cursor   []string
+	warnings []string
+}
+
+func (s *flowSum) warn(text string) { s.warnings = append(s.warnings, asText(text, maxFlowWarning)) }
+
+// addNode adds a node's answer to a query with a cursor, which may be empty. This node's has no host name.
+func (s *flowSum) addNode(a nodeAnswer[types.FlowReport], cursor string) {
+	node := "this node"
+	if a.hostname != "" {
+		node = "node " + a.hostname
+	}
+	if a.err != nil {
+		s.partial = true
+		s.cursor = append(s.cursor, cursorEntry(a.id, fromNow)) // the other nodes have answered for it
+		s.warn(fmt.Sprintf("%s did not answer, so only its connections to other nodes are shown: %v", node, a.err))
+		return
+	}
+	if s.answered == nil {
+		s.answered = make(map[string]bool)
+	}
+	s.answered[a.id] = positionIn(cursor, a.id) != fromNow
+	s.cursor = append(s.cursor, cursorEntry(a.id, positionIn(a.value.Cursor, a.id)))
+	s.rows = append(s.rows, a.value.Flows...)
+	for _, text := range a.value.Warnings[:min(len(a.value.Warnings), maxNodeWarnings)] {
+		s.warn(node + ": " + text)
+	}
+}
+
+// isCopy reports whether another node's answer has the same connections.
+func (s *flowSum) isCopy(f *types.Flow) bool {
+	if f.Origin == unknownOrigin {
+		return s.swarm && !s.partial
+	}
+	return f.Origin != "" && s.answered[f.Origin]
+}
+
+func (s *flowSum) report() types.FlowReport {
+	type key struct {
+		from, to, proto, verdict string
+		port                     uint16
+	}
+	flows, index := []types.Flow{}, make(map[key]int)
+	for _, f := range s.rows {
+		if s.isCopy(&f) {
+			continue
+		}
+		cleanFlow(&f)
+		k := key{f.From, f.To, f.Proto, f.Verdict, f.Port}
+		if i, ok := index[k]; ok {
+			addFlow(&flows[i], &f)
+		} else {
+			index[k] = len(flows)
+			flows = append(flows, f)
+		}
+	}
+	slices.SortFunc(flows, compareFlows)
+	return types.FlowReport{Flows: flows, Swarm: s.swarm, Warnings: s.warnings, Cursor: strings.Join(s.cursor, ",")}
+}
+
+// cleanFlow makes each text of a flow one printable word. Clients and other nodes have chosen them.
+func cleanFlow(f *types.Flow) {
+	clean := func(text *string) { *text = strings.ReplaceAll(asText(*text, maxFlowName), " ", "?") }
+	for _, text := range []*string{&f.From, &f.To, &f.Proto, &f.Verdict, &f.FromKind, &f.ToKind} {
+		clean(text)
+	}
+	f.Origin, f.Sources = "", f.Sources[:min(len(f.Sources), maxFlowSources)]
+	for i := range f.Sources {
+		clean(&f.Sources[i])
+	}
+}
+
+// asText returns the first bytes of a text, with "?" for what cannot be printed.
+func asText(text string, limit int) string {
+	return strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, text[:min(len(text), limit)])
+}
+
+func addFlow(sum, f *types.Flow) {
+	sum.Connections += f.Connections
+	sum.Bytes += f.Bytes
+	if f.First.Before(sum.First) {
+		sum.First = f.First
+	}
+	if f.Last.After(sum.Last) {
+		sum.Last = f.Last
+	}
+	for _, source := range f.Sources {
+		if i, found := slices.BinarySearch(sum.Sources, source); !found && len(sum.Sources) < maxFlowSources {
+			sum.Sources = slices.Insert(sum.Sources, i, source)
+		}
+	}
+}
+
+// compareFlows orders by server and port, then puts failures last and the busiest clients first.
+func compareFlows(a, b types.Flow) int {
+	rank := func(f *types.Flow) string { return strings.TrimPrefix(f.Verdict, types.VerdictOK) }
+	return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Proto, b.Proto), cmp.Compare(rank(&a), rank(&b)),
+		cmp.Compare(b.Connections, a.Connections), cmp.Compare(a.From, b.From))
+}

@@ -1,0 +1,52 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+func TestEachConnectionCountsOnce(t *testing.T) {
+	flow := func(from, origin string, n uint64) types.Flow {
+		return types.Flow{From: from, To: "db", Port: 5432, Proto: "tcp", Verdict: "ok", Connections: n, Origin: origin}
+	}
+	server := nodeAnswer[types.FlowReport]{id: "s", value: &types.FlowReport{Cursor: "s:5", Flows: []types.Flow{
+		flow("api", "", 1), flow("api", "c", 10), flow("api", "removed", 100), flow("10.0.1.9", unknownOrigin, 2),
+	}}}
+	client := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", value: &types.FlowReport{Cursor: "c:7", Flows: []types.Flow{flow("api", "", 12)}}}
+	down := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", err: errors.New("it is down")}
+	back := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", value: &types.FlowReport{Cursor: "c:9"}}
+	for _, tc := range []struct {
+		other        nodeAnswer[types.FlowReport]
+		cursor, want string
+	}{
+		{client, "", "api 113; s:5,c:7"},
+		{down, "", fmt.Sprint("api 111; 10.0.1.9 2; s:5,c:", int64(fromNow), " node n2 did not answer")},
+		{back, cursorEntry("c", fromNow), "api 111; s:5,c:9"},
+	} {
+		sum := flowSum{swarm: true}
+		sum.addNode(server, tc.cursor)
+		sum.addNode(tc.other, tc.cursor)
+		r, got := sum.report(), ""
+		for _, f := range r.Flows {
+			got += fmt.Sprint(f.From, " ", f.Connections, "; ")
+		}
+		if got += r.Cursor + " " + strings.Join(r.Warnings, ""); !strings.HasPrefix(got, tc.want) {
+			t.Errorf("got %q, want %q", got, tc.want)
+		}
+	}
+}
+
+func TestFlowsStayText(t *testing.T) {
+	const evil = "a\x1b[2J\u202e\n b"
+	var sum flowSum
+	sum.addNode(nodeAnswer[types.FlowReport]{hostname: evil, value: &types.FlowReport{
+		Warnings: []string{evil}, Flows: []types.Flow{{From: evil, To: evil, Proto: evil, Verdict: evil, Sources: []string{evil}}},
+	}}, "")
+	if text := fmt.Sprint(sum.report()); strings.ContainsAny(text, "\x1b\u202e\n") {
+		t.Errorf("%q", text)
+	}
+}

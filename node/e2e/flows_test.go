@@ -1,0 +1,204 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+)
+
+const flowFormat = "{{.From}} {{.To}} {{.Port}} {{.Verdict}} {{.Connections}} {{.Bytes}}"
+
+// waitFlows waits until `flows` prints exactly some rows.
+func (n *node) waitFlows(want []string, args ...string) {
+	n.t.Helper()
+	n.eventually("flows "+strings.Join(args, " "), func() error {
+		got, err := n.try(append([]string{"flows", "--format", flowFormat}, args...)...)
+		if sortLines(got) != sortLines(strings.Join(want, "\n")) {
+			return fmt.Errorf("got\n%s\nwant\n%s\n%w", got, strings.Join(want, "\n"), err)
+		}
+		return nil
+	})
+}
+
+// TestFlows has the ways to a service that TestRules lacks, and what happens to the log when nodes come and go.
+func TestFlows(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).up(m.joinArgs()...)
+	m.must("network", "create", "--attachable", "net")
+	m.serve("echo", "--network", "net", "--constraint", "node.hostname==n2", "--env", agentEnv+"=1", "--label", "ovnd.allow.7001=nodes,invite:carol",
+		"-p", "7101:7001", "-p", "mode=host,published=7102,target=7001", "host", testProgram(t), "serve")
+	m.waitSucceeds("ping", "--network", "net", "echo")
+	follower := m.attend(m.command(t.Context(), "flows", "--follow", "--since", "1h", "--format", flowFormat))
+	g := newNode(t, hosts[2], "bob", "")
+	g.start("up", "--foreground", "--hostname", "bob", "--join", m.must("invite", "create", "-q", "--network", "net", "carol"))
+	g.waitReady()
+	g.refuses("on a manager", "flows")
+
+	text := strings.Repeat("0123456789", 200_000)
+	for _, n := range []*node{m, w, g} { // by packets, by the kernel, and by the guests' link
+		if r := n.runWith(strings.NewReader(text), "nc", "--network", "net", "echo", "7001"); r.stdout != text {
+			t.Fatalf("nc on %s: %d bytes, %s", n.name, len(r.stdout), r.stderr)
+		}
+	}
+	for _, published := range []string{hostPort(addrs[0], 7101), hostPort(addrs[1], 7101), hostPort(addrs[1], 7102)} {
+		if err := hosts[2].Do(func() error { return echoOnce(published, text) }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	g.refuses("ovnd.allow.7000", "nc", "echo", "7000")
+	all := []string{
+		"node:n1 echo 7001 ok 1 4000000", "node:n2 echo 7001 ok 1 4000000", "guest:bob echo 7001 ok 1 4000000",
+		addrs[2] + " echo 7001 ok 3 12000000", "guest:bob echo 7000 denied 1 0",
+	}
+	m.waitFlows(all)
+	follower.waitOutput(all[4])
+	if got := m.must("flows", "--suggest"); !strings.HasSuffix(got, `ovnd.allow.7001: "invite:carol, nodes"`) {
+		t.Errorf("it suggests\n%s", got)
+	}
+	w.waitFlows(all[4:], "--denied") // as the server's node has seen it
+
+	outside := listenOutside(t, g, addrs[2])
+	task := w.sandbox([]string{"--network", "net", "--name", "job", "--env", agentEnv + "=1"}, testProgram(t))
+	task.waitOutput("agent ready")
+	task.mustAsk(nil, "dial", outside)
+	_ = task.ask(nil, "dial", "240.0.0.1:9", silence) // the egress refuses reserved addresses
+	_ = task.ask(nil, "dial", "nosuch.invalid.:80", silence)
+	m.waitFlows([]string{"container:job " + addrs[2] + " 7200 ok 1 0"}, "--to", "192.0.2.0/24")
+	m.waitFlows([]string{"container:job 240.0.0.1 9 denied 1 0"}, "--from", "job", "--denied")
+	m.waitMentions("container:job nosuch.invalid 0 no-name", "flows", "--format", flowFormat)
+
+	w.down()
+	if r := m.run("flows", "--from", "guest:*", "--format", flowFormat); !strings.Contains(r.stderr, "node n2 did not answer") || !strings.Contains(r.stdout, all[2]) {
+		t.Errorf("without the worker: %+v", r)
+	}
+	w.up("--no-flow-log")
+	m.waitFlows(all, "--to", "echo")
+	if r := m.run("flows"); !strings.Contains(r.stderr, "node n2: its flow log is off") {
+		t.Errorf("with a log that is off: %+v", r)
+	}
+}
+
+// echoOnce sends a text on a new connection, and reads it back.
+func echoOnce(addr, text string) error {
+	c, err := net.DialTimeout("tcp", addr, dialPatience)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	go func() { _, _ = io.WriteString(c, text) }() // else the echo is too short
+	_, err = io.CopyN(io.Discard, c, int64(len(text)))
+	return err
+}
+
+// listenOutside opens a port on a node's machine.
+func listenOutside(t *testing.T, n *node, addr string) string {
+	at := hostPort(addr, 7200)
+	var l net.Listener
+	if err := n.host.Do(func() (err error) { l, err = net.Listen("tcp", at); return err }); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	go serve(l, func(net.Conn) {})
+	return at
+}
+
+// flowTotals are connections and bytes, by client, server, port and verdict.
+type flowTotals map[string][2]int
+
+func (s flowTotals) add(from, to string, port int, proto, verdict string, connections, bytes int) {
+	if strings.HasPrefix(from, "container:") { // the names of commands are random
+		from = "container:"
+	}
+	key := fmt.Sprintf("%s %s %d/%s %s", from, to, port, proto, verdict)
+	s[key] = [2]int{s[key][0] + connections, s[key][1] + bytes}
+	if s[key] == [2]int{} {
+		delete(s, key)
+	}
+}
+
+func (s flowTotals) addLog(m *node, sign int) error {
+	r, err := askNode(m, func(c *client.Client, ctx context.Context) (types.FlowReport, error) {
+		return c.Flows(ctx, types.FlowQuery{})
+	})
+	if len(r.Warnings) > 0 {
+		return fmt.Errorf("warnings: %v", r.Warnings)
+	}
+	for _, f := range r.Flows {
+		if f.Verdict == types.VerdictOK || f.Verdict == types.VerdictDenied {
+			s.add(f.From, f.To, int(f.Port), f.Proto, f.Verdict, sign*int(f.Connections), sign*int(f.Bytes))
+		}
+	}
+	return err
+}
+
+// flowName returns the client's name in flowTotals.
+func (c *ruleClient) flowName() string {
+	switch {
+	case c.name == "proxy":
+		return "node:n1"
+	case c.name == "side":
+		return "node:n3"
+	case c.service == "":
+		return "container:"
+	}
+	return c.service
+}
+
+// flowLog tries the whole matrix once. The log has to grow by the connections and bytes that the clients have counted.
+func (s *ruleSwarm) flowLog(t *testing.T) {
+	before, want := make(flowTotals), make(flowTotals)
+	if err := before.addLog(s.m, -1); err != nil {
+		t.Fatal(err)
+	}
+	s.converge(func(*ruleClient, probe, outcome) bool { return false })
+	for _, c := range s.clients {
+		for _, p := range s.probesOf(c) {
+			if slices.Contains(c.addrs, p.Host) && !c.tcpOnly {
+				continue // it stays in the sandbox
+			}
+			verdict, bytes := types.VerdictDenied, 0
+			if p.Allowed {
+				verdict, bytes = types.VerdictOK, 2*len(probeText(p.target, 1))
+			}
+			want.add(c.flowName(), s.targets[p.target], p.Port, p.Proto, verdict, 1, bytes)
+		}
+	}
+	s.m.eventuallyWithin(dialPatience, "the log has what the clients have counted", func() error {
+		got := maps.Clone(before)
+		if err := got.addLog(s.m, 1); err != nil {
+			return err
+		}
+		return got.compare(want)
+	})
+}
+
+// compare is exact for TCP. A client repeats a datagram whose echo is late, and may get the port of an earlier flow.
+func (s flowTotals) compare(want flowTotals) error {
+	var wrong []string
+	for key := range maps.Keys(mergedKeys(s, want)) {
+		got, want := s[key], want[key]
+		if got != want && (strings.Contains(key, "/tcp") || got[0] > want[0] || got[0] < want[0]-2 || got[1] < want[1]) {
+			wrong = append(wrong, fmt.Sprintf("%s: %v, want %v", key, got, want))
+		}
+	}
+	if len(wrong) > 0 {
+		return fmt.Errorf("%s", sortLines(strings.Join(wrong, "\n")))
+	}
+	return nil
+}
+
+func mergedKeys(a, b flowTotals) flowTotals {
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	return all
+}

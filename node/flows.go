@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog"
+)
+
+// flowSaveTimeout is how long a node that ends waits for the disk to take its flow log.
+const flowSaveTimeout = 2 * time.Second
+
+// openFlowLog prepares the flow log. One that is switched off counts nothing, but still answers and expires.
+func (n *Node) openFlowLog() {
+	n.flows = flowlog.New(filepath.Join(n.dirs.RunDir, "flow-log"), n.cfg.FlowRetention)
+	if !n.cfg.NoFlowLog {
+		n.overlay.Flows = n.flows
+	}
+}
+
+// flowBackend implements api.FlowBackend.
+type flowBackend struct{ node *Node }
+
+func (b flowBackend) Flows(ctx context.Context, q types.FlowQuery, after int64) (r types.FlowReport, next int64, err error) {
+	filter := flowlog.Filter{From: q.From, To: q.To, Denied: q.Denied}
+	var result flowlog.Result
+	if q.Cursor != "" {
+		result = b.node.flows.After(after, filter)
+	} else {
+		filter.Since, filter.Until = q.Since, q.Until
+		if result, err = b.node.flows.Query(ctx, filter); err != nil {
+			return r, 0, fmt.Errorf("cannot read the flow log: %w", err)
+		}
+	}
+	r.Flows = make([]types.Flow, 0, len(result.Rows))
+	for k, c := range result.Rows {
+		r.Flows = append(r.Flows, flowOf(k, c))
+	}
+	r.Warnings = b.warnings(result)
+	return r, result.Cursor, nil
+}
+
+func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {
+	f := types.Flow{
+		From: k.From.String(), To: k.To.String(), Port: k.Port, Verdict: k.Verdict.String(),
+		Connections: c.Connections, Bytes: c.Bytes, First: time.Unix(c.First, 0).UTC(), Last: time.Unix(c.Last, 0).UTC(),
+		FromKind: k.From.Kind.String(), ToKind: k.To.Kind.String(), Origin: k.Origin,
+	}
+	switch k.Protocol {
+	case encap.ProtocolTCP:
+		f.Proto = "tcp"
+	case encap.ProtocolUDP:
+		f.Proto = "udp"
+	}
+	if k.Source != "" {
+		f.Sources = []string{k.Source}
+	}
+	return f
+}
+
+func (b flowBackend) warnings(r flowlog.Result) (list []string) {
+	if b.node.cfg.NoFlowLog {
+		list = append(list, `its flow log is off: "ovnd down" and "ovnd up --no-flow-log=false" switch it on`)
+	}
+	if r.Omitted > 0 {
+		list = append(list, fmt.Sprintf("%d connections are left out, because there were too many different ones", r.Omitted))
+	}
+	if r.Damaged > 0 {
+		list = append(list, fmt.Sprintf("%d damaged files of its flow log are left out, each of a minute or an hour", r.Damaged))
+	}
+	if r.Gap {
+		list = append(list, "connections are left out, because the reader fell behind")
+	}
+	return list
+}
+
+func (b flowBackend) SaveFlows(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flowSaveTimeout)
+	defer cancel()
+	saved := make(chan error, 1)
+	go func() { saved <- b.node.flows.Save() }()
+	select {
+	case err := <-saved:
+		return err
+	case <-ctx.Done():
+		return fmt.Errorf("the disk does not take the flow log: %w", ctx.Err())
+	}
+}
