@@ -54,7 +54,7 @@ func tellCopies(c *cli.CLI, r node.Restored) {
 	fmt.Fprintln(c.Out)
 	for _, v := range r.Copies {
 		if v.As != v.Volume {
-			fmt.Fprintf(c.Err, "WARNING: several nodes have a volume %s, so that of %s is volume %s here. Without that node its service waits until you choose: see \"%s service ps --no-trunc SERVICE\".\n",
+			fmt.Fprintf(c.Err, "WARNING: several nodes have a volume %s, so that of %s is volume %s here. Without that node a service that is pinned to it waits until you choose: see \"%s service ps --no-trunc SERVICE\".\n",
 				v.Volume, v.Node, v.As, c.Program())
 		}
 	}
