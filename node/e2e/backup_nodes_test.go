@@ -81,7 +81,9 @@ func restoredNode(n *node, file string) *node {
 // TestBackupAcrossReleases restores the archive of a release. The release refuses one with another
 // node's volumes, and reads one without.
 func TestBackupAcrossReleases(t *testing.T) {
-	needReleases(t)
+	if !soaking() {
+		t.Skip("of make soak")
+	}
 	t.Parallel()
 	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
 		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)

@@ -182,12 +182,6 @@ func TestGuestsWithReleaseAsLeader(t *testing.T) {
 			t.Errorf("a replacement has to warn of nodes that do not know guests, and of no others: %+v", r)
 		}
 		old.waitPrints("a\nb", "service", "ls", "--format", "{{.Name}}")
-		newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum
-		old.must("down")
-		old.upInBackground(earlier) // it reads the records from its log
-		old.waitSucceeds("service", "scale", "-d", "a=2")
-		m.waitSucceeds("invite", "inspect", "team")
-		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
 
 		// Managers without guests take a lease for a service. Any newer one removes the network.
 		g.startAgent("--network", "sealed")
@@ -196,6 +190,13 @@ func TestGuestsWithReleaseAsLeader(t *testing.T) {
 			old.refuses("in use by service", "network", "rm", "sealed")
 		}
 		m.waitSucceeds("network", "rm", "sealed")
+
+		newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum
+		old.must("down")
+		old.upInBackground(earlier) // it reads the records from its log
+		old.waitSucceeds("service", "scale", "-d", "a=2")
+		m.waitSucceeds("invite", "inspect", "team")
+		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
 	})
 }
 
