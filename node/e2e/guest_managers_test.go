@@ -178,7 +178,7 @@ func TestGuestsWithReleaseAsLeader(t *testing.T) {
 		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
 		g.waitSucceeds("run", "--network", "sealed", "--", "curl", "-fsS", "-m", "3", "http://b/")
 		r := g.run("run", "--replace", "a", "--", "sleep", "1")
-		if warned := strings.Contains(r.stderr, "older version"); r.code != 0 || warned == hasGuests(t, earlier) {
+		if warned := strings.Contains(r.stderr, "share their connections"); r.code != 0 || warned == hasGuests(t, earlier) {
 			t.Errorf("a replacement has to warn of nodes that do not know guests, and of no others: %+v", r)
 		}
 		old.waitPrints("a\nb", "service", "ls", "--format", "{{.Name}}")
