@@ -3,6 +3,7 @@ package dataplane
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -14,8 +15,14 @@ import (
 	"github.com/ovnd/ovnd/internal/syncs"
 )
 
-// maxRefusals limits the denied packets whose answers wait for the guardRunner.
-const maxRefusals = 1024
+const (
+	// maxRefusals limits the denied packets whose answers wait for the guardRunner.
+	maxRefusals = 1024
+	// The remote end of an aborted connection may be idle, so nothing else would make up for a lost reset. It is
+	// sent again at this many ticks, for at most maxRepeated connections.
+	resetRepeats = 3
+	maxRepeated  = 16 << 10
+)
 
 // A guardRunner answers denied packets, ends flows that changed rules forbid, and delivers held packets. It has
 // its own goroutine for the same reason as the vipRunner. It sleeps while no port has rules.
@@ -24,6 +31,13 @@ type guardRunner struct {
 	refusals chan refusal
 	changed  chan struct{} // rules may decide otherwise
 	holding  chan struct{} // a packet was held
+	repeated []repeatedReset
+}
+
+type repeatedReset struct {
+	port   *Port // its sender
+	packet []byte
+	left   int
 }
 
 func newGuardRunner(s *Switch, shard int) *guardRunner {
@@ -57,11 +71,12 @@ func (r *guardRunner) run(ctx context.Context) error {
 		case <-tick:
 			tick = nil
 			r.eachGuard(func(p *Port, g *guard) { r.toPort(p, g.Tick()...) })
+			r.repeatResets()
 		case <-r.holding:
 		case <-expiry:
 		}
 		guarded, holds := r.retryHeld()
-		if guarded && tick == nil {
+		if (guarded || len(r.repeated) > 0) && tick == nil {
 			tick = aligned.After(time.Second)
 		}
 		expiry = nil
@@ -154,6 +169,18 @@ func (r *guardRunner) answer(f refusal) {
 	if remote != nil {
 		r.withNetwork(f.port, func(n *network) { r.fromPort(n, f.port, remote) })
 	}
+	if remote != nil && f.abort && len(r.repeated) < maxRepeated {
+		r.repeated = append(r.repeated, repeatedReset{f.port, remote, resetRepeats})
+	}
+}
+
+func (r *guardRunner) repeatResets() {
+	for i := range r.repeated {
+		reset := &r.repeated[i]
+		reset.left--
+		r.withNetwork(reset.port, func(n *network) { r.fromPort(n, reset.port, reset.packet) })
+	}
+	r.repeated = slices.DeleteFunc(r.repeated, func(reset repeatedReset) bool { return reset.left == 0 })
 }
 
 // toPort delivers IP packets of the switch's own to a port, past its rules.

@@ -126,6 +126,24 @@ func TestRulesEndConnections(t *testing.T) {
 	greeted(t, web.mustDial("tcp", 0, at(db.a, 50051)))
 }
 
+// An idle client learns of the end even if the network loses a reset.
+func TestRulesRepeatResets(t *testing.T) {
+	w := newVIPWorld(t, false)
+	db, web := w.guest(0, 1), w.guest(1, 3)
+	db.listen(80)
+	c := web.mustDial("tcp", 0, at(db.a, 80))
+	greeted(t, c)
+	c.(*net.TCPConn).SetKeepAlive(false)
+	raw, _ := c.(*net.TCPConn).SyscallConn()
+	raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }) // a later ACK would get a reset
+	web.protect(new(sourceRules)) // which drops the reset
+	db.protect(&sourceRules{open: []firewall.Flow{flowOf(c, true)}})
+	w.until("the server's end is reset", func() bool { return drops(w.nodes[0])[dataplane.DropDenied.String()] > 0 })
+	w.until("the reset is lost", func() bool { return drops(w.nodes[1])[dataplane.DropDenied.String()] > 0 })
+	w.nodes[1].SetRules(w.snap.ID, web.a, nil)
+	wantReset(t, c)
+}
+
 // The first datagram of a source that the rules do not know yet waits for them.
 func TestRulesHoldUnknownSource(t *testing.T) {
 	w := newVIPWorld(t, false)
