@@ -21,6 +21,7 @@ type laptop struct {
 	manager *node
 	// ovnd and user are the programs ovnd and testdata/userprogram for the laptop's system.
 	ovnd, user string
+	released   bool // ovnd is an earlier version
 	// launch returns a command of the laptop's user.
 	launch func(program string, args ...string) *exec.Cmd
 	// boot runs `ovnd up`, and returns when the daemon answers.
@@ -44,6 +45,7 @@ func TestGuestDaemon(t *testing.T) {
 func (l *laptop) runOnLinux(ovnd string) {
 	l.env = []string{"OVND_GUEST_ONLY=1"}
 	l.exe, l.ovnd = ovnd, ovnd
+	l.released = ovnd != ovndPath
 	l.user = filepath.Join(l.t.TempDir(), "userprogram")
 	goTool(l.t, nil, "build", "-ldflags", "-s -w", "-o", l.user, "./testdata/userprogram")
 	l.launch = func(program string, args ...string) *exec.Cmd {
@@ -279,15 +281,23 @@ func (l *laptop) restart(t *testing.T) {
 	withPassword := l.proxyURL()
 	l.prints("stopped", l.ovnd, "down")
 	l.fails("ovnd up", "nc", "web", "80")
+	if l.released { // its running guest takes no options
+		l.boot("--proxy", "1080")
+	} else {
+		l.startProxyLater(t)
+	}
+	if r := l.curl(withPassword, "http://web/"); line(r.stdout, "task") == "" {
+		t.Errorf("with the last run's password: %+v", r)
+	}
+}
+
+func (l *laptop) startProxyLater(t *testing.T) {
 	l.boot("--proxy", "")
 	l.fails("no proxy", "env")
 	for range 2 { // the running guest starts it, and then has it
 		if r := l.call("", l.ovnd, "up", "--proxy", "1080"); r.code != 0 || strings.Contains(r.stderr, "Ignored") {
 			t.Errorf("up --proxy of a running guest: %+v", r)
 		}
-	}
-	if r := l.curl(withPassword, "http://web/"); line(r.stdout, "task") == "" {
-		t.Errorf("with the last run's password: %+v", r)
 	}
 }
 
