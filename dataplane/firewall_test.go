@@ -136,9 +136,9 @@ func TestRulesRepeatResets(t *testing.T) {
 	c.(*net.TCPConn).SetKeepAlive(false)
 	raw, _ := c.(*net.TCPConn).SyscallConn()
 	raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 1) }) // a later ACK would get a reset
-	web.protect(new(sourceRules)) // which drops the reset
+	asked(t, web.mustDial("udp", 0, at(db.a, 80)), 10)                                                    // so that one has arrived
+	web.protect(new(sourceRules))                                                                         // which drops the reset
 	db.protect(&sourceRules{open: []firewall.Flow{flowOf(c, true)}})
-	w.until("the server's end is reset", func() bool { return drops(w.nodes[0])[dataplane.DropDenied.String()] > 0 })
 	w.until("the reset is lost", func() bool { return drops(w.nodes[1])[dataplane.DropDenied.String()] > 0 })
 	w.nodes[1].SetRules(w.snap.ID, web.a, nil)
 	wantReset(t, c)
