@@ -30,6 +30,8 @@ type Source interface {
 // A Log sums up connections, and keeps the sums on disk. All methods are safe for concurrent use. Those that
 // count never wait for the disk.
 type Log struct {
+	retention time.Duration
+
 	disk  sync.RWMutex // taken before mu
 	store store
 
@@ -53,8 +55,9 @@ type batch struct {
 // New returns the log in a directory, which is created when there is something to write. A retention of 0 means
 // [DefaultRetention].
 func New(dir string, retention time.Duration) *Log {
+	retention = cmp.Or(retention, DefaultRetention)
 	return &Log{
-		store:   store{dir: dir, retention: cmp.Or(retention, DefaultRetention), maxBytes: maxBytes},
+		retention: retention, store: store{dir: dir, retention: retention, maxBytes: maxBytes},
 		sources: make(map[Source]struct{}), unsaved: make(map[period]*summary),
 	}
 }

@@ -33,7 +33,7 @@ type Result struct {
 
 // Query returns the rows that a filter selects.
 func (l *Log) Query(ctx context.Context, f Filter) (Result, error) {
-	if oldest := time.Now().Add(-l.store.retention); f.Since.Before(oldest) {
+	if oldest := time.Now().Add(-l.retention); f.Since.Before(oldest) {
 		f.Since = oldest
 	}
 	s := newSelection(f)
