@@ -17,8 +17,25 @@ import (
 	"github.com/ovnd/ovnd/docs"
 )
 
-//go:embed page.html
-var page string
+var (
+	//go:embed page.html
+	markup string
+	//go:embed page.css
+	pageStyles string
+	//go:embed graph.css
+	graphStyles string
+	//go:embed page.js
+	pageScript string
+	//go:embed layout.js
+	layoutScript string
+	//go:embed graph.js
+	graphScript string
+)
+
+// page returns the page as one document, whose styles and scripts have the nonce of the Content-Security-Policy.
+func page(nonce string) string {
+	return strings.NewReplacer("NONCE", nonce, "STYLES", pageStyles+graphStyles, "SCRIPTS", pageScript+layoutScript+graphScript).Replace(markup)
+}
 
 // State is what the page shows.
 type State struct {
@@ -29,6 +46,8 @@ type State struct {
 	Tasks    []Task         `json:"tasks"`
 	Events   []Event        `json:"events"` // newest first
 	Counters types.Counters `json:"counters"`
+	Totals   Totals         `json:"totals"`
+	Graph    *Graph         `json:"graph,omitempty"`
 }
 
 // A Node of the swarm.
@@ -123,7 +142,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.URL.Path == "/" {
 		h.Set("Content-Type", "text/html; charset=utf-8")
-		_, _ = w.Write([]byte(strings.ReplaceAll(page, "NONCE", s.nonce))) // an error means that the browser has gone
+		_, _ = w.Write([]byte(page(s.nonce))) // an error means that the browser has gone
 		return
 	}
 	key, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")

@@ -6,23 +6,17 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/chromedp/cdproto/emulation"
-	"github.com/chromedp/cdproto/log"
-	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/docs"
-	"github.com/ovnd/ovnd/lab"
 )
 
 // nasty is a name that would be executed if the page did not escape it.
@@ -54,6 +48,11 @@ func example() func(context.Context) State {
 				{ID: "t3", Name: "web.3", ServiceID: "s1", NodeID: "n3", State: "failed", Error: "exit status 7", Since: start},
 				{ID: "t4", Name: nasty, ServiceID: "s2", NodeID: "n1", State: "running", Since: start},
 			},
+			Totals: Totals{
+				Services: map[string]ServiceTotal{"web": {ByteRate: 2e6, Connections: 7}},
+				Drops:    map[string]map[string]uint64{"": {"no_endpoint": 9}},
+			},
+			Graph:  smallGraph(),
 			Events: []Event{{Time: start, Text: "container web.3: die, exitCode 7"}},
 			Counters: types.Counters{
 				Guests: &types.GuestCounters{Connected: []types.Guest{
@@ -155,39 +154,8 @@ const contrast = `(() => {
 // dark mode. `go test -artifacts` saves screenshots.
 func TestPage(t *testing.T) {
 	_, url := serve(t)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	t.Cleanup(cancel)
-	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
-		chromedp.ExecPath(lab.Program(t, lab.Browsers...)), chromedp.NoSandbox, chromedp.WindowSize(1200, 1000))...)
-	t.Cleanup(cancel)
-	complaints := make(chan string, 100)
-	ctx, cancel = chromedp.NewContext(ctx, chromedp.WithListener(func(event any) {
-		switch e := event.(type) {
-		case *runtime.EventConsoleAPICalled:
-			complaints <- "console." + string(e.Type)
-		case *runtime.EventExceptionThrown:
-			complaints <- e.ExceptionDetails.Text
-		case *log.EventEntryAdded:
-			complaints <- e.Entry.Text
-		}
-	}))
-	t.Cleanup(cancel)
-	eval := func(script string) string {
-		t.Helper()
-		got, err := chromedp.Run(ctx, chromedp.Evaluate[string]("String("+script+")"))
-		if err != nil {
-			t.Fatalf("%s: %v", script, err)
-		}
-		return got
-	}
-	until := func(script, want string) {
-		t.Helper()
-		for got := ""; got != want; time.Sleep(50 * time.Millisecond) {
-			if got = eval(script); ctx.Err() != nil {
-				t.Fatalf("%s is %q, want %q", script, got, want)
-			}
-		}
-	}
+	b := newBrowser(t)
+	ctx, eval, until := b.ctx, b.eval, b.until
 	do(ctx, t, chromedp.Navigate(url))
 	until(`document.querySelectorAll(".node").length`, "3")
 	until(`document.querySelector("#peers .rate").textContent.includes("Mbit/s")`, "true")
@@ -198,6 +166,8 @@ func TestPage(t *testing.T) {
 		`/carol.*bit\/smy_net203.0.113.9 · udpnever/.test(document.querySelector("#guests").textContent)`:      "true",
 		`document.querySelectorAll("#map img, table img").length`:                                              "0",
 		`document.querySelectorAll("#services tr")[0].children[1].textContent`:                                 "2/3",
+		`document.querySelector("#services tr").textContent.includes("2/3716 Mbit/s")`:                         "true",
+		`document.querySelector("#drops .n").textContent`:                                                      "9",
 		`document.querySelectorAll("#drops tr")[0].children[3].textContent.length > 10`:                        "true",
 		`Array.from(document.querySelectorAll(".task.bad")).map(e => e.textContent.trim().split(" ")[0]) + ""`: "web.3",
 	} {
@@ -219,11 +189,7 @@ func TestPage(t *testing.T) {
 	eval(`(() => { const s = document.querySelector("#network"); s.value = ""; s.dispatchEvent(new Event("change")); })()`)
 
 	for _, theme := range []string{"light", "dark"} {
-		if _, err := chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: theme}},
-		}); err != nil {
-			t.Fatal(err)
-		}
+		b.theme(theme)
 		if got := eval(contrast + " >= 4.5"); got != "true" {
 			t.Errorf("%s: the lowest contrast of a text is %s, want 4.5", theme, eval(contrast))
 		}
@@ -234,28 +200,5 @@ func TestPage(t *testing.T) {
 			t.Errorf("at a width of %d the page has %s pixels", width, got)
 		}
 		picture(ctx, t, name)
-	}
-	select {
-	case text := <-complaints:
-		t.Errorf("the page complains: %s", text)
-	default:
-	}
-}
-
-func do[T any](ctx context.Context, t *testing.T, action chromedp.Action[T]) T {
-	t.Helper()
-	got, err := chromedp.Run(ctx, action)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return got
-}
-
-// picture saves a screenshot as an artifact of the test.
-func picture(ctx context.Context, t *testing.T, name string) {
-	t.Helper()
-	image := do(ctx, t, chromedp.FullScreenshot(100))
-	if err := os.WriteFile(filepath.Join(t.ArtifactDir(), name+".png"), image, 0o600); err != nil {
-		t.Fatal(err)
 	}
 }
