@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"time"
 )
 
 // A Stream is a connection to a program on a network. The methods of [net.Conn] and CloseWrite always

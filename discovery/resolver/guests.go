@@ -129,7 +129,7 @@ func (c *client) guestName(name string, networks []*index) (g guestName, ok bool
 
 // withDomains returns name, and name in each search domain.
 func withDomains(name string, domains []string) []string {
-	names := []string{name}
+	names := append(make([]string, 0, 1+len(domains)), name)
 	for _, d := range domains {
 		names = append(names, name+"."+d)
 	}

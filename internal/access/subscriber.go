@@ -107,7 +107,7 @@ func (s *Subscriber) follow(ctx context.Context) error {
 	}
 	s.current.Store(c)
 	defer s.current.Store(nil)
-	defer c.Close()
+	defer c.Close() //nolint:errcheck // it only reads
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	for change := c.first; err == nil; {
 		if err = s.enforcer.receive(&change); err == nil {

@@ -215,7 +215,7 @@ func (t *table) update(change func(key, entry) (e entry, keep bool)) {
 		visited++
 		if visited%flowsPerTurn == 0 {
 			t.mu.Unlock()
-			t.mu.Lock() //nolint:staticcheck // others run in between
+			t.mu.Lock() // others run in between
 		}
 	}
 }

@@ -126,13 +126,12 @@ func (s *store) add(p period, more *summary) error {
 // tidy removes old files, and sums up minutes. It changes nothing if there is nothing to do.
 func (s *store) tidy(now time.Time) error {
 	list, leftovers, err := s.periods()
-	errs := []error{err}
 	for _, name := range leftovers {
-		errs = append(errs, os.Remove(filepath.Join(s.dir, name)))
+		err = cmp.Or(err, os.Remove(filepath.Join(s.dir, name)))
 	}
 	expired := s.expired(list, now)
 	for _, p := range list[:expired] {
-		errs = append(errs, os.Remove(s.path(p)))
+		err = cmp.Or(err, os.Remove(s.path(p)))
 	}
 	minutes := make(map[period][]period)
 	for _, p := range list[expired:] {
@@ -141,9 +140,9 @@ func (s *store) tidy(now time.Time) error {
 		}
 	}
 	for hour, some := range minutes {
-		errs = append(errs, s.compact(hour, some))
+		err = cmp.Or(err, s.compact(hour, some))
 	}
-	return cmp.Or(errs...)
+	return err
 }
 
 // expired returns how many of the oldest periods are beyond the limits of age and size.

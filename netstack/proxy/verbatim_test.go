@@ -58,8 +58,10 @@ func TestHTTPIsVerbatim(t *testing.T) {
 	for _, tc := range []struct{ request, arrives, response string }{
 		{request: "GET http://web/a?ids=1;2;3&sort=up&q=100%" + host + "\r\n", response: ok},
 		{request: "GET http://web//a/../b%2fc/{x}|y/100%/%zz/ä?" + host + "\r\n", response: ok},
-		{request: "GET http://web/ HTTP/1.1\r\nsoapAction: a\r\nhost: virtual\r\nPragma: no-cache\r\nX-Forwarded-For: 192.0.2.1\r\nForwarded: for=x\r\n\r\n",
-			response: "HTTP/1.1 200 Fine\r\nx-b: 1\r\nX-A: 2\r\ncontent-length: 6\r\n\r\n<html>"},
+		{
+			request:  "GET http://web/ HTTP/1.1\r\nsoapAction: a\r\nhost: virtual\r\nPragma: no-cache\r\nX-Forwarded-For: 192.0.2.1\r\nForwarded: for=x\r\n\r\n",
+			response: "HTTP/1.1 200 Fine\r\nx-b: 1\r\nX-A: 2\r\ncontent-length: 6\r\n\r\n<html>",
+		},
 		{request: "POST http://web/" + host + "TE: trailers\r\n" + chunks, response: "HTTP/1.1 200 OK\r\n" + chunks},
 		{request: "PUT http://web/" + host + "Content-Length: 2\r\n\r\nab", response: "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + ok},
 		{request: "HEAD http://web/" + host + "\r\n", response: "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"},
@@ -92,9 +94,9 @@ func TestHTTPStreams(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			web, accept := origin(t)
-			var c, far net.Conn = dialProxy(t, start(t, Config{Own: web, Anybody: true})), nil
+			var c net.Conn = dialProxy(t, start(t, Config{Own: web, Anybody: true}))
 			exchange(t, c, []byte(steps[0][1:]))
-			far = accept()
+			far := accept()
 			expect(t, far, strings.Replace(steps[0][1:], "http://web", "", 1))
 			for _, step := range steps[1:] {
 				from, to := c, far

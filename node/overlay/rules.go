@@ -87,9 +87,9 @@ func (h *health) checkServiceRules(p *policy.Policy) {
 		h.add(types.WarnRulesNotEnforced, types.LevelWarning, "Service "+name+" has rules, and a task on a node that cannot enforce them",
 			fmt.Sprintf(`Run "ovnd service update %s" on this manager, which moves the task`, name))
 	}
-	var unmatched []string
-	invitations := h.overlay.Invitations()
-	for _, s := range p.Protected() {
+	invitations, protected := h.overlay.Invitations(), p.Protected()
+	unmatched := make([]string, 0, len(protected))
+	for _, s := range protected {
 		unmatched = append(unmatched, p.Warnings(s, invitations)...)
 	}
 	for _, text := range firstOf(unmatched) {

@@ -122,7 +122,7 @@ func (n taskNetworks) DialedOutside(ctx context.Context, network, name string, p
 	case errors.Is(err, neterr.ErrNoName), errors.Is(err, neterr.ErrUnavailable):
 		protocol, port, verdict = 0, 0, flowlog.NoName
 	}
-	return hosts[0].CountOutside(uint8(protocol), strings.ToLower(strings.TrimSuffix(name, ".")), port, c, verdict)
+	return hosts[0].CountOutside(protocol, strings.ToLower(strings.TrimSuffix(name, ".")), port, c, verdict)
 }
 
 // egress permits the addresses outside that sandboxes may reach too.

@@ -131,8 +131,9 @@ func (c *command) dial(ctx context.Context, port networkPort) (net.Conn, error) 
 
 // dialOwn connects to one of the command's sockets among those of one port.
 func (c *command) dialOwn(ctx context.Context, sockets []listeners.Socket) (net.Conn, error) {
-	var addrs []netip.AddrPort
-	for _, a := range listeners.OwnAddrs(sockets) {
+	own := listeners.OwnAddrs(sockets)
+	addrs := make([]netip.AddrPort, 0, len(own))
+	for _, a := range own {
 		addrs = append(addrs, netip.AddrPortFrom(a, sockets[0].Addr.Port()))
 	}
 	if len(addrs) == 0 {

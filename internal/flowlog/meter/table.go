@@ -106,7 +106,7 @@ func (t *table) evictLocked() {
 func (t *table) datagram(p *packet) {
 	size := p.length
 	if p.fragment {
-		size = int(encap.UDP(p.transport).Length())
+		size = encap.UDP(p.transport).Length()
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -48,7 +48,7 @@ type conn struct {
 }
 
 // isOpen reports whether the peer has the connection, and has not seen its end.
-func (c *conn) isOpen() bool { return c.answered && !(c.guestFIN && c.peerFIN && c.acked == c.next) }
+func (c *conn) isOpen() bool { return c.answered && (!c.guestFIN || !c.peerFIN || c.acked != c.next) }
 
 // parse returns the TCP segment of a frame, or nil.
 func parse(frame []byte) (encap.IP, encap.TCP) {

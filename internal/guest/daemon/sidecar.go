@@ -171,7 +171,7 @@ func (s *sidecar) register(ctx context.Context) (*instance, error) {
 		return nil, cmp.Or(in.exposed.Close(), err)
 	}
 	if in.Warning() != "" {
-		s.b.log.Warn(in.Warning(), "service", s.service)
+		s.b.log.Warn("the manager has a warning about this instance", "service", s.service, "warning", in.Warning())
 	}
 	return in, nil
 }

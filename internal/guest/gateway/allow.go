@@ -182,7 +182,8 @@ func (i *invitation) seenPorts(service string, protocol directory.Protocol, decl
 // managersFor returns the addresses of the managers that can serve the invitation's guests.
 func (i *invitation) managersFor(o *model.Outline) (addrs []string) {
 	for _, m := range o.Managers {
-		if m.Addr != "" && !(m.Old && (i.limited() || len(i.Services) > 0)) {
+		tooOld := m.Old && (i.limited() || len(i.Services) > 0)
+		if m.Addr != "" && !tooOld {
 			addrs = append(addrs, m.Addr)
 		}
 	}

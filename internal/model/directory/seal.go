@@ -69,7 +69,7 @@ func (s *Snapshot) Sealings(self netip.Addr, mode SealMode) map[netip.Addr]PeerS
 		return nil
 	}
 	wanted := func(peer netip.Addr) bool {
-		return mode == SealAll || mode == SealPublic && !(IsPrivate(self) && IsPrivate(peer))
+		return mode == SealAll || mode == SealPublic && (!IsPrivate(self) || !IsPrivate(peer))
 	}
 	all, identities := make(map[netip.Addr]PeerSealing), s.identitiesOfPeers()
 	for addr := range s.Peers {
