@@ -2,10 +2,13 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -86,6 +89,22 @@ func TestFlows(t *testing.T) {
 	if r := m.run("flows"); !strings.Contains(r.stderr, "node n2: its flow log is off") {
 		t.Errorf("with a log that is off: %+v", r)
 	}
+	testFlowLogCannotBeSaved(t, m)
+}
+
+func testFlowLogCannotBeSaved(t *testing.T, m *node) {
+	dir := filepath.Join(m.stateDir, "flow-log")
+	m.eventually("the directory is a file", func() error { return errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)) })
+	m.eventually("a save fails", func() error {
+		m.run("nc", "--network", "net", "echo", "7000")
+		_, err := askNode(m, func(c *client.Client, ctx context.Context) (any, error) { return nil, c.SaveFlows(ctx) })
+		if err == nil {
+			return errors.New("it works")
+		}
+		return nil
+	})
+	m.waitWarning(types.WarnFlowLog)
+	m.waitSucceeds("nc", "--network", "net", "echo", "7001")
 }
 
 // echoOnce sends a text on a new connection, and reads it back.

@@ -173,6 +173,8 @@ func (m *mixed) rules() {
 	if nodes := m.manage("service", "ps", "--format", "{{.Node}}", "db"); nodes != m.ovnd.name {
 		m.Errorf("db has tasks on %q", nodes)
 	}
+	m.ovnd.waitMentions(" db 7001 ok 1 2\n", "flows", "--format", flowFormat)
+	m.ovnd.mustPrint("node docker1 did not answer", "flows")
 	m.manage("service", "rm", "db")
 }
 

@@ -39,8 +39,18 @@ func rulesWithOldWorker(t *testing.T, earlier string) {
 		t.Errorf("db has tasks on %q", nodes)
 	}
 
+	m.serve("idle", "--network", "net", "--constraint", "node.hostname==old", "host", "sleep", "1000")
+	m.refuses("it runs on old", "exec", "idle.1", "true")
+	const fromOld = "container:there db 7001 ok 2 4" // as db's node has seen them
+	m.waitMentions(fromOld, "flows", "--format", flowFormat)
+	m.mustPrint("node old did not answer", "flows")
+
 	old.upgrade()
 	p.expectBoth(types.PacketsSealed)
+	m.eventually("a check from a released shim", func() error { _, err := m.try("check", "idle", "here:7001"); return err })
+	m.mustPrint(fromOld, "flows", "--format", flowFormat)
+	old.upgrade() // at once, so only the upgrade has saved the log
+	old.mustPrint("idle container:here 7001 ok", "flows", "--format", flowFormat)
 	p.there.mustAsk(nil, "exchange")
 	m.waitHealthy()
 	for _, addr := range p.here.waitNames("tasks.db", 2) {

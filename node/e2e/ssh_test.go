@@ -65,7 +65,9 @@ func TestManageBySSH(t *testing.T) {
 	server.must("status", "--wait=3m")
 	t.Cleanup(server.down)
 
-	stack := "services:\n  app:\n    image: host\n    command: [sh, -c, 'echo from-the-task; exec sleep 1000']\n"
+	stack := "services:\n  app:\n    image: host\n    command: [sh, -c, 'echo from-the-task; exec sleep 1000']\n" +
+		"    deploy: {placement: {constraints: [node.role==worker]}}\n"
+	newNode(t, hosts[2], "worker", addrs[2]).up(server.joinArgs()...)
 	if r := laptop.runWith(strings.NewReader(stack), "stack", "deploy", "-c", "-", "shop"); r.code != 0 {
 		t.Fatalf("stack deploy: %+v", r)
 	}
@@ -74,6 +76,7 @@ func TestManageBySSH(t *testing.T) {
 	if r := laptop.runWith(strings.NewReader("typed"), "exec", "-i", "shop_app.1", "sh", "-c", "cat; exit 3"); r.stdout != "typed" || r.code != 3 {
 		t.Errorf("exec: %+v", r)
 	}
+	laptop.mustPrint("VERDICT", "flows")
 	laptop.mustPrint("ovnd up --join OVNDINV-", "invite", "create", "carol", "--network", "shop_default")
 	laptop.mustPrint("server", "status", "--format", "{{.Hostname}}")
 	laptop.mustRefuse("only on the machine", "forward", "9000", "app:80")

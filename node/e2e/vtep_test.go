@@ -82,6 +82,7 @@ func checkRulesForVTEP(a *sandbox, kernel *lab.Host) {
 			n.t.Errorf("the kernel to %s: %v, want a refusal", addr, err)
 		}
 	}
+	n.waitMentions("10.10.0.200 db 7001 ok 2 16777216", "flows", "--format", flowFormat)
 }
 
 // kernelEcho sends 4 MiB from the host to the agent's echo service and compares the
