@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // Limits of what another node says.
@@ -32,7 +32,9 @@ type flowSum struct {
 	warnings []string
 }
 
-func (s *flowSum) warn(text string) { s.warnings = append(s.warnings, asText(text, maxFlowWarning)) }
+func (s *flowSum) warn(text string) {
+	s.warnings = append(s.warnings, printable.Cut(text, maxFlowWarning))
+}
 
 // addNode adds a node's answer to a query with a cursor, which may be empty. This node's has no host name.
 func (s *flowSum) addNode(a nodeAnswer[types.FlowReport], cursor string) {
@@ -90,7 +92,7 @@ func (s *flowSum) report() types.FlowReport {
 
 // cleanFlow makes each text of a flow one printable word. Clients and other nodes have chosen them.
 func cleanFlow(f *types.Flow) {
-	clean := func(text *string) { *text = strings.ReplaceAll(asText(*text, maxFlowName), " ", "?") }
+	clean := func(text *string) { *text = strings.ReplaceAll(printable.Cut(*text, maxFlowName), " ", "?") }
 	for _, text := range []*string{&f.From, &f.To, &f.Proto, &f.Verdict, &f.FromKind, &f.ToKind} {
 		clean(text)
 	}
@@ -98,16 +100,6 @@ func cleanFlow(f *types.Flow) {
 	for i := range f.Sources {
 		clean(&f.Sources[i])
 	}
-}
-
-// asText returns the first bytes of a text, with "?" for what cannot be printed.
-func asText(text string, limit int) string {
-	return strings.Map(func(r rune) rune {
-		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, text[:min(len(text), limit)])
 }
 
 func addFlow(sum, f *types.Flow) {

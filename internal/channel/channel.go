@@ -17,7 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unicode"
+
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 const (
@@ -119,14 +120,7 @@ func (c *Conn) awaitAdmission(ctx context.Context, nodeID string) error {
 		return fmt.Errorf("it has closed the connection: %w", err)
 	}
 	if line != "\n" {
-		return errors.New(strings.Map(dropUnprintable, line))
+		return errors.New(printable.Text(strings.TrimSuffix(line, "\n")))
 	}
 	return nil
-}
-
-func dropUnprintable(r rune) rune {
-	if unicode.IsPrint(r) {
-		return r
-	}
-	return -1
 }

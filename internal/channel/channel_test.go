@@ -72,7 +72,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	n = startNode(t, errors.New("switched \x1boff"))
-	if _, err := n.open(must(n.ca.Manager("m")), "w"); err == nil || err.Error() != "switched off" {
+	if _, err := n.open(must(n.ca.Manager("m")), "w"); err == nil || err.Error() != "switched ?off" {
 		t.Errorf("a node that refuses all: %v", err)
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
-	"unicode"
 	"unicode/utf8"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 const (
@@ -43,18 +43,9 @@ func (r report) failed() bool { return len(r) > 0 && r[len(r)-1].Result == types
 // response returns the steps with texts that are safe to print.
 func (r report) response() types.CheckResponse {
 	for i := range r {
-		r[i].Text, r[i].Remedy = printable(r[i].Text), printable(r[i].Remedy)
+		r[i].Text, r[i].Remedy = printable.Cut(r[i].Text, maxText), printable.Cut(r[i].Remedy, maxText)
 	}
 	return types.CheckResponse{OK: !r.failed(), Steps: r}
-}
-
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, s[:min(len(s), maxText)])
 }
 
 // taskID matches the end of a task's name.

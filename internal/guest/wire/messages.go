@@ -3,11 +3,11 @@ package wire
 import (
 	"errors"
 	"net/netip"
-	"strings"
 	"time"
-	"unicode"
 
 	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // Limits of a guest that both ends know.
@@ -286,11 +286,4 @@ func (e *Error) Unwrap() []error {
 }
 
 // Printable replaces the characters of the other end's text that a terminal would obey.
-func Printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, s)
-}
+func Printable(s string) string { return printable.Text(s) }

@@ -1,0 +1,20 @@
+// Package printable keeps text that others have chosen from controlling a terminal.
+package printable
+
+import (
+	"strings"
+	"unicode"
+)
+
+// Text returns s with "?" for each character that cannot be printed, and for invalid UTF-8.
+func Text(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, s)
+}
+
+// Cut is like Text for the first limit bytes of s.
+func Cut(s string, limit int) string { return Text(s[:min(len(s), limit)]) }
