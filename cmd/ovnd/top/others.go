@@ -3,9 +3,9 @@ package top
 import (
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // rows returns the rows of all sections, for this node and the others that it has asked. before is the
@@ -20,12 +20,12 @@ func rows(before, after *types.Counters) []row {
 	for _, n := range after.Others {
 		at := peerRow(after, &n)
 		if at < 0 {
-			at, list = len(list), append(list, row{section: nodes, name: printable(n.Hostname), connections: -1})
+			at, list = len(list), append(list, row{section: nodes, name: printable.Text(n.Hostname), connections: -1})
 		}
 		node := &list[at]
 		if n.Counters == nil {
 			reason, _, _ := strings.Cut(n.Error, ":") // without the remedy
-			*node = row{section: nodes, name: node.name + " (no figures: " + printable(reason) + ")", network: node.network, connections: -1}
+			*node = row{section: nodes, name: node.name + " (no figures: " + printable.Text(reason) + ")", network: node.network, connections: -1}
 			continue
 		}
 		its := ownRows(old[n.NodeID].Counters, n.Counters)
@@ -58,7 +58,7 @@ func addRows(list, more []row) []row {
 		at[key{r.section, r.name, r.network}] = i
 	}
 	for _, r := range more {
-		r.name, r.network = printable(r.name), printable(r.network)
+		r.name, r.network = printable.Text(r.name), printable.Text(r.network)
 		k := key{r.section, r.name, r.network}
 		if i, found := at[k]; found && r.section != tasks && r.section != guests {
 			list[i].add(&r)
@@ -78,14 +78,4 @@ func (r *row) add(other *row) {
 	r.total += other.total
 	r.connections += max(other.connections, 0)
 	r.roundTrip = max(r.roundTrip, other.roundTrip)
-}
-
-// printable keeps another node's text from controlling the terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, s)
 }

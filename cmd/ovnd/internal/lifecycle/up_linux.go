@@ -68,10 +68,10 @@ the invitation. Later "ovnd up" alone returns, and a new invitation replaces the
 
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
---label, --dns, --proxy, --metrics, --host-loopback, --seal, --no-relay,
---no-remote-access, --no-flow-log, --flow-retention, --no-port-mapping,
---publish-addr, --image-dir, --registry-mirror and --insecure-registry; an
-empty value forgets.`,
+--label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
+--no-relay, --no-remote-access, --no-flow-log, --flow-retention,
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
+--insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
