@@ -156,12 +156,15 @@ func TestScansAndFloodsAreSummedUp(t *testing.T) {
 		"ports": {func(i int) Key { return edge("scanner", "db", uint16(i)) }, maxPorts + 1},
 		"names": {func(i int) Key {
 			return Key{Edge{From: Party{Service, "a"}, To: Party{Outside, fmt.Sprint(i)}}, NoName}
-		}, maxDestinations + 1},
+		}, maxFailedDestinations + 1},
 		"hosts and ports": {func(i int) Key {
 			return Key{Edge: Edge{From: Party{Service, "a"}, To: Party{Outside, fmt.Sprint(i / 100)}, Port: uint16(1 + i%100)}}
 		}, maxDestinations + 1},
 		"clients": {func(i int) Key {
 			return Key{Edge: Edge{From: Party{Outside, fmt.Sprint(i)}, To: Party{Service, "web"}, Port: 80}}
+		}, maxClients + 1},
+		"busy clients": {func(i int) Key {
+			return Key{Edge: Edge{From: Party{Outside, fmt.Sprint(i % (maxClients + 10))}, To: Party{Service, "web"}, Port: 80}}
 		}, maxClients + 1},
 		"services": {func(i int) Key { return edge(fmt.Sprint(i), "db", 1) }, maxRows},
 	} {
@@ -248,6 +251,23 @@ func TestSizeLimit(t *testing.T) {
 		l.tidy()
 		if _, size := files(t, l.store.dir); size > 200 || query(t, l, Filter{}).Rows[edge("a", "b", 20)] == nil {
 			t.Errorf("%d bytes are left, or not the newest", size)
+		}
+	})
+}
+
+// A flood costs the precision of the last day before it costs the history.
+func TestMinutesAreSummedUpBeforeHistoryGoes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := New(t.TempDir(), 0)
+		l.store.maxBytes = 6000
+		for range 5 * 60 {
+			l.Add(edge("a", "b", 1), 1, 0)
+			mustSave(t, l)
+			time.Sleep(time.Minute)
+		}
+		l.tidy()
+		if got := query(t, l, Filter{}).connections(); got != 5*60 {
+			t.Errorf("%d connections are left", got)
 		}
 	})
 }

@@ -61,7 +61,7 @@ type store struct {
 
 func (s *store) path(p period) string { return filepath.Join(s.dir, p.fileName()) }
 
-// periods returns the periods that have files, the oldest first, and the names of files that a crash has left.
+// periods returns the periods that have files, the oldest first, and the names of files that no longer count.
 func (s *store) periods() (list []period, leftovers []string, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -123,43 +123,54 @@ func (s *store) add(p period, more *summary) error {
 	return atomicfile.Write(s.path(p), encode(all.rows, p.start))
 }
 
-// tidy removes old files, and sums up minutes. It changes nothing if there is nothing to do.
+// tidy sums up minutes, and removes old files. It changes nothing if there is nothing to do.
 func (s *store) tidy(now time.Time) error {
-	list, leftovers, err := s.periods()
-	for _, name := range leftovers {
-		err = cmp.Or(err, os.Remove(filepath.Join(s.dir, name)))
-	}
-	expired := s.expired(list, now)
-	for _, p := range list[:expired] {
-		err = cmp.Or(err, os.Remove(s.path(p)))
+	list, _, err := s.periods()
+	precise := byMinuteFor
+	if s.beyond(list, s.maxBytes/2) > 0 { // so that a flood does not push the history out
+		precise = 0
 	}
 	minutes := make(map[period][]period)
-	for _, p := range list[expired:] {
-		if hour := hourOf(p.start); p != hour && hour.end() <= now.Add(-byMinuteFor).Unix() {
+	for _, p := range list {
+		if hour := hourOf(p.start); p != hour && hour.end() <= now.Add(-precise).Unix() {
 			minutes[hour] = append(minutes[hour], p)
 		}
 	}
 	for hour, some := range minutes {
 		err = cmp.Or(err, s.compact(hour, some))
 	}
+	return cmp.Or(s.removeOld(now), err)
+}
+
+// removeOld removes the files that are beyond the limits of age and size, or of no use.
+func (s *store) removeOld(now time.Time) error {
+	list, names, err := s.periods()
+	tooMany := s.beyond(list, s.maxBytes)
+	for i, p := range list {
+		if i < tooMany || p.end() <= now.Add(-s.retention).Unix() {
+			names = append(names, p.fileName())
+		}
+	}
+	for _, name := range names {
+		err = cmp.Or(err, os.Remove(filepath.Join(s.dir, name)))
+	}
 	return err
 }
 
-// expired returns how many of the oldest periods are beyond the limits of age and size.
-func (s *store) expired(list []period, now time.Time) int {
-	var size int64
+// beyond returns how many of the oldest periods do not fit into some bytes.
+func (s *store) beyond(list []period, room int64) int {
 	for i, p := range slices.Backward(list) {
 		if info, err := os.Stat(s.path(p)); err == nil {
-			size += info.Size()
+			room -= info.Size()
 		}
-		if size > s.maxBytes || p.end() <= now.Add(-s.retention).Unix() {
+		if room < 0 {
 			return i + 1
 		}
 	}
 	return 0
 }
 
-// compact replaces the files of some minutes by that of their hour.
+// compact writes the file of an hour, which makes those of its minutes leftovers.
 func (s *store) compact(hour period, minutes []period) error {
 	var all summary
 	for _, p := range minutes {
@@ -167,11 +178,5 @@ func (s *store) compact(hour period, minutes []period) error {
 			return err
 		}
 	}
-	if err := atomicfile.WriteSynced(s.path(hour), encode(all.rows, hour.start)); err != nil {
-		return err
-	}
-	for _, p := range minutes {
-		_ = os.Remove(s.path(p)) // else it is a leftover
-	}
-	return nil
+	return atomicfile.WriteSynced(s.path(hour), encode(all.rows, hour.start))
 }

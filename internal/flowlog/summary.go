@@ -1,11 +1,12 @@
 package flowlog
 
-// Limits of the rows of one minute or hour. Beyond the first three, rows are summed up under a wildcard.
+// Limits of the rows of one minute or hour. Beyond all but the last, rows are summed up under a wildcard.
 const (
-	maxPorts        = 64   // between two parties, for each verdict
-	maxDestinations = 512  // outside, of one client, for each verdict
-	maxClients      = 1024 // outside, of one server
-	maxRows         = 1 << 16
+	maxPorts              = 64   // between two parties, for each verdict
+	maxDestinations       = 512  // outside, that one client has reached
+	maxFailedDestinations = 128  // likewise, for each other verdict
+	maxClients            = 1024 // outside, of one server
+	maxRows               = 1 << 16
 )
 
 // rows are counts by key.
@@ -32,49 +33,51 @@ type summary struct {
 }
 
 func (s *summary) add(k Key, c Counts) {
-	if row := s.rows[k]; row != nil {
-		row.add(c)
-		return
-	}
 	if s.rows == nil {
 		s.rows, s.groups = make(rows), make(map[Key]int)
 	}
-	if len(s.rows) < maxRows && k.Verdict < omitted {
-		k = s.admit(k)
+	row := s.rows[k]
+	for i := 0; i < len(wildcards) && row == nil; i++ {
+		if wider, limit := wildcards[i](k); wider != k && s.groups[wider] >= limit {
+			k, row = wider, s.rows[wider]
+		}
 	}
-	s.rows.add(k, c, maxRows)
+	if row != nil {
+		row.add(c)
+		return
+	}
+	if s.rows.add(k, c, maxRows); s.rows[k] == nil {
+		return
+	}
+	for _, wildcard := range wildcards {
+		if wider, _ := wildcard(k); wider != k {
+			s.groups[wider]++
+		}
+	}
 }
 
-// admit returns the key under which a new row is counted: its own, or one with wildcards.
-func (s *summary) admit(k Key) Key {
-	if k.Port != 0 {
-		wider := k
-		wider.Port = 0
-		k = s.within(maxPorts, k, wider)
-	}
-	if k.To.Kind == Outside {
-		wider := k
-		wider.To, wider.Port = Many, 0
-		k = s.within(maxDestinations, k, wider)
-	}
-	if k.From.Kind == Outside {
-		wider := k
-		wider.From, wider.Source = Many, ""
-		k = s.within(maxClients, k, wider)
-	}
-	return k
-}
-
-// within returns k if it has a row, or if fewer than limit rows share the key wider. Otherwise it returns wider.
-func (s *summary) within(limit int, k, wider Key) Key {
-	switch n, known := s.groups[wider]; {
-	case k == wider || s.rows[k] != nil:
-	case n >= limit:
-		return wider
-	case known || len(s.groups) < 2*maxRows:
-		s.groups[wider]++
-	}
-	return k
+// Each of wildcards returns the key under which rows like k are summed up, and how many may exist before that.
+// It returns k itself if it does not apply.
+var wildcards = [...]func(k Key) (wider Key, limit int){
+	func(k Key) (Key, int) {
+		k.Port = 0
+		return k, maxPorts
+	},
+	func(k Key) (Key, int) {
+		if k.To.Kind == Outside && k.Verdict < omitted {
+			k.To, k.Port = Many, 0
+		}
+		if k.Verdict == OK {
+			return k, maxDestinations
+		}
+		return k, maxFailedDestinations
+	},
+	func(k Key) (Key, int) {
+		if k.From.Kind == Outside && k.Verdict < omitted {
+			k.From, k.Source = Many, ""
+		}
+		return k, maxClients
+	},
 }
 
 func (s *summary) merge(other *summary) {

@@ -13,8 +13,12 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 )
 
-// maxLookups limits the addresses whose names an owner remembers.
-const maxLookups = 4096
+const (
+	// maxLookups limits the addresses whose names an owner remembers.
+	maxLookups = 4096
+	// maxName is the length of a DNS name, in bytes. Escapes can make its text longer.
+	maxName = 253
+)
 
 // sourceNodes is how rules list containers, commands and proxies.
 const sourceNodes = "nodes"
@@ -69,7 +73,7 @@ func (o *Owner) LookedUp(log *flowlog.Log, name string, addrs []netip.Addr) {
 
 // EdgeTo returns the edge from the owner to a name or address outside.
 func (o *Owner) EdgeTo(name string, protocol uint8, port uint16) flowlog.Edge {
-	return flowlog.Edge{From: o.Identity().Party, To: flowlog.Party{Name: name}, Protocol: protocol, Port: port}
+	return flowlog.Edge{From: o.Identity().Party, To: flowlog.Party{Name: name[:min(len(name), maxName)]}, Protocol: protocol, Port: port}
 }
 
 // nameOf returns the name that has last led the owner to an address, or else the address.
