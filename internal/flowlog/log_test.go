@@ -306,6 +306,7 @@ func BenchmarkMonth(b *testing.B) {
 	for _, services := range []int{200, 2000} {
 		l := New(b.TempDir(), 0)
 		writeMonth(b, &l.store, services)
+		l.tidy()
 		b.Run(fmt.Sprint("services=", services), func(b *testing.B) {
 			for b.Loop() {
 				if r := query(b, l, Filter{Since: time.Now().Add(-DefaultRetention), To: "shop_service-7"}); len(r.Rows) != 10 {
