@@ -3,6 +3,7 @@ package stacklink
 import (
 	"net/netip"
 
+	"gvisor.dev/gvisor/pkg/tcpip/header"
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
@@ -25,4 +26,37 @@ func Connections(s *stack.Stack, serves func(port uint16) bool) (flows []firewal
 		})
 	}
 	return flows
+}
+
+// A connection is identified by its addresses as the stack sees them.
+type connection struct{ local, remote netip.AddrPort }
+
+// outbound returns the connection of a TCP segment from the stack.
+func outbound(p *stack.PacketBuffer) connection {
+	var src, dst netip.Addr
+	if ip := p.NetworkHeader().Slice(); p.NetworkProtocolNumber == header.IPv4ProtocolNumber {
+		src, dst = encap.IPv4(ip).Src(), encap.IPv4(ip).Dst()
+	} else {
+		src, dst = encap.IPv6(ip).Src(), encap.IPv6(ip).Dst()
+	}
+	segment := encap.TCP(p.TransportHeader().Slice())
+	return connection{netip.AddrPortFrom(src, segment.SrcPort()), netip.AddrPortFrom(dst, segment.DstPort())}
+}
+
+// inbound returns the connection of a TCP segment for the stack.
+func inbound(ip encap.IP, segment encap.TCP) connection {
+	return connection{netip.AddrPortFrom(ip.Dst(), segment.DstPort()), netip.AddrPortFrom(ip.Src(), segment.SrcPort())}
+}
+
+// endpoint returns the endpoint of c, or nil if the connection has ended.
+func (c connection) endpoint(s *stack.Stack) *tcp.Endpoint {
+	id := stack.TransportEndpointID{
+		LocalAddress: ToAddr(c.local.Addr()), LocalPort: c.local.Port(),
+		RemoteAddress: ToAddr(c.remote.Addr()), RemotePort: c.remote.Port(),
+	}
+	ep, ok := s.FindTransportEndpoint(ProtocolOf(c.local.Addr()), tcp.ProtocolNumber, id, NIC).(*tcp.Endpoint)
+	if !ok || ep.EndpointState() == tcp.StateListen {
+		return nil
+	}
+	return ep
 }

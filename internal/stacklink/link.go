@@ -25,6 +25,7 @@ type Link struct {
 	dispatcher atomic.Pointer[attached]
 	scratch    sync.Pool // of *scratch
 	windows    zeroWindows
+	senders    senders
 	stats      linkCounters
 }
 
@@ -59,6 +60,7 @@ var (
 // [Link.Deliver].
 func NewLink(mtu int, send func(frames [][]byte)) *Link {
 	l := &Link{send: send}
+	l.senders.init(l)
 	l.mtu.Store(uint32(mtu))
 	l.scratch.New = func() any { return &scratch{buf: make([]byte, 0, pkt.MaxSuper)} }
 	return l
@@ -83,7 +85,7 @@ func (l *Link) Uncount() { l.stats.out.Add(^uint64(0)) }
 
 // Deliver copies one super-packet, after its virtio metadata, to the stack. packets is
 // the number of wire packets that it stands for. Deliver does nothing if the link is
-// closed or not attached.
+// closed or not attached. It may call send.
 func (l *Link) Deliver(frame []byte, packets int) {
 	d := l.dispatcher.Load()
 	if d == nil {
@@ -113,6 +115,7 @@ func (l *Link) Deliver(frame []byte, packets int) {
 		v := buffer.NewViewWithData(ip.Packet)
 		ip.Packet = v.AsSlice()
 		l.windows.received(ip)
+		l.senders.received(ip)
 		d.deliver(v, ip)
 		return
 	}
@@ -155,7 +158,8 @@ func intact(meta pkt.Meta, ip encap.IP) bool {
 	return ip.TransportChecksumOK()
 }
 
-// WritePackets implements [stack.LinkWriter]. It calls send once for all packets.
+// WritePackets implements [stack.LinkWriter]. It calls send once for all packets, except
+// those that a [sender] takes.
 func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 	if l.dispatcher.Load() == nil {
 		return 0, &tcpip.ErrClosedForSend{}
@@ -164,7 +168,6 @@ func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 	size, wire := 0, 0
 	for _, p := range packets {
 		size += pkt.MetaLen + p.Size()
-		wire += wirePackets(p)
 		l.windows.sent(p)
 	}
 	s := l.scratch.Get().(*scratch)
@@ -173,12 +176,18 @@ func (l *Link) WritePackets(list stack.PacketBufferList) (int, tcpip.Error) {
 	}
 	s.buf, s.frames = s.buf[:0], s.frames[:0]
 	for _, p := range packets {
+		if l.senders.take(p) {
+			continue
+		}
+		wire += wirePackets(p)
 		at := len(s.buf)
 		s.buf = appendFrame(s.buf, p)
 		s.frames = append(s.frames, s.buf[at:len(s.buf):len(s.buf)])
 	}
-	l.stats.out.Add(uint64(wire))
-	l.send(s.frames)
+	if wire > 0 {
+		l.stats.out.Add(uint64(wire))
+		l.send(s.frames)
+	}
 	if cap(s.buf) <= keepScratch {
 		l.scratch.Put(s)
 	}
@@ -236,7 +245,7 @@ func wirePackets(p *stack.PacketBuffer) int {
 // Attach implements [stack.NetworkLinkEndpoint].
 func (l *Link) Attach(d stack.NetworkDispatcher) {
 	if d == nil {
-		l.dispatcher.Store(nil)
+		l.Close()
 		return
 	}
 	l.dispatcher.Store(&attached{d})
@@ -246,7 +255,10 @@ func (l *Link) Attach(d stack.NetworkDispatcher) {
 func (l *Link) IsAttached() bool { return l.dispatcher.Load() != nil }
 
 // Close implements [stack.NetworkLinkEndpoint]: later packets are dropped.
-func (l *Link) Close() { l.dispatcher.Store(nil) }
+func (l *Link) Close() {
+	l.dispatcher.Store(nil)
+	l.senders.removeAll()
+}
 
 // MTU implements [stack.NetworkLinkEndpoint].
 func (l *Link) MTU() uint32 { return l.mtu.Load() }
@@ -294,5 +306,5 @@ func (l *Link) ParseHeader(*stack.PacketBuffer) bool { return true }
 // SetOnCloseAction implements [stack.NetworkLinkEndpoint].
 func (l *Link) SetOnCloseAction(func()) {}
 
-// Wait implements [stack.NetworkLinkEndpoint]: a link has no goroutines.
+// Wait implements [stack.NetworkLinkEndpoint]: a link has only timers, which Close stops.
 func (l *Link) Wait() {}

@@ -49,7 +49,7 @@ func Configure(s *stack.Stack, link stack.LinkEndpoint) error {
 // ConfigureWith is [Configure] with other sizes of TCP's buffers.
 func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) error {
 	sack, moderate := tcpip.TCPSACKEnabled(true), tcpip.TCPModerateReceiveBufferOption(true)
-	recovery := tcpip.TCPRecovery(0) // RACK would treat reordering as loss
+	recovery := tcpip.TCPRecovery(0) // gVisor's RACK is slow on long lines; see [sender]
 	wait, retries := tcpip.TCPTimeWaitTimeoutOption(TimeWait), tcpip.TCPSynRetriesOption(synRetries)
 	for _, o := range []tcpip.SettableTransportProtocolOption{
 		&sack, &moderate, &recovery, &wait, &retries,
@@ -67,6 +67,10 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 		if err := s.SetOption(o); err != nil {
 			return fmt.Errorf("option %T: %s", o, err)
 		}
+	}
+	if l, ok := link.(*Link); ok {
+		l.senders.stack = s
+		l.senders.buffers = buffers
 	}
 	if err := s.CreateNIC(NIC, link); err != nil {
 		return fmt.Errorf("interface: %s", err)

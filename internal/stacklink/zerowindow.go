@@ -1,7 +1,6 @@
 package stacklink
 
 import (
-	"net/netip"
 	"sync"
 	"sync/atomic"
 
@@ -32,9 +31,6 @@ type zeroWindows struct {
 	next  map[connection]uint32 // RCV.NXT, the sequence number that the stack expects
 }
 
-// A connection is identified by its addresses as the stack sees them.
-type connection struct{ local, remote netip.AddrPort }
-
 // sent records whether a packet of the stack closes or opens its window.
 func (w *zeroWindows) sent(p *stack.PacketBuffer) {
 	if p.TransportProtocolNumber != header.TCPProtocolNumber {
@@ -48,11 +44,7 @@ func (w *zeroWindows) sent(p *stack.PacketBuffer) {
 	if !isZero && w.count.Load() == 0 {
 		return
 	}
-	ip := p.Network()
-	c := connection{
-		netip.AddrPortFrom(FromAddr(ip.SourceAddress()), tcp.SourcePort()),
-		netip.AddrPortFrom(FromAddr(ip.DestinationAddress()), tcp.DestinationPort()),
-	}
+	c := outbound(p)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.next == nil {
@@ -81,7 +73,7 @@ func (w *zeroWindows) received(ip encap.IP) {
 	if err != nil || tcp.Flags()&(encap.TCPFlagSYN|encap.TCPFlagRST|encap.TCPFlagFIN|encap.TCPFlagACK) != encap.TCPFlagACK || len(tcp.Payload()) > 0 {
 		return
 	}
-	c := connection{netip.AddrPortFrom(ip.Dst(), tcp.DstPort()), netip.AddrPortFrom(ip.Src(), tcp.SrcPort())}
+	c := inbound(ip, tcp)
 	w.mu.Lock()
 	next, ok := w.next[c]
 	w.mu.Unlock()

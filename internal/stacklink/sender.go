@@ -1,0 +1,217 @@
+package stacklink
+
+import (
+	"sync"
+	"time"
+
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/stacklink/congestion"
+)
+
+// livenessInterval is how often a sender whose peer is silent checks that the connection exists.
+const livenessInterval = time.Minute
+
+// A sender does congestion control and loss recovery for one connection, in gVisor's place.
+//
+// gVisor takes reordering for loss and never undoes that. It ignores duplicate ACKs that change the
+// window, waits for a timeout if a retransmission is lost, and its CUBIC rounds growth down to
+// nothing. No option mends that. So the sender hides all loss from gVisor, whose Reno then stays
+// in slow start and hands over data one window ahead of need. The sender transmits that data
+// as [congestion.Control] decides. gVisor keeps everything else: the state machine, flow control,
+// receiving, and the retransmission timeout.
+type sender struct {
+	table *senders
+	conn  connection
+	scale int // of the peer's windows
+
+	mu         sync.Mutex
+	control    congestion.Control
+	data       sendBuffer
+	header     template
+	advanced   time.Duration // when gVisor last restarted its retransmission timer
+	timer      *time.Timer   // runs expire
+	timerAt    time.Duration // 0 if the timer is not set
+	tuning     tuning        // that expire must apply
+	bufferSize int           // of the latest tuning
+	flushing   bool          // a goroutine is in flushLocked
+	closed     bool
+}
+
+// newSender returns the sender of a connection whose handshake took rtt.
+func newSender(t *senders, c connection, h handshake, rtt time.Duration) *sender {
+	s := &sender{
+		table: t, conn: c, scale: h.scale,
+		control: congestion.New(h.next, rtt), data: sendBuffer{end: h.next}, tuning: tuning{slowStart: true},
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.timer = time.AfterFunc(0, s.expire)
+	return s
+}
+
+// take queues a segment of the stack. It returns false if the caller must send it: a pure ACK, a
+// reset, or a probe with an old sequence number.
+func (s *sender) take(p *stack.PacketBuffer) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	segment := encap.TCP(p.TransportHeader().Slice())
+	now, r, unacked := s.table.now(), sequenceOf(p), s.control.Unacked()
+	if s.closed {
+		return false
+	}
+	if r.Start == r.End && r.Start == s.data.end && p.GSOOptions.NeedsCsum {
+		segment.SetSeq(unacked.End) // the peer has seen no more
+	}
+	if segment.Flags()&encap.TCPFlagRST != 0 || congestion.Before(s.data.end, r.Start) || !s.header.update(p, now) {
+		s.closeLocked()
+		return false
+	}
+	if r.Start == r.End || !congestion.Before(unacked.Start, r.End) {
+		s.header.unsent = false
+		return false
+	}
+	s.queueLocked(now, p, r)
+	s.flushLocked(now)
+	return true
+}
+
+// queueLocked keeps new data. Of a retransmission it needs only the news that gVisor's timer has expired.
+func (s *sender) queueLocked(now time.Duration, p *stack.PacketBuffer, r congestion.Range) {
+	una := s.control.Unacked().Start
+	switch {
+	case congestion.Before(s.data.end, r.End):
+		if una == s.data.end {
+			s.advanced = now
+		}
+		s.data.add(p, r)
+	case !congestion.Before(una, r.Start) && now-s.advanced >= tcp.MinRTO:
+		s.advanced, s.tuning.slowStart = now, true
+		s.control.Timeout(now)
+	}
+}
+
+// received processes the ACK in a segment for the stack, and hides loss from the stack.
+func (s *sender) received(segment encap.TCP) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	flags, ack, unacked := segment.Flags(), segment.Ack(), s.control.Unacked()
+	switch {
+	case s.closed:
+		return
+	case flags&encap.TCPFlagRST != 0:
+		s.closeLocked()
+		return
+	case flags&(encap.TCPFlagSYN|encap.TCPFlagACK) != encap.TCPFlagACK || congestion.Before(s.data.end, ack):
+		return
+	case congestion.Before(unacked.End, ack): // gVisor will believe this ACK of unsent data
+		s.closeLocked()
+		return
+	}
+	now := s.table.now()
+	var blocks [maxSACKBlocks]congestion.Range
+	s.control.Ack(now, ack, hideLoss(segment.Options(), blocks[:0]))
+	if congestion.Before(unacked.Start, ack) {
+		s.advanced = now
+		s.data.release(ack)
+		s.sizeBufferLocked()
+	}
+	s.limitWindowLocked(segment)
+	if s.data.fin && ack == s.data.end {
+		s.closeLocked()
+	}
+	s.flushLocked(now)
+}
+
+// flushLocked transmits all that may be sent, and sets the timer. It releases the mutex while it
+// sends, because a peer in this process may answer on the same goroutine.
+func (s *sender) flushLocked(now time.Duration) {
+	if s.flushing {
+		return
+	}
+	s.flushing = true
+	link := s.table.link
+	buf := link.scratch.Get().(*scratch)
+	for !s.closed {
+		packets := s.nextFrameLocked(now, buf)
+		if packets == 0 {
+			s.setTimerLocked(now)
+			break
+		}
+		s.mu.Unlock()
+		link.stats.out.Add(uint64(packets))
+		link.send(buf.frames)
+		s.mu.Lock()
+		now = s.table.now()
+	}
+	link.scratch.Put(buf)
+	s.flushing = false
+}
+
+// nextFrameLocked puts the next frame into buf, and returns the number of its wire packets. An ACK
+// that came with queued data does not wait for that data.
+func (s *sender) nextFrameLocked(now time.Duration, buf *scratch) (packets int) {
+	h := &s.header
+	if h.mss == 0 {
+		return 0
+	}
+	r, ok := s.control.Next(now, s.data.end, h.mss, h.packetsPerFrame(int(s.table.link.MTU())))
+	if !ok && !h.unsent {
+		return 0
+	}
+	h.unsent = false
+	frame := s.data.appendTo(h.appendTo(buf.buf[:0]), r)
+	buf.frames = append(buf.frames[:0], frame)
+	return h.finish(frame, r.Start, s.data.flags(r), now)
+}
+
+// setTimerLocked makes sure that expire runs in time. The timer may fire early.
+func (s *sender) setTimerLocked(now time.Duration) {
+	at, ok := s.control.Deadline()
+	switch {
+	case s.tuning != tuning{}:
+		at = now
+	case s.data.empty():
+		return
+	case !ok:
+		at = now + livenessInterval
+	}
+	if s.timerAt == 0 || at < s.timerAt {
+		s.timerAt = at
+		s.timer.Reset(at - now)
+	}
+}
+
+// expire runs on the timer's goroutine, where it may take gVisor's locks.
+func (s *sender) expire() {
+	ep := s.conn.endpoint(s.table.stack)
+	if ep == nil {
+		s.close()
+		return
+	}
+	s.mu.Lock()
+	now, due := s.table.now(), s.tuning
+	s.timerAt, s.tuning = 0, tuning{}
+	s.control.Expire(now)
+	s.flushLocked(now)
+	s.mu.Unlock()
+	due.apply(ep)
+}
+
+func (s *sender) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closeLocked()
+}
+
+func (s *sender) closeLocked() {
+	if s.closed {
+		return
+	}
+	s.closed = true
+	s.timer.Stop()
+	s.data.release(s.data.end)
+	s.table.remove(s)
+}
