@@ -66,6 +66,10 @@ func NewLink(mtu int, send func(frames [][]byte)) *Link {
 	return l
 }
 
+// ControlCongestion makes the link do congestion control and loss recovery for connections to far
+// peers, in gVisor's place. Call it before [Configure].
+func (l *Link) ControlCongestion() { l.senders.enabled = true }
+
 // Stats returns the packet counters since the link was created.
 func (l *Link) Stats() LinkStats {
 	return LinkStats{

@@ -60,6 +60,7 @@ func farHosts(t *testing.T, addrA, addrB string) (a, b *host) {
 func newHost(t *testing.T, addr string) *host {
 	h := &host{addr: netip.MustParseAddr(addr), wire: make(chan delayed, 1<<14)}
 	h.link = NewLink(testMTU, h.send)
+	h.link.ControlCongestion()
 	h.stack = stack.New(stack.Options{
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocolCUBIC},

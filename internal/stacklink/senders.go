@@ -29,6 +29,7 @@ const (
 // Removing a sender is always safe: gVisor has the same data, and resends it after a timeout.
 type senders struct {
 	link    *Link
+	enabled bool
 	stack   *stack.Stack // set before the first packet; without it there are no senders
 	buffers TCPBuffers   // of that stack
 	start   time.Time

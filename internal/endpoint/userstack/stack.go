@@ -102,6 +102,7 @@ func (s *Stack) configure() error {
 		f := s.forwarder.Load()
 		return f != nil && f.udp.HandlePacket(id, p)
 	})
+	s.link.ControlCongestion()
 	if err := stacklink.Configure(s.stack, s.link); err != nil {
 		return err
 	}
