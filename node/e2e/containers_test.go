@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/creack/pty"
@@ -132,7 +133,13 @@ func (c containerTest) terminal() {
 	if err := pty.Setsize(screen, &pty.Winsize{Rows: 40, Cols: 120}); err != nil {
 		t.Fatal(err)
 	}
-	step("while [ \"$(stty size)\" != '40 120' ]; do sleep 0.01; done; echo res''ized\n", "resized")
+	step("while [ \"$(stty size)\" != '40 120' ]; do sleep 0.01; done; echo res''ized\n")
+	c.n.eventually("the terminal is resized", func() error {
+		if !strings.Contains(seen.String(), "resized") { // Docker's CLI ignores the signal until it has sent the first size
+			return errors.Join(fmt.Errorf("it shows %q", seen.String()), cmd.Process.Signal(syscall.SIGWINCH))
+		}
+		return nil
+	})
 	// The process that prints this is already in the foreground, so the key reaches it.
 	step("sh -c \"echo slee''ping; exec sleep 1000\"\n", "sleeping")
 	step("\x03", "^C")

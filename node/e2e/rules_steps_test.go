@@ -27,17 +27,21 @@ func (s *ruleSwarm) hostileClient(t *testing.T) {
 		victim := s.client(name)
 		addr := func(c *ruleClient) netip.Addr { return netip.MustParseAddr(c.addrIn("10.10.")) }
 		own, forged := hostilePackets(s.hostileAddr(), addr(victim)), hostilePackets(addr(s.client("shop_db")), addr(victim))
-		before, denied := s.received(victim), n.status().Drops["denied"]
-		s.mustAsk(hostile, request{Raw: slices.Concat(forged, own)})
-		n.eventuallyWithin(dialPatience, "the packets are dropped", func() error {
-			if drops := n.status().Drops; drops["denied"] < denied+uint64(len(own)) {
-				return fmt.Errorf("%v, want %d more than %d denied", drops, len(own), denied)
+		// Fragments of earlier probes may still arrive. A packet that the rules let pass would show each time.
+		n.eventuallyWithin(patience/3, name+" receives nothing", func() error {
+			before, denied := s.received(victim), n.status().Drops["denied"]
+			s.mustAsk(hostile, request{Raw: slices.Concat(forged, own)})
+			n.eventuallyWithin(dialPatience, "the packets are dropped", func() error {
+				if drops := n.status().Drops; drops["denied"] < denied+uint64(len(own)) {
+					return fmt.Errorf("%v, want %d more than %d denied", drops, len(own), denied)
+				}
+				return nil
+			})
+			if after := s.received(victim); after != before {
+				return fmt.Errorf("it had received\n%s\nand now\n%s", before, after)
 			}
 			return nil
 		})
-		if after := s.received(victim); after != before {
-			t.Errorf("%s had received\n%s\nand now\n%s", name, before, after)
-		}
 	}
 }
 
