@@ -51,6 +51,8 @@ type handshake struct {
 
 func (t *senders) init(l *Link) {
 	t.link, t.start = l, time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	t.handshakes = make(map[connection]handshake)
 	t.far = make(map[connection]*sender)
 }

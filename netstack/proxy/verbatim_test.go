@@ -85,8 +85,10 @@ func TestHTTPStreams(t *testing.T) {
 	// A step is sent by the client if it begins with >, otherwise by the server. Without text it is a half-close.
 	const post = " HTTP/1.1\r\nHost: web\r\nContent-Length: 2\r\n"
 	for name, steps := range map[string][]string{
-		"upgrade": {">GET http://web/ HTTP/1.1\r\nHost: web\r\nConnection: keep-alive, Upgrade\r\nUpgrade: x\r\n\r\n",
-			"<HTTP/1.1 101 Go\r\nUpgrade: x\r\n\r\nfirst", ">ping", ">", "<pong", "<"},
+		"upgrade": {
+			">GET http://web/ HTTP/1.1\r\nHost: web\r\nConnection: keep-alive, Upgrade\r\nUpgrade: x\r\n\r\n",
+			"<HTTP/1.1 101 Go\r\nUpgrade: x\r\n\r\nfirst", ">ping", ">", "<pong", "<",
+		},
 		"continue":        {">POST http://web/" + post + "Expect: 100-continue\r\n\r\n", "<HTTP/1.1 100 Continue\r\n\r\n", ">ab", "<HTTP/1.0 200 OK\r\n\r\na", "<b", "<"},
 		"early response":  {">POST http://web/" + post + "\r\na", "<HTTP/1.1 202 OK\r\nContent-Length: 0\r\n\r\n", ">b"},
 		"client finishes": {">POST http://web/" + post + "\r\nab", ">", "<HTTP/1.1 204 OK\r\n\r\n"},
