@@ -87,6 +87,19 @@ func startEngine(t *testing.T, host *lab.Host, name, addr string) *engine {
 	return e
 }
 
+// leave makes the engine leave its swarm. The agent of Docker 20.10 may not stop within the 15 s that the daemon
+// waits for it. A second call then completes the leave.
+func (e *engine) leave() {
+	e.t.Helper()
+	r := e.docker("swarm", "leave")
+	if strings.Contains(r.stderr, "context deadline exceeded") {
+		r = e.docker("swarm", "leave", "--force")
+	}
+	if r.code != 0 {
+		e.t.Fatalf("docker swarm leave on %s: %+v", e.name, r)
+	}
+}
+
 // stop makes the engine remove its containers and their control groups.
 func (e *engine) stop() {
 	_ = e.docker("swarm", "leave", "--force") // unless it has left

@@ -59,7 +59,7 @@ func TestDockerNode(t *testing.T) {
 			t.Errorf("a service that may land on either: exit %d, %s", r.code, r.stderr)
 		}
 		expectError(t, m.ovnd.run("network", "create", "-d", "overlay", "--opt", "encrypted", "sealed"), 1, "node docker1", "is not an ovnd node")
-		m.docker.must("swarm", "leave")
+		m.docker.leave()
 		m.gone("docker1", m.ovnd.addr)
 	})
 }
