@@ -17,6 +17,9 @@ var swarmkitRaces = []string{
 	// assigned itself: an attachment on a drained node.
 	"scheduler.(*NodeInfo).addTask",
 	"genericresource.ClaimResources",
+	// It replaces the heartbeat's period, which a heartbeat reads without the lock. That one then
+	// gets the old period or the new one.
+	"dispatcher.(*nodeStore).updatePeriod",
 }
 
 // IsKnownRace reports whether one of the two accesses in a report of the race detector is a
