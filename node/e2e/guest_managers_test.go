@@ -193,7 +193,8 @@ func TestGuestsWithReleaseAsLeader(t *testing.T) {
 
 		newNode(t, hosts[2], "third", addrs[2]).up(old.managerArgs()...) // keeps the quorum
 		old.must("down")
-		old.upInBackground(earlier) // it reads the records from its log
+		m.waitSucceeds("node", "ls") // a release's "up" may fail while there is no leader
+		old.upInBackground(earlier)  // it reads the records from its log
 		old.waitSucceeds("service", "scale", "-d", "a=2")
 		m.waitSucceeds("invite", "inspect", "team")
 		g.waitSucceeds("run", "--network", "plain", "--", "curl", "-fsS", "-m", "3", "http://a/")
