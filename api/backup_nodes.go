@@ -113,7 +113,7 @@ type nodeVolumes struct{ rm *forwarder }
 func (v nodeVolumes) List(ctx context.Context, nodes []swarm.Node, expected []string) []VolumeList {
 	query := url.Values{"names": {strings.Join(expected[:min(len(expected), MaxNodeVolumes)], " ")}}
 	lists := make([]VolumeList, len(nodes))
-	for i, a := range askNodes[VolumeList](ctx, v.rm, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout) {
+	for i, a := range askNodes[VolumeList](ctx, v.rm, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout, maxNodeAnswer) {
 		if lists[i].Err = a.err; a.err == nil {
 			lists[i] = *a.value
 		}

@@ -193,7 +193,7 @@ func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.Ch
 		return
 	}
 	query := url.Values{"task": {s.Name}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
-	a := askNodes[diagnose.Trace](ctx, c.forwarder, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout)[0]
+	a := askNodes[diagnose.Trace](ctx, c.forwarder, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout, maxNodeAnswer)[0]
 	s.Node, s.Trace = a.hostname, a.value
 	if a.err == nil {
 		return

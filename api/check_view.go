@@ -174,7 +174,7 @@ func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.At
 		return diagnose.Ports{}, errors.New("it is not the task of a service")
 	}
 	target := url.URL{Path: portsPath, RawQuery: url.Values{"task": {a.Name}}.Encode()}
-	answer := askNodes[diagnose.Ports](ctx, c.forwarder, []swarm.Node{node}, target, portsTimeout)[0]
+	answer := askNodes[diagnose.Ports](ctx, c.forwarder, []swarm.Node{node}, target, portsTimeout, maxNodeAnswer)[0]
 	if answer.err != nil {
 		return diagnose.Ports{}, nodeError(answer.err)
 	}

@@ -54,7 +54,7 @@ const countersTimeout = 2 * time.Second
 // otherCounters asks the other nodes for their counters.
 func (rm *forwarder) otherCounters(ctx context.Context) (list []types.NodeCounters) {
 	nodes, _ := rm.otherNodes() // a worker has only its own
-	for _, a := range askNodes[types.Counters](ctx, rm, nodes, url.URL{Path: countersPath}, countersTimeout) {
+	for _, a := range askNodes[types.Counters](ctx, rm, nodes, url.URL{Path: countersPath}, countersTimeout, maxCounters) {
 		c := types.NodeCounters{NodeID: a.id, Hostname: a.hostname, Counters: a.value}
 		if a.err != nil {
 			c.Error = a.err.Error()

@@ -135,7 +135,7 @@ func (a *flowAPI) query(ctx context.Context, q types.FlowQuery) (types.FlowRepor
 		timeout = newFlowsTimeout
 	}
 	go func() {
-		others <- askNodes[types.FlowReport](ctx, a.rm, nodes, url.URL{Path: flowsPath, RawQuery: q.Values().Encode()}, timeout)
+		others <- askNodes[types.FlowReport](ctx, a.rm, nodes, url.URL{Path: flowsPath, RawQuery: q.Values().Encode()}, timeout, maxNodeAnswer)
 	}()
 	own, err := a.own(ctx, q)
 	if err != nil && len(nodes) == 0 {

@@ -21,6 +21,8 @@ const (
 	parallelNodes = 64
 	// maxNodeAnswer limits the JSON of one node, in bytes.
 	maxNodeAnswer = 64 << 20
+	// maxCounters limits the counters of one node, in bytes.
+	maxCounters = 16 << 20
 )
 
 // A nodeAnswer is the result of a request to another node.
@@ -41,8 +43,9 @@ func (rm *forwarder) otherNodes() ([]swarm.Node, error) {
 	return nodes, err
 }
 
-// askNodes gets a JSON document from each of some nodes. timeout is for all of them together.
-func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, target url.URL, timeout time.Duration) []nodeAnswer[T] {
+// askNodes gets a JSON document from each of some nodes. timeout is for all of them together,
+// and limit is the size of one document, in bytes.
+func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, target url.URL, timeout time.Duration, limit int64) []nodeAnswer[T] {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it does not answer within %v", timeout))
 	defer cancel()
 	list := make([]nodeAnswer[T], len(nodes))
@@ -52,7 +55,7 @@ func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, tar
 		asking.Go(func() error {
 			a, value := &list[i], new(T)
 			a.id, a.hostname = nodes[i].ID, nodes[i].Description.Hostname
-			if a.err = rm.getJSON(ctx, &nodes[i], target, value); a.err == nil {
+			if a.err = rm.getJSON(ctx, &nodes[i], target, limit, value); a.err == nil {
 				a.value = value
 			}
 			return nil
@@ -62,9 +65,9 @@ func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, tar
 	return list
 }
 
-func (rm *forwarder) getJSON(ctx context.Context, node *swarm.Node, target url.URL, value any) error {
+func (rm *forwarder) getJSON(ctx context.Context, node *swarm.Node, target url.URL, limit int64, value any) error {
 	return rm.get(ctx, node, target, func(body io.Reader) error {
-		if err := json.NewDecoder(io.LimitReader(body, maxNodeAnswer)).Decode(value); err != nil {
+		if err := json.NewDecoder(io.LimitReader(body, limit)).Decode(value); err != nil {
 			return fmt.Errorf("its answer is incomplete: %w", err)
 		}
 		return nil
