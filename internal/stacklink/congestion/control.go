@@ -1,5 +1,5 @@
-// Package congestion decides what a TCP sender transmits, and when: CUBIC (RFC 9438) with RACK-TLP
-// loss detection (RFC 8985). It knows sequence numbers and times, but no packets and no clock.
+// Package congestion decides what a TCP sender transmits, and when: CUBIC (RFC 9438) with pacing and
+// RACK-TLP loss detection (RFC 8985). It knows sequence numbers and times, but no packets and no clock.
 package congestion
 
 import (
@@ -15,7 +15,7 @@ const (
 	// For carefulRounds after a queue, slow start has only carefulGrowth of its growth: the conservative
 	// slow start of RFC 9406.
 	carefulGrowth = 0.25
-	carefulRounds = 5
+	carefulRounds = 3
 )
 
 // A Control is the state of one sender. Times count from any fixed moment. It is not safe for
@@ -26,6 +26,7 @@ type Control struct {
 	window    cubic
 	rtt       rttStats
 	round     round
+	pacer     pacer
 	rack      rack
 	recovery  recovery
 	delayed   int           // packets in a row that have waited in a queue
@@ -52,9 +53,10 @@ func (r *rttStats) add(sample time.Duration) {
 // base is the round-trip time without a queue, with the line's jitter.
 func (r *rttStats) base() time.Duration { return min(max(r.idle, r.min), r.min*3/2) }
 
-// queueDelay is the delay from which the line has a queue (RFC 9406, section 4.2).
+// queueDelay is the delay from which the line has a queue (RFC 9406, section 4.2). With the RFC's
+// least value of 4 ms, a radio or a busy CPU would keep the window too small for the line.
 func (r *rttStats) queueDelay() time.Duration {
-	return min(max(r.min/8, 4*time.Millisecond), 16*time.Millisecond)
+	return min(max(r.min/8, 8*time.Millisecond), 16*time.Millisecond)
 }
 
 // A round lasts until a packet is delivered that was sent after its start.
@@ -78,26 +80,37 @@ func (c *Control) Unacked() Range { return Range{c.una, c.next} }
 func (c *Control) Window() int { return int(c.window.cwnd) }
 
 // Next returns the sequence numbers to transmit now, and records them as sent: lost ones first, then
-// new ones before end. They are at most limit packets of mss bytes. ok is false if there are none, or
-// if the window is full.
+// new ones before end. They are at most limit packets of mss bytes. ok is false if there are none, if
+// the window is full, or if pacing delays them.
 func (c *Control) Next(now time.Duration, end uint32, mss, limit int) (r Range, ok bool) {
 	if p := c.nextResend(); p != nil {
-		c.board.resend(p, now)
+		c.board.resend(p, now, c.rtt.smoothed)
 		return p.Range, true
 	}
 	if c.una == c.next {
 		c.lastAck = now
 	}
 	r.Start = c.next
-	for n := min(c.room(), limit); n > 0 && c.next != end; n-- {
+	interval, queued := c.packetInterval(), (int(end-c.next)+mss-1)/mss
+	for range min(c.pacer.allowance(now, interval, min(c.room(), queued)), limit) {
 		size := min(end-c.next, uint32(mss))
-		c.board.add(Range{c.next, c.next + size}, now)
+		c.board.add(Range{c.next, c.next + size}, now, c.rtt.smoothed)
 		c.next += size
+		c.pacer.next += interval
 		c.rack.lastSend = now
 	}
 	r.End = c.next
 	c.round.peak = max(c.round.peak, c.board.count[inFlight])
 	return r, r.Start != r.End
+}
+
+// Deadline returns when to call [Control.Expire] and [Control.Next]. ok is false if there is no need.
+func (c *Control) Deadline() (at time.Duration, ok bool) {
+	at, ok = c.lossDeadline()
+	if c.pacer.waiting && (!ok || c.pacer.next < at) {
+		return c.pacer.next, true
+	}
+	return at, ok
 }
 
 // room returns the number of packets that the window allows now.

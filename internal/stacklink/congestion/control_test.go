@@ -31,6 +31,39 @@ func TestJitterDoesNotEndSlowStart(t *testing.T) {
 	}
 }
 
+func TestStallsDoNotKeepTheWindowSmall(t *testing.T) {
+	for seed := range uint64(3) {
+		l := line{mbit: 100, rtt: 20 * ms, queue: 50 * ms, fate: stalls(10*ms, 40*ms, seed)}
+		l.transfer(endless, 3*time.Second)
+		if l.use() < 0.88 {
+			t.Errorf("seed %d: %.2f of the capacity", seed, l.use())
+		}
+	}
+}
+
+// Without pacing the bursts of slow start overflow such a queue long before the line is full.
+func TestFillsLineWithShortQueue(t *testing.T) {
+	l := line{mbit: 90, rtt: 100 * ms, queue: 10 * ms}
+	l.transfer(endless, 5*time.Second)
+	if l.use() < 0.7 {
+		t.Errorf("%.2f of the capacity", l.use())
+	}
+}
+
+// Nothing but the pacing timer sends the rest of a window whose first packets are all acknowledged.
+func TestPacingSetsDeadline(t *testing.T) {
+	c := New(0, 100*ms)
+	c.window.cwnd = 1000
+	first, _ := c.Next(0, 500*testMSS, testMSS, 1000)
+	at, ok := c.Deadline()
+	if first.End == 500*testMSS || !ok || at > 2*burstTime {
+		t.Fatalf("sent %v at once; the deadline is %v, %v", first, at, ok)
+	}
+	if _, ok := c.Next(at, 500*testMSS, testMSS, 1000); !ok {
+		t.Error("nothing is sent at the deadline")
+	}
+}
+
 func TestResendsOnlyWhatOverflows(t *testing.T) {
 	l := line{mbit: 100, rtt: 100 * ms, queue: 5 * ms}
 	l.transfer(endless, 3*time.Second)
@@ -39,14 +72,24 @@ func TestResendsOnlyWhatOverflows(t *testing.T) {
 	}
 }
 
-// With random loss the window is about Reno's, 1.22/√p packets. A much larger one would be unfair.
+// With random loss Reno's window is 1.22/√p packets. Ours is larger, but less than that of two connections.
 func TestRandomLoss(t *testing.T) {
 	for _, p := range []float64{0.002, 0.02} {
 		l := line{mbit: 50, rtt: 40 * ms, queue: 50 * ms, fate: randomly(0, p)}
 		l.transfer(endless, time.Minute)
 		window := float64(l.acked) * float64(l.rtt) / float64(l.now)
-		if ratio := window * math.Sqrt(p) / 1.22; ratio < 0.85 || ratio > 1.4 {
+		if ratio := window * math.Sqrt(p) / 1.22; ratio < 1.25 || ratio > 2 {
 			t.Errorf("loss %v: the window is %.2f times Reno's", p, ratio)
+		}
+	}
+}
+
+// Behind a queue the backoff is CUBIC's, so that other connections get their share.
+func TestBackoffFollowsQueue(t *testing.T) {
+	for rtt, want := range map[time.Duration]float64{40 * ms: shortQueueBeta, 50 * ms: 0.8, 90 * ms: cubicBeta} {
+		c := Control{window: cubic{cwnd: 100, ssthresh: 50}, rtt: rttStats{min: 40 * ms, smoothed: rtt}}
+		if got := c.backoff(); got != want {
+			t.Errorf("at a round trip of %v: %v, want %v", rtt, got, want)
 		}
 	}
 }
@@ -77,6 +120,18 @@ func TestLatePacketsAreNoLoss(t *testing.T) {
 				return 40 * ms
 			}
 			return 0
+		},
+		"a path so much faster that retransmissions would arrive first": func(now time.Duration) time.Duration {
+			if now < time.Second {
+				return 150 * ms
+			}
+			return 0
+		},
+		"a slower path": func(now time.Duration) time.Duration {
+			if now < time.Second {
+				return 0
+			}
+			return 150 * ms
 		},
 		"a pause": func(now time.Duration) time.Duration {
 			if now < time.Second {

@@ -13,6 +13,9 @@ const (
 	cubicC     = 0.4
 	cubicBeta  = 0.7
 	cubicAlpha = 3 * (1 - cubicBeta) / (1 + cubicBeta)
+
+	// shortQueueBeta is the mildest backoff. RFC 8511 has it for CUBIC behind short queues.
+	shortQueueBeta = 0.85
 )
 
 // cubic is the congestion window of RFC 9438. All windows count packets.
@@ -52,14 +55,14 @@ func (c *cubic) avoidCongestion(packets int, interval, rtt time.Duration) {
 	c.cwnd = max(c.cwnd+(target-c.cwnd)*min(share, 1), c.reno)
 }
 
-// reduce lowers the slow start threshold after a loss, with fast convergence.
-func (c *cubic) reduce() {
+// reduce lowers the slow start threshold to beta times the window after a loss, with fast convergence.
+func (c *cubic) reduce(beta float64) {
 	if c.cwnd < c.plateau {
-		c.plateau = c.cwnd * (1 + cubicBeta) / 2
+		c.plateau = c.cwnd * (1 + beta) / 2
 	} else {
 		c.plateau = c.cwnd
 	}
 	c.prior = c.cwnd
-	c.ssthresh = max(c.cwnd*cubicBeta, minWindow)
+	c.ssthresh = max(c.cwnd*beta, minWindow)
 	c.reno = 0
 }

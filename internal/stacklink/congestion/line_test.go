@@ -139,3 +139,20 @@ func jitter(most time.Duration, seed uint64) func(time.Duration, int, int) (time
 		return release - now, false
 	}
 }
+
+// stalls holds all packets now and then, as a radio or a busy CPU does. The stalls and the times
+// between them have exponential distributions with these means.
+func stalls(length, pause time.Duration, seed uint64) func(time.Duration, int, int) (time.Duration, bool) {
+	r := rand.New(rand.NewPCG(seed, 2))
+	var start, end time.Duration
+	return func(now time.Duration, _, _ int) (time.Duration, bool) {
+		for now >= end {
+			start = end + time.Duration(r.ExpFloat64()*float64(pause))
+			end = start + time.Duration(r.ExpFloat64()*float64(length))
+		}
+		if now < start {
+			return 0, false
+		}
+		return end - now, false
+	}
+}

@@ -47,9 +47,10 @@ func (c *Control) reorderWindow() time.Duration {
 }
 
 // detectLoss declares packets lost that a later one has overtaken by more than the reordering window.
+// Each has at least the round-trip time from when it was sent: the later one may have taken a new, faster path.
 func (c *Control) detectLoss(now time.Duration) {
 	c.rack.deadline = 0
-	wait := c.rack.rtt + c.reorderWindow()
+	late := c.reorderWindow()
 	found := false
 	packets := c.board.packets()
 	for i := range packets {
@@ -60,7 +61,7 @@ func (c *Control) detectLoss(now time.Duration) {
 		if p.state != inFlight || p.serial >= c.rack.serial {
 			continue
 		}
-		if due := p.sentAt + wait; due <= now {
+		if due := p.sentAt + max(c.rack.rtt, p.rtt) + late; due <= now {
 			c.declareLost(p)
 			found = true
 		} else if c.rack.deadline == 0 || due < c.rack.deadline {
@@ -76,11 +77,21 @@ func (c *Control) detectLoss(now time.Duration) {
 func (c *Control) declareLost(p *packet) {
 	if c.recovery.state == open {
 		c.recovery = recovery{state: fastRecovery, end: c.next, before: c.window, urgent: true}
-		c.window.reduce()
+		c.window.reduce(c.backoff())
 	}
 	c.board.set(p, lost)
 	p.suspect = true
 	c.recovery.suspects++
+}
+
+// backoff returns the share of the window that stays after a loss: enough to keep the line busy while
+// the queue drains, as in H-TCP. Without a queue the line has a short buffer, or loses packets at
+// random. Slow start has overshot by more than the queue shows.
+func (c *Control) backoff() float64 {
+	if c.window.cwnd < c.window.ssthresh {
+		return cubicBeta
+	}
+	return min(max(float64(c.rtt.base())/float64(c.rtt.smoothed), cubicBeta), shortQueueBeta)
 }
 
 // undoIfSpurious restores the window if the packets of this recovery were only late. After a timeout
@@ -118,8 +129,8 @@ func (c *Control) nextResend() *packet {
 	return nil
 }
 
-// Deadline returns when to call [Control.Expire]. ok is false if there is no need.
-func (c *Control) Deadline() (at time.Duration, ok bool) {
+// lossDeadline returns when a packet is overdue. ok is false if none can be.
+func (c *Control) lossDeadline() (at time.Duration, ok bool) {
 	switch {
 	case c.una == c.next:
 		return 0, false
@@ -137,7 +148,7 @@ func (c *Control) Deadline() (at time.Duration, ok bool) {
 
 // Expire declares overdue packets lost, or asks for a tail loss probe. It does nothing before the deadline.
 func (c *Control) Expire(now time.Duration) {
-	if at, ok := c.Deadline(); !ok || now < at {
+	if at, ok := c.lossDeadline(); !ok || now < at {
 		return
 	}
 	if c.rack.deadline != 0 {

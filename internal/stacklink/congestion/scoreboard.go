@@ -24,7 +24,8 @@ const (
 type packet struct {
 	Range
 	sentAt  time.Duration
-	serial  uint64 // counts transmissions
+	rtt     time.Duration // that the path had then
+	serial  uint64        // counts transmissions
 	state   packetState
 	resent  bool
 	suspect bool // it was declared lost
@@ -41,20 +42,21 @@ type scoreboard struct {
 func (b *scoreboard) packets() []packet { return b.buf[b.first:] }
 
 // add records the first transmission of r.
-func (b *scoreboard) add(r Range, now time.Duration) {
+func (b *scoreboard) add(r Range, now, rtt time.Duration) {
 	if len(b.buf) == cap(b.buf) && b.first >= len(b.buf)/2 {
 		b.buf = b.buf[:copy(b.buf, b.packets())]
 		b.first = 0
 	}
 	b.serial++
-	b.buf = append(b.buf, packet{Range: r, sentAt: now, serial: b.serial})
+	b.buf = append(b.buf, packet{Range: r, sentAt: now, rtt: rtt, serial: b.serial})
 	b.count[inFlight]++
 }
 
 // resend records a retransmission of p.
-func (b *scoreboard) resend(p *packet, now time.Duration) {
+func (b *scoreboard) resend(p *packet, now, rtt time.Duration) {
 	b.serial++
-	p.sentAt, p.serial, p.resent = now, b.serial, true
+	p.sentAt, p.rtt = now, rtt
+	p.serial, p.resent = b.serial, true
 	b.set(p, inFlight)
 }
 
