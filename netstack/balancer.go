@@ -158,6 +158,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 		return nil, err
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link
+	b.link.ControlCongestion()
 	b.dialer = stackDialer{stack: b.stack, timeout: cfg.DialTimeout, keepAlive: cfg.KeepAlive, done: b.done}
 	if err := stacklink.AddAddr(b.stack, cfg.Addr.Addr(), true); err != nil {
 		b.loop.stop()

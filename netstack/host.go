@@ -61,6 +61,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 	if err != nil {
 		return nil, fmt.Errorf("host %s: %w", cfg.Addr, err)
 	}
+	e.link.ControlCongestion()
 	e.target = func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 		p, ok := directory.TCP, protocol == encap.ProtocolTCP
 		if protocol == encap.ProtocolUDP {

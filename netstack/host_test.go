@@ -1,7 +1,9 @@
 package netstack
 
 import (
+	"bytes"
 	"context"
+	"crypto/rand"
 	"errors"
 	"io"
 	"net"
@@ -10,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -222,5 +226,32 @@ func TestHostEnds(t *testing.T) {
 			t.Errorf("connection %s a host that has ended still works", name)
 		}
 		_ = c.Close()
+	}
+}
+
+// TestFarPeers: on a long line that loses and reorders packets, the links of host and balancer recover in
+// gVisor's place.
+func TestFarPeers(t *testing.T) {
+	l := newLAN(t)
+	l.far.Store(true)
+	serveTCP(t, l.addBackend("10.10.0.11"), 80, func(c net.Conn) { _, _ = io.Copy(c, c) })
+	l.publish()
+	h := newTestHost(t, l, "10.10.0.30", nil)
+	c, err := h.DialContext(t.Context(), "tcp", netip.AddrPortFrom(vipA, 80))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
+	sent, got := make([]byte, 200<<10), make([]byte, 200<<10)
+	rand.Read(sent)
+	go func() { _, _ = c.Write(sent) }()
+	if _, err := io.ReadFull(c, got); err != nil || !bytes.Equal(got, sent) {
+		t.Fatalf("the echo differs, or fails: %v", err)
+	}
+	for name, s := range map[string]*stack.Stack{"host": h.e.stack, "balancer": l.b.stack} {
+		if n := s.Stats().TCP.SACKRecovery.Value(); n > 0 {
+			t.Errorf("%s: gVisor has seen %d losses", name, n)
+		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,11 +17,15 @@ import (
 // moment.
 const testTimeout = time.Minute
 
+const farDelay = 5 * time.Millisecond
+
 // A lan is a network of hosts with plain gVisor stacks and a balancer. Its switch
 // delivers each frame to its destination.
 type lan struct {
 	t       testing.TB
 	b       *Balancer
+	far     atomic.Bool // frames take farDelay, and some large ones are lost
+	large   atomic.Uint64
 	mu      sync.Mutex
 	ports   map[netip.Addr]*lanPort
 	version uint64
@@ -102,15 +107,24 @@ func (l *lan) plug(deliver func([]byte, int), addrs ...netip.Addr) {
 // forward passes frames to the ports of their destinations.
 func (l *lan) forward(frames [][]byte) {
 	for _, f := range frames {
-		dst := netip.AddrFrom4([4]byte(f[10+16 : 10+20]))
-		l.mu.Lock()
-		if p := l.ports[dst]; p != nil && !p.cut {
-			select {
-			case p.queue <- slices.Clone(f):
-			default: // drop, as a full queue does
-			}
+		f = slices.Clone(f)
+		switch {
+		case !l.far.Load():
+			l.enqueue(f)
+		case len(f) < 1000 || l.large.Add(1)%20 != 0:
+			time.AfterFunc(farDelay, func() { l.enqueue(f) }) // timers keep no order
 		}
-		l.mu.Unlock()
+	}
+}
+
+func (l *lan) enqueue(frame []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if p := l.ports[netip.AddrFrom4([4]byte(frame[10+16:10+20]))]; p != nil && !p.cut {
+		select {
+		case p.queue <- frame:
+		default: // drop, as a full queue does
+		}
 	}
 }
 

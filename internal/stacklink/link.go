@@ -67,7 +67,7 @@ func NewLink(mtu int, send func(frames [][]byte)) *Link {
 }
 
 // ControlCongestion makes the link do congestion control and loss recovery for connections to far
-// peers, in gVisor's place. Call it before [Configure].
+// peers, in gVisor's place. Call it after [Configure], before the first packet.
 func (l *Link) ControlCongestion() { l.senders.enabled = true }
 
 // Stats returns the packet counters since the link was created.

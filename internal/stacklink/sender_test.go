@@ -60,7 +60,6 @@ func farHosts(t *testing.T, addrA, addrB string) (a, b *host) {
 func newHost(t *testing.T, addr string) *host {
 	h := &host{addr: netip.MustParseAddr(addr), wire: make(chan delayed, 1<<14)}
 	h.link = NewLink(testMTU, h.send)
-	h.link.ControlCongestion()
 	h.stack = stack.New(stack.Options{
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocolCUBIC},
@@ -68,6 +67,7 @@ func newHost(t *testing.T, addr string) *host {
 	if err := Configure(h.stack, h.link); err != nil {
 		t.Fatal(err)
 	}
+	h.link.ControlCongestion()
 	if err := AddAddr(h.stack, h.addr, true); err != nil {
 		t.Fatal(err)
 	}

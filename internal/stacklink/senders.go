@@ -29,9 +29,9 @@ const (
 // Removing a sender is always safe: gVisor has the same data, and resends it after a timeout.
 type senders struct {
 	link    *Link
-	enabled bool
-	stack   *stack.Stack // set before the first packet; without it there are no senders
-	buffers TCPBuffers   // of that stack
+	enabled bool // set before the first packet, like stack and buffers
+	stack   *stack.Stack
+	buffers TCPBuffers // of that stack
 	start   time.Time
 	count   atomic.Int32 // entries of both maps; while it is 0 no lookup is needed
 
@@ -64,7 +64,7 @@ func (t *senders) recountLocked() { t.count.Store(int32(len(t.handshakes) + len(
 // take looks at a packet of the stack. It returns false if the caller must send it.
 func (t *senders) take(p *stack.PacketBuffer) bool {
 	segment := encap.TCP(p.TransportHeader().Slice())
-	if p.TransportProtocolNumber != header.TCPProtocolNumber || len(segment) < encap.TCPHeaderLen || t.stack == nil {
+	if p.TransportProtocolNumber != header.TCPProtocolNumber || len(segment) < encap.TCPHeaderLen || !t.enabled {
 		return false
 	}
 	if segment.Flags()&encap.TCPFlagSYN != 0 {
@@ -119,7 +119,7 @@ func windowScale(syn encap.TCP) int {
 
 // received looks at a packet for the stack, and may change its window and its TCP options.
 func (t *senders) received(ip encap.IP) {
-	if t.stack == nil || ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
+	if !t.enabled || ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
 		return
 	}
 	segment, err := encap.ParseTCP(ip.Payload())

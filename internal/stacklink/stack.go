@@ -68,7 +68,7 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 			return fmt.Errorf("option %T: %s", o, err)
 		}
 	}
-	if l, ok := link.(*Link); ok && l.senders.enabled {
+	if l, ok := link.(*Link); ok {
 		l.senders.stack = s
 		l.senders.buffers = buffers
 	}

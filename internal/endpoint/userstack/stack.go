@@ -102,10 +102,10 @@ func (s *Stack) configure() error {
 		f := s.forwarder.Load()
 		return f != nil && f.udp.HandlePacket(id, p)
 	})
-	s.link.ControlCongestion()
 	if err := stacklink.Configure(s.stack, s.link); err != nil {
 		return err
 	}
+	s.link.ControlCongestion()
 	rto, retries := tcpip.TCPMaxRTOOption(maxRTO), tcpip.TCPMaxRetriesOption(maxRetries)
 	for _, o := range []tcpip.SettableTransportProtocolOption{&rto, &retries} {
 		if err := s.stack.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {
