@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/tls"
+	"errors"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -35,6 +36,7 @@ func (g *guestSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directo
 		sw.Close()
 		return err
 	}
+	client.SetPoller(sw)
 	var wire stackWire
 	endpoint.SetDeliver(wire.deliver)
 	untilEnd := func(ctx context.Context) error {
@@ -43,7 +45,7 @@ func (g *guestSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directo
 	}
 	return wire.run(ctx, sw, untilEnd, ready, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: "uplink", Name: "uplink", Hub: true, MTU: snap.MTU,
-		Deliver: func(frame []byte, _ int) { client.Send([][]byte{frame}) },
+		Deliver: func(frame []byte, _ int) { client.Send([][]byte{frame}) }, Batch: client,
 	})
 }
 
@@ -77,16 +79,34 @@ func (s *managerSpec) run(ctx context.Context, sw *dataplane.Switch, snap *direc
 		return err
 	}
 	defer m.socket.Close()
+	if err := m.socket.SetPoller(sw); err != nil {
+		sw.Close()
+		return errors.Join(err, ln.Close())
+	}
 	serve := func(ctx context.Context) error { return m.accept(ctx, ln) }
 	return m.wire.run(ctx, sw, serve, ready, dataplane.StackPortConfig{
 		NetworkID: snap.ID, EndpointID: s.Guest.String(), Name: "guest", MAC: encap.EndpointMAC(s.Guest),
 		Addrs: []netip.Addr{s.Guest}, MTU: snap.MTU,
-		Deliver: func(frame []byte, _ int) {
-			if link := m.link.Load(); link != nil {
-				link.Send([][]byte{frame})
-			}
-		},
+		Deliver: m.deliver, Batch: m,
 	})
+}
+
+func (m *manager) deliver(frame []byte, packets int) {
+	m.Enqueue(frame, packets)
+	m.Flush()
+}
+
+// Enqueue implements [dataplane.BatchReceiver].
+func (m *manager) Enqueue(frame []byte, _ int) (flush bool) {
+	link := m.link.Load()
+	return link != nil && link.Hold(frame)
+}
+
+// Flush implements [dataplane.BatchReceiver].
+func (m *manager) Flush() {
+	if link := m.link.Load(); link != nil {
+		link.Release()
+	}
 }
 
 func (m *manager) listen() (net.Listener, error) {
@@ -99,11 +119,13 @@ func (m *manager) listen() (net.Listener, error) {
 		return nil, err
 	}
 	udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(m.spec.Listen))
+	if err == nil {
+		m.socket, err = wire.NewSocket(udp, &m.counters)
+	}
 	if err != nil {
 		_ = ln.Close()
 		return nil, err
 	}
-	m.socket = wire.NewSocket(udp, &m.counters)
 	return ln, nil
 }
 

@@ -3,6 +3,7 @@ package dataplane
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -21,10 +22,11 @@ const (
 	// turnReceives the receive calls on the socket, of up to 32 small packets each.
 	turnPackets  = 256
 	turnReceives = 8
-	// wakeEvent and socketEvent mark the eventfd and the socket among the epoll
+	// These mark the eventfd, the socket and those of [Switch.Poll] among the epoll
 	// events. Events of queues have the port's slot and the queue's number instead.
 	wakeEvent   = -1
 	socketEvent = -2
+	polledEvent = -3
 )
 
 // A worker forwards in both directions, in turns. It owns one socket of the underlay
@@ -36,8 +38,9 @@ type worker struct {
 	forwarder          // outbound: out.go
 	in        *inbound // inbound: in.go
 	tunReader *tunReader
-	readBytes int             // read from queues since the socket's last turn
-	batches   []BatchReceiver // stacks to flush at the end of the turn
+	readBytes int                              // read from queues since the socket's last turn
+	batches   []BatchReceiver                  // stacks to flush at the end of the turn
+	polled    atomic.Pointer[map[int]readFunc] // by descriptor; never changed once stored
 	epoll     int
 	wake      int // eventfd; written to stop the worker
 }
@@ -53,6 +56,7 @@ func newWorker(s *Switch, number int) (*worker, error) {
 		return nil, fmt.Errorf("eventfd: %w", err)
 	}
 	w := &worker{forwarder: newForwarder(s, number, s.ring()), epoll: epoll, wake: wake}
+	w.polled.Store(&map[int]readFunc{})
 	w.tunReader = newTUNReader(w.tunWriter.ring)
 	w.in = newInbound(&w.forwarder, nil)
 	watched := map[int32]int{wakeEvent: wake}
@@ -126,6 +130,8 @@ func (w *worker) handle(events []unix.EpollEvent) bool {
 			return false
 		case socketEvent:
 			w.readSocket(t)
+		case polledEvent:
+			w.readPolled(int(ev.Pad))
 		default:
 			w.readPort(t, int(ev.Fd), int(ev.Pad))
 			if w.readBytes >= turnBytes {

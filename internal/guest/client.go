@@ -72,6 +72,7 @@ type Client struct {
 	networks     *networks
 	counters     wire.Counters
 	held         heldPackets
+	polling      polling
 	conns        conntrack.Table
 	explanations explanations
 
@@ -108,6 +109,7 @@ func Join(ctx context.Context, cfg Config) (*Client, error) {
 		retry: make(chan struct{}, 1), done: make(chan struct{}), changed: make(chan struct{}),
 		endpoints: make(map[string]*Endpoint), replacements: make(map[string]*Replacement),
 	}
+	c.polling.log = c.log
 	c.networks.invited = func() []string { return id.welcome().Networks }
 	c.byAddr.Store(new(map[netip.Addr]*Endpoint))
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))

@@ -36,6 +36,25 @@ func (c *Client) Send(frames [][]byte) {
 	syncs.Signal(c.retry)
 }
 
+// Enqueue is like Send for a worker of a switch, which calls Flush at the end of its turn if the result is true.
+func (c *Client) Enqueue(frame []byte, _ int) (flush bool) {
+	s := c.ready.Load()
+	if s == nil {
+		c.Send([][]byte{frame})
+		return false
+	}
+	c.conns.Sent(frame)
+	s.noteActivity()
+	return s.link.Hold(frame)
+}
+
+// Flush sends the packets of Enqueue. An earlier session has sent them when it ended.
+func (c *Client) Flush() {
+	if s := c.latest.Load(); s != nil {
+		s.link.Release()
+	}
+}
+
 // deliver passes a received super-packet to its endpoint.
 func (c *Client) deliver(frame []byte, packets int) {
 	_, dst := wire.Addrs(frame)

@@ -70,7 +70,10 @@ func (s *session) openUDP(manager net.Addr, w *wire.Welcome) error {
 	if err != nil {
 		return err
 	}
-	s.socket = wire.NewSocket(conn, &s.c.counters)
+	if s.socket, err = wire.NewSocket(conn, &s.c.counters); err != nil {
+		return err
+	}
+	s.c.polling.setSocket(s.socket)
 	return s.link.UseUDP(s.socket, w.Index&wire.MaxIndex, w.AES)
 }
 

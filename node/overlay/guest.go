@@ -56,7 +56,11 @@ func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost fun
 		}
 	}
 	o.addrs = leases
-	m.startSwitch(ctx)
+	m.startSwitch(ctx, func(ctx context.Context) error {
+		client.SetPoller(sw)
+		defer client.SetPoller(nil)
+		return sw.Run(ctx)
+	})
 	g.mirror = subsystem.Start(ctx, "the manager's directory", leases.follow)
 	m.ended = subsystem.AnyEnded(m.dataPath, m.directory, m.gateway, g.mirror)
 	return g, nil

@@ -120,7 +120,7 @@ func (g *guestLeases) add(l *guestLease) error {
 		n = &guestNetwork{mtu: l.endpoint.MTU(), vni: g.lastVNI, leases: make(map[netip.Addr]*guestLease)}
 		err := n.uplink.connect(g.sw, dataplane.StackPortConfig{
 			NetworkID: id, EndpointID: "uplink-" + id, Name: "uplink", MTU: n.mtu, Hub: true,
-			Deliver: func(frame []byte, _ int) { g.client.Send([][]byte{frame}) },
+			Deliver: func(frame []byte, _ int) { g.client.Send([][]byte{frame}) }, Batch: g.client,
 		})
 		if err != nil {
 			return err

@@ -158,7 +158,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 
 // start starts the subsystems. Retire has to stop each that talks to other machines.
 func (m *Membership) start(ctx context.Context) {
-	m.startSwitch(ctx)
+	m.startSwitch(ctx, m.sw.Run)
 	m.wake()
 	m.relay = subsystem.Start(ctx, "relay", m.traverse.relay.Run)
 	m.paths = subsystem.Start(ctx, "NAT traversal", m.traverse.run)
@@ -172,7 +172,7 @@ func (m *Membership) start(ctx context.Context) {
 
 // startSwitch starts the subsystems that forward within this machine. Those with threads and timers wait for
 // the first call of wake, so that a guest without sandboxes takes no CPU time.
-func (m *Membership) startSwitch(ctx context.Context) {
+func (m *Membership) startSwitch(ctx context.Context, runSwitch func(context.Context) error) {
 	m.woken = make(chan struct{})
 	whenWoken := func(run func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -183,7 +183,7 @@ func (m *Membership) startSwitch(ctx context.Context) {
 			return run(ctx)
 		}
 	}
-	m.dataPath = subsystem.Start(ctx, "data path", whenWoken(m.sw.Run))
+	m.dataPath = subsystem.Start(ctx, "data path", whenWoken(runSwitch))
 	m.directory = subsystem.Start(ctx, "directory", m.follow)
 	m.gateway = subsystem.Start(ctx, "gateway bridge", whenWoken(m.bridge.run))
 }

@@ -21,7 +21,6 @@ import (
 // The manager limits a guest that sends what it likes, and tells it no other names.
 func TestInvitationForOnePort(t *testing.T) {
 	m := guesttest.Start(t)
-	m.RunSwitch()
 	web := m.Swarm.TaskOf(m.Swarm.AddService(model.ServiceOutline{Name: "shop_web"}, "staging"), "staging", "shop_web.1", m)
 	db := m.Swarm.TaskOf(m.Swarm.AddService(model.ServiceOutline{Name: "db"}, "staging"), "staging", "db.1", m)
 	web.Forward(greets("web"))

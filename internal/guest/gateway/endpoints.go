@@ -76,6 +76,21 @@ func (s *session) fromGuest(frame []byte, packets int) {
 
 // toGuest takes a super-packet from the switch.
 func (s *session) toGuest(frame []byte, packets int) {
+	if s.passesToGuest(frame, packets) {
+		s.link.Send([][]byte{frame})
+	}
+}
+
+// Enqueue implements [dataplane.BatchReceiver].
+func (s *session) Enqueue(frame []byte, packets int) (flush bool) {
+	return s.passesToGuest(frame, packets) && s.link.Hold(frame)
+}
+
+// Flush implements [dataplane.BatchReceiver].
+func (s *session) Flush() { s.link.Release() }
+
+// passesToGuest counts a super-packet as dropped if it returns false.
+func (s *session) passesToGuest(frame []byte, packets int) bool {
 	s.conns.Received(frame)
 	switch {
 	case s.closed.Load():
@@ -83,8 +98,9 @@ func (s *session) toGuest(frame []byte, packets int) {
 	case !allow(s.download, frame):
 		s.counters.Drop(wire.DropBandwidth, packets)
 	default:
-		s.link.Send([][]byte{frame})
+		return true
 	}
+	return false
 }
 
 // limitBandwidth gives the session its guest's limiters, which outlive it. Otherwise each connection would
@@ -234,7 +250,7 @@ func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpo
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
-	if ep.port, err = s.g.openPort(view.network, &ep.record, s.ownerOf(ep), s.toGuest); err != nil {
+	if ep.port, err = s.g.openPort(view.network, &ep.record, s.ownerOf(ep), s.toGuest, s); err != nil {
 		ep.unguard()
 		return nil, err
 	}
@@ -264,15 +280,19 @@ func hostLabel(name string) string {
 	return label[:min(len(label), maxLabel)]
 }
 
-// openPort adds a port for an endpoint to the switch. The flow log has its connections unless owner is nil. The
-// caller must call closePort.
-func (g *Gateway) openPort(network model.Network, ep *directory.Endpoint, owner *naming.Owner, deliver func(frame []byte, packets int)) (*dataplane.StackPort, error) {
+// openPort adds a port for an endpoint to the switch. The flow log has its connections unless owner is nil. batch
+// may be nil. The caller must call closePort.
+func (g *Gateway) openPort(
+	network model.Network, ep *directory.Endpoint, owner *naming.Owner,
+	deliver func(frame []byte, packets int), batch dataplane.BatchReceiver,
+) (*dataplane.StackPort, error) {
 	snap, err := g.cfg.Networks.Acquire(network)
 	if err != nil {
 		return nil, err
 	}
 	cfg := dataplane.StackPortConfig{
-		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU, Deliver: deliver,
+		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU,
+		Deliver: deliver, Batch: batch,
 	}
 	if owner != nil {
 		cfg.Meter = g.cfg.Networks.Meter(network.ID, ep.Addr, owner)

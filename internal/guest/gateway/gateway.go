@@ -236,14 +236,28 @@ func (g *Gateway) setSocket(open bool) {
 
 func (g *Gateway) openSocketLocked() {
 	listen, advertise, _ := g.cfg.Swarm.Addrs()
-	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(cmp.Or(listen, advertise)))
+	socket, err := g.listenUDP(cmp.Or(listen, advertise))
 	if err != nil && g.socketErr == nil {
 		g.log.Warn("the packets of guests take their TLS connections, which is slower", "error", err)
 	}
-	g.socketErr = err
-	if err == nil {
-		g.socket = wire.NewSocket(conn, &g.past)
+	g.socket, g.socketErr = socket, err
+}
+
+// listenUDP opens a socket that a worker of the switch reads.
+func (g *Gateway) listenUDP(addr netip.AddrPort) (*wire.Socket, error) {
+	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
+	if err != nil {
+		return nil, err
 	}
+	socket, err := wire.NewSocket(conn, &g.past)
+	if err != nil {
+		return nil, err
+	}
+	if err := socket.SetPoller(g.cfg.Networks.Switch()); err != nil {
+		socket.Close()
+		return nil, err
+	}
+	return socket, nil
 }
 
 // removeLease releases addresses. If that fails, upkeep or the guest's next hello tries again.

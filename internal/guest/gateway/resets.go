@@ -145,7 +145,7 @@ func (p *parking) reset(ep endpoint) {
 	defer g.cfg.Networks.Release(ep.network.ID)
 	ep.record.ID, ep.record.TaskAliases = randomid.New(), nil
 	var err error
-	ep.port, err = g.openPort(ep.network, &ep.record, nil, func(frame []byte, _ int) { ep.conns.Received(frame) })
+	ep.port, err = g.openPort(ep.network, &ep.record, nil, func(frame []byte, _ int) { ep.conns.Received(frame) }, nil)
 	if err == nil {
 		defer g.closePort(ep.network.ID, ep.port)
 		defer g.withdraw(ep.network.ID, &ep.record)

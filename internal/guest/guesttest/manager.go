@@ -92,13 +92,12 @@ func (s *Swarm) listen() net.Listener {
 }
 
 func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
-	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, Workers: 1}) // stack ports work without Run
+	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, Workers: 1})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.t.Cleanup(sw.Close)
 	m := &Manager{Swarm: s, Events: model.NewEventLog(), member: &member{
-		swarm: s, name: name, addr: addr, sw: sw, store: directory.NewStore(),
+		swarm: s, name: name, addr: addr, sw: sw, startSwitch: s.runLater(sw), store: directory.NewStore(),
 		networks: make(map[string]model.Network), acquired: make(map[string]int),
 	}}
 	m.member.rules = access.NewEnforcer(sw, m.member.store, "", slog.New(slog.DiscardHandler))
@@ -111,15 +110,20 @@ func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
 	return m
 }
 
-// RunSwitch runs the goroutines of the manager's switch, which answer denied packets.
-func (m *Manager) RunSwitch() {
+// runLater runs a manager's switch from the first call of start until the test ends. Its workers would
+// stop the clock of package synctest, whose tests need no switch.
+func (s *Swarm) runLater(sw *dataplane.Switch) (start func()) {
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
-	go func() { done <- m.member.sw.Run(ctx) }()
-	m.Swarm.t.Cleanup(func() {
-		stop()
-		Check(m.Swarm.t, <-done)
+	start = sync.OnceFunc(func() {
+		go func() { done <- sw.Run(ctx) }()
 	})
+	s.t.Cleanup(func() {
+		stop()
+		start() // it closes the switch
+		Check(s.t, <-done)
+	})
+	return start
 }
 
 // Resume starts a stopped manager again, with a new gateway. Each image exposes port 8080/tcp.

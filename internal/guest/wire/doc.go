@@ -6,6 +6,7 @@
 //	link.go      frames on the TLS connection: messages, pings and packets
 //	messages.go  what the messages say
 //	send.go      a super-packet leaves, in datagrams or on the connection
+//	batch.go     datagrams are sealed and sent together
 //	receive.go   wire packets arrive and are joined
 //	path.go      whether UDP passes
 //	flush.go     packets arrive before the message that follows them

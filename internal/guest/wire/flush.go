@@ -19,6 +19,7 @@ const (
 // or a goodbye could overtake an endpoint's last packets. Flush waits at most timeout for the queue,
 // and then blocks like Write. Only a guest may call it.
 func (l *Link) Flush(timeout time.Duration) {
+	l.Release()
 	for end := time.Now().Add(timeout); l.queue.busy() && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}

@@ -65,6 +65,7 @@ type Link struct {
 	cfg   Config
 	born  time.Time
 	queue sendQueue
+	held  heldBatch
 	path  atomic.Pointer[path] // nil: no UDP
 
 	heard     atomic.Uint64 // frames
@@ -185,5 +186,6 @@ func (l *Link) Close() {
 	if p := l.path.Swap(nil); p != nil {
 		p.socket.remove(p.index)
 	}
+	l.Release()
 	l.queue.close()
 }

@@ -122,7 +122,10 @@ func listenUDP(t *testing.T) *net.UDPConn {
 }
 
 func (e *end) useUDP(t *testing.T, conn *net.UDPConn, aes bool) {
-	socket := NewSocket(conn, &e.counters)
+	socket, err := NewSocket(conn, &e.counters)
+	if err != nil {
+		t.Fatal(err)
+	}
 	t.Cleanup(socket.Close)
 	e.udp = conn
 	if err := e.UseUDP(socket, 7, aes); err != nil {
@@ -197,7 +200,7 @@ func TestPacketsOverUDP(t *testing.T) {
 		exchange(t, guest, manager)
 
 		// Once no probe has passed for a while, packets take the connection.
-		manager.udp.Close()
+		manager.path.Load().socket.Close()
 		for _, e := range []*end{guest, manager} {
 			e.path.Load().lastProof.Add(-2 * pathLifetime)
 		}
@@ -420,5 +423,34 @@ func TestBatchKeepsLinksApart(t *testing.T) {
 				t.Errorf("runs of %v: link %d got %d bytes in %d frames, want %d in one", indexes, index, len(e.payload), e.frames, want)
 			}
 		}
+	}
+}
+
+// Held packets leave together and in order, also beyond the limits of a batch.
+func TestHoldAndRelease(t *testing.T) {
+	guest, manager := newPair(t, nil)
+	manager.useUDP(t, listenUDP(t), true)
+	guest.useUDP(t, dialUDP(t, manager.udp), true)
+	eventually(t, "UDP passes", guest.UDP)
+	var want []byte
+	for i := range 3 * maxBatchRuns {
+		payload := count(byte(i), []int{100, 100, 7, 100, 3000, 1360}[i%6])
+		want = append(want, payload...)
+		if release := guest.Hold(tcpFrame(payload, 1360)); release != (i == 0) {
+			t.Fatalf("frame %d: Hold returns %v", i, release)
+		}
+		if sent := guest.counters.Stats().TxPackets; i < maxBatchRuns && sent > 0 {
+			t.Fatalf("frame %d: %d packets have left before the batch is full", i, sent)
+		}
+	}
+	guest.Release()
+	if got, _ := manager.take(t, len(want)); !bytes.Equal(got, want) {
+		t.Error("the payload differs")
+	}
+	before := guest.counters.Stats().TxPackets
+	guest.Hold(tcpFrame(count(0, 1), 1360))
+	guest.Close()
+	if s := guest.counters.Stats(); s.TxPackets != before+1 {
+		t.Errorf("a packet that was held at the close: %+v, want %d sent", s, before+1)
 	}
 }

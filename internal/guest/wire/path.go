@@ -155,7 +155,11 @@ func (p *path) probe(now int64) {
 func (p *path) sendProbe(kind byte, cookie uint64, to netip.AddrPort) {
 	d := make([]byte, MTU+overhead)
 	binary.BigEndian.PutUint64(d[aead.HeaderLen:], cookie)
-	p.send(kind, d, len(d), to) // a lost probe is the answer
+	if !p.seal(kind, d, len(d)) {
+		p.link.Abort()
+		return
+	}
+	_, _ = p.socket.udp.write([]run{{d, len(d)}}, to) // a lost probe is the answer
 }
 
 // handleProbe takes an opened datagram that has no packet.
@@ -191,15 +195,6 @@ func (p *path) cookieFor(addr netip.AddrPort) uint64 {
 	b, _ := addr.AppendBinary(p.cookieKey[:]) // it never fails
 	sum := sha256.Sum256(b)
 	return binary.BigEndian.Uint64(sum[:])
-}
-
-// send seals and sends datagrams of which all but the last have size bytes.
-func (p *path) send(kind byte, run []byte, size int, to netip.AddrPort) bool {
-	if !p.seal(kind, run, size) {
-		p.link.Abort()
-		return false
-	}
-	return p.socket.write(run, size, to) == nil
 }
 
 // seal writes the headers and seals. It reports false if the key is used up.

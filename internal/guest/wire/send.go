@@ -3,7 +3,6 @@ package wire
 import (
 	"sync"
 
-	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 )
@@ -25,20 +24,50 @@ var buffers = sync.Pool{New: func() any { return new([bufferLen]byte) }}
 
 // Send sends super-packets, each after its virtio metadata. It neither blocks nor keeps them.
 func (l *Link) Send(frames [][]byte) {
-	p := l.path.Load()
-	if p != nil && !p.usable(l.now()) {
-		p = nil
-	}
+	b := batches.Get().(*batch)
+	defer batches.Put(b)
 	for _, frame := range frames {
-		plan, ok := planOf(frame)
-		switch {
-		case !ok:
-			l.cfg.Counters.Drop(DropMalformed, 1)
-		case p != nil && plan.Len() <= MTU && !l.staysInOrder(frame):
-			l.sendDatagrams(p, &plan)
-		default:
-			l.enqueue(&plan)
-		}
+		l.route(b, frame)
+	}
+	b.send()
+}
+
+// Hold is like Send, but the datagrams may wait for those of further calls. If it returns true, the
+// caller must call Release soon.
+func (l *Link) Hold(frame []byte) (release bool) {
+	h := &l.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.batch == nil {
+		h.batch, release = batches.Get().(*batch), true
+	}
+	l.route(h.batch, frame)
+	return release
+}
+
+// Release sends the datagrams of Hold.
+func (l *Link) Release() {
+	h := &l.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.batch != nil {
+		h.batch.send()
+		batches.Put(h.batch)
+		h.batch = nil
+	}
+}
+
+// route adds a frame to a batch of datagrams, or to the queue of the TLS connection.
+func (l *Link) route(b *batch, frame []byte) {
+	p := l.path.Load()
+	plan, ok := planOf(frame)
+	switch {
+	case !ok:
+		l.cfg.Counters.Drop(DropMalformed, 1)
+	case p != nil && p.usable(l.now()) && plan.Len() <= MTU && !l.staysInOrder(frame):
+		b.add(p, &plan)
+	default:
+		l.enqueue(&plan)
 	}
 }
 
@@ -70,19 +99,3 @@ func CountPackets(frame []byte) int {
 
 // runLength returns how many packets of a size fit in a run.
 func runLength(size int) int { return max(1, min(maxRunPackets, maxRunBytes/size)) }
-
-func (l *Link) sendDatagrams(p *path, plan *pkt.Plan) {
-	buf := buffers.Get().(*[bufferLen]byte)
-	defer buffers.Put(buf)
-	var header [aead.HeaderLen]byte
-	size := plan.Len() + overhead
-	for first, step := 0, runLength(size); first < plan.Count(); first += step {
-		end := min(first+step, plan.Count())
-		n := plan.Put(buf[:], header[:], aead.TagLen, first, end)
-		if p.send(datagramPacket, buf[:n], size, *p.to.Load()) {
-			l.cfg.Counters.sent(end-first, n-(end-first)*overhead)
-		} else {
-			l.cfg.Counters.Drop(DropSend, end-first)
-		}
-	}
-}

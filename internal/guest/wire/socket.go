@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding/binary"
-	"errors"
 	"net"
 	"net/netip"
 	"sync"
@@ -17,33 +16,37 @@ const (
 )
 
 // A Socket carries the datagrams of links: a manager's those of all its guests, a guest's those of one
-// link. One goroutine receives.
+// link. One goroutine at a time receives.
 type Socket struct {
-	conn     *net.UDPConn
-	offload  offload
+	udp      udpSocket
 	counters *Counters
-	ended    chan struct{}
 
 	mu    sync.RWMutex
 	paths map[uint32]*path // by index
 }
 
-// NewSocket starts to receive on conn, and owns it. A guest's conn is connected to the manager.
-// counters gets the datagrams of no link.
-func NewSocket(conn *net.UDPConn, counters *Counters) *Socket {
-	s := &Socket{conn: conn, counters: counters, ended: make(chan struct{}), paths: make(map[uint32]*path)}
-	_ = conn.SetReadBuffer(socketBuffer) // the default works too
-	_ = conn.SetWriteBuffer(socketBuffer)
-	s.offload.init(conn)
-	go s.run()
-	return s
+// A Poller calls read while a socket has datagrams: *dataplane.Switch, which documents the method.
+type Poller interface {
+	Poll(fd int, read func() (bytes int, more bool)) (stop func(), err error)
 }
 
-// Close closes the socket, and returns when it delivers no more.
-func (s *Socket) Close() {
-	_ = s.conn.Close()
-	<-s.ended
+// NewSocket starts to receive on conn. It owns conn, also if it fails. A guest's conn is connected to
+// the manager. counters gets the datagrams of no link.
+func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
+	s := &Socket{counters: counters, paths: make(map[uint32]*path)}
+	_ = conn.SetReadBuffer(socketBuffer) // the default works too
+	_ = conn.SetWriteBuffer(socketBuffer)
+	if err := s.udp.open(conn, s); err != nil {
+		return nil, err
+	}
+	return s, nil
 }
+
+// SetPoller makes p read the socket. If p is nil or fails, a goroutine of the socket does.
+func (s *Socket) SetPoller(p Poller) error { return s.udp.setPoller(p) }
+
+// Close closes the socket, and returns when it delivers no more.
+func (s *Socket) Close() { s.udp.close() }
 
 func (s *Socket) add(p *path) bool {
 	s.mu.Lock()
@@ -65,20 +68,6 @@ func (s *Socket) pathOf(datagram []byte) *path {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.paths[binary.BigEndian.Uint32(datagram)&MaxIndex]
-}
-
-func (s *Socket) run() {
-	defer close(s.ended)
-	receive := s.newReader(newReceiver())
-	for {
-		err := receive()
-		if errors.Is(err, net.ErrClosed) {
-			return
-		}
-		if err != nil { // an ICMP error, for example
-			time.Sleep(readErrorPause)
-		}
-	}
 }
 
 // handle takes datagrams of one sender. All but the last have size bytes. b must not change until

@@ -1,128 +1,117 @@
 package wire
 
 import (
-	"encoding/binary"
-	"errors"
+	"fmt"
 	"net"
-	"net/netip"
+	"os"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"unsafe"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/dataplane/sched"
 )
 
-// offload sends and receives a run of datagrams with one system call (UDP_SEGMENT, UDP_GRO).
-type offload struct {
-	raw  syscall.RawConn
-	gso  atomic.Bool
-	ipv6 bool // the socket's family
+// A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
+// Its descriptor is outside of Go's poller, where each datagram would wake a thread.
+type udpSocket struct {
+	reader *reader
+	gso    atomic.Bool
+	ipv6   bool // the socket's family
+
+	pollMu      sync.Mutex
+	stopPolling func() // nil once the socket is closed
+
+	fdMu sync.RWMutex // writers of datagrams share it
+	fd   int          // -1 once the socket is closed
 }
 
-func (o *offload) init(conn *net.UDPConn) {
-	o.raw, _ = conn.SyscallConn() // it fails only for a nil conn
-	_ = o.raw.Control(func(fd uintptr) {
-		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_GRO, 1) // Linux 5.0
-		_, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT)
-		o.gso.Store(err == nil)
-		family, _ := unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_DOMAIN)
-		o.ipv6 = family == unix.AF_INET6
-	})
-}
-
-// write never waits for room, because a worker of the switch may be the caller.
-func (s *Socket) write(run []byte, size int, to netip.AddrPort) error {
-	o := &s.offload
-	if len(run) > size && o.gso.Load() {
-		err := o.sendmsg(run, size, to)
-		switch {
-		case errors.Is(err, unix.EIO): // the device cannot compute checksums
-			o.gso.Store(false)
-		case errors.Is(err, unix.EINVAL), errors.Is(err, unix.EMSGSIZE): // the route needs fragments
-		default:
-			return err
-		}
-	}
-	for len(run) > 0 {
-		d := run[:min(size, len(run))]
-		run = run[len(d):]
-		if err := o.sendmsg(d, 0, to); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// A sendCall has the arguments of one sendmsg(2). They are pooled, because they escape to the heap.
-type sendCall struct {
-	header  unix.Msghdr
-	data    unix.Iovec
-	addr    sockaddr
-	control struct {
-		header unix.Cmsghdr
-		size   uint16
-	}
-	errno syscall.Errno
-	run   func(fd uintptr)
-}
-
-var sendCalls = sync.Pool{New: func() any {
-	c := new(sendCall)
-	c.control.header.Level, c.control.header.Type = unix.IPPROTO_UDP, unix.UDP_SEGMENT
-	c.control.header.SetLen(unix.CmsgLen(2))
-	c.run = func(fd uintptr) {
-		// The call does not block, so the scheduler need not know of it.
-		_, _, c.errno = unix.RawSyscall(unix.SYS_SENDMSG, fd, uintptr(unsafe.Pointer(&c.header)), unix.MSG_DONTWAIT)
-	}
-	return c
-}}
-
-// sendmsg sends b as datagrams of segment bytes, or as one if segment is 0.
-func (o *offload) sendmsg(b []byte, segment int, to netip.AddrPort) error {
-	c := sendCalls.Get().(*sendCall)
-	defer sendCalls.Put(c)
-	c.data.Base = &b[0]
-	c.data.SetLen(len(b))
-	c.header = unix.Msghdr{Iov: &c.data, Iovlen: 1}
-	if segment > 0 {
-		c.control.size = uint16(segment)
-		c.header.Control = (*byte)(unsafe.Pointer(&c.control))
-		c.header.SetControllen(unix.CmsgSpace(2))
-	}
-	if to.IsValid() {
-		c.header.Name, c.header.Namelen = &c.addr[0], c.addr.set(to, o.ipv6)
-	}
-	if err := o.raw.Control(c.run); err != nil {
+// open takes over conn, also if it fails, and passes its datagrams to s.
+func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
+	fd, err := sched.Dup(conn)
+	_ = conn.Close()
+	if err != nil {
 		return err
 	}
-	if c.errno != 0 {
-		return c.errno
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1) // Linux 5.0
+	_, err = unix.GetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_SEGMENT)
+	u.gso.Store(err == nil)
+	family, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+	u.ipv6, u.reader = family == unix.AF_INET6, newReader(fd, s)
+	u.pollMu.Lock()
+	defer u.pollMu.Unlock()
+	u.fdMu.Lock()
+	defer u.fdMu.Unlock()
+	u.fd = fd
+	if u.stopPolling, err = (ownGoroutine{}).Poll(fd, u.reader.read); err != nil {
+		_ = unix.Close(fd)
 	}
-	return nil
+	return err
 }
 
-// A sockaddr is a struct sockaddr_in or sockaddr_in6. It has no zone.
-type sockaddr [unix.SizeofSockaddrInet6]byte
-
-// set returns the length of the structure.
-func (a *sockaddr) set(to netip.AddrPort, ipv6 bool) uint32 {
-	*a = sockaddr{}
-	binary.BigEndian.PutUint16(a[2:], to.Port())
-	if ipv6 {
-		binary.NativeEndian.PutUint16(a[:], unix.AF_INET6)
-		*(*[16]byte)(a[8:]) = to.Addr().As16()
-		return unix.SizeofSockaddrInet6
+// setPoller changes who reads the socket. If p fails, the socket's own goroutine does.
+func (u *udpSocket) setPoller(p Poller) (err error) {
+	u.pollMu.Lock()
+	defer u.pollMu.Unlock()
+	if u.stopPolling == nil {
+		return nil
 	}
-	binary.NativeEndian.PutUint16(a[:], unix.AF_INET)
-	*(*[4]byte)(a[4:]) = to.Addr().As4()
-	return unix.SizeofSockaddrInet4
+	u.stopPolling()
+	for _, p := range []Poller{p, ownGoroutine{}} {
+		if p == nil {
+			continue
+		}
+		if u.stopPolling, err = p.Poll(u.reader.fd, u.reader.read); err == nil {
+			return nil
+		}
+	}
+	u.stopPolling = func() {} // no probe passes now, so packets take the TLS connection
+	return err
 }
 
-func (a *sockaddr) get() netip.AddrPort {
-	port := binary.BigEndian.Uint16(a[2:])
-	if binary.NativeEndian.Uint16(a[:]) == unix.AF_INET6 {
-		return netip.AddrPortFrom(netip.AddrFrom16([16]byte(a[8:])), port)
+func (u *udpSocket) close() {
+	u.pollMu.Lock()
+	defer u.pollMu.Unlock()
+	if u.stopPolling == nil {
+		return
 	}
-	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(a[4:])), port)
+	u.stopPolling()
+	u.stopPolling = nil
+	u.fdMu.Lock()
+	defer u.fdMu.Unlock()
+	_ = unix.Close(u.fd)
+	u.fd = -1
+}
+
+// ownGoroutine is the [Poller] of a socket without a switch. It waits in Go's poller.
+type ownGoroutine struct{}
+
+// Poll implements [Poller].
+func (ownGoroutine) Poll(fd int, read func() (bytes int, more bool)) (stop func(), err error) {
+	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("duplicate the UDP socket: %w", err)
+	}
+	file := os.NewFile(uintptr(dup), "udp") // it does not block, so Go's poller gets it
+	raw, _ := file.SyscallConn()            // it fails only for a nil file
+	var stopped atomic.Bool
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		// If the socket is empty, Go's poller waits without a system call that only returns EAGAIN.
+		again := func(uintptr) bool {
+			_, more := read()
+			return more
+		}
+		for !stopped.Load() {
+			if raw.Read(again) != nil && !stopped.Load() {
+				time.Sleep(readErrorPause)
+			}
+		}
+	})
+	return func() {
+		stopped.Store(true)
+		_ = file.Close()
+		reading.Wait()
+	}, nil
 }

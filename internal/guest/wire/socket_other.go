@@ -3,37 +3,61 @@
 package wire
 
 import (
+	"errors"
 	"net"
 	"net/netip"
+	"slices"
+	"time"
 )
 
-// offload is empty: here each datagram takes a system call.
-type offload struct{}
+// A udpSocket makes a system call for each datagram.
+type udpSocket struct {
+	conn  *net.UDPConn
+	ended chan struct{}
+}
 
-func (offload) init(*net.UDPConn) {}
+func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
+	u.conn, u.ended = conn, make(chan struct{})
+	go u.read(s)
+	return nil
+}
 
-// newReader returns a function that receives and delivers one datagram.
-func (s *Socket) newReader(to *receiver) (receive func() error) {
-	buf := make([]byte, 1<<16)
-	return func() error {
-		n, from, err := s.conn.ReadFromUDPAddrPort(buf)
-		if err == nil {
+// setPoller does nothing: only Linux has a switch.
+func (u *udpSocket) setPoller(Poller) error { return nil }
+
+func (u *udpSocket) close() {
+	_ = u.conn.Close()
+	<-u.ended
+}
+
+func (u *udpSocket) read(s *Socket) {
+	defer close(u.ended)
+	buf, to := make([]byte, 1<<16), newReceiver()
+	for {
+		n, from, err := u.conn.ReadFromUDPAddrPort(buf)
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil: // an ICMP error, for example
+			time.Sleep(readErrorPause)
+		default:
 			s.handle(to, buf[:n], n, from)
 			to.flush()
 		}
-		return err
 	}
 }
 
-func (s *Socket) write(run []byte, size int, to netip.AddrPort) (err error) {
-	for len(run) > 0 && err == nil {
-		d := run[:min(size, len(run))]
-		run = run[len(d):]
+// write sends the first of the runs. It returns how many it has sent, and the error of the next.
+func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
+	for d := range slices.Chunk(runs[0].data, runs[0].size) {
 		if to.IsValid() {
-			_, err = s.conn.WriteToUDPAddrPort(d, to)
+			_, err = u.conn.WriteToUDPAddrPort(d, to)
 		} else {
-			_, err = s.conn.Write(d)
+			_, err = u.conn.Write(d)
+		}
+		if err != nil {
+			return 0, err
 		}
 	}
-	return err
+	return 1, nil
 }
