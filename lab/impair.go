@@ -1,88 +1,142 @@
 package lab
 
 import (
-	"context"
 	"fmt"
-	"math/rand/v2"
+	"sync"
 	"time"
 )
 
-// maxDelayed is how many frames an impaired link holds in each direction; it drops
-// further ones, as a router with a full queue does.
-const maxDelayed = 1 << 15
-
-// Impairment has the losses and delays of a link, in each direction.
+// Impairment has the properties of a link. All but the rates apply to each direction. The zero
+// value is a perfect link.
 type Impairment struct {
 	Loss    float64       // share of packets that are lost, 0 to 1
 	Delay   time.Duration // of each packet
-	Reorder float64       // share of packets that overtake others: they are not delayed
+	Reorder float64       // share of packets that are reordered, 0 to 1
+	// Late is the extra delay of a reordered packet. With 0 such a packet has no delay at all, and
+	// overtakes the others.
+	Late time.Duration
+
+	// Up and Down are the rates from the first end to the second and back, in bits of Ethernet
+	// frames per second; 0: unlimited.
+	Up, Down float64
+	// Queue is the length of the drop-tail queue in front of a limited rate: a packet that would wait
+	// longer is dropped. 0: unlimited.
+	Queue time.Duration
 }
 
 func (i Impairment) String() string {
-	return fmt.Sprintf("%.4g %% lost, %v delay, %.4g %% reordered", 100*i.Loss, i.Delay, 100*i.Reorder)
+	text := fmt.Sprintf("%.4g %% lost, %v delay, %.4g %% reordered", 100*i.Loss, i.Delay, 100*i.Reorder)
+	if i.Reorder > 0 && i.Late > 0 {
+		text += fmt.Sprintf(" (%v late)", i.Late)
+	}
+	if i.Up > 0 || i.Down > 0 {
+		text = fmt.Sprintf("%g Mbit/s down, %g up, %v queue, %s", i.Down/1e6, i.Up/1e6, i.Queue, text)
+	}
+	return text
 }
 
-// ImpairedVeth links two hosts as [Lab.Veth] does, by way of this process, which loses,
-// delays and reorders packets. It needs no netem in the kernel. Both ends send single
+// LinkStats counts the frames of one direction of an [ImpairedLink]. Each frame is in one of the first
+// four fields, or still on its way.
+type LinkStats struct {
+	Delivered uint64
+	Lost      uint64 // by Impairment.Loss
+	QueueFull uint64 // by Impairment.Queue, or because the link holds too many frames
+	Overrun   uint64 // dropped because this process was too slow
+
+	Bytes   uint64 // of the delivered frames
+	Overdue uint64 // delivered frames that this process sent more than 10 ms after their time
+}
+
+// An ImpairedLink is a link that this process carries. Its methods are safe for concurrent use.
+type ImpairedLink struct{ up, down *direction }
+
+// ImpairedVeth links two hosts as [Lab.Veth] does, by way of this process, which limits the rate and
+// loses, delays and reorders packets. It needs no netem in the kernel. Both ends send single
 // segments (see [Host.LikeCard]), so that a loss hits one packet. The link carries as much
-// as this process can copy, about a gigabit a second.
-func (l *Lab) ImpairedVeth(mtu int, a, b End, how Impairment) {
+// as this process can copy, about a gigabit a second, and its delays are exact to a millisecond.
+func (l *Lab) ImpairedVeth(mtu int, a, b End, how Impairment) *ImpairedLink {
 	l.tb.Helper()
 	middle := l.Host("between " + a.Host.name + " and " + b.Host.name)
-	var wires [2]*Wire
+	var ports [2]*ringPort
 	for i, end := range []End{a, b} {
 		inner := fmt.Sprintf("port%d", i)
 		l.Veth(mtu, end, End{Host: middle, Name: inner})
 		end.Host.LikeCard(end.Name)
 		end.Host.SetOffload(end.Name, "tx", false) // checksums must be complete here
-		wires[i] = middle.Wire(inner)
+		ports[i] = middle.ringPort(inner, mtu)
 	}
-	ctx, stop := context.WithCancel(context.Background())
-	done := make(chan struct{}, 2)
-	for i, from := range wires {
-		go func() {
-			relay(ctx, from, wires[1-i], how)
-			done <- struct{}{}
-		}()
-	}
+	link := &ImpairedLink{up: &direction{from: ports[0], to: ports[1]}, down: &direction{from: ports[1], to: ports[0]}}
+	link.Set(how, uint64(time.Now().UnixNano()))
+	var carrying sync.WaitGroup
+	carrying.Go(link.up.carry)
+	carrying.Go(link.down.carry)
 	l.tb.Cleanup(func() {
-		stop()
-		<-done
-		<-done
+		ports[0].close()
+		ports[1].close()
+		carrying.Wait()
 	})
+	return link
 }
 
-// relay copies received frames to another wire until ctx ends.
-func relay(ctx context.Context, from, to *Wire, how Impairment) {
-	type delayed struct {
-		frame []byte
-		due   time.Time
+// Set changes the link's properties for the frames that follow. The seed selects which frames are
+// lost and reordered: with the same seed, two links treat their n-th large frames alike.
+func (l *ImpairedLink) Set(how Impairment, seed uint64) {
+	l.up.set(how, how.Up, 2*seed)
+	l.down.set(how, how.Down, 2*seed+1)
+}
+
+// Stats returns the counters from the first end to the second, and back.
+func (l *ImpairedLink) Stats() (up, down LinkStats) { return l.up.counters(), l.down.counters() }
+
+// overdueAfter is the delay from which a frame counts in LinkStats.Overdue.
+const overdueAfter = 10 * time.Millisecond
+
+// A direction carries frames from one port to the other.
+type direction struct {
+	from, to *ringPort
+
+	mu     sync.Mutex
+	shaper shaper
+	stats  LinkStats
+}
+
+func (d *direction) set(how Impairment, rate float64, seed uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.shaper.set(how, rate, seed)
+}
+
+func (d *direction) counters() LinkStats {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stats.Overrun += d.from.takeDrops()
+	return d.stats
+}
+
+// carry copies frames until the port is closed.
+func (d *direction) carry() {
+	for next := (time.Time{}); d.from.wait(next) == nil; {
+		next = d.step()
 	}
-	queue := make(chan delayed, maxDelayed)
-	sent := make(chan struct{})
-	go func() {
-		defer close(sent)
-		for d := range queue {
-			time.Sleep(time.Until(d.due))
-			_ = to.Send(d.frame) // a frame that does not fit the buffer is lost
+}
+
+// step takes the frames that have arrived and sends those that are due. It returns when the next one
+// is due, or the zero time.
+func (d *direction) step() time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.from.receive(func(frame []byte, arrived time.Time) { d.shaper.add(frame, arrived, &d.stats) })
+	now := time.Now()
+	for f, ok := d.shaper.pop(now); ok; f, ok = d.shaper.pop(now) {
+		if d.to.send(f.data) != nil {
+			d.stats.Overrun++
+			continue
 		}
-	}()
-	for {
-		f, err := from.Next(ctx)
-		if err != nil {
-			break
-		}
-		switch {
-		case f.Outgoing, rand.Float64() < how.Loss:
-		case rand.Float64() < how.Reorder:
-			_ = to.Send(f.Data)
-		default:
-			select {
-			case queue <- delayed{f.Data, time.Now().Add(how.Delay)}:
-			default: // the queue is full
-			}
+		d.stats.Delivered++
+		d.stats.Bytes += uint64(len(f.data))
+		if now.Sub(f.due) > overdueAfter {
+			d.stats.Overdue++
 		}
 	}
-	close(queue)
-	<-sent
+	return d.shaper.nextDue()
 }
