@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -60,7 +61,7 @@ func (c *Change) Delta() (share float64, ok bool) {
 }
 
 // Compare compares two valid runs: all metrics of the benchmarks that both contain,
-// and the ratios of first metrics to baselines, which do not depend on the
+// and the ratios to baselines, which do not depend on the
 // machine's speed. It leaves out the ratios of baselines to each other.
 func Compare(was, now *Report) *Comparison {
 	c := &Comparison{Old: was, New: now, Differences: differences(was, now)}
@@ -103,11 +104,12 @@ func (c *Comparison) benchmark(was, b *Benchmark) {
 		if c.New.subject(res.Subject).Baseline {
 			continue
 		}
-		m := &b.Metrics[0]
-		for _, base := range c.New.Subjects {
-			if base.Baseline {
-				c.add(Change{Benchmark: b, Subject: res.Subject, Metric: m, Baseline: base.Name},
-					old.ratios(was.result(base.Name), m.Name), res.ratios(b.result(base.Name), m.Name))
+		for _, m := range b.compared() {
+			for _, base := range c.New.Subjects {
+				if base.Baseline {
+					c.add(Change{Benchmark: b, Subject: res.Subject, Metric: m, Baseline: base.Name},
+						old.ratios(was.result(base.Name), m.Name), res.ratios(b.result(base.Name), m.Name))
+				}
 			}
 		}
 	}
@@ -175,10 +177,10 @@ func (c *Comparison) WriteTable(w io.Writer) error {
 	return err
 }
 
-// shown reports whether tables contain the figure: it has changed, or it is the
-// benchmark's first metric.
+// shown reports whether tables contain the figure: it has changed, or it is a
+// metric that has ratios.
 func (c *Change) shown() bool {
-	return c.Verdict() != "~" || c.Baseline == "" && c.Metric == &c.Benchmark.Metrics[0]
+	return c.Verdict() != "~" || c.Baseline == "" && slices.Contains(c.Benchmark.compared(), c.Metric)
 }
 
 // tables returns one table for each benchmark.
@@ -201,6 +203,9 @@ func (c *Comparison) row(change *Change) []string {
 	what := change.Metric.label()
 	if change.Baseline != "" {
 		what = "× " + c.New.subject(change.Baseline).label()
+		if change.Metric.Compared {
+			what = change.Metric.label() + " " + what
+		}
 	}
 	delta := none
 	if share, ok := change.Delta(); ok {

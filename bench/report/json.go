@@ -41,7 +41,7 @@ func Read(r io.Reader) (*Report, error) {
 	for i := range report.Benchmarks {
 		for j := range report.Benchmarks[i].Results {
 			res := &report.Benchmarks[i].Results[j]
-			res.Summary, res.Ratios = nil, nil
+			res.Summary, res.Ratios, res.MetricRatios = nil, nil, nil
 		}
 	}
 	return report, report.Validate()
@@ -253,6 +253,17 @@ func (b *Benchmark) result(subject string) *Result {
 		}
 	}
 	return nil
+}
+
+// compared returns the metrics that have ratios to the baselines.
+func (b *Benchmark) compared() []*Metric {
+	var out []*Metric
+	for i := range b.Metrics {
+		if i == 0 || b.Metrics[i].Compared {
+			out = append(out, &b.Metrics[i])
+		}
+	}
+	return out
 }
 
 // subject returns the subject with this name, which must exist.

@@ -2,7 +2,7 @@ package report
 
 import "bytes"
 
-// An overviewRow holds the first metric of one benchmark for all subjects.
+// An overviewRow holds one metric of one benchmark for all subjects.
 type overviewRow struct {
 	title  string
 	metric *Metric
@@ -30,12 +30,13 @@ func (r *Report) overview() []overviewRow {
 			family = family[len(family)-1:]
 		}
 		for _, b := range family {
-			m := &b.Metrics[0]
-			row := overviewRow{title: r.title(b, ""), metric: m}
-			for _, s := range r.Subjects {
-				row.data = append(row.data, datum{text: none, spread: b.result(s.Name).spread(m.Name), exact: m.Exact})
+			for _, m := range b.compared() {
+				row := overviewRow{title: r.title(b, ""), metric: m}
+				for _, s := range r.Subjects {
+					row.data = append(row.data, datum{text: none, spread: b.result(s.Name).spread(m.Name), exact: m.Exact})
+				}
+				out = append(out, row)
 			}
-			out = append(out, row)
 		}
 	}
 	return out

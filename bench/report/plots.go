@@ -62,7 +62,10 @@ func (r *Report) figuresOf(family []*Benchmark) []figure {
 	b := family[0]
 	var all []*figure
 	if b.Varies == "" || len(family) == 1 {
-		all = []*figure{r.bars(b), r.percentileCurves(b), r.intervalLines(b)}
+		for _, m := range b.compared() {
+			all = append(all, r.bars(b, m))
+		}
+		all = append(all, r.percentileCurves(b), r.intervalLines(b))
 	} else {
 		for _, m := range metrics(family) {
 			all = append(all, r.scaleLines(family, m))
@@ -77,9 +80,8 @@ func (r *Report) figuresOf(family []*Benchmark) []figure {
 	return out
 }
 
-// bars returns a bar chart of the benchmark's first metric.
-func (r *Report) bars(b *Benchmark) *figure {
-	m := &b.Metrics[0]
+// bars returns a bar chart of one of the benchmark's metrics.
+func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 	var bars []bar
 	var says []string
 	for i := range r.Subjects {
@@ -93,8 +95,12 @@ func (r *Report) bars(b *Benchmark) *figure {
 	if len(bars) == 0 {
 		return nil
 	}
+	name, title := b.Key(), r.title(b, "")
+	if m.Compared {
+		name, title = name+"-"+m.Name, title+": "+m.label()
+	}
 	return &figure{
-		name: b.Key(), title: r.title(b, ""),
+		name: name, title: title,
 		desc:   "Medians in " + m.caption() + ", with the range from least to most: " + strings.Join(says, ", ") + ".",
 		height: barsHeight(len(bars)), plot: barChart{m.caption(), bars},
 	}

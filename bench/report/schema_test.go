@@ -36,7 +36,7 @@ var constraints = map[string]map[string]any{
 	"Percentile.percent":      {"exclusiveMinimum": 0, "maximum": 100},
 	"Intervals.seconds":       {"exclusiveMinimum": 0},
 	"Settings.underlay":       {"enum": []string{"ipv4", "ipv6"}},
-	"Settings.link":           {"enum": []string{"veth", "wire"}},
+	"Settings.link":           {"enum": []string{"veth", "wire", "nat"}},
 	"Spread.n":                {"minimum": 1},
 	"Ratio.p":                 {"minimum": 0, "maximum": 1},
 	"Machine.memory_bytes":    {"minimum": 0},

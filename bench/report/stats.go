@@ -147,22 +147,34 @@ func (r *Report) summarise() {
 		b := &r.Benchmarks[i]
 		for j := range b.Results {
 			res := &b.Results[j]
-			res.Summary, res.Ratios = make(map[string]Spread), make(map[string]Ratio)
+			res.Summary = make(map[string]Spread)
 			for _, m := range b.Metrics {
 				if s := res.spread(m.Name); s.N > 0 {
 					res.Summary[m.Name] = s
 				}
 			}
-			for _, base := range r.Subjects {
-				if !base.Baseline || base.Name == res.Subject {
-					continue
-				}
-				if ratio, ok := res.ratio(b.result(base.Name), &b.Metrics[0]); ok {
-					res.Ratios[base.Name] = ratio
+			res.Ratios, res.MetricRatios = r.ratios(b, res, &b.Metrics[0]), make(map[string]map[string]Ratio)
+			for _, m := range b.compared()[1:] {
+				if ratios := r.ratios(b, res, m); len(ratios) > 0 {
+					res.MetricRatios[m.Name] = ratios
 				}
 			}
 		}
 	}
+}
+
+// ratios returns a metric's ratios to the baselines other than the subject itself.
+func (r *Report) ratios(b *Benchmark, res *Result, m *Metric) map[string]Ratio {
+	out := make(map[string]Ratio)
+	for _, base := range r.Subjects {
+		if !base.Baseline || base.Name == res.Subject {
+			continue
+		}
+		if ratio, ok := res.ratio(b.result(base.Name), m); ok {
+			out[base.Name] = ratio
+		}
+	}
+	return out
 }
 
 // Warnings returns the reasons to doubt the results: an interrupted run, a machine

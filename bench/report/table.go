@@ -239,12 +239,14 @@ func (r *Report) grid(family []*Benchmark) (head []string, rows [][]datum) {
 	if family[0].Varies != "" {
 		head = append(head, family[0].Varies)
 	}
-	behind := len(head) + 1 // column of the first metric
-	for _, m := range columns {
+	for i, m := range columns {
 		head = append(head, m.label())
-	}
-	for _, base := range slices.Backward(bases) {
-		head = slices.Insert(head, behind, "× "+base.label())
+		if i > 0 && !m.Compared {
+			continue
+		}
+		for _, base := range bases {
+			head = append(head, "× "+base.label())
+		}
 	}
 	for i := range r.Subjects {
 		s := &r.Subjects[i]
@@ -262,16 +264,18 @@ func (b *Benchmark) gridRow(s *Subject, res *Result, columns []*Metric, bases []
 	if b.Varies != "" {
 		row = append(row, datum{text: b.Params[b.Varies]})
 	}
-	behind := len(row) + 1 // column of the first metric
-	for _, m := range columns {
+	for i, m := range columns {
 		row = append(row, datum{text: none, spread: res.spread(m.Name), exact: m.Exact})
-	}
-	for _, base := range slices.Backward(bases) {
-		d := datum{text: none}
-		if ratio, ok := res.ratio(b.result(base.Name), &b.Metrics[0]); ok && base.Name != s.Name {
-			d.ratio = &ratio
+		if i > 0 && !m.Compared {
+			continue
 		}
-		row = slices.Insert(row, behind, d)
+		for _, base := range bases {
+			d := datum{text: none}
+			if ratio, ok := res.ratio(b.result(base.Name), m); ok && base.Name != s.Name {
+				d.ratio = &ratio
+			}
+			row = append(row, d)
+		}
 	}
 	return row
 }

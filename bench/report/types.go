@@ -57,8 +57,8 @@ type Settings struct {
 	WarmupSeconds float64  `json:"warmup_seconds,omitempty"`
 	MTU           int      `json:"mtu,omitempty"`        // of the underlay
 	Underlay      string   `json:"underlay,omitempty"`   // "ipv4" or "ipv6"
-	Link          string   `json:"link,omitempty"`       // between the hosts: "veth", or "wire", which cuts and joins segments as network cards do
-	Impairment    string   `json:"impairment,omitempty"` // of the link: what it loses, delays and reorders
+	Link          string   `json:"link,omitempty"`       // between the hosts: "veth"; "wire", which cuts and joins segments as network cards do; or "nat", with a router too
+	Impairment    string   `json:"impairment,omitempty"` // of the link, or of each line by its name: rate, queue, loss, delay and reordering
 	Congestion    string   `json:"congestion_control,omitempty"`
 	Offloads      []string `json:"offloads,omitempty"` // of the underlay's devices, those that are on, as ethtool -K names them: "tso", "gro"
 	Generator     string   `json:"generator,omitempty"`
@@ -99,7 +99,7 @@ type Benchmark struct {
 	// Varies names the parameter on the x axis of plots. Benchmarks with the same group
 	// and name that differ only in this parameter form one plot.
 	Varies  string   `json:"varies,omitempty"`
-	Metrics []Metric `json:"metrics"` // ratios are calculated from the first one
+	Metrics []Metric `json:"metrics"` // ratios are calculated from the first one, and from those that are marked as compared
 	// Simulated says which part was simulated; empty if none was.
 	Simulated string   `json:"simulated,omitempty"`
 	Results   []Result `json:"results"`
@@ -121,6 +121,8 @@ type Metric struct {
 	// Exact metrics, such as allocations and bytes on the wire, have no noise: any
 	// difference is significant.
 	Exact bool `json:"exact,omitempty"`
+	// Compared is set if the metric has ratios to the baselines although it is not the first one.
+	Compared bool `json:"compared,omitempty"`
 }
 
 // A Result has one subject's values in a benchmark.
@@ -132,6 +134,9 @@ type Result struct {
 	// baselines other than the subject itself.
 	Summary map[string]Spread `json:"summary,omitempty"`
 	Ratios  map[string]Ratio  `json:"ratios,omitempty"`
+	// MetricRatios is like Ratios, for the metrics that are marked as compared: by metric, and then
+	// by baseline.
+	MetricRatios map[string]map[string]Ratio `json:"metric_ratios,omitempty"`
 }
 
 // A Round is one measurement.
