@@ -43,9 +43,12 @@ type childSpec struct {
 	Switch    *switchSpec       `json:"switch,omitempty"`
 	DNS       *dnsSpec          `json:"dns,omitempty"`
 
-	PassThrough *passThroughSpec `json:"pass_through,omitempty"`
+	PassThrough *passThroughSpec      `json:"pass_through,omitempty"`
+	Transfer    *traffic.TransferSpec `json:"transfer,omitempty"`
+	Forward     *guestSpec            `json:"forward,omitempty"`
+	Relay       *sealedSpec           `json:"relay,omitempty"`
 
-	Library *librarySpec `json:"library,omitempty"` // with Source: its network stack; nil: the kernel
+	Library *librarySpec `json:"library,omitempty"` // with Source or Transfer: its network stack; nil: the kernel
 }
 
 // A role is the job of a child process. run works until ctx ends, and calls ready
@@ -78,6 +81,12 @@ func (s childSpec) role() (role, error) {
 		return &dnsRole{spec: *s.DNS}, nil
 	case s.PassThrough != nil:
 		return &passThroughRole{spec: *s.PassThrough}, nil
+	case s.Transfer != nil:
+		return &transferRole{spec: *s.Transfer, library: s.Library}, nil
+	case s.Forward != nil:
+		return &forwardRole{spec: *s.Forward}, nil
+	case s.Relay != nil:
+		return &relayRole{spec: *s.Relay}, nil
 	}
 	return nil, errors.New("bench: empty child specification")
 }
@@ -87,7 +96,7 @@ func (s childSpec) name() string {
 	switch {
 	case s.Sink != nil:
 		return "traffic sink"
-	case s.Source != nil, s.Trials != nil:
+	case s.Source != nil, s.Trials != nil, s.Transfer != nil:
 		return "traffic source"
 	case s.WireGuard != nil:
 		return "wireguard-go"
@@ -97,6 +106,10 @@ func (s childSpec) name() string {
 		return "name server"
 	case s.PassThrough != nil:
 		return PassThrough
+	case s.Forward != nil:
+		return "guest's daemon"
+	case s.Relay != nil:
+		return "relay"
 	}
 	return "child"
 }
@@ -225,7 +238,7 @@ func startWrapped(h *lab.Host, program []string, spec childSpec, files ...*os.Fi
 	// that crashes is also copied to our own standard error in full.
 	stderr := &tail{}
 	cmd.Stderr = stderr
-	if spec.Source == nil && spec.Trials == nil {
+	if spec.Source == nil && spec.Trials == nil && spec.Transfer == nil {
 		cmd.Stderr = io.MultiWriter(os.Stderr, stderr)
 	}
 	cmd.ExtraFiles = files

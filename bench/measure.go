@@ -23,6 +23,8 @@ type test struct {
 	skip func(p *plane) string
 	// dials is set if the test needs nothing but TCP connections from a to b.
 	dials bool
+	// together returns how many planes can run the test at the same time; nil: one.
+	together func(s *setup) int
 }
 
 // skipReason returns why the test cannot run on a plane, or "" if it can.
@@ -89,6 +91,7 @@ var (
 // A measurement is one test on one plane in one round.
 type measurement struct {
 	plane    *plane
+	round    int
 	warmup   time.Duration // from the start of the traffic to the window
 	window   time.Duration // measured time
 	interval time.Duration // the window is divided into these for progress and report.Intervals
@@ -268,10 +271,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 // source starts a traffic source at an end, which sends to the other end.
 func (m *measurement) source(end int, spec traffic.Spec) (*child, error) {
 	p := m.plane
-	spec.To, spec.Congestion, spec.Verify = p.ends[1-end].addr, p.setup.congestion, p.setup.verify
-	if p.socks.IsValid() {
-		spec.SOCKS, spec.SOCKSTo = p.socks, p.ends[1-end].bind.Addr()
-	}
+	spec = p.reach(1-end, spec)
 	return startChild(p.ends[end].host, childSpec{Source: &spec, Library: p.library})
 }
 

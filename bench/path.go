@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
@@ -21,7 +20,7 @@ type PathConfig struct {
 	Timing
 	Subjects  []string // of ovnd; each must be one of Own
 	Baselines []string // to compare them with; each must be one of Baselines
-	Tests     []string // each must be one of PathTests; empty: DefaultPathTests
+	Tests     []string // each must be one of PathTests; empty: DefaultPathTests, or DefaultLineTests with Lines
 
 	MTUs    []int // of the underlay in bytes; each is a series of its own
 	Workers []int // of ovnd's data planes; each is a series of its own; empty: the default number
@@ -29,9 +28,13 @@ type PathConfig struct {
 	UDPRate int   // datagrams per second of the tests at a fixed rate
 	Sizes   []int // UDP payloads in bytes, for those tests and for loss searches
 
-	Link string // between the hosts, one of Links; empty: LinkVeth
-	// Impairment is the loss, delay and reordering of the link.
+	Link string // between the hosts, one of Links; empty: LinkVeth, or LinkWire with Lines
+	// Impairment is the rate, loss, delay and reordering of the link, in a run without Lines.
 	Impairment lab.Impairment
+	Lines      []Line // each is a series of its own
+	Seed       uint64 // selects the packets that are lost and reordered in each round
+	Parallel   int    // subjects that upload or download at the same time; 0: as many as leave CPU time to spare
+
 	IPv6       bool   // underlay address family
 	Congestion string // TCP congestion control of all flows
 	Verify     bool   // compare every received byte with the one sent
@@ -63,6 +66,8 @@ const (
 	TestRTT       = "rtt-idle"
 	TestRTTHalf   = "rtt-half"
 	TestRTTFull   = "rtt-full"
+	TestUpload    = "upload"   // from the first byte, with small requests beside it
+	TestDownload  = "download" // the same from b to a
 	testCrossName = "iperf3"
 )
 
@@ -72,7 +77,7 @@ var DefaultSubjects = []string{Ovnd, OvndChaCha, OvndAES}
 // PathTests are all tests of a path, in the order in which they run.
 // DefaultPathTests are those that run by default.
 var (
-	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, TestRTT, TestRTTHalf, TestRTTFull}
+	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, TestRTT, TestRTTHalf, TestRTTFull, TestUpload, TestDownload}
 	DefaultPathTests = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestRTT, TestRTTHalf, TestRTTFull}
 )
 
@@ -81,16 +86,7 @@ func (c *PathConfig) Check() error {
 	if err := c.check(leastWindow); err != nil {
 		return err
 	}
-	if len(c.Tests) == 0 {
-		c.Tests = DefaultPathTests
-	}
-	if len(c.Workers) == 0 {
-		c.Workers = []int{0}
-	}
-	if len(c.Sizes) == 0 {
-		c.Sizes = []int{64}
-	}
-	c.Link = cmp.Or(c.Link, LinkVeth)
+	c.fillDefaults()
 	for _, list := range []struct {
 		what     string
 		got, all []string
@@ -113,7 +109,27 @@ func (c *PathConfig) Check() error {
 		return err
 	}
 	c.Tests, c.MTUs, c.Workers, c.Sizes = unique(c.Tests), unique(c.MTUs), unique(c.Workers), unique(c.Sizes)
+	if err := c.checkLines(); err != nil {
+		return err
+	}
 	return c.checkNumbers()
+}
+
+func (c *PathConfig) fillDefaults() {
+	tests, link := DefaultPathTests, LinkVeth
+	if len(c.Lines) > 0 {
+		tests, link = DefaultLineTests, LinkWire
+	}
+	if len(c.Tests) == 0 {
+		c.Tests = tests
+	}
+	if len(c.Workers) == 0 {
+		c.Workers = []int{0}
+	}
+	if len(c.Sizes) == 0 {
+		c.Sizes = []int{64}
+	}
+	c.Link = cmp.Or(c.Link, link)
 }
 
 // checkCongestion reports an unknown congestion control before any flow fails with
@@ -127,19 +143,8 @@ func checkCongestion(name string) error {
 }
 
 func (c *PathConfig) checkNumbers() error {
-	switch i := c.Impairment; {
-	case !(i.Loss >= 0 && i.Loss < 1):
-		return fmt.Errorf("--loss %g: must be at least 0 %% and less than 100 %%", 100*i.Loss)
-	case !(i.Reorder >= 0 && i.Reorder <= 1):
-		return fmt.Errorf("--reorder %g: must be 0 %% to 100 %%", 100*i.Reorder)
-	case i.Delay < 0 || i.Delay > time.Second:
-		return fmt.Errorf("--delay %v: must be 0 to 1s", i.Delay)
-	case i.Reorder > 0 && i.Delay == 0:
-		return errors.New("--reorder: needs --delay, since packets overtake others that are delayed")
-	case c.IPv6 && c.Link == LinkNAT:
+	if c.IPv6 && c.Link == LinkNAT {
 		return errors.New("--ipv6 needs another --link than nat")
-	case i != lab.Impairment{} && c.Link != LinkWire:
-		return errors.New("--loss, --delay and --reorder need --link wire")
 	}
 	for _, mtu := range c.MTUs {
 		if mtu < 1400 || mtu > 65535 {
@@ -181,9 +186,7 @@ func runPlanes(ctx context.Context, group string, cfg PathConfig) (*report.Repor
 	r := newReport(cfg.Command, cfg.Timing)
 	r.Settings.Congestion, r.Settings.Integrity = cfg.Congestion, cfg.Verify
 	r.Settings.Underlay, r.Settings.Link = "ipv4", cfg.Link
-	if cfg.Impairment != (lab.Impairment{}) {
-		r.Settings.Impairment = cfg.Impairment.String()
-	}
+	r.Settings.Impairment = cfg.describeLines()
 	if cfg.IPv6 {
 		r.Settings.Underlay = "ipv6"
 	}
@@ -198,26 +201,46 @@ func runPlanes(ctx context.Context, group string, cfg PathConfig) (*report.Repor
 		r.Settings.Generator = "ovnd, checked by iperf3 " + programVersion("iperf3")
 	}
 	var failures []error
-	done, all := 0, len(cfg.MTUs)*len(cfg.Workers)
-	for _, mtu := range cfg.MTUs {
-		for _, workers := range cfg.Workers {
-			s := &series{timing: cfg.Timing, progress: cfg.Progress, group: group, report: r, varies: cfg.varies()}
-			s.params = map[string]string{"mtu": number(mtu)}
-			if workers > 0 {
-				s.params["workers"] = number(workers)
-			}
-			set := &setup{mtu: mtu, link: cfg.Link, impairment: cfg.Impairment, ipv6: cfg.IPv6, workers: workers, congestion: cfg.Congestion, verify: cfg.Verify}
-			err := s.measure(ctx, &cfg, set, done, all)
-			failures = append(failures, s.failures...)
-			if err != nil {
-				finish(ctx, r)
-				return r, errors.Join(append(failures, err)...)
-			}
-			done++
+	setups := cfg.setups()
+	for done, set := range setups {
+		s := &series{timing: cfg.Timing, progress: cfg.Progress, group: group, report: r, varies: cfg.varies(), params: set.params()}
+		err := s.measure(ctx, &cfg, set, done, len(setups))
+		failures = append(failures, s.failures...)
+		if err != nil {
+			failures = append(failures, err)
+			break
 		}
 	}
 	finish(ctx, r)
 	return r, errors.Join(failures...)
+}
+
+// setups returns the settings of each series.
+func (c *PathConfig) setups() (out []*setup) {
+	transfers := slices.Contains(c.Tests, TestUpload) || slices.Contains(c.Tests, TestDownload)
+	for _, line := range c.lines() {
+		for _, mtu := range c.MTUs {
+			for _, workers := range c.Workers {
+				out = append(out, &setup{
+					mtu: mtu, link: c.Link, line: line, seed: c.Seed, parallel: c.Parallel, ipv6: c.IPv6, workers: workers,
+					congestion: c.Congestion, alignTCP: transfers || line.impaired(), verify: c.Verify,
+				})
+			}
+		}
+	}
+	return out
+}
+
+// params returns the parameters of all benchmarks of a series.
+func (s *setup) params() map[string]string {
+	params := map[string]string{"mtu": number(s.mtu)}
+	if s.workers > 0 {
+		params["workers"] = number(s.workers)
+	}
+	if s.line.Name != "" {
+		params["line"] = s.line.Name
+	}
+	return params
 }
 
 // varies returns the name of the parameter by which the series of a run differ.
@@ -245,6 +268,7 @@ func (s *series) measure(ctx context.Context, cfg *PathConfig, set *setup, done,
 		return err
 	}
 	s.describe(cfg.Baselines)
+	s.noteCongestion()
 	s.tests = cfg.tests(s.noICMP(), set.mtu)
 	s.noteSkipped()
 	s.noteSizes(cfg, set.mtu)
@@ -279,6 +303,8 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 			out = append(out, roundTrips(half, noICMP))
 		case TestRTTFull:
 			out = append(out, roundTrips(full, noICMP))
+		case TestUpload, TestDownload:
+			out = append(out, transfer(name == TestDownload))
 		}
 	}
 	if c.IPerf3 {
@@ -294,6 +320,16 @@ const maxOverhead = 160
 // sizes returns the payloads that fit an underlay's MTU without fragmentation.
 func (c *PathConfig) sizes(mtu int) []int {
 	return slices.DeleteFunc(slices.Clone(c.Sizes), func(n int) bool { return n > mtu-maxOverhead })
+}
+
+// noteCongestion corrects the report if a host could not be given the run's congestion control.
+func (s *series) noteCongestion() {
+	for _, p := range s.planes {
+		if p.congestionErr != nil {
+			s.report.Settings.Congestion = p.setup.congestion + " in part"
+			s.note("%s: uploads, downloads and the subject's own connections may use this machine's default congestion control: %v", p.subject, p.congestionErr)
+		}
+	}
 }
 
 // noteSizes adds a note about the payloads that do not fit.

@@ -125,7 +125,7 @@ func TestRunPath(t *testing.T) {
 }
 
 // streams are the subjects whose programs use stream sockets.
-var streams = []string{bench.OvndEgress, bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort}
+var streams = []string{bench.OvndEgress, bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort, bench.OvndFarPublished, bench.OvndForward}
 
 func TestRunPathNAT(t *testing.T) {
 	cfg := quick()
@@ -287,6 +287,11 @@ func TestCheck(t *testing.T) {
 		"--loss 100":     func(c *bench.PathConfig) { c.Link, c.Impairment.Loss = bench.LinkWire, 1 },
 		"--link wire":    func(c *bench.PathConfig) { c.Impairment.Loss = 0.01 },
 		"needs --delay":  func(c *bench.PathConfig) { c.Link, c.Impairment.Reorder = bench.LinkWire, 0.01 },
+		"needs --rate":   func(c *bench.PathConfig) { c.Link, c.Impairment.Queue = bench.LinkWire, time.Second },
+		"--rate 0.001/0": func(c *bench.PathConfig) { c.Link, c.Impairment.Down = bench.LinkWire, 1000 },
+		"--queue 0s":     func(c *bench.PathConfig) { c.Link, c.Impairment.Down = bench.LinkWire, 1e6 },
+		"--line needs":   func(c *bench.PathConfig) { c.Link, c.Lines = bench.LinkVeth, []bench.Line{{Name: "any"}} },
+		"--parallel -1":  func(c *bench.PathConfig) { c.Parallel = -1 },
 		"--test":         func(c *bench.PathConfig) { c.Tests = []string{"nonesuch"} },
 		"--rounds":       func(c *bench.PathConfig) { c.Rounds = 0 },
 		"--time":         func(c *bench.PathConfig) { c.Window = time.Millisecond },

@@ -22,7 +22,7 @@ const (
 )
 
 // sinkPorts are the ports on which a sink listens, see [traffic.Sink].
-var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2}
+var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2, sinkPort + 3}
 
 // Addresses of the hosts a and b: on the veth pair between them, and inside an
 // overlay.
@@ -38,9 +38,12 @@ var (
 type setup struct {
 	mtu        int    // underlay MTU in bytes
 	link       string // LinkVeth or LinkWire
-	impairment lab.Impairment
-	ipv6       bool // underlay address family
-	workers    int  // of ovnd's data planes; 0: the default number
+	line       Line
+	seed       uint64 // of the line's losses
+	parallel   int    // planes that transfer at the same time; 0: by the line's rate
+	alignTCP   bool   // see plane.alignTCP
+	ipv6       bool   // underlay address family
+	workers    int    // of ovnd's data planes; 0: the default number
 	congestion string
 	verify     bool
 }
@@ -79,6 +82,9 @@ type plane struct {
 	offloads []string
 	router   *lab.Host     // between the hosts; nil without LinkNAT
 	sealed   []*sealedSpec // of nodes behind NAT
+
+	line          *lab.ImpairedLink // nil on a perfect link
+	congestionErr error             // why a host does not have the run's congestion control
 
 	capacity float64 // bits per second of the last TCP test; 0: unknown
 
@@ -139,6 +145,10 @@ func (p *plane) build(sub subjectSpec) error {
 	if err := sub.build(p); err != nil {
 		return err
 	}
+	if p.setup.line.Name != "" && p.line == nil {
+		return errNoLink
+	}
+	p.alignTCP()
 	for _, e := range p.ends {
 		if !e.addr.IsValid() {
 			continue
@@ -230,20 +240,25 @@ func (p *plane) link() {
 	for i, e := range p.ends {
 		ends[i] = lab.End{Host: e.host, Name: "eth0", Addrs: []string{under4[i].String() + "/24", under6[i].String() + "/64"}}
 	}
-	switch {
-	case p.setup.link == LinkNAT:
-		p.router = p.routed()
-	case p.setup.impairment != lab.Impairment{}:
-		p.lab.ImpairedVeth(p.setup.mtu, ends[0], ends[1], p.setup.impairment)
-	case p.setup.link == LinkWire:
-		p.lab.Veth(p.setup.mtu, ends[0], ends[1])
-		for _, e := range p.ends {
-			e.host.LikeCard("eth0")
-		}
+	switch p.setup.link {
+	case LinkNAT:
+		p.addRouter()
+	case LinkWire:
+		p.wire(ends[0], ends[1])
 	default:
 		p.lab.Veth(p.setup.mtu, ends[0], ends[1])
 	}
+	p.alignTCP()
 	p.offloads, _ = p.ends[0].host.Offloads("eth0") // for the report only
+}
+
+// reach returns spec with the settings that lead to the sink of an end.
+func (p *plane) reach(end int, spec traffic.Spec) traffic.Spec {
+	spec.To, spec.Congestion, spec.Verify = p.ends[end].addr, p.setup.congestion, p.setup.verify
+	if p.socks.IsValid() {
+		spec.SOCKS, spec.SOCKSTo = p.socks, p.ends[end].bind.Addr()
+	}
+	return spec
 }
 
 // reachInside sets the addresses of both sinks to those inside the overlay.

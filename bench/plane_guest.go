@@ -27,6 +27,23 @@ func (p *plane) buildGuest() error {
 	return p.startSwitch(p.ends[0], spec, []*lab.Host{p.ends[0].host})
 }
 
+// buildForward lets programs on a reach a task on b through ports that a guest's daemon forwards.
+func (p *plane) buildForward() error {
+	token, err := p.startManager()
+	if err != nil {
+		return err
+	}
+	c, err := startChild(p.ends[0].host, childSpec{Forward: &guestSpec{Token: token}})
+	if err != nil {
+		return err
+	}
+	p.tool(p.ends[0], c)
+	p.proxied = true
+	p.reachInside()
+	p.reachPublished()
+	return nil
+}
+
 // buildOvnet connects a program with package ovnet on a to a task of its manager on b.
 func (p *plane) buildOvnet() error {
 	token, err := p.startManager()

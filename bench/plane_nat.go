@@ -22,22 +22,25 @@ var (
 // sessionTime limits the wait for the sessions between the nodes.
 const sessionTime = 10 * time.Second
 
-// routed connects the hosts by a router, with links that split and join segments.
-func (p *plane) routed() *lab.Host {
+// addRouter connects the hosts by a router, with links that split and join segments. The run's
+// line is between a and the router.
+func (p *plane) addRouter() {
 	router := p.lab.Host("router")
 	for i, e := range p.ends {
 		dev := e.host.Name()
-		p.lab.Veth(p.setup.mtu,
-			lab.End{Host: e.host, Name: "eth0", Addrs: []string{under4[i].String() + "/32", hostLinks[i].String() + "/30"}},
-			lab.End{Host: router, Name: dev, Addrs: []string{routerLinks[i].String() + "/30"}})
-		e.host.LikeCard("eth0")
-		router.LikeCard(dev)
+		near := lab.End{Host: e.host, Name: "eth0", Addrs: []string{under4[i].String() + "/32", hostLinks[i].String() + "/30"}}
+		far := lab.End{Host: router, Name: dev, Addrs: []string{routerLinks[i].String() + "/30"}}
+		if i == 0 {
+			p.wire(near, far)
+		} else {
+			p.cable(near, far)
+		}
 		router.Route(under4[i].String()+"/32", dev, hostLinks[i])
 		e.host.Route("0.0.0.0/0", "eth0", routerLinks[i])
 	}
 	router.Addr("lo", routerPublic.String()+"/32")
 	router.NAT(lab.NAT{WAN: "lo"}) // makes it track connections for every subject, as home routers do
-	return router
+	p.router = router
 }
 
 // buildNAT connects the hosts with an encrypted network between two nodes that NAT separates. They
@@ -86,6 +89,22 @@ func (p *plane) buildRelay() error {
 	return nil
 }
 
+// buildTCPRelay is like buildRelay where no UDP passes: each node has a TLS connection to the relay.
+func (p *plane) buildTCPRelay() error {
+	if err := p.prepareNAT(); err != nil {
+		return err
+	}
+	relay, err := startChild(p.router, childSpec{Relay: p.sealed[2]})
+	if err != nil {
+		return err
+	}
+	if err := p.startNATNodes(true); err != nil {
+		return err
+	}
+	p.relay(relay)
+	return p.introduce()
+}
+
 // introduceTo gives a relay its direct paths to the nodes of both ends.
 func (p *plane) introduceTo(relay *child) error {
 	for i, e := range p.ends {
@@ -111,29 +130,45 @@ func dataPort(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, encap.
 
 // natNodes starts the nodes of both ends, and exchanges their identities. seen are the addresses at
 // which they reach each other.
-func (p *plane) natNodes(seen [2]netip.Addr) (err error) {
-	if p.setup.ipv6 {
-		return errIPv4Only
-	}
-	p.sealed, err = sealedSpecs(directory.AES256GCM, natNodeIDs[0], natNodeIDs[1], "relay")
-	if err != nil {
+func (p *plane) natNodes(seen [2]netip.Addr) error {
+	if err := p.prepareNAT(); err != nil {
 		return err
 	}
-	p.router = p.routed() // whatever the link of other subjects
 	if seen != under4 {
 		p.router.NAT(lab.NAT{WAN: p.ends[1].host.Name()})
 	}
-	p.mtu = encap.EncryptedInnerMTU(p.setup.mtu, false)
-	for i, e := range p.ends {
-		if err := p.startSwitch(e, *p.natSpec(i, p.sealed[i]), []*lab.Host{e.host}); err != nil {
-			return err
-		}
+	if err := p.startNATNodes(false); err != nil {
+		return err
 	}
-	p.reachInside()
 	if err := p.tellEach("detour", seen); err != nil {
 		return err
 	}
 	return p.introduce()
+}
+
+// prepareNAT adds the router, whatever the link of other subjects, and issues the certificates of
+// both nodes and a relay.
+func (p *plane) prepareNAT() (err error) {
+	if p.setup.ipv6 {
+		return errIPv4Only
+	}
+	p.addRouter()
+	p.alignTCP()
+	p.mtu = encap.EncryptedInnerMTU(p.setup.mtu, false)
+	p.sealed, err = sealedSpecs(directory.AES256GCM, natNodeIDs[0], natNodeIDs[1], "relay")
+	return err
+}
+
+func (p *plane) startNATNodes(onlyTCP bool) error {
+	for i, e := range p.ends {
+		spec := p.natSpec(i, p.sealed[i])
+		spec.OnlyTCP = onlyTCP
+		if err := p.startSwitch(e, *spec, []*lab.Host{e.host}); err != nil {
+			return err
+		}
+	}
+	p.reachInside()
+	return nil
 }
 
 // natSpec returns the data plane of node i, or of the relay if i is negative.

@@ -20,7 +20,7 @@ func (p *plane) buildOvnd() error {
 }
 
 // startSwitches links the hosts and starts a data plane on each. change adapts the specification of a
-// side. One with a Host gets no device.
+// side. One without a local endpoint gets no device.
 func (p *plane) startSwitches(mtu int, change func(side int, spec *switchSpec)) error {
 	p.link()
 	p.mtu = mtu
@@ -32,7 +32,7 @@ func (p *plane) startSwitches(mtu int, change func(side int, spec *switchSpec)) 
 		}
 		change(i, &spec)
 		taps := append([]*lab.Host{e.host}, e.others...)
-		if spec.Host != nil {
+		if !spec.Endpoints[i].Local {
 			taps = nil
 		}
 		if err := p.startSwitch(e, spec, taps); err != nil {
@@ -114,6 +114,25 @@ func (p *plane) buildPublished() error {
 	}
 	p.reachPublished()
 	return nil
+}
+
+// buildFarPublished lets programs on host a reach a task of the node on b, through published ports
+// of the node on a.
+func (p *plane) buildFarPublished() error {
+	if p.setup.ipv6 {
+		return errIPv4Only
+	}
+	p.proxied = true
+	node := p.setup.under()[0]
+	err := p.startSwitches(encap.InnerMTU(p.setup.mtu, false), func(side int, spec *switchSpec) {
+		spec.Endpoints[0] = switchEndpoint{Addr: innerLB, VTEP: node}
+		if side == 0 {
+			spec.VIP = &vipSpec{VIP: innerVIP, Balancer: innerLB, VTEP: node, Backend: inner[1], Way: directory.Proxied, Published: true}
+		}
+	})
+	p.reachInside()
+	p.reachPublished()
+	return err
 }
 
 // reachPublished replaces the address of b's sink by that of the published ports on a.

@@ -24,30 +24,33 @@ type libraryRole struct {
 }
 
 func (r *libraryRole) run(ctx context.Context, ready func()) error {
-	if r.spec.Guest == nil {
-		return r.runWireGuard(ctx, ready)
+	return r.spec.with(ctx, func(dial traffic.DialFunc) error {
+		ready()
+		return r.source.RunDialed(ctx, dial)
+	})
+}
+
+// with starts the library's network stack, and calls use with its dialer.
+func (s *librarySpec) with(ctx context.Context, use func(traffic.DialFunc) error) error {
+	if s.Guest == nil {
+		return s.withWireGuard(use)
 	}
-	n, err := ovnet.Join(ctx, ovnet.Config{Token: r.spec.Guest.Token})
+	n, err := ovnet.Join(ctx, ovnet.Config{Token: s.Guest.Token})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = n.Close() }()
-	return r.send(ctx, ready, n.DialContext)
+	return use(n.DialContext)
 }
 
-func (r *libraryRole) runWireGuard(ctx context.Context, ready func()) error {
-	link, stack, err := netstack.CreateNetTUN([]netip.Addr{inner[0]}, nil, r.spec.WireGuard.MTU)
+func (s *librarySpec) withWireGuard(use func(traffic.DialFunc) error) error {
+	link, stack, err := netstack.CreateNetTUN([]netip.Addr{inner[0]}, nil, s.WireGuard.MTU)
 	if err != nil {
 		return fmt.Errorf("wireguard-go: %w", err)
 	}
 	// The device ends with the process. Its Close panics if the stack sends at that moment.
-	if _, err := r.spec.WireGuard.start(link); err != nil {
+	if _, err := s.WireGuard.start(link); err != nil {
 		return err
 	}
-	return r.send(ctx, ready, stack.DialContext)
-}
-
-func (r *libraryRole) send(ctx context.Context, ready func(), dial traffic.DialFunc) error {
-	ready()
-	return r.source.RunDialed(ctx, dial)
+	return use(stack.DialContext)
 }

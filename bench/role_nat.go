@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/nat/relay"
 )
 
 // detourPort is the UDP port of a detour.
@@ -31,6 +32,9 @@ func (*sealer) Crosses(vtep netip.Addr) bool { return encap.IsNodeAddr(vtep) }
 
 // Relay implements [dataplane.Traversal].
 func (s *sealer) Relay(vtep netip.Addr, datagram []byte) bool {
+	if s.relay != nil {
+		return s.relay.Send(vtep, relay.Sealed, datagram)
+	}
 	s.detour.mu.Lock()
 	defer s.detour.mu.Unlock()
 	to, ok := s.detour.to[vtep]

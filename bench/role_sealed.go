@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/nat/relay"
 )
 
 // A sealedSpec makes a data plane's network encrypted. It has the node's
@@ -71,28 +72,34 @@ func (s *sealedSpec) policy() (directory.Cipher, crypto.Policy, error) {
 	return 0, 0, fmt.Errorf("unknown cipher %q", s.Cipher)
 }
 
-func (s *sealedSpec) identity() (*crypto.Identity, error) {
+func (s *sealedSpec) credentials() (c crypto.Credentials, err error) {
 	parsed, err := x509.ParsePKCS8PrivateKey(s.Key)
 	if err != nil {
-		return nil, err
+		return c, err
 	}
 	key, ok := parsed.(*ecdsa.PrivateKey)
 	if !ok {
-		return nil, errors.New("the key is not ECDSA")
+		return c, errors.New("the key is not ECDSA")
 	}
 	root, err := x509.ParseCertificate(s.Root)
 	if err != nil {
-		return nil, err
+		return c, err
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(root)
+	return crypto.Credentials{NodeID: s.NodeID, ClusterID: s.ClusterID, Chain: [][]byte{s.Chain}, Key: key, Roots: roots}, nil
+}
+
+func (s *sealedSpec) identity() (*crypto.Identity, error) {
+	own, err := s.credentials()
+	if err != nil {
+		return nil, err
+	}
 	keys, err := crypto.NewKeys()
 	if err != nil {
 		return nil, err
 	}
-	return keys.Identify(crypto.Credentials{
-		NodeID: s.NodeID, ClusterID: s.ClusterID, Chain: [][]byte{s.Chain}, Key: key, Roots: roots,
-	})
+	return keys.Identify(own)
 }
 
 // A sealer has the sessions of a data plane.
@@ -105,6 +112,7 @@ type sealer struct {
 	peers    []crypto.PeerInfo
 	crosses  bool // NAT lies between this node and the others
 	detour   detour
+	relay    *relay.Relay // replaces the detour; may be nil
 }
 
 func newSealer(spec *sealedSpec) (*sealer, error) {
@@ -130,6 +138,9 @@ func (s *sealer) run(ctx context.Context, ready func()) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.engine.Run(ctx) })
 	g.Go(func() error { return s.sw.Run(ctx) })
+	if s.relay != nil {
+		g.Go(func() error { return s.relay.Run(ctx) })
+	}
 	ready()
 	return g.Wait()
 }

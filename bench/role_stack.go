@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -28,6 +29,8 @@ type vipSpec struct {
 	Balancer netip.Addr    `json:"balancer"` // its own address
 	Backend  netip.Addr    `json:"backend"`  // the service's only task
 	Way      directory.Way `json:"way"`
+	// VTEP is the address of the balancer's node, if that is not the backend's.
+	VTEP netip.Addr `json:"vtep,omitzero"`
 	// Published makes the ports of sinks reachable at 127.0.0.1 as published ports.
 	Published bool `json:"published,omitempty"`
 }
@@ -45,7 +48,7 @@ func (v *vipSpec) addTo(snap *directory.Snapshot) {
 		}
 	}
 	snap.Endpoints = snap.Endpoints.With(v.Balancer, &directory.Endpoint{
-		ID: v.Balancer.String(), Addr: v.Balancer, MAC: encap.EndpointMAC(v.Balancer), VTEP: ep.VTEP, Kind: directory.LoadBalancer,
+		ID: v.Balancer.String(), Addr: v.Balancer, MAC: encap.EndpointMAC(v.Balancer), VTEP: cmp.Or(v.VTEP, ep.VTEP), Kind: directory.LoadBalancer,
 	})
 	snap.Services, snap.VIPs = directory.Services(snap.Endpoints)
 }

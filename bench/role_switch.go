@@ -40,6 +40,8 @@ type switchSpec struct {
 	Sealed *sealedSpec `json:"sealed,omitempty"`
 	// NAT lies between this node and the others; they have addresses made from their IDs.
 	NAT bool `json:"nat,omitempty"`
+	// OnlyTCP, with NAT, sends all packets via the relay over TCP.
+	OnlyTCP bool `json:"only_tcp,omitempty"`
 	// At most one of these makes the data plane a guest's, or its manager's.
 	Guest   *guestSpec   `json:"guest,omitempty"`
 	Manager *managerSpec `json:"manager,omitempty"`
@@ -77,6 +79,9 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		r.sealer, cfg.Sessions = sealer, sealer.engine
 		if r.spec.NAT {
 			cfg.Traversal, sealer.crosses = sealer, true
+		}
+		if r.spec.OnlyTCP {
+			sealer.useRelay()
 		}
 	}
 	sw, err := dataplane.New(cfg)

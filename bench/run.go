@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 
@@ -101,19 +102,35 @@ func (s *series) run(ctx context.Context) error {
 	}()
 	for round := range s.timing.Rounds {
 		for i, t := range s.tests {
-			for turn := range s.planes {
-				p := s.planes[(turn+round)%len(s.planes)]
-				if t.skipReason(p) != "" {
-					s.done++
-					continue
-				}
-				if err := s.one(ctx, benchmarks[i], t, p, round); err != nil {
+			for planes := range slices.Chunk(s.turns(t, round), s.together(t)) {
+				if err := s.measureAll(ctx, benchmarks[i], t, planes, round); err != nil {
 					return err
 				}
 			}
 		}
 	}
 	return nil
+}
+
+// turns returns the planes that run a test, in the order of a round. It counts the others as done.
+func (s *series) turns(t test, round int) (planes []*plane) {
+	for turn := range s.planes {
+		p := s.planes[(turn+round)%len(s.planes)]
+		if t.skipReason(p) != "" {
+			s.done++
+			continue
+		}
+		planes = append(planes, p)
+	}
+	return planes
+}
+
+// together returns how many planes run a test at the same time.
+func (s *series) together(t test) int {
+	if t.together == nil {
+		return 1
+	}
+	return t.together(s.planes[0].setup)
 }
 
 // benchmark returns the report's entry for a test.
@@ -136,22 +153,48 @@ func (s *series) benchmark(t test) *report.Benchmark {
 	return b
 }
 
-// one runs one test on one plane. It returns an error only if ctx has ended: a
-// plane that fails does not end the run.
-func (s *series) one(ctx context.Context, b *report.Benchmark, t test, p *plane, n int) error {
-	if s.progress.Begin != nil {
-		s.progress.Begin(s.done, s.of, t.name, p.subject, n)
+// measureAll runs one test on some planes at the same time. It returns an error only if ctx has
+// ended: a plane that fails does not end the run.
+func (s *series) measureAll(ctx context.Context, b *report.Benchmark, t test, planes []*plane, n int) error {
+	rounds, errs := make([]report.Round, len(planes)), make([]error, len(planes))
+	var measuring sync.WaitGroup
+	for i, p := range planes {
+		if i == 0 {
+			s.begin(t, p, n)
+		}
+		measuring.Go(func() { rounds[i], errs[i] = s.measureOne(ctx, t, p, n) })
 	}
-	m := &measurement{
-		plane: p, warmup: s.timing.Warmup, window: s.timing.Window, interval: interval(s.timing.Window), progress: s.progress.Interval,
-	}
-	round, err := report.Round{}, context.Cause(p.lost)
-	if err == nil {
-		round, err = t.measure(ctx, m)
-	}
+	measuring.Wait()
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	for i, p := range planes {
+		if i > 0 { // so that each result follows the name of its subject
+			s.begin(t, p, n)
+		}
+		s.record(b, p, n, rounds[i], errs[i])
+	}
+	return nil
+}
+
+func (s *series) begin(t test, p *plane, n int) {
+	if s.progress.Begin != nil {
+		s.progress.Begin(s.done, s.of, t.name, p.subject, n)
+	}
+}
+
+func (s *series) measureOne(ctx context.Context, t test, p *plane, n int) (report.Round, error) {
+	if err := context.Cause(p.lost); err != nil {
+		return report.Round{}, err
+	}
+	p.startLine(n)
+	return t.measure(ctx, &measurement{
+		plane: p, round: n, warmup: s.timing.Warmup, window: s.timing.Window, interval: interval(s.timing.Window), progress: s.progress.Interval,
+	})
+}
+
+// record adds the result or the error of round n to the benchmark.
+func (s *series) record(b *report.Benchmark, p *plane, n int, round report.Round, err error) {
 	s.done++
 	round.Round = n
 	if err != nil {
@@ -161,15 +204,17 @@ func (s *series) one(ctx context.Context, b *report.Benchmark, t test, p *plane,
 		round = report.Round{Round: n, Failed: oneLine(err.Error())}
 		_, wrong := errors.AsType[*IntegrityError](err)
 		if sub, _ := findSubject(p.subject); wrong || sub.kind == report.KindOvnd {
-			s.failures = append(s.failures, fmt.Errorf("%s, %s, round %d: %w", p.subject, t.name, n+1, err))
+			s.failures = append(s.failures, fmt.Errorf("%s, %s, round %d: %w", p.subject, b.Name, n+1, err))
 		}
+	}
+	if round.Values[overdue] > maxOverdue {
+		s.note("the machine was too busy for the line, see the column \"overdue\": stop other programs, or lower --parallel")
 	}
 	i := slices.IndexFunc(b.Results, func(r report.Result) bool { return r.Subject == p.subject })
 	b.Results[i].Rounds = append(b.Results[i].Rounds, round)
 	if s.progress.End != nil {
 		s.progress.End(b, p.subject, &round)
 	}
-	return nil
 }
 
 // interval returns the length of the window's parts, at most a second.
@@ -249,6 +294,9 @@ func (s *series) describe(baselines []string) {
 		sub, _ := findSubject(p.subject)
 		if slices.ContainsFunc(s.report.Subjects, func(r report.Subject) bool { return r.Name == p.subject }) {
 			continue
+		}
+		if sub.name == Veth && p.setup.line.Name != "" {
+			sub.title = "bare TCP"
 		}
 		s.report.Subjects = append(s.report.Subjects, report.Subject{
 			Name: sub.name, Title: sub.title, Kind: sub.kind, Version: sub.version(), MTU: p.mtu,

@@ -30,22 +30,26 @@ const (
 	// Ovnd with the flow log on both nodes.
 	OvndFlows = "ovnd-flows"
 	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and via a relay.
-	OvndNAT    = "ovnd-nat"
-	OvndRelay  = "ovnd-relay"
-	OvndVIP    = "ovnd-vip"
-	OvndVIPVia = "ovnd-vip-proxy"
-	OvndEgress = "ovnd-egress"
-	OvndProxy  = "ovnd-proxy"
-	OvndPort   = "ovnd-port"
+	OvndNAT      = "ovnd-nat"
+	OvndRelay    = "ovnd-relay"
+	OvndTCPRelay = "ovnd-relay-tcp" // where no UDP passes
+	OvndVIP      = "ovnd-vip"
+	OvndVIPVia   = "ovnd-vip-proxy"
+	OvndEgress   = "ovnd-egress"
+	OvndProxy    = "ovnd-proxy"
+	OvndPort     = "ovnd-port"
 	// A published port, to a sandbox of the same machine.
 	OvndPublished = "ovnd-published"
 	RootlessKit   = "rootlesskit"
 	// The same two with a node on each host.
 	OvndFarProxy = "ovnd-proxy-far"
 	OvndFarPort  = "ovnd-port-far"
-	// From a guest to a task of its manager: with a TUN device, and with package ovnet.
-	OvndGuest = "ovnd-guest"
-	Ovnet     = "ovnet"
+	// A published port, to a task of the other node.
+	OvndFarPublished = "ovnd-published-far"
+	// From a guest to a task of its manager: with a TUN device, by a forwarded port, and with package ovnet.
+	OvndGuest   = "ovnd-guest"
+	OvndForward = "ovnd-forward"
+	Ovnet       = "ovnet"
 	// A program with wireguard-go's tun/netstack, to wireguard-go with a TUN device.
 	WireGuardStack = "wireguard-netstack"
 )
@@ -78,6 +82,7 @@ var subjects = []subjectSpec{
 	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
 	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},
 	{OvndRelay, "ovnd, AES-256-GCM, via a relay", report.KindOvnd, true, "", (*plane).buildRelay},
+	{OvndTCPRelay, "ovnd, AES-256-GCM, via a relay over TCP", report.KindOvnd, true, "", (*plane).buildTCPRelay},
 	{OvndLocal, "ovnd, one node", report.KindOvnd, false, "", (*plane).buildLocal},
 	{OvndVIP, "ovnd, VIP, direct", report.KindOvnd, false, "", (*plane).buildVIP},
 	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, "", (*plane).buildProxiedVIP},
@@ -87,7 +92,9 @@ var subjects = []subjectSpec{
 	{OvndPublished, "ovnd, published port", report.KindOvnd, false, "", (*plane).buildPublished},
 	{OvndFarProxy, "ovnd, proxy, two nodes", report.KindOvnd, false, "", (*plane).buildFarProxy},
 	{OvndFarPort, "ovnd, port without TUN, two nodes", report.KindOvnd, false, "", (*plane).buildFarPort},
+	{OvndFarPublished, "ovnd, published port, two nodes", report.KindOvnd, false, "", (*plane).buildFarPublished},
 	{OvndGuest, "ovnd, guest", report.KindOvnd, true, "", (*plane).buildGuest},
+	{OvndForward, "ovnd, guest, forward", report.KindOvnd, true, "", (*plane).buildForward},
 	{Ovnet, "ovnet", report.KindOvnd, true, "", (*plane).buildOvnet},
 }
 

@@ -1,5 +1,6 @@
 // Package traffic generates and counts the traffic of the benchmarks: bulk TCP
-// flows, TCP and UDP at a fixed rate, new connections and round trips. It uses
+// flows, TCP and UDP at a fixed rate, new connections, round trips, and uploads
+// and downloads with requests beside them ([Transfer]). It uses
 // ordinary sockets of the network namespace in which it runs.
 //
 // A [Source] sends, a [Sink] receives. Both have counters that can be read at any

@@ -40,10 +40,12 @@ type SinkSpec struct {
 
 // A Sink accepts TCP connections and UDP datagrams at one address and discards the
 // data. At the next port it greets connections and returns datagrams (see
-// [GreetAddr]). At the third it answers one request on each connection.
+// [GreetAddr]). At the third it answers one request on each connection, and at the
+// fourth it serves transfers (see [Transfer]).
 type Sink struct {
 	verify             bool
 	tcp, greet, answer *net.TCPListener
+	transfers          *net.TCPListener
 	udp, echo          *net.UDPConn
 
 	bytes, packets, disordered, corrupt atomic.Uint64
@@ -71,6 +73,9 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 	if s.answer, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(requestAddr(addr))); err != nil {
 		return nil, err
 	}
+	if s.transfers, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(TransferAddr(addr))); err != nil {
+		return nil, err
+	}
 	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
 		return nil, err
 	}
@@ -83,7 +88,7 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 
 // close closes all open sockets.
 func (s *Sink) close() {
-	for _, l := range []*net.TCPListener{s.tcp, s.greet, s.answer} {
+	for _, l := range []*net.TCPListener{s.tcp, s.greet, s.answer, s.transfers} {
 		if l != nil {
 			l.Close()
 		}
@@ -122,6 +127,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	})
 	g.Go(func() error { return greeter(ctx, s.greet, false) })
 	g.Go(func() error { return greeter(ctx, s.answer, true) })
+	transfers := transferServer{verify: s.verify, uploads: make(chan upload, 1)}
+	g.Go(func() error { return transfers.serve(ctx, s.transfers) })
 	g.Go(func() error { return stopped(ctx, s.reflect()) })
 	g.Go(func() error { return stopped(ctx, s.receive()) })
 	return g.Wait()

@@ -11,20 +11,20 @@ import (
 )
 
 // dialTCP connects to an address of the sink, through the proxy if there is one.
-func (s *Source) dialTCP(ctx context.Context, d *net.Dialer, to netip.AddrPort) (*net.TCPConn, error) {
-	if !s.spec.SOCKS.IsValid() {
+func (s *Spec) dialTCP(ctx context.Context, d *net.Dialer, to netip.AddrPort) (*net.TCPConn, error) {
+	if !s.SOCKS.IsValid() {
 		conn, err := d.DialContext(ctx, "tcp", to.String())
 		if err != nil {
 			return nil, err
 		}
 		return conn.(*net.TCPConn), nil
 	}
-	conn, err := d.DialContext(ctx, "tcp", s.spec.SOCKS.String())
+	conn, err := d.DialContext(ctx, "tcp", s.SOCKS.String())
 	if err != nil {
 		return nil, err
 	}
 	defer onEnd(ctx, func() { _ = conn.Close() })()
-	if err := connectSOCKS(conn, netip.AddrPortFrom(s.spec.SOCKSTo, to.Port())); err != nil {
+	if err := connectSOCKS(conn, netip.AddrPortFrom(s.SOCKSTo, to.Port())); err != nil {
 		_ = conn.Close() // the first error is more specific
 		return nil, err
 	}

@@ -103,7 +103,7 @@ func (s *Source) runTCP(ctx context.Context) error {
 		}
 	}()
 	for range s.spec.TCPFlows {
-		conn, err := s.dialTCP(ctx, &dialer, s.spec.To)
+		conn, err := s.spec.dialTCP(ctx, &dialer, s.spec.To)
 		if err != nil {
 			return err
 		}

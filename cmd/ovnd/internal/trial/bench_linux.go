@@ -106,7 +106,7 @@ func newBenchEncapCommand(c *cli.CLI) *cobra.Command {
 func newBenchPathCommand(c *cli.CLI) *cobra.Command {
 	run := benchRun{c: c}
 	cfg := bench.PathConfig{}
-	var loss, reorder float64 // percent
+	var line lineFlags
 	cmd := &cobra.Command{
 		Use:   "path [OPTIONS]",
 		Short: "Measure the path between two nodes",
@@ -114,14 +114,23 @@ func newBenchPathCommand(c *cli.CLI) *cobra.Command {
 network namespace, joined by veth. Each round measures everything once, baselines
 included, and ratios compare results of the same round.
 
+With --line the link has the rate, queue, delay, loss and reordering of a real
+line. The default is then an upload and a download of 5 s from their first byte,
+with small requests beside them, for nodes, guests and bare TCP (baseline veth).
+
+` + lineTable() + `
 It runs as an ordinary user, needs nothing installed and leaves nothing behind.`,
 		Example: `  ovnd bench path --baseline kernel,wireguard
   ovnd bench path --mtu 1500,9000 --test tcp,tcp-many --rounds 10 --time 2s --out result
-  ovnd bench path --subject ovnd-egress --baseline slirp4netns,pasta --test tcp,connect`,
+  ovnd bench path --subject ovnd-egress --baseline slirp4netns,pasta --test tcp,connect
+  ovnd bench path --line wifi,mobile --subject ovnet,ovnd-forward --test upload --time 10s
+  ovnd bench path --line train --rate 8/2 --loss 0.5`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Timing, cfg.Command = run.timing, repeatCommand(c)
-			cfg.Impairment.Loss, cfg.Impairment.Reorder = loss/100, reorder/100
+			if err := line.apply(cmd.Flags(), &cfg); err != nil {
+				return err
+			}
 			return run.inLab(cmd.Context(), cfg.Check, func(ctx context.Context, p bench.Progress) (*report.Report, error) {
 				cfg.Progress = p
 				return bench.RunPath(ctx, cfg)
@@ -136,9 +145,7 @@ It runs as an ordinary user, needs nothing installed and leaves nothing behind.`
 	flags.IntSliceVar(&cfg.MTUs, "mtu", []int{1500}, "MTUs of the underlay in bytes; each is measured separately")
 	flags.BoolVar(&cfg.IPv6, "ipv6", false, "Use an IPv6 underlay")
 	flags.StringVar(&cfg.Link, "link", bench.LinkVeth, `Link between the nodes: "veth" hands large packets over whole, "wire" cuts and joins segments as network cards do, "nat" has a router between the nodes too`)
-	flags.Float64Var(&loss, "loss", 0, "Packet loss of the link in percent (with --link wire)")
-	flags.DurationVar(&cfg.Impairment.Delay, "delay", 0, "Delay of the link in each direction (with --link wire)")
-	flags.Float64Var(&reorder, "reorder", 0, "Percent of packets that are not delayed, so that they overtake others (with --delay)")
+	line.addFlags(cmd, &cfg)
 	flags.BoolVar(&cfg.IPerf3, "iperf3", false, "Measure TCP with iperf3 too, to check the traffic generator")
 	cli.CompleteValues(cmd, "subject", bench.Own()...)
 	cli.CompleteValues(cmd, "test", bench.PathTests...)
