@@ -47,6 +47,9 @@ func (f *flowsCall) printSuggestion(ctx context.Context, report types.FlowReport
 		return errors.New("the log has no such connection to a service that exists: let the services run for a while, or choose a longer time with --since")
 	}
 	s.print(f.c.Out)
+	if len(s.leftOut) > 0 {
+		f.c.Warn([]string{`these labels deny the flows with port *, whose ports the log does not list: see the comments "Left out"`})
+	}
 	if f.query.From != "" || f.query.Denied {
 		f.c.Warn([]string{"these labels have only some clients: add them to the others, or those are denied"})
 	}
@@ -58,6 +61,8 @@ type suggestion struct {
 	services map[string]*policy.Service // that exist, by name
 	// rules are the sources for each port of a service, by its name.
 	rules map[string]map[policy.Ports][]string
+	// leftOut are the sources of the flows to a service whose ports the log has summed up.
+	leftOut map[string][]string
 }
 
 func (s *suggestion) add(f types.Flow) {
@@ -67,19 +72,21 @@ func (s *suggestion) add(f types.Flow) {
 	}
 	if s.rules == nil {
 		s.rules = make(map[string]map[policy.Ports][]string)
+		s.leftOut = make(map[string][]string)
 	}
 	if s.rules[f.To] == nil {
 		s.rules[f.To] = make(map[policy.Ports][]string)
 	}
-	var ports policy.Ports // all, if many were summed up
-	if f.Port != 0 {
-		ports = policy.Ports{Protocol: encap.ProtocolTCP, First: f.Port, Last: f.Port}
-		if f.Proto == "udp" {
-			ports.Protocol = encap.ProtocolUDP
-		}
+	ports := policy.Ports{Protocol: encap.ProtocolTCP, First: f.Port, Last: f.Port}
+	if f.Proto == "udp" {
+		ports.Protocol = encap.ProtocolUDP
 	}
 	for _, source := range f.Sources {
-		if source != f.To && isOneSource(source) {
+		switch {
+		case source == f.To || !isOneSource(source):
+		case f.Port == 0:
+			s.leftOut[f.To] = append(s.leftOut[f.To], s.shorten(source, to.Stack))
+		default:
 			s.rules[f.To][ports] = append(s.rules[f.To][ports], s.shorten(source, to.Stack))
 		}
 	}
@@ -111,7 +118,7 @@ func (s *suggestion) print(w io.Writer) {
 			printStackHeader(w, stack, i > 0)
 		}
 		fmt.Fprintf(w, "  %s:\n    deploy:\n      labels:\n", strings.TrimPrefix(name, stack+"_"))
-		printRules(w, s.rules[name])
+		printRules(w, s.rules[name], s.leftOut[name])
 	}
 }
 
@@ -127,15 +134,27 @@ func printStackHeader(w io.Writer, stack string, follows bool) {
 	fmt.Fprintln(w, "services:")
 }
 
-func printRules(w io.Writer, rules map[policy.Ports][]string) {
+func printRules(w io.Writer, rules map[policy.Ports][]string, leftOut []string) {
 	const indent = "        "
-	if len(rules) == 0 {
+	switch {
+	case len(rules) > 0:
+	case len(leftOut) > 0:
+		fmt.Fprintf(w, "%s%sall: \"\"\n", indent, policy.LabelPrefix)
+	default:
 		fmt.Fprintf(w, "%s%sall: \"\" # only its published ports and its own tasks were used\n", indent, policy.LabelPrefix)
 	}
 	for _, ports := range slices.SortedFunc(maps.Keys(rules), func(a, b policy.Ports) int {
 		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Protocol, b.Protocol))
 	}) {
-		sources := slices.Compact(slices.Sorted(slices.Values(rules[ports])))
-		fmt.Fprintf(w, "%s%s%s: %q\n", indent, policy.LabelPrefix, ports, strings.Join(sources, ", "))
+		fmt.Fprintf(w, "%s%s%s: %q\n", indent, policy.LabelPrefix, ports, joinSources(rules[ports]))
 	}
+	if len(leftOut) > 0 {
+		fmt.Fprintf(w, "%s# Left out: many ports, which the log does not list, from %q. Add a rule for the ports that they need.\n",
+			indent, joinSources(leftOut))
+	}
+}
+
+// joinSources returns sources as a rule lists them.
+func joinSources(sources []string) string {
+	return strings.Join(slices.Compact(slices.Sorted(slices.Values(sources))), ", ")
 }

@@ -83,3 +83,33 @@ services:
 		t.Error(&out)
 	}
 }
+
+// A row that sums up many ports, as of a scan, must not become a rule for all ports.
+func TestSuggestionLeavesOutManyPorts(t *testing.T) {
+	s := suggestion{services: map[string]*policy.Service{"shop_db": {Stack: "shop"}, "shop_ftp": {Stack: "shop"}}}
+	add := func(to, proto string, port uint16, sources ...string) {
+		s.add(types.Flow{To: to, ToKind: types.FlowService, Proto: proto, Port: port, Sources: sources})
+	}
+	add("shop_db", "tcp", 5432, "invite:dba")
+	add("shop_db", "tcp", 0, "scanner", "invite:dba", "shop_db")
+	add("shop_db", "udp", 0, "scanner", "a\nb")
+	add("shop_ftp", "tcp", 0, "shop_db")
+	var out strings.Builder
+	s.print(&out)
+	const want = `# Stack "shop"
+services:
+  db:
+    deploy:
+      labels:
+        ovnd.allow.5432: "invite:dba"
+        # Left out: many ports, which the log does not list, from "invite:dba, scanner". Add a rule for the ports that they need.
+  ftp:
+    deploy:
+      labels:
+        ovnd.allow.all: ""
+        # Left out: many ports, which the log does not list, from "db". Add a rule for the ports that they need.
+`
+	if out.String() != want {
+		t.Error(&out)
+	}
+}
