@@ -96,10 +96,6 @@ func localOrigin(c Container) origin {
 
 func serviceOf(c Container) string { return c.Labels["com.docker.swarm.service.name"] }
 
-func (c *checker) isManager() bool {
-	return c.swarm != nil && c.nodes != nil && strings.HasSuffix(c.swarm.Status(), "/manager")
-}
-
 // origins returns where to try from. For a service they are one task on each of its nodes, and may be none.
 func (c *checker) origins(from string) (list []origin, service string, err error) {
 	if from == "" {
@@ -202,7 +198,8 @@ func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.Ch
 	switch {
 	case errors.Is(a.err, channel.ErrUnsupported), node.Status.State == swarm.NodeStateDown:
 		s.Remedy = "Check from a task on a running node with this version of ovnd"
-	case errors.Is(a.err, syscall.ETIMEDOUT), strings.HasPrefix(a.err.Error(), "it does not answer"):
+	case errors.Is(a.err, syscall.ETIMEDOUT), errors.Is(a.err, channel.ErrNoAnswer),
+		strings.HasPrefix(a.err.Error(), channel.ErrNoAnswer.Error()): // the node's dialer does not wrap it
 		s.Remedy = fmt.Sprintf(`The path between this manager and the node may be broken: see "ovnd doctor --peer %s", or run the command there`, node.Status.Addr)
 	}
 }

@@ -150,7 +150,7 @@ func (a *flowAPI) query(ctx context.Context, q types.FlowQuery) (types.FlowRepor
 
 // nodesToAsk returns the other nodes, if this one answers for the swarm.
 func (a *flowAPI) nodesToAsk(q types.FlowQuery, sum *flowSum) []swarm.Node {
-	if q.Local || !strings.HasSuffix(a.rm.swarm.Status(), "/manager") {
+	if q.Local || !a.rm.isManager() {
 		return nil
 	}
 	nodes, err := a.rm.otherNodes()

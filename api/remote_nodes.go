@@ -14,6 +14,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/internal/channel"
 )
 
 const (
@@ -32,6 +34,11 @@ type nodeAnswer[T any] struct {
 	err          error // its text calls the node "it"
 }
 
+// isManager reports whether this node is a manager that can ask other nodes.
+func (rm *forwarder) isManager() bool {
+	return rm.swarm != nil && rm.nodes != nil && strings.HasSuffix(rm.swarm.Status(), "/manager")
+}
+
 // otherNodes returns the other nodes of the swarm, sorted by host name. Only a manager with a leader knows any.
 func (rm *forwarder) otherNodes() ([]swarm.Node, error) {
 	if rm.nodes == nil {
@@ -46,7 +53,7 @@ func (rm *forwarder) otherNodes() ([]swarm.Node, error) {
 // askNodes gets a JSON document from each of some nodes. timeout is for all of them together,
 // and limit is the size of one document, in bytes.
 func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, target url.URL, timeout time.Duration, limit int64) []nodeAnswer[T] {
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("it does not answer within %v", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, timeout))
 	defer cancel()
 	list := make([]nodeAnswer[T], len(nodes))
 	var asking errgroup.Group

@@ -33,6 +33,9 @@ const (
 // ErrUnsupported means that a node has no channel: it is Docker's, or runs an earlier version.
 var ErrUnsupported = errors.New("it is Docker's node, or runs an earlier version of ovnd")
 
+// ErrNoAnswer means that a node has not answered in time.
+var ErrNoAnswer = errors.New("it does not answer")
+
 // A Conn is an authenticated connection between a manager and a node. Unlike TCP it tells a half-close
 // (TLS's close_notify) from a disconnect (the end of the TCP stream).
 type Conn struct {
