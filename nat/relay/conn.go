@@ -234,10 +234,18 @@ func (c *conn) answered(now int64, b []byte) {
 		c.relay.clients.findClones(c.node)
 	}
 	rtt := now - sent
+	c.observeRTT(time.Duration(rtt))
 	if old := c.rtt.Load(); old != 0 {
 		rtt = old + (rtt-old)/4
 	}
 	c.rtt.Store(max(rtt, 1))
+}
+
+// observeRTT adapts the queue management to the length of the path.
+func (c *conn) observeRTT(rtt time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.queue.ObserveRTT(rtt)
 }
 
 // write sends what waits, and pings, until the connection ends.

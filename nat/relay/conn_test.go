@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"testing"
 	"time"
@@ -28,5 +29,28 @@ func TestStandingQueueDrops(t *testing.T) {
 	s, waiting := r.Stats(), c.queue.Discard()
 	if s.Dropped != (Dropped{QueueFull: 1}) || s.Sent != 2*7 || waiting != 2*7+1 {
 		t.Errorf("%+v, and %d packets wait; want one drop", s, waiting)
+	}
+}
+
+// On a long path a delay has to last four of the shortest round trips before a packet is dropped.
+func TestLongPathDropsLater(t *testing.T) {
+	const ms = time.Millisecond
+	r := New(Config{Addr: server1})
+	c := &conn{relay: r}
+	for _, rtt := range []time.Duration{300 * ms, 100 * ms, 500 * ms} {
+		now := r.now()
+		c.answered(now, binary.BigEndian.AppendUint64(nil, uint64(now-int64(rtt))))
+	}
+	packet := make([]byte, maxPayload)
+	for range 4 * 7 { // four chunks
+		c.enqueue(Sealed, netip.Addr{}, packet, false)
+	}
+	late := r.now() + int64(time.Second)
+	for _, after := range []time.Duration{0, 399 * ms, 400 * ms} {
+		_, chunk := c.take(late + int64(after))
+		c.release(chunk, true)
+		if dropped := c.enqueue(Sealed, netip.Addr{}, packet, false) != nil; dropped != (after == 400*ms) {
+			t.Errorf("after a delay that lasted %v: dropped %t", after, dropped)
+		}
 	}
 }

@@ -258,6 +258,7 @@ func (r *Relay) openLink(l *link) (*conn, error) {
 		return nil, errors.New("the node at that address is not another manager")
 	}
 	c.rtt.Store(int64(o.rtt))
+	c.observeRTT(o.rtt)
 	expires := c.expires
 	if leaf, err := x509.ParseCertificate(own.Chain[0]); err == nil && leaf.NotAfter.Before(expires) {
 		expires = leaf.NotAfter

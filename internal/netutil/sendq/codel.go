@@ -8,12 +8,17 @@ import (
 // CoDel's parameters (RFC 8289).
 const (
 	codelTarget   = 5 * time.Millisecond
-	codelInterval = 100 * time.Millisecond
+	codelInterval = 100 * time.Millisecond // the least
+	// On a long path the interval is this many round trips, up to maxInterval. The connection itself
+	// needs several to widen its window, and a drop in that time would end a flow's slow start early.
+	intervalRTTs = 4
+	maxInterval  = time.Second
 )
 
 // A codel decides when a queue drops a packet. TCP inside a TLS connection loses nothing by itself, so it
 // would keep the queue full and delay all other flows (bufferbloat).
 type codel struct {
+	minRTT   time.Duration // of the connection; 0: unknown
 	nextDrop time.Duration // 0: the delay is below the target
 	count    int           // drops since it has exceeded the target
 }
@@ -25,14 +30,18 @@ func (c *codel) shouldDrop(waited, now time.Duration) bool {
 	case waited < codelTarget:
 		c.rest()
 	case c.nextDrop == 0:
-		c.nextDrop = now + codelInterval
+		c.nextDrop = now + c.interval()
 	case now >= c.nextDrop:
 		c.count++
-		c.nextDrop = now + time.Duration(float64(codelInterval)/math.Sqrt(float64(c.count)))
+		c.nextDrop = now + time.Duration(float64(c.interval())/math.Sqrt(float64(c.count)))
 		return true
 	}
 	return false
 }
 
+func (c *codel) interval() time.Duration {
+	return min(max(intervalRTTs*c.minRTT, codelInterval), maxInterval)
+}
+
 // rest notes that the queue causes no delay.
-func (c *codel) rest() { *c = codel{} }
+func (c *codel) rest() { c.nextDrop, c.count = 0, 0 }

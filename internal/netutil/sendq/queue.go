@@ -84,6 +84,14 @@ func (q *Queue) ShouldDrop(size int) bool {
 	return true
 }
 
+// ObserveRTT takes a round-trip time of the connection. The shortest one sets how long a delay must
+// last before CoDel drops. Without any, that is 100 ms.
+func (q *Queue) ObserveRTT(rtt time.Duration) {
+	if rtt > 0 && (q.codel.minRTT == 0 || rtt < q.codel.minRTT) {
+		q.codel.minRTT = min(rtt, maxInterval)
+	}
+}
+
 // Tail returns the last chunk, to which the caller may append this many bytes.
 func (q *Queue) Tail(bytes int, now time.Duration) (*Chunk, error) {
 	switch {
