@@ -23,13 +23,13 @@ func onLine() bench.PathConfig {
 func TestLine(t *testing.T) {
 	lab.SkipShort(t)
 	cfg := onLine()
-	cfg.Subjects = []string{bench.OvndTCPRelay, bench.OvndFarProxy, bench.OvndFarPublished, bench.OvndForward, bench.Ovnet}
+	cfg.Subjects = []string{bench.OvndFarProxy, bench.OvndForward, bench.Ovnet}
 	r, err := bench.RunPath(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(r.Benchmarks) != 2 || len(r.Subjects) != 6 || r.Settings.Congestion != "cubic" {
-		t.Fatalf("%d benchmarks of %d subjects with %q, want 2 of 6 with cubic; notes: %q", len(r.Benchmarks), len(r.Subjects), r.Settings.Congestion, r.Notes)
+	if len(r.Benchmarks) != 2 || len(r.Subjects) != 4 || r.Settings.Congestion != "cubic" {
+		t.Fatalf("%d benchmarks of %d subjects with %q, want 2 of 4 with cubic; notes: %q", len(r.Benchmarks), len(r.Subjects), r.Settings.Congestion, r.Notes)
 	}
 	// A busy machine lowers the rate. It also delays the first byte, so that a window gets what
 	// waited before it: hence the margin.

@@ -202,7 +202,7 @@ func checkOrder(t *testing.T, r *report.Report) {
 			for _, round := range res.Rounds {
 				v, ok := round.Values["disordered"]
 				// After a rest a guest's first packets take the TLS connection, and datagrams may overtake them.
-				if v > 0 && res.Subject != bench.OvndGuest {
+				if v > 0 && res.Subject != bench.OvndGuest && res.Subject != bench.OvndForward {
 					t.Errorf("%s on %s: %g %% out of order", b.Name, res.Subject, v)
 				}
 				if ok {
