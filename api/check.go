@@ -198,8 +198,7 @@ func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.Ch
 	switch {
 	case errors.Is(a.err, channel.ErrUnsupported), node.Status.State == swarm.NodeStateDown:
 		s.Remedy = "Check from a task on a running node with this version of ovnd"
-	case errors.Is(a.err, syscall.ETIMEDOUT), errors.Is(a.err, channel.ErrNoAnswer),
-		strings.HasPrefix(a.err.Error(), channel.ErrNoAnswer.Error()): // the node's dialer does not wrap it
+	case errors.Is(a.err, syscall.ETIMEDOUT), errors.Is(a.err, channel.ErrNoAnswer):
 		s.Remedy = fmt.Sprintf(`The path between this manager and the node may be broken: see "ovnd doctor --peer %s", or run the command there`, node.Status.Addr)
 	}
 }

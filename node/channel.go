@@ -62,7 +62,7 @@ func (d nodeDialer) DialNode(ctx context.Context, to *swarm.Node) (net.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, channelTimeout, fmt.Errorf("it does not answer within %v", channelTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, channelTimeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, channelTimeout))
 	defer cancel()
 	conn, err := dialChannelPort(ctx, m, to.ID)
 	if err != nil {
