@@ -47,6 +47,7 @@ func Start(t *testing.T) *Manager {
 func (s *Swarm) Manager(name string) *Manager {
 	l := s.listen()
 	m := s.newManager(name, l.Addr().(*net.TCPAddr).AddrPort())
+	m.runSwitch()
 	var accepting sync.WaitGroup
 	accepting.Go(func() { m.accept(l) })
 	s.t.Cleanup(func() {
@@ -92,12 +93,13 @@ func (s *Swarm) listen() net.Listener {
 }
 
 func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
-	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, Workers: 1})
+	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, Workers: 1}) // stack ports work without Run
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	s.t.Cleanup(sw.Close)
 	m := &Manager{Swarm: s, Events: model.NewEventLog(), member: &member{
-		swarm: s, name: name, addr: addr, sw: sw, startSwitch: s.runLater(sw), store: directory.NewStore(),
+		swarm: s, name: name, addr: addr, sw: sw, store: directory.NewStore(),
 		networks: make(map[string]model.Network), acquired: make(map[string]int),
 	}}
 	m.member.rules = access.NewEnforcer(sw, m.member.store, "", slog.New(slog.DiscardHandler))
@@ -110,20 +112,16 @@ func (s *Swarm) newManager(name string, addr netip.AddrPort) *Manager {
 	return m
 }
 
-// runLater runs a manager's switch from the first call of start until the test ends. Its workers would
-// stop the clock of package synctest, whose tests need no switch.
-func (s *Swarm) runLater(sw *dataplane.Switch) (start func()) {
+// runSwitch runs the goroutines of the manager's switch, which read datagrams and answer denied packets.
+// They would stop the clock of package synctest, so an offline manager has none.
+func (m *Manager) runSwitch() {
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error)
-	start = sync.OnceFunc(func() {
-		go func() { done <- sw.Run(ctx) }()
-	})
-	s.t.Cleanup(func() {
+	go func() { done <- m.member.sw.Run(ctx) }()
+	m.Swarm.t.Cleanup(func() {
 		stop()
-		start() // it closes the switch
-		Check(s.t, <-done)
+		Check(m.Swarm.t, <-done)
 	})
-	return start
 }
 
 // Resume starts a stopped manager again, with a new gateway. Each image exposes port 8080/tcp.

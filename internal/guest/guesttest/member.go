@@ -24,13 +24,12 @@ const MTU = 1450
 
 // A member is one manager's share of a swarm. It implements gateway.Swarm and gateway.Networks.
 type member struct {
-	swarm       *Swarm
-	name        string
-	addr        netip.AddrPort
-	sw          *dataplane.Switch
-	startSwitch func()
-	store       *directory.Store
-	rules       *access.Enforcer
+	swarm *Swarm
+	name  string
+	addr  netip.AddrPort
+	sw    *dataplane.Switch
+	store *directory.Store
+	rules *access.Enforcer
 
 	// The swarm's mutex guards these.
 	cutOff      bool
@@ -39,13 +38,10 @@ type member struct {
 	acquired    map[string]int
 }
 
-func (m *member) NodeID() string         { return m.name }
-func (m *member) AdvertisedName() string { return "" }
-func (m *member) CheckManager() error    { return nil }
-func (m *member) Switch() *dataplane.Switch {
-	m.startSwitch()
-	return m.sw
-}
+func (m *member) NodeID() string            { return m.name }
+func (m *member) AdvertisedName() string    { return "" }
+func (m *member) CheckManager() error       { return nil }
+func (m *member) Switch() *dataplane.Switch { return m.sw }
 
 func (m *member) Rules() *access.Enforcer { return m.rules }
 
