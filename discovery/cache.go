@@ -151,6 +151,24 @@ func (l *loop) saveNews() {
 	}
 }
 
+// saveInterval returns the minimum time between two writes of peersFile.
+func (l *loop) saveInterval() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return min(max(time.Duration(len(l.status.Nodes))*saveIntervalPerNode, minSaveInterval), maxSaveInterval)
+}
+
+// untilSave returns the time until peersFile has to be written, or maxSaveInterval if it is up to date.
+func (l *loop) untilSave() time.Duration {
+	wait := l.saveInterval() - time.Since(l.lastSave)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.dirtyPeers {
+		return maxSaveInterval
+	}
+	return wait
+}
+
 // peersChanged reports whether the addresses to join have changed since the last save.
 func (l *loop) peersChanged() bool {
 	l.mu.Lock()

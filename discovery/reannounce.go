@@ -130,7 +130,7 @@ func (l *loop) reannounce() {
 			}
 		}
 		clear(n.replayed)
-		if n.needsSnapshot() {
+		if l.dirty[id] || n.needsSnapshot() { // a snapshot examines everything anyway
 			l.dirtyPeers = true
 			l.markDirty(id)
 		}

@@ -17,8 +17,10 @@ const (
 	// publishDelay is the time in which arriving entries, thousands in a bulk sync, are
 	// collected for one snapshot.
 	publishDelay = 10 * time.Millisecond
-	// saveInterval is the minimum time between two writes of peersFile.
-	saveInterval = 2 * time.Second
+	// The minimum time between two writes of peersFile is saveIntervalPerNode for each node in gossip,
+	// because the file grows with them, but from minSaveInterval to maxSaveInterval.
+	saveIntervalPerNode              = 200 * time.Millisecond
+	minSaveInterval, maxSaveInterval = 2 * time.Second, time.Minute
 	// learningTimeout limits the time for learning the names on a network that was just
 	// joined. After a kill, gossip starts about a second late. Clients wait that long
 	// for an answer.
@@ -99,12 +101,16 @@ func (d *Discovery) Run(ctx context.Context) error {
 		case <-l.changes:
 			l.tickSoon()
 		case <-l.delay.C:
+			if time.Until(l.ticker.next) < publishDelay {
+				l.tickNow() // its changes go into the same snapshots
+			}
 			l.publishDirty()
 		case <-l.reached:
 			l.noteReached()
 			l.tickNow() // saves the addresses of the others, in case this process is killed now
 		case <-l.ticker.timer.C:
 			l.tickNow()
+			l.publishDirty()
 		}
 	}
 }
@@ -288,6 +294,7 @@ func (l *loop) markDirty(id string) {
 }
 
 func (l *loop) publishDirty() {
+	l.delay.Stop()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.deletions && l.gossip != nil {

@@ -49,11 +49,17 @@ func (l *loop) tickSoon() {
 
 // tickNow runs a tick and schedules the next one.
 func (l *loop) tickNow() {
+	if l.gossip != nil {
+		select {
+		case <-l.gossip.db.Changes(): // this tick sees them
+		default:
+		}
+	}
 	l.tick()
 	if l.gossip != nil {
 		l.changes = l.gossip.db.Changes()
 	}
-	t, wait := &l.ticker, idleLookInterval
+	t, wait := &l.ticker, max(min(idleLookInterval, l.untilSave()), lookInterval)
 	t.last = time.Now()
 	pending, learning := l.pendingWork(t.last)
 	if pending || learning {
@@ -76,7 +82,7 @@ func (l *loop) pendingWork(now time.Time) (pending, learning bool) {
 		pending = pending || n.hasPendingWork()
 		learning = learning || now.Before(n.learningUntil)
 	}
-	return pending || l.incomplete || l.dirtyPeers, learning
+	return pending || l.incomplete, learning
 }
 
 // hasPendingWork reports whether the network's snapshot or records can change without an event.
@@ -106,7 +112,7 @@ func (l *loop) tick() {
 	}
 	// Save the addresses to join at once: if this process is killed while the manager
 	// is away, the next one has no other way to find the swarm.
-	if time.Since(l.lastSave) >= saveInterval || l.peersChanged() {
+	if time.Since(l.lastSave) >= l.saveInterval() || l.peersChanged() {
 		l.saveNews()
 	}
 }

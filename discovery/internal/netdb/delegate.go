@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -47,7 +48,31 @@ func (d *delegate) NodeMeta(limit int) []byte {
 // NotifyMsg implements [memberlist.Delegate].
 func (d *delegate) NotifyMsg(b []byte) {
 	d.Delegate.NotifyMsg(b)
-	d.db.noteChange()
+	if isBulkSync(b) {
+		d.db.noteBulkSync(b)
+		d.db.noteChange()
+	} else if d.db.mayHaveNews() {
+		d.db.noteChange()
+	}
+}
+
+// isBulkSync reports whether a message of NetworkDB begins as a bulk sync does.
+func isBulkSync(b []byte) bool {
+	const typeField = 1 << 3 // protobuf's tag of GossipMessage.Type
+	return len(b) > 1 && b[0] == typeField && networkdb.MessageType(b[1]) == networkdb.MessageTypeBulkSync
+}
+
+// mayHaveNews reports whether the last message of a round can have changed anything. NetworkDB queues
+// all news to pass it on, except on networks that are not synced yet.
+func (db *DB) mayHaveNews() bool {
+	db.RLock()
+	defer db.RUnlock()
+	for id, n := range db.lib.networks {
+		if n.tableRebroadcasts.NumQueued() > 0 || !n.inSync && len(db.lib.networkNodes[id]) > 1 {
+			return true
+		}
+	}
+	return db.lib.networkBroadcasts.NumQueued()+db.lib.nodeBroadcasts.NumQueued() > 0
 }
 
 // MergeRemoteState implements [memberlist.Delegate].

@@ -56,6 +56,8 @@ type simNode struct {
 	streams chan net.Conn
 	cutOff  atomic.Bool
 	lossy   atomic.Bool // it receives no packets that are larger than a probe
+
+	slowStreams atomic.Bool // its connections take a second for more than slowStream bytes
 }
 
 func simulate(t *testing.T, f func(*sim)) {
@@ -213,5 +215,20 @@ func (n *simNode) DialTimeout(addr string, timeout time.Duration) (net.Conn, err
 	time.Sleep(2 * latency)
 	ours, theirs := net.Pipe()
 	to.streams <- theirs
+	if n.slowStreams.Load() {
+		return slowConn{ours}, nil
+	}
 	return ours, nil
+}
+
+const slowStream = 1000
+
+// A slowConn delays large writes.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Write(b []byte) (int, error) {
+	if len(b) > slowStream {
+		time.Sleep(time.Second)
+	}
+	return c.Conn.Write(b)
 }

@@ -103,7 +103,7 @@ func (db *DB) JoinNetwork(id string) error {
 	}
 	db.setInSync(id, false) // or this node would gossip all entries of its first sync
 	db.mu.Lock()
-	db.networks[id] = new(joinedNetwork)
+	db.networks[id] = &joinedNetwork{answer: make(chan struct{})}
 	db.mu.Unlock()
 	db.noteChange()
 	return nil
@@ -215,6 +215,12 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 	if !knowsUs && db.syncMembership(partner) != nil || db.syncTables(partner.Name, []string{id}) != nil {
 		return
 	}
+	// NetworkDB takes the partner's answer about any network for the answer to all syncs with it.
+	select {
+	case <-n.answer:
+	case <-time.After(bulkSyncTimeout):
+		return
+	}
 	db.cfg.Log.Debug("gossip synced", "network", id, "node", partner.Name, "took", time.Since(begin))
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -227,6 +233,23 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 	}
 	db.setInSync(id, true)
 	db.noteChange()
+}
+
+// noteBulkSync records for which networks a bulk sync, which NetworkDB has applied, is an answer.
+func (db *DB) noteBulkSync(b []byte) {
+	var message networkdb.GossipMessage
+	var bulk networkdb.BulkSyncMessage
+	if message.Unmarshal(b) != nil || bulk.Unmarshal(message.Data) != nil || bulk.Unsolicited {
+		return
+	}
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	for _, id := range bulk.Networks {
+		if n := db.networks[id]; n != nil && !n.answered {
+			n.answered = true
+			close(n.answer)
+		}
+	}
 }
 
 // candidates returns the nodes for a network's first sync, the best first. Nodes that are not idle
