@@ -24,7 +24,7 @@ type transferServer struct {
 func (s *transferServer) serve(ctx context.Context, l *net.TCPListener) error {
 	var conns sync.WaitGroup
 	defer conns.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	serving, cancel := context.WithCancel(ctx) // it ends later than ctx, maybe after the listener
 	defer cancel()
 	for {
 		conn, err := l.Accept()
@@ -33,8 +33,8 @@ func (s *transferServer) serve(ctx context.Context, l *net.TCPListener) error {
 		}
 		conns.Go(func() {
 			defer reset(conn)
-			defer onEnd(ctx, func() { reset(conn) })()
-			for s.execute(ctx, conn) {
+			defer onEnd(serving, func() { reset(conn) })()
+			for s.execute(serving, conn) {
 			}
 		})
 	}
