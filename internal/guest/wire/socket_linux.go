@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/dataplane/sched"
 )
 
 // A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
@@ -29,8 +27,7 @@ type udpSocket struct {
 
 // open takes over conn, also if it fails, and passes its datagrams to s.
 func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
-	fd, err := sched.Dup(conn)
-	_ = conn.Close()
+	fd, err := takeDescriptor(conn)
 	if err != nil {
 		return err
 	}
@@ -48,6 +45,25 @@ func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
 		_ = unix.Close(fd)
 	}
 	return err
+}
+
+// takeDescriptor closes conn, and returns a duplicate of its descriptor. Package sched has the like, but
+// also changes GOMAXPROCS, and so has no place in programs with ovnet.
+func takeDescriptor(conn *net.UDPConn) (dup int, err error) {
+	defer conn.Close()
+	raw, _ := conn.SyscallConn() // it fails only for a nil conn
+	if closed := raw.Control(func(fd uintptr) { dup, err = duplicate(int(fd)) }); closed != nil {
+		return -1, closed
+	}
+	return dup, err
+}
+
+func duplicate(fd int) (int, error) {
+	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 3)
+	if err != nil {
+		return -1, fmt.Errorf("duplicate the UDP socket: %w", err)
+	}
+	return dup, nil
 }
 
 // setPoller changes who reads the socket. If p fails, the socket's own goroutine does.
@@ -89,9 +105,9 @@ type ownGoroutine struct{}
 
 // Poll implements [Poller].
 func (ownGoroutine) Poll(fd int, read func() (bytes int, more bool)) (stop func(), err error) {
-	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+	dup, err := duplicate(fd)
 	if err != nil {
-		return nil, fmt.Errorf("duplicate the UDP socket: %w", err)
+		return nil, err
 	}
 	file := os.NewFile(uintptr(dup), "udp") // it does not block, so Go's poller gets it
 	raw, _ := file.SyscallConn()            // it fails only for a nil file
