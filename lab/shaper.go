@@ -95,7 +95,7 @@ func (s *shaper) pop(now time.Time) (f delayedFrame, ok bool) {
 	return f, true
 }
 
-// nextDue returns when the first frame is due, or the zero time if there is none.
+// nextDue returns when the first frame is due, or the zero time if the link is empty.
 func (s *shaper) nextDue() time.Time {
 	if len(s.frames) == 0 {
 		return time.Time{}

@@ -62,7 +62,7 @@ func (s *transferServer) execute(ctx context.Context, conn net.Conn) bool {
 	return false
 }
 
-// keep stores a result in place of one that nobody has asked for.
+// keep stores a result, and discards an earlier unread one.
 func (s *transferServer) keep(u upload) {
 	for {
 		select {

@@ -61,13 +61,12 @@ type DB struct {
 
 // A joinedNetwork is the sync state of a joined network. DB's lock guards it.
 type joinedNetwork struct {
-	answer   chan struct{}      // closed when the first answer to a sync has been applied
-	answered bool               // answer is closed
-	synced   bool               // the first sync has ended
-	cancel   context.CancelFunc // ends the first sync; nil: it is not running
-	agreed   time.Time          // when the entries last matched another node's
-	doubted  bool               // a matching digest is not enough; see [DB.Doubt]
-	news     bool               // this node has changed entries since the last round
+	answer  chan struct{}      // closed when the first answer to a sync has been applied
+	synced  bool               // the first sync has ended
+	cancel  context.CancelFunc // ends the first sync; nil: it is not running
+	agreed  time.Time          // when the entries last matched another node's
+	doubted bool               // a matching digest is not enough; see [DB.Doubt]
+	news    bool               // this node has changed entries since the last round
 }
 
 // Open starts NetworkDB. The node is idle until [DB.SetIdle] says otherwise.

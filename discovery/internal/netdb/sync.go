@@ -13,6 +13,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 const (
@@ -245,8 +246,7 @@ func (db *DB) noteBulkSync(b []byte) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
 	for _, id := range bulk.Networks {
-		if n := db.networks[id]; n != nil && !n.answered {
-			n.answered = true
+		if n := db.networks[id]; n != nil && !syncs.Closed(n.answer) {
 			close(n.answer)
 		}
 	}

@@ -97,5 +97,5 @@ func (b *batch) seal() (sealed int) {
 // A heldBatch has the datagrams between [Link.Hold] and [Link.Release].
 type heldBatch struct {
 	mu    sync.Mutex
-	batch *batch // nil while there are none, so that an idle link has no buffer
+	batch *batch // nil after Release, so an idle link holds no buffer
 }

@@ -80,8 +80,8 @@ func (c *Control) Unacked() Range { return Range{c.una, c.next} }
 func (c *Control) Window() int { return int(c.window.cwnd) }
 
 // Next returns the sequence numbers to transmit now, and records them as sent: lost ones first, then
-// new ones before end. They are at most limit packets of mss bytes. ok is false if there are none, if
-// the window is full, or if pacing delays them.
+// new ones before end. The range has at most limit packets of mss bytes. ok is false if no data
+// is queued, the window is full, or pacing delays the next packet.
 func (c *Control) Next(now time.Duration, end uint32, mss, limit int) (r Range, ok bool) {
 	if p := c.nextResend(); p != nil {
 		c.board.resend(p, now, c.rtt.smoothed)
