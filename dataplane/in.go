@@ -92,7 +92,7 @@ func newInbound(f *forwarder, recv *udp.Receiver) *inbound {
 
 // receive handles the messages of one system call. It returns their size in bytes,
 // and whether more may wait.
-func (w *inbound) receive(t *table) (bytes int, more bool) {
+func (w *inbound) receive() (bytes int, more bool) {
 	n, more, err := w.recv.Receive()
 	switch {
 	case errors.Is(err, unix.EAGAIN), errors.Is(err, udp.ErrClosed):
@@ -104,6 +104,7 @@ func (w *inbound) receive(t *table) (bytes int, more bool) {
 		time.Sleep(10 * time.Millisecond)
 		return 0, false
 	}
+	t := w.sw.table.Load() // after the call, so that it is not older than the packets
 	w.taps = w.sw.allTaps()
 	unwritten := 0
 	for w.current = range n {

@@ -91,7 +91,8 @@ func (f *forwarder) flush() {
 
 // readPort reads queue i of the port in a slot until the queue is empty or its turn
 // ends. The port may have been closed since the event.
-func (w *worker) readPort(t *table, slot, i int) {
+func (w *worker) readPort(slot, i int) {
+	t := w.sw.table.Load()
 	if slot >= len(t.ports) || t.ports[slot].port == nil || i >= len(t.ports[slot].port.queues) {
 		return
 	}
@@ -100,6 +101,7 @@ func (w *worker) readPort(t *table, slot, i int) {
 	w.tunReader.begin()
 	for packets, sent := 0, 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
+		e = w.sw.newest(e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
 		for _, frame := range frames {
 			w.forward(e, frame)
@@ -119,6 +121,14 @@ func (w *worker) readPort(t *table, slot, i int) {
 		}
 	}
 	w.tunWriter.flush()
+}
+
+// newest returns the entry of e's port in the current table, or e if the port is being closed.
+func (s *Switch) newest(e *entry) *entry {
+	if t, slot := s.table.Load(), e.port.slot; slot < len(t.ports) && t.ports[slot].port == e.port {
+		return &t.ports[slot]
+	}
+	return e
 }
 
 // stopReading removes a queue whose device no longer exists, for example because its

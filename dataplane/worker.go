@@ -123,19 +123,18 @@ func (w *worker) run() error {
 // handle gives a turn to each queue and socket with packets. It returns false if the
 // worker must stop.
 func (w *worker) handle(events []unix.EpollEvent) bool {
-	t := w.sw.table.Load()
 	for _, ev := range events {
 		switch ev.Fd {
 		case wakeEvent:
 			return false
 		case socketEvent:
-			w.readSocket(t)
+			w.readSocket()
 		case polledEvent:
 			w.readPolled(int(ev.Pad))
 		default:
-			w.readPort(t, int(ev.Fd), int(ev.Pad))
+			w.readPort(int(ev.Fd), int(ev.Pad))
 			if w.readBytes >= turnBytes {
-				w.readSocket(t)
+				w.readSocket()
 			}
 		}
 	}
@@ -154,12 +153,12 @@ func (w *worker) flushStacks() {
 
 // readSocket receives from the underlay until no packets are waiting or the turn is
 // over.
-func (w *worker) readSocket(t *table) {
+func (w *worker) readSocket() {
 	w.tx.flush() // packets from queues need not wait for packets from the underlay
 	w.readBytes = 0
 	for calls, bytes, more := 0, 0, w.in.recv != nil; more && calls < turnReceives && bytes < turnBytes; calls++ {
 		var n int
-		n, more = w.in.receive(t)
+		n, more = w.in.receive()
 		bytes += n
 	}
 }

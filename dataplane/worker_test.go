@@ -4,11 +4,13 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/tun"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -50,8 +52,9 @@ func TestWakeUps(t *testing.T) {
 	}
 }
 
-// A worker still reads its socket when a TUN queue never runs empty.
-func TestSocketHasItsTurn(t *testing.T) {
+// haltedNode returns a node with one worker that does not run, its sandbox, and another host on its link.
+func haltedNode(t *testing.T) (n *node, sb *sandbox, other *lab.Host) {
+	t.Helper()
 	l := lab.New(t)
 	host, other := l.Host("a"), l.Host("b")
 	l.Veth(1500,
@@ -59,24 +62,56 @@ func TestSocketHasItsTurn(t *testing.T) {
 		lab.End{Host: other, Name: "eth0", Addrs: []string{"192.0.2.2/24"}})
 	w := &world{t: t, Lab: l, snaps: make(map[string]*directory.Snapshot)}
 	under := netip.MustParseAddrPort("192.0.2.1:4789")
-	n := &node{w: w, host: host, addr: under.Addr()}
-	var err error
-	if doErr := host.Do(func() error { n.sw, err = New(Config{Underlay: under, Workers: 1}); return err }); doErr != nil {
-		t.Fatal(doErr)
+	n = &node{w: w, host: host, addr: under.Addr()}
+	if err := host.Do(func() (err error) { n.sw, err = New(Config{Underlay: under, Workers: 1}); return err }); err != nil {
+		t.Fatal(err)
 	}
-	defer n.sw.Close() // Run is not called
+	t.Cleanup(func() { n.sw.Close() })
 	w.nodes = []*node{n}
 	w.network("net", 4097, 1450, "10.10.0.0/16")
-	sb := n.sandbox("s", "net", "10.10.0.3/16")
+	return n, n.sandbox("s", "net", "10.10.0.3/16"), other
+}
 
+// awaitReadable waits until a descriptor has a packet.
+func awaitReadable(t *testing.T, fd int) {
+	t.Helper()
+	arrived := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
+	if !eventually(func() bool { n, _ := unix.Poll(arrived, 0); return n == 1 }) {
+		t.Fatal("the datagram did not arrive")
+	}
+}
+
+// A packet that is sent after a change meets that change, even if the worker's turn began before it.
+func TestChangeDuringTurn(t *testing.T) {
+	n, sb, other := haltedNode(t)
+	worker := n.sw.workers[0]
+	worker.changePolled(func(polled map[int]readFunc) {
+		polled[0] = func() (int, bool) {
+			addr, vtep := netip.MustParseAddr("10.10.0.9"), netip.MustParseAddr("192.0.2.2")
+			n.w.publish("net", func(s *directory.Snapshot) {
+				s.Peers = map[netip.Addr]string{vtep: ""}
+				s.Endpoints = s.Endpoints.With(addr, &directory.Endpoint{Addr: addr, MAC: encap.EndpointMAC(addr), VTEP: vtep})
+			})
+			fill(t, sb.host, "10.10.0.9:9", 100, 1)
+			send(t, other, "192.0.2.1:4789", datagram(4097, encap.EndpointMAC(sb.addr), "10.10.0.9", "10.10.0.3"))
+			awaitReadable(t, worker.in.recv.FD())
+			return 0, false
+		}
+	})
+	worker.handle([]unix.EpollEvent{{Fd: polledEvent}, {Fd: int32(sb.port.slot)}, {Fd: socketEvent}})
+	if st := n.sw.Stats().Total; st.WireOut.Packets != 1 || st.PortOut.Packets != 1 {
+		t.Errorf("sent %d packets and delivered %d, want 1 and 1; drops: %v", st.WireOut.Packets, st.PortOut.Packets, st.Drops)
+	}
+}
+
+// A worker still reads its socket when a TUN queue never runs empty.
+func TestSocketHasItsTurn(t *testing.T) {
+	n, sb, other := haltedNode(t)
 	const size = 1400
 	fill(t, sb.host, "10.10.0.9:9", size, 2*turnBytes/size) // the address does not exist
-	fill(t, other, under.String(), size, 1)
+	fill(t, other, "192.0.2.1:4789", size, 1)
 	worker := n.sw.workers[0]
-	arrived := []unix.PollFd{{Fd: int32(worker.in.recv.FD()), Events: unix.POLLIN}}
-	if !eventually(func() bool { n, _ := unix.Poll(arrived, 0); return n == 1 }) {
-		t.Fatal("the datagram did not arrive at the socket")
-	}
+	awaitReadable(t, worker.in.recv.FD())
 	worker.epoch.enter()
 	defer worker.epoch.leave()
 	if !worker.handle([]unix.EpollEvent{{Fd: int32(sb.port.slot)}}) {
@@ -96,6 +131,11 @@ func TestSocketHasItsTurn(t *testing.T) {
 // fill sends datagrams from a host. They stay queued until they are read.
 func fill(t *testing.T, h *lab.Host, to string, size, count int) {
 	t.Helper()
+	send(t, h, to, slices.Repeat([][]byte{make([]byte, size)}, count)...)
+}
+
+func send(t *testing.T, h *lab.Host, to string, datagrams ...[]byte) {
+	t.Helper()
 	var conn net.Conn
 	if err := h.Do(func() (err error) {
 		conn, err = (&net.Dialer{}).DialContext(context.Background(), "udp", to)
@@ -104,8 +144,8 @@ func fill(t *testing.T, h *lab.Host, to string, size, count int) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	for range count {
-		if _, err := conn.Write(make([]byte, size)); err != nil {
+	for _, b := range datagrams {
+		if _, err := conn.Write(b); err != nil {
 			t.Fatal(err)
 		}
 	}
