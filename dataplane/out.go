@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
@@ -101,7 +102,7 @@ func (w *worker) readPort(slot, i int) {
 	w.tunReader.begin()
 	for packets, sent := 0, 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
-		e = w.sw.newest(e) // after the read, so that it is not older than the packets
+		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
 		for _, frame := range frames {
 			w.forward(e, frame)
@@ -121,14 +122,6 @@ func (w *worker) readPort(slot, i int) {
 		}
 	}
 	w.tunWriter.flush()
-}
-
-// newest returns the entry of e's port in the current table, or e if the port is being closed.
-func (s *Switch) newest(e *entry) *entry {
-	if t, slot := s.table.Load(), e.port.slot; slot < len(t.ports) && t.ports[slot].port == e.port {
-		return &t.ports[slot]
-	}
-	return e
 }
 
 // stopReading removes a queue whose device no longer exists, for example because its
@@ -188,6 +181,11 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 // accept passes on a packet that its port may send. The flow log sees it before NAT.
 func (f *forwarder) accept(p *packet) {
 	p.port.cfg.Meter.Out(p.ip.Packet)
+	f.dispatch(p)
+}
+
+// dispatch routes a packet, after NAT if it needs that.
+func (f *forwarder) dispatch(p *packet) {
 	if p.needsNAT() {
 		f.translate(p)
 	} else {
@@ -360,7 +358,7 @@ func (f *forwarder) sendSealed(p *packet) {
 		return
 	}
 	to.crypto.Want()
-	if !to.pending.enqueue(p) {
+	if !to.pending.enqueue(p, sessionTimeout) {
 		f.drop(p.port, DropHoldFull, p.plan.Count())
 		return
 	}
@@ -382,8 +380,10 @@ func (f *forwarder) sendToNeighbour(p *packet) {
 		}
 	}
 	if p.net.snap.Encrypted || len(p.net.learn) == 0 {
-		f.drop(p.port, DropNoEndpoint, p.plan.Count())
-		f.tx.sendHostUnreachable(p.net, p.port, p.ip)
+		if !f.awaitEndpoint(p) {
+			f.drop(p.port, DropNoEndpoint, p.plan.Count())
+			f.tx.sendHostUnreachable(p.net, p.port, p.ip)
+		}
 		return
 	}
 	src := p.ip.Src()

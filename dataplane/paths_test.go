@@ -130,6 +130,29 @@ func TestIsolation(t *testing.T) {
 	w.checkLedgers()
 }
 
+// While a network is young, a packet waits for its destination. It is dropped when the youth ends.
+func TestYoungNetworkKeepsPackets(t *testing.T) {
+	t.Parallel()
+	w := twoNodes(t, 1500, false)
+	w.network("net", 4097, 1450, "10.10.0.0/16")
+	n := w.nodes[0]
+	a, b := n.sandbox("sa", "net", "10.10.0.3/16"), w.nodes[1].sandbox("sb", "net", "10.10.0.4/16")
+	known := w.snaps["net"].Endpoints
+	w.publish("net", func(s *directory.Snapshot) {
+		s.Endpoints, s.YoungUntil = known.Without(b.addr), time.Now().Add(time.Hour)
+	})
+	fill(t, a.host, "10.10.0.4:9", 100, 1)
+	fill(t, a.host, "10.10.0.77:9", 100, 1)
+	if !eventually(func() bool { return n.sw.Stats().Total.Held == 2 }) {
+		t.Fatalf("the packets do not wait: %+v", n.sw.Stats().Total)
+	}
+	w.publish("net", func(s *directory.Snapshot) { s.Endpoints = known })
+	w.nodes[1].waitDelivered(1)
+	w.publish("net", func(s *directory.Snapshot) { s.YoungUntil = time.Time{} })
+	n.waitDrops(DropNoEndpoint, 1)
+	w.checkLedgers()
+}
+
 // A connection to an unused address fails when its SYN is repeated. If the address
 // appears before that, the connection succeeds.
 func TestAbsent(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 )
 
 // Two kinds of packets wait: those for a node with which a session is being made, and
-// those from a source or a node that gossip has not announced yet.
+// those from or to an address or a node that gossip has not announced yet.
 // The retrier sends, delivers or drops them.
 
 const (
@@ -69,12 +69,11 @@ type pendingSession struct {
 	closed bool           // add refuses everything
 }
 
-// enqueue keeps a copy of p until there is a session. It returns false if there is
-// no room.
-func (q *pendingSession) enqueue(p *packet) bool {
+// enqueue keeps a copy of p for up to timeout. It returns false if there is no room.
+func (q *pendingSession) enqueue(p *packet, timeout time.Duration) bool {
 	return q.add(sessionFrame{
 		network: p.net.snap.ID, account: p.net.account, dst: p.to.mac, src: p.src,
-		frame: p.data(), packets: p.plan.Count(), until: time.Now().Add(sessionTimeout),
+		frame: p.data(), packets: p.plan.Count(), until: time.Now().Add(timeout),
 	})
 }
 
@@ -172,10 +171,7 @@ func (w *inbound) holdUnclaimed(n *network, from origin, dst, src encap.MAC, ip 
 		network: n.snap.ID, account: n.account, from: from, dst: dst, src: src, frame: frame, packets: 1,
 		until: time.Now().Add(claimTimeout),
 	})
-	w.sw.retrier.schedule()
-	if w.sw.table.Load().networks[n.snap.ID] != n {
-		w.sw.retrier.retrySoon() // the announcement may have come meanwhile
-	}
+	w.sw.retryAfterChange(n)
 	return DropHoldFull, held
 }
 
@@ -189,7 +185,7 @@ func (s *Switch) removePendingLocked(id string) (packets int) {
 		}
 	}
 	if a := s.accounts[id]; a != nil {
-		for _, f := range append(a.unclaimed.take(ofNetwork), a.keyless.take(ofNetwork)...) {
+		for _, f := range slices.Concat(a.unclaimed.take(ofNetwork), a.keyless.take(ofNetwork), a.early.take(ofNetwork)) {
 			packets += f.packets
 		}
 	}

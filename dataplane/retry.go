@@ -81,7 +81,7 @@ func (r *retrier) retry() (pending bool) {
 func (r *retrier) deliverICMP(f pendingICMP) {
 	r.epoch.enter()
 	defer r.epoch.leave()
-	if t := r.sw.table.Load(); f.to.slot < len(t.ports) && t.ports[f.to.slot].port == f.to {
+	if r.sw.entryOf(f.to) != nil {
 		f.to.stack.deliver(f.frame, 1)
 	}
 }
@@ -109,13 +109,14 @@ func (r *retrier) retryPending() (pending bool) {
 	defer r.epoch.leave()
 	t, now := r.sw.table.Load(), time.Now()
 	for _, n := range t.networks {
+		r.retryEarly(n, now)
 		r.retryKeyless(n, now)
 		for _, p := range n.sealedPeers {
 			r.retrySession(t, p, now)
 			pending = pending || !p.pending.empty()
 		}
 		r.retryUnclaimed(n, now)
-		pending = pending || !n.unclaimed.empty() || !n.keyless.empty()
+		pending = pending || !n.unclaimed.empty() || !n.keyless.empty() || !n.early.empty()
 	}
 	r.tx.flush()
 	return pending

@@ -79,29 +79,22 @@ func (p *packet) tooBigBySealing(mtu int) bool {
 
 // awaitKey keeps a packet until gossip has said whether its destination's node can seal.
 func (f *forwarder) awaitKey(p *packet) {
-	if !p.net.keyless.enqueue(p) {
+	if !p.net.keyless.enqueue(p, sessionTimeout) {
 		f.drop(p.port, DropHoldFull, p.plan.Count())
 		return
 	}
-	f.sw.retrier.schedule()
-	if f.sw.table.Load().networks[p.net.snap.ID] != p.net {
-		f.sw.retrier.retrySoon() // the key may have come meanwhile
-	}
+	f.sw.retryAfterChange(p.net)
 }
 
 // retryKeyless forwards the packets of a network that no longer wait for a node's key.
 func (r *retrier) retryKeyless(n *network, now time.Time) {
 	ready := func(f *sessionFrame) bool {
-		p := packet{net: n, frame: f.frame}
-		return p.parse() != nil || !n.fib.At(p.ip.Dst()).awaitsKey || now.After(f.until)
+		p, ok := n.reread(f)
+		return !ok || !p.to.awaitsKey || now.After(f.until)
 	}
 	for _, f := range n.keyless.take(ready) {
-		p := packet{net: n, src: f.src, frame: f.frame}
-		if p.parse() == nil { // parsed before
-			p.port = n.fib.At(p.ip.Src()).port
-			p.lookup()
-		}
-		if p.port == nil || p.to.via == (nextHop{}) {
+		p, ok := n.reread(&f)
+		if !ok || p.to.via == (nextHop{}) {
 			n.ledgers[r.shard].drop(DropNoSession, f.packets)
 			continue
 		}

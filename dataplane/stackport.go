@@ -145,8 +145,7 @@ func (s *Switch) mayAddLocked(p *Port) error {
 func (p *StackPort) Inject(frames [][]byte) {
 	i := p.port.sw.takeInjector()
 	i.epoch.enter()
-	if t := i.sw.table.Load(); p.port.slot < len(t.ports) && t.ports[p.port.slot].port == p.port {
-		e := &t.ports[p.port.slot]
+	if e := i.sw.entryOf(p.port); e != nil {
 		for _, frame := range frames {
 			i.forward(e, frame)
 		}
@@ -188,12 +187,12 @@ func (w *portWriter) forwardRewritten(frame []byte, packets, size int) bool {
 	if w.forwarder == nil || w.stack.rewrite == nil || w.cfg.Meter != nil {
 		return false
 	}
-	t := w.sw.table.Load()
-	if w.slot >= len(t.ports) || t.ports[w.slot].port != w.Port || !w.stack.rewrite(frame, packets) {
+	e := w.sw.entryOf(w.Port)
+	if e == nil || !w.stack.rewrite(frame, packets) {
 		return false
 	}
 	w.count(nil, packets, size)
-	w.forwarder.forward(&t.ports[w.slot], frame)
+	w.forwarder.forward(e, frame)
 	return true
 }
 

@@ -92,6 +92,7 @@ type account struct {
 	neighbours neighbours
 	unclaimed  pendingSession // packets whose source gossip has not announced yet
 	keyless    pendingSession // packets for a node whose key gossip has not brought yet
+	early      pendingSession // packets for an address that a young network may still learn
 	held       atomic.Int64   // wire packets that wait for a session or for gossip
 }
 
@@ -126,4 +127,12 @@ func (n *network) gateway(src, dst netip.Addr) netip.Addr {
 		}
 	}
 	return dst
+}
+
+// entryOf returns a port's entry in the current table, nil if the port was closed.
+func (s *Switch) entryOf(p *Port) *entry {
+	if t := s.table.Load(); p.slot < len(t.ports) && t.ports[p.slot].port == p {
+		return &t.ports[p.slot]
+	}
+	return nil
 }

@@ -101,11 +101,10 @@ func (v *vipRunner) runJob(j vip.Job) {
 
 // network returns the network of a port, nil if the port was closed.
 func (f *forwarder) network(p *Port) *network {
-	t := f.sw.table.Load()
-	if p.slot >= len(t.ports) || t.ports[p.slot].port != p {
-		return nil
+	if e := f.sw.entryOf(p); e != nil {
+		return e.net
 	}
-	return t.ports[p.slot].net
+	return nil
 }
 
 // awaitsSession reports whether packets from a port to addr wait for a session, or may be lost
