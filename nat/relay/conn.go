@@ -20,7 +20,7 @@ const (
 	maxControl   = 256 << 10
 	activeTime   = 10 * time.Second // packets flow, as long as none is older
 	activePing   = 500 * time.Millisecond
-	gossipPing   = 1500 * time.Millisecond // after gossip that nothing has followed
+	upkeepPing   = 1500 * time.Millisecond // after upkeep that nothing has followed
 	idlePing     = 25 * time.Second
 	suspectAfter = time.Second
 	deadAfter    = 15 * time.Second
@@ -69,7 +69,7 @@ type conn struct {
 	// Times since the relay's start, in ns; 0: none.
 	heard   atomic.Int64 // last frame received
 	active  atomic.Int64 // last packet sent or received
-	busy    atomic.Int64 // the same, except gossip
+	busy    atomic.Int64 // the same, except upkeep
 	unheard atomic.Int64 // first packet sent since the last frame was received
 	pinged  atomic.Int64 // last ping
 	proven  atomic.Int64 // when the last answered ping was sent
@@ -139,7 +139,7 @@ func (c *conn) enqueue(kind Kind, addr netip.Addr, b []byte, forwarded bool) *at
 		last.Forwarded++
 	}
 	c.active.Store(now)
-	if kind&^attempts != Gossip {
+	if !isUpkeep(kind, b) {
 		c.busy.Store(now)
 	}
 	c.unheard.CompareAndSwap(0, now)
@@ -198,7 +198,7 @@ func (c *conn) read(handle func(kind Kind, addr netip.Addr, b []byte)) error {
 			c.answered(now, b)
 		default:
 			c.active.Store(now)
-			if kind&^attempts == Sealed && now-c.busy.Swap(now) > int64(activeTime) {
+			if kind&^attempts == Sealed && !isUpkeep(kind, b) && now-c.busy.Swap(now) > int64(activeTime) {
 				c.kick() // to ping more often
 			}
 			handle(kind, addr, b)
@@ -299,7 +299,7 @@ func (c *conn) nextPing(now int64) int64 {
 		return c.pinged.Load() + int64(activePing)
 	}
 	if unheard := c.unheard.Load(); unheard != 0 {
-		return unheard + int64(gossipPing)
+		return unheard + int64(upkeepPing)
 	}
 	return c.heard.Load() + int64(idlePing)
 }

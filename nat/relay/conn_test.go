@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
 )
 
@@ -52,5 +53,31 @@ func TestLongPathDropsLater(t *testing.T) {
 		if dropped := c.enqueue(Sealed, netip.Addr{}, packet, false) != nil; dropped != (after == 400*ms) {
 			t.Errorf("after a delay that lasted %v: dropped %t", after, dropped)
 		}
+	}
+}
+
+// Each new node makes a handshake with each idle one. That must not make their connections ping as
+// if packets flowed.
+func TestUpkeepCausesNoPings(t *testing.T) {
+	datagram := func(kind crypto.MessageType, size int) []byte {
+		return append([]byte{byte(kind)}, make([]byte, size-1)...)
+	}
+	for name, c := range map[string]struct {
+		datagram []byte
+		want     time.Duration
+	}{
+		"initiation": {datagram(crypto.Initiation, crypto.HandshakeLen), idlePing},
+		"response":   {datagram(crypto.Response, crypto.HandshakeLen), idlePing},
+		"keepalive":  {datagram(crypto.Transport, crypto.Overhead), idlePing},
+		"packet":     {datagram(crypto.Transport, crypto.Overhead+40), activePing},
+	} {
+		r := New(Config{Addr: server1})
+		conn := &conn{relay: r}
+		conn.enqueue(Sealed, netip.Addr{}, c.datagram, false)
+		conn.unheard.Store(0) // the answer has come
+		if got := time.Duration(conn.nextPing(r.now())); got != c.want {
+			t.Errorf("after a %s the next ping is due at %v, want %v", name, got, c.want)
+		}
+		conn.queue.Discard()
 	}
 }

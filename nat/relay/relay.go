@@ -141,11 +141,19 @@ func (r *Relay) spawnLocked(f func()) bool {
 // changed has maintain look at relays and waiting packets again.
 func (r *Relay) changed() { syncs.Signal(r.wake) }
 
-// touch notes that packets flow, unless they are gossip, which never ends. All connections to
-// relays are checked then, so that the next one is known to work when one fails.
-func (r *Relay) touch(kind Kind, now int64) {
+// isUpkeep reports whether a packet is gossip, a handshake message or a keepalive. Idle nodes
+// exchange these too, for example with each new node.
+func isUpkeep(kind Kind, b []byte) bool {
+	kind &^= attempts
+	message, ok := crypto.ParseType(b)
+	return kind == Gossip || kind == Sealed && ok && (message != crypto.Transport || len(b) == crypto.Overhead)
+}
+
+// touch notes that packets flow, unless b is upkeep. All connections to relays are checked then,
+// so that the next one is known to work when one fails.
+func (r *Relay) touch(kind Kind, b []byte, now int64) {
 	age := now - r.active.Load()
-	if kind == Gossip || age < int64(activePing)/4 {
+	if isUpkeep(kind, b) || age < int64(activePing)/4 {
 		return
 	}
 	r.active.Store(now)

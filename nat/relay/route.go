@@ -38,7 +38,7 @@ func (r *Relay) Send(to netip.Addr, kind Kind, b []byte) bool {
 		return false
 	}
 	now := r.now()
-	r.touch(kind, now)
+	r.touch(kind, b, now)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.routeLocked(to.Unmap(), kind, b, now)

@@ -167,7 +167,7 @@ func (r *Relay) deliver(kind Kind, from, to netip.Addr, b []byte) bool {
 }
 
 func (r *Relay) receive(from netip.Addr, kind Kind, b []byte) {
-	r.touch(kind, r.now())
+	r.touch(kind, b, r.now())
 	r.stats.received.Add(1)
 	r.cfg.Receive(from, kind, b)
 }
