@@ -57,7 +57,7 @@ type session struct {
 func newSession(c *Client, conn *managerConn) *session {
 	return &session{
 		c: c, manager: conn.manager, local: conn.LocalAddr(), firstRoundTrip: conn.handshake,
-		link:    wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters}),
+		link:    wire.New(wire.Config{Conn: conn.Conn, Deliver: c.deliver, Counters: &c.counters, RoundTrip: conn.handshake}),
 		greeted: make(chan struct{}), synced: make(chan struct{}), ended: make(chan struct{}),
 		activity: make(chan struct{}, 1), suspect: make(chan struct{}, 1), leaderLost: make(chan struct{}, 1),
 		waiting: make(map[uint64]chan<- *wire.Message),

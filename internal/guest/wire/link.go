@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"cmp"
 	"crypto/tls"
 	"encoding/binary"
 	"encoding/json"
@@ -57,6 +58,8 @@ type Config struct {
 	Counters *Counters
 	// Budget limits the send queues of many links together. It may be nil.
 	Budget *sendq.Budget
+	// RoundTrip estimates the connection's round-trip time for systems whose kernel does not. It may be 0.
+	RoundTrip time.Duration
 }
 
 // A Link is one connection between a guest and a manager. One goroutine calls Read; all other methods
@@ -76,10 +79,12 @@ type Link struct {
 
 // New returns a link that uses only the TLS connection, until [Link.UseUDP].
 func New(cfg Config) *Link {
+	l := &Link{cfg: cfg, born: time.Now(), queue: sendQueue{frames: sendq.Queue{Budget: cfg.Budget}}}
 	if cfg.Conn != nil { // tests of datagrams have none
 		sendq.LimitUnsent(cfg.Conn)
+		l.queue.observeRTT(cmp.Or(sendq.SocketRTT(cfg.Conn), cfg.RoundTrip))
 	}
-	return &Link{cfg: cfg, born: time.Now(), queue: sendQueue{frames: sendq.Queue{Budget: cfg.Budget}}}
+	return l
 }
 
 func (l *Link) now() int64 { return int64(time.Since(l.born)) }
@@ -122,6 +127,7 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 		return nil, l.write(appendHeader(nil, framePong, 0))
 	case kind == framePong && length == 0 && !l.cfg.Manager:
 		l.roundTrip.Store(l.now() - l.lastPing.Load())
+		l.queue.observeRTT(l.RoundTrip())
 		return nil, nil
 	case kind == frameBarrier && length == barrierLen && l.cfg.Manager:
 		return nil, l.readBarrier(r)

@@ -91,6 +91,13 @@ func (q *sendQueue) close() {
 	q.writer.Wait()
 }
 
+// observeRTT adapts the queue management to the length of the path.
+func (q *sendQueue) observeRTT(rtt time.Duration) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.frames.ObserveRTT(rtt)
+}
+
 func (q *sendQueue) busy() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -42,7 +42,7 @@ func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 	return s, nil
 }
 
-// SetPoller makes p read the socket. If p is nil or fails, a goroutine of the socket does.
+// SetPoller makes p read the socket. If p is nil, a goroutine of the socket does. After an error nobody does.
 func (s *Socket) SetPoller(p Poller) error { return s.udp.setPoller(p) }
 
 // Close closes the socket, and returns when it delivers no more.

@@ -66,7 +66,7 @@ func duplicate(fd int) (int, error) {
 	return dup, nil
 }
 
-// setPoller changes who reads the socket. If p fails, the socket's own goroutine does.
+// setPoller changes who reads the socket.
 func (u *udpSocket) setPoller(p Poller) (err error) {
 	u.pollMu.Lock()
 	defer u.pollMu.Unlock()
@@ -74,15 +74,12 @@ func (u *udpSocket) setPoller(p Poller) (err error) {
 		return nil
 	}
 	u.stopPolling()
-	for _, p := range []Poller{p, ownGoroutine{}} {
-		if p == nil {
-			continue
-		}
-		if u.stopPolling, err = p.Poll(u.reader.fd, u.reader.read); err == nil {
-			return nil
-		}
+	if p == nil {
+		p = ownGoroutine{}
 	}
-	u.stopPolling = func() {} // no probe passes now, so packets take the TLS connection
+	if u.stopPolling, err = p.Poll(u.reader.fd, u.reader.read); err != nil {
+		u.stopPolling = func() {} // no probe passes now, so packets take the TLS connection
+	}
 	return err
 }
 
