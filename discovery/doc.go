@@ -97,6 +97,8 @@
 // whose endpoints accept no connections announces that it is idle. It is probed less often,
 // and its failure is noticed some seconds later.
 //
+// In a large swarm, idle nodes hear of a new idle node up to four seconds later than the others.
+//
 // NetworkDB sends an entry for about a second, and only to nodes that it knows to be there.
 // A node that joins a network syncs with one other node, one with tasks if possible. A
 // node that knows of another one on a network but lacks its records asks it for them. Digests

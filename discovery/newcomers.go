@@ -117,6 +117,7 @@ func (g *gossip) askUntold(m *membership, n *network, now time.Time) {
 			u.asked = make(map[string]bool)
 		}
 		u.asked[u.node] = true
+		g.log.Debug("records of a node are missing: syncing", "node", u.node, "network", n.cfg.Name)
 		g.db.SyncWith(u.node, n.cfg.ID)
 	}
 }

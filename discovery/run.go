@@ -17,6 +17,9 @@ const (
 	// publishDelay is the time in which arriving entries, thousands in a bulk sync, are
 	// collected for one snapshot.
 	publishDelay = 10 * time.Millisecond
+	// An idle node in a swarm of crowdedNodes collects them for crowdedPublishDelay: a snapshot costs
+	// more there, and most entries are those of other idle nodes.
+	crowdedNodes, crowdedPublishDelay = 32, 100 * time.Millisecond
 	// The minimum time between two writes of peersFile is saveIntervalPerNode for each node in gossip,
 	// because the file grows with them, but from minSaveInterval to maxSaveInterval.
 	saveIntervalPerNode              = 200 * time.Millisecond
@@ -43,16 +46,17 @@ type loop struct {
 	changes <-chan struct{} // of the nodes in gossip; nil while a tick is due anyway
 	reached chan struct{}   // has an element if a node that was alone has joined others
 
-	former      []string        // gossip names of earlier runs that other nodes may consider alive
-	began       time.Time       // when Run did
-	clustered   time.Time       // since when other nodes are in gossip; zero: this node is alone
-	dirty       map[string]bool // networks to publish
-	delay       *time.Timer     // fires publishDelay after the first became dirty
-	incomplete  bool            // the last reconcile has to be repeated
-	lastSave    time.Time
-	savedAddrs  []string  // the addresses to join in the last saved file
-	deletedRead time.Time // when the deleted entries were last read //lockcheck:ignore only the loop uses it
-	deletions   bool      // entries of encrypted networks were deleted since //lockcheck:ignore only the loop uses it
+	former        []string        // gossip names of earlier runs that other nodes may consider alive
+	began         time.Time       // when Run did
+	clustered     time.Time       // since when other nodes are in gossip; zero: this node is alone
+	dirty         map[string]bool // networks to publish
+	delay         *time.Timer     // fires collectTime after the first became dirty
+	idle, crowded bool            // this node is idle; gossip has crowdedNodes
+	incomplete    bool            // the last reconcile has to be repeated
+	lastSave      time.Time
+	savedAddrs    []string  // the addresses to join in the last saved file
+	deletedRead   time.Time // when the deleted entries were last read //lockcheck:ignore only the loop uses it
+	deletions     bool      // entries of encrypted networks were deleted since //lockcheck:ignore only the loop uses it
 
 	ticker ticker
 
@@ -128,7 +132,8 @@ func (l *loop) reconcile(ctx context.Context) error {
 		}
 	}
 	l.gossip.setKeys(keys)
-	l.gossip.db.SetIdle(l.isIdle())
+	l.idle = l.isIdle()
+	l.gossip.db.SetIdle(l.idle)
 	l.incomplete = !l.gossip.apply(entries)
 	l.noteQueued()
 	l.learnJoined()
@@ -286,9 +291,17 @@ func (l *loop) refused(network, key string, err error) {
 	})
 }
 
+// collectTime returns the time from a change to the tick and the snapshot that follow from it.
+func (l *loop) collectTime() time.Duration {
+	if l.idle && l.crowded && !l.ticker.learning {
+		return crowdedPublishDelay
+	}
+	return publishDelay
+}
+
 func (l *loop) markDirty(id string) {
 	if len(l.dirty) == 0 {
-		l.delay.Reset(publishDelay)
+		l.delay.Reset(l.collectTime())
 	}
 	l.dirty[id] = true
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -97,11 +98,14 @@ func (s *simSwarm) cost(f func()) (packets, bytes, snapshots float64) {
 	return float64(s.net.packets.Load()) / nodes, float64(s.net.bytes.Load()) / nodes, float64(versions()-before) / nodes
 }
 
-// A join costs each node some rounds of gossip, which grow with the logarithm of the nodes, and few snapshots.
+// A join costs each node a few packets and snapshots, whatever the number of nodes.
 func TestScale(t *testing.T) {
 	sizes := []int{30}
 	if os.Getenv("OVND_SOAK") != "" {
 		sizes = []int{30, 100, 200}
+	}
+	if more, err := strconv.Atoi(os.Getenv("OVND_SCALE")); err == nil {
+		sizes = append(sizes, more)
 	}
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -112,11 +116,11 @@ func TestScale(t *testing.T) {
 		for _, size := range sizes {
 			for len(s.nodes) < size-1 {
 				s.join()
-				time.Sleep(250 * time.Millisecond)
+				time.Sleep(200 * time.Millisecond)
 			}
 			s.awaitAgreement()
-			time.Sleep(15 * time.Second)
-			const span = 5 // seconds
+			time.Sleep(25 * time.Second)
+			const span = 12 // seconds
 			_, idleBytes, _ := s.cost(func() { time.Sleep(span * time.Second) })
 			var took time.Duration
 			packets, bytes, snapshots := s.cost(func() {
@@ -129,8 +133,8 @@ func TestScale(t *testing.T) {
 			runtime.ReadMemStats(&mem)
 			t.Logf("%d nodes, for each: idle %.0f B/s, %d kB of heap; a join is everywhere after %v, with %.1f packets, %.0f B and %.1f snapshots in %d s",
 				size, idleBytes/span, mem.HeapAlloc/uint64(size)/1000, took, packets, bytes, snapshots, span)
-			if packets > 80 || snapshots > 4 {
-				t.Error("a join is too expensive: want at most 80 packets and 4 snapshots")
+			if packets > 15 || snapshots > 4 {
+				t.Error("a join is too expensive: want at most 15 packets and 4 snapshots")
 			}
 		}
 	})

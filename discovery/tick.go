@@ -40,7 +40,7 @@ func (l *loop) tickSoon() {
 	if t.learning {
 		gap = learningLookInterval
 	}
-	at := time.Now().Add(max(gap-time.Since(t.last), publishDelay))
+	at := time.Now().Add(max(gap-time.Since(t.last), l.collectTime()))
 	if at.Before(t.next) {
 		t.set(at)
 	}
@@ -132,6 +132,7 @@ func (l *loop) watchCluster() (usurpers []string, present bool) {
 		}
 	}
 	slices.SortFunc(nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
+	l.crowded = len(nodes) >= crowdedNodes
 	switch {
 	case !present:
 	case len(nodes) < 2:

@@ -35,8 +35,14 @@ func newFleet(t *testing.T, laptops int) *fleet {
 // join starts the next laptop, with a proxy to the network sealed.
 func (f *fleet) join() *node {
 	f.t.Helper()
+	return f.joinWith(ovndPath)
+}
+
+func (f *fleet) joinWith(program string) *node {
+	f.t.Helper()
 	name := "laptop" + strconv.Itoa(len(f.laptops)+1)
 	n := newNode(f.t, f.net.machines[name].host, name, "")
+	n.exe = program
 	n.start("up", "--foreground", "--hostname", name, "--join", f.token, hostPort(f.server.addr, 2377),
 		"--proxy", proxyAt, "--proxy-network", "sealed")
 	n.waitReady()
@@ -47,6 +53,13 @@ func (f *fleet) join() *node {
 // requestWeb sends one request to the service web via the node's proxy, and does not repeat it.
 func (n *node) requestWeb() {
 	n.t.Helper()
+	if err := n.request("web"); err != nil {
+		n.t.Errorf("request of %s: %v", n.name, err)
+	}
+}
+
+func (n *node) request(service string) error {
+	n.t.Helper()
 	var c net.Conn
 	n.eventually("the proxy of "+n.name+" listens", func() error {
 		return n.host.Do(func() (err error) {
@@ -56,16 +69,14 @@ func (n *node) requestWeb() {
 	})
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(patience))
-	_, err := socks(c, 1, "web", 80)
+	_, err := socks(c, 1, service, 80)
 	if err == nil {
 		_, err = get(&http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
 			DialContext:       func(context.Context, string, string) (net.Conn, error) { return c, nil },
-		}}, "http://web/")
+		}}, "http://"+service+"/")
 	}
-	if err != nil {
-		n.t.Errorf("request of %s: %v", n.name, err)
-	}
+	return err
 }
 
 // The first request of a new node reaches a task on another laptop, also right after a third one was
@@ -95,6 +106,30 @@ func TestFirstRequest(t *testing.T) {
 		})
 		n.kill()
 	}
+}
+
+// In a large swarm new nodes introduce themselves, also to those of a release. Each gets its first
+// answer, and all reach a task on the last one.
+func TestIntroductionsWithRelease(t *testing.T) {
+	t.Parallel()
+	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
+		const laptops = 18 // from 16 nodes on, nobody passes an introduction on
+		f := newFleet(t, laptops)
+		f.server.tolerateAbsence()
+		f.server.serve("web", "--network", "sealed", "--constraint", "node.role==manager", "ovnd/whoami")
+		for i := range laptops {
+			program := ovndPath
+			if i%8 == 0 {
+				program = earlier
+			}
+			f.joinWith(program).tolerateAbsence().requestWeb()
+		}
+		last := f.laptops[laptops-1]
+		f.server.serve("late", "--network", "sealed", "--constraint", "node.hostname=="+last.name, "ovnd/whoami")
+		for _, n := range f.laptops {
+			n.eventually(n.name+" reaches the task on "+last.name, func() error { return n.request("late") })
+		}
+	})
 }
 
 // idleCost returns the bytes per second on the first laptop's line, and its CPU time per second.

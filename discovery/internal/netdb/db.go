@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +51,11 @@ type DB struct {
 	generation atomic.Uint64           // grows whenever the state may have changed
 	digests    atomic.Pointer[digests] // the last that were computed; see [DB.currentDigests]
 
+	unsettledUntil atomic.Pointer[time.Time] // no digests are computed before
+
+	introduction atomic.Pointer[introduction] // nil: none runs
+	firstAlive   aliveMessage                 // announces this node as idle
+
 	repairLimit *rate.Limiter
 	syncSlots   chan struct{} // has an element for each background sync
 
@@ -92,6 +99,8 @@ func Open(cfg Config) (*DB, error) {
 	}
 	db.ctx, db.cancel = context.WithCancel(context.Background())
 	db.announceMeta()
+	db.firstAlive = slices.Concat(db.lib.broadcasts.GetBroadcasts(0, math.MaxInt32)...) // the only message
+	db.unsettledUntil.Store(new(time.Time))
 	db.loops.Go(db.runRounds)
 	db.loops.Go(db.runDigests)
 	db.loops.Go(db.runRepairs)
@@ -124,6 +133,7 @@ func (db *DB) takeOver(t *gatedTransport) (err error) {
 // Close announces that this node leaves, and stops NetworkDB. Syncs and probes that wait for
 // other nodes end within the libraries' time limits.
 func (db *DB) Close() {
+	db.endIntroduction()
 	// NetworkDB and memberlist each queue a message and wait until it was sent.
 	left := make(chan struct{})
 	db.loops.Go(func() {
@@ -178,6 +188,7 @@ func (db *DB) UpdateEntry(table, id, key string, value []byte) error {
 
 // DeleteEntry is NetworkDB's, and gossips the deletion at once.
 func (db *DB) DeleteEntry(table, id, key string) error {
+	db.endIntroduction()
 	defer db.noteOwnChange(id)
 	return db.NetworkDB.DeleteEntry(table, id, key)
 }

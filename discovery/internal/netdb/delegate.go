@@ -3,6 +3,7 @@ package netdb
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -47,6 +48,11 @@ func (d *delegate) NodeMeta(limit int) []byte {
 
 // NotifyMsg implements [memberlist.Delegate].
 func (d *delegate) NotifyMsg(b []byte) {
+	if isIntroduction(b) {
+		d.db.applyIntroduction(d.Delegate, b)
+		d.db.noteChange()
+		return
+	}
 	d.Delegate.NotifyMsg(b)
 	if isBulkSync(b) {
 		d.db.noteBulkSync(b)
@@ -75,6 +81,18 @@ func (db *DB) mayHaveNews() bool {
 	return db.lib.networkBroadcasts.NumQueued()+db.lib.nodeBroadcasts.NumQueued() > 0
 }
 
+// GetBroadcasts implements [memberlist.Delegate]. It leaves out the joins that an introduction sends.
+func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
+	msgs := d.Delegate.GetBroadcasts(overhead, limit)
+	if d.db.introduction.Load() == nil {
+		return msgs
+	}
+	return slices.DeleteFunc(msgs, func(b []byte) bool {
+		ev, ok := parseJoin(b)
+		return ok && ev.NodeName == d.db.self
+	})
+}
+
 // MergeRemoteState implements [memberlist.Delegate].
 func (d *delegate) MergeRemoteState(b []byte, join bool) {
 	d.Delegate.MergeRemoteState(b, join)
@@ -83,8 +101,17 @@ func (d *delegate) MergeRemoteState(b []byte, join bool) {
 
 // NotifyJoin implements [memberlist.EventDelegate].
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
+	d.db.dropAlive(n)
 	d.EventDelegate.NotifyJoin(n)
 	d.db.noteChange()
+}
+
+// NotifyUpdate implements [memberlist.EventDelegate]. The node may have become busy.
+func (d *delegate) NotifyUpdate(n *memberlist.Node) {
+	d.EventDelegate.NotifyUpdate(n)
+	if in := d.db.introduction.Load(); in != nil {
+		syncs.Signal(in.strangers)
+	}
 }
 
 // NotifyLeave implements [memberlist.EventDelegate].

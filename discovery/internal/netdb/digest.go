@@ -114,7 +114,7 @@ func (db *DB) runDigests() {
 func (db *DB) awaitSilence(d time.Duration) bool {
 	for {
 		before := db.generation.Load()
-		if !backoff.Sleep(db.ctx, d) {
+		if !backoff.Sleep(db.ctx, max(d, time.Until(*db.unsettledUntil.Load()))) {
 			return false
 		}
 		if db.generation.Load() == before {

@@ -43,6 +43,15 @@ func (db *DB) sendToBusyNodes(id string) {
 	}
 }
 
+// compoundSize returns the bytes that NetworkDB allows for a compound message of msgs.
+func compoundSize(msgs [][]byte) int {
+	size := compoundHeaderOverhead
+	for _, m := range msgs {
+		size += len(m) + compoundOverhead
+	}
+	return size
+}
+
 // ownPackets returns packets with this node's newest entries on a network. Each begins with the news
 // that this node is on the network, without which the entries would be dropped.
 func (db *DB) ownPackets(id string) (packets [][]byte) {
@@ -54,11 +63,7 @@ func (db *DB) ownPackets(id string) (packets [][]byte) {
 	}
 	for left := n.tableBroadcasts.NumQueued(); left > 0 && len(packets) < maxDirectPackets; {
 		msgs := appendNetworkEventMsg(nil, db.self, id, n.network)
-		room := db.cfg.NetworkDB.PacketBufferSize - compoundHeaderOverhead
-		for _, m := range msgs {
-			room -= len(m) + compoundOverhead
-		}
-		entries := n.tableBroadcasts.GetBroadcasts(compoundOverhead, room)
+		entries := n.tableBroadcasts.GetBroadcasts(compoundOverhead, db.cfg.NetworkDB.PacketBufferSize-compoundSize(msgs))
 		if len(entries) == 0 {
 			break
 		}

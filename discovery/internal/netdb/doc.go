@@ -12,7 +12,8 @@
 //	failed nodes      one reconnect a second, 24 h    exponential backoff, shared among the live nodes
 //
 // Where most nodes are idle, the others get a node's own entries first. Entries of other nodes
-// are passed on in fewer rounds, and nothing is compressed.
+// are passed on in fewer rounds, and nothing is compressed. An idle node that joins a large swarm
+// sends its first messages to each node itself, and nobody passes them on (introduce.go).
 //
 // Two fields that memberlist leaves to the application carry what this needs. A node's
 // metadata says that it uses this package, and whether it is idle. The payload of its acks
@@ -23,5 +24,5 @@
 //
 // One goroutine sends gossip rounds, one probes, one computes digests, and one starts
 // repairs and reaps tombstones. Each sync has a goroutine of its own, because it blocks
-// for up to 40 s if the other node is dead.
+// for up to 40 s if the other node is dead. An introduction has one, and one for each ping.
 package netdb

@@ -33,7 +33,7 @@ type failedNode struct{ memberlist.Node }
 
 // network is NetworkDB's record that a node is on a network.
 type network struct {
-	ltime    uint64 //nolint:unused // NetworkDB reads it
+	ltime    uint64
 	leaving  bool
 	reapTime time.Duration //nolint:unused // NetworkDB reads it
 }

@@ -3,7 +3,6 @@ package netdb
 import (
 	"bytes"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -14,12 +13,13 @@ import (
 // A node's metadata is NetworkDB's, then metaMarker and a byte of flags. NetworkDB reads only
 // the first byte.
 const (
-	metaMarker = "ovnd"
-	flagIdle   = 1 << 0
+	metaMarker     = "ovnd"
+	flagIdle       = 1 << 0
+	flagIntroduces = 1 << 1 // the node introduces itself if it joins a large swarm while it is idle
 )
 
 func appendMeta(meta []byte, idle bool) []byte {
-	var flags byte
+	flags := byte(flagIntroduces)
 	if idle {
 		flags |= flagIdle
 	}
@@ -53,6 +53,7 @@ func (n *nodeState) isLive() bool {
 // SetIdle announces whether this node is idle: nothing depends on a quick notice of its failure.
 func (db *DB) SetIdle(idle bool) {
 	if db.idle.Swap(idle) != idle {
+		db.endIntroduction()
 		db.announceMeta()
 	}
 }
@@ -64,16 +65,26 @@ func (db *DB) announceMeta() {
 }
 
 // liveNodes returns copies of the other live nodes, in random order.
-func (db *DB) liveNodes() (nodes []nodeState) {
+func (db *DB) liveNodes() []nodeState {
+	return db.liveNodesWith(func(*nodeState) bool { return true })
+}
+
+// liveNodesWith returns those of liveNodes that match. match is called under memberlist's lock.
+func (db *DB) liveNodesWith(match func(*nodeState) bool) (nodes []nodeState) {
 	db.lib.nodeLock.RLock()
 	defer db.lib.nodeLock.RUnlock()
 	for _, n := range *db.lib.nodes {
-		if n.isLive() && n.Name != db.self {
+		if n.isLive() && n.Name != db.self && match(n) {
 			nodes = append(nodes, *n)
 		}
 	}
 	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	return nodes
+}
+
+// busyNodes returns the other live nodes that are not idle.
+func (db *DB) busyNodes() []nodeState {
+	return db.liveNodesWith(func(n *nodeState) bool { return !n.isIdle() })
 }
 
 // liveNodesOn returns the other live nodes on a network, in random order.
@@ -82,16 +93,14 @@ func (db *DB) liveNodesOn(id string) []nodeState {
 	for _, p := range db.Peers(id) {
 		on[p.Name] = true
 	}
-	return slices.DeleteFunc(db.liveNodes(), func(n nodeState) bool { return !on[n.Name] })
+	return db.liveNodesWith(func(n *nodeState) bool { return on[n.Name] })
 }
 
 // LegacyNodes returns the names of the live nodes that are Docker's or run an older version.
 func (db *DB) LegacyNodes() map[string]bool {
 	names := make(map[string]bool)
-	for _, n := range db.liveNodes() {
-		if n.isLegacy() {
-			names[n.Name] = true
-		}
+	for _, n := range db.liveNodesWith((*nodeState).isLegacy) {
+		names[n.Name] = true
 	}
 	return names
 }

@@ -2,6 +2,7 @@ package netdb
 
 import (
 	"encoding/binary"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	// syncInterval is the libraries' time between two full syncs. Here it is the longest time
 	// without one or a matching digest.
 	syncInterval = 30 * time.Second
+	// slowVerifyNodes is the size of the smallest swarm in which that time is longer for idle nodes.
+	slowVerifyNodes = 32
 	// A mismatch starts a repair at most every repairInterval, after repairBurst in a row.
 	repairInterval, repairBurst = 10 * time.Second, 4
 	// maxRepaired limits the nodes whose last mismatch is remembered.
@@ -101,20 +104,31 @@ func (db *DB) runRepairs() {
 		if ticks%int(nodeReapPeriod/reapPeriod) == 0 {
 			reapDeadNode(db.NetworkDB)
 		}
-		if ticks%int(syncInterval/reapPeriod) == 0 {
+		if ticks%int(db.verifyInterval()/reapPeriod) == 0 {
 			goLimited(db.syncSlots, db.verifyAll)
 		}
 	}
 }
 
+// verifyInterval returns the time between two calls of verifyAll. While nodes keep joining no digest
+// matches, and each call is a full sync, whose size grows with the swarm. So idle nodes take longer
+// in a large swarm, on the scale of memberlist's own push/pull.
+func (db *DB) verifyInterval() time.Duration {
+	if !db.idle.Load() {
+		return syncInterval
+	}
+	return syncInterval * time.Duration(1+bits.Len(uint(db.knownNodes()/slowVerifyNodes)))
+}
+
 // verifyAll verifies the networks and the membership that have not matched since the last call.
 func (db *DB) verifyAll() {
-	since := time.Now().Add(-syncInterval + reapPeriod)
+	since := time.Now().Add(-db.verifyInterval() + reapPeriod)
 	for _, id := range append(db.syncedNetworks(), "") {
 		// Like NetworkDB, try a second node if the first one fails.
 		for i := 0; i < 2 && db.ctx.Err() == nil && !db.agreedSince(id, since); i++ {
 			n, ok := db.check(id)
 			if ok && !db.agreedSince(id, since) {
+				db.cfg.Log.Debug("gossip has not matched lately: syncing", "node", n.Name)
 				ids := db.commonNetworks(n.Name)
 				_ = db.sync(n.Node, slices.DeleteFunc(ids, func(id string) bool { return db.agreedSince(id, since) }))
 			}

@@ -66,6 +66,9 @@ func (db *DB) runRounds() {
 		g.interval, g.early = db.lib.config.GossipInterval, rate.NewLimiter(earlyRate, earlyBurst)
 	}
 	for {
+		if in := db.introduction.Load(); in != nil {
+			in.sendNews()
+		}
 		var next time.Duration
 		for _, g := range gossipers {
 			if wait := g.run(time.Now()); wait > 0 && (next == 0 || wait < next) {
@@ -114,7 +117,11 @@ func (db *DB) queuedForMembers() int {
 	return db.lib.broadcasts.NumQueued() + db.lib.networkBroadcasts.NumQueued() + db.lib.nodeBroadcasts.NumQueued()
 }
 
+// queuedForTables returns the number of entries to send. An idle node keeps its few while it is alone.
 func (db *DB) queuedForTables() (queued int) {
+	if db.idle.Load() && db.knownNodes() < 2 {
+		return 0
+	}
 	db.RLock()
 	defer db.RUnlock()
 	for _, n := range db.lib.networks {

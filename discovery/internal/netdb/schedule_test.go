@@ -147,14 +147,16 @@ func TestJoinAmongDeadNodes(t *testing.T) {
 	})
 }
 
-// A new node and its entry reach all nodes quickly, at the cost of a few connections.
+// A new node with tasks and its entry reach all nodes quickly, at the cost of a few connections.
 func TestJoinIsCheap(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *sim) {
 		s.grow(30, false)
 		s.dials.Store(0)
 		s.packets.Store(0)
-		s.start(false)
+		n := s.open(false)
+		n.db.SetIdle(false)
+		s.join(n)
 		took := s.await(15*time.Second, "all entries everywhere", s.complete)
 		time.Sleep(5 * time.Second)
 		t.Logf("everywhere after %v, with %d connections and %d packets", took, s.dials.Load(), s.packets.Load())

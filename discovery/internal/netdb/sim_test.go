@@ -86,6 +86,14 @@ func (s *sim) close() {
 // start starts a node, which joins the first one and the network, and has an entry under its name.
 func (s *sim) start(legacy bool) *simNode {
 	s.t.Helper()
+	n := s.open(legacy)
+	s.join(n)
+	return n
+}
+
+// open starts a node that is alone.
+func (s *sim) open(legacy bool) *simNode {
+	s.t.Helper()
 	i := len(s.nodes) + 1
 	n := &simNode{
 		sim: s, name: fmt.Sprint("node", i), addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), 7946),
@@ -94,29 +102,35 @@ func (s *sim) start(legacy bool) *simNode {
 	s.hosts.Store(n.addr.String(), n)
 	conf := networkdb.DefaultConfig()
 	conf.NodeID, conf.BindPort = n.name, int(n.addr.Port())
-	var db interface {
-		Join([]string) error
-		JoinNetwork(string) error
-		CreateEntry(table, id, key string, value []byte) error
-	}
 	var err error
 	if legacy {
 		s.check(setTransport(conf, n))
 		n.lib, err = networkdb.New(conf)
 		s.check(err)
-		db = n.lib
 	} else {
 		n.db, err = Open(Config{NetworkDB: conf, Transport: n, Tables: []string{testTable}, Log: slog.New(slog.DiscardHandler)})
 		s.check(err)
-		db, n.lib = n.db, n.db.NetworkDB
+		n.lib = n.db.NetworkDB
 	}
 	s.nodes = append(s.nodes, n)
-	if i > 1 {
+	return n
+}
+
+func (s *sim) join(n *simNode) {
+	s.t.Helper()
+	var db interface {
+		Join([]string) error
+		JoinNetwork(string) error
+		CreateEntry(table, id, key string, value []byte) error
+	} = n.lib
+	if n.db != nil {
+		db = n.db
+	}
+	if n != s.nodes[0] {
 		s.check(db.Join([]string{s.nodes[0].addr.String()}))
 	}
 	s.check(db.JoinNetwork(testNetwork))
 	s.check(db.CreateEntry(testTable, testNetwork, n.name, []byte("x")))
-	return n
 }
 
 // grow starts count nodes, and waits until all agree and gossip has ended.

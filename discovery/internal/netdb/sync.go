@@ -48,14 +48,18 @@ func (db *DB) Join(addrs []string) error {
 // join exchanges the membership with the node at addr. Networks that were in sync before are then
 // synced with it in the background, because the two nodes have been apart.
 func (db *DB) join(addr string) error {
-	synced := db.syncedNetworks()
+	synced, known := db.syncedNetworks(), db.knownNodes()
 	if _, err := db.lib.members.Join([]string{addr}); err != nil {
 		return err
 	}
 	db.mu.Lock()
+	first := db.joinedVia == ""
 	db.joinedVia = addr
 	db.mu.Unlock()
 	name := db.nameAt(addr)
+	if now := db.knownNodes(); now >= minIntroduceNodes && (first || now >= 2*known) {
+		db.introduce(name)
+	}
 	ids := slices.DeleteFunc(db.commonNetworks(name), func(id string) bool { return !slices.Contains(synced, id) })
 	if len(ids) > 0 {
 		goLimited(db.syncSlots, func() { _ = db.syncTables(name, ids) })
@@ -137,6 +141,7 @@ func (db *DB) setInSync(id string, inSync bool) {
 
 // LeaveNetwork is NetworkDB's, and gossips the leave at once.
 func (db *DB) LeaveNetwork(id string) error {
+	db.endIntroduction()
 	db.mu.Lock()
 	if n := db.networks[id]; n != nil && n.cancel != nil {
 		n.cancel()
@@ -304,16 +309,14 @@ func (db *DB) firstToAnswer(ctx context.Context, nodes []nodeState) (n memberlis
 // SyncWith syncs the membership and the given networks with a live node, in the background. It does
 // nothing if too many syncs are in progress.
 func (db *DB) SyncWith(node string, ids ...string) {
-	for _, n := range db.liveNodes() {
-		if n.Name == node {
-			goLimited(db.syncSlots, func() { _ = db.sync(n.Node, ids) })
-		}
+	for _, n := range db.liveNodesWith(func(n *nodeState) bool { return n.Name == node }) {
+		goLimited(db.syncSlots, func() { _ = db.sync(n.Node, ids) })
 	}
 }
 
 // Greet syncs the membership with up to limit legacy nodes, one after the other.
 func (db *DB) Greet(ctx context.Context, limit int) {
-	legacy := slices.DeleteFunc(db.liveNodes(), func(n nodeState) bool { return !n.isLegacy() })
+	legacy := db.liveNodesWith((*nodeState).isLegacy)
 	for _, n := range legacy[:min(len(legacy), limit)] {
 		if ctx.Err() == nil {
 			_ = db.syncMembership(n.Node)

@@ -1,0 +1,156 @@
+//go:build !race
+
+package netdb
+
+import (
+	"bytes"
+	"sync"
+	"testing"
+	"time"
+)
+
+// crowd starts a busy node and idle ones, enough for introductions.
+func (s *sim) crowd() {
+	s.t.Helper()
+	s.start(false).db.SetIdle(false)
+	s.grow(minQuietNodes+3, false)
+	time.Sleep(introductionTime)
+}
+
+// An introduction costs each node a ping and a packet, and nobody passes anything on or syncs.
+func TestIntroductionIsCheap(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.crowd()
+		s.dials.Store(0)
+		s.packets.Store(0)
+		n := s.start(false)
+		s.await(100*time.Millisecond, "the entry at the busy node", func() bool { return s.nodes[0].has(n.name) })
+		s.await(2*minPassInterval, "all entries everywhere", s.complete)
+		time.Sleep(time.Second)
+		if each := s.packets.Load() / int64(len(s.nodes)); each > 6 {
+			t.Errorf("%d packets for each node, want 3 and some probes", each)
+		}
+		time.Sleep(2 * introductionTime)
+		if s.dials.Load() > 4 {
+			t.Errorf("%d connections, want two for the membership and two for the first sync", s.dials.Load())
+		}
+	})
+}
+
+// Nodes that join at the same moment are missing in each other's first sync.
+func TestIntroductionsAtOnce(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.crowd()
+		var joining sync.WaitGroup
+		for range 10 {
+			n := s.open(false)
+			joining.Go(func() { s.join(n) })
+		}
+		joining.Wait()
+		s.await(3*minPassInterval, "all entries everywhere", s.complete)
+	})
+}
+
+// Legacy nodes accept an introduction.
+func TestIntroductionToLegacyNodes(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.start(false).db.SetIdle(false)
+		s.grow(minQuietNodes, true)
+		n := s.start(false)
+		s.await(time.Second, "the first sync", func() bool { return n.db.Synced(testNetwork) })
+		s.check(n.db.CreateEntry(testTable, testNetwork, "later", large()))
+		s.await(100*time.Millisecond, "the entry everywhere", func() bool {
+			return s.all(func(o *simNode) bool { return o.has("later") })
+		})
+	})
+}
+
+// A node that gets a task during an introduction does not wait for the next pass over idle nodes.
+func TestIntroductionToNodeThatGetsBusy(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.crowd()
+		time.Sleep(time.Until(time.Now().Truncate(minPassInterval).Add(minPassInterval)))
+		n, other := s.start(false), s.nodes[5]
+		other.db.SetIdle(false)
+		s.check(other.db.syncMembership(*n.db.lib.members.LocalNode())) // or gossip would have to find n
+		s.await(200*time.Millisecond, "the entry", func() bool { return other.has(n.name) })
+	})
+}
+
+// Gossip takes over when the new node gets a task, withdraws an entry or has many.
+func TestIntroductionEndsEarly(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*sim, *DB){
+		"busy":   func(_ *sim, db *DB) { db.SetIdle(false) },
+		"delete": func(s *sim, db *DB) { s.check(db.DeleteEntry(testTable, testNetwork, "gone")) },
+		"many": func(s *sim, db *DB) {
+			for i := range maxIntroduced {
+				s.check(db.CreateEntry(testTable, testNetwork, string(rune('A'+i)), nil))
+			}
+			s.await(time.Second, "the end", func() bool { return db.introduction.Load() == nil })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			simulate(t, func(s *sim) {
+				s.crowd()
+				n := s.start(false)
+				s.check(n.db.CreateEntry(testTable, testNetwork, "gone", nil))
+				change(s, n.db)
+				if n.db.introduction.Load() != nil {
+					t.Fatal("the introduction goes on")
+				}
+				s.await(time.Second, "all nodes know the new one", func() bool {
+					return s.all(func(o *simNode) bool { return len(o.lib.Peers(testNetwork)) == len(s.nodes) })
+				})
+				s.check(n.db.CreateEntry(testTable, testNetwork, "later", nil))
+				s.await(time.Minute, "the same entries everywhere", func() bool {
+					return s.complete() && s.all(func(o *simNode) bool { return o.has("later") && o.has("gone") == n.has("gone") })
+				})
+			})
+		})
+	}
+}
+
+// Nobody passes an introduction on, so only digests find a node that has missed it.
+func TestLostIntroductionIsRepaired(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.crowd()
+		deaf := s.nodes[5]
+		deaf.lossy.Store(true)
+		n := s.start(false)
+		s.check(n.db.CreateEntry(testTable, testNetwork, "large", large()))
+		s.await(20*time.Second, "the repair", func() bool { return deaf.has("large") })
+	})
+}
+
+func TestIntroductionPackets(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.grow(2, false)
+		db, due := s.nodes[0].db, []ownMessage{{network: testNetwork}}
+		for range 7 {
+			due = append(due, ownMessage{testNetwork, large()})
+		}
+		packets := db.introductionPackets(s.nodes[1].name, due)
+		for _, p := range packets {
+			if len(p) > db.cfg.NetworkDB.PacketBufferSize || len(joinsIn(p)) != 1 {
+				t.Errorf("a packet has %d bytes and %d joins", len(p), len(joinsIn(p)))
+			}
+		}
+		elsewhere := db.introductionPackets("not on the network", due)
+		if len(packets) != 3 || len(elsewhere) != 1 {
+			t.Fatalf("%d packets on the network and %d elsewhere, want 3 and 1", len(packets), len(elsewhere))
+		}
+		for i, m := range due[1:] {
+			if bytes.Count(bytes.Join(packets, nil), m.entry) != 1 || bytes.Contains(elsewhere[0], m.entry) {
+				t.Errorf("entry %d must go once to the node on the network, and not to the other", i)
+			}
+		}
+	})
+}
