@@ -113,6 +113,7 @@ func TestScale(t *testing.T) {
 		defer time.Sleep(time.Hour) // until all syncs have timed out
 		defer s.running.Wait()
 		defer cancel()
+		defer s.net.ports.Clear() // or each node would hear of the leave of each
 		for _, size := range sizes {
 			for len(s.nodes) < size-1 {
 				s.join()

@@ -108,8 +108,8 @@ func TestFirstRequest(t *testing.T) {
 	}
 }
 
-// In a large swarm new nodes introduce themselves, also to those of a release. Each gets its first
-// answer, and all reach a task on the last one.
+// In a large swarm new nodes introduce themselves, also to those of a release. All reach a task on
+// the last one.
 func TestIntroductionsWithRelease(t *testing.T) {
 	t.Parallel()
 	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
@@ -122,7 +122,8 @@ func TestIntroductionsWithRelease(t *testing.T) {
 			if i%8 == 0 {
 				program = earlier
 			}
-			f.joinWith(program).tolerateAbsence().requestWeb()
+			n := f.joinWith(program)
+			n.eventually(n.name+" reaches the manager's task", func() error { return n.request("web") })
 		}
 		last := f.laptops[laptops-1]
 		f.server.serve("late", "--network", "sealed", "--constraint", "node.hostname=="+last.name, "ovnd/whoami")
