@@ -22,10 +22,10 @@ const (
 	NIC = tcpip.NICID(1)
 
 	// TCPBufferDefault is the first size in bytes of a TCP endpoint's buffers. They are
-	// allocated when data arrives, and grow to the maximum with the throughput.
+	// allocated when data arrives, and grow to TCPBufferMax with the throughput.
 	TCPBufferDefault = 1 << 20
+	TCPBufferMax     = 4 << 20
 	tcpBufferMin     = 4 << 10
-	tcpBufferMax     = 4 << 20
 	udpBuffer        = 256 << 10
 
 	// TimeWait is how long a port stays in TIME-WAIT. The four minutes of RFC 9293
@@ -39,11 +39,14 @@ const (
 )
 
 // TCPBuffers are the first and the largest size in bytes of a TCP endpoint's buffers.
-type TCPBuffers struct{ Default, Max int }
+type TCPBuffers struct {
+	Default, Max int
+	MaxReceive   int // replaces Max for receiving, if it is larger
+}
 
 // Configure sets the options of s, and makes link its only interface and default route.
 func Configure(s *stack.Stack, link stack.LinkEndpoint) error {
-	return ConfigureWith(s, link, TCPBuffers{Default: TCPBufferDefault, Max: tcpBufferMax})
+	return ConfigureWith(s, link, TCPBuffers{Default: TCPBufferDefault, Max: TCPBufferMax})
 }
 
 // ConfigureWith is [Configure] with other sizes of TCP's buffers.
@@ -53,7 +56,7 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 	wait, retries := tcpip.TCPTimeWaitTimeoutOption(TimeWait), tcpip.TCPSynRetriesOption(synRetries)
 	for _, o := range []tcpip.SettableTransportProtocolOption{
 		&sack, &moderate, &recovery, &wait, &retries,
-		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: buffers.Max},
+		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: max(buffers.Max, buffers.MaxReceive)},
 		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: buffers.Max},
 	} {
 		if err := s.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {

@@ -42,6 +42,10 @@ const (
 	drainInterval = 2 * time.Millisecond
 )
 
+// tcpBuffers suit downloads on long lines. gVisor offers half of the receive buffer as its window, and
+// after a loss the sender needs room for a second round trip behind the gap.
+var tcpBuffers = stacklink.TCPBuffers{Default: stacklink.TCPBufferDefault, Max: stacklink.TCPBufferMax, MaxReceive: 2 * stacklink.TCPBufferMax}
+
 // Config describes a [Stack]. All fields are required.
 type Config struct {
 	Addr netip.Prefix // IPv4, with the subnet's length
@@ -102,7 +106,7 @@ func (s *Stack) configure() error {
 		f := s.forwarder.Load()
 		return f != nil && f.udp.HandlePacket(id, p)
 	})
-	if err := stacklink.Configure(s.stack, s.link); err != nil {
+	if err := stacklink.ConfigureWith(s.stack, s.link, tcpBuffers); err != nil {
 		return err
 	}
 	s.link.ControlCongestion()
