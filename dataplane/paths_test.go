@@ -132,7 +132,9 @@ func TestIsolation(t *testing.T) {
 
 // While a network is young, a packet waits for its destination. It is dropped when the youth ends.
 func TestYoungNetworkKeepsPackets(t *testing.T) {
-	t.Parallel()
+	usual := claimTimeout
+	claimTimeout = time.Hour
+	t.Cleanup(func() { claimTimeout = usual })
 	w := twoNodes(t, 1500, false)
 	w.network("net", 4097, 1450, "10.10.0.0/16")
 	n := w.nodes[0]

@@ -22,11 +22,12 @@ const (
 	NIC = tcpip.NICID(1)
 
 	// TCPBufferDefault is the first size in bytes of a TCP endpoint's buffers. They are
-	// allocated when data arrives, and grow to TCPBufferMax with the throughput.
+	// allocated when data arrives, and grow with the throughput.
 	TCPBufferDefault = 1 << 20
-	TCPBufferMax     = 4 << 20
-	tcpBufferMin     = 4 << 10
-	udpBuffer        = 256 << 10
+	// TCPBufferMax is their largest size.
+	TCPBufferMax = 4 << 20
+	tcpBufferMin = 4 << 10
+	udpBuffer    = 256 << 10
 
 	// TimeWait is how long a port stays in TIME-WAIT. The four minutes of RFC 9293
 	// would use up all ports at thousands of connections per second. A peer that still

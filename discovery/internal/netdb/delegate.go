@@ -101,7 +101,7 @@ func (d *delegate) MergeRemoteState(b []byte, join bool) {
 
 // NotifyJoin implements [memberlist.EventDelegate].
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
-	d.db.dropAlive(n)
+	d.db.dropAliveLocked(n) //lockcheck:ignore memberlist holds nodeLock during this call
 	d.EventDelegate.NotifyJoin(n)
 	d.db.noteChange()
 }

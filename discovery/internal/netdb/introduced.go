@@ -19,9 +19,9 @@ const (
 	passTime = 2 * time.Second
 )
 
-// dropAlive keeps memberlist from passing on the alive message that it has just queued for a node, if
+// dropAliveLocked keeps memberlist from passing on the alive message that it has just queued for a node, if
 // that node is new and introduces itself. Memberlist holds its node lock, so it queues nothing else.
-func (db *DB) dropAlive(n *memberlist.Node) {
+func (db *DB) dropAliveLocked(n *memberlist.Node) {
 	flags, _ := (&nodeState{Node: *n}).flags()
 	if flags&flagIdle == 0 || flags&flagIntroduces == 0 || len(*db.lib.nodes) < minQuietNodes || db.hasFailed(n.Name) {
 		return
