@@ -17,19 +17,25 @@ func (s *sim) crowd() {
 	time.Sleep(introductionTime)
 }
 
+func sleepUntilPass() {
+	time.Sleep(time.Until(time.Now().Truncate(minPassInterval).Add(minPassInterval)))
+}
+
 // An introduction costs each node a ping and a packet, and nobody passes anything on or syncs.
 func TestIntroductionIsCheap(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *sim) {
 		s.crowd()
+		sleepUntilPass()
+		time.Sleep(minPassInterval - 100*time.Millisecond) // gossip's queues are still full at the next
 		s.dials.Store(0)
 		s.packets.Store(0)
 		n := s.start(false)
 		s.await(100*time.Millisecond, "the entry at the busy node", func() bool { return s.nodes[0].has(n.name) })
 		s.await(2*minPassInterval, "all entries everywhere", s.complete)
 		time.Sleep(time.Second)
-		if each := s.packets.Load() / int64(len(s.nodes)); each > 6 {
-			t.Errorf("%d packets for each node, want 3 and some probes", each)
+		if each := float64(s.packets.Load()) / float64(len(s.nodes)); each > 6 {
+			t.Errorf("%.1f packets for each node, want 3 and some probes", each)
 		}
 		time.Sleep(2 * introductionTime)
 		if s.dials.Load() > 4 {
@@ -73,7 +79,7 @@ func TestIntroductionToNodeThatGetsBusy(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *sim) {
 		s.crowd()
-		time.Sleep(time.Until(time.Now().Truncate(minPassInterval).Add(minPassInterval)))
+		sleepUntilPass()
 		n, other := s.start(false), s.nodes[5]
 		other.db.SetIdle(false)
 		s.check(other.db.syncMembership(*n.db.lib.members.LocalNode())) // or gossip would have to find n

@@ -176,6 +176,9 @@ func TestBusyNodesHearFirst(t *testing.T) {
 			n.db.SetIdle(false)
 		}
 		for _, owner := range s.nodes[10:] {
+			for _, n := range busy { // gossip misses a node now and then
+				s.check(owner.db.syncMembership(*n.db.lib.members.LocalNode()))
+			}
 			time.Sleep(3 * time.Second)
 			s.check(owner.db.CreateEntry(testTable, testNetwork, owner.name+"-new", large()))
 			time.Sleep(coalesceDelay + latency + time.Millisecond)
