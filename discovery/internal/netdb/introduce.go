@@ -35,7 +35,7 @@ const (
 	minPassInterval, maxPassInterval, passIntervalNodes = time.Second, 4 * time.Second, 32
 	// pingGap paces the pings of a pass. maxPings limits those to one node.
 	pingGap, maxPings = time.Millisecond, 3
-	// maxIntroduced limits the messages of an introduction. Gossip sends the others.
+	// maxIntroduced is the number of messages from which an introduction leaves entries to gossip.
 	maxIntroduced = 64
 )
 
@@ -158,13 +158,13 @@ func (in *introduction) collect() bool {
 	in.db.RLock()
 	defer in.db.RUnlock()
 	for id, n := range in.db.lib.networks {
-		if len(in.messages)+n.tableBroadcasts.NumQueued() >= maxIntroduced {
-			in.stop()
-			break
-		}
 		if at, ok := in.joins[id]; !ok || at != n.network.ltime {
 			in.joins[id] = n.network.ltime
 			in.messages = append(in.messages, ownMessage{network: id})
+		}
+		if len(in.messages)+n.tableBroadcasts.NumQueued() > maxIntroduced {
+			in.stop()
+			continue
 		}
 		for _, entry := range drain(n.tableBroadcasts) {
 			in.messages = append(in.messages, ownMessage{id, entry})
