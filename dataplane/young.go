@@ -31,11 +31,11 @@ func (r *retrier) retryEarly(n *network, now time.Time) {
 	for _, f := range n.early.take(ready) {
 		if p, ok := n.reread(&f); ok && p.known {
 			r.dispatch(&p)
+			r.tunWriter.flush()
 		} else {
 			n.ledgers[r.shard].drop(DropNoEndpoint, f.packets)
 		}
 	}
-	r.tunWriter.flush()
 }
 
 // reread returns a waiting packet from a port with its current route. ok is false if the port is gone.

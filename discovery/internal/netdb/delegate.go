@@ -84,12 +84,13 @@ func (db *DB) mayHaveNews() bool {
 // GetBroadcasts implements [memberlist.Delegate]. It leaves out the joins that an introduction sends.
 func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 	msgs := d.Delegate.GetBroadcasts(overhead, limit)
-	if d.db.introduction.Load() == nil {
+	in := d.db.introduction.Load()
+	if in == nil {
 		return msgs
 	}
 	return slices.DeleteFunc(msgs, func(b []byte) bool {
 		ev, ok := parseJoin(b)
-		return ok && ev.NodeName == d.db.self
+		return ok && ev.NodeName == d.db.self && in.sendsJoin(ev.NetworkID)
 	})
 }
 

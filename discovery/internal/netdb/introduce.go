@@ -173,6 +173,14 @@ func (in *introduction) collect() bool {
 	return len(in.messages) > before
 }
 
+// sendsJoin reports whether the introduction tells the others that this node is on a network.
+func (in *introduction) sendsJoin(id string) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	_, collected := in.joins[id]
+	return collected || !in.finishing
+}
+
 // sendNews sends new messages to the busy nodes. The next pass repeats them.
 func (in *introduction) sendNews() {
 	news := in.collect()
@@ -255,6 +263,6 @@ func (in *introduction) send(n *memberlist.Node, final bool) {
 	}
 	in.mu.Unlock()
 	for _, packet := range in.db.introductionPackets(n.Name, due) {
-		_ = in.db.lib.members.SendBestEffort(n, packet) // counts as lost
+		_ = in.db.lib.members.SendBestEffort(n, packet) // digests find the loss
 	}
 }

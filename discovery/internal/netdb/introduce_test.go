@@ -4,6 +4,7 @@ package netdb
 
 import (
 	"bytes"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -120,6 +121,28 @@ func TestIntroductionEndsEarly(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The last pass waits for a dead node. A network that is joined meanwhile is left to gossip.
+func TestJoinDuringLastPass(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(s *sim) {
+		s.crowd()
+		sleepUntilPass()
+		s.nodes[5].cutOff.Store(true)
+		n := s.start(false)
+		in := n.db.introduction.Load()
+		in.stop()
+		s.await(time.Second, "the last pass", in.isFinishing)
+		s.check(n.db.JoinNetwork("other"))
+		msgs := n.db.lib.config.Delegate.GetBroadcasts(0, 1000)
+		if !slices.ContainsFunc(msgs, func(b []byte) bool { ev, ok := parseJoin(b); return ok && ev.NetworkID == "other" }) {
+			t.Error("gossip does not send the join")
+		}
+		if n.db.introduction.Load() == nil {
+			t.Error("the introduction has ended: the test proves nothing")
+		}
+	})
 }
 
 // Nobody passes an introduction on, so only digests find a node that has missed it.
