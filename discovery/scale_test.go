@@ -3,6 +3,7 @@
 package discovery
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -98,6 +99,30 @@ func (s *simSwarm) cost(f func()) (packets, bytes, snapshots float64) {
 	return float64(s.net.packets.Load()) / nodes, float64(s.net.bytes.Load()) / nodes, float64(versions()-before) / nodes
 }
 
+const measuredJoins = 3
+
+// A joinCost is the time until a new node is known everywhere, and what it costs each node.
+type joinCost struct {
+	took                      time.Duration
+	packets, bytes, snapshots float64
+}
+
+// medianJoin measures joins for span each, and returns the one with the median packets. A single one
+// may meet a repair.
+func (s *simSwarm) medianJoin(span time.Duration) joinCost {
+	joins := make([]joinCost, measuredJoins)
+	for i := range joins {
+		j := &joins[i]
+		j.packets, j.bytes, j.snapshots = s.cost(func() {
+			s.join()
+			j.took = s.awaitAgreement()
+			time.Sleep(span - j.took)
+		})
+	}
+	slices.SortFunc(joins, func(a, b joinCost) int { return cmp.Compare(a.packets, b.packets) })
+	return joins[measuredJoins/2]
+}
+
 // A join costs each node a few packets and snapshots, whatever the number of nodes.
 func TestScale(t *testing.T) {
 	sizes := []int{30}
@@ -115,7 +140,7 @@ func TestScale(t *testing.T) {
 		defer cancel()
 		defer s.net.ports.Clear() // or each node would hear of the leave of each
 		for _, size := range sizes {
-			for len(s.nodes) < size-1 {
+			for len(s.nodes) < size-measuredJoins {
 				s.join()
 				time.Sleep(200 * time.Millisecond)
 			}
@@ -123,18 +148,13 @@ func TestScale(t *testing.T) {
 			time.Sleep(25 * time.Second)
 			const span = 12 // seconds
 			_, idleBytes, _ := s.cost(func() { time.Sleep(span * time.Second) })
-			var took time.Duration
-			packets, bytes, snapshots := s.cost(func() {
-				s.join()
-				took = s.awaitAgreement()
-				time.Sleep(span*time.Second - took)
-			})
+			join := s.medianJoin(span * time.Second)
 			runtime.GC()
 			var mem runtime.MemStats
 			runtime.ReadMemStats(&mem)
 			t.Logf("%d nodes, for each: idle %.0f B/s, %d kB of heap; a join is everywhere after %v, with %.1f packets, %.0f B and %.1f snapshots in %d s",
-				size, idleBytes/span, mem.HeapAlloc/uint64(size)/1000, took, packets, bytes, snapshots, span)
-			if packets > 15 || snapshots > 4 {
+				size, idleBytes/span, mem.HeapAlloc/uint64(size)/1000, join.took, join.packets, join.bytes, join.snapshots, span)
+			if join.packets > 15 || join.snapshots > 4 {
 				t.Error("a join is too expensive: want at most 15 packets and 4 snapshots")
 			}
 		}
