@@ -208,3 +208,20 @@ func TestIdentityHasHostnameAndFeatures(t *testing.T) {
 		}
 	}
 }
+
+// A node that restarts twice in a few seconds leaves two identities behind. The later one says whether
+// the node needs sealed packets.
+func TestLastRunCountsOnPlainNetwork(t *testing.T) {
+	s := newTestSwarm(t)
+	first, second := s.member("node", "bbbbbbbbbbbb", "192.0.2.11"), s.member("node", "cccccccccccc", "192.0.2.11")
+	for range 20 { // each view draws other lots
+		v := newView(t)
+		v.opts.Encrypted = false
+		v.join(first)
+		v.join(second)
+		v.setMembers(nil)
+		if snap, _ := v.snapshot(1); snap.Identities["node"].Name != second.name {
+			t.Fatalf("the snapshot has the identity of %q, want that of the last run", snap.Identities["node"].Name)
+		}
+	}
+}

@@ -269,10 +269,20 @@ func (o *owners) consider(i *identity) {
 	if was == nil || cmp.Or(
 		compareTrue(o.inSession(i), o.inSession(was)),
 		compareTrue(o.members[i.Name], o.members[was.Name]),
+		o.compareDeparted(i, was),
 		cmp.Compare(o.lotOf(i), o.lotOf(was)),
 	) < 0 {
 		o.handshakeWith[i.NodeID] = i
 	}
+}
+
+// compareDeparted puts the later of two runs that have left a plain network first. The earlier one may
+// have accepted clear text, which the node no longer does.
+func (o *owners) compareDeparted(a, b *identity) int {
+	if o.n.opts.Encrypted || o.members[a.Name] || o.members[b.Name] {
+		return 0
+	}
+	return cmp.Compare(b.order, a.order)
 }
 
 // inSession reports whether the node of identity i has a session under this identity.
