@@ -34,8 +34,9 @@ type Config[K comparable] struct {
 }
 
 const (
-	// sampleSize is the number of flows to compare when one must be evicted.
-	sampleSize = 32
+	// sampleSize is the number of flows to compare when one must be evicted. Neighbours in a map can
+	// all be new, so the search goes on to maxSampleSize while its choice still waits for an answer.
+	sampleSize, maxSampleSize = 32, 128
 	// minStreamIdle is how long a stream must be silent before it can be evicted.
 	minStreamIdle = 10 * time.Second
 )
@@ -175,7 +176,7 @@ func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
 			victim, chosen = k, a
 		}
 		seen++
-		if seen == sampleSize {
+		if seen >= sampleSize && chosen.Answered() || seen == maxSampleSize {
 			break
 		}
 	}
