@@ -113,7 +113,7 @@ func TestFirstRequest(t *testing.T) {
 func TestIntroductionsWithRelease(t *testing.T) {
 	t.Parallel()
 	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
-		const laptops = 18 // from 16 nodes on, nobody passes an introduction on
+		const laptops = 18 // swarms of 16 or more do not rebroadcast an introduction
 		f := newFleet(t, laptops)
 		f.server.tolerateAbsence()
 		f.server.serve("web", "--network", "sealed", "--constraint", "node.role==manager", "ovnd/whoami")

@@ -13,7 +13,7 @@
 //
 // Where most nodes are idle, the others get a node's own entries first. Entries of other nodes
 // are passed on in fewer rounds, and nothing is compressed. An idle node that joins a large swarm
-// sends its first messages to each node itself, and nobody passes them on (introduce.go).
+// sends its first messages directly to each node. Receivers do not rebroadcast them (introduce.go).
 //
 // Two fields that memberlist leaves to the application carry what this needs. A node's
 // metadata says that it uses this package, and whether it is idle. The payload of its acks

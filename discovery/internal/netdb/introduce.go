@@ -1,7 +1,6 @@
 package netdb
 
 import (
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -234,8 +233,7 @@ func (in *introduction) advance(name string) stage {
 func (in *introduction) greet(n *nodeState) {
 	for range maxPings {
 		in.db.lib.broadcasts.QueueBroadcast(in.db.firstAlive) // memberlist adds its queue to each ping
-		_, err := in.db.lib.members.Ping(n.Name, &net.UDPAddr{IP: n.Addr, Port: int(n.Port)})
-		if err == nil || in.isFinishing() {
+		if in.db.ping(n) || in.isFinishing() {
 			break
 		}
 	}

@@ -22,7 +22,7 @@ func sleepUntilPass() {
 	time.Sleep(time.Until(time.Now().Truncate(minPassInterval).Add(minPassInterval)))
 }
 
-// An introduction costs each node a ping and a packet, and nobody passes anything on or syncs.
+// An introduction costs each node a ping and a packet. It causes no rebroadcasts and no repairs.
 func TestIntroductionIsCheap(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *sim) {
@@ -145,7 +145,7 @@ func TestJoinDuringLastPass(t *testing.T) {
 	})
 }
 
-// Nobody passes an introduction on, so only digests find a node that has missed it.
+// Receivers do not rebroadcast an introduction, so only digests find a node that has missed it.
 func TestLostIntroductionIsRepaired(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(s *sim) {

@@ -48,7 +48,7 @@ func (db *DB) Join(addrs []string) error {
 // join exchanges the membership with the node at addr. Networks that were in sync before are then
 // synced with it in the background, because the two nodes have been apart.
 func (db *DB) join(addr string) error {
-	synced, known := db.syncedNetworks(), db.knownNodes()
+	synced, before := db.syncedNetworks(), db.knownNodes()
 	if _, err := db.lib.members.Join([]string{addr}); err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (db *DB) join(addr string) error {
 	db.joinedVia = addr
 	db.mu.Unlock()
 	name := db.nameAt(addr)
-	if now := db.knownNodes(); now >= minIntroduceNodes && (first || now >= 2*known) {
+	if now := db.knownNodes(); now >= minIntroduceNodes && (first || now >= 2*before) {
 		db.introduce(name)
 	}
 	ids := slices.DeleteFunc(db.commonNetworks(name), func(id string) bool { return !slices.Contains(synced, id) })
@@ -287,7 +287,7 @@ func (db *DB) firstToAnswer(ctx context.Context, nodes []nodeState) (n memberlis
 	answered := make(chan memberlist.Node, len(nodes))
 	for i, n := range nodes {
 		go func() {
-			if _, err := db.lib.members.Ping(n.Name, &net.UDPAddr{IP: n.Addr, Port: int(n.Port)}); err == nil {
+			if db.ping(&n) {
 				answered <- n.Node
 			}
 		}()
@@ -304,6 +304,12 @@ func (db *DB) firstToAnswer(ctx context.Context, nodes []nodeState) (n memberlis
 		}
 	}
 	return nodes[0].Node, true
+}
+
+// ping reports whether a node answers in time. Unlike a probe, it never makes the node a suspect.
+func (db *DB) ping(n *nodeState) bool {
+	_, err := db.lib.members.Ping(n.Name, &net.UDPAddr{IP: n.Addr, Port: int(n.Port)})
+	return err == nil
 }
 
 // SyncWith syncs the membership and the given networks with a live node, in the background. It does

@@ -42,7 +42,8 @@ func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 	return s, nil
 }
 
-// SetPoller makes p read the socket. If p is nil, a goroutine of the socket does. After an error nobody does.
+// SetPoller makes p read the socket. If p is nil, the socket uses its own goroutine.
+// After an error the socket has no reader.
 func (s *Socket) SetPoller(p Poller) error { return s.udp.setPoller(p) }
 
 // Close closes the socket, and returns when it delivers no more.
