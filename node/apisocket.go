@@ -53,12 +53,11 @@ func openAPISocket(path string) (net.Listener, error) {
 	return ln, nil
 }
 
-// serve accepts connections until Close, at ln and at the listeners that replace
-// it.
-func (s *apiSocket) serve(ln net.Listener) {
+// serve accepts connections until Close, on first and on the listeners that replace it.
+func (s *apiSocket) serve(first net.Listener) {
 	file, _ := os.Lstat(s.path)
-	s.work.Go(func() { s.accept(ln) })
-	warned := false
+	s.work.Go(func() { s.accept(first) })
+	ln, warned := first, false
 	for range aligned.Ticks(s.done, socketCheckInterval) {
 		if now, err := os.Lstat(s.path); err == nil && os.SameFile(now, file) {
 			continue

@@ -160,15 +160,17 @@ func (f *function) isClosure(literal *ast.FuncLit) bool {
 	return false
 }
 
-// startsGoroutine lists the functions that call their argument in another goroutine.
-var startsGoroutine = []string{"Go", "AfterFunc"}
+// startsGoroutine reports whether fn, which may be nil, calls its argument in another goroutine.
+func startsGoroutine(fn *types.Func) bool {
+	return fn != nil && slices.Contains([]string{"Go", "AfterFunc", "goLimited"}, fn.Name())
+}
 
 // call checks a call whose operands are evaluated in ctx, and whose function runs in
 // runs. Functions among the arguments run there too, with the locks that the callee adds.
 func (f *function) call(call *ast.CallExpr, ctx, runs context) {
 	f.invoke(call.Fun, ctx, runs)
 	callee := f.callee(call)
-	if callee != nil && slices.Contains(startsGoroutine, callee.Name()) {
+	if startsGoroutine(callee) {
 		runs = context{}
 	}
 	for i, arg := range call.Args {

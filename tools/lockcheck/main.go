@@ -1,10 +1,11 @@
-// Command lockcheck checks two conventions for mutexes:
+// Command lockcheck checks three conventions for shared memory:
 //
 //   - A mutex guards the fields that stand below it, up to the next empty line. They are
 //     used only with it, and changed only with its write lock. A field that is always
 //     used with its struct's mutex stands there too.
 //   - A function whose caller has to hold a lock ends in "Locked". It is called only with
 //     the locks that it needs, or by another such function.
+//   - A function does not assign a variable that a goroutine started by it has captured.
 //
 // Exempt are fields that synchronise themselves (types of sync and sync/atomic, structs
 // with a mutex, channels that are never replaced), and values that the function has just
@@ -87,6 +88,7 @@ func (c *checker) round() (changed bool) {
 				s := c.checkFunction(fn, d.Body)
 				changed = changed || !s.equal(c.summaries[fn])
 				c.summaries[fn] = s
+				c.checkCaptures(d.Body)
 			}
 		}
 	}

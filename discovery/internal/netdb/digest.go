@@ -97,7 +97,8 @@ func (db *DB) runDigests() {
 		case <-db.ctx.Done():
 			return
 		case <-check:
-			goLimited(db.syncSlots, func() { db.check(changed) })
+			id := changed
+			goLimited(db.syncSlots, func() { db.check(id) })
 		case <-db.wakeDigests:
 			if db.currentDigests() != nil || !db.awaitSilence(quiet) {
 				continue
