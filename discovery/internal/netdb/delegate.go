@@ -62,6 +62,13 @@ func (d *delegate) NotifyMsg(b []byte) {
 	}
 }
 
+// decodeMessage decodes the body of a NetworkDB message. It reports false if the message is malformed
+// or has another type.
+func decodeMessage(b []byte, want networkdb.MessageType, body interface{ Unmarshal([]byte) error }) bool {
+	var message networkdb.GossipMessage
+	return message.Unmarshal(b) == nil && message.Type == want && body.Unmarshal(message.Data) == nil
+}
+
 // isBulkSync reports whether a message of NetworkDB begins as a bulk sync does.
 func isBulkSync(b []byte) bool {
 	const typeField = 1 << 3 // protobuf's tag of GossipMessage.Type

@@ -153,9 +153,8 @@ func (db *DB) membershipDigest() (sum uint64) {
 		live[p.Name] = true
 		sum += hashOf(nil, p.Name)
 	}
-	var message networkdb.GossipMessage
 	var state networkdb.NetworkPushPull
-	if message.Unmarshal(db.lib.config.Delegate.LocalState(false)) != nil || state.Unmarshal(message.Data) != nil {
+	if !decodeMessage(db.lib.config.Delegate.LocalState(false), networkdb.MessageTypePushPull, &state) {
 		return sum // cannot happen: NetworkDB has just encoded it
 	}
 	for _, n := range state.Networks {

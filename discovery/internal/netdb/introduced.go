@@ -68,9 +68,8 @@ func (db *DB) applyIntroduction(lib memberlist.Delegate, b []byte) {
 
 // joinsIn returns the joins of networks in a compound message.
 func joinsIn(b []byte) (joins []*networkdb.NetworkEntry) {
-	var message networkdb.GossipMessage
 	var compound networkdb.CompoundMessage
-	if message.Unmarshal(b) != nil || message.Type != networkdb.MessageTypeCompound || compound.Unmarshal(message.Data) != nil {
+	if !decodeMessage(b, networkdb.MessageTypeCompound, &compound) {
 		return nil
 	}
 	for _, part := range compound.Messages {
@@ -83,8 +82,7 @@ func joinsIn(b []byte) (joins []*networkdb.NetworkEntry) {
 
 // parseJoin parses a message of NetworkDB. ok is false unless it says that a node joins a network.
 func parseJoin(b []byte) (ev networkdb.NetworkEvent, ok bool) {
-	var message networkdb.GossipMessage
-	ok = message.Unmarshal(b) == nil && message.Type == networkdb.MessageTypeNetworkEvent && ev.Unmarshal(message.Data) == nil
+	ok = decodeMessage(b, networkdb.MessageTypeNetworkEvent, &ev)
 	return ev, ok && ev.Type == networkdb.NetworkEventTypeJoin
 }
 

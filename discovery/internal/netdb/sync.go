@@ -243,9 +243,8 @@ func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node,
 
 // noteBulkSync records for which networks a bulk sync, which NetworkDB has applied, is an answer.
 func (db *DB) noteBulkSync(b []byte) {
-	var message networkdb.GossipMessage
 	var bulk networkdb.BulkSyncMessage
-	if message.Unmarshal(b) != nil || bulk.Unmarshal(message.Data) != nil || bulk.Unsolicited {
+	if !decodeMessage(b, networkdb.MessageTypeBulkSync, &bulk) || bulk.Unsolicited {
 		return
 	}
 	db.mu.Lock()
