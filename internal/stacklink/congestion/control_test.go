@@ -94,6 +94,35 @@ func TestBackoffFollowsQueue(t *testing.T) {
 	}
 }
 
+// Slow start reacts to delay, but a sender must not yield to one that reacts only to loss, nor starve it.
+func TestSharesLineWithCubic(t *testing.T) {
+	for name, path := range map[string]line{
+		"DSL":           {mbit: 10, rtt: 30 * ms, queue: 100 * ms},
+		"cable":         {mbit: 40, rtt: 20 * ms, queue: 50 * ms},
+		"a short queue": {mbit: 50, rtt: 30 * ms, queue: 10 * ms},
+	} {
+		// After an early loss the other sender has left slow start for good, and is a plain CUBIC.
+		cubic := func() *line {
+			l := path
+			l.fate = func(_ time.Duration, index, attempt int) (time.Duration, bool) {
+				return 0, index == 100 && attempt == 0
+			}
+			return &l
+		}
+		first, other := path, cubic()
+		first.transfer(endless, 3*time.Second)
+		early := 1 - other.join(&first, 20*time.Second)
+
+		second, other := path, cubic()
+		other.transfer(endless, 3*time.Second)
+		late := second.join(other, 20*time.Second)
+		t.Logf("%s: the share is %.2f after an earlier start, and %.2f after a later one", name, early, late)
+		if min(early, late) < 0.3 || max(early, late) > 0.7 {
+			t.Errorf("%s: want shares from 0.3 to 0.7", name)
+		}
+	}
+}
+
 func TestRecoversWithoutTimeout(t *testing.T) {
 	const packets = 100
 	for name, c := range map[string]struct{ first, last, attempts int }{

@@ -44,22 +44,48 @@ func seqOf(index int) uint32 { return firstSeq + uint32(index)*testMSS }
 
 // transfer sends until packets are acknowledged, or for a duration.
 func (l *line) transfer(packets int, d time.Duration) {
+	l.connect(0)
+	for l.now < d && l.acked < packets {
+		l.advance(packets)
+	}
+}
+
+// join starts a transfer through the queue of a running one, and runs both for a duration. It returns
+// the new transfer's share of the packets that were acknowledged meanwhile.
+func (l *line) join(running *line, d time.Duration) float64 {
+	l.connect(running.now)
+	before := running.acked
+	for end := l.now + d; l.now < end; {
+		l.free = running.free
+		l.advance(endless)
+		running.free = l.free
+		running.advance(endless)
+	}
+	return float64(l.acked) / float64(l.acked+running.acked-before)
+}
+
+// connect makes a handshake at the time now.
+func (l *line) connect(now time.Duration) {
 	l.control = New(firstSeq, l.rtt)
 	l.attempts, l.got = make(map[int]int), make(map[int]bool)
-	for ; l.now < d && l.acked < packets; l.now += step {
-		for len(l.arrivals) > 0 && l.arrivals[0].at <= l.now {
-			l.receive(l.arrivals[0].index)
-			l.arrivals = l.arrivals[1:]
-			l.send(packets)
-		}
-		l.control.Expire(l.now)
-		if l.now-l.advanced > l.control.rtt.smoothed+200*ms {
-			l.control.Timeout(l.now)
-			l.advanced = l.now
-			l.timeouts++
-		}
+	l.now, l.advanced = now, now
+}
+
+// advance simulates one step of a transfer of packets.
+func (l *line) advance(packets int) {
+	for len(l.arrivals) > 0 && l.arrivals[0].at <= l.now {
+		l.receive(l.arrivals[0].index)
+		l.arrivals = l.arrivals[1:]
 		l.send(packets)
 	}
+	l.control.Expire(l.now)
+	if l.now-l.advanced > l.control.rtt.smoothed+200*ms {
+		l.control.Timeout(l.now)
+		l.advanced = l.now
+		l.timeouts++
+	}
+	l.send(packets)
+	l.now += step
 }
 
 func (l *line) send(packets int) {
