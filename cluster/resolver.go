@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/nat/connect"
 )
@@ -142,7 +143,7 @@ func (t *tunnel) Close() {
 
 func (t *tunnel) accept() {
 	for {
-		c, err := netutil.Accept(t.ctx, t.listener.AcceptTCP, nil)
+		c, err := netutil.Accept(t.ctx, budget.Swarm, t.listener.AcceptTCP, nil)
 		if err != nil {
 			return
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
@@ -86,7 +87,7 @@ func (p *swarmPort) end() error {
 
 func (p *swarmPort) accept(l *net.TCPListener) {
 	for {
-		conn, err := netutil.Accept(context.Background(), l.AcceptTCP, nil)
+		conn, err := netutil.Accept(context.Background(), budget.Swarm, l.AcceptTCP, nil)
 		if err != nil {
 			return
 		}

@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 const mega = 1 << 20
@@ -107,7 +109,7 @@ func (h *host) processors() Finding {
 // cpuQuota returns the quota in CPUs, +Inf without one.
 func (h *host) cpuQuota() float64 {
 	least := math.Inf(1)
-	for _, dir := range h.controlGroups("cpu") {
+	for _, dir := range budget.ControlGroups(h.read, "cpu") {
 		quota, period := "", ""
 		if f := strings.Fields(h.read(path.Join(dir, "cpu.max"))); len(f) == 2 {
 			quota, period = f[0], f[1]
@@ -123,35 +125,6 @@ func (h *host) cpuQuota() float64 {
 	return least
 }
 
-// controlGroups returns the directories of a controller, from this process's control group
-// upwards.
-func (h *host) controlGroups(controller string) []string {
-	var dirs []string
-	for line := range strings.Lines(h.read("proc/self/cgroup")) {
-		// ID:controllers:path, cgroups(7)
-		f := strings.SplitN(strings.TrimSpace(line), ":", 3)
-		if len(f) != 3 {
-			continue
-		}
-		var top string
-		switch {
-		case f[1] == "":
-			top = "sys/fs/cgroup"
-		case strings.Contains(","+f[1]+",", ","+controller+","):
-			top = path.Join("sys/fs/cgroup", controller)
-		default:
-			continue
-		}
-		for p := path.Join("/", f[2]); ; p = path.Dir(p) {
-			dirs = append(dirs, path.Join(top, p))
-			if p == "/" {
-				break
-			}
-		}
-	}
-	return dirs
-}
-
 // Memory of an idle node, and of one with a few tasks, in bytes.
 const (
 	leastMemory = 64 * mega
@@ -159,17 +132,13 @@ const (
 )
 
 func (h *host) memory() Finding {
-	var info unix.Sysinfo_t
-	if err := unix.Sysinfo(&info); err != nil {
+	size, byGroup, err := budget.AvailableMemory(h.read)
+	if err != nil {
 		return warn("memory", "", "its size cannot be read: %v", err)
 	}
-	size, by := info.Totalram*uint64(info.Unit), "the machine has"
-	for _, dir := range h.controlGroups("memory") {
-		for _, name := range []string{"memory.max", "memory.limit_in_bytes"} {
-			if v, err := strconv.ParseUint(h.read(path.Join(dir, name)), 10, 64); err == nil && v < size {
-				size, by = v, "the control group allows"
-			}
-		}
+	by := "the machine has"
+	if byGroup {
+		by = "the control group allows"
 	}
 	found := fmt.Sprintf("%s %d MiB", by, size/mega)
 	const remedy = "raise the limit (docker run --memory 256m)"
@@ -182,8 +151,12 @@ func (h *host) memory() Finding {
 	return ok("memory", "%s", found)
 }
 
-// fairFiles is the number of open files of a node with two thousand proxied connections.
-const fairFiles = 4096
+// fairFiles is the limit of open files at which a node serves about 1,400 proxied connections, and
+// amplyFiles the one that the remedy names.
+const (
+	fairFiles  = 4096
+	amplyFiles = 65536
+)
 
 func (h *host) openFiles() Finding {
 	var limit unix.Rlimit
@@ -191,8 +164,8 @@ func (h *host) openFiles() Finding {
 		return warn("open files", "", "their limit cannot be read: %v", err)
 	}
 	if limit.Max < fairFiles {
-		return warn("open files", fmt.Sprintf("raise the hard limit (ulimit -Hn %d, docker run --ulimit nofile=%d)", fairFiles, fairFiles),
-			"a process may have %d: each proxied connection needs two", limit.Max)
+		return warn("open files", fmt.Sprintf("raise the hard limit (ulimit -Hn %d, docker run --ulimit nofile=%d)", amplyFiles, amplyFiles),
+			"a process may have %d: each proxied connection needs two, and a node refuses those that do not fit", limit.Max)
 	}
 	return ok("open files", "a process may have %d", limit.Max)
 }

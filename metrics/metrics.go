@@ -106,7 +106,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// collectHealth sends the warnings and the relay's counters.
+// collectHealth sends the warnings, the refusals and the relay's counters.
 func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 	ok := 1.0
 	kinds := make(map[[2]string]float64)
@@ -119,6 +119,11 @@ func collectHealth(ch chan<- prometheus.Metric, now *types.Counters) {
 	healthy.add(ch, ok)
 	for labels, n := range kinds {
 		warnings.add(ch, n, labels[:]...)
+	}
+	if now.Limits != nil {
+		for use, n := range now.Limits.Refused {
+			refused.add(ch, float64(n), use)
+		}
 	}
 	if now.Relay == nil {
 		return

@@ -59,6 +59,7 @@ var (
 
 	warnings       = define(gauge, "health_warnings", "Warnings that \"ovnd status\" shows now, by kind. Kinds without any are absent.", "code", "level")
 	healthy        = define(gauge, "healthy", "Whether the node can do its job (1) or has a warning of level error (0).")
+	refused        = define(counter, "refused_connections_total", "Connections, flows and starts of tasks that the node refused for lack of descriptors or memory.", "use")
 	relayForwarded = define(counter, "relay_forwarded_packets_total", "Packets of other nodes that this node forwarded over TLS.")
 	relayDrops     = define(counter, "relay_dropped_packets_total", "Packets that this node dropped on their way to or from a TLS connection.", "reason")
 

@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -24,6 +25,9 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 	}
 	if !b.backends.byVIP(stacklink.FromAddr(id.LocalAddress)).isReady() {
 		b.counters.noBackend.Add(1)
+		return false
+	}
+	if !b.conns.isPending(id) && budget.Proxy.AdmitMemory() != nil {
 		return false
 	}
 	switch b.conns.admit(id, 0, &b.work) {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
@@ -50,7 +51,7 @@ type EgressConfig struct {
 
 	MaxConnections int           // TCP connections; 0: 8,192
 	MaxDials       int           // TCP connections that are not established yet; 0: 1,024
-	MaxFlows       int           // UDP and ping flows; a new one beyond the limit ends an old one; 0: 4,096
+	MaxFlows       int           // UDP and ping flows; a new one beyond the limit ends an old one; 0: 4,096, or a quarter of the descriptors
 	DialTimeout    time.Duration // for connections to the outside; 0: 30 s
 	FlowTimeout    time.Duration // end a UDP flow that had an answer after this silence; 0: 3 min
 }
@@ -69,7 +70,7 @@ const (
 func (c *EgressConfig) setDefaults() {
 	c.MaxConnections = cmp.Or(c.MaxConnections, 8<<10)
 	c.MaxDials = cmp.Or(c.MaxDials, 1<<10)
-	c.MaxFlows = cmp.Or(c.MaxFlows, 4<<10)
+	c.MaxFlows = cmp.Or(c.MaxFlows, min(4<<10, budget.MaxDescriptors()/4)) // idle flows keep theirs for minutes
 	c.VXLANPort = cmp.Or(c.VXLANPort, encap.VXLANPort)
 	c.DialTimeout = cmp.Or(c.DialTimeout, 30*time.Second)
 	c.FlowTimeout = cmp.Or(c.FlowTimeout, 3*time.Minute)

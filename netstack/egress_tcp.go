@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -146,6 +147,11 @@ func (c *egressConn) refuse(err error) {
 		if e.refused != nil {
 			e.refused(c.to)
 		}
+		c.client.refuse()
+		c.fail()
+		return
+	case budget.IsShortage(err):
+		e.shortage(c.to, err)
 		c.client.refuse()
 		c.fail()
 		return

@@ -11,8 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -108,11 +107,7 @@ func NewIngress(cfg IngressConfig) *Ingress {
 // maxOpenPorts returns how many ports may be open if each listens on addrs addresses.
 // Their sockets use at most a quarter of this process's file descriptors.
 func maxOpenPorts(addrs int) int {
-	var files unix.Rlimit
-	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {
-		return maxIngressPorts
-	}
-	return int(min(maxIngressPorts, files.Cur/4/uint64(max(addrs, 1))))
+	return min(maxIngressPorts, budget.MaxDescriptors()/4/max(addrs, 1))
 }
 
 // Update opens the ports that the services of snap publish, and closes others.

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
@@ -241,7 +242,7 @@ func (h *hostPort) accept(l *net.TCPListener) {
 		case <-h.ctx.Done():
 			return
 		}
-		c, err := netutil.Accept(h.ctx, l.AcceptTCP, h.log)
+		c, err := netutil.Accept(h.ctx, budget.Published, l.AcceptTCP, h.log)
 		if err != nil {
 			<-h.slots
 			return

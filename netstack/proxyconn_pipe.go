@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 const (
@@ -27,7 +29,7 @@ type pipePool struct {
 // A pipe has two non-blocking ends.
 type pipe struct{ read, write int }
 
-// get returns a pipe, or nil if there are too many or the process has no free
+// get returns a pipe, or nil if there are too many or the process is short of
 // descriptors.
 func (p *pipePool) get() *pipe {
 	p.mu.Lock()
@@ -39,6 +41,11 @@ func (p *pipePool) get() *pipe {
 	}
 	var fds [2]int
 	if p.made == maxPipes || unix.Pipe2(fds[:], unix.O_NONBLOCK|unix.O_CLOEXEC) != nil {
+		return nil
+	}
+	if max(fds[0], fds[1]) >= budget.Published.Limit() {
+		_ = unix.Close(fds[0])
+		_ = unix.Close(fds[1])
 		return nil
 	}
 	// If the limit is lower, the pipe stays smaller.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
@@ -97,8 +98,11 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 	}
 	l.waits.stack = l.stack
 	l.running.Go(l.run)
+	l.running.Go(func() {
+		defer budget.OnShortage(func(short bool) { fitBuffers(l.stack, short) })()
+		l.out.run(l.done)
+	})
 	l.running.Go(l.sockets.run)
-	l.running.Go(func() { l.out.run(l.done) })
 	return l, nil
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -85,7 +86,7 @@ func (s *apiSocket) serve(first net.Listener) {
 
 func (s *apiSocket) accept(ln net.Listener) {
 	for {
-		conn, err := netutil.Accept(context.Background(), ln.Accept, s.log)
+		conn, err := netutil.Accept(context.Background(), budget.API, ln.Accept, s.log)
 		if err != nil {
 			return
 		}

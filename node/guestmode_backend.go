@@ -52,6 +52,7 @@ func (g *guestNode) Status(context.Context) (types.Status, error) {
 	st.Sidecars = g.sidecars.States()
 	g.programs.Describe(&st)
 	g.networks.AddStatus(&st)
+	g.addLimits(&st)
 	return st, nil
 }
 
@@ -60,7 +61,7 @@ func (g *guestNode) Counters() types.Counters {
 	var st types.Status
 	g.programs.Describe(&st)
 	c := g.emptyCounters(st.NodeID)
-	c.Link, c.Warnings = &st.Guest.Link, st.Warnings
+	c.Link, c.Warnings = &st.Guest.Link, g.withShortages(st.Warnings, c.Limits)
 	if st.Guest.Manager == "" {
 		c.Link.Path = ""
 	}

@@ -18,7 +18,7 @@ func (n *Node) warningsForManagers() (lines []string) {
 	if m == nil || time.Since(n.started) < startTime {
 		return nil
 	}
-	warnings := m.Warnings()
+	warnings := n.withShortages(m.Warnings(), currentLimits())
 	for _, w := range warnings {
 		if w.Code == types.WarnNoManager || w.Code == types.WarnNoNetwork {
 			return nil

@@ -33,6 +33,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -66,6 +67,7 @@ type Node struct {
 
 	// Run creates these.
 	dirs       *config.Folders
+	disk       *reserve.Watch // of dirs
 	tun        types.TUNState
 	cgroup     *cgroup.Group
 	overlay    *overlay.Overlay
@@ -123,7 +125,8 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 		return err
 	}
 	defer dirs.Close()
-	n.dirs = dirs
+	n.dirs, n.disk = dirs, reserve.NewWatch(dirs.StateDir, dirs.ImageDir)
+	defer subsystem.Start(ctx, "memory", watchMemory).Stop(apiTimeout) //nolint:errcheck // it returns none
 	if n.isGuest() {
 		return (&guestNode{Node: n}).run(ctx, ready)
 	}

@@ -21,16 +21,22 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 		st.Managers = append(st.Managers, m.Addr)
 	}
 	slices.Sort(st.Managers)
-	m := n.current()
-	if m == nil {
-		return st, nil
+	if m := n.current(); m != nil {
+		st.Role = "worker"
+		if info.ControlAvailable || info.LocalNodeState == swarm.LocalNodeStateLocked { // no worker is ever locked
+			st.Role = "manager"
+		}
+		m.AddStatus(&st, info.ControlAvailable)
 	}
-	st.Role = "worker"
-	if info.ControlAvailable || info.LocalNodeState == swarm.LocalNodeStateLocked { // no worker is ever locked
-		st.Role = "manager"
-	}
-	m.AddStatus(&st, info.ControlAvailable)
+	n.addLimits(&st)
 	return st, nil
+}
+
+// addLimits adds to a status what can run out, and the warnings about it.
+func (n *Node) addLimits(st *types.Status) {
+	_ = n.disk.Check() // so that the warnings know of a used-up quota
+	st.Limits = currentLimits()
+	st.Warnings = n.withShortages(st.Warnings, st.Limits)
 }
 
 // processStatus returns the part of the status that members and guests share.
@@ -48,7 +54,7 @@ func (n *Node) processStatus() types.Status {
 // emptyCounters returns counters without networks.
 func (n *Node) emptyCounters(nodeID string) types.Counters {
 	return types.Counters{
-		Time: time.Now(), StartedAt: n.started, NodeID: nodeID, Hostname: n.cfg.Hostname,
+		Time: time.Now(), StartedAt: n.started, NodeID: nodeID, Hostname: n.cfg.Hostname, Limits: currentLimits(),
 		Networks: []types.NetworkCounters{}, Services: []types.ServiceCounters{},
 		Tasks: []types.TaskCounters{}, Peers: []types.PeerCounters{}, Drops: map[string]uint64{},
 	}
@@ -64,6 +70,7 @@ func (n *Node) Counters() types.Counters {
 	if g := n.gateway.Load(); g != nil {
 		c.Guests = g.Counters()
 	}
+	c.Warnings = n.withShortages(c.Warnings, c.Limits)
 	return c
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
@@ -42,6 +43,9 @@ func (s *Session) Dial(ctx context.Context, network string, to netip.AddrPort) (
 	}
 	f := os.NewFile(uintptr(fd), "socket of a sandbox")
 	defer func() { _ = f.Close() }()
+	if err := budget.Proxy.AdmitFD(fd); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNoSocket, err)
+	}
 	if err := connect(ctx, f, to); err != nil {
 		return nil, fmt.Errorf("connect to %s in the sandbox: %w", to, err)
 	}

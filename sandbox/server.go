@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -123,7 +123,7 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) accept(ctx, served context.Context, g *errgroup.Group, from socket) error {
 	for {
 		c, err := from.AcceptUnix()
-		if scarce(err) {
+		if budget.IsShortage(err) {
 			s.log.Warn("sandbox connection not accepted", "error", err)
 			backoff.Sleep(ctx, acceptRetry)
 			continue
@@ -139,16 +139,6 @@ func (s *Server) accept(ctx, served context.Context, g *errgroup.Group, from soc
 			return nil
 		})
 	}
-}
-
-// scarce reports whether err is a lack of resources that may be temporary.
-func scarce(err error) bool {
-	for _, e := range []error{unix.EMFILE, unix.ENFILE, unix.ENOBUFS, unix.ENOMEM, unix.ECONNABORTED} {
-		if errors.Is(err, e) {
-			return true
-		}
-	}
-	return false
 }
 
 // End tells the shim of sandbox id, if it is attached, that the sandbox no longer

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -134,7 +135,7 @@ func (s *Session) send(m protocol.NodeMessage, fds ...int) error {
 		return ErrDetached
 	}
 	if err := s.conn.SendInTime(m, fds...); err != nil {
-		if errors.Is(err, protocol.ErrMessageSize) {
+		if errors.Is(err, protocol.ErrMessageSize) || budget.IsShortage(err) {
 			return err
 		}
 		return fmt.Errorf("%w: %w", ErrDetached, err)
@@ -165,7 +166,8 @@ type Process struct {
 	pid     int // written before running is closed
 	running chan struct{}
 	ended   chan struct{}
-	status  ExitStatus // written before ended is closed
+	status  ExitStatus    // written before ended is closed
+	errno   syscall.Errno // likewise: why it did not start
 }
 
 // Exec starts a process and returns when it runs. If it cannot be executed, the error's
@@ -239,7 +241,7 @@ func (p *Process) start() (*Process, error) {
 	if syncs.Closed(p.running) {
 		return p, nil
 	}
-	return nil, &protocol.ExitError{Code: p.status.Code, Err: errors.New(p.status.Error)}
+	return nil, &protocol.ExitError{Code: p.status.Code, Err: protocol.ShimError{Text: p.status.Error, Errno: p.errno}}
 }
 
 func (s *Session) addProcess() (*Process, error) {
@@ -292,6 +294,12 @@ func (s *Session) listen() {
 	defer close(s.done)
 	for {
 		b, fds, err := s.conn.Receive()
+		if errors.Is(err, protocol.ErrDescriptorsLost) {
+			err = s.handleWithoutDescriptors(b)
+			if err == nil {
+				continue
+			}
+		}
 		if err != nil {
 			return
 		}
@@ -309,6 +317,20 @@ func (s *Session) listen() {
 			return
 		}
 	}
+}
+
+// handleWithoutDescriptors handles a message whose descriptors were lost. The ID of a process that
+// has started stays unknown then.
+func (s *Session) handleWithoutDescriptors(b []byte) error {
+	m, err := protocol.ParseShimMessage(b, 1)
+	if err != nil {
+		return err
+	}
+	if m.Kind == protocol.EventSockets {
+		s.receiveSockets(nil)
+		return nil
+	}
+	return s.handle(m, []int{-1})
 }
 
 var errUnexpected = errors.New("message of an init is repeated, or names an unknown process")
@@ -329,6 +351,7 @@ func (s *Session) handle(m protocol.ShimMessage, fds []int) error {
 	case protocol.EventExecFailed, protocol.EventExecExited:
 		if p := s.removeProcess(m.Exec); p != nil {
 			p.status = *m.Exit
+			p.errno = m.Errno
 			close(p.ended)
 		}
 	}

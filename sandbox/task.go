@@ -145,7 +145,7 @@ func awaitShim(ctx context.Context, control *protocol.Conn, timeout time.Duratio
 	case protocol.ControlNoProc:
 		return protocol.ErrNoProc
 	}
-	return &protocol.ExitError{Code: m.Code, Err: errors.New(m.Text)}
+	return &protocol.ExitError{Code: m.Code, Err: protocol.ShimError{Text: m.Text, Errno: m.Errno}}
 }
 
 // A Console connects the node to the streams of a task's command, in addition to the

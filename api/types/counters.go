@@ -45,7 +45,8 @@ type Counters struct {
 	// Others are the swarm's other nodes, by host name. Only a manager lists them, and
 	// only for GET /ovnd/counters?all=1.
 	Others []NodeCounters `json:"Others,omitempty"`
-	// Relay and Warnings are those of [Status].
+	// Limits, Relay and Warnings are those of [Status].
+	Limits   *Limits     `json:"Limits,omitempty"`
 	Relay    *RelayState `json:"Relay,omitempty"`
 	Warnings []Warning   `json:"Warnings,omitempty"`
 	// Guests is set on a manager whose swarm has had an invitation.

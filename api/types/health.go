@@ -30,6 +30,9 @@ const (
 	WarnRulesOutdated    = "rules-outdated"
 	WarnRuleUnmatched    = "rule-unmatched"
 	WarnRulesNotEnforced = "rules-not-enforced"
+	WarnDescriptors      = "descriptors-short"
+	WarnMemory           = "memory-short"
+	WarnDiskFull         = "disk-full"
 )
 
 // A Warning is something that is wrong with a node now.
@@ -44,6 +47,19 @@ type Warning struct {
 
 // String returns cause and remedy in one line.
 func (w Warning) String() string { return w.Cause + ". " + w.Remedy + "." }
+
+// Limits tells how much a node's process uses of what can run out.
+type Limits struct {
+	// Descriptors is the number of open files, and MaxDescriptors their limit.
+	Descriptors    int `json:"Descriptors"`
+	MaxDescriptors int `json:"MaxDescriptors"`
+	// Memory is the number of bytes in use. From MaxMemory on the node refuses connections.
+	Memory    uint64 `json:"Memory"`
+	MaxMemory uint64 `json:"MaxMemory"`
+	// Refused counts what the node has refused for lack of either, by use: published, proxy, egress, metrics,
+	// dns, swarm, task, api. Uses without any are absent.
+	Refused map[string]uint64 `json:"Refused"`
+}
 
 // RelayState counts the packets that a node sends, receives and forwards over TLS, and lists its
 // connections to relays.

@@ -50,6 +50,8 @@ type Status struct {
 	Sealing *Sealing `json:"Sealing,omitempty"`
 	// Relay is nil outside a swarm.
 	Relay *RelayState `json:"Relay,omitempty"`
+	// Limits is nil on macOS and Windows, and from earlier versions.
+	Limits *Limits `json:"Limits,omitempty"`
 	// Warnings are what is wrong with the node now, errors first.
 	Warnings []Warning `json:"Warnings,omitempty"`
 	// Guest is nil unless Role is "guest".

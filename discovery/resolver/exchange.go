@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 // After maxBogus wrong answers, which look like attempts to guess the ID, the question
@@ -116,7 +118,7 @@ func (s *Server) exchangeOnce(ctx context.Context, server netip.AddrPort, q *que
 // repeats the query after a third of the timeout, and after two thirds without EDNS,
 // which some servers and firewalls drop.
 func (s *Server) overUDP(ctx context.Context, server netip.AddrPort, ask *upstreamQuery) (*dns.Msg, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "udp", server.String())
+	conn, err := budget.DNS.Dialer().DialContext(ctx, "udp", server.String())
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +172,7 @@ func isTimeout(err error) bool {
 }
 
 func (s *Server) overTCP(ctx context.Context, server netip.AddrPort, ask *upstreamQuery) (*dns.Msg, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", server.String())
+	conn, err := budget.DNS.Dialer().DialContext(ctx, "tcp", server.String())
 	if err != nil {
 		return nil, err
 	}

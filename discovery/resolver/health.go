@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 const (
@@ -41,7 +43,7 @@ func (h *upstreamHealth) ask(ctx context.Context, s *Server, servers []netip.Add
 		case errors.Is(err, errNoAnswer):
 			h.markUp(server)
 			silent = false
-		case ctx.Err() == nil:
+		case ctx.Err() == nil && !budget.IsShortage(err): // a shortage here says nothing about the server
 			s.stats.silent.Add(1)
 			if h.markDown(server, time.Now()) {
 				s.log.Warn("name server does not answer", "server", server, "error", err)

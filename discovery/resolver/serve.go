@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 )
 
@@ -23,9 +24,8 @@ const (
 	// idleTimeout is how long a TCP client may be silent, between queries or
 	// within one (RFC 7766 §6.2.3).
 	idleTimeout = 10 * time.Second
-	// retryDelay is the delay after an error of a socket that may be temporary, such as
-	// a lack of memory. After maxRetries errors in a row the server stops using the
-	// socket.
+	// retryDelay is the delay after an error of the UDP socket. After maxRetries errors in a
+	// row the server stops using the socket, unless they are a shortage, such as of memory.
 	retryDelay = 20 * time.Millisecond
 	maxRetries = 250
 )
@@ -163,7 +163,8 @@ func (c *client) sendUDP(reply *dns.Msg, size int, to net.Addr, out []byte) {
 
 // retries reports whether to use a socket again after an error, and waits before that.
 func (c *client) retries(ctx context.Context, failures int, err error) bool {
-	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) || failures > maxRetries {
+	broken := failures > maxRetries && !budget.IsShortage(err)
+	if ctx.Err() != nil || errors.Is(err, net.ErrClosed) || broken {
 		return false
 	}
 	if failures == 1 {
@@ -181,22 +182,16 @@ func (c *client) retries(ctx context.Context, failures int, err error) bool {
 // kernel's queue until one ends, at the latest after idleTimeout.
 func (c *client) serveTCP(ctx context.Context, g *errgroup.Group) error {
 	slots := make(chan struct{}, c.s.cfg.Connections)
-	for failures := 0; ; {
+	for {
 		select {
 		case slots <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		conn, err := c.tcp.Accept()
+		conn, err := netutil.Accept(ctx, budget.DNS, c.tcp.Accept, c.s.log)
 		if err != nil {
-			<-slots
-			failures++
-			if c.retries(ctx, failures, err) {
-				continue
-			}
 			return fmt.Errorf("DNS over TCP: %w", err)
 		}
-		failures = 0
 		g.Go(func() error {
 			defer func() { <-slots }()
 			c.serveConn(ctx, conn)

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 // pollInterval is the minimum time between two checks of a file.
@@ -34,6 +36,9 @@ func (w *watchedFile) poll() (content []byte, changed bool, err error) {
 	}
 	if err == nil {
 		content, err = readUpTo(w.path, w.limit)
+	}
+	if budget.IsShortage(err) {
+		return nil, false, nil // the last content holds until the file can be read
 	}
 	w.info = info
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"syscall"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
@@ -102,7 +103,7 @@ func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []neti
 	for _, addr := range addrs {
 		if to, ok := e.Egress(network, netip.AddrPortFrom(addr.Unmap(), port)); ok {
 			ways = append(ways, func(ctx context.Context) (net.Conn, error) {
-				return new(net.Dialer).DialContext(ctx, network, to.String())
+				return budget.Proxy.Dialer().DialContext(ctx, network, to.String())
 			})
 		}
 	}

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // AddrPort returns the address of a TCP or UDP socket, with IPv4 unmapped, and the zero AddrPort for
@@ -25,11 +27,15 @@ func AddrPort(a net.Addr) (ap netip.AddrPort) {
 }
 
 // Accept returns the next connection of a listener, or an error once that is closed or ctx has ended.
-// After other errors, such as too many open files, it retries with backoff. log gets the first of them, and
-// may be nil.
-func Accept[C net.Conn](ctx context.Context, accept func() (C, error), log *slog.Logger) (C, error) {
-	for failures := 0; ; failures++ {
+// It resets the connections that the budget of use does not admit. After other errors, such as too many
+// open files, it retries with backoff. log gets the first of them, and may be nil.
+func Accept[C net.Conn](ctx context.Context, use budget.Use, accept func() (C, error), log *slog.Logger) (C, error) {
+	for failures := 0; ; {
 		c, err := accept()
+		if err == nil && use.Admit(c) != nil {
+			splice.Reset(c)
+			continue
+		}
 		if err == nil || errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
 			return c, err
 		}
@@ -37,6 +43,7 @@ func Accept[C net.Conn](ctx context.Context, accept func() (C, error), log *slog
 			log.Warn("cannot accept connections, trying again", "error", err)
 		}
 		backoff.Sleep(ctx, backoff.Delay(5*time.Millisecond, time.Second, failures))
+		failures++
 	}
 }
 

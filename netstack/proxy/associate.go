@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
@@ -42,6 +43,10 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		return
 	}
 	defer func() { _ = relay.Close() }()
+	if budget.Proxy.Admit(relay) != nil {
+		c.reply(replyFailure)
+		return
+	}
 	netutil.AllowLargeDatagrams(relay)
 	sender, err := senderOf(c.Conn, relay, want)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
@@ -57,6 +58,8 @@ func failureOf(err error) failure {
 		return failure{replyHostUnreachable, http.StatusBadGateway, "destination_ip_unroutable"}
 	case errors.Is(err, context.DeadlineExceeded), neterr.Is(err, syscall.ETIMEDOUT), errors.As(err, &netErr) && netErr.Timeout():
 		return failure{replyTTLExpired, http.StatusGatewayTimeout, "connection_timeout"}
+	case budget.IsShortage(err):
+		return failure{replyFailure, http.StatusServiceUnavailable, "connection_limit_reached"}
 	case errors.Is(err, errNoResponse):
 		return failure{replyFailure, http.StatusBadGateway, "http_protocol_error"}
 	}

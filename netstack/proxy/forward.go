@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
@@ -102,7 +103,7 @@ func accept(ctx context.Context, ln net.Listener, conns *connections, log *slog.
 		case <-ctx.Done():
 			return nil
 		}
-		c, err := netutil.Accept(ctx, ln.Accept, log)
+		c, err := netutil.Accept(ctx, budget.Proxy, ln.Accept, log)
 		if err != nil {
 			<-slots
 			if ctx.Err() != nil {

@@ -61,7 +61,13 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 		StartInterval: h.StartInterval, Retries: h.Retries,
 	}
 	session := t.session
-	return cfg, func(ctx context.Context) (int, string, error) { return probe(ctx, session, args) }
+	return cfg, func(ctx context.Context) (int, string, error) {
+		code, output, err := probe(ctx, session, args)
+		if errors.Is(err, unix.EAGAIN) && t.spec.Limits.PIDs > 0 {
+			err = errors.New(err.Error()) // no shortage of the machine: the task has used up its own processes
+		}
+		return code, output, err
+	}
 }
 
 // healthChanged records the result of each check. Only the checker's goroutine calls it.

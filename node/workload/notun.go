@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -48,7 +49,7 @@ func (l localPorts) dial(ctx context.Context, network string, p directory.Port) 
 	if !ok {
 		return nil, fmt.Errorf("port %d of the task is closed", p.Target)
 	}
-	return new(net.Dialer).DialContext(ctx, network, to.String())
+	return budget.Published.Dialer().DialContext(ctx, network, to.String())
 }
 
 // whoamiPorts are those of the built-in server.

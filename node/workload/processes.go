@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -22,7 +23,8 @@ func processOf(pid int) process {
 
 // ended reports whether the process has certainly ended.
 func (p process) ended() bool {
-	return p.Start != 0 && processOf(p.PID).Start != p.Start
+	stat, err := processStat(p.PID)
+	return p.Start != 0 && stat.Starttime != p.Start && !budget.IsShortage(err)
 }
 
 // killIfInit kills the process if it still runs and is the init of a sandbox: a record may be
@@ -33,7 +35,7 @@ func (p process) killIfInit() bool {
 		return false
 	}
 	defer func() { _ = handle.Release() }()
-	return p.Start != 0 && !p.ended() && sandbox.IsInit(p.PID) && handle.Kill() == nil
+	return p.Start != 0 && processOf(p.PID) == p && sandbox.IsInit(p.PID) && handle.Kill() == nil
 }
 
 func processStat(pid int) (procfs.ProcStat, error) {

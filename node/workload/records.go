@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -195,6 +196,10 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 		}
 		path := filepath.Join(f.dir, e.Name())
 		rec, err := readRecord(path)
+		if budget.IsShortage(err) {
+			log.Warn("cannot read the record of a sandbox now", "file", path, "error", err)
+			continue
+		}
 		if err != nil {
 			log.Warn("removing the unreadable record of a sandbox", "file", path, "error", err)
 			_ = os.Remove(path) // the next start tries again

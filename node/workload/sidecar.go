@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
@@ -127,6 +128,9 @@ func (l localPorts) probe(ctx context.Context) (code int, output string, err err
 			continue
 		}
 		c, err := l.dial(ctx, "tcp", directory.Port{Protocol: p.Protocol, Target: p.Target})
+		if budget.IsShortage(err) {
+			return 0, "", err
+		}
 		if err != nil {
 			return 1, err.Error(), nil //nolint:nilerr // the result of the check, not a failure of it
 		}

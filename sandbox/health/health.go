@@ -15,6 +15,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 // Docker's defaults.
@@ -96,7 +98,7 @@ type State struct {
 // The context of a probe ends with ctx, or when the probe takes too long. The probe has
 // to return soon after that: Run waits for it, so that probes do not accumulate. Its
 // output may be truncated. An error means that the probe could not be run, which counts
-// as a failure.
+// as a failure unless the machine was short of descriptors, memory or processes.
 func Run(ctx context.Context, cfg Config, probe func(ctx context.Context) (exitCode int, output string, err error), onChange func(State)) error {
 	cfg = cfg.withDefaults()
 	state := State{Status: Starting}
@@ -109,11 +111,15 @@ func Run(ctx context.Context, cfg Config, probe func(ctx context.Context) (exitC
 			return nil
 		case <-timer.C:
 		}
-		result := cfg.probe(ctx, probe)
+		result, err := cfg.probe(ctx, probe)
 		if ctx.Err() != nil {
 			return nil // the probe was interrupted, so it has no result
 		}
-		state = cfg.next(state, result)
+		if budget.IsShortage(err) {
+			state = state.logged(result) // it says nothing about the task
+		} else {
+			state = cfg.next(state, result)
+		}
 		onChange(state)
 		timer.Reset(cfg.wait(state.Status))
 	}
@@ -129,7 +135,8 @@ func (c Config) wait(status Status) time.Duration {
 	return c.Interval
 }
 
-func (c Config) probe(ctx context.Context, probe func(context.Context) (int, string, error)) Result {
+// probe runs one probe. It returns its error too.
+func (c Config) probe(ctx context.Context, probe func(context.Context) (int, string, error)) (Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	r := Result{Start: time.Now()}
@@ -147,7 +154,7 @@ func (c Config) probe(ctx context.Context, probe func(context.Context) (int, str
 	default:
 		r.ExitCode, r.Output = code, cut(output)
 	}
-	return r
+	return r, err
 }
 
 func cut(output string) string {
@@ -157,10 +164,16 @@ func cut(output string) string {
 	return output
 }
 
-// next returns the state after a result.
-func (c Config) next(s State, r Result) State {
+// logged returns s with a result in its log.
+func (s State) logged(r Result) State {
 	keep := s.Log[max(0, len(s.Log)-maxLog+1):]
 	s.Log = append(append(make([]Result, 0, maxLog), keep...), r)
+	return s
+}
+
+// next returns the state after a result.
+func (c Config) next(s State, r Result) State {
+	s = s.logged(r)
 	if r.ExitCode == 0 {
 		s.Status, s.FailingStreak = Healthy, 0
 		return s

@@ -22,6 +22,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 const (
@@ -35,12 +37,14 @@ const (
 	answerTimeout = time.Second
 	// idleTimeout is how long unused sockets stay open.
 	idleTimeout = 5 * time.Second
+	// shortagePause is how long a pool asks for no sockets after this process had no room for some.
+	shortagePause = time.Second
 )
 
 // Errors of [Pool.Take].
 var (
 	ErrNone          = errors.New("the namespace provides no sockets")
-	ErrNoDescriptors = errors.New("the owner of the namespace has no descriptors left")
+	ErrNoDescriptors = errors.New("this process or the owner of the namespace has no descriptors left")
 	errNoAnswer      = errors.New("the owner of the namespace did not provide sockets in time")
 )
 
@@ -139,12 +143,13 @@ func (p *Pool) TakePlain(ctx context.Context) (fd int, err error) {
 type Pool struct {
 	ask func() error
 
-	mu     sync.Mutex
-	free   []int
-	coming chan struct{} // closed when the sockets come that were asked for; nil: none were
-	none   bool          // no socket came when some were asked for last
-	err    error         // why there are none, and will be none; nil: there may be
-	idle   *time.Timer   // closes free
+	mu          sync.Mutex
+	free        []int
+	coming      chan struct{} // closed when the sockets come that were asked for; nil: none were
+	none        bool          // no socket came when some were asked for last
+	err         error         // why there are none, and will be none; nil: there may be
+	idle        *time.Timer   // closes free
+	pausedUntil time.Time     // see shortagePause
 }
 
 // NewPool returns a pool that calls ask to request a batch of sockets, which Add
@@ -198,7 +203,11 @@ func (p *Pool) next() (fd int, ask bool, coming <-chan struct{}, err error) {
 		fd, p.free = p.free[last], p.free[:last]
 		p.idle.Reset(idleTimeout)
 	}
-	ask = p.coming == nil && len(p.free) < Batch/2
+	paused := !p.pausedUntil.IsZero() && time.Now().Before(p.pausedUntil)
+	if paused && fd < 0 {
+		return -1, false, nil, ErrNoDescriptors
+	}
+	ask = !paused && p.coming == nil && len(p.free) < Batch/2
 	if ask {
 		p.coming = make(chan struct{})
 	}
@@ -226,7 +235,16 @@ func (p *Pool) add(fds []int) {
 		closeAll(fds)
 		return
 	}
-	p.free, p.none = append(p.free, fds...), len(fds) == 0
+	limit, before := budget.Published.Limit(), len(p.free)
+	for _, fd := range fds {
+		if fd < limit {
+			p.free = append(p.free, fd)
+			continue
+		}
+		_ = unix.Close(fd) // it is one of the reserve
+		p.pausedUntil = time.Now().Add(shortagePause)
+	}
+	p.none = len(p.free) == before
 	if p.idle == nil {
 		p.idle = time.AfterFunc(idleTimeout, p.closeFree)
 	}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
@@ -99,7 +100,7 @@ func (t localAddr) dial(ctx context.Context, protocol string) (net.Conn, error) 
 type DialFunc func(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error)
 
 func dialMachine(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, protocol, to.String())
+	conn, err := budget.Proxy.Dialer().DialContext(ctx, protocol, to.String())
 	if socket, ok := conn.(*net.UDPConn); ok {
 		netutil.AllowLargeDatagrams(socket)
 	}

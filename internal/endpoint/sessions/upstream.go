@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
@@ -59,6 +60,9 @@ func (d chainingDialer) dialTCP(ctx context.Context, scheme, addr string, via fu
 		c, err := via(ctx, upstream)
 		if err != nil {
 			return nil, fmt.Errorf("%s via %s_PROXY: %w", addr, strings.ToUpper(scheme), err)
+		}
+		if err := budget.Proxy.AdmitNext(); err != nil { // c may hide its descriptor
+			return nil, errors.Join(err, c.Close())
 		}
 		return c, nil
 	}

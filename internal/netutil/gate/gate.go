@@ -6,7 +6,13 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+
+	"github.com/ovnd/ovnd/internal/budget"
 )
+
+// descriptorShare keeps the strangers in one gate from using up the descriptors that the nodes of the
+// swarm have in reserve.
+const descriptorShare = 16
 
 // Source returns what counts as one sender: an IPv4 address, or the /64 of an IPv6 address, all of which
 // one customer has.
@@ -37,8 +43,10 @@ type source struct {
 
 // Enter adds a connection. If its [Source] has more than sourceLimit then, Enter closes the oldest of
 // them. If there are more than limit in all, it closes the oldest of the source that has most, so that
-// a flood evicts its own connections. The caller must call [Gate.Leave].
+// a flood evicts its own connections. Both limits are at most a sixteenth of the process's descriptors.
+// The caller must call [Gate.Leave].
 func (g *Gate) Enter(conn net.Conn, limit, sourceLimit int) {
+	limit = min(limit, budget.MaxDescriptors()/descriptorShare)
 	if evicted := g.add(conn, limit, sourceLimit); evicted != nil {
 		_ = evicted.Close() // its handshake fails
 	}

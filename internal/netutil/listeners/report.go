@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 )
 
@@ -30,7 +31,7 @@ func Report(list func() ([]Socket, error)) (at netip.AddrPort, stop func(), err 
 	}
 	go func() {
 		for {
-			c, err := netutil.Accept(context.Background(), ln.Accept, nil)
+			c, err := netutil.Accept(context.Background(), budget.API, ln.Accept, nil)
 			if err != nil {
 				return
 			}

@@ -29,7 +29,10 @@ const maxSocketPath = len(unix.RawSockaddrUnix{}.Path) - 1
 var (
 	// ErrMessageSize is returned for a message that is too large to send or receive.
 	ErrMessageSize = fmt.Errorf("message exceeds %d bytes or %d descriptors", maxMessage, MaxDescriptors)
-	errNoFiles     = errors.New("message carries descriptors where none are expected")
+	// ErrDescriptorsLost is returned with a message whose descriptors this process had no room for. The
+	// connection goes on working.
+	ErrDescriptorsLost = fmt.Errorf("receive descriptors: %w", unix.EMFILE)
+	errNoFiles         = errors.New("message carries descriptors where none are expected")
 )
 
 // A Conn carries JSON messages. Each is one packet of a SOCK_SEQPACKET socket, so
@@ -118,7 +121,7 @@ func (c *Conn) SendInTime(m any, fds ...int) error {
 }
 
 // Receive returns the next message and its descriptors. The caller closes the
-// descriptors; they are close-on-exec.
+// descriptors; they are close-on-exec. With [ErrDescriptorsLost] it returns the message alone.
 func (c *Conn) Receive() (b []byte, fds []int, err error) {
 	size, err := c.awaitMessage()
 	if err != nil {
@@ -133,6 +136,10 @@ func (c *Conn) Receive() (b []byte, fds []int, err error) {
 		return nil, nil, io.EOF
 	}
 	fds, err = parseRights(c.oob[:oobn])
+	if err == nil && flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) == unix.MSG_CTRUNC && len(fds) < MaxDescriptors {
+		sys.CloseFDs(fds)
+		return b[:n], nil, ErrDescriptorsLost
+	}
 	if err == nil && flags&(unix.MSG_TRUNC|unix.MSG_CTRUNC) != 0 {
 		err = ErrMessageSize
 	}

@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"errors"
+	"syscall"
 	"time"
 )
 
@@ -37,6 +38,23 @@ func ExitCode(err error) int {
 	}
 	return ExitFailure
 }
+
+// ErrnoOf returns the errno that err wraps, or 0.
+func ErrnoOf(err error) syscall.Errno {
+	errno, _ := errors.AsType[syscall.Errno](err)
+	return errno
+}
+
+// A ShimError is an error that a shim has sent.
+type ShimError struct {
+	Text  string
+	Errno syscall.Errno // 0: none
+}
+
+func (e ShimError) Error() string { return e.Text }
+
+// Is reports whether target is the error's errno.
+func (e ShimError) Is(target error) bool { return e.Errno != 0 && target == error(e.Errno) }
 
 // MaxReason limits the text that says why a command did not start, in bytes. An error
 // may contain the longest argument, and must fit into a message.

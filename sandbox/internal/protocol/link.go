@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -152,6 +153,12 @@ func (l *Link) listen(ctx context.Context, conn *Conn, report func(LinkEvent)) {
 	defer stop()
 	for {
 		b, fds, err := conn.Receive()
+		if errors.Is(err, ErrDescriptorsLost) {
+			if m, wrong := parseNodeMessage(b, execFiles); wrong == nil { // only Exec expects an answer here
+				_ = conn.SendInTime(ExecFailed(m.Exec, err)) // the next Receive fails too
+			}
+			continue
+		}
 		if err != nil {
 			break
 		}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
@@ -115,6 +116,13 @@ type ShimMessage struct {
 	Exec uint64      `json:"exec,omitempty"`
 	Time time.Time   `json:"time,omitzero"`
 	Exit *ExitStatus `json:"exit,omitempty"`
+	// Errno is the cause of EventExecFailed; 0 if it has none, or the shim is of an earlier version.
+	Errno syscall.Errno `json:"errno,omitempty"`
+}
+
+// ExecFailed returns the message for a process of Exec that did not start.
+func ExecFailed(id uint64, err error) ShimMessage {
+	return ShimMessage{Kind: EventExecFailed, Exec: id, Exit: new(NotStarted(err)), Errno: ErrnoOf(err)}
 }
 
 // ParseShimMessage decodes and checks an ShimMessage that came with n descriptors.
@@ -253,6 +261,8 @@ type ControlMessage struct {
 	// In resume: make the command the foreground.
 	Terminal bool   `json:"terminal,omitempty"`
 	Text     string `json:"text,omitempty"`
+	// Errno is the cause of ControlFailed, if it has one.
+	Errno syscall.Errno `json:"errno,omitempty"`
 }
 
 // EndGrace is the time between SIGTERM and SIGKILL, as with `docker stop`. Tests change

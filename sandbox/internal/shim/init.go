@@ -69,7 +69,7 @@ func MaybeInit() {
 		err = run(control, cfg, fds)
 	}
 	if err != nil {
-		m := protocol.ControlMessage{Kind: protocol.ControlFailed, Code: protocol.ExitCode(err), Text: err.Error()}
+		m := protocol.ControlMessage{Kind: protocol.ControlFailed, Code: protocol.ExitCode(err), Text: err.Error(), Errno: protocol.ErrnoOf(err)}
 		switch {
 		case errors.Is(err, protocol.ErrNoProc):
 			m = protocol.ControlMessage{Kind: protocol.ControlNoProc}

@@ -154,10 +154,7 @@ func (r *shim) forgetSessions() {
 // exec runs a process beside the command.
 func (r *shim) exec(e protocol.LinkEvent) {
 	id := e.Message.Exec
-	fail := func(err error) {
-		status := protocol.NotStarted(err)
-		r.sendNode(protocol.ShimMessage{Kind: protocol.EventExecFailed, Exec: id, Exit: &status})
-	}
+	fail := func(err error) { r.sendNode(protocol.ExecFailed(id, err)) }
 	if r.ending || !r.running && r.cfg.Task == nil {
 		fail(protocol.ErrEnded)
 		return

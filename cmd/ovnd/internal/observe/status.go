@@ -110,6 +110,10 @@ func printNode(w io.Writer, s types.Status) {
 	}
 	line("Swarm", state)
 	line("Running", running(s))
+	if l := s.Limits; l != nil {
+		line("Uses", fmt.Sprintf("%d of %d open files, %s of %s memory", l.Descriptors, l.MaxDescriptors,
+			units.BytesSize(float64(l.Memory)), units.BytesSize(float64(l.MaxMemory))))
+	}
 	line("State", s.StateDir)
 	line("API", "unix://"+s.Addresses.API)
 	if s.Addresses.Roaming {
@@ -210,6 +214,9 @@ func traffic(t types.Traffic) string {
 func printDrops(w io.Writer, s types.Status) {
 	if s.Sealing != nil && len(s.Sealing.Refusals) > 0 {
 		fmt.Fprintf(w, "\nRefused handshakes:\n%s", counts(s.Sealing.Refusals))
+	}
+	if s.Limits != nil && len(s.Limits.Refused) > 0 {
+		fmt.Fprintf(w, "\nRefused for lack of descriptors or memory:\n%s", counts(s.Limits.Refused))
 	}
 	if s.Guest != nil {
 		printGuestTotals(w, s)

@@ -1,0 +1,99 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net"
+	"runtime"
+	"runtime/debug"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// limitDescriptors lowers this process's limit of open files until the test ends.
+func limitDescriptors(t *testing.T, n uint64) {
+	t.Helper()
+	var before unix.Rlimit
+	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &before); err != nil {
+		t.Fatal(err)
+	}
+	if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: n, Max: before.Max}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = unix.Setrlimit(unix.RLIMIT_NOFILE, &before) })
+}
+
+// TestUsesLeaveTheirReserve: each use gets descriptors after those before it were refused, and the last
+// one leaves some. A higher limit counts at once.
+func TestUsesLeaveTheirReserve(t *testing.T) {
+	limitDescriptors(t, 256)
+	dial := func(u Use) error {
+		c, err := u.Dialer().Dial("udp", "127.0.0.1:9") // sends nothing
+		if err == nil {
+			t.Cleanup(func() { _ = c.Close() })
+		}
+		return err
+	}
+	for _, u := range []Use{Published, Egress, Swarm, API} {
+		before, admitted := Refused()[uses[u].name], 0
+		err := dial(u)
+		for ; err == nil; err = dial(u) {
+			admitted++
+		}
+		if !errors.Is(err, ErrDescriptors) || !IsShortage(err) || admitted < 16 {
+			t.Errorf("%s: %d admitted, then: %v", uses[u].name, admitted, err)
+		}
+		if err := u.AdmitNext(); !errors.Is(err, ErrDescriptors) || Refused()[uses[u].name] != before+2 {
+			t.Errorf("%s: next: %v; refused: %v", uses[u].name, err, Refused())
+		}
+	}
+	own, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatalf("no reserve is left: %v", err)
+	}
+	defer own.Close()
+	if descriptors, _ := RefusedRecently(); !descriptors {
+		t.Error("no recent refusal")
+	}
+	limitDescriptors(t, 512)
+	if err := dial(Published); err != nil {
+		t.Errorf("with a higher limit: %v", err)
+	}
+}
+
+// TestMemoryRunsShortAndRecovers: the end of a shortage is noticed although the process is idle.
+func TestMemoryRunsShortAndRecovers(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
+	var told atomic.Bool
+	defer OnShortage(told.Store)()
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		WatchMemory(ctx, func() uint64 { return 64 << 20 })
+	}()
+	defer func() { cancel(); <-ended }()
+	await := func(short bool) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); told.Load() != short; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatalf("short is still %v", !short)
+			}
+		}
+	}
+	held := make([]byte, 40<<20)
+	runtime.GC()
+	await(true)
+	if clients, swarm := Published.AdmitMemory(), Swarm.AdmitMemory(); !errors.Is(clients, ErrMemory) || swarm != nil {
+		t.Errorf("clients: %v; swarm: %v", clients, swarm)
+	}
+	runtime.KeepAlive(held)
+	await(false)
+	if err := Published.AdmitMemory(); err != nil {
+		t.Error(err)
+	}
+}
