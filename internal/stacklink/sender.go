@@ -44,7 +44,7 @@ type sender struct {
 func newSender(t *senders, c connection, h handshake, rtt time.Duration) *sender {
 	s := &sender{
 		table: t, conn: c, scale: h.scale,
-		control: congestion.New(h.next, rtt), data: sendBuffer{end: h.next}, tuning: tuning{slowStart: true},
+		control: congestion.New(h.next, rtt), data: sendBuffer{end: h.next}, tuning: tuning{reno: true},
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +112,8 @@ func (s *sender) received(segment encap.TCP) {
 	}
 	now := s.table.now()
 	var blocks [maxSACKBlocks]congestion.Range
-	s.control.Ack(now, ack, hideLoss(segment.Options(), blocks[:0]))
+	sacks := hideLoss(segment.Options(), blocks[:0], func(echo []byte) { s.editEchoLocked(now, echo) })
+	s.control.Ack(now, ack, sacks)
 	if congestion.Before(unacked.Start, ack) {
 		s.advanced = now
 		s.data.release(ack)

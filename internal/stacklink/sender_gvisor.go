@@ -2,16 +2,18 @@ package stacklink
 
 import (
 	"encoding/binary"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
+	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/stacklink/congestion"
 )
 
-// This file has how a sender steers gVisor: by socket options, and by changes to the peer's ACKs.
+// This file has how a sender steers gVisor: by its endpoint's settings, and by changes to the peer's ACKs.
 
 const (
 	maxSACKBlocks = 4
@@ -28,20 +30,52 @@ const (
 
 // A tuning has changes to the options of gVisor's endpoint.
 type tuning struct {
+	reno       bool // unlike CUBIC it has no HyStart, which would end slow start
 	slowStart  bool
 	bufferSize int // in bytes; 0 for no change
 }
 
 // apply takes the endpoint's lock.
 func (t tuning) apply(ep *tcp.Endpoint) {
-	if t.slowStart {
-		// Choosing an algorithm resets the slow start threshold. Reno has no HyStart to lower it again.
+	if t.reno {
 		reno := tcpip.CongestionControlOption("reno")
 		_ = ep.SetSockOpt(&reno) // it fails only for unknown names
+	}
+	if t.slowStart {
+		restartSlowStart(ep)
 	}
 	if t.bufferSize > 0 {
 		ep.SocketOptions().SetSendBufferSize(int64(t.bufferSize), true)
 	}
+}
+
+// restartSlowStart undoes what gVisor's retransmission timer has done to its window. It takes the
+// endpoint's lock.
+func restartSlowStart(ep *tcp.Endpoint) {
+	ep.LockUser()
+	defer ep.UnlockUser()
+	if w := windowOf(ep); w != nil {
+		w.SndCwnd, w.Ssthresh = max(w.SndCwnd, tcp.InitialCwnd), tcp.InitialSsthresh
+	}
+}
+
+// isWindowProbe reports whether a segment of the stack probes a zero window: it has one byte, and lacks
+// the PSH flag that all data has.
+func isWindowProbe(p *stack.PacketBuffer, segment encap.TCP) bool {
+	return segment.Flags() == encap.TCPFlagACK && p.Data().Size() == 1
+}
+
+// windowProbed restarts the slow start of a connection, with or without a sender. gVisor takes each
+// probe for a timeout, and would continue with a slow start threshold of two packets.
+func (t *senders) windowProbed(c connection) {
+	if t.stack == nil {
+		return
+	}
+	go func() { // the caller holds the endpoint's lock
+		if ep := c.endpoint(t.stack); ep != nil {
+			restartSlowStart(ep)
+		}
+	}()
 }
 
 // sizeBufferLocked lets the send buffer grow with the sender's window. gVisor would go by its own,
@@ -66,9 +100,19 @@ func (s *sender) limitWindowLocked(segment encap.TCP) {
 	}
 }
 
-// hideLoss moves the SACK blocks from a segment's options to blocks, and ages the echoed timestamp by
-// rtoMargin. gVisor counts no ACK without SACK blocks as a duplicate.
-func hideLoss(options []byte, blocks []congestion.Range) []congestion.Range {
+// editEchoLocked sets the round-trip time that gVisor reads from an echoed timestamp: without a stall,
+// which would raise its timeout for long, and with rtoMargin.
+func (s *sender) editEchoLocked(now time.Duration, field []byte) {
+	if s.header.ipLen != 0 {
+		age := int32(s.header.timestamp(now) - binary.BigEndian.Uint32(field))
+		addToTimestamp(field, max(age-int32(s.control.LongestRTT().Milliseconds()), 0))
+	}
+	addToTimestamp(field, -rtoMargin)
+}
+
+// hideLoss moves the SACK blocks from a segment's options to blocks, and passes the echoed timestamp to
+// editEcho. gVisor counts no ACK without SACK blocks as a duplicate.
+func hideLoss(options []byte, blocks []congestion.Range, editEcho func(field []byte)) []congestion.Range {
 	for len(options) >= 2 && options[0] != header.TCPOptionEOL {
 		kind, size := options[0], int(options[1])
 		switch {
@@ -77,7 +121,7 @@ func hideLoss(options []byte, blocks []congestion.Range) []congestion.Range {
 		case size < 2 || size > len(options):
 			return blocks
 		case kind == header.TCPOptionTS && size == header.TCPOptionTSLength:
-			addToTimestamp(options[size-4:], -rtoMargin)
+			editEcho(options[size-4 : size])
 		case kind == header.TCPOptionSACK:
 			for b := options[2:size]; len(b) >= sackBlockLen; b = b[sackBlockLen:] {
 				blocks = append(blocks, congestion.Range{Start: binary.BigEndian.Uint32(b), End: binary.BigEndian.Uint32(b[4:])})

@@ -79,7 +79,7 @@ func (t *template) finish(frame []byte, seq uint32, flags uint16, now time.Durat
 	}
 	segment.SetSeq(seq)
 	segment.SetFlags(flags)
-	addToTimestamp(segment[tsValOffset:], int32((now - t.takenAt).Milliseconds()))
+	binary.BigEndian.PutUint32(segment[tsValOffset:], t.timestamp(now))
 	ip := encap.IP{Packet: packet, Protocol: encap.ProtocolTCP, Transport: t.ipLen}
 	segment.SetChecksum(uint16(ip.PseudoSum(len(segment))))
 	meta := pkt.Meta{
@@ -92,6 +92,11 @@ func (t *template) finish(frame []byte, seq uint32, flags uint16, now time.Durat
 	}
 	meta.Put(frame)
 	return packets
+}
+
+// timestamp returns the stack's timestamp at a time.
+func (t *template) timestamp(now time.Duration) uint32 {
+	return binary.BigEndian.Uint32(t.tcp[tsValOffset:]) + uint32((now - t.takenAt).Milliseconds())
 }
 
 func addToTimestamp(field []byte, ticks int32) {

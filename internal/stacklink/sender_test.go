@@ -225,8 +225,9 @@ func FuzzHideLoss(f *testing.F) {
 	f.Add([]byte{5, 3, 0, 8, 10})
 	f.Fuzz(func(t *testing.T, options []byte) {
 		options = bytes.Clone(options)
-		hideLoss(options, nil)
-		if blocks := hideLoss(options, nil); len(blocks) > 0 {
+		edit := func(echo []byte) { addToTimestamp(echo, -rtoMargin) }
+		hideLoss(options, nil, edit)
+		if blocks := hideLoss(options, nil, edit); len(blocks) > 0 {
 			t.Errorf("SACK blocks remain: %v", blocks)
 		}
 	})

@@ -64,7 +64,13 @@ func (t *senders) recountLocked() { t.count.Store(int32(len(t.handshakes) + len(
 // take looks at a packet of the stack. It returns false if the caller must send it.
 func (t *senders) take(p *stack.PacketBuffer) bool {
 	segment := encap.TCP(p.TransportHeader().Slice())
-	if p.TransportProtocolNumber != header.TCPProtocolNumber || len(segment) < encap.TCPHeaderLen || !t.enabled {
+	if p.TransportProtocolNumber != header.TCPProtocolNumber || len(segment) < encap.TCPHeaderLen {
+		return false
+	}
+	if isWindowProbe(p, segment) {
+		t.windowProbed(outbound(p))
+	}
+	if !t.enabled {
 		return false
 	}
 	if segment.Flags()&encap.TCPFlagSYN != 0 {

@@ -35,30 +35,6 @@ type Control struct {
 	lastAck   time.Duration // the last delivery, or the start of a flight
 }
 
-// rttStats has round-trip times.
-type rttStats struct {
-	min      time.Duration // 0 before the first sample
-	smoothed time.Duration
-	idle     time.Duration // the longest smoothed time while the window was too small to build a queue
-}
-
-func (r *rttStats) add(sample time.Duration) {
-	sample = max(sample, time.Microsecond)
-	if r.min == 0 || sample < r.min {
-		r.min = sample
-	}
-	r.smoothed += (sample - r.smoothed) / 8
-}
-
-// base is the round-trip time without a queue, with the line's jitter.
-func (r *rttStats) base() time.Duration { return min(max(r.idle, r.min), r.min*3/2) }
-
-// queueDelay is the delay from which the line has a queue (RFC 9406, section 4.2). With the RFC's
-// least value of 4 ms, a radio or a busy CPU would keep the window too small for the line.
-func (r *rttStats) queueDelay() time.Duration {
-	return min(max(r.min/8, 8*time.Millisecond), 16*time.Millisecond)
-}
-
 // A round lasts until a packet is delivered that was sent after its start.
 type round struct {
 	serial         uint64        // of the last transmission before it
@@ -70,7 +46,8 @@ type round struct {
 // New returns the state of a connection whose first byte has sequence number seq, and whose
 // handshake took rtt.
 func New(seq uint32, rtt time.Duration) Control {
-	return Control{una: seq, next: seq, window: newCubic(), rtt: rttStats{smoothed: rtt}, grown: true, fitted: initialWindow}
+	stats := rttStats{smoothed: min(rtt, stallTime)}
+	return Control{una: seq, next: seq, window: newCubic(), rtt: stats, grown: true, fitted: initialWindow}
 }
 
 // Unacked returns the sequence numbers that were sent and are not acknowledged.
@@ -133,7 +110,7 @@ func (c *Control) Ack(now time.Duration, ack uint32, sacks []Range) {
 		}
 	}
 	if d.packets > 0 {
-		c.measure(d)
+		c.measure(now, d)
 		c.undoIfSpurious(d.spurious)
 		c.detectLoss(now)
 		c.adjustWindow(now, d.packets)
@@ -150,6 +127,7 @@ type delivery struct {
 	spurious int           // packets that were declared lost, and only late
 	serial   uint64        // of the newest packet; 0 if that is unknown
 	rtt      time.Duration // of that packet
+	usualRTT time.Duration // when that packet was sent
 	resent   bool          // that packet is a retransmission
 }
 
@@ -169,13 +147,14 @@ func (c *Control) deliver(now time.Duration, r Range, d *delivery) {
 			d.spurious++
 		}
 		if !tooEarly && p.serial > d.serial {
-			d.serial, d.rtt, d.resent = p.serial, rtt, p.resent
+			d.serial, d.resent = p.serial, p.resent
+			d.rtt, d.usualRTT = rtt, p.rtt
 		}
 	}
 }
 
 // measure takes the round-trip time of a delivery, and counts rounds.
-func (c *Control) measure(d delivery) {
+func (c *Control) measure(now time.Duration, d delivery) {
 	if d.serial > c.rack.serial {
 		c.rack.serial, c.rack.rtt = d.serial, d.rtt
 	}
@@ -185,7 +164,8 @@ func (c *Control) measure(d delivery) {
 	if d.serial == 0 || d.resent { // Karn's algorithm
 		return
 	}
-	c.rtt.add(d.rtt)
+	c.rtt.add(now, min(d.rtt, longestRTT(d.usualRTT)))
+	c.pacer.next = min(c.pacer.next, now+c.rtt.smoothed+burstTime) // it may stem from a stall
 	if c.round.minRTT == 0 || d.rtt < c.round.minRTT {
 		c.round.minRTT = d.rtt
 	}

@@ -14,7 +14,8 @@ const (
 	cubicBeta  = 0.7
 	cubicAlpha = 3 * (1 - cubicBeta) / (1 + cubicBeta)
 
-	// shortQueueBeta is the mildest backoff. RFC 8511 has it for CUBIC behind short queues.
+	// shortQueueBeta is the mildest backoff, for a loss without a queue. It is our choice, and leaves a
+	// connection less than the share of two of Reno's.
 	shortQueueBeta = 0.85
 )
 

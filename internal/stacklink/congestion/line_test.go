@@ -79,7 +79,7 @@ func (l *line) advance(packets int) {
 		l.send(packets)
 	}
 	l.control.Expire(l.now)
-	if l.now-l.advanced > l.control.rtt.smoothed+200*ms {
+	if l.now-l.advanced > max(l.control.rtt.smoothed, l.rtt)+200*ms { // gVisor measures retransmissions too
 		l.control.Timeout(l.now)
 		l.advanced = l.now
 		l.timeouts++
