@@ -315,14 +315,14 @@ func (f *forwarder) sendToStack(p *packet) {
 }
 
 // sendToVTEP sends a packet of a plain network to another VTEP: as VXLAN, or sealed if the path to
-// its node needs a detour.
+// its node needs a detour or may be public.
 func (f *forwarder) sendToVTEP(p *packet) {
 	path := p.to.via.vtep.path.Load()
 	if path == nil {
 		f.tx.addPlain(p)
 		return
 	}
-	if path.mode.Load() == modeDetour {
+	if path.mode.Load() == modeDetour || path.unproven.Load() {
 		if node := p.net.from.withPath[path.vtep]; node != nil {
 			p.to.via = nextHop{node: node}
 			f.sendToNode(p)

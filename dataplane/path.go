@@ -46,9 +46,10 @@ type path struct {
 	native  *udp.Addr // the node's data port; nil across NAT
 	watcher PathWatcher
 
-	resting atomic.Bool
-	mode    atomic.Uint32 // a pathMode
-	mtu     atomic.Int32  // bytes of the largest datagram; 0: no limit is known
+	resting  atomic.Bool
+	unproven atomic.Bool   // the native route may be public, so plain networks are sealed on it; see needsProbe
+	mode     atomic.Uint32 // a pathMode
+	mtu      atomic.Int32  // bytes of the largest datagram; 0: no limit is known
 
 	direct   atomic.Pointer[udp.Addr]   // nil: via a relay
 	relay    atomic.Pointer[relayRoute] // over UDP; nil: via Traversal.Relay
@@ -171,6 +172,7 @@ func (s *Switch) newPathLocked(vtep netip.Addr) *path {
 		p.mode.Store(modeDetour)
 	} else {
 		p.native = udp.NewAddr(netip.AddrPortFrom(vtep, s.cfg.PeerPort))
+		p.unproven.Store(s.needsProbe(vtep))
 	}
 	return p
 }
@@ -231,9 +233,11 @@ func (s *Switch) Exchanged(vtep netip.Addr) (packets uint64, session bool) {
 	return packets, p.session() != nil
 }
 
-// Rest makes the next packet to a VTEP call [PathWatcher.Wake].
+// Rest makes the next packet to a VTEP call [PathWatcher.Wake]. Earlier probes no longer show that
+// the way is private.
 func (s *Switch) Rest(vtep netip.Addr) {
 	if p := s.path(vtep); p != nil && s.watcher != nil {
+		p.unproven.Store(s.needsProbe(vtep))
 		p.resting.Store(true)
 	}
 }
@@ -263,7 +267,7 @@ func (s *Switch) SetFallback(vtep netip.Addr, to netip.AddrPort) {
 }
 
 // SetDetour makes all packets for a VTEP with a real address be sealed and follow the path, as if
-// NAT lay between; or makes them go to its data port again.
+// NAT lay between; or, after a probe has come back from its data port, makes them go there as VXLAN.
 func (s *Switch) SetDetour(vtep netip.Addr, on bool) {
 	p := s.path(vtep)
 	switch {
@@ -272,6 +276,7 @@ func (s *Switch) SetDetour(vtep netip.Addr, on bool) {
 		p.mode.Store(modeDetour)
 	default:
 		p.mode.Store(modeNative)
+		p.unproven.Store(false)
 	}
 }
 

@@ -6,12 +6,16 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
 /* Plain networks on public paths
 
 Routes to a node with which this one seals (directory.Sealing) name the node, as on an encrypted network, so they
-cannot lead to plain.go. Until gossip brings a node's identity, its routes name nothing and packets wait. */
+cannot lead to plain.go. Until gossip brings a node's identity, its routes name nothing and packets wait.
+
+A private address does not make the way private: without a route to it, packets follow the default route. So they
+are sealed until a probe has come back on the native route, unless the peer is on one of this machine's links. */
 
 // sealingCost is how many bytes a sealed datagram has more than VXLAN.
 const sealingCost = encap.SealedOverhead - encap.PlainOverhead
@@ -24,11 +28,20 @@ func (s *Switch) sealings(snap *directory.Snapshot) map[netip.Addr]directory.Pee
 	}
 	all := snap.Sealings(s.vtep, s.cfg.Seal)
 	for addr, peer := range all {
-		if peer.Sealing == directory.Exposed || !s.foreign(addr) || s.crosses(addr) {
+		onLink := peer.Sealing == directory.AwaitsProbe && !s.needsProbe(addr)
+		if onLink || peer.Sealing == directory.Exposed || !s.foreign(addr) || s.crosses(addr) {
 			delete(all, addr)
 		}
 	}
 	return all
+}
+
+// needsProbe reports whether a probe has to show that the way to a VTEP is private, before VXLAN takes it.
+func (s *Switch) needsProbe(vtep netip.Addr) bool {
+	if s.cfg.Seal != directory.SealPublic || s.watcher == nil || s.crosses(vtep) {
+		return false
+	}
+	return directory.IsPrivate(s.vtep) && directory.IsPrivate(vtep) && !netmon.OnPrivateLink(s.local.Addr(), vtep)
 }
 
 // addSealingsLocked finds the nodes with which a plain network seals although no NAT lies between.

@@ -130,6 +130,9 @@ func (t *Traversal) networkChanged(now time.Time) {
 			}
 		}
 		p.rechecks = 0
+		if p.native != nil {
+			t.sw.Rest(p.vtep) // the native route may have become public
+		}
 		if p.anchor {
 			t.wake(p, checkTime, now)
 		}

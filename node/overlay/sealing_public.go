@@ -34,7 +34,7 @@ func (m *Membership) Packets(networkID string, vtep netip.Addr) (packets string)
 func (m *Membership) sealsPlain() bool {
 	for _, snap := range m.store.Networks() {
 		for _, peer := range snap.Sealings(m.vtep, m.overlay.seal) {
-			if peer.Sealing != directory.Exposed {
+			if peer.Sealing == directory.Sealed || peer.Sealing == directory.AwaitsKey {
 				return true
 			}
 		}

@@ -54,6 +54,9 @@ const (
 	AwaitsKey
 	// Exposed is VXLAN although this node would seal: the peer cannot, or has SealNone.
 	Exposed
+	// AwaitsProbe is Clear, but gossip has not brought the peer's current identity. Without that no
+	// probe can show whether the way to its private address is private too.
+	AwaitsProbe
 )
 
 // A PeerSealing is the sealing with one peer.
@@ -78,6 +81,8 @@ func (s *Snapshot) Sealings(self netip.Addr, mode SealMode) map[netip.Addr]PeerS
 		case addr == self:
 		case known && id.Features.Has(FeatureSeal) && (mode == SealAll || id.Features.Has(FeatureSealAll) || wanted(addr) && !id.Features.Has(FeatureSealNone)):
 			all[addr] = PeerSealing{Sealed, id.NodeID}
+		case !wanted(addr) && mode == SealPublic && s.awaitsIdentity(addr, id, known):
+			all[addr] = PeerSealing{Sealing: AwaitsProbe}
 		case !wanted(addr):
 		case known || s.lacksIdentity(addr):
 			all[addr] = PeerSealing{Exposed, id.NodeID}
@@ -113,6 +118,16 @@ func (s *Snapshot) identitiesOfPeers() map[netip.Addr]Identity {
 }
 
 func (s *Snapshot) isLegacy(name string) bool { return IsDocker(name) || s.Legacy[name] }
+
+// awaitsIdentity reports whether a peer's present run has yet to announce its identity. id is the known one.
+func (s *Snapshot) awaitsIdentity(addr netip.Addr, id Identity, known bool) bool {
+	if s.lacksIdentity(addr) {
+		return false
+	}
+	name := s.Peers[addr]
+	outdated := name != "" && name != id.Name
+	return !known || outdated
+}
 
 // lacksIdentity reports whether a peer will announce none. A VTEP without a name may be that of any node whose
 // data path has an address of its own.

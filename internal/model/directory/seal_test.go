@@ -17,8 +17,11 @@ func TestSealings(t *testing.T) {
 		want       Sealing
 	}{
 		{"a LAN", lan, lan2, SealPublic, "ovndb", &Identity{Name: "ovndb", Features: SealPublic.Features()}, false, Clear},
-		{"a LAN before the identity", lan, lan2, SealPublic, "ovndb", nil, false, Clear},
-		{"unique local and link-local", "fd00::1", "fe80::2", SealPublic, "ovndb", nil, false, Clear},
+		{"a LAN before the identity", lan, lan2, SealPublic, "ovndb", nil, false, AwaitsProbe},
+		{"a LAN after a restart", lan, lan2, SealPublic, "ovndc", &Identity{Name: "ovndb", Features: SealPublic.Features()}, false, AwaitsProbe},
+		{"a LAN with Docker", lan, lan2, SealPublic, "0123456789ab", nil, false, Clear},
+		{"a LAN without sealing", lan, lan2, SealNone, "ovndb", nil, false, Clear},
+		{"unique local and link-local", "fd00::1", "fe80::2", SealPublic, "ovndb", &Identity{Name: "ovndb"}, false, Clear},
 		{"a public peer", lan, public, SealPublic, "ovndb", &Identity{Name: "ovndb", Features: SealPublic.Features()}, false, Sealed},
 		{"a public node", public, lan, SealPublic, "ovndb", &Identity{Name: "ovndb", Features: SealPublic.Features()}, false, Sealed},
 		{"a carrier's network", lan, cgnat, SealPublic, "ovndb", &Identity{Name: "ovndb", Features: SealPublic.Features()}, false, Sealed},

@@ -1,0 +1,50 @@
+package dataplane_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/lab"
+)
+
+// withPrivateAddresses replaces the nodes. The test's own namespace has no route to the new addresses, so the
+// switches take them for ones behind a router.
+func withPrivateAddresses(w *sealedWorld) {
+	old := w.nodes
+	w.nodes = nil
+	clear(w.snap.Peers)
+	for i, was := range old {
+		addr := netip.AddrFrom4([4]byte{172, 16, 0, byte(1 + i)})
+		was.host.Addr("eth0", addr.String()+"/24")
+		n := w.start(was.id, was.host, addr)
+		w.snap.Identities[n.id] = directory.Identity{NodeID: n.id, Static: n.identity.Statement().Static, VTEP: addr}
+		w.snap.Peers[addr] = n.id
+	}
+}
+
+// A probe's answer lets VXLAN take a routed way between private addresses, but only until the next rest.
+func TestSealedUntilProbed(t *testing.T) {
+	w := probed(t, false, withPrivateAddresses)
+	pingIsSealed := func() bool {
+		w.session(w.n1, w.n2)
+		before := w.n1.engine.Stats().Peers[0].Sessions[0].Sent
+		const pings = 5
+		for range pings {
+			w.mustPing(lab.Ping{})
+		}
+		return w.n1.engine.Stats().Peers[0].Sessions[0].Sent >= before+pings
+	}
+	if !pingIsSealed() {
+		t.Error("the first packets are clear")
+	}
+	w.n1.sw.SetDetour(w.n2.vtep, false)
+	if pingIsSealed() {
+		t.Error("packets stay sealed after a probe's answer")
+	}
+	w.n1.sw.Rest(w.n2.vtep)
+	if !pingIsSealed() {
+		t.Error("the first packets after a rest are clear")
+	}
+	checkLedger(t, w.n1.sw)
+}

@@ -1,0 +1,39 @@
+package netmon
+
+import (
+	"net/netip"
+	"testing"
+
+	"github.com/ovnd/ovnd/lab"
+)
+
+func TestOnPrivateLink(t *testing.T) {
+	l := lab.New(t)
+	h := l.Host("server")
+	l.Veth(1500, lab.End{Host: h, Name: "eth0", Addrs: []string{"192.168.1.2/24", "fd00::2/64"}}, lab.End{Host: l.Host("router"), Name: "lan"})
+	h.Route("0.0.0.0/0", "eth0", netip.Addr{})
+	h.Route("10.8.0.1/32", "eth0", netip.Addr{})
+	h.Route("172.16.0.0/16", "eth0", netip.MustParseAddr("192.168.1.1"))
+	for _, c := range []struct {
+		src, dst string
+		want     bool
+	}{
+		{"192.168.1.2", "192.168.1.3", true},
+		{"0.0.0.0", "192.168.1.2", true},
+		{"192.168.1.2", "10.8.0.1", true},
+		{"127.0.0.2", "127.0.0.3", true},
+		{"fd00::2", "fd00::3", true},
+		{"192.168.1.2", "10.8.0.3", false},
+		{"192.168.1.2", "172.16.0.2", false},
+		{"fd00::2", "fd01::3", false},
+	} {
+		var got bool
+		err := h.Do(func() error {
+			got = OnPrivateLink(netip.MustParseAddr(c.src), netip.MustParseAddr(c.dst))
+			return nil
+		})
+		if err != nil || got != c.want {
+			t.Errorf("from %s to %s: %t, want %t; %v", c.src, c.dst, got, c.want, err)
+		}
+	}
+}
