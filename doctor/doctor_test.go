@@ -33,7 +33,7 @@ func TestAllAllowed(t *testing.T) {
 	h.Sysctl("net.ipv4.ping_group_range", "0 0")
 	r := examineIn(t, h, Config{Mode: Require, StateDir: t.TempDir() + "/not/made/yet", Addr: netip.MustParseAddr("192.0.2.1")})
 	for _, check := range []string{
-		"kernel", "open files", "state directory", "tun", "ids", "namespaces", "tun inside", "sandboxes", "containers", "low ports",
+		"kernel", "open files", "state directory", "tun", "ids", "namespaces", "port 53 inside", "tun inside", "sandboxes", "containers", "low ports",
 		"socket buffers", "ping", "udp offload", "port 2377/tcp", "port 7946/tcp", "port 7946/udp", "port 4789/udp",
 		"underlay", "other overlays", "address pool",
 	} {
@@ -78,6 +78,10 @@ func TestNothingAllowed(t *testing.T) {
 	if slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Check == "namespaces" || f.Check == "tun" }) {
 		t.Errorf("%+v", r)
 	}
+}
+
+func TestKernelWithoutNAT(t *testing.T) {
+	tree(t, Config{}, nil).dnsPort(trial{NAT: "not supported"}).want(t, Warn, "port 53 only of single addresses", "modprobe -a nf_tables")
 }
 
 // A machine that is too busy for the examination is not said to lack anything.

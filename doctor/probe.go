@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/dnat"
 )
 
 // probeName is argv[0] of the child that tries namespaces.
@@ -30,6 +32,7 @@ type trial struct {
 	Sys   unix.Errno // writing /proc/sys/net
 	TUN   tunTrial
 	Veth  string // the error from creating a veth pair, or empty
+	NAT   string // the error from adding a DNAT rule, or empty
 }
 
 // A tunTrial has the abilities of a TUN device that a node uses.
@@ -74,6 +77,11 @@ func tryInside(pidns bool) trial {
 	}
 	if err != nil {
 		t.Veth = err.Error()
+	}
+	at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 1)
+	nat := dnat.Redirection{Table: probeName, From: []netip.AddrPort{at}, To: at}
+	if err := nat.Install(); err != nil {
+		t.NAT = err.Error()
 	}
 	return t
 }

@@ -151,7 +151,7 @@ func refused(err error) bool {
 	return ok
 }
 
-// inside evaluates /proc, low ports and the TUN device in a sandbox's namespaces.
+// inside evaluates /proc, low ports, NAT and the TUN device in a sandbox's namespaces.
 func (h *host) inside(t trial, pid bool) []Finding {
 	var findings []Finding
 	switch {
@@ -163,7 +163,17 @@ func (h *host) inside(t trial, pid bool) []Finding {
 	if t.Sys != 0 {
 		findings = append(findings, warn("low ports inside", h.unmask(), "/proc/sys/net cannot be written to (%v): commands inside cannot listen on ports below 1024, and cannot ping", t.Sys))
 	}
-	return append(findings, h.offloads("tun inside", t.TUN))
+	return append(findings, h.dnsPort(t), h.offloads("tun inside", t.TUN))
+}
+
+// dnsPort reports whether the resolver can leave port 53 to a task.
+func (h *host) dnsPort(t trial) Finding {
+	const check = "port 53 inside"
+	if t.NAT == "" {
+		return ok(check, "a task can be a name server: NAT leads from 127.0.0.11:53 to ovnd's resolver")
+	}
+	return warn(check, h.onHost("sudo modprobe -a nf_tables nft_nat nft_chain_nat"),
+		"the kernel offers no NAT inside (%s): ovnd's resolver has 127.0.0.11:53, so a name server in a task can listen on port 53 only of single addresses", t.NAT)
 }
 
 // unmask returns the option that lets a container mount /proc.

@@ -31,7 +31,10 @@ var (
 // Listeners returns the sockets on which the processes of the sandbox listen.
 func (s *Session) Listeners() ([]listeners.Socket, error) {
 	all, err := listeners.InNamespace(s.shimPID)
-	return slices.DeleteFunc(all, func(s listeners.Socket) bool { return s.Addr == netdev.ResolverAddr }), err
+	isResolver := func(s listeners.Socket) bool {
+		return s.Addr == netdev.ResolverAddr || s.Addr == netdev.ResolverSocket(netdev.ResolverAddr.Addr())
+	}
+	return slices.DeleteFunc(all, isResolver), err
 }
 
 // Dial connects to an address as a process of the sandbox would, also to its loopback addresses. network is

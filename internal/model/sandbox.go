@@ -46,7 +46,7 @@ type Spec struct {
 	Interfaces []Interface
 	Hosts      []HostEntry // beyond localhost and the sandbox's own addresses
 	ResolvConf []byte      // nil: the host's file stays
-	Resolver   bool        // the init opens 127.0.0.11:53 for the node
+	Resolver   bool        // the init opens sockets for the node that answer at 127.0.0.11:53
 	// Bare makes the command of a task an ordinary process of the machine, without
 	// namespaces, with the machine's files and network. It still has an init. If there
 	// are Interfaces, they are created in the node's own network namespace, which needs

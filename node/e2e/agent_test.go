@@ -119,6 +119,10 @@ func (a *agent) do(args []string) (any, error) {
 		return os.ReadFile("/proc/self/status")
 	case "names":
 		return nil, serveEngineNames()
+	case "nameserver":
+		return nil, serveAllNames()
+	case "query":
+		return askNameServer(args[1], args[2])
 	case "lookup":
 		return lookup(args[1])
 	case "fetch":

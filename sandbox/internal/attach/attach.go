@@ -60,7 +60,7 @@ func Run(ctx context.Context, spec model.Spec, opts Options) error {
 	if made.queues, err = sys.Descriptors(devices); err != nil {
 		return err
 	}
-	if made.resolver, err = sys.Descriptors(sockets); err != nil {
+	if made.resolver, err = sys.Descriptors(sockets[:protocol.ResolverSockets]); err != nil {
 		return err
 	}
 	a := attachment{opts: opts, names: names}

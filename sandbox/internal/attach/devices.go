@@ -54,7 +54,7 @@ type devicesConfig struct {
 }
 
 // A devicesMessage is the result of protocol.StageDevices. Its descriptors are those of an
-// protocol.AttachMessage without a pidfd, and one that keeps the redirection to Inside.
+// protocol.AttachMessage without a pidfd, and those that keep the redirections.
 type devicesMessage struct {
 	Error    string       `json:"error,omitempty"`
 	Resolver netip.Addr   `json:"resolver,omitzero"`
@@ -258,14 +258,15 @@ func (cfg *devicesConfig) make(m *devicesMessage) ([]*os.File, error) {
 	for _, server := range cfg.Servers {
 		names.was = fmt.Appendf(names.was, "nameserver %s\n", server)
 	}
-	addr, others, sockets, err := freeResolver(&names)
+	at, others, resolver, err := freeResolver(&names)
 	if err != nil {
 		return nil, err
 	}
-	m.Resolver = addr
-	files = append(files, sockets...)
+	m.Resolver = at.Addr()
+	files = append(files, resolver[:protocol.ResolverSockets]...)
+	keep := resolver[protocol.ResolverSockets:]
 	if len(cfg.Servers) == 0 {
-		return files, nil
+		return append(files, keep...), nil
 	}
 	m.Inside = cfg.inside(own)
 	if len(others) > 0 {
@@ -277,8 +278,8 @@ func (cfg *devicesConfig) make(m *devicesMessage) ([]*os.File, error) {
 	if cfg.AllServers {
 		from = nil
 	}
-	redirected, err := redirectNames(cfg.Spec.ID, from, netip.AddrPortFrom(addr, netdev.ResolverAddr.Port()), len(m.Inside) > 0)
-	return append(files, redirected...), err
+	redirected, err := redirectNames(cfg.Spec.ID, from, at, len(m.Inside) > 0)
+	return slices.Concat(files, redirected, keep), err
 }
 
 // inside returns the name servers that the resolver can reach. The address of a server

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -39,7 +40,11 @@ func ownNamesAt(conf []byte, path string) (*netdev.Resolver, func(), error) {
 		sys.CloseFiles(sockets)
 		return nil, nil, err
 	}
-	return &netdev.Resolver{UDP: sockets[0], TCP: sockets[1]}, f.restore, nil
+	restore := func() {
+		f.restore()
+		sys.CloseFiles(sockets[protocol.ResolverSockets:])
+	}
+	return &netdev.Resolver{UDP: sockets[0], TCP: sockets[1]}, restore, nil
 }
 
 // OriginalResolv returns the original of a resolv.conf that OwnNames or Attach

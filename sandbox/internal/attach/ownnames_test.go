@@ -5,8 +5,11 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
 )
+
+func TestMain(m *testing.M) { lab.Main(m) }
 
 // A container's resolv.conf is a separate mount, a machine's is not.
 // The file names the resolver while the resolver runs. Its original content can be
@@ -25,9 +28,14 @@ func TestOwnNames(t *testing.T) {
 		}
 		return string(b)
 	}
-	r, restore, err := ownNamesAt([]byte("nameserver 127.0.0.11\n"), path)
+	var r *netdev.Resolver
+	var restore func()
+	err := lab.New(t).Host("container").Do(func() (err error) {
+		r, restore, err = ownNamesAt([]byte("nameserver 127.0.0.11\n"), path)
+		return err
+	})
 	if err != nil {
-		t.Skipf("no socket at port 53 here: %v", err)
+		t.Fatal(err)
 	}
 	if err := netdev.CheckResolver(r); err != nil {
 		t.Error(err)

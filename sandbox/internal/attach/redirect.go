@@ -11,13 +11,10 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-	mdnetlink "github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/netutil/dnat"
 	"github.com/ovnd/ovnd/sandbox/internal/netdev"
-	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -51,7 +48,12 @@ func redirectNames(id string, servers []netip.Addr, to netip.AddrPort, ask bool)
 		}
 		files = append(files, socket)
 	}
-	rules, err := addRedirection("ovnd-"+id[:12], mark, servers, to)
+	first := markOf(netdev.ResolverAddr.Addr())
+	r := dnat.Redirection{Table: "ovnd-" + id[:12], Priority: redirectPriority, To: to, FirstExempt: first[:], LastExempt: mark[:]}
+	for _, server := range servers {
+		r.From = append(r.From, netip.AddrPortFrom(server, netdev.ResolverAddr.Port()))
+	}
+	rules, err := r.Hold()
 	if err != nil {
 		sys.CloseFiles(files)
 		return nil, fmt.Errorf("redirect DNS queries to ovnd's resolver: %w: the kernel needs nf_tables with NAT", err)
@@ -79,112 +81,4 @@ func markedSocket(m mark) (*os.File, error) {
 	}
 	defer func() { _ = conn.Close() }()
 	return conn.(*net.UDPConn).File()
-}
-
-// addRedirection creates a table of rules that exists as long as the returned socket.
-func addRedirection(table string, m mark, servers []netip.Addr, to netip.AddrPort) (socket *os.File, err error) {
-	own := func(conn *mdnetlink.Conn) (err error) {
-		err = createOwnTable(conn, table)
-		if err == nil {
-			socket, err = socketOf(conn)
-		}
-		return err
-	}
-	c, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(own))
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = c.CloseLasting() }() // socket is a duplicate
-	t := &nftables.Table{Name: table, Family: nftables.TableFamilyIPv4}
-	priority := nftables.ChainPriority(redirectPriority)
-	chain := c.AddChain(&nftables.Chain{
-		Name: "names", Table: t, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookOutput, Priority: &priority,
-	})
-	c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: passResolvers(m)})
-	for _, server := range servers {
-		for _, protocol := range []byte{unix.IPPROTO_UDP, unix.IPPROTO_TCP} {
-			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: redirection(server, protocol, to)})
-		}
-	}
-	if err := c.Flush(); err != nil {
-		_ = socket.Close()
-		return nil, err
-	}
-	return socket, nil
-}
-
-// passResolvers accepts packets with marks up to m.
-func passResolvers(m mark) []expr.Any {
-	first := markOf(netdev.ResolverAddr.Addr())
-	return []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
-		&expr.Cmp{Op: expr.CmpOpGte, Register: 1, Data: first[:]}, // compares bytes from the first on
-		&expr.Cmp{Op: expr.CmpOpLte, Register: 1, Data: m[:]},
-		&expr.Verdict{Kind: expr.VerdictAccept},
-	}
-}
-
-// redirection returns the rule `ip daddr SERVER udp dport 53 dnat to TO`. It applies to
-// any server if server is 0.0.0.0.
-func redirection(server netip.Addr, protocol byte, to netip.AddrPort) []expr.Any {
-	const register, second = 1, 2
-	is := func(data []byte) expr.Any { return &expr.Cmp{Op: expr.CmpOpEq, Register: register, Data: data} }
-	match := make([]expr.Any, 0, 16)
-	if !server.IsUnspecified() {
-		match = append(match,
-			&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 4},
-			is(server.AsSlice()))
-	}
-	return append(match,
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: register},
-		is([]byte{protocol}),
-		&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		is(binary.BigEndian.AppendUint16(nil, netdev.ResolverAddr.Port())),
-		&expr.Immediate{Register: register, Data: to.Addr().AsSlice()},
-		&expr.Immediate{Register: second, Data: binary.BigEndian.AppendUint16(nil, to.Port())},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: register, RegProtoMin: second},
-	)
-}
-
-// createOwnTable creates a table that the kernel removes with the socket. Package
-// nftables has no function for that.
-func createOwnTable(conn *mdnetlink.Conn, name string) error {
-	const ownedBySocket = 2 // NFT_TABLE_F_OWNER
-	attributes := mdnetlink.NewAttributeEncoder()
-	attributes.ByteOrder = binary.BigEndian
-	attributes.String(unix.NFTA_TABLE_NAME, name)
-	attributes.Uint32(unix.NFTA_TABLE_FLAGS, ownedBySocket)
-	data, err := attributes.Encode()
-	if err != nil {
-		return err
-	}
-	// struct nfgenmsg: family, version and resource. At the start and end of a batch
-	// the resource is the subsystem.
-	batch := []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}
-	message := func(kind int, flags mdnetlink.HeaderFlags, data []byte) mdnetlink.Message {
-		return mdnetlink.Message{Header: mdnetlink.Header{Type: mdnetlink.HeaderType(kind), Flags: mdnetlink.Request | flags}, Data: data}
-	}
-	_, err = conn.SendMessages([]mdnetlink.Message{
-		message(unix.NFNL_MSG_BATCH_BEGIN, 0, batch),
-		message(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWTABLE, mdnetlink.Create|mdnetlink.Acknowledge,
-			append([]byte{unix.NFPROTO_IPV4, unix.NFNETLINK_V0, 0, 0}, data...)),
-		message(unix.NFNL_MSG_BATCH_END, 0, batch),
-	})
-	if err == nil {
-		_, err = conn.Receive() // the acknowledgment, or an error
-	}
-	return err
-}
-
-func socketOf(conn *mdnetlink.Conn) (*os.File, error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var fd int
-	cerr := raw.Control(func(old uintptr) { fd, err = unix.FcntlInt(old, unix.F_DUPFD_CLOEXEC, protocol.FirstFreeFD) })
-	if err := errors.Join(cerr, err); err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(fd), "nftables"), nil
 }

@@ -16,47 +16,61 @@ import (
 )
 
 // attachResolver opens the resolver's sockets at a free loopback address. In Docker's
-// containers 127.0.0.11 belongs to Docker's resolver.
+// containers 127.0.0.11 belongs to Docker's resolver. The files are those of freeResolver.
 func attachResolver(s *model.Spec, path string) (*resolvFile, []*os.File, error) {
 	f, err := readResolv(path)
 	if err != nil {
 		return nil, nil, err
 	}
-	addr, _, sockets, err := freeResolver(f)
-	f.ours = bytes.ReplaceAll(s.ResolvConf, []byte(netdev.ResolverAddr.Addr().String()), []byte(addr.String()))
-	return f, sockets, err
+	at, _, files, err := freeResolver(f)
+	f.ours = bytes.ReplaceAll(s.ResolvConf, []byte(netdev.ResolverAddr.Addr().String()), []byte(at.Addr().String()))
+	return f, files, err
 }
 
 // maxResolvers limits the connections of one container.
 const maxResolvers = 32
 
-// freeResolver opens the resolver's sockets at a loopback address that is free and is
-// not a name server in f. It tries the addresses in order. taken has the addresses
-// before it, on which other resolvers listen: see redirectNames.
-func freeResolver(f *resolvFile) (at netip.Addr, taken []netip.Addr, sockets []*os.File, err error) {
+// freeResolver opens the resolver's sockets at a loopback address that is not a name server in f, and
+// follows all on which other resolvers listen. taken has those: see redirectNames. The files are those
+// of netdev.OpenSharedResolver.
+func freeResolver(f *resolvFile) (at netip.AddrPort, taken []netip.Addr, files []*os.File, err error) {
+	var free netip.Addr
 	addr := netdev.ResolverAddr.Addr()
 	for range maxResolvers {
-		if !f.serves(addr) {
-			files, err := netdev.OpenResolverAt(netip.AddrPortFrom(addr, netdev.ResolverAddr.Port()))
-			switch {
-			case errors.Is(err, unix.EADDRINUSE):
-				sys.CloseFiles(sockets)
-				taken, sockets = append(taken, addr), nil
-			case err != nil:
-				sys.CloseFiles(sockets)
-				return at, nil, nil, fmt.Errorf("open the resolver's socket: %w", err)
-			case sockets == nil:
-				at, sockets = addr, files
-			default:
-				sys.CloseFiles(files)
-			}
+		switch {
+		case f.serves(addr):
+		case hasResolver(addr):
+			taken, free = append(taken, addr), netip.Addr{}
+		case !free.IsValid():
+			free = addr
 		}
 		addr = addr.Next()
 	}
-	if sockets == nil {
+	if !free.IsValid() {
 		return at, nil, nil, fmt.Errorf("no loopback address from %s on is free for a resolver: a container can have %d connections", netdev.ResolverAddr.Addr(), maxResolvers)
 	}
-	return at, taken, sockets, nil
+	if at, files, err = netdev.OpenSharedResolver(free); err != nil {
+		return at, nil, nil, fmt.Errorf("open the resolver's socket: %w", err)
+	}
+	return at, taken, files, nil
+}
+
+// hasResolver reports whether a resolver has its sockets at an address, with or without NAT. A program that
+// listens on a port of all addresses is none.
+func hasResolver(addr netip.Addr) bool {
+	unused := netdev.ResolverAddr.Addr().Prev()
+	for _, port := range []uint16{netdev.ResolverSocket(addr).Port(), netdev.ResolverAddr.Port()} {
+		if inUse(netip.AddrPortFrom(addr, port)) && !inUse(netip.AddrPortFrom(unused, port)) {
+			return true
+		}
+	}
+	return false
+}
+
+func inUse(at netip.AddrPort) bool {
+	files, err := netdev.OpenResolverAt(at)
+	sys.CloseFiles(files)
+	return errors.Is(err, unix.EADDRINUSE)
 }
 
 // A resolvFile is a resolv.conf that is replaced while attached. Containers that share

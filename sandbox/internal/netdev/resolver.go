@@ -10,13 +10,24 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/netutil/dnat"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // ResolverAddr is the address of a sandbox's resolver, as in Docker.
 var ResolverAddr = netip.MustParseAddrPort("127.0.0.11:53")
 
-// A Resolver has the sockets at ResolverAddr inside a sandbox. net.FilePacketConn and
+// resolverPort is the port of a resolver's sockets. DNAT leads from port 53 to it, so that programs can listen on
+// port 53 of all their addresses. It lies above the ephemeral ports.
+const resolverPort = 65053
+
+// redirectPriority puts that DNAT before the rules of other programs.
+const redirectPriority = -105
+
+// ResolverSocket returns where the sockets of a resolver with an address are, if the kernel offers NAT.
+func ResolverSocket(addr netip.Addr) netip.AddrPort { return netip.AddrPortFrom(addr, resolverPort) }
+
+// A Resolver has the sockets that answer at ResolverAddr inside a sandbox. net.FilePacketConn and
 // net.FileListener duplicate them; the shim keeps the sockets open for the next node.
 type Resolver struct {
 	UDP, TCP *os.File
@@ -36,13 +47,39 @@ func (r *Resolver) Close() error {
 	return err
 }
 
-// OpenResolver opens both sockets in this process's network namespace.
+// OpenResolver opens a UDP and a TCP socket that answer at ResolverAddr in a sandbox's new network namespace.
+// Without NAT they have port 53 itself, and "ovnd doctor" says so.
 func OpenResolver() ([]*os.File, error) {
-	files, err := OpenResolverAt(ResolverAddr)
+	at := ResolverAddr
+	if r := redirection(at.Addr()); r.Install() == nil {
+		at = r.To
+	}
+	files, err := OpenResolverAt(at)
 	if err != nil {
 		return nil, fmt.Errorf("open the resolver's socket: %w", err)
 	}
 	return files, nil
+}
+
+// OpenSharedResolver is like OpenResolver for any loopback address, in a namespace that is not ovnd's. at is where
+// the sockets are. A third file, if there is one, keeps the redirection until it is closed.
+func OpenSharedResolver(addr netip.Addr) (at netip.AddrPort, files []*os.File, err error) {
+	r := redirection(addr)
+	if files, err = OpenResolverAt(r.To); err == nil {
+		if rules, err := r.Hold(); err == nil {
+			return r.To, append(files, rules), nil
+		}
+		sys.CloseFiles(files)
+	}
+	files, err = OpenResolverAt(r.From[0])
+	return r.From[0], files, err
+}
+
+func redirection(addr netip.Addr) *dnat.Redirection {
+	return &dnat.Redirection{
+		Table: "ovnd-" + addr.String(), Priority: redirectPriority,
+		From: []netip.AddrPort{netip.AddrPortFrom(addr, ResolverAddr.Port())}, To: ResolverSocket(addr),
+	}
 }
 
 // OpenResolverAt opens a UDP and a TCP socket on at. The caller closes them.
