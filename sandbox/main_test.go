@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -60,6 +62,12 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, "ovnd run:", err)
 		}
 		os.Exit(code)
+	}
+	// Commands would inherit what nohup or a script's & ignores. A handled signal is not inherited.
+	for _, s := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
+		if signal.Ignored(s) {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
 	}
 	lab.Shared()
 	os.Exit(m.Run())

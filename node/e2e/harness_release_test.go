@@ -19,6 +19,7 @@ const (
 	secondRelease = "a5526c0" // images and containers
 	thirdRelease  = "69bd0b2" // nodes behind NAT
 	fourthRelease = "3d3029a" // guests
+	fifthRelease  = "eb41d1d" // rules, sealing by default, backups of other nodes
 )
 
 // releasesEnv names a directory with the programs of the releases, as ovnd-COMMIT.

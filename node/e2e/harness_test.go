@@ -284,7 +284,7 @@ func (n *node) program(stdin io.Reader, name string, args ...string) result {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, name, args...)
+	cmd := exec.CommandContext(ctx, lab.Program(n.t, name), args...)
 	cmd.Env, cmd.Stdin = append(os.Environ(), "HOME="+filepath.Dir(n.stateDir)), stdin
 	ordinaryUser(cmd)
 	return n.resultOf(cmd)

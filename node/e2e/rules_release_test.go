@@ -12,7 +12,9 @@ import (
 // TestRulesWithRelease: a swarm on public addresses has a node from before rules and default sealing, until
 // that is upgraded.
 func TestRulesWithRelease(t *testing.T) {
-	needReleases(t)
+	if !soaking() {
+		t.Skip("of make soak: it needs an older release than the newest")
+	}
 	t.Parallel()
 	for name, test := range map[string]func(*testing.T, string){"worker": rulesWithOldWorker, "manager": rulesWithOldManager} {
 		t.Run(name, func(t *testing.T) {
