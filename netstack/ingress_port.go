@@ -12,17 +12,23 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
 // maxHostConns is the number of connections that one published port serves at the same
 // time. Others wait in the kernel's backlog.
 const maxHostConns = 16 << 10
+
+// resumeInterval is the time between two attempts to find a backend just after an upgrade.
+const resumeInterval = 50 * time.Millisecond
 
 // A hostPortConfig describes a [hostPort].
 type hostPortConfig struct {
@@ -48,6 +54,9 @@ type hostPortConfig struct {
 // there is an error.
 func (c *hostPortConfig) connect(ctx context.Context, client netip.AddrPort) (net.Conn, *flowlog.Conn, error) {
 	far, err := c.dial(ctx, client)
+	for errors.Is(err, errNoBackend) && handover.Resuming() && backoff.Sleep(ctx, resumeInterval) {
+		far, err = c.dial(ctx, client)
+	}
 	if c.flows == nil {
 		return far, nil, err
 	}
@@ -161,9 +170,9 @@ func (h *hostPort) listen(addr netip.Addr) error {
 		}
 		h.listeners = append(h.listeners, l)
 	case directory.UDP:
-		c, err := net.ListenUDP("udp"+family, net.UDPAddrFromAddrPort(at))
+		c, err := handover.ListenUDP("udp"+family, at)
 		if errors.Is(err, syscall.EADDRINUSE) && h.releaseUDP != nil && h.releaseUDP(at.Port()) {
-			c, err = net.ListenUDP("udp"+family, net.UDPAddrFromAddrPort(at))
+			c, err = handover.ListenUDP("udp"+family, at)
 		}
 		if err != nil {
 			return err
@@ -180,7 +189,8 @@ func (h *hostPort) listen(addr netip.Addr) error {
 }
 
 // ListenTCP listens on an address of the machine; network is "tcp4" or "tcp6". Connections of
-// the listener use keepalives. They inherit the setting, which saves system calls for each.
+// the listener use keepalives. They inherit the setting, which saves system calls for each. The listener
+// outlives an upgrade of the node.
 func ListenTCP(network string, at netip.AddrPort) (*net.TCPListener, error) {
 	lc := net.ListenConfig{
 		KeepAlive: -1, // not for each connection
@@ -189,11 +199,7 @@ func ListenTCP(network string, at netip.AddrPort) (*net.TCPListener, error) {
 		},
 	}
 	lc.SetMultipathTCP(false) // whose sockets cost more
-	l, err := lc.Listen(context.Background(), network, at.String())
-	if err != nil {
-		return nil, err
-	}
-	return l.(*net.TCPListener), nil
+	return handover.ListenTCP(lc, network, at)
 }
 
 // start serves the port. Its goroutines end after close and reset.

@@ -37,6 +37,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
@@ -130,6 +131,11 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	if n.isGuest() {
 		return (&guestNode{Node: n}).run(ctx, ready)
 	}
+	release, err := handover.Inherit(ctx, n.paths.RuntimeDir)
+	if err != nil {
+		n.log.Warn("published ports may refuse clients for a moment", "error", err)
+	}
+	defer release()
 	if err := n.build(); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -68,6 +69,11 @@ func (n *Node) waitStarted(ctx context.Context, s *subsystems) bool {
 // manager can answer requests for the swarm, which may be later than its first task needs
 // the node.
 func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
+	stop, err := handover.Serve(n.paths.RuntimeDir)
+	if err != nil {
+		n.log.Warn("published ports will refuse clients during an upgrade", "error", err)
+	}
+	defer stop()
 	ended := subsystem.AnyEnded(s.running()...)
 	select {
 	case <-n.cluster.Ready():

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
@@ -39,7 +40,8 @@ func Accept[C net.Conn](ctx context.Context, use budget.Use, accept func() (C, e
 		if err == nil || errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
 			return c, err
 		}
-		if failures == 0 && log != nil {
+		paused := errors.Is(err, os.ErrDeadlineExceeded) // for a handover
+		if failures == 0 && log != nil && !paused {
 			log.Warn("cannot accept connections, trying again", "error", err)
 		}
 		backoff.Sleep(ctx, backoff.Delay(5*time.Millisecond, time.Second, failures))

@@ -92,9 +92,17 @@ func (t *Task) OpenPort(p Port) error {
 func (t *Task) forwardLocked(p *hostPort) (err error) {
 	local, port := t.local, p.Port
 	m := t.membership
+	launched, connected := t.state != statePreparing, t.connected
 	p.forward, err = m.ForwardTo(t.flows, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port)
+		}
+		if launched { // a restored task's init reconnects a moment after its ports were opened
+			select {
+			case <-connected:
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			}
 		}
 		to := t.hostAddr.Load()
 		if to == nil {

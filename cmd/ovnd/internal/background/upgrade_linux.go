@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netutil/handover"
 )
 
 const (
@@ -36,7 +38,7 @@ const (
 var ErrNotRunning = errors.New("no node is running")
 
 // Upgrade replaces the running node by this program. The tasks keep running, and the other nodes do not
-// notice if it is back within ten seconds. before is the old node's status. The error is [ErrNotRunning]
+// notice if it is back within ten seconds. Clients of published ports wait meanwhile. before is the old node's status. The error is [ErrNotRunning]
 // if there is no node. prepare is called just before the node ends.
 func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Status)) (before types.Status, err error) {
 	n, err := findNode(paths)
@@ -55,10 +57,15 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, and have what started the node kill it (SIGKILL) and start it again within 10 seconds", n.pid, programOf(n.pid))
 	}
 	prepare(before)
+	if n.sockets, err = handover.Fetch(ctx, paths.RuntimeDir); err != nil {
+		slog.Warn("published ports may refuse clients for a moment", "error", err)
+	}
+	defer n.sockets.Close()
 	if err := endProcess(n.pidfd, unix.SIGKILL); err != nil {
 		return before, err
 	}
 	if !startedByUp {
+		defer n.offerSockets(paths)()
 		return before, awaitRestart(ctx, paths)
 	}
 	return before, n.replace(ctx, paths, before.State == string(swarm.LocalNodeStateInactive))
@@ -70,6 +77,17 @@ type runningNode struct {
 	pid, pidfd int
 	exe        *os.File // its program, even if the file was replaced
 	args, env  []string
+	sockets    *handover.Sockets // of its published ports, once it is about to be killed
+}
+
+// offerSockets lets the next node inherit the sockets, until stop is called.
+func (n *runningNode) offerSockets(paths statedir.Paths) (stop func()) {
+	stop, err := n.sockets.Offer(paths.RuntimeDir)
+	if err != nil {
+		n.sockets.Close() // so that the node can bind the ports itself
+		return func() {}
+	}
+	return stop
 }
 
 // findNode returns the node that runs in these directories. The error wraps
@@ -119,10 +137,13 @@ func (n *runningNode) variable(name string) string {
 // replace starts this program in place of the killed node. If that fails, it starts
 // the node's previous program.
 func (n *runningNode) replace(ctx context.Context, paths statedir.Paths, outside bool) error {
+	stopOffer := n.offerSockets(paths)
 	err := startCommand(ctx, n.restartCommand(tokenarg.OwnProgram(), paths, outside), paths)
+	stopOffer()
 	if err == nil {
 		return nil
 	}
+	defer n.offerSockets(paths)() // the node that failed may have taken the offer's place
 	previous := n.restartCommand(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths, outside)
 	if wrong := startCommand(context.WithoutCancel(ctx), previous, paths); wrong != nil {
 		return fmt.Errorf("%w\nThe previous version does not start either: %w", err, wrong)

@@ -23,7 +23,8 @@ func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
 		Long: `Replace the running node by this program, with the same options. Tasks and commands
 of "ovnd run" go on. Their connections to each other and to services pause for
 about a second. Connections to the outside, and those through proxies and published
-ports, end. If this version does not start, the previous one does again.
+ports, end. New clients of published ports wait. If this version does not start,
+the previous one does again.
 
 Upgrade one node after the other, managers last. A leader first hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
