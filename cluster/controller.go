@@ -36,9 +36,10 @@ type taskController struct {
 	cancel context.CancelFunc // cancels ctx, and with it the current call
 
 	// Guarded by busy.
-	adopt    bool // the task was started before a restart, and the runner may not know it yet
-	prepared bool // the runner has the task from this controller
-	gone     bool // the runner has removed the task
+	adopt    bool   // the task was started before a restart, and the runner may not know it yet
+	prepared bool   // the runner has the task from this controller
+	gone     bool   // the runner has removed the task
+	waitsFor string // the shortage that was reported last
 
 	// known is closed when the runner has the task, which can then have logs.
 	known     chan struct{}
@@ -109,11 +110,14 @@ func (tc *taskController) Prepare(ctx context.Context) error {
 	return tc.do(ctx, func(ctx context.Context) error {
 		ctx, stop := tc.reportActivities(ctx)
 		defer stop()
-		return tc.prepare(ctx)
+		return tc.untilRoom(ctx, tc.prepare)
 	})
 }
 
 func (tc *taskController) prepare(ctx context.Context) error {
+	if err := tc.checkRecorded(ctx); err != nil {
+		return err
+	}
 	if err := tc.e.c.waitAttached(ctx, tc.task.Networks); err != nil {
 		return err
 	}
@@ -157,13 +161,23 @@ func (tc *taskController) Start(ctx context.Context) error {
 		if err := tc.takeOver(ctx); err != nil {
 			return err
 		}
-		if !tc.prepared {
-			if err := tc.prepare(ctx); err != nil {
-				return err
-			}
-		}
-		return tc.judge(ctx, tc.runner.StartTask(ctx, tc.task.ID))
+		return tc.untilRoom(ctx, tc.start)
 	})
+}
+
+// start starts the task. After a shortage it removes the task, so that the next call begins anew.
+func (tc *taskController) start(ctx context.Context) error {
+	if !tc.prepared {
+		if err := tc.prepare(ctx); err != nil {
+			return err
+		}
+	}
+	err := tc.runner.StartTask(ctx, tc.task.ID)
+	if isShortage(err) && tc.runner.RemoveTask(ctx, tc.task.ID) == nil {
+		tc.prepared = false
+		return err
+	}
+	return tc.judge(ctx, err)
 }
 
 // Wait implements exec.Controller.
@@ -236,6 +250,9 @@ func (tc *taskController) failed(ctx context.Context, err error) error {
 // Shutdown implements exec.Controller.
 func (tc *taskController) Shutdown(ctx context.Context) error {
 	return tc.do(ctx, func(ctx context.Context) error {
+		if err := tc.untilRoom(ctx, tc.checkRecorded); err != nil {
+			return err
+		}
 		tc.tryTakeOver(ctx)
 		return tc.failed(ctx, tc.runner.ShutdownTask(ctx, tc.task.ID))
 	})

@@ -41,11 +41,18 @@ var replaceGlobals = sync.OnceFunc(func() {
 // its assignments first in each.
 func interceptSession(next grpc.StreamClientInterceptor) grpc.StreamClientInterceptor {
 	return func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		stream, err := next(ctx, desc, cc, method, streamer, opts...)
-		if c := active.Load(); c != nil && err == nil && method == "/docker.swarmkit.v1.Dispatcher/Assignments" {
-			c.sessionOpened(cc, stream)
+		c := active.Load()
+		if c == nil || method != "/docker.swarmkit.v1.Dispatcher/Assignments" {
+			return next(ctx, desc, cc, method, streamer, opts...)
 		}
-		return stream, err
+		ctx, cancel := context.WithCancel(ctx)
+		stream, err := next(ctx, desc, cc, method, streamer, opts...)
+		if err != nil {
+			cancel()
+			return nil, err
+		}
+		c.sessionOpened(cc, stream)
+		return c.followAssignments(stream, cancel), nil
 	}
 }
 

@@ -3,9 +3,11 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"strings"
+	"syscall"
 
 	"github.com/sirupsen/logrus"
 )
@@ -49,6 +51,9 @@ func (l logHook) Fire(e *logrus.Entry) error {
 	if err, ok := e.Data[logrus.ErrorKey].(error); ok && e.Message == "agent: session failed" {
 		l.sessionFailed(err)
 	}
+	if c := active.Load(); c != nil {
+		c.noticeFailure(e)
+	}
 	ctx := e.Context
 	if ctx == nil {
 		ctx = context.Background()
@@ -65,6 +70,17 @@ func (l logHook) Fire(e *logrus.Entry) error {
 		r.AddAttrs(slog.Any(k, v))
 	}
 	return l.h.Handle(ctx, r)
+}
+
+// noticeFailure reacts to failed writes, which SwarmKit only logs.
+func (c *Cluster) noticeFailure(e *logrus.Entry) {
+	switch e.Message {
+	case "failed to synchronize worker assignments", "failed to update worker assignments":
+		// The agent's database passes on only the text of some errors.
+		if text := fmt.Sprint(e.Data[logrus.ErrorKey]); strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error()) {
+			c.assignmentsFailed()
+		}
+	}
 }
 
 // benign recognises errors that SwarmKit logs although nothing is wrong. A restarted

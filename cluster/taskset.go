@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 )
 
 // A taskSet holds the controllers of this node's tasks.
 type taskSet struct {
+	assignments atomic.Pointer[assignmentStream] // of the agent's latest session; nil: none yet
+
 	mu     sync.Mutex
 	byID   map[string]*taskController
 	ending bool // new tasks are cancelled at once

@@ -71,9 +71,9 @@ func save(path string, v any, durable bool) error {
 		return err
 	}
 	if durable {
-		return atomicfile.WriteSynced(path, data)
+		return atomicfile.Update(path, data, atomicfile.WriteSynced)
 	}
-	return atomicfile.Write(path, data)
+	return atomicfile.Update(path, data, atomicfile.Write)
 }
 
 // saved returns the records of the network's remote endpoints for peersFile.

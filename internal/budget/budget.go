@@ -66,9 +66,16 @@ var (
 
 var (
 	refused [numUses]atomic.Uint64
-	// The times of the last refusals; nil: none.
-	lastForDescriptors, lastForMemory atomic.Pointer[time.Time]
+	// The last refusals; nil: none.
+	lastForDescriptors, lastForMemory atomic.Pointer[refusal]
 )
+
+type refusal struct {
+	at             time.Time
+	maxDescriptors int
+}
+
+func (r *refusal) isRecent() bool { return r != nil && time.Since(r.at) < recently }
 
 // Limit returns the lowest number of a descriptor that u may not have.
 func (u Use) Limit() int {
@@ -124,9 +131,9 @@ func (u Use) control(_, _ string, raw syscall.RawConn) (err error) {
 	return err
 }
 
-func (u Use) refuse(err error, last *atomic.Pointer[time.Time]) error {
+func (u Use) refuse(err error, last *atomic.Pointer[refusal]) error {
 	refused[u].Add(1)
-	last.Store(new(time.Now()))
+	last.Store(&refusal{time.Now(), MaxDescriptors()})
 	return err
 }
 
@@ -142,9 +149,10 @@ func Refused() map[string]uint64 {
 }
 
 // RefusedRecently reports for the lack of what the process has refused something in the last 15 seconds.
+// A refusal at a lower limit of descriptors does not count.
 func RefusedRecently() (descriptors, memory bool) {
-	isRecent := func(t *time.Time) bool { return t != nil && time.Since(*t) < recently }
-	return isRecent(lastForDescriptors.Load()), isRecent(lastForMemory.Load())
+	last := lastForDescriptors.Load()
+	return last.isRecent() && last.maxDescriptors >= MaxDescriptors(), lastForMemory.Load().isRecent()
 }
 
 // IsShortage reports whether err is a lack of descriptors, memory or processes, which passes. EAGAIN is

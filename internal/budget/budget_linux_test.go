@@ -63,6 +63,9 @@ func TestUsesLeaveTheirReserve(t *testing.T) {
 	if err := dial(Published); err != nil {
 		t.Errorf("with a higher limit: %v", err)
 	}
+	if descriptors, _ := RefusedRecently(); descriptors {
+		t.Error("the shortage outlasts its remedy")
+	}
 }
 
 // TestMemoryRunsShortAndRecovers: the end of a shortage is noticed although the process is idle.

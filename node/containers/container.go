@@ -100,7 +100,7 @@ func (c *Container) saveLocked() {
 	if c.removal == removalDone {
 		return
 	}
-	if err := jsonfile.Save(c.store.recordFile(c.id), &c.rec); err != nil {
+	if err := jsonfile.Update(c.store.recordFile(c.id), &c.rec); err != nil {
 		c.store.log.Warn("cannot save the record of a container", "container", c.rec.Name, "error", err)
 	}
 }

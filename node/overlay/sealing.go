@@ -121,7 +121,7 @@ func (s *sealing) setKeys(keys []cluster.Key) {
 	if !s.useEpochs(epochs) {
 		return
 	}
-	if err := jsonfile.Save(s.file, epochs); err != nil {
+	if err := jsonfile.Update(s.file, epochs); err != nil {
 		s.log.Warn("cannot save the swarm's data-plane keys: after its next start, the node needs a manager", "error", err)
 	}
 }

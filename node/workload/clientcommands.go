@@ -20,6 +20,9 @@ const connectTimeout = 30 * time.Second
 // PrepareCommand allocates addresses for a sandbox whose init the client starts: `ovnd run`,
 // or the attachment of another engine's container.
 func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (sandbox.Spec, error) {
+	if err := r.checkRoom(); err != nil {
+		return sandbox.Spec{}, err
+	}
 	id := cmp.Or(req.ID, randomid.New())
 	if req.Name == "" {
 		req.Name = id[:12]

@@ -65,6 +65,9 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := r.checkRoom(); err != nil {
+		return nil, err
+	}
 	cmd, err := r.commandOf(ctx, &req, box.Bare)
 	if err != nil {
 		return nil, r.undoCommand(&req, err)

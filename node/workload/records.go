@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -75,11 +76,17 @@ type portRecord struct {
 }
 
 // saveLocked writes the task's record. A task that was never launched need not be restored.
+// Only the first write has to succeed: a full disk must not end a task that runs.
 func (t *Task) saveLocked() error {
 	if t.state == statePreparing || t.state == stateRemoved {
 		return nil
 	}
-	return t.runner.files.save(t.recordLocked())
+	err := t.runner.files.save(t.recordLocked())
+	if errors.Is(err, atomicfile.ErrPostponed) {
+		t.warn("save its record", err)
+		return nil
+	}
+	return err
 }
 
 func (t *Task) recordLocked() *record {
@@ -168,7 +175,7 @@ func (f recordFiles) save(rec *record) error {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
-	return jsonfile.Save(f.path(rec.Spec.ID), rec)
+	return jsonfile.Update(f.path(rec.Spec.ID), rec)
 }
 
 func (f recordFiles) remove(id string) error {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -49,6 +50,7 @@ type Runner struct {
 	cfg    Config
 	log    *slog.Logger
 	files  recordFiles
+	disk   *reserve.Watch
 	server *sandbox.Server // nil before Listen
 	claims claims
 	// starting has an element for each task that is being started. The limit leaves
@@ -69,6 +71,7 @@ func New(cfg Config) (*Runner, error) {
 		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: filepath.Join(cfg.Folders.RunDir, "sandboxes")},
 		starting: make(chan struct{}, max(1, runtime.NumCPU()/2)), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
+		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
 	}
 	if err := os.MkdirAll(r.files.logDir(), 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)

@@ -53,7 +53,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	if err == nil {
 		t.publish(events.ActionCreate, nil)
 	}
-	return err
+	return s.runner.blameShortage(ctx, err)
 }
 
 // serviceRequest returns the request for a service's task, whose addresses the swarm has
@@ -84,9 +84,9 @@ func (s Services) StartTask(ctx context.Context, taskID string) error {
 	}
 	if err := t.Start(ctx, nil); err != nil {
 		if failed, ok := errors.AsType[*StartError](err); ok {
-			return failed.Exit.Err()
+			err = failed.Exit.Err()
 		}
-		return err
+		return s.runner.blameShortage(ctx, err)
 	}
 	t.markVolumes()
 	t.publish(events.ActionStart, nil)

@@ -28,6 +28,19 @@ func Save(path string, v any) error {
 	return nil
 }
 
+// Update is Save for state that the node goes on with. After an error it replaces an existing file later: see
+// [atomicfile.Update].
+func Update(path string, v any) error {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	if err := atomicfile.Update(path, data, atomicfile.Write); err != nil {
+		return fmt.Errorf("state directory: %w", err)
+	}
+	return nil
+}
+
 // Load reads a file that Save wrote. If there is no file, it leaves v
 // unchanged.
 func Load(path string, v any) error {

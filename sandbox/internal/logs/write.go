@@ -125,6 +125,7 @@ type Writer struct {
 	file   *os.File // nil if it could not be made: output is lost until it can
 	number int      // of file
 	size   int64
+	torn   bool // the last entry was written only in part
 }
 
 // NewWriter starts a log, or continues the log of an earlier run of the command. It
@@ -215,8 +216,14 @@ func (w *Writer) write(line []byte, s Stream) {
 	if w.file == nil && w.nextFileLocked() != nil {
 		return // no space, or no descriptor: the next line tries again
 	}
+	if w.torn {
+		b = append([]byte{'\n'}, b...) // or this entry would be lost with the torn one
+	}
 	n, _ := w.file.Write(b) // a full disk must not stop the task
 	w.size += int64(n)
+	if n > 0 {
+		w.torn = b[n-1] != '\n'
+	}
 }
 
 // Keep closes files together with the log.

@@ -1,0 +1,98 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// TestUpgradeKeepsPortsOpen: no client of a published port is refused during an upgrade, in ingress and in
+// host mode. Only the exchange that the old node has in hand at its end may fail. A task that starts
+// afterwards has none of the sockets.
+func TestUpgradeKeepsPortsOpen(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath)
+	n.serve("echo", "-p", "7000:7", "-p", "7000:7/udp", "-p", "mode=host,published=7001,target=7",
+		"-p", "mode=host,published=7001,target=7,protocol=udp", "ovnd/whoami")
+	upgraded := make(chan struct{})
+	results := make(chan error)
+	for _, network := range []string{"tcp", "udp"} {
+		for _, port := range []int{7000, 7001} {
+			go func() { results <- n.echoUntil(upgraded, network, port) }()
+		}
+	}
+	func() {
+		defer close(upgraded)
+		n.upgrade()
+	}()
+	for range 4 {
+		if err := <-results; err != nil {
+			t.Error(err)
+		}
+	}
+
+	n.serve("later", "host", "sleep", "10000")
+	if open := n.must("exec", "later.1", "sh", "-c", "ls -l /proc/[0-9]*/fd/ 2>/dev/null; true"); strings.Contains(open, "socket:") {
+		t.Errorf("a task has sockets:\n%s", open)
+	}
+	n.must("service", "rm", "echo")
+	n.eventually("the port is closed with its service", func() error {
+		if _, err := n.openEcho("tcp", 7000); !errors.Is(err, syscall.ECONNREFUSED) {
+			return fmt.Errorf("a client gets: %w", err)
+		}
+		return nil
+	})
+}
+
+// echoUntil connects to a port of the node again and again, until done is closed. It forgives one exchange that
+// fails without being refused.
+func (n *node) echoUntil(done <-chan struct{}, network string, port int) error {
+	var failures []error
+	for {
+		c, err := n.openEcho(network, port)
+		if err == nil {
+			_ = c.Close()
+		} else {
+			failures = append(failures, err)
+		}
+		if errors.Is(err, syscall.ECONNREFUSED) || len(failures) > 1 {
+			return fmt.Errorf("%d/%s: %w", port, network, errors.Join(failures...))
+		}
+		select {
+		case <-done:
+			return nil
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// openEcho returns a connection to an echo server behind a port of the node, after one exchange.
+func (n *node) openEcho(network string, port int) (c net.Conn, err error) {
+	err = n.host.Do(func() error {
+		c, err = net.DialTimeout(network, hostPort(n.addr, port), dialPatience)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := exchangeByte(c); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// exchangeByte sends a byte to an echo server, and reads until that returns.
+func exchangeByte(c net.Conn) error {
+	_ = c.SetDeadline(time.Now().Add(20 * time.Second))
+	_, err := c.Write([]byte{0})
+	for buf, n := make([]byte, 512), 0; err == nil && !slices.Contains(buf[:n], 0); {
+		n, err = c.Read(buf)
+	}
+	return err
+}
