@@ -98,6 +98,9 @@ func benign(e *logrus.Entry) bool {
 		return true
 	}
 	err, ok := e.Data[logrus.ErrorKey].(error)
+	if e.Message == "status reporter failed to report status to agent" { // once for each task when SwarmKit restarts
+		return errors.Is(err, context.Canceled)
+	}
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
 		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))

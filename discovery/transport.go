@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/time/rate"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 )
 
@@ -95,6 +96,10 @@ func (t *transport) accept() {
 	for {
 		select {
 		case conn := <-t.NodeAwareTransport.StreamCh():
+			if budget.Swarm.Admit(conn) != nil {
+				conn.Close()
+				continue
+			}
 			s := t.limits.admit(conn)
 			switch {
 			case s == nil:

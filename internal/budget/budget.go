@@ -29,7 +29,7 @@ const (
 	Egress               // connections and flows of tasks to the outside
 	Metrics              // clients of the port of metrics
 	DNS                  // queries over TCP, and those that go upstream
-	Swarm                // the managers' port: nodes, guests and relays
+	Swarm                // gossip, and the managers' port: nodes, guests and relays
 	Task                 // the start of a task
 	API                  // the node's socket
 
