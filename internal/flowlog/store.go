@@ -57,6 +57,7 @@ type store struct {
 	dir       string
 	retention time.Duration
 	maxBytes  int64
+	clock     clockWatch
 }
 
 func (s *store) path(p period) string { return filepath.Join(s.dir, p.fileName()) }
@@ -145,11 +146,8 @@ func (s *store) tidy(now time.Time) error {
 // removeOld removes the files that are beyond the limits of age and size, or of no use.
 func (s *store) removeOld(now time.Time) error {
 	list, names, err := s.periods()
-	tooMany := s.beyond(list, s.maxBytes)
-	for i, p := range list {
-		if i < tooMany || p.end() <= now.Add(-s.retention).Unix() {
-			names = append(names, p.fileName())
-		}
+	for _, p := range list[:max(s.beyond(list, s.maxBytes), s.expired(list, now))] {
+		names = append(names, p.fileName())
 	}
 	for _, name := range names {
 		err = cmp.Or(err, os.Remove(filepath.Join(s.dir, name)))
