@@ -48,6 +48,7 @@ func (g *Gateway) endGuest(ctx context.Context, id, reason string) error {
 	return g.updateGuest(ctx, id, func(rec *guest) {
 		at, earlier := rec.end(g.registry.invitation(rec.InvitationID), time.Now())
 		rec.Ended, rec.EndReason = cmp.Or(at, time.Now()), cmp.Or(earlier, reason)
+		rec.Final = true
 		rec.disconnect()
 	})
 }

@@ -77,6 +77,8 @@ type guest struct {
 
 	Ended     time.Time `json:",omitzero"`
 	EndReason string    `json:",omitempty"`
+	// Final means that the guest has left or was removed, perhaps after its invitation had expired.
+	Final bool `json:",omitempty"`
 
 	record  model.Record
 	arrived time.Time // when this manager got this version
@@ -89,8 +91,9 @@ func (g *guest) recordName() string {
 // end returns when and why the guest's access has ended. The reason is empty if it has not. inv is its
 // invitation, or nil if that is gone.
 func (g *guest) end(inv *invitation, now time.Time) (at time.Time, reason string) {
+	onlyExpired := inv != nil && !g.Final && !g.Ended.IsZero() && g.Ended.Equal(inv.Expires) // the manager's clock may have been ahead
 	switch {
-	case g.EndReason != "":
+	case g.EndReason != "" && !onlyExpired:
 		return g.Ended, g.EndReason
 	case inv == nil:
 		return g.Since, "its invitation is gone"

@@ -99,9 +99,9 @@ func (u *upkeep) record(ctx context.Context, id string) {
 	self := g.cfg.Swarm.NodeID()
 	err := g.updateGuest(ctx, id, func(rec *guest) {
 		at, reason := rec.end(g.registry.invitation(rec.InvitationID), time.Now())
+		rec.Ended, rec.EndReason = at, reason
 		switch {
 		case reason != "":
-			rec.Ended, rec.EndReason = at, reason
 			rec.disconnect()
 		case s != nil && (rec.Manager == self || s.recordVersion.Load() == 0 && !s.mayHaveMoved(rec)):
 			s.describe(rec)
@@ -170,7 +170,7 @@ func (u *upkeep) sweepGuest(ctx context.Context, outline func() *model.Outline, 
 				now.disconnect()
 			}
 		})
-	case rec.Ephemeral && s == nil && !rec.Connected && time.Since(rec.Since) > ephemeralLifetime:
+	case rec.Ephemeral && s == nil && !rec.Connected && min(time.Since(rec.Since), time.Since(rec.arrived)) > ephemeralLifetime: // the clock may jump
 		err = g.endGuest(ctx, rec.ID, "the guest has not come back")
 	}
 	if err != nil {
