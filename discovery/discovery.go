@@ -164,9 +164,9 @@ func New(cfg Config) (*Discovery, error) {
 		badLog:         rate.Sometimes{Interval: logInterval},
 		unsignedLog:    rate.Sometimes{Interval: logInterval},
 		conflictLog:    rate.Sometimes{Interval: logInterval},
-		// Higher than the numbers of any earlier run, which may have used the same key.
-		trust: trust{sequence: uint64(time.Now().UnixNano()), now: time.Now},
+		trust:          trust{now: time.Now},
 	}
+	d.trust.sequence = d.firstSequence()
 	d.restoreLocked()
 	return d, nil
 }
