@@ -61,6 +61,9 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 			return nil, nil, inUsersWords(err, s.Annotations.Labels)
 		}
 	}
+	if err := chooseDynamicPorts(sw, s.Endpoint, req.Current); err != nil {
+		return nil, nil, err
+	}
 	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
