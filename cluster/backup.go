@@ -54,8 +54,8 @@ func (c *Cluster) Backup() (*Backup, error) {
 	if checkSnapshot(snapshot, b.NodeID) != nil {
 		return nil, errManagerNotReady // it has just joined
 	}
-	if _, err := signingCA(snapshot.Clusters[0]); err != nil {
-		return nil, err
+	if _, err := signingCA(snapshot.Clusters[0], ca.DefaultNodeCertExpiration); err != nil {
+		return nil, fmt.Errorf("a backup could not be restored: %w", err)
 	}
 	b.describeVolumes(snapshot)
 	if b.Store, err = snapshot.Marshal(); err != nil {
@@ -77,19 +77,6 @@ func checkSnapshot(s *swarmapi.StoreSnapshot, nodeID string) error {
 		return errors.New("it lacks the swarm or its manager")
 	}
 	return nil
-}
-
-// signingCA returns the swarm's CA, which issues a new certificate to a restored manager: the old
-// one may have expired.
-func signingCA(cl *swarmapi.Cluster) (ca.RootCA, error) {
-	root, err := ca.RootCAFromAPI(&cl.RootCA, ca.DefaultNodeCertExpiration)
-	if err == nil {
-		_, err = root.Signer()
-	}
-	if err != nil {
-		return root, fmt.Errorf("a backup needs the key of the swarm's CA, which a swarm with an external CA lacks: %w", err)
-	}
-	return root, nil
 }
 
 // open decrypts and parses the store.
@@ -133,39 +120,21 @@ func (b *Backup) Restore(cfg Config, unlockKey string) error {
 	if err := cmp.Or(sc.checkLocal(), d.checkSpace()); err != nil {
 		return err
 	}
-	dek, err := d.issueManagerCert(cl, b.NodeID)
+	keys := d.nodeKeys()
+	if err := d.issueManagerCert(keys, cl, b.NodeID); err != nil {
+		return err
+	}
+	deks, err := manager.NewRaftDEKManager(keys, false) // a manager with autolock encrypts them when it starts
 	if err != nil {
 		return err
 	}
 	keepOneManager(snapshot, b.NodeID)
 	renumberKeys(cl, time.Now())
 	self := &swarmapi.RaftMember{RaftID: uint64(rand.Int64()) + 1, NodeID: b.NodeID, Addr: sc.AdvertiseAddr.String()}
-	if err := d.writeRaft(dek, self, snapshot); err != nil {
+	if err := d.writeRaft(deks.GetKeys().CurrentDEK, self, snapshot); err != nil {
 		return fmt.Errorf("write the raft log: %w", err)
 	}
 	return d.save(func() startConfig { return sc })
-}
-
-// issueManagerCert writes the node's certificates and key. It returns the key for the raft log,
-// which SwarmKit keeps in the same file. A manager with autolock encrypts that when it starts.
-func (d *stateDir) issueManagerCert(cl *swarmapi.Cluster, nodeID string) (dek []byte, err error) {
-	root, err := signingCA(cl)
-	if err != nil {
-		return nil, err
-	}
-	paths := d.certPaths()
-	if err := ca.SaveRootCA(root, paths.RootCA); err != nil {
-		return nil, err
-	}
-	keys := ca.NewKeyReadWriter(paths.Node, nil, manager.RaftDEKData{})
-	if _, _, err := root.IssueAndSaveNewCertificates(keys, nodeID, ca.ManagerRole, cl.ID); err != nil {
-		return nil, err
-	}
-	deks, err := manager.NewRaftDEKManager(keys, false)
-	if err != nil {
-		return nil, err
-	}
-	return deks.GetKeys().CurrentDEK, nil
 }
 
 // renumberKeys gives the swarm's keys Lamport times that no node has seen. Agents compare only those, and the

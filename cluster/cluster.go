@@ -313,6 +313,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	wg.Go(func() { (&reaper{c.localNode}).run(runCtx) })
 	wg.Go(func() { (&addressRecord{localNode: c.localNode}).run(runCtx) })
 	wg.Go(func() { (&heartbeatWatcher{&swarmAPI{c.localNode}}).run(runCtx) })
+	wg.Go(func() { c.watchCertificate(runCtx) })
 	if c.cfg.Trust != nil {
 		wg.Go(func() { (&credentialsWatcher{localNode: c.localNode}).run(runCtx) })
 		wg.Go(func() { (&removedWatcher{localNode: c.localNode}).run(runCtx) })

@@ -83,6 +83,18 @@ func (d *stateDir) credentials() (keptCredentials, error) {
 	}, nil
 }
 
+// checkCredentials returns an error if the files of a member's credentials are damaged.
+func (d *stateDir) checkCredentials() error {
+	_, err := d.credentials()
+	switch {
+	case err == nil || errors.Is(err, errKeyLocked):
+		return nil
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w: make this user the owner of %s", err, d.path)
+	}
+	return damaged(err)
+}
+
 // errKeyLocked means that a manager's TLS key is encrypted with another unlock key than
 // the known one.
 var errKeyLocked = errors.New("its key is encrypted by the swarm's autolock: unlock the node with `docker swarm unlock`")

@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/errdefs"
@@ -25,7 +25,6 @@ var (
 	errSwarmExists     = unavailable(`This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.`)
 	errJoinTimeout     = unavailable(`Timeout was reached before node joined. The attempt to join the swarm will continue in the background. Use the "docker info" command to see the current swarm status of your node.`)
 	errSwarmLocked     = unavailable(`Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm unlock" to unlock it.`)
-	errCertExpired     = unavailable(`Swarm certificates have expired. To replace them, leave the swarm and join again.`)
 	errNotInSwarm      = unavailable(`This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.`)
 	errManagerNotReady = unavailable(`This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.`)
 	errWorker          = unavailable(`This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.`)
@@ -53,25 +52,38 @@ func explain(err error, sc startConfig) error {
 	switch {
 	case err == nil || errors.Is(err, context.Canceled):
 		return nil
-	case errors.Is(err, swarmnode.ErrInvalidUnlockKey):
+	case errors.Is(err, swarmnode.ErrInvalidUnlockKey) || errors.Is(err, errSwarmLocked):
 		return errSwarmLocked
-	case errors.As(err, &cert) && cert.Reason == x509.Expired && time.Now().Before(cert.Cert.NotBefore):
-		return fmt.Errorf("this machine's clock is slow: it shows %s, and the swarm's certificate is valid from %s: set the clock",
-			time.Now().UTC().Format(time.RFC3339), cert.Cert.NotBefore.Format(time.RFC3339))
 	case errors.As(err, &cert) && cert.Reason == x509.Expired:
-		return errCertExpired
+		return wrongClock(fmt.Sprintf("a certificate of the swarm is valid from %s to %s", showTime(cert.Cert.NotBefore), showTime(cert.Cert.NotAfter)))
+	case strings.Contains(err.Error(), "x509: certificate has expired or is not yet valid"): // gRPC passes on only the text
+		return wrongClock("the manager's certificate is not valid at that time")
 	case strings.Contains(err.Error(), "remote CA does not match fingerprint") || strings.Contains(err.Error(), "A valid join token is necessary"):
 		return badToken(err)
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s is in use: stop what listens there (another ovnd, or dockerd in swarm mode) or choose another address or port with --listen-addr: %w", sc.ListenAddr, err)
+		return fmt.Errorf("%s is in use: stop what listens there (another ovnd, or dockerd in swarm mode) or give this node another address with --advertise-addr, or another port with --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine: correct --advertise-addr or --listen-addr: %w", sc.ListenAddr, err)
 	case errors.Is(err, syscall.ENOSPC):
 		return fmt.Errorf("the state directory's disk is full: free space there: %w", err)
+	case isDamage(err):
+		return damaged(err)
 	case managerAway(err) && ProxyError() != nil:
 		return fmt.Errorf("%w; %w", err, ProxyError())
 	}
 	return err
+}
+
+// isDamage reports whether SwarmKit cannot read its raft log or its list of tasks. It has no types for that.
+func isDamage(err error) bool {
+	return slices.ContainsFunc([]string{"irreparable WAL error", "WAL error cannot be repaired", "failed to decrypt WAL", "invalid database"},
+		func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// damaged adds a remedy to an error about a file of the node's membership.
+func damaged(err error) error {
+	return fmt.Errorf(`%w. The node's state is damaged: "ovnd swarm leave --force" gives its membership up, and keeps the volumes. `+
+		`Then start it as a new node, or the last manager with --restore from a backup`, err)
 }
 
 // checkToken returns an error for a malformed join token.

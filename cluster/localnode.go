@@ -13,6 +13,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/crypto"
+	"github.com/ovnd/ovnd/internal/netutil/gate"
 )
 
 // A localNode is this node in its swarm: its SwarmKit node, what the managers allocated
@@ -24,6 +25,7 @@ type localNode struct {
 
 	behindEntry atomic.Pointer[netip.Addr]  // see EntryLeadsTo
 	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
+	renewals    gate.Gate                   // limits the connections of renewProtocol
 
 	// trust is held during calls of TrustHooks and ServiceHooks.
 	trust sync.Mutex
@@ -182,7 +184,7 @@ func (l *localNode) controlClient() (swarmapi.ControlClient, error) {
 	case st.control != nil:
 		return st.control, nil
 	case st.node == nil:
-		if errors.Is(st.err, errSwarmLocked) || errors.Is(st.err, errCertExpired) {
+		if errors.Is(st.err, errSwarmLocked) || errors.As(st.err, new(*certificateError)) {
 			return nil, st.err
 		}
 		return nil, errNotInSwarm

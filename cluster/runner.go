@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +42,7 @@ type runner struct {
 	membership    context.Context
 	endMembership context.CancelFunc
 	unlocked      chan struct{} // receives after the unlock key was set
+	renewed       chan struct{} // a new certificate ends the pause between two runs
 
 	readyOnce sync.Once
 	stopOnce  sync.Once
@@ -60,6 +64,7 @@ type runnerState struct {
 	err     error // why the last node ended
 
 	port       *swarmPort // of the current run
+	abort      func()     // ends the current run, but not the tasks
 	sessionErr error      // why the agent's last session failed; nil once it has a new one
 }
 
@@ -70,6 +75,7 @@ func newRunner(c *Cluster, sc startConfig) *runner {
 		done:     make(chan struct{}),
 		ready:    make(chan struct{}),
 		unlocked: make(chan struct{}),
+		renewed:  make(chan struct{}, 1),
 		st:       runnerState{config: sc},
 	}
 	r.membership, r.endMembership = context.WithCancel(context.Background())
@@ -132,6 +138,16 @@ func (r *runner) keepTrying() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.retry = true
+}
+
+// restart makes SwarmKit start again with a new certificate, which it reads only then. The tasks keep running.
+// It does nothing during the node's first start.
+func (r *runner) restart() {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.retry && r.st.node != nil {
+		r.st.abort()
+	}
 }
 
 // waitReady waits until the node is ready for the first time. It returns the node's
@@ -203,6 +219,7 @@ func (r *runner) supervise(ctx context.Context) {
 		}
 		delay := delays.Next()
 		switch {
+		case err == nil: // see restart
 		case retry:
 			r.c.log.Warn("restarting the swarm node", "error", err, "delay", delay)
 		case delay == minRestartDelay:
@@ -210,6 +227,7 @@ func (r *runner) supervise(ctx context.Context) {
 		}
 		select {
 		case <-time.After(delay):
+		case <-r.renewed:
 		case <-r.stopped:
 			return
 		case <-ctx.Done():
@@ -221,7 +239,7 @@ func (r *runner) supervise(ctx context.Context) {
 // runOnce runs one SwarmKit node from start to end.
 func (r *runner) runOnce(ctx context.Context) error {
 	sc := r.config().bound()
-	if err := r.c.state.forgetSelf(sc.AdvertiseAddr, sc.former); err != nil {
+	if err := cmp.Or(r.c.state.forgetSelf(sc.AdvertiseAddr, sc.former), r.c.state.knowEntry(sc.JoinedBy)); err != nil {
 		return err
 	}
 	conf, err := r.nodeConfig(sc)
@@ -243,11 +261,17 @@ func (r *runner) runOnce(ctx context.Context) error {
 	if err := r.c.state.save(r.config); err != nil {
 		return fmt.Errorf("state directory: %w", err)
 	}
+	if err := r.prepareCertificate(ctx, sc); err != nil {
+		return explain(err, sc)
+	}
 	// Stop ends the node, not a context: cancelling would lose a manager's last raft
 	// messages.
-	if err := node.Start(context.WithoutCancel(ctx)); err != nil {
+	running, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	if err := node.Start(running); err != nil {
 		return err
 	}
+	r.update(func(s *runnerState) { s.abort = abort })
 	err = r.follow(ctx, node)
 	if err != nil && HasState(r.c.state.path) && !r.c.state.isWorker() {
 		err = cmp.Or(port.end(), err) // the cause, if the leader did not reach this manager
@@ -267,7 +291,9 @@ func (r *runner) runOnce(ctx context.Context) error {
 // openPort opens the swarm port unless the node is known to be a worker. A node that joins may
 // become one, and needs no port then.
 func (r *runner) openPort(sc startConfig, node *swarmnode.Node) (*swarmPort, error) {
-	port := &swarmPort{addr: sc.ListenAddr, protocols: r.c.cfg.Protocols, manager: node.Manager}
+	protocols := map[string]func(net.Conn){renewProtocol: r.c.acceptRenewal}
+	maps.Copy(protocols, r.c.cfg.Protocols)
+	port := &swarmPort{addr: sc.ListenAddr, protocols: protocols, manager: node.Manager}
 	err := port.setOpen(!r.c.state.isWorker())
 	if err != nil && (sc.joinAddr == "" || HasState(r.c.state.path)) {
 		return nil, err
@@ -401,6 +427,7 @@ func (r *runner) setReady(id string) {
 	if err := r.c.state.save(r.config); err != nil {
 		r.c.log.Warn("cannot save this node's addresses: name them on the command line after a restart", "error", err)
 	}
+	_ = os.Remove(r.c.state.certPaths().RootCA.Key) // only a new swarm has the file: see createCA
 	r.readyOnce.Do(func() { close(r.ready) })
 	r.c.wake()
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -125,7 +126,32 @@ func (c *Cluster) towards(sc startConfig) string {
 	return manager
 }
 
+// renewAtStart replaces the expired certificate of a worker. One that is not valid yet does not fail the
+// start: many machines set their clocks after they have booted, and watchCertificate handles the others.
+func (c *Cluster) renewAtStart(ctx context.Context, sc startConfig) error {
+	if !c.needsRenewal() || !c.state.validity().expired(time.Now()) {
+		return nil
+	}
+	token, patience := c.joinToken(), time.Duration(0)
+	if token != "" {
+		patience = renewPatience
+	}
+	err := c.renewByManager(ctx, sc, token, patience)
+	if errors.Is(err, errRemoved) {
+		c.log.Warn("the managers have removed this node from the swarm: it joins as a new one")
+		c.cfg.Hooks.Left()
+		return c.forgetMembership()
+	}
+	return err
+}
+
 func (c *Cluster) startRestoredLocked(ctx context.Context, sc startConfig) error {
+	if err := c.state.checkCredentials(); err != nil {
+		return err
+	}
+	if err := c.renewAtStart(ctx, sc); err != nil {
+		return err
+	}
 	r, err := c.startLocked(ctx, sc)
 	if err != nil {
 		return err
@@ -184,6 +210,9 @@ func (c *Cluster) startLocked(ctx context.Context, sc startConfig) (*runner, err
 	c.nodeState = NodeState{DataPathPort: sc.DataPathPort}
 	c.tasks.begin()
 	c.runner = newRunner(c, sc)
+	if c.needsRenewal() {
+		c.runner.keepTrying() // until the clock is set, or watchCertificate has a new certificate
+	}
 	c.wakeLocked()
 	go c.runner.supervise(c.runCtx)
 	return c.runner, nil

@@ -39,9 +39,6 @@ const (
 	raftSpace = 3 * walSegment
 )
 
-// stateFiles are the files and directories of a membership in the state directory.
-var stateFiles = []string{"certificates", "raft", "worker", peersFile, peersFile + atomicfile.TempSuffix, startFile, startFile + atomicfile.TempSuffix}
-
 // A startConfig has the settings for a start of the SwarmKit node. The exported fields
 // are saved in the state directory for the next start.
 type startConfig struct {
@@ -206,7 +203,7 @@ func (d *stateDir) peers() (peers []swarmapi.Peer, err error) {
 		err = json.Unmarshal(data, &peers)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", d.file(peersFile), err)
+		return nil, fmt.Errorf("%s: %w: the file is damaged; remove it, and the node learns its managers again", d.file(peersFile), err)
 	}
 	return peers, nil
 }
@@ -219,6 +216,16 @@ func (d *stateDir) forgetSelf(own ...netip.AddrPort) error {
 		return slices.DeleteFunc(peers, func(p swarmapi.Peer) bool {
 			return slices.ContainsFunc(own, func(a netip.AddrPort) bool { return p.Addr == a.String() })
 		})
+	})
+}
+
+// knowEntry adds a worker's entry to SwarmKit's list of managers if that is empty. It would wait for ever.
+func (d *stateDir) knowEntry(entry string) error {
+	return d.editPeers(func(peers []swarmapi.Peer) []swarmapi.Peer {
+		if len(peers) == 0 && entry != "" && d.isWorker() {
+			return []swarmapi.Peer{{Addr: entry}}
+		}
+		return peers
 	})
 }
 
@@ -245,11 +252,7 @@ func (d *stateDir) editPeers(edit func([]swarmapi.Peer) []swarmapi.Peer) error {
 // clear deletes the membership, but no other files in the directory.
 func (d *stateDir) clear() error {
 	d.key.Store(nil)
-	errs := make([]error, 0, len(stateFiles))
-	for _, name := range stateFiles {
-		errs = append(errs, os.RemoveAll(d.file(name)))
-	}
-	return errors.Join(errs...)
+	return swarmdir.Clear(d.path)
 }
 
 // checkSpace returns an error if the disk has no room for a manager's raft log. etcd would

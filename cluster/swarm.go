@@ -290,7 +290,8 @@ func (c *Cluster) leave(ctx context.Context, force, remember bool) error {
 // mayLeave returns Docker's error for a manager that leaves without force.
 func (c *Cluster) mayLeave(ctx context.Context, r *runner) error {
 	st := r.snapshot()
-	if st.node == nil || st.node.Manager() == nil {
+	runs := st.node != nil && st.node.Manager() != nil
+	if !runs && !c.state.holdsCA() { // a locked manager has its swarm too
 		return nil
 	}
 	msg := "You are attempting to leave the swarm on a node that is participating as a manager. "

@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 )
 
 // A taskSet holds the controllers of this node's tasks.
@@ -78,8 +80,9 @@ func (s *taskSet) end() []*taskController {
 // works. The managers learn of it only when the node has gone.
 func (c *Cluster) EndTasks(ctx context.Context) {
 	var wg sync.WaitGroup
-	stopped := c.tasks.end()
-	for _, tc := range stopped {
+	var stopped []string
+	for _, tc := range c.tasks.end() {
+		stopped = append(stopped, tc.task.ID)
 		wg.Go(func() {
 			if err := tc.Remove(ctx); err != nil {
 				c.log.Warn("task may still run", "task", tc.task.Name, "error", err)
@@ -87,22 +90,7 @@ func (c *Cluster) EndTasks(ctx context.Context) {
 		})
 	}
 	wg.Wait()
-	c.saveStoppedTasks(stopped)
-}
-
-// stoppedTasksFile, in the state directory, has a line with the ID of each task that the last
-// EndTasks has stopped. The managers still take these for running.
-const stoppedTasksFile = "ovnd-stopped-tasks"
-
-func (c *Cluster) saveStoppedTasks(stopped []*taskController) {
-	if len(stopped) == 0 {
-		return
-	}
-	var lines strings.Builder
-	for _, tc := range stopped {
-		lines.WriteString(tc.task.ID + "\n")
-	}
-	_ = os.WriteFile(filepath.Join(c.cfg.StateDir, stoppedTasksFile), []byte(lines.String()), 0o600) // else they count as failed
+	swarmdir.SaveStoppedTasks(c.cfg.StateDir, stopped)
 }
 
 // markIfStopped makes the agent report "shutdown" instead of "failed" for a task that this node
@@ -112,7 +100,7 @@ func (c *Cluster) markIfStopped(t *swarmapi.Task) {
 	if t.Status.State != swarmapi.TaskStateStarting && t.Status.State != swarmapi.TaskStateRunning {
 		return
 	}
-	ids, _ := os.ReadFile(filepath.Join(c.cfg.StateDir, stoppedTasksFile)) // none after a crash
+	ids, _ := os.ReadFile(filepath.Join(c.cfg.StateDir, swarmdir.StoppedTasksFile)) // none after a crash
 	if slices.Contains(strings.Fields(string(ids)), t.ID) {
 		t.DesiredState = max(t.DesiredState, swarmapi.TaskStateShutdown)
 	}

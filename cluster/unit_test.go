@@ -314,8 +314,8 @@ func TestExplainClock(t *testing.T) {
 		from time.Duration // until the certificate is valid
 		want string
 	}{
-		"slow clock": {time.Hour, "set the clock"},
-		"expired":    {-time.Hour, "leave the swarm and join again"},
+		"slow clock": {time.Hour, "Set the clock"},
+		"expired":    {-time.Hour, "Set the clock"},
 	} {
 		cert := &x509.Certificate{NotBefore: time.Now().Add(tt.from), NotAfter: time.Now().Add(tt.from)}
 		err := explain(fmt.Errorf("join: %w", x509.CertificateInvalidError{Cert: cert, Reason: x509.Expired}), startConfig{})

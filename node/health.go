@@ -37,6 +37,9 @@ func (n *Node) Reconnect(req types.ReconnectRequest) error {
 	if req.Manager != "" {
 		errs = append(errs, n.cluster.SetEntry(req.Manager))
 	}
+	if req.JoinToken != "" {
+		errs = append(errs, n.cluster.RenewCertificate(req.JoinToken))
+	}
 	if m := n.current(); m != nil {
 		m.Reconnect()
 	}

@@ -12,6 +12,7 @@ const (
 const (
 	WarnNoNetwork        = "no-network"
 	WarnNoManager        = "no-manager"
+	WarnCertificate      = "certificate"
 	WarnNoLeader         = "no-leader"
 	WarnNoPeers          = "no-peers"
 	WarnProxyPassword    = "proxy-password"
@@ -82,4 +83,6 @@ type ReconnectRequest struct {
 	// Proxy and NoProxy replace the node's HTTPS_PROXY and NO_PROXY, if Proxy is set.
 	Proxy   string `json:"Proxy,omitempty"`
 	NoProxy string `json:"NoProxy,omitempty"`
+	// JoinToken lets a worker replace its expired certificate.
+	JoinToken string `json:"JoinToken,omitempty"`
 }

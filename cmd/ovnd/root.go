@@ -57,6 +57,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 	docker.AddCommands(root, c)
 	root.AddCommand(docker.NewInfoCommand(c), docker.NewSystemCommand(c))
 	lifecycle.AddConfigInit(root, c)
+	lifecycle.AdoptLeave(root, c)
 
 	c.AddGlobalFlags(root)
 	version, commit, _ := buildinfo.Read()

@@ -69,12 +69,13 @@ func (h *health) checkConnection() {
 		h.add(types.WarnProxyPassword, level, "The proxy refuses the password", `Correct HTTPS_PROXY and run "ovnd up" again`)
 	}
 	switch {
+	case h.checkCertificate():
 	case !h.addrs[0].IsLoopback() && len(netmon.Addrs()) == 0:
 		h.add(types.WarnNoNetwork, level, "This machine has no network", "The node connects by itself when there is one")
 	case needsRejoin(control.ManagerError()):
 		h.add(types.WarnNoManager, level, "The managers do not accept this node: "+control.ManagerError().Error(),
-			`If they were restored from a backup that is older than this node or the swarm's CA, or the certificate has expired: `+
-				`"ovnd swarm leave", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
+			`If they were restored from a backup that is older than this node or the swarm's CA, or have removed the node: `+
+				`"ovnd swarm leave --force", then "ovnd swarm join --token TOKEN HOST:PORT". The volumes stay`)
 	case control.ManagerError() != nil && len(managers) > 0:
 		h.add(types.WarnNoManager, level, "No manager answers: "+h.managerFailure(),
 			`Check that one runs and that this network lets the connection out (a login page? HTTPS_PROXY?). If it has moved: "ovnd up --join TOKEN HOST:PORT"`)
@@ -86,7 +87,7 @@ func (h *health) checkConnection() {
 // needsRejoin reports whether a session has failed because the node and the managers do not know each other.
 // gRPC passes on only the text.
 func needsRejoin(err error) bool {
-	return err != nil && slices.ContainsFunc([]string{"node not found", "signed by unknown authority", "tls: expired certificate"},
+	return err != nil && slices.ContainsFunc([]string{"node not found", "signed by unknown authority"},
 		func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 

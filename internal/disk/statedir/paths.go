@@ -67,6 +67,9 @@ func (p Paths) checkLength() error {
 // GuestDir returns the directory of a guest's identity.
 func (p Paths) GuestDir() string { return filepath.Join(p.StateDir, "guest") }
 
+// SwarmDir returns the directory of a node's membership.
+func (p Paths) SwarmDir() string { return filepath.Join(p.StateDir, "swarm") }
+
 // APIHost returns the address of the API, as --host takes it.
 func (p Paths) APIHost() string { return "unix://" + p.APISocket }
 

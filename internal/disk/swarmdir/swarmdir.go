@@ -5,7 +5,9 @@ package swarmdir
 import (
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"math/big"
 	"net"
 	"os"
@@ -13,6 +15,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 // Files in the directory.
@@ -22,7 +26,35 @@ const (
 	// NodeCert exists once the node is a member of a swarm.
 	NodeCert = "certificates/swarm-node.crt"
 	RootCert = "certificates/swarm-root-ca.crt"
+	// StoppedTasksFile has a line with the ID of each task that the node has stopped at the end of its
+	// last run. The managers still take these for running.
+	StoppedTasksFile = "ovnd-stopped-tasks"
 )
+
+// membership lists the files and directories of a membership. The certificates come first: without them
+// the next start removes the rest.
+var membership = []string{"certificates", "raft", "worker", PeersFile, PeersFile + atomicfile.TempSuffix, StartFile, StartFile + atomicfile.TempSuffix}
+
+// Clear deletes the membership, but no other files in the directory.
+func Clear(dir string) (err error) {
+	for _, name := range membership {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+	}
+	return err
+}
+
+// HasRaftLog reports whether the directory is a manager's. A demoted node has raft's directory, but no log.
+func HasRaftLog(dir string) bool {
+	segments, _ := fs.Glob(os.DirFS(dir), "raft/wal*/*.wal") // the pattern is valid
+	return len(segments) > 0
+}
+
+// SaveStoppedTasks writes StoppedTasksFile, unless there are no IDs.
+func SaveStoppedTasks(dir string, ids []string) {
+	if len(ids) > 0 {
+		_ = os.WriteFile(filepath.Join(dir, StoppedTasksFile), []byte(strings.Join(ids, "\n")+"\n"), 0o600) // else they count as failed
+	}
+}
 
 // DefaultPort is the TCP port of managers.
 const DefaultPort = 2377

@@ -51,7 +51,7 @@ func (c *CLI) Explain(err error) string {
 	// `service scale` passes on only the text of an error.
 	const noNode = "failed to connect to the docker API at "
 	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
-		return InOwnName(grpcPrefix.ReplaceAllString(err.Error(), ""))
+		return c.ForThisNode(InOwnName(grpcPrefix.ReplaceAllString(err.Error(), "")))
 	}
 	host, hostErr := c.APIHost()
 	if hostErr != nil {
@@ -72,6 +72,18 @@ var quotedCommands = strings.NewReplacer(`"docker `, `"ovnd `, "`docker ", "`ovn
 // InOwnName returns a text of the node with ovnd's name in the command lines: the node speaks
 // to both programs.
 func InOwnName(text string) string { return quotedCommands.Replace(text) }
+
+// ownCommands matches the commands of a remedy that act on the node which gives it.
+var ownCommands = regexp.MustCompile("([\"`]|: )ovnd ((?:up|down|swarm (?:init|join|leave|unlock))[ \"`])")
+
+// ForThisNode adds --state-dir to the commands in a node's text: typed without it, they would act on
+// another node.
+func (c *CLI) ForThisNode(text string) string {
+	if c.StateDir == "" || IsSSH(c.Host) {
+		return text
+	}
+	return ownCommands.ReplaceAllString(text, "${1}"+strings.ReplaceAll(c.Program(), "$", "$$")+" ${2}")
+}
 
 // missing matches messages about a network or service that does not exist.
 var missing = regexp.MustCompile(`\b(network|service) (\S+) not found|no such (?:task or )?(service): (\S+)`)

@@ -30,6 +30,15 @@ func PrintWarnings(w io.Writer, warnings []types.Warning) {
 	}
 }
 
+// OwnWarnings returns warnings whose remedies are those of [CLI.ForThisNode].
+func (c *CLI) OwnWarnings(warnings []types.Warning) []types.Warning {
+	warnings = slices.Clone(warnings)
+	for i := range warnings {
+		warnings[i].Remedy = c.ForThisNode(warnings[i].Remedy)
+	}
+	return warnings
+}
+
 // FirstError returns the first warning that keeps the node from doing its job.
 func FirstError(s types.Status) (w types.Warning, ok bool) {
 	i := slices.IndexFunc(s.Warnings, func(w types.Warning) bool { return w.Level == types.LevelError })
@@ -48,7 +57,7 @@ func (c *CLI) TellHealth(ctx context.Context, host string) {
 			return // the next command reports it
 		}
 		if w, _ := FirstError(s); w.Code != types.WarnNoPeers || time.Now().After(end) {
-			PrintWarnings(c.Err, s.Warnings)
+			PrintWarnings(c.Err, c.OwnWarnings(s.Warnings))
 			return
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/node"
 )
 
 // NewDownCommand returns `down`.
@@ -19,7 +21,10 @@ func NewDownCommand(c *cli.CLI) *cobra.Command {
 		Short: "Stop the node and the commands on its networks",
 		Long: `Stop the node and wait until it has stopped. Commands that "ovnd run" started
 end too. The node stays a member of the swarm, and a guest keeps its access: "ovnd up"
-starts it again. "ovnd swarm leave" ends both.`,
+starts it again. "ovnd swarm leave" ends both.
+
+If the node was killed, this ends the tasks, containers and commands that it has left
+running, and removes the state of an ephemeral node.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := c.NeedLocal("down"); err != nil {
@@ -34,8 +39,7 @@ starts it again. "ovnd swarm leave" ends both.`,
 				paths, _ := c.Paths() // host is made from them
 				err = background.StopBySignal(paths)
 				if errors.Is(err, os.ErrNotExist) {
-					fmt.Fprintf(c.Out, "No node is running in %s.\n", paths.StateDir)
-					return nil
+					return downKilled(c, node.Paths(paths))
 				}
 			}
 			if err == nil {
@@ -43,5 +47,27 @@ starts it again. "ovnd swarm leave" ends both.`,
 			}
 			return err
 		},
+	}
+}
+
+// downKilled is `down` for a node that does not run.
+func downKilled(c *cli.CLI, paths node.Paths) (err error) {
+	var found node.Leftovers
+	if _, elsewhere := statedir.Paths(paths).Running(); !elsewhere { // on another machine with this home directory
+		found, err = node.CleanUp(paths, false)
+	}
+	if err == nil && found == (node.Leftovers{}) {
+		fmt.Fprintf(c.Out, "No node is running in %s.\n", paths.StateDir)
+	}
+	tellLeftovers(c, found)
+	return err
+}
+
+func tellLeftovers(c *cli.CLI, found node.Leftovers) {
+	if found.Sandboxes > 0 {
+		fmt.Fprintf(c.Out, "The node was killed. Stopped the tasks, containers and commands that still ran: %d.\n", found.Sandboxes)
+	}
+	if found.Ephemeral {
+		fmt.Fprintln(c.Out, "Removed the state and the keys of an ephemeral node that was killed.")
 	}
 }

@@ -195,7 +195,9 @@ func (u *upCall) awaitManager(ctx context.Context, s types.Status) types.Status 
 		timeout  = 12 * time.Second // SwarmKit's agent pauses for up to 8 s between two attempts
 		interval = 50 * time.Millisecond
 	)
-	isConnecting := func(w types.Warning) bool { return w.Code == types.WarnNoManager || w.Code == types.WarnNoPeers }
+	isConnecting := func(w types.Warning) bool {
+		return slices.Contains([]string{types.WarnNoManager, types.WarnNoPeers, types.WarnCertificate}, w.Code)
+	}
 	for end := time.Now().Add(timeout); slices.ContainsFunc(s.Warnings, isConnecting) && time.Now().Before(end); {
 		time.Sleep(interval)
 		now, err := background.Status(ctx, u.paths)

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/internal/guest"
 )
 
@@ -70,8 +71,12 @@ func (u *upCall) stopGuest(ctx context.Context, s types.Status) error {
 
 // memberError refuses an invitation for the state directory of a swarm's member.
 func (u *upCall) memberError() error {
+	leave := "swarm leave"
+	if swarmdir.HasRaftLog(u.paths.SwarmDir()) {
+		leave += " --force"
+	}
 	return fmt.Errorf("%s belongs to a node, which cannot be a guest too. A guest runs beside it with a directory of its own:\n\n"+
-		"    ovnd --state-dir ~/ovnd-guest up --join OVNDINV-...\n\nOr run \"%[2]s swarm leave\" and \"%[2]s down\" first", u.paths.StateDir, u.c.Program())
+		"    ovnd --state-dir ~/ovnd-guest up --join OVNDINV-...\n\nOr run \"%[2]s %[3]s\" and \"%[2]s down\" first", u.paths.StateDir, u.c.Program(), leave)
 }
 
 // alreadyGuest is `up` for a guest that runs with the wanted invitation.
@@ -106,6 +111,6 @@ func (u *upCall) tellGuest(how string, s types.Status) error {
 	if s.Guest.Manager == "" && len(s.Warnings) == 0 {
 		fmt.Fprintf(u.c.Err, "WARNING: the guest is %s. It keeps trying.\n", cli.GuestConnection(s))
 	}
-	cli.PrintWarnings(u.c.Err, s.Warnings)
+	cli.PrintWarnings(u.c.Err, u.c.OwnWarnings(s.Warnings))
 	return nil
 }

@@ -30,7 +30,7 @@ func (u *upCall) startsGuest(cfg *node.Config) (bool, error) {
 	case guest.IsToken(cfg.JoinToken):
 		return true, nil
 	case wasGuest:
-		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s up\" and \"%[2]s swarm leave\"", u.paths.StateDir, u.c.Program())
+		return false, fmt.Errorf("%s belongs to a guest: give a node a directory of its own with --state-dir, or end the guest with \"%[2]s swarm leave\"", u.paths.StateDir, u.c.Program())
 	case cfg.JoinAddr == "":
 		return false, errNoAddress
 	}

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/docker/cli/opts"
@@ -311,15 +312,7 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 	case err == nil && status.Guest != nil && cfg.JoinToken == "": // an ephemeral one
 		return u.alreadyGuest(ctx, status)
 	case err == nil:
-		tellUp(c, "already up", status)
-		manager := knownManager(paths, cfg)
-		u.reconnect(ctx, manager)
-		if manager != "" {
-			status = u.awaitManager(ctx, status)
-		}
-		cli.PrintWarnings(c.Err, status.Warnings)
-		u.tellIgnored()
-		return checkSameSwarm(c, paths, cfg, join, status)
+		return u.alreadyUp(ctx, cfg, join, status)
 	case !errors.Is(err, ovnd.ErrNoNode):
 		return err
 	}
@@ -351,6 +344,39 @@ func (u *upCall) upNode(ctx context.Context, cfg *node.Config, join *cli.TokenSo
 		fmt.Fprintf(c.Err, "WARNING: this node ran on machine %s before. If that machine uses the same home directory, give each machine a directory of its own with --state-dir.\n", other)
 	}
 	return checkSameSwarm(c, paths, cfg, join, status)
+}
+
+// alreadyUp is `up` for a node that runs.
+func (u *upCall) alreadyUp(ctx context.Context, cfg *node.Config, join *cli.TokenSource, status types.Status) error {
+	c, paths := u.c, node.Paths(u.paths)
+	manager := knownManager(paths, cfg)
+	u.reconnect(ctx, manager)
+	hasExpired := slices.ContainsFunc(status.Warnings, func(w types.Warning) bool { return w.Code == types.WarnCertificate })
+	if manager != "" && hasExpired {
+		if err := u.renewCertificate(ctx); err != nil {
+			return err
+		}
+	}
+	if manager != "" {
+		status = u.awaitManager(ctx, status)
+	}
+	tellUp(c, "already up", status)
+	cli.PrintWarnings(c.Err, c.OwnWarnings(status.Warnings))
+	u.tellIgnored()
+	return checkSameSwarm(c, paths, cfg, join, status)
+}
+
+// renewCertificate passes the join token to a running member, which needs it if its certificate has expired.
+func (u *upCall) renewCertificate(ctx context.Context) error {
+	api, err := cli.NewClient(u.paths.APIHost())
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	if err := api.Reconnect(ctx, types.ReconnectRequest{JoinToken: u.token}); err != nil {
+		return errors.New(cli.WithoutDaemon(err))
+	}
+	return nil
 }
 
 // knownManager returns the address on the command line if it is that of a manager of the node's swarm.
@@ -393,7 +419,7 @@ func tellTUN(ctx context.Context, c *cli.CLI, host string) {
 func tellUp(c *cli.CLI, how string, s types.Status) {
 	fmt.Fprintf(c.Out, "ovnd is %s: %s.\n", how, cli.Describe(s))
 	if s.Error != "" {
-		fmt.Fprintf(c.Err, "WARNING: %s\n", cli.InOwnName(s.Error))
+		fmt.Fprintf(c.Err, "WARNING: %s\n", c.ForThisNode(cli.InOwnName(s.Error)))
 	}
 }
 

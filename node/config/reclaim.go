@@ -1,0 +1,31 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+)
+
+// Reclaim locks the directories of a node that does not run, and calls clean for them: first for those that
+// a killed ephemeral node has left, if there are any. It then removes these, and reports that. It does
+// nothing if no node has ever run here. The error wraps [ErrRunning] if one runs.
+func (p Paths) Reclaim(clean func(*Folders) error) (ephemeral bool, err error) {
+	if _, err := os.Stat(filepath.Join(p.StateDir, statedir.LockFile)); err != nil {
+		return false, nil //nolint:nilerr // no node has run here
+	}
+	lock, err := statedir.Paths(p).Lock(ErrRunning)
+	if err != nil {
+		return false, err
+	}
+	defer lock.Close()
+	if ephemeral = statedir.IsOwn(p.ephemeralDir()); ephemeral {
+		if err := clean(&Folders{Paths: p, RunDir: p.ephemeralDir()}); err != nil {
+			return false, err
+		}
+		if err := removeTrees(p.ephemeralDir()); err != nil {
+			return false, err
+		}
+	}
+	return ephemeral, clean(&Folders{Paths: p, RunDir: p.StateDir})
+}
