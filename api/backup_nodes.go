@@ -34,8 +34,9 @@ var errStalled = fmt.Errorf("the copy has made no progress for %v", stallTimeout
 // A VolumeList has the volumes that a node gives to a manager's backup.
 type VolumeList struct {
 	Volumes []string // the named volumes that tasks of services have used
-	Absent  []string // those in the manager's request that do not exist
-	Err     error    `json:"-"` // why a node has sent no list; its text calls the node "it"
+	Absent  []string // those in the manager's request that do not exist, or have no files of their own
+	Exact   bool     `json:",omitempty"` // the node's archives have extended attributes, holes and nanoseconds
+	Err     error    `json:"-"`          // why a node has sent no list; its text calls the node "it"
 }
 
 // A VolumeSource is a [BackupBackend] that gives the volumes of services to the managers.

@@ -23,7 +23,8 @@ import (
 // A Backup is the swarm's whole store at one instant. It contains all secrets and the key of the
 // swarm's CA.
 type Backup struct {
-	NodeID string // of the manager that made it
+	SwarmID string
+	NodeID  string // of the manager that made it
 	// Store is SwarmKit's StoreSnapshot in protobuf encoding. With Locked it is encrypted by the
 	// swarm's unlock key.
 	Store  []byte
@@ -57,6 +58,7 @@ func (c *Cluster) Backup() (*Backup, error) {
 	if _, err := signingCA(snapshot.Clusters[0], ca.DefaultNodeCertExpiration); err != nil {
 		return nil, fmt.Errorf("a backup could not be restored: %w", err)
 	}
+	b.SwarmID = snapshot.Clusters[0].ID
 	b.describeVolumes(snapshot)
 	if b.Store, err = snapshot.Marshal(); err != nil {
 		return nil, err

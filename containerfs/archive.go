@@ -13,12 +13,23 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 // Archive writes the file or directory at a path as a tar stream, in which names begin
 // with the last element of the path. Symbolic links are treated as in [Root.Stat].
-func (r *Root) Archive(name string, w io.Writer) error {
-	a := archiver{tar: tar.NewWriter(w), seen: make(map[inode]string)}
+func (r *Root) Archive(name string, w io.Writer) error { return newArchiver(w).path(r, name) }
+
+// backUp is Archive with all that an extraction needs to make equal files.
+func (r *Root) backUp(name string, w io.Writer) error {
+	a := newArchiver(w)
+	a.exact = true
+	return a.path(r, name)
+}
+
+func (a *archiver) path(r *Root, name string) error {
 	var err error
 	if parent, last := path.Split(path.Clean("/" + name)); follows(name) || last == "" {
 		err = a.dirPath(r, name, base(name))
@@ -30,21 +41,32 @@ func (r *Root) Archive(name string, w io.Writer) error {
 
 // Export writes all files of the container, except mounts.
 func (r *Root) Export(w io.Writer) error {
-	a := archiver{tar: tar.NewWriter(w), seen: make(map[inode]string), oneDevice: true}
+	a := newArchiver(w)
+	a.oneDevice = true
 	return a.end(a.dirPath(r, "/", ""))
 }
 
-type inode struct{ dev, ino uint64 }
+type fileID struct{ dev, ino uint64 }
 
 // An archiver writes files relative to open directories, so that concurrent changes cannot
 // lead it to other files.
 type archiver struct {
-	tar  *tar.Writer
-	seen map[inode]string // names of files with several hard links
+	tar  *sparsetar.Writer
+	seen map[fileID]string // names of files with several hard links
+	// exact adds what Docker's archives lack, and their readers may refuse: holes, all extended
+	// attributes, nanoseconds and access times.
+	exact bool
 	// oneDevice omits the contents of directories on other file systems than device.
 	oneDevice bool
 	device    uint64
 }
+
+func newArchiver(w io.Writer) *archiver {
+	return &archiver{tar: sparsetar.NewWriter(w), seen: make(map[fileID]string)}
+}
+
+// add writes an entry without content.
+func (a *archiver) add(h *tar.Header) error { return a.tar.Add(sparsetar.Dense(h), nil) }
 
 // end marks the end of the archive, but not after an error: readers would take the
 // archive for complete.
@@ -55,7 +77,7 @@ func (a *archiver) end(err error) error {
 	return a.tar.Close()
 }
 
-// directory writes the directory at a path with its contents, under the name as.
+// dirPath writes the directory at a path with its contents, under the name as.
 func (a *archiver) dirPath(r *Root, name, as string) error {
 	fd, err := r.open(name, unix.O_RDONLY|unix.O_DIRECTORY)
 	if errors.Is(err, unix.ENOTDIR) {
@@ -84,26 +106,44 @@ func (a *archiver) child(r *Root, parent, name string) error {
 }
 
 // open writes an open directory with its contents.
-func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) error {
-	if as != "" {
-		if err := a.tar.WriteHeader(header(st, below(as, ""), tar.TypeDir)); err != nil {
+func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) (err error) {
+	var entries []fs.DirEntry
+	if !a.oneDevice || st.Dev == a.device {
+		if entries, err = dir.ReadDir(-1); err != nil {
 			return err
 		}
 	}
-	if a.oneDevice && st.Dev != a.device {
-		return nil
+	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+	if as != "" {
+		h := a.header(st, below(as, ""), tar.TypeDir)
+		if h.PAXRecords, err = a.records(int(dir.Fd())); err != nil {
+			return fmt.Errorf("%s: %w", as, err)
+		}
+		if omitted := specialFiles(entries); a.exact && omitted != "" {
+			h.PAXRecords[omittedRecord] = omitted
+		}
+		if err := a.add(h); err != nil {
+			return err
+		}
 	}
-	names, err := dir.Readdirnames(-1)
-	if err != nil {
-		return err
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		if err := a.entry(int(dir.Fd()), name, below(as, name)); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may be removed meanwhile
+	for _, e := range entries {
+		if err := a.entry(int(dir.Fd()), e.Name(), below(as, e.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) { // it may be removed meanwhile
 			return err
 		}
 	}
 	return nil
+}
+
+// specialFiles returns the names of the first sockets and devices, with slashes between them.
+func specialFiles(entries []fs.DirEntry) string {
+	const limit = 100
+	var names []string
+	for _, e := range entries {
+		if e.Type()&(fs.ModeSocket|fs.ModeDevice) != 0 && len(names) < limit {
+			names = append(names, e.Name())
+		}
+	}
+	return strings.Join(names, "/")
 }
 
 // below returns the name of an entry in a directory. As in Docker's archives, entries of
@@ -121,41 +161,77 @@ func (a *archiver) entry(dir int, name, as string) error {
 	if err := unix.Fstatat(dir, name, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return &fs.PathError{Op: "stat", Path: as, Err: err}
 	}
-	id := inode{st.Dev, st.Ino}
-	if first, ok := a.seen[id]; ok && st.Nlink > 1 && st.Mode&unix.S_IFMT != unix.S_IFDIR {
-		h := header(&st, as, tar.TypeLink)
+	id, hasLinks := fileID{st.Dev, st.Ino}, st.Nlink > 1
+	if first, ok := a.seen[id]; ok && hasLinks {
+		h := a.header(&st, as, tar.TypeLink)
 		h.Linkname = first
-		return a.tar.WriteHeader(h)
+		return a.add(h)
 	}
+	var err error
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFDIR:
-		fd, err := openAt(dir, name, unix.O_RDONLY|unix.O_DIRECTORY)
-		if err != nil {
-			return err
-		}
-		f := os.NewFile(uintptr(fd), as)
-		defer f.Close()
-		return a.open(f, &st, as)
+		return a.directory(dir, name, &st, as)
 	case unix.S_IFREG:
-		if st.Nlink > 1 {
-			a.seen[id] = as
-		}
-		return a.file(dir, name, as)
+		err = a.file(dir, name, as)
 	case unix.S_IFLNK:
-		h := header(&st, as, tar.TypeSymlink)
-		fd, err := openAt(dir, name, unix.O_PATH)
-		if err != nil {
-			return err
-		}
-		defer unix.Close(fd) //nolint:errcheck // only looked at
-		if h.Linkname, err = readlink(fd); err != nil {
-			return err
-		}
-		return a.tar.WriteHeader(h)
+		err = a.symlink(dir, name, &st, as)
 	case unix.S_IFIFO:
-		return a.tar.WriteHeader(header(&st, as, tar.TypeFifo))
+		err = a.fifo(dir, name, &st, as)
+	default:
+		return nil // sockets and devices are useless elsewhere
 	}
-	return nil // sockets and devices are useless elsewhere
+	if err == nil && hasLinks {
+		a.seen[id] = as
+	}
+	return err
+}
+
+func (a *archiver) directory(dir int, name string, st *unix.Stat_t, as string) error {
+	f, err := openToRead(dir, name, unix.O_DIRECTORY, as)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return a.open(f, st, as)
+}
+
+func (a *archiver) symlink(dir int, name string, st *unix.Stat_t, as string) error {
+	fd, err := openAt(dir, name, unix.O_PATH)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd) //nolint:errcheck // only looked at
+	h := a.header(st, as, tar.TypeSymlink)
+	if h.Linkname, err = readlink(fd); err != nil {
+		return err
+	}
+	return a.add(h)
+}
+
+// fifo does not open the FIFO for reading, which would wake its writers.
+func (a *archiver) fifo(dir int, name string, st *unix.Stat_t, as string) error {
+	fd, err := openAt(dir, name, unix.O_PATH)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd) //nolint:errcheck // only looked at
+	h := a.header(st, as, tar.TypeFifo)
+	if h.PAXRecords, err = a.records(fd); err != nil {
+		return fmt.Errorf("%s: %w", as, err)
+	}
+	return a.add(h)
+}
+
+// openToRead opens an entry, and keeps its access time if this process may. Errors call it as.
+func openToRead(dir int, name string, flags int, as string) (*os.File, error) {
+	fd, err := openAt(dir, name, flags|unix.O_RDONLY|unix.O_NOATIME)
+	if errors.Is(err, unix.EPERM) {
+		fd, err = openAt(dir, name, flags|unix.O_RDONLY)
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: as, Err: errors.Unwrap(err)}
+	}
+	return os.NewFile(uintptr(fd), as), nil
 }
 
 func openAt(dir int, name string, flags int) (int, error) {
@@ -168,50 +244,27 @@ func openAt(dir int, name string, flags int) (int, error) {
 
 // file writes a regular file with its initial size, even if it changes meanwhile.
 func (a *archiver) file(dir int, name, as string) error {
-	fd, err := openAt(dir, name, unix.O_RDONLY)
+	f, err := openToRead(dir, name, 0, as)
 	if err != nil {
 		return err
 	}
-	f := os.NewFile(uintptr(fd), as)
 	defer f.Close()
 	var st unix.Stat_t
-	if err := unix.Fstat(fd, &st); err != nil {
+	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return err
 	}
-	h := header(&st, as, tar.TypeReg)
-	h.Size, h.PAXRecords = st.Size, capabilities(fd)
-	if err := a.tar.WriteHeader(h); err != nil {
-		return err
+	plain := a.header(&st, as, tar.TypeReg)
+	plain.Size = st.Size
+	h := sparsetar.Dense(plain)
+	if h.PAXRecords, err = a.records(int(f.Fd())); err != nil {
+		return fmt.Errorf("%s: %w", as, err)
 	}
-	n, err := io.Copy(a.tar, io.LimitReader(f, st.Size))
-	if err == nil && n < st.Size {
-		_, err = io.CopyN(a.tar, zeros{}, st.Size-n)
+	if a.exact {
+		if h.Extents, err = inode.Extents(f, st.Size); err != nil {
+			return err
+		}
 	}
-	return err
-}
-
-// Where a file has its capabilities, and an archive those of its files.
-const (
-	capabilityAttribute = "security.capability"
-	capabilityRecord    = "SCHILY.xattr." + capabilityAttribute
-)
-
-// capabilities returns the record for the capabilities of an open file, nil if it has none.
-func capabilities(fd int) map[string]string {
-	value := make([]byte, 64)
-	n, err := unix.Fgetxattr(fd, capabilityAttribute, value)
-	if err != nil || n == 0 {
-		return nil
-	}
-	return map[string]string{capabilityRecord: string(value[:n])}
-}
-
-// setCapabilities gives an open file the capabilities in an archive, if the file system and
-// the rights of this process allow that.
-func setCapabilities(fd int, h *tar.Header) {
-	if value, ok := h.PAXRecords[capabilityRecord]; ok {
-		_ = unix.Fsetxattr(fd, capabilityAttribute, []byte(value), 0)
-	}
+	return a.tar.Add(h, io.MultiReader(inode.Data(f, h.Extents), zeros{}))
 }
 
 type zeros struct{}
@@ -222,9 +275,12 @@ func (zeros) Read(p []byte) (int, error) {
 }
 
 // header describes a file.
-func header(st *unix.Stat_t, name string, kind byte) *tar.Header {
-	return &tar.Header{
-		Name: name, Typeflag: kind, Uid: int(st.Uid), Gid: int(st.Gid), Mode: int64(st.Mode & 0o7777), ModTime: time.Unix(st.Mtim.Unix()).Truncate(time.Second),
-		Format: tar.FormatPAX,
+func (a *archiver) header(st *unix.Stat_t, name string, kind byte) *tar.Header {
+	h := &tar.Header{Name: name, Typeflag: kind, Uid: int(st.Uid), Gid: int(st.Gid), Mode: int64(st.Mode & 0o7777), ModTime: time.Unix(st.Mtim.Unix())}
+	if a.exact {
+		h.AccessTime = time.Unix(st.Atim.Unix())
+	} else {
+		h.ModTime = h.ModTime.Truncate(time.Second)
 	}
+	return h
 }

@@ -140,13 +140,13 @@ func (o *Overlay) WriteLayer(w io.Writer) error {
 		return err
 	}
 	defer root.Close() //nolint:errcheck // only read
-	a := archiver{tar: tar.NewWriter(w), seen: make(map[inode]string)}
+	a := newArchiver(w)
 	for _, c := range changes {
 		dir, name := path.Split(c.Path)
 		if c.Kind == Deleted {
-			err = a.tar.WriteHeader(&tar.Header{Name: strings.TrimPrefix(dir, "/") + whiteoutPrefix + name, Typeflag: tar.TypeReg, Mode: 0o600})
+			err = a.add(&tar.Header{Name: strings.TrimPrefix(dir, "/") + whiteoutPrefix + name, Typeflag: tar.TypeReg, Mode: 0o600})
 		} else {
-			err = o.layerEntry(&a, root, c.Path)
+			err = o.layerEntry(a, root, c.Path)
 		}
 		if err != nil {
 			return err
@@ -170,9 +170,9 @@ func (o *Overlay) layerEntry(a *archiver, root *Root, name string) error {
 	if st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return a.entry(fd, path.Base(name), as)
 	}
-	err = a.tar.WriteHeader(header(&st, as+"/", tar.TypeDir))
+	err = a.add(a.header(&st, as+"/", tar.TypeDir))
 	if err == nil && isOpaque(filepath.Join(o.Upper, name)) {
-		err = a.tar.WriteHeader(&tar.Header{Name: as + "/" + whiteoutOpaque, Typeflag: tar.TypeReg, Mode: 0o600})
+		err = a.add(&tar.Header{Name: as + "/" + whiteoutOpaque, Typeflag: tar.TypeReg, Mode: 0o600})
 	}
 	return err
 }

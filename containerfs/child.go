@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // Users start processes as root of a user namespace with the IDs of the containers.
@@ -39,6 +41,8 @@ const (
 // A request tells a child what to do. One of its fields is set.
 type request struct {
 	Archive, Stat *string
+	BackUp        *string
+	Restore       bool
 	Extract       *extraction
 	Export        bool
 	Changes       *Overlay
@@ -55,6 +59,18 @@ func (c Child) Archive(ctx context.Context, r *Root, name string, w io.Writer) e
 	return c.run(ctx, r, request{Archive: &name}, nil, w)
 }
 
+// BackUp is like Archive, and keeps holes, extended attributes, ACLs and times in nanoseconds.
+func (c Child) BackUp(ctx context.Context, r *Root, name string, w io.Writer) error {
+	return c.run(ctx, r, request{BackUp: &name}, nil, w)
+}
+
+// Restore unpacks archives of BackUp into an empty root. It returns a line for each kind of thing that
+// files have not got back.
+func (c Child) Restore(ctx context.Context, r *Root, in io.Reader) (losses []string, err error) {
+	err = c.ask(ctx, r, request{Restore: true}, in, &losses)
+	return losses, err
+}
+
 // Export is [Root.Export].
 func (c Child) Export(ctx context.Context, r *Root, w io.Writer) error {
 	return c.run(ctx, r, request{Export: true}, nil, w)
@@ -68,12 +84,12 @@ func (c Child) Extract(ctx context.Context, r *Root, dir string, in io.Reader, k
 
 // Stat is [Root.Stat].
 func (c Child) Stat(ctx context.Context, r *Root, name string) (st Stat, err error) {
-	return st, c.ask(ctx, r, request{Stat: &name}, &st)
+	return st, c.ask(ctx, r, request{Stat: &name}, nil, &st)
 }
 
 // Changes is [Overlay.Changes].
 func (c Child) Changes(ctx context.Context, o *Overlay) (list []Change, err error) {
-	return list, c.ask(ctx, nil, request{Changes: o}, &list)
+	return list, c.ask(ctx, nil, request{Changes: o}, nil, &list)
 }
 
 // WriteLayer is [Overlay.WriteLayer].
@@ -82,9 +98,9 @@ func (c Child) WriteLayer(ctx context.Context, o *Overlay, w io.Writer) error {
 }
 
 // ask runs a child that answers in JSON.
-func (c Child) ask(ctx context.Context, r *Root, req request, answer any) error {
+func (c Child) ask(ctx context.Context, r *Root, req request, in io.Reader, answer any) error {
 	out := limitedBuffer{max: maxAnswer}
-	if err := c.run(ctx, r, req, nil, &out); err != nil {
+	if err := c.run(ctx, r, req, in, &out); err != nil {
 		return err
 	}
 	return json.Unmarshal(out.data.Bytes(), answer)
@@ -179,6 +195,13 @@ func (q *request) serve(r *Root, in io.Reader, out io.Writer) error {
 	switch {
 	case q.Archive != nil:
 		return r.Archive(*q.Archive, out)
+	case q.BackUp != nil:
+		return r.backUp(*q.BackUp, out)
+	case q.Restore:
+		_ = unix.Removexattr(inode.Path(r.fd), inode.DefaultACL) // files would inherit it; usually there is none
+		x := newExtractor(r, "/", false)
+		err := x.run(in)
+		return errors.Join(err, json.NewEncoder(out).Encode(x.describeLosses()))
 	case q.Export:
 		return r.Export(out)
 	case q.Extract != nil:

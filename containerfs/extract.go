@@ -9,10 +9,12 @@ import (
 	"os"
 	"path"
 	"strings"
-	"time"
 
 	"github.com/moby/go-archive/compression"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 // ErrNotFolder is returned by [Root.Extract] if the path is not a directory.
@@ -22,7 +24,11 @@ var ErrNotFolder = errors.New("extraction point is not a directory")
 // replaces existing files. With keepKind it does not replace a directory by a file or a
 // file by a directory. It omits devices.
 func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
-	fd, err := r.open(dir, unix.O_PATH)
+	return newExtractor(r, dir, keepKind).run(in)
+}
+
+func (x *extractor) run(in io.Reader) error {
+	fd, err := x.root.open(x.dir, unix.O_PATH)
 	if err != nil {
 		return err
 	}
@@ -39,8 +45,7 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 		return err
 	}
 	defer plain.Close() //nolint:errcheck // it was read to its end
-	x := extractor{root: r, dir: dir, keepKind: keepKind}
-	t := tar.NewReader(plain)
+	t := sparsetar.NewReader(plain)
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -60,7 +65,12 @@ type extractor struct {
 	root     *Root
 	dir      string
 	keepKind bool
-	dirs     []*tar.Header // their permissions are set last, because they may forbid writing
+	dirs     []*tar.Header   // their permissions are set last, because they may forbid writing
+	losses   map[string]loss // by their kind
+}
+
+func newExtractor(r *Root, dir string, keepKind bool) *extractor {
+	return &extractor{root: r, dir: dir, keepKind: keepKind, losses: make(map[string]loss)}
 }
 
 // place splits the path of an entry, which is below x.dir, into its directory and its
@@ -69,7 +79,7 @@ func (x *extractor) place(name string) (parent, last string) {
 	return path.Split(path.Join("/", x.dir, path.Clean("/"+name)))
 }
 
-func (x *extractor) entry(h *tar.Header, content io.Reader) error {
+func (x *extractor) entry(h *sparsetar.Header, content io.Reader) error {
 	if path.Clean("/"+h.Name) == "/" {
 		return nil // the directory itself
 	}
@@ -79,33 +89,42 @@ func (x *extractor) entry(h *tar.Header, content io.Reader) error {
 		return err
 	}
 	defer unix.Close(dir) //nolint:errcheck // only a path
-	kept, err := x.replace(dir, name, h)
+	kept, err := x.replace(dir, name, &h.Header)
 	if err != nil {
 		return err
 	}
 	switch h.Typeflag {
 	case tar.TypeDir:
-		x.dirs = append(x.dirs, h)
+		x.addDir(&h.Header)
 		if kept {
 			return nil
 		}
 		return unix.Mkdirat(dir, name, 0o700)
 	case tar.TypeReg:
-		if kept {
-			return overwrite(dir, name, content)
+		if kept { // only its content changes
+			return writeFile(dir, name, unix.O_TRUNC, h, content)
 		}
-		return writeFile(dir, name, h, content)
+		err = writeFile(dir, name, unix.O_CREAT|unix.O_EXCL, h, content)
 	case tar.TypeSymlink:
-		if err := errors.Join(unix.Symlinkat(h.Linkname, dir, name), giveTo(dir, name, h)); err != nil {
-			return err
-		}
-		return setTime(dir, name, h.ModTime)
+		err = unix.Symlinkat(h.Linkname, dir, name)
+	case tar.TypeFifo:
+		err = unix.Mkfifoat(dir, name, 0o600)
 	case tar.TypeLink:
 		return x.link(dir, name, h.Linkname)
-	case tar.TypeFifo:
-		return errors.Join(unix.Mkfifoat(dir, name, uint32(h.Mode&0o777)), giveTo(dir, name, h))
+	default:
+		return nil
 	}
-	return nil
+	if err != nil {
+		return err
+	}
+	return x.setMetadata(dir, name, &h.Header)
+}
+
+func (x *extractor) addDir(h *tar.Header) {
+	x.dirs = append(x.dirs, h)
+	for name := range strings.FieldsFuncSeq(h.PAXRecords[omittedRecord], func(r rune) bool { return r == '/' }) {
+		x.lose("a socket or device", path.Join(h.Name, name))
+	}
 }
 
 // replace removes an existing file that an entry replaces. kept is true if it stays: a
@@ -135,30 +154,13 @@ func (x *extractor) replace(dir int, name string, h *tar.Header) (kept bool, err
 	return false, removeAll(dir, name)
 }
 
-func writeFile(dir int, name string, h *tar.Header, content io.Reader) error {
-	fd, err := unix.Openat(dir, name, unix.O_CREAT|unix.O_EXCL|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+func writeFile(dir int, name string, flags int, h *sparsetar.Header, content io.Reader) error {
+	fd, err := unix.Openat(dir, name, flags|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
 	if err != nil {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), name)
-	_, err = io.Copy(f, content)
-	err = errors.Join(err, giveTo(dir, name, h), unix.Fchmod(fd, uint32(h.Mode&0o7777)))
-	setCapabilities(fd, h) // a change of the owner removes them
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return setTime(dir, name, h.ModTime)
-}
-
-// overwrite changes only the content of a file.
-func overwrite(dir int, name string, content io.Reader) error {
-	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_TRUNC|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	f := os.NewFile(uintptr(fd), name)
-	_, err = io.Copy(f, content)
-	return errors.Join(err, f.Close())
+	return errors.Join(inode.Fill(f, h.Size, h.Extents, content), f.Close())
 }
 
 // link makes a hard link to an earlier entry.
@@ -172,25 +174,7 @@ func (x *extractor) link(dir int, name, to string) error {
 	return unix.Linkat(from, last, dir, name, 0)
 }
 
-// giveTo gives a file the owner in the archive. The owner does not change if the
-// container does not have that user, or if this process is not the container's root.
-func giveTo(dir int, name string, h *tar.Header) error {
-	err := unix.Fchownat(dir, name, h.Uid, h.Gid, unix.AT_SYMLINK_NOFOLLOW)
-	if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EPERM) || errors.Is(err, unix.EOVERFLOW) {
-		return nil
-	}
-	return err
-}
-
-func setTime(dir int, name string, t time.Time) error {
-	if t.IsZero() {
-		t = time.Now()
-	}
-	ts := unix.NsecToTimespec(t.UnixNano())
-	return unix.UtimesNanoAt(dir, name, []unix.Timespec{ts, ts}, unix.AT_SYMLINK_NOFOLLOW)
-}
-
-// finishDirs sets the permissions and times of the directories.
+// finishDirs sets the metadata of the directories. So no file inherits a default ACL.
 func (x *extractor) finishDirs() error {
 	for _, h := range x.dirs {
 		if err := x.finishDir(h); err != nil {
@@ -217,13 +201,7 @@ func (x *extractor) finishDir(h *tar.Header) error {
 		return err
 	}
 	defer unix.Close(fd) //nolint:errcheck // only a path
-	if err := giveTo(dir, name, h); err != nil {
-		return err
-	}
-	if err := unix.Chmod(fmt.Sprintf("/proc/self/fd/%d", fd), uint32(h.Mode&0o7777)); err != nil {
-		return os.NewSyscallError("chmod", err)
-	}
-	return setTime(dir, name, h.ModTime)
+	return x.setMetadata(dir, name, h)
 }
 
 // makeDirs opens a directory. It creates the directory if it does not exist.

@@ -38,6 +38,9 @@ func (r *Root) Close() error { return unix.Close(r.fd) }
 
 // open opens a path of the container.
 func (r *Root) open(name string, flags uint64) (int, error) {
+	if len(name) >= unix.PathMax {
+		return r.openDeep(name, flags)
+	}
 	for {
 		fd, err := unix.Openat2(r.fd, inRoot(name), &unix.OpenHow{
 			Flags: flags | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_MAGICLINKS,
@@ -50,6 +53,21 @@ func (r *Root) open(name string, flags uint64) (int, error) {
 		}
 		return -1, &fs.PathError{Op: "open", Path: name, Err: err}
 	}
+}
+
+// openDeep opens a path that is too long for one system call. Its beginning is the root for the rest.
+func (r *Root) openDeep(name string, flags uint64) (int, error) {
+	cut := strings.LastIndexByte(name[:unix.PathMax], '/')
+	if cut <= 0 {
+		return -1, &fs.PathError{Op: "open", Path: name, Err: unix.ENAMETOOLONG}
+	}
+	fd, err := r.open(name[:cut], unix.O_PATH|unix.O_DIRECTORY)
+	if err != nil {
+		return -1, err
+	}
+	above := Root{fd: fd}
+	defer above.Close() //nolint:errcheck // only a path
+	return above.open(name[cut:], flags)
 }
 
 // inRoot returns a path relative to the root. It keeps a final slash, which means that

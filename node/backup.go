@@ -16,8 +16,8 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/backup"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/backup"
 )
 
 // maxOffered limits the volumes in another node's list.
@@ -44,6 +44,7 @@ func (n *Node) BackupSwarm(ctx context.Context, req types.BackupRequest, others 
 	m := backup.Manifest{
 		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: state.NodeID, Hostname: n.cfg.Hostname,
 		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,
+		SwarmID: state.SwarmID, Warnings: plan.Warnings,
 	}
 	return backupResult(plan, state.Locked), func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, state.Store)
@@ -68,7 +69,7 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 		return nil, err
 	}
 	for _, name := range req.Volumes { // it may be anonymous
-		if _, err := n.images.Volumes.Get(name); err == nil {
+		if n.images.Volumes.Has(name) {
 			named = append(named, name)
 		}
 	}
@@ -80,10 +81,15 @@ func (n *Node) planBackup(ctx context.Context, req types.BackupRequest, state *c
 	if !req.AllVolumes && len(req.Volumes) == 0 {
 		others = nil
 	}
-	want := backup.Selection{All: req.AllVolumes, Volumes: req.Volumes}
+	want := backup.Selection{All: req.AllVolumes, Volumes: req.Volumes, AllowMissing: req.AllowMissing}
 	plan, err := backup.NewPlan(want, self, askSources(ctx, state.Nodes, others), api.MaxNodeVolumes)
 	if err != nil {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	for _, name := range plan.Own {
+		if n.images.Volumes.HasOptions(name) {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("volume %s is a tmpfs or a directory of the machine, so the backup has only its options", name))
+		}
 	}
 	return plan, nil
 }
@@ -108,6 +114,7 @@ func askSources(ctx context.Context, nodes []cluster.BackupNode, others api.Node
 		}
 		if s.Err == nil {
 			s.Offered, s.Absent = validVolumes(list.Volumes), list.Absent
+			s.Exact = list.Exact
 		}
 	}
 	return sources
@@ -142,8 +149,8 @@ func backupResult(p *backup.Plan, locked bool) types.BackupResult {
 	// Together the texts fit into the 4 KiB of an HTTP trailer.
 	return types.BackupResult{
 		Locked: locked, Volumes: len(p.Own), Omitted: len(p.Omitted) + len(p.Superseded), Copies: len(p.Copies), Lacking: p.LackingCount,
-		CopyNames: joinFirst(copies, ", ", 500), LackingNames: joinFirst(p.Lacking, "; ", 1800),
-		Ambiguous: joinFirst(p.Ambiguous, "; ", 900), Superseded: joinFirst(p.Superseded, ", ", 300),
+		CopyNames: joinFirst(copies, ", ", 500), LackingNames: joinFirst(p.Lacking, "; ", 1400),
+		Ambiguous: joinFirst(p.Ambiguous, "; ", 600), Superseded: joinFirst(p.Superseded, ", ", 300), Warnings: joinFirst(p.Warnings, "\n", 700),
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/node/internal/backup"
+	"github.com/ovnd/ovnd/internal/backup"
 )
 
 var _ api.VolumeSource = (*Node)(nil)
@@ -19,7 +19,8 @@ var _ api.VolumeSource = (*Node)(nil)
 // ServiceVolumes implements api.VolumeSource.
 func (n *Node) ServiceVolumes(expected []string) (api.VolumeList, error) {
 	names, err := n.images.Volumes.OfServices()
-	return api.VolumeList{Volumes: names, Absent: slices.DeleteFunc(validVolumes(expected), n.images.Volumes.Has)}, err
+	hasFiles := func(name string) bool { return n.images.Volumes.Has(name) && !n.images.Volumes.HasOptions(name) }
+	return api.VolumeList{Volumes: names, Absent: slices.DeleteFunc(validVolumes(expected), hasFiles), Exact: true}, err
 }
 
 // SendVolumes implements api.VolumeSource.
@@ -63,7 +64,7 @@ func (n *Node) backUpVolumes(ctx context.Context, w *backup.Writer, names []stri
 		defer context.AfterFunc(ctx, resume)() // a write may block for longer
 	}
 	for _, name := range names {
-		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().Archive(ctx, root, name, to) })
+		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().BackUp(ctx, root, name, to) })
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", name, err)
 		}

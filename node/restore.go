@@ -16,9 +16,9 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/internal/backup"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
-	"github.com/ovnd/ovnd/node/internal/backup"
 )
 
 // ErrHasSwarm reports that [Restore] would overwrite a node's membership of a swarm.
@@ -30,8 +30,9 @@ type Restored struct {
 	Volumes []string
 	Missing []string // volumes that the manager had, and that neither the backup nor this node has
 	// Copies are the volumes of other nodes. Their services use them when those nodes have been removed.
-	Copies  []RestoredCopy
-	Lacking []string // describes the volumes of other nodes that the backup lacks
+	Copies   []RestoredCopy
+	Lacking  []string // describes the volumes of other nodes that the backup lacks
+	Warnings []string // what else the backup lacks, and what files have not got back
 	cluster.Placement
 }
 
@@ -86,12 +87,17 @@ type restoreJob struct {
 
 	copies    []backup.Copy // those of the manifest, with their names on this node
 	placement cluster.Placement
+	losses    []string // see containerfs.Child.Restore
 }
 
 func (j *restoreJob) result() Restored {
 	m := &j.archive.Manifest
 	r := Restored{Created: m.Created, Volumes: m.Volumes, Lacking: m.Lacking, Placement: j.placement}
 	r.Missing = slices.DeleteFunc(m.Omitted, j.images.Volumes.Has)
+	r.Warnings = m.Warnings
+	for _, loss := range j.losses {
+		r.Warnings = append(r.Warnings, "not restored: "+loss)
+	}
 	for _, c := range j.copies {
 		r.Copies = append(r.Copies, RestoredCopy{Node: c.Node, Volume: c.Volume, As: c.As})
 	}
@@ -165,7 +171,7 @@ func (j *restoreJob) extract(ctx context.Context, dir string, in io.Reader) erro
 		return err
 	}
 	defer root.Close() //nolint:errcheck // only a path
-	if err := j.images.FileWorker().Extract(ctx, root, "/", in, false); err != nil {
+	if j.losses, err = j.images.FileWorker().Restore(ctx, root, in); err != nil {
 		return fmt.Errorf("unpack the volumes: %w", err)
 	}
 	return nil

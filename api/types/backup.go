@@ -3,9 +3,10 @@ package types
 // A BackupRequest is the body of POST /ovnd/backup. The answer is the archive, followed by the
 // HTTP trailer BackupResultTrailer.
 type BackupRequest struct {
-	Volumes    []string // of this node, or of services on other nodes
-	AllVolumes bool     // all named volumes of this node, and those of services on other nodes
-	NoPause    bool     // containers keep running while their volumes are copied
+	Volumes      []string // of this node, or of services on other nodes
+	AllVolumes   bool     // all named volumes of this node, and those of services on other nodes
+	NoPause      bool     // containers keep running while their volumes are copied
+	AllowMissing bool     `json:",omitempty"` // the backup succeeds without the volumes that other nodes do not give
 }
 
 // BackupResultTrailer has a BackupResult in JSON.
@@ -25,4 +26,5 @@ type BackupResult struct {
 	LackingNames string `json:",omitempty"` // with the reasons
 	Ambiguous    string `json:",omitempty"` // volumes in the archive whose name several nodes have
 	Superseded   string `json:",omitempty"` // unused copies from a restore, whose originals are in the archive
+	Warnings     string `json:",omitempty"` // what else the archive may lack, a line each
 }

@@ -16,13 +16,34 @@ func (v Volumes) Dir() string { return v.dir }
 
 // Named returns the sorted names of the volumes that are not anonymous.
 func (v Volumes) Named() (names []string, err error) {
-	list, err := v.list()
-	for i := range list {
-		if _, anonymous := list[i].Labels[anonymousLabel]; !anonymous {
-			names = append(names, list[i].Name)
+	return v.namesIf(func(name string) bool {
+		vol, err := v.Get(name)
+		if err != nil {
+			return true // its labels are damaged, but not its files
+		}
+		_, anonymous := vol.Labels[anonymousLabel]
+		return !anonymous
+	})
+}
+
+// namesIf returns the sorted names of some volumes. Unlike list, it includes damaged ones.
+func (v Volumes) namesIf(wanted func(name string) bool) (names []string, err error) {
+	entries, err := os.ReadDir(v.dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	for _, e := range entries {
+		if VolumeName.MatchString(e.Name()) && wanted(e.Name()) {
+			names = append(names, e.Name())
 		}
 	}
-	return names, err
+	return names, nil
+}
+
+// HasOptions reports whether a volume is a tmpfs or a directory of the machine.
+func (v Volumes) HasOptions(name string) bool {
+	_, err := os.Lstat(filepath.Join(v.dir, name, volumeOptions))
+	return err == nil
 }
 
 // Has reports whether a volume exists, even if it is damaged.
@@ -55,13 +76,7 @@ func (v Volumes) isMarked(name string) bool {
 // OfServices returns the sorted names of the volumes that MarkService has marked. It leaves out those with
 // options, which have no files of their own.
 func (v Volumes) OfServices() (names []string, err error) {
-	list, err := v.list()
-	for i := range list {
-		if len(list[i].Options) == 0 && v.isMarked(list[i].Name) {
-			names = append(names, list[i].Name)
-		}
-	}
-	return names, err
+	return v.namesIf(func(name string) bool { return v.isMarked(name) && !v.HasOptions(name) })
 }
 
 // anonymousLabel is Docker's label for a volume whose name the engine has chosen.

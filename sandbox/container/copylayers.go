@@ -61,7 +61,7 @@ func (r *Root) copyTo(dir string) error {
 		if err != nil {
 			return err
 		}
-		c := copier{from: source, to: target, owners: r.RealIDs, replace: true, layers: true, links: make(map[inode]string)}
+		c := copier{from: source, to: target, owners: r.RealIDs, replace: true, layers: true, links: make(map[fileID]string)}
 		if err := errors.Join(c.copyDir("."), source.Close()); err != nil {
 			return err
 		}

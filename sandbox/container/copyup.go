@@ -3,14 +3,16 @@ package container
 import (
 	"cmp"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // copyUp copies an open directory of the image into an open, empty directory, or completes
@@ -29,7 +31,7 @@ func copyUp(from, to int, owners bool) error {
 	if wanted, err := needsCopy(target); err != nil || !wanted {
 		return err
 	}
-	c := copier{from: source, to: target, owners: owners, replace: true, links: make(map[inode]string)}
+	c := copier{from: source, to: target, owners: owners, replace: true, links: make(map[fileID]string)}
 	if entries, err := readDir(source, "."); err != nil || len(entries) == 0 {
 		return cmp.Or(err, c.copyAttributes("."))
 	}
@@ -87,17 +89,17 @@ func readDir(root *os.Root, dir string) ([]fs.DirEntry, error) {
 	return f.ReadDir(-1)
 }
 
-// A copier copies a tree. Hard links stay hard links. A program that changes a directory
+// A copier copies a tree. Hard links and holes stay. A program that changes a directory
 // meanwhile, such as another container with the same volume, cannot lead it elsewhere.
 type copier struct {
 	from, to *os.Root
 	owners   bool // keep them
 	replace  bool // entries of the source replace those of the target
 	layers   bool // the source has whiteouts: see copyLayers
-	links    map[inode]string
+	links    map[fileID]string
 }
 
-type inode struct{ dev, ino uint64 }
+type fileID struct{ dev, ino uint64 }
 
 func (c *copier) copyDir(dir string) error {
 	if err := c.contents(dir); err != nil {
@@ -142,6 +144,9 @@ func (c *copier) entry(name string) error {
 			return err
 		}
 	}
+	if first := c.earlierLink(name, st); first != "" {
+		return c.to.Link(first, name)
+	}
 	switch st.Mode().Type() {
 	case fs.ModeDir:
 		if err := c.to.Mkdir(name, 0o700); err != nil && (!c.replace || !errors.Is(err, fs.ErrExist)) {
@@ -153,7 +158,7 @@ func (c *copier) entry(name string) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(c.to.Symlink(link, name), c.owner(name, st))
+		return errors.Join(c.to.Symlink(link, name), c.owner(name, st), c.times(name, st))
 	case 0:
 		return c.file(name, st)
 	case fs.ModeNamedPipe:
@@ -174,14 +179,19 @@ func (c *copier) fifo(name string, st fs.FileInfo) error {
 	return c.attributes(name, st)
 }
 
-func (c *copier) file(name string, st fs.FileInfo) error {
-	if sys, ok := st.Sys().(*syscall.Stat_t); ok && sys.Nlink > 1 {
-		key := inode{sys.Dev, sys.Ino}
-		if first, ok := c.links[key]; ok {
-			return c.to.Link(first, name)
-		}
-		c.links[key] = name
+// earlierLink returns the name under which a file with several hard links was copied, or "" if this is its first.
+func (c *copier) earlierLink(name string, st fs.FileInfo) string {
+	sys, ok := st.Sys().(*syscall.Stat_t)
+	if !ok || sys.Nlink < 2 || st.Mode()&(fs.ModeDir|fs.ModeSocket|fs.ModeDevice) != 0 {
+		return ""
 	}
+	key := fileID{sys.Dev, sys.Ino}
+	first := c.links[key]
+	c.links[key] = cmp.Or(first, name)
+	return first
+}
+
+func (c *copier) file(name string, st fs.FileInfo) error {
 	in, err := c.from.Open(name)
 	if err != nil {
 		return err
@@ -194,7 +204,7 @@ func (c *copier) file(name string, st fs.FileInfo) error {
 	// On file systems that support it, copy and original share their data until one is
 	// changed.
 	if unix.IoctlFileClone(int(out.Fd()), int(in.Fd())) != nil {
-		_, err = io.Copy(out, in)
+		err = inode.Copy(out, in, st.Size())
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
 		return err
@@ -202,9 +212,47 @@ func (c *copier) file(name string, st fs.FileInfo) error {
 	return c.attributes(name, st)
 }
 
-// attributes sets owner, permissions and time of a copy to those of its original.
+// attributes sets owner, permissions, extended attributes and times of a copy to those of its original.
 func (c *copier) attributes(name string, st fs.FileInfo) error {
-	return errors.Join(c.owner(name, st), c.to.Chmod(name, mode(st)), c.to.Chtimes(name, st.ModTime(), st.ModTime()))
+	return errors.Join(c.owner(name, st), c.to.Chmod(name, mode(st)), c.extendedAttributes(name, st), c.times(name, st))
+}
+
+// extendedAttributes copies those that the target takes: a container starts without the others, as it
+// does when its image is unpacked.
+func (c *copier) extendedAttributes(name string, st fs.FileInfo) error {
+	if st.Mode().Type() == fs.ModeNamedPipe {
+		return nil
+	}
+	in, err := c.from.Open(name)
+	if err != nil {
+		return err
+	}
+	defer in.Close()
+	attributes, err := inode.Attributes(int(in.Fd()))
+	if err != nil || len(attributes) == 0 {
+		return err
+	}
+	out, err := c.to.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer out.Close()
+	for key, value := range attributes {
+		if !strings.HasPrefix(key, "user.overlay.") {
+			_ = unix.Fsetxattr(int(out.Fd()), key, []byte(value), 0)
+		}
+	}
+	return nil
+}
+
+// times does not follow a symbolic link.
+func (c *copier) times(name string, st fs.FileInfo) error {
+	dir, err := c.to.OpenFile(filepath.Dir(name), unix.O_PATH|unix.O_DIRECTORY, 0)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return inode.SetTimes(int(dir.Fd()), filepath.Base(name), st.ModTime(), st.ModTime())
 }
 
 func (c *copier) owner(name string, st fs.FileInfo) error {

@@ -1,4 +1,4 @@
-// Package atomicfile replaces small private files by write and rename.
+// Package atomicfile replaces private files by write and rename.
 package atomicfile
 
 import (

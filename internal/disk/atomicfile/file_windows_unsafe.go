@@ -42,7 +42,7 @@ func createHandle(path string) (windows.Handle, error) {
 	}
 	_ = os.Remove(path) // an existing file would keep its ACL; CREATE_NEW reports one that stays
 	attributes := &windows.SecurityAttributes{Length: uint32(unsafe.Sizeof(windows.SecurityAttributes{})), SecurityDescriptor: sd}
-	return windows.CreateFile(name, windows.GENERIC_WRITE, 0, attributes, windows.CREATE_NEW, windows.FILE_ATTRIBUTE_NORMAL, 0)
+	return windows.CreateFile(name, windows.GENERIC_READ|windows.GENERIC_WRITE, 0, attributes, windows.CREATE_NEW, windows.FILE_ATTRIBUTE_NORMAL, 0)
 }
 
 // rename tries again while another process has one of the files open: Windows then refuses.

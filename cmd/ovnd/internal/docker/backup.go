@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -15,6 +18,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/backup"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 
 func newBackupCommand(c *cli.CLI) *cobra.Command {
@@ -28,12 +33,14 @@ a manager. "ovnd up --restore FILE" brings that manager back, on any machine.
 
 Volumes are included on request: those of this node, and those of services on
 other nodes. Containers that may write to them are paused while they are copied.
-A warning names the volumes that the backup lacks. Images are not included.`,
-		Example: `  ovnd swarm backup swarm.tar.gz
+The backup fails if it would lack one of them. It never replaces a FILE that has
+volumes which it lacks. Images are not included.`,
+		Example: `  ovnd swarm backup --volumes "swarm-$(date +%F).tar.gz"
   ovnd swarm backup --volumes - | ssh other 'umask 077; cat >swarm.tar.gz'`,
 		Args: cli.OneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM) // to remove the temporary file
+			signals := slices.DeleteFunc(slices.Clone(cli.StopSignals), signal.Ignored)           // as by nohup
+			ctx, stop := signal.NotifyContext(cmd.Context(), append(signals, syscall.SIGQUIT)...) // to remove the draft
 			defer stop()
 			return backUp(ctx, c, req, args[0])
 		},
@@ -42,6 +49,7 @@ A warning names the volumes that the backup lacks. Images are not included.`,
 	flags.BoolVar(&req.AllVolumes, "volumes", false, "Include all named volumes of this node, and those of services on other nodes")
 	flags.StringSliceVar(&req.Volumes, "volume", nil, "Include this volume, from each node that has it; repeat for more")
 	flags.BoolVar(&req.NoPause, "no-pause", false, "Keep containers running while their volumes are copied: a database's copy may be unusable")
+	flags.BoolVar(&req.AllowMissing, "allow-missing", false, "Succeed without the volumes of nodes that are down or do not give them")
 	return cmd
 }
 
@@ -56,11 +64,14 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 		if cerrdefs.IsNotFound(err) {
 			return fmt.Errorf("the running node is of a version without backups: run \"%s upgrade\" first", c.Program())
 		}
+		if err == nil && req.AllVolumes && !req.AllowMissing && result.Lacking > 0 { // an earlier version does not check that
+			return backup.MissingError(result.LackingNames)
+		}
 		return err
 	}
 	switch {
 	case file != "-":
-		err = writePrivateFile(file, write)
+		err = replaceArchive(file, write)
 	case cli.OutStream(c.Out).IsTerminal():
 		err = errors.New("a backup is binary data: name a file, or redirect the output")
 	default:
@@ -88,26 +99,56 @@ func tellBackedUp(c *cli.CLI, r types.BackupResult) {
 	if r.Lacking > 0 {
 		c.Warn([]string{"the backup lacks volumes of other nodes: " + r.LackingNames})
 	}
+	if r.Warnings != "" {
+		c.Warn(strings.Split(r.Warnings, "\n"))
+	}
 	if r.Locked {
 		fmt.Fprintf(c.Err, "Restoring it takes the present unlock key: \"%s swarm unlock-key\".\n", c.Program())
 	}
 }
 
-// writePrivateFile replaces a file by one with mode 0600, once write has succeeded.
-func writePrivateFile(path string, write func(io.Writer) error) error {
+// replaceArchive replaces a file by one with mode 0600, once write has succeeded.
+func replaceArchive(path string, write func(io.Writer) error) error {
 	if target, err := filepath.EvalSymlinks(path); err == nil {
 		path = target
 	}
 	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf(`%s is not a regular file: name one, or "-" for the standard output`, path)
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".*")
+	draft, err := atomicfile.NewDraft(path)
 	if err != nil {
-		return fmt.Errorf("cannot write %s: %w", path, errors.Unwrap(err))
+		return fmt.Errorf("cannot write %s: %w", path, err)
 	}
-	defer os.Remove(f.Name()) // unless it has been renamed
-	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
+	defer draft.Close()
+	if err := write(draft); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), path)
+	if err := checkNoLoss(path, draft.Content()); err != nil {
+		return err
+	}
+	return draft.Commit()
+}
+
+// checkNoLoss returns an error if the file at path is a backup with something that a new archive lacks.
+func checkNoLoss(path string, archive io.Reader) error {
+	next, err := backup.ReadManifest(archive)
+	if err != nil {
+		return err
+	}
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot tell what the backup would replace: %w", err)
+	}
+	defer f.Close()
+	previous, err := backup.ReadManifest(f)
+	if err != nil {
+		return nil //nolint:nilerr // it is no backup
+	}
+	if more := previous.Exceeds(next); more != "" {
+		return fmt.Errorf("%s has %s, and stays as it is: choose another name, or remove the file", path, more)
+	}
+	return nil
 }

@@ -24,6 +24,7 @@ func tellRestored(c *cli.CLI, r node.Restored) {
 		fmt.Fprintf(c.Out, "These services now have the label ovnd.volumes=pin, so that they stay with their data: %s.\n", strings.Join(r.Pinned, ", "))
 	}
 	tellCopies(c, r)
+	c.Warn(r.Warnings)
 	if len(r.Missing) > 0 {
 		fmt.Fprintf(c.Err, "WARNING: the backup lacks volumes that the manager had, so services start with empty ones: %s\n", strings.Join(r.Missing, ", "))
 	}

@@ -5,15 +5,18 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 // Limits of another node's stream.
 const (
-	maxNodeBytes  = 1 << 40 // of all its volumes
+	maxNodeBytes  = 1 << 40 // of all its volumes, without holes
 	maxEntries    = 1 << 23 // of one volume
-	maxPath       = 3800    // leaves room for a longer name of the volume below PATH_MAX
+	maxPath       = 1 << 15
 	maxLinkTarget = 4095
 	maxMetadata   = 1 << 20 // of a file beside a volume's data
 	headerSize    = 512
@@ -44,12 +47,12 @@ func hashOf(name string) pathHash {
 }
 
 // accept checks an entry, and gives it its name in the archive.
-func (c *streamCheck) accept(h *tar.Header) error {
+func (c *streamCheck) accept(h *sparsetar.Header) error {
 	name := strings.TrimSuffix(h.Name, "/")
 	if len(c.pending) > 0 && name == volumesDir+c.pending[0].Volume && h.Typeflag == tar.TypeDir {
 		c.current, c.pending = c.pending[0], c.pending[1:]
 		c.types = map[pathHash]byte{hashOf("."): tar.TypeDir}
-		*h = plainHeader(h, volumesDir+c.current.As+"/")
+		h.Header = plainHeader(&h.Header, volumesDir+c.current.As+"/")
 		return nil
 	}
 	from, to := volumesDir+c.current.Volume+"/", volumesDir+c.current.As+"/"
@@ -58,11 +61,13 @@ func (c *streamCheck) accept(h *tar.Header) error {
 		return fmt.Errorf("it has sent %.200q, which is in none of the volumes", h.Name)
 	}
 	target, inVolume := strings.CutPrefix(h.Linkname, from)
-	if err := errors.Join(c.checkPath(inner), checkType(inner, h), c.count(h)); err != nil {
+	if err := errors.Join(c.checkPath(inner), checkType(inner, &h.Header), c.count(h)); err != nil {
 		return fmt.Errorf("%.200q: %w", h.Name, err)
 	}
 	if h.Typeflag == tar.TypeLink {
-		if !inVolume || c.types[hashOf(target)] != tar.TypeReg {
+		kind := c.types[hashOf(target)]
+		isFile := kind == tar.TypeReg || kind == tar.TypeSymlink || kind == tar.TypeFifo
+		if !inVolume || !isFile {
 			return fmt.Errorf("%.200q is a hard link to no file of its volume", h.Name)
 		}
 		h.Linkname = to + target
@@ -71,7 +76,7 @@ func (c *streamCheck) accept(h *tar.Header) error {
 	if h.Typeflag == tar.TypeDir {
 		inner += "/"
 	}
-	*h = plainHeader(h, to+inner)
+	h.Header = plainHeader(&h.Header, to+inner)
 	return nil
 }
 
@@ -93,7 +98,9 @@ func checkType(name string, h *tar.Header) error {
 	case tar.TypeDir:
 		ok = isData || name == dataDir
 	case tar.TypeReg:
-		ok = isData || (name == labelsFile || name == serviceFile) && h.Size <= maxMetadata
+		isMetadata := name == labelsFile || name == serviceFile
+		isSmallMetadata := isMetadata && h.Size <= maxMetadata
+		ok = isData || isSmallMetadata
 	case tar.TypeSymlink:
 		ok = isData && h.Linkname != "" && len(h.Linkname) <= maxLinkTarget
 	case tar.TypeLink, tar.TypeFifo:
@@ -105,8 +112,11 @@ func checkType(name string, h *tar.Header) error {
 	return nil
 }
 
-func (c *streamCheck) count(h *tar.Header) error {
-	c.bytes += headerSize + int64(len(h.Name)+len(h.Linkname)) + min(max(h.Size, 0), maxNodeBytes)
+func (c *streamCheck) count(h *sparsetar.Header) error {
+	c.bytes += headerSize + int64(len(h.Name)+len(h.Linkname)) + min(h.DataSize(), maxNodeBytes)
+	for key, value := range h.PAXRecords {
+		c.bytes += int64(len(key) + len(value))
+	}
 	switch {
 	case c.bytes > maxNodeBytes:
 		return fmt.Errorf("a backup takes %d TiB of a node", maxNodeBytes>>40)
@@ -118,16 +128,14 @@ func (c *streamCheck) count(h *tar.Header) error {
 
 // plainHeader returns the fields of a header that a restore uses, with another name.
 func plainHeader(h *tar.Header, name string) tar.Header {
-	const capabilities, maxCapabilities = "SCHILY.xattr.security.capability", 64
-	plain := tar.Header{Name: name, Typeflag: h.Typeflag, Mode: h.Mode & 0o7777, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime}
+	plain := tar.Header{Name: name, Typeflag: h.Typeflag, Mode: h.Mode & 0o7777, Uid: h.Uid, Gid: h.Gid, ModTime: h.ModTime, AccessTime: h.AccessTime}
 	switch h.Typeflag {
 	case tar.TypeReg:
 		plain.Size = h.Size
 	case tar.TypeLink, tar.TypeSymlink:
 		plain.Linkname = h.Linkname
 	}
-	if value := h.PAXRecords[capabilities]; value != "" && len(value) <= maxCapabilities {
-		plain.PAXRecords = map[string]string{capabilities: value}
-	}
+	plain.PAXRecords = h.PAXRecords
+	maps.DeleteFunc(plain.PAXRecords, func(key, _ string) bool { return key != "comment" && !strings.HasPrefix(key, "SCHILY.xattr.") })
 	return plain
 }

@@ -8,7 +8,7 @@ import (
 )
 
 func TestPlan(t *testing.T) {
-	all, names := Selection{All: true}, strings.Fields
+	all, names := Selection{All: true, AllowMissing: true}, strings.Fields
 	node := func(name, expected, offered string) Source {
 		return Source{NodeID: name, Node: name, Expected: names(expected), Offered: names(offered)}
 	}
@@ -30,7 +30,10 @@ func TestPlan(t *testing.T) {
 		"a spare":          {all, spare, []Source{node("b", "db", "db")}, "[] [db] [] []"},
 		"only the spare":   {all, spare, []Source{down}, "[db] [] [db on b (it is down)]"},
 		"unknown":          {Selection{Volumes: names("x")}, Manager{}, []Source{down}, "--volume x: no such volume"},
-		"only on a downed": {Selection{Volumes: names("db")}, Manager{}, []Source{down}, "--volume db: the backup would lack db on b (it is down)"},
+		"only on a downed": {Selection{Volumes: names("db")}, Manager{}, []Source{down}, "the backup would lack db on b (it is down)"},
+		"whole or nothing": {Selection{All: true}, Manager{}, []Source{node("a", "", "x"), down}, "the backup would lack db on b (it is down)"},
+		"one of two":       {Selection{Volumes: names("db")}, Manager{}, []Source{node("a", "", "db"), down}, "the backup would lack db on b"},
+		"not asked for":    {Selection{Volumes: names("x")}, Manager{}, []Source{node("a", "", "x"), down}, "[] [x] [db on b (--volumes"},
 	} {
 		p, err := NewPlan(tt.want, tt.manager, tt.sources, 2)
 		var copies []string

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 func dir(name string) tar.Header  { return tar.Header{Name: name + "/", Typeflag: tar.TypeDir} }
@@ -103,7 +105,7 @@ func TestBadStreams(t *testing.T) {
 		}
 	}
 	check := streamCheck{}
-	if err := check.count(&tar.Header{Size: 1<<63 - 1}); err == nil {
+	if err := check.count(sparsetar.Dense(&tar.Header{Typeflag: tar.TypeReg, Size: 1<<63 - 1})); err == nil {
 		t.Error("a file may have any size")
 	}
 }

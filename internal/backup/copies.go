@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"archive/tar"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,8 @@ import (
 	"strconv"
 
 	"github.com/klauspost/compress/gzip"
+
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 // Limits of names, in bytes.
@@ -43,7 +44,7 @@ func NewVolumeWriter(to io.Writer) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{zip: zip, tar: tar.NewWriter(zip)}, nil
+	return &Writer{zip: zip, tar: sparsetar.NewWriter(zip)}, nil
 }
 
 // AddCopies adds the volumes in another node's stream, which has to have exactly these, in this order.
@@ -54,7 +55,7 @@ func (w *Writer) AddCopies(from io.Reader, copies []Copy) error {
 	}
 	zip.Multistream(false)
 	check := streamCheck{pending: slices.Clone(copies)}
-	if err := copyEntries(w.tar, tar.NewReader(zip), check.accept); err != nil {
+	if err := copyEntries(w.tar, sparsetar.NewReader(zip), check.accept); err != nil {
 		return err
 	}
 	if len(check.pending) > 0 {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // maxReason limits another node's error in a message, in bytes.
@@ -16,13 +15,15 @@ type Source struct {
 	Expected     []string // by the swarm's state
 	Offered      []string // by its answer; the names are valid and sorted
 	Absent       []string // by its answer
+	Exact        bool     // its archives have extended attributes, holes and nanoseconds
 	Err          error    // why there is no answer
 }
 
 // A Selection is what a user has asked for.
 type Selection struct {
-	All     bool
-	Volumes []string
+	All          bool
+	Volumes      []string
+	AllowMissing bool // the backup may lack those that other nodes do not give
 }
 
 func (s Selection) has(volume string) bool { return s.All || slices.Contains(s.Volumes, volume) }
@@ -34,9 +35,11 @@ type Plan struct {
 	Copies       []Copy   // ordered by node
 	Lacking      []string // volumes of services on other nodes, as "A, B on NODE (REASON)"
 	LackingCount int
+	Warnings     []string // what else the archive may lack
 	// Ambiguous has the volumes of the archive that several nodes have, as "VOLUME on NODE, NODE".
 	Ambiguous []string
 
+	missing []string            // the part of Lacking that was asked for
 	holders map[string][]string // the nodes that have each volume, or may have it
 }
 
@@ -66,8 +69,21 @@ func NewPlan(want Selection, m Manager, sources []Source, maxCopies int) (*Plan,
 		p.holders[name] = slices.Insert(p.holders[name], 0, m.Name)
 	}
 	p.nameCopies()
+	if len(p.missing) > 0 && !want.AllowMissing {
+		return p, MissingError(firstNames(p.missing))
+	}
 	return p, p.checkFound(want.Volumes)
 }
+
+// A MissingError names volumes that were asked for, and that their nodes do not give.
+type MissingError string
+
+func (e MissingError) Error() string {
+	return "the backup would lack " + string(e) + ": try again when the nodes give them, or accept that with --allow-missing"
+}
+
+// notAsked is why a backup lacks a volume that is not in its Selection.
+const notAsked = "--volumes includes them"
 
 func (p *Plan) addSource(want Selection, s Source, maxCopies int) {
 	taken := slices.DeleteFunc(slices.Clone(s.Offered), func(name string) bool { return !want.has(name) })
@@ -88,14 +104,24 @@ func (p *Plan) addSource(want Selection, s Source, maxCopies int) {
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(lacking)) {
-		p.Lacking = append(p.Lacking, fmt.Sprintf("%s on %s (%.*s)", firstNames(lacking[reason]), s.Node, maxReason, reason))
+		text := fmt.Sprintf("%s on %s (%.*s)", firstNames(lacking[reason]), s.Node, maxReason, reason)
+		p.Lacking = append(p.Lacking, text)
+		if reason != notAsked {
+			p.missing = append(p.missing, text)
+		}
+	}
+	switch {
+	case len(taken) > 0 && !s.Exact:
+		p.Warnings = append(p.Warnings, fmt.Sprintf("node %s runs an earlier version, so the backup lacks the extended attributes, ACLs, holes and fractions of seconds in its volumes", s.Node))
+	case want.All && s.Err != nil && len(lacking) == 0:
+		p.Warnings = append(p.Warnings, fmt.Sprintf("the backup lacks any volumes that former services have left on node %s (%.*s)", s.Node, maxReason, s.Err))
 	}
 }
 
 func whyLacking(want Selection, s Source, volume string) string {
 	switch {
 	case !want.has(volume):
-		return "--volumes includes them"
+		return notAsked
 	case s.Err != nil:
 		return s.Err.Error()
 	}
@@ -141,14 +167,13 @@ func (p *Plan) nameCopies() {
 	}
 }
 
-// checkFound returns an error unless the archive gets a volume of each name.
+// checkFound returns an error unless a node has a volume of each name.
 func (p *Plan) checkFound(names []string) error {
 	for _, name := range names {
 		switch {
 		case slices.Contains(p.Own, name) || slices.Contains(p.Superseded, name):
 		case slices.ContainsFunc(p.Copies, func(c Copy) bool { return c.Volume == name }):
-		case len(p.holders[name]) > 0:
-			return fmt.Errorf("--volume %s: the backup would lack %s", name, strings.Join(p.Lacking, "; "))
+		case len(p.holders[name]) > 0: // it is among the missing ones
 		default:
 			return fmt.Errorf(`--volume %s: no such volume on this node, or of a service on another: "ovnd volume ls" lists a node's volumes`, name)
 		}

@@ -5,11 +5,13 @@
 //	volumes/NAME/…  each volume as it is in the state directory, with the containers' user IDs
 //
 // in this order. The volumes of the manager come first, then the copies of other nodes' volumes.
+// Entries have PAX records for extended attributes, nanoseconds and holes, which older programs skip.
 // The checksum at the end of the gzip stream shows that an archive is complete.
 package backup
 
 import (
 	"archive/tar"
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -21,6 +23,8 @@ import (
 	"time"
 
 	"github.com/klauspost/compress/gzip"
+
+	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
 const (
@@ -42,6 +46,7 @@ type Manifest struct {
 	Format   int
 	Version  string // of ovnd
 	Created  time.Time
+	SwarmID  string `json:",omitempty"`
 	NodeID   string
 	Hostname string
 	Labels   map[string]string `json:",omitempty"` // the node's engine labels
@@ -50,6 +55,7 @@ type Manifest struct {
 	Omitted  []string          `json:",omitempty"` // the node's other named volumes
 	Copies   []Copy            `json:",omitempty"` // volumes of other nodes
 	Lacking  []string          `json:",omitempty"` // see Plan
+	Warnings []string          `json:",omitempty"` // likewise
 }
 
 // names returns the names of all volumes in the archive.
@@ -59,6 +65,39 @@ func (m *Manifest) names() []string {
 		names = append(names, c.As)
 	}
 	return names
+}
+
+// Exceeds describes what the archive of m has, and that of other lacks. It returns "" if that is nothing.
+// Volumes of one name on two nodes differ: a task that has moved starts with an empty one.
+func (m *Manifest) Exceeds(other *Manifest) string {
+	bothKnown := m.SwarmID != "" && other.SwarmID != ""
+	if bothKnown && m.SwarmID != other.SwarmID {
+		return "the state of another swarm"
+	}
+	type place struct{ nodeID, volume string }
+	has := make(map[place]bool)
+	for _, v := range other.origins() {
+		has[place{v.NodeID, v.Volume}] = true
+	}
+	var lacking []string
+	for _, v := range m.origins() {
+		if !has[place{v.NodeID, v.Volume}] {
+			lacking = append(lacking, v.Volume+" on "+v.Node)
+		}
+	}
+	if len(lacking) == 0 {
+		return ""
+	}
+	return "volumes that the new backup lacks (" + firstNames(lacking) + ")"
+}
+
+// origins returns all volumes in the archive, with their nodes.
+func (m *Manifest) origins() []Copy {
+	all := slices.Clone(m.Copies)
+	for _, name := range m.Volumes {
+		all = append(all, Copy{NodeID: m.NodeID, Node: m.Hostname, Volume: name})
+	}
+	return all
 }
 
 func (m *Manifest) checkNames() error {
@@ -83,7 +122,7 @@ func (m *Manifest) checkNames() error {
 // A Writer writes an archive. Without Close the archive is incomplete, and readers refuse it.
 type Writer struct {
 	zip *gzip.Writer
-	tar *tar.Writer
+	tar *sparsetar.Writer
 }
 
 // NewWriter begins an archive. The caller adds each of m.Volumes and m.Copies.
@@ -110,17 +149,14 @@ func NewWriter(to io.Writer, m Manifest, swarm []byte) (*Writer, error) {
 }
 
 func (w *Writer) add(name string, content []byte, modified time.Time) error {
-	if err := w.tar.WriteHeader(&tar.Header{Name: name, Size: int64(len(content)), Mode: 0o600, ModTime: modified}); err != nil {
-		return err
-	}
-	_, err := w.tar.Write(content)
-	return err
+	h := tar.Header{Name: name, Typeflag: tar.TypeReg, Size: int64(len(content)), Mode: 0o600, ModTime: modified}
+	return w.tar.Add(sparsetar.Dense(&h), bytes.NewReader(content))
 }
 
 // AddVolume adds a volume. write produces a tar stream whose names begin with the volume's.
 func (w *Writer) AddVolume(write func(io.Writer) error) error {
 	return pipe(write, func(r io.Reader) error {
-		return copyEntries(w.tar, tar.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
+		return copyEntries(w.tar, sparsetar.NewReader(r), renaming(func(name string) (string, error) { return volumesDir + name, nil }))
 	})
 }
 
@@ -138,22 +174,40 @@ type Reader struct {
 	Swarm    []byte
 
 	zip *gzip.Reader
-	tar *tar.Reader
+	tar *sparsetar.Reader
 }
 
-// NewReader reads the beginning of an archive. Only [Reader.Finish] tells whether that was intact.
-func NewReader(from io.Reader) (*Reader, error) {
+// ReadManifest returns the manifest of an archive of any format.
+func ReadManifest(from io.Reader) (*Manifest, error) {
+	r, err := begin(from)
+	if err != nil {
+		return nil, err
+	}
+	return &r.Manifest, nil
+}
+
+// begin reads an archive up to the end of its manifest.
+func begin(from io.Reader) (*Reader, error) {
 	zip, err := gzip.NewReader(from)
 	if err != nil {
 		return nil, notBackup(err)
 	}
-	r := &Reader{zip: zip, tar: tar.NewReader(zip)}
+	r := &Reader{zip: zip, tar: sparsetar.NewReader(zip)}
 	manifest, err := r.read(manifestName, maxManifest)
 	if err == nil {
 		err = json.Unmarshal(manifest, &r.Manifest)
 	}
 	if err != nil {
 		return nil, notBackup(err)
+	}
+	return r, nil
+}
+
+// NewReader reads the beginning of an archive. Only [Reader.Finish] tells whether that was intact.
+func NewReader(from io.Reader) (*Reader, error) {
+	r, err := begin(from)
+	if err != nil {
+		return nil, err
 	}
 	if m := &r.Manifest; m.Format != formatOwn && m.Format != formatCopies {
 		return nil, fmt.Errorf("the backup has format %d, and this program reads formats up to %d: restore it with ovnd %s or later", m.Format, formatCopies, m.Version)
@@ -202,7 +256,7 @@ func (r *Reader) Finish(extract func(io.Reader) error) error {
 }
 
 func (r *Reader) writeVolumes(to io.Writer) error {
-	w := tar.NewWriter(to)
+	w := sparsetar.NewWriter(to)
 	volumes := slices.Sorted(slices.Values(r.Manifest.names()))
 	err := copyEntries(w, r.tar, renaming(func(name string) (string, error) {
 		rest, ok := strings.CutPrefix(name, volumesDir)
@@ -219,8 +273,8 @@ func (r *Reader) writeVolumes(to io.Writer) error {
 }
 
 // renaming returns an edit for copyEntries that changes the names of entries and of the targets of hard links.
-func renaming(rename func(string) (string, error)) func(*tar.Header) error {
-	return func(h *tar.Header) (err error) {
+func renaming(rename func(string) (string, error)) func(*sparsetar.Header) error {
+	return func(h *sparsetar.Header) (err error) {
 		if h.Name, err = rename(h.Name); err == nil && h.Typeflag == tar.TypeLink {
 			h.Linkname, err = rename(h.Linkname)
 		}
@@ -229,7 +283,7 @@ func renaming(rename func(string) (string, error)) func(*tar.Header) error {
 }
 
 // copyEntries copies all entries. edit may change their headers.
-func copyEntries(to *tar.Writer, from *tar.Reader, edit func(*tar.Header) error) error {
+func copyEntries(to *sparsetar.Writer, from *sparsetar.Reader, edit func(*sparsetar.Header) error) error {
 	for {
 		h, err := from.Next()
 		if errors.Is(err, io.EOF) {
@@ -241,11 +295,7 @@ func copyEntries(to *tar.Writer, from *tar.Reader, edit func(*tar.Header) error)
 		if err != nil {
 			return err
 		}
-		h.Format = tar.FormatPAX // a name may have become too long for the former one
-		if err := to.WriteHeader(h); err != nil {
-			return err
-		}
-		if _, err := io.Copy(to, from); err != nil {
+		if err := to.Add(h, from); err != nil {
 			return err
 		}
 	}
