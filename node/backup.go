@@ -138,7 +138,11 @@ func fetchVolumes(ctx context.Context, w *backup.Writer, others api.NodeVolumes,
 	for i, c := range copies {
 		names[i] = c.Volume
 	}
-	return others.Fetch(ctx, from, names, pause, func(r io.Reader) error { return w.AddCopies(r, copies) })
+	err := others.Fetch(ctx, from, names, pause, func(r io.Reader) error { return w.AddCopies(r, copies) })
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return errors.New("it has stopped in the middle of its copy: if it still runs, its log says why")
+	}
+	return err
 }
 
 func backupResult(p *backup.Plan, locked bool) types.BackupResult {

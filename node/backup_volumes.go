@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -54,20 +55,20 @@ func (n *Node) backUpVolumes(ctx context.Context, w *backup.Writer, names []stri
 		return err
 	}
 	defer root.Close() //nolint:errcheck // only read
+	resume := func() error { return nil }
 	if pause {
-		resume, err := n.tasks.PauseUsers(names)
-		if err != nil {
+		if resume, err = n.tasks.PauseWriters(names); err != nil {
 			return err
 		}
-		resume = sync.OnceFunc(resume)
-		defer resume()
-		defer context.AfterFunc(ctx, resume)() // a write may block for longer
 	}
+	resumeOnce := sync.OnceValue(resume)
+	defer resumeOnce()                                          //nolint:errcheck // the copy has failed, or the result is returned below
+	defer context.AfterFunc(ctx, func() { _ = resumeOnce() })() // a write may block for longer
 	for _, name := range names {
 		err := w.AddVolume(func(to io.Writer) error { return n.images.FileWorker().BackUp(ctx, root, name, to) })
 		if err != nil {
 			return fmt.Errorf("volume %s: %w", name, err)
 		}
 	}
-	return context.Cause(ctx) // the tasks may have continued early
+	return cmp.Or(resumeOnce(), context.Cause(ctx)) // the tasks may have continued early
 }

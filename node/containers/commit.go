@@ -85,8 +85,12 @@ func (s *Store) CommitContainer(ctx context.Context, id string, req api.CommitCo
 		}
 		name = n.String()
 	}
-	if t, _ := s.running(id); t != nil && req.Pause && !t.Paused() && t.Pause() == nil {
-		defer t.Unpause()
+	if t, _ := s.running(id); t != nil && req.Pause {
+		resume, err := t.PauseBriefly()
+		if err != nil {
+			return "", err
+		}
+		defer resume()
 	}
 	config, err := s.committedConfig(id, img, req)
 	if err != nil {

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // withDatabases starts the services db, with the volume data on the worker, and own, with one on the
@@ -23,7 +25,7 @@ func withDatabases(m, w *node) (image string) {
 
 func expectBackup(m *node, file string, texts ...string) {
 	m.t.Helper()
-	r := m.run("swarm", "backup", "--volumes", file)
+	r := m.run("swarm", "backup", "--volumes", "--allow-missing", file)
 	for _, text := range texts {
 		if r.code != 0 || !strings.Contains(r.stderr, text) {
 			m.t.Fatalf("want a backup with %q: %+v", text, r)
@@ -42,6 +44,9 @@ func TestBackupOfWorker(t *testing.T) {
 	old.waitSucceeds("node", "update", "--label-add", "ovnd.volume.private", w.name)
 	dir := filepath.Dir(old.stateDir)
 	file, later := filepath.Join(dir, "swarm.tar.gz"), filepath.Join(dir, "later.tar.gz")
+	table := func(n *node) string { return filepath.Join(n.stateDir, "volumes/data/_data/file") }
+	hasAttributes := unix.Setxattr(table(w), "user.etag", []byte("1"), 0) == nil
+	expectRefusal(t, old.run("swarm", "backup", "--volumes", file), "the backup would lack private on n2")
 	expectBackup(old, file, "on other nodes: data on n2.", "lacks volumes of other nodes: private on n2 (it gives only")
 	w.waitLog("action=backup")
 	w.must("exec", "db.1", "sh", "-c", "echo newer >/data/file")
@@ -56,7 +61,8 @@ func TestBackupOfWorker(t *testing.T) {
 	expectBackup(m, later, "on other nodes: data on n2.", "older copies from a restore")
 	w.down()
 	w.up("--no-remote-access")
-	expectBackup(m, later, "data, private on n2 (it was started with --no-remote-access")
+	expectRefusal(t, m.run("swarm", "backup", "--volumes", "--allow-missing", later), "has volumes that the new backup lacks (data on n2)")
+	expectBackup(m, later+".2", "data, private on n2 (it was started with --no-remote-access")
 	w.down()
 	m.byOwner(ovndPath, "down")
 
@@ -70,6 +76,9 @@ func TestBackupOfWorker(t *testing.T) {
 	}
 	m.waitPrints("data", "exec", "db.1", "cat", "/data/file")
 	m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+	if _, err := unix.Getxattr(table(m), "user.etag", nil); hasAttributes && err != nil {
+		t.Errorf("the restored file's extended attribute: %v", err)
+	}
 }
 
 func restoredNode(n *node, file string) *node {

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -38,6 +37,7 @@ func TestBackup(t *testing.T) {
 	}
 	expectRefusal(t, old.run("swarm", "backup", "--volume", "missing", file), "no such volume")
 	expectRefusal(t, w.run("swarm", "backup", file), "not a swarm manager")
+	expectRefusal(t, old.run("swarm", "backup", file), "has volumes that the new backup lacks (data on n1)")
 	if now, _ := os.ReadFile(file); string(now) != string(archive) {
 		t.Error("a failed backup has replaced the archive")
 	}
@@ -76,32 +76,27 @@ func expectRefusal(t *testing.T, r result, text string) {
 }
 
 // testBackupPauses holds a backup up by not reading it. The task that has the volume is paused
-// meanwhile, outlives its failing health checks, and continues when the client or the node is killed.
+// meanwhile, gets no health checks and no signal, and continues when the client or the node is killed.
 func testBackupPauses(n *node) {
 	n.serve("writer", "--constraint", "node.hostname=="+n.name, "--mount", "src=big,dst=/data", "--entrypoint", "sh",
-		"--health-cmd", `read _ _ state _ </proc/1/stat; [ $state != T ] || { echo >>/data/failed; exit 1; }`, "--health-interval", "100ms", "--health-retries", "1",
-		"team/app:1", "-c", "cat /bin/ovnd >/data/file; exec sleep 10000")
+		"--health-cmd", `read _ _ state _ </proc/1/stat; [ $state != t ]`, "--health-interval", "10ms", "--health-retries", "1",
+		"team/app:1", "-c", "cat /bin/ovnd >/data/file; trap exit CONT; : >/data/ready; sleep 10000 & wait")
 	task := n.must("service", "ps", "-q", "writer")
-	n.waitMentions("sleep", "exec", "writer.1", "cat", "/proc/1/comm")
+	n.waitSucceeds("exec", "writer.1", "cat", "/data/ready")
 	for _, interrupt := range []func(client *lab.Process){
 		(*lab.Process).Kill,
 		func(*lab.Process) { n.kill(); n.up() },
 	} {
 		interrupt(startStalledBackup(n, "big"))
-		n.waitMentions("(sleep) S", "exec", "writer.1", "cat", "/proc/1/stat")
+		n.waitMentions("(sh) S", "exec", "writer.1", "cat", "/proc/1/stat")
 	}
 	if now := n.must("service", "ps", "-q", "writer"); now != task {
 		n.t.Errorf("the backup has replaced task %s: %s", task, now)
 	}
 }
 
-// startStalledBackup returns when some health checks of the paused task have failed.
+// startStalledBackup returns when the task is paused.
 func startStalledBackup(n *node, volume string) *lab.Process {
-	failures := func() int {
-		text, _ := os.ReadFile(filepath.Join(n.stateDir, "volumes", volume, "_data", "failed")) // missing at first
-		return len(text)
-	}
-	before := failures()
 	unread, out, err := os.Pipe()
 	if err != nil {
 		n.t.Fatal(err)
@@ -111,11 +106,6 @@ func startStalledBackup(n *node, volume string) *lab.Process {
 	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", volume, "-")
 	cmd.Stdout = out
 	client := n.host.Start(cmd)
-	n.eventually("health checks fail", func() error {
-		if failed := failures() - before; failed < 3 {
-			return fmt.Errorf("%d have", failed)
-		}
-		return nil
-	})
+	n.waitMentions("(sh) t", "exec", "writer.1", "cat", "/proc/1/stat")
 	return client
 }

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -9,32 +10,75 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 )
 
-// PauseUsers pauses the tasks that may write to these volumes, for a backup. The caller must call
-// resume unless there is an error. One backup at a time may pause tasks.
+// A backupRun is a copy of volumes in progress.
+type backupRun struct {
+	volumes []string
+	done    chan struct{}
+}
+
+// PauseUsers is like PauseWriters, but does not tell whether the tasks have stayed paused.
+//
+// Deprecated: Use PauseWriters.
 func (r *Runner) PauseUsers(volumes []string) (resume func(), err error) {
-	if !r.backingUp.CompareAndSwap(false, true) {
+	resumeAll, err := r.PauseWriters(volumes)
+	if err != nil {
+		return nil, err
+	}
+	return func() { _ = resumeAll() }, nil
+}
+
+// PauseWriters pauses the tasks that may write to these volumes, and keeps others from starting, for one
+// backup at a time. The caller must call resume once, unless there is an error. resume returns an error
+// if a task has continued earlier.
+func (r *Runner) PauseWriters(volumes []string) (resume func() error, err error) {
+	run := &backupRun{volumes: volumes, done: make(chan struct{})}
+	if !r.backup.CompareAndSwap(nil, run) {
 		return nil, cerrdefs.ErrConflict.WithMessage("another backup is copying volumes: wait for its end")
 	}
-	var paused []*Task
-	resume = func() {
-		for _, t := range paused {
-			t.Unpause()
-			t.backupEdges.Add(1)
+	paused := make(map[*Task]func() bool)
+	resume = func() (err error) {
+		for t, resumeTask := range paused {
+			if !resumeTask() {
+				err = fmt.Errorf("container %s was stopped or unpaused during the copy, and may have changed its volumes: try again", t.Name())
+			}
 		}
-		r.backingUp.Store(false)
+		r.backup.Store(nil)
+		close(run.done)
+		return err
 	}
 	for _, t := range r.all() {
-		if t.hasEnded() || t.Paused() || !t.writesTo(volumes) {
+		if t.hasEnded() || !t.writesTo(volumes) {
 			continue
 		}
-		t.backupEdges.Add(1)
-		paused = append(paused, t)
-		if err := t.Pause(); err != nil {
-			resume()
+		t.pause.starting.Lock()
+		resumeTask, err := t.PauseBriefly()
+		t.pause.starting.Unlock()
+		if err != nil {
+			_ = resume() // nothing has been copied
 			return nil, err
 		}
+		paused[t] = resumeTask
 	}
 	return resume, nil
+}
+
+// waitForBackup waits while a backup copies the task's volumes. Until done is called, a backup waits for the task.
+func (t *Task) waitForBackup(ctx context.Context) (done func(), err error) {
+	for {
+		t.pause.starting.Lock()
+		run := t.runner.backup.Load()
+		if run == nil || !t.writesTo(run.volumes) {
+			return t.pause.starting.Unlock, nil
+		}
+		t.pause.starting.Unlock()
+		select {
+		case <-run.done:
+		case <-t.ended:
+			return func() {}, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 }
 
 func (t *Task) writesTo(volumes []string) bool {
@@ -52,23 +96,8 @@ func (t *Task) markVolumes() {
 	}
 }
 
-// noteBackups returns a health check that records whether a backup has paused the task meanwhile.
-// Such a check does not make it unhealthy, which would end a service's task.
-func (t *Task) noteBackups(check checkFunc) checkFunc {
-	return func(ctx context.Context) (int, string, error) {
-		t.edgesAtCheck.Store(t.backupEdges.Load())
-		return check(ctx)
-	}
-}
-
-// checkMetBackup reports whether a backup has paused the task during its last health check.
-func (t *Task) checkMetBackup() bool {
-	before := t.edgesAtCheck.Load()
-	return before%2 == 1 || t.backupEdges.Load() != before
-}
-
-// resumeAfterBackup lets a restored task of a service continue if the node was killed during a
-// backup. Nothing else pauses such a task.
+// resumeAfterBackup lets a restored task of a service continue if a node of an earlier version was killed
+// during a backup. Nothing else pauses such a task.
 func (t *Task) resumeAfterBackup() {
 	if slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Type == cluster.MountVolume }) {
 		t.DetectPause()

@@ -39,7 +39,7 @@ func (t *Task) startHealthCheckLocked() {
 	}
 	cfg.Started = t.started // so that a restart of the node does not begin the start period again
 	t.checker = subsystem.Start(context.Background(), "health of "+t.Name(), func(ctx context.Context) error {
-		return health.Run(ctx, cfg, t.noteBackups(check), t.healthChanged)
+		return health.Run(ctx, cfg, t.unlessPaused(check), t.healthChanged)
 	})
 }
 
@@ -72,9 +72,6 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 
 // healthChanged records the result of each check. Only the checker's goroutine calls it.
 func (t *Task) healthChanged(now health.State) {
-	if now.Status == health.Unhealthy && t.checkMetBackup() {
-		return
-	}
 	before := t.health.Swap(&now)
 	if before != nil && before.Status == now.Status {
 		return

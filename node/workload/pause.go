@@ -1,83 +1,160 @@
 package workload
 
 import (
-	"errors"
+	"context"
 	"fmt"
-	"slices"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/freezer"
 )
 
-// maxPauseRounds limits the rounds in which processes are stopped. Another round is
-// needed because processes that still run may start new ones.
-const maxPauseRounds = 20
+// A taskPause is the state of a task's pause.
+type taskPause struct {
+	// edges counts the beginnings and ends of pauses, so it is odd during one.
+	edges atomic.Uint32
+	// starting is held from the launch until the command runs.
+	starting sync.Mutex
 
-// Pause sends SIGSTOP to all processes of the task.
-func (t *Task) Pause() error {
-	stopped := make(map[int]bool)
-	if err := t.stopProcesses(stopped); err != nil {
-		for pid := range stopped {
-			_ = unix.Kill(pid, unix.SIGCONT) // it may have ended
-		}
-		return err
-	}
-	t.setPaused(true)
-	return nil
+	mu   sync.Mutex
+	thaw func() // nil unless the task is paused
 }
 
-// stopProcesses stops the task's processes, and adds them to stopped.
-func (t *Task) stopProcesses(stopped map[int]bool) error {
-	for range maxPauseRounds {
-		running := slices.DeleteFunc(t.processes(), func(pid int) bool { return stopped[pid] })
-		if len(running) == 0 {
-			return nil
-		}
-		for _, pid := range running {
-			if err := unix.Kill(pid, unix.SIGSTOP); err != nil && !errors.Is(err, unix.ESRCH) {
-				return fmt.Errorf("cannot pause process %d of container %s: %w", pid, t.Name(), err)
-			}
-			stopped[pid] = true
-		}
+// Pause stops all processes of the task, so that they do not notice. The pause outlives the node.
+func (t *Task) Pause() error {
+	_, err := t.beginPause(freezer.Lasting)
+	return err
+}
+
+// PauseBriefly pauses the task until resume is called or the node ends, unless it is paused already. resume
+// reports whether the task has stayed paused.
+func (t *Task) PauseBriefly() (resume func() (stayed bool), err error) {
+	began, err := t.beginPause(freezer.WithCaller)
+	if err != nil {
+		return nil, err
 	}
-	return fmt.Errorf("the processes of container %s start others faster than they can be paused", t.Name())
+	edges := t.pause.edges.Load()
+	return func() bool {
+		t.pause.mu.Lock()
+		defer t.pause.mu.Unlock()
+		stayed := t.pause.edges.Load() == edges
+		if stayed && began {
+			t.unpauseLocked()
+		}
+		return stayed
+	}, nil
+}
+
+// beginPause does nothing if the task is paused, or has no processes.
+func (t *Task) beginPause(term freezer.Term) (began bool, err error) {
+	t.pause.mu.Lock()
+	defer t.pause.mu.Unlock()
+	init := t.liveInit()
+	if t.pause.thaw != nil || init == 0 {
+		return false, nil
+	}
+	t.pause.edges.Add(1) // first, so that no health check starts meanwhile
+	p, err := freezer.Freeze(init, term)
+	if err != nil {
+		t.pause.edges.Add(1)
+		return false, fmt.Errorf("cannot pause container %s: %w", t.Name(), err)
+	}
+	if p.Signalled > 0 {
+		t.runner.log.Warn("paused processes with SIGSTOP, which they may notice: they are under a debugger, or this machine forbids ptrace",
+			"task", t.Name(), "processes", p.Signalled)
+	}
+	t.holdLocked(p.Thaw)
+	return true, nil
+}
+
+// holdLocked records a pause. The end of the task releases it, without counting as its end: nothing has continued.
+func (t *Task) holdLocked(thaw func()) {
+	thawed := make(chan struct{})
+	release := sync.OnceFunc(func() {
+		thaw()
+		close(thawed)
+	})
+	t.pause.thaw = release
+	go func() {
+		select {
+		case <-t.ended:
+			release()
+		case <-thawed:
+		}
+	}()
 }
 
 // Unpause lets the processes of a paused task continue.
 func (t *Task) Unpause() {
-	if !t.setPaused(false) {
-		return
-	}
-	for _, pid := range t.processes() {
-		_ = unix.Kill(pid, unix.SIGCONT) // it may have ended
+	t.pause.mu.Lock()
+	defer t.pause.mu.Unlock()
+	t.unpauseLocked()
+}
+
+func (t *Task) unpauseLocked() {
+	if t.pause.thaw != nil {
+		t.pause.thaw()
+		t.pause.thaw = nil
+		t.pause.edges.Add(1)
 	}
 }
 
-// DetectPause marks a restored task as paused if all its processes are stopped.
+// DetectPause takes over the pause of a restored task. Earlier versions paused with SIGSTOP.
 func (t *Task) DetectPause() {
-	stopped := false
+	t.pause.mu.Lock()
+	defer t.pause.mu.Unlock()
+	init := t.liveInit()
+	if t.pause.thaw != nil || init == 0 {
+		return
+	}
+	switch p := freezer.Find(init); {
+	case p != nil:
+		t.holdLocked(p.Thaw)
+	case t.allStopped():
+		t.holdLocked(t.continueAll)
+	default:
+		return
+	}
+	t.pause.edges.Add(1)
+}
+
+// allStopped reports whether the task has processes, and a signal has stopped them all.
+func (t *Task) allStopped() (stopped bool) {
 	for _, pid := range t.processes() {
 		stat, err := processStat(pid)
 		if err != nil || stat.State == "Z" {
 			continue // it has ended
 		}
-		stopped = stat.State == "T"
-		if !stopped {
-			break
+		if stat.State != "T" {
+			return false
 		}
+		stopped = true
 	}
-	t.setPaused(stopped)
+	return stopped
+}
+
+func (t *Task) continueAll() {
+	for _, pid := range t.processes() {
+		_ = unix.Kill(pid, unix.SIGCONT) // it may have ended
+	}
 }
 
 // Paused reports whether the task is paused.
-func (t *Task) Paused() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.paused
-}
+func (t *Task) Paused() bool { return t.pause.edges.Load()%2 == 1 && !t.hasEnded() }
 
-func (t *Task) setPaused(paused bool) (was bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	was, t.paused = t.paused, paused && t.state.live()
-	return was
+// unlessPaused returns a health check that does not run during a pause, and has no result if one begins meanwhile.
+func (t *Task) unlessPaused(check checkFunc) checkFunc {
+	return func(ctx context.Context) (code int, output string, err error) {
+		edges := t.pause.edges.Load()
+		if edges%2 == 1 {
+			return 0, "", context.Canceled
+		}
+		code, output, err = check(ctx)
+		if t.pause.edges.Load() != edges {
+			return 0, "", context.Canceled
+		}
+		return code, output, err
+	}
 }

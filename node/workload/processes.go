@@ -46,13 +46,21 @@ func processStat(pid int) (procfs.ProcStat, error) {
 	return proc.Stat()
 }
 
-// processes returns the task's processes without its init.
-func (t *Task) processes() []int {
+// liveInit returns the PID of the task's init, connected or not, or 0 if it has none.
+func (t *Task) liveInit() int {
 	t.mu.Lock()
 	init := t.init
 	t.mu.Unlock()
-	if init.PID == 0 || init.ended() {
-		return nil
+	if init.ended() {
+		return 0
 	}
-	return sandbox.Descendants(init.PID)
+	return init.PID
+}
+
+// processes returns the task's processes without its init.
+func (t *Task) processes() []int {
+	if init := t.liveInit(); init != 0 {
+		return sandbox.Descendants(init)
+	}
+	return nil
 }

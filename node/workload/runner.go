@@ -55,8 +55,8 @@ type Runner struct {
 	claims claims
 	// starting has an element for each task that is being started. The limit leaves
 	// CPUs to the data path.
-	starting  chan struct{}
-	backingUp atomic.Bool // see PauseUsers
+	starting chan struct{}
+	backup   atomic.Pointer[backupRun] // nil: none pauses tasks
 
 	mu         sync.Mutex
 	membership *overlay.Membership // nil: in no swarm

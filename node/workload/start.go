@@ -33,6 +33,11 @@ func (e *StartError) Error() string { return e.Exit.Error }
 // Start launches the task's init unless that has happened, and returns as WaitRunning does.
 // console has the streams for clients; nil: none.
 func (t *Task) Start(ctx context.Context, console *sandbox.Console) error {
+	started, err := t.waitForBackup(ctx)
+	if err != nil {
+		return err
+	}
+	defer started()
 	done, err := t.runner.waitTurn(ctx)
 	if err != nil {
 		return err

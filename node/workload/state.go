@@ -71,7 +71,7 @@ func (t *Task) becomeStoppingLocked() bool {
 // becomeEndedLocked records how a live task has ended. Waiters wake when the mutex is free:
 // they all need it for the exit status.
 func (t *Task) becomeEndedLocked(exit sandbox.ExitStatus) {
-	t.state, t.exit, t.paused, t.command = stateEnded, exit, false, nil
+	t.state, t.exit, t.command = stateEnded, exit, nil
 	close(t.ended)
 }
 

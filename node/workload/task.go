@@ -52,9 +52,8 @@ type Task struct {
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
-	// backupEdges counts the pauses of backups and their ends; edgesAtCheck is its value when the
-	// last health check began.
-	backupEdges, edgesAtCheck atomic.Uint32
+
+	pause taskPause
 
 	connected chan struct{} // closed when its init has connected
 	healthy   chan struct{} // closed when its health check has succeeded
@@ -81,10 +80,9 @@ type Task struct {
 	resolver   taskResolver
 	checker    *subsystem.Subsystem // runs the health check; nil: not started
 	standsFor  *access.Service      // the service whose place a command takes; nil: none
-	paused     bool
-	expelled   string             // why the node has ended it; empty: it has not
-	started    time.Time          // of its command; zero before
-	exit       sandbox.ExitStatus // once it has ended
+	expelled   string               // why the node has ended it; empty: it has not
+	started    time.Time            // of its command; zero before
+	exit       sandbox.ExitStatus   // once it has ended
 }
 
 func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {

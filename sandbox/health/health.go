@@ -98,7 +98,8 @@ type State struct {
 // The context of a probe ends with ctx, or when the probe takes too long. The probe has
 // to return soon after that: Run waits for it, so that probes do not accumulate. Its
 // output may be truncated. An error means that the probe could not be run, which counts
-// as a failure unless the machine was short of descriptors, memory or processes.
+// as a failure unless the machine was short of descriptors, memory or processes. A probe that
+// returns context.Canceled has no result.
 func Run(ctx context.Context, cfg Config, probe func(ctx context.Context) (exitCode int, output string, err error), onChange func(State)) error {
 	cfg = cfg.withDefaults()
 	state := State{Status: Starting}
@@ -115,9 +116,11 @@ func Run(ctx context.Context, cfg Config, probe func(ctx context.Context) (exitC
 		if ctx.Err() != nil {
 			return nil // the probe was interrupted, so it has no result
 		}
-		if budget.IsShortage(err) {
+		switch {
+		case errors.Is(err, context.Canceled):
+		case budget.IsShortage(err):
 			state = state.logged(result) // it says nothing about the task
-		} else {
+		default:
 			state = cfg.next(state, result)
 		}
 		onChange(state)
