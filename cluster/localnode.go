@@ -24,6 +24,7 @@ type localNode struct {
 	state *stateDir
 
 	behindEntry atomic.Pointer[netip.Addr]  // see EntryLeadsTo
+	raftFailure atomic.Pointer[raftFailure] // nil: none
 	session     atomic.Pointer[sessionConn] // of the agent's latest session; nil: none, or a local one
 	renewals    gate.Gate                   // limits the connections of renewProtocol
 
@@ -178,6 +179,9 @@ func (l *localNode) missingNetwork(nets []TaskNetwork) (name string, changed <-c
 // controlClient returns the control API of the local manager, or Docker's error
 // message if there is none.
 func (l *localNode) controlClient() (swarmapi.ControlClient, error) {
+	if err := l.RaftError(); err != nil {
+		return nil, err
+	}
 	r, _ := l.current()
 	st := r.snapshot()
 	switch {
@@ -207,6 +211,9 @@ func onManager[T any](ctx context.Context, l *localNode, f func(context.Context,
 	out, err := f(ctx, ctl)
 	if err != nil && strings.Contains(err.Error(), "dial unix "+l.cfg.ControlSocket) {
 		err = errManagerNotReady // the manager is starting, or the node was demoted
+	}
+	if err != nil && ctx.Err() == nil {
+		err = l.blameRaft(err)
 	}
 	return out, err
 }

@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
 // routeLogs redirects the logs of SwarmKit and libnetwork to log. Their logger
@@ -75,6 +77,10 @@ func (l logHook) Fire(e *logrus.Entry) error {
 // noticeFailure reacts to failed writes, which SwarmKit only logs.
 func (c *Cluster) noticeFailure(e *logrus.Entry) {
 	switch e.Message {
+	case "raft node stopped":
+		if err, _ := e.Data[logrus.ErrorKey].(error); reserve.IsDiskFull(err) {
+			c.raftStopped()
+		}
 	case "failed to synchronize worker assignments", "failed to update worker assignments":
 		// The agent's database passes on only the text of some errors.
 		if text := fmt.Sprint(e.Data[logrus.ErrorKey]); strings.Contains(text, syscall.ENOSPC.Error()) || strings.Contains(text, syscall.EDQUOT.Error()) {

@@ -42,7 +42,7 @@ type runner struct {
 	membership    context.Context
 	endMembership context.CancelFunc
 	unlocked      chan struct{} // receives after the unlock key was set
-	renewed       chan struct{} // a new certificate ends the pause between two runs
+	renewed       chan struct{} // a new certificate, or room on the disk, ends the pause between two runs
 
 	readyOnce sync.Once
 	stopOnce  sync.Once
@@ -140,7 +140,7 @@ func (r *runner) keepTrying() {
 	r.retry = true
 }
 
-// restart makes SwarmKit start again with a new certificate, which it reads only then. The tasks keep running.
+// restart makes SwarmKit start again, for example with a new certificate, which it reads only then. The tasks keep running.
 // It does nothing during the node's first start.
 func (r *runner) restart() {
 	r.mu.RLock()

@@ -151,7 +151,9 @@ func (a *swarmAPI) Info(ctx context.Context) swarm.Info {
 			return addrPort(a.Addr).Compare(addrPort(b.Addr))
 		})
 	}
-	if st.control != nil {
+	if err := a.RaftError(); err != nil {
+		info.Error = err.Error()
+	} else if st.control != nil {
 		info.ControlAvailable = true
 		err := addManagerInfo(ctx, st.control, &info)
 		if status.Code(err) == codes.DeadlineExceeded {

@@ -88,13 +88,19 @@ func memoryWarning(limit uint64) types.Warning {
 }
 
 func (n *Node) diskWarnings() []types.Warning {
+	const remedy = `Free space there, for example with "ovnd image prune". The node then goes on by itself`
+	if n.cluster != nil && n.cluster.RaftError() != nil { // a guest has none
+		return []types.Warning{{
+			Code: types.WarnDiskFull, Level: types.LevelError, Remedy: remedy,
+			Cause: fmt.Sprintf("This manager has stopped, because the disk of %s is full and raft's log cannot grow. Running tasks go on", n.dirs.StateDir),
+		}}
+	}
 	full, ok := errors.AsType[*reserve.FullError](n.disk.Err())
 	if !ok {
 		return nil
 	}
 	return []types.Warning{{
-		Code: types.WarnDiskFull, Level: types.LevelError,
-		Cause:  fmt.Sprintf("The disk of %s is full (%v): new tasks wait, and the output of running ones is lost", full.Dir, full.Errno),
-		Remedy: `Free space there, for example with "ovnd image prune". The node then goes on by itself`,
+		Code: types.WarnDiskFull, Level: types.LevelError, Remedy: remedy,
+		Cause: fmt.Sprintf("The disk of %s is full (%v): new tasks wait, and the output of running ones is lost", full.Dir, full.Errno),
 	}}
 }

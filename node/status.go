@@ -23,7 +23,8 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 	slices.Sort(st.Managers)
 	if m := n.current(); m != nil {
 		st.Role = "worker"
-		if info.ControlAvailable || info.LocalNodeState == swarm.LocalNodeStateLocked { // no worker is ever locked
+		locked := info.LocalNodeState == swarm.LocalNodeStateLocked // no worker ever is
+		if info.ControlAvailable || locked || n.cluster.RaftError() != nil {
 			st.Role = "manager"
 		}
 		m.AddStatus(&st, info.ControlAvailable)

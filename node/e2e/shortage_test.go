@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -38,6 +39,7 @@ func TestShortages(t *testing.T) {
 	run("descriptors", func(t *testing.T) { testDescriptorShortage(t, m) })
 	run("memory", func(t *testing.T) { testMemoryShortage(t, m) })
 	run("disk", func(t *testing.T) { testFullDisk(t, m) })
+	run("raft", func(t *testing.T) { testFullRaftLog(t, m) })
 
 	m.eventually("the task is the first one", func() error {
 		if after := taskPIDs(m); after != before {
@@ -118,6 +120,25 @@ func testFullDisk(t *testing.T, m *node) {
 		t.Errorf("with room the warnings are %v", s.Warnings)
 	}
 	m.must("service", "rm", "late")
+}
+
+func testFullRaftLog(t *testing.T, m *node) {
+	free := m.fillDisk()
+	var failed result
+	for i := 0; failed.code == 0; i++ {
+		failed = m.runWith(io.LimitReader(rand.Reader, 900<<10), "config", "create", fmt.Sprint("c", i), "-")
+	}
+	for _, r := range []result{failed, m.run("service", "ls")} {
+		if !strings.Contains(r.stderr, "disk is full") {
+			t.Errorf("the manager says: %s", r.stderr)
+		}
+	}
+	if s := m.status(); s.Role != "manager" || !hasWarningCode(s, types.WarnDiskFull) {
+		t.Errorf("the status has role %s, and warnings %v", s.Role, s.Warnings)
+	}
+	free()
+	m.waitSucceeds("network", "create", "after")
+	m.must("config", "inspect", "c0")
 }
 
 // useSmallDisk puts the node's state directory on a file system of its own.

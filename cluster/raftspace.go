@@ -1,0 +1,100 @@
+package cluster
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/moby/moby/v2/errdefs"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/syncs"
+)
+
+/* A manager whose disk is full
+
+Raft stops when its log cannot grow. SwarmKit then waits 16 s in case the node was demoted, and starts the
+manager again, which fails until there is room. All that time the node would look like a worker, or like
+one outside of any swarm. */
+
+// raftStopTime is how long after it has cancelled its requests raft may take to log why it has stopped.
+const raftStopTime = 500 * time.Millisecond
+
+var errRaftDiskFull = errdefs.Unavailable(fmt.Errorf("this manager has stopped, because its disk is full and raft's log cannot grow: "+
+	"free %d MiB in its state directory. It then starts again by itself. Running tasks go on", raftSpace>>20))
+
+// A raftFailure is a run of the manager that the full disk has ended.
+type raftFailure struct {
+	runner *runner
+	conn   *grpc.ClientConn // to that run
+}
+
+// RaftError returns an error while this node is a manager that a full disk keeps from running.
+func (l *localNode) RaftError() error {
+	r, _ := l.current()
+	st, f := r.snapshot(), l.raftFailure.Load()
+	stopped := st.conn == nil && reserve.IsDiskFull(st.err)
+	if f != nil && f.runner == r {
+		stopped = st.conn == nil || st.conn == f.conn
+	}
+	if stopped && !l.state.isWorker() {
+		return errRaftDiskFull
+	}
+	return nil
+}
+
+// raftStopped records that the full disk has stopped raft, and starts SwarmKit again as soon as there is room.
+func (l *localNode) raftStopped() {
+	if r, _ := l.current(); r != nil {
+		f := &raftFailure{runner: r, conn: r.snapshot().conn}
+		l.raftFailure.Store(f)
+		l.wake()
+		go l.restartWithRoom(f)
+	}
+}
+
+// restartWithRoom returns when the manager runs again, or has failed anew.
+func (l *localNode) restartWithRoom(f *raftFailure) {
+	defer l.raftFailure.CompareAndSwap(f, nil)
+	var last *grpc.ClientConn
+	for restarted := false; l.raftFailure.Load() == f && !l.state.isWorker(); {
+		select {
+		case <-time.After(roomInterval):
+		case <-f.runner.done:
+			return
+		}
+		conn := f.runner.snapshot().conn
+		isNew := conn != nil && conn != f.conn
+		if isNew && conn == last { // a start that fails has a connection too, for a moment
+			return
+		}
+		last = conn
+		if !isNew && !restarted && reserve.Check(l.state.path, raftSpace) == nil {
+			restarted = true
+			f.runner.restart()
+			syncs.Signal(f.runner.renewed)
+		}
+	}
+}
+
+// blameRaft returns [localNode.RaftError] in place of the error of a request that raft has cancelled or refused
+// because it has stopped, and otherwise err.
+func (l *localNode) blameRaft(err error) error {
+	timeout := time.After(raftStopTime)
+	for {
+		_, changed := l.current()
+		if full := l.RaftError(); full != nil {
+			return full
+		}
+		if status.Code(err) != codes.Canceled {
+			return err
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return err
+		}
+	}
+}
