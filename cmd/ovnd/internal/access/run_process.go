@@ -12,7 +12,7 @@ import (
 )
 
 // runProcess runs a command, passes signals on to it, and returns its exit status as a shell does. After
-// SIGTERM or SIGHUP its descendants end with it: sh and npm leave theirs behind.
+// SIGTERM, SIGHUP or SIGKILL its descendants end with it: sh and npm leave theirs behind.
 func runProcess(cmd *exec.Cmd, onTerminal bool) (code int, err error) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, cli.StopSignals...)
@@ -28,6 +28,7 @@ func runProcess(cmd *exec.Cmd, onTerminal bool) (code int, err error) {
 	case err != nil:
 		return cli.ExitNotExecutable, err
 	}
+	tree.started(cmd.Process)
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	for {

@@ -14,7 +14,7 @@ import (
 const (
 	// endGrace is the time between SIGTERM and SIGKILL for the processes that a command leaves behind.
 	endGrace = 10 * time.Second
-	// endInterval is how often finish looks whether they have ended.
+	// endInterval is how often endDoomed looks whether they have ended.
 	endInterval = 20 * time.Millisecond
 )
 
@@ -22,9 +22,21 @@ const (
 // control works as without ovnd.
 type processTree struct {
 	doomed []proctree.Process // they end with the command
+	guard  *guard
 }
 
-func newProcessTree() (*processTree, error) { return new(processTree), nil }
+func newProcessTree() (*processTree, error) {
+	g, err := startGuard()
+	if err != nil {
+		return nil, err
+	}
+	return &processTree{guard: g}, nil
+}
+
+// started makes the command end if this process is killed.
+func (t *processTree) started(command *os.Process) {
+	t.guard.watch([]proctree.Process{{PID: command.Pid}}) // at once: a list of all processes takes time
+}
 
 // signal passes a signal on as a sandbox does: SIGTERM to the command, which may want to stop its children
 // in order, and the signals of a terminal to all.
@@ -33,6 +45,7 @@ func (t *processTree) signal(command *os.Process, s os.Signal) {
 	below := proctree.Descendants(all, command.Pid)
 	if s != os.Interrupt {
 		t.doomed = withDescendants(all, slices.Concat(t.doomed, below))
+		t.guard.watch(t.doomed)
 	}
 	_ = command.Signal(s) // it may have ended
 	if s != syscall.SIGTERM {
@@ -42,6 +55,11 @@ func (t *processTree) signal(command *os.Process, s os.Signal) {
 
 // finish ends the processes that the command has left behind after it was told to end.
 func (t *processTree) finish() {
+	t.endDoomed()
+	t.guard.dismiss()
+}
+
+func (t *processTree) endDoomed() {
 	deadline := time.Now().Add(endGrace)
 	for first := true; len(t.doomed) > 0; first = false {
 		all, _ := proctree.List() // without it nothing more can be done

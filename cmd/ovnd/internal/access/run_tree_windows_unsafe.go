@@ -38,6 +38,9 @@ func (t *processTree) setLimits(flags uint32) error {
 	return err
 }
 
+// started does nothing: the command is in the job.
+func (t *processTree) started(*os.Process) {}
+
 // signal records that the command was told to end. The console has sent it the same event.
 func (t *processTree) signal(*os.Process, os.Signal) { t.doomed = true }
 
