@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 const (
@@ -51,7 +53,7 @@ func (rm *forwarder) otherNodes() ([]swarm.Node, error) {
 }
 
 // askNodes gets a JSON document from each of some nodes. timeout is for all of them together,
-// and limit is the size of one document, in bytes.
+// and limit is the size of one document, in bytes. The texts in the documents are printable.
 func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, target url.URL, timeout time.Duration, limit int64) []nodeAnswer[T] {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w within %v", channel.ErrNoAnswer, timeout))
 	defer cancel()
@@ -63,6 +65,7 @@ func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, tar
 			a, value := &list[i], new(T)
 			a.id, a.hostname = nodes[i].ID, nodes[i].Description.Hostname
 			if a.err = rm.getJSON(ctx, &nodes[i], target, limit, value); a.err == nil {
+				printable.Fields(value)
 				a.value = value
 			}
 			return nil
@@ -74,10 +77,11 @@ func askNodes[T any](ctx context.Context, rm *forwarder, nodes []swarm.Node, tar
 
 func (rm *forwarder) getJSON(ctx context.Context, node *swarm.Node, target url.URL, limit int64, value any) error {
 	return rm.get(ctx, node, target, func(body io.Reader) error {
-		if err := json.NewDecoder(io.LimitReader(body, limit)).Decode(value); err != nil {
-			return fmt.Errorf("its answer is incomplete: %w", err)
+		err := json.NewDecoder(&rowLimiter{from: io.LimitReader(body, limit)}).Decode(value)
+		if err == nil || errors.Is(err, errTooManyRows) {
+			return err
 		}
-		return nil
+		return fmt.Errorf("its answer is incomplete: %w", err)
 	})
 }
 

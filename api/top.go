@@ -15,6 +15,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/prometheus/procfs"
+
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // top lists a container's processes from /proc, in the format of ps(1).
@@ -56,7 +58,7 @@ func (a *containerAPI) top(_ context.Context, w http.ResponseWriter, r *http.Req
 		}
 		row := make([]string, 0, len(columns))
 		for _, col := range columns {
-			row = append(row, col.value(p))
+			row = append(row, printable.Line(col.value(p)))
 		}
 		resp.Processes = append(resp.Processes, row)
 	}

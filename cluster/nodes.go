@@ -67,6 +67,7 @@ func (a *nodeAPI) GetNode(input string) (swarm.Node, error) {
 // has the address that the node advertises.
 func nodeFromAPI(n *swarmapi.Node) swarm.Node {
 	node := convert.NodeFromGRPC(*n)
+	model.MakeNodePrintable(&node)
 	if seen, err := netip.ParseAddr(node.Status.Addr); err == nil && seen.IsLoopback() {
 		if addr, err := netip.ParseAddr(node.Description.Engine.Labels[LabelAddr]); err == nil {
 			node.Status.Addr = addr.String()

@@ -10,6 +10,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // serviceAPI manages the swarm's services and their tasks.
@@ -197,7 +198,7 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		explainMoved(resp.Tasks)
 		tasks := make([]swarm.Task, 0, len(resp.Tasks))
 		for _, t := range resp.Tasks {
-			task, err := convert.TaskFromGRPC(*t)
+			task, err := taskFromAPI(t)
 			if err != nil {
 				return nil, err
 			}
@@ -205,6 +206,13 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		}
 		return tasks, nil
 	})
+}
+
+// taskFromAPI converts a task. Its node has chosen the texts of its status.
+func taskFromAPI(t *swarmapi.Task) (swarm.Task, error) {
+	task, err := convert.TaskFromGRPC(*t)
+	printable.Fields(&task.Status)
+	return task, err
 }
 
 // addIDs adds services and nodes, given by name or ID, to the filter by ID.
@@ -237,7 +245,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 			return swarm.Task{}, err
 		}
 		explainMoved([]*swarmapi.Task{t})
-		return convert.TaskFromGRPC(*t)
+		return taskFromAPI(t)
 	})
 }
 

@@ -9,5 +9,5 @@ import (
 
 // Check tries a connection from a task, and names the first step that fails. Such a failure is not an error.
 func (c *Client) Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
-	return call[types.CheckResponse](ctx, c, http.MethodPost, "/ovnd/check", req)
+	return report[types.CheckResponse](ctx, c, http.MethodPost, "/ovnd/check", req)
 }

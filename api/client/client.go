@@ -20,6 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // maxAnswer bounds an answer's body, in bytes: a network of 65,536 endpoints
@@ -78,14 +79,14 @@ func (c *Client) Release(ctx context.Context, req types.ReleaseRequest) error {
 
 // Status describes the node.
 func (c *Client) Status(ctx context.Context) (types.Status, error) {
-	return call[types.Status](ctx, c, http.MethodGet, "/ovnd/status", nil)
+	return report[types.Status](ctx, c, http.MethodGet, "/ovnd/status", nil)
 }
 
 // NetworkVerbose lists a network's endpoints on all nodes. The network is
 // given by name, ID, or the beginning of its ID, and must have an endpoint on
 // this node.
 func (c *Client) NetworkVerbose(ctx context.Context, network string) (types.NetworkVerbose, error) {
-	return call[types.NetworkVerbose](ctx, c, http.MethodGet, "/ovnd/networks/"+url.PathEscape(network)+"/verbose", nil)
+	return report[types.NetworkVerbose](ctx, c, http.MethodGet, "/ovnd/networks/"+url.PathEscape(network)+"/verbose", nil)
 }
 
 // Down stops the node. It returns when the node has begun to stop; the stop is complete
@@ -133,6 +134,14 @@ func call[T any](ctx context.Context, c *Client, method, path string, body any) 
 		return answer, fmt.Errorf("answer to %s %s: %w", method, path, err)
 	}
 	return answer, nil
+}
+
+// report is call for an answer that people read. Other nodes and guests choose some of its texts, so it
+// removes control characters.
+func report[T any](ctx context.Context, c *Client, method, path string, body any) (T, error) {
+	answer, err := call[T](ctx, c, method, path, body)
+	printable.Fields(&answer)
+	return answer, err
 }
 
 // dialError explains the errors that a missing node and a foreign one cause.

@@ -9,10 +9,10 @@ import (
 
 // Counters returns what passes the node, by network, service, task and peer.
 func (c *Client) Counters(ctx context.Context) (types.Counters, error) {
-	return call[types.Counters](ctx, c, http.MethodGet, "/ovnd/counters", nil)
+	return report[types.Counters](ctx, c, http.MethodGet, "/ovnd/counters", nil)
 }
 
 // SwarmCounters is like Counters. A manager adds those of the other nodes.
 func (c *Client) SwarmCounters(ctx context.Context) (types.Counters, error) {
-	return call[types.Counters](ctx, c, http.MethodGet, "/ovnd/counters?all=1", nil)
+	return report[types.Counters](ctx, c, http.MethodGet, "/ovnd/counters?all=1", nil)
 }

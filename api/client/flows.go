@@ -9,7 +9,7 @@ import (
 
 // Flows returns who talked to whom: in the whole swarm on a manager, and else on that node.
 func (c *Client) Flows(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	return call[types.FlowReport](ctx, c, http.MethodGet, "/ovnd/flows?"+q.Values().Encode(), nil)
+	return report[types.FlowReport](ctx, c, http.MethodGet, "/ovnd/flows?"+q.Values().Encode(), nil)
 }
 
 // SaveFlows makes the node write its flow log now, so that a kill loses nothing.

@@ -10,17 +10,17 @@ import (
 
 // CreateInvitation creates an invitation on a manager. Only this answer has its token.
 func (c *Client) CreateInvitation(ctx context.Context, req types.InviteRequest) (types.Invitation, error) {
-	return call[types.Invitation](ctx, c, http.MethodPost, "/ovnd/invitations", req)
+	return report[types.Invitation](ctx, c, http.MethodPost, "/ovnd/invitations", req)
 }
 
 // Invitations lists all invitations, also those that have ended.
 func (c *Client) Invitations(ctx context.Context) ([]types.Invitation, error) {
-	return call[[]types.Invitation](ctx, c, http.MethodGet, "/ovnd/invitations", nil)
+	return report[[]types.Invitation](ctx, c, http.MethodGet, "/ovnd/invitations", nil)
 }
 
 // Invitation returns an invitation by its name, its ID or the start of that.
 func (c *Client) Invitation(ctx context.Context, id string) (types.Invitation, error) {
-	return call[types.Invitation](ctx, c, http.MethodGet, "/ovnd/invitations/"+url.PathEscape(id), nil)
+	return report[types.Invitation](ctx, c, http.MethodGet, "/ovnd/invitations/"+url.PathEscape(id), nil)
 }
 
 // RemoveInvitation ends an invitation and the access of its guests.
@@ -31,12 +31,12 @@ func (c *Client) RemoveInvitation(ctx context.Context, id string) error {
 
 // Guests lists all guests, also those whose access has ended.
 func (c *Client) Guests(ctx context.Context) ([]types.Guest, error) {
-	return call[[]types.Guest](ctx, c, http.MethodGet, "/ovnd/guests", nil)
+	return report[[]types.Guest](ctx, c, http.MethodGet, "/ovnd/guests", nil)
 }
 
 // Guest returns a guest by its name, its ID or the start of that.
 func (c *Client) Guest(ctx context.Context, id string) (types.Guest, error) {
-	return call[types.Guest](ctx, c, http.MethodGet, "/ovnd/guests/"+url.PathEscape(id), nil)
+	return report[types.Guest](ctx, c, http.MethodGet, "/ovnd/guests/"+url.PathEscape(id), nil)
 }
 
 // RemoveGuest ends the access of one guest.
@@ -47,12 +47,12 @@ func (c *Client) RemoveGuest(ctx context.Context, id string) error {
 
 // Instances lists the guests that serve sidecar services.
 func (c *Client) Instances(ctx context.Context) ([]types.Instance, error) {
-	return call[[]types.Instance](ctx, c, http.MethodGet, "/ovnd/instances", nil)
+	return report[[]types.Instance](ctx, c, http.MethodGet, "/ovnd/instances", nil)
 }
 
 // Replacements lists the services whose place a program has taken.
 func (c *Client) Replacements(ctx context.Context) ([]types.Replacement, error) {
-	return call[[]types.Replacement](ctx, c, http.MethodGet, "/ovnd/replacements", nil)
+	return report[[]types.Replacement](ctx, c, http.MethodGet, "/ovnd/replacements", nil)
 }
 
 // Services lists the services that the node or guest can reach on these networks, or on all if
@@ -62,7 +62,7 @@ func (c *Client) Services(ctx context.Context, networks []string) ([]types.Reach
 	if len(networks) > 0 {
 		path += "?" + url.Values{"network": networks}.Encode()
 	}
-	return call[[]types.ReachableService](ctx, c, http.MethodGet, path, nil)
+	return report[[]types.ReachableService](ctx, c, http.MethodGet, path, nil)
 }
 
 // Replaceable returns what a program needs to take a service's place, or the reason why it may not.

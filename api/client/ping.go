@@ -9,5 +9,5 @@ import (
 
 // Ping measures the way to a name on a network.
 func (c *Client) Ping(ctx context.Context, req types.PingRequest) (types.PingResponse, error) {
-	return call[types.PingResponse](ctx, c, http.MethodPost, "/ovnd/ping", req)
+	return report[types.PingResponse](ctx, c, http.MethodPost, "/ovnd/ping", req)
 }

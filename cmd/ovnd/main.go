@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/printable"
 	"github.com/ovnd/ovnd/internal/tokentext"
 )
 
@@ -43,6 +44,7 @@ func execute(ctx context.Context, c *cli.CLI, args []string) int {
 	c.Args = args
 	out := &cli.StickyWriter{W: c.Out}
 	c.Out = out
+	c.Err = printable.Writer{W: c.Err} // errors and warnings quote other nodes, registries and images
 	root := newRootCommand(c)
 	root.SetArgs(args)
 	root.SetIn(c.In)

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -49,6 +50,8 @@ func TestBackupOfWorker(t *testing.T) {
 	expectRefusal(t, old.run("swarm", "backup", "--volumes", file), "the backup would lack private on n2")
 	expectBackup(old, file, "on other nodes: data on n2.", "lacks volumes of other nodes: private on n2 (it gives only")
 	w.waitLog("action=backup")
+	w.must("exec", "-d", "db.1", "sh", "-c", "sleep 1000; : mark\x1b[2J\nforged")
+	old.waitMentions("mark?[2J forged", "top", "db.1")
 	w.must("exec", "db.1", "sh", "-c", "echo newer >/data/file")
 	old.down()
 	w.waitMentions("No manager answers", "status", "--format", "{{json .Warnings}}")
@@ -87,36 +90,66 @@ func restoredNode(n *node, file string) *node {
 	return n
 }
 
-// TestBackupAcrossReleases restores the archive of a release. The release refuses one with another
+// TestBackupAcrossReleases restores the archive of 3d3029a. That release refuses one with another
 // node's volumes, and reads one without.
 func TestBackupAcrossReleases(t *testing.T) {
 	if !soaking() {
 		t.Skip("of make soak")
 	}
 	t.Parallel()
-	fromEarlier(t, fourthRelease, func(t *testing.T, earlier string) {
-		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
-		old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
-		w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, old.joinArgs()...)
-		image := withDatabases(old, w)
-		dir := filepath.Dir(old.stateDir)
-		released, without, with := filepath.Join(dir, "released"), filepath.Join(dir, "without"), filepath.Join(dir, "with")
-		old.byOwner(earlier, "swarm", "backup", "--volumes", released)
-		old.upgrade()
-		expectBackup(old, without, "data on n2 (it is Docker's node, or runs an earlier version")
-		w.upgrade()
-		old.waitMentions("ovnd.channel", "node", "inspect", w.name)
-		expectBackup(old, with, "on other nodes: data on n2.")
-		old.byOwner(ovndPath, "down")
+	earlier := earlierProgram(t, fourthRelease)
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	old := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(earlier).tolerateAbsence()
+	w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, old.joinArgs()...)
+	image := withDatabases(old, w)
+	dir := filepath.Dir(old.stateDir)
+	released, without, with := filepath.Join(dir, "released"), filepath.Join(dir, "without"), filepath.Join(dir, "with")
+	old.byOwner(earlier, "swarm", "backup", "--volumes", released)
+	old.upgrade()
+	expectBackup(old, without, "data on n2 (it is Docker's node, or runs an earlier version")
+	w.upgrade()
+	old.waitMentions("ovnd.channel", "node", "inspect", w.name)
+	expectBackup(old, with, "on other nodes: data on n2.")
+	old.byOwner(ovndPath, "down")
 
-		m := restoredNode(newNode(t, hosts[2], "new", addrs[2]), released)
-		m.must("image", "load", "-i", image)
-		m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+	m := restoredNode(newNode(t, hosts[2], "new", addrs[2]), released)
+	m.must("image", "load", "-i", image)
+	m.waitPrints("files", "exec", "own.1", "cat", "/data/file")
+	m.byOwner(ovndPath, "down")
+
+	m = newNode(t, hosts[2], "earlier", addrs[2])
+	m.exe = earlier
+	expectRefusal(t, m.run("up", "--advertise-addr", m.addr, "--restore", with), "the backup has format 2")
+	m.upInBackground(earlier, "--restore", without).waitPrints("files", "volume", "ls", "-q")
+}
+
+// TestBackupWithReleaseAsWorker: a backup names what an earlier worker leaves out, and pauses the tasks
+// that it has started. The release restores the archive.
+func TestBackupWithReleaseAsWorker(t *testing.T) {
+	if !soaking() {
+		t.Skip("of make soak")
+	}
+	t.Parallel()
+	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
+		hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+		m := newNode(t, hosts[0], "n1", addrs[0]).upInBackground(ovndPath).tolerateAbsence()
+		w := newNode(t, hosts[1], "n2", addrs[1]).upInBackground(earlier, m.joinArgs()...)
+		withDatabases(m, w)
+		disk := func(n *node) string { return filepath.Join(n.stateDir, "volumes/data/_data/file") }
+		if err := os.Truncate(disk(w), 1<<26); err != nil {
+			t.Fatal(err)
+		}
+		file := filepath.Join(filepath.Dir(m.stateDir), "swarm.tar.gz")
+		expectBackup(m, file, "on other nodes: data on n2.", "node n2 runs an earlier version")
+		w.upgrade()
+		m.waitSucceeds("swarm", "backup", "--volumes", file)
+		w.must("exec", "db.1", "sh", "-c", "cat /bin/ovnd >/data/large")
+		startStalledBackup(m, "data", "db.1").Kill()
 		m.byOwner(ovndPath, "down")
 
-		m = newNode(t, hosts[2], "earlier", addrs[2])
-		m.exe = earlier
-		expectRefusal(t, m.run("up", "--advertise-addr", m.addr, "--restore", with), "the backup has format 2")
-		m.upInBackground(earlier, "--restore", without).waitPrints("files", "volume", "ls", "-q")
+		restored := newNode(t, hosts[2], "earlier", addrs[2]).upInBackground(earlier, "--restore", file)
+		if content, err := os.ReadFile(disk(restored)); err != nil || len(content) != 1<<26 || string(content[:5]) != "data\n" {
+			t.Errorf("the release restores %d bytes of the sparse file, %v", len(content), err)
+		}
 	})
 }

@@ -87,7 +87,7 @@ func testBackupPauses(n *node) {
 		(*lab.Process).Kill,
 		func(*lab.Process) { n.kill(); n.up() },
 	} {
-		interrupt(startStalledBackup(n, "big"))
+		interrupt(startStalledBackup(n, "big", "writer.1"))
 		n.waitMentions("(sh) S", "exec", "writer.1", "cat", "/proc/1/stat")
 	}
 	if now := n.must("service", "ps", "-q", "writer"); now != task {
@@ -96,7 +96,7 @@ func testBackupPauses(n *node) {
 }
 
 // startStalledBackup returns when the task is paused.
-func startStalledBackup(n *node, volume string) *lab.Process {
+func startStalledBackup(n *node, volume, task string) *lab.Process {
 	unread, out, err := os.Pipe()
 	if err != nil {
 		n.t.Fatal(err)
@@ -106,6 +106,6 @@ func startStalledBackup(n *node, volume string) *lab.Process {
 	cmd := n.command(n.t.Context(), "swarm", "backup", "--volume", volume, "-")
 	cmd.Stdout = out
 	client := n.host.Start(cmd)
-	n.waitMentions("(sh) t", "exec", "writer.1", "cat", "/proc/1/stat")
+	n.waitMentions(") t ", "exec", task, "cat", "/proc/1/stat")
 	return client
 }

@@ -48,7 +48,7 @@ func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 	cmd := exec.Command(job.args[0], job.args[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), job.serviceEnv, withCallersNoProxy(proxy.Env), job.env)
 	cmd.Dir = f.workdir
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.In, cli.Underlying(c.Out), c.Err
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.In, cli.Underlying(c.Out), cli.Underlying(c.Err)
 	return runProcess(cmd, cli.TerminalFile(c.In) != nil)
 }
 

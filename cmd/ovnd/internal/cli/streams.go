@@ -7,6 +7,7 @@ import (
 	"github.com/docker/cli/cli/streams"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/top"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // A StickyWriter remembers the first write error, so that callers need not check every
@@ -24,10 +25,13 @@ func (s *StickyWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Underlying returns the writer behind a StickyWriter, which may be a file.
+// Underlying returns the writer behind a StickyWriter or a printable.Writer, which may be a file.
 func Underlying(w io.Writer) io.Writer {
-	if s, ok := w.(*StickyWriter); ok {
-		return s.W
+	switch w := w.(type) {
+	case *StickyWriter:
+		return w.W
+	case printable.Writer:
+		return w.W
 	}
 	return w
 }

@@ -167,6 +167,9 @@ func (d *dockerCLI) adopt(cmd *cobra.Command) {
 	if cmd.Flags().Lookup("with-registry-auth") != nil {
 		before(cmd, d.loadCredentials)
 	}
+	if cmd.Name() == "inspect" {
+		before(cmd, d.protectTerminal)
+	}
 	if cmd.Flags().Lookup("env-file") != nil {
 		before(cmd, d.checkEnvFlags)
 	}

@@ -79,9 +79,9 @@ func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	d.host, _ = d.c.APIHost() // the client was made from it
-	d.client = &apiClient{APIClient: api, cli: d.c, cmd: cmd}
+	d.client = &apiClient{APIClient: printableClient{api}, cli: d.c, cmd: cmd}
 	if cmd != nil && showsOutput(cmd) {
-		d.err = cli.OutStream(d.c.Err)
+		d.err = cli.OutStream(cli.Underlying(d.c.Err))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ type benchProgress struct {
 }
 
 func newBenchProgress(w io.Writer, verbose bool) *benchProgress {
-	return &benchProgress{w: w, line: !verbose && cli.OutStream(w).IsTerminal(), verbose: verbose, begun: time.Now()}
+	return &benchProgress{w: cli.Underlying(w), line: !verbose && cli.OutStream(w).IsTerminal(), verbose: verbose, begun: time.Now()}
 }
 
 func (p *benchProgress) hooks() bench.Progress {

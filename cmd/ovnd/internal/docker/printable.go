@@ -1,0 +1,92 @@
+package docker
+
+import (
+	"context"
+
+	"github.com/docker/cli/cli/streams"
+	"github.com/moby/moby/api/types/events"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/printable"
+)
+
+// A printableClient removes control characters from the texts that workers, tasks and images choose, which
+// Docker's commands print as they are. It leaves specs alone: commands send them back.
+type printableClient struct{ client.APIClient }
+
+func cleaned[T any](result T, err error) (T, error) {
+	printable.Fields(&result)
+	return result, err
+}
+
+// ContainerTop implements client.ContainerAPIClient.
+func (p printableClient) ContainerTop(ctx context.Context, id string, o client.ContainerTopOptions) (client.ContainerTopResult, error) {
+	return cleaned(p.APIClient.ContainerTop(ctx, id, o))
+}
+
+// ContainerDiff implements client.ContainerAPIClient.
+func (p printableClient) ContainerDiff(ctx context.Context, id string, o client.ContainerDiffOptions) (client.ContainerDiffResult, error) {
+	return cleaned(p.APIClient.ContainerDiff(ctx, id, o))
+}
+
+// ContainerList implements client.ContainerAPIClient.
+func (p printableClient) ContainerList(ctx context.Context, o client.ContainerListOptions) (client.ContainerListResult, error) {
+	return cleaned(p.APIClient.ContainerList(ctx, o))
+}
+
+// NodeList implements client.NodeAPIClient.
+func (p printableClient) NodeList(ctx context.Context, o client.NodeListOptions) (client.NodeListResult, error) {
+	res, err := p.APIClient.NodeList(ctx, o)
+	for i := range res.Items {
+		model.MakeNodePrintable(&res.Items[i])
+	}
+	return res, err
+}
+
+// NodeInspect implements client.NodeAPIClient.
+func (p printableClient) NodeInspect(ctx context.Context, id string, o client.NodeInspectOptions) (client.NodeInspectResult, error) {
+	res, err := p.APIClient.NodeInspect(ctx, id, o)
+	model.MakeNodePrintable(&res.Node)
+	return res, err
+}
+
+// TaskList implements client.TaskAPIClient.
+func (p printableClient) TaskList(ctx context.Context, o client.TaskListOptions) (client.TaskListResult, error) {
+	res, err := p.APIClient.TaskList(ctx, o)
+	for i := range res.Items {
+		printable.Fields(&res.Items[i].Status)
+	}
+	return res, err
+}
+
+// Events implements client.SystemAPIClient.
+func (p printableClient) Events(ctx context.Context, o client.EventsListOptions) client.EventsResult {
+	from := p.APIClient.Events(ctx, o)
+	messages, ended := make(chan events.Message), make(chan error, 1)
+	go func() {
+		for {
+			select {
+			case m := <-from.Messages:
+				printable.Fields(&m)
+				select {
+				case messages <- m:
+				case <-ctx.Done(): // an error follows
+				}
+			case err := <-from.Err:
+				ended <- err
+				return
+			}
+		}
+	}()
+	return client.EventsResult{Messages: messages, Err: ended}
+}
+
+// protectTerminal keeps the output of `inspect` from controlling a terminal. Scripts get the exact values.
+func (d *dockerCLI) protectTerminal(*cobra.Command, []string) error {
+	if d.out.IsTerminal() {
+		d.out = streams.NewOut(printable.Writer{W: d.out})
+	}
+	return nil
+}
