@@ -34,7 +34,7 @@ check: lint api test long race ## what has to pass before a change lands
 test:
 	$(GO) test -timeout 40m ./...
 
-api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package is public by accident
+api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
 
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)

@@ -44,6 +44,6 @@
 //
 // All other packages are parts of the program. Those outside internal/ were released that way, so
 // their exported names keep working, but they are not designed for use elsewhere. The test helpers
-// lab and crypto/swarmtest may change. A new package goes below internal/ unless it is added to the
-// list above; "make api" checks both rules.
+// lab and crypto/swarmtest may change. A new package or exported name goes below internal/ unless
+// it belongs to the list above; "make api" checks both rules.
 package ovnd

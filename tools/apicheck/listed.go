@@ -31,13 +31,19 @@ func (v *version) publicPackages() (dirs []string) {
 	return dirs
 }
 
-// checkListed prints the public packages that are neither released nor listed in doc.go.
-func (v *version) checkListed(out io.Writer, released []string) (result error) {
+// offered returns a function that reports whether doc.go lists a package as meant for other programs.
+func (v *version) offered() func(dir string) bool {
 	doc, _ := fs.ReadFile(v.files, "doc.go") // without the file no package is listed
 	_, list, _ := strings.Cut(string(doc), listHeading)
 	list, _, _ = strings.Cut(list, "\n// # ")
+	return func(dir string) bool { return strings.Contains(list, "["+v.deps.module+"/"+dir+"]") }
+}
+
+// checkListed prints the public packages that are neither released nor listed in doc.go.
+func (v *version) checkListed(out io.Writer, released []string) (result error) {
+	offered := v.offered()
 	for _, dir := range v.publicPackages() {
-		if !slices.Contains(released, dir) && !strings.Contains(list, "["+v.deps.module+"/"+dir+"]") {
+		if !slices.Contains(released, dir) && !offered(dir) {
 			fmt.Fprintln(out, "new public package:", dir)
 			result = errUnlisted
 		}

@@ -4,7 +4,8 @@
 //	apicheck [-exempt PACKAGE,...] [-accept FILE] COMMIT...
 //
 // It also fails for a new package outside internal/ that the module's doc.go does not
-// list as meant for other programs.
+// list as meant for other programs, and for an exported name in such a package that the
+// last COMMIT lacks.
 //
 // It reads the commits from git and compares with golang.org/x/exp/apidiff. A type
 // may move to another package of the module if an alias stays behind. All versions
@@ -32,7 +33,7 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: apicheck [-exempt PACKAGE,...] [-accept FILE] COMMIT...")
 		os.Exit(2)
 	}
-	accepted, err := readLines(*acceptFile)
+	accepted, err := readAccepted(*acceptFile)
 	if err == nil {
 		err = run(os.Stdout, ".", flag.Args(), strings.Split(*exempt, ","), accepted)
 	}
@@ -42,11 +43,17 @@ func main() {
 	}
 }
 
-func readLines(name string) ([]string, error) {
+// readAccepted returns the lines of a file. Each paragraph has to begin with its reason, as a comment.
+func readAccepted(name string) ([]string, error) {
 	if name == "" {
 		return nil, nil
 	}
 	text, err := os.ReadFile(name)
+	for paragraph := range strings.SplitSeq(string(text), "\n\n") {
+		if first, _, _ := strings.Cut(strings.TrimSpace(paragraph), "\n"); first != "" && first[0] != '#' {
+			return nil, fmt.Errorf("%s: %q has no reason: add a line with # above it", name, first)
+		}
+	}
 	return strings.Split(string(text), "\n"), err
 }
 
@@ -69,6 +76,7 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 	}
 	var result error
 	var known []string
+	var old *version
 	for _, commit := range commits {
 		files, err := archive(dir, commit)
 		if err != nil {
@@ -76,7 +84,7 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 		}
 		// An old version may use dependencies that are gone. If such a type is part
 		// of its API, it is invalid here and counts as changed.
-		old := newVersion(files, deps)
+		old = newVersion(files, deps)
 		oldAPI, err := old.api(exempt)
 		if err != nil {
 			return fmt.Errorf("%s: %w", commit, err)
@@ -90,7 +98,7 @@ func run(out io.Writer, dir string, commits, exempt, accepted []string) error {
 		known = append(known, old.publicPackages()...)
 		fmt.Fprintf(out, "compared %d names of %s\n", countExported(oldAPI), commit)
 	}
-	return errors.Join(result, today.checkListed(out, known))
+	return errors.Join(result, today.checkListed(out, known), today.checkAdditions(out, old, exempt, accepted))
 }
 
 // archive returns the files of a commit.

@@ -46,7 +46,6 @@ func TestChanges(t *testing.T) {
 		want  string // in the output; empty if the change is compatible
 	}{
 		"nothing":             {},
-		"new name":            {edits: files{"a/new.go": "package a\nfunc More() {}"}},
 		"exempt package":      {edits: files{"lab/lab.go": "package lab"}},
 		"command":             {edits: files{"cmd/c.go": "package main\nfunc main() {}"}},
 		"moved with alias":    {edits: moved("Name string; Out io.Writer", check)},
@@ -81,6 +80,43 @@ func TestNewPackages(t *testing.T) {
 		if err := run(&out, dir, []string{"HEAD"}, nil, nil); errors.Is(err, errUnlisted) != refused || !refused && err != nil {
 			t.Errorf("%s: got error %v and\n%s", pkg, err, &out)
 		}
+	}
+}
+
+func TestNewNames(t *testing.T) {
+	const offersA = "// # Packages for other programs\n//\n//   - [example.com/m/a]\npackage m"
+	for name, c := range map[string]struct {
+		edits files
+		want  string // the refused name
+	}{
+		"function":       {files{"a/new.go": "package a\nfunc More() {}"}, "a.More"},
+		"method":         {files{"a/new.go": "package a\nfunc (*Config) More() {}"}, "a.Config.More"},
+		"type":           {files{"a/new.go": "package a\ntype More struct{ Field int }"}, "a.More"},
+		"field by alias": {moved("Name string; Out io.Writer; More int", "func (*Config) Check() error { return nil }"), "a.Config.More"},
+		"unexported":     {edits: files{"a/new.go": "package a\ntype more struct{ Field int }\nfunc (*Config) more() {}"}},
+		"offered":        {edits: files{"doc.go": offersA, "a/new.go": "package a\nfunc More() {}"}},
+		"accepted":       {edits: files{"a/new.go": "package a\nfunc Needed() {}"}},
+		"test helper":    {edits: files{"lab/new.go": "package lab\nfunc More() {}"}},
+	} {
+		dir := repository(t)
+		write(t, dir, c.edits)
+		var out strings.Builder
+		err := run(&out, dir, []string{"HEAD"}, []string{"lab"}, []string{"new name: a.Needed"})
+		_, refused, _ := strings.Cut(out.String(), "new name: ")
+		if strings.TrimSpace(refused) != c.want || errors.Is(err, errFrozen) != (c.want != "") {
+			t.Errorf("%s: got error %v and\n%s\nwant %q", name, err, &out, c.want)
+		}
+	}
+}
+
+func TestAcceptedLinesNeedReasons(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, files{"good": "# why\none\n\n# why\ntwo\n", "bad": "# why\none\n\ntwo\n"})
+	if _, err := readAccepted(filepath.Join(dir, "good")); err != nil {
+		t.Error(err)
+	}
+	if _, err := readAccepted(filepath.Join(dir, "bad")); err == nil || !strings.Contains(err.Error(), `"two" has no reason`) {
+		t.Errorf("got %v", err)
 	}
 }
 
