@@ -71,7 +71,11 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 		probes := s.watcher != nil && identity.Features.Has(directory.FeaturePathProbes)
 		// An earlier node at the same address may still have a record.
 		name, member := n.snap.Peers[identity.VTEP]
-		hasPath := crosses || probes && (!member || name == identity.Name)
+		// After a restart a member has no name until gossip has it again.
+		unnamed := member && name == "" && s.needsProbe(identity.VTEP)
+		mayBeCurrent := !member || name == identity.Name || unnamed
+		probed := probes && mayBeCurrent
+		hasPath := crosses || probed
 		if !s.foreign(identity.VTEP) || !n.snap.Encrypted && !hasPath && !n.sealsWith(identity) {
 			continue
 		}

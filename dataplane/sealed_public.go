@@ -38,7 +38,7 @@ func (s *Switch) sealings(snap *directory.Snapshot) map[netip.Addr]directory.Pee
 
 // needsProbe reports whether a probe has to show that the way to a VTEP is private, before VXLAN takes it.
 func (s *Switch) needsProbe(vtep netip.Addr) bool {
-	if s.cfg.Seal != directory.SealPublic || s.watcher == nil || s.crosses(vtep) {
+	if s.cfg.Seal != directory.SealPublic || s.cfg.SeparateVTEP || s.watcher == nil || s.crosses(vtep) {
 		return false
 	}
 	return directory.IsPrivate(s.vtep) && directory.IsPrivate(vtep) && !netmon.OnPrivateLink(s.local.Addr(), vtep)

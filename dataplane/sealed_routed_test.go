@@ -46,5 +46,9 @@ func TestSealedUntilProbed(t *testing.T) {
 	if !pingIsSealed() {
 		t.Error("the first packets after a rest are clear")
 	}
+	w.publish(func(s *directory.Snapshot) { s.Peers = map[netip.Addr]string{w.n1.vtep: "", w.n2.vtep: ""} })
+	if !pingIsSealed() {
+		t.Error("packets to a node that gossip has not named yet are clear")
+	}
 	checkLedger(t, w.n1.sw)
 }

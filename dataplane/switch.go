@@ -36,6 +36,9 @@ type Config struct {
 	PeerPort uint16
 	// VTEP is the address to which others send, if a router forwards it. Zero: that of Underlay.
 	VTEP netip.Addr
+	// SeparateVTEP says that gossip knows this node by another address than VTEP. Its peers then
+	// answer none of its probes, so it waits for none.
+	SeparateVTEP bool
 	// Workers is the number of threads that forward. 0 means one per two cores, from
 	// one to sixteen.
 	Workers int

@@ -136,7 +136,7 @@ func (o *Overlay) chooseAddrs(ctx context.Context, advertise, dataPath netip.Add
 func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *discovery.Discovery) (*traversal, *dataplane.Switch, error) {
 	traverse := o.newTraversal(at.gossip, at.underlay, sealing.isRemoved, disc)
 	sw, err := dataplane.New(dataplane.Config{
-		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep,
+		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep, SeparateVTEP: at.vtep != at.gossip,
 		Sessions: sealing.engine, Seal: o.seal, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
 	})
 	roams := encap.IsNodeAddr(at.vtep)
