@@ -100,10 +100,14 @@ func (c *Cluster) renewRunning(token string, patience time.Duration) error {
 	if r == nil || !c.needsRenewal() {
 		return nil
 	}
-	if token == "" && c.state.validity().expired(time.Now()) {
+	var err error
+	switch {
+	case c.state.useSpare():
+	case token == "" && c.state.validity().expired(time.Now()):
 		return nil // CertificateProblem asks for one
+	default:
+		err = c.renewByManager(ctx, r.config(), token, patience)
 	}
-	err := c.renewByManager(ctx, r.config(), token, patience)
 	switch {
 	case err == nil:
 		r.restart()
@@ -169,6 +173,9 @@ func (l *localNode) renewAt(ctx context.Context, addr, token string) error {
 	}
 	pair, err := tls.X509KeyPair(resp.Certificate, key)
 	if err != nil {
+		return err
+	}
+	if err := l.state.keepSpare(); err != nil {
 		return err
 	}
 	return l.renewWith(ctx, addr, &pair)

@@ -129,7 +129,7 @@ func (c *Cluster) towards(sc startConfig) string {
 // renewAtStart replaces the expired certificate of a worker. One that is not valid yet does not fail the
 // start: many machines set their clocks after they have booted, and watchCertificate handles the others.
 func (c *Cluster) renewAtStart(ctx context.Context, sc startConfig) error {
-	if !c.needsRenewal() || !c.state.validity().expired(time.Now()) {
+	if !c.needsRenewal() || c.state.useSpare() || !c.state.validity().expired(time.Now()) {
 		return nil
 	}
 	token, patience := c.joinToken(), time.Duration(0)

@@ -101,7 +101,7 @@ func TestLockedSwarm(t *testing.T) {
 	}
 	newFakeNodeAt(t, dir+"/run/ovnd.sock").on("GET /ovnd/status", 0, `{"Hostname":"h","State":"locked","Error":"Please use \"docker swarm unlock\" to unlock it."}`)
 	ovndCommand(t, "--state-dir", dir, "up").want(t, "ovnd is already up: node h, in a locked swarm.\n", "WARNING: Please use \"ovnd --state-dir "+dir+" swarm unlock\" to unlock it.\n", 0)
-	if got := ovndCommand(t, "--state-dir", dir, "status"); !strings.Contains(got.out, `locked: Please use "ovnd swarm unlock"`) {
+	if got := ovndCommand(t, "--state-dir", dir, "status"); !strings.Contains(got.out, `locked: Please use "ovnd --state-dir `+dir+` swarm unlock"`) {
 		t.Errorf("%+v", got)
 	}
 }

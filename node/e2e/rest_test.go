@@ -17,7 +17,7 @@ import (
 )
 
 // TestWorkerAfterRest follows a worker with a pinned volume through the end of its certificate: first while
-// all nodes are down, then while they run.
+// all nodes are down, then while they run, then with slow clocks.
 func TestWorkerAfterRest(t *testing.T) {
 	t.Parallel()
 	needsClock(t)
@@ -46,25 +46,32 @@ func TestWorkerAfterRest(t *testing.T) {
 	w.up(commandIn(t, refused.stderr, "up --join", token)[1:]...)
 	isBack()
 
-	t.Run("while it runs", func(t *testing.T) {
-		reportTo(t, []*node{m, w})
-		web := m.must("ps", "-q", "--filter", "name=web")
-		jumpClock(200, m, w)
-		w.must(commandIn(t, w.waitWarning(types.WarnCertificate).Remedy, "up --join", token)...)
-		w.waitHealthy()
-		isBack()
-		if now := m.must("ps", "-q", "--filter", "name=web"); now != web {
-			t.Errorf("the manager's task is %s after the renewal, and was %s", now, web)
+	web := m.must("ps", "-q", "--filter", "name=web")
+	file := filepath.Join(w.stateDir, "swarm/certificates/swarm-node.crt")
+	before := w.program(nil, "cat", file).stdout
+	jumpClock(180, m, w) // as after a sleep, in which SwarmKit's timer stands still
+	w.eventually("the leader demands the overdue renewal", func() error {
+		if now, err := os.ReadFile(file); err != nil || string(now) == before {
+			return errors.Join(err, errors.New("the certificate is the same"))
 		}
+		return nil
 	})
-	reportTo(t, []*node{m, w})
-
-	w.down() // the clocks were wrong: no token is needed
-	m.down()
-	setClock(0, m, w)
-	m.up()
-	w.up()
+	jumpClock(300, m, w)
+	w.must(commandIn(t, w.waitWarning(types.WarnCertificate).Remedy, "up --join", token)...)
+	w.waitHealthy()
 	isBack()
+	if now := m.must("ps", "-q", "--filter", "name=web"); now != web {
+		t.Errorf("the manager's task is %s after the renewal, and was %s", now, web)
+	}
+
+	for _, days := range []int{0, 300} { // the clocks are slow for a while: no token is needed, then or afterwards
+		w.down()
+		m.down()
+		setClock(days, m, w)
+		m.up()
+		w.up()
+		isBack()
+	}
 }
 
 // TestWrongClock starts a locked manager with wrong clocks. Its swarm began with one too.
@@ -99,7 +106,7 @@ func TestWrongClock(t *testing.T) {
 	guest.waitReady()
 	m.run("run", "--network", "net", "--name", "job", "--", "getent", "hosts", "nosuch.invalid.")
 	m.waitMentions("nosuch.invalid", "flows")
-	restart(200)
+	restart(300)
 	guest.waitWarning(types.WarnAccessEnded)
 	m.waitMentions("expired", "guest", "ls", "--all")
 	guest.down()
@@ -132,7 +139,7 @@ func TestManagersAfterRest(t *testing.T) {
 		n.kill()
 	}
 	setClock(100, all...)
-	a.up() // answers without a quorum
+	a.start("up", "--foreground")
 	b.start("up", "--foreground")
 	c.start("up", "--foreground")
 	for _, n := range all[:3] {

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/config"
@@ -76,11 +75,10 @@ func (rec *record) stopLeftover(connected <-chan *sandbox.Session) bool {
 		rec.Init.killIfInit()
 		return false
 	}
-	var spec *cluster.Task
-	if rec.Task != nil {
-		spec = &rec.Task.Task
+	if rec.Task == nil {
+		return false // Goodbye ends a command of `ovnd run`, and tells its user why
 	}
-	sig, grace, err := stopOptions(spec, model.StopOptions{})
+	sig, grace, err := stopOptions(&rec.Task.Task, model.StopOptions{})
 	grace = min(max(grace, 0), maxLeftoverGrace)
 	if err != nil || session.Stop(sig, grace) != nil {
 		return false // Goodbye ends it
@@ -90,7 +88,7 @@ func (rec *record) stopLeftover(connected <-chan *sandbox.Session) bool {
 	case <-session.Done():
 	case <-time.After(grace + KillTimeout):
 	}
-	if rec.Task == nil || !syncs.Closed(session.Exited()) {
+	if !syncs.Closed(session.Exited()) {
 		return false
 	}
 	rec.Task.Exit = new(session.ExitStatus())

@@ -46,6 +46,9 @@ func NewStatusCommand(c *cli.CLI) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if format == "" {
+				s.Warnings, s.Error = c.OwnWarnings(s.Warnings), c.ForThisNode(cli.InOwnName(s.Error))
+			}
 			switch out := cli.OutStream(c.Out); {
 			case format == "" && out.IsTerminal():
 				return printFitted(out, s, cli.TerminalWidth())
