@@ -22,7 +22,7 @@ const (
 
 	maxPendingARP      = 64
 	maxPendingOfSource = 16 // addresses that one endpoint's packets wait for
-	maxFramesPerARP    = 3  // as Linux's unres_qlen once was
+	maxFramesPerARP    = 48 // the fragments of the largest datagram
 	maxPendingBytes    = 256 << 10
 	arpInterval        = time.Second
 	maxARPRequests     = 3

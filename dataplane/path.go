@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"sync"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -45,6 +46,7 @@ type path struct {
 	crosses bool      // NAT lies between
 	native  *udp.Addr // the node's data port; nil across NAT
 	watcher PathWatcher
+	sw      *Switch
 
 	resting  atomic.Bool
 	unproven atomic.Bool   // the native route may be public, so plain networks are sealed on it; see needsProbe
@@ -58,6 +60,9 @@ type path struct {
 
 	heard      heardAddrs
 	handshakes handshakeState
+
+	mtuMu     sync.Mutex // held by writers of mtu
+	mtuProbed bool       // mtu is from [Switch.SetPathMTU], not from this machine's route
 }
 
 // A pathNode describes the node at the end of a path. It never changes once stored.
@@ -166,7 +171,7 @@ func pathNodes(t *table) map[netip.Addr]*pathNode {
 
 func (s *Switch) newPathLocked(vtep netip.Addr) *path {
 	s.pathSerial++
-	p := &path{vtep: vtep, serial: s.pathSerial, crosses: s.crosses(vtep), watcher: s.watcher}
+	p := &path{vtep: vtep, serial: s.pathSerial, crosses: s.crosses(vtep), watcher: s.watcher, sw: s}
 	p.resting.Store(s.watcher != nil)
 	if p.crosses {
 		p.mode.Store(modeDetour)
@@ -180,6 +185,7 @@ func (s *Switch) newPathLocked(vtep netip.Addr) *path {
 // use tells the watcher about the first packet after a rest.
 func (p *path) use() {
 	if p.resting.Load() && p.resting.CompareAndSwap(true, false) {
+		p.readRouteMTU()
 		p.watcher.Wake(p.vtep)
 	}
 }
@@ -255,6 +261,7 @@ func (s *Switch) WantSession(vtep netip.Addr) {
 func (s *Switch) SetDirect(vtep netip.Addr, to netip.AddrPort) {
 	if p := s.path(vtep); p != nil {
 		p.direct.Store(optionalAddr(to))
+		p.readRouteMTU()
 	}
 }
 
@@ -278,19 +285,22 @@ func (s *Switch) SetDetour(vtep netip.Addr, on bool) {
 		p.mode.Store(modeNative)
 		p.unproven.Store(false)
 	}
+	if p != nil {
+		p.readRouteMTU()
+	}
 }
 
 // SetPathMTU sets the size of the largest UDP payload for a VTEP; 0 removes the limit. Larger IPv4
-// packets without DF are fragmented, and the senders of other ones get an ICMP error.
+// packets are fragmented, unless their senders insist on DF. Those get an ICMP error.
 func (s *Switch) SetPathMTU(vtep netip.Addr, datagram int) {
 	p := s.path(vtep)
 	if p == nil {
 		return
 	}
-	if datagram != 0 {
-		datagram = max(datagram, encap.MinMTU4+encap.SealedOverhead)
-	}
-	p.mtu.Store(int32(datagram))
+	p.mtuMu.Lock()
+	p.mtuProbed = datagram != 0
+	p.setMTULocked(datagram)
+	p.mtuMu.Unlock()
 	for _, peer := range p.node.Load().peers {
 		peer.pathMTU.Store(nil) // it was learned on the previous way
 	}

@@ -16,11 +16,37 @@ func (p *packet) mtu() int {
 	return p.net.mtu
 }
 
+// readRouteMTU limits a path for which probes have set no limit to what this machine's route takes. So
+// the first packets pass an interface with a small MTU too, such as that of a VPN.
+func (p *path) readRouteMTU() {
+	p.mtuMu.Lock()
+	defer p.mtuMu.Unlock()
+	if p.mtuProbed {
+		return
+	}
+	datagram, node := 0, p.node.Load()
+	if to := p.overUDP(); to != nil {
+		datagram = p.sw.MaxDatagram(to.AddrPort())
+	}
+	if datagram >= max(node.maxDatagram, node.maxSealed) {
+		datagram = 0
+	}
+	p.setMTULocked(datagram)
+}
+
+func (p *path) setMTULocked(datagram int) {
+	if datagram != 0 {
+		datagram = max(datagram, encap.MinMTU4+encap.SealedOverhead)
+	}
+	p.mtu.Store(int32(datagram))
+}
+
 // tooBigForPath handles a packet that fits its network but not the path to its next hop, as a
 // router would: it fragments the packet if that is allowed, and tells the sender otherwise.
 func (f *forwarder) tooBigForPath(p *packet, mtu int) {
-	atomic := p.ip.Is6() || encap.IPv4(p.ip.Packet).DontFragment()
-	if p.ip.Is6() || atomic && !p.tooBigBySealing(mtu) {
+	// The fragments of earlier releases' stacks have DF too, and must keep their ID.
+	atomic := !p.ip.Is6() && !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment()
+	if p.ip.Is6() || atomic && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, mtu)
 		return
@@ -42,6 +68,22 @@ func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 			f.sendFragment(&part)
 		}
 	}
+}
+
+// insistsOnDF reports whether the sender of an IPv4 packet with DF wants an error instead of fragments.
+//
+// Linux sets DF in all UDP datagrams that fit the interface. Most senders would never repeat one, and
+// ICMP makes the next call on a connected socket fail. Only an unconnected socket that has asked for DF
+// (IP_PMTUDISC_DO or _PROBE, as QUIC does) can be told apart: its ID is always 0. The ID of the others
+// is a counter, which passes 0 too, but not twice in a row. gVisor ignores the error.
+func (f *forwarder) insistsOnDF(p *packet) bool {
+	if p.ip.Protocol != encap.ProtocolUDP {
+		return true
+	}
+	w, id := &p.port.writers[f.shard], encap.IPv4(p.ip.Packet).ID()
+	previous := w.oversizeID
+	w.oversizeID = id
+	return p.port.stack == nil && id == 0 && previous == 0
 }
 
 func (f *forwarder) sendFragment(p *packet) {

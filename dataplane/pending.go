@@ -18,10 +18,13 @@ import (
 const (
 	// maxPendingFrames and maxPendingBytes limit the packets that wait for one node,
 	// and the unclaimed packets of one network.
-	maxPendingFrames = 64
+	maxPendingFrames = 256
 	// maxUnclaimedPerPeer limits a network's unclaimed packets from one node, so that
-	// no node uses all the room.
-	maxUnclaimedPerPeer = 16
+	// no node uses all the room. The largest datagram has 46 fragments, and twice as many
+	// if the path is narrower than the network.
+	maxUnclaimedPerPeer = 128
+	// maxStrangers is the number of waiting packets from which those of unknown VTEPs are dropped.
+	maxStrangers = 32
 	// sessionTimeout is how long a packet waits for a session. A handshake takes one
 	// round trip if no message is lost.
 	sessionTimeout = 3 * time.Second
@@ -146,7 +149,7 @@ func (w *inbound) holdStranger(n *network, node *crypto.Peer, frame []byte) (hel
 	from := origin{node: node}
 	if node == nil {
 		// Anyone can send VXLAN: it must leave room for the packets of members.
-		if !isSYN(ip) || n.held.Load() >= maxPendingFrames/2 {
+		if !isSYN(ip) || n.held.Load() >= maxStrangers {
 			return false
 		}
 		from.vtep = w.run.from

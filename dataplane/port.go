@@ -30,6 +30,9 @@ type PortConfig struct {
 	// Alias is another, optional address of the sandbox. Servers that listen on it, on
 	// ports below 32768, can also be reached at Addrs[0].
 	Alias netip.Addr
+	// PID returns a process in the sandbox's network namespace. With it, UDP goes to Alias only if a
+	// socket is bound there. It may be nil.
+	PID func() int
 	// Meter counts the port's flows for the node's flow log. It may be nil. The port closes it.
 	Meter *meter.Meter
 }
@@ -64,6 +67,7 @@ type portWriter struct {
 	scratch   []byte     // for super-packets in pieces
 
 	toobig, unreachable icmpLimit
+	oversizeID          uint16 // of the port's last datagram with DF that was too big for its path
 }
 
 var errClosed = errors.New("data plane: the switch is closed")
@@ -97,6 +101,7 @@ func (s *Switch) AddPort(cfg PortConfig) (_ *Port, err error) {
 			return nil, fmt.Errorf("data plane: port %s: alias %v and address %v are of different families", cfg.Name, cfg.Alias, cfg.Addrs[0])
 		}
 		p.alias = vip.NewAlias(cfg.Addrs[0], cfg.Alias)
+		p.alias.FollowSockets(cfg.PID)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -82,8 +82,8 @@ func TestPendingLimit(t *testing.T) {
 		}
 		return drops(n1.sw)[dataplane.DropHoldFull.String()] > 0
 	})
-	if held := n1.sw.Stats().Total.Held; held > 64 {
-		t.Errorf("%d packets wait, want 64 at most", held)
+	if held := n1.sw.Stats().Total.Held; held > 256 {
+		t.Errorf("%d packets wait, want 256 at most", held)
 	}
 	checkLedger(t, n1.sw)
 }

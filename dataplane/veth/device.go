@@ -29,6 +29,8 @@ type Config struct {
 	// Addr is the device's address on its network. Servers that listen on Alias, if
 	// that is valid, can be reached at Addr too: see [vip.Alias].
 	Addr, Alias netip.Addr
+	// PID is as in [vip.Alias.FollowSockets]. It may be nil.
+	PID func() int
 	// Dropped is called with the number of packets for which the device had no room.
 	Dropped func(packets int)
 }
@@ -94,6 +96,7 @@ func Adopt(socket *os.File, cfg Config) (*Device, error) {
 	}
 	if cfg.Alias.IsValid() {
 		d.alias = vip.NewAlias(cfg.Addr, cfg.Alias)
+		d.alias.FollowSockets(cfg.PID)
 	}
 	return d, nil
 }

@@ -1,31 +1,65 @@
 package vip
 
-import "net/netip"
+import (
+	"net/netip"
+	"sync"
+
+	"github.com/ovnd/ovnd/encap"
+)
 
 // firstClientPort is where Linux's range of ports for clients begins
 // (ip_local_port_range).
 const firstClientPort = 32768
 
-// An Alias is stateless NAT for a sandbox with two addresses: servers that listen on
+// An Alias is NAT without flows for a sandbox with two addresses: servers that listen on
 // one of them can be reached at the other, too. It is safe for concurrent use.
 type Alias struct {
-	alias netip.Addr
-	in    rewrite // addr → alias
-	out   rewrite // alias → addr
+	alias   netip.Addr
+	in      rewrite // addr → alias
+	out     rewrite // alias → addr
+	sockets udpSockets
+
+	mu         sync.Mutex
+	fragmented [maxFragments]aliasedDatagram // a ring
+	newest     int                           // index in fragmented
+}
+
+// An aliasedDatagram records where the first fragment of a datagram went.
+type aliasedDatagram struct {
+	datagramID
+	toAlias bool
 }
 
 // NewAlias returns the NAT that makes servers at alias reachable at addr. Both must be
 // of the same family.
 func NewAlias(addr, alias netip.Addr) *Alias {
 	a, b := netip.AddrPortFrom(addr, 0), netip.AddrPortFrom(alias, 0)
-	return &Alias{alias: alias, in: newRewrite(a, b), out: newRewrite(b, a)}
+	return &Alias{alias: alias, in: newRewrite(a, b), out: newRewrite(b, a), sockets: udpSockets{addr: addr, alias: alias}}
 }
+
+// FollowSockets makes In deliver UDP to the address at which the sandbox has a socket. pid returns a
+// process in the sandbox's network namespace. Call it before the first packet.
+func (a *Alias) FollowSockets(pid func() int) { a.sockets.pid = pid }
 
 // Out handles a packet from the sandbox, after its metadata. It replaces the source
 // address alias by addr.
 func (a *Alias) Out(frame []byte) {
-	if p, ok := locate(frame); ok && p.isFlow() && p.hasAddr(0, a.alias) {
+	p, ok := locate(frame)
+	switch {
+	case !ok || !p.hasAddr(0, a.alias):
+	case p.offset != 0 || p.isFlow():
 		a.out.applyAddr(&p, 0)
+	case p.protocol == encap.ProtocolICMP || p.protocol == encap.ProtocolICMPv6:
+		a.errorOut(&p)
+	}
+}
+
+// errorOut translates an ICMP error, such as "port unreachable", about a packet to alias.
+func (a *Alias) errorOut(p *packet) {
+	if q, ok := p.quoted(); ok && q.hasAddr(1, a.alias) {
+		a.out.rewriteSrc(p)
+		a.out.applyAddr(&q, 1)
+		p.updateICMPChecksum()
 	}
 }
 
@@ -34,12 +68,57 @@ func (a *Alias) Out(frame []byte) {
 // sandbox has opened from addr.
 func (a *Alias) In(frame []byte) {
 	p, ok := locate(frame)
-	if !ok || !p.isFlow() || p.offset != 0 {
-		return
+	toAlias := false
+	switch {
+	case !ok:
+	case p.offset != 0:
+		toAlias = a.followsFirst(&p)
+	case p.isFlow():
+		toAlias = a.isForAlias(&p)
+		if p.more {
+			a.noteFirst(&p, toAlias)
+		}
 	}
-	if _, port := p.ports(); port < firstClientPort {
+	if toAlias {
 		a.in.applyAddr(&p, 1)
 	}
+}
+
+// isForAlias reports whether a packet with ports has to be delivered to alias.
+func (a *Alias) isForAlias(p *packet) bool {
+	_, port := p.ports()
+	if p.protocol == encap.ProtocolUDP {
+		if b := a.sockets.bindingOf(port); b != unbound {
+			return b == aliasListening || b == aliasConnected
+		}
+	}
+	return port < firstClientPort
+}
+
+// noteFirst records where a first fragment goes.
+func (a *Alias) noteFirst(p *packet, toAlias bool) {
+	id, _ := p.identity() // without one, later fragments follow the newest datagram
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.newest = (a.newest + 1) % maxFragments
+	a.fragmented[a.newest] = aliasedDatagram{id, toAlias}
+}
+
+// followsFirst reports whether a later fragment of TCP or UDP goes to alias. One that has overtaken
+// its first fragment goes where the newest datagram went.
+func (a *Alias) followsFirst(p *packet) bool {
+	if p.protocol != encap.ProtocolUDP && p.protocol != encap.ProtocolTCP {
+		return false
+	}
+	id, _ := p.identity()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for age := range maxFragments {
+		if d := &a.fragmented[(a.newest-age+maxFragments)%maxFragments]; d.datagramID == id {
+			return d.toAlias
+		}
+	}
+	return a.fragmented[a.newest].toAlias
 }
 
 // hasAddr reports whether the source (which is 0) or destination (1) is a.

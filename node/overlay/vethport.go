@@ -21,7 +21,7 @@ type vethPort struct {
 
 // startVethPort takes over the only queue of cfg, even if it fails.
 func startVethPort(log *slog.Logger, m *Membership, cfg dataplane.PortConfig) (*vethPort, error) {
-	device, err := veth.Adopt(cfg.Queues[0], veth.Config{MAC: cfg.MAC, Addr: cfg.Addrs[0], Alias: cfg.Alias, Dropped: m.drops.SocketFull})
+	device, err := veth.Adopt(cfg.Queues[0], veth.Config{MAC: cfg.MAC, Addr: cfg.Addrs[0], Alias: cfg.Alias, PID: cfg.PID, Dropped: m.drops.SocketFull})
 	if err != nil {
 		return nil, err
 	}
