@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
 var (
@@ -83,6 +84,7 @@ func names[T ~uint8](first T, name func(T) string) (all []string) {
 func TestReasons(t *testing.T) {
 	text := pages(t)["troubleshooting.md"]
 	reasons := append(names(0, dataplane.Drop.String), names(1, crypto.Refusal.String)...)
+	reasons = append(reasons, names(0, drops.Reason.String)...)
 	if len(reasons) < 60 {
 		t.Fatalf("only %d reasons", len(reasons))
 	}

@@ -218,6 +218,7 @@ func (b *Balancer) Update(snap *directory.Snapshot) {
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the balancer. Call it once.
 func (b *Balancer) Run(ctx context.Context) error {
+	defer watchStack(b.cfg.Drops, b.stack, b.link)()
 	for now := range aligned.Ticks(ctx.Done(), time.Second) {
 		b.expireHandshakes(now)
 		b.resetGone(now)

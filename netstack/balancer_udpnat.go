@@ -15,6 +15,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -160,6 +162,9 @@ func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
 	if err != nil || ip.Protocol != encap.ProtocolUDP || ip.IsFragment() || len(ip.Payload()) < encap.UDPHeaderLen {
 		return nil, 0
 	}
+	if !b.fits(frame, ip) {
+		return nil, 0
+	}
 	udp := encap.UDP(ip.Payload())
 	from, to := netip.AddrPortFrom(ip.Src(), udp.SrcPort()), netip.AddrPortFrom(ip.Dst(), udp.DstPort())
 	if to.Addr() == b.udp.own {
@@ -176,6 +181,15 @@ func (b *Balancer) translationOf(frame []byte) (change *translation, at int) {
 	}
 	f.Sent()
 	return &f.toBackend, ip.Transport
+}
+
+// fits reports whether the balancer may send the datagrams of a super-packet without fragmenting them. A
+// guest receives larger ones than it sends.
+func (b *Balancer) fits(frame []byte, ip encap.IP) bool {
+	if meta := pkt.ParseMeta(frame); meta.GSO == pkt.GSOUDP {
+		return ip.Transport+encap.UDPHeaderLen+int(meta.GSOSize) <= b.cfg.MTU
+	}
+	return len(ip.Packet) <= b.cfg.MTU
 }
 
 // A translatedFrame is a super-packet that is being sent.
@@ -234,38 +248,53 @@ func (t *translation) apply(frame []byte, at int) {
 func adjust(sum uint16, delta encap.Sum) uint16 { return encap.Sum(^sum).Add(delta).Checksum() }
 
 // handleUDP handles the datagrams that translateUDP does not forward: the first of a
-// flow, and those that arrived in fragments. It returns false to make gVisor answer
+// flow, and those that need fragments. It returns false to make gVisor answer
 // with "port unreachable".
 func (b *Balancer) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
 	from, to := clientOf(id)
 	payload, ok := payloadUDP(p)
 	if !ok {
-		return true // malformed
+		b.cfg.Drops.Add(drops.StackMalformed, 1)
+		return true
 	}
 	if to.Addr() == b.udp.own {
 		f := b.udp.answered(backendKey{to.Port(), from})
 		if f == nil {
+			b.cfg.Drops.Add(drops.PortClosed, 1)
 			return false
 		}
 		f.Received()
-		sendUDP(b.stack, f.key.vip, f.key.client, payload)
+		b.sendUDP(f.key.vip, f.key.client, payload)
 		return true
 	}
 	f, err := b.openFlow(flowKey{from, to})
 	switch {
 	case errors.Is(err, errNoBackend):
 		b.counters.flowsNoBackend.Add(1)
+		b.cfg.Drops.Add(drops.NoBackend, 1)
 		return false
 	case errors.Is(err, udpflow.ErrFull):
 		b.counters.flowsOverCap.Add(1)
-		b.cfg.Drops.add(dropFlows)
+		b.cfg.Drops.Add(drops.FlowsFull, 1)
 		return true
 	case err != nil:
-		return true // the balancer is closing
+		b.cfg.Drops.Add(drops.PortClosed, 1) // the balancer is closing
+		return true
 	}
 	f.Sent()
-	sendUDP(b.stack, netip.AddrPortFrom(b.udp.own, f.far.port), f.far.backend, payload)
+	b.sendUDP(netip.AddrPortFrom(b.udp.own, f.far.port), f.far.backend, payload)
 	return true
+}
+
+// sendUDP sends a datagram from an address of the balancer, fragmented if necessary.
+func (b *Balancer) sendUDP(from, to netip.AddrPort, payload []byte) {
+	r, err := b.stack.FindRoute(nic, stacklink.ToAddr(from.Addr()), stacklink.ToAddr(to.Addr()), stacklink.ProtocolOf(to.Addr()), false)
+	if err != nil {
+		b.cfg.Drops.Add(drops.PortClosed, 1) // the stack no longer has the VIP
+		return
+	}
+	defer r.Release()
+	writeUDP(r, from.Port(), to.Port(), payload)
 }
 
 // openFlow returns the flow for key. If there is none, or its backend has refused it,

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -35,7 +36,7 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 		return true
 	case refused:
 		b.counters.overCap.Add(1)
-		b.cfg.Drops.add(dropConnections)
+		b.cfg.Drops.Add(drops.ConnectionsFull, 1)
 		return true // the client repeats its SYN
 	case admitted:
 	}

@@ -240,6 +240,7 @@ func (e *Egress) Flush() { e.loop.flush() }
 // Run enforces timeouts until ctx ends. Then it resets all connections and ends every
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
+	defer watchStack(e.cfg.Drops, e.stack, e.link)()
 	for now := range aligned.Ticks(ctx.Done(), time.Second) {
 		e.flows.Expire(now)
 		e.local.count()

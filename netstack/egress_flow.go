@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
@@ -26,14 +27,18 @@ func (k egressFlowKey) sandbox() netip.Addr { return k.client.Addr() }
 // a socket of the host. A goroutine forwards the answers.
 type egressFlow struct {
 	udpflow.Activity
-	e      *Egress
-	key    egressFlowKey
-	socket *datagramSocket
-	route  *stack.Route // to the client, from the far end's address
+	e       *Egress
+	key     egressFlowKey
+	socket  *datagramSocket
+	route   *stack.Route // to the client, from the far end's address
+	unwatch func()       // ends the counting of the socket's drops
 }
 
 // Close implements [udpflow.Flow]. It makes receive return.
-func (f *egressFlow) Close() { f.socket.close() }
+func (f *egressFlow) Close() {
+	f.unwatch()
+	f.socket.close()
+}
 
 var errEgressRefused = errors.New("egress: sandboxes may not reach this address")
 
@@ -44,41 +49,95 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 	payload, ok := payloadUDP(p)
 	if !ok {
 		e.counters.datagramsLost.Add(1)
+		e.cfg.Drops.Add(drops.StackMalformed, 1)
 		return true
 	}
 	key := egressFlowKey{encap.ProtocolUDP, from, to}
 	f, err := e.flow(key)
 	if errors.Is(err, errEgressRefused) && to.Addr() == e.gateway {
+		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false
 	}
 	if err == nil {
+		f.followDF(p)
 		err = f.send(payload)
 	}
-	e.flowFailed(key, 0, err)
+	if errors.Is(err, unix.EMSGSIZE) {
+		f.tooBig()
+	} else {
+		e.flowFailed(key, 0, err)
+	}
 	return true
+}
+
+// followDF makes the flow's socket send with DF if the sender of p insists on it. Linux sets DF by default
+// too, but then with a counter as the ID.
+func (f *egressFlow) followDF(p *stack.PacketBuffer) {
+	if !f.key.to.Addr().Is4() {
+		return
+	}
+	ip := encap.IPv4(p.NetworkHeader().Slice())
+	if df := ip.DontFragment() && ip.ID() == 0; f.socket.df.Swap(df) != df {
+		setDF(f.socket.raw, df)
+	}
+}
+
+// tooBig counts a datagram that did not fit the host's path, and tells the client the path's MTU.
+func (f *egressFlow) tooBig() {
+	f.e.counters.datagramsLost.Add(1)
+	f.e.cfg.Drops.Add(drops.TooBig, 1)
+	if mtu := f.socket.pathMTU(); mtu > 0 {
+		f.e.tooBigUDP(f.key.client, f.key.to, mtu)
+	}
 }
 
 // flowFailed counts a datagram that could not be sent, and sends the client the
 // matching ICMP error, if there is one. seq is the sequence number of a ping.
 func (e *Egress) flowFailed(key egressFlowKey, seq uint16, err error) {
-	if err == nil || errors.Is(err, udpflow.ErrClosed) || errors.Is(err, os.ErrClosed) {
+	if err == nil {
 		return
 	}
+	why := egressDrop(err)
+	e.cfg.Drops.Add(why, 1)
+	switch why {
+	case drops.SocketFull, drops.TooBig:
+		e.counters.datagramsLost.Add(1)
+	case drops.NoSocket:
+		e.shortage(key.to, err)
+	default:
+		e.reportError(key, seq, err)
+	}
+}
+
+// egressDrop returns the reason to drop a datagram whose flow has returned err.
+func egressDrop(err error) drops.Reason {
+	_, unreachable := unreachableBy(err)
+	switch {
+	case errors.Is(err, udpflow.ErrClosed), errors.Is(err, os.ErrClosed):
+		return drops.PortClosed
+	case errors.Is(err, udpflow.ErrFull):
+		return drops.FlowsFull
+	case errors.Is(err, errEgressRefused):
+		return drops.EgressRefused
+	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS):
+		return drops.SocketFull
+	case errors.Is(err, unix.EMSGSIZE):
+		return drops.TooBig
+	case unreachable, errors.Is(err, unix.ECONNREFUSED):
+		return drops.SendFailed
+	}
+	return drops.NoSocket
+}
+
+// reportError sends the client the ICMP error that matches err, if there is one.
+func (e *Egress) reportError(key egressFlowKey, seq uint16, err error) {
 	why, ok := unreachableBy(err)
 	switch {
-	case errors.Is(err, udpflow.ErrFull):
-		e.cfg.Drops.add(dropFlows)
-		return
 	case errors.Is(err, errEgressRefused):
 		why = encap.AdminProhibited
 	case errors.Is(err, unix.ECONNREFUSED):
 		why = encap.PortUnreachable
-	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.ENOBUFS), errors.Is(err, unix.EMSGSIZE):
-		e.counters.datagramsLost.Add(1)
-		e.cfg.Drops.add(dropSocketFull)
-		return
 	case !ok:
-		e.shortage(key.to, err)
 		return
 	}
 	if key.protocol == encap.ProtocolUDP {
@@ -123,7 +182,7 @@ func (e *Egress) beginFlow(key egressFlowKey, target netip.AddrPort) (*egressFlo
 		route.Release()
 		return nil, err
 	}
-	return &egressFlow{e: e, key: key, socket: socket, route: route}, nil
+	return &egressFlow{e: e, key: key, socket: socket, route: route, unwatch: e.cfg.Drops.WatchSocket(drops.SocketOverflow, socket.file)}, nil
 }
 
 // send sends the client's datagram. It does not block.
@@ -132,7 +191,7 @@ func (f *egressFlow) send(payload []byte) error {
 	err := f.socket.send(payload)
 	if errors.Is(err, unix.ECONNREFUSED) {
 		// The error was about an earlier datagram.
-		f.e.flowFailed(f.key, 0, err)
+		f.e.reportError(f.key, 0, err)
 		err = f.socket.send(payload)
 	}
 	return err
@@ -144,12 +203,14 @@ func (f *egressFlow) receive() {
 	defer f.Close()
 	defer f.e.flows.Remove(f.key, f)
 	for {
-		err := f.socket.receive(f.deliver)
-		if err == nil {
-			continue
-		}
-		f.e.flowFailed(f.key, 0, err)
-		if !errors.Is(err, unix.ECONNREFUSED) {
+		switch err := f.socket.receive(f.deliver); {
+		case err == nil:
+		case errors.Is(err, unix.EMSGSIZE):
+			f.tooBig() // a router has said so
+		case errors.Is(err, unix.ECONNREFUSED):
+			f.e.reportError(f.key, 0, err)
+		default:
+			f.e.reportError(f.key, 0, err)
 			return
 		}
 	}
@@ -163,5 +224,9 @@ func (f *egressFlow) deliver(b []byte) {
 		return
 	}
 	f.Received()
+	if len(b) > maxDatagram4 && f.key.client.Addr().Is4() {
+		f.e.cfg.Drops.Add(drops.Oversize, 1)
+		return
+	}
 	writeUDP(f.route, f.key.to.Port(), f.key.client.Port(), b)
 }

@@ -4,17 +4,20 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/budget"
 )
 
 // A datagramSocket is a connected socket of the host, for UDP or ping.
 type datagramSocket struct {
 	file *os.File
 	raw  syscall.RawConn
+	df   atomic.Bool // datagrams leave with DF
 }
 
 // openDatagram opens a connected socket. Only net.ipv4.ping_group_range decides whether
@@ -30,6 +33,10 @@ func openDatagram(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
+	if err := budget.Egress.AdmitFD(fd); err != nil {
+		_ = unix.Close(fd)
+		return nil, err
+	}
 	if err := unix.Connect(fd, addr); err != nil {
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("connect", err)
@@ -40,7 +47,29 @@ func openDatagram(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
 		_ = file.Close()
 		return nil, err
 	}
+	setDF(raw, false)
 	return &datagramSocket{file: file, raw: raw}, nil
+}
+
+// setDF chooses whether a socket sends IPv4 with DF. Linux's default is in between: it loses the first
+// datagram that is too big for a router, and fragments the later ones.
+func setDF(socket syscall.RawConn, df bool) {
+	mode := unix.IP_PMTUDISC_DONT
+	if df {
+		mode = unix.IP_PMTUDISC_DO
+	}
+	// These calls fail for a closed socket, and for some of IPv6.
+	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, mode) })
+}
+
+// pathMTU returns the MTU in bytes of an IPv4 socket's path, or 0.
+func (s *datagramSocket) pathMTU() (mtu int) {
+	_ = s.raw.Control(func(fd uintptr) {
+		if n, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU); err == nil {
+			mtu = n
+		}
+	})
+	return mtu
 }
 
 func protocolName(protocol uint8) string {

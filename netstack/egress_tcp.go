@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -42,7 +43,7 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return true
 	case refused:
 		e.counters.overCap.Add(1)
-		e.cfg.Drops.add(dropConnections)
+		e.cfg.Drops.Add(drops.ConnectionsFull, 1)
 		return true // the client repeats its SYN
 	case admitted:
 	}

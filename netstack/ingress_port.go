@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
@@ -103,6 +104,7 @@ type hostPort struct {
 	at        []netip.Addr // where it listens
 	listeners []*net.TCPListener
 	packets   []*net.UDPConn
+	unwatch   []func() // end the counting of their drops
 
 	ctx    context.Context // for connections and flows
 	cancel context.CancelFunc
@@ -208,6 +210,7 @@ func (h *hostPort) start() {
 		h.work.Go(func() { h.accept(l) })
 	}
 	for _, c := range h.packets {
+		h.unwatch = append(h.unwatch, h.drops.WatchSocket(drops.SocketOverflow, c))
 		h.work.Go(func() { newUDPRelay(h, c).run() })
 	}
 }
@@ -216,6 +219,9 @@ func (h *hostPort) start() {
 func (h *hostPort) close() {
 	for _, l := range h.listeners {
 		_ = l.Close()
+	}
+	for _, unwatch := range h.unwatch {
+		unwatch()
 	}
 	for _, c := range h.packets {
 		_ = c.Close()
@@ -269,7 +275,7 @@ func (h *hostPort) serve(c *net.TCPConn) {
 	defer h.leave(c)
 	far, flow, err := h.connect(h.ctx, c.RemoteAddr().(*net.TCPAddr).AddrPort())
 	if err != nil {
-		h.drops.add(dropPublishedUnserved)
+		h.drops.Add(drops.PublishedUnserved, 1)
 		h.log.Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
 		splice.Reset(c)
 		return

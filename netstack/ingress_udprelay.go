@@ -5,16 +5,24 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"os"
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 const (
 	maxRelayFlows    = 4096 // per published port and address
 	relayDialTimeout = time.Second
+	// handoverPause is the time between reads while a deadline has stopped them for an upgrade.
+	handoverPause = 10 * time.Millisecond
+	// relayBuffer is the receive buffer of a published port in bytes, if net.core.rmem_max allows it.
+	// Linux's default holds three of the largest datagrams.
+	relayBuffer = 1 << 20
 )
 
 // A udpRelay forwards the datagrams that arrive at one UDP socket of the host. It has
@@ -49,6 +57,10 @@ func (f *relayFlow) Close() {
 }
 
 func newUDPRelay(h *hostPort, c *net.UDPConn) *udpRelay {
+	_ = c.SetReadBuffer(relayBuffer) // it fails if the port is closed already
+	if raw, err := c.SyscallConn(); err == nil {
+		setDF(raw, false)
+	}
 	return &udpRelay{port: h, conn: c, flows: udpflow.NewTable[relayKey, *relayFlow](udpflow.Config[relayKey]{
 		Limit: maxRelayFlows, ClientOf: func(k relayKey) netip.Addr { return k.client.Addr() },
 	})}
@@ -64,24 +76,50 @@ func (r *udpRelay) run() {
 		if errors.Is(err, net.ErrClosed) {
 			break
 		}
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			time.Sleep(handoverPause)
+			continue
+		}
 		if err != nil {
 			continue // an ICMP error for an earlier answer
 		}
-		if f := r.flow(relayKey{client, parsePacketInfo(oob[:info])}); f != nil {
-			f.Sent()
-			f.flow.Count(n)
-			_, _ = f.far.Write(buf[:n]) // after an error the flow's goroutine ends it
-		}
+		r.forward(relayKey{client, parsePacketInfo(oob[:info])}, buf[:n])
 	}
 	close(done)
 	r.flows.Close()
 	r.work.Wait()
 }
 
-// flow returns the flow for key, and opens one if there is none. It returns nil if that
-// fails.
+// forward sends a client's datagram. If its flow has just ended, or its backend has refused an earlier
+// datagram, a new flow takes it.
+func (r *udpRelay) forward(key relayKey, datagram []byte) {
+	if len(datagram) > maxDatagram4 {
+		r.port.drops.Add(drops.Oversize, 1)
+		return
+	}
+	for range 2 {
+		f := r.flow(key)
+		if f == nil {
+			return
+		}
+		f.Sent()
+		f.flow.Count(len(datagram))
+		if _, err := f.far.Write(datagram); err == nil {
+			return
+		}
+		r.flows.Remove(key, f)
+		_ = f.far.Close() // the flow's goroutine does the rest
+	}
+	r.port.drops.Add(drops.PublishedUnserved, 1)
+}
+
+// flow returns the flow for key, and opens one if there is none. If that fails, it counts
+// a datagram and returns nil.
 func (r *udpRelay) flow(key relayKey) *relayFlow {
 	f, isNew, err := r.flows.GetOrOpen(key, func() (*relayFlow, error) {
+		if err := budget.Published.AdmitMemory(); err != nil {
+			return nil, err
+		}
 		ctx, cancel := context.WithTimeout(r.port.ctx, relayDialTimeout)
 		defer cancel()
 		far, flow, err := r.port.connect(ctx, key.client)
@@ -92,10 +130,13 @@ func (r *udpRelay) flow(key relayKey) *relayFlow {
 	})
 	switch {
 	case errors.Is(err, udpflow.ErrFull):
-		r.port.drops.add(dropPublishedFlows)
+		r.port.drops.Add(drops.PublishedFlowsFull, 1)
+		return nil
+	case budget.IsShortage(err):
+		r.port.drops.Add(drops.PublishedShortage, 1)
 		return nil
 	case err != nil:
-		r.port.drops.add(dropPublishedUnserved)
+		r.port.drops.Add(drops.PublishedUnserved, 1)
 		r.port.log.Debug("datagram to a published port dropped", "client", key.client, "error", err)
 		return nil
 	case isNew:
@@ -109,6 +150,9 @@ func (r *udpRelay) flow(key relayKey) *relayFlow {
 func (r *udpRelay) answers(f *relayFlow) {
 	defer f.Close()
 	defer r.flows.Remove(f.key, f)
+	if socket, ok := f.far.(*net.UDPConn); ok { // to a task without TUN
+		defer r.port.drops.WatchSocket(drops.SocketOverflow, socket)()
+	}
 	for {
 		if c, ok := f.far.(*stackConn); ok {
 			c.WaitRead() // without a buffer
@@ -129,5 +173,8 @@ func (r *udpRelay) answer(f *relayFlow) bool {
 	f.Received()
 	f.flow.Count(n)
 	_, _, err = r.conn.WriteMsgUDPAddrPort(buf[:n], f.from, f.key.client)
+	if err != nil {
+		r.port.drops.Add(drops.PublishedAnswer, 1)
+	}
 	return !errors.Is(err, net.ErrClosed)
 }

@@ -88,6 +88,7 @@ func (d *stackDialer) dialUDP(queue *waiter.Queue, from, to netip.AddrPort) (tcp
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
 	}
+	stacklink.AllowFragments(ep)
 	terr = bind(ep, from)
 	if terr == nil {
 		terr = ep.Connect(stacklink.ToFull(to))

@@ -114,11 +114,22 @@ func (e *Egress) unreachableTCP(client, to netip.AddrPort, seq uint32, why encap
 
 // unreachableUDP sends a client the ICMP error for a datagram.
 func (e *Egress) unreachableUDP(client, to netip.AddrPort, why encap.Unreachable) {
-	var head [8]byte
+	e.unreachable(client.Addr(), to.Addr(), encap.ProtocolUDP, headOfDatagram(client, to), why)
+}
+
+// tooBigUDP sends a client "fragmentation needed" for a datagram.
+func (e *Egress) tooBigUDP(client, to netip.AddrPort, mtu int) {
+	e.sendError(client.Addr(), to.Addr(), encap.ProtocolUDP, headOfDatagram(client, to), func(dst []byte, about encap.IP) int {
+		return encap.PutFragNeeded(dst, about, mtu, e.gateway)
+	})
+}
+
+// headOfDatagram returns the header of an empty datagram.
+func headOfDatagram(client, to netip.AddrPort) (head [8]byte) {
 	binary.BigEndian.PutUint16(head[0:], client.Port())
 	binary.BigEndian.PutUint16(head[2:], to.Port())
 	binary.BigEndian.PutUint16(head[4:], uint16(len(head)))
-	e.unreachable(client.Addr(), to.Addr(), encap.ProtocolUDP, head, why)
+	return head
 }
 
 // unreachablePing sends a client the ICMP error for its echo request with the sequence
@@ -134,10 +145,19 @@ func (e *Egress) unreachablePing(client, to netip.AddrPort, seq uint16, why enca
 	e.unreachable(client.Addr(), to.Addr(), protocol, head, why)
 }
 
-// unreachable sends client the ICMP error for a packet to an address, unless too many
+// unreachable is sendError for "destination unreachable".
+func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte, why encap.Unreachable) {
+	from := e.gateway
+	if why == encap.PortUnreachable || from.Is6() != to.Is6() {
+		from = to
+	}
+	e.sendError(client, to, protocol, head, func(dst []byte, about encap.IP) int { return encap.PutUnreachable(dst, about, why, from) })
+}
+
+// sendError sends client the ICMP error that put writes for a packet to an address, unless too many
 // were sent. head is the beginning of the packet's transport header, which the error
 // must quote.
-func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte, why encap.Unreachable) {
+func (e *Egress) sendError(client, to netip.Addr, protocol uint8, head [8]byte, put func(dst []byte, about encap.IP) int) {
 	if !e.errors.Allow() {
 		return
 	}
@@ -154,13 +174,9 @@ func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte
 	if err != nil {
 		return // cannot happen: the packet was built above
 	}
-	from := e.gateway
-	if why == encap.PortUnreachable || from.Is6() != to.Is6() {
-		from = to
-	}
 	frame := make([]byte, pkt.MetaLen+encap.IPv6HeaderLen+icmpHeaderLen+len(packet))
 	pkt.Meta{}.Put(frame)
-	if n := encap.PutUnreachable(frame[pkt.MetaLen:], ip, why, from); n > 0 {
+	if n := put(frame[pkt.MetaLen:], ip); n > 0 {
 		e.cfg.Send([][]byte{frame[:pkt.MetaLen+n]})
 	}
 }

@@ -16,6 +16,9 @@ import (
 // maxDatagram is the largest UDP payload, in bytes.
 const maxDatagram = 65535 - header.UDPMinimumSize
 
+// maxDatagram4 is the largest UDP payload in IPv4, in bytes.
+const maxDatagram4 = maxDatagram - header.IPv4MinimumSize
+
 // datagrams lends buffers to relays while they forward a datagram.
 var datagrams = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
 
@@ -36,16 +39,6 @@ func payloadUDP(p *stack.PacketBuffer) ([]byte, bool) {
 		return nil, true
 	}
 	return p.Data().PullUp(size)
-}
-
-// sendUDP sends a datagram from an address of s, fragmented if necessary.
-func sendUDP(s *stack.Stack, from, to netip.AddrPort, payload []byte) {
-	r, err := s.FindRoute(nic, stacklink.ToAddr(from.Addr()), stacklink.ToAddr(to.Addr()), stacklink.ProtocolOf(to.Addr()), false)
-	if err != nil {
-		return // the stack no longer has the address
-	}
-	defer r.Release()
-	writeUDP(r, from.Port(), to.Port(), payload)
 }
 
 // writeUDP sends a datagram along a route.

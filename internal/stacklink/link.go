@@ -3,6 +3,7 @@ package stacklink
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"gvisor.dev/gvisor/pkg/buffer"
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -26,6 +27,7 @@ type Link struct {
 	scratch    sync.Pool // of *scratch
 	windows    zeroWindows
 	senders    senders
+	fragments  fragments
 	stats      linkCounters
 }
 
@@ -114,6 +116,9 @@ func (l *Link) Deliver(frame []byte, packets int) {
 	if !intact(meta, ip) {
 		l.stats.badChecksum.Add(uint64(packets))
 		return
+	}
+	if ip.IsFragment() {
+		l.fragments.received(ip, time.Now())
 	}
 	if meta.GSO != pkt.GSOUDP {
 		v := buffer.NewViewWithData(ip.Packet)

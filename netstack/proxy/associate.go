@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -57,8 +58,9 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 	ctx, cancel := context.WithCancel(ctx)
 	a := &association{
 		s: s, dialer: dialer, relay: relay, sender: sender,
-		flows: newFlows(udpflow.Config[string]{Limit: maxFlows}),
+		flows: newFlows(udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
 	}
+	unwatch := s.cfg.Drops.WatchSocket(drops.SocketOverflow, relay)
 	a.flows.work.Go(func() { a.receive(ctx) })
 	a.flows.work.Go(func() { a.flows.ExpireUntil(ctx.Done()) })
 	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(relay.LocalAddr()))); err == nil {
@@ -66,6 +68,7 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		_, _ = io.Copy(io.Discard, c.in) // until the client closes the connection
 	}
 	cancel()
+	unwatch()
 	_ = relay.Close()
 	a.flows.work.Wait()
 }
@@ -80,7 +83,11 @@ func (a *association) receive(ctx context.Context) {
 			return
 		}
 		from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
-		if err != nil || !a.sender.sent(from) {
+		if err != nil {
+			continue
+		}
+		if !a.sender.sent(from) {
+			a.flows.drops.Add(drops.ProxyForeignSender, 1)
 			continue
 		}
 		if a.client.Load() == nil {
@@ -88,7 +95,8 @@ func (a *association) receive(ctx context.Context) {
 		}
 		addr, payload, err := parseDatagram(buf[:n])
 		if err != nil {
-			continue // RFC 1928: dropped
+			a.flows.drops.Add(drops.ProxyMalformed, 1)
+			continue
 		}
 		f, err := a.flows.get(ctx, addr, func(f *flow) { a.run(f, addr) })
 		if err == nil {
@@ -105,10 +113,8 @@ func (a *association) run(f *flow, addr string) {
 		return // SOCKS has no message for this
 	}
 	head := appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
-	f.relay(far, head, func(datagram []byte) {
-		if c := a.client.Load(); c != nil {
-			// Datagrams that do not fit or arrive too late are lost.
-			_, _ = a.relay.WriteToUDPAddrPort(datagram, *c)
-		}
+	f.relay(far, head, func(datagram []byte) error {
+		_, err := a.relay.WriteToUDPAddrPort(datagram, *a.client.Load()) // the flow's first datagram has set it
+		return err
 	})
 }

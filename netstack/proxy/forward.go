@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -23,6 +24,8 @@ type Forward struct {
 	Refused func(error)
 	// Splice is as in [Config].
 	Splice func(client, far net.Conn)
+	// Drops is as in [Config].
+	Drops *drops.Counters
 
 	once  sync.Once
 	conns connections

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -49,11 +50,13 @@ func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 	f.init()
 	ctx, cancel := context.WithCancel(ctx)
 	u := &udpForward{
-		Forward: f, socket: socket, flows: newFlows(udpflow.Config[netip.AddrPort]{Limit: maxForwardFlows}),
+		Forward: f, socket: socket, flows: newFlows(udpflow.Config[netip.AddrPort]{Limit: maxForwardFlows}, f.Drops),
 		dropped: make(map[string]uint64), reported: make(map[string]time.Time),
 	}
+	unwatch := f.Drops.WatchSocket(drops.SocketOverflow, socket)
 	u.flows.work.Go(func() {
 		u.flows.ExpireUntil(ctx.Done())
+		unwatch()
 		_ = socket.Close() // nothing is buffered
 	})
 	defer u.logDrops()
@@ -79,6 +82,7 @@ func (u *udpForward) forward(ctx context.Context, from netip.AddrPort, payload [
 	f, known := u.flows.Get(from)
 	check := !known || time.Duration(now-f.checked.Load()).Abs() > userCheckInterval
 	if check && !u.admits(from) {
+		u.Drops.Add(drops.ProxyForeignSender, 1)
 		u.drop(dropUser, 1, nil)
 		return
 	}
@@ -108,12 +112,13 @@ func (u *udpForward) run(f *flow, client netip.AddrPort) {
 		u.drop(dropNoDial, max(len(f.out), 1), err)
 		return
 	}
-	f.relay(far, nil, func(datagram []byte) {
-		_, _ = u.socket.WriteToUDPAddrPort(datagram, client) // it fails when the forward ends
+	f.relay(far, nil, func(datagram []byte) error {
+		_, err := u.socket.WriteToUDPAddrPort(datagram, client)
+		return err
 	})
 }
 
-// drop counts dropped datagrams. cause, if not nil, says more than reason.
+// drop tells the user about dropped datagrams. cause, if not nil, says more than reason.
 func (u *udpForward) drop(reason string, n int, cause error) {
 	u.mu.Lock()
 	u.dropped[reason] += uint64(n)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
 const (
@@ -46,6 +47,8 @@ type Config struct {
 	// none. Processes of this user get the file, and others with the query key=PACKey.
 	PAC    func(ctx context.Context) (PAC, error)
 	PACKey string
+	// Drops counts dropped datagrams. It may be nil.
+	Drops *drops.Counters
 }
 
 // A Server is a SOCKS5 and HTTP proxy. All methods are safe for concurrent use.

@@ -30,10 +30,7 @@ func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) 
 func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.Stats) []types.TaskCounters, hostnames map[netip.Addr]string) dataplane.Stats {
 	stats := m.sw.Stats()
 	c.Drops, c.ReceiveOverflow = stats.Total.Drops, stats.ReceiveOverflow
-	stacks, _ := m.drops.Counts()
-	for why, count := range stacks {
-		c.Drops[why] += count
-	}
+	m.addDrops(c.Drops, stats)
 	c.Tasks = tasks(stats)
 	c.Services = m.serviceCounters(hostnames, c.Tasks)
 	c.Networks = networkCounters(stats, c.Services, m.bridge.Stats())

@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -11,6 +12,7 @@ import (
 type devicePort struct {
 	port       io.Closer
 	unregister func() // ends new connections by sockets of the kernel
+	unwatch    func() // ends the counting of the kernel's drops
 }
 
 // ConnectDevice connects the queues of a sandbox's device to the switch, until the result
@@ -18,25 +20,40 @@ type devicePort struct {
 func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
 	m.wake()
 	end := localEnd{session: session, alias: cfg.Alias}
+	unwatch := m.watchQueue(cfg, isVeth)
 	var closer io.Closer
 	if isVeth {
 		p, err := startVethPort(m.log, m, cfg)
 		if err != nil {
+			unwatch()
 			return nil, err
 		}
 		closer, end.port = p, p.wire.port.Load().Port()
 	} else {
 		p, err := m.sw.AddPort(cfg)
 		if err != nil {
+			unwatch()
 			return nil, err
 		}
 		closer, end.port = p, p
 	}
-	return devicePort{closer, m.sockets.add(cfg.NetworkID, cfg.Addrs, end)}, nil
+	return devicePort{closer, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
+}
+
+// watchQueue counts the packets that the kernel drops because a sandbox sends faster than the switch reads.
+func (m *Membership) watchQueue(cfg dataplane.PortConfig, isVeth bool) (stop func()) {
+	if len(cfg.Queues) == 0 || cfg.PID == nil {
+		return func() {}
+	}
+	if isVeth {
+		return m.drops.WatchSocket(drops.TaskQueueFull, cfg.Queues[0])
+	}
+	return m.drops.WatchTUN(drops.TaskQueueFull, cfg.Queues[0], cfg.PID())
 }
 
 // Close implements [io.Closer].
 func (p devicePort) Close() error {
 	p.unregister()
+	p.unwatch()
 	return p.port.Close()
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 )
@@ -30,8 +31,7 @@ func (m *Membership) AddStatus(st *types.Status, manager bool) {
 func (m *Membership) addSwitch(st *types.Status) dataplane.Stats {
 	stats := m.sw.Stats()
 	st.Drops = stats.Total.Drops
-	st.Ledger = ledger(stats.Total)
-	addStackDrops(st, m.drops)
+	st.Ledger = m.addDrops(st.Drops, stats)
 	m.addPorts(st, stats)
 	m.addServices(st, stats)
 	return stats
@@ -69,31 +69,38 @@ func ledger(l dataplane.Ledger) types.Ledger {
 	}
 }
 
-// addStackDrops adds the packets that network stacks dropped. The switch had
-// delivered them to a stack, except those that came to published ports from
-// outside.
-func addStackDrops(st *types.Status, drops *netstack.Drops) {
-	byReason, outside := drops.Counts()
-	var sum uint64
-	for reason, n := range byReason {
-		st.Drops[reason] += n
-		sum += n
+// addDrops adds the packets that were dropped outside the switch to byReason, and returns the ledger
+// with them.
+func (m *Membership) addDrops(byReason map[string]uint64, stats dataplane.Stats) types.Ledger {
+	l := ledger(stats.Total)
+	add := func(more map[string]uint64, unseen uint64) {
+		var sum uint64
+		for reason, n := range more {
+			byReason[reason] += n
+			sum += n
+		}
+		l.Dropped += sum
+		l.Sent += unseen
+		l.Delivered -= sum - unseen // the switch had delivered them to a stack
 	}
-	st.Ledger.Dropped += sum
-	st.Ledger.Sent += outside
-	st.Ledger.Delivered -= sum - outside
+	add(m.drops.Counts())
+	add(m.overlay.ProxyDrops.Counts())
+	if n := stats.ReceiveOverflow; n > 0 {
+		add(map[string]uint64{drops.SocketOverflow.String(): n}, n)
+	}
+	return l
 }
 
 func (m *Membership) addNetworks(st *types.Status, stats dataplane.Stats) {
-	drops := make(map[string]map[string]uint64)
+	byNetwork := make(map[string]map[string]uint64)
 	for _, s := range stats.Networks {
-		drops[s.ID] = s.Ledger.Drops
+		byNetwork[s.ID] = s.Ledger.Drops
 	}
 	for _, snap := range m.store.Networks() {
 		state := types.NetworkState{
 			ID: snap.ID, Name: snap.Name, VNI: uint32(snap.VNI), MTU: snap.MTU,
 			Encrypted: snap.Encrypted,
-			Endpoints: snap.Endpoints.Len(), Peers: max(len(snap.Peers)-1, 0), Drops: drops[snap.ID],
+			Endpoints: snap.Endpoints.Len(), Peers: max(len(snap.Peers)-1, 0), Drops: byNetwork[snap.ID],
 		}
 		for _, sub := range snap.Subnets {
 			state.Subnets = append(state.Subnets, sub.Prefix)

@@ -24,6 +24,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/nat/relay"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -72,6 +73,8 @@ type Overlay struct {
 	Invitations func() []string
 	FlowFile    string       // see [dataplane.Config]; likewise
 	Flows       *flowlog.Log // likewise; nil: connections are not logged
+	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
+	ProxyDrops drops.Counters
 
 	addrs       allocator
 	log         *slog.Logger

@@ -31,6 +31,7 @@ type Proxies struct {
 	log       *slog.Logger
 	endpoints *nodeEndpoints
 	hub       *sessions.Hub
+	drops     *netstack.Drops
 	file      string // of savedProxy
 	savedProxy
 	// TaskHosts returns the endpoints of the task without TUN that has this user name, or nil.
@@ -54,7 +55,7 @@ type savedProxy struct {
 func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, error) {
 	p := &Proxies{
 		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname),
-		file: filepath.Join(stateDir, "proxy.json"),
+		file: filepath.Join(stateDir, "proxy.json"), drops: &o.ProxyDrops,
 	}
 	if err := jsonfile.Load(p.file, &p.savedProxy); err != nil || p.Secret == "" {
 		p.savedProxy = savedProxy{Secret: randomid.New()}
@@ -63,7 +64,7 @@ func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, er
 		}
 	}
 	p.hub = sessions.New(sessions.Config{
-		Secret: p.Secret, Log: p.log, OtherUser: p.taskNetworks, Names: o.Names, Egress: p.egress, Expose: p.expose,
+		Secret: p.Secret, Log: p.log, OtherUser: p.taskNetworks, Names: o.Names, Egress: p.egress, Expose: p.expose, Drops: p.drops,
 		Networks: func(terms []string) sessions.Networks { return p.shared(terms) },
 	})
 	return p, nil
@@ -120,7 +121,7 @@ func (p *Proxies) TasksAt() (netip.AddrPort, error) {
 	if err != nil {
 		return at, fmt.Errorf("proxy of tasks: %w: running tasks use this port, which is saved in %s", err, p.file)
 	}
-	server := proxy.New(proxy.Config{Authenticate: p.hub.Authenticate(nil), Log: p.log})
+	server := proxy.New(proxy.Config{Authenticate: p.hub.Authenticate(nil), Log: p.log, Drops: p.drops})
 	p.tasks = subsystem.Start(context.Background(), "proxy of tasks", func(ctx context.Context) error { return server.Serve(ctx, ln) })
 	return at, nil
 }

@@ -36,7 +36,7 @@ func (h *Hub) OpenForward(ctx context.Context, req types.ForwardRequest) (types.
 	f := &proxy.Forward{
 		Dial:    func(ctx context.Context) (net.Conn, error) { return to.dial(ctx, protocol) },
 		Refused: func(err error) { s.notices.Notify(refusal + err.Error()) },
-		Anybody: req.AllUsers, Log: h.cfg.Log,
+		Anybody: req.AllUsers, Log: h.cfg.Log, Drops: h.cfg.Drops,
 	}
 	at, serve, err := listenForward(f, protocol, req.Listen)
 	if err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/endpoint"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
@@ -50,6 +51,8 @@ type Config struct {
 	// Expose makes a program appear on networks. ctx is only for the start.
 	Expose func(ctx context.Context, cfg ExposeConfig) (Exposure, error)
 	Log    *slog.Logger
+	// Drops counts the datagrams that proxies and forwards drop. It may be nil.
+	Drops *drops.Counters
 }
 
 // A Hub holds sessions. All methods are safe for concurrent use.

@@ -33,7 +33,7 @@ func (h *Hub) serveProxy(networks Networks, listen string, anybody bool, upstrea
 	own, warnings := chainingDialer{h.dialer(networks), upstream}, make(notices, maxNotices)
 	own.endpoint.Warn = h.warnOnce(warnings)
 	server := proxy.New(proxy.Config{
-		Authenticate: h.Authenticate(own), Own: own, Anybody: anybody, Log: h.cfg.Log,
+		Authenticate: h.Authenticate(own), Own: own, Anybody: anybody, Log: h.cfg.Log, Drops: h.cfg.Drops,
 		PACKey: h.pacKey(),
 		PAC: func(ctx context.Context) (proxy.PAC, error) {
 			snaps, err := own.endpoint.Complete(ctx)

@@ -11,6 +11,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
@@ -111,7 +112,7 @@ func (f *forwarder) copyDatagrams(dst, src net.Conn, seen func()) {
 			return
 		}
 		seen()
-		if _, err := dst.Write(buf[:n]); err != nil {
+		if netutil.WriteDatagram(dst, buf[:n]) != nil {
 			f.failed.Add(1)
 		}
 	}

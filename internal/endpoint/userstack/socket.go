@@ -56,6 +56,9 @@ func (s *Stack) newSocket(network string, protocol tcpip.TransportProtocolNumber
 
 // adopt returns the socket for ep, whose events go to queue. If the stack is closed, it aborts ep.
 func (s *Stack) adopt(network string, ep tcpip.Endpoint, queue *waiter.Queue) (*socket, error) {
+	if network == "udp" {
+		stacklink.AllowFragments(ep)
+	}
 	k := &socket{stack: s, ep: ep, network: network, closed: make(chan struct{})}
 	k.reading.register(queue, waiter.ReadableEvents)
 	k.writing.register(queue, waiter.WritableEvents)

@@ -63,6 +63,7 @@ type Stack struct {
 	stack     *stack.Stack
 	forwarder atomic.Pointer[forwarder]
 	foreign   atomic.Uint64 // dropped packets that were not for addr
+	unserved  atomic.Uint64 // datagrams for a port without a socket
 	closing   sync.Once
 	work      sync.WaitGroup // the forwarder's goroutines
 
@@ -104,7 +105,11 @@ func (s *Stack) configure() error {
 	})
 	s.stack.SetTransportProtocolHandler(udp.ProtocolNumber, func(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
 		f := s.forwarder.Load()
-		return f != nil && f.udp.HandlePacket(id, p)
+		if f == nil {
+			s.unserved.Add(1)
+			return false
+		}
+		return f.udp.HandlePacket(id, p)
 	})
 	if err := stacklink.ConfigureWith(s.stack, s.link, tcpBuffers); err != nil {
 		return err
@@ -143,11 +148,12 @@ func (s *Stack) Deliver(frame []byte, packets int) {
 func (s *Stack) Drops() map[string]uint64 {
 	link, stats := s.link.Stats(), s.stack.Stats()
 	drops := map[string]uint64{
-		"malformed":           link.Malformed,
+		"malformed":           link.Malformed + stats.IP.MalformedPacketsReceived.Value() + stats.UDP.MalformedPacketsReceived.Value(),
 		"bad_checksum":        link.BadChecksum,
 		"wrong_address":       s.foreign.Load(),
+		"port_closed":         s.unserved.Load(),
 		"receive_buffer_full": stats.UDP.ReceiveBufferErrors.Value(),
-		"reassembly_timeout":  stats.ICMP.V4.PacketsSent.TimeExceeded.Value(), // each one tells a datagram's sender
+		"reassembly_timeout":  s.link.Incomplete(),
 		"backlog_full":        stats.TCP.ListenOverflowSynDrop.Value() + stats.TCP.ForwardMaxInFlightDrop.Value(),
 	}
 	if f := s.forwarder.Load(); f != nil {

@@ -19,12 +19,14 @@ import (
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/nat/connect"
 )
 
 // A Backend answers the API's calls for one guest. All methods are safe for concurrent use.
 type Backend struct {
-	*sessions.Hub // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
+	*sessions.Hub                // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
+	drops         drops.Counters // of the hub
 
 	client *guest.Client
 	stacks *endpoint.Stacks
@@ -43,7 +45,9 @@ func NewBackend(c *guest.Client, dir string, log *slog.Logger) (*Backend, error)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	b := &Backend{client: c, stacks: endpoint.NewStacks(c, c.Attach, log), log: log, stop: stop}
-	b.Hub = sessions.New(sessions.Config{Secret: secret, Networks: b.networks, Names: b.stacks.Names(), Egress: b.egress, Expose: b.expose, Log: log})
+	b.Hub = sessions.New(sessions.Config{
+		Secret: secret, Networks: b.networks, Names: b.stacks.Names(), Egress: b.egress, Expose: b.expose, Log: log, Drops: &b.drops,
+	})
 	b.watching.Go(func() {
 		select {
 		case <-c.Done():

@@ -20,6 +20,8 @@ import (
 func (b *Backend) Describe(s *types.Status) {
 	g, snaps := b.client.Status(), b.client.Store().Networks()
 	maps.Copy(g.Stats.Drops, b.stacks.Drops())
+	ofProxies, _ := b.drops.Counts()
+	maps.Copy(g.Stats.Drops, ofProxies)
 	s.NodeID, s.Hostname = g.ID, g.Hostname
 	s.Role, s.State = "guest", "active"
 	switch {

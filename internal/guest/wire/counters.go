@@ -1,6 +1,10 @@
 package wire
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/ovnd/ovnd/internal/netutil/drops"
+)
 
 // A Drop is the reason for dropping a packet.
 type Drop uint8
@@ -25,12 +29,14 @@ const (
 	DropDisconnected
 	// DropUnverified: a probe beyond the limit for addresses that have not returned a cookie.
 	DropUnverified
+	// DropOverflow: the kernel had no room in the socket's receive buffer.
+	DropOverflow
 	dropReasons
 )
 
 var dropNames = [dropReasons]string{
 	"guest_malformed", "guest_queue_full", "guest_send", "guest_bad_sealed", "guest_replayed", "guest_address", "guest_bandwidth", "guest_disconnected",
-	"guest_unverified",
+	"guest_unverified", "guest_receive_overflow",
 }
 
 // Counters count the wire packets of one end. Packets given to [Link.Send] are sent or dropped. Those
@@ -39,6 +45,7 @@ var dropNames = [dropReasons]string{
 type Counters struct {
 	rxPackets, rxBytes, txPackets, txBytes atomic.Uint64
 	drops                                  [dropReasons]atomic.Uint64
+	sockets                                drops.Counters // has DropOverflow
 }
 
 // Stats are the values of [Counters]. Bytes are those of inner IP packets.
@@ -49,6 +56,14 @@ type Stats struct {
 
 // Drop counts dropped packets.
 func (c *Counters) Drop(why Drop, packets int) { c.drops[why].Add(uint64(packets)) }
+
+func (c *Counters) dropped(why Drop) uint64 {
+	n := c.drops[why].Load()
+	if why == DropOverflow {
+		n += c.sockets.Count(drops.SocketOverflow)
+	}
+	return n
+}
 
 func (c *Counters) sent(packets, bytes int) {
 	c.txPackets.Add(uint64(packets))
@@ -67,7 +82,7 @@ func (c *Counters) Add(other *Counters) {
 	c.txPackets.Add(other.txPackets.Load())
 	c.txBytes.Add(other.txBytes.Load())
 	for why := range c.drops {
-		c.drops[why].Add(other.drops[why].Load())
+		c.drops[why].Add(other.dropped(Drop(why)))
 	}
 }
 
@@ -78,7 +93,7 @@ func (c *Counters) Stats() Stats {
 		Drops: make(map[string]uint64),
 	}
 	for why, name := range dropNames {
-		if n := c.drops[why].Load(); n > 0 {
+		if n := c.dropped(Drop(why)); n > 0 {
 			s.Drops[name] = n
 		}
 	}

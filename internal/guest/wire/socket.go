@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
 const (
@@ -20,6 +22,7 @@ const (
 type Socket struct {
 	udp      udpSocket
 	counters *Counters
+	unwatch  func() // ends the counting of the kernel's drops
 
 	mu    sync.RWMutex
 	paths map[uint32]*path // by index
@@ -39,6 +42,7 @@ func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 	if err := s.udp.open(conn, s); err != nil {
 		return nil, err
 	}
+	s.unwatch = counters.sockets.Watch(drops.SocketOverflow, s.udp.dropped)
 	return s, nil
 }
 
@@ -47,7 +51,10 @@ func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
 func (s *Socket) SetPoller(p Poller) error { return s.udp.setPoller(p) }
 
 // Close closes the socket, and returns when it delivers no more.
-func (s *Socket) Close() { s.udp.close() }
+func (s *Socket) Close() {
+	s.unwatch()
+	s.udp.close()
+}
 
 func (s *Socket) add(p *path) bool {
 	s.mu.Lock()

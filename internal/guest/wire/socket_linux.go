@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
 // A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
@@ -81,6 +83,13 @@ func (u *udpSocket) setPoller(p Poller) (err error) {
 		u.stopPolling = func() {} // no probe passes now, so packets take the TLS connection
 	}
 	return err
+}
+
+// dropped returns the number of datagrams, or runs of them, that the kernel has dropped.
+func (u *udpSocket) dropped() uint64 {
+	u.fdMu.RLock()
+	defer u.fdMu.RUnlock()
+	return drops.OfSocket(u.fd)
 }
 
 func (u *udpSocket) close() {

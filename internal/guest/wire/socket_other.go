@@ -25,6 +25,9 @@ func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
 // setPoller does nothing: only Linux has a switch.
 func (u *udpSocket) setPoller(Poller) error { return nil }
 
+// dropped returns 0: only Linux tells how many datagrams it has dropped at a socket.
+func (u *udpSocket) dropped() uint64 { return 0 }
+
 func (u *udpSocket) close() {
 	_ = u.conn.Close()
 	<-u.ended

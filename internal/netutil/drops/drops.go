@@ -1,0 +1,166 @@
+// Package drops counts, by reason, the packets that are dropped outside the switch: by network stacks,
+// by relays between sockets, and by the kernel at their sockets.
+package drops
+
+import (
+	"container/list"
+	"sync"
+	"sync/atomic"
+)
+
+// A Reason says why a packet was dropped.
+type Reason uint8
+
+// The switch has counted these packets as delivered to a stack.
+const (
+	// ConnectionsFull: a SYN beyond the limit of connections. The client repeats it.
+	ConnectionsFull Reason = iota
+	// FlowsFull: a datagram of a new UDP flow beyond the limit.
+	FlowsFull
+	// SocketFull: a socket of the host had no room to send a datagram.
+	SocketFull
+	// NoBackend: a datagram to a VIP without a reachable backend.
+	NoBackend
+	// PortClosed: a datagram to a port of a stack that has neither a flow nor a server.
+	PortClosed
+	// EgressRefused: to an address that sandboxes must not reach.
+	EgressRefused
+	// NoSocket: the host could not open a socket for a new flow.
+	NoSocket
+	// SendFailed: the host refused to send a datagram, for lack of a route for example.
+	SendFailed
+	// TooBig: too large for the host's path, and the sender insists on DF.
+	TooBig
+	// StackMalformed: wrong lengths, checksums or addresses.
+	StackMalformed
+	// StackBufferFull: a socket of a stack had no room for a datagram.
+	StackBufferFull
+	// StackReassembly: a fragment of a datagram that did not become complete.
+	StackReassembly
+
+	// The switch need not have seen the following ones.
+
+	// PublishedFlowsFull: like FlowsFull, at a published port.
+	PublishedFlowsFull
+	// PublishedUnserved: a datagram or a connection to a published port without a reachable backend.
+	PublishedUnserved
+	// PublishedShortage: the node lacks memory or descriptors for a new flow at a published port.
+	PublishedShortage
+	// PublishedAnswer: the host refused to send an answer to the client of a published port.
+	PublishedAnswer
+	// Oversize: a datagram from outside that is larger than IPv4 allows.
+	Oversize
+	// SocketOverflow: the kernel had no room in the receive buffer of a socket of this process.
+	SocketOverflow
+	// TaskQueueFull: the kernel had no room in the queue from a sandbox to the switch.
+	TaskQueueFull
+	// ProxyForeignSender: at a forward or a SOCKS relay, from a socket that may not use it.
+	ProxyForeignSender
+	// ProxyMalformed: a wrong SOCKS header, or a fragment of SOCKS.
+	ProxyMalformed
+	// ProxyFlowsFull: like FlowsFull, at a forward or a SOCKS relay.
+	ProxyFlowsFull
+	// ProxyQueueFull: too many datagrams of one of their flows wait.
+	ProxyQueueFull
+	// ProxyUnreachable: they cannot reach the destination.
+	ProxyUnreachable
+	// ProxyAnswer: they cannot send an answer to their client.
+	ProxyAnswer
+
+	numReasons
+)
+
+var names = [numReasons]string{
+	"connections_full", "udp_flows_full", "host_socket_full", "no_backend", "port_closed", "egress_refused", "no_socket",
+	"host_send_error", "host_too_big", "stack_malformed", "stack_receive_buffer_full", "stack_reassembly_timeout",
+	"published_udp_flows_full", "published_unserved", "published_shortage", "published_answer",
+	"oversize", "receive_overflow", "task_queue_full",
+	"proxy_foreign_sender", "proxy_malformed", "proxy_flows_full", "proxy_queue_full", "proxy_unreachable", "proxy_answer",
+}
+
+// String returns the name that `ovnd status` and the metrics use.
+func (r Reason) String() string { return names[r] }
+
+// Counters count dropped packets. The zero value is ready to use, and a nil *Counters counts nothing. All
+// methods are safe for concurrent use.
+type Counters struct {
+	by [numReasons]atomic.Uint64
+
+	mu      sync.Mutex
+	sources list.List // of *source
+}
+
+// A source is a counter that the kernel or gVisor keeps.
+type source struct {
+	why  Reason
+	read func() uint64
+	last uint64 // the part that is in Counters.by
+}
+
+// Add counts packets.
+func (c *Counters) Add(why Reason, packets int) {
+	if c != nil {
+		c.by[why].Add(uint64(packets))
+	}
+}
+
+// SocketFull counts packets for which a socket of the host had no room.
+func (c *Counters) SocketFull(packets int) { c.Add(SocketFull, packets) }
+
+// Watch includes a counter of somebody else, which costs nothing for each packet. read returns its
+// value, or 0 if it is gone. stop reads it for the last time, and may be called more than once.
+func (c *Counters) Watch(why Reason, read func() uint64) (stop func()) {
+	if c == nil {
+		return func() {}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := &source{why: why, read: read}
+	element := c.sources.PushBack(s)
+	return sync.OnceFunc(func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.collectLocked(s)
+		c.sources.Remove(element)
+	})
+}
+
+func (c *Counters) collectLocked(s *source) {
+	if now := s.read(); now > s.last {
+		c.by[s.why].Add(now - s.last)
+		s.last = now
+	}
+}
+
+// collect reads the watched counters.
+func (c *Counters) collect() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for e := c.sources.Front(); e != nil; e = e.Next() {
+		c.collectLocked(e.Value.(*source))
+	}
+}
+
+// Count returns the number of packets that were dropped for a reason.
+func (c *Counters) Count(why Reason) uint64 {
+	c.collect()
+	return c.by[why].Load()
+}
+
+// Counts returns the number of dropped packets by reason, without zeros. outside is the
+// number that the switch need not have seen. It counts the others as delivered to a stack.
+func (c *Counters) Counts() (byReason map[string]uint64, outside uint64) {
+	c.collect()
+	byReason = make(map[string]uint64)
+	for why := range numReasons {
+		n := c.by[why].Load()
+		if n == 0 {
+			continue
+		}
+		byReason[why.String()] = n
+		if why >= PublishedFlowsFull {
+			outside += n
+		}
+	}
+	return byReason, outside
+}

@@ -1,0 +1,28 @@
+package drops
+
+import (
+	"syscall"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// WatchSocket is [Counters.Watch] for the packets that the kernel drops at a socket. Call stop before
+// closing the socket.
+func (c *Counters) WatchSocket(why Reason, socket syscall.Conn) (stop func()) {
+	return c.Watch(why, func() (n uint64) {
+		if raw, err := socket.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { n = OfSocket(int(fd)) }) // it fails if the socket is closed
+		}
+		return n
+	})
+}
+
+// OfSocket returns the number of packets that the kernel has dropped at a socket, or 0 if it does not tell.
+func OfSocket(fd int) uint64 {
+	var info [unix.SK_MEMINFO_VARS]uint32
+	size := uint32(unsafe.Sizeof(info))
+	_, _, _ = unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO,
+		uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
+	return uint64(info[unix.SK_MEMINFO_DROPS])
+}

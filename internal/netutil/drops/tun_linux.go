@@ -1,0 +1,33 @@
+package drops
+
+import (
+	"syscall"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+)
+
+// WatchTUN is [Counters.Watch] for the packets that a TUN device drops from now on, because its queue is
+// full. pid is a process in the device's network namespace. The caller may close queue at once.
+func (c *Counters) WatchTUN(why Reason, queue syscall.Conn, pid int) (stop func()) {
+	name := deviceName(queue)
+	read := func() uint64 {
+		process, err := procfs.NewProc(pid)
+		if err != nil {
+			return 0
+		}
+		devices, _ := process.NetDev() // the process may have ended
+		return devices[name].TxDropped
+	}
+	before := read() // the device may be older than this process
+	return c.Watch(why, func() uint64 { return max(read(), before) - before })
+}
+
+// deviceName returns the name of a queue's TUN device, or "".
+func deviceName(queue syscall.Conn) string {
+	var request unix.Ifreq
+	if raw, err := queue.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.IoctlIfreq(int(fd), unix.TUNGETIFF, &request) })
+	}
+	return request.Name()
+}
