@@ -55,6 +55,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "probe" {
 		proberMain(os.Args[2], os.Args[3])
 	}
+	if len(os.Args) > 1 && os.Args[1] == "datagrams" {
+		datagramServerMain()
+	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
 		fmt.Println("agent:", err)
@@ -105,6 +108,8 @@ func (a *agent) do(args []string) (any, error) {
 		n, _ := strconv.Atoi(args[2])
 		size, _ := strconv.Atoi(args[3])
 		return udpEcho(args[1], n, size)
+	case "sizes", "insist", "flood":
+		return nil, datagramCommand(args)
 	case "ping":
 		size, _ := strconv.Atoi(args[2])
 		return nil, ping(args[1], size, patienceOf(args[3:], pingPatience))
