@@ -79,15 +79,25 @@ func (a *allocator) IsTaskAllocated(t *swarmapi.Task) bool {
 	if t.Status.State == swarmapi.TaskStateNew && isHeld(t) {
 		return false
 	}
+	// moby's allocator denies it for a task without networks, or with one that was removed before the
+	// task has ended. SwarmKit would then never deallocate the task.
+	if t.Status.State >= swarmapi.TaskStatePending && a.book.tasks[t.ID] {
+		return true
+	}
 	return a.NetworkAllocator.IsTaskAllocated(t)
 }
 
 // DeallocateTask implements networkallocator.NetworkAllocator.
 func (a *allocator) DeallocateTask(t *swarmapi.Task) error {
+	delete(a.book.tasks, t.ID)
+	remaining := &swarmapi.Task{ID: t.ID} // moby's allocator would give up at a removed network
 	for _, na := range t.Networks {
-		delete(a.book.of(na.Network.ID).tasks, t.ID)
+		if a.IsAllocated(na.Network) {
+			delete(a.book.of(na.Network.ID).tasks, t.ID)
+			remaining.Networks = append(remaining.Networks, na)
+		}
 	}
-	return a.NetworkAllocator.DeallocateTask(t)
+	return a.NetworkAllocator.DeallocateTask(remaining)
 }
 
 // AllocateAttachment implements networkallocator.NetworkAllocator.
@@ -109,7 +119,9 @@ func (a *allocator) IsAttachmentAllocated(n *swarmapi.Node, na *swarmapi.Network
 
 // DeallocateAttachment implements networkallocator.NetworkAllocator.
 func (a *allocator) DeallocateAttachment(n *swarmapi.Node, na *swarmapi.NetworkAttachment) error {
-	delete(a.book.of(na.Network.ID).nodes, n.ID)
+	if use := a.book.networks[na.Network.ID]; use != nil {
+		delete(use.nodes, n.ID)
+	}
 	if networkallocator.IsIngressNetwork(na.Network) { // every node is on it, so this node is being removed
 		delete(a.book.nodes, n.ID)
 	}
@@ -135,6 +147,7 @@ func (a *allocator) DeallocateService(s *swarmapi.Service) error {
 type addressBook struct {
 	nodes    map[string]*swarmapi.Node // by ID
 	networks map[string]*networkUse    // by ID
+	tasks    map[string]bool           // the IDs of allocated ones
 }
 
 // A networkUse has the addresses that are allocated on one network, by the ID of their
@@ -142,7 +155,7 @@ type addressBook struct {
 type networkUse struct{ tasks, nodes, services map[string]netip.Addr }
 
 func newAddressBook() *addressBook {
-	return &addressBook{nodes: make(map[string]*swarmapi.Node), networks: make(map[string]*networkUse)}
+	return &addressBook{nodes: make(map[string]*swarmapi.Node), networks: make(map[string]*networkUse), tasks: make(map[string]bool)}
 }
 
 func (b *addressBook) of(networkID string) *networkUse {
@@ -155,6 +168,7 @@ func (b *addressBook) of(networkID string) *networkUse {
 }
 
 func (b *addressBook) addTask(t *swarmapi.Task) {
+	b.tasks[t.ID] = true
 	for _, na := range t.Networks {
 		if na.Network != nil && len(na.Addresses) > 0 {
 			b.of(na.Network.ID).tasks[t.ID] = allocatedAddr(na.Addresses[0])

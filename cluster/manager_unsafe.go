@@ -3,8 +3,10 @@ package cluster
 import (
 	"errors"
 	"net"
+	"sync"
 
 	"github.com/moby/swarmkit/v2/manager"
+	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"google.golang.org/grpc"
 
@@ -20,6 +22,9 @@ type managerFields struct {
 	// has registered its services.
 	server         *grpc.Server
 	remoteListener chan net.Listener
+	// allocator points to the leader's allocator, which allocatorGuard guards.
+	allocator      **swarmalloc.Allocator
+	allocatorGuard *sync.Mutex
 }
 
 // fieldsOf reads the fields of a *manager.Manager. The error names those that SwarmKit has changed.
@@ -29,8 +34,40 @@ func fieldsOf(m any) (f managerFields, err error) {
 		private.Read(&f.raft, m, "raftNode"),
 		private.Read(&f.server, m, "server"),
 		private.Read(&f.remoteListener, m, "remoteListener"),
+		private.Locate(&f.allocator, m, "allocator"),
+		private.Locate(&f.allocatorGuard, m, "mu"),
 	)
 	return f, err
+}
+
+// A ballot mirrors the taskBallot of SwarmKit's allocator.
+type ballot struct {
+	sync.Mutex
+	voters []string            //nolint:unused // SwarmKit reads it
+	votes  map[string][]string // by task ID
+}
+
+func ballotOf(a *swarmalloc.Allocator) (b *ballot, err error) {
+	err = private.Read(&b, a, "taskBallot")
+	return b, err
+}
+
+// forgetVotes frees the record that a leader's allocator keeps of every task that it has ever seen. It has one
+// voter, so each vote has decided at once.
+func forgetVotes(m *manager.Manager) {
+	f, _ := fieldsOf(m)
+	if !f.allocatorGuard.TryLock() { // the manager is starting or stopping
+		return
+	}
+	defer f.allocatorGuard.Unlock()
+	if *f.allocator == nil {
+		return
+	}
+	if b, err := ballotOf(*f.allocator); err == nil {
+		b.Lock()
+		defer b.Unlock()
+		clear(b.votes)
+	}
 }
 
 // remoteServer returns the gRPC server of a manager's remote API, or nil until it has its services.
@@ -42,14 +79,19 @@ func remoteServer(m *manager.Manager) *grpc.Server {
 	return f.server
 }
 
-// raftNode returns the raft node of the local manager, or nil.
-func (l *localNode) raftNode() *raft.Node {
+// manager returns the local manager, or nil.
+func (l *localNode) manager() *manager.Manager {
 	r, _ := l.current()
 	st := r.snapshot()
 	if st.node == nil || st.conn == nil {
 		return nil
 	}
-	m := st.node.Manager()
+	return st.node.Manager()
+}
+
+// raftNode returns the raft node of the local manager, or nil.
+func (l *localNode) raftNode() *raft.Node {
+	m := l.manager()
 	if m == nil {
 		return nil
 	}

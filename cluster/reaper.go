@@ -43,6 +43,9 @@ func (r *reaper) run(ctx context.Context) {
 			log = compactor{}
 			continue
 		}
+		if m := r.manager(); m != nil {
+			forgetVotes(m)
+		}
 		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
 			resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
 			if err != nil {
