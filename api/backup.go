@@ -44,9 +44,9 @@ func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []
 		if err := httputils.ReadJSON(r, &req); err != nil {
 			return err
 		}
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(stop, cancel)()
+		ctx, cancel := context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(stop, func() { cancel(nil) })()
 		result, write, err := planBackup(ctx, backend, req, rm)
 		if err != nil {
 			return err
@@ -54,7 +54,7 @@ func backupRoutes(stop context.Context, backend BackupBackend, rm *forwarder) []
 		w.Header().Set("Content-Type", "application/gzip")
 		w.Header().Set("Trailer", types.BackupResultTrailer)
 		w.WriteHeader(http.StatusOK)
-		if err := write(ctx, w); err != nil {
+		if err := write(ctx, watchedWriter{w, cancel}); err != nil { // a client behind ssh can vanish unnoticed
 			result = types.BackupResult{Error: err.Error()[:min(len(err.Error()), maxTrailerError)]}
 		}
 		text, _ := json.Marshal(result) // it has only plain fields

@@ -38,6 +38,7 @@ func TestGuestDaemon(t *testing.T) {
 	l.scenario(t)
 	run := subtests(t, l.node, l.manager)
 	run("a manager's program replaces the service", l.replaceOnManager)
+	run("run is killed", l.runIsKilled)
 	run("no manager", l.noManager)
 }
 
@@ -262,6 +263,21 @@ func (l *laptop) replace(*testing.T) {
 	l.waitPublished(laptopPage)
 	s.process.Kill()
 	l.waitPublished("task: web.1")
+}
+
+// runIsKilled: the server ends with `run`, though that has started only its shell.
+func (l *laptop) runIsKilled(*testing.T) {
+	l.boot("--ephemeral", "--join", l.manager.must("invite", "create", "-q", "dave", "--network", "staging", "--replace", "web"))
+	s := l.attend(l.launch(l.ovnd, "run", "--replace", "web", "--", "sh", "-c", `"$0" serve 127.0.0.1:3001 page; true`, l.user))
+	s.waitOutput("serving")
+	s.process.Kill()
+	l.eventually("the server has ended", func() error {
+		if r := l.program(nil, "curl", "-sS", "--noproxy", "*", "http://127.0.0.1:3001/"); r.code == 0 {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	l.down()
 }
 
 // waitPublished waits until the published port of web answers with text.

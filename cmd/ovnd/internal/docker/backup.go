@@ -61,6 +61,9 @@ func backUp(ctx context.Context, c *cli.CLI, req types.BackupRequest, file strin
 	var result types.BackupResult
 	write := func(w io.Writer) (err error) {
 		result, err = api.Backup(ctx, req, w)
+		if err != nil && ctx.Err() != nil {
+			return fmt.Errorf("the backup is incomplete: %w", context.Cause(ctx))
+		}
 		if cerrdefs.IsNotFound(err) {
 			return fmt.Errorf("the running node is of a version without backups: run \"%s upgrade\" first", c.Program())
 		}

@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+// A stalledBackup is a backend, and a client that reads nothing until the backup's context ends.
+type stalledBackup struct {
+	*httptest.ResponseRecorder
+	ctx context.Context
+}
+
+func (s *stalledBackup) Backup(types.BackupRequest) (types.BackupResult, func(context.Context, io.Writer) error, error) {
+	return types.BackupResult{}, func(ctx context.Context, w io.Writer) error {
+		s.ctx = ctx
+		_, err := w.Write([]byte("archive"))
+		return err
+	}, nil
+}
+
+func (s *stalledBackup) Write([]byte) (int, error) {
+	<-s.ctx.Done()
+	return 0, context.Cause(s.ctx)
+}
+
+// The end of the context lets paused containers continue.
+func TestBackupOfStalledClientEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &stalledBackup{ResponseRecorder: httptest.NewRecorder()}
+		req := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/ovnd/backup", strings.NewReader("{}"))
+		req.Header.Set("Content-Type", "application/json")
+		err := backupRoutes(t.Context(), s, &forwarder{})[0].Handler()(t.Context(), s, req, nil)
+		if err != nil || !errors.Is(context.Cause(s.ctx), errStalled) {
+			t.Errorf("the backup ends with %v, %v", err, context.Cause(s.ctx))
+		}
+	})
+}
