@@ -36,10 +36,10 @@ type taskController struct {
 	cancel context.CancelFunc // cancels ctx, and with it the current call
 
 	// Guarded by busy.
-	adopt    bool   // the task was started before a restart, and the runner may not know it yet
-	prepared bool   // the runner has the task from this controller
-	gone     bool   // the runner has removed the task
-	waitsFor string // the shortage that was reported last
+	adopt            bool      // the task was started before a restart, and the runner may not know it yet
+	prepared         bool      // the runner has the task from this controller
+	gone             bool      // the runner has removed the task
+	shortageReported time.Time // see untilRoom
 
 	// known is closed when the runner has the task, which can then have logs.
 	known     chan struct{}

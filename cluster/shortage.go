@@ -24,6 +24,8 @@ states. So they wait, and when there is room the agent gets a new session, which
 const (
 	// roomInterval is the time between two checks whether a shortage has ended.
 	roomInterval = time.Second
+	// shortageReportInterval is the time between two reports of a waiting task. Each is a write to the managers' store.
+	shortageReportInterval = 15 * time.Second
 	// agentSpace is the free space in bytes at which the agent tries its database again.
 	agentSpace = 1 << 20
 )
@@ -79,17 +81,16 @@ func (c *Cluster) assignmentsFailed() {
 	}()
 }
 
-// untilRoom repeats a step of a task's start while the node is short of something. It returns each new
-// reason once, as a temporary error: SwarmKit shows that, and calls again. Returning it each time would write
-// to the managers' log every second.
+// untilRoom repeats a step of a task's start while the node is short of something. Now and then it returns the
+// reason as a temporary error: SwarmKit shows that, and calls again.
 func (tc *taskController) untilRoom(ctx context.Context, step func(context.Context) error) error {
 	for {
 		err := step(ctx)
 		if !isShortage(err) {
 			return err
 		}
-		if text := err.Error(); text != tc.waitsFor {
-			tc.waitsFor = text
+		if time.Since(tc.shortageReported) >= shortageReportInterval {
+			tc.shortageReported = time.Now()
 			return exec.MakeTemporary(err)
 		}
 		if !backoff.Sleep(ctx, roomInterval) {
