@@ -77,7 +77,7 @@ func TestMemoryRunsShortAndRecovers(t *testing.T) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		WatchMemory(ctx, func() uint64 { return 64 << 20 })
+		WatchMemory(ctx, func() uint64 { return leastAvailable })
 	}()
 	defer func() { cancel(); <-ended }()
 	await := func(short bool) {
@@ -88,7 +88,7 @@ func TestMemoryRunsShortAndRecovers(t *testing.T) {
 			}
 		}
 	}
-	held := make([]byte, 40<<20)
+	held := make([]byte, leastAvailable/2)
 	runtime.GC()
 	await(true)
 	if clients, swarm := Published.AdmitMemory(), Swarm.AdmitMemory(); !errors.Is(clients, ErrMemory) || swarm != nil {

@@ -15,6 +15,9 @@ import (
 // refuses connections allocates too little to find out by itself that the others have ended.
 const recheckInterval = 2 * time.Second
 
+// leastAvailable keeps the limit above the 25 MiB that an idle node uses.
+const leastAvailable = 80 << 20
+
 var (
 	memoryLimit atomic.Uint64 // 0: none
 	memoryShort atomic.Bool
@@ -59,7 +62,7 @@ func WatchMemory(ctx context.Context, available func() uint64) {
 	memoryLimit.Store(uint64(given / 3 * 2))
 	for asked := (time.Time{}); ctx.Err() == nil; {
 		if given == math.MaxInt64 && time.Since(asked) >= recheckInterval {
-			size := available()
+			size := max(available(), leastAvailable)
 			asked = time.Now()
 			debug.SetMemoryLimit(int64(size / 4 * 3))
 			memoryLimit.Store(size / 2)
