@@ -76,7 +76,10 @@ func (c *Cluster) assignmentsFailed() {
 	}
 	go func() {
 		defer s.cancel()
-		for backoff.Sleep(s.Context(), roomInterval) && reserve.Check(c.cfg.StateDir, agentSpace) != nil {
+		for backoff.Sleep(s.Context(), roomInterval) {
+			if reserve.Check(c.cfg.StateDir, agentSpace) == nil {
+				return
+			}
 		}
 	}()
 }

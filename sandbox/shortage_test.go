@@ -37,7 +37,7 @@ func TestSessionOutlivesLostDescriptors(t *testing.T) {
 	if err := errors.Join(unix.Getrlimit(unix.RLIMIT_NOFILE, &limit), unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Max: limit.Max})); err != nil {
 		t.Fatal(err)
 	}
-	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &limit) //nolint:errcheck // it was the limit
+	defer unix.Setrlimit(unix.RLIMIT_NOFILE, &limit)
 	go s.listen()
 	if _, err := s.Socket(t.Context(), netip.MustParseAddrPort("192.0.2.1:0")); errors.Is(err, ErrDetached) || err == nil {
 		t.Errorf("socket: %v", err)

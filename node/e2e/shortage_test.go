@@ -88,7 +88,7 @@ func testMemoryShortage(t *testing.T, m *node) {
 	held := m.holdUntilRefused(t, 7001, func(c net.Conn) {
 		_ = c.(*net.TCPConn).SetReadBuffer(16 << 10)
 		_ = c.SetDeadline(time.Time{})
-		go c.Write(data) //nolint:errcheck // the echo is not read yet, so it fills the node's buffers
+		go c.Write(data) // the echo is not read yet, so it fills the node's buffers
 		time.Sleep(10 * time.Millisecond)
 	})
 	if s := m.status(); !hasWarningCode(s, types.WarnMemory) || s.Limits.MaxMemory != 60<<20 {
