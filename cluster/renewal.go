@@ -227,7 +227,7 @@ func (l *localNode) askManager(ctx context.Context, addr string, req renewReques
 	if err != nil {
 		return resp, err
 	}
-	defer conn.Close()
+	defer conn.Close() //nolint:errcheck // the response was read
 	defer context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })()
 	if err := json.NewEncoder(conn).Encode(req); err != nil {
 		return resp, err

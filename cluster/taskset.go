@@ -80,8 +80,9 @@ func (s *taskSet) end() []*taskController {
 // works. The managers learn of it only when the node has gone.
 func (c *Cluster) EndTasks(ctx context.Context) {
 	var wg sync.WaitGroup
-	var stopped []string
-	for _, tc := range c.tasks.end() {
+	tasks := c.tasks.end()
+	stopped := make([]string, 0, len(tasks))
+	for _, tc := range tasks {
 		stopped = append(stopped, tc.task.ID)
 		wg.Go(func() {
 			if err := tc.Remove(ctx); err != nil {

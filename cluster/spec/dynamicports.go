@@ -2,11 +2,13 @@ package spec
 
 import (
 	"math/rand/v2"
+	"os"
 	"slices"
 
+	"github.com/moby/moby/api/types/network"
 	swarmapi "github.com/moby/swarmkit/v2/api"
-	"github.com/prometheus/procfs"
-	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
 // The range from which SwarmKit's allocator chooses published ports.
@@ -61,14 +63,14 @@ func formerPort(current *swarmapi.Service, p *swarmapi.PortConfig, others []*swa
 			return o.Protocol == had.Protocol && o.PublishedPort == had.PublishedPort
 		}
 		sameTarget := had.PublishMode == p.PublishMode && had.Protocol == p.Protocol && had.TargetPort == p.TargetPort
-		if sameTarget && isDynamic(uint64(had.PublishedPort)) && !slices.ContainsFunc(others, isSame) {
+		if sameTarget && isDynamic(had.PublishedPort) && !slices.ContainsFunc(others, isSame) {
 			return had.PublishedPort, slices.ContainsFunc(current.Spec.Endpoint.Ports, isSame)
 		}
 	}
 	return 0, false
 }
 
-func isDynamic(port uint64) bool { return firstDynamicPort <= port && port <= lastDynamicPort }
+func isDynamic(port uint32) bool { return firstDynamicPort <= port && port <= lastDynamicPort }
 
 // freeDynamicPort returns a port that is not taken, or 0 if there is none. It begins at random, so that two
 // requests at the same time choose different ones.
@@ -85,24 +87,10 @@ func freeDynamicPort(taken map[portKey]bool, protocol swarmapi.PortConfig_Protoc
 
 // boundDynamicPorts returns the ports of SwarmKit's range that sockets of this machine have.
 func boundDynamicPorts() (ports []portKey) {
-	proc, err := procfs.NewDefaultFS()
-	if err != nil {
-		return nil
-	}
-	for _, read := range []func() (procfs.NetTCP, error){proc.NetTCP, proc.NetTCP6} {
-		sockets, _ := read() // the machine may lack IPv6
-		for _, s := range sockets {
-			if s.St == unix.BPF_TCP_LISTEN && isDynamic(s.LocalPort) {
-				ports = append(ports, portKey{uint32(s.LocalPort), swarmapi.ProtocolTCP})
-			}
-		}
-	}
-	for _, read := range []func() (procfs.NetUDP, error){proc.NetUDP, proc.NetUDP6} {
-		sockets, _ := read()
-		for _, s := range sockets {
-			if isDynamic(s.LocalPort) {
-				ports = append(ports, portKey{uint32(s.LocalPort), swarmapi.ProtocolUDP})
-			}
+	sockets, _ := listeners.InNamespace(os.Getpid()) // without /proc SwarmKit chooses
+	for _, s := range sockets {
+		if port := uint32(s.Addr.Port()); isDynamic(port) {
+			ports = append(ports, portKey{port, protocolToAPI(network.IPProtocol(s.Protocol))})
 		}
 	}
 	return ports

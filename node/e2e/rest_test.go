@@ -139,7 +139,7 @@ func TestManagersAfterRest(t *testing.T) {
 		n.kill()
 	}
 	setClock(100, all...)
-	a.start("up", "--foreground")
+	a.up().must("status") // without a quorum
 	b.start("up", "--foreground")
 	c.start("up", "--foreground")
 	for _, n := range all[:3] {

@@ -41,8 +41,8 @@ func (m *Membership) addSwitchCounters(c *types.Counters, tasks func(dataplane.S
 // of the nodes on its networks, except for Docker's nodes and older versions of ovnd.
 func (m *Membership) Hostnames() map[netip.Addr]string {
 	names := make(map[netip.Addr]string)
-	if m.overlay.Swarm.IsManager() {
-		// The list is empty while the swarm has no leader.
+	raft, knows := m.overlay.Swarm.(interface{ HasLeader() bool })
+	if knows && raft.HasLeader() { // only on a manager; without a leader the request would wait for 20 s
 		nodes, _ := m.overlay.Swarm.GetNodes(swarmbackend.NodeListOptions{})
 		addListedHostnames(names, nodes)
 	}
