@@ -67,7 +67,12 @@ type egressConn struct {
 // dial begins to connect to the outside. The client's handshake is completed only after
 // that one, so that the client sees a refusal as such.
 func (c *egressConn) dial() {
-	var err error
+	open, pending := c.e.conns.count()
+	err := budget.Egress.AdmitShare(open + pending)
+	if err != nil {
+		c.refuse(err)
+		return
+	}
 	if c.socket, err = dialHost(c.target); errors.Is(err, errConnecting) {
 		if err = c.client.watch(c.socket.raw.fd, socketConnected); err == nil {
 			c.timeout = time.AfterFunc(c.e.cfg.DialTimeout, func() { c.timedOut.Store(true); c.client.wake() })

@@ -92,6 +92,15 @@ func (u Use) AdmitFD(fd int) error {
 	return u.AdmitMemory()
 }
 
+// AdmitShare returns [ErrDescriptors] if held, the number that u would have, is more than half of all. It is
+// for a use that goes further into the reserve than others, and could otherwise leave them nothing.
+func (u Use) AdmitShare(held int) error {
+	if held > MaxDescriptors()/2 {
+		return u.refuse(ErrDescriptors, &lastForDescriptors)
+	}
+	return nil
+}
+
 // AdmitNext is [Use.AdmitFD] for the next descriptor that the process would get.
 func (u Use) AdmitNext() error {
 	next, err := os.Open(os.DevNull)

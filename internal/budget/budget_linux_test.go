@@ -51,6 +51,9 @@ func TestUsesLeaveTheirReserve(t *testing.T) {
 			t.Errorf("%s: next: %v; refused: %v", uses[u].name, err, Refused())
 		}
 	}
+	if half, more := Egress.AdmitShare(128), Egress.AdmitShare(129); half != nil || more == nil {
+		t.Errorf("half of the descriptors: %v; more: %v", half, more)
+	}
 	own, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatalf("no reserve is left: %v", err)
