@@ -1,9 +1,9 @@
 package dataplane
 
 import (
-	"sync"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/crypto"

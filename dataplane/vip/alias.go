@@ -15,9 +15,9 @@ const firstClientPort = 32768
 // one of them can be reached at the other, too. It is safe for concurrent use.
 type Alias struct {
 	alias   netip.Addr
-	in      rewrite // addr → alias
-	out     rewrite // alias → addr
-	sockets udpSockets
+	in      rewrite     // addr → alias
+	out     rewrite     // alias → addr
+	sockets *udpSockets // a pointer, so that Alias stays comparable
 
 	mu         sync.Mutex
 	fragmented [maxFragments]aliasedDatagram // a ring
@@ -34,7 +34,7 @@ type aliasedDatagram struct {
 // of the same family.
 func NewAlias(addr, alias netip.Addr) *Alias {
 	a, b := netip.AddrPortFrom(addr, 0), netip.AddrPortFrom(alias, 0)
-	return &Alias{alias: alias, in: newRewrite(a, b), out: newRewrite(b, a), sockets: udpSockets{addr: addr, alias: alias}}
+	return &Alias{alias: alias, in: newRewrite(a, b), out: newRewrite(b, a), sockets: &udpSockets{addr: addr, alias: alias}}
 }
 
 // FollowSockets makes In deliver UDP to the address at which the sandbox has a socket. pid returns a
