@@ -9,6 +9,8 @@ import (
 	"github.com/moby/swarmkit/v2/agent/exec"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/task"
 )
 
@@ -21,6 +23,10 @@ const (
 	removeTimeout = 11 * time.Second
 	// killTimeout limits the time for killing a task and removing it.
 	killTimeout = 3 * time.Second
+	// roomInterval is the time between two checks whether a shortage has ended.
+	roomInterval = time.Second
+	// shortageReportInterval is the time between two reports of a waiting task. Each is a write to the managers' store.
+	shortageReportInterval = 15 * time.Second
 )
 
 // A taskController runs one task of a service. It implements SwarmKit's exec.Controller
@@ -337,4 +343,35 @@ func (tc *taskController) PortStatus(context.Context) (*swarmapi.PortStatus, err
 		ps.Ports = append(ps.Ports, hostPortToAPI(p))
 	}
 	return ps, nil
+}
+
+// untilRoom repeats a step of a task's start while the node is short of something. Now and then it returns the
+// reason as a temporary error: SwarmKit shows that, and calls again.
+func (tc *taskController) untilRoom(ctx context.Context, step func(context.Context) error) error {
+	for {
+		err := step(ctx)
+		if !isShortage(err) {
+			return err
+		}
+		if time.Since(tc.shortageReported) >= shortageReportInterval {
+			tc.shortageReported = time.Now()
+			return exec.MakeTemporary(err)
+		}
+		if !backoff.Sleep(ctx, roomInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+func isShortage(err error) bool { return errors.As(err, new(model.ShortageError)) }
+
+var errUnrecorded = model.ShortageError{Err: errors.New("the node's disk is full, or was so a moment ago")}
+
+// checkRecorded returns a shortage if the agent may be unable to report the states of a task that has not run yet.
+func (tc *taskController) checkRecorded(context.Context) error {
+	isNew := !tc.prepared && !tc.adopt
+	if isNew && tc.e.c.tasks.assignments.Load().incomplete() {
+		return errUnrecorded
+	}
+	return nil
 }

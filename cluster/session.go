@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"net"
+	"sync/atomic"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -11,6 +12,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
@@ -67,4 +70,64 @@ func (c *sessionConn) isStale(ctx context.Context) bool {
 	defer cancel()
 	_, err := swarmapi.NewHealthClient(c.ClientConn).Check(probe, &swarmapi.HealthCheckRequest{})
 	return status.Code(err) == codes.DeadlineExceeded
+}
+
+/* The agent's session and a full disk
+
+The agent records its assignments in a database. If that fails it runs the new tasks, but never reports their
+states. So they wait, and when there is room the agent gets a new session, which begins with all assignments. */
+
+// agentSpace is the free space in bytes at which the agent tries its database again.
+const agentSpace = 1 << 20
+
+// An assignmentStream brings the assignments of one session to the agent.
+type assignmentStream struct {
+	grpc.ClientStream
+	cancel   context.CancelFunc // ends the session
+	received bool               // RecvMsg has been called
+
+	failed    atomic.Bool // the agent could not record some of these assignments
+	repairing atomic.Bool // it could not in an earlier session, and has not got all of them again yet
+}
+
+// RecvMsg implements [grpc.ClientStream]. The agent calls it again when it has taken a message.
+func (s *assignmentStream) RecvMsg(m any) error {
+	if s.received {
+		s.repairing.Store(false)
+	}
+	s.received = true
+	err := s.ClientStream.RecvMsg(m)
+	if err != nil {
+		s.cancel()
+	}
+	return err
+}
+
+// incomplete reports whether the agent's database may lack tasks. s may be nil.
+func (s *assignmentStream) incomplete() bool {
+	return s != nil && (s.failed.Load() || s.repairing.Load())
+}
+
+// followAssignments returns the stream for the agent to use in a new session.
+func (c *Cluster) followAssignments(stream grpc.ClientStream, cancel context.CancelFunc) grpc.ClientStream {
+	s := &assignmentStream{ClientStream: stream, cancel: cancel}
+	s.repairing.Store(c.tasks.assignments.Load().incomplete())
+	c.tasks.assignments.Store(s)
+	return s
+}
+
+// assignmentsFailed ends the agent's session as soon as the disk has room.
+func (c *Cluster) assignmentsFailed() {
+	s := c.tasks.assignments.Load()
+	if s == nil || s.failed.Swap(true) {
+		return
+	}
+	go func() {
+		defer s.cancel()
+		for backoff.Sleep(s.Context(), roomInterval) {
+			if reserve.Check(c.cfg.StateDir, agentSpace) == nil {
+				return
+			}
+		}
+	}()
 }
