@@ -57,8 +57,8 @@ func clean(v reflect.Value) {
 	case reflect.Pointer:
 		clean(v.Elem())
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if field := v.Field(i); field.CanSet() {
+		for _, field := range v.Fields() {
+			if field.CanSet() {
 				clean(field)
 			}
 		}

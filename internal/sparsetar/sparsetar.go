@@ -114,7 +114,7 @@ func encodeSparse(h *Header) ([]byte, error) {
 }
 
 func sparseRecords(h *Header) []byte {
-	var numbers []string
+	numbers := make([]string, 0, 2*(len(h.Extents)+1))
 	for _, e := range append(slices.Clip(h.Extents), inode.Extent{Offset: h.Size}) { // GNU tar takes the size from the last one
 		numbers = append(numbers, strconv.FormatInt(e.Offset, 10), strconv.FormatInt(e.Length, 10))
 	}
