@@ -97,11 +97,29 @@ func (l *stackListener) Close() (err error) {
 	return err
 }
 
-// Accept implements [net.Listener]. Its error is [net.ErrClosed] after Close.
+// Accept implements [net.Listener]. It skips connections that were reset already. Its error is
+// [net.ErrClosed] after Close.
 func (l *stackListener) Accept() (net.Conn, error) {
-	c, err := l.TCPListener.Accept()
-	if err != nil && syncs.Closed(l.closed) {
-		return nil, net.ErrClosed
+	for {
+		c, err := l.TCPListener.Accept()
+		if err != nil && syncs.Closed(l.closed) {
+			return nil, net.ErrClosed
+		}
+		if err != nil {
+			return nil, err
+		}
+		if remote := c.RemoteAddr(); remote != nil {
+			return &acceptedConn{c.(*gonet.TCPConn), remote}, nil
+		}
+		_ = c.Close() // nothing was written
 	}
-	return c, err
 }
+
+// An acceptedConn keeps the peer's address. gVisor's is nil after a reset.
+type acceptedConn struct {
+	*gonet.TCPConn
+	remote net.Addr
+}
+
+// RemoteAddr implements [net.Conn].
+func (c *acceptedConn) RemoteAddr() net.Addr { return c.remote }

@@ -55,3 +55,36 @@ func TestBalancerListen(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// gVisor forgets the peer of a connection that was reset. Servers rely on its address.
+func TestAcceptedConnectionKeepsItsAddress(t *testing.T) {
+	l := newLAN(t)
+	client := l.addHost("10.10.0.20")
+	l.publish()
+	ln, err := l.b.Listen("tcp", 5000)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer ln.Close()
+	c, err := gonet.DialTCP(client.Stack, stacklink.ToFull(netip.AddrPortFrom(lbAddr.Addr(), 5000)), client.protocol())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	want := c.LocalAddr().String()
+	server, err := ln.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	for _, ep := range client.Stack.RegisteredEndpoints() {
+		ep.Abort()
+	}
+	_ = server.SetDeadline(time.Now().Add(testTimeout))
+	if _, err := server.Read(make([]byte, 1)); err == nil {
+		t.Fatal("no reset")
+	}
+	if got := server.RemoteAddr(); got == nil || got.String() != want {
+		t.Errorf("the peer is %v, want %s", got, want)
+	}
+}
