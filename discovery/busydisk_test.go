@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"os"
 	"testing"
 	"time"
 
@@ -17,6 +16,15 @@ func TestKeysOnBusyDisk(t *testing.T) {
 	if err := unix.Mkfifo(slow, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	disk, err := unix.Open(slow, unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(disk)
+	filling := make([]byte, 1<<20)
+	if _, err := unix.Write(disk, filling); err != nil { // so that the next write waits
+		t.Fatal(err)
+	}
 	saved, joined := make(chan error, 1), make(chan error, 1)
 	go func() { saved <- d.SetKeys(testKeys(1, 2, 3)) }()
 	<-d.wake // the keys are about to be saved
@@ -29,11 +37,9 @@ func TestKeysOnBusyDisk(t *testing.T) {
 	case <-time.After(5 * time.Second):
 		t.Error("joining a network waits for the disk")
 	}
-	disk, err := os.Open(slow) // lets the write go on
-	if err != nil {
+	if _, err := unix.Read(disk, filling); err != nil { // lets the write go on
 		t.Fatal(err)
 	}
-	defer disk.Close()
 	if err := <-saved; err != nil {
 		t.Error(err)
 	}

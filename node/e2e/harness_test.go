@@ -169,8 +169,8 @@ func (n *node) of(t *testing.T) *node {
 func (n *node) checkLog() {
 	text, _ := os.ReadFile(n.log) // there is no log if the node was not started
 	for _, bad := range []string{"DATA RACE", "panic: ", "fatal error: "} {
-		if strings.Contains(string(text), bad) {
-			n.t.Errorf("%s: %s", n.name, bad)
+		if _, report, found := strings.Cut(string(text), bad); found {
+			n.t.Errorf("%s: %s%.4000s", n.name, bad, report)
 		}
 	}
 	n.checkRaces()

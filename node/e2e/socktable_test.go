@@ -203,6 +203,8 @@ func rowOf(n *node, s socket) string {
 			return "API"
 		case "sandbox.sock":
 			return "sandboxes"
+		case "ports.sock":
+			return "handover"
 		case "swarm.sock":
 			return "swarm control"
 		case ".":

@@ -344,7 +344,7 @@ func TestPipeForUsers(t *testing.T) {
 func TestUpgradedProgram(t *testing.T) {
 	base := rootOf(t, "sh", "id")
 	write(t, filepath.Join(base, "usr/local/bin/gosu"), "replaced", 0o755)
-	out, code := run(t, testContainer{Upgraded: true, Args: []string{"gosu", "redis", "id", "-un"}, Root: container.Root{
+	out, code := run(t, testContainer{Upgraded: true, Args: []string{"/usr/local/bin/gosu", "redis", "id", "-un"}, Root: container.Root{
 		Layers: []string{base}, Dir: filepath.Join(t.TempDir(), "not/made/yet"),
 	}})
 	if out != "redis\n" || code != 0 {
