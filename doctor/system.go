@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/budget/memlimit"
 )
 
 const mega = 1 << 20
@@ -109,7 +109,7 @@ func (h *host) processors() Finding {
 // cpuQuota returns the quota in CPUs, +Inf without one.
 func (h *host) cpuQuota() float64 {
 	least := math.Inf(1)
-	for _, dir := range budget.ControlGroups(h.read, "cpu") {
+	for _, dir := range memlimit.ControlGroups(h.read, "cpu") {
 		quota, period := "", ""
 		if f := strings.Fields(h.read(path.Join(dir, "cpu.max"))); len(f) == 2 {
 			quota, period = f[0], f[1]
@@ -132,7 +132,7 @@ const (
 )
 
 func (h *host) memory() Finding {
-	size, byGroup, err := budget.AvailableMemory(h.read)
+	size, byGroup, err := memlimit.AvailableMemory(h.read)
 	if err != nil {
 		return warn("memory", "", "its size cannot be read: %v", err)
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/budget/memlimit"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
@@ -26,8 +27,8 @@ const (
 
 // watchMemory enforces the limit of memory for connections until ctx ends.
 func watchMemory(ctx context.Context) error {
-	budget.WatchMemory(ctx, func() uint64 {
-		size, _, err := budget.AvailableMemory(func(name string) string {
+	memlimit.Watch(ctx, func() uint64 {
+		size, _, err := memlimit.AvailableMemory(func(name string) string {
 			text, _ := os.ReadFile("/" + name) // most groups have no such file
 			return strings.TrimSpace(string(text))
 		})

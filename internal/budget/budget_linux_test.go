@@ -1,15 +1,9 @@
 package budget
 
 import (
-	"context"
 	"errors"
-	"math"
 	"net"
-	"runtime"
-	"runtime/debug"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -68,38 +62,5 @@ func TestUsesLeaveTheirReserve(t *testing.T) {
 	}
 	if descriptors, _ := RefusedRecently(); descriptors {
 		t.Error("the shortage outlasts its remedy")
-	}
-}
-
-// TestMemoryRunsShortAndRecovers: the end of a shortage is noticed although the process is idle.
-func TestMemoryRunsShortAndRecovers(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
-	var told atomic.Bool
-	defer OnShortage(told.Store)()
-	ctx, cancel := context.WithCancel(t.Context())
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		WatchMemory(ctx, func() uint64 { return leastAvailable })
-	}()
-	defer func() { cancel(); <-ended }()
-	await := func(short bool) {
-		t.Helper()
-		for end := time.Now().Add(time.Minute); told.Load() != short; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("short is still %v", !short)
-			}
-		}
-	}
-	held := make([]byte, leastAvailable/2)
-	runtime.GC()
-	await(true)
-	if clients, swarm := Published.AdmitMemory(), Swarm.AdmitMemory(); !errors.Is(clients, ErrMemory) || swarm != nil {
-		t.Errorf("clients: %v; swarm: %v", clients, swarm)
-	}
-	runtime.KeepAlive(held)
-	await(false)
-	if err := Published.AdmitMemory(); err != nil {
-		t.Error(err)
 	}
 }

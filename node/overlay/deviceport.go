@@ -48,7 +48,7 @@ func (m *Membership) watchQueue(cfg dataplane.PortConfig, isVeth bool) (stop fun
 	if isVeth {
 		return m.drops.WatchSocket(drops.TaskQueueFull, cfg.Queues[0])
 	}
-	return m.drops.WatchTUN(drops.TaskQueueFull, cfg.Queues[0], cfg.PID())
+	return watchTUN(m.drops, cfg.Queues[0], cfg.PID())
 }
 
 // Close implements [io.Closer].

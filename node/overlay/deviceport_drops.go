@@ -1,15 +1,17 @@
-package drops
+package overlay
 
 import (
 	"syscall"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
-// WatchTUN is [Counters.Watch] for the packets that a TUN device drops from now on, because its queue is
+// watchTUN is [drops.Counters.Watch] for the packets that a TUN device drops from now on, because its queue is
 // full. pid is a process in the device's network namespace. The caller may close queue at once.
-func (c *Counters) WatchTUN(why Reason, queue syscall.Conn, pid int) (stop func()) {
+func watchTUN(c *drops.Counters, queue syscall.Conn, pid int) (stop func()) {
 	name := deviceName(queue)
 	read := func() uint64 {
 		process, err := procfs.NewProc(pid)
@@ -20,7 +22,7 @@ func (c *Counters) WatchTUN(why Reason, queue syscall.Conn, pid int) (stop func(
 		return devices[name].TxDropped
 	}
 	before := read() // the device may be older than this process
-	return c.Watch(why, func() uint64 { return max(read(), before) - before })
+	return c.Watch(drops.TaskQueueFull, func() uint64 { return max(read(), before) - before })
 }
 
 // deviceName returns the name of a queue's TUN device, or "".
