@@ -77,7 +77,7 @@ func TestAcceptedConnectionKeepsItsAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	for _, ep := range client.Stack.RegisteredEndpoints() {
+	for _, ep := range client.RegisteredEndpoints() {
 		ep.Abort()
 	}
 	_ = server.SetDeadline(time.Now().Add(testTimeout))

@@ -5,12 +5,15 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cluster"
 )
 
 // A certificateHolder is a [Control] that knows the dates of the node's certificates.
 type certificateHolder interface {
 	CertificateProblem() (cause, remedy string)
 }
+
+var _ certificateHolder = (*cluster.Cluster)(nil)
 
 // checkCertificate reports certificates that are not valid at this machine's time or at the managers'. It
 // returns whether it has found one: that explains why no manager answers.
