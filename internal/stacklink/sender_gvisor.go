@@ -10,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/private"
 	"github.com/ovnd/ovnd/internal/stacklink/congestion"
 )
 
@@ -51,12 +52,19 @@ func (t tuning) apply(ep *tcp.Endpoint) {
 
 // restartSlowStart undoes what gVisor's retransmission timer has done to its window. It takes the
 // endpoint's lock.
+//
+// The window is in an unexported field. The socket option that resets it does nothing once the peer has
+// closed its half.
 func restartSlowStart(ep *tcp.Endpoint) {
 	ep.LockUser()
 	defer ep.UnlockUser()
-	if w := windowOf(ep); w != nil {
-		w.SndCwnd, w.Ssthresh = max(w.SndCwnd, tcp.InitialCwnd), tcp.InitialSsthresh
+	var snd *struct{ tcp.TCPSenderState }
+	// Programs that import ovnet choose the version of gVisor. snd is nil before the handshake.
+	if private.Read(&snd, ep, "snd") != nil || snd == nil {
+		return
 	}
+	snd.SndCwnd = max(snd.SndCwnd, tcp.InitialCwnd)
+	snd.Ssthresh = tcp.InitialSsthresh
 }
 
 // isWindowProbe reports whether a segment of the stack probes a zero window: it has one byte, and lacks
