@@ -5,7 +5,7 @@
 //
 // Both steps use one Unix socket in the runtime directory. Its owner sends a byte with each socket, and a byte
 // without one at the end. No socket is inherited through exec, so it does not matter who starts the new
-// node, and none can reach a task. If nobody listens, as with earlier versions, nothing is handed over.
+// node, and no socket leaks into a task. Earlier versions lack the Unix socket, and hand nothing over.
 package handover
 
 import (
@@ -35,7 +35,7 @@ const (
 // Sockets are copies of a node's listening sockets.
 type Sockets struct {
 	files []*os.File
-	owner net.Conn // nil: nobody listened
+	owner net.Conn // nil: the directory had no listener
 }
 
 // Fetch gets the sockets of the node that has the runtime directory dir. That node accepts no clients

@@ -83,7 +83,7 @@ func addressOf(f *os.File) (a address) {
 			a.at = netip.AddrPortFrom(netip.AddrFrom16(name.Addr), uint16(name.Port))
 		}
 	})
-	return a // nobody claims the zero address
+	return a // the zero address matches no port, so its socket stays unclaimed
 }
 
 // Resuming reports whether the process has inherited sockets within the last seconds. Their clients should
@@ -95,7 +95,7 @@ func Resuming() bool {
 }
 
 // Serve hands the sockets of this process to callers of Fetch, until stop is called. Call it when the node
-// runs: ten seconds later the inherited sockets that nobody has claimed are closed.
+// runs: ten seconds later it closes the unclaimed inherited sockets.
 func Serve(dir string) (stop func(), err error) {
 	unclaimed := time.AfterFunc(claimTime, own.closeInherited)
 	stopServing, err := serve(dir, own.handOver)
