@@ -38,7 +38,7 @@ func (s *Store) newIngest() (*ingest, error) {
 // resumeIngest starts the download of a blob, or continues one that was
 // interrupted.
 func (s *Store) resumeIngest(d v1.Hash) (*ingest, error) {
-	f, err := os.OpenFile(s.path(dirIngest, d.Hex), os.O_RDWR|os.O_CREATE, 0o600)
+	f, err := os.OpenFile(s.path(dirIngest, s.shared.ingestName(d.Hex)), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,6 @@
 // [Store.Check] and [Store.Save] report later damage; [Store.Load] and [Store.Pull] repair it.
 // [Store.Remove] and [Store.Prune] remove blobs and layers that no reference needs.
 //
-// Only one process may use a store at a time. Its methods are safe for concurrent
-// use. Concurrent pulls of the same blob share one download.
+// Only one process may use a store at a time, unless all use [OpenShared]. Its methods are safe for
+// concurrent use. Concurrent pulls of the same blob share one download.
 package image

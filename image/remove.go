@@ -221,6 +221,11 @@ func (s *Store) sweep() (freed int64, err error) {
 		return 0, nil // images that are being loaded have no reference yet; the next sweep removes the rest
 	}
 	defer s.loading.Unlock()
+	done, alone := s.shared.alone()
+	if !alone {
+		return 0, nil // the next process that is alone removes them
+	}
+	defer done()
 	blobs, layers, err := s.reachable()
 	if err != nil {
 		return 0, err
@@ -285,8 +290,12 @@ func (s *Store) sweepDir(dir string, unused func(fs.DirEntry) bool) (freed int64
 func (s *Store) reachable() (blobs, layers map[string]bool, err error) {
 	blobs, layers = make(map[string]bool), make(map[string]bool)
 	images := make(map[string]*Image) // by the manifest's digest; nil: not read yet
+	others, err := s.othersReferences()
+	if err != nil {
+		return nil, nil, err
+	}
 	s.mu.Lock()
-	for _, r := range s.refs {
+	for _, r := range slices.AppendSeq(slices.Collect(maps.Values(others)), maps.Values(s.refs)) {
 		images[r.Manifest] = nil
 		blobs[strings.TrimPrefix(r.Index, "sha256:")] = true
 	}

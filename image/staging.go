@@ -109,6 +109,11 @@ func (l *stagedLayer) commit() error {
 	}
 	s.naming.Lock()
 	defer s.naming.Unlock()
+	unlock, err := s.shared.exclude(lockLayers)
+	if err != nil {
+		return fmt.Errorf("lock the image cache: %w", err)
+	}
+	defer unlock()
 	dir, recipe := s.layerPath(l.kind, diff), s.recipePath(l.kind, diff)
 	if !exists(l.dir.recipe()) {
 		if err := os.Remove(recipe); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -117,7 +122,7 @@ func (l *stagedLayer) commit() error {
 		return l.installFiles(dir)
 	}
 	intact := exists(dir) && l.source(dir).isIntact() // containers may use these files
-	err := renameDurably(l.dir.recipe(), recipe)
+	err = renameDurably(l.dir.recipe(), recipe)
 	if err == nil && !intact {
 		err = l.installFiles(dir)
 	}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/http"
 	"os"
@@ -36,6 +35,7 @@ type Store struct {
 	dir        string
 	registries Registries
 	transport  http.RoundTripper
+	shared     *sharing // nil: no other process uses dir
 
 	mu    sync.Mutex
 	refs  map[string]target // by complete name
@@ -66,7 +66,9 @@ type target struct {
 
 // Open opens the store in dir and creates it if necessary. It tries
 // [Store.RemoveLeftovers], and ignores its error.
-func Open(dir string, registries Registries) (*Store, error) {
+func Open(dir string, registries Registries) (*Store, error) { return openStore(dir, registries, nil) }
+
+func openStore(dir string, registries Registries, shared *sharing) (_ *Store, err error) {
 	for _, d := range []string{dirBlobs, dirLayers, dirIngest, OneUser.recipes(), ManyUsers.recipes(), Copied.recipes()} {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o700); err != nil {
 			return nil, fmt.Errorf("make the image store: %w", err)
@@ -74,23 +76,16 @@ func Open(dir string, registries Registries) (*Store, error) {
 	}
 	s := &Store{
 		dir: dir, registries: registries, transport: registries.Transport,
-		refs: make(map[string]target), inUse: make(map[string]*use),
+		shared: shared, inUse: make(map[string]*use),
 	}
 	s.kind = sync.OnceValues(s.tryKinds)
 	if s.transport == nil {
 		s.transport = newTransport()
 	}
-	b, err := os.ReadFile(s.path(fileReferences))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return nil, fmt.Errorf("read the names of images: %w", err)
-	default:
-		if err := json.Unmarshal(b, &s.refs); err != nil {
-			return nil, fmt.Errorf("read the names of images: %s: %w", s.path(fileReferences), err)
-		}
+	if s.refs, err = s.readReferences(); err != nil {
+		return nil, err
 	}
-	_ = s.RemoveLeftovers() // files of subordinate IDs need SetUsers first
+	_ = s.removeTemporary() // files of subordinate IDs need SetUsers first
 	reserve.Fill(dir)
 	return s, nil
 }
@@ -133,7 +128,14 @@ func (t target) unnamed() string { return Unnamed + "@" + cmp.Or(t.Index, t.Mani
 
 // saveReferencesLocked writes the file with the references.
 func (s *Store) saveReferencesLocked() error {
-	b, err := json.MarshalIndent(s.refs, "", "\t")
+	if s.shared != nil {
+		return s.mergeReferencesLocked()
+	}
+	return s.writeReferences(s.refs)
+}
+
+func (s *Store) writeReferences(refs map[string]target) error {
+	b, err := json.MarshalIndent(refs, "", "\t")
 	if err != nil {
 		return err
 	}

@@ -113,8 +113,21 @@ func copyData(w io.Writer, r io.Reader) error {
 // RemoveLeftovers removes the temporary files of a process that was killed. Incomplete
 // downloads stay, because the next pull continues them. Call it before other operations,
 // and after [Store.SetUsers]: the files may belong to subordinate IDs. The store works
-// after an error too.
-func (s *Store) RemoveLeftovers() (err error) {
+// after an error too. A shared store also loses the files of images that have no name any more.
+func (s *Store) RemoveLeftovers() error {
+	err := s.removeTemporary()
+	if s.shared != nil && err == nil {
+		_, err = s.sweep()
+	}
+	return err
+}
+
+func (s *Store) removeTemporary() (err error) {
+	done, alone := s.shared.alone()
+	if !alone {
+		return nil // they may be in use
+	}
+	defer done()
 	patterns := make([]string, len(kinds))
 	for i, k := range kinds {
 		patterns[i] = filepath.Join(k.dirPath(), "*"+partialSuffix)
