@@ -1,13 +1,18 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"net/netip"
+	"slices"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
 
@@ -72,4 +77,74 @@ func onChanges(ctx context.Context, conn *grpc.ClientConn, kind string, actions 
 			return err
 		}
 	}
+}
+
+// WatchRunning calls changed with the swarm's running tasks, at once and after each change, while this node
+// is a manager. It returns when ctx ends.
+func (c *Cluster) WatchRunning(ctx context.Context, changed func(model.RunningTasks)) {
+	c.whileManager(ctx, "running tasks", func(ctx context.Context, conn *grpc.ClientConn) error {
+		return onChanges(ctx, conn, "task", onUpdate|onRemove, func(ctl swarmapi.ControlClient) error {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+			resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{})
+			if err == nil {
+				changed(runningTasks(resp.Tasks))
+			}
+			return err
+		})
+	}, nil)
+}
+
+func runningTasks(tasks []*swarmapi.Task) (running model.RunningTasks) {
+	slices.SortFunc(tasks, func(a, b *swarmapi.Task) int { return cmp.Or(cmp.Compare(a.Slot, b.Slot), cmp.Compare(a.ID, b.ID)) })
+	for _, t := range tasks {
+		if t.Spec.GetContainer() == nil || t.Status.State > swarmapi.TaskStateRunning {
+			continue
+		}
+		// Ports in ingress mode open before the task runs, so they are open when a client sees it running.
+		running.Ports = append(running.Ports, ingressPortsOf(t)...)
+		if t.Status.State != swarmapi.TaskStateRunning {
+			continue
+		}
+		var addrs []model.NetworkAddr
+		for _, a := range t.Networks {
+			addrs = appendAddrs(addrs, a.Network.ID, a.Addresses...)
+		}
+		running.Addrs = append(running.Addrs, addrs...)
+		if t.Status.PortStatus != nil {
+			running.Ports = append(running.Ports, publishedPorts(t.Status.PortStatus.Ports, swarmapi.PublishModeHost, addrs)...)
+		}
+	}
+	return running
+}
+
+func ingressPortsOf(t *swarmapi.Task) []model.PublishedPort {
+	if t.Endpoint == nil {
+		return nil
+	}
+	var vips []model.NetworkAddr
+	for _, vip := range t.Endpoint.VirtualIPs {
+		vips = appendAddrs(vips, vip.NetworkID, vip.Addr)
+	}
+	return publishedPorts(t.Endpoint.Ports, swarmapi.PublishModeIngress, vips)
+}
+
+func publishedPorts(ports []*swarmapi.PortConfig, mode swarmapi.PortConfig_PublishMode, servers []model.NetworkAddr) (list []model.PublishedPort) {
+	for _, p := range ports {
+		if p.PublishMode == mode && p.PublishedPort != 0 {
+			port := directory.Port{Protocol: directory.Protocol(p.Protocol), Target: uint16(p.TargetPort), Published: uint16(p.PublishedPort)}
+			list = append(list, model.PublishedPort{Port: port, Servers: servers})
+		}
+	}
+	return list
+}
+
+// appendAddrs appends addresses that are written with the length of their subnet.
+func appendAddrs(list []model.NetworkAddr, networkID string, prefixes ...string) []model.NetworkAddr {
+	for _, text := range prefixes {
+		if p, err := netip.ParsePrefix(text); err == nil {
+			list = append(list, model.NetworkAddr{NetworkID: networkID, Addr: p.Addr()})
+		}
+	}
+	return list
 }

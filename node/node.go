@@ -37,6 +37,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
@@ -148,6 +149,7 @@ func (n *Node) buildLocal() (err error) {
 		return err
 	}
 	n.checkContainers(sandbox.CheckContainers)
+	n.cfg.Test.Isolated = n.cfg.Test.Active() && n.tun.NoContainers == ""
 	return n.buildParts()
 }
 
@@ -207,6 +209,7 @@ func (n *Node) buildParts() (err error) {
 	n.tasks, err = workload.New(workload.Config{
 		Node: &n.cfg, Folders: n.dirs, TUN: n.tun, Overlay: n.overlay, Images: n.images, Proxies: n.proxies,
 		Cgroup: n.cgroup, Events: n.events, Assigned: func(id string) bool { return n.cluster.HasTask(id) },
+		WatchRunning: func(ctx context.Context, changed func(model.RunningTasks)) { n.cluster.WatchRunning(ctx, changed) },
 	})
 	if err != nil {
 		return err

@@ -40,7 +40,7 @@ func (s *Session) Listeners() ([]listeners.Socket, error) {
 // Dial connects to an address as a process of the sandbox would, also to its loopback addresses. network is
 // "tcp" or "udp".
 func (s *Session) Dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
-	fd, err := s.newSocket(ctx, network, to.Addr())
+	fd, err := s.NewSocket(ctx, network, to.Addr())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoSocket, err)
 	}
@@ -55,8 +55,9 @@ func (s *Session) Dial(ctx context.Context, network string, to netip.AddrPort) (
 	return net.FileConn(f)
 }
 
-// newSocket returns a non-blocking socket from the shim.
-func (s *Session) newSocket(ctx context.Context, network string, to netip.Addr) (fd int, err error) {
+// NewSocket returns a non-blocking socket of the sandbox's network namespace, for the IP version of to. The caller
+// closes it.
+func (s *Session) NewSocket(ctx context.Context, network string, to netip.Addr) (fd int, err error) {
 	m := protocol.NodeMessage{Kind: protocol.NodeSocket, Family: unix.AF_INET6, Type: unix.SOCK_DGRAM}
 	if to.Is4() {
 		m.Family = unix.AF_INET

@@ -58,9 +58,12 @@ type Spec struct {
 	HostNetwork bool `json:",omitempty"`
 	// JoinNetwork is the process ID of another sandbox's init, whose network this one
 	// shares; 0: none.
-	JoinNetwork int    `json:",omitempty"`
-	NodeSocket  string // path of the node's sandbox socket
-	Token       string // secret with which the init proves its ID to the node
+	JoinNetwork int `json:",omitempty"`
+	// Test marks the command of `ovnd test`. It starts when the node sends SIGCONT, and none of its processes
+	// outlives it or its caller.
+	Test       bool   `json:",omitempty"`
+	NodeSocket string // path of the node's sandbox socket
+	Token      string // secret with which the init proves its ID to the node
 }
 
 // Hostname returns the host name of a sandbox.

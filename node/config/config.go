@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Default ports, those of Docker's swarm mode.
@@ -123,6 +124,9 @@ type Config struct {
 	Images string
 	// Registries has the settings for image registries.
 	Registries image.Registries
+
+	// Test is set only by `ovnd test`.
+	Test model.TestRun
 
 	Log *slog.Logger // nil: slog.Default
 }

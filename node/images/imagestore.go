@@ -22,7 +22,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	if !first && cfg.Images != "" && cfg.Images != config.ImagesFirst {
 		return nil, fmt.Errorf("--images: %q is neither %q nor %q", cfg.Images, config.ImagesFirst, config.ProgramsFirst)
 	}
-	store, err := image.Open(filepath.Join(f.ImageDir, "images"), cfg.Registries)
+	store, err := openStore(cfg, f)
 	if err != nil {
 		return nil, err
 	}
@@ -47,6 +47,13 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 		store.SetKind(kind)
 	}
 	return im, nil
+}
+
+func openStore(cfg *config.Config, f *config.Folders) (*image.Store, error) {
+	if cfg.Test.Active() {
+		return image.OpenShared(cfg.Test.ImageCache, cfg.Registries)
+	}
+	return image.Open(filepath.Join(f.ImageDir, "images"), cfg.Registries)
 }
 
 // Adapt adapts a container to the way in which the store has unpacked its layers.

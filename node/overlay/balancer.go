@@ -53,14 +53,15 @@ type Balancer struct {
 	*netstack.Balancer
 	wire      stackWire
 	stack     *subsystem.Subsystem
-	ingress   *netstack.Ingress    // nil except on the ingress network
+	onIngress bool
+	ingress   *netstack.Ingress    // nil except on the ingress network, if its ports listen on the machine
 	ports     *subsystem.Subsystem // of ingress
 	unprotect *func()              // a pointer, so that Balancer stays comparable
 }
 
 // startBalancer starts a load balancer with the endpoint lb on the network of snap.
 func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoint, addr netip.Prefix) (*Balancer, error) {
-	b := &Balancer{}
+	b := &Balancer{onIngress: snap.Ingress}
 	var err error
 	b.Balancer, err = netstack.NewBalancer(netstack.BalancerConfig{
 		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: n.log, Drops: n.drops,

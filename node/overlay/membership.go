@@ -17,7 +17,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/netstack"
-	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
 
@@ -102,6 +101,7 @@ func (o *Overlay) StartMembership(ctx context.Context, keepBridge bool) (*Member
 		networks: newNetworks(o, disc, sw, at.vtep, drops, func() { sealing.updatePeers(); traverse.update() }),
 	}
 	m.publish, m.publishAll = o.publishAddrs()
+	m.noIngress = o.cfg.Test.Isolated
 	m.address.Store(&m.addrs[0])
 	m.connectRules()
 	m.setManagers()
@@ -268,7 +268,7 @@ func (o *Overlay) openDiscovery(at memberAddrs, link discovery.Link) (*discovery
 		return nil, err
 	}
 	return discovery.New(discovery.Config{
-		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: config.DefaultGossipPort,
+		Hostname: o.cfg.Hostname, BindAddr: at.gossipBind, AdvertiseAddr: at.gossip, Port: o.gossipPort(),
 		VTEP: at.vtep, Seal: o.seal, FlowLog: o.Flows != nil, Link: link, Detours: o.Control != nil, StateDir: o.gossipDir(), Store: o.Store, Log: o.log,
 	})
 }

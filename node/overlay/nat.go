@@ -19,7 +19,6 @@ import (
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/nat"
 	"github.com/ovnd/ovnd/nat/relay"
-	"github.com/ovnd/ovnd/node/config"
 )
 
 // RelayProtocol is the ALPN name of the connections for [Overlay.AcceptRelay].
@@ -37,11 +36,12 @@ func (o *Overlay) AcceptRelay(conn net.Conn) {
 // A traversal connects a membership with the nodes that NAT separates from it.
 type traversal struct {
 	*nat.Traversal
-	relay *relay.Relay
-	store *directory.Store
-	self  netip.Addr
-	data  netip.AddrPort
-	log   *slog.Logger
+	relay      *relay.Relay
+	store      *directory.Store
+	self       netip.Addr
+	gossipPort uint16
+	data       netip.AddrPort
+	log        *slog.Logger
 
 	// Each has an element after a change: of the relay's connections, for followManagers and for
 	// watchReachability, and of the machine's network.
@@ -59,7 +59,8 @@ func (o *Overlay) newTraversal(gossip netip.Addr, data netip.AddrPort, removed f
 	t := &traversal{
 		store: o.Store, self: gossip, data: data, log: o.log,
 		links: make(chan struct{}, 1), linkNews: make(chan struct{}, 1), networkNews: make(chan struct{}, 1),
-		mapping: portMapping{off: o.cfg.NoPortMapping, stateFile: filepath.Join(o.gossipDir(), "portmap.json"), networkNews: make(chan struct{}, 1)},
+		gossipPort: o.gossipPort(),
+		mapping:    portMapping{off: o.cfg.NoPortMapping, stateFile: filepath.Join(o.gossipDir(), "portmap.json"), networkNews: make(chan struct{}, 1)},
 	}
 	t.Traversal = nat.New(nat.Config{
 		Self: gossip, Data: data, PeerPort: o.Swarm.DataPathPort(), NoRelay: o.cfg.NoRelay, Log: o.log,
@@ -116,7 +117,7 @@ func (t *traversal) run(ctx context.Context) error {
 func (t *traversal) setManagers(managers relay.Managers) {
 	ports := make([]netip.AddrPort, 0, len(managers.SwarmPorts))
 	for _, at := range managers.SwarmPorts {
-		ports = append(ports, netip.AddrPortFrom(at.Addr(), config.DefaultGossipPort))
+		ports = append(ports, netip.AddrPortFrom(at.Addr(), t.gossipPort))
 	}
 	t.relay.SetManagers(managers)
 	t.mu.Lock()
@@ -139,7 +140,7 @@ func (t *traversal) update() {
 				continue
 			}
 			if !encap.IsNodeAddr(addr) {
-				relays = append(relays, netip.AddrPortFrom(addr, config.DefaultGossipPort))
+				relays = append(relays, netip.AddrPortFrom(addr, t.gossipPort))
 			}
 		}
 	}

@@ -53,6 +53,7 @@ type networks struct {
 	// publishAll they are served at all other addresses too.
 	publish      []netip.Addr
 	publishAll   bool
+	noIngress    bool // ports in ingress mode do not listen on the machine: see model.TestRun
 	hostPorts    netstack.HostPorts
 	file         string // keeps lbs for a start without managers
 	nodesChanged func() // is called when the nodes on a network changed
@@ -311,7 +312,7 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 		n.log.Error("cannot start the load balancer of a network", "network", snap.Name, "error", err)
 		return
 	}
-	if snap.Ingress {
+	if snap.Ingress && !n.noIngress {
 		b.publishPorts(netstack.IngressConfig{
 			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
 			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts, Flows: n.flows,
@@ -345,7 +346,7 @@ func (n *networks) IngressBalancer() (*Balancer, *directory.Snapshot) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, j := range n.joined {
-		if j.balancer != nil && j.balancer.ingress != nil {
+		if j.balancer != nil && j.balancer.onIngress {
 			return j.balancer, n.store.Load(id)
 		}
 	}

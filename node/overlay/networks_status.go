@@ -12,7 +12,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack"
-	"github.com/ovnd/ovnd/node/config"
 )
 
 // AddStatus adds the node's addresses, networks, peers and packets to its status.
@@ -178,7 +177,7 @@ func (m *Membership) addAddresses(a *types.Addresses, manager bool) {
 	o := m.overlay
 	listen, advertise, dataPath := o.Swarm.Addrs()
 	a.Advertise = advertise.Addr()
-	a.Gossip = netip.AddrPortFrom(o.gossipBind(advertise.Addr()), config.DefaultGossipPort)
+	a.Gossip = netip.AddrPortFrom(o.gossipBind(advertise.Addr()), o.gossipPort())
 	a.DataPath = netip.AddrPortFrom(dataPath, o.Swarm.DataPathPort())
 	if m.Roams() {
 		a.Advertise, a.Gossip, a.DataPath = *m.address.Load(), netip.AddrPort{}, m.sw.UnderlayAddr()

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,3 +140,6 @@ func (o *Overlay) takenSubnets() []netip.Prefix {
 	}
 	return used
 }
+
+// gossipPort returns the port of gossip, which is the same on all nodes of a swarm.
+func (o *Overlay) gossipPort() uint16 { return cmp.Or(o.cfg.Test.GossipPort, config.DefaultGossipPort) }

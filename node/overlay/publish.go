@@ -67,6 +67,9 @@ func (m *Membership) CheckPorts(ports []directory.Port) error {
 
 // ReservePorts binds ports in ingress mode until release is called.
 func (m *Membership) ReservePorts(ctx context.Context, ports []directory.Port) (release func(), err error) {
+	if m.noIngress {
+		return func() {}, nil
+	}
 	ingress, err := m.waitIngress(ctx)
 	if err != nil {
 		return nil, err

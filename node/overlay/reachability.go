@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/nat/relay"
-	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/internal/reach"
 )
@@ -107,7 +106,7 @@ func (o *Overlay) probe(addr netip.Addr) reach.Node {
 	_, advertise, dataPath := o.Swarm.Addrs()
 	return reach.Node{
 		Addr: addr, Chosen: o.Swarm.ChoseAddr() || dataPath != advertise.Addr(),
-		Gossip:   netip.AddrPortFrom(o.gossipBind(addr), config.DefaultGossipPort),
+		Gossip:   netip.AddrPortFrom(o.gossipBind(addr), o.gossipPort()),
 		Data:     netip.AddrPortFrom(cluster.BindAddr(addr), o.Swarm.DataPathPort()),
 		Managers: slices.Compact(slices.DeleteFunc(append([]string{o.Control.Entry()}, o.Swarm.Remotes()...), func(s string) bool { return s == "" })),
 	}

@@ -100,8 +100,8 @@ func (t *Task) addBalancer(ctx context.Context, nw Network, in *networkInterface
 	return in, nil
 }
 
-// allocate returns the task's addresses on a network. Only containers can use the node's own
-// networks.
+// allocate returns the task's addresses on a network. Only containers and the command of
+// `ovnd test` can use the node's own networks.
 func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 	if nw.assigned != nil {
 		return nw.assigned, nil
@@ -109,7 +109,8 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 	o := t.runner.cfg.Overlay
 	att := &attachment{Aliases: nw.Aliases, Links: nw.Links}
 	own, local := o.Local.Find(nw.Target)
-	local = local && t.owner == ownerContainer
+	mayUseLocal := t.owner == ownerContainer || t.isTest
+	local = local && mayUseLocal
 	var err error
 	switch {
 	case !local && nw.IP6.IsValid():

@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -27,7 +28,8 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if req.Name == "" {
 		req.Name = id[:12]
 	}
-	t, err := r.reserve(id, sandbox.Spec{Name: req.Name, Hostname: req.Hostname}, ownerCommand, nil)
+	isTest := r.localhost != nil && req.Name == model.TestCommand
+	t, err := r.reserve(id, sandbox.Spec{Name: req.Name, Hostname: req.Hostname, Test: isTest}, ownerCommand, nil)
 	if err != nil {
 		return sandbox.Spec{}, err
 	}

@@ -23,12 +23,18 @@ import (
 // task before this node has reported the end of this one.
 const orphanTimeout = 5 * time.Minute
 
+// testOrphanTimeout replaces it under `ovnd test`, whose nodes never come back.
+const testOrphanTimeout = time.Second
+
 // commandOf returns what the sandbox of a task runs. For an image it fetches and unpacks that.
 func (r *Runner) commandOf(ctx context.Context, req *Request, bare bool) (*sandbox.Task, error) {
 	spec := req.Spec
 	cmd := &sandbox.Task{
 		Ulimits: taskUlimits(spec), Sysctls: spec.Sysctls, TTY: spec.TTY, OpenStdin: spec.OpenStdin,
 		Orphan: orphanTimeout, Log: r.files.logConfig(req.ID, spec.Log),
+	}
+	if r.cfg.Node.Test.Active() {
+		cmd.Orphan = testOrphanTimeout
 	}
 	for _, f := range spec.Files {
 		cmd.Files = append(cmd.Files, sandbox.File{Target: f.Target, Data: f.Data, Mode: f.Mode, UID: f.UID, GID: f.GID})

@@ -180,7 +180,7 @@ func (t *Task) interfacesChangedLocked() error {
 // updateHosts writes the present addresses of a running task to its /etc/hosts, as Docker does.
 func (t *Task) updateHosts(ctx context.Context) {
 	const file = "/etc/hosts"
-	if t.spec.ReadOnly || slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Target == file }) {
+	if t.spec == nil || t.spec.ReadOnly || slices.ContainsFunc(t.spec.Mounts, func(m cluster.TaskMount) bool { return m.Target == file }) {
 		return
 	}
 	t.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 
@@ -30,8 +31,9 @@ func (e PortError) Unwrap() error { return e.error }
 // A hostPort is a Port with the number that was chosen.
 type hostPort struct {
 	directory.Port
-	hostIP  netip.Addr
-	forward *overlay.Forward // nil: closed
+	hostIP    netip.Addr
+	forward   *overlay.Forward // nil: closed
+	localhost *localhost.Port  // replaces forward under `ovnd test`
 }
 
 // open returns the port with the number at which it is open: another than the published one
@@ -90,6 +92,9 @@ func (t *Task) OpenPort(p Port) error {
 // forwardLocked opens a port. Its connections do not need the mutex, which is held when the
 // port is closed.
 func (t *Task) forwardLocked(p *hostPort) (err error) {
+	if t.runner.localhost != nil {
+		return t.publishAtLocalhostLocked(p)
+	}
 	local, port := t.local, p.Port
 	m := t.membership
 	launched, connected := t.state != statePreparing, t.connected
@@ -139,6 +144,10 @@ func (t *Task) closePortsLocked() {
 		if p.forward != nil {
 			t.warn("close a published port", p.forward.Close())
 			t.ports[i].forward = nil
+		}
+		if p.localhost != nil {
+			p.localhost.Close()
+			t.ports[i].localhost = nil
 		}
 	}
 }

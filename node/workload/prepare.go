@@ -133,6 +133,9 @@ func (t *Task) openNetworks(ctx context.Context, req *Request) error {
 // sandboxOf returns the sandbox of a task, without interfaces. It refuses a task that this
 // node cannot run.
 func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
+	if req.Spec.HostNetwork && r.localhost != nil {
+		return box, cerrdefs.ErrInvalidArgument.WithMessage(`"ovnd test" keeps everything off the machine's network: remove the network "host", and publish the ports instead`)
+	}
 	if err := r.checkRequest(req); err != nil {
 		return box, err
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/node/proxies"
 	"github.com/ovnd/ovnd/sandbox"
@@ -41,6 +42,8 @@ type Config struct {
 	Events  *model.EventLog
 	// Assigned reports whether the swarm has assigned a task to this node.
 	Assigned func(taskID string) bool
+	// WatchRunning is that of package cluster. Only a node of `ovnd test` needs it.
+	WatchRunning func(context.Context, func(model.RunningTasks))
 }
 
 // A Runner holds the tasks of this node. It implements sandbox.Handler.
@@ -53,6 +56,8 @@ type Runner struct {
 	disk   *reserve.Watch
 	server *sandbox.Server // nil before Listen
 	claims claims
+	// localhost has the published ports under `ovnd test`; nil: they listen on the machine.
+	localhost *localhost.Ports
 	// starting has an element for each task that is being started. The limit leaves
 	// CPUs to the data path.
 	starting chan struct{}
@@ -72,6 +77,9 @@ func New(cfg Config) (*Runner, error) {
 		starting: make(chan struct{}, max(1, runtime.NumCPU()/2)), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
+	}
+	if cfg.Node.Test.Isolated {
+		r.localhost = localhost.New(r.log)
 	}
 	if err := os.MkdirAll(r.files.logDir(), 0o700); err != nil {
 		return nil, fmt.Errorf("state directory: %w", err)
@@ -205,7 +213,11 @@ func (r *Runner) Attach(_ context.Context, a sandbox.Attachment) error {
 	if t == nil {
 		return errReleased
 	}
-	return t.connectInit(a)
+	err := t.connectInit(a)
+	if err == nil && t.isTest {
+		go r.serveTest(t)
+	}
+	return err
 }
 
 // Detach implements sandbox.Handler: the init has ended, and with it the task.

@@ -42,6 +42,7 @@ type Task struct {
 	owner   owner
 	spec    *cluster.Task // nil for ownerCommand; without Files, which must not reach the disk
 	bare    bool          // it has no namespaces: see sandbox.Spec
+	isTest  bool          // it is the command of `ovnd test`
 	created time.Time
 	flows   *naming.Owner // of its ports, for the flow log
 
@@ -87,7 +88,7 @@ type Task struct {
 
 func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {
 	t := &Task{
-		runner: r, membership: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, created: created, box: box,
+		runner: r, membership: m, id: box.ID, owner: owner, spec: spec, bare: box.Bare, isTest: box.Test, created: created, box: box,
 		connected: make(chan struct{}), healthy: make(chan struct{}), unhealthy: make(chan struct{}),
 		ended: make(chan struct{}), removed: make(chan struct{}),
 	}

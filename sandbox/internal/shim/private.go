@@ -48,10 +48,8 @@ func (c *config) covers() bool {
 // because the mounts are locked there (mount_namespaces(7)).
 func cover(t *protocol.Task) error {
 	for _, dir := range t.Private {
-		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-			continue // another node of this user has just been removed
-		}
-		if err := mount("tmpfs", dir, "tmpfs", noExec|unix.MS_RDONLY, "mode=0555,size=4k"); err != nil {
+		// Another node of this user may just have been removed.
+		if err := mount("tmpfs", dir, "tmpfs", noExec|unix.MS_RDONLY, "mode=0555,size=4k"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("hide the node's files from the task: %w", err)
 		}
 	}

@@ -110,7 +110,7 @@ func (r *shim) runCommand() error {
 	go reap(children) // ends with the last process; runCommand waits for it
 	r.loop(children, requests, events, signals)
 	r.reportExit()
-	if !r.gone && !r.backlog().empty() {
+	if !r.gone && !r.cfg.Spec.Test && !r.backlog().empty() {
 		r.leaveCaller()
 		r.drain(events)
 	}
@@ -150,12 +150,9 @@ func (r *shim) awaitNode(events <-chan protocol.LinkEvent, requests <-chan proto
 	for {
 		select {
 		case e := <-events:
-			sys.CloseFDs(e.FDs)
-			if e.Message.Kind != protocol.NodeAttached {
-				return errors.New(e.Message.Text)
+			if start, err := r.handleBeforeStart(e); start || err != nil {
+				return err
 			}
-			r.node = e.Conn
-			return nil
 		case m, ok := <-requests:
 			switch {
 			case !ok:
@@ -210,8 +207,7 @@ func (r *shim) loop(children <-chan childEvent, requests <-chan protocol.Control
 		case m, ok := <-requests:
 			if !ok {
 				requests = nil
-				r.signal(unix.SIGHUP)
-				r.end()
+				r.endWithoutCaller()
 				continue
 			}
 			r.handleControl(m)
@@ -253,7 +249,7 @@ func (r *shim) handleChild(c childEvent) {
 	}
 	r.sendControl(protocol.ControlMessage{Kind: protocol.ControlExited, Code: r.status.Code, Signal: r.status.Signal, Terminal: r.holdsTerminal()})
 	switch {
-	case r.ending, r.cfg.Task != nil && (r.status.Code != 0 || r.cfg.Task.Single || r.cfg.first != nil):
+	case r.ending, r.cfg.Spec.Test, r.cfg.Task != nil && (r.status.Code != 0 || r.cfg.Task.Single || r.cfg.first != nil):
 		r.killAll() // the grace period is over, or the caller has ended
 	case r.asked:
 		r.end()

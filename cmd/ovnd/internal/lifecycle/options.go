@@ -29,6 +29,12 @@ import (
 // notOptions are the flags of `up` that concern one call only.
 var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help"}
 
+// testCacheFlag marks a node of `ovnd test`. Such a node takes only testOptions from the environment and the
+// file: the others are meant for the user's own node, and would make it listen or join elsewhere.
+const testCacheFlag = "test-cache"
+
+var testOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
+
 // maxConfigFile limits the configuration file, in bytes.
 const maxConfigFile = 1 << 20
 
@@ -56,6 +62,9 @@ type optionSources map[string]string
 func (u *upCall) readOptions() (optionSources, error) {
 	sources := optionSources{}
 	set := func(f *pflag.Flag, source string, values ...string) error {
+		if u.flags.Changed(testCacheFlag) && !slices.Contains(testOptions, f.Name) {
+			return nil
+		}
 		for _, v := range values {
 			if tokentext.Contains(v) {
 				return fmt.Errorf("%s: this is a token: give it with --join, --join-token-file or %s", source, tokenarg.Env)

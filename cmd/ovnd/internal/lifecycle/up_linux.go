@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node"
 )
@@ -49,6 +50,7 @@ type upFlags struct {
 	images                      string
 	mirrors, insecure           []string
 	resources                   []string
+	test                        model.TestRun
 }
 
 // NewUpCommand returns `up`.
@@ -175,6 +177,10 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.mirrors, "registry-mirror", nil, "Registry to ask for Docker Hub's images first; repeat for more")
 	flags.StringSliceVar(&f.insecure, "insecure-registry", nil, "Registry that the node may use without TLS: HOST[:PORT] or an address range; repeat for more (loopback addresses are always allowed)")
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
+	flags.StringVar(&f.test.ImageCache, testCacheFlag, "", `Image cache of a node of "ovnd test"`)
+	flags.Uint16Var(&f.test.GossipPort, "test-gossip-port", 0, `Gossip port of a node of "ovnd test"`)
+	flags.Lookup(testCacheFlag).Hidden = true
+	flags.Lookup("test-gossip-port").Hidden = true
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
 	cli.CompleteValues(cmd, "images", node.ImagesFirst, node.ProgramsFirst)
 	cli.CompleteValues(cmd, "seal", "public", "all", "none")
@@ -200,6 +206,7 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		Images:         f.images,
 		ProxyNetworks:  f.proxyNetworks,
 		Resources:      f.resources,
+		Test:           f.test,
 		Log:            u.log,
 	}
 	if _, err = directory.ParseSealMode(f.seal); err != nil {

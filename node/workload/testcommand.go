@@ -1,0 +1,188 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/node/internal/localhost"
+	"github.com/ovnd/ovnd/node/overlay"
+)
+
+const (
+	// announceTimeout is how long the command of `ovnd test` waits for gossip to announce the tasks of
+	// other nodes. announceInterval is the time between two checks.
+	announceTimeout  = 5 * time.Second
+	announceInterval = 2 * time.Millisecond
+)
+
+// A testCommand is the command of `ovnd test`, in whose namespace the published ports listen. It implements
+// localhost.Namespace.
+type testCommand struct {
+	*Task
+
+	// joining guards joined, and is held while the command joins or leaves a network.
+	joining sync.Mutex
+	joined  map[string][]context.Context // by network ID: the ports for which the command has joined it
+}
+
+var _ localhost.Namespace = (*testCommand)(nil)
+
+// serveTest opens the published ports in the namespace of a held command, and then starts the command. It
+// returns when that has ended.
+func (r *Runner) serveTest(t *Task) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		<-t.ended
+		cancel()
+	}()
+	c := &testCommand{Task: t, joined: make(map[string][]context.Context)}
+	r.localhost.Enter(c)
+	defer r.localhost.Leave()
+	var start sync.Once
+	r.cfg.WatchRunning(ctx, func(running model.RunningTasks) {
+		r.localhost.SetServices(running.Ports)
+		start.Do(func() {
+			c.awaitAnnounced(ctx, running.Addrs)
+			t.warn("start its command", t.initSession().Signal(unix.SIGCONT))
+		})
+	})
+}
+
+// awaitAnnounced waits until the node knows those of some addresses that are on the command's networks.
+func (c *testCommand) awaitAnnounced(ctx context.Context, addrs []model.NetworkAddr) {
+	ctx, cancel := context.WithTimeout(ctx, announceTimeout)
+	defer cancel()
+	isUnknown := func(a model.NetworkAddr) bool {
+		snap := c.runner.cfg.Overlay.Store.Load(a.NetworkID)
+		if snap == nil || !c.isOn(a) {
+			return false
+		}
+		ep := snap.Endpoints.At(a.Addr)
+		return ep == nil || ep.Pending
+	}
+	for slices.ContainsFunc(addrs, isUnknown) && backoff.Sleep(ctx, announceInterval) {
+	}
+}
+
+// isOn reports whether the command has an interface on the network of an address.
+func (c *testCommand) isOn(a model.NetworkAddr) bool {
+	return slices.ContainsFunc(c.networkAddrs(), func(own model.NetworkAddr) bool { return own.NetworkID == a.NetworkID })
+}
+
+// networkAddrs returns the task's addresses, except that on the gateway bridge.
+func (t *Task) networkAddrs() (addrs []model.NetworkAddr) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, in := range t.interfaces.attached() {
+		addrs = append(addrs, model.NetworkAddr{NetworkID: in.NetworkID, Addr: in.addr()})
+	}
+	return addrs
+}
+
+// Socket implements localhost.Namespace.
+func (c *testCommand) Socket(ctx context.Context, network string, family netip.Addr) (fd int, err error) {
+	return c.initSession().NewSocket(ctx, network, family)
+}
+
+// Dial implements localhost.Namespace. The connection is the command's own, so faults and rules apply to it. Only if
+// the command cannot join any network of the server, the node connects instead.
+func (c *testCommand) Dial(ctx, port context.Context, p model.PublishedPort) (net.Conn, error) {
+	if server, ok := c.reach(port, p.Servers); ok {
+		return c.DialInside(ctx, p.Protocol.String(), netip.AddrPortFrom(server.Addr, p.Target))
+	}
+	errs := []error{overlay.ErrNotConnected}
+	for _, server := range p.Servers {
+		conn, err := c.dialAsNode(ctx, server, p.Port)
+		if err == nil {
+			return conn, nil
+		}
+		errs = append(errs, err)
+	}
+	return nil, errors.Join(errs...)
+}
+
+// dialAsNode connects from the node's own address on the server's network.
+func (c *testCommand) dialAsNode(ctx context.Context, server model.NetworkAddr, p directory.Port) (net.Conn, error) {
+	m := c.currentMembership()
+	if b, snap := m.IngressBalancer(); b != nil && snap != nil {
+		for _, s := range snap.SortedServices() {
+			if s.VIP == server.Addr {
+				return b.DialService(ctx, s.ID, p)
+			}
+		}
+	}
+	return m.DialTask(ctx, p.Protocol.String(), netip.AddrPort{}, server.NetworkID, netip.AddrPortFrom(server.Addr, p.Target))
+}
+
+// reach returns a server's address on a network of the command. If they share none, the command joins one for
+// the life of port.
+func (c *testCommand) reach(port context.Context, servers []model.NetworkAddr) (server model.NetworkAddr, ok bool) {
+	c.joining.Lock()
+	defer c.joining.Unlock()
+	if i := slices.IndexFunc(servers, c.isOn); i >= 0 {
+		if ports, isJoined := c.joined[servers[i].NetworkID]; isJoined && !slices.Contains(ports, port) {
+			c.joined[servers[i].NetworkID] = append(ports, port)
+		}
+		return servers[i], true
+	}
+	for _, server := range servers {
+		if port.Err() == nil && c.join(port, server) == nil {
+			c.joined[server.NetworkID] = []context.Context{port}
+			return server, true
+		}
+	}
+	return server, false
+}
+
+func (c *testCommand) join(ctx context.Context, server model.NetworkAddr) error {
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
+	defer cancel()
+	if err := c.Connect(ctx, Network{Target: server.NetworkID}); err != nil {
+		c.runner.log.Debug("the test's command cannot join a network", "network", server.NetworkID, "error", err)
+		return err
+	}
+	return nil
+}
+
+// Closed implements localhost.Namespace. The command leaves the networks that it has joined for closed ports,
+// so that they can be removed.
+func (c *testCommand) Closed() {
+	c.joining.Lock()
+	defer c.joining.Unlock()
+	for id, ports := range c.joined {
+		c.joined[id] = slices.DeleteFunc(ports, func(port context.Context) bool { return port.Err() != nil })
+		if len(c.joined[id]) == 0 {
+			delete(c.joined, id)
+			c.warn("leave a network", c.Disconnect(context.Background(), id))
+		}
+	}
+}
+
+// publishAtLocalhostLocked is forwardLocked under `ovnd test`. The ports of services are opened by the manager,
+// which learns their numbers from the tasks' status.
+func (t *Task) publishAtLocalhostLocked(p *hostPort) (err error) {
+	if p.Protocol != directory.TCP && p.Protocol != directory.UDP {
+		return fmt.Errorf("protocol %s is not supported: publish tcp or udp", p.Protocol)
+	}
+	if t.owner == ownerService {
+		p.Published = localhost.OrAnyNumber(p.Published)
+		return nil
+	}
+	p.localhost, err = t.runner.localhost.Open(p.Port, p.hostIP, t.networkAddrs)
+	if err == nil {
+		p.Published = p.localhost.Number()
+	}
+	return err
+}
