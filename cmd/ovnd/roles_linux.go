@@ -15,6 +15,7 @@ import (
 
 	// These two packages run before the large packages are initialised: a sandbox
 	// starts in half the time.
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	_ "github.com/ovnd/ovnd/sandbox/early"
 	"github.com/ovnd/ovnd/sandbox/whoami"
 	_ "github.com/ovnd/ovnd/sandbox/whoami/early"
@@ -31,6 +32,7 @@ func roles() []role {
 		{"doctor's child that tries namespaces, ovnd-doctor", always, func() int { doctor.MaybeProbe(); return notThis }},
 		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
 		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return trial.Probe(os.Args[2:]) }},
+		{"what cleans up after a killed test or demo, ovnd-swarm-guard", localswarm.IsGuard, localswarm.RunGuard},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
 		{"node and command line", always, commandLine},

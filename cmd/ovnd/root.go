@@ -17,7 +17,7 @@ import (
 
 // systemCommands are those that differ between Linux and the systems where ovnd is only a guest.
 type systemCommands struct {
-	up, down, enable, disable, upgrade, doctor, demo, bench, attach, plugin *cobra.Command
+	up, down, enable, disable, upgrade, doctor, demo, test, bench, attach, plugin *cobra.Command
 	// example is that of the root command.
 	example string
 }
@@ -33,6 +33,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		observe.NewStatusCommand(c),
 		system.doctor,
 		system.demo,
+		system.test,
 		system.bench,
 		access.NewRunCommand(c),
 		guests.NewInviteCommand(c),
@@ -80,7 +81,7 @@ func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 		up: lifecycle.NewGuestUpCommand(c), down: lifecycle.NewGuestDownCommand(c), doctor: lifecycle.NewGuestDoctorCommand(c),
 		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
 		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
-		demo:    needsLinux("demo", onLinux), bench: needsLinux("bench", onLinux),
+		demo:    needsLinux("demo", onLinux), test: needsLinux("test", onLinux), bench: needsLinux("bench", onLinux),
 		attach: needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
 		example: `  ovnd up --join OVNDINV-1-...          # join as a guest, with an invitation
   ovnd status                           # the services that you can reach

@@ -5,19 +5,13 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 )
 
 // names are the node names of the walk-through; the first node is the manager.
 var names = [3]string{"localhost", "hsp1", "hsp2"}
-
-// Ports that a node binds at its own address: the swarm's (TCP), gossip (both)
-// and VXLAN (UDP).
-var (
-	tcpPorts = []uint16{2377, 7946}
-	udpPorts = []uint16{7946, 4789}
-)
 
 // usualPort is the published port of the walk-through.
 const usualPort = 8080
@@ -26,62 +20,27 @@ const usualPort = 8080
 // depend on the configuration of a web server on this machine.
 const image = "ovnd/whoami"
 
-// maxAddresses is how many addresses are tried: 127.0.0.2 and up.
-const maxAddresses = 3 * 250
-
 // chooseAddresses chooses an address for each node at which its ports are free, and a port
 // to publish that is free at all of them.
 func (w *walk) chooseAddresses() error {
-	addr := netip.MustParseAddr("127.0.0.2")
-	for range maxAddresses {
-		if addr.As4()[3] != 255 && portsFree(addr) {
-			name := names[len(w.machines)]
-			w.machines = append(w.machines, &machine{
-				name: name, addr: addr, self: w.cfg.Self, demoDir: w.dir,
-				tun: w.cfg.TUN, stateDir: filepath.Join(w.dir, name), logFile: filepath.Join(w.dir, name+".log"),
-			})
-		}
-		if len(w.machines) == len(names) {
-			return w.choosePort()
-		}
-		addr = addr.Next()
+	addrs, err := localswarm.DefaultPorts.Addrs(netip.MustParseAddr("127.0.0.2"), len(names))
+	if err != nil {
+		return fmt.Errorf("demo: %w", err)
 	}
-	return fmt.Errorf("demo: ports %d, %d and %d are taken on every address of 127.0.0.0/8: stop the program that listens on all addresses (a Docker node?)", tcpPorts[0], udpPorts[0], udpPorts[1])
+	for i, addr := range addrs {
+		w.machines = append(w.machines, w.newMachine(names[i], addr))
+	}
+	return w.choosePort()
 }
 
 // portsTaken reports whether a program listens on the nodes' ports on all
 // addresses, as a Docker node does, so that no demo can run beside it.
 func portsTaken() bool {
 	for _, a := range []string{"127.0.0.2", "127.0.0.3", "127.0.0.4", "127.77.0.5"} {
-		if portsFree(netip.MustParseAddr(a)) {
+		if localswarm.DefaultPorts.FreeOn(netip.MustParseAddr(a)) {
 			return false
 		}
 	}
-	return true
-}
-
-func portsFree(addr netip.Addr) bool {
-	for _, port := range tcpPorts {
-		if !tcpFree(addr, port) {
-			return false
-		}
-	}
-	for _, port := range udpPorts {
-		conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, port)))
-		if err != nil {
-			return false
-		}
-		_ = conn.Close()
-	}
-	return true
-}
-
-func tcpFree(addr netip.Addr, port uint16) bool {
-	l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(netip.AddrPortFrom(addr, port)))
-	if err != nil {
-		return false
-	}
-	_ = l.Close()
 	return true
 }
 
@@ -89,7 +48,7 @@ func (w *walk) choosePort() error {
 	for port := uint16(usualPort); port < usualPort+100; port++ {
 		free := true
 		for _, m := range w.machines {
-			free = free && tcpFree(m.addr, port)
+			free = free && localswarm.TCPFree(m.Addr.Addr(), port)
 		}
 		if free {
 			w.port = port

@@ -10,6 +10,8 @@ import (
 	"io"
 	"os"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 )
 
 // Config configures a demo.
@@ -52,28 +54,21 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	guard, err := startGuard(cfg.Self, w.dir)
-	if err != nil {
-		return Report{}, errors.Join(err, os.RemoveAll(w.dir))
-	}
-	defer guard.Close() //nolint:errcheck // a pipe that was written to
 	if cfg.Wire != nil {
 		w.wire = listen(cfg.Wire)
 		defer w.wire.close()
 	}
 	r := newRunner(cfg.Out, cfg.Width)
-	r.report.Program, r.report.StateDir = image, w.dir
+	r.report.Program, r.report.StateDir = image, w.swarm.Dir
 	for _, m := range w.machines {
-		r.report.Nodes = append(r.report.Nodes, Node{Name: m.name, Address: m.addr, StateDir: m.stateDir})
+		r.report.Nodes = append(r.report.Nodes, Node{Name: m.Name, Address: m.Addr.Addr(), StateDir: m.StateDir})
 	}
 	r.header(w)
 	for _, s := range w.steps() {
 		r.do(ctx, s)
-		w.count()
 	}
 	if cfg.Keep && ctx.Err() == nil {
-		_, err := io.WriteString(guard, kept)
-		return r.end(), err
+		return r.end(), w.swarm.Keep()
 	}
 	// Clean up after an interrupted demo, too.
 	r.interrupted = false
@@ -87,14 +82,13 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 
 // newWalk chooses addresses, a port and a directory.
 func newWalk(cfg Config) (*walk, error) {
-	dir, err := os.MkdirTemp(cfg.Dir, "ovnd-demo-")
+	swarm, err := localswarm.New(localswarm.Config{Self: cfg.Self, Prefix: "ovnd-demo-", Parent: cfg.Dir})
 	if err != nil {
 		return nil, fmt.Errorf("demo: %w", err)
 	}
-	w := &walk{cfg: cfg, dir: dir, census: make(census)}
+	w := &walk{cfg: cfg, swarm: swarm}
 	if err := w.chooseAddresses(); err != nil {
-		_ = os.RemoveAll(dir) // nothing is in it
-		return nil, err
+		return nil, errors.Join(err, swarm.Close())
 	}
 	return w, nil
 }

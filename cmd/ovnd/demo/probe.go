@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -68,9 +67,6 @@ func Probe(ctx context.Context, out io.Writer, args []string) error {
 	}
 	if len(args) == 0 {
 		return errors.New(ProbeName + ": which probe?")
-	}
-	if args[0] == guardName && len(args) == 2 {
-		return guard(os.Stdin, args[1])
 	}
 	probe, ok := probes[args[0]]
 	if !ok || len(args)-1 != probe.args {

@@ -170,7 +170,7 @@ func (r *runner) end() Report {
 }
 
 func (r *runner) header(w *walk) {
-	fmt.Fprintf(r.out, "Three nodes on this machine, services run %s, state in %s\n", image, w.dir)
+	fmt.Fprintf(r.out, "Three nodes on this machine, services run %s, state in %s\n", image, w.swarm.Dir)
 	r.row(" ", "EXPECTED", "SEEN")
 }
 

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 )
 
 const (
@@ -23,10 +25,9 @@ const (
 // A walk is one run of the walk-through.
 type walk struct {
 	cfg      Config
-	dir      string
+	swarm    *localswarm.Swarm
 	machines []*machine // as names has them
 	port     uint16     // published
-	census   census
 
 	wire *wire // captures the packets of an encrypted network; nil: the network is plain
 
@@ -81,7 +82,7 @@ func (w *walk) steps() []step {
 
 // ovnd records and runs one command line.
 func (w *walk) ovnd(ctx context.Context, s *stepRun, m *machine, args ...string) (string, error) {
-	s.command(m.name, shown(args))
+	s.command(m.Name, shown(args))
 	return m.ovnd(ctx, args...)
 }
 
@@ -142,7 +143,7 @@ func decode[T any](out string) (T, error) {
 
 // probe runs a probe inside a task.
 func probe[T any](ctx context.Context, s *stepRun, t task, args ...string) (T, error) {
-	s.command(t.on.name, "exec "+t.short()+" ovnd "+ProbeName+" "+strings.Join(args, " "))
+	s.command(t.on.Name, "exec "+t.short()+" ovnd "+ProbeName+" "+strings.Join(args, " "))
 	return quietProbe[T](ctx, t, args...)
 }
 
@@ -227,7 +228,7 @@ func (w *walk) spread(tasks []task) string {
 				n++
 			}
 		}
-		parts = append(parts, fmt.Sprintf("%s %d", m.name, n))
+		parts = append(parts, fmt.Sprintf("%s %d", m.Name, n))
 	}
 	return strings.Join(parts, ", ")
 }
@@ -236,7 +237,7 @@ func (w *walk) spread(tasks []task) string {
 func (w *walk) taskOn(m *machine) (task, error) {
 	i := slices.IndexFunc(w.tasks, func(t task) bool { return t.on == m })
 	if i < 0 {
-		return task{}, errors.New("no task of " + service + " is on " + m.name)
+		return task{}, errors.New("no task of " + service + " is on " + m.Name)
 	}
 	return w.tasks[i], nil
 }

@@ -49,7 +49,7 @@ func (w *walk) modes(ctx context.Context, s *stepRun) error {
 func (w *walk) localPorts(ctx context.Context, s *stepRun) error {
 	seen := make(map[string]bool)
 	for _, t := range w.tasks {
-		s.command(t.on.name, "exec "+t.short()+" sh -c 'echo $PORT'")
+		s.command(t.on.Name, "exec "+t.short()+" sh -c 'echo $PORT'")
 		out, err := t.on.ovnd(ctx, "exec", t.name, "sh", "-c", "echo $PORT")
 		if err != nil {
 			return err

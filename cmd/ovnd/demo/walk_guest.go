@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -23,14 +23,11 @@ func (w *walk) inviteGuest(ctx context.Context, s *stepRun) (err error) {
 		return err
 	}
 	m := w.manager()
-	guest := &machine{
-		name: laptop, self: m.self, demoDir: m.demoDir, tun: m.tun,
-		stateDir: filepath.Join(w.dir, laptop), logFile: filepath.Join(w.dir, laptop+".log"),
-	}
-	defer func() { err = errors.Join(err, guest.down(changeTimeout)) }()
+	guest := w.newMachine(laptop, netip.Addr{})
+	defer func() { err = errors.Join(err, guest.Stop(changeTimeout)) }()
 	s.command(laptop, "up --hostname "+laptop+" --join OVNDINV-1-…")
 	began := time.Now()
-	if err := guest.upWithToken(ctx, strings.TrimSpace(token)); err != nil {
+	if err := guest.up(ctx, strings.TrimSpace(token)); err != nil {
 		return err
 	}
 	s.check("a guest", fmt.Sprintf("joined after %.2f s", time.Since(began).Seconds()), true)

@@ -33,7 +33,7 @@ func (w *walk) addRule(ctx context.Context, s *stepRun) error {
 		return err
 	}
 	s.check("3 pages", describe(pages), allPages(pages, 3))
-	s.command(m.name, "service ps "+dnsrr)
+	s.command(m.Name, "service ps "+dnsrr)
 	after, err := w.runningTasks(ctx, dnsrr)
 	kept := slices.DeleteFunc(after, func(t task) bool { return !slices.Contains(before, t) })
 	s.equal(fmt.Sprintf("the same %d tasks", dnsrrSize), fmt.Sprintf("the same %d tasks", len(kept)))
@@ -51,7 +51,7 @@ func (w *walk) refuseStranger(ctx context.Context, s *stepRun) error {
 		return errors.Join(errors.New("no task of "+stranger+" runs"), err)
 	}
 	args := []string{"http", "1", "http://" + dnsrr + "/"}
-	s.command(tasks[0].on.name, "exec "+tasks[0].short()+" ovnd "+ProbeName+" "+strings.Join(args, " "))
+	s.command(tasks[0].on.Name, "exec "+tasks[0].short()+" ovnd "+ProbeName+" "+strings.Join(args, " "))
 	seen, refused, err := eventually(ctx, changeTimeout, func(ctx context.Context) (string, bool, error) {
 		pages, err := quietProbe[[]httpAnswer](ctx, tasks[0], args...)
 		if err != nil {

@@ -93,7 +93,7 @@ func (w *walk) fitting(ctx context.Context, s *stepRun) error {
 	from := w.tasks[0]
 	i := slices.IndexFunc(w.tasks, func(t task) bool { return t.on != from.on })
 	if i < 0 {
-		return fmt.Errorf("all tasks are on %s", from.on.name)
+		return fmt.Errorf("all tasks are on %s", from.on.Name)
 	}
 	for size, want := range map[int]string{sealedMTU: "answered", sealedMTU + 1: "message too long"} {
 		answer, err := probe[dialAnswer](ctx, s, from, "fit", w.tasks[i].addr.String(), fmt.Sprint(size))
@@ -122,7 +122,7 @@ func (w *walk) sessions(ctx context.Context, s *stepRun) error {
 		}
 	}
 	for _, m := range w.machines {
-		s.command(m.name, "status")
+		s.command(m.Name, "status")
 		seen, ok, err := eventually(ctx, changeTimeout, func(ctx context.Context) (string, bool, error) {
 			out, err := m.ovnd(ctx, "status", "--json")
 			if err != nil {

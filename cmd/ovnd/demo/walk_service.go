@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 )
 
 func (w *walk) createService(ctx context.Context, s *stepRun) error {
@@ -46,7 +48,7 @@ func (w *walk) listTasks(ctx context.Context, s *stepRun) error {
 		return err
 	}
 	s.equal(fmt.Sprintf("%s replicated %d/%d %s:latest *:%d->80/tcp", service, replicas, replicas, image, w.port), strings.TrimSpace(out))
-	s.command(w.manager().name, "service ps "+service)
+	s.command(w.manager().Name, "service ps "+service)
 	if w.tasks, err = w.runningTasks(ctx, service); err != nil {
 		return err
 	}
@@ -218,7 +220,7 @@ func (w *walk) awaitReplicas(ctx context.Context, s *stepRun, n int, timeout tim
 // countTasks waits until DNS returns n tasks of the service.
 func (w *walk) countTasks(ctx context.Context, s *stepRun, n int) error {
 	t := w.tasks[0]
-	s.command(t.on.name, "exec "+t.short()+" ovnd "+ProbeName+" dns tasks."+service+" A")
+	s.command(t.on.Name, "exec "+t.short()+" ovnd "+ProbeName+" dns tasks."+service+" A")
 	began := time.Now()
 	seen, ok, err := eventually(ctx, 2*changeTimeout, func(ctx context.Context) (string, bool, error) {
 		answer, err := quietProbe[dnsAnswer](ctx, t, "dns", "tasks."+service, "A")
@@ -238,7 +240,7 @@ func (w *walk) killTask(ctx context.Context, s *stepRun) error {
 		err    error
 	}
 	watched := make(chan result, 1)
-	s.command(witness.on.name, "exec "+witness.short()+" ovnd "+ProbeName+" watch tasks."+service+" "+victim.addr.String()+" 30")
+	s.command(witness.on.Name, "exec "+witness.short()+" ovnd "+ProbeName+" watch tasks."+service+" "+victim.addr.String()+" 30")
 	go func() {
 		a, err := quietProbe[watchAnswer](ctx, witness, "watch", "tasks."+service, victim.addr.String(), "30")
 		watched <- result{a, err}
@@ -264,7 +266,7 @@ func (w *walk) killTask(ctx context.Context, s *stepRun) error {
 
 // replaced waits until another task has replaced one that was killed.
 func (w *walk) replaced(ctx context.Context, s *stepRun, victim task) error {
-	s.command(w.manager().name, "service ps "+service)
+	s.command(w.manager().Name, "service ps "+service)
 	began := time.Now()
 	seen, ok, err := eventually(ctx, 2*changeTimeout, func(ctx context.Context) (string, bool, error) {
 		tasks, err := w.runningTasks(ctx, service)
@@ -300,7 +302,7 @@ func (w *walk) remove(ctx context.Context, s *stepRun) error {
 	}
 	s.equal(service+"\n"+dnsrr, strings.TrimSpace(out))
 	for _, m := range w.machines {
-		s.command(m.name, "ps --quiet")
+		s.command(m.Name, "ps --quiet")
 		seen, ok, err := eventually(ctx, 2*changeTimeout, func(ctx context.Context) (string, bool, error) {
 			out, err := m.ovnd(ctx, "ps", "--quiet")
 			n := len(strings.Fields(out))
@@ -318,16 +320,16 @@ func (w *walk) remove(ctx context.Context, s *stepRun) error {
 		}
 		return network, true, nil
 	})
-	s.command(w.manager().name, "network rm "+network)
+	s.command(w.manager().Name, "network rm "+network)
 	s.check(network, seen, ok)
 	if err != nil {
 		return err
 	}
 	for _, m := range w.machines {
 		free, _, _ := eventually(ctx, changeTimeout, func(context.Context) (string, bool, error) {
-			return map[bool]string{true: "closed", false: "open"}[tcpFree(m.addr, w.port)], tcpFree(m.addr, w.port), nil
+			return map[bool]string{true: "closed", false: "open"}[localswarm.TCPFree(m.Addr.Addr(), w.port)], localswarm.TCPFree(m.Addr.Addr(), w.port), nil
 		})
-		s.equal(fmt.Sprintf("%s:%d closed", m.addr, w.port), fmt.Sprintf("%s:%d %s", m.addr, w.port, free))
+		s.equal(fmt.Sprintf("%s:%d closed", m.Addr.Addr(), w.port), fmt.Sprintf("%s:%d %s", m.Addr.Addr(), w.port, free))
 	}
 	return nil
 }

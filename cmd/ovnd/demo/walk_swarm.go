@@ -16,9 +16,9 @@ const changeTimeout = 30 * time.Second
 
 func (w *walk) init(ctx context.Context, s *stepRun) error {
 	m := w.manager()
-	s.command(m.name, "up --hostname "+m.name+" --advertise-addr "+m.addr.String())
+	s.command(m.Name, "up --hostname "+m.Name+" --advertise-addr "+m.Addr.Addr().String())
 	began := time.Now()
-	if err := m.up(ctx); err != nil {
+	if err := m.up(ctx, ""); err != nil {
 		return err
 	}
 	s.check("a node, ready", fmt.Sprintf("ready after %.2f s", time.Since(began).Seconds()), true)
@@ -32,11 +32,11 @@ func (w *walk) init(ctx context.Context, s *stepRun) error {
 }
 
 func (w *walk) join(ctx context.Context, s *stepRun) error {
-	manager := w.manager().addr.String() + ":2377"
+	manager := w.manager().Addr.Addr().String() + ":2377"
 	for _, m := range w.machines[1:] {
-		s.command(m.name, "up --hostname "+m.name+" --advertise-addr "+m.addr.String()+" "+manager)
+		s.command(m.Name, "up --hostname "+m.Name+" --advertise-addr "+m.Addr.Addr().String()+" "+manager)
 		began := time.Now()
-		if err := m.upWithToken(ctx, w.token, manager); err != nil {
+		if err := m.up(ctx, w.token, manager); err != nil {
 			return err
 		}
 		s.check("a worker", fmt.Sprintf("joined after %.2f s", time.Since(began).Seconds()), true)
@@ -45,7 +45,7 @@ func (w *walk) join(ctx context.Context, s *stepRun) error {
 }
 
 func (w *walk) nodeList(ctx context.Context, s *stepRun) error {
-	s.command(w.manager().name, "node ls")
+	s.command(w.manager().Name, "node ls")
 	const want = "hsp1 Ready Active\nhsp2 Ready Active\nlocalhost Ready Active Leader"
 	seen, _, err := eventually(ctx, changeTimeout, func(ctx context.Context) (string, bool, error) {
 		out, err := w.manager().ovnd(ctx, "node", "ls", "--format", "{{.Hostname}} {{.Status}} {{.Availability}} {{.ManagerStatus}}")
@@ -124,7 +124,7 @@ type inspected struct {
 
 func (w *walk) inspectNetwork(ctx context.Context, s *stepRun) error {
 	for _, m := range w.machines {
-		s.command(m.name, "network inspect "+network)
+		s.command(m.Name, "network inspect "+network)
 		var want []string
 		for _, t := range w.tasks {
 			if t.on == m {

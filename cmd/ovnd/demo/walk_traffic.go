@@ -19,8 +19,8 @@ func (w *walk) pingTasks(ctx context.Context, s *stepRun) error {
 		if err != nil {
 			return err
 		}
-		s.equal(fmt.Sprintf("%s on %s: 2 of 2 received", to.addr, to.on.name),
-			fmt.Sprintf("%s on %s: %d of %d received", to.addr, to.on.name, answer.Received, answer.Sent))
+		s.equal(fmt.Sprintf("%s on %s: 2 of 2 received", to.addr, to.on.Name),
+			fmt.Sprintf("%s on %s: %d of %d received", to.addr, to.on.Name, answer.Received, answer.Sent))
 	}
 	return nil
 }
@@ -38,7 +38,7 @@ const dnsServer = "127.0.0.11:53"
 // resolves waits until a name has these answers in a task, because gossip takes a
 // moment.
 func resolves(ctx context.Context, s *stepRun, in task, name, kind string, want []string) error {
-	s.command(in.on.name, "exec "+in.short()+" ovnd "+ProbeName+" dns "+name+" "+kind)
+	s.command(in.on.Name, "exec "+in.short()+" ovnd "+ProbeName+" dns "+name+" "+kind)
 	expected := describeDNS(dnsAnswer{dnsServer, "NOERROR", want})
 	seen, _, err := eventually(ctx, changeTimeout, func(ctx context.Context) (string, bool, error) {
 		answer, err := quietProbe[dnsAnswer](ctx, in, "dns", name, kind)
@@ -98,7 +98,7 @@ func (w *walk) throughVIP(ctx context.Context, s *stepRun) error {
 
 func (w *walk) throughIngress(ctx context.Context, s *stepRun) error {
 	for _, m := range w.machines {
-		url := fmt.Sprintf("http://%s:%d/", m.addr, w.port)
+		url := fmt.Sprintf("http://%s:%d/", m.Addr.Addr(), w.port)
 		s.note("this machine $ curl " + url)
 		err := w.inTurn(s, turns*len(w.tasks), func(n int) ([]httpAnswer, error) { return get(ctx, n, url), nil })
 		if err != nil {

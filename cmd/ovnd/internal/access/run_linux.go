@@ -8,6 +8,7 @@ import (
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -67,4 +68,28 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 		defer stop()
 	}
 	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
+}
+
+// RunTest runs the command of `ovnd test` on networks of the node of c, with more variables. Without
+// namespaces it is an ordinary process with a proxy. The results are those of `ovnd run`.
+func RunTest(ctx context.Context, c *cli.CLI, networks, env, args []string) (code int, err error) {
+	f, job := new(runFlags), &runJob{args: args, env: env}
+	api, err := c.API()
+	if err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	defer api.Close()
+	status, err := api.Status(ctx)
+	if err == nil {
+		err = f.connect(&job.attach, networks)
+	}
+	if err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	if status.TUN.NoContainers != "" {
+		fmt.Fprintf(c.Err, "WARNING: this machine allows no namespaces (%s). The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
+		return f.runWithProxy(ctx, c, api, job)
+	}
+	job.attach.Name = model.TestCommand
+	return f.start(ctx, c, api, job)
 }

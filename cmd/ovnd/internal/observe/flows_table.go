@@ -84,3 +84,6 @@ func withCommas(n uint64) string {
 	}
 	return fmt.Sprintf("%s,%03d", withCommas(n/1000), n%1000)
 }
+
+// PrintFlows prints flows as `ovnd flows` does.
+func PrintFlows(w io.Writer, flows []types.Flow) error { return (&flowPrinter{out: w}).print(flows) }

@@ -1,4 +1,6 @@
-package demo
+//go:build linux
+
+package localswarm
 
 import (
 	"encoding/json"
@@ -14,28 +16,23 @@ import (
 )
 
 // childEnv makes the test binary replace ovnd.
-const childEnv = "OVND_DEMO_TEST_CHILD"
+const childEnv = "OVND_LOCALSWARM_TEST_CHILD"
 
 func TestMain(m *testing.M) {
+	if IsGuard() {
+		os.Exit(RunGuard())
+	}
 	if kind := os.Getenv(childEnv); kind != "" {
 		childMain(kind)
 	}
 	os.Exit(m.Run())
 }
 
-// childMain is an ovnd that supports `up` and the requests of the tests.
+// childMain is an ovnd that supports only `up`.
 func childMain(kind string) {
 	time.AfterFunc(time.Minute, func() { os.Exit(8) }) // even if the test was killed
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
-	if os.Args[1] != "up" {
-		fmt.Println(strings.Join(os.Args[1:], " "), os.Getenv("OVND_STATE_DIR"), os.Getenv("OVND_HOST"))
-		if kind == "fail" {
-			fmt.Fprintln(os.Stderr, "it failed")
-			os.Exit(1)
-		}
-		os.Exit(0)
-	}
 	fmt.Fprintln(os.Stderr, "up:", strings.Join(os.Args[1:], " "))
 	switch kind {
 	case "die":
@@ -47,7 +44,7 @@ func childMain(kind string) {
 	if os.Getenv(background.ReadyEnv) != "3" {
 		os.Exit(9)
 	}
-	if kind == "stubborn" { // before the demo has noticed that it runs
+	if kind == "stubborn" { // before the test has noticed that it runs
 		signal.Reset(syscall.SIGTERM)
 		signal.Ignore(syscall.SIGTERM)
 	}

@@ -1,0 +1,101 @@
+//go:build linux
+
+package localswarm
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/sandbox/container"
+)
+
+// ownerFile is locked by the owner of its directory. A directory whose file is not locked is abandoned.
+const ownerFile = "owner"
+
+// An ownedDir is a temporary directory that others remove if its owner was killed.
+type ownedDir struct {
+	path string
+	lock *os.File
+}
+
+func newOwnedDir(parent, prefix string) (*ownedDir, error) {
+	path, err := os.MkdirTemp(parent, prefix)
+	if err != nil {
+		return nil, err
+	}
+	// The file gets its name when it is locked, or another process could take the directory for abandoned.
+	lock, err := os.CreateTemp(path, "")
+	if err != nil {
+		return nil, errors.Join(err, os.RemoveAll(path))
+	}
+	d := &ownedDir{path: path, lock: lock}
+	if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX); err == nil {
+		err = os.Rename(lock.Name(), filepath.Join(path, ownerFile))
+	}
+	if err != nil {
+		return nil, errors.Join(err, d.remove())
+	}
+	return d, nil
+}
+
+// remove removes the directory, including files that belong to other users of containers. The owner's file goes
+// last, so that the next swarm finishes an interrupted removal.
+func (d *ownedDir) remove() error {
+	defer d.lock.Close()
+	entries, err := os.ReadDir(d.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	var users image.Users
+	if ids, err := container.FindIDs(); err == nil {
+		users = ids
+	}
+	for _, e := range entries {
+		if e.Name() != ownerFile {
+			err = errors.Join(err, image.RemoveTreeOf(users, filepath.Join(d.path, e.Name())))
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return os.RemoveAll(d.path)
+}
+
+// disown makes the directory an ordinary one.
+func (d *ownedDir) disown() error {
+	defer d.lock.Close()
+	return os.Remove(filepath.Join(d.path, ownerFile))
+}
+
+// removeAbandoned removes this user's directories whose owners were killed, and ends their processes. What it
+// cannot remove stays for the next call.
+func removeAbandoned(parent, prefix string) {
+	entries, _ := os.ReadDir(parent) // the caller reports a missing directory
+	for _, e := range entries {
+		path := filepath.Join(parent, e.Name())
+		if e.IsDir() && strings.HasPrefix(e.Name(), prefix) && statedir.IsOwn(path) {
+			removeIfAbandoned(path, unix.LOCK_NB)
+		}
+	}
+}
+
+// removeIfAbandoned waits for the owner's end, unless flags has LOCK_NB.
+func removeIfAbandoned(path string, flags int) {
+	lock, err := os.OpenFile(filepath.Join(path, ownerFile), os.O_RDWR, 0)
+	if err != nil {
+		return
+	}
+	if unix.Flock(int(lock.Fd()), unix.LOCK_EX|flags) != nil {
+		lock.Close()
+		return
+	}
+	_ = killMarked(path)
+	_ = (&ownedDir{path: path, lock: lock}).remove()
+}

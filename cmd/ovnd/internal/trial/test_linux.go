@@ -1,0 +1,194 @@
+package trial
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// maxTestNodes limits --nodes.
+const maxTestNodes = 16
+
+// testFlags are the flags of `test`.
+type testFlags struct {
+	files, profiles, archives []string
+	nodes                     int
+	logs                      string
+	timeout                   time.Duration
+}
+
+// NewTestCommand returns `test`.
+func NewTestCommand(c *cli.CLI) *cobra.Command {
+	var f testFlags
+	cmd := &cobra.Command{
+		Use:   "test [OPTIONS] [--] COMMAND [ARG...]",
+		Short: "Run a command with a swarm of its own, and remove that afterwards",
+		Long: `Start a swarm of its own, deploy the Compose files, run the command when every
+service is ready, and remove everything. It needs no node and touches none.
+
+The command runs as with "ovnd run", on all networks of the files, under the name
+"test". It finds services by name, and every published port at localhost.
+OVND_HOST and DOCKER_HOST lead to the swarm, so "ovnd fault" and Testcontainers
+work. Images stay in a cache, which parallel runs share.
+
+The exit status is the command's, or 125 if a service fails before it starts.
+After a failure ovnd prints each service's state and last lines, and the
+connections that failed.`,
+		Example: `  ovnd test -c compose.yml -- go test ./...
+  ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
+  docker save app | ovnd test --load - -- mvn verify`,
+		Args: cli.SomeArgs,
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
+	}
+	flags := cmd.Flags()
+	flags.SetInterspersed(false) // what follows the command is the command's
+	flags.StringArrayVarP(&f.files, "compose-file", "c", nil, `Compose file, or "-" for the standard input; repeat for overrides`)
+	flags.StringSliceVar(&f.profiles, "profile", nil, "Also deploy the services of a profile; repeat for more (env COMPOSE_PROFILES)")
+	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of an archive of "docker save" first, or "-" for the standard input; repeat for more`)
+	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
+	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
+	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "How long the services may take to become ready; 0 waits without a limit")
+	return cmd
+}
+
+// check refuses bad input before anything is started.
+func (f *testFlags) check(c *cli.CLI) error {
+	fromInput := 0
+	for _, name := range slices.Concat(f.archives, f.files) {
+		if name == "-" {
+			fromInput++
+		}
+	}
+	switch {
+	case c.Host != "", c.StateDir != "":
+		return errors.New(`"ovnd test" starts a swarm of its own: leave --host and --state-dir out`)
+	case f.nodes < 1, f.nodes > maxTestNodes:
+		return fmt.Errorf("--nodes %d: want 1 to %d", f.nodes, maxTestNodes)
+	case f.timeout < 0:
+		return fmt.Errorf("--timeout %v: want a duration such as 90s, or 0 for no limit", f.timeout)
+	case fromInput > 1:
+		return errors.New(`only one of --compose-file and --load can read the standard input ("-")`)
+	case len(f.profiles) > 0 && len(f.files) == 0:
+		return errors.New("--profile needs a Compose file: give one with -c")
+	}
+	for _, name := range f.archives {
+		if _, err := os.Stat(name); err != nil && name != "-" {
+			return fmt.Errorf("--load: %w", err)
+		}
+	}
+	return nil
+}
+
+// run is `ovnd test`.
+func (f *testFlags) run(ctx context.Context, c *cli.CLI, args []string) error {
+	if err := f.check(c); err != nil {
+		return testFailure(err)
+	}
+	if err := checkCommand(args[0]); err != nil {
+		return err
+	}
+	r := &testRun{flags: f, c: c}
+	if err := r.readFiles(ctx); err != nil {
+		return testFailure(err)
+	}
+	if f.logs != "" {
+		if err := os.MkdirAll(f.logs, 0o777); err != nil {
+			return testFailure(fmt.Errorf("--logs: %w", err))
+		}
+	}
+	code, err := r.setUpAndRun(ctx, args)
+	err = errors.Join(err, r.close())
+	if err != nil {
+		return cli.Exit(cmp.Or(code, cli.ExitOwnFailure), "ovnd test: "+cli.WithoutDaemon(err))
+	}
+	return exitWith(code)
+}
+
+func testFailure(err error) error { return cli.Exit(cli.ExitOwnFailure, "ovnd test: "+err.Error()) }
+
+// checkCommand refuses a command that is not in the PATH. One with a path may be made by a service.
+func checkCommand(name string) error {
+	if _, err := exec.LookPath(name); errors.Is(err, exec.ErrNotFound) && !strings.Contains(name, "/") {
+		return cli.Exit(cli.ExitNotFound, "ovnd test: "+err.Error())
+	}
+	return nil
+}
+
+// A signalError is the cause of an interrupted set-up.
+type signalError struct{ signal syscall.Signal }
+
+func (e signalError) Error() string {
+	return "stopped before the command started: " + e.signal.String()
+}
+
+// untilSignal returns a context that ends with a signalError. After stop the signals are the command's. One that
+// comes just before or after the command kills this process, and the swarm's guard cleans up.
+func untilSignal(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	signals := make(chan os.Signal, 1)
+	for _, s := range cli.StopSignals {
+		if !signal.Ignored(s) { // as by nohup
+			signal.Notify(signals, s)
+		}
+	}
+	go func() {
+		if s, received := <-signals; received {
+			cancel(signalError{s.(syscall.Signal)})
+		}
+		cancel(nil)
+	}()
+	return ctx, func() {
+		signal.Stop(signals)
+		close(signals)
+		<-ctx.Done()
+	}
+}
+
+// setUpAndRun returns the exit status. An error has not been printed yet.
+func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err error) {
+	setup, stop := untilSignal(ctx)
+	networks, err := r.setUp(setup)
+	stop()
+	if interrupted, ok := errors.AsType[signalError](context.Cause(setup)); ok {
+		return 128 + int(interrupted.signal), errors.Join(interrupted, r.saveLogs(ctx))
+	}
+	if err != nil {
+		return cli.ExitOwnFailure, errors.Join(err, r.saveLogs(ctx))
+	}
+	for _, name := range foreignVariables {
+		_ = os.Unsetenv(name) // the name is valid
+	}
+	code, err = access.RunTest(ctx, r.manager, networks, r.commandEnv(), args)
+	if code != 0 && err == nil {
+		r.report(ctx, code)
+	}
+	return code, errors.Join(err, r.saveLogs(ctx))
+}
+
+// foreignVariables would lead Docker's clients to another engine, or make them use TLS.
+var foreignVariables = []string{"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
+
+// commandEnv returns the variables that lead the command to the swarm.
+func (r *testRun) commandEnv() []string {
+	return []string{
+		"OVND_HOST=" + r.manager.Host, "OVND_STATE_DIR=" + r.nodes[0].StateDir, "DOCKER_HOST=" + r.manager.Host,
+		// Testcontainers needs no reaper, whose image would come from a registry: the swarm is removed anyway.
+		"TESTCONTAINERS_RYUK_DISABLED=true",
+		"TESTCONTAINERS_HOST_OVERRIDE=localhost", // also if this machine is a container
+		"TESTCONTAINERS_DOCKER_SOCKET_OVERRIDE=/var/run/docker.sock",
+		r.swarm.Mark(),
+	}
+}
