@@ -1,8 +1,11 @@
 name: ovnd
-description: Let a job's steps reach the networks of a swarm as a guest, or start a node of a rootless Docker Swarm on the runner.
+description: Run tests with a rootless Docker Swarm of their own, reach the networks of a swarm as a guest, or start a node on the runner.
 branding: {icon: share-2, color: blue}
 
 inputs:
+  test:
+    description: Shell command to run with "ovnd test", such as "go test ./...". The step ends with its status, and starts no node for later steps.
+    default: ""
   invitation:
     description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end. An empty value is an error.
     default: none
@@ -22,7 +25,7 @@ inputs:
     description: Network that steps reach by a proxy, after eval "$(ovnd env)". Empty starts no proxy; "ovnd nc", "ovnd forward" and "ovnd run" need none.
     default: ""
   args:
-    description: More options of "ovnd up", separated by blanks or line breaks.
+    description: More options of "ovnd up", or with "test" those of "ovnd test", separated by blanks or line breaks.
     default: ""
 
 outputs:

@@ -135,10 +135,19 @@ func TestAction(t *testing.T) {
 	r.run(`cd "$RELEASE"; tar -C "$RUNNER_TEMP/ovnd/bin" -c ovnd | gzip -1 >ovnd_1.2.3_linux_$ARCH.tar.gz; sha256sum *.gz >checksums.txt`,
 		map[string]string{"RELEASE": release, "ARCH": runtime.GOARCH})
 	testGuestJob(t, r, release)
+	testJobWithTest(t, release)
 	testJoiningJob(t, r, release, map[string]string{
 		"join": address(9) + ":2377", "token": sealed, "passphrase": inputs["passphrase"],
 		"args": "--advertise-addr " + address(10) + "\n--hostname other\n",
 	})
+}
+
+// testJobWithTest runs a job whose command has a swarm of its own.
+func testJobWithTest(t *testing.T, release string) {
+	job := startJob(t, release, map[string]string{"test": `echo "nodes=$(ovnd node ls -q | wc -l)" >>"$GITHUB_OUTPUT"`, "args": "--nodes 2"})
+	if got := job.output("nodes"); got != "2" {
+		t.Errorf("the command saw %q nodes, want 2", got)
+	}
 }
 
 // startJob runs the main step of a job that downloads the program from a release.

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# The GitHub action: "main" installs ovnd and starts a node, "post" stops it at the job's end.
+# The GitHub action: "main" installs ovnd and runs a test or starts a node, "post" stops that at the job's end.
 set -euo pipefail
 
 VERSION=${INPUT_VERSION:-latest} JOIN=${INPUT_JOIN:-} TOKEN=${INPUT_TOKEN-none} NETWORK=${INPUT_NETWORK:-}
-ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION-none}
+TEST=${INPUT_TEST:-} ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION-none}
 unset INPUT_INVITATION INPUT_TOKEN INPUT_PASSPHRASE # the node must not inherit them
 export OVND_STATE_DIR="$RUNNER_TEMP/ovnd/state"
 bin="$RUNNER_TEMP/ovnd/bin"
@@ -20,6 +20,10 @@ check_secrets() {
 	esac
 	[ "$INVITATION" != none ] || INVITATION=
 	[ "$TOKEN" != none ] || TOKEN=
+	if [ -n "$TEST" ] && [ -n "$INVITATION$TOKEN$JOIN$NETWORK" ]; then
+		echo "::error::the input \"test\" has a swarm of its own: leave \"invitation\", \"token\", \"join\" and \"network\" out"
+		exit 1
+	fi
 }
 
 install_ovnd() {
@@ -66,6 +70,11 @@ allow_namespaces() {
 	ovnd doctor || true
 }
 
+run_test() {
+	read -rd '' -a options <<<"$ARGS" || true # all lines; it fails at their end
+	ovnd test "${options[@]}" -- bash -eo pipefail -c "$TEST"
+}
+
 start_node() {
 	read -rd '' -a options <<<"$ARGS" || true # all lines; it fails at their end
 	[ -z "$NETWORK" ] || options+=(--proxy 0 --proxy-network "$NETWORK") # at a free port
@@ -105,7 +114,7 @@ main)
 	check_secrets
 	install_ovnd
 	allow_namespaces
-	start_node
+	if [ -n "$TEST" ]; then run_test; else start_node; fi
 	;;
-post) [ ! -x "$bin/ovnd" ] || OVND_HOST='' ovnd down ;;
+post) [ -n "$TEST" ] || [ ! -x "$bin/ovnd" ] || OVND_HOST='' ovnd down ;;
 esac
