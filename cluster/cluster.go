@@ -106,6 +106,8 @@ type Config struct {
 	// CheckPorts returns why this node cannot publish ports. A manager calls it before
 	// it creates a service with such ports; may be nil.
 	CheckPorts func([]directory.Port) error `json:"-"`
+	// AnyPort is set if published ports do not listen on the machine, so [LowestPort] does not limit them.
+	AnyPort bool
 	// HasVolume reports whether this node has a volume; may be nil.
 	HasVolume func(name string) bool `json:"-"`
 	// MayManage returns why a node cannot become a manager; may be nil.

@@ -44,6 +44,9 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))
+	if e.c.cfg.AnyPort {
+		labels[LabelPortStart] = "0"
+	}
 	labels[LabelUlimits] = ownUlimits()
 	if e.c.cfg.Warnings != nil {
 		setWarnings(labels, e.c.cfg.Warnings())

@@ -57,6 +57,8 @@ func OpenShared(dir string, registries Registries) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, locks.Close())
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	shared.saved = maps.Clone(s.refs)
 	return s, nil
 }

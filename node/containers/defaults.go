@@ -66,7 +66,7 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q: a container can set only net.*: leave it out", name))
 		}
 	}
-	return slices.Concat(warnings, ineffective(hc), warnLowPorts(hc, cluster.LowestPort())), nil
+	return slices.Concat(warnings, ineffective(hc), warnLowPorts(hc, s.cfg.Runner.LowestPort())), nil
 }
 
 // completePaths sets the default for the parts of /proc and /sys that are protected. With

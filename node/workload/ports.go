@@ -45,6 +45,14 @@ func (p hostPort) open() directory.Port {
 	return p.Port
 }
 
+// LowestPort returns the lowest port that tasks can publish, or 0 if they can publish all.
+func (r *Runner) LowestPort() uint16 {
+	if r.localhost != nil {
+		return 0
+	}
+	return cluster.LowestPort()
+}
+
 // openPorts binds the published ports of a task on this node, so that a port that is taken is
 // an error before the task starts.
 func (t *Task) openPorts(ctx context.Context, ports []Port) error {
