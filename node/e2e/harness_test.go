@@ -28,7 +28,7 @@ var ovndPath string
 
 // longTests take a third of this package's CPU time. `make long` runs them, and so do CI, `make soak`
 // and a -run that names them.
-const longTests = "^Test(PublicStacks|DockerNode|WithoutTUN|MixedTUN|ImagesWithoutTUN|Images|ContainersOfClients|NetworkChangesSurvive|Backup|BackupOfWorker|HTTPS|RestoredDir)$"
+const longTests = "^Test(PublicStacks|DockerNode|WithoutTUN|MixedTUN|ImagesWithoutTUN|Images|ContainersOfClients|NetworkChangesSurvive|Backup|BackupOfWorker|HTTPS|RestoredDir|Testcontainers)$"
 
 // selectTests sets the defaults of -run and -skip.
 func selectTests() {

@@ -1,0 +1,157 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/lab"
+)
+
+// testUser returns a user of `ovnd test`, whose node never runs. files are in the working directory, each as a
+// name and a text.
+func testUser(t *testing.T, files ...string) *node {
+	t.Helper()
+	n := newNode(t, lab.New(t).Host("machine"), "t", "")
+	n.env = []string{"TMPDIR=" + n.home(), "XDG_CACHE_HOME=", "PATH=" + filepath.Dir(ovndPath) + ":" + os.Getenv("PATH")}
+	for ; len(files) > 0; files = files[2:] {
+		if err := os.WriteFile(filepath.Join(n.home(), files[0]), []byte(files[1]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return n
+}
+
+func (n *node) home() string { return filepath.Dir(n.stateDir) }
+
+// testLeftovers returns an error if a run of `ovnd test` has left a directory, or a process in the machine's network namespace.
+func (n *node) testLeftovers() error {
+	left, _ := filepath.Glob(filepath.Join(n.home(), "ovnd-test-*")) // the patterns are valid
+	cached, _ := filepath.Glob(filepath.Join(n.home(), ".cache/ovnd/test/ovnd-test-*"))
+	left = append(left, cached...)
+	processes, _ := filepath.Glob("/proc/[0-9]*")
+	for _, dir := range processes {
+		if env, _ := os.ReadFile(dir + "/environ"); strings.Contains(string(env), "OVND_SWARM_DIR="+n.home()) {
+			left = append(left, dir)
+		}
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("%q are left", left)
+	}
+	return nil
+}
+
+// wantTest checks the status of a run, that its output matches patterns, and that it has left nothing.
+func (n *node) wantTest(r result, code int, patterns ...string) {
+	n.t.Helper()
+	for _, pattern := range patterns {
+		if !regexp.MustCompile("(?m)" + pattern).MatchString(r.stdout + r.stderr) {
+			n.t.Errorf("no %q in:\n%s%s", pattern, r.stdout, r.stderr)
+		}
+	}
+	if r.code != code {
+		n.t.Errorf("status %d, want %d:\n%s%s", r.code, code, r.stdout, r.stderr)
+	}
+	if err := n.testLeftovers(); err != nil {
+		n.t.Error(err)
+	}
+}
+
+// portsScript needs bash alone. It leaves a process behind, which must not keep the run.
+const portsScript = `get() { exec 3<>/dev/tcp/$1/$2 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && echo "$1:$2 $(grep -a ^service: <&3)"; }
+create() { ovnd service create -q --update-monitor 1ms --name "$@" ovnd/whoami >/dev/null; }
+create web --network test_default -p 80:80 -p 7:7/udp --constraint node.hostname==node2 &
+create pinned --network test_default -p mode=host,target=80,published=8081 --constraint node.hostname==node2 &
+create alone -p 8082:80; wait
+get localhost 80; get ::1 8081; get web 80; get localhost 8082
+exec 4<>/dev/udp/127.0.0.1/7; printf datagram >&4; echo "udp $(head -c 4 <&4)"
+get web 99 2>/dev/null; sleep 600 & exit 7`
+
+func TestTestCommand(t *testing.T) {
+	t.Parallel()
+	n := testUser(t)
+	r := n.run("test", "--nodes", "2", "--logs", "logs", "--", lab.Program(t, "bash"), "-c", portsScript)
+	n.wantTest(r, 7, `^service web: 1 running\n  \| web\.1\..*HTTP on`, `^container:test +web +99 +refused`)
+	const want = "localhost:80 service: web\n::1:8081 service: pinned\nweb:80 service: web\nlocalhost:8082 service: alone\nudp host\n"
+	if r.stdout != want {
+		t.Errorf("output %q, want %q\n%s", r.stdout, want, r.stderr)
+	}
+	if strings.Contains(r.stderr, "below 1024") {
+		t.Errorf("a warning about ports of the machine:\n%s", r.stderr)
+	}
+	for name, want := range map[string]string{"services/pinned.log": "HTTP on", "nodes/node2.log": "node is ready", "flows.txt": "refused"} {
+		if text, err := os.ReadFile(filepath.Join(n.home(), "logs", name)); !strings.Contains(string(text), want) {
+			t.Errorf("%s lacks %q: %q, %v", name, want, text, err)
+		}
+	}
+}
+
+func TestTestRefusesBadFlags(t *testing.T) {
+	t.Parallel()
+	n := testUser(t, "text", "no archive")
+	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--timeout -1s": "--timeout", "--load none": "none", "--load text": "--load text", "--logs text": "--logs"} {
+		n.wantTest(n.run(strings.Fields("test "+args+" -- true")...), 125, want)
+	}
+	n.wantTest(n.run("test", "no-such-command"), 127, "no-such-command")
+}
+
+// Two runs publish one port, which the machine has in use. After SIGKILL nothing is left of a command that ignores signals.
+func TestTestInParallelAndKilled(t *testing.T) {
+	t.Parallel()
+	n := testUser(t)
+	occupyPort(t, n.host, 8080)
+	const script = `ovnd service create -q --update-monitor 1ms --name web --network test_default -p 8080:80 ovnd/whoami
+trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3; read; exit 3`
+	var runs [2]*sandbox
+	for i := range runs {
+		runs[i] = n.attend(n.command(context.Background(), "test", "--", lab.Program(t, "bash"), "-c", script))
+	}
+	for _, run := range runs {
+		run.waitOutput("service: web")
+	}
+	if err := runs[0].process.Signal(syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	runs[1].stdin.Close()
+	if err := runs[1].process.Wait(); err == nil || !strings.Contains(runs[1].out.String(), "service web: 1 running") {
+		t.Errorf("the other run: %v: %s", err, runs[1].out)
+	}
+	n.eventuallyWithin(5*time.Second, "the killed run is gone", n.testLeftovers)
+}
+
+// TestTestcontainers runs a program that uses the real library. It compiles that, and so belongs to `make long`.
+func TestTestcontainers(t *testing.T) {
+	t.Parallel()
+	n := testUser(t)
+	program := filepath.Join(n.home(), "testcontainers")
+	if out, err := exec.Command("go", "-C", "testdata/testcontainers", "build", "-ldflags", "-s -w", "-o", program, ".").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	n.wantTest(n.run("test", "--load", saveImage(t, "team/app:1", runtime.GOARCH), "--", program, "team/app:1"), 0,
+		"on the default network: 200 OK", "exec: 0 copied", "on its own network: 200 OK", "^removed")
+	n.wantTest(n.run("test", "--", "ovnd", "image", "ls", "--format", "{{.Repository}}"), 0, "^team/app$") // from the cache
+}
+
+// occupyPort listens on a port of all addresses until the test ends.
+func occupyPort(t *testing.T, h *lab.Host, port int) {
+	t.Helper()
+	err := h.Do(func() error {
+		ln, err := net.ListenTCP("tcp", &net.TCPAddr{Port: port})
+		if err == nil {
+			t.Cleanup(func() { ln.Close() })
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
