@@ -49,7 +49,7 @@ After a failure ovnd prints each service's state and last lines, and the
 connections that failed.`,
 		Example: `  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
-  docker save app | ovnd test --load - -- mvn verify`,
+  ovnd test --load app.tar -- mvn verify`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
 	}
@@ -57,7 +57,7 @@ connections that failed.`,
 	flags.SetInterspersed(false) // what follows the command is the command's
 	flags.StringArrayVarP(&f.files, "compose-file", "c", nil, `Compose file, or "-" for the standard input; repeat for overrides`)
 	flags.StringSliceVar(&f.profiles, "profile", nil, "Also deploy the services of a profile; repeat for more (env COMPOSE_PROFILES)")
-	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of an archive of "docker save" first, or "-" for the standard input; repeat for more`)
+	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of a tar archive first, or "-" for the standard input; repeat for more`)
 	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
 	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
 	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "How long the services may take to become ready; 0 waits without a limit")
