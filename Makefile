@@ -14,7 +14,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long api release compat race race-build lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -61,6 +61,8 @@ race: ## the packages that share memory between goroutines, every byte of a flow
 
 race-build: ## compiles what race needs
 	CGO_ENABLED=1 $(GO) list -race -export -test -deps $(RACEPKGS) ./bench ./cmd/ovnd ./ovnet >/dev/null
+
+linters: $(addprefix $(BIN)/,apicheck golangci-lint lockcheck deadcode govulncheck) ## builds what api, lint and vulncheck run
 
 # golangci-lint vets too, but says nothing of assembly and of generated code. The last
 # command checks the files for Kubernetes, goreleaser and nfpm against those programs' types. It
