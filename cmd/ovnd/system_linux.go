@@ -16,7 +16,7 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
 		test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
 		example: `  ovnd demo                                              # try everything, leave nothing
-  ovnd test -c compose.yml -- go test ./...              # a swarm for one test run
+  ovnd test -- go test ./...                             # a swarm for one test run
   ovnd up                                                # start a node and a swarm
   ovnd network create --attachable my_net
   ovnd service create --network my_net -p 8080:80 nginx  # the image nginx, as a service

@@ -98,7 +98,7 @@ func TestTestCommand(t *testing.T) {
 func TestTestRefusesBadFlags(t *testing.T) {
 	t.Parallel()
 	n := testUser(t, "text", "no archive")
-	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--timeout -1s": "--timeout", "--load none": "none", "--load text": "--load text", "--logs text": "--logs"} {
+	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--load - --load -": "standard input", "--load none": "none", "--load text": "--load text", "--logs text": "--logs"} {
 		n.wantTest(n.run(strings.Fields("test "+args+" -- true")...), 125, want)
 	}
 	n.wantTest(n.run("test", "no-such-command"), 127, "no-such-command")
@@ -126,6 +126,28 @@ trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\
 		t.Errorf("the other run: %v: %s", err, runs[1].out)
 	}
 	n.eventuallyWithin(5*time.Second, "the killed run is gone", n.testLeftovers)
+}
+
+// TestTestingPage writes the files of docs/testing.md, and runs its commands.
+func TestTestingPage(t *testing.T) {
+	t.Parallel()
+	lab.Program(t, "curl")
+	page, err := os.ReadFile("../../docs/testing.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	tutorial, _, _ := strings.Cut(string(page), "\n## Reference")
+	var files, scripts []string
+	for _, block := range regexp.MustCompile("(?s)```(?:yaml|sh)\n(?:# (\\S+\\.\\w+)\n)?(.*?)```").FindAllStringSubmatch(tutorial, -1) {
+		if block[1] != "" {
+			files = append(files, block[1], block[2])
+		} else {
+			scripts = append(scripts, block[2])
+		}
+	}
+	n := testUser(t, files...)
+	n.exe = lab.Program(t, "sh")
+	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: shop_api")
 }
 
 // TestTestcontainers runs a program that uses the real library. It compiles that, and so belongs to `make long`.

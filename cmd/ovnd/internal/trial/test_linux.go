@@ -8,10 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -24,10 +22,9 @@ const maxTestNodes = 16
 
 // testFlags are the flags of `test`.
 type testFlags struct {
-	files, profiles, archives []string
-	nodes                     int
-	logs                      string
-	timeout                   time.Duration
+	archives []string
+	nodes    int
+	logs     string
 }
 
 // NewTestCommand returns `test`.
@@ -36,38 +33,35 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test [OPTIONS] [--] COMMAND [ARG...]",
 		Short: "Run a command with a swarm of its own, and remove that afterwards",
-		Long: `Start a swarm of its own, deploy the Compose files, run the command when every
-service is ready, and remove everything. It needs no node and touches none.
+		Long: `Start a swarm of its own, run the command, and remove everything. It needs no
+node and touches none.
 
-The command runs as with "ovnd run", on all networks of the files, under the name
-"test". It finds services by name, and every published port at localhost.
-OVND_HOST and DOCKER_HOST lead to the swarm, so "ovnd fault" and Testcontainers
-work. Images stay in a cache, which parallel runs share.
+The command runs as with "ovnd run", on the network test_default, under the name
+"test". OVND_HOST and DOCKER_HOST lead to the swarm, so ovnd's commands and
+Testcontainers start services and containers there. The command finds every
+published port at localhost. Images stay in a cache, which parallel runs share.
 
-The exit status is the command's, or 125 if a service fails before it starts.
-After a failure ovnd prints each service's state and last lines, and the
-connections that failed.`,
-		Example: `  ovnd test -c compose.yml -- go test ./...
-  ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
+The exit status is the command's, or 125 if the swarm does not start. After a
+failure ovnd prints each service's state and last lines, and the connections
+that failed.`,
+		Example: `  ovnd test -- go test ./...
+  ovnd test --nodes 3 --logs artifacts -- pytest
   ovnd test --load app.tar -- mvn verify`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // what follows the command is the command's
-	flags.StringArrayVarP(&f.files, "compose-file", "c", nil, `Compose file, or "-" for the standard input; repeat for overrides`)
-	flags.StringSliceVar(&f.profiles, "profile", nil, "Also deploy the services of a profile; repeat for more (env COMPOSE_PROFILES)")
 	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of a tar archive first, or "-" for the standard input; repeat for more`)
 	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
 	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
-	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "How long the services may take to become ready; 0 waits without a limit")
 	return cmd
 }
 
 // check refuses bad input before anything is started.
 func (f *testFlags) check(c *cli.CLI) error {
 	fromInput := 0
-	for _, name := range slices.Concat(f.archives, f.files) {
+	for _, name := range f.archives {
 		if name == "-" {
 			fromInput++
 		}
@@ -77,12 +71,8 @@ func (f *testFlags) check(c *cli.CLI) error {
 		return errors.New(`"ovnd test" starts a swarm of its own: leave --host and --state-dir out`)
 	case f.nodes < 1, f.nodes > maxTestNodes:
 		return fmt.Errorf("--nodes %d: want 1 to %d", f.nodes, maxTestNodes)
-	case f.timeout < 0:
-		return fmt.Errorf("--timeout %v: want a duration such as 90s, or 0 for no limit", f.timeout)
 	case fromInput > 1:
-		return errors.New(`only one of --compose-file and --load can read the standard input ("-")`)
-	case len(f.profiles) > 0 && len(f.files) == 0:
-		return errors.New("--profile needs a Compose file: give one with -c")
+		return errors.New(`only one --load can read the standard input ("-")`)
 	}
 	for _, name := range f.archives {
 		if _, err := os.Stat(name); err != nil && name != "-" {
@@ -101,9 +91,6 @@ func (f *testFlags) run(ctx context.Context, c *cli.CLI, args []string) error {
 		return err
 	}
 	r := &testRun{flags: f, c: c}
-	if err := r.readFiles(ctx); err != nil {
-		return testFailure(err)
-	}
 	if f.logs != "" {
 		if err := os.MkdirAll(f.logs, 0o777); err != nil {
 			return testFailure(fmt.Errorf("--logs: %w", err))

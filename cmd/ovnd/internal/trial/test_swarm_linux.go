@@ -25,7 +25,6 @@ import (
 type testRun struct {
 	flags *testFlags
 	c     *cli.CLI
-	files testFiles
 
 	swarm   *localswarm.Swarm // nil before setUp
 	cache   string
@@ -35,7 +34,7 @@ type testRun struct {
 	docker  *client.Client     // nil until the manager runs
 }
 
-// setUp starts the swarm and its services, and returns the networks of the command.
+// setUp starts the swarm, and returns the networks of the command.
 func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
 	if err := r.createSwarm(); err != nil {
 		return nil, err
@@ -43,7 +42,7 @@ func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
 	if err := r.startManager(ctx); err != nil {
 		return nil, err
 	}
-	// The scheduler spreads tasks only over the nodes that have joined, so the services wait for all.
+	// The scheduler spreads tasks only over the nodes that have joined, so the command waits for all.
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.Go(func() error { return r.loadArchives(groupCtx) })
 	for _, worker := range r.nodes[1:] {
@@ -51,9 +50,6 @@ func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
 	}
 	if err := group.Wait(); err != nil {
 		return nil, err
-	}
-	if networks, err = r.deploy(ctx); err != nil || len(networks) > 0 {
-		return networks, err
 	}
 	const network = "test_default"
 	_, err = r.docker.NetworkCreate(ctx, network, client.NetworkCreateOptions{Driver: "overlay", Attachable: true})
