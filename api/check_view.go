@@ -160,7 +160,8 @@ func (c *checker) nodeDown(task string) bool {
 func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.Attempt) (diagnose.Ports, error) {
 	for _, one := range c.containers.Containers() {
 		has := func(n ContainerNetwork) bool {
-			return n.NetworkID == networkID && (n.Addr.Addr() == a.Addr || n.Addr6.Addr() == a.Addr)
+			sameAddr := n.Addr.Addr() == a.Addr || n.Addr6.Addr() == a.Addr
+			return n.NetworkID == networkID && sameAddr
 		}
 		if one.Running() && slices.ContainsFunc(one.Networks, has) {
 			return c.backend.OpenPorts(one.ID)

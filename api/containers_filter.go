@@ -127,7 +127,8 @@ func (q listQuery) choose(list []Container) ([]Container, error) {
 	match := q.matcher()
 	var out []Container
 	for i, c := range list {
-		if i > before && i < after && match(c) && (q.limit <= 0 || len(out) < q.limit) {
+		hasRoom := q.limit <= 0 || len(out) < q.limit
+		if i > before && i < after && match(c) && hasRoom {
 			out = append(out, c)
 		}
 	}
@@ -174,7 +175,8 @@ func derivedImages(images ImageBackend, terms []string) (map[string]bool, error)
 		layers := base.Config.RootFS.DiffIDs
 		for _, img := range all {
 			below := img.Config.RootFS.DiffIDs
-			if img.ID == base.ID || len(layers) > 0 && len(below) > len(layers) && slices.Equal(below[:len(layers)], layers) {
+			derived := len(layers) > 0 && len(below) > len(layers) && slices.Equal(below[:len(layers)], layers)
+			if img.ID == base.ID || derived {
 				ids[img.ID] = true
 			}
 		}
@@ -192,17 +194,20 @@ func matchesProgram(image, term string) bool {
 		}
 		return s
 	}
-	return term == image || term == untagged(image) || untagged(image) == image && term == image+":latest"
+	isLatest := untagged(image) == image && term == image+":latest"
+	return term == image || term == untagged(image) || isLatest
 }
 
 func onNetwork(c Container, term string) bool {
 	return slices.ContainsFunc(c.Networks, func(n ContainerNetwork) bool {
-		return n.Name == term || n.NetworkID == term || term != "" && strings.HasPrefix(n.NetworkID, term)
+		isPrefix := term != "" && strings.HasPrefix(n.NetworkID, term)
+		return n.Name == term || n.NetworkID == term || isPrefix
 	})
 }
 
 func hasMount(c Container, term string) bool {
 	return slices.ContainsFunc(c.Mounts, func(m container.MountPoint) bool {
-		return m.Source == term || m.Destination == term || m.Name != "" && m.Name == term
+		named := m.Name != "" && m.Name == term
+		return m.Source == term || m.Destination == term || named
 	})
 }

@@ -233,7 +233,8 @@ func networkMode(c Container) string {
 		return string(c.Stored.HostConfig.NetworkMode)
 	}
 	onHost := len(c.Networks) == 1 && c.Networks[0].Name == network.NetworkHost
-	if isTask(c) && !onHost || len(c.Networks) == 0 {
+	overlayTask := isTask(c) && !onHost
+	if overlayTask || len(c.Networks) == 0 {
 		return "default"
 	}
 	return c.Networks[0].Name

@@ -34,8 +34,10 @@ func (a *containerAPI) stats(ctx context.Context, w http.ResponseWriter, r *http
 	if !stream && once {
 		return encode(before)
 	}
-	if stream && encode(before) != nil || stream && flush() != nil {
-		return nil // the client has disconnected
+	if stream {
+		if encode(before) != nil || flush() != nil {
+			return nil // the client has disconnected
+		}
 	}
 	tick := time.NewTicker(statsInterval)
 	defer tick.Stop()

@@ -55,14 +55,17 @@ func parseEventQuery(r *http.Request, now time.Time) (eventQuery, error) {
 // wantsPast reports whether a past event matches the query.
 func (q eventQuery) wantsPast(m events.Message) bool {
 	t := time.Unix(0, m.TimeNano)
-	return (!q.since.IsZero() || !q.until.IsZero()) && !t.Before(q.since) && (q.until.IsZero() || !t.After(q.until)) && q.match(m)
+	wantsHistory := !q.since.IsZero() || !q.until.IsZero()
+	tooNew := !q.until.IsZero() && t.After(q.until)
+	return wantsHistory && !t.Before(q.since) && !tooNew && q.match(m)
 }
 
 func (q eventQuery) match(m events.Message) bool {
 	f := q.filters
 	// Some actions have details after their name, as "health_status: healthy".
 	action, _, _ := strings.Cut(string(m.Action), ":")
-	if !f.exact("event", string(m.Action)) && !f.exact("event", action) || !f.exact("type", string(m.Type)) ||
+	wantsAction := f.exact("event", string(m.Action)) || f.exact("event", action)
+	if !wantsAction || !f.exact("type", string(m.Type)) ||
 		!f.exact("scope", m.Scope) || !f.labels("label", m.Actor.Attributes) {
 		return false
 	}
@@ -117,7 +120,9 @@ func (a *systemAPI) events(ctx context.Context, w http.ResponseWriter, r *http.R
 			}
 		}
 	}
-	if err := flush(); err != nil || !q.until.IsZero() && !q.until.After(now) {
+	err = flush()
+	over := !q.until.IsZero() && !q.until.After(now)
+	if err != nil || over {
 		return nil
 	}
 	var until <-chan time.Time
@@ -160,7 +165,8 @@ type legacyEvent struct {
 
 // eventFor returns the event in the form that clients of an API version expect.
 func eventFor(version string, m events.Message) any {
-	if !olderThan(version, "1.52") || m.Type != events.ContainerEventType && m.Type != events.ImageEventType {
+	hasLegacyFields := m.Type == events.ContainerEventType || m.Type == events.ImageEventType
+	if !olderThan(version, "1.52") || !hasLegacyFields {
 		return m
 	}
 	return legacyEvent{Status: m.Action, ID: m.Actor.ID, From: m.Actor.Attributes["image"], Message: m}

@@ -94,13 +94,15 @@ func (f filters) labels(key string, labels map[string]string) bool {
 	return !slices.ContainsFunc(f[key], func(term string) bool {
 		name, want, hasValue := strings.Cut(term, "=")
 		value, ok := labels[name]
-		return !ok || hasValue && value != want
+		differs := hasValue && value != want
+		return !ok || differs
 	})
 }
 
 // wantsLabels reports whether labels has all terms of "label", and not all of "label!".
 func (f filters) wantsLabels(labels map[string]string) bool {
-	return f.labels("label", labels) && (len(f["label!"]) == 0 || !f.labels("label!", labels))
+	excluded := len(f["label!"]) != 0 && f.labels("label!", labels)
+	return f.labels("label", labels) && !excluded
 }
 
 // one returns the term of key. ok is false without a term. More than one term is an
@@ -137,7 +139,8 @@ func pruneFilter(param string, now time.Time) (match func(labels map[string]stri
 	}
 	until, err := f.until(now)
 	return func(labels map[string]string, created time.Time) bool {
-		return f.wantsLabels(labels) && (until.IsZero() || !created.After(until))
+		tooNew := !until.IsZero() && created.After(until)
+		return f.wantsLabels(labels) && !tooNew
 	}, err
 }
 
@@ -148,7 +151,9 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	if d, err := time.ParseDuration(s); err == nil && s != "0" {
 		return now.Add(-d), nil
 	}
-	if sec, frac, _ := strings.Cut(s, "."); isDigits(sec) && (frac == "" || isDigits(frac)) {
+	sec, frac, _ := strings.Cut(s, ".")
+	validFraction := frac == "" || isDigits(frac)
+	if isDigits(sec) && validFraction {
 		n, err := strconv.ParseInt(sec, 10, 64)
 		if err != nil {
 			return time.Time{}, fmt.Errorf("invalid time %q: %w", s, err)

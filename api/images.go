@@ -209,7 +209,8 @@ func (s imageServer) parent(img *image.Image) (string, error) {
 	layers := img.Config.RootFS.DiffIDs
 	for _, other := range images {
 		// Earlier versions did not record the base.
-		if other.Manifest == img.Base || img.Base == "" && slices.Equal(other.Config.RootFS.DiffIDs, layers[:max(len(layers)-1, 0)]) {
+		sameLayers := img.Base == "" && slices.Equal(other.Config.RootFS.DiffIDs, layers[:max(len(layers)-1, 0)])
+		if other.Manifest == img.Base || sameLayers {
 			return other.ID, nil
 		}
 	}

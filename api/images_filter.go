@@ -71,9 +71,13 @@ func (f *imageFilter) onlyBefore(t time.Time) {
 func (f imageFilter) match(img *image.Image) bool {
 	tags, digests := imageNames(img)
 	created := img.Created()
-	return (f.dangling == nil || *f.dangling == (len(tags) == 0)) &&
-		(f.before.IsZero() || created.Before(f.before)) && (f.since.IsZero() || created.After(f.since)) &&
-		f.wantsLabels(img.Config.Config.Labels) && (len(f.filters["reference"]) == 0 || slices.ContainsFunc(slices.Concat(tags, digests), f.matchReference))
+	if f.dangling != nil && *f.dangling != (len(tags) == 0) {
+		return false
+	}
+	earlyEnough := f.before.IsZero() || created.Before(f.before)
+	lateEnough := f.since.IsZero() || created.After(f.since)
+	named := len(f.filters["reference"]) == 0 || slices.ContainsFunc(slices.Concat(tags, digests), f.matchReference)
+	return earlyEnough && lateEnough && named && f.wantsLabels(img.Config.Config.Labels)
 }
 
 // matchReference compares a name, with and without its tag or digest, and with and

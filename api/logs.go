@@ -79,7 +79,11 @@ func (a *containerAPI) copyLogs(ctx context.Context, c Container, opts LogOption
 	m := &multiplexer{w: w}
 	var buf []byte
 	err := a.backend.ContainerLogs(ctx, c.ID, opts, func(l LogLine) error {
-		if l.Stderr && !opts.Stderr || !l.Stderr && !opts.Stdout {
+		wanted := opts.Stdout
+		if l.Stderr {
+			wanted = opts.Stderr
+		}
+		if !wanted {
 			return nil
 		}
 		buf = append(prefix.append(buf[:0], l), l.Data...)

@@ -78,12 +78,13 @@ func (a *ovndAPI) release(_ context.Context, w http.ResponseWriter, r *http.Requ
 // CheckAttach checks names, counts and sizes. It does not check whether the networks
 // exist.
 func CheckAttach(req types.AttachRequest) error {
+	validHostname := len(req.Hostname) <= maxHostname && hostRE.MatchString(req.Hostname)
 	switch {
 	case req.ID != "" && !idRE.MatchString(req.ID):
 		return invalid("invalid ID (%s): it must have 64 hexadecimal digits", req.ID)
 	case req.Name != "" && !apicore.NameRE.MatchString(req.Name):
 		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
-	case req.Hostname != "" && (len(req.Hostname) > maxHostname || !hostRE.MatchString(req.Hostname)):
+	case req.Hostname != "" && !validHostname:
 		return invalid("invalid hostname (%s): up to %d bytes of letters, digits, hyphens and dots are allowed", req.Hostname, maxHostname)
 	case len(req.Networks) == 0:
 		return invalid("no network given: name at least one with --network")
@@ -107,7 +108,8 @@ func checkAttachNetwork(n types.AttachNetwork) error {
 	if n.Target == "" {
 		return invalid("invalid network: name is empty")
 	}
-	if n.IP.IsValid() && (n.IP.IsUnspecified() || n.IP.IsMulticast() || n.IP.Zone() != "") {
+	special := n.IP.IsUnspecified() || n.IP.IsMulticast() || n.IP.Zone() != ""
+	if n.IP.IsValid() && special {
 		return invalid("invalid address %s for network %s: it must be a host address", n.IP, n.Target)
 	}
 	if len(n.Aliases) > maxAliases {

@@ -22,7 +22,12 @@ func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
 	}
 	tasks, _ := s.GetTasks(swarmbackend.TaskListOptions{}) // none without a leader
 	for i := range tasks {
-		if next := &tasks[i]; (taskRuns(next) || containerOf(next) != "") && matches(next) && (t == nil || supersedes(next, t)) {
+		next := &tasks[i]
+		started := taskRuns(next) || containerOf(next) != ""
+		if !started || !matches(next) {
+			continue
+		}
+		if t == nil || supersedes(next, t) {
 			t = next
 		}
 	}
@@ -51,7 +56,8 @@ func taskMatcher(s SwarmBackend, term string) func(*swarm.Task) bool {
 			return nil
 		}
 		return func(t *swarm.Task) bool {
-			return t.ServiceID == service.ID && (rest == slotOf(t) || rest == slotOf(t)+"."+t.ID)
+			sameSlot := rest == slotOf(t) || rest == slotOf(t)+"."+t.ID
+			return t.ServiceID == service.ID && sameSlot
 		}
 	case len(term) >= shortID && strings.Trim(term, "0123456789abcdef") == "":
 		return func(t *swarm.Task) bool { return strings.HasPrefix(containerOf(t), term) }

@@ -63,7 +63,8 @@ type Server struct {
 
 // New returns a server for the backends in cfg.
 func New(cfg Config) (*Server, error) {
-	if cfg.Networks == nil || cfg.Swarm == nil && cfg.AsGuest == nil || cfg.System == nil || cfg.Ovnd == nil || cfg.Events == nil {
+	hasSwarm := cfg.Swarm != nil || cfg.AsGuest != nil
+	if cfg.Networks == nil || !hasSwarm || cfg.System == nil || cfg.Ovnd == nil || cfg.Events == nil {
 		return nil, errors.New("api: Config needs Networks, Swarm, System, Ovnd and Events")
 	}
 	if cfg.Log == nil {
@@ -130,7 +131,8 @@ func dockerDriverCalls(driver, next http.Handler) http.Handler {
 func limitBody(next http.Handler) http.Handler {
 	limited := http.MaxBytesHandler(next, apicore.MaxBody)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/images/load") || strings.HasSuffix(r.URL.Path, "/images/create") || r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/archive") {
+		putsArchive := r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/archive")
+		if strings.HasSuffix(r.URL.Path, "/images/load") || strings.HasSuffix(r.URL.Path, "/images/create") || putsArchive {
 			next.ServeHTTP(w, r)
 			return
 		}

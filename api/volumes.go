@@ -74,7 +74,8 @@ func (s volumeServer) list(_ context.Context, w http.ResponseWriter, r *http.Req
 	matches := f.matcher("name")
 	for _, v := range all {
 		free := len(users[v.Name]) == 0
-		if matches(v.Name) && f.exact("driver", v.Driver) && f.labels("label", v.Labels) && (!byUse || free == isTrue(dangling)) {
+		useMatches := !byUse || free == isTrue(dangling)
+		if matches(v.Name) && f.exact("driver", v.Driver) && f.labels("label", v.Labels) && useMatches {
 			out.Volumes = append(out.Volumes, v)
 		}
 	}
@@ -106,7 +107,8 @@ func (s volumeServer) inspect(_ context.Context, w http.ResponseWriter, _ *http.
 
 func (s volumeServer) remove(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	err := s.volumes.RemoveVolume(vars["name"])
-	if err != nil && (!cerrdefs.IsNotFound(err) || !isTrue(r.URL.Query().Get("force"))) {
+	ignored := cerrdefs.IsNotFound(err) && isTrue(r.URL.Query().Get("force"))
+	if err != nil && !ignored {
 		return err
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -136,7 +138,8 @@ func (s volumeServer) prune(ctx context.Context, w http.ResponseWriter, r *http.
 	out := volume.PruneReport{VolumesDeleted: []string{}}
 	for _, v := range all {
 		_, anonymous := v.Labels[anonymousVolume]
-		if len(users[v.Name]) > 0 || !withNames && !anonymous || !f.wantsLabels(v.Labels) {
+		spared := !withNames && !anonymous
+		if len(users[v.Name]) > 0 || spared || !f.wantsLabels(v.Labels) {
 			continue
 		}
 		size := FolderSize(v.Mountpoint)

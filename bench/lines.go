@@ -113,6 +113,7 @@ func (l Line) impaired() bool { return l.Impairment != lab.Impairment{} }
 
 func (l Line) check() error {
 	validRate := func(r float64) bool { return r == 0 || r >= 0.1*mbit && r <= 1000*mbit }
+	badQueue := l.Queue < time.Millisecond || l.Queue > 2*time.Second
 	switch {
 	case !(l.Loss >= 0 && l.Loss < 1):
 		return fmt.Errorf("--loss %g: must be at least 0 %% and less than 100 %%", 100*l.Loss)
@@ -126,7 +127,7 @@ func (l Line) check() error {
 		return fmt.Errorf("--rate %g/%g: must be 0.1 to 1000 Mbit/s", l.Down/mbit, l.Up/mbit)
 	case l.Down+l.Up == 0 && l.Queue != 0:
 		return errors.New("--queue: needs --rate or --line, since only a limited rate makes packets wait")
-	case l.Down+l.Up > 0 && (l.Queue < time.Millisecond || l.Queue > 2*time.Second):
+	case l.Down+l.Up > 0 && badQueue:
 		return fmt.Errorf("--queue %v: must be 1ms to 2s", l.Queue)
 	}
 	return nil

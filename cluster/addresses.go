@@ -229,7 +229,9 @@ func (b *addressBook) check(t *swarmapi.Task, n *swarmapi.Network) error {
 func (b *addressBook) nodesToCome(t *swarmapi.Task, use *networkUse) int {
 	free := 0
 	for id, n := range b.nodes {
-		if _, has := use.nodes[id]; has || t.NodeID != "" && t.NodeID != id {
+		_, has := use.nodes[id]
+		elsewhere := t.NodeID != "" && t.NodeID != id
+		if has || elsewhere {
 			continue
 		}
 		if n.Status.State != swarmapi.NodeStatus_DOWN && n.Spec.Availability == swarmapi.NodeAvailabilityActive &&

@@ -100,7 +100,8 @@ func placeVolumes(s *swarmapi.StoreSnapshot, nodeID string, own []string, copies
 		name, volumes := service.Spec.Annotations.Name, serviceVolumes(service, s.Tasks)
 		uses := func(volume string) bool { return volumes[volume] }
 		hasCopy := slices.ContainsFunc(copied, uses)
-		if (hasCopy || slices.ContainsFunc(own, uses)) && pin(&service.Spec) {
+		usesLocal := hasCopy || slices.ContainsFunc(own, uses)
+		if usesLocal && pin(&service.Spec) {
 			p.Pinned = append(p.Pinned, name)
 		}
 		if unmet := unmetConstraints(self, &service.Spec); hasCopy && len(unmet) > 0 {

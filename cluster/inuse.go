@@ -47,7 +47,10 @@ func usedByLease(ctx context.Context, ctl swarmapi.ControlClient, err error) boo
 		return false
 	}
 	s, err := ctl.GetService(ctx, &swarmapi.GetServiceRequest{ServiceID: id})
-	return isNotFound(err) || err == nil && isLease(s.Service)
+	if isNotFound(err) {
+		return true
+	}
+	return err == nil && isLease(s.Service)
 }
 
 // usedByOrphan reports whether err is the refusal to remove a network because of a task

@@ -69,8 +69,9 @@ func checkKind(req *network.CreateRequest) error {
 	if req.Driver == "" {
 		req.Driver = spec.OverlayDriver
 	}
+	hasConfigFrom := req.ConfigFrom != nil && req.ConfigFrom.Network != ""
 	switch {
-	case req.ConfigOnly || req.ConfigFrom != nil && req.ConfigFrom.Network != "":
+	case req.ConfigOnly || hasConfigFrom:
 		return errdefs.NotImplemented(errors.New("configuration-only networks are not supported: leave out --config-only and --config-from"))
 	case req.Driver != spec.OverlayDriver:
 		return errdefs.NotFound(fmt.Errorf("plugin %q not found: use --driver overlay", req.Driver))

@@ -84,10 +84,13 @@ func (d downNodes) due(nodes []*swarmapi.Node, self string, now time.Time) []*sw
 	seen := make(map[string]bool, len(d))
 	leading := false
 	for _, n := range nodes {
-		leading = leading || n.ID == self && n.ManagerStatus != nil && n.ManagerStatus.Leader
+		if n.ID == self && n.ManagerStatus != nil && n.ManagerStatus.Leader {
+			leading = true
+		}
 		label := ephemeral(n)
 		left, down := label == ephemeralLeft, label == "true" && n.Status.State == swarmapi.NodeStatus_DOWN
-		if n.ManagerStatus != nil || !left && !down {
+		gone := left || down
+		if n.ManagerStatus != nil || !gone {
 			continue
 		}
 		seen[n.ID] = true

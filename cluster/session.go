@@ -105,7 +105,10 @@ func (s *assignmentStream) RecvMsg(m any) error {
 
 // incomplete reports whether the agent's database may lack tasks. s may be nil.
 func (s *assignmentStream) incomplete() bool {
-	return s != nil && (s.failed.Load() || s.repairing.Load())
+	if s == nil {
+		return false
+	}
+	return s.failed.Load() || s.repairing.Load()
 }
 
 // followAssignments returns the stream for the agent to use in a new session.

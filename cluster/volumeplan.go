@@ -111,7 +111,8 @@ func (p *volumePlan) needsLabel(n *swarmapi.Node, t *swarmapi.Task, volume strin
 	if p.policies[t.ServiceID] == spec.VolumesPin {
 		return !p.isKnown(volume)
 	}
-	return !hasVolume(n, volume) && len(n.Spec.Annotations.Labels) < maxNodeLabels && (isWanted(t) || !p.isKnown(volume))
+	due := isWanted(t) || !p.isKnown(volume)
+	return !hasVolume(n, volume) && len(n.Spec.Annotations.Labels) < maxNodeLabels && due
 }
 
 func (p *volumePlan) node(id string) *swarmapi.Node { return findNode(p.nodes, id) }

@@ -103,7 +103,10 @@ func (o *Overlay) original(name string) fs.FileInfo {
 		}
 		for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
 			above, err := os.Lstat(filepath.Join(layer, dir))
-			if err == nil && (!above.IsDir() || isOpaque(filepath.Join(layer, dir))) {
+			if err != nil {
+				continue
+			}
+			if !above.IsDir() || isOpaque(filepath.Join(layer, dir)) {
 				return nil // hides the contents in lower layers
 			}
 		}

@@ -91,7 +91,10 @@ func (g *gate) initiation(c *macChecker, from netip.Addr, m initiation, now time
 		}
 		return refusedNot, false
 	}
-	if !q.cookie.allow(from, t) || stranger && !q.replies.allow(strangeReply, strangeReply, t) {
+	if !q.cookie.allow(from, t) {
+		return RefusedRate, false
+	}
+	if stranger && !q.replies.allow(strangeReply, strangeReply, t) {
 		return RefusedRate, false
 	}
 	return refusedNot, true
@@ -108,7 +111,10 @@ type pendingHandshake struct {
 
 // response decides about a response to the pending handshake a.
 func (g *gate) response(a *pendingHandshake, now int64) Refusal {
-	if !a.pacer.allow(answerRate, answerBurst, now) || a.unauthenticated && !g.answers.allow(firstAnswers, firstAnswers, now) {
+	if !a.pacer.allow(answerRate, answerBurst, now) {
+		return RefusedRate
+	}
+	if a.unauthenticated && !g.answers.allow(firstAnswers, firstAnswers, now) {
 		return RefusedRate
 	}
 	return refusedNot

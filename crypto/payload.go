@@ -117,7 +117,8 @@ func parsePayload(b []byte, n messageNumber) (p payload, ok bool) {
 		return payload{}, false
 	}
 	p.policy, p.suites, p.suite = Policy(b[1]), suiteSet(b[2]), Suite(b[3])
-	if p.policy >= policies || n == first && p.suite != 0 {
+	earlySuite := n == first && p.suite != 0
+	if p.policy >= policies || earlySuite {
 		return payload{}, false
 	}
 	p.index = binary.BigEndian.Uint32(b[4:])

@@ -126,5 +126,7 @@ func choose(a, b suiteSet) (Suite, bool) {
 // aesInHardware reports whether this CPU has instructions for AES and for the
 // multiplication of GCM.
 func aesInHardware() bool {
-	return cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
+	x86 := cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ
+	arm64 := cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
+	return x86 || arm64
 }

@@ -97,7 +97,9 @@ func (n *network) isThrottled() bool {
 // while the network is throttled.
 func (n *network) recentOwners() *owners {
 	w, now := &n.work, n.self.trust.time()
-	if w.last == nil || (w.changed || now.Sub(w.lastAt) >= ownersTTL) && !n.isThrottled() {
+	stale := w.changed || now.Sub(w.lastAt) >= ownersTTL
+	refresh := w.last != nil && stale && !n.isThrottled()
+	if w.last == nil || refresh {
 		w.last, w.lastAt, w.changed = n.owners(), now, false
 	}
 	return w.last

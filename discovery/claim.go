@@ -58,7 +58,10 @@ func parseClaim(networkID, endpointID string, r *records.PeerRecord) (*signedCla
 // checkNodeID refuses strings that cannot be the swarm's ID of a node.
 func checkNodeID(id string) error {
 	odd := func(r rune) bool {
-		return (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && r != '-' && r != '_'
+		digit := r >= '0' && r <= '9'
+		lower := r >= 'a' && r <= 'z'
+		upper := r >= 'A' && r <= 'Z'
+		return !digit && !lower && !upper && r != '-' && r != '_'
 	}
 	if id == "" || len(id) > crypto.MaxIDLen || strings.ContainsFunc(id, odd) {
 		return fmt.Errorf("%q is not 1 to %d letters and digits", id, crypto.MaxIDLen)

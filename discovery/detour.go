@@ -112,7 +112,8 @@ func (d *detours) suspect(to netip.Addr, linked bool, now time.Time) {
 	defer d.mu.Unlock()
 	p := d.peerLocked(to)
 	silent := !p.unanswered.IsZero() && now.Sub(p.unanswered) >= silenceTime
-	if p.deaf.IsZero() && (silent || linked) {
+	suspicious := silent || linked
+	if p.deaf.IsZero() && suspicious {
 		p.deaf = now
 	}
 }

@@ -312,7 +312,8 @@ func (o *owners) of(nodeID string) owner {
 			w.key, w.known, w.proven = record, true, true
 		}
 	}
-	w.alive = t.inSession(nodeID) || i != nil && i.Record == w.key && o.members[i.Name]
+	inGossip := i != nil && i.Record == w.key && o.members[i.Name]
+	w.alive = t.inSession(nodeID) || inGossip
 	o.known[nodeID] = w
 	return w
 }

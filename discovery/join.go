@@ -72,7 +72,10 @@ func (l *loop) joinOnce(ctx context.Context, g *gossip) bool {
 	if err != nil {
 		l.cfg.Log.Debug("no manager in gossip", "managers", managers, "error", err)
 	}
-	return found || len(managers) == 0 && (len(known) == 0 || !alone)
+	if len(managers) > 0 {
+		return found
+	}
+	return found || len(known) == 0 || !alone
 }
 
 // noteReached makes this node a newcomer on the networks that it joined before another node had

@@ -223,5 +223,6 @@ func (n *network) hasTold(vtep netip.Addr, name string) bool {
 		return n.opts.Encrypted || n.builder.VTEPs()[vtep] > 0
 	}
 	_, speaks := n.acks.others[name]
-	return speaks && (!n.opts.Encrypted || n.identities[name] != nil)
+	identified := !n.opts.Encrypted || n.identities[name] != nil
+	return speaks && identified
 }

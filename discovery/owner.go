@@ -203,7 +203,9 @@ func (n *network) outranks(o *owners, inForce, rival *locationRecord) bool {
 func (n *network) protected(o *owners, inForce *locationRecord) bool {
 	w := o.of(inForce.claim.Owner)
 	young := n.self.trust.time().Sub(inForce.claim.since) < provingTimeout
-	return inForce.cached || w.alive && (w.proven || young)
+	credible := w.proven || young
+	held := w.alive && credible
+	return inForce.cached || held
 }
 
 func (t *trust) time() time.Time {
@@ -237,7 +239,10 @@ func (n *network) outdated(id string, p *locationRecord) bool {
 // that releases the endpoint.
 func (n *network) learnDeleted(id string, value []byte) bool {
 	r, ok := n.remote[id]
-	if !ok || r.inForce == nil || r.location != nil && !r.inForce.cached {
+	if !ok || r.inForce == nil {
+		return false
+	}
+	if r.location != nil && !r.inForce.cached {
 		return false
 	}
 	p, err := n.parseLocation(id, value)
@@ -259,8 +264,10 @@ func (n *network) learnDeleted(id string, value []byte) bool {
 func (n *network) orphaned() map[string]bool {
 	ids := make(map[string]bool, n.orphans)
 	for id, r := range n.remote {
-		if r.inForce != nil && (r.location == nil || r.inForce.cached) {
-			ids[id] = true
+		if r.inForce != nil {
+			if r.location == nil || r.inForce.cached {
+				ids[id] = true
+			}
 		}
 	}
 	return ids
@@ -272,7 +279,10 @@ func (n *network) needsSnapshot() bool {
 	if !n.opts.Encrypted {
 		return n.updateIdentities()
 	}
-	if n.isThrottled() || n.waiting+n.disputes+n.work.deferred == 0 && !n.ownersChanged() {
+	if n.isThrottled() {
+		return false
+	}
+	if n.waiting+n.disputes+n.work.deferred == 0 && !n.ownersChanged() {
 		return false
 	}
 	o, changed := n.updateClaims()

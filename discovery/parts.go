@@ -80,7 +80,8 @@ func (n *network) learnPart(key string, value []byte) (changed bool, err error) 
 		return false, err
 	}
 	r, known := n.remote[id]
-	if !known && (value == nil || len(n.remote) >= maxEndpoints) {
+	ignorable := value == nil || len(n.remote) >= maxEndpoints
+	if !known && ignorable {
 		return false, nil
 	}
 	parts := new(partSet)

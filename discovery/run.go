@@ -260,7 +260,8 @@ func (l *loop) learn(ev networkdb.WatchEvent) {
 	if !ok {
 		return // the network was just left
 	}
-	if (n.opts.Encrypted || ev.Table == identityTable) && l.gossip.noteContested(ev) {
+	guarded := n.opts.Encrypted || ev.Table == identityTable
+	if guarded && l.gossip.noteContested(ev) {
 		return
 	}
 	if n.opts.Encrypted && ev.Table == peerTable && ev.Value == nil {

@@ -80,7 +80,9 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	// A router may forward the ports of a running node.
-	if name, _ := interfaceOf(c.Addr); !c.Addr.IsValid() || c.NodePID != 0 && name == "" {
+	name, _ := interfaceOf(c.Addr)
+	forwarded := c.NodePID != 0 && name == ""
+	if !c.Addr.IsValid() || forwarded {
 		c.Addr = netmon.DefaultAddr()
 	}
 	return c

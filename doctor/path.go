@@ -173,7 +173,8 @@ func exchange(ctx context.Context, p prober, first int, sizes []int, wait time.D
 	var rtt time.Duration
 	for round := range 2 {
 		for i, size := range sizes {
-			if a.answered[i] || round > 0 && p.batch() < maxBatch {
+			skipRetry := round > 0 && p.batch() < maxBatch
+			if a.answered[i] || skipRetry {
 				continue
 			}
 			// A device returns EMSGSIZE or ENOBUFS when it drops a packet.

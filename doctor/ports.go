@@ -123,7 +123,8 @@ func (h *host) owner(ctx context.Context, at netip.AddrPort, protocol string) ow
 	for _, s := range h.listeners(protocol) {
 		addr, _ := netip.AddrFromSlice(s.LocalAddr) // it has 4 or 16 bytes
 		addr = addr.Unmap()
-		if s.LocalPort != uint64(at.Port()) || addr != at.Addr() && !addr.IsUnspecified() {
+		covers := addr == at.Addr() || addr.IsUnspecified()
+		if s.LocalPort != uint64(at.Port()) || !covers {
 			continue
 		}
 		o := owner{uid: strconv.FormatUint(s.UID, 10), everywhere: addr.IsUnspecified()}

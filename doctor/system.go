@@ -3,6 +3,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -66,7 +67,7 @@ func version(release string) (major, minor int) {
 }
 
 func older(major, minor, thanMajor, thanMinor int) bool {
-	return major < thanMajor || major == thanMajor && minor < thanMinor
+	return cmp.Or(cmp.Compare(major, thanMajor), cmp.Compare(minor, thanMinor)) < 0
 }
 
 // confinement reports the container, user and seccomp filter, which explain other

@@ -58,7 +58,8 @@ func interfaceOf(addr netip.Addr) (name string, mtu int) {
 				continue
 			}
 			// The whole range 127.0.0.0/8 belongs to this machine.
-			if p.Addr().Unmap() == addr || addr.Is4() && addr.IsLoopback() && p.Contains(addr) {
+			inLoopback := addr.Is4() && addr.IsLoopback() && p.Contains(addr)
+			if p.Addr().Unmap() == addr || inLoopback {
 				return i.Name, i.MTU
 			}
 		}

@@ -22,7 +22,8 @@ func (p IP) FlowHash() uint32 {
 	var tail uint64
 	if !p.IsFragment() {
 		tail = uint64(p.Protocol)
-		if t := p.Payload(); len(t) >= 4 && (p.Protocol == ProtocolTCP || p.Protocol == ProtocolUDP) {
+		hasPorts := p.Protocol == ProtocolTCP || p.Protocol == ProtocolUDP
+		if t := p.Payload(); len(t) >= 4 && hasPorts {
 			tail |= uint64(binary.BigEndian.Uint32(t)) << 8
 		}
 	}

@@ -62,7 +62,8 @@ func ParseNS(p IP) (NS, error) {
 	if !ok || ns.Target.IsMulticast() {
 		return NS{}, ErrND
 	}
-	if ns.Src.IsUnspecified() && (found || ns.Dst != SolicitedNode(ns.Target)) {
+	validProbe := !found && ns.Dst == SolicitedNode(ns.Target)
+	if ns.Src.IsUnspecified() && !validProbe {
 		return NS{}, ErrND
 	}
 	ns.MAC = mac
@@ -85,7 +86,8 @@ func ParseNA(p IP) (NA, error) {
 		Override:  msg[4]&naOverride != 0,
 	}
 	mac, _, ok := ndLinkAddress(msg[ndMessageLen:], ndOptionTargetMAC)
-	if !ok || na.Target.IsMulticast() || na.Solicited && na.Dst.IsMulticast() {
+	solicitedMulticast := na.Solicited && na.Dst.IsMulticast()
+	if !ok || na.Target.IsMulticast() || solicitedMulticast {
 		return NA{}, ErrND
 	}
 	na.MAC = mac

@@ -25,7 +25,8 @@ func (p IP) setPort(at int, port uint16, partial bool) {
 	binary.BigEndian.PutUint16(b[at:], port)
 	field := b[p.checksumField():]
 	sum := binary.BigEndian.Uint16(field)
-	if partial || p.Protocol == ProtocolUDP && sum == 0 { // no checksum (RFC 768)
+	noChecksum := p.Protocol == ProtocolUDP && sum == 0
+	if partial || noChecksum { // no checksum (RFC 768)
 		return
 	}
 	binary.BigEndian.PutUint16(field, nonZero(updateChecksum(sum, was, port)))

@@ -175,7 +175,9 @@ func (s *Store) readBlob(d v1.Hash) ([]byte, error) {
 // Runnable returns an error if this machine cannot execute the image's programs.
 func (i *Image) Runnable() error {
 	c := i.Config
-	if c.OS != "" && c.OS != "linux" || c.Architecture != "" && c.Architecture != runtime.GOARCH {
+	otherOS := c.OS != "" && c.OS != "linux"
+	otherCPU := c.Architecture != "" && c.Architecture != runtime.GOARCH
+	if otherOS || otherCPU {
 		return fmt.Errorf("image is for %s/%s, and this machine is linux/%s: pull the image for that platform", c.OS, c.Architecture, runtime.GOARCH)
 	}
 	return nil

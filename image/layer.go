@@ -28,7 +28,8 @@ func (s *Store) hasRecipe(k Kind, diff v1.Hash) bool {
 // able to read the files of other users.
 func (s *Store) hasLayer(d v1.Hash) bool {
 	return s.hasBlob(d) || slices.ContainsFunc(kinds, func(k Kind) bool {
-		return (k != ManyUsers || s.users != nil) && s.hasRecipe(k, d)
+		usable := k != ManyUsers || s.users != nil
+		return usable && s.hasRecipe(k, d)
 	})
 }
 
@@ -135,7 +136,8 @@ func (c *checkedWriter) Write(b []byte) (n int, err error) {
 	if c.hash != nil {
 		c.hash.Write(b)
 	}
-	if c.at > c.size || c.at == c.size && c.hash != nil && hex.EncodeToString(c.hash.Sum(nil)) != c.want {
+	wrongHash := c.at == c.size && c.hash != nil && hex.EncodeToString(c.hash.Sum(nil)) != c.want
+	if c.at > c.size || wrongHash {
 		c.err = errChanged
 	}
 	if c.err == nil {

@@ -151,7 +151,8 @@ func (a *imageArchive) add(name string, r io.Reader) error {
 	in := newReceiver(blob)
 	head, _ := file.Peek(tarBlock) // an error occurs again
 	mediaType := layerType(head)
-	if s.early && (isTar(head) || compression.Detect(head) != compression.None) {
+	mayBeLayer := isTar(head) || compression.Detect(head) != compression.None
+	if s.early && mayBeLayer {
 		in.unpack(!isTar(head), v1.Hash{})
 	}
 	if err := copyData(in, file); err != nil {

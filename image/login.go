@@ -47,12 +47,18 @@ func (s *Store) Login(ctx context.Context, server string, auth authn.AuthConfig)
 // IsUnauthorized reports whether err means that a registry has refused the credentials.
 func IsUnauthorized(err error) bool {
 	te, ok := transportError(err)
-	return ok && (te.StatusCode == http.StatusUnauthorized || te.StatusCode == http.StatusForbidden)
+	if !ok {
+		return false
+	}
+	return te.StatusCode == http.StatusUnauthorized || te.StatusCode == http.StatusForbidden
 }
 
 // IsTemporary reports whether err means that a registry could not answer now: it limits how
 // often somebody may pull, or has an internal error.
 func IsTemporary(err error) bool {
 	te, ok := transportError(err)
-	return ok && (te.StatusCode == http.StatusTooManyRequests || te.StatusCode >= http.StatusInternalServerError)
+	if !ok {
+		return false
+	}
+	return te.StatusCode == http.StatusTooManyRequests || te.StatusCode >= http.StatusInternalServerError
 }

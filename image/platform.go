@@ -21,7 +21,8 @@ func configPlatform(c *v1.ConfigFile) ocispec.Platform {
 
 // platform returns the platform that the options ask for.
 func (o *PullOptions) platform() ocispec.Platform {
-	if o.Architecture == "" || o.Architecture == runtime.GOARCH && o.Variant == "" {
+	native := o.Architecture == runtime.GOARCH && o.Variant == ""
+	if o.Architecture == "" || native {
 		return platforms.DefaultSpec()
 	}
 	return platforms.Normalize(ocispec.Platform{OS: "linux", Architecture: o.Architecture, Variant: o.Variant})

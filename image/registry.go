@@ -62,7 +62,8 @@ func ParseRegistries(mirrors, insecure []string) (r Registries, err error) {
 		}
 		rest = strings.TrimRight(rest, "/")
 		repo, err := name.NewRepository(rest + "/library/any")
-		if err != nil || !strings.HasPrefix(repo.Name(), rest+"/") || ok && scheme != "https" && scheme != "http" {
+		badScheme := ok && scheme != "https" && scheme != "http"
+		if err != nil || !strings.HasPrefix(repo.Name(), rest+"/") || badScheme {
 			return r, fmt.Errorf("registry mirror %q: want https://HOST[:PORT]", s)
 		}
 		if host := repo.RegistryStr(); scheme == "http" && !r.allowsClear(host) {

@@ -245,7 +245,8 @@ func (s *Store) sweep() (freed int64, err error) {
 func (s *Store) sweepLayers(used map[string]bool) (freed int64, err error) {
 	err = s.eachLayer(func(k Kind, dir string) error {
 		diff, _, partial := strings.Cut(filepath.Base(dir), ".")
-		if used[diff] && (!strings.HasSuffix(dir, replacedSuffix) || s.isLayerHeld(diff)) { // it may be unpacked now
+		obsolete := strings.HasSuffix(dir, replacedSuffix) && !s.isLayerHeld(diff)
+		if used[diff] && !obsolete { // it may be unpacked now
 			return nil
 		}
 		if partial {

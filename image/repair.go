@@ -46,8 +46,10 @@ func (s *Store) checkUnpacked(ctx context.Context, blob, diff v1.Hash) error {
 	if from, err := s.recipeSource(kind, diff); err == nil {
 		damage, _ = from.findDamage(ctx)
 	}
-	if damage != "" && (!s.hasBlob(blob) || s.unpackAgain(ctx, blob, diff) != nil) {
-		return damaged(diff, errors.New(damage))
+	if damage != "" {
+		if !s.hasBlob(blob) || s.unpackAgain(ctx, blob, diff) != nil {
+			return damaged(diff, errors.New(damage))
+		}
 	}
 	if ctx.Err() == nil {
 		s.checked.Store(diff.Hex, time.Now())

@@ -64,14 +64,17 @@ func (t *registryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // storageServer returns the request to which a registry redirects r, if it goes to a private
 // address: the library refuses these, but registries in a LAN have their storage there.
 func storageServer(r *http.Request, resp *http.Response) *http.Request {
-	if resp.StatusCode/100 != 3 || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if resp.StatusCode/100 != 3 || !isRead {
 		return nil
 	}
 	to, err := resp.Location()
 	if err != nil || to.Host == r.URL.Host {
 		return nil
 	}
-	if addr, err := netip.ParseAddr(to.Hostname()); err != nil || !addr.IsPrivate() && !addr.IsLoopback() {
+	addr, err := netip.ParseAddr(to.Hostname())
+	inLAN := addr.IsPrivate() || addr.IsLoopback()
+	if err != nil || !inLAN {
 		return nil
 	}
 	next := r.Clone(r.Context())
@@ -85,7 +88,13 @@ func storageServer(r *http.Request, resp *http.Response) *http.Request {
 func (t *registryTransport) mayAsk(host string) bool {
 	registry := (&url.URL{Host: t.host}).Hostname()
 	addr, err := netip.ParseAddr(host)
-	return err != nil || host == registry || !addr.IsLinkLocalUnicast() && (!addr.IsLoopback() || isLoopback(registry))
+	if err != nil || host == registry {
+		return true
+	}
+	if addr.IsLoopback() {
+		return isLoopback(registry)
+	}
+	return !addr.IsLinkLocalUnicast()
 }
 
 // preferBearer removes other ways to log in if the registry offers tokens: the library takes
@@ -109,7 +118,9 @@ func (t *registryTransport) sendPatiently(r *http.Request) (*http.Response, erro
 			return resp, err
 		}
 		wait := retryAfter(resp)
-		if end, ok := r.Context().Deadline(); wait <= 0 || wait > maxRetryAfter || ok && time.Until(end) < wait {
+		end, ok := r.Context().Deadline()
+		pastDeadline := ok && time.Until(end) < wait
+		if wait <= 0 || wait > maxRetryAfter || pastDeadline {
 			return resp, nil
 		}
 		_ = resp.Body.Close() // an error message
@@ -153,7 +164,10 @@ func (t *registryTransport) send(r *http.Request) (*http.Response, error) {
 
 func isLoopback(host string) bool {
 	addr, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && addr.IsLoopback()
+	if host == "localhost" {
+		return true
+	}
+	return err == nil && addr.IsLoopback()
 }
 
 func newTransport() *http.Transport {

@@ -36,5 +36,6 @@ func carriesTCP(r *netlink.Route) bool {
 	if r.Type == unix.RTN_LOCAL {
 		return r.Family == unix.AF_INET
 	}
-	return r.Type == unix.RTN_UNICAST && (r.Dst == nil || !r.Dst.IP.IsLinkLocalUnicast())
+	linkLocal := r.Dst != nil && r.Dst.IP.IsLinkLocalUnicast()
+	return r.Type == unix.RTN_UNICAST && !linkLocal
 }

@@ -41,7 +41,8 @@ func (s *shaper) set(how Impairment, rate float64, seed uint64) {
 // add copies a frame into the link, or counts its drop in stats.
 func (s *shaper) add(frame []byte, arrived time.Time, stats *LinkStats) {
 	wait := max(s.busyUntil.Sub(arrived), 0)
-	if s.how.Queue > 0 && wait > s.how.Queue || len(s.frames) == maxDelayed {
+	tooLate := s.how.Queue > 0 && wait > s.how.Queue
+	if tooLate || len(s.frames) == maxDelayed {
 		stats.QueueFull++
 		return
 	}

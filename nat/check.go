@@ -161,7 +161,8 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	}
 	t.stopRelaying(p)
 	t.apply(p, now)
-	if p.anchor && status.State != Direct || status.UDPBlocked {
+	indirectAnchor := p.anchor && status.State != Direct
+	if indirectAnchor || status.UDPBlocked {
 		p.due = now.Add(backoff.Delay(recheckDelay, maxRecheckDelay, p.rechecks))
 		p.rechecks++
 	} else {

@@ -108,7 +108,8 @@ func (t *Traversal) publish(p *peer, now time.Time) {
 	if path.State != Direct && p.sealsAll() && !encap.IsNodeAddr(p.vtep) {
 		s := &p.search
 		searched := s.tries > int(blockedAfter/searchDelay) && now.Sub(s.candidatesAt) < maxSearchDelay+checkTime
-		path.UDPBlocked = p.best(false, now) == nil && (was.UDPBlocked || searched)
+		conclusive := was.UDPBlocked || searched
+		path.UDPBlocked = p.best(false, now) == nil && conclusive
 	}
 	if path != *was {
 		p.status.Store(&path)

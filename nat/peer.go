@@ -137,7 +137,8 @@ func (p *peer) route(to netip.AddrPort, now time.Time) *route {
 // faster. With measured set it considers only routes whose MTU is known. nil: no route works.
 func (p *peer) best(measured bool, now time.Time) (best *route) {
 	for _, r := range p.routes {
-		if !r.works(now) || measured && r.mtu.size == 0 {
+		unmeasured := measured && r.mtu.size == 0
+		if !r.works(now) || unmeasured {
 			continue
 		}
 		if best == nil || p.cost(r) < p.cost(best) {

@@ -117,7 +117,10 @@ func (t *Traversal) chooseAnchors(now time.Time) {
 	for _, p := range list {
 		_, hinted := hints[p.vtep]
 		was := p.anchor
-		p.anchor = !encap.IsNodeAddr(p.vtep) && (hinted && chosen < maxAnchors || chosen < 2 && encap.IsNodeAddr(t.cfg.Self))
+		byHint := hinted && chosen < maxAnchors
+		byNeed := chosen < 2 && encap.IsNodeAddr(t.cfg.Self)
+		wanted := byHint || byNeed
+		p.anchor = !encap.IsNodeAddr(p.vtep) && wanted
 		if p.anchor {
 			chosen++
 		}

@@ -49,7 +49,8 @@ func (t *Traversal) checkDue(now time.Time) (next time.Time) {
 		}
 	}
 	for _, p := range t.list { // a check may have woken another peer
-		if !p.due.IsZero() && (next.IsZero() || p.due.Before(next)) {
+		sooner := next.IsZero() || p.due.Before(next)
+		if !p.due.IsZero() && sooner {
 			next = p.due
 		}
 	}

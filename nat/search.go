@@ -54,7 +54,8 @@ func (t *Traversal) searchIfDue(p *peer, now time.Time) {
 	}
 	p.checkBy(s.next)
 	// No answer: the relay may be gone, while the peer is still where it was.
-	silent := s.candidatesAt.Before(s.lastCall) && now.Sub(s.lastCall) >= callTimeout || t.relays.down.Load()
+	timedOut := s.candidatesAt.Before(s.lastCall) && now.Sub(s.lastCall) >= callTimeout
+	silent := timedOut || t.relays.down.Load()
 	if r := p.last; r != nil && silent && r.lastPing.Before(s.lastCall) {
 		t.ping(p, r, 0, now)
 	}
@@ -87,7 +88,8 @@ func (t *Traversal) handleCandidates(p *peer, candidates []netip.AddrPort, call 
 	}
 	s.assistUntil = now.Add(checkTime)
 	// An older node takes the answer for another call.
-	if p.info.Probes || p.current == nil && now.Sub(s.lastCall) > searchDelay/2 {
+	mayAnswer := p.current == nil && now.Sub(s.lastCall) > searchDelay/2
+	if p.info.Probes || mayAnswer {
 		t.sendCandidates(p, kindCandidates, now)
 	}
 }
@@ -97,7 +99,8 @@ func (t *Traversal) handleCandidates(p *peer, candidates []netip.AddrPort, call 
 func (t *Traversal) candidatesChanged(now time.Time) {
 	for _, p := range t.list {
 		searching := p.awake && p.sealsAll() && p.current == nil
-		if encap.IsNodeAddr(p.vtep) && (searching || now.Before(p.search.assistUntil)) {
+		interested := searching || now.Before(p.search.assistUntil)
+		if encap.IsNodeAddr(p.vtep) && interested {
 			t.sendCandidates(p, kindCandidates, now)
 			t.punch(p, now)
 		}
@@ -152,7 +155,8 @@ func (t *Traversal) heard(p *peer, from netip.AddrPort, now time.Time) {
 		interval = 0
 	}
 	p.search.source, p.search.sourceAt = from, now
-	if p.awake && p.sealsAll() || now.Before(p.search.assistUntil) {
+	active := p.awake && p.sealsAll()
+	if active || now.Before(p.search.assistUntil) {
 		// The first time at once: the peer's router has only now opened for this node's pings.
 		t.tryAddr(p, from, interval, now)
 	}

@@ -180,7 +180,10 @@ func (t *Traversal) Wake(vtep netip.Addr) {
 
 // Crosses reports whether NAT lies between this node and the one with an address in gossip.
 func (t *Traversal) Crosses(addr netip.Addr) bool {
-	return addr != t.cfg.Self && (encap.IsNodeAddr(addr) || encap.IsNodeAddr(t.cfg.Self) && addr.IsValid())
+	if addr == t.cfg.Self || !addr.IsValid() {
+		return false
+	}
+	return encap.IsNodeAddr(addr) || encap.IsNodeAddr(t.cfg.Self)
 }
 
 // Relay sends a sealed datagram via a relay.

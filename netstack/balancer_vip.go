@@ -40,7 +40,11 @@ func (t *vipTable) ignores(packet []byte) bool {
 		return false
 	}
 	kind := ip.Payload()[0]
-	if ip.Is6() && kind != uint8(header.ICMPv6EchoRequest) || !ip.Is6() && kind != uint8(header.ICMPv4Echo) {
+	echoRequest := uint8(header.ICMPv4Echo)
+	if ip.Is6() {
+		echoRequest = uint8(header.ICMPv6EchoRequest)
+	}
+	if kind != echoRequest {
 		return false
 	}
 	ready, isVIP := (*t.ready.Load())[ip.Dst()]

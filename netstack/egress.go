@@ -363,8 +363,10 @@ func (e *Egress) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, boo
 		return netip.AddrPortFrom(loopback, to.Port()), e.cfg.HostLoopback
 	}
 	const class, reserved = 0, 240 // 0/8 is this network, 240/4 for future use
-	if a.Is4() && (a.As4()[0] == class || a.As4()[0] >= reserved) {
-		return to, false
+	if a.Is4() {
+		if a.As4()[0] == class || a.As4()[0] >= reserved {
+			return to, false
+		}
 	}
 	ok := a.IsValid() && a.Zone() == "" && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast() &&
 		!e.cfg.Gateway.Contains(a) && !e.cfg.Refuse(a)

@@ -141,7 +141,8 @@ func (i *Ingress) Update(snap *directory.Snapshot) {
 	}
 	i.openAllLocked(slices.DeleteFunc(inOrder, func(p *ingressPort) bool {
 		i.dropDisplacedLocked(p)
-		return p.open != nil || p.err != nil && !errors.Is(p.err, errTooManyPorts)
+		failed := p.err != nil && !errors.Is(p.err, errTooManyPorts)
+		return p.open != nil || failed
 	}))
 }
 

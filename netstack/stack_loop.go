@@ -131,7 +131,8 @@ func (l *eventLoop) addFrame(frame []byte, packets int, key connection, syn bool
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	in, c := &l.input, l.conns[key]
-	if c == nil && !syn || l.stopped || len(in.frames) == maxLoopFrames || len(in.buf)+len(frame) > maxLoopBytes {
+	stray := c == nil && !syn
+	if stray || l.stopped || len(in.frames) == maxLoopFrames || len(in.buf)+len(frame) > maxLoopBytes {
 		return false
 	}
 	if c != nil {

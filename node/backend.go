@@ -147,7 +147,8 @@ func withLocal(o *overlay.Overlay, ofSwarm []network.Inspect) []network.Network 
 // isLocalRequest reports whether a new network is a bridge of this node. As in Docker, it is unless the
 // request names another driver.
 func isLocalRequest(req *network.CreateRequest) bool {
-	return (req.Driver == "" || req.Driver == overlay.DriverBridge) && req.Scope != "swarm" && !req.Ingress
+	isBridge := req.Driver == "" || req.Driver == overlay.DriverBridge
+	return isBridge && req.Scope != "swarm" && !req.Ingress
 }
 
 func createLocal(o *overlay.Overlay, req network.CreateRequest) (id, warning string, err error) {

@@ -177,7 +177,9 @@ func (n *Node) waitMembership(want bool) error {
 		n.mu.Lock()
 		m, changed := n.membership, n.membershipChanged
 		n.mu.Unlock()
-		if want && m != nil && m.HasCurrentAddrs() || !want && m == nil {
+		joined := want && m != nil && m.HasCurrentAddrs()
+		left := !want && m == nil
+		if joined || left {
 			return nil
 		}
 		select {

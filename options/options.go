@@ -80,7 +80,8 @@ func (c *checker) answer(known fields, name string) bool {
 	if !ok {
 		return false
 	}
-	if (a.needs == "" || !slices.Contains(c.controllers, a.needs)) && !slices.Contains(c.warnings, a.text) {
+	lacking := a.needs == "" || !slices.Contains(c.controllers, a.needs)
+	if lacking && !slices.Contains(c.warnings, a.text) {
 		c.warnings = append(c.warnings, a.text)
 	}
 	return true
@@ -91,7 +92,10 @@ func (c *checker) answer(known fields, name string) bool {
 func unset(v reflect.Value) bool {
 	switch v.Kind() {
 	case reflect.Pointer:
-		return v.IsNil() || v.Elem().Kind() != reflect.Struct && unset(v.Elem())
+		if v.IsNil() {
+			return true
+		}
+		return v.Elem().Kind() != reflect.Struct && unset(v.Elem())
 	case reflect.Slice, reflect.Map:
 		return v.Len() == 0
 	}

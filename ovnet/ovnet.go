@@ -58,7 +58,8 @@ type Net struct {
 // A guest that has joined before (see [Config.Dir]) is returned after 2 s even if no manager
 // answers. It keeps trying, and its calls fail until then.
 func Join(ctx context.Context, cfg Config) (*Net, error) {
-	if cfg.Token == "" && (cfg.Dir == "" || !guest.HasState(cfg.Dir)) {
+	hasJoined := cfg.Dir != "" && guest.HasState(cfg.Dir)
+	if cfg.Token == "" && !hasJoined {
 		return nil, errors.New(`ovnet: Config.Token is empty: "ovnd invite create" on a manager prints one`)
 	}
 	client, err := guest.Join(ctx, guest.Config{

@@ -168,7 +168,8 @@ func (c *runClient) signal(s syscall.Signal) {
 // this process has it, the command gets the terminal and continues. Otherwise this
 // process stops too, so that the shell notices.
 func (c *runClient) stopped(s syscall.Signal) {
-	if (s == unix.SIGTTIN || s == unix.SIGTTOU) && c.tty.Ours() {
+	needsTerminal := s == unix.SIGTTIN || s == unix.SIGTTOU
+	if needsTerminal && c.tty.Ours() {
 		c.handed = true
 		c.resume(true)
 		return

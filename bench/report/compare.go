@@ -180,7 +180,8 @@ func (c *Comparison) WriteTable(w io.Writer) error {
 // shown reports whether tables contain the figure: it has changed, or it is a
 // metric that has ratios.
 func (c *Change) shown() bool {
-	return c.Verdict() != "~" || c.Baseline == "" && slices.Contains(c.Benchmark.compared(), c.Metric)
+	compared := c.Baseline == "" && slices.Contains(c.Benchmark.compared(), c.Metric)
+	return c.Verdict() != "~" || compared
 }
 
 // tables returns one table for each benchmark.

@@ -138,7 +138,8 @@ func (r *Report) scaleLines(family []*Benchmark, m *Metric) *figure {
 		lines = append(lines, line{label: r.Subjects[i].label(), index: i, parts: [][]canvas.Point{part}})
 	}
 	lo, hi := extent(lines)
-	if len(lines) == 0 || hi.X-lo.X < 1/drawable || lo.Y == 0 && hi.Y == 0 {
+	flat := lo.Y == 0 && hi.Y == 0
+	if len(lines) == 0 || hi.X-lo.X < 1/drawable || flat {
 		return nil
 	}
 	x := axis{lo: lo.X, hi: hi.X, caption: varies, ticks: ticksAt(lines)}

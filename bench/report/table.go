@@ -184,7 +184,8 @@ func (r *Report) title(b *Benchmark, without string) string {
 	}
 	var params []string
 	for _, k := range slices.Sorted(maps.Keys(b.Params)) {
-		if k != without && (k != "mtu" || b.Params[k] != strconv.Itoa(r.Settings.MTU)) {
+		isDefault := k == "mtu" && b.Params[k] == strconv.Itoa(r.Settings.MTU)
+		if k != without && !isDefault {
 			params = append(params, k+" "+b.Params[k])
 		}
 	}

@@ -19,7 +19,8 @@ func (t *tracker) see(b []byte) (disordered bool) {
 	if seq < next {
 		return true
 	}
-	if !known && (*t == nil || len(*t) >= maxTracked) {
+	needsReset := *t == nil || len(*t) >= maxTracked
+	if !known && needsReset {
 		*t = make(tracker) // drop the flows of earlier runs
 	}
 	(*t)[key] = seq + 1

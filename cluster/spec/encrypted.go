@@ -53,7 +53,8 @@ func checkEncrypted(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Servic
 		return err
 	}
 	for _, n := range nets {
-		if IsEncrypted(n) && onNetwork(s, n.ID) && (current == nil || !onNetwork(&current.Spec, n.ID)) {
+		joins := current == nil || !onNetwork(&current.Spec, n.ID)
+		if IsEncrypted(n) && onNetwork(s, n.ID) && joins {
 			return sw.CheckAllOvnd("network "+n.Spec.Annotations.Name+" is encrypted", "use a network without --opt "+directory.OptionEncrypted)
 		}
 	}

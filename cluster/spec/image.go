@@ -51,7 +51,8 @@ func (m *Manager) pinImage(ctx context.Context, sw *Swarm, t *swarmapi.TaskSpec,
 	}
 	req.AllowUnknown, req.OtherNodes = len(c.Command) > 0 || !m.mayRun(nodes, t), len(nodes)-1
 	image, notice, err := m.PinImage(ctx, req)
-	if errors.Is(err, ErrNoImage) || err == nil && image != c.Image && !isPinned(image) {
+	isProgram := err == nil && image != c.Image && !isPinned(image)
+	if errors.Is(err, ErrNoImage) || isProgram {
 		if docker, derr := sw.dockerNodes(); derr == nil && len(docker) > 0 {
 			return "", nil // Docker's nodes run the image, ovnd's a program of that name
 		}

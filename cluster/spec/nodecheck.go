@@ -11,7 +11,8 @@ import (
 // them. It does not repeat the check for a change that leaves the tasks as they are,
 // such as another number of replicas.
 func (m *Manager) checkNodes(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) error {
-	if m.CheckTask == nil || current != nil && reflect.DeepEqual(current.Spec.Task, s.Task) {
+	unchanged := current != nil && reflect.DeepEqual(current.Spec.Task, s.Task)
+	if m.CheckTask == nil || unchanged {
 		return nil
 	}
 	nodes, err := sw.Nodes()

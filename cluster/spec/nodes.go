@@ -58,7 +58,8 @@ func (sw *Swarm) dockerNodes() ([]*swarmapi.Node, error) {
 // warnMixed returns a warning for a service without constraints in a swarm with Docker
 // nodes: these run the image, but ovnd nodes run the program of that name.
 func warnMixed(sw *Swarm, s *swarmapi.ServiceSpec) []string {
-	if s.Task.Placement != nil && len(s.Task.Placement.Constraints) > 0 || isPinned(s.Task.GetContainer().Image) {
+	constrained := s.Task.Placement != nil && len(s.Task.Placement.Constraints) > 0
+	if constrained || isPinned(s.Task.GetContainer().Image) {
 		return nil
 	}
 	docker, err := sw.dockerNodes()

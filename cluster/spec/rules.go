@@ -119,7 +119,8 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 // warnRules returns the warnings for new or changed rules.
 func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
 	own := policy.NewService(s.Annotations.Name, s.Annotations.Labels)
-	if len(own.Labels) == 0 || current != nil && reflect.DeepEqual(own.Labels, policy.Labels(current.Spec.Annotations.Labels)) {
+	unchanged := current != nil && reflect.DeepEqual(own.Labels, policy.Labels(current.Spec.Annotations.Labels))
+	if len(own.Labels) == 0 || unchanged {
 		return nil
 	}
 	if services, err := sw.Services(); err == nil && m.Invitations != nil {

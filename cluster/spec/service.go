@@ -251,7 +251,9 @@ func serviceNetwork(nets []*swarmapi.Network, input string) (*swarmapi.Network, 
 func serviceName(image string) string {
 	_, command := imageNames(image)
 	base := strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+		letter := r >= 'a' && r <= 'z'
+		digit := r >= '0' && r <= '9'
+		if letter || digit {
 			return r
 		}
 		return -1

@@ -100,8 +100,9 @@ func networkOnly(sysctls map[string]string) bool {
 // checkMount refuses all mounts except plain binds and, for container images, volumes
 // of the node and tmpfs.
 func checkMount(m *swarmapi.Mount, container bool) error {
+	managed := m.Type == swarmapi.MountTypeTmpfs || m.Type == swarmapi.MountTypeVolume
 	switch {
-	case container && isPath(m.Target) && (m.Type == swarmapi.MountTypeTmpfs || m.Type == swarmapi.MountTypeVolume):
+	case container && isPath(m.Target) && managed:
 		return errors.Join(checkVolume(m), checkTmpfs(m))
 	case !isPath(m.Target):
 		return fmt.Errorf("invalid mount target, must be an absolute path: %s", m.Target)

@@ -64,7 +64,8 @@ func LocalVolumes(t *swarmapi.TaskSpec) (names []string) {
 // because it never moves.
 func TaskVolumes(t *swarmapi.Task) []string {
 	names := LocalVolumes(&t.Spec)
-	if t.Slot == 0 && t.JobIteration == nil || len(names) == 0 {
+	isGlobal := t.Slot == 0 && t.JobIteration == nil
+	if isGlobal || len(names) == 0 {
 		return nil
 	}
 	if !strings.Contains(strings.Join(names, ""), "{{") {

@@ -61,7 +61,8 @@ func parseHeaders(b []byte) (h headers, ok bool) {
 		return h, true
 	}
 	h.transport = b[at:]
-	if (h.protocol == encap.ProtocolTCP || h.protocol == encap.ProtocolUDP || h.protocol == protocolSCTP) && len(h.transport) >= 4 {
+	hasPorts := h.protocol == encap.ProtocolTCP || h.protocol == encap.ProtocolUDP || h.protocol == protocolSCTP
+	if hasPorts && len(h.transport) >= 4 {
 		h.ports = true
 		h.sport, h.dport = binary.BigEndian.Uint16(h.transport), binary.BigEndian.Uint16(h.transport[2:])
 	}
@@ -225,7 +226,9 @@ func (s side) of(src, dst bool) bool {
 	if s.both {
 		return src && dst
 	}
-	return s.src && src || s.dst && dst
+	bySource := s.src && src
+	byDestination := s.dst && dst
+	return bySource || byDestination
 }
 
 func (p *parser) side() (s side, named bool) {
@@ -289,7 +292,11 @@ func (p *parser) primitive() (matcher, error) {
 
 // isValue reports whether a word is an address, a network or a port.
 func isValue(word string) bool {
-	return word != "" && (strings.Contains("0123456789", word[:1]) || strings.Contains(word, ":") && !flagTest.MatchString(word))
+	if word == "" {
+		return false
+	}
+	isIPv6 := strings.Contains(word, ":") && !flagTest.MatchString(word)
+	return isIPv6 || strings.Contains("0123456789", word[:1])
 }
 
 // tcpFlags are the names of TCP's flags.

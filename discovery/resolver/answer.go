@@ -166,13 +166,15 @@ func addressRecords(name string, qtype uint16, addrs []netip.Addr, limit int) []
 	var out []dns.RR
 	header := dns.RR_Header{Name: name, Class: dns.ClassINET, Ttl: ttl}
 	for _, a := range shuffled(addrs) {
+		wantsA := qtype == dns.TypeA || qtype == dns.TypeANY
+		wantsAAAA := qtype == dns.TypeAAAA || qtype == dns.TypeANY
 		switch {
 		case len(out) == limit:
 			return out
-		case a.Is4() && (qtype == dns.TypeA || qtype == dns.TypeANY):
+		case a.Is4() && wantsA:
 			header.Rrtype = dns.TypeA
 			out = append(out, &dns.A{Hdr: header, A: net.IP(a.AsSlice())})
-		case a.Is6() && (qtype == dns.TypeAAAA || qtype == dns.TypeANY):
+		case a.Is6() && wantsAAAA:
 			header.Rrtype = dns.TypeAAAA
 			out = append(out, &dns.AAAA{Hdr: header, AAAA: net.IP(a.AsSlice())})
 		}

@@ -106,7 +106,8 @@ func (s *Server) exchangeOnce(ctx context.Context, server netip.AddrPort, q *que
 		return nil, fmt.Errorf("%w: %w", errNoAnswer, err) // this would fail for any server
 	}
 	answer, err := s.overUDP(ctx, server, ask)
-	if errors.Is(err, errBogus) || err == nil && answer.Truncated {
+	truncated := err == nil && answer.Truncated
+	if errors.Is(err, errBogus) || truncated {
 		if long, tcpErr := s.overTCP(ctx, server, ask); tcpErr == nil {
 			return long, nil
 		}
@@ -202,7 +203,9 @@ func (s *Server) overTCP(ctx context.Context, server netip.AddrPort, ask *upstre
 // parseAnswer returns packet if it answers ask, otherwise nil.
 func parseAnswer(ask *dns.Msg, packet []byte) *dns.Msg {
 	m := new(dns.Msg)
-	if err := m.Unpack(packet); err != nil && !m.Truncated || !answers(ask, m) {
+	err := m.Unpack(packet)
+	broken := err != nil && !m.Truncated
+	if broken || !answers(ask, m) {
 		return nil
 	}
 	return m

@@ -70,7 +70,12 @@ func (v *verdicts) outside(ctx context.Context, name string, ttl time.Duration, 
 	if ctx.Err() != nil {
 		return true // nothing was learned
 	}
-	outside = found == present || found != absent && (outside || strings.Contains(name, "."))
+	unsure := found != present && found != absent
+	likely := outside || strings.Contains(name, ".")
+	outside = found == present
+	if unsure {
+		outside = likely
+	}
 	if found == silent {
 		ttl *= silentFactor
 	}
@@ -154,7 +159,10 @@ func (c *client) answerGuest(q *query) (reply *dns.Msg, pending bool) {
 		return nil, false
 	}
 	outside, fresh := c.verdicts.cached(q.name)
-	if !fresh || !outside && !q.asksAddress() {
+	if !fresh {
+		return nil, true
+	}
+	if !outside && !q.asksAddress() {
 		return nil, true
 	}
 	if outside {
@@ -202,7 +210,8 @@ func (c *client) searchOutside(ctx context.Context, name string) finding {
 }
 
 func (c *client) searchFor(ctx context.Context, name string, qtype uint16) finding {
-	if _, valid := dns.IsDomainName(name); !valid || c.inside == nil && len(c.upstreams()) == 0 {
+	nobodyToAsk := c.inside == nil && len(c.upstreams()) == 0
+	if _, valid := dns.IsDomainName(name); !valid || nobodyToAsk {
 		return absent
 	}
 	msg := new(dns.Msg).SetQuestion(name+".", qtype)

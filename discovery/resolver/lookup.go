@@ -85,7 +85,8 @@ func meaning(networks []*index, name string) (r *record, on *index, learning boo
 		return r, on, mayLearn(networks[:slices.Index(networks, on)], name) // an earlier network would win
 	}
 	// A service's name can arrive before its tasks.
-	return r, on, r != nil && on.snap.Young() || mayLearn(networks, name)
+	young := r != nil && on.snap.Young()
+	return r, on, young || mayLearn(networks, name)
 }
 
 const localhost = "localhost"

@@ -262,7 +262,8 @@ func readFrame(r io.Reader, buf []byte) (int, error) {
 // caller must call release afterwards.
 func (c *client) acquire() bool {
 	own, all, cfg := int(c.inFlight.Add(1)), int(c.s.inFlight.Add(1)), &c.s.cfg
-	if own <= cfg.ScopeInFlight && (all <= cfg.InFlight || own <= cfg.ScopeInFlight/16) {
+	hasRoom := all <= cfg.InFlight || own <= cfg.ScopeInFlight/16
+	if own <= cfg.ScopeInFlight && hasRoom {
 		c.s.stats.forwarded.Add(1)
 		return true
 	}

@@ -232,8 +232,10 @@ func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[strin
 		e.mu.Lock()
 		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news
 		e.mu.Unlock()
-		if s != nil && (maps.Equal(s.Labels, want) || applied.After(since)) {
-			break
+		if s != nil {
+			if maps.Equal(s.Labels, want) || applied.After(since) {
+				break
+			}
 		}
 		select {
 		case <-news:

@@ -69,7 +69,8 @@ func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firew
 		return firewall.Deny
 	}
 	for _, p := range s.Published {
-		if q.AnyPort || q.Protocol == p.Protocol.Number() && q.Local.Port() == p.Target {
+		published := q.Protocol == p.Protocol.Number() && q.Local.Port() == p.Target
+		if q.AnyPort || published {
 			return firewall.Allow
 		}
 	}

@@ -72,7 +72,9 @@ type rawConn struct {
 
 func (c *rawConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if failed, ok := errors.AsType[net.Error](err); err != nil && (!ok || !failed.Timeout()) {
+	failed, ok := errors.AsType[net.Error](err)
+	timedOut := ok && failed.Timeout()
+	if err != nil && !timedOut {
 		c.ended.Store(true)
 	}
 	return n, err

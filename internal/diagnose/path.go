@@ -41,7 +41,9 @@ func (e *explainer) unreachable(a Attempt) bool {
 	case a.Outcome == Silent && e.req.Protocol == "udp":
 		return false
 	}
-	return (a.Outcome == Silent || a.Outcome == Failed) && (a.Ping == nil || a.Ping.RoundTrip == 0)
+	unanswered := a.Outcome == Silent || a.Outcome == Failed
+	noPong := a.Ping == nil || a.Ping.RoundTrip == 0
+	return unanswered && noPong
 }
 
 func (e *explainer) explainPath() {

@@ -25,7 +25,8 @@ func portText(protocol string, port uint16) string {
 
 // fails reports whether an attempt shows a failure. Silence does not for UDP.
 func (e *explainer) fails(a Attempt) bool {
-	return a.Outcome != Answered && (a.Outcome != Silent || e.req.Protocol != "udp")
+	silentUDP := a.Outcome == Silent && e.req.Protocol == "udp"
+	return a.Outcome != Answered && !silentUDP
 }
 
 func (e *explainer) explainPort(ctx context.Context) {
@@ -90,7 +91,8 @@ func (e *explainer) listens(ports Ports, a Attempt) bool {
 // accepts reports whether a socket gets packets to an address. The wildcard of IPv6 usually includes IPv4.
 func accepts(s listeners.Socket, to netip.Addr) bool {
 	bound := s.Addr.Addr()
-	return bound == to || bound == netip.IPv6Unspecified() || bound == netip.IPv4Unspecified() && to.Is4()
+	anyIPv4 := bound == netip.IPv4Unspecified() && to.Is4()
+	return bound == to || bound == netip.IPv6Unspecified() || anyIPv4
 }
 
 func (e *explainer) whyNotListening(ports Ports, a Attempt) (cause, remedy string) {

@@ -57,7 +57,8 @@ func (e *Endpoint) Dial(ctx context.Context, network, name string, port uint16) 
 // dialInside connects from a host to the first of some addresses that answers, and names the rule that refuses it.
 func dialInside(ctx context.Context, h Host, network string, addrs []netip.Addr, port uint16) (net.Conn, error) {
 	c, _, err := dialFirst(ctx, h.DialContext, network, addrs, port)
-	if err == nil && network == "udp" || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
+	mayBeDenied := err == nil && network == "udp"
+	if mayBeDenied || neterr.Is(err, syscall.ECONNREFUSED) { // UDP would fail at its first read
 		if denied := Denial(ctx, h, network, netip.AddrPortFrom(addrs[0], port)); denied != nil {
 			if c != nil {
 				_ = c.Close()

@@ -142,7 +142,8 @@ func (n Selection) Host(ctx context.Context, networkID string) (Host, error) {
 // name, each gets its address when it is first used.
 func (n Selection) Attach(ctx context.Context) error {
 	snaps, err := n.Snapshots(ctx)
-	if err != nil || len(n.terms) == 0 && len(snaps) > 1 {
+	ambiguous := len(n.terms) == 0 && len(snaps) > 1
+	if err != nil || ambiguous {
 		return err
 	}
 	errs := make([]error, len(snaps))

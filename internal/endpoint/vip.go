@@ -48,7 +48,10 @@ func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPor
 
 // isVIP reports whether addr is the VIP of a service, even of one without tasks.
 func (s *Stacks) isVIP(snap *directory.Snapshot, addr netip.Addr) bool {
-	return snap.VIPs.At(addr) != nil || snap.Endpoints.At(addr) == nil && s.link.IsVIP(snap.ID, addr)
+	if snap.VIPs.At(addr) != nil {
+		return true
+	}
+	return snap.Endpoints.At(addr) == nil && s.link.IsVIP(snap.ID, addr)
 }
 
 // backends returns the backends of t that accept new connections now, sorted by address.

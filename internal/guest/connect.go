@@ -75,7 +75,10 @@ func (c *Client) isFinal(err error, round int) bool {
 		return !cerrdefs.IsUnavailable(refusal)
 	}
 	wrong := errors.Is(err, errUnknown) || errors.Is(err, wire.ErrWrongManager)
-	return errors.Is(err, errNotSaved) || wrong && round >= unknownRounds && !c.identity.hasJoined()
+	if errors.Is(err, errNotSaved) {
+		return true
+	}
+	return wrong && round >= unknownRounds && !c.identity.hasJoined()
 }
 
 // pause waits with jitter, so that the guests of a restarted manager do not all come at once.

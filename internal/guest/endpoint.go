@@ -51,8 +51,10 @@ func (c *Client) Attach(ctx context.Context, network string) (*Endpoint, error) 
 		return nil, err
 	}
 	m, err := c.request(ctx, &wire.Message{Attach: &wire.Attach{Endpoint: e.key, Network: snap.ID}})
-	if err == nil && (m.Attached == nil || !m.Attached.Addr.Addr().Is4()) {
-		err = fmt.Errorf("%w: no address", wire.ErrProtocol)
+	if err == nil {
+		if m.Attached == nil || !m.Attached.Addr.Addr().Is4() {
+			err = fmt.Errorf("%w: no address", wire.ErrProtocol)
+		}
 	}
 	if err != nil {
 		e.Close()

@@ -229,7 +229,9 @@ func (ns *networks) expire(n *network) {
 }
 
 func (n *network) set(e *wire.Endpoint) {
-	if _, known := n.addrs[e.Addr]; !e.Addr.Is4() || !known && len(n.addrs) >= maxNetworkEndpoints {
+	_, known := n.addrs[e.Addr]
+	full := !known && len(n.addrs) >= maxNetworkEndpoints
+	if !e.Addr.Is4() || full {
 		return
 	}
 	ep := &directory.Endpoint{

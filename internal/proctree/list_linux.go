@@ -6,8 +6,10 @@ import "github.com/prometheus/procfs"
 func List() (all []Process, err error) {
 	procs, err := procfs.AllProcs()
 	for _, p := range procs {
-		if stat, err := p.Stat(); err == nil && (stat.State != "Z" || stat.NumThreads > 1) {
-			all = append(all, Process{PID: p.PID, Parent: stat.PPID, Started: stat.Starttime})
+		if stat, err := p.Stat(); err == nil {
+			if stat.State != "Z" || stat.NumThreads > 1 {
+				all = append(all, Process{PID: p.PID, Parent: stat.PPID, Started: stat.Starttime})
+			}
 		}
 	}
 	return all, err

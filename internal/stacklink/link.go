@@ -225,7 +225,8 @@ func appendFrame(b []byte, p *stack.PacketBuffer) []byte {
 // TCP checksums partial. All others are complete.
 func metaOf(p *stack.PacketBuffer) pkt.Meta {
 	gso := &p.GSOOptions
-	if gso.Type != stack.GSOTCPv4 && gso.Type != stack.GSOTCPv6 || !gso.NeedsCsum {
+	isTCP := gso.Type == stack.GSOTCPv4 || gso.Type == stack.GSOTCPv6
+	if !isTCP || !gso.NeedsCsum {
 		return pkt.Meta{}
 	}
 	m := pkt.Meta{

@@ -129,7 +129,10 @@ func (t *senders) received(ip encap.IP) {
 		return
 	}
 	segment, err := encap.ParseTCP(ip.Payload())
-	if err != nil || t.count.Load() == 0 && segment.Flags()&encap.TCPFlagSYN == 0 {
+	if err != nil {
+		return
+	}
+	if t.count.Load() == 0 && segment.Flags()&encap.TCPFlagSYN == 0 {
 		return
 	}
 	c := inbound(ip, segment)

@@ -101,7 +101,10 @@ func prefixOf(text string) string {
 }
 
 func inToken(r rune) bool {
-	return r == '-' || r <= unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r))
+	if r > unicode.MaxASCII {
+		return false
+	}
+	return r == '-' || unicode.IsLetter(r) || unicode.IsDigit(r)
 }
 
 // cutWord returns the first run of a token's characters in text, and the text after it.
@@ -149,7 +152,8 @@ func managerAfter(before, after string) string {
 	gap := after[:len(after)-len(rest)]
 	tail := strings.TrimLeftFunc(rest, func(r rune) bool { return inToken(r) || strings.ContainsRune("._:%[]", r) })
 	word := strings.TrimRight(rest[:len(rest)-len(tail)], ".:")
-	if gap == "" || strings.HasPrefix(word, "-") || strings.ContainsAny(gap, "\r\n") && !strings.Contains(word, ":") {
+	isNextLine := strings.ContainsAny(gap, "\r\n") && !strings.Contains(word, ":")
+	if gap == "" || strings.HasPrefix(word, "-") || isNextLine {
 		return ""
 	}
 	return word

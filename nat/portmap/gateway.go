@@ -39,7 +39,8 @@ func findPath(cfg Config) (path, error) {
 			return path{}, err
 		}
 	}
-	if !cfg.Gateway.IsValid() && (!behindNAT(p.local) || !behindNAT(p.gateway)) {
+	translated := behindNAT(p.local) && behindNAT(p.gateway)
+	if !cfg.Gateway.IsValid() && !translated {
 		return path{}, fmt.Errorf("no NAT between %v and the gateway %v", p.local, p.gateway)
 	}
 	return p, nil
@@ -68,7 +69,9 @@ func gatewayFor(local netip.Addr, routes []defaultRoute) (netip.Addr, error) {
 	var best *defaultRoute
 	for i := range routes {
 		r := &routes[i]
-		if (best == nil || r.metric < best.metric) && (local.IsUnspecified() || hasAddr(r.dev, local)) {
+		better := best == nil || r.metric < best.metric
+		matches := local.IsUnspecified() || hasAddr(r.dev, local)
+		if better && matches {
 			best = r
 		}
 	}

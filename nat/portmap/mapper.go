@@ -74,7 +74,8 @@ func mapFirst(ctx context.Context, mappers []mapper, patience time.Duration, ext
 	for len(errs) < len(mappers) {
 		next := -1
 		for i, s := range state {
-			if s == able || s == pending && !hurry {
+			awaited := s == pending && !hurry
+			if s == able || awaited {
 				next = i
 				break
 			}

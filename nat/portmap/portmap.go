@@ -47,12 +47,13 @@ type Config struct {
 }
 
 func (c Config) validate() error {
+	isHost := c.Gateway.Is4() && !c.Gateway.IsUnspecified() && !c.Gateway.IsMulticast()
 	switch {
 	case !c.Internal.Addr().Is4():
 		return fmt.Errorf("portmap: Internal has the address %v: name an IPv4 address of this machine, or 0.0.0.0", c.Internal.Addr())
 	case c.Internal.Port() == 0:
 		return fmt.Errorf("portmap: Internal has port 0: name the UDP port to map")
-	case c.Gateway.IsValid() && (!c.Gateway.Is4() || c.Gateway.IsUnspecified() || c.Gateway.IsMulticast()):
+	case c.Gateway.IsValid() && !isHost:
 		return fmt.Errorf("portmap: Gateway is %v: name the router's IPv4 address, or none for the default gateway", c.Gateway)
 	}
 	return nil

@@ -117,7 +117,8 @@ func (k *keeper) removeLeftover(ctx context.Context, p path, r record) (done boo
 	}
 	// The other protocols know a mapping by its internal address and port, which only that address
 	// can name. Their leases end in any case.
-	if r.Internal.Addr() != p.local || k.by != nil && r.Internal.Port() == p.port {
+	reused := k.by != nil && r.Internal.Port() == p.port
+	if r.Internal.Addr() != p.local || reused {
 		return true
 	}
 	p.port = r.Internal.Port()

@@ -127,7 +127,8 @@ var errTaken = errors.New("the port is mapped to another address or port")
 func (c *upnp) add(ctx context.Context, external netip.AddrPort) error {
 	// Some routers take a port away from another machine without a word.
 	port, client, _, _, _, err := c.wan.GetSpecificPortMappingEntryCtx(ctx, "", external.Port(), "UDP")
-	if err == nil && (client != c.local.String() || port != c.port) {
+	ours := client == c.local.String() && port == c.port
+	if err == nil && !ours {
 		return fmt.Errorf("port %d leads to %s:%d: %w", external.Port(), client, port, errTaken)
 	}
 	if c.intend != nil {

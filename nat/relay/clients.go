@@ -83,7 +83,8 @@ func (t *clients) remove(c *conn) {
 func (t *clients) claimantLocked(addr netip.Addr) (newest *conn) {
 	for _, list := range t.nodes {
 		for _, c := range list {
-			if c.claimed == addr && (newest == nil || c.opened > newest.opened) {
+			newer := newest == nil || c.opened > newest.opened
+			if c.claimed == addr && newer {
 				newest = c
 			}
 		}

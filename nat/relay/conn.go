@@ -97,7 +97,8 @@ func (c *conn) suspect(now int64) bool {
 		return true
 	}
 	late := func(since int64) bool { return since != 0 && now-since > int64(suspectAfter) }
-	return (late(c.waits.Load()) || late(c.writing.Load())) && late(c.heard.Load())
+	stalled := late(c.waits.Load()) || late(c.writing.Load())
+	return stalled && late(c.heard.Load())
 }
 
 // close ends the connection. Packets that still wait are dropped.

@@ -87,10 +87,18 @@ func (r *Relay) connectFirstLocked(list []netip.AddrPort, count int, wanted, now
 			continue
 		}
 		l := r.linkLocked(a, wanted)
-		if l != nil && !l.failed && (l.conn == nil || !l.conn.suspect(now)) {
+		if l != nil && l.promising(now) {
 			count--
 		}
 	}
+}
+
+// promising reports whether the link works or is still on its first attempt.
+func (l *link) promising(now int64) bool {
+	if l.failed {
+		return false
+	}
+	return l.conn == nil || !l.conn.suspect(now)
 }
 
 // servingLocked returns the first n relays, without those that have said that they forward nothing.
@@ -195,7 +203,8 @@ func (r *Relay) current(l *link) (c *conn, ended bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.now()
-	if r.ctx.Err() != nil || l.idle(now) || l.conn == nil && r.obsoleteLocked(l, now) {
+	obsolete := l.conn == nil && r.obsoleteLocked(l, now)
+	if r.ctx.Err() != nil || l.idle(now) || obsolete {
 		delete(r.links, l.addr)
 		if l.conn != nil {
 			l.conn.close()
@@ -253,7 +262,8 @@ func (r *Relay) openLink(l *link) (*conn, error) {
 	if c.manager { // it may be known by another address than the one that led there
 		c.addr = o.server
 	}
-	if l.addr == entry && (!c.manager || c.addr == r.cfg.Addr) {
+	useless := !c.manager || c.addr == r.cfg.Addr
+	if l.addr == entry && useless {
 		c.close()
 		return nil, errors.New("the node at that address is not another manager")
 	}

@@ -111,7 +111,11 @@ func (r *Relay) entryToLocked(addr netip.Addr, now int64) *conn {
 // left that address, or it is redundant.
 func (r *Relay) obsoleteLocked(l *link, now int64) bool {
 	unused := now-l.wanted > int64(2*idlePing)
-	return l.failed && (unused && !slices.Contains(r.relays, l.addr) || r.redundantLocked(l.addr, now))
+	if !l.failed {
+		return false
+	}
+	forgotten := unused && !slices.Contains(r.relays, l.addr)
+	return forgotten || r.redundantLocked(l.addr, now)
 }
 
 // redundantLocked reports whether a link is not needed because another one works: that to a manager
@@ -121,7 +125,8 @@ func (r *Relay) redundantLocked(key netip.AddrPort, now int64) bool {
 		return r.entryToLocked(key.Addr(), now) != nil
 	}
 	l := r.links[entry]
-	return (l == nil || l.conn == nil) && slices.ContainsFunc(r.order, func(l *link) bool {
+	connected := l != nil && l.conn != nil
+	return !connected && slices.ContainsFunc(r.order, func(l *link) bool {
 		return l.conn != nil && l.conn.manager && !l.conn.suspect(now)
 	})
 }
@@ -174,7 +179,10 @@ func (r *Relay) describeLocked(l *link, now int64) Link {
 		d.Target = at.String()
 	}
 	c := l.conn
-	if c == nil || l.failed && c.suspect(now) {
+	if c == nil {
+		return d
+	}
+	if l.failed && c.suspect(now) {
 		return d
 	}
 	d.Connected = true

@@ -28,7 +28,9 @@ type DialBack struct {
 
 // allowed refuses destinations that cannot be those of a node whose connection comes from seen.
 func (d *DialBack) allowed(seen netip.Addr) bool {
-	return (d.Addr.IsGlobalUnicast() || d.Addr.IsLoopback() && seen.IsLoopback()) && min(d.GossipPort, d.DataPort) >= 1024
+	bothLoopback := d.Addr.IsLoopback() && seen.IsLoopback()
+	plausible := d.Addr.IsGlobalUnicast() || bothLoopback
+	return plausible && min(d.GossipPort, d.DataPort) >= 1024
 }
 
 // run sends the nonces. local is the relay's address, from which gossip and data would come.

@@ -146,7 +146,10 @@ func (r *Relay) changed() { syncs.Signal(r.wake) }
 func isUpkeep(kind Kind, b []byte) bool {
 	kind &^= attempts
 	message, ok := crypto.ParseType(b)
-	return kind == Gossip || kind == Sealed && ok && (message != crypto.Transport || len(b) == crypto.Overhead)
+	if kind == Sealed && ok {
+		return message != crypto.Transport || len(b) == crypto.Overhead
+	}
+	return kind == Gossip
 }
 
 // touch notes that packets flow, unless b is upkeep. All connections to relays are checked then,

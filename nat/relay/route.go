@@ -87,7 +87,9 @@ func (r *Relay) enqueue(c *conn, to netip.Addr, kind Kind, b []byte) bool {
 // wantLocked opens the connections that packets to this address need. Gossip goes to every node in
 // turn, so it opens no connection to a node that a manager's relay may reach.
 func (r *Relay) wantLocked(to netip.Addr, kind Kind, now int64) {
-	if c := r.clients.find(to); c != nil && !c.suspect(now) || r.entryToLocked(to, now) != nil {
+	c := r.clients.find(to)
+	connected := c != nil && !c.suspect(now)
+	if connected || r.entryToLocked(to, now) != nil {
 		return
 	}
 	if kind == Gossip && r.managerMayReachLocked(to, now) {
@@ -95,7 +97,7 @@ func (r *Relay) wantLocked(to netip.Addr, kind Kind, now int64) {
 	}
 	if !encap.IsNodeAddr(to) {
 		l := r.linkLocked(r.gossipPortLocked(to), now)
-		if l != nil && !l.failed && (l.conn == nil || !l.conn.suspect(now)) {
+		if l != nil && l.promising(now) {
 			return
 		}
 	}

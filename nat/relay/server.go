@@ -54,7 +54,8 @@ func (r *Relay) serve(nc net.Conn) {
 	r.announce(c)
 	r.changed()
 	err = c.run(func(kind Kind, to netip.Addr, b []byte) {
-		if c.manager && (kind == present || kind == gone) {
+		isPresence := kind == present || kind == gone
+		if c.manager && isPresence {
 			r.clients.learn(c, kind, to, b)
 		} else {
 			r.forward(c, kind, to, b)
@@ -106,7 +107,8 @@ func (r *Relay) admit(nc net.Conn) (*conn, error) {
 // connection comes from there. Managers are trusted with their address, as with all others.
 func (r *Relay) register(c *conn, addr netip.Addr, seen netip.AddrPort) error {
 	c.addr = encap.NodeAddr(c.node)
-	if addr == seen.Addr() || c.manager && !encap.IsNodeAddr(addr) {
+	trusted := c.manager && !encap.IsNodeAddr(addr)
+	if addr == seen.Addr() || trusted {
 		c.claimed = addr
 	}
 	if !r.clients.add(c, r.now()) {
@@ -144,8 +146,10 @@ func (r *Relay) forward(c *conn, sent Kind, to netip.Addr, b []byte) {
 		r.receive(c.source(), kind, b)
 		return
 	}
-	if r.cfg.Serve && (r.deliver(kind, c.source(), to, b) || r.sendOnward(kind, c.source(), to, b)) {
-		return
+	if r.cfg.Serve {
+		if r.deliver(kind, c.source(), to, b) || r.sendOnward(kind, c.source(), to, b) {
+			return
+		}
 	}
 	if c.sendControl(absent, to, []byte{byte(sent)}, b) {
 		r.stats.refused.Add(1)

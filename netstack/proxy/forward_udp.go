@@ -100,7 +100,10 @@ func (u *udpForward) forward(ctx context.Context, from netip.AddrPort, payload [
 }
 
 func (u *udpForward) admits(from netip.AddrPort) bool {
-	return u.Anybody || from.Addr().Unmap().IsLoopback() && isOwnSocket(u.socket.LocalAddr(), net.UDPAddrFromAddrPort(from))
+	if u.Anybody {
+		return true
+	}
+	return from.Addr().Unmap().IsLoopback() && isOwnSocket(u.socket.LocalAddr(), net.UDPAddrFromAddrPort(from))
 }
 
 // run forwards the datagrams of one client port until the flow is closed.

@@ -45,7 +45,10 @@ func hasClosed(c net.Conn) bool {
 			return false
 		}
 		peer, err := peerSocket(c.LocalAddr(), c.RemoteAddr())
-		return errors.Is(err, errNoSocket) || err == nil && peer.inode == 0
+		if errors.Is(err, errNoSocket) {
+			return true
+		}
+		return err == nil && peer.inode == 0
 	}
 	return false
 }

@@ -110,5 +110,6 @@ func (s *Server) mayReadPAC(r *http.Request, c net.Conn) bool {
 		host = r.Host
 	}
 	_, err = netip.ParseAddr(host)
-	return (err == nil || host == "localhost") && s.own(c) != nil
+	isLiteral := err == nil || host == "localhost"
+	return isLiteral && s.own(c) != nil
 }

@@ -44,7 +44,8 @@ func senderOf(c net.Conn, relay *net.UDPConn, want string) (sender, error) {
 // sent reports whether the client has sent a datagram that came from an address. It looks up
 // the user each time: another user may get the port after the client has closed its socket.
 func (s *sender) sent(from netip.AddrPort) bool {
-	if from.Addr() != s.host || s.port != 0 && from.Port() != s.port {
+	otherPort := s.port != 0 && from.Port() != s.port
+	if from.Addr() != s.host || otherPort {
 		return false
 	}
 	if s.identified && !s.owns(s.relay, net.UDPAddrFromAddrPort(from)) {

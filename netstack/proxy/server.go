@@ -119,7 +119,10 @@ func (c *client) carry(far net.Conn) {
 // own returns the Dialer of a client without credentials, and nil if the client is
 // refused.
 func (s *Server) own(c net.Conn) Dialer {
-	if s.cfg.Own == nil || !s.cfg.Anybody && !OwnProcess(c) {
+	if s.cfg.Own == nil {
+		return nil
+	}
+	if !s.cfg.Anybody && !OwnProcess(c) {
 		return nil
 	}
 	return s.cfg.Own

@@ -48,7 +48,9 @@ func (r soleUserRule) check() error {
 		return errors.New("it hides the processes of other users too")
 	}
 	for _, uid := range users {
-		if uid != r.self && (uid == guestUID || uid >= firstPersonUID && uid != nobodyUID) {
+		isPerson := uid >= firstPersonUID && uid != nobodyUID
+		mayLogIn := uid == guestUID || isPerson
+		if uid != r.self && mayLogIn {
 			return fmt.Errorf("user %d has a process", uid)
 		}
 	}

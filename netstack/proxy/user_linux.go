@@ -20,7 +20,10 @@ const overflowUID = 65534
 // isThisUser reports whether uid is this process's user or root. It is false for
 // overflowUID where that may be any unmapped user.
 func isThisUser(uid int) bool {
-	return uid == 0 || uid == os.Geteuid() && (uid != overflowUID || allUsersMapped())
+	if uid == overflowUID && !allUsersMapped() {
+		return false
+	}
+	return uid == 0 || uid == os.Geteuid()
 }
 
 // isOwnSocket reports whether this user or root has the socket of this machine at remote that is
@@ -59,7 +62,10 @@ type clientUser struct {
 // datagrams to relay cannot be looked up.
 func userOf(c net.Conn, relay net.Addr) (u clientUser, ok bool) {
 	peer, err := peerSocket(c.LocalAddr(), c.RemoteAddr())
-	if err != nil || peer.isClosed() || peer.uid == overflowUID && !allUsersMapped() {
+	if err != nil || peer.isClosed() {
+		return u, false
+	}
+	if peer.uid == overflowUID && !allUsersMapped() {
 		return u, false
 	}
 	u = clientUser{uid: peer.uid, find: udpFinder(relay)}
@@ -89,7 +95,8 @@ func listedSocket(_, remote net.Addr) (diagSocket, error) {
 	var found []diagSocket
 	for _, l := range append(four, six...) {
 		addr, _ := netip.AddrFromSlice(l.LocalAddr)
-		if l.LocalPort == uint64(at.Port()) && (addr.IsUnspecified() || addr.Unmap() == at.Addr()) {
+		covers := addr.IsUnspecified() || addr.Unmap() == at.Addr()
+		if l.LocalPort == uint64(at.Port()) && covers {
 			found = append(found, diagSocket{uid: int(l.UID), inode: uint32(l.Inode)})
 		}
 	}

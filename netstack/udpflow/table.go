@@ -176,7 +176,8 @@ func (t *Table[K, F]) makeRoomLocked(key K) (victim K, evict bool, err error) {
 			victim, chosen = k, a
 		}
 		seen++
-		if seen >= sampleSize && chosen.Answered() || seen == maxSampleSize {
+		goodEnough := seen >= sampleSize && chosen.Answered()
+		if goodEnough || seen == maxSampleSize {
 			break
 		}
 	}

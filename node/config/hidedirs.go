@@ -36,7 +36,8 @@ func tasksWithout(dir string) []taskView {
 		}
 		seen[ns] = true
 		v := taskView{pid}
-		if (v.isContainer(ownMounts) || v.hides(dir)) && !v.sharesUserNamespace() {
+		isolated := v.isContainer(ownMounts) || v.hides(dir)
+		if isolated && !v.sharesUserNamespace() {
 			list = append(list, v)
 		}
 	}

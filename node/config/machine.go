@@ -28,7 +28,8 @@ func thisMachine() machine {
 // same reports whether both are the same machine. A host name alone does not
 // tell: laptops get another one from each network.
 func (m machine) same(o machine) bool {
-	return m.ID == o.ID && (m.PIDNamespace == o.PIDNamespace || m.Hostname == o.Hostname)
+	sameSystem := m.PIDNamespace == o.PIDNamespace || m.Hostname == o.Hostname
+	return m.ID == o.ID && sameSystem
 }
 
 func machineFile(stateDir string) string { return filepath.Join(stateDir, "machine.json") }

@@ -60,6 +60,7 @@ const minMemory = 6 << 20
 // checkResources refuses limits that Docker refuses, in its words.
 func checkResources(hc *container.HostConfig) error {
 	r := &hc.Resources
+	validPeriod := r.CPUPeriod >= 1000 && r.CPUPeriod <= 1000000
 	switch {
 	case r.Memory != 0 && r.Memory < minMemory:
 		return invalidOption("Minimum memory limit allowed is 6MB")
@@ -75,7 +76,7 @@ func checkResources(hc *container.HostConfig) error {
 		return invalidOption("Conflicting options: Nano CPUs and CPU Period cannot both be set")
 	case r.NanoCPUs > 0 && r.CPUQuota > 0:
 		return invalidOption("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
-	case r.CPUPeriod != 0 && (r.CPUPeriod < 1000 || r.CPUPeriod > 1000000):
+	case r.CPUPeriod != 0 && !validPeriod:
 		return invalidOption("CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)")
 	case r.CPUQuota > 0 && r.CPUQuota < 1000:
 		return invalidOption("CPU cfs quota can not be less than 1ms (i.e. 1000)")

@@ -119,6 +119,7 @@ func setSecurityOption(task *cluster.Task, option string) (warning string, err e
 	if i := strings.IndexAny(option, "=:"); i >= 0 {
 		name, value, ok = option[:i], option[i+1:], true
 	}
+	namesProfile := value == "unconfined" || value == "builtin"
 	switch {
 	case name == "no-new-privileges":
 		on, err := strconv.ParseBool(cmp.Or(value, strconv.FormatBool(!ok)))
@@ -126,7 +127,7 @@ func setSecurityOption(task *cluster.Task, option string) (warning string, err e
 			return "", invalidOption("invalid --security-opt: %q", option)
 		}
 		task.NoNewPrivileges = on
-	case name == "seccomp" && (value == "unconfined" || value == "builtin"):
+	case name == "seccomp" && namesProfile:
 		task.Unconfined, task.Seccomp = value == "unconfined", ""
 	case name == "seccomp" && ok:
 		task.Seccomp = value
@@ -184,7 +185,8 @@ const optionDeviceName = "com.docker.network.endpoint.ifname"
 // interfaceName returns the name that a container's interface on a network shall have, or "".
 func interfaceName(settings *network.EndpointSettings) (string, error) {
 	name, set := settings.DriverOpts[optionDeviceName]
-	if set && (name == "" || len(name) >= unix.IFNAMSIZ || strings.ContainsAny(name, "/: \t") || name == "lo") {
+	valid := name != "" && len(name) < unix.IFNAMSIZ && !strings.ContainsAny(name, "/: \t") && name != "lo"
+	if set && !valid {
 		return "", invalidOption("%s=%s: want a name of at most 15 characters", optionDeviceName, name)
 	}
 	return name, nil

@@ -108,7 +108,8 @@ func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
 	c.rec.Exit, c.rec.Ports = exit, nil
 	stopping := c.store.stopping.Load()
 	restart := byPolicy && !stopping && c.removal == removalNone && c.rec.wantsRestart()
-	c.rec.Up = restart || byPolicy && stopping // the next run of the node restarts it
+	interrupted := byPolicy && stopping
+	c.rec.Up = restart || interrupted // the next run of the node restarts it
 	if restart {
 		if ran >= restartReset {
 			c.attempts = 0
@@ -126,8 +127,11 @@ func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
 // restart policy demands that.
 func (c *Container) becomeResumedLocked() bool {
 	rec, p := &c.rec, c.rec.HostConfig.RestartPolicy
-	wanted := p.IsAlways() && !rec.StartedAt.IsZero() ||
-		rec.Up && !rec.Stopped && (p.IsUnlessStopped() || p.IsOnFailure() && rec.Exit.Code != 0)
+	always := p.IsAlways() && !rec.StartedAt.IsZero()
+	failed := p.IsOnFailure() && rec.Exit.Code != 0
+	resumes := p.IsUnlessStopped() || failed
+	interrupted := rec.Up && !rec.Stopped && resumes
+	wanted := always || interrupted
 	if c.state != stateStopped || !wanted {
 		return false
 	}
@@ -169,7 +173,8 @@ func (rec *record) wantsRestart() bool {
 	case rec.Stopped:
 		return false
 	case p.IsOnFailure():
-		return rec.Exit.Code != 0 && (p.MaximumRetryCount == 0 || rec.RestartCount < p.MaximumRetryCount)
+		hasRetries := p.MaximumRetryCount == 0 || rec.RestartCount < p.MaximumRetryCount
+		return rec.Exit.Code != 0 && hasRetries
 	default:
 		return p.IsAlways() || p.IsUnlessStopped()
 	}

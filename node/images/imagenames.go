@@ -54,7 +54,8 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 	}
 	current, _ := image.ParseName(req.Current)
 	wasProgram := req.Current != "" && n.program != "" && image.Familiar(current.Repository) == Host+"/"+n.program
-	if n.program != "" && (im.programsFirst || wasProgram) {
+	prefersProgram := im.programsFirst || wasProgram
+	if n.program != "" && prefersProgram {
 		return Host + "/" + n.program, "", nil
 	}
 	remote, registryErr := im.ofRegistry(ctx, &n)
@@ -85,7 +86,10 @@ func (im *Images) PinImage(ctx context.Context, req cluster.ImageRequest) (pinne
 // another one.
 func (im *Images) mayBeProgram(ctx context.Context, n image.Name, req cluster.ImageRequest) bool {
 	program, plain := strings.CutPrefix(n.Repository, officialImages)
-	return plain && (req.AllowUnknown || im.countLacking(ctx, program) < req.OtherNodes)
+	if !plain {
+		return false
+	}
+	return req.AllowUnknown || im.countLacking(ctx, program) < req.OtherNodes
 }
 
 // remedy tells users how to create the service.

@@ -114,7 +114,8 @@ func (im *Images) tmpfsOptions(m cluster.TaskMount) string {
 	}
 	kind, _ := im.Kind()
 	for option := range strings.SplitSeq(m.Tmpfs, ",") {
-		if option != "" && (kind == image.ManyUsers || strings.HasPrefix(option, "nr_")) { // else all files belong to one user
+		applies := kind == image.ManyUsers || strings.HasPrefix(option, "nr_")
+		if option != "" && applies { // else all files belong to one user
 			options = append(options, option)
 		}
 	}

@@ -41,7 +41,9 @@ func bridgePools() []netip.Prefix {
 // subnet (inUse), it does not change, even if a VPN starts to use the same subnet.
 func chooseBridge(file string, used []netip.Prefix, inUse bool) (netip.Prefix, error) {
 	var kept netip.Prefix
-	if err := jsonfile.Load(file, &kept); err == nil && kept.IsValid() && (inUse || !overlapsAny(kept, used)) {
+	err := jsonfile.Load(file, &kept)
+	usable := inUse || !overlapsAny(kept, used)
+	if err == nil && kept.IsValid() && usable {
 		return kept, nil
 	}
 	pools := bridgePools()

@@ -76,7 +76,8 @@ func addListedHostnames(names map[netip.Addr]string, nodes []swarm.Node) {
 		name := directory.CleanHostname(nodes[i].Description.Hostname)
 		names[encap.NodeAddr(nodes[i].ID)] = name
 		addr, err := netip.ParseAddr(nodes[i].Status.Addr)
-		if err == nil && (names[addr] == "" || nodes[i].ManagerStatus != nil) {
+		preferred := names[addr] == "" || nodes[i].ManagerStatus != nil
+		if err == nil && preferred {
 			names[addr] = name
 		}
 	}
@@ -156,7 +157,9 @@ func serviceCounters(snap *directory.Snapshot, s netstack.ServiceStats, hostname
 			backend.IP, backend.Node = ep.VTEP, hostnames[ep.VTEP]
 		}
 		c.Connections += b.Active
-		if r := backend.RoundTrip; r > 0 && (c.RoundTrip == 0 || r < c.RoundTrip) {
+		r := backend.RoundTrip
+		shortest := c.RoundTrip == 0 || r < c.RoundTrip
+		if r > 0 && shortest {
 			c.RoundTrip = r
 		}
 		c.Backends = append(c.Backends, backend)

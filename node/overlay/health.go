@@ -201,7 +201,8 @@ func (h *health) checkOverlaps() {
 func (h *health) checkNetworks() {
 	h.checkOverlaps()
 	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
-	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && (encrypted || h.Roams() || h.sealsPlain()) {
+	needsKeys := encrypted || h.Roams() || h.sealsPlain()
+	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && needsKeys {
 		h.add(types.WarnNoKeys, types.LevelError, "No packets can be encrypted: "+s.Error, "The node needs a manager once")
 	}
 	var st types.Status

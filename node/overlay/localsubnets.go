@@ -68,7 +68,8 @@ func (l *LocalNetworks) completeSubnetLocked(c *network.IPAMConfig) error {
 	if !c.Gateway.IsValid() {
 		c.Gateway = c.Subnet.Addr().Next()
 	}
-	for what, in := range map[string]bool{"gateway " + c.Gateway.String(): c.Subnet.Contains(c.Gateway), "ip-range " + c.IPRange.String(): !c.IPRange.IsValid() || c.Subnet.Contains(c.IPRange.Addr()) && c.IPRange.Bits() >= c.Subnet.Bits()} {
+	rangeInside := c.Subnet.Contains(c.IPRange.Addr()) && c.IPRange.Bits() >= c.Subnet.Bits()
+	for what, in := range map[string]bool{"gateway " + c.Gateway.String(): c.Subnet.Contains(c.Gateway), "ip-range " + c.IPRange.String(): !c.IPRange.IsValid() || rangeInside} {
 		if !in {
 			return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("invalid network config:\n%s is not in subnet %s", what, c.Subnet))
 		}

@@ -77,7 +77,9 @@ func (m *Membership) setManagers() {
 			managers.SwarmPorts = append(managers.SwarmPorts, netip.AddrPortFrom(at.Addr().Unmap(), at.Port()))
 		}
 		// Gossip via a link needs a manager's own address: not a name, nor the entry's address.
-		if !m.Roams() || err == nil && (remote != managers.Entry || !behindEntry.IsValid()) {
+		notEntry := remote != managers.Entry || !behindEntry.IsValid()
+		ownAddr := err == nil && notEntry
+		if !m.Roams() || ownAddr {
 			gossip = append(gossip, remote)
 		}
 	}

@@ -276,7 +276,10 @@ func (n *networks) useIngressLocked(net cluster.Network) {
 // at the address that the swarm has given to this node or at a leased one, or removes both.
 func (n *networks) publishLBLocked(id string, j *joinedNetwork) {
 	lb, ok := n.lbs[id]
-	if j.lease != nil && (!ok || j.lb != nil && j.lb.ID == j.lease.EndpointID) { // a change would reset connections
+	leased := j.lease != nil
+	leaseInUse := leased && j.lb != nil && j.lb.ID == j.lease.EndpointID
+	keepsLease := !ok || leaseInUse // a change would reset connections
+	if leased && keepsLease {
 		lb, ok = j.lease.ownBalancer, true
 	}
 	if j.lb != nil && ok && j.lb.Addr == lb.Addr.Addr() {

@@ -204,9 +204,11 @@ func (r *reachability) ruledOut(addr netip.Addr) bool {
 func (r *reachability) checkRoaming(ctx context.Context, addr netip.Addr, moved bool) (reason string, wait time.Duration) {
 	o := r.overlay
 	answers := slices.ContainsFunc(r.traverse.relay.Links(), func(l relay.Link) bool {
-		return l.Manager && (l.Connected || l.Unsupported())
+		answered := l.Connected || l.Unsupported()
+		return l.Manager && answered
 	})
-	if !answers || r.ruledOut(addr) || o.Control.Offline() && !moved {
+	staysOffline := o.Control.Offline() && !moved
+	if !answers || r.ruledOut(addr) || staysOffline {
 		return "", maxRemeasure
 	}
 	if saved := o.loadNATState(); saved.Local == addr && time.Since(saved.Lost) < maxRemeasure {

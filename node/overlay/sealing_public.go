@@ -15,7 +15,8 @@ func (m *Membership) Packets(networkID string, vtep netip.Addr) (packets string)
 	for _, snap := range m.store.Networks() {
 		_, on := snap.Peers[vtep]
 		on = on || slices.ContainsFunc(snap.StaticVTEPs, func(v directory.StaticVTEP) bool { return v.VTEP == vtep })
-		if !on || vtep == m.vtep || networkID != "" && snap.ID != networkID {
+		otherNetwork := networkID != "" && snap.ID != networkID
+		if !on || vtep == m.vtep || otherNetwork {
 			continue
 		}
 		here := types.PacketsClear

@@ -26,7 +26,10 @@ func (o *Overlay) HasServiceName(networkID, name string) bool {
 	same := func(other string) bool { return strings.EqualFold(other, name) }
 	if all := o.allServices.Load(); all != nil && slices.ContainsFunc(*all, func(s cluster.ServiceNames) bool {
 		aliases, on := s.Networks[networkID]
-		return on && (same(s.Name) || slices.ContainsFunc(aliases, same))
+		if !on {
+			return false
+		}
+		return same(s.Name) || slices.ContainsFunc(aliases, same)
 	}) {
 		return true
 	}

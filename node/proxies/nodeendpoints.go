@@ -353,5 +353,6 @@ func (e *nodeEndpoints) onlyNetwork(ctx context.Context) (string, error) {
 // that. A term of less than the 12 digits that `network ls` shows may be the name of
 // another network.
 func refersTo(term, id, name string) bool {
-	return term == name || term == id || len(term) >= 12 && strings.HasPrefix(id, term)
+	abbreviated := len(term) >= 12 && strings.HasPrefix(id, term)
+	return term == name || term == id || abbreviated
 }

@@ -65,7 +65,8 @@ func (b Backend) ContainerExec(ctx context.Context, id string, e model.ExecConfi
 // the machine's files. Terminals of images never are in the machine's: their init may let all
 // users open them.
 func (t *Task) terminalPID() int {
-	if t.owner == ownerCommand || t.owner == ownerService && !images.RunsImage(t.spec) {
+	runsProgram := t.owner == ownerService && !images.RunsImage(t.spec)
+	if t.owner == ownerCommand || runsProgram {
 		return 0
 	}
 	t.mu.Lock()

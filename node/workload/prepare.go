@@ -114,7 +114,9 @@ func (t *Task) createCgroup() error {
 // openNetworks gives a task its ports and interfaces. Ports come first: one that is taken is
 // the more common error, and the task then joins no network.
 func (t *Task) openNetworks(ctx context.Context, req *Request) error {
-	if req.Spec.HostNetwork && !t.bare || req.Container != nil && req.Container.NoNetwork {
+	onHost := req.Spec.HostNetwork && !t.bare
+	isolated := req.Container != nil && req.Container.NoNetwork
+	if onHost || isolated {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, attachTimeout)

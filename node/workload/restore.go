@@ -116,7 +116,8 @@ func (t *Task) expectReconnect() {
 // bridge.
 func (r *Runner) UsesBridge() bool {
 	return slices.ContainsFunc(r.files.load(r.log), func(rec *record) bool {
-		return rec.interfaces().bridge() != nil && (rec.Task == nil || rec.Task.Exit == nil) && !rec.Init.ended()
+		exited := rec.Task != nil && rec.Task.Exit != nil
+		return rec.interfaces().bridge() != nil && !exited && !rec.Init.ended()
 	})
 }
 

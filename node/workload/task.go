@@ -115,7 +115,10 @@ func (t *Task) commandExited() bool {
 		return false
 	}
 	session := t.initSession()
-	return t.hasEnded() || session != nil && syncs.Closed(session.Exited())
+	if t.hasEnded() {
+		return true
+	}
+	return session != nil && syncs.Closed(session.Exited())
 }
 
 // initSession returns the connection to the task's init, or nil before it has connected.

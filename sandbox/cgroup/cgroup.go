@@ -118,7 +118,10 @@ func delegated(dir, pid string) bool {
 		pid = strconv.Itoa(os.Getpid())
 	}
 	procs := readText(filepath.Join(dir, "cgroup.procs"))
-	return os.Geteuid() != 0 && (procs == "" || procs == pid)
+	if os.Geteuid() == 0 {
+		return false
+	}
+	return procs == "" || procs == pid
 }
 
 // prepare moves all processes of the node's cgroup into a leaf, once, and enables the

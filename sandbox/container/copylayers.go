@@ -97,7 +97,8 @@ func (c *copier) removeContents(dir string) error {
 // makeRoom removes a file that an upper layer replaces. Directories are merged.
 func (c *copier) makeRoom(name string, isDir bool) error {
 	st, err := c.to.Lstat(name)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && isDir && st.IsDir() {
+	merges := err == nil && isDir && st.IsDir()
+	if errors.Is(err, fs.ErrNotExist) || merges {
 		return nil
 	}
 	if err != nil {

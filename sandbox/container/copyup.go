@@ -149,7 +149,9 @@ func (c *copier) entry(name string) error {
 	}
 	switch st.Mode().Type() {
 	case fs.ModeDir:
-		if err := c.to.Mkdir(name, 0o700); err != nil && (!c.replace || !errors.Is(err, fs.ErrExist)) {
+		err := c.to.Mkdir(name, 0o700)
+		merges := c.replace && errors.Is(err, fs.ErrExist)
+		if err != nil && !merges {
 			return err
 		}
 		return c.copyDir(name)

@@ -55,7 +55,9 @@ func (id *Identity) answerGroups(listener int) {
 	groups := id.allGroups()
 	for {
 		poll := []unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}
-		if _, err := unix.Poll(poll, -1); err != nil && !errors.Is(err, unix.EINTR) || poll[0].Revents&^unix.POLLIN != 0 {
+		_, err := unix.Poll(poll, -1)
+		failed := err != nil && !errors.Is(err, unix.EINTR)
+		if failed || poll[0].Revents&^unix.POLLIN != 0 {
 			return
 		}
 		q, err := receiveQuestion(listener)

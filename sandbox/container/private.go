@@ -13,7 +13,8 @@ import (
 // IsOwnMount reports whether a line of mountinfo, proc_pid_mountinfo(5), describes a mount that
 // only ovnd's containers have: their files in memory, or their layers.
 func IsOwnMount(fsType, source, superOptions string) bool {
-	return fsType == "tmpfs" && source == mountSource ||
+	ownTmpfs := fsType == "tmpfs" && source == mountSource
+	return ownTmpfs ||
 		fsType == "overlay" && strings.Contains(superOptions, ",upperdir=/proc/self/fd/") && strings.Contains(superOptions, ",userxattr")
 }
 

@@ -115,7 +115,10 @@ func qualifiedName(t types.Type) (pkg, name string) {
 
 func isMutex(t types.Type) bool {
 	pkg, name := qualifiedName(pointee(t))
-	return pkg == "sync" && (name == "Mutex" || name == "RWMutex")
+	if pkg != "sync" {
+		return false
+	}
+	return name == "Mutex" || name == "RWMutex"
 }
 
 // synchronised reports whether values of t are safe for concurrent use by themselves.

@@ -80,7 +80,10 @@ func (f *function) creates(e ast.Expr) bool {
 		return e.Op == token.AND && f.creates(e.X)
 	case *ast.CallExpr:
 		fn := f.callee(e)
-		return f.isBuiltin(e, "new") || fn != nil && strings.HasPrefix(strings.ToLower(fn.Name()), "new")
+		if f.isBuiltin(e, "new") {
+			return true
+		}
+		return fn != nil && strings.HasPrefix(strings.ToLower(fn.Name()), "new")
 	}
 	return false
 }

@@ -39,7 +39,8 @@ func rows(before, after *types.Counters) []row {
 // peerRow returns the index of another node in the result of ownRows, or -1.
 func peerRow(c *types.Counters, n *types.NodeCounters) int {
 	i := slices.IndexFunc(c.Peers, func(p types.PeerCounters) bool {
-		return p.NodeID == n.NodeID || p.NodeID == "" && p.Hostname == n.Hostname
+		sameName := p.NodeID == "" && p.Hostname == n.Hostname
+		return p.NodeID == n.NodeID || sameName
 	})
 	if i < 0 {
 		return -1

@@ -227,7 +227,8 @@ func (f *Filter) chooses(r *row) bool {
 	if f.Network != "" && r.section != drops && !slices.Contains(strings.Split(r.network, ","), f.Network) {
 		return false
 	}
-	if f.Service != "" && (r.section == services || r.section == tasks) && r.service != f.Service {
+	hasService := r.section == services || r.section == tasks
+	if f.Service != "" && hasService && r.service != f.Service {
 		return false
 	}
 	return f.text == "" || strings.Contains(strings.ToLower(r.name+" "+r.network+" "+r.service), strings.ToLower(f.text))

@@ -31,7 +31,9 @@ func (v *view) render(before, after *types.Counters, problem string, width, heig
 	list := rows(before, after)
 	sortRows(list, v.order)
 	for i := range list {
-		if r := &list[i]; v.chooses(r) && (v.only == numSections || v.only == r.section) {
+		r := &list[i]
+		shown := v.only == numSections || v.only == r.section
+		if v.chooses(r) && shown {
 			by[r.section] = append(by[r.section], *r)
 		}
 	}

@@ -86,7 +86,8 @@ func each(ctx context.Context, cfg Config, once bool, do func(before, after *typ
 		if err == nil {
 			err = do(before, &after)
 		}
-		if err != nil || once && before != nil {
+		done := once && before != nil
+		if err != nil || done {
 			return err
 		}
 		before = &after

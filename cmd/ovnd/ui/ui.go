@@ -146,7 +146,11 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	key, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
-	if !s.valid(key) && (r.URL.Path != "/key" || !s.spend(key)) {
+	authorized := s.valid(key)
+	if !authorized && r.URL.Path == "/key" {
+		authorized = s.spend(key)
+	}
+	if !authorized {
 		http.Error(w, "Open the address that \"ovnd ui\" printed: it has the key.", http.StatusForbidden)
 		return
 	}
@@ -179,7 +183,7 @@ func loopback(hostPort string) bool {
 		host = hostPort
 	}
 	ip := net.ParseIP(strings.Trim(host, "[]"))
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || ip.IsLoopback()
 }
 
 func writeJSON(w http.ResponseWriter, v any) {

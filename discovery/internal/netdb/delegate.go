@@ -81,7 +81,8 @@ func (db *DB) mayHaveNews() bool {
 	db.RLock()
 	defer db.RUnlock()
 	for id, n := range db.lib.networks {
-		if n.tableRebroadcasts.NumQueued() > 0 || !n.inSync && len(db.lib.networkNodes[id]) > 1 {
+		awaitsSync := !n.inSync && len(db.lib.networkNodes[id]) > 1
+		if n.tableRebroadcasts.NumQueued() > 0 || awaitsSync {
 			return true
 		}
 	}

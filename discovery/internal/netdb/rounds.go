@@ -40,7 +40,11 @@ type gossiper struct {
 func (g *gossiper) run(now time.Time) time.Duration {
 	queued := g.queued()
 	g.left = min(g.left, queued)
-	if queued > 0 && (now.Sub(g.last) >= g.interval || queued > g.left && g.early.AllowN(now, 1)) {
+	due := now.Sub(g.last) >= g.interval
+	if !due && queued > g.left {
+		due = g.early.AllowN(now, 1)
+	}
+	if queued > 0 && due {
 		g.send()
 		queued = g.queued()
 		g.last, g.left = now, queued
@@ -71,7 +75,9 @@ func (db *DB) runRounds() {
 		}
 		var next time.Duration
 		for _, g := range gossipers {
-			if wait := g.run(time.Now()); wait > 0 && (next == 0 || wait < next) {
+			wait := g.run(time.Now())
+			sooner := next == 0 || wait < next
+			if wait > 0 && sooner {
 				next = wait
 			}
 		}

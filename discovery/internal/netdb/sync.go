@@ -57,7 +57,9 @@ func (db *DB) join(addr string) error {
 	db.joinedVia = addr
 	db.mu.Unlock()
 	name := db.nameAt(addr)
-	if now := db.knownNodes(); now >= minIntroduceNodes && (first || now >= 2*before) {
+	now := db.knownNodes()
+	grown := first || now >= 2*before
+	if now >= minIntroduceNodes && grown {
 		db.introduce(name)
 	}
 	ids := slices.DeleteFunc(db.commonNetworks(name), func(id string) bool { return !slices.Contains(synced, id) })
@@ -218,7 +220,10 @@ func (db *DB) firstSync(ctx context.Context, id string, n *joinedNetwork) {
 
 func (db *DB) tryFirstSync(id string, n *joinedNetwork, partner memberlist.Node, knowsUs bool) {
 	begin := time.Now()
-	if !knowsUs && db.syncMembership(partner) != nil || db.syncTables(partner.Name, []string{id}) != nil {
+	if !knowsUs && db.syncMembership(partner) != nil {
+		return
+	}
+	if db.syncTables(partner.Name, []string{id}) != nil {
 		return
 	}
 	// NetworkDB takes the partner's answer about any network for the answer to all syncs with it.

@@ -93,7 +93,8 @@ func (s *Source) pingAll(ctx context.Context, t *diagnose.Trace) {
 	for i := range t.Attempts {
 		a := &t.Attempts[i]
 		answered := a.Outcome == diagnose.Answered || a.Outcome == diagnose.Refused
-		if t.Network == "" || a.Local || a.Outcome == diagnose.Denied || answered && measured[a.Node] {
+		redundant := answered && measured[a.Node]
+		if t.Network == "" || a.Local || a.Outcome == diagnose.Denied || redundant {
 			continue
 		}
 		measured[a.Node] = true

@@ -106,7 +106,10 @@ func (c *command) socketsAt(port networkPort) ([]listeners.Socket, error) {
 // serves reports whether clients of the network may reach a socket.
 func (c *command) serves(s listeners.Socket) bool {
 	isClient := s.Protocol == "udp" && s.Addr.Port() >= firstEphemeralPort
-	return s.Own && (slices.Contains(c.declared, networkPort{s.Protocol, s.Addr.Port()}) || !s.Addr.Addr().IsLoopback() && !isClient)
+	declared := slices.Contains(c.declared, networkPort{s.Protocol, s.Addr.Port()})
+	isServer := !s.Addr.Addr().IsLoopback() && !isClient
+	serves := declared || isServer
+	return s.Own && serves
 }
 
 // dial connects a client of the network.

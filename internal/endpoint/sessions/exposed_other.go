@@ -15,6 +15,7 @@ func isBound(protocol string, at netip.AddrPort) bool {
 	sockets, _ := listeners.Below(os.Getpid()) // after an error it is unknown
 	return slices.ContainsFunc(listeners.At(sockets, protocol, at.Port()), func(s listeners.Socket) bool {
 		a := s.Addr.Addr()
-		return a == at.Addr() || a.IsUnspecified() && a.Is4() == at.Addr().Is4()
+		wildcard := a.IsUnspecified() && a.Is4() == at.Addr().Is4()
+		return a == at.Addr() || wildcard
 	})
 }

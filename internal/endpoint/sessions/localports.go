@@ -40,7 +40,8 @@ func (l *localPorts) update(ctx context.Context, sockets []listeners.Socket) {
 	}
 	for _, s := range sockets {
 		port := s.Addr.Port()
-		wanted := s.Own && s.Protocol == "tcp" && (port < firstEphemeralPort || isDeclared(port))
+		isServer := port < firstEphemeralPort || isDeclared(port)
+		wanted := s.Own && s.Protocol == "tcp" && isServer
 		if wanted && l.open[port] == nil && len(l.open) < maxExposedPorts {
 			l.open[port] = l.forward(ctx, port)
 		}

@@ -43,7 +43,8 @@ func parsePorts(texts []string) (ports []networkPort) {
 	for _, text := range texts {
 		number, protocol, _ := strings.Cut(text, "/")
 		port, err := strconv.ParseUint(number, 10, 16)
-		if err == nil && (protocol == "tcp" || protocol == "udp") {
+		knownProtocol := protocol == "tcp" || protocol == "udp"
+		if err == nil && knownProtocol {
 			ports = append(ports, networkPort{protocol, uint16(port)})
 		}
 	}

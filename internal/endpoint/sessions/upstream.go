@@ -82,7 +82,8 @@ func (d chainingDialer) upstreamFor(to *url.URL) (upstream *url.URL, tryDirect b
 		upstream, _ = httpproxy.FromEnvironment().ProxyFunc()(to)
 		tryDirect = true
 	}
-	if isOvnd(upstream) || upstream != nil && upstream.Scheme != "http" && upstream.Scheme != "https" {
+	unsupported := upstream != nil && upstream.Scheme != "http" && upstream.Scheme != "https"
+	if isOvnd(upstream) || unsupported {
 		return nil, false
 	}
 	return upstream, tryDirect
@@ -105,5 +106,6 @@ func (d chainingDialer) mayLeave(ctx context.Context, addr string) bool {
 		return false
 	}
 	networks, err := d.endpoint.Networks.Snapshots(ctx)
-	return err == nil && (len(networks) == 0 || slices.ContainsFunc(networks, func(n *directory.Snapshot) bool { return !n.Internal }))
+	hasExit := len(networks) == 0 || slices.ContainsFunc(networks, func(n *directory.Snapshot) bool { return !n.Internal })
+	return err == nil && hasExit
 }

@@ -64,7 +64,8 @@ func proxySecret(dir string) (string, error) {
 	}
 	path := filepath.Join(dir, "proxy.secret")
 	saved, err := os.ReadFile(path)
-	if len(saved) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	unreadable := err != nil && !errors.Is(err, fs.ErrNotExist)
+	if len(saved) > 0 || unreadable {
 		return string(saved), err
 	}
 	secret := rand.Text()

@@ -91,7 +91,8 @@ func (d *daemon) join(ctx context.Context) (err error) {
 	if !d.cfg.Ephemeral {
 		cfg.Dir, secretDir = d.paths.GuestDir(), d.paths.StateDir
 	}
-	if cfg.Token == "" && (d.cfg.Ephemeral || !guest.HasState(cfg.Dir)) {
+	startsAnew := d.cfg.Ephemeral || !guest.HasState(cfg.Dir)
+	if cfg.Token == "" && startsAnew {
 		return errors.New(`this machine needs an invitation: run "ovnd invite create NAME --network NETWORK" on a manager, and here the command that it prints`)
 	}
 	d.client, err = guest.Join(ctx, cfg)

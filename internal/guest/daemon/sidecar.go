@@ -109,7 +109,9 @@ func (s *sidecar) report(in *instance, ready bool, err error) {
 		state.Listens = fmt.Sprint("localhost:", in.ports[0].Target.Port())
 		state.Warning = in.Warning()
 	}
-	if old := s.state.Swap(state); err != nil && (old == nil || old.Error != state.Error) {
+	old := s.state.Swap(state)
+	changed := old == nil || old.Error != state.Error
+	if err != nil && changed {
 		s.b.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
 	}
 }
@@ -200,7 +202,8 @@ func (s *sidecar) follow(ctx context.Context, in *instance) error {
 		if timeouts++; !errors.Is(err, context.DeadlineExceeded) {
 			timeouts = 0
 		}
-		if now := err == nil || ready && timeouts > 0 && timeouts < probeRetries; now != ready && ctx.Err() == nil {
+		tolerated := ready && timeouts > 0 && timeouts < probeRetries
+		if now := err == nil || tolerated; now != ready && ctx.Err() == nil {
 			ready = now
 			s.setReady(ctx, in, ready)
 		}

@@ -106,7 +106,8 @@ func (i *invitation) grantTexts() (texts []string) {
 func (i *invitation) allows(snap *directory.Snapshot, q firewall.Query) bool {
 	service := serviceAt(snap, q.Remote.Addr())
 	return !i.limited() || slices.ContainsFunc(i.Allow, func(g grant) bool {
-		return strings.EqualFold(g.service, service) && (q.AnyPort || g.ports.Contains(q.Protocol, q.Remote.Port()))
+		portMatches := q.AnyPort || g.ports.Contains(q.Protocol, q.Remote.Port())
+		return strings.EqualFold(g.service, service) && portMatches
 	})
 }
 
@@ -182,7 +183,8 @@ func (i *invitation) seenPorts(service string, protocol directory.Protocol, decl
 // managersFor returns the addresses of the managers that can serve the invitation's guests.
 func (i *invitation) managersFor(o *model.Outline) (addrs []string) {
 	for _, m := range o.Managers {
-		tooOld := m.Old && (i.limited() || len(i.Services) > 0)
+		needsNewManager := i.limited() || len(i.Services) > 0
+		tooOld := m.Old && needsNewManager
 		if m.Addr != "" && !tooOld {
 			addrs = append(addrs, m.Addr)
 		}

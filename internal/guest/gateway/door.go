@@ -121,7 +121,9 @@ func (g *Gateway) handshake(conn net.Conn, from netip.Addr) (*session, *wire.Mes
 	}
 	s := newSession(g, secure, inv, guestID, from)
 	m, err := s.link.Read()
-	if err != nil || m.Hello == nil && !m.AskLeader {
+	greeted := err == nil && m.Hello != nil
+	asksLeader := err == nil && m.AskLeader
+	if !greeted && !asksLeader {
 		s.link.Close()
 		return nil, nil
 	}

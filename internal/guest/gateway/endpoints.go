@@ -177,7 +177,8 @@ func (s *session) checkNames(now *picture, view *view, names []string) error {
 	for addr, other := range view.endpoints.All() {
 		for _, name := range names {
 			same := func(s string) bool { return strings.EqualFold(s, name) }
-			if (same(other.Name) || slices.ContainsFunc(other.TaskAliases, same)) && !slices.Contains(own, addr) {
+			taken := same(other.Name) || slices.ContainsFunc(other.TaskAliases, same)
+			if taken && !slices.Contains(own, addr) {
 				return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("the name %s is in use on network %s: choose another", name, view.network.Name))
 			}
 		}

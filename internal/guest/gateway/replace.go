@@ -79,13 +79,16 @@ func findService(o *model.Outline, term string) *model.ServiceOutline {
 // or on any if names is nil. It fails if several services have the alias.
 func findReplaceable(o *model.Outline, term string, names []string) (*model.ServiceOutline, error) {
 	exact := findService(o, term)
-	if exact != nil && (names == nil || len(sharedNetworks(o, exact, names)) > 0) {
-		return exact, nil
+	if exact != nil {
+		if names == nil || len(sharedNetworks(o, exact, names)) > 0 {
+			return exact, nil
+		}
 	}
 	var found []string
 	for _, s := range o.Services {
 		if slices.ContainsFunc(networksOf(o, &s), func(n model.Network) bool {
-			return (names == nil || slices.Contains(names, n.Name)) && containsFold(s.Networks[n.ID].Aliases, term)
+			visible := names == nil || slices.Contains(names, n.Name)
+			return visible && containsFold(s.Networks[n.ID].Aliases, term)
 		}) {
 			found = append(found, s.Name)
 		}
@@ -121,7 +124,11 @@ func sharedNetworks(o *model.Outline, s *model.ServiceOutline, names []string) [
 // is no guest. Otherwise it returns the lease that is in the way, or nil.
 func (g *Gateway) checkFree(o *model.Outline, s *model.ServiceOutline, by holder) (stale *lease, err error) {
 	l := g.registry.leaseByName(by.leaseName(s.ID))
-	if l == nil || by.Guest != "" && l.Guest == by.Guest || g.isAbandoned(o, l) {
+	if l == nil {
+		return nil, nil
+	}
+	sameGuest := by.Guest != "" && l.Guest == by.Guest
+	if sameGuest || g.isAbandoned(o, l) {
 		return l, nil
 	}
 	return nil, cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("service %s has been replaced by %s since %s: wait until that program has ended",
@@ -135,7 +142,8 @@ func (g *Gateway) isAbandoned(o *model.Outline, l *lease) bool {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return l.ServiceID != "" && g.replacements[l.ID] == nil && (l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout)
+	settled := l.Created.Before(g.started) || time.Since(l.Created) > 3*storeTimeout
+	return l.ServiceID != "" && g.replacements[l.ID] == nil && settled
 }
 
 // isDown reports whether a node is down, or no manager any more.

@@ -79,7 +79,11 @@ func traefikUsesTasks(s *model.ServiceOutline) (uses bool) {
 	for name, value := range s.Labels {
 		name = strings.ToLower(name)
 		on, _ := strconv.ParseBool(value) // anything else is false
-		if name == "traefik.enable" && !on || on && (name == "traefik.swarm.lbswarm" || name == "traefik.docker.lbswarm") {
+		usesVIP := name == "traefik.swarm.lbswarm" || name == "traefik.docker.lbswarm"
+		if on && usesVIP {
+			return false
+		}
+		if name == "traefik.enable" && !on {
 			return false
 		}
 		uses = uses || strings.HasPrefix(name, "traefik.")

@@ -261,7 +261,8 @@ func (s *session) answer(m *wire.Message) error {
 	if err != nil {
 		answer = &wire.Message{ID: m.ID, Error: s.g.refusalOf(err)}
 	}
-	if m.Attach != nil && len(m.Attach.Names) > 0 || m.Replace != nil || m.Serve != nil { // so that the guest sees its own change
+	addsNames := m.Attach != nil && len(m.Attach.Names) > 0
+	if addsNames || m.Replace != nil || m.Serve != nil { // so that the guest sees its own change
 		for _, id := range s.g.views.current().idsOf(s.inv.Networks) {
 			s.g.views.update(id)
 		}

@@ -93,7 +93,8 @@ func (u *upkeep) run(ctx context.Context) {
 // tries again.
 func (u *upkeep) record(ctx context.Context, id string) {
 	g, s := u.g, u.g.session(id)
-	if !g.cfg.Swarm.HasLeader() || s != nil && s.closed.Load() { // its end is noted too
+	closed := s != nil && s.closed.Load()
+	if !g.cfg.Swarm.HasLeader() || closed { // its end is noted too
 		return
 	}
 	self := g.cfg.Swarm.NodeID()
@@ -183,7 +184,8 @@ func (u *upkeep) isUnused(outline func() *model.Outline, l *lease) bool {
 	if l.Endpoint == "" {
 		// A manager that is down may come back with its sandboxes, but not with its replacements.
 		known := slices.ContainsFunc(outline().Managers, func(m model.ManagerOutline) bool { return m.ID == l.Manager })
-		return g.isAbandoned(outline(), l) && (l.ServiceID != "" || !known)
+		orphaned := l.ServiceID != "" || !known
+		return g.isAbandoned(outline(), l) && orphaned
 	}
 	rec := g.registry.guest(l.Guest)
 	switch {
@@ -212,8 +214,13 @@ func (u *upkeep) prune(ctx context.Context, invitations []*invitation, past []*g
 	}
 	for _, rec := range past {
 		inv := g.registry.invitation(rec.InvitationID)
-		counts := inv != nil && inv.live(now) && (inv.Uses > 0 || rec.Number == g.registry.uses(inv.ID))
-		if inv == nil || excess > 0 && !counts {
+		live := inv != nil && inv.live(now)
+		counts := false
+		if live {
+			counts = inv.Uses > 0 || rec.Number == g.registry.uses(inv.ID)
+		}
+		surplus := excess > 0 && !counts
+		if inv == nil || surplus {
 			doomed = append(doomed, rec.record)
 			excess--
 		}

@@ -192,7 +192,10 @@ func (v *view) withEndpoints(snap, old *directory.Snapshot) *view {
 
 // visible returns what guests see of an endpoint, or nil. ep may be nil.
 func visible(ep *directory.Endpoint) *wire.Endpoint {
-	if ep == nil || ep.Kind != directory.Task || ep.IsGuest() && len(ep.TaskAliases) == 0 && ep.ServiceID == "" {
+	if ep == nil || ep.Kind != directory.Task {
+		return nil
+	}
+	if ep.IsGuest() && len(ep.TaskAliases) == 0 && ep.ServiceID == "" {
 		return nil
 	}
 	return &wire.Endpoint{

@@ -47,7 +47,8 @@ func Check(t testing.TB, err error) {
 // WantError fails the test unless err is of a class and contains a text. The class may be nil.
 func WantError(t testing.TB, err, class error, text string) {
 	t.Helper()
-	if err == nil || class != nil && !errors.Is(err, class) || !strings.Contains(err.Error(), text) {
+	wrongClass := class != nil && !errors.Is(err, class)
+	if err == nil || wrongClass || !strings.Contains(err.Error(), text) {
 		t.Errorf("error %v, want one of class %v with %q", err, class, text)
 	}
 }

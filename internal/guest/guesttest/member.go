@@ -150,7 +150,8 @@ func (m *member) CreateLease(ctx context.Context, l model.Lease) (model.Lease, e
 		l.ID, l.Created = s.newIDLocked(), time.Now()
 		l.Addrs = make(map[string]netip.Prefix)
 		for _, n := range s.outline.Networks {
-			if slices.Contains(l.Networks, n.ID) || n.Ingress && l.Ingress {
+			viaIngress := n.Ingress && l.Ingress
+			if slices.Contains(l.Networks, n.ID) || viaIngress {
 				l.Addrs[n.ID] = s.allocateLocked(n)
 			}
 		}

@@ -136,7 +136,11 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 }
 
 func (l *Link) readMessage(r io.Reader, length int) (*Message, error) {
-	if length > maxFromManager || l.cfg.Manager && length > maxFromGuest {
+	limit := maxFromManager
+	if l.cfg.Manager {
+		limit = maxFromGuest
+	}
+	if length > limit {
 		return nil, fmt.Errorf("%w: message of %d bytes", ErrProtocol, length)
 	}
 	b := make([]byte, length)

@@ -165,7 +165,11 @@ func (p *path) sendProbe(kind byte, cookie uint64, to netip.AddrPort) {
 // handleProbe takes an opened datagram that has no packet.
 func (p *path) handleProbe(d []byte, from netip.AddrPort) {
 	now, manager := p.link.now(), p.link.cfg.Manager
-	if len(d) != MTU+overhead || manager && d[0] != datagramProbe || !manager && d[0] != datagramAck {
+	want := byte(datagramAck)
+	if manager {
+		want = datagramProbe
+	}
+	if len(d) != MTU+overhead || d[0] != want {
 		p.link.cfg.Counters.Drop(DropMalformed, 1)
 		return
 	}

@@ -75,7 +75,10 @@ func (l *Link) route(b *batch, frame []byte) {
 // larger than MTU, except for the last one, which would overtake them. Released guests lose it then.
 func (l *Link) staysInOrder(frame []byte) bool {
 	ip := encap.IPv4(frame[pkt.MetaLen:])
-	return l.cfg.Manager && (ip.MoreFragments() || ip.FragmentOffset() != 0)
+	if !l.cfg.Manager {
+		return false
+	}
+	return ip.MoreFragments() || ip.FragmentOffset() != 0
 }
 
 func planOf(frame []byte) (plan pkt.Plan, ok bool) {

@@ -34,7 +34,9 @@ var (
 
 // HasAES reports whether this CPU has instructions for AES-GCM.
 func HasAES() bool {
-	return cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ || cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
+	x86 := cpu.X86.HasAES && cpu.X86.HasPCLMULQDQ
+	arm64 := cpu.ARM64.HasAES && cpu.ARM64.HasPMULL
+	return x86 || arm64
 }
 
 // Certificate wraps a key for TLS. Both ends look only at the key, so wrong clocks do no harm.

@@ -123,7 +123,8 @@ func ManagerAddr(s string) (string, error) {
 	number, err := strconv.ParseUint(port, 10, 16)
 	addr := net.JoinHostPort(host, strconv.FormatUint(number, 10))
 	odd := func(r rune) bool {
-		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_:%", r)
+		allowed := unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune(".-_:%", r)
+		return r > unicode.MaxASCII || !allowed
 	}
 	if err != nil || number == 0 || host == "" || len(addr) > maxAddr || strings.ContainsFunc(host, odd) {
 		return "", fmt.Errorf("%q is not the address of a manager: want HOST or HOST:PORT", s)

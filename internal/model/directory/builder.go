@@ -230,7 +230,9 @@ func has(sorted []netip.Addr, vip netip.Addr) bool {
 func (b *Builder) assignVIP(vip netip.Addr) {
 	var winner *Service
 	for _, id := range b.servicesByVIP[vip] {
-		if s, _ := b.services.Get(id); s.claimedVIP == vip && (winner == nil || id < winner.ID) {
+		s, _ := b.services.Get(id)
+		better := winner == nil || id < winner.ID
+		if s.claimedVIP == vip && better {
 			winner = s
 		}
 	}

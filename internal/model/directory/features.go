@@ -55,7 +55,8 @@ func (s *Snapshot) Hostnames() map[netip.Addr]string {
 	for _, identity := range s.Identities {
 		// An earlier node at the same address may still have a record.
 		current := s.Peers[identity.VTEP] == identity.Name
-		if identity.Hostname != "" && (current || names[identity.VTEP] == "") {
+		preferred := current || names[identity.VTEP] == ""
+		if identity.Hostname != "" && preferred {
 			names[identity.VTEP] = identity.Hostname
 		}
 	}

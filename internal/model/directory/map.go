@@ -176,11 +176,15 @@ func (m *Map[K, V]) Changes(old *Map[K, V], same func(a, b V) bool) iter.Seq[K] 
 }
 
 func (b bucket[K, V]) changes(old bucket[K, V], same func(a, b V) bool, yield func(K) bool) bool {
-	if len(b) == len(old) && (len(b) == 0 || &b[0] == &old[0]) {
-		return true
+	if len(b) == len(old) {
+		if len(b) == 0 || &b[0] == &old[0] {
+			return true
+		}
 	}
 	for _, s := range b {
-		if i := old.index(s.key); (i < 0 || !same(s.value, old[i].value)) && !yield(s.key) {
+		i := old.index(s.key)
+		changed := i < 0 || !same(s.value, old[i].value)
+		if changed && !yield(s.key) {
 			return false
 		}
 	}
@@ -195,7 +199,9 @@ func (b bucket[K, V]) changes(old bucket[K, V], same func(a, b V) bool, yield fu
 // changesOfAll is Changes for two tables of different sizes.
 func changesOfAll[K Key, V any](m, old *Map[K, V], same func(a, b V) bool, yield func(K) bool) {
 	for key, value := range m.All() {
-		if was, ok := old.Get(key); (!ok || !same(value, was)) && !yield(key) {
+		was, ok := old.Get(key)
+		changed := !ok || !same(value, was)
+		if changed && !yield(key) {
 			return
 		}
 	}

@@ -89,7 +89,9 @@ func (o *Options) set(key, value string) (err error) {
 func parseMTU(value string) (int, error) {
 	mtu, err := strconv.Atoi(value)
 	// In Docker 0 means "the default".
-	if err != nil || mtu != 0 && (mtu < encap.MinMTU4 || mtu > encap.MaxMTU) {
+	inRange := mtu >= encap.MinMTU4 && mtu <= encap.MaxMTU
+	valid := mtu == 0 || inRange
+	if err != nil || !valid {
 		return 0, fmt.Errorf("want a number of bytes from %d to %d", encap.MinMTU4, encap.MaxMTU)
 	}
 	return mtu, nil

@@ -151,7 +151,8 @@ func (s *Service) namedVIPs() (vips []netip.Addr) {
 	}
 	for _, list := range [][]*Endpoint{s.Backends, s.Draining} {
 		for _, ep := range list {
-			if ep.VIP.IsValid() && (len(vips) == 0 || ep.VIP != vips[len(vips)-1]) {
+			repeated := len(vips) != 0 && ep.VIP == vips[len(vips)-1]
+			if ep.VIP.IsValid() && !repeated {
 				vips = append(vips, ep.VIP)
 			}
 		}

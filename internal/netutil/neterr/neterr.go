@@ -18,7 +18,10 @@ var (
 // Is reports whether err wraps errno, or on Windows the code that Winsock has for it.
 func Is(err error, errno syscall.Errno) bool {
 	code, ok := errors.AsType[syscall.Errno](err)
-	return errors.Is(err, errno) || ok && errors.Is(Errno(errno), code)
+	if errors.Is(err, errno) {
+		return true
+	}
+	return ok && errors.Is(Errno(errno), code)
 }
 
 // Denied is the refusal of a connection by a rule, which its text names. It wraps [ErrForbidden] and the

@@ -46,7 +46,8 @@ func fingerprint() string {
 	fmt.Fprintln(&b, Addrs())
 	routes, _ := netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	for _, r := range routes {
-		if r.Table != unix.RT_TABLE_LOCAL && (r.Dst == nil || !r.Dst.IP.IsLinkLocalUnicast()) {
+		linkLocal := r.Dst != nil && r.Dst.IP.IsLinkLocalUnicast()
+		if r.Table != unix.RT_TABLE_LOCAL && !linkLocal {
 			fmt.Fprintln(&b, r.Table, r.Dst, r.Gw, r.LinkIndex, r.Priority)
 		}
 	}

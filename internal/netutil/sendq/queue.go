@@ -87,7 +87,8 @@ func (q *Queue) ShouldDrop(size int) bool {
 // ObserveRTT takes a round-trip time of the connection. The shortest one sets how long a delay must
 // last before CoDel drops. Without any, that is 100 ms.
 func (q *Queue) ObserveRTT(rtt time.Duration) {
-	if rtt > 0 && (q.codel.minRTT == 0 || rtt < q.codel.minRTT) {
+	lowest := q.codel.minRTT == 0 || rtt < q.codel.minRTT
+	if rtt > 0 && lowest {
 		q.codel.minRTT = min(rtt, maxInterval)
 	}
 }

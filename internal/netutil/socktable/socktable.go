@@ -21,7 +21,8 @@ func OwnedBy(table []Socket, udp bool, local, remote netip.AddrPort, own func(ow
 		matches := s.Local == remote && s.Remote == local
 		if udp {
 			at := s.Local.Addr()
-			matches = s.Local.Port() == remote.Port() && (at.IsUnspecified() || at == remote.Addr())
+			covers := at.IsUnspecified() || at == remote.Addr()
+			matches = s.Local.Port() == remote.Port() && covers
 		}
 		if matches && !own(s.Owner) {
 			return false

@@ -84,7 +84,8 @@ func (c *Control) Next(now time.Duration, end uint32, mss, limit int) (r Range, 
 // Deadline returns when to call [Control.Expire] and [Control.Next]. ok is false if there is no need.
 func (c *Control) Deadline() (at time.Duration, ok bool) {
 	at, ok = c.lossDeadline()
-	if c.pacer.waiting && (!ok || c.pacer.next < at) {
+	pacerFirst := !ok || c.pacer.next < at
+	if c.pacer.waiting && pacerFirst {
 		return c.pacer.next, true
 	}
 	return at, ok
@@ -143,7 +144,8 @@ func (c *Control) deliver(now time.Duration, r Range, d *delivery) {
 		d.packets++
 		rtt := now - p.sentAt
 		tooEarly := p.resent && rtt < c.rtt.min*3/4 // so an earlier transmission has arrived
-		if p.suspect && (tooEarly || !p.resent) {
+		originalArrived := tooEarly || !p.resent
+		if p.suspect && originalArrived {
 			d.spurious++
 		}
 		if !tooEarly && p.serial > d.serial {

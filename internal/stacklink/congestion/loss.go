@@ -99,7 +99,8 @@ func (c *Control) backoff() float64 {
 func (c *Control) undoIfSpurious(late int) {
 	r := &c.recovery
 	r.suspects -= late
-	if late == 0 || r.state == open || r.state == fastRecovery && r.suspects > 0 {
+	undecided := r.state == fastRecovery && r.suspects > 0
+	if late == 0 || r.state == open || undecided {
 		return
 	}
 	if r.state == fastRecovery {
@@ -113,7 +114,8 @@ func (c *Control) undoIfSpurious(late int) {
 // nextResend returns the packet to retransmit now, or nil.
 func (c *Control) nextResend() *packet {
 	packets := c.board.packets()
-	if c.board.count[lost] > 0 && (c.room() > 0 || c.recovery.urgent || c.rack.probeDue) {
+	maySend := c.room() > 0 || c.recovery.urgent || c.rack.probeDue
+	if c.board.count[lost] > 0 && maySend {
 		c.recovery.urgent, c.rack.probeDue = false, false
 		return &packets[slices.IndexFunc(packets, func(p packet) bool { return p.state == lost })]
 	}

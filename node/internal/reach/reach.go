@@ -83,7 +83,8 @@ func verdict(reachable bool) Verdict {
 // not if the node's address is translated on the way, or is of another family than the swarm's.
 func (n Node) Possible(o relay.Observation) bool {
 	translated := o.Local.Addr() == n.Addr && o.Seen.Addr() != n.Addr
-	return n.Chosen || !translated && o.Server.Is4() == n.Addr.Is4()
+	direct := !translated && o.Server.Is4() == n.Addr.Is4()
+	return n.Chosen || direct
 }
 
 func (n Node) ask(ctx context.Context) (answer, error) {
@@ -112,7 +113,8 @@ func (n Node) dialBack(ctx context.Context, manager string) Verdict {
 	if err != nil {
 		return Unknown
 	}
-	return verdict(arrived == len(l.sockets) || n.Chosen && arrived > 0)
+	anySuffices := n.Chosen && arrived > 0
+	return verdict(arrived == len(l.sockets) || anySuffices)
 }
 
 // A socket is a TCP listener or a UDP socket.

@@ -234,7 +234,9 @@ func (n *Namespace) ended(ctx context.Context) <-chan struct{} {
 			if process != nil && waitReadable(ctx, process) {
 				return
 			}
-			if same, err := sameFile(n.net, n.path); process == nil && (err != nil || !same) {
+			same, err := sameFile(n.net, n.path)
+			unchanged := err == nil && same
+			if process == nil && !unchanged {
 				return
 			}
 		}

@@ -211,10 +211,14 @@ func parseEntry(b []byte) (l Line, ok bool) {
 }
 
 func (r *logReader) wanted(l Line) bool {
-	if l.Stream == Stdout && !r.o.Stdout || l.Stream == Stderr && !r.o.Stderr {
+	hiddenStdout := l.Stream == Stdout && !r.o.Stdout
+	hiddenStderr := l.Stream == Stderr && !r.o.Stderr
+	if hiddenStdout || hiddenStderr {
 		return false
 	}
-	return (r.o.Since.IsZero() || !l.Time.Before(r.o.Since)) && (r.o.Until.IsZero() || !l.Time.After(r.o.Until))
+	tooOld := !r.o.Since.IsZero() && l.Time.Before(r.o.Since)
+	tooNew := !r.o.Until.IsZero() && l.Time.After(r.o.Until)
+	return !tooOld && !tooNew
 }
 
 // follow reads new output until End or ctx ends.

@@ -84,7 +84,8 @@ func ParseAttach(b []byte, n int) (AttachMessage, error) {
 	if err := validateInterfaces(m.Interfaces); err != nil {
 		return AttachMessage{}, err
 	}
-	if len(m.Inside) > MaxServers || len(m.Inside) > 0 && !m.Resolver || !allValid(m.Inside) {
+	lacksResolver := len(m.Inside) > 0 && !m.Resolver
+	if len(m.Inside) > MaxServers || lacksResolver || !allValid(m.Inside) {
 		return AttachMessage{}, fmt.Errorf("name servers %v are not up to %d addresses, or come without a resolver", m.Inside, MaxServers)
 	}
 	if want := m.descriptors(); want != n {

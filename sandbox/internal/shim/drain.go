@@ -74,7 +74,9 @@ func (r *shim) drain(events <-chan protocol.LinkEvent) {
 	progress := began
 	checks := 0
 	for last := r.backlog(); !last.empty() && time.Since(began) < limit; {
-		if idle := time.Since(progress); idle > stall || last.sockets == 0 && idle > packetStall {
+		idle := time.Since(progress)
+		onlyPacketsStall := last.sockets == 0 && idle > packetStall
+		if idle > stall || onlyPacketsStall {
 			return
 		}
 		select {

@@ -23,7 +23,8 @@ type entrySource struct {
 func visibleMountPoint(t *protocol.Task, source string) (mountPoint string) {
 	source = resolved(source)
 	for _, dir := range t.Private {
-		if below(source, resolved(dir)) && (mountPoint == "" || len(resolved(dir)) < len(resolved(mountPoint))) {
+		shorter := mountPoint == "" || len(resolved(dir)) < len(resolved(mountPoint))
+		if below(source, resolved(dir)) && shorter {
 			mountPoint = dir
 		}
 	}

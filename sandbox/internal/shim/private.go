@@ -40,7 +40,10 @@ func useNodeDir(cfg *config, fds []int) []int {
 
 // covers reports whether there are directories that the sandbox does not see.
 func (c *config) covers() bool {
-	return c.Task != nil && !c.Spec.Bare && (len(c.Task.Private) > 0 || c.Task.Container != nil)
+	if c.Task == nil || c.Spec.Bare {
+		return false
+	}
+	return len(c.Task.Private) > 0 || c.Task.Container != nil
 }
 
 // cover mounts empty directories over the nodes' private directories. Processes in the sandbox

@@ -138,10 +138,13 @@ func skeleton(from, to, prefix string, depth int, all bool) error {
 func skeletonDir(from, to, prefix string, e fs.DirEntry, depth int, all bool) error {
 	original, private := filepath.Join(from, e.Name()), filepath.Join(to, e.Name())
 	// Each directory in /run/user belongs to a user.
-	own := original == "/run/user" || !all && unix.Access(original, unix.W_OK|unix.X_OK) == nil
+	writable := !all && unix.Access(original, unix.W_OK|unix.X_OK) == nil
+	own := original == "/run/user" || writable
 	readable := unix.Access(original, unix.R_OK|unix.X_OK) == nil
-	if readable && !own && (depth == 1 || tooLarge(original)) {
-		return linkOriginal(from, to, prefix, e)
+	if readable && !own {
+		if depth == 1 || tooLarge(original) {
+			return linkOriginal(from, to, prefix, e)
+		}
 	}
 	if err := os.Mkdir(private, 0o755); err != nil {
 		return err
@@ -157,7 +160,8 @@ func skeletonDir(from, to, prefix string, e fs.DirEntry, depth int, all bool) er
 
 func skeletonFile(from, to, prefix string, e fs.DirEntry) error {
 	path := filepath.Join(from, e.Name())
-	useless := unix.Access(path, unix.R_OK) != nil && unix.Access(path, unix.W_OK) != nil ||
+	inaccessible := unix.Access(path, unix.R_OK) != nil && unix.Access(path, unix.W_OK) != nil
+	useless := inaccessible ||
 		strings.HasSuffix(e.Name(), ".pid")
 	if useless && e.Type()&fs.ModeSymlink == 0 {
 		return nil

@@ -155,7 +155,8 @@ func (r *shim) forgetSessions() {
 func (r *shim) exec(e protocol.LinkEvent) {
 	id := e.Message.Exec
 	fail := func(err error) { r.sendNode(protocol.ExecFailed(id, err)) }
-	if r.ending || !r.running && r.cfg.Task == nil {
+	notStarted := !r.running && r.cfg.Task == nil
+	if r.ending || notStarted {
 		fail(protocol.ErrEnded)
 		return
 	}

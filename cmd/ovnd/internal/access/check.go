@@ -62,7 +62,8 @@ func parseCheck(args []string) (req types.CheckRequest, err error) {
 	to := args[len(args)-1]
 	hostPort, protocol, _ := strings.Cut(to, "/")
 	host, port, err := net.SplitHostPort(hostPort)
-	if err != nil || host == "" || port == "" || protocol != "" && protocol != "tcp" && protocol != "udp" {
+	knownProtocol := protocol == "" || protocol == "tcp" || protocol == "udp"
+	if err != nil || host == "" || port == "" || !knownProtocol {
 		return req, fmt.Errorf("invalid destination %q: want TO:PORT or TO:PORT/udp, such as db:5432", to)
 	}
 	req.Host, req.Protocol = host, protocol

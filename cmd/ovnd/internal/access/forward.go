@@ -85,7 +85,9 @@ func parseForwards(shared types.ForwardRequest, args []string) (reqs []types.For
 
 // isLocal reports whether an argument of `forward` looks like a port, address or path of this machine.
 func isLocal(arg string) bool {
-	if rest, protocol := splitProtocol(arg); strings.Contains(rest, ":") && (protocol == "tcp" || protocol == "udp") {
+	rest, protocol := splitProtocol(arg)
+	knownProtocol := protocol == "tcp" || protocol == "udp"
+	if strings.Contains(rest, ":") && knownProtocol {
 		return false
 	}
 	host, _, err := net.SplitHostPort(arg)

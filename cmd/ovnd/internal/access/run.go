@@ -176,7 +176,8 @@ func parseReplace(text string) (req types.ReplaceRequest, err error) {
 	for port := range strings.SplitSeq(ports, ",") {
 		number, protocol := splitProtocol(port)
 		protocol = cmp.Or(protocol, "tcp")
-		if _, err := cli.ParsePort(number); err != nil || protocol != "tcp" && protocol != "udp" {
+		knownProtocol := protocol == "tcp" || protocol == "udp"
+		if _, err := cli.ParsePort(number); err != nil || !knownProtocol {
 			return req, fmt.Errorf("--replace %s: want SERVICE, or SERVICE:PORT with /udp behind it for UDP", text)
 		}
 		req.Ports = strings.TrimPrefix(req.Ports+","+number+"/"+protocol, ",")

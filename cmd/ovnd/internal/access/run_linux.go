@@ -34,8 +34,10 @@ func (f *runFlags) start(ctx context.Context, c *cli.CLI, api *ovnd.Client, job 
 	case errors.Is(err, ovnd.ErrNoNode):
 		return cli.ExitOwnFailure, err
 	}
-	if s, wrong := api.Status(ctx); wrong == nil && !s.TUN.Sandboxes && (s.Guest != nil || f.replace != "") {
-		return f.runWithProxy(ctx, c, api, job)
+	if s, wrong := api.Status(ctx); wrong == nil && !s.TUN.Sandboxes {
+		if s.Guest != nil || f.replace != "" {
+			return f.runWithProxy(ctx, c, api, job)
+		}
 	}
 	return cli.ExitOwnFailure, err
 }

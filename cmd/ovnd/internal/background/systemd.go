@@ -35,7 +35,8 @@ func openSystemd() *systemd {
 		return nil // systemd reports the missing READY=1
 	}
 	s := &systemd{conn: conn}
-	if n, err := strconv.ParseInt(usec, 10, 64); err == nil && n > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
+	forUs := pid == "" || pid == strconv.Itoa(os.Getpid())
+	if n, err := strconv.ParseInt(usec, 10, 64); err == nil && n > 0 && forUs {
 		s.watchdog = time.Duration(n) * time.Microsecond
 	}
 	return s

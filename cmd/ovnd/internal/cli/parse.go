@@ -64,7 +64,10 @@ const shellSafe = "-_./:=@%+,"
 // ShellQuote quotes a word for pasting into a shell.
 func ShellQuote(word string) string {
 	special := func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(shellSafe, r)
+		lower := r >= 'a' && r <= 'z'
+		upper := r >= 'A' && r <= 'Z'
+		digit := r >= '0' && r <= '9'
+		return !lower && !upper && !digit && !strings.ContainsRune(shellSafe, r)
 	}
 	if word != "" && !strings.ContainsFunc(word, special) {
 		return word

@@ -187,7 +187,9 @@ func suggestFlag(cmd *cobra.Command, err error) string {
 		return ""
 	}
 	if run, _, err := cmd.Root().Find([]string{"container", "run"}); err == nil && cmd.CommandPath() == "ovnd run" {
-		if name := unknown.GetSpecifiedName(); run.Flags().Lookup(name) != nil || len(name) == 1 && run.Flags().ShorthandLookup(name) != nil {
+		name := unknown.GetSpecifiedName()
+		isShorthand := len(name) == 1 && run.Flags().ShorthandLookup(name) != nil
+		if run.Flags().Lookup(name) != nil || isShorthand {
 			return "\nFor a container image: ovnd container run"
 		}
 	}

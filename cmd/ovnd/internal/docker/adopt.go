@@ -121,7 +121,8 @@ func keepOutputOnError(cmd *cobra.Command) {
 		output := cmd.Flags().Lookup("output").Value
 		path := output.String()
 		info, err := os.Lstat(path)
-		if path == "" || err == nil && !info.Mode().IsRegular() { // the command refuses other types
+		irregular := err == nil && !info.Mode().IsRegular()
+		if path == "" || irregular { // the command refuses other types
 			return run(cmd, args)
 		}
 		partial := filepath.Join(filepath.Dir(path), ".ovnd-"+rand.Text()[:8]+".partial")

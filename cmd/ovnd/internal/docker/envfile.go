@@ -17,7 +17,8 @@ import (
 func (d *dockerCLI) checkEnvFlags(cmd *cobra.Command, _ []string) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		list, ok := f.Value.(*opts.ListOpts)
-		if !ok || f.Name != "env-file" && f.Name != "label-file" {
+		namesFiles := f.Name == "env-file" || f.Name == "label-file"
+		if !ok || !namesFiles {
 			return
 		}
 		for _, path := range list.GetSlice() {

@@ -88,7 +88,9 @@ func instanceMatches(in types.Instance, desired swarm.TaskState, filters client.
 	for key, prefixes := range filters {
 		value, found := values[key], false
 		for prefix := range prefixes {
-			found = found || value != "" && strings.HasPrefix(value, prefix)
+			if value != "" && strings.HasPrefix(value, prefix) {
+				found = true
+			}
 		}
 		if !found {
 			return false

@@ -86,7 +86,8 @@ func (p *progressWriter) tellFailures(tasks []swarm.Task, logs func(service stri
 
 // failure returns which task failed and why, or "" if it did not fail.
 func failure(t swarm.Task) string {
-	if t.Status.State != swarm.TaskStateFailed && t.Status.State != swarm.TaskStateRejected || t.Status.Err == "" {
+	failed := t.Status.State == swarm.TaskStateFailed || t.Status.State == swarm.TaskStateRejected
+	if !failed || t.Status.Err == "" {
 		return ""
 	}
 	why := strings.TrimPrefix(t.Status.Err, "task: ")

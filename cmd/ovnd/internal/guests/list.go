@@ -92,7 +92,9 @@ func (k *objectKind[T]) shows(f *listFlags, o T) bool {
 	for key, wanted := range filter {
 		matches := func(value string) bool {
 			for w := range wanted {
-				if value == w || (key == "id" || key == "name") && strings.HasPrefix(value, w) {
+				byPrefix := key == "id" || key == "name"
+				abbreviated := byPrefix && strings.HasPrefix(value, w)
+				if value == w || abbreviated {
 					return true
 				}
 			}

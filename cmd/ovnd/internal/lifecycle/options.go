@@ -312,7 +312,8 @@ func (u *upCall) remember(names []string) error {
 	values := u.recall()
 	changed := false
 	for _, name := range names {
-		if !slices.Contains(rememberedOptions, name) && (name != "hostname" || !cli.GuestOnly()) {
+		isGuestName := name == "hostname" && cli.GuestOnly()
+		if !slices.Contains(rememberedOptions, name) && !isGuestName {
 			continue
 		}
 		changed = true

@@ -39,8 +39,9 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 		return errors.New("--restore starts the swarm of the backup: leave out --join and --ephemeral")
 	}
 	c, paths := u.c, node.Paths(u.paths)
+	hasState := paths.HasSwarm() || os.Getenv(background.OutsideEnv) != ""
 	switch {
-	case foreground && (paths.HasSwarm() || os.Getenv(background.OutsideEnv) != ""):
+	case foreground && hasState:
 		cfg.Log.Warn("ignoring --restore: this node has a state of its own", "state", paths.StateDir)
 		return nil
 	case paths.HasSwarm():

@@ -123,7 +123,10 @@ func (f *upFlags) needsToken(u *upCall) bool {
 	if _, running := u.paths.Running(); running || f.restore.file != "" || os.Getenv(background.OutsideEnv) != "" {
 		return false
 	}
-	return f.ephemeral || !hasGuest(u.paths) && !node.Paths(u.paths).HasSwarm()
+	if f.ephemeral {
+		return true
+	}
+	return !hasGuest(u.paths) && !node.Paths(u.paths).HasSwarm()
 }
 
 // args accepts a manager's address only with a token or for a guest, and requires the address
@@ -135,8 +138,9 @@ func (f *upFlags) args(c *cli.CLI, cmd *cobra.Command, args []string) error {
 	found := f.join.Peek()
 	given, invited := f.join.Given(), guest.IsToken(found.Token)
 	inEnv := given && f.join.Value == "" && f.join.File == ""
+	hasToken := given || wasGuest || f.join.EmptyError() != nil
 	switch {
-	case len(args) > 0 && (given || wasGuest || f.join.EmptyError() != nil):
+	case len(args) > 0 && hasToken:
 		return cli.OneArg(cmd, args)
 	case len(args) == 1:
 		return fmt.Errorf("the manager at %s wants a join token: give it with --join, --join-token-file or %s (\"ovnd swarm join-token worker\" prints one there)", args[0], tokenarg.Env)
@@ -251,7 +255,8 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 // parseRetention returns 0 for an empty text.
 func parseRetention(text string) (time.Duration, error) {
 	d, ok := cli.ParseDuration(text)
-	if !ok || text != "" && d < time.Hour {
+	tooShort := text != "" && d < time.Hour
+	if !ok || tooShort {
 		return 0, fmt.Errorf("--flow-retention: %q: want an hour or more, such as 12h or 90d; --no-flow-log switches the log off", text)
 	}
 	return d, nil

@@ -63,7 +63,10 @@ func (f *guestFlags) guestConfig(u *upCall) (cfg daemon.Config, err error) {
 		cfg.Managers = []string{u.manager}
 	}
 	_, running := u.paths.Running()
-	if !guest.IsToken(u.token) && (u.token != "" || !running && (f.ephemeral || !hasGuest(u.paths))) {
+	hasNoState := f.ephemeral || !hasGuest(u.paths)
+	startsAnew := !running && hasNoState
+	needsInvitation := u.token != "" || startsAnew
+	if needsInvitation && !guest.IsToken(u.token) {
 		return cfg, cmp.Or(u.emptyToken, errNeedsLinux)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {

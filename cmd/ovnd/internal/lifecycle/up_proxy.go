@@ -66,5 +66,6 @@ func (u *upCall) ensureProxy(ctx context.Context) error {
 
 func isSameProxy(env types.ProxyEnv, want types.ProxyRequest) bool {
 	listen := strings.Replace(want.Listen, "localhost:", "127.0.0.1:", 1) // as the node reports it
-	return env.Listen == listen && (len(want.Networks) == 0 || slices.Equal(env.Networks, want.Networks))
+	sameNetworks := len(want.Networks) == 0 || slices.Equal(env.Networks, want.Networks)
+	return env.Listen == listen && sameNetworks
 }

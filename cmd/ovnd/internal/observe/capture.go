@@ -48,7 +48,8 @@ to the network.`,
 				return fmt.Errorf("--count %d: it must not be negative", count)
 			}
 			out := c.Out
-			if (file == "" || file == "-") && cli.OutStream(out).IsTerminal() {
+			toStdout := file == "" || file == "-"
+			if toStdout && cli.OutStream(out).IsTerminal() {
 				return errors.New(`a capture is binary data: write it to a file with --write FILE, or pipe it to "tcpdump -r -" or "wireshark -k -i -"`)
 			}
 			in, err := api.Capture(ctx, req)

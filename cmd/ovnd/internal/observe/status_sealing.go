@@ -45,7 +45,10 @@ func session(s types.Session) string {
 func printSealing(w io.Writer, status types.Status) {
 	s := status.Sealing
 	encrypted := slices.ContainsFunc(status.Networks, func(n types.NetworkState) bool { return n.Encrypted })
-	if s == nil || !encrypted && s.Error == "" && len(s.Revoked) == 0 {
+	if s == nil {
+		return
+	}
+	if !encrypted && s.Error == "" && len(s.Revoked) == 0 {
 		return
 	}
 	what := "ready"

@@ -61,7 +61,8 @@ func (s *uiSource) follow(ctx context.Context) {
 }
 
 func (s *uiSource) note(m events.Message) {
-	if m.Type == events.NetworkEventType && (m.Action == events.ActionConnect || m.Action == events.ActionDisconnect) {
+	attachment := m.Action == events.ActionConnect || m.Action == events.ActionDisconnect
+	if m.Type == events.NetworkEventType && attachment {
 		return // with each start and end of a task
 	}
 	name := cmp.Or(m.Actor.Attributes["name"], m.Actor.ID)

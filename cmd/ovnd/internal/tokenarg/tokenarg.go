@@ -35,7 +35,8 @@ func Remove(args []string) (clean []string, token string) {
 	}
 	for i := 0; i < len(args); i++ {
 		value, joined := strings.CutPrefix(args[i], flag+"=")
-		isValue := joined || i > 0 && args[i-1] == flag
+		followsFlag := i > 0 && args[i-1] == flag
+		isValue := joined || followsFlag
 		if !isValue || value == "" || value == Hidden {
 			clean = append(clean, args[i])
 			continue
