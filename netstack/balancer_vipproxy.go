@@ -46,7 +46,7 @@ func (b *Balancer) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer
 }
 
 // A vipConn is a client's connection to a VIP. The loop runs it until both handshakes are
-// complete. With a backend in a sandbox of this node it goes on as a crossing.
+// complete. With a backend in a sandbox of this node it goes on as a [proxyConn].
 type vipConn struct {
 	proxyConn
 	b     *Balancer

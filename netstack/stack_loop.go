@@ -34,7 +34,7 @@ const loopReadSize = 32 << 10
 
 // An eventLoop runs the new TCP connections of a stack's clients: their segments, the calls on
 // their sockets, and the writes to the switch. A short connection ends there, which saves the
-// wake-ups of other threads. One that carries more leaves the loop, see [crossing].
+// wake-ups of other threads. One that carries more leaves the loop, see [proxyConn].
 //
 // One goroutine at a time has claimed the loop and runs it: the worker that brings segments, the
 // poller that brings events of sockets, or the loop's own. Nothing that runs on the loop may block.

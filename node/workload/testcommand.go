@@ -72,7 +72,10 @@ func (c *testCommand) awaitAnnounced(ctx context.Context, addrs []model.NetworkA
 		ep := snap.Endpoints.At(a.Addr)
 		return ep == nil || ep.Pending
 	}
-	for slices.ContainsFunc(addrs, isUnknown) && backoff.Sleep(ctx, announceInterval) {
+	for slices.ContainsFunc(addrs, isUnknown) {
+		if !backoff.Sleep(ctx, announceInterval) {
+			return
+		}
 	}
 }
 
