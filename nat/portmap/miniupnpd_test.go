@@ -77,8 +77,15 @@ func TestMiniupnpd(t *testing.T) {
 		cmd.Env = append(os.Environ(), protocolEnv+"="+by)
 		cmd.Stderr = t.Output()
 		in, _ := cmd.StdinPipe()
-		out, _ := cmd.StdoutPipe()
+		// Not StdoutPipe: Start waits for the process, which closes that pipe before the last line is read.
+		out, stdout, err := os.Pipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { out.Close() })
+		cmd.Stdout = stdout
 		machine := home.Start(cmd)
+		stdout.Close()
 		lines := bufio.NewScanner(out)
 		next := func(want string) {
 			t.Helper()
