@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
 )
 
@@ -71,7 +72,7 @@ func TestCheckedOptions(t *testing.T) {
 			t.Errorf("%s has no sample", name)
 			continue
 		}
-		c := &Store{cfg: Config{Images: im}}
+		c := &Store{cfg: Config{Images: im, Runner: &workload.Runner{}}}
 		rec := &record{ID: randomid.New(), Config: &container.Config{}, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 		s.edit(rec)
 		answers, err := c.complete(rec)
