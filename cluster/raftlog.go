@@ -3,10 +3,12 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -148,7 +150,7 @@ func (l *localNode) blameRaft(err error) error {
 		if full := l.RaftError(); full != nil {
 			return full
 		}
-		if status.Code(err) != codes.Canceled {
+		if !isRaftInterruption(err) {
 			return err
 		}
 		select {
@@ -157,4 +159,11 @@ func (l *localNode) blameRaft(err error) error {
 			return err
 		}
 	}
+}
+
+// isRaftInterruption reports whether err is one of those with which raft ends its requests when it stops.
+// Which one a request gets is a matter of timing. Of raft's own errors gRPC passes on only the text.
+func isRaftInterruption(err error) bool {
+	is := func(known error) bool { return strings.Contains(err.Error(), known.Error()) }
+	return status.Code(err) == codes.Canceled || is(raft.ErrLostLeadership) || is(raft.ErrStopped)
 }
