@@ -100,7 +100,7 @@ func TestHarmlessOptionsAreAccepted(t *testing.T) {
 		VolumeDriver: "foo", StorageOpt: map[string]string{"size": "1G"}, IpcMode: "container:db", SecurityOpt: []string{"writable-cgroups=true"},
 		Resources: container.Resources{CPURealtimePeriod: 1000, CPURealtimeRuntime: 500}, LogConfig: container.LogConfig{Config: map[string]string{"tag": "x"}},
 	}}
-	s := &Store{}
+	s := &Store{cfg: Config{Runner: &workload.Runner{}}}
 	warnings, err := s.complete(rec)
 	if err == nil {
 		_, err = s.resolveMounts(rec)
