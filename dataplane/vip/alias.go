@@ -20,14 +20,7 @@ type Alias struct {
 	sockets *udpSockets // a pointer, so that Alias stays comparable
 
 	mu         sync.Mutex
-	fragmented [maxFragments]aliasedDatagram // a ring
-	newest     int                           // index in fragmented
-}
-
-// An aliasedDatagram records where the first fragment of a datagram went.
-type aliasedDatagram struct {
-	datagramID
-	toAlias bool
+	fragmented fragmentRing[bool] // whether the first fragment went to alias
 }
 
 // NewAlias returns the NAT that makes servers at alias reachable at addr. Both must be
@@ -44,19 +37,19 @@ func (a *Alias) FollowSockets(pid func() int) { a.sockets.pid = pid }
 // Out handles a packet from the sandbox, after its metadata. It replaces the source
 // address alias by addr.
 func (a *Alias) Out(frame []byte) {
-	p, ok := locate(frame)
+	var p packet
 	switch {
-	case !ok || !p.hasAddr(0, a.alias):
-	case p.offset != 0 || p.isFlow():
+	case !p.locate(frame) || p.Src() != a.alias:
+	case p.FragmentOffset != 0 || p.HasPorts():
 		a.out.applyAddr(&p, 0)
-	case p.protocol == encap.ProtocolICMP || p.protocol == encap.ProtocolICMPv6:
+	default:
 		a.errorOut(&p)
 	}
 }
 
 // errorOut translates an ICMP error, such as "port unreachable", about a packet to alias.
 func (a *Alias) errorOut(p *packet) {
-	if q, ok := p.quoted(); ok && q.hasAddr(1, a.alias) {
+	if q, ok := p.quoted(); ok && q.Dst() == a.alias {
 		a.out.rewriteSrc(p)
 		a.out.applyAddr(&q, 1)
 		p.updateICMPChecksum()
@@ -67,15 +60,15 @@ func (a *Alias) errorOut(p *packet) {
 // alias. A packet to a client's port is not changed: it answers a connection that the
 // sandbox has opened from addr.
 func (a *Alias) In(frame []byte) {
-	p, ok := locate(frame)
+	var p packet
 	toAlias := false
 	switch {
-	case !ok:
-	case p.offset != 0:
+	case !p.locate(frame):
+	case p.FragmentOffset != 0:
 		toAlias = a.followsFirst(&p)
-	case p.isFlow():
+	case p.HasPorts():
 		toAlias = a.isForAlias(&p)
-		if p.more {
+		if p.MoreFragments {
 			a.noteFirst(&p, toAlias)
 		}
 	}
@@ -86,8 +79,8 @@ func (a *Alias) In(frame []byte) {
 
 // isForAlias reports whether a packet with ports has to be delivered to alias.
 func (a *Alias) isForAlias(p *packet) bool {
-	_, port := p.ports()
-	if p.protocol == encap.ProtocolUDP {
+	port := encap.UDP(p.Payload()).DstPort() // TCP has it at the same place
+	if p.Protocol == encap.ProtocolUDP {
 		if b := a.sockets.bindingOf(port); b != unbound {
 			return b == aliasListening || b == aliasConnected
 		}
@@ -97,43 +90,30 @@ func (a *Alias) isForAlias(p *packet) bool {
 
 // noteFirst records where a first fragment goes.
 func (a *Alias) noteFirst(p *packet, toAlias bool) {
-	id, _ := p.identity() // without one, later fragments follow the newest datagram
+	id, _ := p.DatagramKey() // without one, later fragments follow the newest datagram
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.newest = (a.newest + 1) % maxFragments
-	a.fragmented[a.newest] = aliasedDatagram{id, toAlias}
+	a.fragmented.add(id, toAlias)
 }
 
 // followsFirst reports whether a later fragment of TCP or UDP goes to alias. One that has overtaken
 // its first fragment goes where the newest datagram went.
 func (a *Alias) followsFirst(p *packet) bool {
-	if p.protocol != encap.ProtocolUDP && p.protocol != encap.ProtocolTCP {
+	if p.Protocol != encap.ProtocolUDP && p.Protocol != encap.ProtocolTCP {
 		return false
 	}
-	id, _ := p.identity()
+	id, _ := p.DatagramKey()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for age := range maxFragments {
-		if d := &a.fragmented[(a.newest-age+maxFragments)%maxFragments]; d.datagramID == id {
-			return d.toAlias
-		}
-	}
-	return a.fragmented[a.newest].toAlias
-}
-
-// hasAddr reports whether the source (which is 0) or destination (1) is a.
-func (p *packet) hasAddr(which int, a netip.Addr) bool {
-	at, size := p.addrs()
-	at += which * size
-	got, _ := netip.AddrFromSlice(p.b[at : at+size])
-	return got == a
+	toAlias, _ := a.fragmented.find(id)
+	return toAlias
 }
 
 // applyAddr rewrites the source (which is 0) or destination (1) address alone, with
 // the checksums.
 func (c *rewrite) applyAddr(p *packet, which int) {
 	c.address(p, which)
-	if p.offset == 0 {
+	if p.FragmentOffset == 0 {
 		c.updateChecksum(p, c.pseudo)
 	}
 }

@@ -19,7 +19,7 @@ func TestAliasRefuses(t *testing.T) {
 	e = e[:pkt.MetaLen+encap.PutUnreachable(e[pkt.MetaLen:], ip, encap.PortUnreachable, alias)]
 	a.Out(e)
 	p, _ := locate(e)
-	if q, ok := p.quoted(); !ok || !p.hasAddr(0, addr) || !q.hasAddr(1, addr) || !encap.IPv4(p.b).ChecksumOK() {
-		t.Errorf("the error is % x", p.b)
+	if q, ok := p.quoted(); !ok || p.Src() != addr || q.Dst() != addr || !encap.IPv4(p.Packet).ChecksumOK() {
+		t.Errorf("the error is % x", p.Packet)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // selectBackend creates a flow to the next backend. It returns nil if the proxy
@@ -17,8 +18,8 @@ func (t *Table) selectBackend(frame []byte, p *packet, k *key, a Attempt) *flow 
 		return nil
 	}
 	f := &flow{attempt: a}
-	if p.protocol == encap.ProtocolTCP {
-		f.isn = p.tcp().Seq()
+	if p.Protocol == encap.ProtocolTCP {
+		f.isn = p.TCP().Seq()
 		f.keepSYN(frame)
 	} else {
 		f.state.Store(open)
@@ -27,7 +28,7 @@ func (t *Table) selectBackend(frame []byte, p *packet, k *key, a Attempt) *flow 
 	if f == nil {
 		return nil
 	}
-	if !k.isTCP() {
+	if !k.IsTCP() {
 		backend.Opened()
 	}
 	return f
@@ -42,12 +43,12 @@ func (t *Table) flowTo(like *flow, k key, backend Backend, newPort bool) *flow {
 		table: t, outKey: k, backend: backend, attempt: like.attempt, isn: like.isn, syn: like.syn,
 		asked: time.Now(), syns: 1, remaps: like.remaps, silent: like.silent,
 	}
-	client, service := k.ends()
+	client, service := k.Local(), k.Remote()
 	to := netip.AddrPortFrom(backend.Addr(), service.Port())
 	if to.Addr().Is4() != client.Addr().Is4() {
 		return nil
 	}
-	from, ok := t.sourcePort(client, to, k.protocol(), newPort)
+	from, ok := t.sourcePort(client, to, k.Protocol, newPort)
 	if !ok {
 		return nil
 	}
@@ -60,8 +61,8 @@ func (t *Table) flowTo(like *flow, k key, backend Backend, newPort bool) *flow {
 
 // setNAT sets up NAT: packets client→service leave as from→to.
 func (f *flow) setNAT(client, service, from, to netip.AddrPort) {
-	f.inKey = keyOf(f.outKey.kind&^outward, from, to)
-	f.outHash, f.inHash = f.outKey.hash(f.table.tables.seed), f.inKey.hash(f.table.tables.seed)
+	f.inKey = flowtrack.KeyOf(f.outKey.Protocol, from, to)
+	f.outHash, f.inHash = f.outKey.Hash(f.table.tables.seed), f.inKey.Hash(f.table.tables.seed)
 	before, after := netip.AddrPortFrom(service.Addr(), client.Port()), netip.AddrPortFrom(to.Addr(), from.Port())
 	f.toBackend, f.toClient = newRewrite(before, after), newRewrite(after, before)
 }
@@ -92,12 +93,12 @@ func (t *Table) sourcePort(client, to netip.AddrPort, protocol uint8, newPort bo
 // the sandbox may nevertheless have a direct one. For a sandbox that sends datagrams to
 // many addresses, it is true for all ports.
 func (t *Table) portFree(from, to netip.AddrPort, protocol uint8) (free, recent bool) {
-	k := keyOf(kind(protocol), from, to)
-	hash := k.hash(t.tables.seed)
+	k := flowtrack.KeyOf(protocol, from, to)
+	hash := k.Hash(t.tables.seed)
 	if f := t.index.Load().find(&k, hash); f != nil {
 		return false, false
 	}
-	return true, !k.isTCP() && t.sentRecently(hash)
+	return true, !k.IsTCP() && t.sentRecently(hash)
 }
 
 // keepSYN keeps a copy of a SYN, which ends with frame.
@@ -176,7 +177,7 @@ func (t *Table) nextBackend(f *flow, silent bool) (*flow, selection) {
 	switch {
 	case backend == nil && !own:
 		return nil, noBackend
-	case f.outKey.isTCP() && !f.endUnanswered():
+	case f.outKey.IsTCP() && !f.endUnanswered():
 		return nil, answeredMeanwhile
 	}
 	f.markFailed(silent)

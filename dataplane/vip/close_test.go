@@ -50,7 +50,7 @@ func TestLateAnswer(t *testing.T) {
 	b := newRoundRobin("10.10.0.11")
 	p := newPort(t, b)
 	m, _ := p.send(message{from: client4, to: service4, flags: syn, seq: 7})
-	k := keyOf(kind(encap.ProtocolTCP)|outward, client4, service4)
+	k := outKeyOf(encap.ProtocolTCP, client4, service4)
 	f := p.find(&k)
 	if !f.endUnanswered() {
 		t.Fatal("endUnanswered = false, want true")

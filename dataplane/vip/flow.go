@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // States of a flow, as bits. A TCP flow without any waits for the answer to its
@@ -19,20 +20,8 @@ const (
 	ended                      // the flow was removed from the table
 )
 
-// Timeouts: a flow ends after this many seconds without a packet. RFC 4787 REQ-5 and
-// RFC 5382 REQ-5 define the minimums: 2 minutes for UDP, 4 minutes for connections that
-// begin or end, 2 hours 4 minutes for others.
-const (
-	synTimeout        = 240           // no answer to the SYN
-	openTimeout       = 5 * 24 * 3600 // an established connection, as in Linux's conntrack
-	halfClosedTimeout = 7440          // one side has sent FIN; data may still flow the other way
-	closingTimeout    = 240           // both sides have sent FIN, or one a reset that may have been ignored
-	closedTimeout     = 2             // the connection is over for both sides
-	udpTimeout        = 120           // UDP without an answer
-	udpRepliedTimeout = 180           // UDP with an answer
-	udpServiceTimeout = 30            // UDP without an answer, to a port below 1024 (REQ-5 a): DNS for example
-	goneDelay         = 5             // a connection whose endpoint was removed
-)
+// goneDelay is how many seconds a connection outlives the endpoint of its backend.
+const goneDelay = 5
 
 const (
 	// answerWait is the minimum time that a backend has for its SYN-ACK before a
@@ -103,29 +92,35 @@ func (f *flow) touch() {
 	}
 }
 
+// translate applies one of the flow's rewrites, as [rewrite.apply] does. Later fragments of p get the same.
+func (f *flow) translate(p *packet, c *rewrite, dst bool) {
+	if p.MoreFragments {
+		f.table.noteFirstFragment(p, f)
+	}
+	c.apply(p, dst)
+}
+
 // timeout returns how many seconds without a packet end the flow.
 func (f *flow) timeout() uint32 {
 	s := f.state.Load()
-	if !f.outKey.isTCP() {
-		switch _, service := f.outKey.ends(); {
+	if !f.outKey.IsTCP() {
+		switch {
 		case s&replied != 0:
-			return udpRepliedTimeout
-		case service.Port() < 1024:
-			return udpServiceTimeout
+			return flowtrack.AnsweredTimeout
+		case f.outKey.RemotePort < 1024: // RFC 4787 REQ-5 a
+			return flowtrack.BriefTimeout
 		}
-		return udpTimeout
+		return flowtrack.UnansweredTimeout
 	}
 	switch {
 	case s&exact != 0 || f.isClosed(s):
-		return closedTimeout
-	case s&reset != 0 || s&finOut != 0 && s&finIn != 0:
-		return closingTimeout
-	case s&open == 0:
-		return synTimeout
+		return flowtrack.ClosedTimeout
+	case s&open == 0, s&reset != 0, s&(finOut|finIn) == finOut|finIn: // the receiver may have ignored the reset
+		return flowtrack.TransitoryTimeout
 	case s&(finOut|finIn) != 0:
-		return halfClosedTimeout
+		return flowtrack.HalfClosedTimeout
 	}
-	return openTimeout
+	return flowtrack.EstablishedTimeout
 }
 
 // isClosed reports whether each side has acknowledged the other's FIN.
@@ -142,7 +137,7 @@ func (f *flow) isClosed(state uint32) bool {
 // ignores the reset (RFC 5961 §3.2). So any later segment shows that the connection
 // continues.
 func (f *flow) track(p *packet, expected, fin uint32, end *atomic.Uint32) {
-	tcp := p.tcp()
+	tcp := p.TCP()
 	flags := tcp.Flags()
 	switch {
 	case flags&encap.TCPFlagRST != 0:
@@ -154,7 +149,7 @@ func (f *flow) track(p *packet, expected, fin uint32, end *atomic.Uint32) {
 		}
 		return
 	case flags&encap.TCPFlagFIN != 0:
-		end.Store(p.end())
+		end.Store(tcp.Seq() + uint32(p.DataLen()) + 1)
 		f.setAndSave(fin)
 	}
 	if f.state.Load()&reset != 0 {

@@ -180,30 +180,30 @@ func (p *port) Reset(_ any, frame []byte)                              { p.reset
 func parse(t *testing.T, frame []byte) message {
 	t.Helper()
 	p, ok := locate(frame)
-	if !ok || !p.isFlow() {
+	if !ok || !p.HasPorts() {
 		t.Fatalf("not a TCP or UDP packet: %x", frame)
 	}
-	if !p.v6 && !encap.IPv4(p.b).ChecksumOK() {
+	if !p.Is6() && !encap.IPv4(p.Packet).ChecksumOK() {
 		t.Errorf("wrong IPv4 header checksum")
 	}
-	ip, err := encap.ParseIP(p.b)
+	ip, err := encap.ParseIP(p.Packet)
 	if err != nil {
 		t.Fatal(err)
 	}
-	src, dst := p.ports()
+	src, dst, _ := p.Ports()
 	m := message{from: netip.AddrPortFrom(ip.Src(), src), to: netip.AddrPortFrom(ip.Dst(), dst), partial: p.partial}
-	field := p.at + checksumField(p.protocol)
+	field := p.Transport + checksumField(p.Protocol)
 	switch {
 	case p.partial:
-		if got, want := binary.BigEndian.Uint16(p.b[field:]), uint16(ip.PseudoSum(len(ip.Payload()))); got != want {
+		if got, want := binary.BigEndian.Uint16(p.Packet[field:]), uint16(ip.PseudoSum(len(ip.Payload()))); got != want {
 			t.Errorf("partial checksum %04x, want %04x", got, want)
 		}
-	case p.more:
+	case p.MoreFragments:
 	case !ip.TransportChecksumOK():
 		t.Errorf("wrong transport checksum: %+v", m)
 	}
-	if m.udp = p.protocol == encap.ProtocolUDP; !m.udp {
-		m.flags, m.seq, m.ack = p.tcp().Flags(), p.tcp().Seq(), p.tcp().Ack()
+	if m.udp = p.Protocol == encap.ProtocolUDP; !m.udp {
+		m.flags, m.seq, m.ack = p.TCP().Flags(), p.TCP().Seq(), p.TCP().Ack()
 	}
 	return m
 }
@@ -284,4 +284,9 @@ func (p *port) connect(client, service netip.AddrPort) (from, to netip.AddrPort)
 		p.t.Fatalf("SYN-ACK delivered as %+v: %v, want it from the service", a, v)
 	}
 	return m.from, m.to
+}
+
+func locate(frame []byte) (p packet, ok bool) {
+	ok = p.locate(frame)
+	return p, ok
 }

@@ -4,96 +4,53 @@ import (
 	"encoding/binary"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
-
-// icmpHeader is the size of the header before the packet that an ICMP error quotes, in
-// bytes.
-const icmpHeader = 8
 
 // quoted returns the packet that an ICMP error quotes. It may end after the ports. ok
 // is false if p is not an error, or is damaged.
 func (p *packet) quoted() (q packet, ok bool) {
-	msg := p.b[p.at:]
-	if p.isFragment() || p.partial || len(msg) < icmpHeader || !p.isError() || !p.icmpIntact() {
-		return q, false
-	}
-	if !q.parse(msg[icmpHeader:]) || q.v6 != p.v6 || q.offset != 0 || len(q.b) < q.at+4 {
-		return q, false
-	}
-	return q, q.protocol == encap.ProtocolTCP || q.protocol == encap.ProtocolUDP
-}
-
-// isError reports whether p is an error that quotes a packet: unreachable, source
-// quench, time exceeded, parameter problem (RFC 792), or any of ICMPv6's (RFC
-// 4443 §2.1).
-func (p *packet) isError() bool {
-	kind := p.b[p.at]
-	if p.v6 {
-		return p.protocol == encap.ProtocolICMPv6 && kind < 128
-	}
-	return p.protocol == encap.ProtocolICMP && (kind == 3 || kind == 4 || kind == 11 || kind == 12)
+	q.Parsed, ok = p.Quoted()
+	return q, ok && !p.IsFragment() && !p.partial && p.icmpSum() == 0
 }
 
 // isFrom reports whether a quoted TCP segment has a sequence number. Every error
 // quotes it (RFC 792), and an attacker has to guess it (RFC 5927 §4.1).
 func (p *packet) isFrom(seq uint32) bool {
-	return len(p.b) >= p.at+8 && binary.BigEndian.Uint32(p.b[p.at+4:]) == seq
-}
-
-// isUnreachable reports whether the error means that the destination cannot be
-// reached. "Fragmentation needed" does not.
-func (p *packet) isUnreachable() bool {
-	kind, code := p.b[p.at], p.b[p.at+1]
-	if p.v6 {
-		return kind == 1
-	}
-	return kind == 3 && code != 4
+	return len(p.Packet) >= p.Transport+8 && binary.BigEndian.Uint32(p.Packet[p.Transport+4:]) == seq
 }
 
 // icmpSum returns the checksum of an ICMP message, which is 0 if it is correct.
 func (p *packet) icmpSum() uint16 {
-	ip := encap.IP{Packet: p.b, Transport: p.at, Protocol: p.protocol}
-	if p.v6 {
-		return encap.Checksum(p.b[p.at:], ip.PseudoSum(len(p.b)-p.at))
+	if p.Is6() {
+		return encap.Checksum(p.Packet[p.Transport:], p.PseudoSum(len(p.Packet)-p.Transport))
 	}
-	return encap.Checksum(p.b[p.at:], 0)
-}
-
-// icmpIntact reports whether the message is complete and its checksum correct.
-func (p *packet) icmpIntact() bool {
-	ip, err := encap.ParseIP(p.b)
-	if err != nil {
-		return false
-	}
-	p.b = ip.Packet
-	return p.icmpSum() == 0
+	return encap.Checksum(p.Packet[p.Transport:], 0)
 }
 
 // updateICMPChecksum computes the checksum of an ICMP message.
 func (p *packet) updateICMPChecksum() {
-	sum := p.b[p.at+2 : p.at+4]
+	sum := p.Packet[p.Transport+2 : p.Transport+4]
 	sum[0], sum[1] = 0, 0
 	binary.BigEndian.PutUint16(sum, p.icmpSum())
 }
 
-// icmpIn handles ICMP to the sandbox. If an error quotes a packet after NAT, the quote
+// icmpIn handles a packet without ports to the sandbox. If an ICMP error quotes a packet after NAT, the quote
 // is changed back to the packet that the client sent.
 func (t *Table) icmpIn(p *packet) Verdict {
 	q, ok := p.quoted()
 	if !ok {
 		return Pass
 	}
-	// The quoted packet went to the backend, so the key of the answers has the ends
-	// swapped.
-	k := q.outKey()
-	k.kind &^= outward
+	var k key // of the answers to the quoted packet
+	k.SetPacket(&q.Parsed, flowtrack.Out)
 	f := t.find(&k)
 	if f == nil {
 		return Pass
 	}
-	if f.backend != nil && p.isUnreachable() {
+	if f.backend != nil && p.IsUnreachable() {
 		switch {
-		case !f.outKey.isTCP():
+		case !f.outKey.IsTCP():
 			if f.trustsError(p) && t.backendUnreachable(f) {
 				return Consumed
 			}
@@ -102,7 +59,7 @@ func (t *Table) icmpIn(p *packet) Verdict {
 			return Consumed
 		}
 	}
-	if src, _ := p.words(); src == f.inKey.remote {
+	if p.Src() == f.inKey.Remote().Addr() {
 		f.toClient.rewriteSrc(p) // the backend itself sent the error
 	}
 	f.toClient.apply(&q, true)
@@ -114,11 +71,10 @@ func (t *Table) icmpIn(p *packet) Verdict {
 // Once the backend has answered, only errors from the backend itself count: an attacker
 // would have to guess only two ports. Flows to a removed backend end without an error.
 func (f *flow) trustsError(p *packet) bool {
-	src, _ := p.words()
-	return src == f.inKey.remote || f.state.Load()&replied == 0
+	return p.Src() == f.inKey.Remote().Addr() || f.state.Load()&replied == 0
 }
 
-// icmpOut handles ICMP from the sandbox. If an error quotes a packet from a VIP, the
+// icmpOut handles a packet without ports from the sandbox. If an ICMP error quotes a packet from a VIP, the
 // quote is changed back to the packet that the backend sent.
 func (t *Table) icmpOut(p *packet) Verdict {
 	if t.live.Load() == 0 {
@@ -128,8 +84,9 @@ func (t *Table) icmpOut(p *packet) Verdict {
 	if !ok {
 		return Pass
 	}
-	k := q.inKey()
-	k.kind |= outward
+	var k key // of the answers to the quoted packet
+	k.SetPacket(&q.Parsed, flowtrack.In)
+	k.Tag = outward
 	f := t.find(&k)
 	if f == nil {
 		return Pass
@@ -147,9 +104,9 @@ func (c *rewrite) rewriteDst(p *packet) { c.address(p, 1) }
 func (c *rewrite) address(p *packet, which int) {
 	at, size := p.addrs()
 	at += which * size
-	copy(p.b[at:at+size], c.addr[:size])
-	if !p.v6 {
-		h := encap.IPv4(p.b)
+	copy(p.Packet[at:at+size], c.addr[:size])
+	if !p.Is6() {
+		h := encap.IPv4(p.Packet)
 		h.SetChecksum(adjust(h.Checksum(), c.pseudo))
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // A router's "packet too big" error about a rewritten packet quotes the client's
@@ -31,21 +32,17 @@ func TestTooBig(t *testing.T) {
 			t.Fatalf("v6=%v: verdict %v, want Translated", v6, v)
 		}
 		o, _ := locate(e)
-		if o.icmpSum() != 0 || !v6 && !encap.IPv4(o.b).ChecksumOK() {
+		if o.icmpSum() != 0 || !v6 && !encap.IPv4(o.Packet).ChecksumOK() {
 			t.Errorf("v6=%v: wrong checksum", v6)
 		}
 		q, ok := o.quoted()
-		src, dst := q.ports()
-		local, remote := (&key{local: words(q, 0), remote: words(q, 1), ports: uint32(src)<<16 | uint32(dst), kind: q.kind()}).ends()
+		var k key
+		k.SetPacket(&q.Parsed, flowtrack.Out)
+		local, remote := k.Local(), k.Remote()
 		if !ok || local != client || remote != service {
 			t.Errorf("v6=%v: error quotes a packet %s → %s, want client → service", v6, local, remote)
 		}
 	}
-}
-
-func words(p packet, i int) [2]uint64 {
-	src, dst := p.words()
-	return [...][2]uint64{src, dst}[i]
 }
 
 // The client's ICMP error about a datagram from the VIP reaches the backend, and
@@ -66,7 +63,7 @@ func TestClientUnreachable(t *testing.T) {
 	}
 	o, _ := locate(e)
 	q, ok := o.quoted()
-	if src, _ := q.words(); !ok || src != wordsOf(sent.to.Addr()) {
+	if !ok || q.Src() != sent.to.Addr() {
 		t.Errorf("error does not quote the backend's datagram")
 	}
 }

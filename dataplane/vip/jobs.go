@@ -94,8 +94,8 @@ func (f *flow) synToBackend() []byte {
 		return nil
 	}
 	frame := append([]byte(nil), f.syn...)
-	p, ok := locate(frame)
-	if !ok || !p.isFlow() {
+	var p packet
+	if !p.locate(frame) || !p.HasPorts() {
 		return nil
 	}
 	f.toBackend.apply(&p, true)
@@ -116,8 +116,7 @@ func (f *flow) resetSegment() []byte { return f.segment(encap.TCPFlagRST, f.ack.
 // segment returns a segment without data from the VIP to the client, behind its
 // metadata.
 func (f *flow) segment(flags uint16, seq, ack uint32) []byte {
-	client, service := f.outKey.ends()
-	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(service, client, flags, seq, ack, 0)...)
+	return append(make([]byte, pkt.MetaLen), encap.NewTCPSegment(f.outKey.Remote(), f.outKey.Local(), flags, seq, ack, 0)...)
 }
 
 // expire removes flows that had no packet for too long, or whose backend was removed.
@@ -129,7 +128,7 @@ func (t *Table) expire(now uint32, o Owner) {
 		case now-f.lastSeen.Load() > f.timeout():
 			over = append(over, f)
 		case f.awaitsBackend(now, o):
-		case f.backend != nil && !f.outKey.isTCP() && !f.backend.Serving():
+		case f.backend != nil && !f.outKey.IsTCP() && !f.backend.Serving():
 			over = append(over, f)
 		case f.endpointGone(now, t.owner, o):
 			orphans = append(orphans, f)
@@ -162,7 +161,7 @@ func (t *Table) removeAll(over, orphans []*flow) (resets [][]byte) {
 // endpointGone reports whether an established connection has had no endpoint for
 // goneDelay. Only expire calls it.
 func (f *flow) endpointGone(now uint32, owner any, o Owner) bool {
-	if f.backend == nil || !f.outKey.isTCP() || f.state.Load()&(open|reset) != open {
+	if f.backend == nil || !f.outKey.IsTCP() || f.state.Load()&(open|reset) != open {
 		return false
 	}
 	has, known := o.Has(owner, f.backend.Addr(), f.backend.EndpointID())

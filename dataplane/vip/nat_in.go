@@ -1,28 +1,33 @@
 package vip
 
-import "github.com/ovnd/ovnd/encap"
+import (
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
+)
 
 // In handles a packet for the port's sandbox (reverse NAT). frame is a super-packet
 // after its metadata, or the first piece of one, with its headers. In may rewrite the
 // packet. It returns Pass, Translated or Consumed.
 func (t *Table) In(frame []byte) Verdict {
-	p, ok := locate(frame)
+	var p packet
 	switch {
-	case !ok:
+	case !p.locate(frame):
 		return Pass
-	case p.protocol == encap.ProtocolICMP || p.protocol == encap.ProtocolICMPv6:
-		return t.icmpIn(&p)
-	case p.offset != 0:
+	case p.FragmentOffset != 0:
 		return t.fragmentIn(frame, &p)
-	case !p.isFlow() || p.protocol == encap.ProtocolTCP && p.tcp().HeaderLen() < encap.TCPHeaderLen:
-		return Pass
+	case !p.HasPorts():
+		return t.icmpIn(&p)
 	}
-	k := p.inKey()
+	var k key
+	k.SetPacket(&p.Parsed, flowtrack.In)
 	f := t.find(&k)
 	if f == nil {
-		return t.passIn(&p)
+		if p.MoreFragments && p.Protocol == encap.ProtocolUDP {
+			t.noteFirstFragment(&p, nil)
+		}
+		return Pass
 	}
-	if p.protocol == encap.ProtocolUDP {
+	if p.Protocol == encap.ProtocolUDP {
 		if f.state.Load()&replied == 0 {
 			f.setAndSave(replied)
 		}
@@ -34,21 +39,18 @@ func (t *Table) In(frame []byte) Verdict {
 		} else {
 			f.track(&p, f.ack.Load(), finIn, &f.inEnd)
 		}
-		if tcp := p.tcp(); tcp.Flags()&encap.TCPFlagRST == 0 && f.acked.Load() != tcp.Ack() {
+		if tcp := p.TCP(); tcp.Flags()&encap.TCPFlagRST == 0 && f.acked.Load() != tcp.Ack() {
 			f.acked.Store(tcp.Ack())
 		}
 	}
 	f.touch()
-	f.toClient.apply(&p, false)
-	if p.more {
-		t.fragments.note(&p, f, false)
-	}
+	f.translate(&p, &f.toClient, false)
 	return Translated
 }
 
 // synAnswer handles a packet of a flow whose SYN is still unanswered.
 func (f *flow) synAnswer(p *packet) Verdict {
-	tcp := p.tcp()
+	tcp := p.TCP()
 	const kinds = encap.TCPFlagSYN | encap.TCPFlagACK | encap.TCPFlagRST
 	ours := tcp.Ack() == f.isn+1
 	switch tcp.Flags() & kinds {

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // After NAT, a flow to a VIP may have the same addresses and ports as a flow that the
@@ -15,10 +16,10 @@ type recentUDP [4096]atomic.Uint32
 // outDirect handles a packet to an endpoint. It is translated only if its flow
 // would equal one to a VIP.
 func (t *Table) outDirect(frame []byte, p *packet, k *key) Verdict {
-	tcp := p.protocol == encap.ProtocolTCP
+	tcp := p.Protocol == encap.ProtocolTCP
 	same := *k
-	same.kind &^= outward
-	hash := same.hash(t.tables.seed)
+	same.Tag = inward
+	hash := same.Hash(t.tables.seed)
 	if !tcp {
 		t.noteUDP(hash)
 	}
@@ -30,7 +31,7 @@ func (t *Table) outDirect(frame []byte, p *packet, k *key) Verdict {
 			return t.outFlow(f, frame, p, nil)
 		}
 	}
-	if tcp && p.tcp().Flags()&(encap.TCPFlagSYN|encap.TCPFlagACK) != encap.TCPFlagSYN {
+	if tcp && !p.IsSYN() {
 		return Pass
 	}
 	if f := t.index.Load().find(&same, hash); f != nil {
@@ -42,11 +43,11 @@ func (t *Table) outDirect(frame []byte, p *packet, k *key) Verdict {
 // outClash handles a new direct flow whose addresses equal those of VIP flow f
 // after NAT. The new flow gets another source port.
 func (t *Table) outClash(f *flow, p *packet, k *key) Verdict {
-	if f.state.Load()&ended != 0 || f.timeout() == closedTimeout {
+	if f.state.Load()&ended != 0 || f.timeout() == flowtrack.ClosedTimeout {
 		t.end(f)
 		return Pass
 	}
-	tcp := k.isTCP()
+	tcp := k.IsTCP()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := t.find(k)
@@ -54,8 +55,8 @@ func (t *Table) outClash(f *flow, p *packet, k *key) Verdict {
 		if t.closed || !t.tables.reserve(t, tcp) {
 			return Full
 		}
-		client, to := k.ends()
-		from, ok := t.sourcePort(client, to, k.protocol(), true)
+		client, to := k.Local(), k.Remote()
+		from, ok := t.sourcePort(client, to, k.Protocol, true)
 		if !ok {
 			t.tables.release(t, tcp)
 			return Full
@@ -63,17 +64,14 @@ func (t *Table) outClash(f *flow, p *packet, k *key) Verdict {
 		g = &flow{table: t, outKey: *k}
 		g.setNAT(client, to, from, to)
 		if tcp {
-			g.isn = p.tcp().Seq()
+			g.isn = p.TCP().Seq()
 		} else {
 			g.state.Store(open)
 		}
 		g.lastSeen.Store(t.tables.clock.Load())
 		t.insert(g)
 	}
-	g.toBackend.apply(p, true)
-	if p.more {
-		t.fragments.note(p, g, true)
-	}
+	g.translate(p, &g.toBackend, true)
 	return Translated
 }
 
@@ -99,5 +97,5 @@ func (t *Table) sentRecently(hash uint32) bool {
 		return false
 	}
 	at := h[hash%uint32(len(h))].Load()
-	return at != 0 && t.tables.clock.Load()-at <= udpRepliedTimeout
+	return at != 0 && t.tables.clock.Load()-at <= flowtrack.AnsweredTimeout
 }

@@ -19,7 +19,7 @@ const (
 
 // An earlyFragment waits for the first fragment of its datagram.
 type earlyFragment struct {
-	datagramID
+	id    key
 	frame []byte // with its metadata
 	since uint32 // by the clock of Tables
 }
@@ -31,7 +31,7 @@ type releasedFragment struct {
 }
 
 // holdLocked keeps a copy of a fragment. It returns false if there is no room.
-func (s *fragments) holdLocked(id datagramID, frame []byte, now uint32) bool {
+func (s *fragments) holdLocked(id key, frame []byte, now uint32) bool {
 	if len(s.early) == maxEarly || s.earlyBytes+len(frame) > maxEarlyBytes {
 		return false
 	}
@@ -42,9 +42,9 @@ func (s *fragments) holdLocked(id datagramID, frame []byte, now uint32) bool {
 
 // releaseLocked queues a job for each fragment of a datagram. If the queue is full, the
 // fragment waits for its timeout.
-func (s *fragments) releaseLocked(t *Table, id datagramID) {
+func (s *fragments) releaseLocked(t *Table, id key) {
 	s.early = slices.DeleteFunc(s.early, func(e earlyFragment) bool {
-		if e.datagramID != id {
+		if e.id != id {
 			return false
 		}
 		select {
@@ -74,8 +74,8 @@ func (s *fragments) takeOverdue(now uint32) []byte {
 	e := s.early[0]
 	s.early = slices.Delete(s.early, 0, 1)
 	s.earlyBytes -= len(e.frame)
-	if _, known := s.findLocked(e.datagramID, now); !known {
-		s.addLocked(datagram{datagramID: e.datagramID, noted: now})
+	if _, known := s.findLocked(e.id, now); !known {
+		s.ring.add(e.id, datagram{noted: now})
 	}
 	return e.frame
 }

@@ -42,19 +42,17 @@ func (a *Tables) Restore(owner any, endpointID string) *Table {
 
 // saved returns the content of f's slot.
 func (f *flow) saved() savedFlow {
-	client, service := f.outKey.ends()
-	from, to := f.inKey.ends()
 	return savedFlow{
-		owner: f.table.endpoint, protocol: f.outKey.protocol(), state: f.state.Load(), isn: f.isn, toVIP: f.backend != nil,
-		client: client, service: service, backend: to.Addr(), sourcePort: from.Port(),
+		owner: f.table.endpoint, protocol: f.outKey.Protocol, state: f.state.Load(), isn: f.isn, toVIP: f.backend != nil,
+		client: f.outKey.Local(), service: f.outKey.Remote(), backend: f.inKey.Remote().Addr(), sourcePort: f.inKey.LocalPort,
 	}
 }
 
 // restoreLocked adds a saved flow. It counts as established even if its SYN had no answer yet:
 // the client repeats the SYN, which goes to the same backend.
 func (t *Table) restoreLocked(s savedFlow) {
-	f := &flow{table: t, outKey: keyOf(kind(s.protocol)|outward, s.client, s.service), isn: s.isn, restored: true}
-	if s.state&exact != 0 || t.find(&f.outKey) != nil || !t.tables.reserve(t, f.outKey.isTCP()) {
+	f := &flow{table: t, outKey: outKeyOf(s.protocol, s.client, s.service), isn: s.isn, restored: true}
+	if s.state&exact != 0 || t.find(&f.outKey) != nil || !t.tables.reserve(t, f.outKey.IsTCP()) {
 		return
 	}
 	f.setNAT(s.client, s.service, netip.AddrPortFrom(s.client.Addr(), s.sourcePort), netip.AddrPortFrom(s.backend, s.service.Port()))
@@ -116,8 +114,7 @@ func (f *flow) awaitsBackend(now uint32, o Owner) bool {
 		return false
 	}
 	if resumer, ok := o.(Resumer); ok {
-		_, service := f.outKey.ends()
-		if b := resumer.Resume(f.table.owner, service.Addr(), r.addr); b != nil {
+		if b := resumer.Resume(f.table.owner, f.outKey.Remote().Addr(), r.addr); b != nil {
 			f.resume(r, b)
 			return false
 		}

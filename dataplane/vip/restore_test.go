@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // A process has one port whose flows are in a file. Nothing closes it, as after SIGKILL.
@@ -127,7 +129,7 @@ func TestRestoredFlowsEnd(t *testing.T) {
 	p = restart(message{flags: fin | ack})
 	p.announced = true
 	p.expectFlows(10, 1) // data may still be on its way
-	p.expectFlows(closingTimeout+2, 0)
+	p.expectFlows(flowtrack.TransitoryTimeout+2, 0)
 	if opened := p.b.backends[0].opened; opened != 0 {
 		t.Errorf("a closed connection counts as %d open ones", opened)
 	}
@@ -137,7 +139,7 @@ func TestRestoredFlowsEnd(t *testing.T) {
 	p = restart() // it is reset as its first packet
 	p.announced = true
 	p.send(message{from: client4, to: service4, flags: rst, seq: 3 << 30})
-	p.expectFlows(closingTimeout+2, 0)
+	p.expectFlows(flowtrack.TransitoryTimeout+2, 0)
 }
 
 // Saved flows wait for their own endpoint, also through a process that fails to start.
@@ -199,7 +201,7 @@ func BenchmarkSave(b *testing.B) {
 	if err := all.Persist(filepath.Join(b.TempDir(), "flows"), func(err error) { b.Error(err) }); err != nil {
 		b.Fatal(err)
 	}
-	f := &flow{table: all.New("port"), outKey: keyOf(6|outward, client4, service4), inKey: keyOf(6, client4, service4)}
+	f := &flow{table: all.New("port"), outKey: outKeyOf(6, client4, service4), inKey: flowtrack.KeyOf(6, client4, service4)}
 	for b.Loop() {
 		all.store.add(f)
 		all.store.update(f) // a FIN from each side

@@ -34,7 +34,7 @@ func testRewrite(t *testing.T, v6, udp, partial bool) {
 	for range 2000 {
 		to := netip.AddrPortFrom(netip.MustParseAddr(addr), uint16(rand.Uint32()))
 		from := netip.AddrPortFrom(client.Addr(), uint16(rand.Uint32()))
-		f := &flow{table: &Table{tables: tables, fragments: new(fragments)}, outKey: keyOf(kind(encap.ProtocolTCP)|outward, client, service)}
+		f := &flow{table: &Table{tables: tables, fragments: new(fragments)}, outKey: outKeyOf(encap.ProtocolTCP, client, service)}
 		f.setNAT(client, service, from, netip.AddrPortFrom(to.Addr(), service.Port()))
 		frame := message{from: client, to: service, udp: udp, partial: partial, data: rand.IntN(40), seq: rand.Uint32(), flags: ack}.frame()
 		was := bytes.Clone(frame)
@@ -49,7 +49,7 @@ func testRewrite(t *testing.T, v6, udp, partial bool) {
 		if m := parse(t, back); m.from != service || m.to != client {
 			t.Fatalf("answer delivered from %s to %s", m.from, m.to)
 		}
-		inverse := &flow{table: f.table, outKey: keyOf(f.outKey.kind, from, netip.AddrPortFrom(to.Addr(), service.Port()))}
+		inverse := &flow{table: f.table, outKey: outKeyOf(f.outKey.Protocol, from, netip.AddrPortFrom(to.Addr(), service.Port()))}
 		inverse.setNAT(from, netip.AddrPortFrom(to.Addr(), service.Port()), client, service)
 		p, _ = locate(frame)
 		inverse.toBackend.apply(&p, true)
@@ -63,7 +63,7 @@ func testRewrite(t *testing.T, v6, udp, partial bool) {
 func TestNoChecksum(t *testing.T) {
 	frame := message{from: client4, to: service4, udp: true, data: 9}.frame()
 	p, _ := locate(frame)
-	u := encap.UDP(p.b[p.at:])
+	u := encap.UDP(p.Packet[p.Transport:])
 	u[6], u[7] = 0, 0
 	c := newRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.MustParseAddrPort("10.10.0.11:5"))
 	c.apply(&p, true)
@@ -80,7 +80,7 @@ func TestZeroChecksum(t *testing.T) {
 		p, _ := locate(frame)
 		c := newRewrite(netip.AddrPortFrom(service4.Addr(), client4.Port()), netip.AddrPortFrom(netip.MustParseAddr("10.10.0.11"), uint16(port)))
 		c.apply(&p, true)
-		sum := encap.UDP(p.b[p.at:]).Checksum()
+		sum := encap.UDP(p.Packet[p.Transport:]).Checksum()
 		if sum == 0 {
 			t.Fatalf("port %d: datagram has no checksum", port)
 		}

@@ -16,25 +16,24 @@ const (
 // backend seem unresponsive to all others.
 func (p *packet) startsConnection() bool {
 	const kinds = encap.TCPFlagSYN | encap.TCPFlagACK | encap.TCPFlagRST | encap.TCPFlagFIN
-	t := p.tcp()
-	if t.Flags()&kinds != encap.TCPFlagSYN || p.isFragment() || p.isSigned() {
+	t := p.TCP()
+	if t.Flags()&kinds != encap.TCPFlagSYN || p.IsFragment() || p.isSigned() {
 		return false
 	}
-	ip := encap.IP{Packet: p.b, Transport: p.at, Protocol: p.protocol}
-	if p.v6 {
-		if p.at != encap.IPv6HeaderLen {
+	if p.Is6() {
+		if p.Transport != encap.IPv6HeaderLen {
 			return false
 		}
-	} else if p.at != encap.IPv4HeaderLen || !encap.IPv4(p.b).ChecksumOK() {
+	} else if p.Transport != encap.IPv4HeaderLen || !encap.IPv4(p.Packet).ChecksumOK() {
 		return false
 	}
-	return p.partial || encap.Checksum(p.b[p.at:], ip.PseudoSum(len(p.b)-p.at)) == 0
+	return p.partial || encap.Checksum(p.Packet[p.Transport:], p.PseudoSum(len(p.Packet)-p.Transport)) == 0
 }
 
 // isSigned reports whether a TCP header has a signature option, or malformed
 // options.
 func (p *packet) isSigned() bool {
-	t := p.tcp()
+	t := p.TCP()
 	if t.HeaderLen() > len(t) {
 		return true
 	}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // A Table holds the flows of one port. All methods are safe for concurrent use.
@@ -44,28 +45,29 @@ func (t *Table) Close() {
 // Each calls f for each flow, with the client's and the backend's end as packets on the wire have them.
 func (t *Table) Each(f func(protocol uint8, client, backend netip.AddrPort)) {
 	t.index.Load().each(func(one *flow) {
-		client, backend := one.inKey.ends()
-		f(one.inKey.protocol(), client, backend)
+		f(one.inKey.Protocol, one.inKey.Local(), one.inKey.Remote())
 	})
 }
 
-func (t *Table) find(k *key) *flow { return t.index.Load().find(k, k.hash(t.tables.seed)) }
+func (t *Table) find(k *key) *flow { return t.index.Load().find(k, k.Hash(t.tables.seed)) }
 
 // Out handles a super-packet from the port's sandbox: ip in frame, behind its
 // metadata. b is the balancer of the VIP that it goes to, nil for any other
 // destination; known then says whether that is an endpoint. Out may rewrite the
 // packet.
 func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
-	p := of(frame, &ip)
+	var p packet
+	p.IP = ip
+	p.readMeta(frame)
 	switch {
-	case p.protocol == encap.ProtocolICMP || p.protocol == encap.ProtocolICMPv6:
-		return t.icmpOut(&p)
-	case p.offset != 0:
+	case p.FragmentOffset != 0:
 		return t.fragmentOut(&p)
-	case !p.isFlow() || p.protocol == encap.ProtocolTCP && p.tcp().HeaderLen() < encap.TCPHeaderLen:
-		return Pass
+	case !p.HasPorts():
+		return t.icmpOut(&p)
 	}
-	k := p.outKey()
+	var k key
+	k.SetPacket(&p.Parsed, flowtrack.Out)
+	k.Tag = outward
 	if b == nil && known {
 		return t.outDirect(frame, &p, &k)
 	}
@@ -81,32 +83,27 @@ func (t *Table) Out(frame []byte, ip encap.IP, b Balancer, known bool) Verdict {
 
 // outFlow handles a client's packet of an existing flow.
 func (t *Table) outFlow(f *flow, frame []byte, p *packet, b Balancer) Verdict {
-	if p.protocol == encap.ProtocolTCP {
-		tcp := p.tcp()
-		flags := tcp.Flags()
-		if flags&(encap.TCPFlagSYN|encap.TCPFlagACK) == encap.TCPFlagSYN {
+	if p.Protocol == encap.ProtocolTCP {
+		if p.IsSYN() {
 			if v, done := t.outSYN(f, frame, p, b); done {
 				return v
 			}
 		} else {
 			f.track(p, f.acked.Load(), finOut, &f.outEnd)
 		}
-		if ack := tcp.Ack(); f.ack.Load() != ack {
+		if ack := p.TCP().Ack(); f.ack.Load() != ack {
 			f.ack.Store(ack)
 		}
 	}
 	f.touch()
-	f.toBackend.apply(p, true)
-	if p.more {
-		t.fragments.note(p, f, true)
-	}
+	f.translate(p, &f.toBackend, true)
 	return Translated
 }
 
 // outSYN handles a client's SYN on an existing flow. done is false if it goes to
 // the flow's backend.
 func (t *Table) outSYN(f *flow, frame []byte, p *packet, b Balancer) (v Verdict, done bool) {
-	if p.tcp().Seq() == f.isn {
+	if p.TCP().Seq() == f.isn {
 		if f.backend == nil || f.state.Load()&^finOut != 0 {
 			return Pass, false // it has answered
 		}
@@ -123,12 +120,11 @@ func (t *Table) outSYN(f *flow, frame []byte, p *packet, b Balancer) (v Verdict,
 
 // newFlow creates a flow to a VIP from its first packet.
 func (t *Table) newFlow(frame []byte, p *packet, k *key, b Balancer) Verdict {
-	tcp := p.protocol == encap.ProtocolTCP
+	tcp := p.Protocol == encap.ProtocolTCP
 	if tcp && !p.startsConnection() {
 		return Pass
 	}
-	client, service := k.ends()
-	a := b.Begin(p.protocol, client, service) // takes the balancer's locks, so before t.mu
+	a := b.Begin(p.Protocol, k.Local(), k.Remote()) // takes the balancer's locks, so before t.mu
 	if a == nil {
 		return Pass
 	}
@@ -146,10 +142,7 @@ func (t *Table) newFlow(frame []byte, p *packet, k *key, b Balancer) Verdict {
 		}
 		t.insert(f)
 	}
-	f.toBackend.apply(p, true)
-	if p.more {
-		t.fragments.note(p, f, true)
-	}
+	f.translate(p, &f.toBackend, true)
 	return Translated
 }
 
@@ -203,7 +196,7 @@ func (t *Table) release(f *flow) {
 	} else if was&(open|ended) == open { // a SYN-ACK after endUnanswered opens nothing
 		f.backend.Closed()
 	}
-	t.tables.release(t, f.outKey.isTCP())
+	t.tables.release(t, f.outKey.IsTCP())
 }
 
 // end is remove for callers without t.mu.

@@ -113,7 +113,7 @@ func TestRepeatedSYN(t *testing.T) {
 	p := newPort(t, b)
 	ask := func(wait bool) (message, Verdict) {
 		if wait {
-			k := keyOf(kind(encap.ProtocolTCP)|outward, client4, service4)
+			k := outKeyOf(encap.ProtocolTCP, client4, service4)
 			f := p.find(&k)
 			f.asked = f.asked.Add(-time.Second)
 		}
@@ -143,7 +143,7 @@ func TestQueuedBySwitch(t *testing.T) {
 	p := newPort(t, b)
 	p.all.Hold(func(owner any, backend netip.Addr) bool { return owner == "port" && backend == b.backends[0].addr })
 	p.send(message{from: client4, to: service4, flags: syn, seq: 7})
-	k := keyOf(kind(encap.ProtocolTCP)|outward, client4, service4)
+	k := outKeyOf(encap.ProtocolTCP, client4, service4)
 	for i, want := range []string{"10.10.0.11", "10.10.0.12"} {
 		f := p.find(&k)
 		f.asked = f.asked.Add(-time.Second - time.Duration(i)*time.Second)
@@ -158,7 +158,7 @@ func TestBackendStaysAfterSYNACK(t *testing.T) {
 	p := newPort(t, newRoundRobin("10.10.0.11", "10.10.0.12"))
 	first, _ := p.send(message{from: client4, to: service4, flags: syn, seq: 7})
 	p.answer(message{from: first.to, to: first.from, flags: synAck, ack: 8})
-	k := keyOf(kind(encap.ProtocolTCP)|outward, client4, service4)
+	k := outKeyOf(encap.ProtocolTCP, client4, service4)
 	f := p.find(&k)
 	f.asked = f.asked.Add(-time.Minute)
 	if m, v := p.send(message{from: client4, to: service4, flags: syn, seq: 7}); v != Translated || m.to != first.to || p.b.next != 1 {

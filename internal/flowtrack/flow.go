@@ -1,0 +1,62 @@
+package flowtrack
+
+import "net/netip"
+
+// An Opener is the end that has sent the first packet of a flow.
+type Opener uint8
+
+// The openers. Guests send their numbers to managers.
+const (
+	Unknown Opener = iota
+	Local
+	Remote
+)
+
+// Sender returns the opener of a flow whose first packet has this direction.
+func (d Direction) Sender() Opener {
+	if d == In {
+		return Remote
+	}
+	return Local
+}
+
+// A Flow is a connection, or the datagrams between two ports. Other protocols than TCP and UDP have port 0.
+type Flow struct {
+	Protocol      uint8
+	Local, Remote netip.AddrPort
+	Inbound       bool // Remote has opened it
+	OpenerUnknown bool // either end may have opened it; Inbound is false
+}
+
+// Flow returns the flow with this key.
+func (k *Key) Flow(opener Opener) Flow {
+	return Flow{Protocol: k.Protocol, Local: k.Local(), Remote: k.Remote(), Inbound: opener == Remote, OpenerUnknown: opener == Unknown}
+}
+
+// Key returns the key of f.
+func (f Flow) Key() Key { return KeyOf(f.Protocol, f.Local, f.Remote) }
+
+// Opener returns the end that has opened f.
+func (f Flow) Opener() Opener {
+	switch {
+	case f.OpenerUnknown:
+		return Unknown
+	case f.Inbound:
+		return Remote
+	}
+	return Local
+}
+
+// A table forgets a flow after this many seconds without a packet. RFC 5382 REQ-5 has the minimums for TCP, and
+// RFC 4787 REQ-5 those for UDP.
+const (
+	EstablishedTimeout = 5 * 24 * 60 * 60 // as in Linux's conntrack
+	HalfClosedTimeout  = 2*60*60 + 4*60   // one end has sent FIN; data may still flow the other way
+	TransitoryTimeout  = 4 * 60           // a connection begins or ends
+	LastACKTimeout     = 5                // both ends have sent FIN, and a late packet does not need the table
+	ClosedTimeout      = 2                // both ends know that the connection is over
+
+	AnsweredTimeout   = 180 // UDP with an answer
+	UnansweredTimeout = 120 // UDP without one
+	BriefTimeout      = 30  // UDP whose entry is easily made again, such as a DNS query
+)
