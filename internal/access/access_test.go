@@ -67,9 +67,10 @@ func run(t *testing.T, part func(context.Context)) (stop func()) {
 // A node is an enforcer with a switch that only keeps the rules of its ports.
 type node struct {
 	*Enforcer
-	t     *testing.T
-	rules sync.Map // by address
-	stop  func()
+	t       *testing.T
+	rules   sync.Map // by address
+	stop    func()
+	changes atomic.Int32 // that Run has reported
 }
 
 func (n *node) SetRules(_ string, addr netip.Addr, r firewall.Rules) { n.rules.Store(addr, r) }
@@ -84,6 +85,7 @@ func newNode(t *testing.T, file string, ingress bool) *node {
 	store.Publish(snap)
 	n := &node{t: t}
 	n.Enforcer = NewEnforcer(n, store, file, quiet)
+	n.Changed = func() { n.changes.Add(1) }
 	n.stop = run(t, n.Run)
 	return n
 }
@@ -147,12 +149,12 @@ func TestBalancerAndBypass(t *testing.T) {
 	n := newNode(t, "", false)
 	n.Protect("net", db, Service{ID: "db"})
 	n.ProtectVIPs("net", lb, nil)
-	var resets atomic.Int32
-	for _, from := range []netip.Addr{api, web} {
-		n.Watch(Bypass{"net", from, netip.AddrPortFrom(db, 80)}, func() { resets.Add(1) })
-	}
+	n.changes.Store(0)
 	n.receive(stateWith(labelsFor("api")))
-	until(t, "web's connection is reset", func() bool { return resets.Load() == 1 })
+	server := netip.AddrPortFrom(db, 80)
+	until(t, "only web's connection has to be reset", func() bool {
+		return n.changes.Load() > 0 && n.AllowsTCP("net", api, server) && !n.AllowsTCP("net", web, server)
+	})
 	vip := netip.AddrPortFrom(dbVIP, 80)
 	if n.verdict(lb, api, vip) != allow || n.verdict(lb, web, vip) != deny || n.verdict(db, lb, netip.AddrPortFrom(db, 80)) != allow {
 		t.Error("the balancer has to check its clients, and the task to trust it")

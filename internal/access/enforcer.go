@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/firewall"
@@ -34,13 +35,16 @@ type Switch interface {
 
 // An Enforcer gives the ports of a node's switch their rules. All methods are safe for concurrent use.
 type Enforcer struct {
+	// Changed is called after each change that may forbid open connections, for those that bypass the
+	// switch. Replace it before the first use of the enforcer.
+	Changed func()
+
 	sw       Switch
 	networks *directory.Store
 	file     string // empty: the policy is not saved
 	log      *slog.Logger
 	view     atomic.Pointer[view]
 	outdated chan struct{} // has an element if view lacks changes of state
-	bypasses bypasses
 
 	mu      sync.Mutex
 	state   policy.Change // all changes so far
@@ -79,7 +83,8 @@ func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Lo
 		log.Error("cannot load the rules of services: their tasks accept no connections until a manager answers", "error", err)
 	}
 	e := &Enforcer{
-		sw: sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
+		Changed: func() {},
+		sw:      sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
 		state: state, saved: err != nil || state.Reset, ports: make(map[portAddr]*port),
 	}
 	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil})
@@ -160,10 +165,17 @@ func (e *Enforcer) Run(ctx context.Context) {
 		}
 		began := time.Now()
 		state := e.apply()
-		e.bypasses.review(e)
+		e.Changed()
 		e.save(state)
 		backoff.Sleep(ctx, min(4*time.Since(began), deliveryTime/4))
 	}
+}
+
+// AllowsTCP reports whether the rules now allow a TCP connection to a sandbox of this node.
+func (e *Enforcer) AllowsTCP(networkID string, from netip.Addr, to netip.AddrPort) bool {
+	r := e.view.Load().ports[portAddr{networkID, to.Addr()}]
+	flow := firewall.Flow{Protocol: encap.ProtocolTCP, Local: to, Remote: netip.AddrPortFrom(from, 0), Inbound: true}
+	return r == nil || r.Decide(firewall.Query{Flow: flow}) == firewall.Allow
 }
 
 // apply makes the ports obey the current state, and returns a copy of it.

@@ -85,7 +85,7 @@ func (e *Enforcer) register(at portAddr, add, remove func(*port)) (release func(
 		e.publishLocked(&next, at)
 	}
 	change(add)
-	e.bypasses.review(e)
+	e.Changed()
 	return func() { change(remove) }
 }
 

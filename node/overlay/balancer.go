@@ -65,7 +65,7 @@ func (n *networks) startBalancer(snap *directory.Snapshot, lb *directory.Endpoin
 	var err error
 	b.Balancer, err = netstack.NewBalancer(netstack.BalancerConfig{
 		Name: snap.Name, Addr: addr, MTU: snap.MTU, Send: b.wire.send, Log: n.log, Drops: n.drops,
-		Local: n.sockets.from(n.log, snap.ID, n.sw, &b.wire),
+		Local: n.sockets.from(n.log, &bypassSource{networkID: snap.ID, sw: n.sw, wire: &b.wire}),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("balancer of network %s: %w", snap.Name, err)

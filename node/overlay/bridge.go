@@ -71,7 +71,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
 		HostLoopback: hostLoopback, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
-		Local: sockets.from(log, BridgeID, sw, &b.wire), Refuse: overlays.contains,
+		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gateway bridge: %w", err)

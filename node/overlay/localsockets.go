@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"sync"
 
@@ -18,11 +19,15 @@ import (
 // ports are reached at dataplane.PortConfig.Alias, if the sandbox has one.
 const firstClientPort = 32768
 
-// localSockets finds the sandboxes on this node to which the kernel can connect. The
-// zero value has none. All methods are safe for concurrent use.
+// localSockets opens TCP connections through the kernel to the sandboxes of this node. They bypass the
+// switch, so each feature of the switch that must see their packets has a case in [localSockets.decide].
+// The zero value has no sandboxes. All methods are safe for concurrent use.
 type localSockets struct {
 	mu sync.RWMutex
 	at map[localAddr]localEnd
+
+	openMu sync.Mutex
+	open   map[*bypass]func() // with the function that resets the connection
 }
 
 // A localAddr is an address on a network.
@@ -36,6 +41,72 @@ type localEnd struct {
 	session *sandbox.Session
 	port    *dataplane.Port
 	alias   netip.Addr // see dataplane.PortConfig
+}
+
+// A bypassSource is a network stack whose connections may bypass the switch.
+type bypassSource struct {
+	networkID string
+	sw        *dataplane.Switch
+	wire      *stackWire
+	rules     *access.Enforcer // nil for a balancer or the gateway, which the sandboxes trust
+}
+
+// A bypass is one connection through the kernel.
+type bypass struct {
+	*bypassSource
+	from netip.Addr
+	to   netip.AddrPort
+}
+
+// A bypassVerdict says whether a connection may bypass the switch.
+type bypassVerdict int
+
+const (
+	bypassAllowed   bypassVerdict = iota
+	bypassNotNew                  // a new connection takes the switch, an open one stays
+	bypassForbidden               // a new connection takes the switch, an open one is reset
+)
+
+// decide asks the features of the switch about a connection. A feature calls [localSockets.review] when it
+// may have begun to forbid one.
+func (l *localSockets) decide(b *bypass) bypassVerdict {
+	switch {
+	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to):
+		return bypassForbidden
+	case b.sw.Tapped():
+		return bypassNotNew
+	}
+	return bypassAllowed
+}
+
+// review resets the open connections that are now forbidden.
+func (l *localSockets) review() {
+	l.openMu.Lock()
+	open := maps.Clone(l.open)
+	l.openMu.Unlock()
+	for b, reset := range open {
+		if l.decide(b) == bypassForbidden {
+			reset()
+		}
+	}
+}
+
+// watch keeps a connection for review until closed is called.
+func (l *localSockets) watch(b *bypass, reset func()) (closed func()) {
+	l.openMu.Lock()
+	if l.open == nil {
+		l.open = make(map[*bypass]func())
+	}
+	l.open[b] = reset
+	l.openMu.Unlock()
+	if l.decide(b) == bypassForbidden { // a review may have run while the socket was opened
+		go reset()
+	}
+	return func() {
+		l.openMu.Lock()
+		defer l.openMu.Unlock()
+		delete(l.open, b)
+	}
 }
 
 // add registers a port of the switch, and returns a function that removes it.
@@ -57,15 +128,18 @@ func (l *localSockets) add(networkID string, addrs []netip.Addr, end localEnd) (
 	}
 }
 
-// from returns a function that opens sockets for connections from the network stack
-// that wire connects to a network. While packets are being captured, connections use
-// packets.
-func (l *localSockets) from(log *slog.Logger, networkID string, sw *dataplane.Switch, wire *stackWire) netstack.LocalSockets {
+// from returns the function with which a network stack opens its sockets. Their packets count as if the
+// switch had carried them.
+func (l *localSockets) from(log *slog.Logger, source *bypassSource) netstack.LocalSockets {
 	return func(ctx context.Context, from, to netip.AddrPort) (netstack.LocalSocket, bool) {
 		l.mu.RLock()
-		end, ok := l.at[localAddr{networkID, to.Addr()}]
+		end, ok := l.at[localAddr{source.networkID, to.Addr()}]
 		l.mu.RUnlock()
-		if !ok || sw.Tapped() {
+		if !ok {
+			return netstack.LocalSocket{}, false
+		}
+		b := &bypass{source, from.Addr(), to}
+		if l.decide(b) != bypassAllowed {
 			return netstack.LocalSocket{}, false
 		}
 		fd, err := end.session.Socket(ctx, from)
@@ -78,22 +152,14 @@ func (l *localSockets) from(log *slog.Logger, networkID string, sw *dataplane.Sw
 		if end.alias.IsValid() && to.Port() < firstClientPort {
 			to = netip.AddrPortFrom(end.alias, to.Port())
 		}
-		return netstack.LocalSocket{FD: fd, To: to, Carried: func(sent, received netstack.Carried) {
-			if p := wire.port.Load(); p != nil {
-				p.Carried(end.port, dataplane.Count(sent), dataplane.Count(received))
-			}
-		}}, true
-	}
-}
-
-// obeyRules returns those of the sockets whose connections the rules allow, and resets them when that changes.
-func obeyRules(rules *access.Enforcer, networkID string, open netstack.LocalSockets) netstack.LocalSockets {
-	return func(ctx context.Context, from, to netip.AddrPort) (s netstack.LocalSocket, ok bool) {
-		b := access.Bypass{NetworkID: networkID, From: from.Addr(), To: to}
-		if rules.Allows(b) {
-			s, ok = open(ctx, from, to)
-			s.Watch = func(reset func()) (closed func()) { return rules.Watch(b, reset) }
-		}
-		return s, ok
+		return netstack.LocalSocket{
+			FD: fd, To: to,
+			Watch: func(reset func()) (closed func()) { return l.watch(b, reset) },
+			Carried: func(sent, received netstack.Carried) {
+				if p := source.wire.port.Load(); p != nil {
+					p.Carried(end.port, dataplane.Count(sent), dataplane.Count(received))
+				}
+			},
+		}, true
 	}
 }

@@ -86,11 +86,12 @@ type joinedNetwork struct {
 func sameNode(a, b directory.Identity) bool { return a.Static == b.Static && a.VTEP == b.VTEP }
 
 func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr, drops *netstack.Drops, nodesChanged func()) *networks {
+	rules := access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log)
+	rules.Changed = o.sockets.review
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
 		drops: drops, flows: o.Flows, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
-		rules:  access.NewEnforcer(sw, o.Store, filepath.Join(o.gossipDir(), "rules.json"), o.log),
-		joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
+		rules: rules, joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
 

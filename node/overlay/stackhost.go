@@ -59,7 +59,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
 		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
-		Local: obeyRules(m.rules, cfg.NetworkID, m.sockets.from(m.log, cfg.NetworkID, m.sw, &h.wire)), DialedLocal: dialedLocal,
+		Local: m.sockets.from(m.log, &bypassSource{networkID: cfg.NetworkID, sw: m.sw, wire: &h.wire, rules: m.rules}), DialedLocal: dialedLocal,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("endpoint %s: %w", cfg.Name, err)
