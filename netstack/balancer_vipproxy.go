@@ -96,25 +96,31 @@ func (c *vipConn) established(ok bool) {
 	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote.Addr(), vip: c.client.key.local.Addr()}
 	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
 	if c.back.local != nil {
-		c.proxyLocal()
+		c.join(c.back.local)
+		c.proxy(&c.proxyConn)
 		return
 	}
 	c.client.leave()
-	b.proxy(&c.client.side, c.back.side, &c.entry)
+	c.proxy(newStackPair(&c.client.side, c.back.side))
 }
 
-// proxyLocal is [Balancer.proxy] for a connection through the kernel.
-func (c *vipConn) proxyLocal() {
+// A carrier is a [proxyConn] or a [stackPair].
+type carrier interface {
+	carry(pool *pool, done func())
+	reset()
+}
+
+// proxy begins to copy, and keeps the connection in the balancer's table until it has ended.
+func (c *vipConn) proxy(conn carrier) {
 	b := c.b
-	c.join(c.back.local)
-	c.entry.owner = &c.proxyConn
+	c.entry.owner = conn
 	if b.conns.add(&c.entry) {
 		b.counters.connections.Add(1)
 	} else {
-		c.reset()
+		conn.reset()
 	}
 	b.work.Add(1)
-	c.carry(b.pool, func() {
+	conn.carry(b.pool, func() {
 		b.conns.remove(&c.entry)
 		b.work.Done()
 	})

@@ -11,7 +11,7 @@
 // network for programs without a TUN device.
 //
 // Files have the prefix of their job: balancer, ingress, egress or host. All four use stack, which
-// wraps gVisor, and proxyconn, which copies between two connections.
+// wraps gVisor, and proxyconn, which copies between two connections by the rules of package splice.
 //
 // Each stack runs its clients' short connections on an event loop, see stack_loop.go.
 //

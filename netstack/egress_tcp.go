@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -119,7 +120,7 @@ func (c *egressConn) dialed(err error) {
 func (c *egressConn) established(ok bool) {
 	e := c.e
 	if !ok {
-		resetFar(c.socket)
+		splice.Reset(c.socket)
 		c.fail()
 		return
 	}

@@ -11,7 +11,7 @@ import (
 // A clientConn is a connection that a client opens to a stack, from its SYN until it leaves the
 // [eventLoop]. Its owner passes through states by setting next:
 //
-//	open ── dial the server ── accept ── copy ── close
+//	open ── dial the server ── accept ── copy ── leaveWhenClosed
 //	              └── refuse, ignore       └── leave, and go on outside the loop
 //
 // Except for open and wake, only the loop calls its methods.
@@ -80,7 +80,7 @@ func (c *clientConn) refuse() {
 // accept answers the SYN. It calls established once when the handshake has ended. If ok is
 // false, the client has given up, and the connection has left the loop.
 func (c *clientConn) accept(established func(ok bool)) {
-	c.events.Init(c, readEvents|waiter.WritableEvents)
+	c.events.Init(c, readEvents|writeEvents)
 	c.queue.EventRegister(&c.events)
 	if !c.loop.closing {
 		c.accepted, _ = c.loop.listener.Accept(c.id, c.syn, &c.queue)
@@ -105,9 +105,8 @@ func (c *clientConn) accept(established func(ok bool)) {
 	}
 }
 
-// close closes the endpoint. The connection leaves the loop after its last segment.
-func (c *clientConn) close() {
-	c.ep.Close()
+// leaveWhenClosed makes the connection leave the loop after the last segment of its closed endpoint.
+func (c *clientConn) leaveWhenClosed() {
 	c.next = func() {
 		switch c.accepted.EndpointState() {
 		case tcp.StateTimeWait, tcp.StateClose, tcp.StateError:

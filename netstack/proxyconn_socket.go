@@ -12,19 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A hostEnd is a TCP connection of the kernel: a [net.TCPConn] or a [hostSocket].
 type hostEnd interface {
 	net.Conn
-	socketCalls
-}
-
-type socketCalls interface {
+	lazyread.TCPSocket
 	CloseWrite() error
-	SetLinger(seconds int) error
-	SyscallConn() (syscall.RawConn, error)
 }
 
 var (

@@ -2,9 +2,8 @@ package netstack
 
 import (
 	"net"
-	"sync"
-	"syscall"
 
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
@@ -12,64 +11,75 @@ import (
 // passes half-closes and resets on. Idle connections hold no buffer if they are TCP sockets or from
 // [Host.DialContext]. Closing either connection ends Splice.
 func Splice(a, b net.Conn) {
-	there, back := fastHalves(a, b)
-	if there == nil {
-		splice.Conns(a, b)
+	a, flowA := uncounted(a)
+	b, flowB := uncounted(b)
+	defer flowA.Close()
+	defer flowB.Close()
+	count := func(n int) {
+		flowA.Count(n)
+		flowB.Count(n)
+	}
+	if _, ok := b.(*stackConn); ok {
+		a, b = b, a
+	}
+	near, inStack := a.(*stackConn)
+	far, isSocket := b.(hostEnd)
+	if !inStack || !isSocket {
+		splice.CountConns(a, b, count)
 		return
 	}
-	var both sync.WaitGroup
-	both.Go(back)
-	there()
-	both.Wait()
-	_ = a.Close()
-	_ = b.Close()
+	p := &hostPair{Pair: splice.Pair{A: near, Count: count}}
+	p.join(near.ep, near.queue, far)
+	p.Run(p.copyDown, p.copyUp)
 }
 
-// fastHalves returns a function that copies for each direction, or nil if there is no faster way than
-// [splice.Conns].
-func fastHalves(a, b net.Conn) (there, back func()) {
-	if p, reset, ok := pairOf(a, b); ok {
-		return func() { p.half(p.upload, reset) }, func() { p.half(p.download, reset) }
+// Counted returns a connection whose bytes count for the flow log until it is closed. [Splice] copies it
+// as fast as c. It is for the node: the type of flow is internal.
+func Counted(c net.Conn, flow *flowlog.Conn) net.Conn {
+	if flow == nil {
+		return c
 	}
-	x, isHost := a.(hostEnd)
-	if y, ok := b.(hostEnd); ok && isHost {
-		var ended directions
-		return func() { spliceSockets(y, x, &ended) }, func() { spliceSockets(x, y, &ended) }
-	}
-	return nil, nil
+	return &countedConn{c, flow}
 }
 
-// spliceSockets copies from one socket of the kernel to another, and resets both if that
-// fails.
-func spliceSockets(to, from hostEnd, ended *directions) {
-	if copySocket(to, from, ended) != nil {
-		resetFar(from)
-		resetFar(to)
+// uncounted is the reverse of Counted. flow may be nil.
+func uncounted(c net.Conn) (_ net.Conn, flow *flowlog.Conn) {
+	if counted, ok := c.(*countedConn); ok {
+		return counted.Conn, counted.flow
 	}
+	return c, nil
 }
 
-// pairOf returns a hostPair of the two connections, and a function that resets both. ok
-// is false unless one is a [stackConn] and the other a TCP socket of the host.
-func pairOf(a, b net.Conn) (p *hostPair, reset func(), ok bool) {
-	stack, ok := a.(*stackConn)
-	if !ok {
-		a, b = b, a
-		stack, ok = a.(*stackConn)
-	}
-	far, isHost := b.(hostEnd)
-	if !ok || !isHost {
-		return nil, nil, false
-	}
-	return &hostPair{ep: stack.ep, queue: stack.queue, far: far}, func() { stack.reset(); resetFar(far) }, true
+type countedConn struct {
+	net.Conn
+	flow *flowlog.Conn
 }
 
-// half copies one direction, and resets both connections if that fails.
-func (p *hostPair) half(direction func(syscall.RawConn) error, reset func()) {
-	raw, err := p.far.SyscallConn()
-	if err == nil {
-		err = direction(raw)
-	}
-	if err != nil {
-		reset()
-	}
+// Read implements [net.Conn].
+func (c *countedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.flow.Count(n)
+	return n, err
+}
+
+// Write implements [net.Conn].
+func (c *countedConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.flow.Count(n)
+	return n, err
+}
+
+// CloseWrite closes the connection for writing (half-close).
+func (c *countedConn) CloseWrite() error {
+	splice.CloseWrite(c.Conn)
+	return nil
+}
+
+// Reset resets the connection, for package splice.
+func (c *countedConn) Reset() { splice.Reset(c.Conn) }
+
+// Close implements [net.Conn].
+func (c *countedConn) Close() error {
+	defer c.flow.Close()
+	return c.Conn.Close()
 }

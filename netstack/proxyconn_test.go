@@ -6,7 +6,33 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
+
+// hostPairOf returns both ends of a connection of the kernel.
+func hostPairOf(t *testing.T) (a, b *net.TCPConn) {
+	t.Helper()
+	l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: loopback.AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	c, err := net.Dial("tcp4", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b, err = l.AcceptTCP(); err != nil {
+		t.Fatal(err)
+	}
+	a = c.(*net.TCPConn)
+	for _, c := range []*net.TCPConn{a, b} {
+		t.Cleanup(func() { c.Close() })
+		_ = c.SetDeadline(time.Now().Add(testTimeout))
+	}
+	return a, b
+}
 
 // TestServerEndsFirst: a client that is silent until the server has closed its direction
 // can still send, and its reset arrives as a reset.
@@ -72,6 +98,22 @@ func TestPendingBytes(t *testing.T) {
 		t.Errorf("at the end: %d bytes, ended %t, error %v", n, ended, err)
 	}
 	c, peer = hostPairOf(t)
-	resetFar(peer)
+	splice.Reset(peer)
 	eventually(t, "the reset is reported", func() bool { _, _, err := pending(c); return errors.Is(err, syscall.ECONNRESET) })
+}
+
+// TestAnswerBeforeReset: a client gets the answer of a server that has reset its connection, also if
+// the proxy first fails to write the request.
+func TestAnswerBeforeReset(t *testing.T) {
+	for range 50 { // either direction may see the reset first
+		client, near := hostPairOf(t)
+		far, server := hostPairOf(t)
+		_, _ = client.Write([]byte("request"))
+		_, _ = server.Write([]byte("too large"))
+		splice.Reset(server)
+		Splice(near, far)
+		if got, _ := io.ReadAll(client); string(got) != "too large" {
+			t.Fatalf("the client read %q, want the answer", got)
+		}
+	}
 }

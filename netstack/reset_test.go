@@ -93,6 +93,7 @@ func TestResetWhileSilent(t *testing.T) {
 
 // TestVIPResetWhileSilent is TestResetWhileSilent for a connection to a VIP.
 func TestVIPResetWhileSilent(t *testing.T) {
+	t.Parallel() // mostly waiting
 	l := newLAN(t)
 	h := l.addBackend("10.10.0.11")
 	end := make(chan struct{})

@@ -1,13 +1,17 @@
 package netstack
 
 import (
+	"errors"
+	"io"
 	"net"
 	"sync"
+	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -28,16 +32,26 @@ func newDatagramConn(ep tcpip.Endpoint, queue *waiter.Queue, closed func()) *sta
 	return &stackConn{Conn: gonet.NewUDPConn(queue, ep), ep: ep, queue: queue, closed: closed}
 }
 
-// WaitRead waits, without a buffer, until Read would not block.
+var _ lazyread.Waiter = (*stackConn)(nil)
+
+// Read implements [net.Conn]. It returns io.EOF only for an orderly end; see readEndpoint.
+func (c *stackConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if errors.Is(err, io.EOF) && broken(c.ep) {
+		err = syscall.ECONNRESET
+	}
+	return n, err
+}
+
+// WaitRead implements [lazyread.Waiter].
 func (c *stackConn) WaitRead() {
-	const events = waiter.ReadableEvents | waiter.EventErr | waiter.EventHUp
-	if c.ep.Readiness(events) != 0 {
+	if c.ep.Readiness(readEvents) != 0 {
 		return
 	}
-	entry, ready := waiter.NewChannelEntry(events)
+	entry, ready := waiter.NewChannelEntry(readEvents)
 	c.queue.EventRegister(&entry)
 	defer c.queue.EventUnregister(&entry)
-	if c.ep.Readiness(events) == 0 {
+	if c.ep.Readiness(readEvents) == 0 {
 		<-ready // also when the endpoint is closed
 	}
 }

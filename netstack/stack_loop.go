@@ -2,7 +2,6 @@ package netstack
 
 import (
 	"net/netip"
-	"slices"
 	"sync"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -29,9 +28,6 @@ const (
 	callerFrames = 64
 )
 
-// loopReadSize is the number of bytes that a loop reads from a socket at a time.
-const loopReadSize = 32 << 10
-
 // An eventLoop runs the new TCP connections of a stack's clients: their segments, the calls on
 // their sockets, and the writes to the switch. A short connection ends there, which saves the
 // wake-ups of other threads. One that carries more leaves the loop, see [proxyConn].
@@ -49,8 +45,7 @@ type eventLoop struct {
 	running  sync.WaitGroup
 
 	// Only the goroutine with the claim uses these:
-	closing   bool   // connections that are not established must end
-	buf       []byte // for reads; allocated by the first
+	closing   bool // connections that are not established must end
 	spare     loopInput
 	spareJobs []job
 
@@ -273,12 +268,6 @@ func (l *eventLoop) forgetLocked(c *clientConn) {
 	if c.removed && c.queued == 0 && l.conns[c.key] == c { // a new connection may have its ports
 		delete(l.conns, c.key)
 	}
-}
-
-// readBuffer returns the buffer for reads on the loop.
-func (l *eventLoop) readBuffer() []byte {
-	l.buf = slices.Grow(l.buf, loopReadSize)
-	return l.buf[:loopReadSize]
 }
 
 // interrupt ends the connections that are not established, and those that come later.

@@ -7,9 +7,9 @@ import (
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
-// The buffers of a TCP connection while memory is short, in bytes. All that an [eventLoop] writes has to fit.
+// The buffers of a TCP connection while memory is short, in bytes.
 const (
-	smallSendBuffer    = loopBytes + loopReadSize
+	smallSendBuffer    = 96 << 10
 	smallReceiveBuffer = 64 << 10
 )
 

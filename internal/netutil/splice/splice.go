@@ -1,88 +1,58 @@
-// Package splice copies between two connections, on every system. It passes half-closes and resets
-// on. Package netstack has faster ways for some kinds of connections on Linux.
+// Package splice copies between two TCP connections, on every system. All proxies of ovnd end their
+// connections by the rules of its [Pair]:
+//
+//   - The end of one direction is passed on as a half-close. The other direction goes on without a
+//     time limit.
+//   - A failure is passed on as a reset, so that truncated data does not look complete.
+//   - The data that an end has sent before it failed is passed on first, for at most two seconds.
+//     So a client gets the answer of a server that has not read the whole request.
+//
+// [Conns] moves the bytes of any two connections. Package netstack moves those of gVisor's endpoints
+// itself, without a buffer or a goroutine.
 package splice
 
 import (
-	"errors"
 	"io"
 	"net"
-	"sync"
-	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 )
 
-// lastWrite is the time for passing on the data of a connection that has failed.
-const lastWrite = 5 * time.Second
+// Conns copies between a and b until both directions have ended, and closes both. See [lazyread.Reader]
+// for the connections that need no buffer while they are idle.
+func Conns(a, b net.Conn) { CountConns(a, b, nil) }
 
-// A buffer holds two super-packets.
-type buffer = [128 << 10]byte
-
-var buffers = sync.Pool{New: func() any { return new(buffer) }}
-
-// Conns copies between a and b until both directions have ended, and closes both. It passes a
-// half-close on as one, and a failure as a reset.
-//
-// An idle direction holds no buffer if it reads from a TCP socket of Linux or macOS, or from a
-// connection with a method WaitRead, which blocks until Read would not.
-func Conns(a, b net.Conn) {
-	forward := func(dst, src net.Conn) {
-		if err := copyStream(dst, src); err != nil {
-			Reset(src)
-			Reset(dst)
-		}
-	}
-	var other sync.WaitGroup
-	other.Go(func() { forward(a, b) })
-	forward(b, a)
-	other.Wait()
-	_, _ = a.Close(), b.Close()
+// CountConns is [Conns] with a function for [Pair.Count].
+func CountConns(a, b net.Conn, count func(n int)) {
+	p := &Pair{A: a, B: b, Count: count}
+	p.Run(func() error { return p.copyStream(a, b) }, func() error { return p.copyStream(b, a) })
 }
 
-// copyStream copies until src ends, and then closes dst for writing. It returns src's failure.
-// If dst fails, the other direction passes that on, after the data that dst has sent before.
-func copyStream(dst, src net.Conn) error {
-	read := readerOf(src)
+// copyStream copies one direction, and returns an error for [Pair.Finish].
+func (p *Pair) copyStream(dst, src net.Conn) error {
+	in := lazyread.Stream(src)
+	defer in.Release()
 	for {
-		buf, n, err := read()
-		var writeErr error
-		if n > 0 {
-			_, writeErr = dst.Write(buf[:n])
+		data, err := in.Next()
+		if len(data) > 0 {
+			n, writeErr := dst.Write(data)
+			p.Copied(n)
+			if writeErr != nil {
+				return WriteError{writeErr}
+			}
 		}
-		if buf != nil {
-			buffers.Put(buf)
+		if err == nil && len(data) == lazyread.StreamBuffer {
+			in.Release()
+			err = p.copyBulk(dst, src)
 		}
-		switch {
-		case writeErr != nil:
-			_ = src.SetWriteDeadline(time.Now().Add(lastWrite)) // src may wait for us to read
-			return nil
-		case errors.Is(err, io.EOF):
-			CloseWrite(dst)
-			return nil
-		case err != nil:
+		if err != nil {
 			return err
 		}
 	}
 }
 
-// A reader waits for data. Its caller returns buf to buffers, unless it is nil.
-type reader func() (buf *buffer, n int, err error)
-
-func readerOf(c net.Conn) reader {
-	if read := socketReader(c); read != nil {
-		return read
-	}
-	waiter, canWait := c.(interface{ WaitRead() })
-	return func() (*buffer, int, error) {
-		if canWait {
-			waiter.WaitRead()
-		}
-		buf := buffers.Get().(*buffer)
-		n, err := c.Read(buf[:])
-		return buf, n, err
-	}
-}
-
 // CloseWrite closes c for writing (half-close), or completely if it has no method CloseWrite.
-func CloseWrite(c net.Conn) {
+func CloseWrite(c io.Closer) {
 	if half, ok := c.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite() // the other direction sees a broken connection too
 		return
@@ -90,15 +60,12 @@ func CloseWrite(c net.Conn) {
 	_ = c.Close()
 }
 
-// A lingerer is a TCP socket, as [net.TCPConn].
-type lingerer interface{ SetLinger(seconds int) error }
-
 // Reset closes c so that its peer sees a failure, if c has a method Reset or SetLinger.
-func Reset(c net.Conn) {
+func Reset(c io.Closer) {
 	switch c := c.(type) {
 	case interface{ Reset() }:
 		c.Reset()
-	case lingerer:
+	case interface{ SetLinger(seconds int) error }:
 		_ = c.SetLinger(0) // fails only if c is closed
 	}
 	_ = c.Close()

@@ -1,36 +1,11 @@
-package netstack
+package splice
 
 import (
 	"bytes"
 	"io"
 	"math/rand/v2"
-	"net"
 	"testing"
-	"time"
 )
-
-// hostPairOf returns both ends of a connection of the kernel.
-func hostPairOf(t *testing.T) (a, b *net.TCPConn) {
-	t.Helper()
-	l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: loopback.AsSlice()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	c, err := net.Dial("tcp4", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if b, err = l.AcceptTCP(); err != nil {
-		t.Fatal(err)
-	}
-	a = c.(*net.TCPConn)
-	for _, c := range []*net.TCPConn{a, b} {
-		t.Cleanup(func() { c.Close() })
-		_ = c.SetDeadline(time.Now().Add(testTimeout))
-	}
-	return a, b
-}
 
 // Writes of all sizes arrive in order through two sockets, with pipes and without, and no
 // pipe is lost.
@@ -44,10 +19,10 @@ func TestSocketCopy(t *testing.T) {
 			}
 			held = append(held, p)
 		}
-		client, near := hostPairOf(t)
-		far, server := hostPairOf(t)
+		client, near := pair(t)
+		server, far := pair(t)
 		done := make(chan struct{})
-		go func() { Splice(near, far); close(done) }()
+		go func() { Conns(near, far); close(done) }()
 		data := make([]byte, 20<<20)
 		r := rand.NewChaCha8([32]byte{1})
 		_, _ = r.Read(data)
@@ -78,11 +53,9 @@ func TestSocketCopy(t *testing.T) {
 			pipes.put(p, 0)
 		}
 	}
-	eventually(t, "all pipes are free", func() bool {
-		pipes.mu.Lock()
-		defer pipes.mu.Unlock()
-		return pipes.made > 0 && len(pipes.free) == pipes.made
-	})
+	if pipes.made == 0 || len(pipes.free) != pipes.made {
+		t.Errorf("%d of %d pipes are free, want all", len(pipes.free), pipes.made)
+	}
 }
 
 // If a connection breaks while data is in its pipe, the next connection does not get

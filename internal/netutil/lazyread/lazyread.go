@@ -1,0 +1,98 @@
+// Package lazyread reads from connections into pooled buffers, so that an idle connection holds none.
+package lazyread
+
+import (
+	"io"
+	"sync"
+	"syscall"
+)
+
+// Sizes of buffers, in bytes.
+const (
+	StreamBuffer   = 128 << 10 // two super-packets
+	datagramBuffer = 64 << 10
+)
+
+var (
+	streamBuffers   = sync.Pool{New: func() any { return new(make([]byte, StreamBuffer)) }}
+	datagramBuffers = sync.Pool{New: func() any { return new(make([]byte, datagramBuffer)) }}
+)
+
+// A Waiter is a connection that can wait for data without a buffer.
+type Waiter interface {
+	// WaitRead blocks until Read would not.
+	WaitRead()
+}
+
+// A Reader reads from one connection, for one goroutine. It waits without a buffer if the connection
+// is a [Waiter], or a socket of Linux or macOS.
+type Reader struct {
+	conn    io.Reader
+	buffers *sync.Pool
+	buf     *[]byte // nil after Release
+
+	socket syscall.RawConn // nil: use conn
+	try    func(fd uintptr) (done bool)
+	n      int   // result of try
+	err    error // result of try
+}
+
+// Stream returns a reader for a TCP connection or another stream.
+func Stream(c io.Reader) *Reader {
+	r := &Reader{conn: c, buffers: &streamBuffers}
+	if socket, ok := c.(TCPSocket); ok {
+		r.useSocket(socket)
+	}
+	return r
+}
+
+// A TCPSocket is a TCP connection of the kernel, such as [net.TCPConn].
+type TCPSocket interface {
+	syscall.Conn
+	SetLinger(seconds int) error
+}
+
+// Datagrams returns a reader for a connection whose Read returns one datagram.
+func Datagrams(c io.Reader) *Reader {
+	r := &Reader{conn: c, buffers: &datagramBuffers}
+	if socket, ok := c.(syscall.Conn); ok {
+		r.useSocket(socket)
+	}
+	return r
+}
+
+// Next waits for data, which is valid until the next call of Next or Release. As with [io.Reader],
+// a stream may return data together with an error.
+func (r *Reader) Next() ([]byte, error) {
+	r.Release()
+	if r.socket != nil {
+		return r.readSocket()
+	}
+	if w, ok := r.conn.(Waiter); ok {
+		w.WaitRead()
+	}
+	r.buf = r.buffers.Get().(*[]byte)
+	n, err := r.conn.Read(*r.buf)
+	return (*r.buf)[:n], err
+}
+
+func (r *Reader) readSocket() ([]byte, error) {
+	if err := r.socket.Read(r.try); err != nil {
+		return nil, err
+	}
+	switch {
+	case r.err != nil:
+		return nil, r.err
+	case r.n == 0 && r.buffers == &streamBuffers: // a datagram may be empty
+		return nil, io.EOF
+	}
+	return (*r.buf)[:r.n], nil
+}
+
+// Release returns the buffer to its pool. Call it after the last Next.
+func (r *Reader) Release() {
+	if r.buf != nil {
+		r.buffers.Put(r.buf)
+		r.buf = nil
+	}
+}

@@ -1,0 +1,8 @@
+//go:build !linux
+
+package splice
+
+import "net"
+
+// copyBulk copies nothing: only Linux has splice(2).
+func (*Pair) copyBulk(_, _ net.Conn) error { return nil }

@@ -1,0 +1,234 @@
+package netstack
+
+import (
+	"errors"
+	"io"
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
+)
+
+// Events of an endpoint. After readEvents a Read would not block, after writeEvents a Write.
+const (
+	failureEvents = waiter.EventErr | waiter.EventHUp
+	readEvents    = waiter.ReadableEvents | failureEvents
+	writeEvents   = waiter.WritableEvents | failureEvents
+)
+
+var (
+	// errSocketWaits and errStackWaits name the end that has no data, or no room.
+	errSocketWaits = errors.New("the socket is not ready")
+	errStackWaits  = errors.New("the stack's end is not ready")
+
+	errReset = errors.New("the stack's end reset the connection")
+)
+
+// A hostPair copies between an endpoint of a stack (A) and a socket of the host (B). Data goes
+// directly from the memory of one to that of the other.
+type hostPair struct {
+	splice.Pair
+	ep    tcpip.Endpoint
+	queue *waiter.Queue // of ep's events
+	far   hostEnd
+	raw   syscall.RawConn // of far
+
+	// Here they need no allocation for each call:
+	writer fdWriter
+	reader fdReader
+}
+
+// join sets the two ends, except for A.
+func (p *hostPair) join(ep tcpip.Endpoint, queue *waiter.Queue, far hostEnd) {
+	p.ep, p.queue = ep, queue
+	p.far, p.B = far, far
+	p.raw, _ = far.SyscallConn() // fails only for a nil connection
+}
+
+// A mover copies some data of one direction of a [hostPair] without blocking. fd is the socket.
+// Its error is errSocketWaits, errStackWaits, or one for [splice.Pair.Finish].
+type mover func(fd int) (n int, err error)
+
+// upload is the [mover] from the endpoint to the socket.
+func (p *hostPair) upload(fd int) (int, error) {
+	w := &p.writer
+	*w = fdWriter{fd: fd}
+	n, err := readEndpoint(p.ep, w)
+	p.Copied(n)
+	switch {
+	case w.err != nil:
+		return n, splice.WriteError{Err: w.err}
+	case w.full:
+		return n, errSocketWaits
+	}
+	return n, err
+}
+
+// download is the [mover] from the socket to the endpoint.
+func (p *hostPair) download(fd int) (int, error) {
+	pending, ended, err := pendingBytes(fd)
+	switch {
+	case err != nil:
+		return 0, err
+	case ended:
+		return 0, io.EOF
+	case pending == 0:
+		return 0, errSocketWaits
+	}
+	p.reader = fdReader{fd: fd, left: pending}
+	n, err := writeEndpoint(p.ep, &p.reader)
+	p.Copied(n)
+	if p.reader.err != nil {
+		return n, p.reader.err
+	}
+	return n, err
+}
+
+// copyUp runs upload to the end of its direction.
+func (p *hostPair) copyUp() error {
+	// While the socket is full, a reset of the endpoint would go unnoticed.
+	check := func(waiter.EventMask) {
+		if broken(p.ep) {
+			p.Drain()
+		}
+	}
+	failure := waiter.NewFunctionEntry(failureEvents, check)
+	p.queue.EventRegister(&failure)
+	defer p.queue.EventUnregister(&failure)
+	check(0)
+	return p.repeat(p.upload, p.raw.Write, readEvents)
+}
+
+// copyDown runs download to the end of its direction.
+func (p *hostPair) copyDown() error { return p.repeat(p.download, p.raw.Read, writeEvents) }
+
+// repeat calls move until its direction ends, and returns an error for [splice.Pair.Finish]. It waits
+// for the socket with a method of [syscall.RawConn], and for the endpoint's events.
+func (p *hostPair) repeat(move mover, withSocket func(func(fd uintptr) bool) error, events waiter.EventMask) error {
+	entry, ready := waiter.NewChannelEntry(events)
+	p.queue.EventRegister(&entry)
+	defer p.queue.EventUnregister(&entry)
+	var err error
+	try := func(fd uintptr) (done bool) {
+		_, err = move(int(fd))
+		return !errors.Is(err, errSocketWaits)
+	}
+	for {
+		switch closed := withSocket(try); {
+		case closed != nil:
+			return closed
+		case errors.Is(err, errStackWaits):
+			<-ready
+		case err != nil:
+			return err
+		}
+	}
+}
+
+// readEndpoint passes an endpoint's data to w. Its error is errStackWaits, [io.EOF] or errReset.
+func readEndpoint(ep tcpip.Endpoint, w io.Writer) (int, error) {
+	result, err := ep.Read(w, tcpip.ReadOptions{})
+	switch err.(type) {
+	case nil:
+		ep.ModerateRecvBuf(result.Count) // adapts the receive buffer to the throughput
+		return result.Count, nil
+	case *tcpip.ErrWouldBlock:
+		return 0, errStackWaits
+	case *tcpip.ErrClosedForReceive:
+		// gVisor reports a reset only once, maybe to a write, and then this error too.
+		if !broken(ep) {
+			return 0, io.EOF
+		}
+	}
+	return 0, errReset
+}
+
+// writeEndpoint writes as much as fits. Its error is errStackWaits or a [splice.WriteError].
+func writeEndpoint(ep tcpip.Endpoint, data tcpip.Payloader) (int, error) {
+	n, err := ep.Write(data, tcpip.WriteOptions{})
+	switch err.(type) {
+	case nil:
+		return int(n), nil
+	case *tcpip.ErrWouldBlock:
+		return int(n), errStackWaits
+	}
+	return int(n), splice.WriteError{Err: errReset}
+}
+
+// broken reports whether a connection was reset or has timed out.
+func broken(ep tcpip.Endpoint) bool { return tcp.EndpointState(ep.State()) == tcp.StateError }
+
+// An fdWriter writes to a non-blocking socket.
+type fdWriter struct {
+	fd   int
+	full bool  // the socket's buffer is full
+	err  error // the connection is broken
+}
+
+// Write implements [io.Writer].
+func (w *fdWriter) Write(b []byte) (n int, err error) {
+	for n < len(b) {
+		m, err := unix.Write(w.fd, b[n:])
+		switch {
+		case err == nil:
+			n += m
+		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.EAGAIN):
+			w.full = true
+			return n, err
+		default:
+			w.err = os.NewSyscallError("write", err)
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+// pendingBytes returns how many bytes can be read from a socket without waiting. If
+// there are none, ended reports whether the far end has closed its direction.
+func pendingBytes(fd int) (n int, ended bool, err error) {
+	switch n, err = rawPeek(fd); {
+	case err == nil:
+		return n, n == 0, nil
+	case errors.Is(err, unix.EAGAIN), errors.Is(err, unix.EINTR):
+		return 0, false, nil
+	default:
+		return 0, false, os.NewSyscallError("read", err)
+	}
+}
+
+// An fdReader reads the pending bytes of a socket.
+type fdReader struct {
+	fd, left int
+	err      error
+}
+
+// Len implements [tcpip.Payloader].
+func (r *fdReader) Len() int { return r.left }
+
+// Read implements [io.Reader].
+func (r *fdReader) Read(b []byte) (int, error) {
+	if len(b) == 0 {
+		return 0, nil // gVisor calls Read without a buffer to check for io.EOF
+	}
+	for {
+		n, err := unix.Read(r.fd, b)
+		switch {
+		case err == nil && n > 0:
+			r.left -= n
+			return n, nil
+		case errors.Is(err, unix.EINTR):
+		case err == nil:
+			r.err = io.ErrUnexpectedEOF
+			return 0, r.err
+		default:
+			r.err = os.NewSyscallError("read", err)
+			return 0, r.err
+		}
+	}
+}

@@ -1,0 +1,197 @@
+package netstack
+
+import (
+	"bytes"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/stacklink"
+)
+
+// copyBufferSize is the size of a copy buffer, in bytes.
+const copyBufferSize = 128 << 10
+
+// copyBuffers lends buffers while there is data to copy, so that idle connections need
+// none.
+var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
+
+// A side is one TCP connection of a stack.
+type side struct {
+	ep    tcpip.Endpoint
+	queue waiter.Queue
+	entry waiter.Entry
+	in    *copier // reads from it
+	out   *copier // writes to it
+}
+
+// CloseWrite, Close and Reset make a side an end of a [splice.Pair].
+func (s *side) CloseWrite() error { return stacklink.ToError(s.ep.Shutdown(tcpip.ShutdownWrite)) }
+func (s *side) Close() error      { s.ep.Close(); return nil }
+func (s *side) Reset()            { s.ep.Abort() }
+
+// NotifyEvent implements [waiter.EventListener]. It is called with locks of gVisor
+// held.
+func (s *side) NotifyEvent(events waiter.EventMask) {
+	if events&readEvents != 0 {
+		s.in.wake()
+	}
+	if events&writeEvents != 0 {
+		s.out.wake()
+	}
+}
+
+// A stackPair copies between two endpoints, with a copier for each direction. While there is
+// nothing to copy it has no goroutine.
+type stackPair struct {
+	splice.Pair
+	up, down copier
+	pool     *pool
+	done     func() // called once, when both sides are closed
+}
+
+// newStackPair takes ownership of two sides.
+func newStackPair(front, back *side) *stackPair {
+	c := &stackPair{Pair: splice.Pair{A: front, B: back}}
+	c.up.init(c, front, back)
+	c.down.init(c, back, front)
+	return c
+}
+
+// carry begins to copy. It calls done when both directions have ended or one side is reset.
+func (c *stackPair) carry(pool *pool, done func()) {
+	c.pool, c.done = pool, done
+	copiers := [...]*copier{&c.up, &c.down}
+	for _, p := range copiers {
+		p.from.entry.Init(p.from, readEvents|writeEvents)
+		p.from.queue.EventRegister(&p.from.entry)
+	}
+	// Data may have arrived before the listeners were registered.
+	for _, p := range copiers {
+		if p.from.ep.Readiness(readEvents) != 0 {
+			p.wake()
+		}
+	}
+}
+
+func (c *stackPair) reset() { c.Reset() }
+
+// States of a copier.
+const (
+	copierIdle uint32 = iota
+	copierRuns
+	copierWoken // woken while running: it must check for data again
+	copierEnded // the direction has ended
+)
+
+// A copier copies one direction of a connection. It needs a goroutine only while there
+// is data to copy.
+type copier struct {
+	conn     *stackPair
+	from, to *side
+	state    atomic.Uint32
+
+	// Only the goroutine that runs the copier uses these:
+	buf  *[copyBufferSize]byte // from copyBuffers; nil if rest is empty
+	rest []byte                // read but not yet written
+}
+
+func (p *copier) init(c *stackPair, from, to *side) {
+	p.conn, p.from, p.to = c, from, to
+	from.in, to.out = p, p
+}
+
+// wake makes the copier check for data.
+func (p *copier) wake() {
+	if p.claim() {
+		p.conn.pool.start(p)
+	}
+}
+
+// claim reports whether the caller must run the copier. A running copier checks for new
+// data itself, and one that has ended has nothing left to do.
+func (p *copier) claim() bool {
+	for {
+		switch p.state.Load() {
+		case copierIdle:
+			if p.state.CompareAndSwap(copierIdle, copierRuns) {
+				return true
+			}
+		case copierRuns:
+			if p.state.CompareAndSwap(copierRuns, copierWoken) {
+				return false
+			}
+		default:
+			return false
+		}
+	}
+}
+
+// run implements [job].
+func (p *copier) run() {
+	for {
+		p.state.Store(copierRuns)
+		if err := p.copy(); !errors.Is(err, errStackWaits) {
+			p.state.Store(copierEnded)
+			p.finish(err)
+			return
+		}
+		if p.state.CompareAndSwap(copierRuns, copierIdle) {
+			return
+		}
+	}
+}
+
+// copy copies until a side blocks. It returns errStackWaits, or an error for [splice.Pair.Finish].
+func (p *copier) copy() error {
+	for {
+		if len(p.rest) == 0 {
+			if err := p.read(); err != nil {
+				return err
+			}
+		}
+		n, err := writeEndpoint(p.to.ep, bytes.NewReader(p.rest))
+		p.rest = p.rest[n:]
+		if err != nil {
+			if broken(p.from.ep) { // while the other side is full, no read reports that
+				p.conn.Drain()
+			}
+			return err
+		}
+	}
+}
+
+// read fills the buffer, and keeps it only if there is data.
+func (p *copier) read() error {
+	if p.buf == nil {
+		p.buf = copyBuffers.Get().(*[copyBufferSize]byte)
+	}
+	w := tcpip.SliceWriter(p.buf[:])
+	n, err := readEndpoint(p.from.ep, &w)
+	p.rest = p.buf[:n]
+	if err != nil {
+		p.release()
+	}
+	return err
+}
+
+// finish ends the direction, and after the second one the connection.
+func (p *copier) finish(why error) {
+	p.release()
+	if p.conn.Finish(p.to, why) {
+		p.from.queue.EventUnregister(&p.from.entry)
+		p.to.queue.EventUnregister(&p.to.entry)
+		p.conn.done()
+	}
+}
+
+func (p *copier) release() {
+	if p.buf != nil {
+		copyBuffers.Put(p.buf)
+		p.buf, p.rest = nil, nil
+	}
+}
