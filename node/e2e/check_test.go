@@ -50,9 +50,7 @@ func TestCheck(t *testing.T) {
 	m.waitChecks("private api:80", `fail +source .*--no-remote-access`)
 	m.waitChecks("web private:81", `fail +port .*open ports are unknown.*--no-remote-access`)
 
-	if err := closed.process.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	closed.suspend()
 	defer closed.process.Signal(syscall.SIGCONT)
 	var waiting sync.WaitGroup
 	defer waiting.Wait()

@@ -276,11 +276,8 @@ func (s *datagramSwarm) checkRefusals(a *sandbox) {
 
 // whileStopped runs an action while the node's process is suspended.
 func (n *node) whileStopped(action func() error) error {
-	pid := n.status().PID
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
-		return err
-	}
-	return errors.Join(action(), syscall.Kill(pid, syscall.SIGCONT))
+	n.suspend()
+	return errors.Join(action(), n.process.Signal(syscall.SIGCONT))
 }
 
 // checkOverflows needs an agent on the server.

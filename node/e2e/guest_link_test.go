@@ -70,7 +70,7 @@ func TestGuestLink(t *testing.T) {
 
 	if soaking() {
 		open = block("ip saddr 198.51.100.3")
-		g.process.Signal(syscall.SIGSTOP)
+		g.suspend()
 		m.eventuallyWithin(2*time.Minute, "the manager gives the sleeping guest up", func() error {
 			if state := m.must("guest", "inspect", "--format", "{{.State}}", "laptop"); state != types.GuestDisconnected {
 				time.Sleep(time.Second)

@@ -351,6 +351,24 @@ func (n *node) serve(name string, args ...string) {
 // kill ends the node like a crash.
 func (n *node) kill() { n.process.Kill() }
 
+// suspend stops the node's process. It waits for all threads, which go on for a moment after SIGSTOP.
+func (n *node) suspend() {
+	n.t.Helper()
+	if err := n.process.Signal(syscall.SIGSTOP); err != nil {
+		n.t.Fatal(err)
+	}
+	n.eventually(n.name+" has stopped", func() error {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", n.process.Pid())) // the pattern is valid
+		for _, file := range threads {
+			status, err := os.ReadFile(file)
+			if err == nil && !bytes.Contains(status, []byte("State:\tT")) {
+				return fmt.Errorf("%s is running", filepath.Dir(file))
+			}
+		}
+		return nil
+	})
+}
+
 // waitLog waits until the node has logged text since its last start.
 func (n *node) waitLog(text string) {
 	n.t.Helper()

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -98,9 +96,7 @@ func TestOnePort(t *testing.T) {
 
 	// A removed node is cut off from the relay, also if it never hears of its removal.
 	public.down()
-	if err := alice.process.Signal(unix.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	alice.suspend()
 	defer alice.kill()
 	manager.must("node", "rm", "--force", "alice")
 	manager.eventuallyWithin(10*time.Second, "the relay has no clients", func() error {

@@ -356,7 +356,7 @@ func (p *proxied) standsStill(t *testing.T) {
 	if r := m.curl("socks5h://"+proxyAt, "http://"+task+"/"); r.code != 0 {
 		t.Fatalf("%s: %+v", task, r)
 	}
-	_ = n.process.Signal(syscall.SIGSTOP)
+	n.suspend()
 	defer func() { _ = n.process.Signal(syscall.SIGCONT) }()
 	r := m.curl("http://"+proxyAt, "http://"+task+"/", "-w", "%{http_code}")
 	if !strings.HasSuffix(r.stdout, "504") && !strings.Contains(r.stdout, "no route to host") {
