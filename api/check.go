@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/channel"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -140,7 +141,7 @@ func (c *checker) localContainer(local []Container, from string) (Container, err
 	case strings.HasPrefix(from, "guest:"):
 		return one, invalid("%s is a guest: run the command there", from)
 	case c.isManager():
-		return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("service %s not found, and no running task or container has that name", from))
+		return one, model.NotFoundError{Kind: model.KindService, Name: from, Detail: ", and no running task or container has that name"}
 	}
 	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command there", from))
 }
@@ -203,10 +204,5 @@ func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.Ch
 	}
 }
 
-// nodeError rewords an error whose text calls a node "it".
-func nodeError(err error) error {
-	if rest, ok := strings.CutPrefix(err.Error(), "it "); ok {
-		return errors.New("the node " + rest)
-	}
-	return err
-}
+// nodeError says that err, which may call the node "it", is about the node of a task.
+func nodeError(err error) error { return fmt.Errorf("the request to its node failed: %w", err) }

@@ -18,6 +18,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -167,7 +168,7 @@ func findNetwork(nets []network.Network, term string) (network.Network, error) {
 }
 
 func noSuchNetwork(term string) error {
-	return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("network %s not found", term))
+	return model.NotFoundError{Kind: model.KindNetwork, Name: term}
 }
 
 func (a *networkAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -299,12 +300,17 @@ func (a *networkAPI) prune(ctx context.Context, w http.ResponseWriter, r *http.R
 			report.NetworksDeleted = append(report.NetworksDeleted, n.Name)
 		case ctx.Err() != nil:
 			return err
-		case !strings.Contains(err.Error(), "is in use") && !cerrdefs.IsUnavailable(err):
+		case !isKept(err):
 			a.log.Warn("cannot prune network", "network", n.Name, "error", err)
 		}
 	}
 	publishPrune(a.events, events.NetworkEventType, 0)
 	return httputils.WriteJSON(w, http.StatusOK, report)
+}
+
+// isKept reports whether a network's removal has failed because it is in use, or this node is no manager.
+func isKept(err error) bool {
+	return cerrdefs.IsPermissionDenied(err) || cerrdefs.IsFailedPrecondition(err) || cerrdefs.IsUnavailable(err)
 }
 
 // connect connects a container to a network.

@@ -39,7 +39,7 @@ func dialError(err error, address string) error {
 	switch {
 	case errors.Is(err, neterr.ErrNoName):
 		host, _, _ := net.SplitHostPort(address) // the dial has parsed it
-		return &net.DNSError{Err: strings.Replace(err.Error(), "no such name", "no such host", 1), Name: host, IsNotFound: true}
+		return &net.DNSError{Err: "no such host" + neterr.Where(err), Name: host, IsNotFound: true}
 	case errors.Is(err, neterr.ErrOutside):
 		return fmt.Errorf("%w: %w", neterr.Errno(syscall.ENETUNREACH), err)
 	case errors.Is(err, neterr.ErrUnavailable):

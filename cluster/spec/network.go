@@ -7,9 +7,9 @@ import (
 
 	gogotypes "github.com/gogo/protobuf/types"
 	"github.com/moby/moby/v2/daemon/cluster/convert"
-	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -121,7 +121,7 @@ func PickNetwork(nets []*swarmapi.Network, input string) (*swarmapi.Network, err
 	case err != nil:
 		return nil, invalid("%v", err)
 	case !found:
-		return nil, errdefs.NotFound(fmt.Errorf("network %s not found", input))
+		return nil, model.NotFoundError{Kind: model.KindNetwork, Name: input}
 	}
 	return n, nil
 }

@@ -82,7 +82,7 @@ func (e *Endpoint) resolve(ctx context.Context, name string, otherwise fallback)
 		case m.Network != nil:
 			return e.target(name, m)
 		default:
-			t, err := otherwise(s, fmt.Errorf("%w on %s", neterr.ErrNoName, s))
+			t, err := otherwise(s, neterr.NoName(s.String()))
 			if !young || !errors.Is(err, neterr.ErrNoName) {
 				return t, err
 			}

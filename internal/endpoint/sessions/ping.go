@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -87,8 +86,7 @@ func pingError(name string, err error) error {
 	const advice = `choose another network with --network. "ovnd status" lists the services`
 	switch {
 	case errors.Is(err, neterr.ErrNoName):
-		where := strings.TrimPrefix(err.Error(), neterr.ErrNoName.Error())
-		return cerrdefs.ErrNotFound.WithMessage(name + " does not exist" + where + ": " + advice)
+		return cerrdefs.ErrNotFound.WithMessage(name + " does not exist" + neterr.Where(err) + ": " + advice)
 	case errors.Is(err, neterr.ErrOutside):
 		return cerrdefs.ErrNotFound.WithMessage(name + ": " + err.Error() + ": " + advice)
 	}

@@ -127,7 +127,7 @@ func newInvitation(req *types.InviteRequest, o *model.Outline) (*invitation, err
 		case err != nil:
 			return nil, invalid("--network: %v", err)
 		case !found || term == "":
-			return nil, notFound(`network %s not found among the swarm's overlay networks: "ovnd network ls" lists them`, term)
+			return nil, model.NotFoundError{Kind: model.KindNetwork, Name: term, Detail: ` among the swarm's overlay networks: "ovnd network ls" lists them`}
 		case n.Ingress:
 			return nil, invalid("--network: %s is the ingress network, which has the tasks of all published services: name another", n.Name)
 		case !slices.Contains(inv.Networks, n.Name):
@@ -153,7 +153,7 @@ func (i *invitation) serviceFor(flag, term string, o *model.Outline) (*model.Ser
 	case err != nil:
 		return nil, err
 	case s == nil:
-		return nil, notFound(`%s: service %s not found: "ovnd service ls" lists them`, flag, term)
+		return nil, fmt.Errorf("%s: %w", flag, model.NotFoundError{Kind: model.KindService, Name: term, Detail: `: "ovnd service ls" lists them`})
 	case len(sharedNetworks(o, s, i.Networks)) == 0:
 		return nil, invalid("%s: service %s is on none of the invitation's networks: add one of its own with --network", flag, s.Name)
 	}

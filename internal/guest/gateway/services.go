@@ -20,7 +20,7 @@ func (g *Gateway) ownService(ctx context.Context, term string) (*model.Outline, 
 	o := g.cfg.Swarm.Outline()
 	s, err := findReplaceable(o, term, nil)
 	if s == nil {
-		return nil, nil, cmp.Or(err, notFound(`service %s not found: "ovnd service ls" lists them`, term))
+		return nil, nil, cmp.Or[error](err, model.NotFoundError{Kind: model.KindService, Name: term, Detail: `: "ovnd service ls" lists them`})
 	}
 	_, err = g.checkFree(o, s, holder{})
 	return o, s, err
@@ -76,7 +76,7 @@ func (g *Gateway) Services(networks []string) ([]types.ReachableService, error) 
 	for _, term := range networks {
 		n, found, err := directory.FindNetwork(o.Networks, term, func(n model.Network) (id, name string) { return n.ID, n.Name })
 		if err != nil || !found {
-			return nil, cmp.Or(err, notFound("network %s not found", term))
+			return nil, cmp.Or[error](err, model.NotFoundError{Kind: model.KindNetwork, Name: term})
 		}
 		chosen = append(chosen, n)
 	}

@@ -24,6 +24,22 @@ func Is(err error, errno syscall.Errno) bool {
 	return ok && errors.Is(Errno(errno), code)
 }
 
+// NoName is [ErrNoName] with the networks on which the name was looked up, such as "network my_net".
+type NoName string
+
+func (e NoName) Error() string { return ErrNoName.Error() + " on " + string(e) }
+
+// Unwrap returns [ErrNoName].
+func (NoName) Unwrap() error { return ErrNoName }
+
+// Where returns " on " and the networks of a [NoName] that err wraps, or "".
+func Where(err error) string {
+	if networks, ok := errors.AsType[NoName](err); ok {
+		return " on " + string(networks)
+	}
+	return ""
+}
+
 // Denied is the refusal of a connection by a rule, which its text names. It wraps [ErrForbidden] and the
 // system's "connection refused".
 type Denied string

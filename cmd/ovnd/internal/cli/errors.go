@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/client"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // Exit codes, as Docker's.
@@ -85,28 +86,25 @@ func (c *CLI) ForThisNode(text string) string {
 	return ownCommands.ReplaceAllString(text, "${1}"+strings.ReplaceAll(c.Program(), "$", "$$")+" ${2}")
 }
 
-// missing matches messages about a network or service that does not exist.
-var missing = regexp.MustCompile(`\b(network|service) (\S+) not found|no such (?:task or )?(service): (\S+)`)
-
 // listTimeout limits the request for names that may be meant.
 const listTimeout = 2 * time.Second
 
 // SuggestName returns a hint if a message is about a network or service that does not exist,
 // and one with a similar name does. A message has one hint only.
 func (c *CLI) SuggestName(ctx context.Context, message string) string {
-	found := missing.FindStringSubmatch(message)
-	if found == nil || strings.Contains(message, "Did you mean ") {
+	missing, ok := model.DecodeNotFound(message)
+	if !ok || strings.Contains(message, "Did you mean ") {
 		return ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	list := c.serviceNames
-	if found[1] == "network" {
+	if missing.Kind == model.KindNetwork {
 		list = c.networkNames
 	}
-	names, _ := list(ctx)                                          // on an error there is nothing to suggest
-	if found[1] == "network" && slices.Contains(names, found[2]) { // not found among the swarm's
-		return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", found[2])
+	names, _ := list(ctx)                                                          // on an error there is nothing to suggest
+	if missing.Kind == model.KindNetwork && slices.Contains(names, missing.Name) { // not found among the swarm's
+		return fmt.Sprintf("\n%s is a network of this node, for containers alone: services need one of driver overlay", missing.Name)
 	}
-	return Suggest(found[2]+found[4], "", names)
+	return Suggest(missing.Name, "", names)
 }
