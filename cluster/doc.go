@@ -39,6 +39,13 @@
 // logger, among others, and gRPC has no lock for them: call it before other
 // goroutines use gRPC.
 //
+// # Where it departs from SwarmKit
+//
+// These files give their reasons: heartbeat.go, authority.go, raftlog.go, addresses.go,
+// leases.go, globals.go and manager_unsafe.go. The heartbeat of several nodes is 6 s, not 5 s,
+// so a node that is back within ten seconds keeps its tasks. As in Docker, a node that has left
+// its swarm stays outside after an upgrade or a reboot.
+//
 // # Goroutines
 //
 // [Cluster.Run] owns all of them. One supervises the SwarmKit node and restarts it

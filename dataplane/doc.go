@@ -16,11 +16,22 @@
 //	stacks:             stack → Inject → checks → …        … → Deliver → stack
 //
 // A worker is a goroutine that forwards in both directions (worker.go). It waits
-// for its TUN queues and one socket at once, and handles each packet to the end: no
-// queue, no lock and no allocation on the way. Since it spends its life in system
-// calls it has a thread of its own in effect (package sched). For as long as
-// possible a packet is a super-packet, which stands for many wire packets (package
-// pkt).
+// for its TUN queues and one socket at once, and handles each packet to the end,
+// without a queue or an allocation. Forwarding takes no lock. The flow log and a port
+// with rules take one for each super-packet, and the replay window one for each run.
+// A worker spends its life in system calls, so it has a thread of its own in effect
+// (package sched); it does not poll before it waits. For as long as possible a packet
+// is a super-packet, which stands for many wire packets (package pkt).
+//
+// With io_uring one system call reads four super-packets of a bulk flow and another
+// sends them, so the woken receiver interrupts the sender only once. Small packets of
+// several flows share a send if size and destination are equal. Of several
+// acknowledgments that arrive together only the last is delivered.
+//
+// A flow has one queue, one socket and one worker, so it keeps its order. The kernel
+// moves a flow to the worker that receives its first answer; earlier datagrams may then
+// be overtaken once. Packets queue only in the socket's receive buffer, which aqm.go
+// manages. The TUN queue is not managed: reading ahead would cost throughput.
 //
 // A stack port (stackport.go) belongs to a network stack in this process, which has
 // the services' VIPs or is the hub of a star network. The stack's goroutines

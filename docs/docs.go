@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-//go:embed troubleshooting.md
-var troubleshooting string
+//go:embed drops.md
+var dropsPage string
 
 // A DropReason explains why packets were dropped.
 type DropReason struct {
@@ -22,7 +22,7 @@ var linkText = regexp.MustCompile(`\[([^\]]*)\]\([^)]*\)`)
 // DropReasons returns the tables of drop reasons, by reason, as plain text.
 func DropReasons() map[string]DropReason {
 	reasons := make(map[string]DropReason)
-	for line := range strings.Lines(troubleshooting) {
+	for line := range strings.Lines(dropsPage) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
 		if len(cells) != 3 || !strings.HasPrefix(strings.TrimSpace(cells[0]), "`") {
 			continue

@@ -18,6 +18,7 @@ import (
 var (
 	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading  = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	anchor   = regexp.MustCompile(`<a id="([^"]+)">`)
 	notInURL = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 )
 
@@ -46,6 +47,9 @@ func anchors(page string) map[string]bool {
 	for _, h := range heading.FindAllStringSubmatch(page, -1) {
 		name := notInURL.ReplaceAllString(strings.ToLower(h[1]), "")
 		found[strings.ReplaceAll(name, " ", "-")] = true
+	}
+	for _, a := range anchor.FindAllStringSubmatch(page, -1) { // of released links whose heading has moved
+		found[a[1]] = true
 	}
 	return found
 }
@@ -82,7 +86,7 @@ func names[T ~uint8](first T, name func(T) string) (all []string) {
 
 // TestReasons makes sure that users find every reason that `ovnd status` can show.
 func TestReasons(t *testing.T) {
-	text := pages(t)["troubleshooting.md"]
+	text := pages(t)["drops.md"]
 	reasons := append(names(0, dataplane.Drop.String), names(1, crypto.Refusal.String)...)
 	reasons = append(reasons, names(0, drops.Reason.String)...)
 	if len(reasons) < 60 {
@@ -90,7 +94,7 @@ func TestReasons(t *testing.T) {
 	}
 	for _, reason := range reasons {
 		if !strings.Contains(text, "`"+reason+"`") {
-			t.Errorf("troubleshooting.md does not explain %s", reason)
+			t.Errorf("drops.md does not explain %s", reason)
 		}
 	}
 }
@@ -119,5 +123,33 @@ func TestExamplesPublishNoHome(t *testing.T) {
 	}
 	if found == 0 {
 		t.Error("no example has a file server: has this test lost its subject?")
+	}
+}
+
+// TestLength keeps the manual short. cli.md is generated.
+func TestLength(t *testing.T) {
+	files, err := filepath.Glob("*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	total := 0
+	for _, file := range append(files, "../README.md") {
+		data, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		words, lines := len(bytes.Fields(data)), bytes.Count(data, []byte("\n"))
+		switch {
+		case file == "cli.md":
+			continue
+		case file == "architecture.md" && words > 3500:
+			t.Errorf("architecture.md has %d words: move details to their package", words)
+		case file == "../README.md" && lines > 130:
+			t.Errorf("README.md has %d lines", lines)
+		}
+		total += words
+	}
+	if total > 45000 {
+		t.Errorf("the manual has %d words", total)
 	}
 }

@@ -13,10 +13,15 @@
 // Files have the prefix of their job: balancer, ingress, egress or host. All four use stack, which
 // wraps gVisor, and proxyconn, which copies between two connections by the rules of package splice.
 //
-// Each stack runs its clients' short connections on an event loop, see stack_loop.go.
+// Each stack runs its clients' short connections on an event loop (stack_loop.go), so one core
+// limits its new connections. A connection leaves the loop after 64 KiB, when the server's socket
+// is full, or after its handshakes if the backend is on another node. The small segments of all
+// connections go to the switch in batches, and a socket joins a poller only if it has to wait.
 //
 // A backend in a sandbox of this node needs no packets: [LocalSockets] opens a socket of the
-// kernel there.
+// kernel there, bound to the client's address. A mark and a routing rule keep its packets on the
+// sandbox's loopback interface, and TCP_INFO counts them as if the switch had carried them. UDP,
+// IPv6, sandboxes of older versions or other engines, and kernels without policy routing use packets.
 //
 // A [Link] carries super-packets of up to 64 KiB with their offload metadata both ways, as
 // a TUN device does. Between two ports of a node TCP data is neither segmented nor

@@ -9,6 +9,16 @@
 // q equals p, unless the client has another flow between q and backend:s. The
 // backend sees the client's address, and answers the TCP handshake itself.
 //
+// Until the SYN-ACK, a reset, an ICMP unreachable or a repeated SYN leads to the next
+// backend. When all have been tried, the client gets a reset. ICMP errors are translated
+// with the packet that they quote. Fragments follow the first one; up to 128 of UDP that
+// overtake it wait 2 s for it.
+//
+// A node has up to 65,536 flows, of which UDP may use half and one sandbox two thirds.
+// None is evicted: further clients use the proxy. A connection to an endpoint that is gone
+// is reset after 5 s. After a restart, gossip has 60 s to announce the backends of the
+// restored flows. Package flowtrack has the other timeouts.
+//
 // Each port of the switch has a [Table]. Packets find their flow without a lock and
 // without an allocation. Only the first packet of a flow, and the end of one, take
 // locks. [Tables] holds what all tables of a switch share: the limit, the clock,

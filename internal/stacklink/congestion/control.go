@@ -1,5 +1,15 @@
 // Package congestion decides what a TCP sender transmits, and when: CUBIC (RFC 9438) with pacing and
 // RACK-TLP loss detection (RFC 8985). It knows sequence numbers and times, but no packets and no clock.
+//
+// A connection gets it if its handshake takes 5 ms or more. It differs from the kernel's CUBIC:
+//
+//   - Slow start pauses while packets wait in a queue for 8 ms or more.
+//   - After a loss 0.7 of the window stays, and up to 0.85 if the path has no queue. With random
+//     loss a connection is therefore faster than one of the kernel's, and slower than two.
+//   - A reduction is undone if the packets were only late. Each packet has the round-trip time from
+//     when it was sent, so a change from a relay to a direct path causes no retransmission.
+//   - A round trip counts at most as 1 s, or as four times the usual one, so a suspended process
+//     continues at its earlier speed. The least round-trip time is that of the last 30 to 60 s.
 package congestion
 
 import (
