@@ -11,13 +11,12 @@ import (
 // the first digits of its hash.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+.*)?$`)
 
-// Read returns the module's version ("dev" for a build from a work tree), and the
-// commit and its time if the build recorded them.
+// Read returns the program's version, and the commit and its time if the build recorded them.
+// The version is the module's tag, or else the next number with "-dev".
 func Read() (version, commit, buildTime string) {
-	version = "dev"
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return version, "", ""
+		return unreleased(""), "", ""
 	}
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		version = v[1:] // a module's version starts with v
@@ -32,6 +31,9 @@ func Read() (version, commit, buildTime string) {
 	}
 	if commit == "" { // `go install` of a module has no repository to ask
 		commit, buildTime = commitOf(version)
+	}
+	if version == "" || pseudoVersion.MatchString(version) {
+		version = unreleased(commit)
 	}
 	return version, commit, buildTime
 }

@@ -1,6 +1,12 @@
 package buildinfo
 
-import "testing"
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
 
 func TestCommitOf(t *testing.T) {
 	for version, want := range map[string][2]string{
@@ -11,6 +17,45 @@ func TestCommitOf(t *testing.T) {
 	} {
 		if commit, at := commitOf(version); commit != want[0] || at != want[1] {
 			t.Errorf("%s: commit %q of %q", version, commit, at)
+		}
+	}
+}
+
+func TestNumber(t *testing.T) {
+	for version, want := range map[string]string{
+		"0.0.0-20261226171022-eb41d1d0a1b2":       "0.5.0",
+		"0.0.0-20261226171022-eb41d1d0a1b2+dirty": "0.0.0-20261226171022-eb41d1d0a1b2+dirty",
+		"0.0.0-20261221171022-7d6667f0a1b2":       "0.0.0-20261221171022-7d6667f0a1b2",
+		"28.2.2":                                  "28.2.2",
+		"dev":                                     "dev",
+	} {
+		if got := Number(version); got != want {
+			t.Errorf("%s is %s, want %s", version, got, want)
+		}
+	}
+	if version, _, _ := Read(); !strings.HasPrefix(version, next) {
+		t.Errorf("this program is %s", version)
+	}
+}
+
+// TestReleases holds the Makefile, the manual's table and this package together.
+func TestReleases(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	commits := strings.Fields(regexp.MustCompile(`(?m)^RELEASES := (.*)$`).FindStringSubmatch(read("../../Makefile"))[1])
+	if want := fmt.Sprintf("0.%d.0", len(commits)+1); len(commits) != len(releases) || next != want {
+		t.Errorf("the Makefile has %d releases, this package %d, and the next is %s", len(commits), len(releases), next)
+	}
+	page := read("../../docs/upgrade.md")
+	for i, commit := range commits {
+		row := fmt.Sprintf("| 0.%d | %s |", i+1, commit)
+		if releases[commit] != fmt.Sprintf("0.%d.0", i+1) || !strings.Contains(page, row) {
+			t.Errorf("%s is %q here; upgrade.md needs %q", commit, releases[commit], row)
 		}
 	}
 }

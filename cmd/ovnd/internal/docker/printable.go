@@ -8,6 +8,7 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/printable"
 )
@@ -36,11 +37,13 @@ func (p printableClient) ContainerList(ctx context.Context, o client.ContainerLi
 	return cleaned(p.APIClient.ContainerList(ctx, o))
 }
 
-// NodeList implements client.NodeAPIClient.
+// NodeList implements client.NodeAPIClient. It also gives released versions their numbers.
 func (p printableClient) NodeList(ctx context.Context, o client.NodeListOptions) (client.NodeListResult, error) {
 	res, err := p.APIClient.NodeList(ctx, o)
 	for i := range res.Items {
 		model.MakeNodePrintable(&res.Items[i])
+		engine := &res.Items[i].Description.Engine
+		engine.EngineVersion = buildinfo.Number(engine.EngineVersion)
 	}
 	return res, err
 }
@@ -49,6 +52,13 @@ func (p printableClient) NodeList(ctx context.Context, o client.NodeListOptions)
 func (p printableClient) NodeInspect(ctx context.Context, id string, o client.NodeInspectOptions) (client.NodeInspectResult, error) {
 	res, err := p.APIClient.NodeInspect(ctx, id, o)
 	model.MakeNodePrintable(&res.Node)
+	return res, err
+}
+
+// ServerVersion implements client.SystemAPIClient. It gives a released version its number.
+func (p printableClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
+	res, err := p.APIClient.ServerVersion(ctx, o)
+	res.Version = buildinfo.Number(res.Version)
 	return res, err
 }
 

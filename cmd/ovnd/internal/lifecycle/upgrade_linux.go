@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 )
 
@@ -66,9 +67,9 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 		return fmt.Errorf("this version has started, but does not answer yet: see \"%s status\": %w", c.Program(), err)
 	}
 	if after.Guest != nil {
-		fmt.Fprintf(c.Out, "The guest runs version %s now, after %s. Its commands and connections have ended.\n", after.Version, before.Version)
+		fmt.Fprintf(c.Out, "The guest runs version %s now, after %s. Its commands and connections have ended.\n", after.Version, buildinfo.Number(before.Version))
 	} else {
-		fmt.Fprintf(c.Out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, before.Version)
+		fmt.Fprintf(c.Out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, buildinfo.Number(before.Version))
 	}
 	if after.Error != "" { // for example, the swarm is locked
 		fmt.Fprintf(c.Err, "WARNING: %s\n", cli.InOwnName(after.Error))

@@ -1,0 +1,39 @@
+package buildinfo
+
+import "strings"
+
+// next is the number of the version that this source will be released as.
+const next = "0.6.0"
+
+// releases has the numbers of the released commits. Their programs know only their commit.
+var releases = map[string]string{
+	"5a7e056": "0.1.0",
+	"a5526c0": "0.2.0",
+	"69bd0b2": "0.3.0",
+	"3d3029a": "0.4.0",
+	"eb41d1d": "0.5.0",
+}
+
+// shortCommit is the number of digits by which a version names its commit.
+const shortCommit = 7
+
+// Number returns the number of a version that a node reports. It returns other texts than the
+// versions of released commits as they are.
+func Number(version string) string {
+	commit, _ := commitOf(version)
+	if commit == "" || strings.HasSuffix(version, "+dirty") {
+		return version
+	}
+	if number, ok := releases[commit[:shortCommit]]; ok {
+		return number
+	}
+	return version
+}
+
+// unreleased returns the version of a build without a tag.
+func unreleased(commit string) string {
+	if len(commit) < shortCommit {
+		return next + "-dev"
+	}
+	return next + "-dev+" + commit[:shortCommit]
+}
