@@ -78,7 +78,7 @@ func (s *flowSum) report() types.FlowReport {
 			continue
 		}
 		cleanFlow(&f)
-		k := key{f.From, f.To, f.Proto, f.Verdict, f.Port}
+		k := key{f.From, f.To, f.Proto, f.VerdictText(), f.Port}
 		if i, ok := index[k]; ok {
 			addFlow(&flows[i], &f)
 		} else {

@@ -68,7 +68,6 @@ func (s *Switch) guardNewPortLocked(p *Port) {
 	for _, addr := range p.cfg.Addrs {
 		if rules := s.rules[portAddr{p.cfg.NetworkID, addr}]; rules != nil {
 			s.guardLocked(p, rules)
-			p.guard.Load().SetNewPort()
 		}
 	}
 }

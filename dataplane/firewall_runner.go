@@ -101,9 +101,20 @@ func (r *guardRunner) eachGuard(f func(*Port, *guard)) {
 // review makes the flows of a port obey its rules.
 func (r *guardRunner) review(p *Port, g *guard) {
 	if g.adopt.Swap(false) {
-		g.Adopt(append(g.Rules().Connections(), p.flowsToVIPs()...))
+		g.Adopt(slices.Concat(p.flowsToVIPs(), p.meteredFlows(), g.Rules().Connections())) // sockets know least
 	}
 	r.toPort(p, g.Review()...)
+}
+
+// meteredFlows returns the open flows that the port's meter follows, with the port's address on the wire.
+func (p *Port) meteredFlows() []firewall.Flow {
+	flows := p.cfg.Meter.Flows()
+	for i, f := range flows {
+		if f.Local.Addr() == p.cfg.Alias {
+			flows[i].Local = netip.AddrPortFrom(p.cfg.Addrs[0], f.Local.Port())
+		}
+	}
+	return flows
 }
 
 // flowsToVIPs returns the port's flows to VIPs with their backends, which its sockets do not know.

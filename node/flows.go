@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 )
 
 // flowSaveTimeout is how long a node that ends waits for the disk to take its flow log.
@@ -19,6 +21,7 @@ func (n *Node) openFlowLog() {
 	n.flows = flowlog.New(filepath.Join(n.dirs.RunDir, "flow-log"), n.cfg.FlowRetention)
 	if !n.cfg.NoFlowLog {
 		n.overlay.Flows = n.flows
+		n.overlay.Meters = meter.NewRegistry(n.flows, filepath.Join(n.paths.RuntimeDir, "openers.json"))
 	}
 }
 
@@ -49,6 +52,7 @@ func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {
 		From: k.From.String(), To: k.To.String(), Port: k.Port, Verdict: k.Verdict.String(),
 		Connections: c.Connections, Bytes: c.Bytes, First: time.Unix(c.First, 0).UTC(), Last: time.Unix(c.Last, 0).UTC(),
 		FromKind: k.From.Kind.String(), ToKind: k.To.Kind.String(), Origin: k.Origin,
+		OpenerUnknown: k.Note == flowlog.OpenerUnknown,
 	}
 	switch k.Protocol {
 	case encap.ProtocolTCP:
@@ -56,7 +60,7 @@ func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {
 	case encap.ProtocolUDP:
 		f.Proto = "udp"
 	}
-	if k.Source != "" {
+	if k.Source != "" && k.Note == flowlog.NoNote {
 		f.Sources = []string{k.Source}
 	}
 	return f
@@ -82,7 +86,7 @@ func (b flowBackend) SaveFlows(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flowSaveTimeout)
 	defer cancel()
 	saved := make(chan error, 1)
-	go func() { saved <- b.node.flows.Save() }()
+	go func() { saved <- errors.Join(b.node.overlay.Meters.HandOver(), b.node.flows.Save()) }()
 	select {
 	case err := <-saved:
 		return err

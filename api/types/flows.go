@@ -77,6 +77,8 @@ type Flow struct {
 	ToKind   string `json:"ToKind"`
 	// Sources are how a rule would list From, sorted. Clients of published ports have none.
 	Sources []string `json:"Sources,omitempty"`
+	// OpenerUnknown means that the node has missed the start of the connections, so From may be their server.
+	OpenerUnknown bool `json:"OpenerUnknown,omitempty"`
 	// Origin is only in the answer of one node to a manager: the ID of another node that counts the flow too.
 	Origin string `json:"Origin,omitempty"`
 }
@@ -94,6 +96,14 @@ func (f Flow) PortText() string {
 		text += "/" + f.Proto
 	}
 	return text
+}
+
+// VerdictText returns the verdict with a remark in parentheses, if the flow has one.
+func (f Flow) VerdictText() string {
+	if f.OpenerUnknown {
+		return f.Verdict + " (opener unknown)"
+	}
+	return f.Verdict
 }
 
 // FlowReport is the answer to GET /ovnd/flows.

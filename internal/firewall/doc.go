@@ -1,26 +1,23 @@
 // Package firewall is the stateful packet filter of one port of the switch. [Rules] decide once for each
 // flow, and a connection tracking table (conntrack) lets its other packets and its answers pass.
 //
-//	packet.go  the flow of a packet
+//	packet.go  the role of a packet in its flow
 //	filter.go  what happens to a packet
 //	table.go   the flows, their limit and their timeouts
 //	review.go  changed rules end flows
 //	reject.go  resets and ICMP errors
 //
 // A filter may start while connections are open, because a service got its first rule or the node restarted.
-// The port's sockets then say who opened which connection ([Filter.Adopt]).
+// [Filter.Adopt] tells it who opened them. A connection with an unknown opener stays open if the rules allow either
+// direction.
 //
 // Networks of a swarm have only IPv4 addresses. A filter drops all other packets.
 package firewall
 
-import "net/netip"
+import "github.com/ovnd/ovnd/internal/flowtrack"
 
-// A Flow is a connection, or the datagrams between two ports. Other protocols than TCP and UDP have port 0.
-type Flow struct {
-	Protocol      uint8
-	Local, Remote netip.AddrPort
-	Inbound       bool // Remote has opened it
-}
+// A Flow is a connection, or the datagrams between two ports.
+type Flow = flowtrack.Flow
 
 // A Query asks whether a flow may begin or go on.
 type Query struct {
@@ -51,12 +48,4 @@ type Rules interface {
 	Decide(Query) Verdict
 	// Connections returns the port's open TCP connections and connected UDP sockets, as far as they can be known. It may block.
 	Connections() []Flow
-}
-
-// firstEphemeral is the start of Linux's port range for clients.
-const firstEphemeral = 32768
-
-// LooksInbound guesses by the ports that the remote end has opened a flow whose start nobody saw.
-func (f Flow) LooksInbound() bool {
-	return f.Local.Port() < firstEphemeral && f.Local.Port() < f.Remote.Port()
 }

@@ -1,9 +1,10 @@
 package firewall
 
 import (
+	"cmp"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // An Action is what the switch has to do with a packet.
@@ -24,14 +25,10 @@ const (
 	Full
 )
 
-// youngSeconds is how long a new filter expects answers in UDP flows that began before it.
-const youngSeconds = 3
-
 // A Filter filters the packets of one port. All methods are safe for concurrent use.
 type Filter struct {
 	rules   atomic.Pointer[Rules]
 	adopted atomic.Bool // the table has the connections that were open at the start
-	newPort atomic.Bool // see SetNewPort
 	table   table
 }
 
@@ -43,10 +40,6 @@ func New(rules Rules) *Filter {
 	return f
 }
 
-// SetNewPort says that the port has never been without the filter. Any flow from before it is one of a node that
-// has restarted, and had the same rules.
-func (f *Filter) SetNewPort() { f.newPort.Store(true) }
-
 // SetRules replaces the rules. Open flows obey them after the next call of Review.
 func (f *Filter) SetRules(rules Rules) { f.rules.Store(&rules) }
 
@@ -54,27 +47,27 @@ func (f *Filter) SetRules(rules Rules) { f.rules.Store(&rules) }
 func (f *Filter) Rules() Rules { return *f.rules.Load() }
 
 // In decides about an IP packet for the port. b has at least its headers.
-func (f *Filter) In(b []byte) Action { return f.filter(b, true, false) }
+func (f *Filter) In(b []byte) Action { return f.filter(b, flowtrack.In, false) }
 
 // InLate is like In for a packet that cannot be held any longer.
-func (f *Filter) InLate(b []byte) Action { return f.filter(b, true, true) }
+func (f *Filter) InLate(b []byte) Action { return f.filter(b, flowtrack.In, true) }
 
 // Out decides about an IP packet from the port. It never returns Hold.
 func (f *Filter) Out(b []byte) Action {
-	if action := f.filter(b, false, true); action != Hold {
+	if action := f.filter(b, flowtrack.Out, false); action != Hold {
 		return action
 	}
 	return Drop
 }
 
-func (f *Filter) filter(b []byte, inbound, late bool) Action {
+func (f *Filter) filter(b []byte, dir flowtrack.Direction, late bool) Action {
 	var p packet
-	p.parse(b, inbound)
+	p.parse(b, dir)
 	switch p.role {
 	case roleInvalid:
 		return Drop
 	case roleICMPError:
-		if inbound {
+		if dir == flowtrack.In {
 			return Pass
 		}
 		return f.portless(&p)
@@ -84,10 +77,21 @@ func (f *Filter) filter(b []byte, inbound, late bool) Action {
 	e, ok := f.table.continueFlow(&p)
 	switch {
 	case !ok:
-		return f.firstPacket(&p, late)
-	case !e.has(denied) || p.role == roleReset:
+		return f.decide(&p, f.newEntry(&p), late)
+	case e.state == allowed:
 		return Pass
-	case p.role == roleSegment:
+	case e.state == undecided:
+		return f.decide(&p, e, late)
+	}
+	return endFlow(&p)
+}
+
+// endFlow returns the action for a packet of a flow that the rules have forbidden after its start.
+func endFlow(p *packet) Action {
+	switch p.role {
+	case roleReset:
+		return Pass
+	case roleSegment:
 		return Abort
 	}
 	return Reject
@@ -96,10 +100,10 @@ func (f *Filter) filter(b []byte, inbound, late bool) Action {
 // portless decides about a packet without ports: it passes between two addresses that may exchange anything.
 // Later fragments are useless without the first one, which is filtered as any packet.
 func (f *Filter) portless(p *packet) Action {
-	if f.table.hasPeer(p.key.remote) {
+	if f.table.hasPeer(p.key.Remote().Addr()) {
 		return Pass
 	}
-	switch f.Rules().Decide(Query{Flow: p.key.flow(p.inbound), AnyPort: true}) {
+	switch f.Rules().Decide(Query{Flow: p.key.Flow(p.dir.Sender()), AnyPort: true}) {
 	case Allow, Ignore:
 		return Pass
 	case Unknown:
@@ -108,61 +112,46 @@ func (f *Filter) portless(p *packet) Action {
 	return Drop
 }
 
-// firstPacket decides about a packet that belongs to no known flow.
-func (f *Filter) firstPacket(p *packet, late bool) Action {
+// newEntry returns the entry for a packet that belongs to no known flow.
+func (f *Filter) newEntry(p *packet) entry {
+	e := entry{state: fresh, opener: p.dir.Sender(), progress: p.progress}
+	switch p.role {
+	case roleSegment:
+		e.opener, e.tentative = flowtrack.Unknown, true
+	case roleDatagram:
+		e.tentative = !f.adopted.Load() // it may be an answer
+	}
+	return e
+}
+
+// decide asks the rules about the flow e of a packet, and records the flow. If the opener is unknown, the packet's
+// sender needs the right to open the flow.
+func (f *Filter) decide(p *packet, e entry, late bool) Action {
+	opener := cmp.Or(e.opener, p.dir.Sender())
+	query := Query{Flow: p.key.Flow(opener), Late: late && opener == p.dir.Sender()}
+	opensNothing := p.role == roleReset || p.role == roleEchoReply
 	for {
-		review := f.table.reviews.Load()
-		verdict, flow := f.decide(p, late)
-		switch {
-		case verdict == Ignore, verdict == Allow && (p.role == roleReset || p.role == roleEchoReply):
+		review, action, next := f.table.reviews.Load(), Pass, e
+		switch verdict := f.Rules().Decide(query); {
+		case verdict == Ignore, verdict == Allow && opensNothing:
 			return Pass
 		case verdict == Unknown:
 			return Hold
-		case verdict == Deny:
-			return f.refuse(p, flow)
+		case verdict == Allow:
+			next.state = allowed
+		case e.state == undecided && e.opener != flowtrack.Unknown:
+			next.state, action = denied, endFlow(p)
+		case opensNothing, p.role == roleSegment: // a reset could end a connection that the other end has opened
+			return Drop
+		default:
+			return Reject
 		}
-		switch f.table.add(p.key, p.firstState(flow), review) {
+		switch f.table.add(p.key, next, review) {
 		case added:
-			return Pass
+			return action
 		case tableFull:
 			return Full
 		case outdated: // the rules have changed meanwhile
 		}
 	}
-}
-
-// decide asks the rules whether the packet's sender may open its flow. A packet from the port that seems to
-// answer a flow from before the filter needs the consent of the other direction too.
-func (f *Filter) decide(p *packet, late bool) (Verdict, Flow) {
-	rules, flow := f.Rules(), p.key.flow(p.inbound)
-	verdict := rules.Decide(Query{Flow: flow, Late: late})
-	mayAnswer := p.role == roleSegment || p.role == roleDatagram && f.table.clock.Load() < youngSeconds
-	if verdict != Allow || p.inbound || !mayAnswer || !flow.LooksInbound() {
-		return verdict, flow
-	}
-	answered := p.key.flow(true)
-	verdict = rules.Decide(Query{Flow: answered})
-	if verdict != Allow && p.role == roleDatagram && f.newPort.Load() {
-		return Allow, flow // no forbidden client has got through, so this is no answer
-	}
-	return verdict, answered
-}
-
-// refuse returns the action for the first packet of a forbidden flow. A TCP segment gets a reset only if it
-// cannot belong to a connection that the port has opened.
-func (f *Filter) refuse(p *packet, flow Flow) Action {
-	switch {
-	case p.role == roleReset, p.role == roleEchoReply:
-		return Drop
-	case p.role == roleSegment && (!f.adopted.Load() || flow.Inbound && !flow.LooksInbound()):
-		return Drop
-	case flow.Inbound == p.inbound:
-		return Reject
-	}
-	// The port answers a forbidden client. Later answers must not open the way for it either.
-	f.table.add(p.key, p.firstState(flow)|denied, f.table.reviews.Load())
-	if flow.Protocol == encap.ProtocolTCP {
-		return Abort
-	}
-	return Reject
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 var (
@@ -37,11 +38,10 @@ func accepts(from ...netip.AddrPort) Rules {
 	})
 }
 
-// settled returns a filter that has run for a while.
+// settled returns a filter without flows from before it.
 func settled(r Rules) *Filter {
 	f := New(r)
 	f.Adopt(nil)
-	ticks(f, youngSeconds)
 	return f
 }
 
@@ -98,28 +98,60 @@ func play(t *testing.T, f *Filter, steps ...step) {
 
 func TestFilter(t *testing.T) {
 	for name, steps := range map[string][]step{
-		"allowed":              {{segment(api, server, syn), Pass}, {segment(server, api, syn|ack), Pass}, {datagram(api, server), Pass}, {icmp(api, server, icmpEcho), Pass}},
-		"denied":               {{segment(web, server, syn), Reject}, {datagram(web, server), Reject}, {icmp(web, server, icmpEcho), Reject}, {packetOf(web, server, 132, nil), Reject}},
-		"odd flags":            {{segment(web, server, syn|fin), Reject}, {segment(web, server, syn|rst), Reject}, {segment(web, server, 0), Reject}, {segment(web, server, syn|ack), Reject}, {segment(web, server, rst), Drop}},
+		"allowed":              {{segment(api, server, syn), Pass}, {segment(server, api, syn|ack), Pass}, {datagram(api, server), Pass}, {icmp(api, server, flowtrack.ICMPEcho), Pass}},
+		"denied":               {{segment(web, server, syn), Reject}, {datagram(web, server), Reject}, {icmp(web, server, flowtrack.ICMPEcho), Reject}, {packetOf(web, server, 132, nil), Reject}},
+		"odd flags":            {{segment(web, server, syn|fin), Reject}, {segment(web, server, syn|rst), Reject}, {segment(web, server, 0), Drop}, {segment(web, server, syn|ack), Drop}, {segment(web, server, rst), Drop}},
 		"answers":              {{segment(own, web, syn), Pass}, {segment(web, own, syn|ack), Pass}, {datagram(server, web), Pass}, {datagram(web, server), Pass}},
 		"no SYN answers":       {{segment(own, web, syn), Pass}, {segment(web, own, syn), Reject}, {segment(web, own, ack), Pass}},
-		"ping answers":         {{icmp(web, own, icmpEchoReply), Drop}, {icmp(own, web, icmpEcho), Pass}, {icmp(web, own, icmpEchoReply), Pass}, {icmp(web, own, icmpEcho), Reject}},
-		"ICMP errors":          {{icmp(web, own, icmpUnreachable), Pass}, {icmp(web, own, icmpTimeExceeded), Pass}, {icmp(web, own, 5), Reject}},
+		"ping answers":         {{icmp(web, own, flowtrack.ICMPEchoReply), Drop}, {icmp(own, web, flowtrack.ICMPEcho), Pass}, {icmp(web, own, flowtrack.ICMPEchoReply), Pass}, {icmp(web, own, flowtrack.ICMPEcho), Reject}},
+		"ICMP errors":          {{icmp(web, own, flowtrack.ICMPUnreachable), Pass}, {icmp(web, own, 11), Pass}, {icmp(web, own, 5), Reject}},
 		"fragments":            {{fragment(datagram(api, server), 1400), Pass}, {fragment(datagram(web, server), 0), Reject}, {fragment(datagram(web, server), 1400), Drop}},
 		"answers in fragments": {{datagram(own, web), Pass}, {fragment(datagram(web, own), 1400), Pass}},
 		"tiny fragments":       {{fragment(segment(api, server, ack), 8), Drop}, {fragment(packetOf(api, server, encap.ProtocolTCP, make([]byte, 8)), 0), Drop}},
 		// It may answer a connection that the table has lost: a reset would end that.
 		"a stray segment":               {{segment(web, own, ack), Drop}},
-		"a connection from before":      {{segment(server, web, ack), Abort}, {segment(web, server, ack), Abort}},
+		"a connection from before":      {{segment(web, server, ack), Drop}, {segment(server, web, ack), Pass}, {segment(web, server, ack), Pass}},
 		"an own connection from before": {{segment(own, web, ack), Pass}, {segment(web, own, ack), Pass}},
 	} {
 		t.Run(name, func(t *testing.T) { play(t, settled(accepts(api)), steps...) })
 	}
 }
 
-// A server's late answer must not let a client in that the new rules forbid.
-func TestAnswerOpensNothing(t *testing.T) {
-	play(t, New(accepts()), step{datagram(server, web), Reject}, step{datagram(web, server), Reject}, step{segment(web, server, ack), Drop})
+// A server's answers must not keep a client in that the new rules forbid.
+func TestAdoptCorrectsAnswers(t *testing.T) {
+	f := New(accepts())
+	play(t, f, step{datagram(server, web), Pass}, step{segment(server, web, ack), Pass})
+	f.Adopt([]Flow{
+		{Protocol: encap.ProtocolTCP, Local: server, Remote: web, OpenerUnknown: true},
+		{Protocol: encap.ProtocolTCP, Local: server, Remote: web, Inbound: true},
+		{Protocol: encap.ProtocolUDP, Local: server, Remote: web, Inbound: true},
+		{Protocol: encap.ProtocolUDP, Local: server, Remote: web},
+	})
+	f.Review()
+	play(t, f, step{datagram(web, server), Reject}, step{segment(web, server, ack), Abort})
+}
+
+// No rule cuts a connection with an unknown opener, whatever its ports.
+func TestUnknownOpenerIsNotCut(t *testing.T) {
+	for _, local := range []netip.AddrPort{server, own} {
+		f := settled(accepts(api))
+		f.Adopt([]Flow{{Protocol: encap.ProtocolTCP, Local: local, Remote: web, OpenerUnknown: true}})
+		play(t, f, step{segment(api, local, ack), Pass})
+		f.SetRules(accepts())
+		f.Review()
+		play(t, f, step{segment(web, local, ack), Pass}, step{segment(api, local, ack), Pass}, step{segment(web, local, syn), Reject})
+	}
+}
+
+// A flow keeps its opener while the rules do not know its source.
+func TestSourceUnknownForAWhile(t *testing.T) {
+	f := settled(accepts(api, web))
+	play(t, f, step{segment(api, server, syn), Pass}, step{segment(web, server, syn), Pass})
+	f.SetRules(rulesFunc(func(Query) Verdict { return Unknown }))
+	f.Review()
+	play(t, f, step{segment(web, server, ack), Hold}, step{segment(server, web, ack), Drop})
+	f.SetRules(accepts(api))
+	play(t, f, step{segment(server, api, ack), Pass}, step{segment(server, web, ack), Abort}, step{segment(web, server, ack), Abort})
 }
 
 // A port with limited outbound flows cannot pass its packets off as answers.
@@ -131,7 +163,7 @@ func TestLimitedPort(t *testing.T) {
 		return Deny
 	}))
 	f.Adopt(nil)
-	play(t, f, step{datagram(server, web), Reject}, step{segment(server, web, ack), Reject}, step{icmp(server, web, icmpUnreachable), Drop},
+	play(t, f, step{datagram(server, web), Reject}, step{segment(server, web, ack), Drop}, step{icmp(server, web, flowtrack.ICMPUnreachable), Drop},
 		step{fragment(datagram(server, web), 8), Drop}, step{segment(own, api, syn), Pass},
 		step{segment(web, server, syn), Pass}, step{segment(server, web, syn|ack), Pass}, step{segment(server, web, syn), Reject})
 }
@@ -148,16 +180,6 @@ func TestReview(t *testing.T) {
 	f.SetRules(accepts(api, web))
 	f.Review()
 	play(t, f, step{datagram(web, server), Pass})
-}
-
-// A new task may send from a low port at once, although that looks like an answer to a forbidden client.
-func TestFirstDatagramOfNewPort(t *testing.T) {
-	f := New(accepts(api))
-	f.SetNewPort()
-	play(t, f, step{datagram(server, web), Pass}, step{datagram(web, server), Pass}, step{datagram(server, api), Pass})
-	f.SetRules(accepts())
-	f.Review()
-	play(t, f, step{datagram(web, server), Pass}, step{datagram(api, server), Reject}) // api's may be from before a restart
 }
 
 // Sockets can mislead: a server may have closed its listener, and a client may use the port of one.
@@ -188,9 +210,9 @@ func TestReviewDuringDecision(t *testing.T) {
 func TestTimeouts(t *testing.T) {
 	f := settled(accepts(api))
 	play(t, f, step{segment(own, web, syn), Pass}, step{segment(web, own, syn|ack), Pass}, step{datagram(own, web), Pass}, step{datagram(web, own), Pass})
-	ticks(f, outboundTimeout+1)
+	ticks(f, flowtrack.AnsweredTimeout+1)
 	play(t, f, step{datagram(web, own), Reject}, step{segment(web, own, fin|ack), Pass}, step{segment(own, web, fin|ack), Pass})
-	ticks(f, closedTimeout+1)
+	ticks(f, flowtrack.LastACKTimeout+1)
 	if n := len(f.table.flows) + len(f.table.opened) + len(f.table.peers); n != 0 {
 		t.Errorf("%d entries remain", n)
 	}
@@ -224,13 +246,13 @@ func TestNoAllocation(t *testing.T) {
 
 // No packet crashes a filter or its answers, and only ICMP errors pass rules that allow nothing.
 func FuzzFilter(f *testing.F) {
-	for _, b := range [][]byte{segment(web, server, syn), segment(web, server, ack), datagram(web, server), icmp(web, server, icmpEcho), fragment(datagram(web, server), 8)} {
+	for _, b := range [][]byte{segment(web, server, syn), segment(web, server, ack), datagram(web, server), icmp(web, server, flowtrack.ICMPEcho), fragment(datagram(web, server), 8)} {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		switch settled(accepts()).In(b) {
 		case Pass:
-			if ip := encap.IPv4(b); ip.Protocol() != encap.ProtocolICMP || ip.Payload()[0] == icmpEcho {
+			if ip := encap.IPv4(b); ip.Protocol() != encap.ProtocolICMP || ip.Payload()[0] == flowtrack.ICMPEcho {
 				t.Errorf("% x passes", b)
 			}
 		case Reject:

@@ -2,46 +2,10 @@ package firewall
 
 import (
 	"encoding/binary"
-	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
-
-// Types of ICMP messages (RFC 792).
-const (
-	icmpEchoReply        = 0
-	icmpUnreachable      = 3
-	icmpEcho             = 8
-	icmpTimeExceeded     = 11
-	icmpParameterProblem = 12
-
-	icmpHeaderLen = 8
-)
-
-// A key identifies a flow. It has no padding, so a map hashes it in one piece.
-type key struct {
-	local, remote         [4]byte
-	localPort, remotePort uint16
-	protocol              uint16
-	echoID                uint16
-}
-
-func keyOf(f Flow) key {
-	return key{
-		local: f.Local.Addr().As4(), remote: f.Remote.Addr().As4(),
-		localPort: f.Local.Port(), remotePort: f.Remote.Port(), protocol: uint16(f.Protocol),
-	}
-}
-
-func (k key) isTCP() bool { return uint8(k.protocol) == encap.ProtocolTCP }
-
-func (k key) flow(inbound bool) Flow {
-	return Flow{
-		Protocol: uint8(k.protocol), Inbound: inbound,
-		Local:  netip.AddrPortFrom(netip.AddrFrom4(k.local), k.localPort),
-		Remote: netip.AddrPortFrom(netip.AddrFrom4(k.remote), k.remotePort),
-	}
-}
 
 // A role is what a packet can mean for its flow.
 type role uint8
@@ -58,85 +22,64 @@ const (
 	roleFragment // follows a first fragment
 )
 
-// A packet is what a filter reads of an IP packet.
+// A packet has the facts that a filter needs about an IP packet.
 type packet struct {
-	key     key
-	role    role
-	inbound bool // it goes to the port
-	fin     bool
+	key      flowtrack.Key // its Tag is the identifier of an ICMP echo
+	role     role
+	dir      flowtrack.Direction
+	progress flowtrack.Progress
 }
 
 // parse reads the headers at the start of b. The end of the packet may be missing.
-func (p *packet) parse(b []byte, inbound bool) {
-	if len(b) < encap.IPv4HeaderLen || b[0]>>4 != 4 {
+func (p *packet) parse(b []byte, dir flowtrack.Direction) {
+	var ip flowtrack.Parsed
+	if !ip.Parse(b) || ip.Is6() {
 		return
 	}
-	ip := encap.IPv4(b)
-	if ip.HeaderLen() < encap.IPv4HeaderLen || ip.HeaderLen() > len(b) {
-		return
-	}
-	p.inbound = inbound
-	p.key = key{local: [4]byte(b[12:]), remote: [4]byte(b[16:]), protocol: uint16(ip.Protocol())}
-	switch offset := ip.FragmentOffset(); {
-	case offset == 0:
-		p.role = p.parseTransport(b[ip.HeaderLen():max(ip.HeaderLen(), min(len(b), ip.TotalLen()))])
-	case ip.Protocol() != encap.ProtocolTCP || offset >= encap.TCPHeaderLen: // else it could overwrite the flags (RFC 1858)
-		p.role = roleFragment
-	}
-	if inbound {
-		k := &p.key
-		k.local, k.remote = k.remote, k.local
-		k.localPort, k.remotePort = k.remotePort, k.localPort
+	p.key.SetPacket(&ip, dir)
+	p.dir, p.progress = dir, flowtrack.Sent(dir, 0)
+	switch isTCP := p.key.IsTCP(); {
+	case ip.FragmentOffset != 0:
+		if !isTCP || ip.FragmentOffset >= encap.TCPHeaderLen { // else it could overwrite the flags (RFC 1858)
+			p.role = roleFragment
+		}
+	case ip.Protocol == encap.ProtocolICMP:
+		p.role = p.parseICMP(&ip)
+	case !isTCP && ip.Protocol != encap.ProtocolUDP:
+		p.role = roleDatagram
+	case !ip.HasPorts():
+	case isTCP:
+		p.role, p.progress = roleOfSegment(&ip), flowtrack.Sent(dir, ip.TCP().Flags())
+	default:
+		p.role = roleDatagram
 	}
 }
 
-// parseTransport reads a transport header as if the local end had sent it.
-func (p *packet) parseTransport(b []byte) role {
-	switch uint8(p.key.protocol) {
-	case encap.ProtocolTCP:
-		if len(b) < encap.TCPHeaderLen {
-			return roleInvalid
-		}
-		tcp := encap.TCP(b)
-		p.key.localPort, p.key.remotePort = tcp.SrcPort(), tcp.DstPort()
-		p.fin = tcp.Flags()&encap.TCPFlagFIN != 0
-		return roleOfSegment(tcp.Flags())
-	case encap.ProtocolUDP:
-		if len(b) < encap.UDPHeaderLen {
-			return roleInvalid
-		}
-		p.key.localPort, p.key.remotePort = encap.UDP(b).SrcPort(), encap.UDP(b).DstPort()
-	case encap.ProtocolICMP:
-		return p.parseICMP(b)
-	}
-	return roleDatagram
-}
-
-func roleOfSegment(flags uint16) role {
+func roleOfSegment(ip *flowtrack.Parsed) role {
 	switch {
-	case flags&(encap.TCPFlagSYN|encap.TCPFlagACK) == encap.TCPFlagSYN:
+	case ip.IsSYN():
 		return roleSYN
-	case flags&encap.TCPFlagRST != 0:
+	case ip.TCP().Flags()&encap.TCPFlagRST != 0:
 		return roleReset
 	}
 	return roleSegment
 }
 
-func (p *packet) parseICMP(b []byte) role {
-	if len(b) < icmpHeaderLen {
+func (p *packet) parseICMP(ip *flowtrack.Parsed) role {
+	switch {
+	case !ip.IsICMP():
 		return roleInvalid
-	}
-	switch b[0] {
-	case icmpUnreachable, icmpTimeExceeded, icmpParameterProblem:
+	case ip.IsICMPError():
 		return roleICMPError
-	case icmpEcho:
-		p.key.echoID = binary.BigEndian.Uint16(b[4:])
-		return roleEcho
-	case icmpEchoReply:
-		p.key.echoID = binary.BigEndian.Uint16(b[4:])
+	}
+	switch message := ip.Payload(); message[0] {
+	case flowtrack.ICMPEcho:
+		p.key.Tag = binary.BigEndian.Uint16(message[4:])
+	case flowtrack.ICMPEchoReply:
+		p.key.Tag = binary.BigEndian.Uint16(message[4:])
 		return roleEchoReply
 	}
-	return roleEcho // another request, such as a timestamp or a redirect
+	return roleEcho // or another request, such as a timestamp or a redirect
 }
 
 // belongsTo reports whether p continues the flow e. Each SYN is decided anew, because the address may
@@ -146,32 +89,9 @@ func (p *packet) belongsTo(e entry) bool {
 	case roleSYN:
 		return false
 	case roleEcho:
-		return e.has(inbound) == p.inbound
+		return e.opener == p.dir.Sender()
 	case roleEchoReply:
-		return e.has(inbound) != p.inbound
+		return e.opener != p.dir.Sender()
 	}
 	return true
-}
-
-// marks returns the state that p adds to its flow.
-func (p *packet) marks() state {
-	seen, fin := seenOut, finOut
-	if p.inbound {
-		seen, fin = seenIn, finIn
-	}
-	switch {
-	case p.role == roleReset:
-		return seen | finIn | finOut
-	case p.fin:
-		return seen | fin
-	}
-	return seen
-}
-
-// firstState returns the state of a flow whose first known packet is p.
-func (p *packet) firstState(flow Flow) state {
-	if p.role == roleSegment {
-		return openedBy(flow) | p.marks() | guessed
-	}
-	return openedBy(flow) | p.marks()
 }

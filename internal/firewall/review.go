@@ -1,36 +1,40 @@
 package firewall
 
-import "github.com/ovnd/ovnd/encap"
+import (
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
+)
 
 // maxProbes is how often a denied TCP connection is probed, a second apart, while it stays silent.
 const maxProbes = 3
 
-// Adopt adds flows that were open before the filter saw them. They obey the rules after the next call of Review.
+// Adopt adds flows that were open before the filter saw them. If a flow is listed twice, the first known opener
+// counts. The flows obey the rules after the next call of Review.
 func (f *Filter) Adopt(flows []Flow) {
 	for _, flow := range flows {
 		if flow.Local.Addr().Is4() && flow.Remote.Addr().Is4() {
-			f.table.adopt(keyOf(flow), openedBy(flow))
+			f.table.adopt(flow.Key(), flow.Opener())
 		}
 	}
 	f.adopted.Store(true)
 }
 
-// adopt adds a flow if there is room, or corrects a guess of its direction.
-func (t *table) adopt(k key, direction state) {
+// adopt adds a flow if there is room, or corrects its opener.
+func (t *table) adopt(k key, opener flowtrack.Opener) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, known := t.flows[k]
 	switch {
-	case known && !e.has(guessed):
+	case known && !e.tentative:
 		return
 	case known:
 		t.removeLocked(k, e)
 	case len(t.flows) >= t.limit:
 		return
 	default:
-		e = entry{last: t.clock.Load(), state: seenIn | seenOut}
+		e = entry{last: t.clock.Load(), progress: flowtrack.Answered}
 	}
-	e.state = e.state&^(inbound|guessed) | direction
+	e.opener, e.tentative = opener, opener == flowtrack.Unknown
 	t.insertLocked(k, e)
 }
 
@@ -40,14 +44,16 @@ func (f *Filter) Review() (probes [][]byte) {
 	f.table.reviews.Add(1)
 	rules := f.Rules()
 	f.table.update(func(k key, e entry) (entry, bool) {
-		switch rules.Decide(Query{Flow: k.flow(e.has(inbound))}) {
-		case Unknown, Ignore:
-			return e, false // its next packet is decided anew
+		switch verdictOn(rules, k, e.opener) {
+		case Ignore:
+			return e, false
+		case Unknown:
+			e.state = undecided
 		case Allow:
-			e.state &^= denied
+			e.state = allowed
 		case Deny:
-			if !e.has(denied) {
-				e.state, e.last, e.probes = e.state|denied, f.table.clock.Load(), 0
+			if e.state != denied {
+				e.state, e.last, e.probes = denied, f.table.clock.Load(), 0
 				probes = e.probe(k, probes)
 			}
 		}
@@ -56,11 +62,20 @@ func (f *Filter) Review() (probes [][]byte) {
 	return probes
 }
 
+// verdictOn decides about an open flow. One with an unknown opener is denied only if neither end may open it.
+func verdictOn(rules Rules, k key, opener flowtrack.Opener) Verdict {
+	verdict := rules.Decide(Query{Flow: k.Flow(opener)})
+	if verdict == Deny && opener == flowtrack.Unknown {
+		return rules.Decide(Query{Flow: k.Flow(flowtrack.Remote)})
+	}
+	return verdict
+}
+
 // Tick advances the filter's clock by a second, and forgets silent flows. It returns probes as Review does.
 func (f *Filter) Tick() (probes [][]byte) {
 	now := f.table.clock.Add(1)
 	f.table.update(func(k key, e entry) (entry, bool) {
-		if e.has(denied) {
+		if e.state == denied {
 			probes = e.probe(k, probes)
 		}
 		return e, now-e.last <= e.timeout(k)
@@ -71,10 +86,9 @@ func (f *Filter) Tick() (probes [][]byte) {
 // probe appends a probe for a TCP connection that may still be open. An acknowledgment outside the window
 // is answered with one that has the right numbers (RFC 9293 §3.10.7.4), or with a reset.
 func (e *entry) probe(k key, probes [][]byte) [][]byte {
-	if !k.isTCP() || e.has(finIn|finOut) || e.probes == maxProbes {
+	if !k.IsTCP() || e.progress.Has(flowtrack.Closed) || e.probes == maxProbes {
 		return probes
 	}
 	e.probes++
-	flow := k.flow(true)
-	return append(probes, encap.NewTCPSegment(flow.Remote, flow.Local, encap.TCPFlagACK, 0, 0, 0))
+	return append(probes, encap.NewTCPSegment(k.Remote(), k.Local(), encap.TCPFlagACK, 0, 0, 0))
 }

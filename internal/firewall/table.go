@@ -1,76 +1,56 @@
 package firewall
 
 import (
+	"net/netip"
 	"sync"
 	"sync/atomic"
+
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
-// maxFlows limits the flows of one port. Each takes about 50 bytes.
+// maxFlows limits the flows of one port. Each takes about 80 bytes.
 const maxFlows = 1 << 18
 
-// Seconds of silence after which a flow is forgotten (RFC 5382, RFC 4787). The next packet of an inbound flow is
-// decided anew, so those can be short.
-const (
-	closedTimeout     = 5
-	inboundTimeout    = 30 // other protocols than TCP
-	unansweredTimeout = 120
-	outboundTimeout   = 180 // other protocols than TCP
-	halfClosedTimeout = 2*60*60 + 4*60
-	openTimeout       = 5 * 24 * 60 * 60
-)
+type key = flowtrack.Key
 
-// A state is a set of facts about a flow.
+// A state is the rules' verdict on a flow.
 type state uint8
 
 const (
-	inbound state = 1 << iota // the remote end has opened it
-	seenIn
-	seenOut
-	finIn
-	finOut
-	denied  // the rules have forbidden it after its start
-	guessed // nobody saw the SYN, so the direction may be wrong
+	allowed   state = iota
+	denied          // after its start
+	undecided       // the rules no longer know its source: its next packet asks them again
+	fresh           // not in the table yet
 )
-
-func openedBy(f Flow) state {
-	if f.Inbound {
-		return inbound
-	}
-	return 0
-}
 
 // An entry is a flow in the table.
 type entry struct {
-	last   uint32 // time of its last packet, by the table's clock
-	state  state
-	probes uint8 // sent to end a denied TCP connection
+	last      uint32 // time of its last packet, by the table's clock
+	state     state
+	progress  flowtrack.Progress
+	opener    flowtrack.Opener
+	tentative bool  // the filter may have missed the first packet, so Adopt may correct opener
+	probes    uint8 // sent to end a denied TCP connection
 }
-
-func (e entry) has(s state) bool { return e.state&s == s }
 
 // timeout returns the seconds of silence that end the flow.
 func (e entry) timeout(k key) uint32 {
-	switch tcp := k.isTCP(); {
-	case e.has(finIn | finOut):
-		return closedTimeout
-	case !tcp && e.has(inbound):
-		return inboundTimeout
-	case !e.has(seenIn|seenOut) || e.has(denied):
-		return unansweredTimeout
-	case !tcp:
-		return outboundTimeout
-	case e.state&(finIn|finOut) != 0:
-		return halfClosedTimeout
+	timeout := e.progress.Timeout(k.IsTCP())
+	switch {
+	case !k.IsTCP() && e.opener == flowtrack.Remote:
+		return flowtrack.BriefTimeout // the client's next datagram is decided anew
+	case e.state == denied:
+		return min(timeout, flowtrack.TransitoryTimeout)
 	}
-	return openTimeout
+	return timeout
 }
 
-// opener returns the address that has opened the flow.
-func (e entry) opener(k key) [4]byte {
-	if e.has(inbound) {
-		return k.remote
+// owner returns the address whose share of the table the flow uses: the opener's, if that is known.
+func (e entry) owner(k key) netip.Addr {
+	if e.opener == flowtrack.Local {
+		return k.Local().Addr()
 	}
-	return k.local
+	return k.Remote().Addr()
 }
 
 // A table has the flows of one port. A packet of a known flow takes the read lock, and the write lock at most
@@ -82,15 +62,15 @@ type table struct {
 	mu          sync.RWMutex
 	limit       int
 	flows       map[key]entry
-	opened      counts  // flows by the address that opened them
-	peers       counts  // flows that are not denied, by remote address
-	greediest   [4]byte // the opener with most flows
-	greediestAt uint32  // the time of that finding, plus one
+	opened      counts     // flows by the address that opened them
+	peers       counts     // allowed flows, by remote address
+	greediest   netip.Addr // the opener with most flows
+	greediestAt uint32     // the time of that finding, plus one
 }
 
-type counts map[[4]byte]int
+type counts map[netip.Addr]int
 
-func (c counts) add(addr [4]byte, n int) {
+func (c counts) add(addr netip.Addr, n int) {
 	c[addr] += n
 	if c[addr] == 0 {
 		delete(c, addr)
@@ -106,26 +86,27 @@ func (t *table) init(limit int) {
 
 // continueFlow records a packet in its flow. It returns false if there is no such flow.
 func (t *table) continueFlow(p *packet) (entry, bool) {
-	now, marks := t.clock.Load(), p.marks()
+	now := t.clock.Load()
 	t.mu.RLock()
 	e, ok := t.flows[p.key]
 	t.mu.RUnlock()
 	ok = ok && p.belongsTo(e)
-	if !ok || e.last == now && e.has(marks) {
+	upToDate := e.last == now && e.progress.Has(p.progress)
+	if !ok || upToDate {
 		return e, ok
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, ok = t.flows[p.key]
 	if ok {
-		e.last, e.state = now, e.state|marks
+		e.last, e.progress = now, e.progress|p.progress
 		t.flows[p.key] = e
 	}
 	return e, ok
 }
 
 // hasPeer reports whether there is an allowed flow with a remote address.
-func (t *table) hasPeer(addr [4]byte) bool {
+func (t *table) hasPeer(addr netip.Addr) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.peers[addr] > 0
@@ -141,16 +122,16 @@ const (
 )
 
 // add adds a flow or replaces it. review is the number of reviews before the rules were asked about it.
-func (t *table) add(k key, s state, review uint32) addResult {
+func (t *table) add(k key, e entry, review uint32) addResult {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.reviews.Load() != review {
 		return outdated
 	}
-	e := entry{last: t.clock.Load(), state: s}
+	e.last = t.clock.Load()
 	if was, ok := t.flows[k]; ok {
 		t.removeLocked(k, was)
-	} else if len(t.flows) >= t.limit && !t.makeRoomLocked(e.opener(k)) {
+	} else if len(t.flows) >= t.limit && !t.makeRoomLocked(e.owner(k)) {
 		return tableFull
 	}
 	t.insertLocked(k, e)
@@ -158,8 +139,10 @@ func (t *table) add(k key, s state, review uint32) addResult {
 }
 
 // makeRoomLocked forgets a flow of the address that has opened most. It returns false if that is opener.
-func (t *table) makeRoomLocked(opener [4]byte) bool {
-	if now := t.clock.Load() + 1; t.greediestAt != now || t.opened[t.greediest] <= t.opened[opener] && t.greediest != opener {
+func (t *table) makeRoomLocked(opener netip.Addr) bool {
+	now := t.clock.Load() + 1
+	overtaken := t.opened[t.greediest] <= t.opened[opener] && t.greediest != opener
+	if t.greediestAt != now || overtaken {
 		t.greediestAt = now
 		for addr, n := range t.opened {
 			if n > t.opened[t.greediest] {
@@ -171,7 +154,7 @@ func (t *table) makeRoomLocked(opener [4]byte) bool {
 		return false
 	}
 	for k, e := range t.flows {
-		if e.opener(k) == t.greediest {
+		if e.owner(k) == t.greediest {
 			t.removeLocked(k, e)
 			break
 		}
@@ -190,9 +173,9 @@ func (t *table) removeLocked(k key, e entry) {
 }
 
 func (t *table) countLocked(k key, e entry, n int) {
-	t.opened.add(e.opener(k), n)
-	if !e.has(denied) {
-		t.peers.add(k.remote, n)
+	t.opened.add(e.owner(k), n)
+	if e.state == allowed {
+		t.peers.add(k.Remote().Addr(), n)
 	}
 }
 

@@ -3,6 +3,8 @@ package flowlog
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/ovnd/ovnd/encap"
 )
 
 // A Conn counts the bytes of a connection that does not pass the switch. All methods are safe for concurrent use,
@@ -36,8 +38,10 @@ func (c *Conn) Count(n int) {
 }
 
 // Collect implements [Source].
-func (c *Conn) Collect(time.Time) {
-	if n := c.bytes.Swap(0); n > 0 {
+func (c *Conn) Collect(_ time.Time, silentToo bool) {
+	n := c.bytes.Swap(0)
+	present := silentToo && c.key.Protocol == encap.ProtocolTCP
+	if n > 0 || present {
 		c.log.Add(c.key, 0, n)
 	}
 }
@@ -46,6 +50,6 @@ func (c *Conn) Collect(time.Time) {
 func (c *Conn) Close() {
 	if c != nil {
 		c.log.Unwatch(c)
-		c.Collect(time.Time{})
+		c.Collect(time.Time{}, true)
 	}
 }

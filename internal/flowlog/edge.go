@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
+	"strings"
 	"syscall"
 )
 
@@ -53,6 +55,38 @@ type Edge struct {
 	Source string
 	// Origin is the ID of another node that counts these connections too, or [SomeNode]. Empty: none does.
 	Origin string
+	Note   Note
+}
+
+// A Note marks connections that say nothing certain about who needs access. Files contain its word.
+type Note uint8
+
+// The notes.
+const (
+	NoNote Note = iota
+	// OpenerUnknown means that From may be the server. Port is that of To.
+	OpenerUnknown
+	numNotes
+)
+
+var noteWords = [numNotes]string{"", "opener-unknown"}
+
+// sourceField returns the source and the note as one string of a file. Version 0.5 reads a source with a note as an
+// invalid source, and suggests no rule for it.
+func (e *Edge) sourceField() string {
+	if e.Note == NoNote {
+		return e.Source
+	}
+	return e.Source + " " + noteWords[e.Note]
+}
+
+// setSourceField is the inverse of sourceField. It leaves an unknown note in the source.
+func (e *Edge) setSourceField(field string) {
+	e.Source = field
+	source, word, _ := strings.Cut(field, " ")
+	if i := slices.Index(noteWords[:], word); i > 0 {
+		e.Source, e.Note = source, Note(i)
+	}
 }
 
 // A Verdict is the result of a connection attempt. Files contain its number.
@@ -97,7 +131,7 @@ type Key struct {
 type Counts struct {
 	Connections uint64 // that began; for UDP, flows between two ports
 	Bytes       uint64 // of payload, in both directions
-	First, Last int64  // Unix times of connections or bytes
+	First, Last int64  // Unix times at which a connection was open
 }
 
 func (c *Counts) add(more Counts) {

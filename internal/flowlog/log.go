@@ -23,8 +23,9 @@ const (
 
 // A Source has counts of open connections.
 type Source interface {
-	// Collect passes its counts since the last call to [Log.Add].
-	Collect(now time.Time)
+	// Collect passes its counts since the last call to [Log.Add]. With silentToo it also passes zero counts for
+	// each open connection without new bytes, so that its row covers this time.
+	Collect(now time.Time, silentToo bool)
 }
 
 // A Log sums up connections, and keeps the sums on disk. All methods are safe for concurrent use. Those that
@@ -87,8 +88,11 @@ func (l *Log) Unwatch(s Source) {
 func (l *Log) Run(ctx context.Context) {
 	var writer sync.WaitGroup
 	writer.Go(func() { l.keep(ctx) })
-	for range aligned.Ticks(ctx.Done(), time.Second) {
-		l.collect()
+	var last period
+	for now := range aligned.Ticks(ctx.Done(), time.Second) {
+		minute := minuteOf(now.Unix())
+		l.collect(minute != last)
+		last = minute
 	}
 	writer.Wait()
 	_ = l.Save() // nobody is left to tell
@@ -116,13 +120,13 @@ func (l *Log) tidy() {
 }
 
 // collect takes the counts of the sources, and gives all new counts their time.
-func (l *Log) collect() {
+func (l *Log) collect(silentToo bool) {
 	l.mu.Lock()
 	sources := slices.Collect(maps.Keys(l.sources))
 	l.mu.Unlock()
 	now := time.Now()
 	for _, s := range sources {
-		s.Collect(now)
+		s.Collect(now, silentToo)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -169,7 +173,7 @@ func (l *Log) holdLocked(p period, fresh rows) {
 
 // Save writes all counts to the disk. After an error they stay in memory for the next call.
 func (l *Log) Save() (err error) {
-	l.collect()
+	l.collect(false)
 	l.disk.Lock()
 	defer l.disk.Unlock()
 	l.mu.Lock()

@@ -63,7 +63,7 @@ func TestLogHasWhatWasAdded(t *testing.T) {
 			bytes := random.Uint64N(1 << 40)
 			l.Add(k, 1, bytes)
 			want.add(k, Counts{1, bytes, time.Now().Unix(), time.Now().Unix()}, maxRows)
-			l.collect()
+			l.collect(false)
 			switch random.IntN(6) {
 			case 0:
 				mustSave(t, l)
@@ -276,10 +276,20 @@ func TestMinutesAreSummedUpBeforeHistoryGoes(t *testing.T) {
 const firstFile = "ovnd-flows/1\x0a\x04\x03bob\x02db\x0cinvite:carol\x05node1\x02\x00\x01\x01\x02\x03\x06\xb8\x2a\x01\x03\xe8\x07\x01;\xc9\xcf\xee\x89"
 
 func TestFormat(t *testing.T) {
-	k := Key{Edge{Party{Guest, "bob"}, Party{Service, "db"}, 6, 5432, "invite:carol", "node1"}, Denied}
+	k := Key{Edge{Party{Guest, "bob"}, Party{Service, "db"}, 6, 5432, "invite:carol", "node1", NoNote}, Denied}
 	want, got := rows{k: {3, 1000, 601, 659}}, make(rows)
 	if err := decode([]byte(firstFile), 600, func(k Key, c Counts) { got[k] = &c }); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v; a new file is %q", got, err, encode(want, 600))
+	}
+}
+
+// Version 0.5 refuses a file with an unknown verdict or kind, so a note is part of the source.
+func TestNotesInFormat(t *testing.T) {
+	for note := range numNotes {
+		want, got := rows{Key{Edge: Edge{Source: "api", Note: note}}: {1, 2, 3, 4}}, make(rows)
+		if err := decode(encode(want, 0), 0, func(k Key, c Counts) { got[k] = &c }); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("note %d: got %v, %v", note, got, err)
+		}
 	}
 }
 

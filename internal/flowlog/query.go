@@ -2,6 +2,7 @@ package flowlog
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"path"
 	"strings"
@@ -13,7 +14,7 @@ const maxResultRows = 100_000
 
 // A Filter selects rows. The zero value selects all.
 type Filter struct {
-	// Since and Until select the rows that have a connection or bytes in between. A row counts as a whole, with
+	// Since and Until select the rows that have an open connection in between. A row counts as a whole, with
 	// its minute or hour.
 	Since, Until time.Time
 	// From and To are names with or without their kind, in which * stands for any text, or address ranges.
@@ -37,7 +38,7 @@ func (l *Log) Query(ctx context.Context, f Filter) (Result, error) {
 		f.Since = oldest
 	}
 	s := newSelection(f)
-	l.collect()
+	l.collect(true)
 	l.disk.RLock()
 	defer l.disk.RUnlock()
 	cursor := l.selectUnsaved(s)
@@ -64,7 +65,7 @@ func (l *Log) selectUnsaved(s *selection) (cursor int64) {
 
 // After returns what was counted since an earlier result, which may be a minute old.
 func (l *Log) After(cursor int64, f Filter) Result {
-	l.collect()
+	l.collect(false)
 	l.mu.Lock()
 	recent := append([]batch(nil), l.recent...)
 	gap := cursor != 0 && cursor < l.forgotten
@@ -76,6 +77,7 @@ func (l *Log) After(cursor int64, f Filter) Result {
 			s.addAll(b.rows)
 		}
 	}
+	maps.DeleteFunc(s.rows, func(_ Key, c *Counts) bool { return c.Connections+c.Bytes == 0 }) // a silent connection is no news
 	r := s.result(next)
 	r.Gap = gap
 	return r

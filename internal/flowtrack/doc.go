@@ -3,7 +3,7 @@
 //
 //	parse.go  the headers of a packet
 //	key.go    the flow of a packet
-//	flow.go   who opened a flow, and when a table forgets it
+//	flow.go   who opened a flow, how far it has come, and when a table forgets it
 //
 // A table belongs to one port of the switch, or to one guest. That end of a flow is local, and the other is remote.
 //

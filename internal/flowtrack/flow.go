@@ -1,11 +1,15 @@
 package flowtrack
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"github.com/ovnd/ovnd/encap"
+)
 
 // An Opener is the end that has sent the first packet of a flow.
 type Opener uint8
 
-// The openers. Guests send their numbers to managers.
+// The openers.
 const (
 	Unknown Opener = iota
 	Local
@@ -60,3 +64,50 @@ const (
 	UnansweredTimeout = 120 // UDP without one
 	BriefTimeout      = 30  // UDP whose entry is easily made again, such as a DNS query
 )
+
+// Progress is a set of facts about a flow: which ends have sent a packet, and which have sent FIN.
+type Progress uint8
+
+// The facts about the local end. Those about the remote end are the next higher bits.
+const (
+	seen Progress = 1 << (2 * iota)
+	finished
+)
+
+const (
+	// Answered means that both ends have sent a packet.
+	Answered = seen | seen<<In
+	// Closed means that both ends have sent FIN, or one has sent a reset.
+	Closed = finished | finished<<In
+)
+
+// Sent returns the progress that one packet makes. tcpFlags is 0 for other protocols.
+func Sent(dir Direction, tcpFlags uint16) Progress {
+	switch {
+	case tcpFlags&encap.TCPFlagRST != 0:
+		return seen<<dir | Closed
+	case tcpFlags&encap.TCPFlagFIN != 0:
+		return (seen | finished) << dir
+	}
+	return seen << dir
+}
+
+// Has reports whether p includes all of some facts.
+func (p Progress) Has(facts Progress) bool { return p&facts == facts }
+
+// Timeout returns the seconds without a packet after which a table forgets the flow.
+func (p Progress) Timeout(isTCP bool) uint32 {
+	switch {
+	case !isTCP && p.Has(Answered):
+		return AnsweredTimeout
+	case !isTCP:
+		return UnansweredTimeout
+	case p.Has(Closed):
+		return LastACKTimeout
+	case !p.Has(Answered):
+		return TransitoryTimeout
+	case p&Closed != 0:
+		return HalfClosedTimeout
+	}
+	return EstablishedTimeout
+}

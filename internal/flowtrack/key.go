@@ -107,6 +107,9 @@ func (k *Key) addr(w words) netip.Addr {
 	return netip.AddrFrom4([4]byte(b[12:]))
 }
 
+// ClearLocalAddr sets the local address to the unspecified one.
+func (k *Key) ClearLocalAddr() { k.local = words{} }
+
 // IsTCP reports whether the flow is a TCP connection.
 func (k *Key) IsTCP() bool { return k.Protocol == encap.ProtocolTCP }
 

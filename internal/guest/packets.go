@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -71,6 +72,7 @@ func (c *Client) deliver(frame []byte, packets int) {
 // showConnections lets a new manager see the idle TCP connections too, so that it can reset them when the
 // guest's access ends. It repeats that, because the peers' nodes may not know yet where the guest is.
 func (s *session) showConnections(ctx context.Context) {
+	s.reportOpened()
 	for _, pause := range []time.Duration{0, 2 * time.Second, 20 * time.Second} {
 		if !backoff.Sleep(ctx, pause) {
 			return
@@ -80,6 +82,19 @@ func (s *session) showConnections(ctx context.Context) {
 			return
 		}
 		s.link.Send(frames)
+	}
+}
+
+// reportOpened tells a new manager which connections the guest has opened, because the manager has missed their SYNs.
+func (s *session) reportOpened() {
+	var opened []wire.Connection
+	for _, f := range s.c.conns.Flows() {
+		if f.Opener() == flowtrack.Local {
+			opened = append(opened, wire.Connection{From: f.Local, To: f.Remote})
+		}
+	}
+	for some := range slices.Chunk(opened, wire.MaxOpened) {
+		_ = s.link.Write(&wire.Message{Opened: some}) // the next session repeats it
 	}
 }
 

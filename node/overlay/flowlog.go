@@ -18,7 +18,7 @@ func (m *Membership) Meter(networkID string, addr netip.Addr, owner *naming.Owne
 	if m.flows == nil {
 		return nil
 	}
-	return meter.New(m.flows, m.namer(networkID, addr, owner))
+	return m.overlay.Meters.New(networkID+"/"+addr.String(), m.namer(networkID, addr, owner))
 }
 
 func (m *Membership) namer(networkID string, addr netip.Addr, owner *naming.Owner) *naming.Port {

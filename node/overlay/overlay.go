@@ -23,6 +23,7 @@ import (
 	"github.com/ovnd/ovnd/discovery/resolver"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
@@ -72,8 +73,9 @@ type Overlay struct {
 	Policy   access.Store       // likewise, with Control; nil: services have no rules
 	// Invitations returns the names of the invitations, on a manager. Set it with Policy.
 	Invitations func() []string
-	FlowFile    string       // see [dataplane.Config]; likewise
-	Flows       *flowlog.Log // likewise; nil: connections are not logged
+	FlowFile    string          // see [dataplane.Config]; likewise
+	Flows       *flowlog.Log    // likewise; nil: connections are not logged
+	Meters      *meter.Registry // set it with Flows
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
 

@@ -68,7 +68,7 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
-		Meter: t.membership.Meter(in.NetworkID, in.addr(), t.flows), PID: func() int { return int(t.netPID.Load()) },
+		Meter: t.meterLocked(in), PID: func() int { return int(t.netPID.Load()) },
 	}, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)

@@ -2,8 +2,11 @@ package workload
 
 import (
 	"net/netip"
+	"slices"
 
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // identity returns the task's name in the flow log. It does not need the mutex.
@@ -16,6 +19,20 @@ func (t *Task) identity() naming.Identity {
 		id.Source = *service
 	}
 	return id
+}
+
+// meterLocked returns the meter for an interface, or nil. If the sandbox has outlived the node's last process,
+// the meter starts with the sandbox's connections.
+func (t *Task) meterLocked(in *networkInterface) *meter.Meter {
+	m := t.membership.Meter(in.NetworkID, in.addr(), t.flows)
+	reconnects := t.init != process{} && t.session == nil
+	if m == nil || !reconnects {
+		return m
+	}
+	open, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state == tcpEstablished })
+	t.warn("list its connections: the flow log may not know who opened them", err)
+	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return !in.Addrs[0].Contains(f.Remote.Addr()) }))
+	return m
 }
 
 // lookedUp tells the flow log what the task's resolver has answered.

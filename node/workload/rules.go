@@ -18,8 +18,14 @@ import (
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
-// tcpTimeWait is TCP_TIME_WAIT of the kernel's include/net/tcp_states.h.
-const tcpTimeWait = 6
+// States of sockets, as in the kernel's include/net/tcp_states.h. A connected UDP socket is established.
+const (
+	tcpEstablished = 1
+	tcpTimeWait    = 6
+)
+
+// firstEphemeral is the lowest port that Linux gives to a client by default.
+const firstEphemeral = 32768
 
 // awaitRules returns when the node has the rules of a new task's service.
 func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
@@ -66,31 +72,35 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 
 // connections returns the open connections of the task's sandbox.
 func (t *Task) connections() []firewall.Flow {
-	flows, err := connectionsOf(int(t.netPID.Load()))
+	flows, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state != tcpTimeWait })
 	if !t.hasEnded() {
-		t.warn("list its connections: new rules end them only at their next packet", err)
+		t.warn("list its connections: new rules may leave them open", err)
 	}
 	return flows
 }
 
 // connectionsOf returns the TCP connections and the connected UDP sockets in the network namespace of a process.
-func connectionsOf(pid int) ([]firewall.Flow, error) {
+// wanted selects them by their state.
+func connectionsOf(pid int, wanted func(state uint64) bool) ([]firewall.Flow, error) {
 	tcp, err := tcpSockets(pid)
-	return slices.Concat(flowsOf(encap.ProtocolTCP, procfs.NetIPSocket(tcp)), flowsOf(encap.ProtocolUDP, udpSockets(pid))), err
+	return slices.Concat(flowsOf(encap.ProtocolTCP, procfs.NetIPSocket(tcp), wanted), flowsOf(encap.ProtocolUDP, udpSockets(pid), wanted)), err
 }
 
-// flowsOf returns the flows of a protocol's sockets. One is inbound if a server has its port, or may have had it.
-func flowsOf(protocol uint8, sockets procfs.NetIPSocket) (flows []firewall.Flow) {
+// flowsOf returns the flows of a protocol's sockets. A flow is inbound if a listener has its port. Without a
+// listener it is outbound, unless the program must have bound the port itself: then it may be a server that has
+// closed its listener, and the opener is unknown.
+func flowsOf(protocol uint8, sockets procfs.NetIPSocket, wanted func(state uint64) bool) (flows []firewall.Flow) {
 	listening := make(map[uint64]bool)
 	for _, s := range sockets {
 		listening[s.LocalPort] = listening[s.LocalPort] || s.RemPort == 0
 	}
 	for _, s := range sockets {
-		if s.RemPort == 0 || s.St == tcpTimeWait {
+		if s.RemPort == 0 || !wanted(s.St) {
 			continue
 		}
 		f := firewall.Flow{Protocol: protocol, Local: addrPortOf(s.LocalAddr, s.LocalPort), Remote: addrPortOf(s.RemAddr, s.RemPort)}
-		f.Inbound = listening[s.LocalPort] || f.LooksInbound()
+		f.Inbound = listening[s.LocalPort]
+		f.OpenerUnknown = !f.Inbound && s.LocalPort < firstEphemeral
 		flows = append(flows, f)
 	}
 	return flows

@@ -34,7 +34,7 @@ func TestConnectionsOf(t *testing.T) {
 	}
 	want = append(want, acceptedByClosedListener(t))
 	for range 10 { // the kernel's list may skip a socket while others come and go
-		flows, err := connectionsOf(os.Getpid())
+		flows, err := connectionsOf(os.Getpid(), func(uint64) bool { return true })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestConnectionsOf(t *testing.T) {
 	}
 }
 
-// acceptedByClosedListener returns an inbound connection whose server has stopped listening, as "nc -l" does.
+// acceptedByClosedListener returns a connection whose server has stopped listening, as "nc -l" does.
 func acceptedByClosedListener(t *testing.T) firewall.Flow {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:19000")
@@ -66,5 +66,5 @@ func acceptedByClosedListener(t *testing.T) firewall.Flow {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return firewall.Flow{Protocol: encap.ProtocolTCP, Local: netutil.AddrPort(c.LocalAddr()), Remote: netutil.AddrPort(c.RemoteAddr()), Inbound: true}
+	return firewall.Flow{Protocol: encap.ProtocolTCP, Local: netutil.AddrPort(c.LocalAddr()), Remote: netutil.AddrPort(c.RemoteAddr()), OpenerUnknown: true}
 }

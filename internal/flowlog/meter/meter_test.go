@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 var (
@@ -30,7 +32,8 @@ const (
 // A bench has a meter whose rules deny port 81.
 type bench struct {
 	*Meter
-	t testing.TB
+	t     testing.TB
+	young bool // the directory lacks all addresses
 }
 
 func newBench(t testing.TB) *bench {
@@ -39,7 +42,12 @@ func newBench(t testing.TB) *bench {
 	return b
 }
 
-func (*bench) Edge(f firewall.Flow) (flowlog.Edge, bool) {
+func (b *bench) Awaits(netip.Addr) bool { return b.young }
+
+func (b *bench) Edge(f firewall.Flow) (flowlog.Edge, bool) {
+	if b.young {
+		return flowlog.Edge{To: flowlog.Party{Name: "address"}}, true
+	}
 	if f.Inbound {
 		return flowlog.Edge{To: flowlog.Party{Name: "in"}, Port: f.Local.Port()}, true
 	}
@@ -76,7 +84,7 @@ func (b *bench) expect(want string) {
 	r, err := b.log.Query(context.Background(), flowlog.Filter{})
 	var rows []string
 	for k, c := range r.Rows {
-		rows = append(rows, fmt.Sprint(k.To, " ", k.Port, " ", k.Verdict, " ", c.Connections, " ", c.Bytes))
+		rows = append(rows, fmt.Sprint(k.To, " ", k.Port, " ", k.Verdict, " ", c.Connections, " ", c.Bytes)+strings.Repeat("?", int(k.Note)))
 	}
 	slices.Sort(rows)
 	if got := strings.Join(rows, "; "); got != want || err != nil {
@@ -140,11 +148,86 @@ func TestLongConnectionCountsWhileItLasts(t *testing.T) {
 	b.expect("out 80 ok 1 15")
 }
 
-func TestConnectionFromBeforeTheMeter(t *testing.T) {
+func TestOpenerUnknown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		b.Resume(nil)
+		b.down(ack, 500, 900, 20)
+		b.up(ack, 900, 520, 3)
+		b.In(datagram(server, client, 7))
+		b.expect("")
+		time.Sleep(patience * time.Second)
+		b.expect("out 80 ok 0 30?")
+		b.Expect(flowtrack.Flow{Protocol: encap.ProtocolTCP, Local: client, Remote: server})
+		b.up(ack, 903, 520, 4)
+		b.expect("out 80 ok 0 30?; out 80 ok 0 4")
+	})
+}
+
+// The port is the server at the higher port. Sockets do not show that of UDP, nor after a listener was closed.
+func TestHandOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, file := newBench(t), filepath.Join(t.TempDir(), "openers")
+		before := NewRegistry(b.log, file)
+		b.Meter = before.New("port", b)
+		b.down(syn, 0, 0, 0)
+		b.up(syn|ack, 0, 1, 0)
+		b.In(datagram(server, client, 1))
+		if err := before.HandOver(); err != nil {
+			t.Fatal(err)
+		}
+		b = newBench(t)
+		b.Meter = NewRegistry(b.log, file).New("port", b)
+		b.expect("")
+		b.Resume([]flowtrack.Flow{{Protocol: encap.ProtocolTCP, Local: client, Remote: server}})
+		b.expect("in 40000 ok 0 0")
+		b.Out(datagram(client, server, 5))
+		b.up(ack, 1, 1, 10)
+		b.expect("in 40000 ok 0 15")
+	})
+}
+
+// A guest's word alone puts no connection into the log.
+func TestExpectedFlowNeedsPackets(t *testing.T) {
 	b := newBench(t)
-	b.down(ack, 500, 900, 20)
-	b.up(ack, 900, 520, 3)
-	b.expect("out 80 ok 0 23")
+	b.Expect(flowtrack.Flow{Protocol: encap.ProtocolTCP, Local: client, Remote: server})
+	b.up(ack, 6, 1, 0)
+	b.expect("")
+	if flows := b.Flows(); len(flows) != 0 {
+		t.Errorf("open: %v", flows)
+	}
+	b.down(ack, 1, 7, 0)
+	b.up(ack, 7, 1, 2)
+	b.expect("out 80 ok 0 2")
+}
+
+func TestNamesWaitForTheDirectory(t *testing.T) {
+	b := newBench(t)
+	b.young = true
+	b.Resume([]flowtrack.Flow{{Protocol: encap.ProtocolTCP, Local: netip.AddrPortFrom(client.Addr(), 1), Remote: server}})
+	b.up(syn, 0, 0, 0)
+	b.expect("")
+	b.young = false
+	b.down(syn|ack, 0, 1, 0)
+	b.expect("out 80 ok 1 0")
+}
+
+func TestSilentConnectionIsInEachMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, start := newBench(t), time.Now()
+		go b.log.Run(t.Context())
+		b.up(syn, 0, 0, 0)
+		b.down(syn|ack, 0, 1, 0)
+		time.Sleep(5*time.Minute + 30*time.Second)
+		for _, f := range []flowlog.Filter{{Since: start.Add(90 * time.Second), Until: start.Add(3 * time.Minute)}, {Since: time.Now()}} {
+			if r, _ := b.log.Query(t.Context(), f); len(r.Rows) != 1 {
+				t.Errorf("%d rows since %v", len(r.Rows), f.Since)
+			}
+		}
+		if r := b.log.After(0, flowlog.Filter{}); len(r.Rows) != 0 {
+			t.Errorf("a follower gets %v", r.Rows)
+		}
+	})
 }
 
 func TestVerdicts(t *testing.T) {
@@ -165,7 +248,7 @@ func TestVerdicts(t *testing.T) {
 			b.log.After(0, flowlog.Filter{})
 		}
 		b.expect("out 80 refused 1 0; out 81 denied 1 0; out 82 no-answer 1 0")
-		time.Sleep((unansweredTimeout + 30) * time.Second)
+		time.Sleep((flowtrack.TransitoryTimeout + 30) * time.Second)
 		b.log.After(0, flowlog.Filter{})
 		if b.open() != 0 {
 			t.Error("an unanswered connection stays in the table")
@@ -185,9 +268,8 @@ func TestUDP(t *testing.T) {
 		binary.BigEndian.PutUint16(answer[6:], 0x2000) // more fragments
 		b.In(answer)
 		b.In(firewall.Refusal(datagram(client, at(82), 0)))
-		b.In(datagram(at(84), client, 7)) // its question was forgotten
 		time.Sleep(udpPatience * time.Second)
-		b.expect("out 80 ok 1 3010; out 81 denied 1 0; out 82 refused 1 0; out 83 ok 1 10; out 84 ok 0 7")
+		b.expect("out 80 ok 1 3010; out 81 denied 1 0; out 82 refused 1 0; out 83 ok 1 10")
 	})
 }
 

@@ -1,64 +1,53 @@
 package meter
 
 import (
+	"net/netip"
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 const (
-	// maxFlows limits the flows of one port. Each takes about 200 bytes.
+	// maxFlows limits the flows of one port. Each takes about 260 bytes.
 	maxFlows = 1 << 17
-	// evictionSample is the number of flows of which the longest silent one makes room.
+	// evictionSample is the number of flows that a full table compares. It evicts the one that is idle longest.
 	evictionSample = 8
-	// The port ranges for clients start here, in Linux and in gVisor.
-	firstEphemeral       = 32768
-	firstGVisorEphemeral = 16000
 )
 
-// Times in seconds.
-const (
-	synPatience = 10 // until a connection has no answer
-	udpPatience = 2  // until a flow without an answer or an error is OK: many servers never answer
+// A state says what the log has of a flow.
+type state uint8
 
-	// Silence after which a flow is forgotten.
-	closedTimeout     = 10
-	udpTimeout        = 60
-	unansweredTimeout = 130
-	halfClosedTimeout = 2*60*60 + 4*60
-	openTimeout       = 5 * 24 * 60 * 60
+const (
+	opening   state = iota // nothing yet: the flow waits for an answer
+	unnamed                // like opening, but its edge was made before gossip announced the remote end
+	midstream              // nothing yet: it began before the meter, and waits for its opener and names
+	failed                 // a failed connection; a late answer makes it logged
+	logged                 // the connection, to which the meter adds bytes
+	ignored                // nothing, because another meter counts it
 )
 
 // A flow is a TCP connection, or the datagrams between two ports.
 type flow struct {
 	edge        flowlog.Edge
-	bytes       uint64 // that the log does not have yet
+	local       netip.Addr
+	bytes       uint64 // since the last report
 	began, last int64  // by the table's clock
-	local       [4]byte
 	isn         uint32
-	streams     [2]stream // by direction
-	opener      direction
-	failure     flowlog.Verdict // OK: none; an answer overrides it
-	answered    bool            // both ends have sent
-	counted     bool            // the log has the connection
-	guessed     bool            // the meter has not seen its start
-	ignored     bool            // another place counts it
+	streams     [2]stream // of TCP, by direction
+	progress    flowtrack.Progress
+	opener      flowtrack.Opener
+	state       state
 }
 
-func (f *flow) timeout(k key) int64 {
-	switch a, b := &f.streams[in], &f.streams[out]; {
-	case !k.isTCP():
-		return udpTimeout
-	case !f.answered:
-		return unansweredTimeout
-	case a.fin && b.fin:
-		return closedTimeout
-	case a.fin || b.fin:
-		return halfClosedTimeout
-	}
-	return openTimeout
+func (f *flow) answered() bool { return f.progress.Has(flowtrack.Answered) }
+
+// with returns the flow, whose key is k, with both addresses.
+func (f *flow) with(k key) flowtrack.Flow {
+	whole := k.Flow(f.opener)
+	whole.Local = netip.AddrPortFrom(f.local, k.LocalPort)
+	return whole
 }
 
 // A table has some of a meter's flows. The log watches it while it has any.
@@ -72,8 +61,8 @@ type table struct {
 	_ [32]byte // one cache line for each table
 }
 
-// beginLocked adds the flow of a packet.
-func (t *table) beginLocked(p *packet, opener direction) *flow {
+// addLocked adds a flow in state midstream, with an unknown opener.
+func (t *table) addLocked(k key, local netip.Addr) *flow {
 	if t.flows == nil {
 		t.flows, t.clock = make(map[key]*flow), time.Now().Unix()
 		t.meter.log.Watch(t)
@@ -81,13 +70,21 @@ func (t *table) beginLocked(p *packet, opener direction) *flow {
 	if len(t.flows) >= maxFlows/numTables {
 		t.evictLocked()
 	}
-	edge, ok := t.meter.namer.Edge(p.key.flow(p.local, opener))
-	f := &flow{edge: edge, ignored: !ok, began: t.clock, last: t.clock, local: p.local, opener: opener}
-	t.flows[p.key] = f
+	f := &flow{state: midstream, began: t.clock, last: t.clock, local: local}
+	t.flows[k] = f
 	return f
 }
 
-// evictLocked ends a flow that has been silent for long. If it goes on, its bytes are counted as after a restart.
+// openLocked records that p is the first packet of the new flow f.
+func (t *table) openLocked(f *flow, p *packet) {
+	f.opener, f.state = p.dir.Sender(), opening
+	if t.meter.namer.Awaits(p.key.Remote().Addr()) {
+		f.state = unnamed
+	}
+	t.nameLocked(p.key, f)
+}
+
+// evictLocked ends an idle flow. If that flow goes on, its opener is unknown.
 func (t *table) evictLocked() {
 	var oldest key
 	sampled := 0
@@ -95,7 +92,8 @@ func (t *table) evictLocked() {
 		if sampled == 0 || f.last < t.flows[oldest].last {
 			oldest = k
 		}
-		if sampled++; sampled == evictionSample {
+		sampled++
+		if sampled == evictionSample {
 			break
 		}
 	}
@@ -104,100 +102,52 @@ func (t *table) evictLocked() {
 
 // datagram counts a UDP datagram, or several of one flow.
 func (t *table) datagram(p *packet) {
-	size := p.length
-	if p.fragment {
-		size = encap.UDP(p.transport).Length()
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.flows[p.key]
 	if f == nil {
-		opener := p.dir
-		if p.looksLikeAnswer() {
-			opener = opener.reverse()
+		f = t.addLocked(p.key, p.local())
+		if t.clock >= t.meter.doubtUntil {
+			t.openLocked(f, p)
 		}
-		f = t.beginLocked(p, opener)
-		f.counted = opener != p.dir
 	}
 	f.last = t.clock
-	f.answered = f.answered || p.dir != f.opener
-	f.bytes += uint64(max(size-encap.UDPHeaderLen, 0))
+	f.progress |= flowtrack.Sent(p.dir, 0)
+	f.bytes += uint64(p.DataLen())
 }
 
-// looksLikeAnswer reports whether a packet goes from a server's port to a client's.
-func (p *packet) looksLikeAnswer() bool {
-	src, dst := p.key.localPort, p.key.remotePort
-	if p.dir == in {
-		src, dst = dst, src
-	}
-	return src < firstGVisorEphemeral && dst >= firstEphemeral
-}
-
+// unreachable handles an ICMP error about a flow.
 func (t *table) unreachable(k key, verdict flowlog.Verdict) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if f := t.flows[k]; f != nil && !f.answered {
-		t.failLocked(k, f, verdict)
-	}
-}
-
-// failLocked counts a flow that has had no answer. The rules have the last word on its verdict.
-func (t *table) failLocked(k key, f *flow, verdict flowlog.Verdict) {
-	if f.counted || f.ignored {
-		return
-	}
-	if t.meter.namer.Denied(k.flow(f.local, f.opener)) {
-		verdict = flowlog.Denied
-	}
-	f.failure, f.counted = verdict, true
-	t.meter.log.Add(flowlog.Key{Edge: f.edge, Verdict: verdict}, 1, 0)
-}
-
-// reportLocked gives the log what it lacks of a flow. With final it waits no longer for an answer.
-func (t *table) reportLocked(k key, f *flow, final bool) {
-	age := t.clock - f.began
-	switch {
-	case f.ignored:
-		return
-	case f.answered:
-	case k.isTCP():
-		if final || age >= synPatience {
-			t.failLocked(k, f, flowlog.NoAnswer)
-		}
-		return
-	case !f.counted && !final && age < udpPatience:
-		return
+	switch f := t.flows[k]; {
+	case f == nil, f.answered():
+	case f.state == ignored, f.state == midstream:
+		delete(t.flows, k)
 	default:
-		t.failLocked(k, f, flowlog.OK)
-		if f.failure != flowlog.OK {
-			f.bytes = 0
-		}
+		t.countLocked(k, f, verdict)
 	}
-	var connections uint64
-	if !f.counted {
-		connections = 1
-	}
-	if connections+f.bytes > 0 {
-		t.meter.log.Add(flowlog.Key{Edge: f.edge}, connections, f.bytes)
-	}
-	f.counted, f.bytes = true, 0
 }
 
 func (t *table) endLocked(k key, f *flow) {
-	t.reportLocked(k, f, true)
+	t.reportLocked(k, f, atEnd)
 	delete(t.flows, k)
 }
 
 // Collect implements [flowlog.Source].
-func (t *table) Collect(now time.Time) {
+func (t *table) Collect(now time.Time, silentToo bool) {
+	when := eachSecond
+	if silentToo {
+		when = withSilent
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.clock = now.Unix()
 	for k, f := range t.flows {
-		if t.clock-f.last > f.timeout(k) {
+		if t.clock-f.last > int64(f.progress.Timeout(k.IsTCP())) {
 			t.endLocked(k, f)
-		} else if !f.counted || f.bytes > 0 {
-			t.reportLocked(k, f, false)
+		} else {
+			t.reportLocked(k, f, when)
 		}
 	}
 	if len(t.flows) == 0 {
@@ -213,5 +163,5 @@ func (t *table) endAll(now time.Time) {
 		t.endLocked(k, f)
 	}
 	t.mu.Unlock()
-	t.Collect(now)
+	t.Collect(now, false)
 }

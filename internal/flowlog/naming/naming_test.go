@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -42,7 +42,7 @@ func TestClients(t *testing.T) {
 		"", "api api id2", "node:n2  id2", "guest:bob  id2", "container:job nodes ", "old old ", "new new ?", "10.0.0.8 10.0.0.8 ?",
 	} {
 		got := ""
-		if e, ok := p.Edge(firewall.Flow{Inbound: true, Remote: netip.AddrPortFrom(addr(fmt.Sprint("10.0.0.", i+1)), 1)}); ok {
+		if e, ok := p.Edge(flowtrack.Flow{Inbound: true, Remote: netip.AddrPortFrom(addr(fmt.Sprint("10.0.0.", i+1)), 1)}); ok {
 			got = fmt.Sprint(e.From, " ", e.Source, " ", e.Origin)
 		}
 		if got != want {
@@ -57,7 +57,7 @@ func TestServerOutsideHasItsLastName(t *testing.T) {
 		if want != server.String() {
 			p.Owner.LookedUp(log, want, []netip.Addr{server})
 		}
-		if e, _ := p.Edge(firewall.Flow{Remote: netip.AddrPortFrom(server, 443)}); e.To.String() != want {
+		if e, _ := p.Edge(flowtrack.Flow{Remote: netip.AddrPortFrom(server, 443)}); e.To.String() != want {
 			t.Errorf("the server is %s, want %s", e.To, want)
 		}
 	}

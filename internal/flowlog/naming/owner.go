@@ -1,6 +1,6 @@
 // Package naming gives the ends of flows the names that they have at that time.
 //
-//	owner.go  whose a port is, and the names that this owner has looked up
+//	owner.go  the owner of a port, and the DNS names that it has looked up
 //	port.go   the other end, by the network's directory
 package naming
 
@@ -23,7 +23,7 @@ const (
 // sourceNodes is how rules list containers, commands and proxies.
 const sourceNodes = "nodes"
 
-// An Identity is who an owner is.
+// An Identity has the names of an owner in the log and in rules.
 type Identity struct {
 	flowlog.Party
 	Source string // as in [flowlog.Edge]

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -19,14 +19,14 @@ type Port struct {
 	Store     *directory.Store // lacks the gateway bridge
 	VTEP      netip.Addr       // of this node
 	// Forbids reports whether a flow on the network is forbidden.
-	Forbids func(networkID string, f firewall.Flow) bool
+	Forbids func(networkID string, f flowtrack.Flow) bool
 
 	mu      sync.Mutex
 	nodeIDs map[string]string // by gossip name, of the clients' nodes
 }
 
 // Edge implements meter.Namer.
-func (p *Port) Edge(f firewall.Flow) (flowlog.Edge, bool) {
+func (p *Port) Edge(f flowtrack.Flow) (flowlog.Edge, bool) {
 	snap := p.Store.Load(p.NetworkID)
 	switch {
 	case f.Inbound:
@@ -42,8 +42,14 @@ func (p *Port) Edge(f firewall.Flow) (flowlog.Edge, bool) {
 	return flowlog.Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}, true
 }
 
+// Awaits implements meter.Namer.
+func (p *Port) Awaits(addr netip.Addr) bool {
+	snap := p.Store.Load(p.NetworkID)
+	return snap != nil && snap.VIPs.At(addr) == nil && snap.Endpoints.At(addr) == nil && snap.Contains(addr)
+}
+
 // inbound names a flow whose client is on another node. The clients of this node are counted at their own ports.
-func (p *Port) inbound(snap *directory.Snapshot, f firewall.Flow) (e flowlog.Edge, ok bool) {
+func (p *Port) inbound(snap *directory.Snapshot, f flowtrack.Flow) (e flowlog.Edge, ok bool) {
 	if snap == nil || len(snap.Peers) == 0 { // a network of this node
 		return e, false
 	}
@@ -129,7 +135,7 @@ func (p *Port) identityAt(snap *directory.Snapshot, addr netip.Addr) (id Identit
 }
 
 // Denied implements meter.Namer.
-func (p *Port) Denied(f firewall.Flow) bool {
+func (p *Port) Denied(f flowtrack.Flow) bool {
 	if p.Owner != nil { // the packet may have had the port's alias
 		f.Local = netip.AddrPortFrom(p.Addr, f.Local.Port())
 	}

@@ -1,6 +1,8 @@
-// Package conntrack follows the TCP connections of one guest, as a firewall does. A manager resets them
-// with it when the guest can no longer close them, so that a database keeps no session of a guest that is
-// gone. The guest shows them to each new manager with it.
+// Package conntrack tracks the TCP connections of one guest. Each end of the guest's link has a [Table].
+//
+// The manager uses its table to send resets when the guest is gone, so that servers close the guest's sessions.
+// The guest uses its table after it reconnects: it sends a keep-alive on each connection, which fills the table of
+// the new manager.
 package conntrack
 
 import (
@@ -12,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 const (
@@ -31,46 +34,53 @@ type Table struct {
 	pruneLen int    // the size of conns at which the next one is due
 }
 
-type key struct {
-	guest, peer         [4]byte
-	guestPort, peerPort uint16
-}
+// In a key the guest is the local end.
+type key = flowtrack.Key
 
 type conn struct {
 	next   uint32 // the sequence number after all that the guest has sent
-	acked  uint32 // the peer's latest acknowledgment, if answered
-	ack    uint32 // the guest's latest one
-	window uint16 // likewise
+	acked  uint32 // the peer's latest acknowledgment, if it has answered
+	ack    uint32 // the guest's latest acknowledgment
+	window uint16 // the guest's latest window
 
-	answered, guestFIN, peerFIN bool
+	progress flowtrack.Progress
+	opener   flowtrack.Opener
 
 	lastUsed uint64 // by the table's clock
 }
 
-// isOpen reports whether the peer has the connection, and has not seen its end.
-func (c *conn) isOpen() bool { return c.answered && (!c.guestFIN || !c.peerFIN || c.acked != c.next) }
-
-// parse returns the TCP segment of a frame, or nil.
-func parse(frame []byte) (encap.IP, encap.TCP) {
-	ip, err := encap.ParseIP(frame[min(pkt.MetaLen, len(frame)):])
-	if err != nil || ip.Is6() || ip.Protocol != encap.ProtocolTCP || ip.IsFragment() {
-		return ip, nil
-	}
-	tcp, err := encap.ParseTCP(ip.Payload())
-	if err != nil {
-		return ip, nil
-	}
-	return ip, tcp
+// isOpen reports whether the peer has answered, and has not seen the end of the connection.
+func (c *conn) isOpen() bool {
+	ended := c.progress.Has(flowtrack.Closed) && c.acked == c.next
+	return c.progress.Has(flowtrack.Answered) && !ended
 }
 
-// Sent notes a packet from the guest. Only these add connections, so a port scan cannot fill the table.
+// parse reads a frame into p, and reports whether it is an unfragmented TCP segment over IPv4.
+func parse(p *flowtrack.Parsed, frame []byte) bool {
+	return p.Parse(frame[min(pkt.MetaLen, len(frame)):]) && !p.Is6() && p.Protocol == encap.ProtocolTCP && !p.MoreFragments && p.HasPorts()
+}
+
+// openerOf returns who has opened the connection of the guest's first segment.
+func openerOf(p *flowtrack.Parsed) flowtrack.Opener {
+	switch {
+	case p.IsSYN():
+		return flowtrack.Local
+	case p.TCP().Flags()&encap.TCPFlagSYN != 0:
+		return flowtrack.Remote
+	}
+	return flowtrack.Unknown
+}
+
+// Sent records a packet from the guest. Only these add connections, so a port scan cannot fill the table.
 func (t *Table) Sent(frame []byte) {
-	ip, tcp := parse(frame)
-	if tcp == nil {
+	var p flowtrack.Parsed
+	if !parse(&p, frame) {
 		return
 	}
-	k := key{ip.Src().As4(), ip.Dst().As4(), tcp.SrcPort(), tcp.DstPort()}
-	flags, end := tcp.Flags(), tcp.Seq()+uint32(len(tcp.Payload()))
+	var k key
+	k.SetPacket(&p, flowtrack.Out)
+	tcp := p.TCP()
+	flags, end := tcp.Flags(), tcp.Seq()+uint32(p.DataLen())
 	if flags&(encap.TCPFlagSYN|encap.TCPFlagFIN) != 0 {
 		end++
 	}
@@ -82,24 +92,26 @@ func (t *Table) Sent(frame []byte) {
 	}
 	c := t.conns[k]
 	if c == nil || flags&encap.TCPFlagSYN != 0 {
-		c = &conn{next: end}
+		c = &conn{next: end, opener: openerOf(&p)}
 		t.addLocked(k, c)
 	}
 	if int32(end-c.next) > 0 { // sequence numbers wrap around
 		c.next = end
 	}
 	c.ack, c.window = tcp.Ack(), tcp.Window()
-	c.guestFIN = c.guestFIN || flags&encap.TCPFlagFIN != 0
+	c.progress |= flowtrack.Sent(flowtrack.Out, flags)
 	t.touchLocked(c)
 }
 
-// Received notes a packet for the guest.
+// Received records a packet for the guest.
 func (t *Table) Received(frame []byte) {
-	ip, tcp := parse(frame)
-	if tcp == nil {
+	var p flowtrack.Parsed
+	if !parse(&p, frame) {
 		return
 	}
-	k := key{ip.Dst().As4(), ip.Src().As4(), tcp.DstPort(), tcp.SrcPort()}
+	var k key
+	k.SetPacket(&p, flowtrack.In)
+	tcp := p.TCP()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch c, flags := t.conns[k], tcp.Flags(); {
@@ -107,8 +119,8 @@ func (t *Table) Received(frame []byte) {
 	case flags&encap.TCPFlagRST != 0:
 		delete(t.conns, k)
 	case flags&encap.TCPFlagACK != 0:
-		c.acked, c.answered = tcp.Ack(), true
-		c.peerFIN = c.peerFIN || flags&encap.TCPFlagFIN != 0
+		c.acked = tcp.Ack()
+		c.progress |= flowtrack.Sent(flowtrack.In, flags)
 		t.touchLocked(c)
 	}
 }
@@ -133,7 +145,10 @@ func (t *Table) addLocked(k key, c *conn) {
 func (t *Table) pruneLocked() {
 	const keep = MaxConns - MaxConns/8
 	crowded := len(t.conns) > keep
-	maps.DeleteFunc(t.conns, func(_ key, c *conn) bool { return !c.isOpen() && (crowded || c.lastUsed <= t.pruned) })
+	maps.DeleteFunc(t.conns, func(_ key, c *conn) bool {
+		due := crowded || c.lastUsed <= t.pruned
+		return due && !c.isOpen()
+	})
 	if excess := len(t.conns) - keep; excess > 0 {
 		byAge := func(a, b key) int { return cmp.Compare(t.conns[a].lastUsed, t.conns[b].lastUsed) }
 		for _, k := range slices.SortedFunc(maps.Keys(t.conns), byAge)[:excess] {
@@ -152,11 +167,11 @@ func (t *Table) Forget(addr netip.Addr) {
 // ForgetClosing removes the connections of an address that the guest has closed for writing. A reset
 // could destroy data that their peers have not read yet.
 func (t *Table) ForgetClosing(addr netip.Addr) {
-	t.remove(addr, func(c *conn) bool { return c.guestFIN })
+	t.remove(addr, func(c *conn) bool { return c.progress.Has(flowtrack.Sent(flowtrack.Out, encap.TCPFlagFIN)) })
 }
 
 func (t *Table) remove(addr netip.Addr, matches func(*conn) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.conns, func(k key, c *conn) bool { return netip.AddrFrom4(k.guest) == addr && matches(c) })
+	maps.DeleteFunc(t.conns, func(k key, c *conn) bool { return k.Local().Addr() == addr && matches(c) })
 }

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 const (
@@ -18,6 +20,10 @@ const (
 
 var guest, peer = netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("10.0.0.3")
 
+func keyOf(from, to netip.Addr, fromPort, toPort uint16) key {
+	return flowtrack.KeyOf(encap.ProtocolTCP, netip.AddrPortFrom(from, fromPort), netip.AddrPortFrom(to, toPort))
+}
+
 // A flow feeds the segments of one connection to a table.
 type flow struct {
 	*Table
@@ -25,11 +31,11 @@ type flow struct {
 }
 
 func (f flow) send(flags uint16, seq uint32) {
-	f.Sent(key{guest.As4(), peer.As4(), f.port, 80}.segment(flags, seq, 0, 0))
+	f.Sent(segment(keyOf(guest, peer, f.port, 80), flags, seq, 0, 0))
 }
 
 func (f flow) receive(flags uint16, acked uint32) {
-	f.Received(key{peer.As4(), guest.As4(), 80, f.port}.segment(flags, 0, acked, 0))
+	f.Received(segment(keyOf(peer, guest, 80, f.port), flags, 0, acked, 0))
 }
 
 func open(t *Table, port uint16) flow {
@@ -64,13 +70,25 @@ func TestResets(t *testing.T) {
 		c.then(open(table, 1))
 		var got []uint32
 		for _, frame := range table.Resets(guest) {
-			ip, tcp := parse(frame)
+			ip, _ := encap.ParseIP(frame[pkt.MetaLen:])
+			tcp := encap.TCP(ip.Payload())
 			if got = append(got, tcp.Seq()); tcp.Flags() != rst || ip.Dst() != peer || !ip.TransportChecksumOK() {
 				t.Errorf("%s: bad reset %x", name, frame)
 			}
 		}
 		if !slices.Equal(got, c.want) || table.HasOpen(guest) != (got != nil) || table.HasOpen(peer) {
 			t.Errorf("%s: resets at %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOpenerComesFromTheHandshake(t *testing.T) {
+	for first, want := range map[uint16]flowtrack.Opener{syn: flowtrack.Local, syn | ack: flowtrack.Remote, ack: flowtrack.Unknown} {
+		f := flow{new(Table), 20}
+		f.send(first, 0)
+		f.receive(ack, 1)
+		if got := f.Flows(); len(got) != 1 || got[0].Opener() != want {
+			t.Errorf("after flags %#x: %+v, want opener %d", first, got, want)
 		}
 	}
 }
@@ -94,7 +112,7 @@ func TestFullTableForgetsTheIdle(t *testing.T) {
 		open(table, 1+port)
 		busy.receive(ack, 0)
 	}
-	has := func(port uint16) bool { return table.conns[key{guest.As4(), peer.As4(), port, 80}] != nil }
+	has := func(port uint16) bool { return table.conns[keyOf(guest, peer, port, 80)] != nil }
 	if len(table.conns) > MaxConns || !has(0) || has(1) || !has(3*MaxConns) {
 		t.Errorf("%d connections; the busy one: %t, the oldest: %t, the newest: %t", len(table.conns), has(0), has(1), has(3*MaxConns))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -51,6 +52,7 @@ type endpoint struct {
 	network model.Network
 	record  directory.Endpoint
 	port    *dataplane.StackPort
+	meter   *meter.Meter     // of port; may be nil
 	conns   *conntrack.Table // of all the guest's endpoints
 	pings   bool             // the guest pings every wire.NamedKeepAlive
 
@@ -251,7 +253,8 @@ func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpo
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
-	if ep.port, err = s.g.openPort(view.network, &ep.record, s.ownerOf(ep), s.toGuest, s); err != nil {
+	ep.meter = s.g.cfg.Networks.Meter(view.network.ID, addr.Addr(), s.ownerOf(ep))
+	if ep.port, err = s.g.openPort(view.network, &ep.record, ep.meter, s.toGuest, s); err != nil {
 		ep.unguard()
 		return nil, err
 	}
@@ -281,25 +284,24 @@ func hostLabel(name string) string {
 	return label[:min(len(label), maxLabel)]
 }
 
-// openPort adds a port for an endpoint to the switch. The flow log has its connections unless owner is nil. batch
-// may be nil. The caller must call closePort.
+// openPort adds a port for an endpoint to the switch. It takes over m, even if it fails. m and batch may
+// be nil. The caller must call closePort.
 func (g *Gateway) openPort(
-	network model.Network, ep *directory.Endpoint, owner *naming.Owner,
+	network model.Network, ep *directory.Endpoint, m *meter.Meter,
 	deliver func(frame []byte, packets int), batch dataplane.BatchReceiver,
 ) (*dataplane.StackPort, error) {
 	snap, err := g.cfg.Networks.Acquire(network)
 	if err != nil {
+		m.Close()
 		return nil, err
 	}
 	cfg := dataplane.StackPortConfig{
 		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU,
-		Deliver: deliver, Batch: batch,
-	}
-	if owner != nil {
-		cfg.Meter = g.cfg.Networks.Meter(network.ID, ep.Addr, owner)
+		Deliver: deliver, Batch: batch, Meter: m,
 	}
 	port, err := g.cfg.Networks.Switch().AddStackPort(cfg)
 	if err != nil {
+		m.Close()
 		g.cfg.Networks.Release(network.ID)
 	}
 	return port, err

@@ -2,8 +2,10 @@ package gateway
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/guest/wire"
@@ -43,8 +45,21 @@ func (s *session) protect(ep *endpoint, service *model.ServiceOutline) {
 	}
 	ep.standsFor.Store(&service.Name)
 	ep.unprotect[service.ID] = s.g.cfg.Networks.Rules().Protect(ep.network.ID, ep.addr.Addr(), access.Service{
-		ID: service.ID, HadRules: service.HasRules, Connections: func() []firewall.Flow { return ep.conns.Flows(ep.addr.Addr()) },
+		ID: service.ID, HadRules: service.HasRules, Connections: ep.connections,
 	})
+}
+
+func (ep *endpoint) connections() []firewall.Flow {
+	return slices.DeleteFunc(ep.conns.Flows(), func(f firewall.Flow) bool { return f.Local.Addr() != ep.addr.Addr() })
+}
+
+// expectOpened tells the flow log which connections the guest opened before this session.
+func (s *session) expectOpened(list []wire.Connection) {
+	for _, c := range list {
+		if ep := (*s.ports.Load())[c.From.Addr()]; ep != nil {
+			ep.meter.Expect(firewall.Flow{Protocol: encap.ProtocolTCP, Local: c.From, Remote: c.To})
+		}
+	}
 }
 
 func (ep *endpoint) liftRules(serviceID string) {

@@ -250,6 +250,8 @@ func (s *session) answer(m *wire.Message) error {
 		answer.Target, err = s.serveInstance(m.Serve)
 	case m.Explain != nil:
 		answer.Explanation = s.explain(m.Explain)
+	case m.Opened != nil:
+		s.expectOpened(m.Opened)
 	case m.Restore != nil:
 		s.restore(m.Restore.Service)
 	default:

@@ -18,6 +18,8 @@ const (
 	MaxNames = 16
 	// MaxNetworks is the number of an invitation's networks.
 	MaxNetworks = 32
+	// MaxOpened is the number of connections in one message.
+	MaxOpened = 100
 )
 
 // A Message is one JSON object on the connection. Besides ID it has at most one field. Receivers
@@ -36,6 +38,8 @@ type Message struct {
 	Serve   *Serve   `json:"serve,omitempty"`   // answered by Target
 	Explain *Explain `json:"explain,omitempty"` // answered by Explanation
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
+	// Opened lists at most MaxOpened TCP connections that the guest opened before this link. It has no ID.
+	Opened []Connection `json:"opened,omitempty"`
 	// AskLeader takes the place of Hello. Leader answers it, and then the connection ends.
 	AskLeader bool `json:"askLeader,omitempty"`
 
@@ -104,6 +108,12 @@ type Explain struct {
 	Endpoint string         `json:"endpoint"`
 	Protocol uint8          `json:"protocol"` // as in the IP header
 	To       netip.AddrPort `json:"to"`
+}
+
+// A Connection leads from one of the guest's addresses to a server.
+type Connection struct {
+	From netip.AddrPort `json:"from"`
+	To   netip.AddrPort `json:"to"`
 }
 
 // Detach releases the address of an endpoint.

@@ -59,7 +59,7 @@ func (p *flowPrinter) printTable(flows []types.Flow) error {
 		if p.live {
 			last = f.Last.Local().Format(time.DateTime)
 		}
-		rows = append(rows, []string{f.From, f.To, f.PortText(), f.Verdict, withCommas(f.Connections), units.HumanSizeWithPrecision(float64(f.Bytes), 3), last})
+		rows = append(rows, []string{f.From, f.To, f.PortText(), f.VerdictText(), withCommas(f.Connections), units.HumanSizeWithPrecision(float64(f.Bytes), 3), last})
 	}
 	for _, row := range rows {
 		for i, cell := range row {
