@@ -62,11 +62,12 @@ func upgradeSwarm(t *testing.T, earlier string) {
 }
 
 // testUpgradeKeepsServiceConnections upgrades the client's node once more, because the releases
-// did not save their flows. The client has a connection to each task of the service web.
+// did not save their flows. The client has a connection to each task of the service web. The flow log still
+// knows who opened them.
 func testUpgradeKeepsServiceConnections(client, other *node) {
 	const script = `until exec 3<>/dev/tcp/web/7 4<>/dev/tcp/web/7; do sleep 0.2; done; echo open
 		while read word; do for fd in 3 4; do echo $word >&$fd; until [ "$got" = $word ]; do read got <&$fd || exit; done; got=; done; echo "heard $word"; done`
-	s := client.sandbox([]string{"--network", "net"}, lab.Program(client.t, "bash"), "-c", script)
+	s := client.sandbox([]string{"--network", "net", "--name", "pool"}, lab.Program(client.t, "bash"), "-c", script)
 	defer func() {
 		s.stdin.Close()
 		<-s.process.Done()
@@ -76,10 +77,12 @@ func testUpgradeKeepsServiceConnections(client, other *node) {
 		s.waitOutput("heard " + word)
 	}
 	exchange("before")
+	before, _ := strconv.Atoi(client.must("flows", "--from", "pool", "--to", "web", "--format", "{{.Bytes}}"))
 	client.upgrade()
 	exchange("after")
 	other.upgrade()
 	exchange("again")
+	client.waitFlows([]string{fmt.Sprint("container:pool web 7 ok 2 ", before+4*len("after\nagain\n"))}, "--from", "pool", "--to", "web")
 }
 
 // TestUpgradeOutside upgrades a node that has left its swarm. It stays outside, although its
