@@ -56,7 +56,7 @@ func TestReadmeCommands(t *testing.T) {
 		defer cancel()
 		cmd := exec.CommandContext(ctx, "bash", "-c", "set -eEx; git() { :; }; go() { :; }; "+commands)
 		cmd.Dir = home
-		cmd.Env = []string{"HOME=" + home, "PATH=" + filepath.Dir(ovndPath) + ":" + os.Getenv("PATH"), "OVND_LAB=" + os.Getenv("OVND_LAB")}
+		cmd.Env = []string{"HOME=" + home, "PATH=" + filepath.Dir(ovndPath) + ":" + os.Getenv("PATH")}
 		ordinaryUser(cmd)
 		out, err := os.Create(filepath.Join(home, "out")) // with a pipe, the test would wait for the nodes
 		if err != nil {
