@@ -37,6 +37,7 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
 	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
 	list = append(list, flowRoutesForManagers(cfg, a.forManager)...)
+	list = append(list, faultRoutesForManagers(cfg, a.forManager)...)
 	if cfg.Counters != nil { // not logged: top asks every second
 		list = append(list, router.NewGetRoute(countersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			return httputils.WriteJSON(w, http.StatusOK, cfg.Counters.Counters())

@@ -41,6 +41,7 @@ type Config struct {
 	Check      CheckBackend     // optional
 	Backup     BackupBackend    // optional
 	Flows      FlowBackend      // optional; needs Nodes
+	Faults     FaultBackend     // optional; needs Nodes
 	Leader     LeaderBackend    // optional
 	Nodes      NodeDialer       // optional; nil on a guest
 	Metrics    http.Handler     // optional; serves /metrics
@@ -91,6 +92,7 @@ func New(cfg Config) (*Server, error) {
 		routes(checkRoutes(cfg, rm)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
 		routes(flowRoutes(cfg, rm)),
+		routes(faultRoutes(cfg, rm)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)

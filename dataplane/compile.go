@@ -56,6 +56,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		c.allLocked()
 	}
 	n.fib = c.fib.Map()
+	n.faults = s.faultTableLocked(snap)
 	return n
 }
 

@@ -10,8 +10,8 @@
 //
 // # Packet paths
 //
-//	outbound (out.go):  sandbox → TUN → checks → NAT → rules → route → encapsulate → batch → seal → underlay
-//	                                                            └──→ TUN of a local port
+//	outbound (out.go):  sandbox → TUN → checks → NAT → faults → rules → route → encapsulate → batch → seal → underlay
+//	                                                                     └──→ TUN of a local port
 //	inbound (in.go):    underlay → open → checks → join → rules → TUN → sandbox
 //	stacks:             stack → Inject → checks → …        … → Deliver → stack
 //

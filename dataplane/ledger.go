@@ -109,6 +109,10 @@ const (
 	DropUnknownSource
 	// DropFlowsFull: a port with rules has too many flows, and most of them are this source's.
 	DropFlowsFull
+	// DropFault: a fault has cut the line, or has lost the packet.
+	DropFault
+	// DropFaultQueue: too many packets wait for the rate or the delay of a fault.
+	DropFaultQueue
 
 	numDrops
 )
@@ -120,7 +124,7 @@ var dropNames = [numDrops]string{
 	"vlan", "ethertype", "wrong_mac", "stolen_source", "foreign_source", "split_horizon", "ecn", "queue",
 	"foreign_vip", "no_hub", "stack_loop", "stack_full", "clear_text", "unknown_session", "bad_sealed", "replayed",
 	"foreign_node", "unclaimed_source", "no_session", "handshake", "vip_full", "no_relay",
-	"denied", "unknown_source", "flows_full",
+	"denied", "unknown_source", "flows_full", "fault", "fault_queue",
 }
 
 // String returns the name that [Stats] and `ovnd status` use.

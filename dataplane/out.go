@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/fault"
 )
 
 /* Outbound path
@@ -24,8 +25,8 @@ Functions stand in the order in which a packet passes them:
  2. forward parses one and checks source, destination and size.
  3. accept counts it for the flow log, and translate applies NAT to flows to service
     VIPs (package vip).
- 4. route applies the rules of ports (firewall.go). nextHop picks a port of this node,
-    a VTEP of a plain network or a node of an encrypted one.
+ 4. route applies faults (fault.go) and the rules of ports (firewall.go). nextHop picks
+    a port of this node, a VTEP of a plain network or a node of an encrypted one.
  5. addPlain (plain.go) and addSealed (sealed.go) write the outer headers.
  6. out_send.go collects wire packets into batches, seals them and sends each batch
     with one system call.
@@ -71,9 +72,10 @@ type forwarder struct {
 	epoch      *epoch
 	tx         *transmitter
 	tunWriter  *tunWriter
-	dropped    Drop   // the reason of the last drop, for taps
-	fragments  []byte // memory of tooBigForPath
-	fragmentID uint16 // its last one for a packet with DF
+	dropped    Drop         // the reason of the last drop, for taps
+	fragments  []byte       // memory of tooBigForPath
+	fragmentID uint16       // its last one for a packet with DF
+	segments   []fault.Fate // memory of impair
 }
 
 // newForwarder returns a forwarder. ring may be nil.
@@ -232,8 +234,11 @@ func (f *forwarder) translate(p *packet) {
 	f.route(p)
 }
 
-// route passes a packet on, if the rules permit it.
+// route passes a packet on, unless a fault takes it or the rules forbid it.
 func (f *forwarder) route(p *packet) {
+	if p.net.faults != nil && f.impair(p) {
+		return
+	}
 	if f.permits(p) {
 		f.nextHop(p)
 	}

@@ -183,6 +183,7 @@ func (s *Switch) removeLocked(p *Port) {
 	s.waitForReaders()
 	p.closeFlows()
 	p.dropHeld(p.guard.Load())
+	s.delayed.dropFrom(p)
 	s.closeAccountLocked(p.cfg.NetworkID)
 }
 

@@ -41,7 +41,7 @@ type Ledger struct {
 	PortOut    Count             `json:"port_out"`   // to sandboxes
 	WireOut    Count             `json:"wire_out"`   // to the underlay
 	Consumed   Count             `json:"consumed"`   // ARP, ND and handshakes for the switch itself
-	Held       uint64            `json:"held"`       // waiting for an ARP answer, a session or gossip
+	Held       uint64            `json:"held"`       // waiting for an ARP answer, a session, gossip or a fault
 	Drops      map[string]uint64 `json:"drops"`      // by reason, without zeros
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
@@ -98,6 +99,7 @@ type Switch struct {
 	retrier   *retrier
 	vips      *vipRunner
 	guards    *guardRunner
+	delayed   *faultRunner
 	injectors []*injector
 	sessions  *crypto.Engine // nil: no encrypted networks
 	control   *control
@@ -119,6 +121,7 @@ type Switch struct {
 	nets        map[string]*directory.Snapshot
 	ports       []*Port // by slot, nil where free
 	rules       map[portAddr]firewall.Rules
+	faults      []*fault.Fault
 	accounts    map[string]*account
 	plainPeers  map[netip.Addr]*plainPeer
 	sealedPeers map[*crypto.Peer]*sealedPeer
@@ -134,10 +137,10 @@ func New(cfg Config) (*Switch, error) {
 		return nil, fmt.Errorf("data plane: %w", err)
 	}
 	// Each goroutine that forwards has its own counters (a shard): workers, the
-	// retrier, the injectors, the guardRunner, the datagrams from relays, the vipRunner and
-	// the control messages.
+	// retrier, the injectors, the faultRunner, the guardRunner, the datagrams from relays,
+	// the vipRunner and the control messages.
 	injectors := max(cfg.Workers, minInjectors)
-	shards := cfg.Workers + 1 + injectors + 4
+	shards := cfg.Workers + 1 + injectors + 5
 	s := &Switch{
 		cfg: cfg, log: cfg.Log, local: under.Local(), vtep: cfg.VTEP, under: under,
 		epochs:      make([]epoch, shards),
@@ -167,6 +170,7 @@ func New(cfg Config) (*Switch, error) {
 	for i := range injectors {
 		s.injectors = append(s.injectors, newInjector(s, cfg.Workers+1+i))
 	}
+	s.delayed = newFaultRunner(s, shards-5)
 	s.guards = newGuardRunner(s, shards-4)
 	s.relays = newRelayReceiver(s, shards-3)
 	s.vips = newVIPRunner(s, shards-2)
@@ -198,6 +202,7 @@ func (s *Switch) Run(ctx context.Context) error {
 	g.Go(func() error { return s.retrier.run(gctx) })
 	g.Go(func() error { return s.vips.run(gctx) })
 	g.Go(func() error { return s.guards.run(gctx) })
+	g.Go(func() error { return s.delayed.run(gctx) })
 	g.Go(func() error { return s.relays.run(gctx.Done()) })
 	g.Go(func() error {
 		<-gctx.Done()

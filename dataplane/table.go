@@ -7,6 +7,7 @@ import (
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -41,6 +42,8 @@ type network struct {
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
+	// faults is nil unless an endpoint of the network is at an end of a fault.
+	faults *fault.Table
 	// star marks a network whose packets stay on this node: its ports send only to the
 	// hub, and the hub sends to them. On other networks hub is the uplink. It is nil if there is none.
 	star bool
@@ -93,7 +96,7 @@ type account struct {
 	unclaimed  pendingSession // packets whose source gossip has not announced yet
 	keyless    pendingSession // packets for a node whose key gossip has not brought yet
 	early      pendingSession // packets for an address that a young network may still learn
-	held       atomic.Int64   // wire packets that wait for a session or for gossip
+	held       atomic.Int64   // wire packets that wait for a session, for gossip or for a fault
 }
 
 // queued returns the number of waiting wire packets.

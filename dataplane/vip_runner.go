@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/vip"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
@@ -24,6 +25,7 @@ type vipRunner struct {
 func newVIPRunner(s *Switch, shard int) *vipRunner {
 	v := &vipRunner{forwarder: newForwarder(s, shard, s.ring()), tables: vip.NewTables(), changed: make(chan struct{}, 1)}
 	v.tables.Hold(v.awaitsSession)
+	v.tables.Excuse(v.hasFault)
 	if s.cfg.FlowFile != "" {
 		if err := v.tables.Persist(s.cfg.FlowFile, v.warnNotSaved); err != nil {
 			v.warnNotSaved(err)
@@ -125,6 +127,12 @@ func (v *vipRunner) awaitsSession(owner any, addr netip.Addr) bool {
 	}
 	path := to.path.Load()
 	return path != nil && path.mode.Load() != modeNative && session.Silence() > pathDoubt
+}
+
+// hasFault reports whether a fault applies to a TCP connection of a port.
+func (v *vipRunner) hasFault(owner any, client, backend netip.AddrPort) bool {
+	n := v.network(owner.(*Port))
+	return n != nil && len(n.faults.Between(encap.ProtocolTCP, client, backend)) > 0
 }
 
 // Has implements [vip.Owner].

@@ -1,9 +1,12 @@
 package lab
 
 import (
+	"bytes"
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/shaper"
 )
 
 // Impairment has the properties of a link. All but the rates apply to each direction. The zero
@@ -88,22 +91,28 @@ func (l *ImpairedLink) Set(how Impairment, seed uint64) {
 // Stats returns the counters from the first end to the second, and back.
 func (l *ImpairedLink) Stats() (up, down LinkStats) { return l.up.counters(), l.down.counters() }
 
-// overdueAfter is the delay from which a frame counts in LinkStats.Overdue.
-const overdueAfter = 10 * time.Millisecond
+const (
+	// overdueAfter is the delay from which a frame counts in LinkStats.Overdue.
+	overdueAfter = 10 * time.Millisecond
+	// maxDelayed is how many frames an impaired link holds in each direction; it drops
+	// further ones, as a router with a full queue does.
+	maxDelayed = 1 << 15
+)
 
 // A direction carries frames from one port to the other.
 type direction struct {
 	from, to *ringPort
 
 	mu     sync.Mutex
-	shaper shaper
+	line   shaper.Line
+	frames shaper.Queue[[]byte]
 	stats  LinkStats
 }
 
 func (d *direction) set(how Impairment, rate float64, seed uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.shaper.set(how, rate, seed)
+	d.line.Set(shaper.Config{Loss: how.Loss, Delay: how.Delay, Reorder: how.Reorder, Late: how.Late, Rate: rate, Queue: how.Queue}, seed)
 }
 
 func (d *direction) counters() LinkStats {
@@ -125,18 +134,34 @@ func (d *direction) carry() {
 func (d *direction) step() time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.from.receive(func(frame []byte, arrived time.Time) { d.shaper.add(frame, arrived, &d.stats) })
+	d.from.receive(func(frame []byte, arrived time.Time) { d.addLocked(frame, arrived) })
 	now := time.Now()
-	for f, ok := d.shaper.pop(now); ok; f, ok = d.shaper.pop(now) {
-		if d.to.send(f.data) != nil {
+	for frame, due, ok := d.frames.Pop(now); ok; frame, due, ok = d.frames.Pop(now) {
+		if d.to.send(frame) != nil {
 			d.stats.Overrun++
 			continue
 		}
 		d.stats.Delivered++
-		d.stats.Bytes += uint64(len(f.data))
-		if now.Sub(f.due) > overdueAfter {
+		d.stats.Bytes += uint64(len(frame))
+		if now.Sub(due) > overdueAfter {
 			d.stats.Overdue++
 		}
 	}
-	return d.shaper.nextDue()
+	return d.frames.NextDue()
+}
+
+// addLocked copies a frame into the link, or counts its drop.
+func (d *direction) addLocked(frame []byte, arrived time.Time) {
+	if d.frames.Len() == maxDelayed {
+		d.stats.QueueFull++
+		return
+	}
+	switch due, verdict := d.line.Send(len(frame), arrived); verdict {
+	case shaper.Arrives:
+		d.frames.Push(bytes.Clone(frame), due)
+	case shaper.Lost:
+		d.stats.Lost++
+	case shaper.QueueFull:
+		d.stats.QueueFull++
+	}
 }

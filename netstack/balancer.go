@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
@@ -90,6 +91,7 @@ type Balancer struct {
 	udp   udpNAT
 	vips  vipTable
 	late  lateTries
+	pins  *udpflow.Table[pinKey, *pin]
 
 	updating sync.Mutex // one Update at a time
 
@@ -152,6 +154,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.conns = newConnTable[*backendConn](cfg.MaxHandshakes, cfg.MaxConnections)
 	b.local.open = cfg.Local
 	b.udp.init(&b.cfg)
+	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.MaxConnections, UnansweredTimeout: pinTimeout})
 	b.vips.init()
 	var err error
 	if b.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
@@ -223,6 +226,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		b.expireHandshakes(now)
 		b.resetGone(now)
 		b.udp.Expire(now)
+		b.pins.Expire(now)
 		b.late.settle(now)
 		b.removeVIPs()
 		b.local.count()

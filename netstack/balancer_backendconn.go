@@ -19,27 +19,27 @@ import (
 // published port.
 type backendConn struct {
 	backend     *backend
-	client, vip netip.Addr           // zero for a connection from outside the network
+	client, vip netip.AddrPort       // zero for a connection from outside the network
 	owner       interface{ reset() } // the connection; reset removes it from the table
 	datagrams   bool                 // a UDP flow: it ends when its backend stops serving
 	gone        time.Time            // when the endpoint was removed; guarded by connTable.mu
 }
 
-func (c *backendConn) sender() netip.Addr { return c.client }
+func (c *backendConn) sender() netip.Addr { return c.client.Addr() }
 func (c *backendConn) reset()             { c.owner.reset() }
 func (c *backendConn) opened()            { c.backend.opened() }
 func (c *backendConn) closed()            { c.backend.closed() }
 
 // resetVIP resets the connections to vip.
 func (b *Balancer) resetVIP(vip netip.Addr) {
-	b.conns.reset(func(c *backendConn) bool { return c.vip == vip })
+	b.conns.reset(func(c *backendConn) bool { return c.vip.Addr() == vip })
 }
 
 // usedVIPs returns the VIPs that are the local address of an open connection.
 func (b *Balancer) usedVIPs() map[netip.Addr]bool {
 	used := make(map[netip.Addr]bool)
 	b.conns.reset(func(c *backendConn) bool {
-		used[c.vip] = true
+		used[c.vip.Addr()] = true
 		return false
 	})
 	return used

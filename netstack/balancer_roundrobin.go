@@ -63,6 +63,7 @@ type selection struct {
 	from      *backendSet
 	key       portKind
 	published directory.Port // if key.published
+	first     *backend       // has had its turn, see Balancer.BackendOf; may be nil
 	tried     []*backend
 }
 
@@ -82,6 +83,10 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	defer s.mu.Unlock()
 	if len(s.ready) == 0 {
 		return nil, netip.AddrPort{}, false
+	}
+	if a.first != nil && len(a.tried) == 0 && slices.Contains(s.ready, a.first) {
+		a.tried = append(a.tried, a.first)
+		return a.first, netip.AddrPortFrom(a.first.addr, a.key.port), false
 	}
 	now := time.Now()
 	cursor := s.ports.Cursor(a.key)

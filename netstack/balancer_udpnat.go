@@ -310,7 +310,7 @@ func (b *Balancer) openFlow(key flowKey) (*flow, error) {
 			if s == nil {
 				return nil, errNoBackend
 			}
-			a = s.selectFor(directory.UDP, key.vip.Port())
+			a = b.selectPinned(s, pinKey{directory.UDP, key})
 		}
 		bk, addr, ok := a.next()
 		if !ok {

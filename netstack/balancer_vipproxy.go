@@ -79,6 +79,7 @@ func (c *vipConn) dialed(won *try) {
 		return
 	}
 	c.back = won
+	c.b.repin(pinKey{directory.TCP, flowKey{c.client.key.remote, c.client.key.local}}, won.backend)
 	c.b.conns.answer(c.client.id)
 	c.client.accept(c.established)
 }
@@ -93,7 +94,7 @@ func (c *vipConn) established(ok bool) {
 		c.back.abort()
 		return
 	}
-	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote.Addr(), vip: c.client.key.local.Addr()}
+	c.entry = backendConn{backend: c.back.backend, client: c.client.key.remote, vip: c.client.key.local}
 	stacklink.SetKeepAlive(c.client.ep, b.cfg.KeepAlive)
 	if c.back.local != nil {
 		c.join(c.back.local)
@@ -133,7 +134,8 @@ func (b *Balancer) selectionFor(id stack.TransportEndpointID) *selection {
 	if s == nil {
 		return nil
 	}
-	return s.selectFor(directory.TCP, id.LocalPort)
+	client, vip := clientOf(id)
+	return b.selectPinned(s, pinKey{directory.TCP, flowKey{client, vip}})
 }
 
 // own returns the balancer's own address, with any port.

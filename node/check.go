@@ -41,6 +41,9 @@ func (b checkBackend) Trace(ctx context.Context, id string, req types.CheckReque
 	source.Ping = b.node.Ping
 	if m != nil {
 		source.VTEP, source.Hostnames = m.VTEP(), m.Hostnames()
+		source.Faults = func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest {
+			return m.FaultsOf(id, networkID, protocol, to)
+		}
 	}
 	return source.Trace(ctx, req)
 }

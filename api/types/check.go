@@ -34,6 +34,7 @@ const (
 	StepNetwork = "network" // source and destination share a network
 	StepName    = "name"    // the name resolves
 	StepTasks   = "tasks"   // a task behind it is ready
+	StepFault   = "fault"   // no fault breaks the connection; absent if it meets none
 	StepRules   = "rules"   // no rule forbids the connection
 	StepPath    = "path"    // packets pass between the nodes
 	StepPort    = "port"    // a server accepts the connection

@@ -45,10 +45,11 @@ type Counters struct {
 	// Others are the swarm's other nodes, by host name. Only a manager lists them, and
 	// only for GET /ovnd/counters?all=1.
 	Others []NodeCounters `json:"Others,omitempty"`
-	// Limits, Relay and Warnings are those of [Status].
+	// Limits, Relay, Warnings and Faults are those of [Status].
 	Limits   *Limits     `json:"Limits,omitempty"`
 	Relay    *RelayState `json:"Relay,omitempty"`
 	Warnings []Warning   `json:"Warnings,omitempty"`
+	Faults   []Fault     `json:"Faults,omitempty"`
 	// Guests is set on a manager whose swarm has had an invitation.
 	Guests *GuestCounters `json:"Guests,omitempty"`
 	// Link is set on a guest: its connection to the manager. Path is empty while there is none.

@@ -54,6 +54,8 @@ type Status struct {
 	Limits *Limits `json:"Limits,omitempty"`
 	// Warnings are what is wrong with the node now, errors first.
 	Warnings []Warning `json:"Warnings,omitempty"`
+	// Faults are the network faults that are in force.
+	Faults []Fault `json:"Faults,omitempty"`
 	// Guest is nil unless Role is "guest".
 	Guest *GuestStatus `json:"Guest,omitempty"`
 }

@@ -34,6 +34,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		system.doctor,
 		system.demo,
 		system.test,
+		access.NewFaultCommand(c),
 		system.bench,
 		access.NewRunCommand(c),
 		guests.NewInviteCommand(c),

@@ -53,6 +53,7 @@ func (t *Table) flowTo(like *flow, k key, backend Backend, newPort bool) *flow {
 		return nil
 	}
 	f.setNAT(client, service, from, to)
+	f.faulted = t.hasFault(f)
 	f.state.Store(like.state.Load() &^ ended)
 	f.ack.Store(like.ack.Load())
 	f.lastSeen.Store(t.tables.clock.Load())
@@ -119,6 +120,9 @@ func (t *Table) repeatedSYN(f *flow, frame []byte, p *packet) (v Verdict, done b
 		return Consumed, true // another backend got the SYN a moment ago
 	}
 	f.keepSYN(frame)
+	if t.excused(f) {
+		return Pass, false
+	}
 	if !f.failed && time.Since(f.asked) < t.answerTimeout(f) {
 		return Pass, false
 	}
@@ -137,6 +141,23 @@ func (t *Table) repeatedSYN(f *flow, frame []byte, p *packet) (v Verdict, done b
 		return Consumed, true
 	}
 	return Pass, false
+}
+
+// hasFault reports whether a fault applies to the SYN of f or to its answer.
+func (t *Table) hasFault(f *flow) bool {
+	return t.tables.hasFault != nil && f.outKey.IsTCP() && t.tables.hasFault(t.owner, f.inKey.Local(), f.inKey.Remote())
+}
+
+// excused reports whether a repeated SYN stays with f's backend, because it or the previous one
+// has met a fault. t.mu is held.
+func (t *Table) excused(f *flow) bool {
+	was := f.faulted
+	f.faulted = t.hasFault(f)
+	if !was && !f.faulted {
+		return false
+	}
+	f.asked = time.Now()
+	return true
 }
 
 // answerTimeout returns how long f's backend may take to answer a SYN.

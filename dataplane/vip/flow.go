@@ -79,6 +79,7 @@ type flow struct {
 	syns      int       // number of SYNs that it got
 	silent    int       // backends that did not answer before this one
 	remaps    int       // ports that were tried with this backend
+	faulted   bool      // its last SYN has met a fault
 	failed    bool      // Backend.Failed was called
 	syn       []byte    // a copy of the SYN behind its metadata; nil: too long
 	dropped   bool      // the flow no longer counts towards the limit

@@ -53,6 +53,9 @@ func (j Job) Run() (frame []byte, toClient bool) {
 		return t.changePort(f), false
 	}
 	silent := j.why == unanswered
+	if silent && f.faulted {
+		return nil, false // the client repeats its SYN
+	}
 	if silent && time.Since(f.asked) < t.answerTimeout(f) {
 		f.retryLater() // there is no session with the backend's node yet
 		return nil, false

@@ -26,8 +26,9 @@ type Tables struct {
 	full          atomic.Uint64
 	begun         atomic.Uint64
 	jobs          chan Job
-	store         *store                                   // see Persist; may be nil
-	awaitsSession func(owner any, backend netip.Addr) bool // see Hold; may be nil
+	store         *store                                               // see Persist; may be nil
+	awaitsSession func(owner any, backend netip.Addr) bool             // see Hold; may be nil
+	hasFault      func(owner any, client, backend netip.AddrPort) bool // see Excuse; may be nil
 
 	mu     sync.Mutex
 	tables map[*Table]struct{}
@@ -74,6 +75,13 @@ func (a *Tables) New(owner any) *Table {
 // packets to a backend. Such a backend is not treated as unresponsive. Call Hold
 // before New; the callback runs on the packet path.
 func (a *Tables) Hold(held func(owner any, backend netip.Addr) bool) { a.awaitsSession = held }
+
+// Excuse registers a callback that reports whether a fault applies to a TCP connection. Its backend
+// may then be silent for any time: a retry at the next one or a reset would hide the fault, and other
+// clients would skip a healthy backend. Call Excuse before New; the callback runs on the packet path.
+func (a *Tables) Excuse(hasFault func(owner any, client, backend netip.AddrPort) bool) {
+	a.hasFault = hasFault
+}
 
 // Jobs returns the queue of jobs. The caller runs them, see [Job.Run].
 func (a *Tables) Jobs() <-chan Job { return a.jobs }

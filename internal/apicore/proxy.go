@@ -67,17 +67,17 @@ func ProxyRoutes(stop context.Context, backend ProxyBackend, upgrade Upgrader) [
 	}
 	a := &proxyAPI{backend: backend, stop: stop, upgrade: upgrade}
 	return []router.Route{
-		router.NewPostRoute("/ovnd/proxy", session(stop, checkProxy, backend.OpenProxy)),
-		router.NewPostRoute("/ovnd/forward", session(stop, checkForward, backend.OpenForward)),
-		router.NewPostRoute("/ovnd/expose", session(stop, checkExpose, backend.OpenExpose)),
+		router.NewPostRoute("/ovnd/proxy", Session(stop, checkProxy, backend.OpenProxy)),
+		router.NewPostRoute("/ovnd/forward", Session(stop, checkForward, backend.OpenForward)),
+		router.NewPostRoute("/ovnd/expose", Session(stop, checkExpose, backend.OpenExpose)),
 		router.NewPostRoute("/ovnd/connect", a.connect),
 		router.NewGetRoute("/ovnd/env", a.env),
 		router.NewPostRoute("/ovnd/env", a.startOwn),
 	}
 }
 
-// session serves a call that opens a session. The session ends with the request.
-func session[R any](stop context.Context, check func(R) error, open func(context.Context, R) (types.ProxySession, ProxySession, error)) httputils.APIFunc {
+// Session serves a call that opens a session. The session ends with the request.
+func Session[R, A any](stop context.Context, check func(R) error, open func(context.Context, R) (A, ProxySession, error)) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		var req R
 		if err := httputils.ReadJSON(r, &req); err != nil {

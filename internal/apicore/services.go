@@ -29,7 +29,7 @@ func ServiceRoutes(stop context.Context, backend ServiceBackend) []router.Route 
 	return []router.Route{
 		router.NewGetRoute("/ovnd/services", a.services),
 		router.NewGetRoute("/ovnd/replaceable/{service}", a.replaceable),
-		router.NewPostRoute("/ovnd/replace", session(stop, checkReplace, backend.OpenReplace)),
+		router.NewPostRoute("/ovnd/replace", Session(stop, checkReplace, backend.OpenReplace)),
 	}
 }
 

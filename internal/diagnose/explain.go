@@ -71,7 +71,7 @@ func (e *explainer) connects() bool {
 	if e.Network == "" {
 		return slices.ContainsFunc(e.Attempts, func(a Attempt) bool { return !e.fails(a) })
 	}
-	return len(e.Attempts) > 0 && !slices.ContainsFunc(e.attemptsAndVIP(), func(a Attempt) bool { return e.fails(a) || e.unreachable(a) })
+	return len(e.Attempts) > 0 && !slices.ContainsFunc(e.attemptsAndVIP(), func(a Attempt) bool { return e.fails(a) || e.unreachable(a) || e.brokenByFault(a) })
 }
 
 // sourceStep names the sources. working are those whose traces show no failure.
@@ -134,7 +134,7 @@ func (e *explainer) explainInside(ctx context.Context) {
 		return
 	}
 	e.describeTasks()
-	for _, next := range []func(){e.explainRules, e.explainPath, func() { e.explainPort(ctx) }} {
+	for _, next := range []func(){e.explainFaults, e.explainRules, e.explainPath, func() { e.explainPort(ctx) }} {
 		if next(); e.failed() {
 			return
 		}

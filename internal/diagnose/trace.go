@@ -36,8 +36,9 @@ type Attempt struct {
 	Node    string // host name or address of the endpoint's node; empty: unknown
 	Local   bool   // that is the source's node
 	Outcome Outcome
-	Detail  string              // the rule of Denied, or the error of Failed
-	Ping    *types.PingEndpoint // from the source's node; nil: not measured
+	Detail  string               // the rule of Denied, or the error of Failed
+	Ping    *types.PingEndpoint  // from the source's node; nil: not measured
+	Faults  []types.FaultRequest `json:",omitempty"` // that the connection meets
 }
 
 // An Outcome is the result of an [Attempt].

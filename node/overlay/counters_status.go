@@ -25,6 +25,7 @@ func (m *Membership) AddCounters(c *types.Counters, tasks func(dataplane.Stats) 
 	stats := m.addSwitchCounters(c, tasks, hostnames)
 	c.Peers = m.peerCounters(stats, m.disc.RoundTrips(), hostnames)
 	c.Warnings, c.Relay = m.Warnings(), m.relayState(hostnames)
+	c.Faults = m.faults.List()
 }
 
 // addSwitchCounters adds the counters of tasks, services and networks, and returns those of the switch.

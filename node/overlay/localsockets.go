@@ -73,7 +73,7 @@ func (l *localSockets) decide(b *bypass) bypassVerdict {
 	switch {
 	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to):
 		return bypassForbidden
-	case b.sw.Tapped():
+	case b.sw.Tapped(), len(b.faults()) > 0: // a fault that an open one would miss is refused
 		return bypassNotNew
 	}
 	return bypassAllowed
@@ -89,6 +89,18 @@ func (l *localSockets) review() {
 			reset()
 		}
 	}
+}
+
+// find returns an open connection that matches, or nil.
+func (l *localSockets) find(match func(*bypass) bool) *bypass {
+	l.openMu.Lock()
+	defer l.openMu.Unlock()
+	for b := range l.open {
+		if match(b) {
+			return b
+		}
+	}
+	return nil
 }
 
 // watch keeps a connection for review until closed is called.

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/discovery"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/randomid"
@@ -48,6 +49,7 @@ type networks struct {
 	drops    *netstack.Drops
 	sockets  *localSockets
 	rules    *access.Enforcer
+	faults   *fault.Set
 	flows    *flowlog.Log // may be nil
 	// publish are the machine's addresses at which published ports are served. With
 	// publishAll they are served at all other addresses too.
@@ -91,7 +93,7 @@ func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr,
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
 		drops: drops, flows: o.Flows, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
-		rules: rules, joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
+		rules: rules, faults: fault.NewSet(sw.SetFaults), joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
 

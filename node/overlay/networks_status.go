@@ -24,6 +24,7 @@ func (m *Membership) AddStatus(st *types.Status, manager bool) {
 	st.Sealing = m.sealing.status(sessions)
 	m.addPeers(st, stats, sessions)
 	addPublished(st, m.ingress())
+	st.Faults = m.faults.List()
 }
 
 // addSwitch adds packets, ports and load balancers to the status, and returns the switch's counters.

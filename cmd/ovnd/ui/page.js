@@ -203,6 +203,7 @@ function render() {
   set($("error"), now.error || "");
   const warnings = [...(c.Warnings || []).map(w => `${w.Cause}. ${w.Remedy}.`), ...now.nodes.filter(n => !n.self).flatMap(n => (n.warnings?.split("\n") || []).map(w => `${n.name}: ${w}`))];
   for (const n of c.Others || []) if (n.Error) warnings.push(`The figures lack those of ${n.Hostname}: ${n.Error}`);
+  for (const f of new Set(now.faults)) warnings.push(`Fault ${f}.`);
   $("warnings").hidden = warnings.length === 0;
   keyed($("warnings"), warnings, w => w, w => make("li", "", w), () => {});
   set($("title"), c.Hostname || "ovnd");

@@ -46,6 +46,7 @@ type State struct {
 	Tasks    []Task         `json:"tasks"`
 	Events   []Event        `json:"events"` // newest first
 	Counters types.Counters `json:"counters"`
+	Faults   []string       `json:"faults,omitempty"` // those of Counters, in words
 	Totals   Totals         `json:"totals"`
 	Graph    *Graph         `json:"graph,omitempty"`
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -37,6 +38,8 @@ type Source struct {
 	// VTEP is the address of the source's node, and Hostnames has the names of nodes by theirs. A guest has neither.
 	VTEP      netip.Addr
 	Hostnames map[netip.Addr]string
+	// Faults returns those that a flow of the source meets. It may be nil.
+	Faults func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest
 }
 
 // A Sandbox is a source with its own routes and resolver.
@@ -72,11 +75,27 @@ func (s *Source) Trace(ctx context.Context, req types.CheckRequest) (*diagnose.T
 	for _, ep := range endpoints {
 		t.Attempts = append(t.Attempts, s.attemptAt(ep))
 	}
+	s.noteFaults(req, t)
 	if err := s.tryAll(ctx, req, t); err != nil {
 		return nil, err
 	}
 	s.pingAll(ctx, t)
 	return t, ctx.Err()
+}
+
+// noteFaults adds the faults that the attempts will meet.
+func (s *Source) noteFaults(req types.CheckRequest, t *diagnose.Trace) {
+	if s.Faults == nil {
+		return
+	}
+	protocol := encap.ProtocolTCP
+	if req.Protocol == "udp" {
+		protocol = encap.ProtocolUDP
+	}
+	for i := range t.Attempts {
+		a := &t.Attempts[i]
+		a.Faults = s.Faults(t.NetworkID, protocol, netip.AddrPortFrom(a.Addr, req.Port))
+	}
 }
 
 // resolve returns what a name means to the source, and notes the source's networks and the lookup's problems in t.

@@ -24,8 +24,8 @@ func NewCheckCommand(c *cli.CLI) *cobra.Command {
 		Use:   "check [OPTIONS] [FROM] TO:PORT[/udp]",
 		Short: "Try a connection from a task, and name the first step that fails",
 		Long: `Open a connection from a task of FROM to each task behind TO, and name the first
-step that fails: network, name, tasks, rules, path or port. FROM is a service, a
-task or a container; a guest leaves it out to check from itself. TO is a name or an
+step that fails: network, name, tasks, fault, rules, path or port. FROM is a service,
+a task or a container; a guest leaves it out to check from itself. TO is a name or an
 address, also one outside the swarm. The exit code is 1 if a step fails.`,
 		Example: `  ovnd check web db:5432
   ovnd check web.2 dns:53/udp

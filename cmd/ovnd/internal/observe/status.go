@@ -136,6 +136,9 @@ func printNode(w io.Writer, s types.Status) {
 	}
 	printSealing(w, s)
 	printTUN(w, s.TUN)
+	for _, f := range s.Faults {
+		line("Fault", f)
+	}
 }
 
 func printPort(w io.Writer, label string, at netip.AddrPort, protocols string) {

@@ -90,6 +90,9 @@ func (s *uiSource) load(ctx context.Context) (st ui.State) {
 		return st
 	}
 	st.Totals = uiTotals(s.previous(st.Counters), &st.Counters)
+	for _, f := range st.Counters.Faults {
+		st.Faults = append(st.Faults, f.String())
+	}
 	facts := swarmFacts{encrypted: make(map[string]bool)}
 	if err := s.loadSwarm(ctx, &st, facts.encrypted); err == nil {
 		st.Manager = true

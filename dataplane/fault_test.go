@@ -1,0 +1,200 @@
+package dataplane_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/lab"
+)
+
+// setFaults replaces the faults of both nodes. An endpoint's name is its address.
+func (w *vipWorld) setFaults(requests ...types.FaultRequest) {
+	w.t.Helper()
+	for _, sw := range w.nodes {
+		var faults []*fault.Fault
+		for _, req := range requests {
+			f, err := fault.New(types.Fault{FaultRequest: req})
+			if err != nil {
+				w.t.Fatal(err)
+			}
+			faults = append(faults, f)
+		}
+		sw.SetFaults(faults)
+	}
+}
+
+func (w *vipWorld) faultDrops() uint64 { return drops(w.nodes[0])[dataplane.DropFault.String()] }
+
+// dialLater connects in the background.
+func (g *guest) dialLater(to netip.AddrPort) (done <-chan net.Conn) {
+	result := make(chan net.Conn, 1)
+	go func() {
+		c, err := g.dial("tcp", 0, to)
+		if err != nil {
+			g.w.t.Errorf("connection to %s: %v", to, err)
+		}
+		result <- c
+	}()
+	return result
+}
+
+// A cut to one backend is silence by both ways of a VIP. The connections whose turn falls on it wait, and so does an
+// open one. The other backend and other clients notice nothing.
+func TestCutBehindVIP(t *testing.T) {
+	for _, way := range []directory.Way{directory.Direct, directory.Proxied} {
+		t.Run(way.String(), func(t *testing.T) {
+			t.Parallel()
+			w := newVIPWorld(t, false)
+			db1, db2, api, web := w.guest(1, 1), w.guest(0, 2), w.guest(0, 3), w.guest(0, 4)
+			for _, db := range []*guest{db1, db2} {
+				db.serves()
+				db.change(func(ep *directory.Endpoint) { ep.Way = way })
+				db.listen(80)
+			}
+			vip := at(webVIP, 80)
+			w.until("the next turns are the first backend's", func() bool {
+				who, _ := greeted(t, web.mustDial("tcp", 0, vip))
+				return who == db2.Name()
+			})
+			w.until("also for UDP", func() bool {
+				who, _ := asked(t, web.mustDial("udp", 0, vip), 1)
+				return who == db2.Name()
+			})
+			open, spared := api.mustDial("tcp", 0, vip), api.mustDial("tcp", 0, vip)
+			greeted(t, open)
+			greeted(t, spared)
+
+			w.setFaults(types.FaultRequest{From: api.a.String(), To: db1.a.String(), Cut: true})
+			waiting := api.dialLater(vip)
+			w.until("the SYN is repeated for the third time", func() bool { return w.faultDrops() >= 4 })
+			fmt.Fprintln(open, "held")
+			echoes(t, spared, "not cut")
+			wantServers(t, api, vip, db2)
+			wantServers(t, web, vip, db1, db2)
+			wantSilence(t, api.mustDial("udp", 0, vip))
+			wantSilence(t, open)
+			asked(t, api.mustDial("udp", 0, vip), 5000)
+			if len(waiting) > 0 {
+				t.Fatal("the connection to the cut backend has not waited")
+			}
+
+			w.setFaults()
+			if c := <-waiting; c != nil {
+				if who, _ := greeted(t, c); who != db1.Name() {
+					t.Errorf("the connection that has waited leads to %s", who)
+				}
+			}
+			if got := line(t, open); got != "held" || db1.stats().Failures > 0 {
+				t.Errorf("the open connection has %q; the backend: %+v", got, db1.stats())
+			}
+		})
+	}
+}
+
+func wantServers(t *testing.T, client *guest, to netip.AddrPort, servers ...*guest) {
+	t.Helper()
+	for _, server := range servers {
+		if who, _ := greeted(t, client.mustDial("tcp", 0, to)); who != server.Name() {
+			t.Errorf("%s reaches %s, want %s", client.Name(), who, server.Name())
+		}
+	}
+}
+
+// wantSilence sends a datagram, or nothing on a stream, and expects neither an answer nor an error.
+func wantSilence(t *testing.T, c net.Conn) {
+	t.Helper()
+	c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	defer c.SetReadDeadline(time.Now().Add(testTimeout))
+	c.Write(nil)
+	if n, err := c.Read(make([]byte, 100)); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("%s to %s: %d bytes, %v; want silence", c.LocalAddr().Network(), c.RemoteAddr(), n, err)
+	}
+}
+
+func TestFaultsOnPackets(t *testing.T) {
+	t.Parallel()
+	w := newVIPWorld(t, true)
+	api, db := w.guest(0, 1), w.guest(1, 2)
+	db.listen(80)
+	db.listen(81)
+	between := types.FaultRequest{From: api.a.String(), To: db.a.String() + ":80"}
+
+	t.Run("a port takes all fragments, and no ping", func(t *testing.T) {
+		cut := between
+		cut.Cut = true
+		w.setFaults(cut)
+		api.mustDial("udp", 0, at(db.a, 80)).Write(noise(5000, 1))
+		w.until("four fragments are dropped", func() bool { return w.faultDrops() == 4 })
+		asked(t, api.mustDial("udp", 0, at(db.a, 81)), 5000)
+		api.reaches(db.a)
+		cut.To = db.a.String()
+		w.setFaults(cut)
+		if ping(t, api.Host, db.a.String(), lab.Ping{}, 100*time.Millisecond) == nil {
+			t.Error("a ping passes a cut")
+		}
+	})
+	t.Run("loss hits single segments", func(t *testing.T) {
+		lossy := between
+		lossy.Loss, lossy.OneWay = 0.5, true
+		w.setFaults(lossy)
+		before, c := w.faultDrops(), api.mustDial("udp", 0, at(db.a, 80))
+		raw, _ := c.(*net.UDPConn).SyscallConn()
+		raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, 100) })
+		c.Write(make([]byte, 60*100))
+		w.until("some are lost", func() bool { return w.faultDrops() > before })
+		w.closes()
+		lost := int(w.faultDrops() - before)
+		if lost < 15 || lost > 45 {
+			t.Fatalf("%d of 60 are lost", lost)
+		}
+		for i := range 60 - lost {
+			if _, err := c.Read(make([]byte, 1000)); err != nil {
+				t.Fatalf("%d are lost, and %d have arrived: %v", lost, i, err)
+			}
+		}
+	})
+	t.Run("a stream stays whole", func(t *testing.T) {
+		bad := between
+		bad.Loss, bad.Rate, bad.Delay, bad.Jitter = 0.01, 50e6, 2*time.Millisecond, time.Millisecond
+		w.setFaults(bad)
+		c, data, began := api.mustDial("tcp", 0, at(db.a, 80)), noise(1<<20, 1), time.Now()
+		greeted(t, c)
+		go c.Write(data)
+		got, err := io.ReadAll(io.LimitReader(c, int64(len(data))))
+		if took := time.Since(began); !bytes.Equal(got, data) || took < 160*time.Millisecond {
+			t.Errorf("%d bytes after %v, %v", len(got), took, err)
+		}
+	})
+	t.Run("the end of a delay releases its packets, and the queue has a limit", func(t *testing.T) {
+		slow := between
+		slow.Delay = 10 * time.Minute
+		w.setFaults(slow)
+		c, large := api.mustDial("udp", 0, at(db.a, 80)), noise(60_000, 1)
+		c.Write([]byte("first"))
+		w.until("the queue is full", func() bool {
+			for range 5 {
+				c.Write(large)
+			}
+			return drops(w.nodes[0])[dataplane.DropFaultQueue.String()] > 0
+		})
+		w.closes()
+		w.setFaults()
+		got := make([]byte, 100)
+		if n, err := c.Read(got); !bytes.HasSuffix(got[:n], []byte("first")) {
+			t.Errorf("the first answer is %q, %v", got, err)
+		}
+	})
+}

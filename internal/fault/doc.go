@@ -1,0 +1,17 @@
+// Package fault has the network faults of `ovnd fault`: which packets they take, and what they do to them.
+//
+//	fault.go  a fault, and its lines between two tasks
+//	end.go    the names and the port of an end
+//	table.go  the faults of one network, by address
+//	set.go    the faults of a node, and their leases
+//
+// The sender's node applies a fault, after NAT and before the rules (dataplane/fault.go). So each direction is
+// impaired once, wherever the two ends run. Ends are matched by the names in the network directory, which is compiled
+// anew at each change: a fault also holds for tasks that start later.
+//
+// A proxied flow is impaired between its client and the VIP, as the flow to the backend that the load balancer names.
+// Load balancers themselves are never an end, so published ports and the channel from managers are not affected.
+//
+// Faults are stored nowhere. The manager that has the client's request lends the fault to each node, and renews that
+// lease while the request lasts (api/faults.go).
+package fault

@@ -1,0 +1,125 @@
+package fault
+
+import (
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil/shaper"
+)
+
+// ErrNoEffect means that a request asks for nothing.
+var ErrNoEffect = errors.New("the fault has no effect: ask for a cut, or for delay, jitter, loss or rate")
+
+const (
+	// MinRate is the lowest rate, in bits per second.
+	MinRate  = 1000
+	maxDelay = 10 * time.Minute // and jitter
+	// The queue in front of a limited rate holds minQueue, or minQueueBytes if they take longer: TCP's first
+	// window. It also holds a round trip, without which one flow could not fill the line.
+	minQueue      = 100 * time.Millisecond
+	minQueueBytes = 16 << 10
+	// maxLines limits the pairs of tasks whose state a fault keeps. Beyond it all lines begin anew.
+	maxLines = 1 << 16
+)
+
+// A Fault is a valid [types.Fault], with the state of its lines. It is safe for concurrent use.
+type Fault struct {
+	types.Fault
+	Ends   [2]End // From and To
+	shaper shaper.Config
+
+	mu    sync.Mutex
+	lines map[pair]*shaper.Line
+}
+
+// A pair is one direction between two tasks, by their names without IDs.
+type pair struct{ from, to string }
+
+// New checks a fault. The error names the field and what it may be.
+func New(spec types.Fault) (*Fault, error) {
+	from, fromErr := ParseEnd(spec.From)
+	to, toErr := ParseEnd(spec.To)
+	if err := errors.Join(fromErr, toErr, checkEffects(spec.FaultRequest)); err != nil {
+		return nil, err
+	}
+	from.Stack, to.Stack = spec.FromStack, spec.ToStack
+	cfg := shaper.Config{Loss: spec.Loss, Delay: spec.Delay, Jitter: spec.Jitter, Rate: float64(spec.Rate)}
+	cfg.Queue = max(minQueue, cfg.TransmissionTime(minQueueBytes), 2*spec.Delay)
+	if spec.Cut {
+		cfg.Loss = 1
+	}
+	return &Fault{Fault: spec, Ends: [2]End{from, to}, shaper: cfg, lines: make(map[pair]*shaper.Line)}, nil
+}
+
+func checkEffects(f types.FaultRequest) error {
+	impairs := f.Delay != 0 || f.Jitter != 0 || f.Loss != 0 || f.Rate != 0
+	validLoss := f.Loss >= 0 && f.Loss <= 1 // false for NaN
+	switch {
+	case f.Delay < 0, f.Delay > maxDelay:
+		return fmt.Errorf("invalid delay %v: want 0 to %v", f.Delay, maxDelay)
+	case f.Jitter < 0, f.Jitter > maxDelay:
+		return fmt.Errorf("invalid jitter %v: want 0 to %v", f.Jitter, maxDelay)
+	case !validLoss:
+		return fmt.Errorf("invalid loss %.6g%%: want 0%% to 100%%", 100*f.Loss)
+	case f.Rate != 0 && f.Rate < MinRate:
+		return fmt.Errorf("invalid rate %dbit: want 1kbit or more", f.Rate)
+	case f.Cut && impairs:
+		return errors.New("a cut leaves no packets for delay, jitter, loss or rate: ask for one or the other")
+	case !f.Cut && !impairs:
+		return ErrNoEffect
+	}
+	return nil
+}
+
+// lineLocked returns the line of a pair. Its random numbers depend on the seed and the names, and not on other pairs.
+func (f *Fault) lineLocked(p pair) *shaper.Line {
+	if line := f.lines[p]; line != nil {
+		return line
+	}
+	if len(f.lines) == maxLines {
+		clear(f.lines)
+	}
+	seed := fnv.New64a()
+	if f.Seed != nil {
+		fmt.Fprintln(seed, *f.Seed)
+	}
+	fmt.Fprintln(seed, p.from, p.to)
+	line := new(shaper.Line)
+	line.Set(f.shaper, seed.Sum64())
+	f.lines[p] = line
+	return line
+}
+
+// A Fate is what faults do to one wire packet.
+type Fate struct {
+	Size    int // bytes; the caller sets it
+	Verdict shaper.Verdict
+	Wait    time.Duration // until it may go on
+}
+
+// apply adds the fault to the fates of a super-packet's segments, and returns the longest wait that it has added.
+func (f *Fault) apply(p pair, segments []Fate, now time.Time) (longest time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	line := f.lineLocked(p)
+	bySegment := f.shaper.Loss > 0 || f.shaper.Rate > 0 // a delay is the same for all
+	var due time.Time
+	for i := range segments {
+		s := &segments[i]
+		if s.Verdict != shaper.Arrives {
+			continue
+		}
+		if bySegment || due.IsZero() {
+			due, s.Verdict = line.Send(s.Size, now)
+		}
+		if s.Verdict == shaper.Arrives {
+			longest = due.Sub(now)
+			s.Wait += longest
+		}
+	}
+	return longest
+}

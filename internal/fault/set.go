@@ -1,0 +1,98 @@
+package fault
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+)
+
+const (
+	// Max limits the faults of a node. A table has a bit for each.
+	Max = 64
+	// Lease is how long a node keeps a fault that its manager does not renew.
+	Lease = 5 * time.Second
+)
+
+// Applied is a node's answer to a manager that lends it a fault. Nodes of different versions exchange it as JSON.
+type Applied struct {
+	// New is set if the node did not have the fault.
+	New bool
+	// Known says for each end of a new fault whether the node knows something with such a name.
+	Known [2]bool
+}
+
+// A Set has the faults of a node. All methods are safe for concurrent use.
+type Set struct {
+	install func([]*Fault)
+
+	mu     sync.Mutex
+	faults []*Fault          // replaced, never changed
+	leases map[string]*lease // by the fault's ID
+}
+
+// A lease is the time for which a node keeps a fault.
+type lease struct {
+	until time.Time
+	timer *time.Timer
+}
+
+// NewSet returns an empty set. install gets the faults after each change, and returns when they are in force.
+func NewSet(install func([]*Fault)) *Set {
+	return &Set{install: install, leases: make(map[string]*lease)}
+}
+
+// Put adds a fault for the time of a [Lease], or renews the lease of the one with its ID.
+func (s *Set) Put(f *Fault) (isNew bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.leases[f.ID]; l != nil {
+		l.until = time.Now().Add(Lease)
+		l.timer.Reset(Lease)
+		return false, nil
+	}
+	if len(s.faults) == Max {
+		return false, fmt.Errorf("it has %d faults already: end some", Max)
+	}
+	s.faults = append(slices.Clone(s.faults), f)
+	s.install(s.faults)
+	s.leases[f.ID] = &lease{until: time.Now().Add(Lease), timer: time.AfterFunc(Lease, func() { s.expire(f.ID) })}
+	return true, nil
+}
+
+// expire ends a fault, unless its lease was renewed after the timer had fired.
+func (s *Set) expire(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.leases[id]; l != nil && !time.Now().Before(l.until) {
+		s.removeLocked(id)
+	}
+}
+
+// Remove ends a fault, if the set has it.
+func (s *Set) Remove(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.leases[id] != nil {
+		s.removeLocked(id)
+	}
+}
+
+func (s *Set) removeLocked(id string) {
+	s.leases[id].timer.Stop()
+	delete(s.leases, id)
+	s.faults = slices.DeleteFunc(slices.Clone(s.faults), func(f *Fault) bool { return f.ID == id })
+	s.install(s.faults)
+}
+
+// List returns the faults, oldest first.
+func (s *Set) List() (list []types.Fault) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.faults {
+		list = append(list, f.Fault)
+	}
+	return list
+}

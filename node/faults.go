@@ -1,0 +1,24 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/ovnd/ovnd/internal/fault"
+)
+
+// faultBackend implements api.FaultBackend.
+type faultBackend struct{ node *Node }
+
+func (b faultBackend) PutFault(f *fault.Fault) (fault.Applied, error) {
+	m := b.node.current()
+	if m == nil {
+		return fault.Applied{}, errors.New("it is in no swarm")
+	}
+	return m.PutFault(f)
+}
+
+func (b faultBackend) RemoveFault(id string) {
+	if m := b.node.current(); m != nil {
+		m.RemoveFault(id)
+	}
+}
