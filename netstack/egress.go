@@ -22,8 +22,9 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 // EgressConfig describes an [Egress]. Gateway, MTU and Send are required. One sandbox
@@ -106,7 +107,7 @@ type Egress struct {
 	inward  stackDialer // to sandboxes
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
-	flows   *udpflow.Table[egressFlowKey, *egressFlow] // UDP and ping
+	flows   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP and ping
 	open    func(protocol uint8, to netip.AddrPort) (*datagramSocket, error)
 	// target returns the address to dial from the host for the address that a sandbox
 	// uses, and false if the sandbox must not reach it.
@@ -118,7 +119,7 @@ type Egress struct {
 
 	ctx    context.Context // ends dials
 	cancel context.CancelFunc
-	work   sync.WaitGroup // connections, flows and idle workers
+	work   sync.WaitGroup // connections and idle workers
 	pool   *pool
 
 	counters egressCounters
@@ -184,9 +185,9 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 	e.local.open = cfg.Local
 	e.inward = stackDialer{timeout: inwardDialTimeout, keepAlive: keepAliveIdle, done: e.ctx.Done()}
 	e.conns = newConnTable[*egressConn](cfg.MaxDials, cfg.MaxConnections)
-	e.flows = udpflow.NewTable[egressFlowKey, *egressFlow](udpflow.Config[egressFlowKey]{
+	e.flows = udprelay.New[egressFlowKey, *egressFlow](e.ctx, udpflow.Config[egressFlowKey]{
 		Limit: cfg.MaxFlows, ClientOf: egressFlowKey.sandbox, IdleTimeout: cfg.FlowTimeout,
-	})
+	}, cfg.Drops)
 	var err error
 	if e.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
 		return nil, fmt.Errorf("egress: %w", err)
@@ -241,8 +242,7 @@ func (e *Egress) Flush() { e.loop.flush() }
 // goroutine of the egress. Call it once.
 func (e *Egress) Run(ctx context.Context) error {
 	defer watchStack(e.cfg.Drops, e.stack, e.link)()
-	for now := range aligned.Ticks(ctx.Done(), time.Second) {
-		e.flows.Expire(now)
+	for range aligned.Ticks(ctx.Done(), time.Second) {
 		e.local.count()
 		e.probe()
 		e.loop.waits.tick()

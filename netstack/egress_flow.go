@@ -10,8 +10,9 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 // An egressFlowKey identifies a flow by the addresses of both ends. For pings the
@@ -24,20 +25,13 @@ type egressFlowKey struct {
 func (k egressFlowKey) sandbox() netip.Addr { return k.client.Addr() }
 
 // An egressFlow forwards datagrams between a port of a sandbox and one outside, through
-// a socket of the host. A goroutine forwards the answers.
+// a socket of the host.
 type egressFlow struct {
-	udpflow.Activity
-	e       *Egress
-	key     egressFlowKey
-	socket  *datagramSocket
-	route   *stack.Route // to the client, from the far end's address
-	unwatch func()       // ends the counting of the socket's drops
-}
-
-// Close implements [udpflow.Flow]. It makes receive return.
-func (f *egressFlow) Close() {
-	f.unwatch()
-	f.socket.close()
+	udprelay.Flow
+	e      *Egress
+	key    egressFlowKey
+	socket *datagramSocket
+	route  *stack.Route // to the client, from the far end's address
 }
 
 var errEgressRefused = errors.New("egress: sandboxes may not reach this address")
@@ -60,7 +54,7 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 	}
 	if err == nil {
 		f.followDF(p)
-		err = f.send(payload)
+		err = f.Send(payload)
 	}
 	if errors.Is(err, unix.EMSGSIZE) {
 		f.tooBig()
@@ -149,30 +143,16 @@ func (e *Egress) reportError(key egressFlowKey, seq uint16, err error) {
 
 // flow returns the flow for key, and opens one if there is none.
 func (e *Egress) flow(key egressFlowKey) (*egressFlow, error) {
-	f, isNew, err := e.flows.GetOrOpen(key, func() (*egressFlow, error) {
-		target, ok := e.target(key.protocol, key.to)
-		if !ok {
-			e.refuse(key.to)
-			return nil, errEgressRefused
-		}
-		f, err := e.beginFlow(key, target)
-		if err == nil {
-			e.work.Add(1) // under the table's lock, so that nothing is added after its Close
-		}
-		return f, err
-	})
-	if isNew {
-		e.counters.flows.Add(1)
-		go func() {
-			defer e.work.Done()
-			f.receive()
-		}()
-	}
-	return f, err
+	return e.flows.Flow(key, func() (*egressFlow, error) { return e.openFlow(key) })
 }
 
-// beginFlow opens a socket and returns a flow that uses it.
-func (e *Egress) beginFlow(key egressFlowKey, target netip.AddrPort) (*egressFlow, error) {
+// openFlow opens a socket and returns a flow that uses it.
+func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
+	target, ok := e.target(key.protocol, key.to)
+	if !ok {
+		e.refuse(key.to)
+		return nil, errEgressRefused
+	}
 	route, terr := e.stack.FindRoute(nic, stacklink.ToAddr(key.to.Addr()), stacklink.ToAddr(key.client.Addr()), stacklink.ProtocolOf(key.client.Addr()), false)
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
@@ -182,49 +162,27 @@ func (e *Egress) beginFlow(key egressFlowKey, target netip.AddrPort) (*egressFlo
 		route.Release()
 		return nil, err
 	}
-	return &egressFlow{e: e, key: key, socket: socket, route: route, unwatch: e.cfg.Drops.WatchSocket(drops.SocketOverflow, socket.file)}, nil
-}
-
-// send sends the client's datagram. It does not block.
-func (f *egressFlow) send(payload []byte) error {
-	f.Sent()
-	err := f.socket.send(payload)
-	if errors.Is(err, unix.ECONNREFUSED) {
-		// The error was about an earlier datagram.
-		f.e.reportError(f.key, 0, err)
-		err = f.socket.send(payload)
+	e.counters.flows.Add(1)
+	f := &egressFlow{e: e, key: key, socket: socket, route: route}
+	f.Flow = udprelay.Flow{Conn: socket, Answer: f.deliverUDP, Report: f.report, Ended: route.Release}
+	if key.protocol != encap.ProtocolUDP {
+		f.Answer, f.Brief = f.deliverPing, true
 	}
-	return err
+	return f, nil
 }
 
-// receive forwards answers until the flow ends.
-func (f *egressFlow) receive() {
-	defer f.route.Release()
-	defer f.Close()
-	defer f.e.flows.Remove(f.key, f)
-	for {
-		switch err := f.socket.receive(f.deliver); {
-		case err == nil:
-		case errors.Is(err, unix.EMSGSIZE):
-			f.tooBig() // a router has said so
-		case errors.Is(err, unix.ECONNREFUSED):
-			f.e.reportError(f.key, 0, err)
-		default:
-			f.e.reportError(f.key, 0, err)
-			return
-		}
-	}
-}
-
-// deliver sends a datagram or an ICMP message to the client.
-func (f *egressFlow) deliver(b []byte) {
-	if f.key.protocol != encap.ProtocolUDP {
-		f.Sent() // a ping then times out like a flow without an answer
-		f.deliverPing(b)
+// report passes an ICMP error of the outside on to the client.
+func (f *egressFlow) report(err error) {
+	if errors.Is(err, unix.EMSGSIZE) {
+		f.tooBig()
 		return
 	}
-	f.Received()
-	if len(b) > maxDatagram4 && f.key.client.Addr().Is4() {
+	f.e.reportError(f.key, 0, err)
+}
+
+// deliverUDP sends a datagram to the client.
+func (f *egressFlow) deliverUDP(b []byte) {
+	if len(b) > udprelay.MaxDatagram4 && f.key.client.Addr().Is4() {
 		f.e.cfg.Drops.Add(drops.Oversize, 1)
 		return
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 
-	"github.com/ovnd/ovnd/netstack/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
 
 // echoUDP starts a server on the host's loopback that echoes datagrams.

@@ -1,7 +1,6 @@
 package netstack
 
 import (
-	"errors"
 	"net/netip"
 	"os"
 	"sync/atomic"
@@ -15,9 +14,9 @@ import (
 
 // A datagramSocket is a connected socket of the host, for UDP or ping.
 type datagramSocket struct {
-	file *os.File
-	raw  syscall.RawConn
-	df   atomic.Bool // datagrams leave with DF
+	*os.File
+	raw syscall.RawConn
+	df  atomic.Bool // datagrams leave with DF
 }
 
 // openDatagram opens a connected socket. Only net.ipv4.ping_group_range decides whether
@@ -48,7 +47,7 @@ func openDatagram(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
 		return nil, err
 	}
 	setDF(raw, false)
-	return &datagramSocket{file: file, raw: raw}, nil
+	return &datagramSocket{File: file, raw: raw}, nil
 }
 
 // setDF chooses whether a socket sends IPv4 with DF. Linux's default is in between: it loses the first
@@ -79,39 +78,17 @@ func protocolName(protocol uint8) string {
 	return "ping"
 }
 
-// send sends one datagram. It returns unix.EAGAIN if the socket's buffer is full, and
-// os.ErrClosed after close.
-func (s *datagramSocket) send(b []byte) error {
-	var err error
+// Write sends one datagram without waiting. It returns unix.EAGAIN if the socket's buffer is full,
+// and os.ErrClosed after Close.
+func (s *datagramSocket) Write(b []byte) (n int, err error) {
 	if closed := s.raw.Write(func(fd uintptr) bool {
 		err = unix.Send(int(fd), b, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
 		return true
 	}); closed != nil {
-		return os.ErrClosed
+		return 0, os.ErrClosed
 	}
-	return err
-}
-
-// receive waits for a datagram and passes it to take, which must not keep it. It
-// returns os.ErrClosed after close.
-func (s *datagramSocket) receive(take func([]byte)) error {
-	var err error
-	if closed := s.raw.Read(func(fd uintptr) bool {
-		buf := datagrams.Get().(*[maxDatagram]byte)
-		defer datagrams.Put(buf)
-		var n int
-		n, _, err = unix.Recvfrom(int(fd), buf[:], unix.MSG_DONTWAIT)
-		if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR) {
-			return false
-		}
-		if err == nil {
-			take(buf[:n])
-		}
-		return true
-	}); closed != nil {
-		return os.ErrClosed
+	if err != nil {
+		return 0, err
 	}
-	return err
+	return len(b), nil
 }
-
-func (s *datagramSocket) close() { _ = s.file.Close() }

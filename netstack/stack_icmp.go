@@ -69,7 +69,7 @@ func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer)
 	}
 	f, err := e.flow(key)
 	if err == nil {
-		if err = f.send(req.message); err == nil {
+		if err = f.Send(req.message); err == nil {
 			e.counters.pings.Add(1)
 		}
 	} else if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EPERM) {

@@ -2,7 +2,6 @@ package netstack
 
 import (
 	"net/netip"
-	"sync"
 
 	"gvisor.dev/gvisor/pkg/buffer"
 	"gvisor.dev/gvisor/pkg/tcpip"
@@ -15,12 +14,6 @@ import (
 
 // maxDatagram is the largest UDP payload, in bytes.
 const maxDatagram = 65535 - header.UDPMinimumSize
-
-// maxDatagram4 is the largest UDP payload in IPv4, in bytes.
-const maxDatagram4 = maxDatagram - header.IPv4MinimumSize
-
-// datagrams lends buffers to relays while they forward a datagram.
-var datagrams = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
 
 // clientOf returns the source and the destination of a packet that the stack received.
 func clientOf(id stack.TransportEndpointID) (from, to netip.AddrPort) {

@@ -6,17 +6,22 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/netstack/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 )
 
-// maxFlows is the number of destinations of an association.
-const maxFlows = 256
+const (
+	maxFlows    = 256   // destinations of an association
+	maxDatagram = 65535 // bytes
+)
 
 // An association forwards datagrams for one client, for as long as its TCP
 // connection lasts (RFC 1928 §7).
@@ -25,8 +30,8 @@ type association struct {
 	dialer Dialer
 	relay  *net.UDPConn
 	sender sender
-	client atomic.Pointer[netip.AddrPort] // the client's source address; nil: not known yet
-	flows  *flows[string]                 // by destination
+	client atomic.Pointer[netip.AddrPort]          // the client's source address; nil: not known yet
+	flows  *udprelay.Relay[string, *udprelay.Flow] // by destination
 }
 
 // associate serves UDP ASSOCIATE. want is the address from which the client will send
@@ -55,26 +60,24 @@ func (s *Server) associate(ctx context.Context, c *client, dialer Dialer, want s
 		c.reply(replyNotAllowed)
 		return
 	}
-	ctx, cancel := context.WithCancel(ctx)
 	a := &association{
 		s: s, dialer: dialer, relay: relay, sender: sender,
-		flows: newFlows(udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
+		flows: udprelay.New[string, *udprelay.Flow](ctx, udpflow.Config[string]{Limit: maxFlows}, s.cfg.Drops),
 	}
 	unwatch := s.cfg.Drops.WatchSocket(drops.SocketOverflow, relay)
-	a.flows.work.Go(func() { a.receive(ctx) })
-	a.flows.work.Go(func() { a.flows.ExpireUntil(ctx.Done()) })
+	var receiving sync.WaitGroup
+	receiving.Go(a.receive)
 	if _, err := c.Write(appendReply(nil, replySucceeded, netutil.AddrPort(relay.LocalAddr()))); err == nil {
 		_ = c.SetDeadline(time.Time{})
 		_, _ = io.Copy(io.Discard, c.in) // until the client closes the connection
 	}
-	cancel()
 	unwatch()
 	_ = relay.Close()
-	a.flows.work.Wait()
+	receiving.Wait()
 }
 
 // receive forwards the client's datagrams until the socket is closed.
-func (a *association) receive(ctx context.Context) {
+func (a *association) receive() {
 	defer a.flows.Close()
 	buf := make([]byte, maxDatagram)
 	for {
@@ -87,7 +90,7 @@ func (a *association) receive(ctx context.Context) {
 			continue
 		}
 		if !a.sender.sent(from) {
-			a.flows.drops.Add(drops.ProxyForeignSender, 1)
+			a.s.cfg.Drops.Add(drops.ProxyForeignSender, 1)
 			continue
 		}
 		if a.client.Load() == nil {
@@ -95,26 +98,53 @@ func (a *association) receive(ctx context.Context) {
 		}
 		addr, payload, err := parseDatagram(buf[:n])
 		if err != nil {
-			a.flows.drops.Add(drops.ProxyMalformed, 1)
+			a.s.cfg.Drops.Add(drops.ProxyMalformed, 1)
 			continue
 		}
-		f, err := a.flows.get(ctx, addr, func(f *flow) { a.run(f, addr) })
+		f, err := a.flows.Flow(addr, func() (*udprelay.Flow, error) { return a.newFlow(addr), nil })
 		if err == nil {
-			f.send(payload)
+			err = f.Send(payload)
+		}
+		if err != nil {
+			a.lost(payload, err)
 		}
 	}
 }
 
-// run forwards the datagrams of one flow until it is closed.
-func (a *association) run(f *flow, addr string) {
-	far, err := a.dialer.DialContext(f.ctx, "udp", addr)
-	if err != nil {
-		a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err)
-		return // SOCKS has no message for this
+// newFlow returns a flow to a destination.
+func (a *association) newFlow(addr string) *udprelay.Flow {
+	var head []byte // of each answer
+	dial := func(ctx context.Context) (udprelay.Conn, error) {
+		far, err := a.dialer.DialContext(ctx, "udp", addr)
+		if err != nil {
+			a.s.cfg.Log.Debug("proxy forwards no datagrams", "to", addr, "error", err) // SOCKS has no message for this
+			return nil, err
+		}
+		head = appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
+		return far, nil
 	}
-	head := appendDatagramHead(make([]byte, 0, datagramHead), netutil.AddrPort(far.RemoteAddr()))
-	f.relay(far, head, func(datagram []byte) error {
-		_, err := a.relay.WriteToUDPAddrPort(datagram, *a.client.Load()) // the flow's first datagram has set it
-		return err
-	})
+	answer := func(datagram []byte) {
+		client := *a.client.Load() // the flow's first datagram has set it
+		if _, err := a.relay.WriteToUDPAddrPort(slices.Concat(head, datagram), client); err != nil {
+			a.s.cfg.Drops.Add(drops.ProxyAnswer, 1)
+		}
+	}
+	return &udprelay.Flow{Dial: dial, Answer: answer, Lost: a.lost}
+}
+
+func (a *association) lost(datagram []byte, err error) {
+	a.s.cfg.Drops.Add(dropReason(datagram, err), 1)
+}
+
+// dropReason returns the reason to count for a datagram that a relay could not send.
+func dropReason(datagram []byte, err error) drops.Reason {
+	switch {
+	case errors.Is(err, udpflow.ErrFull):
+		return drops.ProxyFlowsFull
+	case errors.Is(err, udprelay.ErrQueueFull):
+		return drops.ProxyQueueFull
+	case len(datagram) > udprelay.MaxDatagram4:
+		return drops.Oversize
+	}
+	return drops.ProxyUnreachable
 }

@@ -8,10 +8,12 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/drops"
-	"github.com/ovnd/ovnd/netstack/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 )
 
 const (
@@ -24,19 +26,20 @@ const (
 	reportInterval = 5 * time.Second
 )
 
-// Reasons for which a forward drops a datagram.
-const (
-	dropUser      = "its socket does not belong to a process of this user, or was closed before that was known"
-	dropTableFull = "too many UDP flows"
-	dropQueueFull = "the flow's queue is full"
-	dropNoDial    = "the destination cannot be reached"
-)
+// dropUser explains [drops.ProxyForeignSender] to the user.
+const dropUser = "its socket does not belong to a process of this user, or was closed before that was known"
+
+// A forwardFlow is the flow of one client port.
+type forwardFlow struct {
+	udprelay.Flow
+	checked atomic.Int64 // when the client's user was last looked up, in Unix nanoseconds
+}
 
 // A udpForward is one call of [Forward.ServeUDP].
 type udpForward struct {
 	*Forward
 	socket *net.UDPConn
-	flows  *flows[netip.AddrPort] // by client
+	flows  *udprelay.Relay[netip.AddrPort, *forwardFlow] // by client
 
 	mu       sync.Mutex
 	dropped  map[string]uint64    // by reason
@@ -48,21 +51,17 @@ type udpForward struct {
 // Refused learns of dropped datagrams, at most once in five seconds for each reason.
 func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 	f.init()
-	ctx, cancel := context.WithCancel(ctx)
-	u := &udpForward{
-		Forward: f, socket: socket, flows: newFlows(udpflow.Config[netip.AddrPort]{Limit: maxForwardFlows}, f.Drops),
-		dropped: make(map[string]uint64), reported: make(map[string]time.Time),
-	}
+	u := &udpForward{Forward: f, socket: socket, dropped: make(map[string]uint64), reported: make(map[string]time.Time)}
+	u.flows = udprelay.New[netip.AddrPort, *forwardFlow](ctx, udpflow.Config[netip.AddrPort]{Limit: maxForwardFlows}, f.Drops)
+	defer u.logDrops()
+	defer u.flows.Close()
 	unwatch := f.Drops.WatchSocket(drops.SocketOverflow, socket)
-	u.flows.work.Go(func() {
-		u.flows.ExpireUntil(ctx.Done())
+	closeSocket := func() {
 		unwatch()
 		_ = socket.Close() // nothing is buffered
-	})
-	defer u.logDrops()
-	defer u.flows.work.Wait()
-	defer u.flows.Close()
-	defer cancel()
+	}
+	defer closeSocket()
+	defer context.AfterFunc(ctx, closeSocket)()
 	buf := make([]byte, maxDatagram)
 	for {
 		n, from, err := socket.ReadFromUDPAddrPort(buf)
@@ -72,30 +71,28 @@ func (f *Forward) ServeUDP(ctx context.Context, socket *net.UDPConn) error {
 		case errors.Is(err, net.ErrClosed):
 			return err
 		case err == nil:
-			u.forward(ctx, from, buf[:n])
+			u.forward(from, buf[:n])
 		}
 	}
 }
 
-func (u *udpForward) forward(ctx context.Context, from netip.AddrPort, payload []byte) {
+func (u *udpForward) forward(from netip.AddrPort, payload []byte) {
 	now := time.Now().UnixNano()
 	f, known := u.flows.Get(from)
 	check := !known || time.Duration(now-f.checked.Load()).Abs() > userCheckInterval
 	if check && !u.admits(from) {
-		u.Drops.Add(drops.ProxyForeignSender, 1)
-		u.drop(dropUser, 1, nil)
+		u.drop(drops.ProxyForeignSender, errors.New(dropUser))
 		return
 	}
-	f, err := u.flows.get(ctx, from, func(f *flow) { u.run(f, from) })
+	f, err := u.flows.Flow(from, func() (*forwardFlow, error) { return u.newFlow(from), nil })
+	if err == nil {
+		if check {
+			f.checked.Store(now)
+		}
+		err = f.Send(payload)
+	}
 	if err != nil {
-		u.drop(dropTableFull, 1, nil)
-		return
-	}
-	if check {
-		f.checked.Store(now)
-	}
-	if !f.send(payload) {
-		u.drop(dropQueueFull, 1, nil)
+		u.lost(payload, err)
 	}
 }
 
@@ -106,25 +103,29 @@ func (u *udpForward) admits(from netip.AddrPort) bool {
 	return from.Addr().Unmap().IsLoopback() && isOwnSocket(u.socket.LocalAddr(), net.UDPAddrFromAddrPort(from))
 }
 
-// run forwards the datagrams of one client port until the flow is closed.
-func (u *udpForward) run(f *flow, client netip.AddrPort) {
+// newFlow returns the flow of one client port.
+func (u *udpForward) newFlow(client netip.AddrPort) *forwardFlow {
 	u.conns.active.Add(1)
-	defer u.conns.active.Add(-1)
-	far, err := u.Dial(f.ctx)
-	if err != nil {
-		u.drop(dropNoDial, max(len(f.out), 1), err)
-		return
-	}
-	f.relay(far, nil, func(datagram []byte) error {
-		_, err := u.socket.WriteToUDPAddrPort(datagram, client)
-		return err
-	})
+	return &forwardFlow{Flow: udprelay.Flow{
+		Dial: func(ctx context.Context) (udprelay.Conn, error) { return u.Dial(ctx) },
+		Lost: u.lost,
+		Answer: func(datagram []byte) {
+			if _, err := u.socket.WriteToUDPAddrPort(datagram, client); err != nil {
+				u.Drops.Add(drops.ProxyAnswer, 1)
+			}
+		},
+		Ended: func() { u.conns.active.Add(-1) },
+	}}
 }
 
-// drop tells the user about dropped datagrams. cause, if not nil, says more than reason.
-func (u *udpForward) drop(reason string, n int, cause error) {
+func (u *udpForward) lost(datagram []byte, err error) { u.drop(dropReason(datagram, err), err) }
+
+// drop counts a dropped datagram, and now and then tells the user its cause.
+func (u *udpForward) drop(why drops.Reason, cause error) {
+	u.Drops.Add(why, 1)
+	reason := why.String()
 	u.mu.Lock()
-	u.dropped[reason] += uint64(n)
+	u.dropped[reason]++
 	total := u.dropped[reason]
 	due := time.Since(u.reported[reason]) >= reportInterval
 	if due {
@@ -133,9 +134,6 @@ func (u *udpForward) drop(reason string, n int, cause error) {
 	u.mu.Unlock()
 	if !due {
 		return
-	}
-	if cause == nil {
-		cause = errors.New(reason)
 	}
 	u.Log.Warn("datagram dropped", "listen", u.socket.LocalAddr(), "total", total, "error", cause)
 	u.Refused(fmt.Errorf("%w (%d so far)", cause, total))

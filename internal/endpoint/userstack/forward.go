@@ -14,8 +14,9 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 const (
@@ -34,10 +35,9 @@ type forwarder struct {
 	dial  func(ctx context.Context, network string, port uint16) (net.Conn, error)
 	tcp   *tcp.Forwarder
 	udp   *udp.Forwarder
-	flows *udpflow.Table[flowKey, *flow]
+	flows *udprelay.Relay[flowKey, *flow]
 
 	conns     atomic.Int64
-	expiring  atomic.Bool   // a goroutine expires flows
 	overLimit atomic.Uint64 // SYNs and datagrams refused by a limit
 	failed    atomic.Uint64 // SYNs and datagrams that the target did not take
 }
@@ -47,7 +47,7 @@ type forwarder struct {
 // before its handshake completes. ctx is only for the dial. Call Forward at most once.
 func (s *Stack) Forward(dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) {
 	f := &forwarder{stack: s, dial: dial}
-	f.flows = udpflow.NewTable[flowKey, *flow](udpflow.Config[flowKey]{Limit: maxFlows})
+	f.flows = udprelay.New[flowKey, *flow](s.ctx, udpflow.Config[flowKey]{Limit: maxFlows}, nil)
 	f.udp = udp.NewForwarder(s.stack, f.handleUDP)
 	f.tcp = tcp.NewForwarder(s.stack, 0, maxHandshakes, func(r *tcp.ForwarderRequest) {
 		if !s.start(func() { f.serveTCP(r) }) {

@@ -3,23 +3,16 @@ package userstack
 import (
 	"context"
 	"errors"
-	"net"
 	"net/netip"
-	"sync"
-	"syscall"
 
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 	"gvisor.dev/gvisor/pkg/waiter"
 
-	"github.com/ovnd/ovnd/internal/netutil"
-	"github.com/ovnd/ovnd/netstack/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 )
 
-const maxDatagram = 64 << 10
-
-var buffers = sync.Pool{New: func() any { return new([maxDatagram]byte) }}
-
-// maxFlows limits forwarded UDP flows. Each has two buffers. A new flow evicts an idle one.
+// maxFlows limits forwarded UDP flows. A new flow evicts an idle one.
 const maxFlows = 512
 
 type flowKey struct {
@@ -29,43 +22,48 @@ type flowKey struct {
 
 // A flow relays the datagrams between one port of a client and a forwarded port.
 type flow struct {
-	udpflow.Activity
+	udprelay.Flow
 	client *UDPConn
-	cancel context.CancelFunc
 }
 
 // Close implements [udpflow.Flow].
 func (w *flow) Close() {
-	w.cancel()
+	w.Flow.Close()
 	w.client.abort()
 }
 
 // handleUDP opens a flow for its first datagram. Later ones arrive at the flow's socket.
 func (f *forwarder) handleUDP(r *udp.ForwarderRequest) (handled bool) {
-	key := flowKey{remoteOf(r.ID()), r.ID().LocalPort}
-	ctx, cancel := context.WithCancel(f.stack.ctx)
-	w, isNew, err := f.flows.GetOrOpen(key, func() (*flow, error) {
+	var isNew bool
+	w, err := f.flows.Flow(flowKey{remoteOf(r.ID()), r.ID().LocalPort}, func() (*flow, error) {
 		client, err := f.acceptUDP(r)
-		return &flow{client: client, cancel: cancel}, err
-	})
-	if !isNew {
-		cancel()
-		if errors.Is(err, udpflow.ErrFull) {
-			f.overLimit.Add(1)
-		} else {
-			f.failed.Add(1)
+		if err != nil {
+			return nil, err
 		}
-		return true
-	}
-	if !f.expiring.Swap(true) {
-		f.stack.start(func() { f.flows.ExpireUntil(f.stack.ctx.Done()) })
-	}
-	f.stack.start(func() {
-		f.serveUDP(ctx, key.port, w)
-		f.flows.Remove(key, w)
-		w.Close()
+		isNew = true
+		return f.newFlow(client, r.ID().LocalPort), nil
 	})
+	switch {
+	case isNew:
+		f.stack.start(func() { w.SendFrom(w.client) })
+	case errors.Is(err, udpflow.ErrFull):
+		f.overLimit.Add(1)
+	default:
+		f.failed.Add(1)
+	}
 	return true
+}
+
+func (f *forwarder) newFlow(client *UDPConn, port uint16) *flow {
+	return &flow{client: client, Flow: udprelay.Flow{
+		Dial: func(ctx context.Context) (udprelay.Conn, error) { return f.dialPort(ctx, "udp", port) },
+		Lost: func([]byte, error) { f.failed.Add(1) },
+		Answer: func(datagram []byte) {
+			if _, err := client.Write(datagram); err != nil {
+				f.failed.Add(1)
+			}
+		},
+	}}
 }
 
 func (f *forwarder) acceptUDP(r *udp.ForwarderRequest) (*UDPConn, error) {
@@ -80,40 +78,4 @@ func (f *forwarder) acceptUDP(r *udp.ForwarderRequest) (*UDPConn, error) {
 	}
 	k.setAddrs(remoteOf(r.ID()))
 	return &UDPConn{k}, nil
-}
-
-// serveUDP returns when the flow or its target is closed.
-func (f *forwarder) serveUDP(ctx context.Context, port uint16, w *flow) {
-	target, err := f.dialPort(ctx, "udp", port)
-	if err != nil {
-		return
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f.copyDatagrams(w.client, target, w.Received)
-		w.Close()
-	}()
-	f.copyDatagrams(target, w.client, w.Sent)
-	_ = target.Close()
-	<-done
-}
-
-// copyDatagrams copies until src fails. It calls seen for each datagram.
-func (f *forwarder) copyDatagrams(dst, src net.Conn, seen func()) {
-	buf := buffers.Get().(*[maxDatagram]byte)
-	defer buffers.Put(buf)
-	for {
-		n, err := src.Read(buf[:])
-		if errors.Is(err, syscall.ECONNREFUSED) {
-			continue // ICMP for an earlier datagram; the port may open later
-		}
-		if err != nil {
-			return
-		}
-		seen()
-		if netutil.WriteDatagram(dst, buf[:n]) != nil {
-			f.failed.Add(1)
-		}
-	}
 }

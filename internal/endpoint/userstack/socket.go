@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -132,6 +133,17 @@ func (k *socket) wait(d *direction) {
 	select {
 	case <-d.ready:
 	case <-k.closed:
+	}
+}
+
+var _ lazyread.Waiter = (*socket)(nil)
+
+// WaitRead implements [lazyread.Waiter].
+func (k *socket) WaitRead() {
+	k.reading.turn.Lock()
+	defer k.reading.turn.Unlock()
+	for k.check(&k.reading) == nil && k.ep.Readiness(waiter.ReadableEvents|waiter.EventErr|waiter.EventHUp) == 0 {
+		k.wait(&k.reading)
 	}
 }
 

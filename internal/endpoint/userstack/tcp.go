@@ -126,15 +126,6 @@ func (c *TCPConn) readError(terr tcpip.Error) error {
 	return c.opError("read", syscallError("read", &tcpip.ErrConnectionReset{}))
 }
 
-// WaitRead blocks until Read would not, so that an idle reader needs no buffer.
-func (c *TCPConn) WaitRead() {
-	c.reading.turn.Lock()
-	defer c.reading.turn.Unlock()
-	for c.check(&c.reading) == nil && c.ep.Readiness(waiter.ReadableEvents|waiter.EventErr|waiter.EventHUp) == 0 {
-		c.wait(&c.reading)
-	}
-}
-
 // Write implements [net.Conn].
 func (c *TCPConn) Write(b []byte) (int, error) {
 	c.writing.turn.Lock()

@@ -1,0 +1,138 @@
+package udprelay
+
+import (
+	"context"
+	"errors"
+	"net"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+)
+
+// A fakeConn is a destination that gets datagrams and reports errors on demand.
+type fakeConn struct {
+	got      []byte // the first byte of each datagram
+	writeErr error  // for the next Write
+	reads    chan error
+	closed   chan struct{}
+}
+
+func newFakeConn() *fakeConn { return &fakeConn{reads: make(chan error), closed: make(chan struct{})} }
+
+func (c *fakeConn) Read([]byte) (int, error) {
+	select {
+	case err := <-c.reads:
+		return 1, err
+	case <-c.closed:
+		return 0, net.ErrClosed
+	}
+}
+
+func (c *fakeConn) Write(b []byte) (int, error) {
+	if err := c.writeErr; err != nil {
+		c.writeErr = nil
+		return 0, err
+	}
+	c.got = append(c.got, b[0])
+	return len(b), nil
+}
+
+func (c *fakeConn) Close() error { close(c.closed); return nil }
+
+// start returns a relay with the flow f.
+func start(t *testing.T, f *Flow) *Relay[int, *Flow] {
+	t.Helper()
+	r := New[int, *Flow](t.Context(), udpflow.Config[int]{Limit: 1}, nil)
+	t.Cleanup(r.Close)
+	if _, err := r.Flow(0, func() (*Flow, error) { return f, nil }); err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// Each datagram that is sent during a dial arrives in order, is refused, or is reported as lost.
+func TestQueue(t *testing.T) {
+	for _, outcome := range []string{"connects", "fails", "is closed"} {
+		synctest.Test(t, func(t *testing.T) {
+			c, dialed, lost := newFakeConn(), make(chan error), 0
+			f := &Flow{
+				Dial: func(context.Context) (Conn, error) { return c, <-dialed },
+				Lost: func([]byte, error) { lost++ },
+			}
+			r := start(t, f)
+			for i := range maxQueued + 1 {
+				if err := f.Send([]byte{byte(i)}); errors.Is(err, ErrQueueFull) != (i == maxQueued) {
+					t.Errorf("datagram %d: %v", i, err)
+				}
+			}
+			wantLost, wantFlows := maxQueued, 0
+			switch outcome {
+			case "connects":
+				wantLost, wantFlows = 0, 1
+			case "fails":
+				dialed <- syscall.ENETUNREACH
+			default:
+				f.Close()
+			}
+			close(dialed)
+			synctest.Wait()
+			if lost != wantLost || len(c.got) != maxQueued-wantLost || r.Len() != wantFlows {
+				t.Errorf("the dial %s: %d datagrams lost, %d arrived, %d flows", outcome, lost, len(c.got), r.Len())
+			}
+			if err := f.Send([]byte{maxQueued}); (err == nil) != (wantFlows == 1) {
+				t.Errorf("the dial %s: a later datagram: %v", outcome, err)
+			}
+			for i, b := range c.got {
+				if int(b) != i {
+					t.Fatalf("datagrams arrived in the order %v", c.got)
+				}
+			}
+		})
+	}
+}
+
+// An ICMP error about an earlier datagram ends only a fragile flow, whether a read or a write finds it.
+func TestICMPErrors(t *testing.T) {
+	for _, icmp := range []error{syscall.ECONNREFUSED, syscall.EMSGSIZE} {
+		for _, test := range []struct{ fragile, byWrite bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
+			synctest.Test(t, func(t *testing.T) {
+				c, reports := newFakeConn(), make(chan error, 2)
+				f := &Flow{Conn: c, Fragile: test.fragile, Report: func(err error) { reports <- err }}
+				r := start(t, f)
+				if test.byWrite {
+					c.writeErr = icmp
+					if err := f.Send([]byte{1}); (err != nil) != test.fragile {
+						t.Errorf("%v, %+v: Send returned %v", icmp, test, err)
+					}
+				} else {
+					c.reads <- icmp
+				}
+				synctest.Wait()
+				if ended := r.Len() == 0; ended != test.fragile {
+					t.Errorf("%v, %+v: the flow has ended: %t", icmp, test, ended)
+				}
+				if !test.fragile && !errors.Is(<-reports, icmp) {
+					t.Errorf("%v, %+v: another error was reported", icmp, test)
+				}
+			})
+		}
+	}
+}
+
+// The relay expires its flows: an answered one later than a brief one.
+func TestExpiry(t *testing.T) {
+	for brief, want := range map[bool]time.Duration{true: 30 * time.Second, false: 3 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			c, ended, begin := newFakeConn(), make(chan struct{}), time.Now()
+			start(t, &Flow{Conn: c, Brief: brief, Answer: func([]byte) {}, Ended: func() { close(ended) }})
+			c.reads <- nil
+			<-ended
+			if took := time.Since(begin); took < want || took > want+2*time.Second {
+				t.Errorf("brief %t: the flow ended after %v, want %v", brief, took, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,28 @@
+// Package udpflow keeps the released names of the table of UDP flows.
+//
+// Deprecated: The table is internal to ovnd.
+//
+//nolint:revive // internal/netutil/udpflow describes each name
+package udpflow
+
+import "github.com/ovnd/ovnd/internal/netutil/udpflow"
+
+// Types of the table.
+type (
+	Activity                    = udpflow.Activity
+	Config[K comparable]        = udpflow.Config[K]
+	Flow                        = udpflow.Flow
+	Table[K comparable, F Flow] = udpflow.Table[K, F]
+)
+
+// Errors of the table.
+var (
+	ErrClosed = udpflow.ErrClosed
+	ErrFull   = udpflow.ErrFull
+)
+
+// NewTable returns an empty table.
+func NewTable[K comparable, F Flow](cfg Config[K]) *Table[K, F] { return udpflow.NewTable[K, F](cfg) }
+
+// Share returns the part of a limit that one client may use.
+func Share(limit int) int { return udpflow.Share(limit) }
