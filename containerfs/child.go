@@ -1,20 +1,17 @@
 package containerfs
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/nschild"
 )
 
 // Users start processes as root of a user namespace with the IDs of the containers.
@@ -34,8 +31,6 @@ type Child struct {
 const (
 	childName = "ovnd-files" // first argument of the child
 	childRoot = 3            // the child's descriptor of the container's root directory
-	// childDelay is how long to wait for a client after the child has ended.
-	childDelay = 5 * time.Second
 )
 
 // A request tells a child what to do. One of its fields is set.
@@ -111,11 +106,7 @@ func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out 
 	if err != nil {
 		return err
 	}
-	var problem bytes.Buffer
-	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Args = []string{childName, string(text)}
-	cmd.Env = []string{"MOBY_DISABLE_PIGZ=1", "PATH=" + os.Getenv("PATH")} // xz is a program
-	cmd.Stdin, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = in, out, &problem, childDelay
+	cmd := nschild.Command{Args: []string{childName, string(text)}, Users: c.Users, Stdin: in, Stdout: out}
 	if r != nil {
 		fd, err := unix.FcntlInt(uintptr(r.fd), unix.F_DUPFD_CLOEXEC, 0)
 		if err != nil {
@@ -123,48 +114,13 @@ func (c Child) run(ctx context.Context, r *Root, req request, in io.Reader, out 
 		}
 		root := os.NewFile(uintptr(fd), "root directory")
 		defer root.Close()
-		cmd.ExtraFiles = []*os.File{root}
+		cmd.Files = []*os.File{root}
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:  syscall.CLONE_NEWUSER,
-		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}},
-		GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}},
-		Pdeathsig:   syscall.SIGKILL,
+	wait, err := cmd.Start(ctx)
+	if err != nil {
+		return err
 	}
-	start := cmd.Start
-	if c.Users != nil {
-		start = func() error { return c.Users.Start(cmd) }
-	}
-	if err = start(); err == nil {
-		err = cmd.Wait()
-	}
-	if err == nil {
-		return nil
-	}
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	var failed childError
-	if json.Unmarshal(problem.Bytes(), &failed) == nil && failed.Text != "" {
-		return &failed
-	}
-	return fmt.Errorf("the container's files: %w: %s", err, bytes.TrimSpace(problem.Bytes()))
-}
-
-// A childError is an error from a child. It unwraps to the error of the system call, if
-// there was one.
-type childError struct {
-	Text  string
-	Errno syscall.Errno
-}
-
-func (e *childError) Error() string { return e.Text }
-
-func (e *childError) Unwrap() error {
-	if e.Errno == 0 {
-		return nil
-	}
-	return e.Errno
+	return wait()
 }
 
 // MaybeChild executes the request of a [Child] if this process was started for one, and
@@ -174,21 +130,13 @@ func MaybeChild() {
 	if len(os.Args) != 2 || os.Args[0] != childName {
 		return
 	}
-	var req request
-	err := json.Unmarshal([]byte(os.Args[1]), &req)
-	if err == nil {
-		err = req.serve(&Root{fd: childRoot}, os.Stdin, os.Stdout)
-	}
-	if err == nil {
-		os.Exit(0)
-	}
-	failed := childError{Text: err.Error()}
-	_ = errors.As(err, &failed.Errno)
-	if errors.Is(err, ErrNotFolder) {
-		failed.Errno = unix.ENOTDIR
-	}
-	_ = json.NewEncoder(os.Stderr).Encode(failed)
-	os.Exit(1)
+	nschild.Serve(func() error {
+		var req request
+		if err := json.Unmarshal([]byte(os.Args[1]), &req); err != nil {
+			return err
+		}
+		return req.serve(&Root{fd: childRoot}, os.Stdin, os.Stdout)
+	})
 }
 
 func (q *request) serve(r *Root, in io.Reader, out io.Writer) error {

@@ -18,7 +18,8 @@ import (
 )
 
 // ErrNotFolder is returned by [Root.Extract] if the path is not a directory.
-var ErrNotFolder = errors.New("extraction point is not a directory")
+// A [Child] returns the error that it wraps, ENOTDIR.
+var ErrNotFolder = fmt.Errorf("extraction point is %w", unix.ENOTDIR)
 
 // Extract unpacks a tar stream, compressed or not, into the directory at a path. It
 // replaces existing files. With keepKind it does not replace a directory by a file or a

@@ -1,27 +1,20 @@
 package image
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"runtime"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
+
+	"github.com/ovnd/ovnd/internal/nschild"
 )
 
-const (
-	// unpackName is the first argument of a child process.
-	unpackName = "ovnd-unpack"
-	// maxUnpackError limits the length of a child's error message in bytes.
-	maxUnpackError = 4 << 10
-)
+// unpackName is the first argument of a child process.
+const unpackName = "ovnd-unpack"
 
 // Tasks of a child process. The first argument of each is a directory.
 const (
@@ -39,7 +32,7 @@ const (
 type child struct {
 	users  Users
 	kind   Kind
-	input  *os.File  // may be nil
+	input  io.Reader // may be nil
 	output io.Writer // nil: wait returns the output
 }
 
@@ -54,58 +47,27 @@ func (c child) run(ctx context.Context, task string, args ...string) error {
 
 // start starts a task. wait returns its output, and may be called again.
 func (c child) start(ctx context.Context, task string, args ...string) (wait func() (string, error), err error) {
-	cmd := exec.CommandContext(ctx, "/proc/self/exe")
-	cmd.Args = append([]string{unpackName, task, c.kind.String()}, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // xz is an external program
-	var out, problem bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problem
-	if c.input != nil {
-		cmd.Stdin = c.input
+	var out strings.Builder
+	cmd := nschild.Command{
+		Args:   append([]string{unpackName, task, c.kind.String()}, args...),
+		Mounts: true, Stdin: c.input, Stdout: &out,
 	}
 	if c.output != nil {
 		cmd.Stdout = c.output
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
-		UidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}},
-		GidMappings: []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}},
-		Pdeathsig:   syscall.SIGKILL,
+	if c.kind == ManyUsers {
+		cmd.Users = c.users
 	}
-	start := cmd.Start
-	if c.kind == ManyUsers && c.users != nil {
-		start = func() error { return c.users.Start(cmd) }
+	ended, err := cmd.Start(ctx)
+	if err != nil {
+		return nil, err
 	}
-	result := make(chan error, 1) // of the start, then of the end
-	go func() {
-		// Pdeathsig kills the child when this thread ends, which another goroutine could
-		// otherwise cause.
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		err := start()
-		if result <- err; err == nil {
-			result <- cmd.Wait()
-		}
-	}()
-	if err := <-result; err != nil {
-		return nil, childError(ctx, err, "")
-	}
-	return sync.OnceValues(func() (string, error) {
-		if err := <-result; err != nil {
-			return "", childError(ctx, err, strings.TrimSpace(problem.String()))
+	return func() (string, error) {
+		if err := ended(); err != nil {
+			return "", err
 		}
 		return out.String(), nil
-	}), nil
-}
-
-// childError explains why a child that has printed text has failed.
-func childError(ctx context.Context, err error, text string) error {
-	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx)
-	case text == "":
-		return fmt.Errorf("%w (does this machine allow user namespaces? see ovnd doctor)", err)
-	}
-	return errors.New(text[:min(len(text), maxUnpackError)])
+	}, nil
 }
 
 // MaybeUnpack unpacks a layer if this process was started to do so, and then
@@ -115,15 +77,13 @@ func MaybeUnpack() {
 	if len(os.Args) < 4 || os.Args[0] != unpackName {
 		return
 	}
-	kind, err := ParseKind(os.Args[2])
-	if err == nil {
-		err = runTask(os.Args[1], kind, os.Args[3], os.Args[4:])
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	os.Exit(0)
+	nschild.Serve(func() error {
+		kind, err := ParseKind(os.Args[2])
+		if err != nil {
+			return err
+		}
+		return runTask(os.Args[1], kind, os.Args[3], os.Args[4:])
+	})
 }
 
 func runTask(task string, kind Kind, dir string, args []string) error {
