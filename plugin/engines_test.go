@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // TestEngines runs containers of rootless Docker and Podman on networks of two nodes.
@@ -13,15 +15,15 @@ import (
 // Debian than CI has, takes some minutes more and runs with OVND_SOAK only.
 func TestEngines(t *testing.T) {
 	ci := os.Getenv("OVND_CI") != ""
-	if os.Getenv("OVND_LONG") == "" && os.Getenv("OVND_SOAK") == "" {
+	if !lab.Long() && os.Getenv("OVND_SOAK") == "" {
 		t.Skip("make long and make soak run it")
 	}
 	if os.Geteuid() != 0 {
 		t.Skip("it makes users, which takes root")
 	}
 	ovnd := filepath.Join(t.TempDir(), "ovnd")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-ldflags", "-s -w", "-o", ovnd, "github.com/ovnd/ovnd/cmd/ovnd").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+	if err := lab.BuildOvnd(ovnd); err != nil {
+		t.Fatal(err)
 	}
 	for name, engine := range map[string]struct {
 		needs, command []string

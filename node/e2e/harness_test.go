@@ -26,20 +26,9 @@ import (
 // ovndPath is the program under test.
 var ovndPath string
 
-// longTests take a third of this package's CPU time. `make long` runs them, and so do CI, `make soak`
-// and a -run that names them.
-const longTests = "^Test(PublicStacks|DockerNode|WithoutTUN|MixedTUN|ImagesWithoutTUN|Images|ContainersOfClients|NetworkChangesSurvive|Backup|BackupOfWorker|HTTPS|RestoredDir|Testcontainers)$"
-
-// selectTests sets the defaults of -run and -skip.
-func selectTests() {
-	flag.Parse()
-	switch {
-	case flag.Lookup("test.run").Value.String() != "" || flag.Lookup("test.skip").Value.String() != "" || soaking():
-	case os.Getenv("OVND_LONG") != "":
-		_ = flag.Set("test.run", longTests)
-	default:
-		_ = flag.Set("test.skip", longTests)
-	}
+// longTests take most of this package's CPU time. `make long` runs them.
+var longTests = []string{
+	"PublicStacks", "DockerNode", "WithoutTUN", "MixedTUN", "ImagesWithoutTUN", "Images", "ContainersOfClients", "NetworkChangesSurvive", "Backup", "BackupOfWorker", "HTTPS", "RestoredDir", "Testcontainers",
 }
 
 func TestMain(m *testing.M) {
@@ -59,16 +48,13 @@ func TestMain(m *testing.M) {
 		fatal(err)
 	}
 	ovndPath = filepath.Join(dir, "ovnd")
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", ovndPath, "github.com/ovnd/ovnd/cmd/ovnd") // images of the tests have a copy
-	build.Env = append(os.Environ(), raceBuildEnv()...)
-	build.Stderr = os.Stderr
-	if err := build.Run(); err != nil {
-		fatal(fmt.Errorf("go build: %w", err))
+	if err := lab.BuildOvnd(ovndPath, raceBuildEnv()...); err != nil {
+		fatal(err)
 	}
 	// Tests wait for most of their time, so more of them run in parallel. A value on
 	// the command line has priority.
 	_ = flag.Set("test.parallel", strconv.Itoa(3*runtime.GOMAXPROCS(0)))
-	selectTests()
+	lab.SelectLong(longTests...)
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)

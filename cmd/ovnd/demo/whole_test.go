@@ -18,13 +18,13 @@ const limit = 60
 // and with tasks without namespaces.
 func TestWholeDemo(t *testing.T) {
 	lab.SkipShort(t)
-	defer lab.Shared()()
+	t.Cleanup(lab.Shared())
 	ovnd := filepath.Join(t.TempDir(), "ovnd")
-	build := exec.Command("go", "build", "-o", ovnd, "github.com/ovnd/ovnd/cmd/ovnd")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+	if err := lab.BuildOvnd(ovnd); err != nil {
+		t.Fatal(err)
 	}
 	t.Run("encrypted", func(t *testing.T) {
+		t.Parallel()
 		r := runWholeDemo(t, ovnd, "--encrypted")
 		for _, title := range []string{"Each node has a session with the others", "The captured packets"} {
 			if !slices.ContainsFunc(r.Steps, func(s Step) bool { return s.Title == title && len(s.Checks) > 0 }) {
@@ -32,7 +32,10 @@ func TestWholeDemo(t *testing.T) {
 			}
 		}
 	})
-	t.Run("without TUN", func(t *testing.T) { runWholeDemo(t, ovnd, "--tun", "never") })
+	t.Run("without TUN", func(t *testing.T) {
+		t.Parallel()
+		runWholeDemo(t, ovnd, "--tun", "never")
+	})
 }
 
 func runWholeDemo(t *testing.T, ovnd string, args ...string) (r Report) {
