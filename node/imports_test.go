@@ -122,6 +122,32 @@ func TestPackagesStaySmall(t *testing.T) {
 	}
 }
 
+// A line that mixes && and || wants a name for one of its conditions.
+func TestConditionsStayPlain(t *testing.T) {
+	lines, mixed := 0, 0
+	for pkg := range mayImport(t) {
+		files, _ := filepath.Glob(filepath.Join("..", pkg, "*.go")) // the pattern is valid
+		for _, file := range files {
+			if strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
+				continue
+			}
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for line := range strings.Lines(string(text)) {
+				lines++
+				if strings.Contains(line, "&&") && strings.Contains(line, "||") {
+					mixed++
+				}
+			}
+		}
+	}
+	if lines == 0 || mixed*1000 > lines {
+		t.Errorf("%d of %d lines mix && and ||, want at most 1 in 1,000", mixed, lines)
+	}
+}
+
 func checkEdge(t *testing.T, policy map[string][]string, pkg, imported string) {
 	t.Helper()
 	if inner, ok := strings.CutPrefix(imported, module); ok {
