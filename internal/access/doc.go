@@ -8,7 +8,6 @@
 //	enforcer.go    it keeps the policy, also on disk
 //	ports.go       which ports have rules
 //	rules.go       the decision for a port
-//	bypass.go      connections that do not pass the switch
 //	explain.go     whether and why a flow is denied
 //
 // The destination's node decides, so no sender can skip the rules. Only a load balancer that proxies hides its

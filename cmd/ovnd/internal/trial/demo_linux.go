@@ -30,7 +30,7 @@ and try everything on them: a swarm, a network, services, names, virtual
 addresses, a published port. Each step shows what is expected and what was seen.
 It takes less than a minute and leaves nothing behind.
 
-With --encrypted, the network is encrypted and the demo captures the packets
+With --encrypted, the network is always sealed and the demo captures the packets
 between the nodes. It then runs in a network namespace of its own, so the
 published port cannot be reached from outside. The same happens where another
 program, such as a Docker node, has the swarm's ports on all addresses.
@@ -66,7 +66,7 @@ tasks are ordinary processes, and the demo shows what works for them.`,
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "Print a report in JSON format at the end, and nothing else")
 	cmd.Flags().BoolVar(&keep, "keep", false, "Leave the nodes running at the end")
-	cmd.Flags().BoolVar(&encrypted, "encrypted", false, "Encrypt the network, and capture the packets between the nodes")
+	cmd.Flags().BoolVar(&encrypted, "encrypted", false, "Use --opt encrypted, and capture the packets between the nodes")
 	cmd.Flags().StringVar(&tun, "tun", node.TUNAuto, `How the nodes run tasks ("auto", "require", "never"), as in "ovnd up"`)
 	cli.CompleteValues(cmd, "tun", node.TUNAuto, node.TUNRequire, node.TUNNever)
 	return cmd
