@@ -48,7 +48,7 @@ func (g guestState) Status() string {
 // managerPaths begin the calls that a guest refuses.
 var managerPaths = []string{
 	"/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs",
-	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances", "/ovnd/backup", "/ovnd/handover", faultsPath,
+	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances", "/ovnd/backup", "/ovnd/handover", faultsPath, "/ovnd/stack",
 }
 
 // swarmRoutes serves the calls that manage the swarm. Of these a guest has only /swarm/leave.

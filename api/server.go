@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
 )
 
@@ -46,6 +47,8 @@ type Config struct {
 	Nodes      NodeDialer       // optional; nil on a guest
 	Metrics    http.Handler     // optional; serves /metrics
 	Events     *EventLog
+	// CheckStack serves a [types.StackCheck]. It is optional.
+	CheckStack func(context.Context, types.StackCheck) error
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler
@@ -94,6 +97,7 @@ func New(cfg Config) (*Server, error) {
 		routes(flowRoutes(cfg, rm)),
 		routes(faultRoutes(cfg, rm)),
 		routes(handOverRoutes(cfg.Leader)),
+		routes(stackRoutes(cfg.CheckStack)),
 		routes(missingRoutes()), // last: its patterns match everything
 	)
 	s.handler = checkPeer(limitBody(dockerDriverCalls(cfg.DockerDriver, oldVersions(mux))))

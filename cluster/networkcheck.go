@@ -186,6 +186,15 @@ func checkAgainst(req *network.CreateRequest, nets []*swarmapi.Network) error {
 	return nil
 }
 
+// checkEncryptable refuses an encrypted network in a swarm with Docker's nodes.
+func checkEncryptable(req *network.CreateRequest, sw *spec.Swarm) error {
+	if _, ok := req.Options[directory.OptionEncrypted]; !ok {
+		return nil
+	}
+	what := fmt.Sprintf("network %s cannot be encrypted", req.Name)
+	return sw.CheckAllOvnd(what, "create the network without --opt "+directory.OptionEncrypted)
+}
+
 // overlapping returns the subnet of n that shares addresses with p.
 func overlapping(n *swarmapi.Network, p netip.Prefix) (netip.Prefix, bool) {
 	ipam := n.IPAM

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,14 +48,8 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		if err != nil {
 			return "", err
 		}
-		if err := checkAgainst(&req, nets); err != nil {
+		if err := cmp.Or(checkAgainst(&req, nets), checkEncryptable(&req, sw)); err != nil {
 			return "", err
-		}
-		if _, ok := req.Options[directory.OptionEncrypted]; ok {
-			what := fmt.Sprintf("network %s cannot be encrypted", req.Name)
-			if err := sw.CheckAllOvnd(what, "create the network without --opt "+directory.OptionEncrypted); err != nil {
-				return "", err
-			}
 		}
 		wanted := convert.BasicNetworkCreateToGRPC(req)
 		created, err := ctl.CreateNetwork(ctx, &swarmapi.CreateNetworkRequest{Spec: &wanted})

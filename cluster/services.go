@@ -1,15 +1,26 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"strings"
 
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/cluster/convert"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/identity"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/printable"
 )
 
@@ -253,7 +264,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
 	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
-		s, warnings, err := a.serviceSpec(ctx, ctl, spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
+		s, warnings, err := a.serviceSpec(ctx, spec.NewSwarm(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
 			return nil, err
 		}
@@ -281,7 +292,8 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		if err != nil {
 			return nil, err
 		}
-		s, warnings, err := a.serviceSpec(ctx, ctl, spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom})
+		req := spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom}
+		s, warnings, err := a.serviceSpec(ctx, spec.NewSwarm(ctx, ctl), req)
 		if err != nil {
 			return nil, err
 		}
@@ -299,7 +311,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 }
 
 // serviceSpec converts and checks the spec of a service.
-func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
+func (a *serviceAPI) serviceSpec(ctx context.Context, sw *spec.Swarm, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
 	if a.cfg.Tasks == nil {
 		return nil, nil, errNoServices
 	}
@@ -308,5 +320,126 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
 		Invitations: a.cfg.Invitations,
 	}
-	return m.Service(ctx, spec.NewSwarm(ctx, ctl), req)
+	return m.Service(ctx, sw, req)
+}
+
+// parallelChecks limits the services of a stack that are checked at once. Each may ask a registry.
+const parallelChecks = 8
+
+// CheckStack returns all reasons why the swarm would refuse the networks and services of a stack. It changes nothing.
+func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error {
+	ctl, err := a.controlClient()
+	if err != nil {
+		return err
+	}
+	sw := spec.NewSwarm(ctx, ctl)
+	existing, err := sw.Services()
+	if err != nil {
+		return err
+	}
+	if err := assumeNetworks(sw, req.Networks); err != nil {
+		return invalid("%v", err)
+	}
+	errs := make([]error, len(req.Services))
+	var group errgroup.Group
+	group.SetLimit(parallelChecks)
+	for i, s := range req.Services {
+		group.Go(func() error {
+			if err := a.checkService(ctx, sw, s, existing); err != nil {
+				errs[i] = fmt.Errorf("service %s: %s", s.Spec.Name, status.Convert(err).Message())
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the errors are in errs
+	return errdefs.InvalidParameter(errors.Join(append(errs, checkStackPorts(req, existing))...))
+}
+
+// assumeNetworks checks requests for networks, and adds the networks to a view of the swarm.
+func assumeNetworks(sw *spec.Swarm, requests []network.CreateRequest) error {
+	nets, err := sw.Networks()
+	if err != nil {
+		return err
+	}
+	for _, req := range requests {
+		_, err := checkCreate(&req)
+		if err == nil {
+			err = cmp.Or(checkAgainst(&req, nets), checkEncryptable(&req, sw))
+		}
+		if err != nil {
+			return fmt.Errorf("network %s: %w", req.Name, err)
+		}
+		nets = append(nets, &swarmapi.Network{ID: identity.NewID(), Spec: convert.BasicNetworkCreateToGRPC(req)})
+	}
+	sw.Networks = func() ([]*swarmapi.Network, error) { return nets, nil }
+	return nil
+}
+
+// checkService makes the checks of CreateService or UpdateService, except that for ports in use.
+func (a *serviceAPI) checkService(ctx context.Context, sw *spec.Swarm, wanted model.StackService, existing []*swarmapi.Service) error {
+	req := spec.Request{Spec: wanted.Spec, EncodedRegistryAuth: wanted.EncodedRegistryAuth}
+	if i := slices.IndexFunc(existing, func(s *swarmapi.Service) bool { return strings.EqualFold(s.Spec.Annotations.Name, wanted.Spec.Name) }); i >= 0 {
+		req.Current = existing[i]
+	}
+	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
+		s, _, err := a.serviceSpec(ctx, sw, req)
+		if err == nil && req.Current != nil {
+			err = checkSuccessor(req.Current, s)
+		}
+		if err != nil {
+			return nil, err
+		}
+		// SwarmKit has no call that only validates. But it validates an update before it looks for the service.
+		_, err = ctl.UpdateService(ctx, &swarmapi.UpdateServiceRequest{ServiceID: identity.NewID(), ServiceVersion: &swarmapi.Version{}, Spec: s})
+		if isNotFound(err) {
+			return nil, nil
+		}
+		return nil, err
+	})
+	return err
+}
+
+// checkSuccessor returns an error if a stack cannot update a service to a spec.
+func checkSuccessor(current *swarmapi.Service, s *swarmapi.ServiceSpec) error {
+	have, want := &current.Spec.Annotations, &s.Annotations
+	if have.Name != want.Name || have.Labels[policy.LabelStack] != want.Labels[policy.LabelStack] {
+		return fmt.Errorf("the service %s exists, and is not this stack's: remove it, or choose another name", have.Name)
+	}
+	if from, to := serviceMode(current), serviceMode(&swarmapi.Service{Spec: *s}); from != to {
+		return fmt.Errorf(`its mode cannot change from %s to %s: remove it first, with "docker service rm %s"`, from, to, have.Name)
+	}
+	return nil
+}
+
+// checkStackPorts returns an error if two services would publish one port after a deployment. In host mode they may.
+func checkStackPorts(req model.StackCheck, existing []*swarmapi.Service) error {
+	ports := make(map[string][]swarm.PortConfig) // by service
+	for _, s := range existing {
+		if shown, err := convert.ServiceFromGRPC(*s); err == nil && !slices.Contains(req.Removed, shown.Spec.Name) {
+			ports[shown.Spec.Name] = shown.Endpoint.Ports
+		}
+	}
+	for _, s := range req.Services {
+		delete(ports, s.Spec.Name)
+	}
+	for _, s := range req.Services {
+		if s.Spec.EndpointSpec == nil {
+			continue
+		}
+		for _, p := range s.Spec.EndpointSpec.Ports {
+			for other, taken := range ports {
+				if slices.ContainsFunc(taken, func(t swarm.PortConfig) bool { return portsCollide(p, t) }) {
+					return fmt.Errorf("service %s: port %d is already in use by service %s: publish another one", s.Spec.Name, p.PublishedPort, other)
+				}
+			}
+		}
+		ports[s.Spec.Name] = s.Spec.EndpointSpec.Ports
+	}
+	return nil
+}
+
+func portsCollide(a, b swarm.PortConfig) bool {
+	isSame := a.PublishedPort != 0 && a.PublishedPort == b.PublishedPort && cmp.Or(a.Protocol, network.TCP) == cmp.Or(b.Protocol, network.TCP)
+	bothOnHost := a.PublishMode == swarm.PortConfigPublishModeHost && b.PublishMode == swarm.PortConfigPublishModeHost
+	return isSame && !bothOnHost
 }

@@ -100,6 +100,12 @@ func (c *Client) HandOver(ctx context.Context) (types.HandOverResponse, error) {
 	return call[types.HandOverResponse](ctx, c, http.MethodPost, "/ovnd/handover", nil)
 }
 
+// CheckStack returns the reasons why a manager would refuse a stack's networks and services. It changes nothing.
+func (c *Client) CheckStack(ctx context.Context, request types.StackCheck) error {
+	_, err := call[struct{}](ctx, c, http.MethodPost, "/ovnd/stack/check", request)
+	return err
+}
+
 // call makes one request and decodes its answer. Errors that the node answers
 // with have their class of containerd/errdefs and the node's own words.
 func call[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"golang.org/x/text/encoding/unicode"
@@ -55,4 +56,13 @@ func PasteError(path, text string, line int) error {
 		}
 	}
 	return nil
+}
+
+// ShortPath returns a path relative to the working directory, if it lies below that.
+func ShortPath(path string) string {
+	dir, _ := os.Getwd() // without one the path stays
+	if short, err := filepath.Rel(dir, path); err == nil && filepath.IsLocal(short) {
+		return short
+	}
+	return path
 }

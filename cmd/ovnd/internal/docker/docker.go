@@ -61,10 +61,6 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
 	d.adoptStack(cmds["stack"])
-	before(cli.Find(cmds["stack"], "deploy"), d.showProgress)
-	before(cli.Find(cmds["stack"], "deploy"), d.compareNetworks)
-	d.deferRuleWarnings(cli.Find(cmds["stack"], "deploy"))
-	d.keepVersions(cli.Find(cmds["stack"], "deploy"))
 	d.showReplacements(cli.Find(cmds["stack"], "services"))
 	d.adoptVersion(cmds["version"])
 	for _, name := range topCommands {
@@ -125,6 +121,25 @@ func setLogDriver(cmd *cobra.Command, _ []string) error {
 		return nil
 	}
 	return flags.Set("log-driver", "json-file")
+}
+
+// checkEnvFlags checks the files of --env-file and --label-file.
+func (d *dockerCLI) checkEnvFlags(cmd *cobra.Command, _ []string) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		list, ok := f.Value.(*opts.ListOpts)
+		namesFiles := f.Name == "env-file" || f.Name == "label-file"
+		if !ok || !namesFiles {
+			return
+		}
+		for _, path := range list.GetSlice() {
+			if err == nil {
+				var warnings []string
+				warnings, err = cli.CheckEnvFile(path)
+				d.c.Warn(warnings)
+			}
+		}
+	})
+	return err
 }
 
 // before makes a command run do first, after the hooks that it already has.

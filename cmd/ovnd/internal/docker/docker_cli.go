@@ -79,7 +79,7 @@ func (d *dockerCLI) connect(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	d.host, _ = d.c.APIHost() // the client was made from it
-	d.client = &apiClient{APIClient: printableClient{api}, cli: d.c, cmd: cmd}
+	d.client = &apiClient{APIClient: platformClient{printableClient{api}}, cli: d.c, cmd: cmd}
 	if cmd != nil && showsOutput(cmd) {
 		d.err = cli.OutStream(cli.Underlying(d.c.Err))
 	}

@@ -21,7 +21,7 @@ import (
 // reference. The program is the first argument then.
 const hostImage = "host"
 
-// An apiClient is Docker's client with ovnd's changes. It pins no images, accepts
+// An apiClient is Docker's client with ovnd's changes. It accepts
 // paths as images, prints the node's warnings, and stops waiting for tasks that can
 // never run. It serves one command.
 type apiClient struct {
@@ -75,17 +75,7 @@ func (s *apiClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOpt
 	if spec := o.Spec.TaskTemplate.ContainerSpec; spec != nil {
 		programImage(spec, nil)
 	}
-	if o.QueryRegistry {
-		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
-		o.QueryRegistry = false // the node pins the image
-	}
-	res, err := s.APIClient.ServiceCreate(ctx, o)
-	if s.cmd.Name() == "deploy" { // which ignores warnings
-		for _, warning := range res.Warnings {
-			fmt.Fprintln(s.cli.Err, warning)
-		}
-	}
-	return res, err
+	return s.APIClient.ServiceCreate(ctx, o)
 }
 
 // ServerVersion implements client.APIClient. The guests of macOS and Windows lack that call.
@@ -122,10 +112,6 @@ func (s *apiClient) ServiceUpdate(ctx context.Context, id string, o client.Servi
 			return client.ServiceUpdateResult{}, err
 		}
 		programImage(spec, old.Service.Spec.TaskTemplate.ContainerSpec)
-	}
-	if o.QueryRegistry {
-		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
-		o.QueryRegistry = false // the node pins the image
 	}
 	tasks, err := s.APIClient.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("service", id)})
 	if err != nil {

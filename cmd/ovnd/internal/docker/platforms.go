@@ -8,10 +8,31 @@ import (
 	"github.com/moby/moby/client"
 )
 
+// A platformClient records the platforms of images where Docker's client would pin them. The node does that.
+type platformClient struct{ client.APIClient }
+
+// ServiceCreate implements client.ServiceAPIClient.
+func (s platformClient) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
+	if o.QueryRegistry {
+		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
+		o.QueryRegistry = false
+	}
+	return s.APIClient.ServiceCreate(ctx, o)
+}
+
+// ServiceUpdate implements client.ServiceAPIClient.
+func (s platformClient) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
+	if o.QueryRegistry {
+		s.setPlatforms(ctx, &o.Spec.TaskTemplate, o.EncodedRegistryAuth)
+		o.QueryRegistry = false
+	}
+	return s.APIClient.ServiceUpdate(ctx, id, o)
+}
+
 // setPlatforms records the platforms for which a task's image exists, so that the scheduler
 // passes over other nodes. Unlike Docker's client it leaves the image's name as it is: the
 // manager decides what that means, and reports an image that it cannot find.
-func (s *apiClient) setPlatforms(ctx context.Context, task *swarm.TaskSpec, encodedAuth string) {
+func (s platformClient) setPlatforms(ctx context.Context, task *swarm.TaskSpec, encodedAuth string) {
 	if task.ContainerSpec == nil {
 		return
 	}

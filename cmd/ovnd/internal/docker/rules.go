@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -84,65 +83,4 @@ func printRules(to io.Writer, s *swarm.Service) error {
 	}
 	fmt.Fprintf(w, " All else is refused, except for %s.\n", except)
 	return w.Flush()
-}
-
-// A stackRules is the client of `stack deploy`. That command creates services in any order, so the manager may
-// warn of a source that follows. This client holds such warnings back until it has seen all services.
-type stackRules struct {
-	client.APIClient
-	services map[string]*policy.Service // by name
-	held     map[string][]string        // by the service's name
-}
-
-// deferRuleWarnings makes `stack deploy` warn only of sources that neither the swarm nor the stack file has.
-func (d *dockerCLI) deferRuleWarnings(cmd *cobra.Command) {
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		s := &stackRules{APIClient: d.client.APIClient, services: make(map[string]*policy.Service), held: make(map[string][]string)}
-		d.client.APIClient = s
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-		d.c.Warn(s.remaining())
-		return nil
-	}
-}
-
-// ServiceCreate implements client.ServiceAPIClient.
-func (s *stackRules) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
-	res, err := s.APIClient.ServiceCreate(ctx, o)
-	res.Warnings = s.hold(&o.Spec, res.Warnings)
-	return res, err
-}
-
-// ServiceUpdate implements client.ServiceAPIClient.
-func (s *stackRules) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	res, err := s.APIClient.ServiceUpdate(ctx, id, o)
-	res.Warnings = s.hold(&o.Spec, res.Warnings)
-	return res, err
-}
-
-// hold records a service and the warnings about its sources, and returns its other warnings.
-func (s *stackRules) hold(spec *swarm.ServiceSpec, warnings []string) (others []string) {
-	service := policy.NewService(spec.Name, spec.Labels)
-	s.services[spec.Name] = service
-	ofSources := policy.New(policy.State{}).Warnings(service, nil)
-	for _, w := range warnings {
-		if slices.Contains(ofSources, w) {
-			s.held[spec.Name] = append(s.held[spec.Name], w)
-		} else {
-			others = append(others, w)
-		}
-	}
-	return others
-}
-
-// remaining returns the held warnings whose source is no service of the stack file.
-func (s *stackRules) remaining() (warnings []string) {
-	stack := policy.New(policy.State{Services: s.services})
-	for _, name := range slices.Sorted(maps.Keys(s.held)) {
-		unmatched := stack.Warnings(s.services[name], nil)
-		warnings = append(warnings, slices.DeleteFunc(s.held[name], func(w string) bool { return !slices.Contains(unmatched, w) })...)
-	}
-	return warnings
 }

@@ -2,142 +2,124 @@ package docker
 
 import (
 	"fmt"
-	"maps"
-	"reflect"
-	"regexp"
+	"io"
 	"slices"
-	"strings"
+	"time"
 
-	composetypes "github.com/docker/cli/cli/compose/types"
+	"github.com/docker/cli/cli/command"
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 )
 
-// adoptStack checks stack files before Docker's commands read them, and explains their errors.
-func (d *dockerCLI) adoptStack(stack *cobra.Command) {
-	for _, name := range []string{"config", "deploy"} {
-		cmd := cli.Find(stack, name)
-		run := cmd.RunE
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			files, err := d.checkStackFiles(cmd)
-			if err == nil && name == "deploy" {
-				err = checkReferences(files)
-			}
-			if err != nil {
-				return err
-			}
-			done, err := d.translateFiles(cmd, files)
-			if err != nil {
-				return err
-			}
-			defer done()
-			err = run(cmd, args)
-			return files.blame(err, explainStackFile(err))
-		}
+const (
+	defaultDeployTimeout = 10 * time.Minute
+	// deployMonitor is SwarmKit's default for deploy.update_config.monitor.
+	deployMonitor = 5 * time.Second
+)
+
+const deployHelp = `Deploy a new stack or update an existing stack.
+
+Services start in the order of their depends_on, so the command waits for those
+that others depend on. With --detach=false it waits for all, and fails if one
+does. A file that is refused changes nothing.`
+
+// adoptStack gives `stack deploy` and `stack config` ovnd's own bodies, behind Docker's flags, and adds `stack logs`.
+func (d *dockerCLI) adoptStack(group *cobra.Command) {
+	deploy, config := cli.Find(group, "deploy"), cli.Find(group, "config")
+	for _, cmd := range []*cobra.Command{deploy, config} {
+		cmd.Flags().StringSlice("profile", nil, "Also take the services of a profile; repeat for more (env COMPOSE_PROFILES)")
 	}
-	before(cli.Find(stack, "deploy"), func(cmd *cobra.Command, _ []string) error {
-		if cmd.Flags().Changed("detach") {
-			return nil
-		}
-		return cmd.Flags().Set("detach", "true") // the default; without it Docker prints plans for another one
-	})
+	deploy.Flags().Duration("timeout", defaultDeployTimeout, "Time after which to stop waiting for services; 0 for no limit")
+	deploy.Long, deploy.RunE = deployHelp, d.deployStack
+	config.RunE = d.printStackFile
+	group.AddCommand(d.newStackLogsCommand(deploy.ValidArgsFunction))
 }
 
-// checkReferences returns an error if a service uses a network, secret or config that the
-// stack files do not define. Docker's command notices it after it has created the
-// networks, and leaves them behind.
-func checkReferences(files stackFiles) error {
-	defined := map[string]bool{"networks default": true}
-	for _, file := range files {
-		for _, section := range sharedSections {
-			for _, name := range references(file.Config[section]) {
-				defined[section+" "+name] = true
-			}
-		}
-	}
-	for _, file := range files {
-		services, _ := file.Config["services"].(map[string]any)
-		for _, name := range slices.Sorted(maps.Keys(services)) {
-			if err := checkService(name, services[name], defined); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+// loadProject reads the files of a command. Its flags exist, so reading them cannot fail.
+func (d *dockerCLI) loadProject(cmd *cobra.Command) (*compose.Project, error) {
+	o := compose.Options{Stdin: d.in, Dialect: compose.Swarm, Warn: d.c.Warn}
+	o.Files, _ = cmd.Flags().GetStringSlice("compose-file")
+	o.Profiles, _ = cmd.Flags().GetStringSlice("profile")
+	o.SkipInterpolation, _ = cmd.Flags().GetBool("skip-interpolation") // only `stack config` has it
+	return compose.Load(cmd.Context(), o)
 }
 
-// sharedSections are the sections of a stack file whose entries services name.
-var sharedSections = []string{"networks", "secrets", "configs"}
-
-// checkService returns an error if a service uses something that is not defined.
-func checkService(name string, service any, defined map[string]bool) error {
-	keys, _ := service.(map[string]any)
-	for _, section := range sharedSections {
-		for _, used := range references(keys[section]) {
-			if !defined[section+" "+used] && !strings.Contains(used, "$") { // variables are not replaced yet
-				return fmt.Errorf("service %s: undefined %s %q: add it to %q of the stack file", name, strings.TrimSuffix(section, "s"), used, section+":")
-			}
-		}
-	}
-	return nil
-}
-
-// references returns the names in a section of a stack file: the keys of a map, or the
-// entries of a list, which are names or have one as their source.
-func references(section any) (names []string) {
-	switch s := section.(type) {
-	case map[string]any:
-		return slices.Sorted(maps.Keys(s))
-	case []any:
-		for _, entry := range s {
-			if long, ok := entry.(map[string]any); ok {
-				entry = long["source"]
-			}
-			if name, ok := entry.(string); ok {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
-}
-
-// unknownKey is Docker's message for a key that stack files do not have.
-var unknownKey = regexp.MustCompile(`^(\S+) Additional property (\S+) is not allowed$`)
-
-// explainStackFile rewords err if it is about an unknown key in a stack file.
-func explainStackFile(err error) error {
-	if err == nil {
-		return nil
-	}
-	found := unknownKey.FindStringSubmatch(err.Error())
-	if found == nil {
+func (d *dockerCLI) printStackFile(cmd *cobra.Command, _ []string) error {
+	project, err := d.loadProject(cmd)
+	if err != nil {
 		return err
 	}
-	where, key := strings.Replace(found[1], "(root)", "stack file", 1), found[2]
-	return fmt.Errorf("%s: there is no key %q%s", where, key, cli.Suggest(key, "", stackKeys()))
+	text, err := project.YAML()
+	if err == nil {
+		_, err = d.out.Write(text)
+	}
+	return err
 }
 
-// stackKeys returns the keys of stack files, sorted.
-func stackKeys() []string {
-	keys, seen := make(map[string]bool), make(map[reflect.Type]bool)
-	var add func(t reflect.Type)
-	add = func(t reflect.Type) {
-		switch {
-		case seen[t]:
-			return
-		case t.Kind() == reflect.Map, t.Kind() == reflect.Pointer, t.Kind() == reflect.Slice:
-			add(t.Elem())
-		case t.Kind() == reflect.Struct:
-			seen[t] = true
-			for f := range t.Fields() {
-				if key, _, _ := strings.Cut(f.Tag.Get("json"), ","); key != "" && key != "-" {
-					keys[key] = true
-				}
-				add(f.Type)
-			}
-		}
+func (d *dockerCLI) deployStack(cmd *cobra.Command, args []string) error {
+	o, err := d.deployOptions(cmd)
+	if err != nil {
+		return err
 	}
-	add(reflect.TypeFor[composetypes.Config]())
-	return slices.Sorted(maps.Keys(keys))
+	project, err := d.loadProject(cmd)
+	if err != nil {
+		return err
+	}
+	converted, err := project.Stack(args[0])
+	if err != nil {
+		return err
+	}
+	return stack.Deploy(cmd.Context(), converted, o)
+}
+
+func (d *dockerCLI) deployOptions(cmd *cobra.Command) (stack.Options, error) {
+	flags := cmd.Flags()
+	isSet := func(name string) bool {
+		value, _ := flags.GetBool(name) // the flag exists, as those below
+		return value
+	}
+	o := stack.Options{
+		CLI: d.c, Docker: d.client.APIClient, Out: d.out, Progress: d.out,
+		Prune: isSet("prune"), Wait: !isSet("detach"), Monitor: deployMonitor,
+	}
+	o.Timeout, _ = flags.GetDuration("timeout")
+	o.ResolveImage, _ = flags.GetString("resolve-image")
+	if isSet("quiet") {
+		o.Progress = io.Discard
+	}
+	if isSet("with-registry-auth") {
+		o.RegistryAuth = func(image string) (string, error) { return command.RetrieveAuthTokenFromImage(&d.config, image) }
+	}
+	switch {
+	case o.Timeout < 0:
+		return o, fmt.Errorf("--timeout %v: want a time such as 2m, or 0 for no limit", o.Timeout)
+	case !slices.Contains([]string{stack.ResolveAlways, stack.ResolveChanged, stack.ResolveNever}, o.ResolveImage):
+		return o, fmt.Errorf("--resolve-image %s: want always, changed or never", o.ResolveImage)
+	}
+	return o, nil
+}
+
+func (d *dockerCLI) newStackLogsCommand(complete cobra.CompletionFunc) *cobra.Command {
+	var o stack.LogOptions
+	cmd := &cobra.Command{
+		Use:   "logs [OPTIONS] STACK [SERVICE...]",
+		Short: "Fetch the logs of a stack's services",
+		Example: `  ovnd stack logs shop
+  ovnd stack logs --follow --tail 20 shop web db`,
+		Args:    cli.SomeArgs,
+		PreRunE: d.connect,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return stack.Logs(cmd.Context(), d.client.APIClient, d.out, args[0], args[1:], o)
+		},
+		ValidArgsFunction: complete,
+	}
+	flags := cmd.Flags()
+	flags.BoolVarP(&o.Follow, "follow", "f", false, "Follow log output")
+	flags.StringVar(&o.Since, "since", "", `Show logs since timestamp (e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m" for 42 minutes)`)
+	flags.StringVarP(&o.Tail, "tail", "n", "all", "Number of lines to show from the end of each task's log")
+	flags.BoolVarP(&o.Timestamps, "timestamps", "t", false, "Show timestamps")
+	return cmd
 }

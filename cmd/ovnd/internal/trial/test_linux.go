@@ -8,8 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,11 +19,18 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
-// maxTestNodes limits --nodes.
-const maxTestNodes = 16
+const (
+	// maxTestNodes limits --nodes.
+	maxTestNodes = 16
+	// defaultTestTimeout leaves time to pull images.
+	defaultTestTimeout = 5 * time.Minute
+)
 
 // testFlags are the flags of `test`.
 type testFlags struct {
+	files    []string
+	profiles []string
+	timeout  time.Duration
 	archives []string
 	nodes    int
 	logs     string
@@ -33,25 +42,30 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "test [OPTIONS] [--] COMMAND [ARG...]",
 		Short: "Run a command with a swarm of its own, and remove that afterwards",
-		Long: `Start a swarm of its own, run the command, and remove everything. It needs no
-node and touches none.
+		Long: `Start a swarm of its own, deploy the Compose files, run the command, and remove
+everything. It needs no node and touches none.
 
-The command runs as with "ovnd run", on the network test_default, under the name
-"test". OVND_HOST and DOCKER_HOST lead to the swarm, so ovnd's commands and
-Testcontainers start services and containers there. The command finds every
-published port at localhost. Images stay in a cache, which parallel runs share.
+The files mean what they mean to Compose. The command starts when every service
+is ready, or has ended with 0. It runs as with "ovnd run", on all networks of the
+files, under the name "test". It finds services by name, and every published port
+at localhost. OVND_HOST and DOCKER_HOST lead to the swarm, for ovnd's commands and
+Testcontainers. Images stay in a cache, which parallel runs share.
 
-The exit status is the command's, or 125 if the swarm does not start. After a
-failure ovnd prints each service's state and last lines, and the connections
-that failed.`,
-		Example: `  ovnd test -- go test ./...
-  ovnd test --nodes 3 --logs artifacts -- pytest
-  ovnd test --load app.tar -- mvn verify`,
+The exit status is the command's, or 125 if the swarm or a service does not
+start. After a failure ovnd prints each service's state and last lines, and the
+connections that failed.`,
+		Example: `  ovnd test -c compose.yml -- go test ./...
+  ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
+  docker save app | ovnd test --load - -- mvn verify`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
 	}
 	flags := cmd.Flags()
 	flags.SetInterspersed(false) // what follows the command is the command's
+	flags.StringArrayVarP(&f.files, "compose-file", "c", nil, `Path of a Compose file, or "-" for the standard input; repeat for files that override it`)
+	_ = cmd.MarkFlagFilename("compose-file", "yaml", "yml") // the flag exists
+	flags.StringSliceVar(&f.profiles, "profile", nil, "Also start the services of a profile; repeat for more (env COMPOSE_PROFILES)")
+	flags.DurationVar(&f.timeout, "timeout", defaultTestTimeout, "Time in which the services have to be ready; 0 for no limit")
 	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of a tar archive first, or "-" for the standard input; repeat for more`)
 	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
 	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
@@ -61,7 +75,7 @@ that failed.`,
 // check refuses bad input before anything is started.
 func (f *testFlags) check(c *cli.CLI) error {
 	fromInput := 0
-	for _, name := range f.archives {
+	for _, name := range slices.Concat(f.archives, f.files) {
 		if name == "-" {
 			fromInput++
 		}
@@ -72,7 +86,11 @@ func (f *testFlags) check(c *cli.CLI) error {
 	case f.nodes < 1, f.nodes > maxTestNodes:
 		return fmt.Errorf("--nodes %d: want 1 to %d", f.nodes, maxTestNodes)
 	case fromInput > 1:
-		return errors.New(`only one --load can read the standard input ("-")`)
+		return errors.New(`only one --load or --compose-file can read the standard input ("-")`)
+	case f.timeout < 0:
+		return fmt.Errorf("--timeout %v: want a time such as 2m, or 0 for no limit", f.timeout)
+	case len(f.profiles) > 0 && len(f.files) == 0:
+		return errors.New("--profile needs a Compose file: add --compose-file")
 	}
 	for _, name := range f.archives {
 		if _, err := os.Stat(name); err != nil && name != "-" {
@@ -91,6 +109,9 @@ func (f *testFlags) run(ctx context.Context, c *cli.CLI, args []string) error {
 		return err
 	}
 	r := &testRun{flags: f, c: c}
+	if err := r.readFiles(ctx); err != nil {
+		return testFailure(err)
+	}
 	if f.logs != "" {
 		if err := os.MkdirAll(f.logs, 0o777); err != nil {
 			return testFailure(fmt.Errorf("--logs: %w", err))

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
@@ -25,6 +26,7 @@ import (
 type testRun struct {
 	flags *testFlags
 	c     *cli.CLI
+	stack *compose.Stack // without services if there are no files
 
 	swarm   *localswarm.Swarm // nil before setUp
 	cache   string
@@ -34,7 +36,7 @@ type testRun struct {
 	docker  *client.Client     // nil until the manager runs
 }
 
-// setUp starts the swarm, and returns the networks of the command.
+// setUp starts the swarm and its services, and returns the networks of the command.
 func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
 	if err := r.createSwarm(); err != nil {
 		return nil, err
@@ -51,9 +53,7 @@ func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	const network = "test_default"
-	_, err = r.docker.NetworkCreate(ctx, network, client.NetworkCreateOptions{Driver: "overlay", Attachable: true})
-	return []string{network}, err
+	return r.deploy(ctx)
 }
 
 // createSwarm creates the directories, and chooses addresses and ports. Both are random: parallel runs need no

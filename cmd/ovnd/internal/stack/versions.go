@@ -1,4 +1,4 @@
-package docker
+package stack
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +14,6 @@ import (
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
-	"github.com/spf13/cobra"
 )
 
 const (
@@ -21,78 +21,47 @@ const (
 	labelVersionOf = "ovnd.version-of"
 	// maxFileName is SwarmKit's limit for the names of configs and secrets.
 	maxFileName = 64
+	// maxSecretSize and maxConfigSize are SwarmKit's exclusive limits, in bytes.
+	maxSecretSize = 500 << 10
+	maxConfigSize = 1000 << 10
 )
 
-// A stackVersions is the client of `stack deploy`. Configs and secrets cannot be changed, and Docker's
-// command stops at one that differs from its file. This client tells the command that each exists, and where
-// the command updates one, finds or creates the version with that content: NAME, NAME-v2, NAME-v3.
-type stackVersions struct {
-	client.APIClient
-	configs, secrets versions
-}
+// fileName matches the names that SwarmKit accepts for configs and secrets.
+var fileName = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_.-]*[a-zA-Z0-9])?$`)
 
-// keepVersions makes `stack deploy` roll out changed configs and secrets.
-func (d *dockerCLI) keepVersions(cmd *cobra.Command) {
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		api := d.client.APIClient
-		s := &stackVersions{api, newVersions("config", configAPI{api}, d.out), newVersions("secret", secretAPI{api}, d.out)}
-		d.client.APIClient = s
-		if err := run(cmd, args); err != nil {
-			return err
-		}
-		if err := s.removeUnused(cmd.Context(), args[0]); err != nil {
-			d.c.Warn([]string{"earlier versions of configs or secrets stay until the next deployment: " + err.Error()})
-		}
-		return nil
+// referToFiles makes a service's references lead to the current versions of its secrets and configs.
+func (d *deployment) referToFiles(spec *swarm.ContainerSpec) (err error) {
+	spec.Secrets, spec.Configs = slices.Clone(spec.Secrets), slices.Clone(spec.Configs)
+	for i, ref := range spec.Secrets {
+		f, missing := d.secrets.find(ref.SecretName)
+		spec.Secrets[i], err = &swarm.SecretReference{File: ref.File, SecretID: f.ID, SecretName: f.Name}, errors.Join(err, missing)
 	}
-}
-
-// ServiceCreate implements client.ServiceAPIClient.
-func (s *stackVersions) ServiceCreate(ctx context.Context, o client.ServiceCreateOptions) (client.ServiceCreateResult, error) {
-	s.rename(o.Spec.TaskTemplate.ContainerSpec)
-	return s.APIClient.ServiceCreate(ctx, o)
-}
-
-// ServiceUpdate implements client.ServiceAPIClient.
-func (s *stackVersions) ServiceUpdate(ctx context.Context, id string, o client.ServiceUpdateOptions) (client.ServiceUpdateResult, error) {
-	s.rename(o.Spec.TaskTemplate.ContainerSpec)
-	return s.APIClient.ServiceUpdate(ctx, id, o)
-}
-
-// rename gives references the names of their versions.
-func (s *stackVersions) rename(spec *swarm.ContainerSpec) {
-	for _, ref := range spec.Configs {
-		if v, ok := s.configs.current[ref.ConfigName]; ok {
-			ref.ConfigName = v.Name
-		}
+	for i, ref := range spec.Configs {
+		f, missing := d.configs.find(ref.ConfigName)
+		spec.Configs[i], err = &swarm.ConfigReference{File: ref.File, ConfigID: f.ID, ConfigName: f.Name}, errors.Join(err, missing)
 	}
-	for _, ref := range spec.Secrets {
-		if v, ok := s.secrets.current[ref.SecretName]; ok {
-			ref.SecretName = v.Name
-		}
-	}
+	return err
 }
 
 // removeUnused removes the stack's earlier versions that no service or task has, and no rollback needs.
-func (s *stackVersions) removeUnused(ctx context.Context, stack string) error {
-	earlierConfigs, earlierSecrets := s.configs.earlier(stack), s.secrets.earlier(stack)
+func (d *deployment) removeUnused(ctx context.Context) error {
+	earlierConfigs, earlierSecrets := d.configs.earlier(d.stack.Name), d.secrets.earlier(d.stack.Name)
 	if len(earlierConfigs)+len(earlierSecrets) == 0 {
 		return nil
 	}
-	used, err := s.usedIDs(ctx)
+	used, err := d.usedIDs(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(s.configs.remove(ctx, earlierConfigs, used), s.secrets.remove(ctx, earlierSecrets, used))
+	return errors.Join(d.configs.remove(ctx, earlierConfigs, used), d.secrets.remove(ctx, earlierSecrets, used))
 }
 
-func (s *stackVersions) usedIDs(ctx context.Context) (map[string]bool, error) {
-	services, err := s.ServiceList(ctx, client.ServiceListOptions{})
+func (d *deployment) usedIDs(ctx context.Context) (map[string]bool, error) {
+	services, err := d.Docker.ServiceList(ctx, client.ServiceListOptions{})
 	if err != nil {
 		return nil, err
 	}
-	tasks, err := s.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("desired-state", "running", "ready")})
+	tasks, err := d.Docker.TaskList(ctx, client.TaskListOptions{Filters: make(client.Filters).Add("desired-state", "running", "ready")})
 	if err != nil {
 		return nil, err
 	}
@@ -118,17 +87,55 @@ func (s *stackVersions) usedIDs(ctx context.Context) (map[string]bool, error) {
 	return used, nil
 }
 
-// versions are the configs or the secrets of a swarm, for one deployment.
+// versions are the configs or the secrets of a swarm, for one deployment. They cannot be changed, so each content
+// has a version of its own: NAME, NAME-v2, NAME-v3.
 type versions struct {
 	kind    string
+	maxSize int
 	api     fileAPI
 	out     io.Writer
 	all     []storedFile          // before the deployment
 	current map[string]storedFile // by the name in the stack file
 }
 
-func newVersions(kind string, api fileAPI, out io.Writer) versions {
-	return versions{kind: kind, api: api, out: out, current: make(map[string]storedFile)}
+// plan lists the swarm's files, and checks those of the stack. Until deploy these have made-up IDs.
+func (v *versions) plan(ctx context.Context, wanted []swarm.SecretSpec) (err error) {
+	if v.all, err = v.api.list(ctx); err != nil {
+		return err
+	}
+	v.current = make(map[string]storedFile)
+	for _, want := range wanted {
+		fits := len(want.Data) > 0 && len(want.Data) < v.maxSize
+		switch {
+		case len(want.Name) > maxFileName, !fileName.MatchString(want.Name):
+			return fmt.Errorf(`%s %q: a name has up to %d letters, digits and "_.-", with a letter or digit at both ends`, v.kind, want.Name, maxFileName)
+		case !fits && want.Driver == nil:
+			return fmt.Errorf("%s %s has %d bytes: want 1 to %d", v.kind, want.Name, len(want.Data), v.maxSize-1)
+		}
+		v.current[want.Name] = storedFile{ID: "planned-" + want.Name, SecretSpec: want}
+	}
+	return nil
+}
+
+// find returns the current version of one of the stack's files, or an external file.
+func (v *versions) find(name string) (storedFile, error) {
+	if f, ok := v.current[name]; ok {
+		return f, nil
+	}
+	if i := slices.IndexFunc(v.all, func(f storedFile) bool { return f.Name == name }); i >= 0 {
+		return v.all[i], nil
+	}
+	return storedFile{}, fmt.Errorf(`%s %s is external, but the swarm does not have it: create it with "ovnd %[1]s create", or give it a file`, v.kind, name)
+}
+
+// deployAll calls deploy for each of the stack's files.
+func (v *versions) deployAll(ctx context.Context) error {
+	for _, name := range slices.Sorted(maps.Keys(v.current)) {
+		if err := v.deploy(ctx, v.current[name].SecretSpec); err != nil {
+			return fmt.Errorf("%s %s: %w", v.kind, name, err)
+		}
+	}
+	return nil
 }
 
 // isVersionOf reports whether f is the first or a later version of a name.
@@ -137,12 +144,7 @@ func (f storedFile) isVersionOf(name string) bool {
 }
 
 // deploy makes the version with the content of want the current one.
-func (v *versions) deploy(ctx context.Context, want swarm.SecretSpec) (err error) {
-	if len(v.current) == 0 {
-		if v.all, err = v.api.list(ctx); err != nil {
-			return err
-		}
-	}
+func (v *versions) deploy(ctx context.Context, want swarm.SecretSpec) error {
 	name, exists := want.Name, false
 	for _, have := range v.all {
 		if !have.isVersionOf(name) {
@@ -166,8 +168,8 @@ func (v *versions) deploy(ctx context.Context, want swarm.SecretSpec) (err error
 // adopt gives have the labels of want if both have the same content. Only the manager can tell, because it
 // shows no secret; and a hash in a name or label would give a weak password away.
 func (v *versions) adopt(ctx context.Context, have storedFile, want swarm.SecretSpec) (same bool, err error) {
-	if driverName(have.Templating) != driverName(want.Templating) || len(want.Data) == 0 && want.Driver == nil {
-		return false, nil // the manager compares neither
+	if driverName(have.Templating) != driverName(want.Templating) {
+		return false, nil // the manager does not compare it
 	}
 	err = v.api.update(ctx, have, asVersion(want, have.Name))
 	if err != nil && strings.Contains(err.Error(), "only updates to Labels are allowed") {

@@ -1,55 +1,27 @@
-package docker
+package cli
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/docker/cli/opts"
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
-
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
-// checkEnvFlags checks the files of --env-file and --label-file.
-func (d *dockerCLI) checkEnvFlags(cmd *cobra.Command, _ []string) (err error) {
-	cmd.Flags().Visit(func(f *pflag.Flag) {
-		list, ok := f.Value.(*opts.ListOpts)
-		namesFiles := f.Name == "env-file" || f.Name == "label-file"
-		if !ok || !namesFiles {
-			return
-		}
-		for _, path := range list.GetSlice() {
-			if err == nil {
-				err = checkEnvFile(d.c.Err, path)
-			}
-		}
-	})
-	return err
-}
-
-// checkEnvFile warns of values that Docker's parser takes literally, although Compose and shells
+// CheckEnvFile returns warnings of values that Docker's parser takes literally, although Compose and shells
 // do not. It returns an error for a file that the parser would misread or refuse.
-func checkEnvFile(warnings io.Writer, path string) error {
-	data, ok := cli.PeekFile(path)
+func CheckEnvFile(path string) (warnings []string, err error) {
+	data, ok := PeekFile(path)
 	if !ok {
-		return nil
+		return nil, nil
 	}
-	found, err := lintEnvFile(path, data)
-	for _, warning := range found {
-		fmt.Fprintln(warnings, "WARNING:", warning)
-	}
-	return err
+	return lintEnvFile(path, data)
 }
 
-// lintEnvFile is checkEnvFile for the contents of a file. No message has a value, which may be a
+// lintEnvFile is CheckEnvFile for the contents of a file. No message has a value, which may be a
 // password.
 func lintEnvFile(path string, data []byte) (warnings []string, err error) {
 	text := strings.TrimPrefix(string(data), "\ufeff")
 	switch {
-	case cli.IsUTF16(data):
+	case IsUTF16(data):
 		return nil, fmt.Errorf("%s is not UTF-8 text, perhaps UTF-16: save it as UTF-8", path)
 	case strings.Contains(strings.TrimRight(text, "\r\n"), "\r") && !strings.Contains(strings.TrimRight(text, "\r\n"), "\n"):
 		return nil, fmt.Errorf("%s: its lines end in CR alone, which makes them one line: save it with LF or CRLF", path)

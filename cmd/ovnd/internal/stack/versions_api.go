@@ -1,8 +1,7 @@
-package docker
+package stack
 
 import (
 	"context"
-	"slices"
 
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -79,44 +78,4 @@ func (a secretAPI) update(ctx context.Context, f storedFile, spec swarm.SecretSp
 func (a secretAPI) remove(ctx context.Context, id string) error {
 	_, err := a.SecretRemove(ctx, id, client.SecretRemoveOptions{})
 	return err
-}
-
-// ConfigInspect implements client.ConfigAPIClient. It finds every name, so that the command calls ConfigUpdate.
-func (*stackVersions) ConfigInspect(context.Context, string, client.ConfigInspectOptions) (client.ConfigInspectResult, error) {
-	return client.ConfigInspectResult{}, nil
-}
-
-// SecretInspect is like ConfigInspect.
-func (*stackVersions) SecretInspect(context.Context, string, client.SecretInspectOptions) (client.SecretInspectResult, error) {
-	return client.SecretInspectResult{}, nil
-}
-
-// ConfigUpdate implements client.ConfigAPIClient.
-func (s *stackVersions) ConfigUpdate(ctx context.Context, _ string, o client.ConfigUpdateOptions) (client.ConfigUpdateResult, error) {
-	return client.ConfigUpdateResult{}, s.configs.deploy(ctx, fromConfig(o.Spec))
-}
-
-// SecretUpdate implements client.SecretAPIClient.
-func (s *stackVersions) SecretUpdate(ctx context.Context, _ string, o client.SecretUpdateOptions) (client.SecretUpdateResult, error) {
-	return client.SecretUpdateResult{}, s.secrets.deploy(ctx, o.Spec)
-}
-
-// ConfigList implements client.ConfigAPIClient. The names of the stack file lead to their current versions.
-func (s *stackVersions) ConfigList(ctx context.Context, o client.ConfigListOptions) (client.ConfigListResult, error) {
-	res, err := s.APIClient.ConfigList(ctx, o)
-	res.Items = slices.DeleteFunc(res.Items, func(c swarm.Config) bool { return s.configs.current[c.Spec.Name].ID != "" })
-	for name, v := range s.configs.current {
-		res.Items = append(res.Items, swarm.Config{ID: v.ID, Spec: swarm.ConfigSpec{Annotations: swarm.Annotations{Name: name}}})
-	}
-	return res, err
-}
-
-// SecretList is like ConfigList.
-func (s *stackVersions) SecretList(ctx context.Context, o client.SecretListOptions) (client.SecretListResult, error) {
-	res, err := s.APIClient.SecretList(ctx, o)
-	res.Items = slices.DeleteFunc(res.Items, func(c swarm.Secret) bool { return s.secrets.current[c.Spec.Name].ID != "" })
-	for name, v := range s.secrets.current {
-		res.Items = append(res.Items, swarm.Secret{ID: v.ID, Spec: swarm.SecretSpec{Annotations: swarm.Annotations{Name: name}}})
-	}
-	return res, err
 }

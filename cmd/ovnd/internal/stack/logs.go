@@ -1,0 +1,187 @@
+package stack
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/moby/moby/api/pkg/stdcopy"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/client"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+const (
+	// failureLines is the number of a task's last lines in an error, and failureTimeout limits the wait for them.
+	failureLines   = "10"
+	failureTimeout = 5 * time.Second
+	// maxLine is the length in bytes at which a line of a log is split.
+	maxLine = 64 << 10
+)
+
+// LogOptions select lines of logs, as for `service logs`.
+type LogOptions struct {
+	Follow, Timestamps bool
+	Since, Tail        string
+}
+
+// Logs writes the logs of a stack's services, or of those that are named, with the task's name before each line.
+func Logs(ctx context.Context, api client.APIClient, w io.Writer, stack string, names []string, o LogOptions) error {
+	services, err := findServices(ctx, api, stack, names)
+	if err != nil {
+		return err
+	}
+	printer := &logPrinter{api: api, options: o, stack: stack, w: w}
+	group, ctx := errgroup.WithContext(ctx)
+	if !o.Follow {
+		group.SetLimit(1) // one service after the other
+	}
+	for _, s := range services {
+		printer.width = max(printer.width, len(printer.shortName(&s)+".1"))
+	}
+	for _, s := range services {
+		group.Go(func() error { return printer.print(ctx, &s) })
+	}
+	return group.Wait()
+}
+
+// findServices returns a stack's services, sorted. names, with or without the stack's prefix, selects some.
+func findServices(ctx context.Context, api client.APIClient, stack string, names []string) ([]swarm.Service, error) {
+	list, err := api.ServiceList(ctx, client.ServiceListOptions{Filters: ofStack(stack)})
+	if err != nil {
+		return nil, err
+	}
+	if len(list.Items) == 0 {
+		return nil, fmt.Errorf(`nothing found in stack: %s: "ovnd stack ls" lists the stacks`, stack)
+	}
+	short := func(name string) string { return strings.TrimPrefix(name, stack+"_") }
+	known := make([]string, len(list.Items))
+	for i, s := range list.Items {
+		known[i] = short(s.Spec.Name)
+	}
+	selected := make(map[string]bool)
+	for _, name := range names {
+		if !slices.Contains(known, short(name)) {
+			return nil, fmt.Errorf("stack %s has no service %s%s", stack, name, cli.Suggest(name, "", known))
+		}
+		selected[short(name)] = true
+	}
+	slices.SortFunc(list.Items, func(a, b swarm.Service) int { return cmp.Compare(a.Spec.Name, b.Spec.Name) })
+	return slices.DeleteFunc(list.Items, func(s swarm.Service) bool { return len(names) > 0 && !selected[short(s.Spec.Name)] }), nil
+}
+
+// A logPrinter merges the logs of services.
+type logPrinter struct {
+	api     client.APIClient
+	options LogOptions
+	stack   string
+	width   int // of the names
+
+	mu sync.Mutex
+	w  io.Writer
+}
+
+// logPrefix matches what a manager puts before a line: its time, and details with the task's ID.
+var logPrefix = regexp.MustCompile(`^(\S+ )\S*com\.docker\.swarm\.task\.id=(\w+)\S* `)
+
+func (p *logPrinter) shortName(s *swarm.Service) string {
+	return strings.TrimPrefix(s.Spec.Name, p.stack+"_")
+}
+
+func (p *logPrinter) print(ctx context.Context, s *swarm.Service) error {
+	o := p.options
+	log, err := p.api.ServiceLogs(ctx, s.ID, client.ServiceLogsOptions{
+		ShowStdout: true, ShowStderr: true, Timestamps: true, Details: true, Follow: o.Follow, Since: o.Since, Tail: o.Tail,
+	})
+	if err != nil {
+		return err
+	}
+	name, names := p.shortName(s), make(map[string]string) // by task ID
+	return eachLine(log, s.Spec.TaskTemplate.ContainerSpec, func(line string) error {
+		var stamp string
+		if found := logPrefix.FindStringSubmatch(line); found != nil { // the rest of a long line has none
+			if names[found[2]] == "" {
+				names[found[2]] = p.taskName(ctx, s, found[2])
+			}
+			name, line = names[found[2]], line[len(found[0]):]
+			if o.Timestamps {
+				stamp = found[1]
+			}
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		_, err := fmt.Fprintf(p.w, "%s%-*s | %s\n", stamp, p.width, name, line)
+		return err
+	})
+}
+
+// taskName returns a name such as "web.2". For a global service it has the beginning of the node's ID.
+func (p *logPrinter) taskName(ctx context.Context, s *swarm.Service, id string) string {
+	const nodeDigits = 6
+	res, err := p.api.TaskInspect(ctx, id, client.TaskInspectOptions{})
+	switch t := res.Task; {
+	case err != nil: // the task has just been removed
+		return p.shortName(s)
+	case s.Spec.Mode.Global != nil, s.Spec.Mode.GlobalJob != nil:
+		return p.shortName(s) + "." + t.NodeID[:min(len(t.NodeID), nodeDigits)]
+	}
+	return p.shortName(s) + "." + strconv.Itoa(res.Task.Slot)
+}
+
+// eachLine calls f for each line of a log, without its end, and closes the log.
+func eachLine(log io.ReadCloser, spec *swarm.ContainerSpec, f func(line string) error) error {
+	defer log.Close() //nolint:errcheck // it was only read
+	text := io.Reader(log)
+	if spec == nil || !spec.TTY {
+		r, w := io.Pipe()
+		defer r.Close() //nolint:errcheck // it cannot fail
+		go func() {
+			_, err := stdcopy.StdCopy(w, w, log)
+			w.CloseWithError(err)
+		}()
+		text = r
+	}
+	lines := bufio.NewReaderSize(text, maxLine)
+	for {
+		line, _, err := lines.ReadLine()
+		if err == nil {
+			err = f(string(line))
+		}
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// lastLines returns the end of a task's log, indented for an error. t may be nil.
+func lastLines(ctx context.Context, api client.APIClient, t *swarm.Task) (lines []string) {
+	if t == nil || t.NodeID == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, failureTimeout)
+	defer cancel()
+	log, err := api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: failureLines})
+	if err == nil {
+		err = eachLine(log, t.Spec.ContainerSpec, func(line string) error {
+			lines = append(lines, "  | "+line)
+			return nil
+		})
+	}
+	if err != nil && t.Status.ContainerStatus != nil {
+		lines = append(lines, "  Its log cannot be read: "+cli.WithoutDaemon(err))
+	}
+	return lines
+}
