@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // Config describes an underlay. Local is required.
@@ -234,8 +236,7 @@ func receiveOptions(fd int, cfg Config) error {
 			return fmt.Errorf("UDP_NO_CHECK6_RX: %w", err)
 		}
 	}
-	// Kernels before 5.0 do not have UDP_GRO. Datagrams then arrive one at a time.
-	if err := unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1); err != nil && !errors.Is(err, unix.ENOPROTOOPT) {
+	if err := gso.EnableGRO(fd); err != nil {
 		return fmt.Errorf("UDP_GRO: %w", err)
 	}
 	return nil

@@ -1,14 +1,14 @@
 package udp
 
 import (
-	"encoding/binary"
-	"errors"
+	"net/netip"
 	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 const (
@@ -17,29 +17,32 @@ const (
 	// MaxSend is the size of the largest send in bytes.
 	MaxSend = encap.MaxSend
 
-	// gsoRetry is the number of sends without UDP_SEGMENT before it is tried again,
-	// because routes may change.
-	gsoRetry = 1 << 12
-
 	// MaxMessages is the number of messages of [Sender.Message] that can be in use.
-	MaxMessages = 16
+	MaxMessages = gso.MaxBatch
 	// messageOverhead is more than the kernel's memory for a message besides its
 	// data, in bytes.
 	messageOverhead = 2 << 10
 )
 
+// An Addr is a destination in the form that system calls need. It must not be copied,
+// and is safe for concurrent use.
+type Addr struct {
+	ap    netip.AddrPort
+	raw   gso.Addr
+	noGSO gso.Fallback
+}
+
+// NewAddr returns the destination ap.
+func NewAddr(ap netip.AddrPort) *Addr { return &Addr{ap: ap, raw: gso.AddrOf(ap)} }
+
+// AddrPort returns the destination.
+func (a *Addr) AddrPort() netip.AddrPort { return a.ap }
+
 // A Sender sends from an underlay's source ports. It is for one goroutine; several
 // senders can use the same underlay.
 type Sender struct {
 	ports    []int
-	messages [MaxMessages]message
-}
-
-// A message is a header for sendmsg(2) and the memory that it refers to.
-type message struct {
-	hdr     unix.Msghdr
-	iov     unix.Iovec
-	control [64]byte
+	messages gso.Batch
 }
 
 // NewSender returns a sender over u's source ports and its data port.
@@ -47,11 +50,6 @@ func (u *Underlay) NewSender() *Sender {
 	s := &Sender{ports: []int{-1, -1}} // for [None]
 	if len(u.receivers) > 0 {
 		s.ports = append(slices.Clone(u.ports), u.receivers[0].fd)
-	}
-	for i := range s.messages {
-		m := &s.messages[i]
-		m.hdr.Iov = &m.iov
-		m.hdr.SetIovlen(1)
 	}
 	return s
 }
@@ -69,31 +67,16 @@ func (s *Sender) DataPort() int { return len(s.ports) - 1 }
 // unix.EMSGSIZE if a datagram is too large for the path.
 func (s *Sender) Send(to *Addr, port int, b []byte, segSize int, ecn uint8) (sent int, err error) {
 	count := (len(b) + segSize - 1) / segSize
-	if count == 1 || to.noGSO.Load() <= 0 {
+	if count == 1 || !to.noGSO.Active() {
 		err = s.send(to, port, b, segSize, ecn)
 		if err == nil {
 			return count, nil
 		}
-		// EIO means a device without checksum offload, or IPsec. Older kernels return
-		// EINVAL for those, and also for datagrams that are too large.
-		if count == 1 || !errors.Is(err, unix.EIO) && !errors.Is(err, unix.EINVAL) {
+		if count == 1 || !gso.Refused(err) {
 			return 0, err
 		}
 	}
-	err = nil
-	for len(b) > 0 {
-		n := min(segSize, len(b))
-		if e := s.send(to, port, b[:n], n, ecn); e != nil {
-			err = e
-		} else {
-			sent++
-		}
-		b = b[n:]
-	}
-	if to.noGSO.Add(-1) < 0 && sent == count {
-		to.noGSO.Store(gsoRetry)
-	}
-	return sent, err
+	return to.noGSO.Send(b, segSize, func(datagram []byte) error { return s.send(to, port, datagram, len(datagram), ecn) })
 }
 
 // SendProbe sends one datagram that routers must not fragment, to probe the path MTU (RFC 8899).
@@ -128,7 +111,7 @@ func (s *Sender) send(to *Addr, port int, b []byte, segSize int, ecn uint8) erro
 // room it could refuse one and accept the next.
 func (s *Sender) TakesAll(to *Addr, port, bytes int) bool {
 	info := meminfo(s.ports[port])
-	return to.noGSO.Load() <= 0 &&
+	return !to.noGSO.Active() &&
 		int(info[skMeminfoWmemAlloc])+bytes+MaxMessages*messageOverhead < int(info[skMeminfoSndbuf])
 }
 
@@ -138,37 +121,5 @@ func (s *Sender) TakesAll(to *Addr, port, bytes int) bool {
 // [Sender.Send], which the caller uses for a message that the kernel refuses. Send
 // overwrites message 0.
 func (s *Sender) Message(i int, to *Addr, port int, b []byte, segSize int, ecn uint8) (fd int, hdr *unix.Msghdr) {
-	m := &s.messages[i]
-	m.iov.Base = &b[0]
-	m.iov.SetLen(len(b))
-	m.hdr.Name, m.hdr.Namelen = (*byte)(unsafe.Pointer(&to.raw)), to.len
-	n := 0
-	if segSize < len(b) {
-		n += m.putControl(n, unix.IPPROTO_UDP, unix.UDP_SEGMENT, 2)
-		binary.NativeEndian.PutUint16(m.control[unix.SizeofCmsghdr:], uint16(segSize))
-	}
-	if ecn != 0 {
-		level, kind := int32(unix.SOL_IP), int32(unix.IP_TOS)
-		if to.ap.Addr().Is6() {
-			level, kind = unix.SOL_IPV6, unix.IPV6_TCLASS
-		}
-		at := n + unix.SizeofCmsghdr
-		n += m.putControl(n, level, kind, 4)
-		binary.NativeEndian.PutUint32(m.control[at:], uint32(ecn))
-	}
-	m.hdr.Control = nil
-	if n > 0 {
-		m.hdr.Control = &m.control[0]
-	}
-	m.hdr.SetControllen(n)
-	return s.ports[port], &m.hdr
-}
-
-// putControl writes the header of a control message with size bytes of data at
-// offset at. It returns the space that the message takes.
-func (m *message) putControl(at int, level, kind int32, size int) int {
-	h := (*unix.Cmsghdr)(unsafe.Pointer(&m.control[at]))
-	h.Level, h.Type = level, kind
-	h.SetLen(unix.CmsgLen(size))
-	return unix.CmsgSpace(size)
+	return s.ports[port], s.messages.Set(i, &to.raw, b, segSize, ecn)
 }

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -129,7 +130,7 @@ func TestSendReceive(t *testing.T) {
 			a, b := pair(t, 1500, v6)
 			to := NewAddr(b.Local())
 			if noGSO {
-				to.noGSO.Store(gsoRetry)
+				to.noGSO.Store(gso.RetryAfter)
 			}
 			s := a.NewSender()
 			want := datagrams(40, 1400, 77)
@@ -166,7 +167,7 @@ func TestTakesAll(t *testing.T) {
 	if !s.TakesAll(to, 1, room) {
 		t.Error("the buffer of another source port is in use")
 	}
-	to.noGSO.Store(gsoRetry)
+	to.noGSO.Store(gso.RetryAfter)
 	if s.TakesAll(to, 1, 1000) {
 		t.Error("messages to an address that UDP_SEGMENT does not reach are taken at once")
 	}
@@ -188,7 +189,7 @@ func TestNoGSO(t *testing.T) {
 	if sent, err := s.Send(to, 0, want, 1000, 0); err != nil || sent != 5 {
 		t.Fatalf("sent %d, %v", sent, err)
 	}
-	if to.noGSO.Load() != gsoRetry {
+	if to.noGSO.Load() != gso.RetryAfter {
 		t.Error("noGSO is not set after the refusal")
 	}
 	if got, segments, _, _ := collect(t, b, len(want)); !bytes.Equal(got, want) || segments != 5 {

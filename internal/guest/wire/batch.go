@@ -1,15 +1,18 @@
 package wire
 
 import (
+	"errors"
 	"sync"
+	"syscall"
 
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // Limits of a batch: runs, and their bytes. More would leave the cache before they are sent.
 const (
-	maxBatchRuns  = 16
+	maxBatchRuns  = gso.MaxBatch
 	maxBatchBytes = 4 * maxRunBytes
 )
 
@@ -65,20 +68,41 @@ func (b *batch) send() {
 	if b.path == nil {
 		return
 	}
-	counters := b.path.link.cfg.Counters
 	for runs := b.runs[:b.seal()]; len(runs) > 0; {
-		sent, failed := b.path.socket.udp.write(runs, *b.path.to.Load())
-		for _, r := range runs[:sent] {
-			counters.sent(r.count(), len(r.data)-r.count()*overhead)
-		}
-		runs = runs[sent:]
-		if failed != nil {
-			counters.Drop(DropSend, runs[0].count())
-			runs = runs[1:]
-		}
+		runs = runs[b.path.sendRuns(runs):]
 	}
 	b.path, b.runs = nil, b.runs[:0]
 	b.used = 0
+}
+
+// sendRuns sends or drops one or more of the runs, counts their datagrams, and returns their number.
+func (p *path) sendRuns(runs []run) (done int) {
+	udp, to, counters := &p.socket.udp, *p.to.Load(), p.link.cfg.Counters
+	first := runs[0]
+	if udp.segments && !p.noGSO.Active() {
+		sent, err := udp.write(runs, to)
+		for _, r := range runs[:sent] {
+			counters.sent(r.count(), len(r.data)-r.count()*overhead)
+		}
+		if err == nil {
+			return sent
+		}
+		singlesMayPass := gso.Refused(err) || errors.Is(err, syscall.EMSGSIZE) // as fragments
+		if first.count() == 1 || !singlesMayPass {
+			counters.Drop(DropSend, first.count())
+			return 1
+		}
+	}
+	_, _ = p.noGSO.Send(first.data, first.size, func(datagram []byte) error {
+		_, err := udp.write([]run{{datagram, len(datagram)}}, to)
+		if err == nil {
+			counters.sent(1, len(datagram)-overhead)
+		} else {
+			counters.Drop(DropSend, 1)
+		}
+		return err
+	})
+	return 1
 }
 
 // seal returns the number of runs that it has sealed. It drops the others: the key is used up.

@@ -14,6 +14,7 @@ import (
 	"golang.zx2c4.com/wireguard/replay"
 
 	"github.com/ovnd/ovnd/crypto/aead"
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // Datagrams: | type 1 | index 3 | counter 8 | sealed payload | tag 16 |
@@ -57,6 +58,7 @@ type path struct {
 	cipher         string
 	sealer, opener aead.AEAD
 	counter        atomic.Uint64
+	noGSO          gso.Fallback
 	window         replay.Filter // of the socket's goroutine
 	cookieKey      [16]byte      // of the manager
 	barrier        barrier       // of the manager

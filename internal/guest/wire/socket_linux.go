@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -11,14 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/gso"
 )
 
 // A udpSocket sends and receives runs of datagrams (UDP_SEGMENT, UDP_GRO), several with one system call.
 // Its descriptor is outside of Go's poller, where each datagram would wake a thread.
 type udpSocket struct {
-	reader *reader
-	gso    atomic.Bool
-	ipv6   bool // the socket's family
+	read     func() (bytes int, more bool) // for the poller
+	readFD   int
+	segments bool // the kernel has UDP_SEGMENT
 
 	pollMu      sync.Mutex
 	stopPolling func() // nil once the socket is closed
@@ -33,20 +36,67 @@ func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
 	if err != nil {
 		return err
 	}
-	_ = unix.SetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_GRO, 1) // Linux 5.0
-	_, err = unix.GetsockoptInt(fd, unix.IPPROTO_UDP, unix.UDP_SEGMENT)
-	u.gso.Store(err == nil)
-	family, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
-	u.ipv6, u.reader = family == unix.AF_INET6, newReader(fd, s)
+	_ = gso.EnableGRO(fd) // single datagrams work too
+	u.readFD, u.read = fd, newReader(fd, s)
+	u.segments = gso.CanSegment(fd)
 	u.pollMu.Lock()
 	defer u.pollMu.Unlock()
 	u.fdMu.Lock()
 	defer u.fdMu.Unlock()
 	u.fd = fd
-	if u.stopPolling, err = (ownGoroutine{}).Poll(fd, u.reader.read); err != nil {
+	if u.stopPolling, err = (ownGoroutine{}).Poll(fd, u.read); err != nil {
 		_ = unix.Close(fd)
 	}
 	return err
+}
+
+// newReader returns a function that delivers one batch of runs to s. Their packets are joined together,
+// and of consecutive acknowledgments only the last is delivered.
+func newReader(fd int, s *Socket) func() (bytes int, more bool) {
+	in, to := gso.NewReader(fd, gso.BulkMessages), newReceiver()
+	in.Raw = true
+	return func() (bytes int, more bool) {
+		n, err := in.Read(gso.BulkMessages)
+		if err != nil {
+			return 0, !errors.Is(err, unix.EAGAIN) // others report an ICMP error, once
+		}
+		for i := range n {
+			m := in.Message(i)
+			bytes += len(m.Data)
+			s.handle(to, m.Data, m.SegSize, netip.AddrPortFrom(m.From, m.Port))
+		}
+		to.flush()
+		return bytes, n == gso.BulkMessages
+	}
+}
+
+// A sendCall has the arguments of one system call. They are pooled, because they escape to the heap.
+type sendCall struct {
+	batch gso.Batch
+	addr  gso.Addr
+}
+
+var sendCalls = sync.Pool{New: func() any { return new(sendCall) }}
+
+// write sends at most maxBatchRuns runs, in order. It returns how many it has sent, or the error of the
+// first. It never waits for room, because a worker of the switch may be the caller.
+func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
+	c := sendCalls.Get().(*sendCall)
+	defer sendCalls.Put(c)
+	var addr *gso.Addr
+	if to.IsValid() {
+		c.addr = gso.AddrOf(to)
+		addr = &c.addr
+	}
+	for i, r := range runs {
+		c.batch.Set(i, addr, r.data, r.size, 0)
+	}
+	u.fdMu.RLock()
+	defer u.fdMu.RUnlock()
+	if u.fd < 0 {
+		return 0, net.ErrClosed
+	}
+	return c.batch.Send(u.fd, len(runs))
 }
 
 // takeDescriptor closes conn, and returns a duplicate of its descriptor. Package sched has the like, but
@@ -79,7 +129,7 @@ func (u *udpSocket) setPoller(p Poller) (err error) {
 	if p == nil {
 		p = ownGoroutine{}
 	}
-	if u.stopPolling, err = p.Poll(u.reader.fd, u.reader.read); err != nil {
+	if u.stopPolling, err = p.Poll(u.readFD, u.read); err != nil {
 		u.stopPolling = func() {} // no probe passes now, so packets take the TLS connection
 	}
 	return err

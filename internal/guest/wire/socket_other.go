@@ -6,14 +6,14 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"slices"
 	"time"
 )
 
 // A udpSocket makes a system call for each datagram.
 type udpSocket struct {
-	conn  *net.UDPConn
-	ended chan struct{}
+	conn     *net.UDPConn
+	ended    chan struct{}
+	segments bool // never: write takes one datagram
 }
 
 func (u *udpSocket) open(conn *net.UDPConn, s *Socket) error {
@@ -50,17 +50,15 @@ func (u *udpSocket) read(s *Socket) {
 	}
 }
 
-// write sends the first of the runs. It returns how many it has sent, and the error of the next.
+// write sends the first of the runs, which is one datagram.
 func (u *udpSocket) write(runs []run, to netip.AddrPort) (sent int, err error) {
-	for d := range slices.Chunk(runs[0].data, runs[0].size) {
-		if to.IsValid() {
-			_, err = u.conn.WriteToUDPAddrPort(d, to)
-		} else {
-			_, err = u.conn.Write(d)
-		}
-		if err != nil {
-			return 0, err
-		}
+	if to.IsValid() {
+		_, err = u.conn.WriteToUDPAddrPort(runs[0].data, to)
+	} else {
+		_, err = u.conn.Write(runs[0].data)
+	}
+	if err != nil {
+		return 0, err
 	}
 	return 1, nil
 }
