@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/sparsetar"
+	"github.com/ovnd/ovnd/internal/untar"
 )
 
 // ErrNotFolder is returned by [Root.Extract] if the path is not a directory.
@@ -50,7 +51,7 @@ func (x *extractor) run(in io.Reader) error {
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
-			return x.finishDirs()
+			return x.files.Finish()
 		}
 		if err != nil {
 			return err
@@ -66,12 +67,14 @@ type extractor struct {
 	root     *Root
 	dir      string
 	keepKind bool
-	dirs     []*tar.Header   // their permissions are set last, because they may forbid writing
+	files    untar.Extractor
 	losses   map[string]loss // by their kind
 }
 
 func newExtractor(r *Root, dir string, keepKind bool) *extractor {
-	return &extractor{root: r, dir: dir, keepKind: keepKind, losses: make(map[string]loss)}
+	x := &extractor{root: r, dir: dir, keepKind: keepKind, losses: make(map[string]loss)}
+	x.files = untar.Extractor{Find: x.find, OwnerFailed: x.ownerFailed, AttributeFailed: x.attributeFailed}
+	return x
 }
 
 // place splits the path of an entry, which is below x.dir, into its directory and its
@@ -94,35 +97,20 @@ func (x *extractor) entry(h *sparsetar.Header, content io.Reader) error {
 	if err != nil {
 		return err
 	}
-	switch h.Typeflag {
-	case tar.TypeDir:
-		x.addDir(&h.Header)
-		if kept {
-			return nil
-		}
-		return unix.Mkdirat(dir, name, 0o700)
-	case tar.TypeReg:
-		if kept { // only its content changes
-			return writeFile(dir, name, unix.O_TRUNC, h, content)
-		}
-		err = writeFile(dir, name, unix.O_CREAT|unix.O_EXCL, h, content)
-	case tar.TypeSymlink:
-		err = unix.Symlinkat(h.Linkname, dir, name)
-	case tar.TypeFifo:
-		err = unix.Mkfifoat(dir, name, 0o600)
-	case tar.TypeLink:
-		return x.link(dir, name, h.Linkname)
-	default:
-		return nil
+	fill := func(f *os.File) error { return inode.Fill(f, h.Size, h.Extents, content) }
+	if h.Typeflag == tar.TypeDir {
+		x.loseOmitted(&h.Header)
+	} else if kept {
+		return overwrite(dir, name, fill)
 	}
-	if err != nil {
+	if err := x.files.Create(dir, name, &h.Header, fill); !errors.Is(err, untar.ErrType) {
 		return err
 	}
-	return x.setMetadata(dir, name, &h.Header)
+	return nil
 }
 
-func (x *extractor) addDir(h *tar.Header) {
-	x.dirs = append(x.dirs, h)
+// loseOmitted records the files of a directory that its archive lacks.
+func (x *extractor) loseOmitted(h *tar.Header) {
 	for name := range strings.FieldsFuncSeq(h.PAXRecords[omittedRecord], func(r rune) bool { return r == '/' }) {
 		x.lose("a socket or device", path.Join(h.Name, name))
 	}
@@ -155,54 +143,25 @@ func (x *extractor) replace(dir int, name string, h *tar.Header) (kept bool, err
 	return false, removeAll(dir, name)
 }
 
-func writeFile(dir int, name string, flags int, h *sparsetar.Header, content io.Reader) error {
-	fd, err := unix.Openat(dir, name, flags|unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0o600)
+// overwrite changes only the contents of a file.
+func overwrite(dir int, name string, fill func(*os.File) error) error {
+	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_TRUNC|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), name)
-	return errors.Join(inode.Fill(f, h.Size, h.Extents, content), f.Close())
+	return errors.Join(fill(f), f.Close())
 }
 
-// link makes a hard link to an earlier entry.
-func (x *extractor) link(dir int, name, to string) error {
-	parent, last := x.place(to)
-	from, err := x.root.open(parent, unix.O_PATH|unix.O_DIRECTORY)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(from) //nolint:errcheck // only a path
-	return unix.Linkat(from, last, dir, name, 0)
-}
-
-// finishDirs sets the metadata of the directories. So no file inherits a default ACL.
-func (x *extractor) finishDirs() error {
-	for _, h := range x.dirs {
-		if err := x.finishDir(h); err != nil {
-			return fmt.Errorf("%s: %w", h.Name, err)
-		}
-	}
-	return nil
-}
-
-// finishDir does that for one directory, if it still exists. It does not follow a link
-// that has replaced it.
-func (x *extractor) finishDir(h *tar.Header) error {
-	parent, name := x.place(h.Name)
+// find implements [untar.Extractor.Find].
+func (x *extractor) find(name string, use func(dir int, base string) error) error {
+	parent, base := x.place(name)
 	dir, err := x.root.open(parent, unix.O_PATH|unix.O_DIRECTORY)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(dir) //nolint:errcheck // only a path
-	fd, err := openAt(dir, name, unix.O_PATH|unix.O_DIRECTORY)
-	if errors.Is(err, unix.ENOTDIR) || errors.Is(err, fs.ErrNotExist) {
-		return nil // a later entry replaced it
-	}
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd) //nolint:errcheck // only a path
-	return x.setMetadata(dir, name, h)
+	return use(dir, base)
 }
 
 // makeDirs opens a directory. It creates the directory if it does not exist.
