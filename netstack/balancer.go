@@ -20,9 +20,9 @@ import (
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 	"github.com/ovnd/ovnd/internal/syncs"
-	"github.com/ovnd/ovnd/netstack/udpflow"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.
