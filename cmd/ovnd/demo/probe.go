@@ -47,6 +47,10 @@ type (
 		At      time.Time // of the change; zero: it never came
 		Answers []string
 	}
+	timeAnswer struct {
+		Took  time.Duration
+		Error string
+	}
 	dialAnswer struct{ Error string }
 )
 
@@ -60,6 +64,7 @@ func Probe(ctx context.Context, out io.Writer, args []string) error {
 		"dns":        {2, probeDNS},
 		"watch":      {3, probeWatch},
 		"http":       {2, probeHTTP},
+		"time":       {1, probeTime},
 		"ping":       {1, probePing},
 		"fit":        {2, probeFit},
 		"dial":       {1, probeDial},
@@ -171,6 +176,16 @@ func probeHTTP(ctx context.Context, args []string) (any, error) {
 		return nil, err
 	}
 	return get(ctx, n, args[1]), nil
+}
+
+// probeTime measures one request for a URL.
+func probeTime(ctx context.Context, args []string) (any, error) {
+	began := time.Now()
+	pages := get(ctx, 1, args[0])
+	if !allPages(pages, 1) {
+		return timeAnswer{Error: describe(pages)}, nil
+	}
+	return timeAnswer{Took: time.Since(began)}, nil
 }
 
 // startBytes is the number of bytes of a response's body that a result contains.

@@ -73,6 +73,7 @@ func (w *walk) steps() []step {
 		{"Outside addresses, through the gateway bridge", false, w.outside},
 		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.createDNSRR},
+		{"A fault slows the line between two services down", false, w.addFault},
 		{"A rule allows one client, refuses another, and restarts no task", false, w.addRule},
 		{"Scale up, and down again", false, w.scale},
 		{"A task dies and is replaced", false, w.killTask},

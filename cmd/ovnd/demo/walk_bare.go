@@ -27,6 +27,7 @@ func (w *walk) bareSteps() []step {
 		{"The published port, on every node", false, w.throughIngress},
 		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.bareDNSRR},
+		{"A fault slows the line between two services down", false, w.addFault},
 		{"A rule allows one client, refuses another, and restarts no task", false, w.addRule},
 		{"Scale up, and down again", false, w.bareScale},
 		{"A task dies and is replaced", false, w.bareKill},
