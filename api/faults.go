@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
@@ -43,6 +45,7 @@ type FaultBackend interface {
 type faultAPI struct {
 	*forwarder
 	local    localFaults
+	networks NetworkBackend
 	sessions sync.Map // *faultSession, by the fault's ID
 }
 
@@ -50,7 +53,7 @@ func faultRoutes(cfg Config, rm *forwarder) []router.Route {
 	if cfg.Faults == nil || cfg.Containers == nil {
 		return nil
 	}
-	a := &faultAPI{forwarder: rm, local: localFaults{cfg.Faults, cfg.Containers}}
+	a := &faultAPI{forwarder: rm, local: localFaults{cfg.Faults, cfg.Containers}, networks: cfg.Networks}
 	return []router.Route{
 		router.NewPostRoute(faultsPath, apicore.Session(rm.streams, a.check, a.open)),
 		router.NewDeleteRoute(faultsPath+"/{id}", a.end),
@@ -69,7 +72,7 @@ func (a *faultAPI) check(req types.FaultRequest) error {
 
 // open returns when a fault is in force on all nodes.
 func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Fault, apicore.ProxySession, error) {
-	f, known, err := a.resolve(req)
+	f, known, err := a.resolve(ctx, req)
 	if err != nil {
 		return types.Fault{}, nil, err
 	}
@@ -88,7 +91,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 }
 
 // resolve completes a valid request. known says for each end whether a service or a task of the swarm matches it.
-func (a *faultAPI) resolve(req types.FaultRequest) (f *fault.Fault, known [2]bool, err error) {
+func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest) (f *fault.Fault, known [2]bool, err error) {
 	services, err := a.swarm.GetServices(swarmbackend.ServiceListOptions{})
 	if err != nil {
 		return nil, known, err
@@ -107,8 +110,37 @@ func (a *faultAPI) resolve(req types.FaultRequest) (f *fault.Fault, known [2]boo
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, known, invalid("%v", err)
 	}
-	f, err = fault.New(spec)
+	if f, err = fault.New(spec); err != nil {
+		return nil, known, invalid("%v", err)
+	}
+	for i, end := range f.Ends {
+		if end.Pattern == model.TestCommand && !known[i] {
+			err = cmp.Or(err, a.checkAttachable(ctx, f.Ends[1-i], services, tasks))
+		}
+	}
 	return f, known, err
+}
+
+// checkAttachable refuses a fault between the command of `ovnd test` and a service on whose networks that cannot be.
+// The node connects to the published ports of such a service, so the fault would miss them.
+func (a *faultAPI) checkAttachable(ctx context.Context, end fault.End, services []swarm.Service, tasks []swarm.Task) error {
+	networks, err := a.networks.GetNetworks(ctx)
+	if err != nil {
+		return err
+	}
+	isAttachable := func(on swarm.NetworkAttachmentConfig) bool {
+		return slices.ContainsFunc(networks, func(n network.Network) bool { return n.ID == on.Target && n.Attachable })
+	}
+	for i := range services {
+		s := &services[i]
+		if len(s.Endpoint.Ports) == 0 || slices.ContainsFunc(s.Spec.TaskTemplate.Networks, isAttachable) {
+			continue
+		}
+		if slices.ContainsFunc(namesByStack(services[i:i+1], tasks)[s.Spec.Labels[policy.LabelStack]], end.Matches) {
+			return invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add it to one", s.Spec.Name)
+		}
+	}
+	return nil
 }
 
 // namesByStack returns the names of services and of the tasks that run or will run, by their stack, which may be "".
