@@ -108,6 +108,8 @@ func (a *agent) do(args []string) (any, error) {
 		n, _ := strconv.Atoi(args[2])
 		size, _ := strconv.Atoi(args[3])
 		return udpEcho(args[1], n, size)
+	case "rtt":
+		return medianRoundTrip(args[1])
 	case "sizes", "insist", "flood":
 		return nil, datagramCommand(args)
 	case "ping":

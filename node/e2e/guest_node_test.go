@@ -87,6 +87,7 @@ func (n *node) refuses(text string, args ...string) {
 
 func testGuestNames(t *testing.T, m, g *node) {
 	g.refuses("service", "run", "--network", "staging", "--name", "web", "--", "true")
+	g.refuses("guest", "fault", "web", "web", "--cut")
 	g.refuses("--ip", "run", "--network", "staging", "--ip", "10.0.1.200", "--", "true")
 	g.refuses("is for staging", "run", "--network", "open", "--", "true")
 	for _, hostname := range []string{"my.laptop.example", "web"} {

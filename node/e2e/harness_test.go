@@ -29,6 +29,7 @@ var ovndPath string
 // longTests take most of this package's CPU time. `make long` runs them.
 var longTests = []string{
 	"PublicStacks", "DockerNode", "WithoutTUN", "MixedTUN", "ImagesWithoutTUN", "Images", "ContainersOfClients", "NetworkChangesSurvive", "Backup", "BackupOfWorker", "HTTPS", "RestoredDir", "Testcontainers",
+	"EtcdPartition",
 }
 
 func TestMain(m *testing.M) {

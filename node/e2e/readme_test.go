@@ -72,7 +72,9 @@ func TestReadmeCommands(t *testing.T) {
 		}
 		return err
 	}
-	t.Cleanup(func() { _ = run("for dir in ~/n1 ~/n2 ~/laptop ~/sidecar ''; do OVND_STATE_DIR=$dir ovnd down || true; done") })
+	t.Cleanup(func() {
+		_ = run("for dir in ~/n1 ~/n2 ~/laptop ~/sidecar ''; do OVND_STATE_DIR=$dir ovnd down || true; done")
+	})
 	for _, commands := range []string{
 		shellBlocks(t, "../../README.md") + "\novnd --state-dir ~/sidecar down\novnd status\novnd down",
 		shellBlocks(t, "../../docs/quickstart.md"),

@@ -33,6 +33,7 @@ func example() func(context.Context) State {
 		addr := netip.MustParseAddr
 		return State{
 			Manager: true,
+			Faults:  []string{"between web and db: cut", "between web and db: cut"},
 			Nodes: []Node{
 				{ID: "n1", Name: "alpha", IP: "192.0.2.1", Self: true, Role: "leader", State: "ready"},
 				{ID: "n2", Name: "beta", IP: "192.0.2.2", Role: "worker", State: "ready"},
@@ -167,6 +168,7 @@ func TestPage(t *testing.T) {
 		`document.querySelectorAll("#map img, table img").length`:                                              "0",
 		`document.querySelectorAll("#services tr")[0].children[1].textContent`:                                 "2/3",
 		`document.querySelector("#services tr").textContent.includes("2/3716 Mbit/s")`:                         "true",
+		`document.querySelector("#warnings").textContent`:                                                      "Fault between web and db: cut.",
 		`document.querySelector("#drops .n").textContent`:                                                      "9",
 		`document.querySelectorAll("#drops tr")[0].children[3].textContent.length > 10`:                        "true",
 		`Array.from(document.querySelectorAll(".task.bad")).map(e => e.textContent.trim().split(" ")[0]) + ""`: "web.3",
