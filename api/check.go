@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/internal/channel"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -54,18 +55,22 @@ type checker struct {
 	backend  CheckBackend
 	networks NetworkBackend
 	system   SystemBackend
+	policy   func() *policy.Policy // may be nil
 }
 
 func checkRoutes(cfg Config, rm *forwarder) []router.Route {
 	if cfg.Check == nil || cfg.Containers == nil {
 		return nil
 	}
-	c := &checker{forwarder: rm, backend: cfg.Check, networks: cfg.Networks, system: cfg.System}
+	c := &checker{forwarder: rm, backend: cfg.Check, networks: cfg.Networks, system: cfg.System, policy: cfg.Policy}
 	return []router.Route{apicore.CheckRoute(c.check)}
 }
 
 func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
 	origins, service, err := c.origins(req.From)
+	if cerrdefs.IsNotFound(err) && c.policy != nil {
+		origins, service, err = c.originsInStack(req.From, err)
+	}
 	guest, isGuest := c.backend.(GuestChecker)
 	switch {
 	case isGuest && len(origins) == 0:
@@ -125,6 +130,19 @@ func (c *checker) origins(from string) (list []origin, service string, err error
 		return nil, "", err
 	}
 	return []origin{localOrigin(one)}, "", nil
+}
+
+// originsInStack is origins for the short name of a stack's service or task. It returns notFound if there is none.
+func (c *checker) originsInStack(from string, notFound error) (list []origin, service string, err error) {
+	short, _, _ := strings.Cut(from, ".")
+	switch names := c.policy().FullNames(short); len(names) {
+	case 0:
+		return nil, "", notFound
+	case 1:
+		return c.origins(names[0] + from[len(short):])
+	default:
+		return nil, "", invalid("several stacks have a service %s: name one of %s", short, strings.Join(names, ", "))
+	}
 }
 
 // localContainer returns this node's running task of a service, or else its container by any of its names.

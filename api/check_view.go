@@ -26,6 +26,9 @@ func (c *checker) view(ctx context.Context) diagnose.View {
 		return v
 	}
 	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts}
+	if c.policy != nil {
+		v.Policy = c.policy()
+	}
 	if c.isManager() {
 		v.WhyNotReady, v.NodeDown = c.whyNotReady, c.nodeDown
 	} else {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -40,15 +43,16 @@ type flowAPI struct {
 	backend FlowBackend
 	nodes   NodeDialer
 	rm      *forwarder
+	policy  func() *policy.Policy // may be nil
 }
 
 func flowRoutes(cfg Config, rm *forwarder) []router.Route {
 	if cfg.Flows == nil || cfg.Nodes == nil {
 		return nil
 	}
-	a := &flowAPI{cfg.Flows, cfg.Nodes, rm}
+	a := &flowAPI{cfg.Flows, cfg.Nodes, rm, cfg.Policy}
 	return []router.Route{
-		router.NewGetRoute(flowsPath, serveFlows(a.query)),
+		router.NewGetRoute(flowsPath, serveFlows(a.audited)),
 		router.NewPostRoute(flowsPath+"/save", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			if err := cfg.Flows.SaveFlows(ctx); err != nil {
 				return err
@@ -125,9 +129,31 @@ func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport,
 	return r, err
 }
 
+// audited is query with the flows marked that the rules of audited services would deny. It judges old flows too,
+// and those of nodes that know no audit.
+func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
+	if a.policy == nil || !a.policy().HasAudits() {
+		return a.query(ctx, q)
+	}
+	rules, onlyDenied := a.policy(), q.Denied
+	q.Denied = false
+	r, err := a.query(ctx, q)
+	for i := range r.Flows {
+		f := &r.Flows[i]
+		passed := f.ToKind == types.FlowService && f.Verdict != types.VerdictDenied
+		f.WouldDeny = passed && slices.ContainsFunc(f.Sources, func(source string) bool {
+			return rules.WouldDeny(f.To, source, diagnose.ProtocolOf(f.Proto), f.Port)
+		})
+	}
+	if onlyDenied {
+		r.Flows = slices.DeleteFunc(r.Flows, func(f types.Flow) bool { return f.Verdict != types.VerdictDenied && !f.WouldDeny })
+	}
+	return r, err
+}
+
 // query returns the flows of the swarm on a manager, and else those of this node.
 func (a *flowAPI) query(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	var sum flowSum
+	sum := flowSum{query: q}
 	others := make(chan []nodeAnswer[types.FlowReport], 1)
 	nodes := a.nodesToAsk(q, &sum)
 	timeout := flowsTimeout

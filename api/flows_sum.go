@@ -22,14 +22,22 @@ const (
 const unknownOrigin = "?"
 
 // A flowSum adds up the answers of nodes. A connection between two nodes is in both logs. The copy of the server's
-// node counts only if the client's node has not answered.
+// node counts only if the client's node has not answered, or has no such row.
 type flowSum struct {
+	query    types.FlowQuery
 	swarm    bool
 	partial  bool            // some node has not answered
 	answered map[string]bool // by node ID
+	counted  map[counted]bool
 	rows     []types.Flow
 	cursor   []string
 	warnings []string
+}
+
+// counted says that a node has connections of its own clients to a port. from is empty for "any client".
+type counted struct {
+	nodeID, from, to, proto string
+	port                    uint16
 }
 
 func (s *flowSum) warn(text string) {
@@ -49,11 +57,17 @@ func (s *flowSum) addNode(a nodeAnswer[types.FlowReport], cursor string) {
 		return
 	}
 	if s.answered == nil {
-		s.answered = make(map[string]bool)
+		s.answered, s.counted = make(map[string]bool), make(map[counted]bool)
 	}
 	s.answered[a.id] = positionIn(cursor, a.id) != fromNow
 	s.cursor = append(s.cursor, cursorEntry(a.id, positionIn(a.value.Cursor, a.id)))
 	s.rows = append(s.rows, a.value.Flows...)
+	for _, f := range a.value.Flows {
+		if f.Origin == "" && !f.OpenerUnknown {
+			s.counted[counted{a.id, f.From, f.To, f.Proto, f.Port}] = true
+			s.counted[counted{a.id, "", f.To, f.Proto, f.Port}] = true
+		}
+	}
 	for _, text := range a.value.Warnings[:min(len(a.value.Warnings), maxNodeWarnings)] {
 		s.warn(node + ": " + text)
 	}
@@ -64,7 +78,25 @@ func (s *flowSum) isCopy(f *types.Flow) bool {
 	if f.Origin == unknownOrigin {
 		return s.swarm && !s.partial
 	}
-	return f.Origin != "" && s.answered[f.Origin]
+	return f.Origin != "" && s.answered[f.Origin] && !s.isMissingAtOrigin(f)
+}
+
+// isMissingAtOrigin reports whether the client's node lacks a row, because its log is shorter, damaged or off.
+func (s *flowSum) isMissingAtOrigin(f *types.Flow) bool {
+	own := counted{f.Origin, f.From, f.To, f.Proto, f.Port}
+	isBalancer := f.FromKind == types.FlowNode // its node has the row under the name of the real client
+	if isBalancer {
+		own.from = ""
+	}
+	many := own
+	many.port = 0
+	switch {
+	case s.query.Cursor != "": // the two nodes may count it in different seconds
+		return false
+	case s.query.Denied, isBalancer && s.query.From != "": // the query may have left the row out
+		return false
+	}
+	return !s.counted[own] && !s.counted[many]
 }
 
 func (s *flowSum) report() types.FlowReport {

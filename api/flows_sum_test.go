@@ -25,6 +25,7 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 	}{
 		{client, "", "api 113; s:5,c:7"},
 		{down, "", fmt.Sprint("api 111; 10.0.1.9 2; s:5,c:", int64(fromNow), " node n2 did not answer")},
+		{back, "", "api 111; s:5,c:9"}, // its log is shorter
 		{back, cursorEntry("c", fromNow), "api 111; s:5,c:9"},
 	} {
 		sum := flowSum{swarm: true}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -49,6 +50,8 @@ type Config struct {
 	Events     *EventLog
 	// CheckStack serves a [types.StackCheck]. It is optional.
 	CheckStack func(context.Context, types.StackCheck) error
+	// Policy returns the rules of services, for Check and Flows. It is optional.
+	Policy func() *policy.Policy
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler

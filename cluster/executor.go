@@ -40,6 +40,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	}
 	labels[LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
+	labels[spec.LabelRulesVersion] = "2"
 	labels[model.EngineLabelHostIP] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()

@@ -287,7 +287,7 @@ func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 		ID: s.ID, Name: s.Spec.Annotations.Name, Image: c.Image, Hostname: c.Hostname, Env: filledEnv(s, self),
 		Labels: s.Spec.Annotations.Labels, Networks: make(map[string]model.ServiceNetwork),
 	}
-	o.HasRules = len(policy.Labels(s.Spec.Annotations.Labels)) > 0
+	o.HasRules = len(policy.Enforced(s.Spec.Annotations.Labels)) > 0
 	o.Sidecar = spec.IsSidecar(c.Image)
 	o.HasHealthCmd = c.Healthcheck != nil && len(c.Healthcheck.Test) > 1
 	o.Way, _ = directory.ParseWay(s.Spec.Annotations.Labels[directory.LabelWay]) // checked at creation

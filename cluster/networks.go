@@ -19,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/labelcheck"
 )
 
 // createTimeout limits the allocation of a network. It takes milliseconds, and SwarmKit
@@ -42,6 +43,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	if err != nil {
 		return "", "", err
 	}
+	warnings = append(warnings, labelcheck.Warnings(labelcheck.Network, req.Labels)...)
 	id, err = onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (string, error) {
 		sw := spec.NewSwarm(ctx, ctl)
 		nets, err := sw.Networks()

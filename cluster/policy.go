@@ -176,7 +176,7 @@ func (r *policyReader) setService(id string, s *swarmapi.Service) {
 	if s != nil && s.Spec.Task.GetContainer() != nil {
 		now = policy.NewService(s.Spec.Annotations.Name, s.Spec.Annotations.Labels)
 	}
-	if now != nil && len(now.Labels) > 0 {
+	if now != nil && len(now.Rules()) > 0 {
 		r.protected[id] = spec.NetworksOf(s)
 	}
 	if !reflect.DeepEqual(now, r.state.Services[id]) {

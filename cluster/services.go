@@ -293,6 +293,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 			return nil, err
 		}
 		req := spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom}
+		req.Rollback = rollback == swarmapi.UpdateServiceRequest_PREVIOUS
 		s, warnings, err := a.serviceSpec(ctx, spec.NewSwarm(ctx, ctl), req)
 		if err != nil {
 			return nil, err

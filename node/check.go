@@ -79,7 +79,7 @@ func (b guestCheckBackend) Trace(ctx context.Context, id string, req types.Check
 	if err != nil {
 		return nil, err
 	}
-	source.Ping = b.guest.Ping
+	source.Ping, source.Announce = b.guest.Ping, b.guest.programs.Source().Announce
 	return source.Trace(ctx, req)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // flowSaveTimeout is how long a node that ends waits for the disk to take its flow log.
@@ -23,6 +24,14 @@ func (n *Node) openFlowLog() {
 		n.overlay.Flows = n.flows
 		n.overlay.Meters = meter.NewRegistry(n.flows, filepath.Join(n.paths.RuntimeDir, "openers.json"))
 	}
+}
+
+// policy returns the rules of services as this node knows them.
+func (n *Node) policy() *policy.Policy {
+	if m := n.current(); m != nil {
+		return m.Rules().Policy()
+	}
+	return policy.New(policy.State{})
 }
 
 // flowBackend implements api.FlowBackend.
@@ -52,7 +61,7 @@ func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {
 		From: k.From.String(), To: k.To.String(), Port: k.Port, Verdict: k.Verdict.String(),
 		Connections: c.Connections, Bytes: c.Bytes, First: time.Unix(c.First, 0).UTC(), Last: time.Unix(c.Last, 0).UTC(),
 		FromKind: k.From.Kind.String(), ToKind: k.To.Kind.String(), Origin: k.Origin,
-		OpenerUnknown: k.Note == flowlog.OpenerUnknown,
+		OpenerUnknown: k.Note == flowlog.OpenerUnknown, Probe: k.Note == flowlog.Probe,
 	}
 	switch k.Protocol {
 	case encap.ProtocolTCP:

@@ -15,7 +15,7 @@ type FlowQuery struct {
 	Since, Until time.Time
 	// From and To are names, in which * stands for any text, or address ranges. From may also be invite:NAME.
 	From, To string
-	Denied   bool // only denied connections
+	Denied   bool // only denied connections, and those with WouldDeny
 	Local    bool // a manager asks no other node
 	// Cursor selects what was counted since the report that had it, instead of Since and Until.
 	Cursor string
@@ -79,6 +79,10 @@ type Flow struct {
 	Sources []string `json:"Sources,omitempty"`
 	// OpenerUnknown means that the node has missed the start of the connections, so From may be their server.
 	OpenerUnknown bool `json:"OpenerUnknown,omitempty"`
+	// Probe means that "ovnd check" has made the connections.
+	Probe bool `json:"Probe,omitempty"`
+	// WouldDeny means that To has the label ovnd.audit, and its current rules do not allow the connections.
+	WouldDeny bool `json:"WouldDeny,omitempty"`
 	// Origin is only in the answer of one node to a manager: the ID of another node that counts the flow too.
 	Origin string `json:"Origin,omitempty"`
 }
@@ -100,8 +104,13 @@ func (f Flow) PortText() string {
 
 // VerdictText returns the verdict with a remark in parentheses, if the flow has one.
 func (f Flow) VerdictText() string {
-	if f.OpenerUnknown {
+	switch {
+	case f.OpenerUnknown:
 		return f.Verdict + " (opener unknown)"
+	case f.Probe:
+		return f.Verdict + " (check)"
+	case f.WouldDeny:
+		return f.Verdict + " (would be denied)"
 	}
 	return f.Verdict
 }

@@ -1,10 +1,8 @@
 package spec
 
 import (
-	"fmt"
 	"maps"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -17,6 +15,8 @@ import (
 const (
 	// LabelRules is "true" on nodes that enforce the rules of services.
 	LabelRules = "ovnd.rules"
+	// LabelRulesVersion is "2" on nodes that know the source service:NAME. Version 0.5 lacks the label.
+	LabelRulesVersion = "ovnd.rules-version"
 	// rulesConstraint keeps a service with rules away from other nodes. A task whose node fulfils a new
 	// constraint is not restarted.
 	rulesConstraint = "engine.labels." + LabelRules + "==true"
@@ -94,12 +94,14 @@ func addrsOf(attachments []*swarmapi.NetworkAttachment) map[string]netip.Addr {
 	return addrs
 }
 
-func hasRules(s *swarmapi.ServiceSpec) bool { return len(policy.Labels(s.Annotations.Labels)) > 0 }
+func hasRules(s *swarmapi.ServiceSpec) bool { return len(policy.Enforced(s.Annotations.Labels)) > 0 }
 
 // checkRules refuses rules that are invalid, or would have no effect.
 func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	var p problems
 	_, err := policy.ParseRules(s.Annotations.Labels)
+	p.add(errdefs.InvalidParameter(err))
+	_, err = policy.IsAudited(s.Annotations.Labels)
 	p.add(errdefs.InvalidParameter(err))
 	for _, key := range slices.Sorted(maps.Keys(policy.Labels(s.Task.GetContainer().Labels))) {
 		p.add(invalid("label %q is on the containers, where it protects nothing: give it to the service, by --label or below deploy.labels", key))
@@ -114,34 +116,4 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 		p.add(invalid("the labels %s* protect only overlay networks, and the service is on the machine's: remove them, or --network host", policy.LabelPrefix))
 	}
 	return p.err()
-}
-
-// warnRules returns the warnings for new or changed rules.
-func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnings []string) {
-	own := policy.NewService(s.Annotations.Name, s.Annotations.Labels)
-	unchanged := current != nil && reflect.DeepEqual(own.Labels, policy.Labels(current.Spec.Annotations.Labels))
-	if len(own.Labels) == 0 || unchanged {
-		return nil
-	}
-	if services, err := sw.Services(); err == nil && m.Invitations != nil {
-		state := policy.State{Services: map[string]*policy.Service{"": own}}
-		for _, other := range services {
-			if other.Spec.Task.GetContainer() != nil {
-				state.Services[other.ID] = policy.NewService(other.Spec.Annotations.Name, other.Spec.Annotations.Labels)
-			}
-		}
-		warnings = policy.New(state).Warnings(own, m.Invitations())
-	}
-	nodes, _ := sw.Nodes() // without them there is no warning
-	var unable []string
-	for _, n := range nodes {
-		if n.Description != nil && !EnforcesRules(n) {
-			unable = append(unable, Hostname(n))
-		}
-	}
-	if len(unable) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and it refuses what the load balancers there pass on; "+
-			"upgrade ovnd there, or let clients on Docker's nodes use the name tasks.%[2]s", someNodes(unable), s.Annotations.Name))
-	}
-	return warnings
 }

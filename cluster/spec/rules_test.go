@@ -14,6 +14,7 @@ import (
 func enforcingNode(name string) *swarmapi.Node {
 	n := testNode(name, "1024")
 	n.Description.Engine.Labels[LabelRules] = "true"
+	n.Description.Engine.Labels[LabelRulesVersion] = "2"
 	return n
 }
 
@@ -48,6 +49,11 @@ func TestRulesAreChecked(t *testing.T) {
 		"typing error":       {spec: labelled("ovnd.allow80=any"), err: "want ovnd.allow.PORT"},
 		"on containers":      {spec: onContainers, err: "deploy.labels"},
 		"on Docker's nodes":  {spec: onDocker, err: "Docker's nodes cannot enforce"},
+		"mistyped":           {spec: labelled("ovnd.alow.80=web"), warning: "did you mean ovnd.allow.80?"},
+		"repeated":           {spec: labelled("ovnd.allow.80=web", "ovnd.allow.80/tcp=nodes"), warning: "for the same ports"},
+		"audit":              {spec: labelled("ovnd.allow.80=web", "ovnd.audit=true")},
+		"audit alone":        {spec: labelled("ovnd.audit=true"), warning: "no effect without rules"},
+		"audit, mistyped":    {spec: labelled("ovnd.audit=ture"), err: "want true or false"},
 		"unknown service":    {spec: labelled("ovnd.allow.80=wbe"), warning: "names wbe, but there is no such service"},
 		"unknown invitation": {spec: labelled("ovnd.allow.80=invite:bob"), warning: "no such invitation"},
 	} {
@@ -58,6 +64,35 @@ func TestRulesAreChecked(t *testing.T) {
 		}
 		if (warning == "") != (tt.warning == "") || !strings.Contains(warning, tt.warning) {
 			t.Errorf("%s: warning %q, want %q", name, warning, tt.warning)
+		}
+	}
+}
+
+func TestLostRulesAreNamed(t *testing.T) {
+	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+	stored := func(spec swarm.ServiceSpec) *swarmapi.ServiceSpec {
+		s, _, err := submit(t, ctl, Request{Spec: spec})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	const web, dba = "ovnd.allow.80=nodes,db", "ovnd.allow.81=invite:dba"
+	open, protected := stored(labelled()), stored(labelled(web, dba))
+	risky := labelled(web)
+	risky.TaskTemplate.ContainerSpec.Env, risky.UpdateConfig = []string{"A=1"}, &swarm.UpdateConfig{FailureAction: swarm.UpdateFailureActionRollback}
+	current := &swarmapi.Service{Spec: *protected, PreviousSpec: open}
+	for want, req := range map[string]Request{
+		"": {Spec: labelled("ovnd.allow.80-81=db,nodes,invite:dba"), Current: current},
+		"it had ovnd.allow.80=db,nodes ovnd.allow.81=invite:dba": {Spec: labelled(), Current: current},
+		"loses its last rule":                                   {Spec: labelled(web, dba), Current: current, Rollback: true},
+		"ovnd.allow.80 of service db no longer lists nodes":     {Spec: labelled("ovnd.allow.80=db", dba), Current: current},
+		"loses the rule ovnd.allow.81, which let in invite:dba": {Spec: labelled(web), Current: current},
+		"ovnd.audit turns its rules off":                        {Spec: labelled(web, dba, "ovnd.audit=true"), Current: current},
+		"rolls back, service db loses its last rule":            {Spec: risky, Current: &swarmapi.Service{Spec: *open}},
+	} {
+		if _, got, err := submit(t, ctl, req); err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("warning %q, %v; want %q", got, err, want)
 		}
 	}
 }

@@ -37,6 +37,8 @@ type Manager struct {
 type Request struct {
 	Spec    swarm.ServiceSpec // with networks by name or ID
 	Current *swarmapi.Service // the service to change; nil for a new one
+	// Rollback means that Current returns to its previous spec, whatever Spec says.
+	Rollback bool
 	// EncodedRegistryAuth is as in Docker's API. If it is empty, a service keeps the
 	// credentials of the spec that AuthFrom names.
 	EncodedRegistryAuth string
@@ -67,7 +69,7 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
-	warnings = slices.Concat(warnings, warn(sw, s, req.Current), m.warnRules(sw, s, req.Current))
+	warnings = slices.Concat(warnings, warn(sw, s, req.Current), m.warnLabels(sw, s, req))
 	return s, warnings, nil
 }
 

@@ -239,7 +239,7 @@ func (e *Enforcer) save(state policy.Change) {
 // Await returns when the node has a service's rules as they were when a task got these labels, or later ones.
 // It returns at once if the labels have no rules.
 func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {
-	want, since := policy.Labels(labels), time.Now().Add(deliveryTime)
+	want, since := policy.Enforced(labels), time.Now().Add(deliveryTime)
 	for len(want) > 0 {
 		e.mu.Lock()
 		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // A View is what the machine that explains a check knows beyond the traces. Its functions may be slow, and are
@@ -23,6 +24,8 @@ type View struct {
 	WhyNotReady func(service string) (cause, remedy string)
 	// NodeDown reports whether the swarm has lost the node of a task. It may be nil.
 	NodeDown func(task string) bool
+	// Policy has the rules of services. It is nil on a guest, which must not learn their other sources.
+	Policy *policy.Policy
 }
 
 // A Source is a task, container or guest from which the connection was to be tried.

@@ -13,17 +13,6 @@ import (
 // noAnswer is the error of a ping that timed out.
 const noAnswer = "no answer"
 
-func (e *explainer) explainRules() {
-	for _, a := range e.attemptsAndVIP() {
-		if a.Outcome == Denied {
-			cause, remedy, _ := strings.Cut(a.Detail, ": ")
-			e.fail(types.StepRules, cause, capitalize(remedy))
-			return
-		}
-	}
-	e.ok(types.StepRules, "no rule forbids port "+e.port())
-}
-
 func (e *explainer) attemptsAndVIP() []Attempt {
 	if e.VIP == nil {
 		return e.Attempts

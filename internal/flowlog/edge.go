@@ -66,10 +66,12 @@ const (
 	NoNote Note = iota
 	// OpenerUnknown means that From may be the server. Port is that of To.
 	OpenerUnknown
+	// Probe means that "ovnd check" has made the connections.
+	Probe
 	numNotes
 )
 
-var noteWords = [numNotes]string{"", "opener-unknown"}
+var noteWords = [numNotes]string{"", "opener-unknown", "probe"}
 
 // sourceField returns the source and the note as one string of a file. Version 0.5 reads a source with a note as an
 // invalid source, and suggests no rule for it.

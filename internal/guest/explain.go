@@ -45,6 +45,13 @@ func (e *Endpoint) Explain(ctx context.Context, protocol uint8, to netip.AddrPor
 	})()
 }
 
+// AnnounceProbe tells the manager's flow log that the guest's next flow to an address is a probe of "ovnd check".
+func (c *Client) AnnounceProbe(ctx context.Context, protocol uint8, to netip.AddrPort) {
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
+	defer cancel()
+	_, _ = c.request(ctx, &wire.Message{Probe: &wire.Explain{Protocol: protocol, To: to}}) // an older manager counts the probe
+}
+
 // get returns the function that answers a question. Equal questions share one call of ask.
 func (x *explanations) get(req wire.Explain, ask func() string) func() string {
 	x.mu.Lock()

@@ -80,6 +80,7 @@ func TestFlows(t *testing.T) {
 	m.waitFlows([]string{"container:job 240.0.0.1 9 denied 1 0"}, "--from", "job", "--denied")
 	m.waitMentions("container:job nosuch.invalid 0 no-name", "flows", "--format", flowFormat)
 
+	testProbesAndAudit(m, g)
 	w.down()
 	if r := m.run("flows", "--from", "guest:*", "--format", flowFormat); !strings.Contains(r.stderr, "node n2 did not answer") || !strings.Contains(r.stdout, all[2]) {
 		t.Errorf("without the worker: %+v", r)
@@ -90,6 +91,23 @@ func TestFlows(t *testing.T) {
 		t.Errorf("with a log that is off: %+v", r)
 	}
 	testFlowLogCannotBeSaved(t, m)
+}
+
+// testProbesAndAudit tries rules on a service of a stack, by its short name.
+func testProbesAndAudit(m, g *node) {
+	m.serve("shop_db", "--network", "net", "--label", "com.docker.stack.namespace=shop", "--label", "ovnd.allow.80=invite:carol",
+		"--label", "ovnd.audit=true", "ovnd/whoami")
+	m.waitChecks("echo shop_db:80", `warn +rules .*would deny port 80 for echo`, `'ovnd.allow.80=invite:carol,echo' shop_db`, `ok +port`)
+	m.waitChecks("db shop_db:80", `ok +rules`)
+	g.waitChecks("shop_db:80", `ok +port`)
+	m.waitSucceeds("nc", "--network", "net", "shop_db", "80")
+	m.waitPrints("node:n1 ok (would be denied)", "flows", "--to", "db", "--denied", "--format", "{{.From}} {{.VerdictText}}")
+	m.waitMentions("guest:bob ok (check)", "flows", "--to", "db", "--format", "{{.From}} {{.VerdictText}}")
+	if got := m.must("flows", "--to", "db", "--suggest"); !strings.HasSuffix(got, `ovnd.allow.80: "nodes"`) {
+		m.t.Errorf("it suggests\n%s", got)
+	}
+	m.must("service", "update", "-d", "--label-rm", "ovnd.audit", "shop_db")
+	m.waitChecks("echo shop_db:80", `fail +rules`)
 }
 
 func testFlowLogCannotBeSaved(t *testing.T, m *node) {

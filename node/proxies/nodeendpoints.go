@@ -49,9 +49,10 @@ type nodeEndpoint struct {
 // nodeEndpoints holds the endpoints of this node itself. They are closed when the
 // node leaves its swarm or when nobody uses them.
 type nodeEndpoints struct {
-	log      *slog.Logger
-	overlay  *overlay.Overlay
-	hostname string
+	log       *slog.Logger
+	overlay   *overlay.Overlay
+	hostname  string
+	sidecarOf []string // the services whose applications run beside the node
 
 	opening sync.Mutex // held while a shared endpoint is opened, so that there is one per network
 
@@ -61,9 +62,9 @@ type nodeEndpoints struct {
 	shared map[string]*nodeEndpoint // by network ID
 }
 
-func newNodeEndpoints(log *slog.Logger, o *overlay.Overlay, hostname string) *nodeEndpoints {
+func newNodeEndpoints(log *slog.Logger, o *overlay.Overlay, hostname string, sidecarOf []string) *nodeEndpoints {
 	return &nodeEndpoints{
-		log: log, overlay: o, hostname: hostname,
+		log: log, overlay: o, hostname: hostname, sidecarOf: sidecarOf,
 		all: make(map[*nodeEndpoint]bool), shared: make(map[string]*nodeEndpoint),
 	}
 }
@@ -127,6 +128,17 @@ func (e *nodeEndpoints) attach(ctx context.Context, containerID string, cfg endp
 	return att, false, err
 }
 
+// proxyIdentity names the node's proxies in the flow log. For rules, those of a sidecar count as its service.
+func (e *nodeEndpoints) proxyIdentity(m *overlay.Membership) naming.Identity {
+	id := naming.OfNode(e.hostname)
+	for _, service := range e.sidecarOf {
+		if m.Rules().Policy().Named(service) != nil {
+			id.Source = naming.OfService(service).Source
+		}
+	}
+	return id
+}
+
 // start creates the endpoint's network stack and announces the endpoint.
 func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overlay.PortTarget) error {
 	m, net := ep.membership, ep.att.Network
@@ -134,13 +146,13 @@ func (e *nodeEndpoints) start(ep *nodeEndpoint, containerID string, target overl
 	if err != nil {
 		return err
 	}
-	id := naming.OfNode(e.hostname)
+	identity := func() naming.Identity { return e.proxyIdentity(m) }
 	if target != nil {
-		id = naming.OfContainer(ep.name)
+		identity = func() naming.Identity { return naming.OfContainer(ep.name) }
 	}
 	ep.StackHost, err = m.StartHost(overlay.HostConfig{
 		NetworkID: net.ID, EndpointID: ep.id, Name: ep.name, Addr: ep.att.Addrs[0], MTU: snap.MTU, Target: target,
-		Owner: &naming.Owner{Identity: func() naming.Identity { return id }},
+		Owner: &naming.Owner{Identity: identity},
 	})
 	if err == nil {
 		err = m.AddEndpoint(net.ID, directory.Endpoint{

@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -54,7 +56,7 @@ type savedProxy struct {
 // Open loads the secret of the last run, so that passwords stay valid.
 func Open(cfg *config.Config, o *overlay.Overlay, stateDir string) (*Proxies, error) {
 	p := &Proxies{
-		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname),
+		log: cfg.Log, endpoints: newNodeEndpoints(cfg.Log, o, cfg.Hostname, slices.Sorted(maps.Keys(cfg.Services))),
 		file: filepath.Join(stateDir, "proxy.json"), drops: &o.ProxyDrops,
 	}
 	if err := jsonfile.Load(p.file, &p.savedProxy); err != nil || p.Secret == "" {

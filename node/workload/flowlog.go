@@ -16,7 +16,7 @@ func (t *Task) identity() naming.Identity {
 	}
 	id := naming.OfContainer(t.Name())
 	if service := t.replaces.Load(); service != nil {
-		id.Source = *service
+		id.Source = naming.OfService(*service).Source
 	}
 	return id
 }

@@ -30,13 +30,14 @@ type ExplainFunc func(ctx context.Context, networkID string, protocol uint8, fro
 // do: at a socket in its sandbox, or at its network stacks if it has no TUN device.
 func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 	t = t.networkOwner()
+	announce := func(_ context.Context, protocol uint8, to netip.AddrPort) { t.flows.Probes.Expect(protocol, to) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.foreign:
 		return nil, errForeign
 	case t.bare && !t.ownDevice:
-		return &prober.Source{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts)}, nil
+		return &prober.Source{Endpoint: t.runner.cfg.Proxies.TaskEndpoint(t.dialHosts), Announce: announce}, nil
 	}
 	scope, box := t.resolverScopeLocked(), t.sandboxLocked()
 	networks := sandboxNetworks{store: t.runner.cfg.Overlay.Store}
@@ -51,7 +52,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
 		}
 	}
-	return &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: t.runner.cfg.Overlay.Names}, Sandbox: inside}, nil
+	return &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: t.runner.cfg.Overlay.Names}, Sandbox: inside, Announce: announce}, nil
 }
 
 // networkOwner returns the task whose network namespace t has joined, or else t.

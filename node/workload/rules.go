@@ -47,7 +47,7 @@ func (t *Task) protectLocked(in *networkInterface, connections func() []firewall
 		return
 	case in.attachment.Service != nil:
 		b := in.attachment.Service
-		service = access.Service{ID: b.ID, HadRules: len(policy.Labels(t.spec.ServiceLabels)) > 0, Published: b.Ports}
+		service = access.Service{ID: b.ID, HadRules: len(policy.Enforced(t.spec.ServiceLabels)) > 0, Published: b.Ports}
 	case t.standsFor != nil:
 		service = *t.standsFor
 	default:
@@ -62,7 +62,7 @@ func (t *Task) ObeyRulesOf(serviceID, name string, labels map[string]string) {
 	t.replaces.Store(&name)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.standsFor = &access.Service{ID: serviceID, HadRules: len(policy.Labels(labels)) > 0}
+	t.standsFor = &access.Service{ID: serviceID, HadRules: len(policy.Enforced(labels)) > 0}
 	for _, in := range t.interfaces {
 		if in.port != nil && in.unprotect == nil {
 			t.protectLocked(in, t.connections)

@@ -93,7 +93,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 		ended: make(chan struct{}), removed: make(chan struct{}),
 	}
 	t.name.Store(&box.Name)
-	t.flows = &naming.Owner{Identity: t.identity}
+	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
 	return t
 }
 

@@ -35,6 +35,8 @@ type Edge struct {
 	Rates
 	// Verdicts counts the connections by verdict. A verdict whose flows have only bytes counts 0.
 	Verdicts map[string]uint64 `json:"verdicts"`
+	// WouldDeny means that the server's audited rules would deny some of the flows.
+	WouldDeny bool `json:"wouldDeny,omitempty"`
 	// Flows has failures first. More counts the flows that it leaves out.
 	Flows []Flow `json:"flows"`
 	More  int    `json:"more,omitempty"`

@@ -19,13 +19,16 @@ const svg = (tag, className) => { const e = document.createElementNS("http://www
 const moveTo = (e, x, y) => { e.style.left = x + "px"; e.style.top = y + "px"; };
 const newRow = classes => { const tr = make("tr"); tr.append(...classes.map(c => make("td", c))); return tr; };
 const touches = (edge, id) => edge.from === id || edge.to === id;
-const isDenied = edge => "denied" in edge.verdicts;
+const isDenied = edge => "denied" in edge.verdicts || edge.wouldDeny === true;
+const deniedText = edge => edge.wouldDeny ? "✕ would be denied" : "✕ denied";
+const verdictText = f => f.Verdict + (f.WouldDeny ? " (would be denied)" : f.OpenerUnknown ? " (opener unknown)" : "");
 const edgeName = edge => `${graph.parties.get(edge.from).name} → ${graph.parties.get(edge.to).name}`;
 const portText = f => !f.Proto ? "-" : (f.Port || "*") + (f.Proto === "tcp" ? "" : "/" + f.Proto);
 const sealingClass = edge => ({ "sealed": "sealed", "clear": "clear", "partly clear": "clear" })[edge.sealing] || "";
 
 // lookOf returns the class of an edge's line.
 function lookOf(edge) {
+  if (edge.wouldDeny) return "audited";
   if ("ok" in edge.verdicts) return sealingClass(edge);
   return isDenied(edge) ? "denied" : "failed";
 }
@@ -195,7 +198,7 @@ function placeLabels(edges) {
 }
 
 function labelText(edge) {
-  if (edge.look === "denied") return "✕ denied";
+  if (edge.look === "denied" || edge.look === "audited") return deniedText(edge);
   if (edge.look === "failed") return "! " + Object.keys(edge.verdicts)[0];
   return edge.byteRate ? bits(edge.byteRate) : "idle";
 }
@@ -209,7 +212,7 @@ function showLabels(edges) {
   }, (label, { edge, x, y }) => {
     label.className = edge.look;
     set(label.children[1], labelText(edge));
-    set(label.children[2], edge.look !== "denied" && isDenied(edge) ? " ✕" : "");
+    set(label.children[2], edge.look !== "denied" && "denied" in edge.verdicts ? " ✕" : "");
     moveTo(label, x, y);
   });
 }
@@ -228,7 +231,7 @@ function showEdgeTable() {
   keyed($("edges"), list, e => e.key, newEdgeRow, (tr, e) => {
     const td = tr.children, ports = [...new Set(e.flows.map(portText))];
     set(td[0].firstElementChild, edgeName(e));
-    set(td[0].lastElementChild, isDenied(e) ? "✕ denied" : "");
+    set(td[0].lastElementChild, isDenied(e) ? deniedText(e) : "");
     set(td[1], ports.slice(0, 4).join(", ") + (ports.length > 4 ? ", …" : ""));
     set(td[2], bits(e.byteRate));
     set(td[3], e.connectionRate.toFixed(e.connectionRate < 10 ? 1 : 0) + "/s");
@@ -253,10 +256,10 @@ function showFlows() {
   set($("edge-way"), edge ? `Way: ${edge.sealing}. ${ways[edge.sealing]}` : "");
   set($("more-flows"), edge?.more ? `ovnd flows lists ${edge.more.toLocaleString()} more.` : "");
   $("edge").classList.toggle("folded", flows.some(f => f.From !== graph.parties.get(edge.from).name || f.To !== graph.parties.get(edge.to).name));
-  keyed($("flows"), flows, f => JSON.stringify([f.From, f.To, f.Port, f.Proto, f.Verdict]), () => newRow(["ends", "ends", "", "", "n", "n", "n", "n", "n"]), (tr, f) => {
-    const cells = [f.From, f.To, portText(f), f.Verdict, f.Connections.toLocaleString(), byteSize(f.Bytes), bits(f.byteRate), clock(f.First), clock(f.Last)];
+  keyed($("flows"), flows, f => JSON.stringify([f.From, f.To, f.Port, f.Proto, verdictText(f)]), () => newRow(["ends", "ends", "", "", "n", "n", "n", "n", "n"]), (tr, f) => {
+    const cells = [f.From, f.To, portText(f), verdictText(f), f.Connections.toLocaleString(), byteSize(f.Bytes), bits(f.byteRate), clock(f.First), clock(f.Last)];
     cells.forEach((text, i) => set(tr.children[i], text));
-    tr.children[3].classList.toggle("bad", f.Verdict !== "ok");
+    tr.children[3].classList.toggle("bad", f.Verdict !== "ok" || f.WouldDeny === true);
   });
 }
 

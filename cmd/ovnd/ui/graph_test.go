@@ -177,6 +177,18 @@ func (b *browser) click(selector string) {
 const overlaps = `["#parties button", "#labels > span"].map(s => Array.from(document.querySelectorAll(s), e => e.getBoundingClientRect())).flatMap(
   list => list.flatMap((a, i) => list.slice(0, i).filter(b => a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom))).length`
 
+func TestAuditedEdge(t *testing.T) {
+	b := openGraph(t, func() *Graph {
+		g := smallGraph()
+		g.Edges[1].WouldDeny, g.Edges[1].Flows[0].WouldDeny = true, true
+		return g
+	})
+	b.want(texts("#labels .audited"), "✕ would be denied")
+	picture(b.ctx, t, "audit")
+	b.click("#labels .audited")
+	b.want(texts("#flows .bad"), "ok (would be denied)")
+}
+
 func TestLargeGraph(t *testing.T) {
 	var calls atomic.Int64
 	var grown atomic.Bool

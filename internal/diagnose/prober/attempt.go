@@ -43,6 +43,9 @@ func (s *Source) tryAll(ctx context.Context, req types.CheckRequest, t *diagnose
 
 // connect opens a TCP connection and closes it, or sends an empty datagram and waits for an answer.
 func (s *Source) connect(ctx context.Context, network string, to netip.AddrPort, outside bool) (err error) {
+	if s.Announce != nil {
+		s.Announce(ctx, diagnose.ProtocolOf(network), to)
+	}
 	var c net.Conn
 	if outside && s.Sandbox != nil {
 		c, err = s.Sandbox.Dial(ctx, network, to)

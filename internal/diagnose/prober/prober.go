@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -33,6 +32,8 @@ type Source struct {
 	// Endpoint resolves names on the source's networks, and connects there. Unless Sandbox is set it also leads outside.
 	Endpoint *endpoint.Endpoint
 	Sandbox  *Sandbox
+	// Announce tells the flow log that the next flow to an address is a probe. It may be nil.
+	Announce func(ctx context.Context, protocol uint8, to netip.AddrPort)
 	// Ping measures the path from the source's machine.
 	Ping func(context.Context, types.PingRequest) (types.PingResponse, error)
 	// VTEP is the address of the source's node, and Hostnames has the names of nodes by theirs. A guest has neither.
@@ -88,10 +89,7 @@ func (s *Source) noteFaults(req types.CheckRequest, t *diagnose.Trace) {
 	if s.Faults == nil {
 		return
 	}
-	protocol := encap.ProtocolTCP
-	if req.Protocol == "udp" {
-		protocol = encap.ProtocolUDP
-	}
+	protocol := diagnose.ProtocolOf(req.Protocol)
 	for i := range t.Attempts {
 		a := &t.Attempts[i]
 		a.Faults = s.Faults(t.NetworkID, protocol, netip.AddrPortFrom(a.Addr, req.Port))

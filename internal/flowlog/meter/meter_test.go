@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,7 +216,9 @@ func TestNamesWaitForTheDirectory(t *testing.T) {
 func TestSilentConnectionIsInEachMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, start := newBench(t), time.Now()
-		go b.log.Run(t.Context())
+		var running sync.WaitGroup
+		running.Go(func() { b.log.Run(t.Context()) })
+		t.Cleanup(running.Wait)
 		b.up(syn, 0, 0, 0)
 		b.down(syn|ack, 0, 1, 0)
 		time.Sleep(5*time.Minute + 30*time.Second)

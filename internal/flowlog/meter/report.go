@@ -52,8 +52,11 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 
 // nameLocked sets the edge of a flow. If another meter counts the flow, it becomes ignored.
 func (t *table) nameLocked(k key, f *flow) {
-	var ok bool
-	f.edge, ok = t.meter.namer.Edge(f.with(k))
+	edge, ok := t.meter.namer.Edge(f.with(k))
+	if f.edge.Note == flowlog.Probe { // the namer says that only once
+		edge.Note = flowlog.Probe
+	}
+	f.edge = edge
 	if f.opener == flowtrack.Unknown {
 		f.edge.Note = flowlog.OpenerUnknown
 	}

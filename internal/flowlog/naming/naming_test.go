@@ -22,7 +22,7 @@ func newPort() *Port {
 	}
 	for i, ep := range []*directory.Endpoint{
 		{ServiceName: "local", NodeID: "g1", VTEP: self},
-		{ServiceName: "api", NodeID: "g2", VTEP: other},
+		{ServiceName: "api", VIP: addr("10.0.0.100"), NodeID: "g2", VTEP: other},
 		{Kind: directory.LoadBalancer, NodeID: "g2", VTEP: other},
 		{Name: "bob.key" + directory.GuestSuffix, NodeID: "g2", VTEP: other},
 		{Name: "job", NodeID: "off"},
@@ -59,6 +59,19 @@ func TestServerOutsideHasItsLastName(t *testing.T) {
 		}
 		if e, _ := p.Edge(flowtrack.Flow{Remote: netip.AddrPortFrom(server, 443)}); e.To.String() != want {
 			t.Errorf("the server is %s, want %s", e.To, want)
+		}
+	}
+}
+
+func TestEachAnnouncementMarksOneFlow(t *testing.T) {
+	p, task := newPort(), netip.MustParseAddrPort("10.0.0.2:80")
+	p.Owner.Probes = new(Probes)
+	p.Owner.Probes.Expect(6, netip.MustParseAddrPort("10.0.0.100:80"))
+	p.Owner.Probes.Expect(6, task)
+	p.Owner.Probes.Expect(17, task)
+	for i, want := range []flowlog.Note{flowlog.Probe, flowlog.Probe, flowlog.NoNote} {
+		if e, _ := p.Edge(flowtrack.Flow{Protocol: 6, Remote: task}); e.Note != want {
+			t.Errorf("flow %d has note %d, want %d", i, e.Note, want)
 		}
 	}
 }

@@ -1,7 +1,8 @@
 // Package naming gives the ends of flows the names that they have at that time.
 //
-//	owner.go  the owner of a port, and the DNS names that it has looked up
-//	port.go   the other end, by the network's directory
+//	owner.go   the owner of a port, and the DNS names that it has looked up
+//	port.go    the other end, by the network's directory
+//	probes.go  the connections of "ovnd check"
 package naming
 
 import (
@@ -11,6 +12,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -20,9 +22,6 @@ const (
 	maxName = 253
 )
 
-// sourceNodes is how rules list containers, commands and proxies.
-const sourceNodes = "nodes"
-
 // An Identity has the names of an owner in the log and in rules.
 type Identity struct {
 	flowlog.Party
@@ -31,17 +30,17 @@ type Identity struct {
 
 // OfService returns the identity of a service's tasks.
 func OfService(name string) Identity {
-	return Identity{flowlog.Party{Kind: flowlog.Service, Name: name}, name}
+	return Identity{flowlog.Party{Kind: flowlog.Service, Name: name}, policy.SourceOfService(name)}
 }
 
 // OfContainer returns the identity of a container or a command.
 func OfContainer(name string) Identity {
-	return Identity{flowlog.Party{Kind: flowlog.Container, Name: name}, sourceNodes}
+	return Identity{flowlog.Party{Kind: flowlog.Container, Name: name}, policy.SourceNodes}
 }
 
 // OfNode returns the identity of a node's proxies.
 func OfNode(hostname string) Identity {
-	return Identity{flowlog.Party{Kind: flowlog.Node, Name: hostname}, sourceNodes}
+	return Identity{flowlog.Party{Kind: flowlog.Node, Name: hostname}, policy.SourceNodes}
 }
 
 // An Owner has ports of the switch: a task, a guest or a proxy. All methods are safe for concurrent use.
@@ -50,6 +49,7 @@ type Owner struct {
 	Identity func() Identity
 	// Forwards means that the owner opens connections only for clients that are counted elsewhere.
 	Forwards bool
+	Probes   *Probes // may be nil
 
 	mu      sync.Mutex
 	lookups *simplelru.LRU[netip.Addr, string] // nil before the first

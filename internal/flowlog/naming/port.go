@@ -34,12 +34,18 @@ func (p *Port) Edge(f flowtrack.Flow) (flowlog.Edge, bool) {
 	case p.Owner == nil || p.Owner.Forwards:
 		return flowlog.Edge{}, false
 	}
+	e := p.outbound(snap, f)
+	e.Note = p.Owner.Probes.take(snap, f.Protocol, f.Remote)
+	return e, true
+}
+
+func (p *Port) outbound(snap *directory.Snapshot, f flowtrack.Flow) flowlog.Edge {
 	to, known := p.identityAt(snap, f.Remote.Addr())
 	if !known {
-		return p.Owner.EdgeTo(p.Owner.nameOf(f.Remote.Addr()), f.Protocol, f.Remote.Port()), true
+		return p.Owner.EdgeTo(p.Owner.nameOf(f.Remote.Addr()), f.Protocol, f.Remote.Port())
 	}
 	from := p.Owner.Identity()
-	return flowlog.Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}, true
+	return flowlog.Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}
 }
 
 // Awaits implements meter.Namer.

@@ -27,7 +27,7 @@ func (b *Backend) View() diagnose.View {
 
 // Source returns the guest's own addresses as the source of a check.
 func (b *Backend) Source() *prober.Source {
-	return &prober.Source{Endpoint: b.Endpoint(b.networks(nil)), Ping: b.Ping}
+	return &prober.Source{Endpoint: b.Endpoint(b.networks(nil)), Ping: b.Ping, Announce: b.client.AnnounceProbe}
 }
 
 // Check tries a connection from the guest itself.

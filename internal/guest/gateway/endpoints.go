@@ -267,9 +267,9 @@ func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpo
 // ownerOf returns how the flow log names an endpoint.
 func (s *session) ownerOf(ep *endpoint) *naming.Owner {
 	guest := naming.Identity{Party: flowlog.Party{Kind: flowlog.Guest, Name: hostLabel(s.name)}, Source: "invite:" + s.inv.Name}
-	return &naming.Owner{Identity: func() naming.Identity {
+	return &naming.Owner{Probes: &s.probes, Identity: func() naming.Identity {
 		if service := ep.standsFor.Load(); service != nil {
-			return naming.Identity{Party: guest.Party, Source: *service}
+			return naming.Identity{Party: guest.Party, Source: naming.OfService(*service).Source}
 		}
 		return guest
 	}}

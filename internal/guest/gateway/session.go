@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 )
@@ -41,6 +42,7 @@ type session struct {
 
 	link          *wire.Link
 	counters      wire.Counters
+	probes        naming.Probes
 	upload        *rate.Limiter                            // nil: no limit
 	download      *rate.Limiter                            // likewise
 	ports         atomic.Pointer[map[netip.Addr]*endpoint] // never changed once stored
@@ -250,6 +252,8 @@ func (s *session) answer(m *wire.Message) error {
 		answer.Target, err = s.serveInstance(m.Serve)
 	case m.Explain != nil:
 		answer.Explanation = s.explain(m.Explain)
+	case m.Probe != nil:
+		s.probes.Expect(m.Probe.Protocol, m.Probe.To)
 	case m.Opened != nil:
 		s.expectOpened(m.Opened)
 	case m.Restore != nil:

@@ -37,6 +37,7 @@ type Message struct {
 	Restore *Replace `json:"restore,omitempty"` // ends a replacement or an instance
 	Serve   *Serve   `json:"serve,omitempty"`   // answered by Target
 	Explain *Explain `json:"explain,omitempty"` // answered by Explanation
+	Probe   *Explain `json:"probe,omitempty"`   // the next such flow, of any endpoint, is a probe
 	Goodbye *Goodbye `json:"goodbye,omitempty"`
 	// Opened lists at most MaxOpened TCP connections that the guest opened before this link. It has no ID.
 	Opened []Connection `json:"opened,omitempty"`

@@ -109,7 +109,11 @@ func (p *Policy) Explain(snap *directory.Snapshot, serviceID string, f firewall.
 	if p.Decide(snap, serviceID, firewall.Query{Flow: f}) != firewall.Deny {
 		return ""
 	}
-	s, source := p.services[serviceID], p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
+	s := p.services[serviceID]
+	source := p.nameOf(p.sourceOf(snap, f.Remote.Addr()), f.Remote.Addr())
+	if spelled := p.Spell(s.Stack, source); strings.HasPrefix(spelled, servicePrefix) {
+		source = spelled
+	}
 	ports, what := Ports{}, "ping"
 	if f.Protocol == encap.ProtocolTCP || f.Protocol == encap.ProtocolUDP {
 		ports = Ports{Protocol: f.Protocol, First: f.Local.Port(), Last: f.Local.Port()}
@@ -131,9 +135,9 @@ func (p *Policy) nameOf(src *source, addr netip.Addr) string {
 	case src.Kind == KindGuest:
 		return invitePrefix + src.Invitation
 	case src.isNodes():
-		return sourceNodes
+		return SourceNodes
 	case p.services[src.ServiceID] != nil:
-		return p.services[src.ServiceID].Name
+		return SourceOfService(p.services[src.ServiceID].Name)
 	}
 	return addr.String()
 }

@@ -4,6 +4,8 @@
 //	state.go    what managers tell the nodes: all services, and the owner of each address
 //	policy.go   the state, indexed for decisions
 //	decide.go   whether a flow is allowed, and why not
+//	names.go    the same for a source by its name: audits, suggestions and remedies
+//	changes.go  which rules an update removes
 //
 // Rules name services, and managers say which addresses these have. Gossip is not signed, so it can
 // only cast doubt on an address, and never give it an owner.

@@ -20,6 +20,7 @@ type Policy struct {
 	machines map[machineOn]*machine
 	// unenforced are the names of services with rules and a task on a node that cannot enforce them.
 	unenforced []string
+	hasAudits  bool
 }
 
 // A service is a [Service] with its rules.
@@ -88,6 +89,7 @@ func New(state State) *Policy {
 func (p *Policy) addService(id string, s *Service, removed bool) {
 	one := &service{Service: s, id: id, name: strings.ToLower(s.Name), removed: removed}
 	p.services[id] = one
+	p.hasAudits = p.hasAudits || len(s.Audited) > 0
 	if s.Stack != "" {
 		p.byStack[s.Stack] = append(p.byStack[s.Stack], one)
 	}
@@ -136,9 +138,12 @@ func (p *Policy) HasRules(serviceID string) bool {
 	return s != nil && len(s.Labels) > 0
 }
 
+// HasAudits reports whether any service has audited rules.
+func (p *Policy) HasAudits() bool { return p.hasAudits }
+
 func (p *Policy) rulesOf(s *service) []rule {
 	s.once.Do(func() {
-		parsed, _ := ParseRules(s.Labels) // an invalid one allows nothing, and Warnings has it
+		parsed, _ := ParseRules(s.Rules()) // an invalid one allows nothing, and Warnings has it
 		for _, r := range parsed {
 			resolved := rule{Rule: r, services: make(map[string]bool)}
 			for _, pattern := range r.Services {
@@ -155,9 +160,10 @@ func (p *Policy) rulesOf(s *service) []rule {
 // resolve returns the services that a pattern in a rule of a stack means: that stack's own if it has any,
 // else those with this full name.
 func (p *Policy) resolve(stack, pattern string) []*service {
-	if own := matching(slices.Values(p.byStack[stack]), strings.ToLower(stack)+"_"+pattern); len(own) > 0 {
+	if own := p.ownServices(stack, pattern); len(own) > 0 {
 		return own
 	}
+	pattern = strings.TrimPrefix(pattern, servicePrefix)
 	if strings.Contains(pattern, "*") {
 		return matching(maps.Values(p.services), pattern)
 	}
@@ -165,6 +171,11 @@ func (p *Policy) resolve(stack, pattern string) []*service {
 		return []*service{s}
 	}
 	return nil
+}
+
+// ownServices returns the services of a stack whose short names fit a pattern.
+func (p *Policy) ownServices(stack, pattern string) []*service {
+	return matching(slices.Values(p.byStack[stack]), strings.ToLower(stack)+"_"+pattern)
 }
 
 func matching(services iter.Seq[*service], pattern string) (list []*service) {
@@ -179,7 +190,7 @@ func matching(services iter.Seq[*service], pattern string) (list []*service) {
 // Warnings returns what is wrong with the rules of a service: invalid labels, and sources that match
 // nothing. invitations are the names of the swarm's invitations.
 func (p *Policy) Warnings(s *Service, invitations []string) (warnings []string) {
-	rules, err := ParseRules(s.Labels)
+	rules, err := ParseRules(s.Rules())
 	if err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		warnings = append(warnings, fmt.Sprintf("service %s has a rule that allows nothing: %s", s.Name, first))

@@ -227,3 +227,15 @@ func BenchmarkNew(b *testing.B) {
 		New(s.State)
 	}
 }
+
+// An audit knows a source by its name, and its addresses only while it has some.
+func TestAuditOfAddressesAndRemovedServices(t *testing.T) {
+	s := newSwarm(nil)
+	s.Services["shop_db"].Audited = map[string]string{"ovnd.allow.80": "job, " + s.addrs["shop_web"].String()}
+	p := New(s.State)
+	for source, want := range map[string]bool{"shop_web": false, "shop_job": false, "shop_api": true, "10.9.9.9": true} {
+		if got := p.WouldDeny("shop_db", source, encap.ProtocolTCP, 80); got != want || p.HasRules("shop_db") {
+			t.Errorf("%s would be denied: %t", source, got)
+		}
+	}
+}

@@ -18,6 +18,8 @@ import (
 const (
 	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
 	LabelPrefix = "ovnd.allow."
+	// LabelAudit is "true" on a service whose rules are on trial: they let everything pass.
+	LabelAudit = "ovnd.audit"
 	// LabelStack is Docker's label for the stack of a service.
 	LabelStack = "com.docker.stack.namespace"
 
@@ -25,11 +27,13 @@ const (
 	maxSources = 256 // of a rule
 )
 
-// Sources that are no names of services.
+// SourceNodes stands for commands, proxies and containers on members.
+const SourceNodes = "nodes"
+
 const (
-	sourceAny    = "any"
-	sourceNodes  = "nodes"
-	invitePrefix = "invite:"
+	sourceAny     = "any"
+	invitePrefix  = "invite:"
+	servicePrefix = "service:" // before a full name, which is not looked up in the stack
 )
 
 var (
@@ -58,7 +62,8 @@ func ParsePorts(text string) (Ports, error) {
 	if protocol == "udp" {
 		p.Protocol = encap.ProtocolUDP
 	}
-	if p.First == 0 || p.Last < p.First || hasProtocol && protocol != "udp" && protocol != "tcp" {
+	unknownProtocol := hasProtocol && protocol != "udp" && protocol != "tcp"
+	if p.First == 0 || p.Last < p.First || unknownProtocol {
 		return Ports{}, errors.New(`want a port from 1 to 65535, a range such as 8000-8099, either with "/udp", or "all"`)
 	}
 	return p, nil
@@ -115,12 +120,40 @@ func (r *Rule) Sources() []string {
 		sources = append(sources, prefix.String())
 	}
 	if r.Nodes {
-		sources = append(sources, sourceNodes)
+		sources = append(sources, SourceNodes)
 	}
 	if r.Any {
 		sources = append(sources, sourceAny)
 	}
 	return sources
+}
+
+// HasFullNames reports whether the rule has a source service:NAME. Version 0.5 takes such a rule for invalid.
+func (r *Rule) HasFullNames() bool {
+	return slices.ContainsFunc(r.Services, func(pattern string) bool { return strings.HasPrefix(pattern, servicePrefix) })
+}
+
+// IsAudited reports whether a service's labels put its rules on trial. After an error they do not.
+func IsAudited(labels map[string]string) (bool, error) {
+	value, given := labels[LabelAudit]
+	switch strings.ToLower(strings.TrimSpace(value)) {
+	case "true", "yes", "on", "1":
+		return true, nil
+	case "false", "no", "off", "0":
+		return false, nil
+	}
+	if given {
+		return false, fmt.Errorf("label %s=%q: want true or false", LabelAudit, value)
+	}
+	return false, nil
+}
+
+// Enforced is like [Labels], but returns nil for an audited service.
+func Enforced(all map[string]string) map[string]string {
+	if audited, _ := IsAudited(all); audited { // an invalid value leaves the rules on
+		return nil
+	}
+	return Labels(all)
 }
 
 // Labels returns those of some labels that are meant as rules, valid or not; nil if there are none.
@@ -189,11 +222,11 @@ func (r *Rule) addSource(source string) error {
 	switch {
 	case source == sourceAny:
 		r.Any = true
-	case source == sourceNodes:
+	case source == SourceNodes:
 		r.Nodes = true
 	case isInvitation && invitationRE.MatchString(invitation):
 		r.Invitations = append(r.Invitations, invitation)
-	case serviceRE.MatchString(source):
+	case serviceRE.MatchString(strings.TrimPrefix(source, servicePrefix)):
 		r.Services = append(r.Services, source)
 	default:
 		return r.addPrefix(source)
@@ -208,7 +241,7 @@ func (r *Rule) addPrefix(source string) error {
 	prefix, err := netip.ParsePrefix(source)
 	switch {
 	case err != nil:
-		return fmt.Errorf("want the name of a service, %sNAME, %s, %s, or addresses such as 10.0.1.0/28", invitePrefix, sourceNodes, sourceAny)
+		return fmt.Errorf("want the name of a service, %sNAME, %s, %s, or addresses such as 10.0.1.0/28", invitePrefix, SourceNodes, sourceAny)
 	case !prefix.Addr().Is4():
 		return errors.New("networks of the swarm have only IPv4 addresses")
 	}

@@ -22,12 +22,26 @@ type State struct {
 type Service struct {
 	Name   string
 	Stack  string            `json:",omitempty"`
-	Labels map[string]string `json:",omitempty"` // only its rules
+	Labels map[string]string `json:",omitempty"` // only its enforced rules
+	// Audited are its rules while it has [LabelAudit]. Version 0.5 ignores them, and so lets everything pass too.
+	Audited map[string]string `json:",omitempty"`
+}
+
+// Rules returns the service's rules, whether they are enforced or audited.
+func (s *Service) Rules() map[string]string {
+	if len(s.Audited) > 0 {
+		return s.Audited
+	}
+	return s.Labels
 }
 
 // NewService describes a service with all its labels.
 func NewService(name string, labels map[string]string) *Service {
-	return &Service{Name: name, Stack: labels[LabelStack], Labels: Labels(labels)}
+	s := &Service{Name: name, Stack: labels[LabelStack], Labels: Enforced(labels)}
+	if s.Labels == nil {
+		s.Audited = Labels(labels)
+	}
+	return s
 }
 
 // A Kind says what has an address. Owners of unknown kinds match only "any" and their addresses.

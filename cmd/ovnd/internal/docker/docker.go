@@ -77,6 +77,7 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 	for _, name := range []string{"create", "update"} {
 		before(cli.Find(service, name), setLogDriver)
 		before(cli.Find(service, name), d.warnAddresses)
+		before(cli.Find(service, name), refuseRepeatedLabels)
 	}
 	d.showReplacements(cli.Find(service, "ls"))
 	d.showRules(cli.Find(service, "inspect"))

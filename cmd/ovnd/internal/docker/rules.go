@@ -9,12 +9,27 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/docker/cli/opts"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
+
+// refuseRepeatedLabels refuses two values for one of ovnd's labels. Docker's client would keep only the last.
+func refuseRepeatedLabels(cmd *cobra.Command, _ []string) error {
+	flag := cmp.Or(cmd.Flags().Lookup("label"), cmd.Flags().Lookup("label-add"))
+	values := make(map[string]string)
+	for _, label := range flag.Value.(*opts.ListOpts).GetSlice() {
+		key, value, _ := strings.Cut(label, "=")
+		if first, repeated := values[key]; repeated && first != value && strings.HasPrefix(key, "ovnd.") {
+			return fmt.Errorf("--%s %s is given twice, as %q and %q: give it once, with commas between the sources of a rule", flag.Name, key, first, value)
+		}
+		values[key] = value
+	}
+	return nil
+}
 
 // showRules makes `service inspect --pretty` end each service with its rules.
 func (d *dockerCLI) showRules(cmd *cobra.Command) {
@@ -81,6 +96,10 @@ func printRules(to io.Writer, s *swarm.Service) error {
 	if len(s.Endpoint.Ports) > 0 {
 		except += " and the clients of its published ports"
 	}
-	fmt.Fprintf(w, " All else is refused, except for %s.\n", except)
+	if len(policy.Enforced(s.Spec.Labels)) > 0 {
+		fmt.Fprintf(w, " All else is refused, except for %s.\n", except)
+	} else {
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what they would deny.\n", policy.LabelAudit)
+	}
 	return w.Flush()
 }

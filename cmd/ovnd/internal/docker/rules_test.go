@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/docker/cli/opts"
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -43,5 +45,18 @@ func TestStackWarnsOnlyOfUnknownSources(t *testing.T) {
 	s.hold(&serviceWith("shop_api", map[string]string{}).Spec, nil)
 	if got := s.remaining(); len(got) != 2 || !slices.Equal(got, ofManager[1:]) {
 		t.Errorf("got %q, want those of typo and invite:dba", got)
+	}
+}
+
+func TestRepeatedLabelIsRefused(t *testing.T) {
+	for second, refused := range map[string]bool{"ovnd.allow.80=web": true, "ovnd.allow.80=api": false, "ovnd.allow.81=web": false} {
+		cmd, labels := new(cobra.Command), opts.NewListOpts(nil)
+		cmd.Flags().Var(&labels, "label-add", "")
+		if err := cmd.ParseFlags([]string{"--label-add", "ovnd.allow.80=api", "--label-add", second}); err != nil {
+			t.Fatal(err)
+		}
+		if err := refuseRepeatedLabels(cmd, nil); (err != nil) != refused {
+			t.Errorf("%s: %v", second, err)
+		}
 	}
 }

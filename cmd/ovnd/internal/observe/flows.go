@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // followInterval is the time between two queries of --follow.
@@ -49,7 +52,7 @@ worker for the connections that have an end on it. The log has no payload.`,
 	flags.StringVar(&f.until, "until", "", "Show flows before a time, or until a duration ago")
 	flags.StringVar(&f.query.From, "from", "", "Show only this client: a name with or without *, invite:NAME, or an address range")
 	flags.StringVar(&f.query.To, "to", "", "Show only this server: a name with or without *, or an address range")
-	flags.BoolVar(&f.query.Denied, "denied", false, "Show only connections that were denied")
+	flags.BoolVar(&f.query.Denied, "denied", false, "Show only connections that were denied, or that audited rules would deny")
 	flags.BoolVar(&f.query.Local, "local", false, "Show only what this node has seen")
 	flags.BoolVarP(&f.follow, "follow", "f", false, "Print the new flows of each second")
 	flags.StringVar(&f.format, "format", "", `Format each flow with a Go template, or as "json"`)
@@ -98,6 +101,9 @@ func (f *flowsCall) run(ctx context.Context, api *ovnd.Client, _ []string) error
 	if err != nil {
 		return err
 	}
+	if err := f.expandShortNames(ctx, api); err != nil {
+		return err
+	}
 	if f.follow && f.since == "" {
 		f.query.Cursor = types.FlowsFromNow
 	}
@@ -121,6 +127,33 @@ func (f *flowsCall) run(ctx context.Context, api *ovnd.Client, _ []string) error
 	}
 	return nil
 }
+
+// expandShortNames replaces the short name of a stack's service in --from and --to, unless the log has that name.
+func (f *flowsCall) expandShortNames(ctx context.Context, api *ovnd.Client) error {
+	if f.query.From+f.query.To == "" {
+		return nil
+	}
+	services, _ := f.services(ctx) // a worker cannot list them, and gives a hint instead
+	swarm := policy.New(stateOf(services))
+	for name, alone := range map[*string]types.FlowQuery{&f.query.From: {From: f.query.From}, &f.query.To: {To: f.query.To}} {
+		full := swarm.FullNames(*name)
+		if len(full) == 0 || swarm.Named(*name) != nil {
+			continue
+		}
+		alone.Since, alone.Until, alone.Local = f.query.Since, f.query.Until, f.query.Local
+		if report, err := api.Flows(ctx, alone); err == nil && slices.ContainsFunc(report.Flows, isResolved) {
+			continue
+		}
+		if len(full) > 1 {
+			return fmt.Errorf("several stacks have a service %s: name one of %s, or all by '*_%[1]s'", *name, strings.Join(full, ", "))
+		}
+		*name = full[0]
+	}
+	return nil
+}
+
+// isResolved is false for the failed lookups of a name, which a service's clients make while it starts.
+func isResolved(f types.Flow) bool { return f.Verdict != types.VerdictNoName }
 
 // explainNoFlows says why a guest or an earlier version has no flow log.
 func explainNoFlows(ctx context.Context, api *ovnd.Client, err error) error {

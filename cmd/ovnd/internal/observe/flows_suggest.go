@@ -7,89 +7,138 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
+	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
+
+// services lists the swarm's services.
+func (f *flowsCall) services(ctx context.Context) ([]swarm.Service, error) {
+	docker, err := f.c.Docker()
+	if err != nil {
+		return nil, err
+	}
+	list, err := docker.ServiceList(ctx, client.ServiceListOptions{})
+	return list.Items, err
+}
+
+func stateOf(services []swarm.Service) policy.State {
+	state := policy.State{Services: make(map[string]*policy.Service)}
+	for _, s := range services {
+		state.Services[s.ID] = policy.NewService(s.Spec.Name, s.Spec.Labels)
+	}
+	return state
+}
 
 // printSuggestion prints the rules that would allow the flows of a report.
 func (f *flowsCall) printSuggestion(ctx context.Context, report types.FlowReport) error {
 	if !report.Swarm {
 		return errors.New("--suggest needs the flows of the whole swarm: run it without --local, on a manager that has a leader")
 	}
-	docker, err := f.c.Docker()
+	services, err := f.services(ctx)
 	if err != nil {
 		return err
 	}
-	list, err := docker.ServiceList(ctx, client.ServiceListOptions{})
-	if err != nil {
-		return err
-	}
-	s := suggestion{services: make(map[string]*policy.Service)}
-	for _, service := range list.Items {
-		s.services[service.Spec.Name] = policy.NewService(service.Spec.Name, service.Spec.Labels)
-	}
-	verdict := types.VerdictOK
-	if f.query.Denied {
-		verdict = types.VerdictDenied
-	}
+	s := newSuggestion(stateOf(services), f.query.From != "" || f.query.Denied)
 	for _, flow := range report.Flows {
-		if flow.Verdict == verdict {
+		if flow.Verdict == types.VerdictOK || f.query.Denied {
 			s.add(flow)
 		}
 	}
-	if len(s.rules) == 0 {
+	if len(s.used) == 0 {
 		return errors.New("the log has no such connection to a service that exists: let the services run for a while, or choose a longer time with --since")
 	}
+	for _, service := range services {
+		selected, _ := path.Match(strings.ToLower(cmp.Or(f.query.To, "*")), strings.ToLower(service.Spec.Name)) // else it is no name
+		switch {
+		case !f.canHaveRules(ctx, &service):
+			delete(s.used, service.Spec.Name)
+			s.warn("service %s gets no labels, because rules cannot hold on the network host or on Docker's nodes", service.Spec.Name)
+		case selected && !s.partial:
+			s.include(service.Spec.Name)
+		}
+	}
 	s.print(f.c.Out)
-	if len(s.leftOut) > 0 {
-		f.c.Warn([]string{`these labels deny the flows with port *, whose ports the log does not list: see the comments "Left out"`})
-	}
-	if f.query.From != "" || f.query.Denied {
-		f.c.Warn([]string{"these labels have only some clients: add them to the others, or those are denied"})
-	}
+	f.c.Warn(s.warnings)
 	return nil
+}
+
+// canHaveRules reports whether a manager would accept rules for a service.
+func (f *flowsCall) canHaveRules(ctx context.Context, s *swarm.Service) bool {
+	task := s.Spec.TaskTemplate
+	forDocker := task.Placement != nil && slices.ContainsFunc(task.Placement.Constraints, func(c string) bool {
+		return strings.ReplaceAll(c, " ", "") == "engine.labels.ovnd!=true"
+	})
+	docker, err := f.c.Docker()
+	if err != nil || forDocker || len(task.Networks) != 1 { // a service on the network host has no other
+		return !forDocker
+	}
+	on, err := docker.NetworkInspect(ctx, task.Networks[0].Target, client.NetworkInspectOptions{})
+	return err != nil || on.Network.Name != "host"
 }
 
 // A suggestion has the rules that some flows need.
 type suggestion struct {
-	services map[string]*policy.Service // that exist, by name
-	// rules are the sources for each port of a service, by its name.
-	rules map[string]map[policy.Ports][]string
-	// leftOut are the sources of the flows to a service whose ports the log has summed up.
-	leftOut map[string][]string
+	swarm    *policy.Policy
+	partial  bool                 // the flows are those of some clients only
+	used     map[string]usedPorts // by the name of the service
+	leftOut  map[string][]string  // likewise: the flows that get no rule, in words
+	warnings []string
+}
+
+func newSuggestion(state policy.State, partial bool) *suggestion {
+	s := &suggestion{swarm: policy.New(state), partial: partial, used: make(map[string]usedPorts), leftOut: make(map[string][]string)}
+	if partial {
+		s.warn("these labels have only some clients: add them to the others, or those are denied")
+	}
+	return s
+}
+
+func (s *suggestion) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(s.warnings, text) {
+		s.warnings = append(s.warnings, text)
+	}
+}
+
+// include makes a service get labels, even if nobody has called it.
+func (s *suggestion) include(service string) {
+	if s.used[service] == nil {
+		s.used[service] = make(usedPorts)
+	}
 }
 
 func (s *suggestion) add(f types.Flow) {
-	to := s.services[f.To]
-	if f.ToKind != types.FlowService || to == nil {
+	to := s.swarm.Named(f.To)
+	if f.ToKind != types.FlowService || to == nil || f.Probe {
 		return
 	}
-	if s.rules == nil {
-		s.rules = make(map[string]map[policy.Ports][]string)
-		s.leftOut = make(map[string][]string)
-	}
-	if s.rules[f.To] == nil {
-		s.rules[f.To] = make(map[policy.Ports][]string)
-	}
-	ports := policy.Ports{Protocol: encap.ProtocolTCP, First: f.Port, Last: f.Port}
-	if f.Proto == "udp" {
-		ports.Protocol = encap.ProtocolUDP
+	s.include(to.Name)
+	switch {
+	case f.OpenerUnknown:
+		s.leaveOut(to.Name, "%q at port %s, because the log does not know who opened the connection", f.From, f.PortText())
+	case len(f.Sources) == 0 && f.FromKind != types.FlowOutside:
+		s.leaveOut(to.Name, "%q at port %s, because only its own node knows who the client is", f.From, f.PortText())
 	}
 	for _, source := range f.Sources {
-		switch {
-		case source == f.To || !isOneSource(source):
-		case f.Port == 0:
-			s.leftOut[f.To] = append(s.leftOut[f.To], s.shorten(source, to.Stack))
-		default:
-			s.rules[f.To][ports] = append(s.rules[f.To][ports], s.shorten(source, to.Stack))
+		if source != policy.SourceOfService(to.Name) && isOneSource(source) {
+			use := portUse{s.swarm.Spell(to.Stack, source), diagnose.ProtocolOf(f.Proto)}
+			s.used[to.Name][use] = append(s.used[to.Name][use], f.Port)
 		}
 	}
+}
+
+func (s *suggestion) leaveOut(service, format string, args ...any) {
+	s.leftOut[service] = append(s.leftOut[service], fmt.Sprintf(format, args...))
+	s.warn(`these labels may deny some clients that were seen: see the comments "Left out"`)
 }
 
 // isOneSource reports whether a rule with this text allows no more than one client. Other nodes have written it.
@@ -98,28 +147,34 @@ func isOneSource(text string) bool {
 	return err == nil && len(rules[0].Sources()) == 1 && !rules[0].Any && !strings.ContainsAny(text, "*/")
 }
 
-// shorten returns a service's name as the file of a stack has it.
-func (s *suggestion) shorten(name, stack string) string {
-	short, ok := strings.CutPrefix(name, stack+"_")
-	if own := s.services[name]; ok && own != nil && own.Stack == stack && short != "any" && short != "nodes" {
-		return short
-	}
-	return name
-}
-
 // print writes a document of YAML for each stack.
 func (s *suggestion) print(w io.Writer) {
-	names := slices.SortedFunc(maps.Keys(s.rules), func(a, b string) int {
-		return cmp.Or(cmp.Compare(s.services[a].Stack, s.services[b].Stack), cmp.Compare(a, b))
-	})
-	for i, name := range names {
-		stack := s.services[name].Stack
-		if i == 0 || stack != s.services[names[i-1]].Stack {
-			printStackHeader(w, stack, i > 0)
-		}
-		fmt.Fprintf(w, "  %s:\n    deploy:\n      labels:\n", strings.TrimPrefix(name, stack+"_"))
-		printRules(w, s.rules[name], s.leftOut[name])
+	services := make([]*policy.Service, 0, len(s.used))
+	for name := range s.used {
+		services = append(services, s.swarm.Named(name))
 	}
+	slices.SortFunc(services, func(a, b *policy.Service) int {
+		return cmp.Or(cmp.Compare(a.Stack, b.Stack), cmp.Compare(a.Name, b.Name))
+	})
+	for i, service := range services {
+		if i == 0 || service.Stack != services[i-1].Stack {
+			printStackHeader(w, service.Stack, i > 0)
+		}
+		fmt.Fprintf(w, "  %s:\n    deploy:\n      labels:\n", yamlKey(service.ShortName()))
+		for _, line := range s.labelLines(service) {
+			fmt.Fprintln(w, "        "+line)
+		}
+	}
+}
+
+// notPlainRE matches the names that YAML may read as a number, a Boolean or null.
+var notPlainRE = regexp.MustCompile(`(?i)^([^a-z].*|y|n|yes|no|on|off|true|false|null)$`)
+
+func yamlKey(name string) string {
+	if notPlainRE.MatchString(name) {
+		return strconv.Quote(name)
+	}
+	return name
 }
 
 func printStackHeader(w io.Writer, stack string, follows bool) {
@@ -134,24 +189,42 @@ func printStackHeader(w io.Writer, stack string, follows bool) {
 	fmt.Fprintln(w, "services:")
 }
 
-func printRules(w io.Writer, rules map[policy.Ports][]string, leftOut []string) {
-	const indent = "        "
-	switch {
-	case len(rules) > 0:
-	case len(leftOut) > 0:
-		fmt.Fprintf(w, "%s%sall: \"\"\n", indent, policy.LabelPrefix)
-	default:
-		fmt.Fprintf(w, "%s%sall: \"\" # only its published ports and its own tasks were used\n", indent, policy.LabelPrefix)
+// labelLines returns the labels of a service, with comments.
+func (s *suggestion) labelLines(service *policy.Service) (lines []string) {
+	used, labels := s.used[service.Name], make(map[string]string)
+	set := func(key, sources, comment string) {
+		labels[key] = sources
+		lines = append(lines, fmt.Sprintf("%s: %q%s", key, sources, comment))
 	}
-	for _, ports := range slices.SortedFunc(maps.Keys(rules), func(a, b policy.Ports) int {
-		return cmp.Or(cmp.Compare(a.First, b.First), cmp.Compare(a.Protocol, b.Protocol))
-	}) {
-		fmt.Fprintf(w, "%s%s%s: %q\n", indent, policy.LabelPrefix, ports, joinSources(rules[ports]))
+	rules := used.rules()
+	for _, ports := range slices.SortedFunc(maps.Keys(rules), comparePorts) {
+		comment := ""
+		if ports.First != ports.Last {
+			comment = " # changing ports: compare the range with the server's settings"
+		}
+		set(policy.LabelPrefix+ports.String(), joinSources(rules[ports]), comment)
 	}
-	if len(leftOut) > 0 {
-		fmt.Fprintf(w, "%s# Left out: many ports, which the log does not list, from %q. Add a rule for the ports that they need.\n",
-			indent, joinSources(leftOut))
+	current, _ := policy.ParseRules(service.Rules()) // an invalid rule allows nothing
+	for _, r := range current {
+		if _, replaced := labels[r.Key]; !replaced && !s.partial {
+			set(r.Key, "", " # in place of the service's current rule")
+		}
 	}
+	if len(labels) == 0 {
+		set(policy.LabelPrefix+"all", "", " # no client on its networks was seen")
+	}
+	if _, err := policy.ParseRules(labels); err != nil {
+		s.warn("service %s: %v", service.Name, err)
+	}
+	for use, ports := range used {
+		if slices.Contains(ports, 0) && len(changingRanges(use.protocol, ports)) == 0 {
+			s.leaveOut(service.Name, "%q at many ports, which the log does not list", use.source)
+		}
+	}
+	for _, text := range slices.Compact(slices.Sorted(slices.Values(s.leftOut[service.Name]))) {
+		lines = append(lines, "# Left out: "+text)
+	}
+	return lines
 }
 
 // joinSources returns sources as a rule lists them.

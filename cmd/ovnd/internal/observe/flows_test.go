@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 func TestFlowTable(t *testing.T) {
@@ -43,73 +42,5 @@ func TestFlowTimes(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("--since %s: %s", since, got)
 		}
-	}
-}
-
-func TestSuggestion(t *testing.T) {
-	s := suggestion{services: map[string]*policy.Service{
-		"shop_db": {Stack: "shop"}, "shop_api": {Stack: "shop"}, "shop_any": {Stack: "shop"}, "stats": {},
-	}}
-	add := func(to, proto string, port uint16, sources ...string) {
-		s.add(types.Flow{To: to, ToKind: types.FlowService, Proto: proto, Port: port, Sources: sources})
-	}
-	add("shop_db", "tcp", 5432, "shop_api", "shop_db", "invite:dba", "shop_any")
-	add("shop_db", "tcp", 5432, "shop_api", "any", "*", "0.0.0.0/0", "a,b")
-	add("shop_db", "tcp", 9187, "stats")
-	add("shop_api", "tcp", 80)
-	add("stats", "udp", 8125, "shop_api", "nodes")
-	add("removed", "tcp", 80, "stats")
-	var out strings.Builder
-	s.print(&out)
-	const want = `services:
-  stats:
-    deploy:
-      labels:
-        ovnd.allow.8125/udp: "nodes, shop_api"
----
-# Stack "shop"
-services:
-  api:
-    deploy:
-      labels:
-        ovnd.allow.all: "" # only its published ports and its own tasks were used
-  db:
-    deploy:
-      labels:
-        ovnd.allow.5432: "api, invite:dba, shop_any"
-        ovnd.allow.9187: "stats"
-`
-	if _, got, _ := strings.Cut(out.String(), "\n"); got != want {
-		t.Error(&out)
-	}
-}
-
-// A row that sums up many ports, as of a scan, must not become a rule for all ports.
-func TestSuggestionLeavesOutManyPorts(t *testing.T) {
-	s := suggestion{services: map[string]*policy.Service{"shop_db": {Stack: "shop"}, "shop_ftp": {Stack: "shop"}}}
-	add := func(to, proto string, port uint16, sources ...string) {
-		s.add(types.Flow{To: to, ToKind: types.FlowService, Proto: proto, Port: port, Sources: sources})
-	}
-	add("shop_db", "tcp", 5432, "invite:dba")
-	add("shop_db", "tcp", 0, "scanner", "invite:dba", "shop_db")
-	add("shop_db", "udp", 0, "scanner", "a\nb")
-	add("shop_ftp", "tcp", 0, "shop_db")
-	var out strings.Builder
-	s.print(&out)
-	const want = `# Stack "shop"
-services:
-  db:
-    deploy:
-      labels:
-        ovnd.allow.5432: "invite:dba"
-        # Left out: many ports, which the log does not list, from "invite:dba, scanner". Add a rule for the ports that they need.
-  ftp:
-    deploy:
-      labels:
-        ovnd.allow.all: ""
-        # Left out: many ports, which the log does not list, from "db". Add a rule for the ports that they need.
-`
-	if out.String() != want {
-		t.Error(&out)
 	}
 }

@@ -108,6 +108,7 @@ func newEdge(from, to string, flows []ui.Flow, sealing func(*types.Flow) string)
 		e.ByteRate += f.ByteRate
 		e.ConnectionRate += f.ConnectionRate
 		e.Verdicts[f.Verdict] += f.Connections
+		e.WouldDeny = e.WouldDeny || f.WouldDeny
 		ways[sealing(&f.Flow)] = true
 	}
 	e.Sealing = ways.summary()
@@ -117,6 +118,6 @@ func newEdge(from, to string, flows []ui.Flow, sealing func(*types.Flow) string)
 // compareUIFlows puts failures first. It ignores the counts, so that rows stay in place while they grow.
 func compareUIFlows(a, b ui.Flow) int {
 	rank := func(verdict string) string { return strings.Replace(verdict, types.VerdictOK, "~", 1) }
-	return cmp.Or(cmp.Compare(rank(a.Verdict), rank(b.Verdict)), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Proto, b.Proto),
+	return cmp.Or(cmp.Compare(rank(a.VerdictText()), rank(b.VerdictText())), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Proto, b.Proto),
 		cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 }

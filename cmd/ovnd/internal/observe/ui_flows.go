@@ -36,7 +36,7 @@ type flowKey struct {
 }
 
 func keyOfFlow(f *types.Flow) flowKey {
-	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.Verdict, f.Port}
+	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.VerdictText(), f.Port}
 }
 
 // A flowSample has the flows of the time between two reports.
@@ -126,6 +126,9 @@ func (t *flowTable) mergeLocked(report types.FlowReport, now time.Time) {
 	t.foreign = t.foreign || report.Swarm
 	t.failure = ""
 	for _, f := range report.Flows {
+		if f.Probe {
+			continue
+		}
 		sum := t.flows[keyOfFlow(&f)]
 		if sum == nil {
 			f.Sources = nil

@@ -1,0 +1,139 @@
+package spec
+
+import (
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/labelcheck"
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
+	return policy.NewService(s.Annotations.Name, s.Annotations.Labels)
+}
+
+// warnLabels returns the warnings about the labels that a request adds, changes or removes.
+func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
+	if req.Current == nil {
+		return slices.Concat(ineffectiveLabels(s), m.warnRules(sw, s))
+	}
+	current := &req.Current.Spec
+	if req.Rollback && req.Current.PreviousSpec != nil {
+		s = req.Current.PreviousSpec
+	}
+	known := ineffectiveLabels(current)
+	warnings = slices.DeleteFunc(ineffectiveLabels(s), func(text string) bool { return slices.Contains(known, text) })
+	before, after := policyOf(current), policyOf(s)
+	if reflect.DeepEqual(before, after) {
+		return warnings
+	}
+	warnings = slices.Concat(warnings, policy.Losses(before, after), m.warnRules(sw, s))
+	if !req.Rollback && mayRollBack(s, current) {
+		for _, text := range policy.Losses(after, before) {
+			warnings = append(warnings, "if this update fails and rolls back, "+text+"; to prevent that, set rules in an earlier update")
+		}
+	}
+	return warnings
+}
+
+// mayRollBack reports whether an update replaces tasks, and undoes itself if they fail.
+func mayRollBack(s, current *swarmapi.ServiceSpec) bool {
+	task, was := s.Task, current.Task
+	task.Placement, was.Placement = nil, nil // the first rule adds a constraint
+	replacesTasks := !reflect.DeepEqual(task, was) || !reflect.DeepEqual(s.Endpoint, current.Endpoint)
+	return replacesTasks && s.Update != nil && s.Update.FailureAction == swarmapi.UpdateConfig_ROLLBACK
+}
+
+// ineffectiveLabels names the labels of a service that do not do what they seem to.
+func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
+	labels := maps.Clone(s.Annotations.Labels)
+	own := policy.Labels(labels)
+	maps.DeleteFunc(labels, func(key, _ string) bool { _, isRule := own[key]; return isRule }) // checkRules has them
+	texts := labelcheck.Warnings(labelcheck.Service, labels)
+	if c := s.Task.GetContainer(); c != nil {
+		texts = append(texts, labelcheck.Warnings(labelcheck.Task, c.Labels)...)
+	}
+	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 {
+		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
+	}
+	if _, asked := labels[directory.LabelWay]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
+		texts = append(texts, fmt.Sprintf("label %s has no effect, because a service in endpoint mode dnsrr has no VIP", directory.LabelWay))
+	}
+	rules, _ := policy.ParseRules(own) // checkRules reports the error
+	for i, r := range rules {
+		if j := slices.IndexFunc(rules[:i], func(other policy.Rule) bool { return other.Ports == r.Ports }); j >= 0 {
+			texts = append(texts, fmt.Sprintf("labels %s and %s are for the same ports, and the sources of both get in: keep one", rules[j].Key, r.Key))
+		}
+		texts = append(texts, warnPublished(s, &r)...)
+	}
+	return texts
+}
+
+// warnPublished names the published ports at which a rule does not do what it seems to.
+func warnPublished(s *swarmapi.ServiceSpec, r *policy.Rule) (texts []string) {
+	if s.Endpoint == nil || r.Ports.First != r.Ports.Last {
+		return nil
+	}
+	hasPort := func(p *swarmapi.PortConfig, port uint32) bool {
+		return r.Ports == policy.Ports{Protocol: directory.Protocol(p.Protocol).Number(), First: uint16(port), Last: uint16(port)}
+	}
+	isTarget := slices.ContainsFunc(s.Endpoint.Ports, func(p *swarmapi.PortConfig) bool { return hasPort(p, p.TargetPort) })
+	for _, p := range s.Endpoint.Ports {
+		if !isTarget && hasPort(p, p.PublishedPort) {
+			texts = append(texts, fmt.Sprintf("label %s names a published port, but rules are for the tasks' ports: did you mean port %d?", r.Key, p.TargetPort))
+		}
+	}
+	if isTarget && !r.Any {
+		texts = append(texts, fmt.Sprintf("port %s of service %s is published, and label %s does not limit the clients there", r.Ports, s.Annotations.Name, r.Key))
+	}
+	return texts
+}
+
+// warnRules returns the warnings for new or changed rules.
+func (m *Manager) warnRules(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
+	own := policyOf(s)
+	if len(own.Rules()) == 0 {
+		return nil
+	}
+	if services, err := sw.Services(); err == nil && m.Invitations != nil {
+		state := policy.State{Services: map[string]*policy.Service{"": own}}
+		for _, other := range services {
+			if other.Spec.Task.GetContainer() != nil {
+				state.Services[other.ID] = policyOf(&other.Spec)
+			}
+		}
+		warnings = policy.New(state).Warnings(own, m.Invitations())
+	}
+	nodes, _ := sw.Nodes() // without them there is no warning
+	return append(warnings, warnOldNodes(nodes, own)...)
+}
+
+// warnOldNodes names the nodes that cannot enforce a service's rules.
+func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string) {
+	var unable, old []string
+	for _, n := range nodes {
+		switch version, _ := engineLabel(n, LabelRulesVersion); {
+		case n.Description == nil, len(s.Labels) == 0:
+		case !EnforcesRules(n):
+			unable = append(unable, Hostname(n))
+		case version == "":
+			old = append(old, Hostname(n))
+		}
+	}
+	if len(unable) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s cannot enforce rules: tasks of service %s do not run there, and it refuses what the load balancers there pass on; "+
+			"upgrade ovnd there, or let clients on Docker's nodes use the name tasks.%[2]s", someNodes(unable), s.Name))
+	}
+	rules, _ := policy.ParseRules(s.Labels) // checkRules reports the error
+	for _, r := range rules {
+		if len(old) > 0 && r.HasFullNames() {
+			warnings = append(warnings, fmt.Sprintf("%s cannot read service:NAME, so label %s allows nobody there: upgrade ovnd there", someNodes(old), r.Key))
+		}
+	}
+	return warnings
+}
