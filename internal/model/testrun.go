@@ -6,8 +6,12 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// TestCommand is the name of the command of `ovnd test`.
-const TestCommand = "test"
+const (
+	// TestCommand is the name of the command of `ovnd test`.
+	TestCommand = "test"
+	// TestStack is the name of the stack of its Compose files.
+	TestStack = "test"
+)
 
 // A TestRun has the settings of a node that `ovnd test` has started. Other nodes have the zero value.
 type TestRun struct {

@@ -94,7 +94,11 @@ func (t *Task) waitHealthy(ctx context.Context) error {
 	_, check := t.healthCheckLocked()
 	t.mu.Unlock()
 	if check == nil {
-		return t.waitListening(ctx)
+		// A program that has failed by now is not reported as running first, or its dependents would start.
+		if err := t.waitListening(ctx); err != nil || !syncs.Closed(t.ended) {
+			return err
+		}
+		return t.Exit().Err()
 	}
 	select {
 	case <-t.healthy:

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
 
@@ -113,6 +114,10 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit
 	if t.WaitRunning(ctx) == nil { // otherwise the reason follows below
 		exited = t.initSession().Exited()
 	}
+	unhealthy := t.unhealthy
+	if s.runner.cfg.Node.Test.Active() && t.spec.ServiceLabels[policy.LabelStack] == model.TestStack {
+		unhealthy = nil // as in Compose. A test that cuts a service off expects it to be there afterwards
+	}
 	for {
 		select {
 		case <-exited:
@@ -120,7 +125,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit
 			t.withdraw()
 		case <-t.ended:
 			return t.Exit(), nil
-		case <-t.unhealthy:
+		case <-unhealthy:
 			return cluster.TaskExit{}, cluster.ErrUnhealthy
 		case <-ctx.Done():
 			return cluster.TaskExit{}, ctx.Err()
