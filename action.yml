@@ -6,6 +6,9 @@ inputs:
   test:
     description: Shell command to run with "ovnd test", such as "go test ./...". The step ends with its status, and starts no node for later steps.
     default: ""
+  files:
+    description: Compose files to deploy before the command of "test", one on each line. Later ones override earlier ones.
+    default: ""
   invitation:
     description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end. An empty value is an error.
     default: none

@@ -144,9 +144,14 @@ func TestAction(t *testing.T) {
 
 // testJobWithTest runs a job whose command has a swarm of its own.
 func testJobWithTest(t *testing.T, release string) {
-	job := startJob(t, release, map[string]string{"test": `echo "nodes=$(ovnd node ls -q | wc -l)" >>"$GITHUB_OUTPUT"`, "args": "--nodes 2"})
-	if got := job.output("nodes"); got != "2" {
-		t.Errorf("the command saw %q nodes, want 2", got)
+	file := t.TempDir() + "/my stack.yml"
+	if err := os.WriteFile(file, []byte("services: {web: {image: ovnd/whoami}}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	const command = `echo "seen=$(ovnd node ls -q | wc -l) $(ovnd service ls --format '{{.Name}}')" >>"$GITHUB_OUTPUT"`
+	job := startJob(t, release, map[string]string{"test": command, "files": file + "\n", "args": "--nodes 2"})
+	if got := job.output("seen"); got != "2 web" {
+		t.Errorf("the command saw %q, want 2 nodes and the service web", got)
 	}
 }
 

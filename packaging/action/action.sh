@@ -3,7 +3,7 @@
 set -euo pipefail
 
 VERSION=${INPUT_VERSION:-latest} JOIN=${INPUT_JOIN:-} TOKEN=${INPUT_TOKEN-none} NETWORK=${INPUT_NETWORK:-}
-TEST=${INPUT_TEST:-} ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION-none}
+TEST=${INPUT_TEST:-} FILES=${INPUT_FILES:-} ARGS=${INPUT_ARGS:-} PASSPHRASE=${INPUT_PASSPHRASE:-} INVITATION=${INPUT_INVITATION-none}
 unset INPUT_INVITATION INPUT_TOKEN INPUT_PASSPHRASE # the node must not inherit them
 export OVND_STATE_DIR="$RUNNER_TEMP/ovnd/state"
 bin="$RUNNER_TEMP/ovnd/bin"
@@ -22,6 +22,10 @@ check_secrets() {
 	[ "$TOKEN" != none ] || TOKEN=
 	if [ -n "$TEST" ] && [ -n "$INVITATION$TOKEN$JOIN$NETWORK" ]; then
 		echo "::error::the input \"test\" has a swarm of its own: leave \"invitation\", \"token\", \"join\" and \"network\" out"
+		exit 1
+	fi
+	if [ -z "$TEST" ] && [ -n "$FILES" ]; then
+		echo "::error::the input \"files\" needs the input \"test\": add a command, or run \"ovnd stack deploy\" in a later step"
 		exit 1
 	fi
 }
@@ -72,6 +76,9 @@ allow_namespaces() {
 
 run_test() {
 	read -rd '' -a options <<<"$ARGS" || true # all lines; it fails at their end
+	while read -r file; do
+		[ -z "$file" ] || options+=(--compose-file "$file")
+	done <<<"$FILES"
 	ovnd test "${options[@]}" -- bash -eo pipefail -c "$TEST"
 }
 
