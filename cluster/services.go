@@ -347,7 +347,8 @@ func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error
 	for i, s := range req.Services {
 		group.Go(func() error {
 			if err := a.checkService(ctx, sw, s, existing); err != nil {
-				errs[i] = fmt.Errorf("service %s: %s", s.Spec.Name, status.Convert(err).Message())
+				prefix := "service " + s.Spec.Name + ": "
+				errs[i] = errors.New(prefix + strings.ReplaceAll(status.Convert(err).Message(), "\n", "\n"+prefix))
 			}
 			return nil
 		})

@@ -22,19 +22,19 @@ import (
 // A layer contains the files of a test's container images. They stay on disk, because
 // the kernel copies the page tables of the test for each command that it starts.
 type layer struct {
-	t    *testing.T
+	t    testing.TB
 	file *os.File
 	tar  *tar.Writer
 	seen map[string]bool
 }
 
-func newLayer(t *testing.T) *layer {
-	t.Helper()
-	file, err := os.Create(filepath.Join(t.TempDir(), "layer.tar"))
+func newLayer(tb testing.TB) *layer {
+	tb.Helper()
+	file, err := os.Create(filepath.Join(tb.TempDir(), "layer.tar"))
 	if err != nil {
-		t.Fatal(err)
+		tb.Fatal(err)
 	}
-	return &layer{t: t, file: file, tar: tar.NewWriter(file), seen: make(map[string]bool)}
+	return &layer{t: tb, file: file, tar: tar.NewWriter(file), seen: make(map[string]bool)}
 }
 
 func (l *layer) add(h *tar.Header, from io.Reader) {

@@ -53,14 +53,7 @@ func (n *node) testLeftovers() error {
 // wantTest checks the status of a run, that its output matches patterns, and that it has left nothing.
 func (n *node) wantTest(r result, code int, patterns ...string) {
 	n.t.Helper()
-	for _, pattern := range patterns {
-		if !regexp.MustCompile("(?m)" + pattern).MatchString(r.stdout + r.stderr) {
-			n.t.Errorf("no %q in:\n%s%s", pattern, r.stdout, r.stderr)
-		}
-	}
-	if r.code != code {
-		n.t.Errorf("status %d, want %d:\n%s%s", r.code, code, r.stdout, r.stderr)
-	}
+	n.wantResult(r, code, patterns...)
 	if err := n.testLeftovers(); err != nil {
 		n.t.Error(err)
 	}
@@ -98,10 +91,71 @@ func TestTestCommand(t *testing.T) {
 func TestTestRefusesBadFlags(t *testing.T) {
 	t.Parallel()
 	n := testUser(t, "text", "no archive")
-	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--load - --load -": "standard input", "--load none": "none", "--load text": "--load text", "--logs text": "--logs"} {
+	for args, want := range map[string]string{"--nodes 0": "--nodes 0", "--load - --load -": "standard input", "--load none": "none", "--load text": "--load text", "--logs text": "--logs", "-c none": "none", "--profile a": "--profile"} {
 		n.wantTest(n.run(strings.Fields("test "+args+" -- true")...), 125, want)
 	}
 	n.wantTest(n.run("test", "no-such-command"), 127, "no-such-command")
+}
+
+// orderFile has a slow database, a migration and an application, on other nodes and networks than each other. A
+// second health check of the database fails.
+const orderFile = `x-bash: &bash {image: host, entrypoint: [bash, -c]}
+services:
+  db:
+    image: ovnd/whoami
+    networks: [back]
+    deploy: {placement: {constraints: [node.hostname==node2]}}
+  slow:
+    <<: *bash
+    command: ["sleep 0.5; echo slow >>$PWD/order; exec sleep 600"]
+    healthcheck: {test: [CMD, bash, -c, "echo >>$PWD/probes; [[ $$(<$PWD/order) = slow ]]"], interval: 50ms, retries: 1, start_period: 1m, start_interval: 50ms}
+  migrate:
+    <<: *bash
+    command: ["exec 3<>/dev/tcp/db/80 && sleep 0.3 && echo migrate-$WORD >>$PWD/order"]
+    networks: [back]
+    depends_on: {db: {condition: service_started}, slow: {condition: service_healthy}}
+    deploy: {placement: {constraints: [node.hostname==node1]}}
+  api:
+    image: ovnd/whoami
+    ports: ["127.0.0.1:8080:80"]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  extra: {<<: *bash, command: ["true"], profiles: [extra]}
+  never: {image: ovnd/whoami, profiles: [other]}
+networks: {back: }
+`
+
+const orderScript = `get() { exec 3<>/dev/tcp/$1/$2 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && grep -a ^service: <&3; }
+get localhost 8080; get db 80; echo $(<order); echo $(ovnd service ls --format '{{.Name}}')
+size=$(wc -l <probes); until [ $(wc -l <probes) -gt $((size + 4)) ]; do sleep 0.05; done
+ovnd exec slow.1 echo still there`
+
+func TestTestWithFiles(t *testing.T) {
+	t.Parallel()
+	n := testUser(t, "compose.yml", orderFile, ".env", "WORD=once\n")
+	n.env = append(n.env, "PWD="+n.home())
+	r := n.run("test", "-c", "compose.yml", "--profile", "extra", "--nodes", "2", "--", lab.Program(t, "bash"), "-c", orderScript)
+	n.wantTest(r, 0)
+	if want := "service: api\nservice: db\nslow migrate-once\napi db extra migrate slow\nstill there\n"; r.stdout != want {
+		t.Errorf("output %q, want %q\n%s", r.stdout, want, r.stderr)
+	}
+}
+
+func TestTestRefusesBadFiles(t *testing.T) {
+	t.Parallel()
+	n := testUser(t)
+	for services, want := range map[string]string{
+		"a: {image: x, depends_on: [a]}":                                               "cycle: a -> a",
+		"a: {image: x, depends_on: [bee]}":                                             `undefined service "bee"`,
+		"a: {build: ., image: own/a}":                                                  `docker save own/a \| ovnd test --load -`,
+		"a: {image: 'localhost:1/a', volumes: [./d:/d]}":                               "localhost:1/a",
+		"a: {image: host, command: [sh, -c, 'echo no password; exit 3'], ports: [80]}": `service a failed: non-zero exit \(3\)\n  \| no password`,
+	} {
+		r := n.runWith(strings.NewReader("services: {"+services+"}"), "test", "-c", "-", "--", "touch", "d")
+		n.wantTest(r, 125, want)
+		if _, err := os.Stat(filepath.Join(n.home(), "d")); err == nil {
+			t.Fatalf("%s: the command has run, or a directory is left", services)
+		}
+	}
 }
 
 // Two runs publish one port, which the machine has in use. After SIGKILL nothing is left of a command that ignores signals.
@@ -147,7 +201,7 @@ func TestTestingPage(t *testing.T) {
 	}
 	n := testUser(t, files...)
 	n.exe = lab.Program(t, "sh")
-	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: shop_api")
+	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: api")
 }
 
 // TestTestcontainers runs a program that uses the real library. It compiles that, and so belongs to `make long`.

@@ -87,7 +87,7 @@ func Load(ctx context.Context, o Options) (_ *Project, err error) {
 		}
 	}
 	if p.model, p.typed, err = p.load(ctx, files, false); err != nil {
-		return nil, explainKey(err)
+		return nil, explain(err, files)
 	}
 	if o.SkipInterpolation {
 		return p, nil
@@ -109,7 +109,7 @@ func (p *Project) warn(format string, args ...any) {
 func (p *Project) load(ctx context.Context, files []types.ConfigFile, isPartial bool) (model mapping, typed *types.Project, err error) {
 	defer func() {
 		if cause := recover(); cause != nil { // the library merges files before it checks their types
-			err = fmt.Errorf("%s: a value has the wrong type: %v", strings.Join(p.options.Files, ", "), cause)
+			err = fmt.Errorf("a value has the wrong type: %v", cause)
 		}
 	}()
 	details := types.ConfigDetails{WorkingDir: p.dir, ConfigFiles: files, Environment: p.variables.Clone()}
@@ -166,11 +166,18 @@ func (p *Project) checkProfiles() error {
 // unknownKey matches the library's two messages for a key that files do not have. They have no type.
 var unknownKey = regexp.MustCompile(`^validating (.*): (?:(\S*) additional properties '([^']*)'.* not allowed|(\S*)\.([^.]*) false schema)$`)
 
-// explainKey rewords err if it is about an unknown key, and suggests the key that was meant.
-func explainKey(err error) error {
+// explain makes an error of the library name its file. For an unknown key it suggests the key that was meant.
+func explain(err error, files []types.ConfigFile) error {
 	found := unknownKey.FindStringSubmatch(err.Error())
+	if text, namesFile := strings.CutPrefix(err.Error(), "validating "); found == nil && namesFile {
+		return errors.New(text)
+	}
 	if found == nil {
-		return errors.New(strings.TrimPrefix(err.Error(), "validating "))
+		names := make([]string, len(files))
+		for i, file := range files {
+			names[i] = file.Filename
+		}
+		return fmt.Errorf("%s: %w", strings.Join(names, " or "), err)
 	}
 	var definitions any
 	_ = json.Unmarshal([]byte(schema.Schema), &definitions) // the library has just used it

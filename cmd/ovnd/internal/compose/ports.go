@@ -40,6 +40,9 @@ func (c *converter) addPorts(spec *swarm.ServiceSpec, s *types.ServiceConfig) er
 			return fmt.Errorf("ports: %s:%s is a range of published ports for one target: choose one", p.HostIP, p.Published)
 		}
 		port := swarm.PortConfig{Name: p.Name, Protocol: network.IPProtocol(protocolOf(p)), TargetPort: p.Target, PublishMode: swarm.PortConfigPublishMode(cmp.Or(p.Mode, "ingress"))}
+		if c.isCompose && spec.EndpointSpec.Mode == swarm.ResolutionModeDNSRR {
+			port.PublishMode = swarm.PortConfigPublishModeHost // the ingress needs a VIP
+		}
 		if label := model.HostIPLabel(uint16(first), protocolOf(p)); isBound {
 			port.PublishMode = swarm.PortConfigPublishModeHost
 			if !slices.Contains(addrs[label], addr.String()) {

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // onlyForImages is the reason why programs of the machine ignore a key.
@@ -31,6 +32,9 @@ func isProgram(image string) bool {
 func (c *converter) service(s types.ServiceConfig) (service Service, err error) {
 	if service.BuildCommand, err = c.chooseImage(&s); err != nil {
 		return service, err
+	}
+	if c.isCompose && s.Name == model.TestCommand {
+		c.warn(`service %s has the name of the command, so that name leads to both: rename the service, or give it a profile`, s.Name)
 	}
 	deploy := valueOf(s.Deploy)
 	service.Spec = swarm.ServiceSpec{

@@ -116,22 +116,27 @@ func (d *deployment) createBindDirs(ctx context.Context) (created []string, err 
 	for _, dir := range dirs {
 		isHere := isOneMachine || strings.HasPrefix(dir, d.stack.Dir+string(filepath.Separator))
 		if isHere && filepath.Ext(dir) != ".sock" { // the node has its own socket for Docker's
-			created = append(created, makeDirs(dir)...)
+			made, err := makeDirs(dir)
+			if created = append(created, made...); err != nil { // the manager refuses it, if only this node would do
+				d.CLI.Warn([]string{"cannot create the source of a bind mount: " + err.Error()})
+			}
 		}
 	}
 	return created, nil
 }
 
-// makeDirs is os.MkdirAll that returns the new directories. The manager reports one that is still missing.
-func makeDirs(dir string) (created []string) {
+// makeDirs is os.MkdirAll that returns the new directories, and accepts a file.
+func makeDirs(dir string) (created []string, err error) {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
-		return nil
+		return nil, nil
 	}
-	created = makeDirs(filepath.Dir(dir))
-	if os.Mkdir(dir, 0o777) == nil {
-		created = append(created, dir)
+	if created, err = makeDirs(filepath.Dir(dir)); err == nil {
+		err = os.Mkdir(dir, 0o777)
 	}
-	return created
+	if err != nil {
+		return created, err
+	}
+	return append(created, dir), nil
 }
 
 // checkOnManager asks the manager whether it would accept all networks and services.

@@ -90,6 +90,12 @@ func (r *rollout) isJob() bool {
 	return r.Spec.Mode.ReplicatedJob != nil || r.Spec.Mode.GlobalJob != nil
 }
 
+// restartsAfterSuccess reports whether a task that ends with 0 gets a successor.
+func (r *rollout) restartsAfterSuccess() bool {
+	policy := cmp.Or(r.Spec.TaskTemplate.RestartPolicy, &swarm.RestartPolicy{})
+	return cmp.Or(policy.Condition, swarm.RestartPolicyConditionAny) == swarm.RestartPolicyConditionAny && !r.isJob()
+}
+
 // hasHealthCheck reports whether the file has a health check. A task runs only after it has passed that.
 func (r *rollout) hasHealthCheck() bool {
 	h := r.Spec.TaskTemplate.ContainerSpec.Healthcheck
@@ -232,7 +238,7 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 	switch state := t.Status.State; {
 	case state == swarm.TaskStateComplete:
 		s := status{text: endOf(t), task: t, started: true, healthy: true, completed: true}
-		if isFinal || r.isJob() {
+		if isFinal || !r.restartsAfterSuccess() {
 			s.phase = phaseReady
 		}
 		return s

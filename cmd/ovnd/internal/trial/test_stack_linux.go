@@ -1,28 +1,34 @@
 package trial
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
-	// testStack is the name of the stack, and defaultTestNetwork that of the command's network if the files have none.
-	testStack          = "test"
-	defaultTestNetwork = testStack + "_default"
+	// defaultTestNetwork is the command's network if the files have none.
+	defaultTestNetwork = model.TestStack + "_default"
 	// testMonitor is how long a task without a health check has to run before it is ready. A program that fails at
 	// once has been reported by then: managers record the states of tasks every 100 ms.
 	testMonitor = 150 * time.Millisecond
+	// volumesLabel says whether a service's tasks stay with their volumes.
+	volumesLabel = "ovnd.volumes"
 )
 
 // readFiles reads the Compose files, before anything is started.
 func (r *testRun) readFiles(ctx context.Context) error {
-	r.stack = &compose.Stack{Name: testStack}
+	r.stack = &compose.Stack{Name: model.TestStack}
 	if len(r.flags.files) > 0 {
 		project, err := compose.Load(ctx, compose.Options{
 			Files: r.flags.files, Stdin: r.c.In, Profiles: r.flags.profiles, Dialect: compose.Compose, Warn: r.c.Warn,
@@ -30,14 +36,42 @@ func (r *testRun) readFiles(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if r.stack, err = project.Stack(testStack); err != nil {
+		if r.stack, err = project.Stack(model.TestStack); err != nil {
 			return err
 		}
+	}
+	if r.flags.nodes > 1 {
+		keepVolumesTogether(r.stack)
 	}
 	if len(r.stack.Networks) == 0 {
 		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
 	}
 	return nil
+}
+
+// keepVolumesTogether gives named volumes the meaning that they have on one machine, although each node has its own.
+// A task returns to the node of its data. Services that share a volume run on the manager, unless they have constraints.
+func keepVolumesTogether(s *compose.Stack) {
+	users := make(map[string][]*swarm.ServiceSpec) // by volume
+	for i := range s.Services {
+		spec := &s.Services[i].Spec
+		for _, m := range spec.TaskTemplate.ContainerSpec.Mounts {
+			if m.Type == mount.TypeVolume && m.Source != "" && !slices.Contains(users[m.Source], spec) {
+				users[m.Source] = append(users[m.Source], spec)
+			}
+		}
+	}
+	for _, specs := range users {
+		for _, spec := range specs {
+			if spec.TaskTemplate.ContainerSpec.Labels[volumesLabel] == "" {
+				spec.Labels[volumesLabel] = cmp.Or(spec.Labels[volumesLabel], "pin")
+			}
+			placement := spec.TaskTemplate.Placement
+			if len(specs) > 1 && len(placement.Constraints) == 0 && spec.Mode.Global == nil {
+				placement.Constraints = []string{"node.role==manager"}
+			}
+		}
+	}
 }
 
 // deploy returns the stack's networks when all its services are ready.
