@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -240,8 +241,10 @@ func faultRoutesForManagers(cfg Config, log *audit) []router.Route {
 	local := localFaults{cfg.Faults, cfg.Containers}
 	put := func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 		var spec types.Fault
-		if err := httputils.ReadJSON(r, &spec); err != nil {
-			return err
+		body := json.NewDecoder(r.Body)
+		body.DisallowUnknownFields() // an effect of a later version must not be left out silently
+		if err := body.Decode(&spec); err != nil {
+			return invalid("it does not understand the fault: %v", err)
 		}
 		spec.ID = vars["id"]
 		f, err := fault.New(spec)
