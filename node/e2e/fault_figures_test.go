@@ -93,16 +93,21 @@ func (b faultBench) with(req types.FaultRequest, f func()) {
 }
 
 func (b faultBench) measureStart() {
-	var byAPI, byCommand []time.Duration
+	var byAPI, byCommand, startOnly []time.Duration
 	for range 11 {
 		began := time.Now()
 		b.with(types.FaultRequest{Cut: true}, func() { byAPI = append(byAPI, time.Since(began)) })
 		began = time.Now()
 		b.m.must("fault", "api", "db", "--cut", "--for", "1ns")
 		byCommand = append(byCommand, time.Since(began))
+		began = time.Now()
+		b.m.must("--version")
+		startOnly = append(startOnly, time.Since(began))
 	}
+	start := milliseconds(median(startOnly))
+	b.report("the start of any command (ms)", start, 0, math.Inf(1))
 	b.report("in force on 3 nodes, by the API (ms)", milliseconds(median(byAPI)), 0, 100)
-	b.report("the command, in force and ended again (ms)", milliseconds(median(byCommand)), 0, 100)
+	b.report("the command, in force and ended again (ms)", milliseconds(median(byCommand)), 0, start+100)
 }
 
 func (b faultBench) measureDelay() {
@@ -120,8 +125,8 @@ func (b faultBench) measureStreams() {
 	for _, mbit := range []float64{8, 100, 1000} {
 		b.with(types.FaultRequest{Rate: uint64(mbit * 1e6)}, func() { b.report(fmt.Sprintf("--rate %vmbit (Mbit/s)", mbit), b.stream().Rate/1e6, 0.9*mbit, 1.1*mbit) })
 	}
-	b.with(types.FaultRequest{Loss: 0.02, OneWay: true, Seed: new(uint64(1))}, func() {
-		b.report("--loss 2% (%)", b.stream("--udp", "--bitrate", "8M", "--length", "100").Lost, 1.8, 2.2)
+	b.with(types.FaultRequest{Loss: 0.1, OneWay: true, Seed: new(uint64(1))}, func() {
+		b.report("--loss 10% (%)", b.stream("--udp", "--bitrate", "2M", "--length", "100", "--window", "200K").Lost, 9, 11)
 	})
 }
 

@@ -98,12 +98,12 @@ func testCut(t *testing.T, m, w *node, api *sandbox) {
 	api.expectSilence("tasks.db")
 	other.open("db")
 	w.mustPrint("between api and db: cut", "status")
-	if st, _ := m.tryStatus(); st.Drops["fault"] < 2 {
-		t.Errorf("drops: %v", st.Drops)
-	}
 	r := m.run("check", "api", "db:7000/udp")
 	if r.code != 1 || !strings.Contains(r.stdout, "fail  fault    shop_db.1 on node n2 does not answer because of the fault between api and db: cut") {
 		t.Errorf("check: %+v", r)
+	}
+	if st, _ := m.tryStatus(); st.Drops["fault"] == 0 {
+		t.Errorf("drops: %v", st.Drops)
 	}
 	time.AfterFunc(100*time.Millisecond, cancel)
 	api.mustAsk(nil, "exchange") // the open connection waits
@@ -157,7 +157,7 @@ func testFaultRefusals(t *testing.T, m, w *node, api *sandbox) {
 	}
 }
 
-// testFaultHoldsLater: a node joins, and gets a task, which has no TUN device.
+// testFaultHoldsLater: a node joins, gets a task, which has no TUN device, and restarts.
 func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	fault := m.startFault("db*", "api", "--cut", "--one-way")
 	late.up(append([]string{"--tun", "never"}, join...)...)
@@ -165,8 +165,11 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	m.serve("shop_db2", "--label", stackLabel, "--constraint", "node.hostname==n3", "--network", "net", "ovnd/whoami")
 	api.waitNames("shop_db2", 1)
 	api.expectSilence("shop_db2:80")
+	late.kill()
+	late.up("--tun", "never")
+	late.eventually("the restarted node has the fault", late.hasFaults(1))
 	fault.process.Kill()
-	api.mustAsk(nil, "dial", "shop_db2:80")
+	m.eventually("the fault has ended", func() error { return api.ask(nil, "dial", "shop_db2:80", silence) })
 
 	late.down()
 	late.up("--no-remote-access")

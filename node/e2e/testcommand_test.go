@@ -201,7 +201,7 @@ func TestTestingPage(t *testing.T) {
 	}
 	n := testUser(t, files...)
 	n.exe = lab.Program(t, "sh")
-	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: api")
+	n.wantTest(n.run("-ec", strings.Join(scripts, "")), 0, "^service: db", "^service: api", "^took ", "because of the fault between api and db")
 }
 
 // TestTestcontainers runs a program that uses the real library. It compiles that, and so belongs to `make long`.
