@@ -67,9 +67,9 @@ func checkRoutes(cfg Config, rm *forwarder) []router.Route {
 }
 
 func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
-	origins, service, err := c.origins(req.From)
+	origins, service, err := c.origins(ctx, req.From)
 	if cerrdefs.IsNotFound(err) && c.policy != nil {
-		origins, service, err = c.originsInStack(req.From, err)
+		origins, service, err = c.originsInStack(ctx, req.From, err)
 	}
 	guest, isGuest := c.backend.(GuestChecker)
 	switch {
@@ -93,7 +93,8 @@ func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.Chec
 type origin struct {
 	name, service string
 	containerID   string // of a container
-	nodeID        string // of a task
+	nodeID        string // of a task, or an instance's manager
+	instanceID    string // of a guest that serves a sidecar service
 }
 
 func localOrigin(c Container) origin {
@@ -103,7 +104,7 @@ func localOrigin(c Container) origin {
 func serviceOf(c Container) string { return c.Labels["com.docker.swarm.service.name"] }
 
 // origins returns where to try from. For a service they are one task on each of its nodes, and may be none.
-func (c *checker) origins(from string) (list []origin, service string, err error) {
+func (c *checker) origins(ctx context.Context, from string) (list []origin, service string, err error) {
 	if from == "" {
 		return nil, "", invalid(`name the service, task or container to check from, as in "ovnd check web db:5432": only a guest checks from itself`)
 	}
@@ -116,7 +117,8 @@ func (c *checker) origins(from string) (list []origin, service string, err error
 		switch {
 		case err == nil && (s.Spec.Name == from || len(from) >= shortID):
 			list, err = c.serviceOrigins(&s)
-			return list, s.Spec.Name, err
+			list = append(list, c.instanceOrigins(ctx, s.ID)...)
+			return list[:min(len(list), maxCheckSources)], s.Spec.Name, err
 		case cerrdefs.IsUnavailable(err):
 			return nil, "", err
 		}
@@ -133,13 +135,13 @@ func (c *checker) origins(from string) (list []origin, service string, err error
 }
 
 // originsInStack is origins for the short name of a stack's service or task. It returns notFound if there is none.
-func (c *checker) originsInStack(from string, notFound error) (list []origin, service string, err error) {
+func (c *checker) originsInStack(ctx context.Context, from string, notFound error) (list []origin, service string, err error) {
 	short, _, _ := strings.Cut(from, ".")
 	switch names := c.policy().FullNames(short); len(names) {
 	case 0:
 		return nil, "", notFound
 	case 1:
-		return c.origins(names[0] + from[len(short):])
+		return c.origins(ctx, names[0]+from[len(short):])
 	default:
 		return nil, "", invalid("several stacks have a service %s: name one of %s", short, strings.Join(names, ", "))
 	}
@@ -182,14 +184,34 @@ func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
 	return list, err
 }
 
+// instanceOrigins returns one instance of a sidecar service at each manager.
+func (c *checker) instanceOrigins(ctx context.Context, serviceID string) (list []origin) {
+	tracer, ok := c.backend.(diagnose.InstanceTracer)
+	if !ok {
+		return nil
+	}
+	instances, _ := tracer.Instances(ctx) // after an error the tasks remain
+	for _, in := range instances {
+		sameManager := func(o origin) bool { return o.nodeID == in.ManagerID }
+		if in.ServiceID == serviceID && !slices.ContainsFunc(list, sameManager) {
+			list = append(list, origin{name: in.Service + "." + in.Guest + ".guest", service: in.Service, nodeID: in.ManagerID, instanceID: in.ID})
+		}
+	}
+	return list
+}
+
 func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) diagnose.Source {
 	s := diagnose.Source{Name: o.name, Service: o.service}
 	if o.nodeID != "" && o.nodeID != c.nodes.NodeID() {
-		c.traceRemotely(ctx, o.nodeID, req, &s)
+		c.traceRemotely(ctx, o, req, &s)
 		return s
 	}
 	if c.swarm != nil {
 		s.Node = c.system.System().Hostname
+	}
+	if tracer, ok := c.backend.(diagnose.InstanceTracer); ok && o.instanceID != "" {
+		s.Trace, s.Err = tracer.TraceInstance(ctx, o.instanceID, req)
+		return s
 	}
 	one, err := findContainer(c.containers.Containers(), cmp.Or(o.containerID, o.name))
 	if err != nil || !one.Running() {
@@ -201,13 +223,13 @@ func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) d
 }
 
 // traceRemotely asks the node of a task for its trace, and completes s.
-func (c *checker) traceRemotely(ctx context.Context, nodeID string, req types.CheckRequest, s *diagnose.Source) {
-	node, err := c.swarm.GetNode(nodeID)
+func (c *checker) traceRemotely(ctx context.Context, o origin, req types.CheckRequest, s *diagnose.Source) {
+	node, err := c.swarm.GetNode(o.nodeID)
 	if err != nil {
 		s.Err = errors.New("its node has left the swarm")
 		return
 	}
-	query := url.Values{"task": {s.Name}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
+	query := url.Values{"task": {s.Name}, "instance": {o.instanceID}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
 	a := askNodes[diagnose.Trace](ctx, c.forwarder, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout, maxNodeAnswer)[0]
 	s.Node, s.Trace = a.hostname, a.value
 	if a.err == nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/diagnose"
 )
 
 const (
@@ -39,16 +40,24 @@ func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
 			return err
 		}
 		a.forManager.record(ctx, "check", req.From, "to", net.JoinHostPort(req.Host, q.Get("port"))+"/"+req.Protocol)
-		c, err := a.findRunning(req.From)
-		if err != nil {
-			return err
-		}
-		trace, err := backend.Trace(ctx, c.ID, req)
+		trace, err := a.traceHere(ctx, backend, q.Get("instance"), req)
 		if err != nil {
 			return cerrdefs.ErrUnavailable.WithMessage(err.Error())
 		}
 		return httputils.WriteJSON(w, http.StatusOK, trace)
 	}
+}
+
+// traceHere tries for an instance of this manager, or without one from the task that req names.
+func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, instanceID string, req types.CheckRequest) (*diagnose.Trace, error) {
+	if tracer, ok := backend.(diagnose.InstanceTracer); ok && instanceID != "" {
+		return tracer.TraceInstance(ctx, instanceID, req)
+	}
+	c, err := a.findRunning(req.From)
+	if err != nil {
+		return nil, err
+	}
+	return backend.Trace(ctx, c.ID, req)
 }
 
 func (a *containerAPI) portsOfTask(backend CheckBackend) httputils.APIFunc {

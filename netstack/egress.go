@@ -22,6 +22,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -108,7 +109,8 @@ type Egress struct {
 	local   localDialer // to sandboxes that support it
 	conns   *connTable[*egressConn]
 	flows   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP and ping
-	open    func(protocol uint8, to netip.AddrPort) (*datagramSocket, error)
+	open    func(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error)
+	source  *clientaddr.Source // of a [Host]; else nil
 	// target returns the address to dial from the host for the address that a sandbox
 	// uses, and false if the sandbox must not reach it.
 	target  func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool)

@@ -157,7 +157,7 @@ func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
 	}
-	socket, err := e.open(key.protocol, target)
+	socket, err := e.open(key.protocol, e.source, target)
 	if err != nil {
 		route.Release()
 		return nil, err

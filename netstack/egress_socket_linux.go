@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"net/netip"
 	"os"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 )
 
 // A datagramSocket is a connected socket of the host, for UDP or ping.
@@ -21,7 +23,7 @@ type datagramSocket struct {
 
 // openDatagram opens a connected socket. Only net.ipv4.ping_group_range decides whether
 // the user may open ping sockets.
-func openDatagram(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
+func openDatagram(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error) {
 	family := unix.AF_INET6
 	var addr unix.Sockaddr = &unix.SockaddrInet6{Port: int(to.Port()), Addr: to.Addr().As16()}
 	if a := to.Addr().Unmap(); a.Is4() {
@@ -32,7 +34,7 @@ func openDatagram(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
-	if err := budget.Egress.AdmitFD(fd); err != nil {
+	if err := cmp.Or(budget.Egress.AdmitFD(fd), from.Bind(fd, to.Addr())); err != nil {
 		_ = unix.Close(fd)
 		return nil, err
 	}

@@ -74,7 +74,7 @@ func (c *egressConn) dial() {
 		c.refuse(err)
 		return
 	}
-	if c.socket, err = dialHost(c.target); errors.Is(err, errConnecting) {
+	if c.socket, err = dialHost(c.e.source, c.target); errors.Is(err, errConnecting) {
 		if err = c.client.watch(c.socket.raw.fd, socketConnected); err == nil {
 			c.timeout = time.AfterFunc(c.e.cfg.DialTimeout, func() { c.timedOut.Store(true); c.client.wake() })
 			c.client.next = c.awaitServer

@@ -20,6 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -71,11 +72,11 @@ func (o *outlet) stayOnLoopback() {
 		to, ok := o.Permits(protocol, to)
 		return to, ok && (protocol != encap.ProtocolTCP || !leaves(to))
 	}
-	o.open = func(protocol uint8, to netip.AddrPort) (*datagramSocket, error) {
+	o.open = func(protocol uint8, _ *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error) {
 		if leaves(to) {
 			return nil, syscall.ENETUNREACH
 		}
-		return openDatagram(protocol, to)
+		return openDatagram(protocol, nil, to)
 	}
 }
 

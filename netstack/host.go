@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
@@ -31,6 +32,8 @@ type HostConfig struct {
 	// Refused is called with the endpoint's port when the address of Target refuses a
 	// connection. It must not block. It may be nil.
 	Refused func(port uint16)
+	// Clients binds the sockets that lead to Target. It may be nil.
+	Clients *clientaddr.Source
 	Log     *slog.Logger // nil discards
 	Drops   *Drops       // counts dropped packets; may be nil
 	// Local connects to sandboxes of this node without packets. It may be nil.
@@ -62,6 +65,7 @@ func NewHost(cfg HostConfig) (*Host, error) {
 		return nil, fmt.Errorf("host %s: %w", cfg.Addr, err)
 	}
 	e.link.ControlCongestion()
+	e.source = cfg.Clients
 	e.target = func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 		p, ok := directory.TCP, protocol == encap.ProtocolTCP
 		if protocol == encap.ProtocolUDP {

@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -36,7 +38,7 @@ type hostSocket struct {
 }
 
 // dialHost begins to connect from the machine, like [startConnect].
-func dialHost(to netip.AddrPort) (*hostSocket, error) {
+func dialHost(from *clientaddr.Source, to netip.AddrPort) (*hostSocket, error) {
 	family := unix.AF_INET
 	if to.Addr().Is6() {
 		family = unix.AF_INET6
@@ -45,7 +47,7 @@ func dialHost(to netip.AddrPort) (*hostSocket, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
-	if err := budget.Egress.AdmitFD(fd); err != nil {
+	if err := cmp.Or(budget.Egress.AdmitFD(fd), from.Bind(fd, to.Addr())); err != nil {
 		_ = unix.Close(fd)
 		return nil, err
 	}

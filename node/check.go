@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -38,14 +39,41 @@ func (b checkBackend) Trace(ctx context.Context, id string, req types.CheckReque
 	if err != nil {
 		return nil, err
 	}
+	return b.trace(ctx, source, id, req)
+}
+
+// trace completes a source by what this node knows, and tries. id is that of a container, or empty.
+func (b checkBackend) trace(ctx context.Context, source *prober.Source, id string, req types.CheckRequest) (*diagnose.Trace, error) {
 	source.Ping = b.node.Ping
-	if m != nil {
+	if m := b.node.current(); m != nil {
 		source.VTEP, source.Hostnames = m.VTEP(), m.Hostnames()
 		source.Faults = func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest {
 			return m.FaultsOf(id, networkID, protocol, to)
 		}
 	}
 	return source.Trace(ctx, req)
+}
+
+var _ diagnose.InstanceTracer = checkBackend{}
+
+func (b checkBackend) Instances(ctx context.Context) ([]types.Instance, error) {
+	g, err := b.node.managingGateway()
+	if err != nil {
+		return nil, err
+	}
+	return g.Instances(ctx)
+}
+
+func (b checkBackend) TraceInstance(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error) {
+	g, err := b.node.managingGateway()
+	if err != nil {
+		return nil, err
+	}
+	networks, err := g.InstanceNetworks(id)
+	if err != nil {
+		return nil, err
+	}
+	return b.trace(ctx, &prober.Source{Endpoint: &endpoint.Endpoint{Networks: networks, Names: b.node.overlay.Names}}, "", req)
 }
 
 func (b checkBackend) OpenPorts(id string) (diagnose.Ports, error) {

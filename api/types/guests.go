@@ -203,8 +203,10 @@ type Instance struct {
 	Service   string `json:"Service"`
 	ServiceID string `json:"ServiceID"`
 	// Guest is the guest's name.
-	Guest   string    `json:"Guest"`
-	GuestID string    `json:"GuestID"`
-	State   string    `json:"State"`
-	Since   time.Time `json:"Since"`
+	Guest   string `json:"Guest"`
+	GuestID string `json:"GuestID"`
+	// ManagerID is the ID of the node to which the guest is connected.
+	ManagerID string    `json:"ManagerID,omitempty"`
+	State     string    `json:"State"`
+	Since     time.Time `json:"Since"`
 }

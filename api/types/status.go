@@ -67,7 +67,7 @@ type SidecarState struct {
 	// swarm has none.
 	Task string `json:"Task,omitempty"`
 	// Listens is where the application can be reached: an address and port of its
-	// machine, or the network's device there.
+	// machine, the network's device there, or "no port".
 	Listens string `json:"Listens,omitempty"`
 	// Ready is true if the application gets the service's connections.
 	Ready bool `json:"Ready"`

@@ -69,7 +69,7 @@ func (m *Manager) Service(ctx context.Context, sw *Swarm, req Request) (s *swarm
 	if c := s.Task.GetContainer(); req.Current != nil && c.PullOptions == nil {
 		c.PullOptions = formerPullOptions(req.Current, req.AuthFrom)
 	}
-	warnings = slices.Concat(warnings, warn(sw, s, req.Current), m.warnLabels(sw, s, req))
+	warnings = slices.Concat(warnings, warn(sw, s, req.Current), warnSidecar(s), m.warnLabels(sw, s, req))
 	return s, warnings, nil
 }
 
@@ -100,6 +100,7 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	var p problems
 	p.add(checkRules(&s, nets))
 	p.add(checkHostIPs(&s))
+	p.add(checkSidecar(&s))
 	return &s, p.err()
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
@@ -60,6 +61,8 @@ func (e *explainer) whyClosed(ctx context.Context, a Attempt) (cause, remedy str
 	}
 	ports, err := e.view.OpenPorts(ctx, e.NetworkID, a)
 	switch {
+	case strings.HasSuffix(a.Name, directory.GuestSuffix):
+		return symptom, "A guest serves only the ports that it was given. " + e.declareForSidecar()
 	case err != nil:
 		return fmt.Sprintf("%s, and its open ports are unknown: %v", symptom, err), "Check the port, and that the server listens on 0.0.0.0 and not only on its loopback address"
 	case !e.listens(ports, a):
@@ -115,10 +118,17 @@ func (e *explainer) whyNotListening(ports Ports, a Attempt) (cause, remedy strin
 	if open := openPorts(ports, a.Addr); open != "" {
 		cause, remedy = fmt.Sprintf("port %s of %s is closed; open: %s", e.port(), a, open), "Use an open port, or make the server listen on this one"
 	}
-	if ports.WithoutTUN {
+	switch {
+	case ports.WithoutTUN && ports.Sidecar:
+		remedy = e.declareForSidecar()
+	case ports.WithoutTUN:
 		remedy = fmt.Sprintf("The task has no TUN device: declare the port with --env PORT=%[1]d or --publish, and make the server listen on $PORT_%[1]d", e.req.Port)
 	}
 	return cause, remedy
+}
+
+func (e *explainer) declareForSidecar() string {
+	return fmt.Sprintf(`A sidecar's service has to declare the port, as with "ovnd service update --env-add PORTS=%s SERVICE", and its application has to listen on localhost`, e.port())
 }
 
 // openPorts lists the ports that are open at an address: those of TCP, then those of UDP.

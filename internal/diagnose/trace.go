@@ -6,6 +6,7 @@
 package diagnose
 
 import (
+	"context"
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -58,4 +59,14 @@ type Ports struct {
 	Sockets []listeners.Socket
 	// WithoutTUN means that the node forwards the task's declared ports to the machine's loopback address.
 	WithoutTUN bool
+	// Sidecar means that the task is an application beside its node.
+	Sidecar bool `json:",omitempty"`
+}
+
+// An InstanceTracer tries connections for the guests that are instances of sidecar services.
+type InstanceTracer interface {
+	// Instances returns those of all managers. It fails on other nodes.
+	Instances(ctx context.Context) ([]types.Instance, error)
+	// TraceInstance tries a connection for an instance of this manager.
+	TraceInstance(ctx context.Context, id string, req types.CheckRequest) (*Trace, error)
 }

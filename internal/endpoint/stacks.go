@@ -108,6 +108,16 @@ func (s *Stacks) Drops() map[string]uint64 {
 	return total
 }
 
+// Dialed returns the number of open TCP connections that programs have dialed.
+func (s *Stacks) Dialed() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, h := range s.shared {
+		n += len(h.stack.Connections())
+	}
+	return n
+}
+
 // err returns why the networks can no longer be used, or nil.
 func (s *Stacks) err() error {
 	if s.ctx.Err() != nil {

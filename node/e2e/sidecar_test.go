@@ -87,6 +87,9 @@ func (s *sidecars) answeredBy(want ...string) {
 			if strings.HasPrefix(server, "10.") {
 				server = "device"
 			}
+			if client := line(r.stdout, "client"); strings.HasPrefix(client, "127.") {
+				s.m.t.Fatalf("%s takes its client for %s", server, client)
+			}
 			got[server]++
 		}
 		for _, w := range want {

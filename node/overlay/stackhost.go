@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 )
@@ -37,9 +38,10 @@ type HostConfig struct {
 	NetworkID, EndpointID, Name string
 	Addr                        netip.Prefix
 	MTU                         int
-	Target                      PortTarget        // nil: all ports are closed
-	Refused                     func(port uint16) // is called when a connection was refused; may be nil
-	Owner                       *naming.Owner     // for the flow log; nil: its connections are not logged
+	Target                      PortTarget         // nil: all ports are closed
+	Refused                     func(port uint16)  // is called when a connection was refused; may be nil
+	Owner                       *naming.Owner      // for the flow log; nil: its connections are not logged
+	Clients                     *clientaddr.Source // where the clients of Target appear to come from; may be nil
 }
 
 // StartHost connects a new network stack to the switch.
@@ -58,7 +60,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	}
 	var err error
 	h.Host, err = netstack.NewHost(netstack.HostConfig{
-		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Log: m.log, Drops: m.drops,
+		Addr: cfg.Addr, MTU: cfg.MTU, Send: h.wire.send, Target: cfg.Target, Refused: cfg.Refused, Clients: cfg.Clients, Log: m.log, Drops: m.drops,
 		Local: m.sockets.from(m.log, &bypassSource{networkID: cfg.NetworkID, sw: m.sw, wire: &h.wire, rules: m.rules}), DialedLocal: dialedLocal,
 	})
 	if err != nil {

@@ -368,3 +368,13 @@ func refersTo(term, id, name string) bool {
 	abbreviated := len(term) >= 12 && strings.HasPrefix(id, term)
 	return term == name || term == id || abbreviated
 }
+
+// Dialed returns the number of open connections of the node's proxies and forwards.
+func (p *Proxies) Dialed() (n int) {
+	p.endpoints.mu.Lock()
+	defer p.endpoints.mu.Unlock()
+	for ep := range p.endpoints.all {
+		n += ep.Dialed()
+	}
+	return n
+}

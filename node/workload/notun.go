@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -44,12 +45,12 @@ func (l localPorts) target(p directory.Protocol, port uint16) (netip.AddrPort, b
 }
 
 // dial connects to the machine's port that stands for port p.
-func (l localPorts) dial(ctx context.Context, network string, p directory.Port) (net.Conn, error) {
+func (l localPorts) dial(ctx context.Context, network string, p directory.Port, from *clientaddr.Source) (net.Conn, error) {
 	to, ok := l.target(p.Protocol, p.Target)
 	if !ok {
 		return nil, fmt.Errorf("port %d of the task is closed", p.Target)
 	}
-	return budget.Published.Dialer().DialContext(ctx, network, to.String())
+	return from.Dialer(budget.Published.Dialer(), to.Addr()).DialContext(ctx, network, to.String())
 }
 
 // whoamiPorts are those of the built-in server.

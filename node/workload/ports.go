@@ -108,7 +108,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	launched, connected := t.state != statePreparing, t.connected
 	p.forward, err = m.ForwardTo(t.flows, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
-			return local.dial(ctx, network, port)
+			return local.dial(ctx, network, port, t.clientSource())
 		}
 		if launched { // a restored task's init reconnects a moment after its ports were opened
 			select {

@@ -176,7 +176,7 @@ func (t *Task) OpenPorts() (diagnose.Ports, error) {
 	if withoutTUN {
 		sockets = local.open(sockets)
 	}
-	return diagnose.Ports{Sockets: sockets, WithoutTUN: withoutTUN}, err
+	return diagnose.Ports{Sockets: sockets, WithoutTUN: withoutTUN, Sidecar: t.isSidecar()}, err
 }
 
 // open returns a socket for each of the task's ports that leads to one of the machine's sockets.

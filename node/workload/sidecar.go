@@ -6,17 +6,30 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"os"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/node/images"
+	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/health"
+)
+
+// A sidecar that stops waits this long for its application's connections, and looks at them this often.
+const (
+	sidecarDrainTimeout = 8 * time.Second
+	sidecarDrainPoll    = 50 * time.Millisecond
 )
 
 // sidecarHealth is the health check for an application whose service has none: the
@@ -38,15 +51,16 @@ func (r *Runner) checkSidecar(task *cluster.Task) error {
 // sidecarPorts returns the ports of a service's application. named is the port of `up
 // --service` and replaces the first one; 0 replaces none.
 func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
-	targets, err := targetPorts(task)
+	var published []directory.Port
+	for _, p := range task.Ports {
+		published = append(published, p.Port)
+	}
+	targets, err := model.SidecarPorts(task.Env, published)
 	if err != nil {
 		return nil, err
 	}
 	if len(targets) == 0 && named != 0 {
 		targets = []directory.Port{{Protocol: directory.TCP, Target: named}}
-	}
-	if len(targets) == 0 {
-		return nil, fmt.Errorf("at which port does the application of service %s listen? Publish it, give the service --env PORT=…, or the node --service %s=PORT", task.ServiceName, task.ServiceName)
 	}
 	ports := make([]localPort, len(targets))
 	for i, p := range targets {
@@ -113,12 +127,54 @@ func (t *Task) sidecarState() types.SidecarState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state := types.SidecarState{Service: t.spec.ServiceName, Task: t.Name(), Ready: t.state.wasReady()}
-	if t.ownDevice {
+	switch {
+	case t.ownDevice:
 		state.Listens = "its own device"
-	} else if len(t.local) > 0 {
+	case len(t.local) > 0:
 		state.Listens = fmt.Sprintf("127.0.0.1:%d", t.local[0].Local)
+	default:
+		state.Listens = "no port"
 	}
 	return state
+}
+
+// clientSource returns where the clients of a task without TUN appear to come from.
+func (t *Task) clientSource() *clientaddr.Source {
+	if t.isSidecar() {
+		return clientaddr.Find()
+	}
+	return nil
+}
+
+func (t *Task) isSidecar() bool { return t.spec != nil && t.spec.Command == images.Sidecar }
+
+// awaitApplication waits for the connections of a sidecar's application, which gets no signal from the
+// node and cannot go on without it.
+func (t *Task) awaitApplication(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, sidecarDrainTimeout)
+	defer cancel()
+	for t.hasConnections() && !t.hasEnded() {
+		if !backoff.Sleep(ctx, sidecarDrainPoll) {
+			return
+		}
+	}
+}
+
+// hasConnections reports whether a sidecar's application has open connections: at the task's addresses, or
+// through the node's proxies.
+func (t *Task) hasConnections() bool {
+	if t.runner.cfg.Proxies.Dialed() > 0 {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.ContainsFunc(t.interfaces.own(), func(in *networkInterface) bool {
+		if h, ok := in.port.(*overlay.StackHost); ok {
+			return len(h.Connections()) > 0
+		}
+		flows, _ := connectionsOf(os.Getpid(), func(state uint64) bool { return state != tcpTimeWait }) // unknown counts as none
+		return slices.ContainsFunc(flows, func(f firewall.Flow) bool { return f.Local.Addr() == in.addr() })
+	})
 }
 
 // probe is a health check that connects to a sidecar's application.
@@ -127,7 +183,7 @@ func (l localPorts) probe(ctx context.Context) (code int, output string, err err
 		if p.Protocol != directory.TCP {
 			continue
 		}
-		c, err := l.dial(ctx, "tcp", directory.Port{Protocol: p.Protocol, Target: p.Target})
+		c, err := l.dial(ctx, "tcp", directory.Port{Protocol: p.Protocol, Target: p.Target}, clientaddr.Find())
 		if budget.IsShortage(err) {
 			return 0, "", err
 		}

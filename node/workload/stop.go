@@ -50,6 +50,9 @@ func (t *Task) Stop(ctx context.Context, opts model.StopOptions) error {
 		return err
 	}
 	t.drain(ctx)
+	if t.isSidecar() {
+		t.awaitApplication(ctx)
+	}
 	if t.hasEnded() {
 		return nil
 	}

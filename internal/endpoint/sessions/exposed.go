@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
@@ -20,7 +21,8 @@ const maxExposedPorts = 64
 // A localAddr is where an exposed program listens.
 type localAddr struct {
 	addr      netip.AddrPort
-	localhost bool // it may listen on that port of ::1 instead
+	localhost bool               // it may listen on that port of ::1 instead
+	clients   *clientaddr.Source // where its clients appear to come from; nil: from localhost
 }
 
 // ExposedProgram checks a request and returns its program.
@@ -44,9 +46,20 @@ func ExposedProgram(req types.ExposeRequest) (*Program, error) {
 		case twice:
 			return nil, invalid("port %s is given twice", port)
 		}
-		p.targets[port] = localAddr{e.Target, e.Localhost}
+		p.targets[port] = localAddr{addr: e.Target, localhost: e.Localhost}
 	}
 	return p, nil
+}
+
+// SidecarProgram returns the application beside a guest, which may have no port. It can tell its clients
+// from localhost.
+func SidecarProgram(ports []types.ExposedPort) *Program {
+	p := newProgram(false)
+	p.targets = make(map[networkPort]localAddr)
+	for _, e := range ports {
+		p.targets[networkPort{e.Protocol, e.Port}] = localAddr{e.Target, e.Localhost, clientaddr.Find()}
+	}
+	return p
 }
 
 // localhostProgram returns whichever program listens on localhost at a service's ports.
@@ -58,7 +71,7 @@ func localhostProgram(service string, ports []networkPort) (*Program, error) {
 	p := newProgram(true)
 	p.targets = make(map[networkPort]localAddr)
 	for _, port := range ports {
-		p.targets[port] = localAddr{netip.AddrPortFrom(listeners.Localhost[0], port.number), true}
+		p.targets[port] = localAddr{addr: netip.AddrPortFrom(listeners.Localhost[0], port.number), localhost: true}
 	}
 	return p, nil
 }
@@ -89,7 +102,7 @@ func (t localAddr) dial(ctx context.Context, protocol string) (net.Conn, error) 
 	} else if t.localhost {
 		addrs = append(addrs, t.ipv6())
 	}
-	conn, err := dialAny(ctx, dialMachine, protocol, addrs)
+	conn, err := dialAny(ctx, t.dialAddr, protocol, addrs)
 	if err != nil {
 		return nil, fmt.Errorf("%w: does the program listen on %s?", err, t)
 	}
@@ -100,7 +113,11 @@ func (t localAddr) dial(ctx context.Context, protocol string) (net.Conn, error) 
 type DialFunc func(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error)
 
 func dialMachine(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
-	conn, err := budget.Proxy.Dialer().DialContext(ctx, protocol, to.String())
+	return localAddr{}.dialAddr(ctx, protocol, to)
+}
+
+func (t localAddr) dialAddr(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
+	conn, err := t.clients.Dialer(budget.Proxy.Dialer(), to.Addr()).DialContext(ctx, protocol, to.String())
 	if socket, ok := conn.(*net.UDPConn); ok {
 		netutil.AllowLargeDatagrams(socket)
 	}

@@ -28,9 +28,10 @@ type Backend struct {
 	*sessions.Hub                // OpenProxy, OpenForward, OpenExpose, Connect, ProxyEnv and OpenOwn
 	drops         drops.Counters // of the hub
 
-	client *guest.Client
-	stacks *endpoint.Stacks
-	log    *slog.Logger
+	client   *guest.Client
+	stacks   *endpoint.Stacks
+	log      *slog.Logger
+	services []string // of which it is a sidecar; set before it serves calls
 
 	stop     context.CancelFunc
 	watching sync.WaitGroup

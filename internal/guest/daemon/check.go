@@ -30,10 +30,11 @@ func (b *Backend) Source() *prober.Source {
 	return &prober.Source{Endpoint: b.Endpoint(b.networks(nil)), Ping: b.Ping, Announce: b.client.AnnounceProbe}
 }
 
-// Check tries a connection from the guest itself.
+// Check tries a connection from the guest itself, which also goes by the services of which it is a sidecar.
 func (b *Backend) Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
 	hostname := strings.ToLower(b.client.Status().Hostname)
-	if !slices.Contains([]string{"", ".", "guest", "localhost", hostname, "guest:" + hostname}, strings.ToLower(req.From)) {
+	own := append([]string{"", ".", "guest", "localhost", hostname, "guest:" + hostname}, b.services...)
+	if !slices.ContainsFunc(own, func(name string) bool { return strings.EqualFold(name, req.From) }) {
 		return types.CheckResponse{}, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
 			"%s is not this guest: leave it out to check from here, or run the command on a manager to check from a service", req.From))
 	}

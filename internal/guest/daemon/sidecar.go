@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/endpoint/sessions"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/wire"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
@@ -70,7 +72,8 @@ type instance struct {
 func (b *Backend) StartSidecars(ctx context.Context, services map[string]uint16) (*Sidecars, error) {
 	running, stop := context.WithCancel(context.Background())
 	group := &Sidecars{stop: stop}
-	for _, name := range slices.Sorted(maps.Keys(services)) {
+	b.services = slices.Sorted(maps.Keys(services))
+	for _, name := range b.services {
 		s := &sidecar{b: b, service: name, port: services[name]}
 		first, err := s.register(ctx)
 		if cerrdefs.IsPermissionDenied(err) || cerrdefs.IsInvalidArgument(err) {
@@ -106,14 +109,33 @@ func (s *sidecar) report(in *instance, ready bool, err error) {
 		state.Error = err.Error()
 	} else {
 		state.Task = s.service + "." + s.b.client.Status().Hostname
-		state.Listens = fmt.Sprint("localhost:", in.ports[0].Target.Port())
-		state.Warning = in.Warning()
+		state.Listens, state.Warning = in.listens(), in.warning()
 	}
 	old := s.state.Swap(state)
 	changed := old == nil || old.Error != state.Error
 	if err != nil && changed {
 		s.b.log.Warn("the application is no instance of its service: trying again", "service", s.service, "error", err)
 	}
+}
+
+func (in *instance) listens() string {
+	if len(in.ports) == 0 {
+		return "no port"
+	}
+	return fmt.Sprint("localhost:", in.ports[0].Target.Port())
+}
+
+// warning returns the manager's warning, and says if the application takes its clients for localhost.
+func (in *instance) warning() string {
+	texts := []string{in.Warning()}
+	for _, p := range in.ports {
+		to, _ := in.program.Target(p.Protocol, p.Port) // it has these ports
+		if from, ok := clientaddr.Find().For(to.Addr()); !ok {
+			texts = append(texts, fmt.Sprintf("the application sees all clients as %s, because the machine has no other address of that family: let it listen on 127.0.0.1", from))
+			break
+		}
+	}
+	return strings.Trim(strings.Join(texts, "; "), "; ")
 }
 
 // run serves until ctx ends. It registers again when an instance ends, as after a change of the service's
@@ -149,14 +171,7 @@ func (s *sidecar) register(ctx context.Context) (*instance, error) {
 		return nil, fmt.Errorf("%w: no network", wire.ErrProtocol)
 	}
 	in := &instance{ports: localPorts(target.Ports, s.port)}
-	if len(in.ports) == 0 {
-		return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("the service names no port: publish one, or give the application's with --service %s=PORT", s.service))
-	}
-	first := in.ports[0]
-	in.program, err = sessions.ExposedProgram(types.ExposeRequest{Port: first.Port, Protocol: first.Protocol, Target: first.Target, Localhost: true, More: in.ports[1:]})
-	if err != nil {
-		return nil, err
-	}
+	in.program = sessions.SidecarProgram(in.ports)
 	snap, err := s.b.client.Network(ctx, target.Networks[0])
 	if err != nil {
 		return nil, err
@@ -216,7 +231,7 @@ func (s *sidecar) follow(ctx context.Context, in *instance) error {
 		case <-in.Done():
 			return in.Err()
 		case <-ctx.Done():
-			in.drain(ready)
+			s.drain(in, ready)
 			return nil
 		}
 	}
@@ -248,15 +263,16 @@ func (in *instance) probe(ctx context.Context) error {
 	return nil
 }
 
-// drain stops new connections if the instance is ready, and waits for the open ones.
-func (in *instance) drain(ready bool) {
+// drain stops new connections if the instance is ready, and waits for the open ones. That includes the
+// application's own, which rules allow only while it is an instance.
+func (s *sidecar) drain(in *instance, ready bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if ready {
 		in.SetState(ctx, wire.Draining)
 		backoff.Sleep(ctx, drainDelay)
 	}
-	for in.exposed.Active() > 0 && in.Err() == nil && ctx.Err() == nil {
+	for in.exposed.Active()+s.b.stacks.Dialed() > 0 && in.Err() == nil && ctx.Err() == nil {
 		backoff.Sleep(ctx, drainPoll)
 	}
 }

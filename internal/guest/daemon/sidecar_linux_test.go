@@ -121,8 +121,9 @@ func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {
 	c := m.Join(types.InviteRequest{Name: "pods", Services: []string{"shop", "later"}})
 	_, err = c.Replaceable(t.Context(), "shop")
 	guesttest.WantError(t, err, cerrdefs.ErrPermissionDenied, "--replace shop")
-	_, err = startSidecar(t, c, "shop", 0)
-	guesttest.WantError(t, err, cerrdefs.ErrInvalidArgument, "shop=PORT")
+	_, err = startSidecar(t, c, "shop", 0) // a worker without a port
+	guesttest.Check(t, err)
+	waitForStates(t, m, types.InstanceReady)
 	m.Swarm.AddService(model.ServiceOutline{Name: "later"}, "staging")
 	guesttest.Eventually(t, "a later service with tasks of its own is refused", func() bool {
 		_, err := c.Servable(t.Context(), "later")

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // This file has the guests that are instances of sidecar services.
@@ -84,26 +82,16 @@ func (s *session) serveInstance(req *wire.Serve) (*wire.Target, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.invitation.Store(s.inv)
 	target.Warning = r.warning
 	return target, r.setState(req.State)
 }
 
-// sidecarPorts returns the port in a service's variable PORT, and then the targets of its published ports.
+// sidecarPorts returns the ports of a service's application, the main one first.
 func sidecarPorts(s *model.ServiceOutline) (ports []wire.ServicePort) {
-	add := func(protocol directory.Protocol, number uint16) {
-		p := wire.ServicePort{Protocol: protocol.String(), Port: number}
-		if number != 0 && protocol != directory.SCTP && !slices.Contains(ports, p) {
-			ports = append(ports, p)
-		}
-	}
-	for _, variable := range s.Env {
-		value, isPort := strings.CutPrefix(variable, "PORT=")
-		if number, err := strconv.ParseUint(value, 10, 16); isPort && err == nil {
-			add(directory.TCP, uint16(number))
-		}
-	}
-	for _, p := range slices.Concat(s.Ports, s.HostPorts) {
-		add(p.Protocol, p.Target)
+	declared, _ := model.SidecarPorts(s.Env, slices.Concat(s.Ports, s.HostPorts)) // older managers have not checked them
+	for _, p := range declared {
+		ports = append(ports, wire.ServicePort{Protocol: p.Protocol.String(), Port: p.Target})
 	}
 	return ports
 }
@@ -151,7 +139,8 @@ func (g *Gateway) Instances(ctx context.Context) ([]types.Instance, error) {
 	for _, l := range g.registry.allLeases() {
 		if l.Instance {
 			list = append(list, types.Instance{
-				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, State: g.instanceState(l), Since: l.Created,
+				ID: l.ID, Service: l.Service, ServiceID: l.ServiceID, Guest: l.By, GuestID: l.Guest, ManagerID: l.Manager,
+				State: g.instanceState(l), Since: l.Created,
 			})
 		}
 	}

@@ -49,6 +49,8 @@ type Replacement struct {
 	notices chan string
 	target  netip.Addr                  // of a guest's endpoint
 	ports   *atomic.Pointer[wire.Ports] // that lead to target
+	// invitation is that of an instance, once it is registered.
+	invitation atomic.Pointer[invitation]
 
 	announcing sync.Mutex // held while the proxies are announced again or withdrawn
 
@@ -305,6 +307,8 @@ func (r *Replacement) checkService(o *model.Outline) {
 		r.end(fmt.Errorf("service %s was removed", r.service.Name))
 	case !reflect.DeepEqual(s.Networks, r.service.Networks) || !slices.Equal(s.Ports, r.service.Ports):
 		r.end(fmt.Errorf("the networks or ports of service %s have changed: start the program again", r.service.Name))
+	case r.by.Instance && !slices.Equal(sidecarPorts(s), sidecarPorts(&r.service)):
+		r.end(fmt.Errorf("the ports of service %s have changed", r.service.Name))
 	}
 }
 

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // This file gives a guest's ports their rules. While a guest is in a service's place, all its addresses count
@@ -78,9 +80,16 @@ func (s *session) explain(req *wire.Explain) string {
 	if ep == nil || !req.To.Addr().Is4() {
 		return ""
 	}
-	out := firewall.Flow{Protocol: req.Protocol, Remote: req.To}
-	if !s.inv.allows(s.g.cfg.Store.Load(ep.network.ID), firewall.Query{Flow: out}) {
-		return fmt.Sprintf("invitation %s allows only %s: ask for one with another --allow", s.inv.Name, strings.Join(s.inv.grantTexts(), ", "))
+	if why := s.inv.explain(s.g.cfg.Store.Load(ep.network.ID), req.Protocol, req.To); why != "" {
+		return why
 	}
 	return s.g.cfg.Networks.Rules().Explain(ep.network.ID, req.Protocol, ep.addr.Addr(), req.To)
+}
+
+// explain says that the invitation does not allow a flow, or returns "".
+func (i *invitation) explain(snap *directory.Snapshot, protocol uint8, to netip.AddrPort) string {
+	if i.allows(snap, firewall.Query{Flow: firewall.Flow{Protocol: protocol, Remote: to}}) {
+		return ""
+	}
+	return fmt.Sprintf("invitation %s allows only %s: ask for one with another --allow", i.Name, strings.Join(i.grantTexts(), ", "))
 }
