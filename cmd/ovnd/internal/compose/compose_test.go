@@ -102,6 +102,7 @@ func TestConversion(t *testing.T) {
 		{"rules as YAML", Swarm, web("command: [\"\\n  a\\n\"], deploy: {labels: {ovnd.allow: {80: [a, b]}, ovnd.allow.81: [c]}}"), []string{
 			`"ovnd.allow.80":"a, b"`, `"ovnd.allow.81":"c"`, `["\n  a\n"]`,
 		}},
+		{"a repeated rule", Swarm, web("deploy: {labels: [ovnd.allow.80=a, ovnd.allow.80=b]}"), []string{"label ovnd.allow.80 replaces an earlier one"}},
 		{".env", Compose, append(web("user: $FROM_FILE, env_file: e}, off: {image: x, profiles: [a]}, on: {image: x, profiles: [b]"), ".env", "FROM_FILE=1\nCOMPOSE_PROFILES=b", "e", `Q="a b" # c`), []string{
 			`"User":"1"`, `"Q=a b"`, `"Name":"on"`, `"Inactive":["off"]`,
 		}},

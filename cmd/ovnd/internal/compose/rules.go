@@ -32,6 +32,18 @@ func flattenRules(m *yaml.Node) (changed bool) {
 	return changed
 }
 
+// warnRepeatedRules warns of a rule that a list of labels has twice. The library keeps only the last.
+func (p *Project) warnRepeatedRules(path string, list *yaml.Node) {
+	seen := make(map[string]bool)
+	for _, entry := range list.Content {
+		key, _, _ := strings.Cut(dereference(entry).Value, "=")
+		if seen[key] && strings.HasPrefix(key, policy.LabelPrefix) {
+			p.warn("%s:%d: label %s replaces an earlier one: give it once, with commas between its sources", path, entry.Line, key)
+		}
+		seen[key] = true
+	}
+}
+
 // joinSources returns a list of texts as one text. It leaves other values for the library to refuse.
 func joinSources(list *yaml.Node) *yaml.Node {
 	if dereference(list).Kind != yaml.SequenceNode {

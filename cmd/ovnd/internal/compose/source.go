@@ -99,6 +99,9 @@ func (p *Project) inspect(path string, n *yaml.Node) (changed bool) {
 			p.warnRespelled(path, dereference(child))
 		}
 	}
+	if n.Kind == yaml.SequenceNode {
+		p.warnRepeatedRules(path, n)
+	}
 	if n.Kind == yaml.MappingNode {
 		changed = flattenRules(n) || changed
 	}

@@ -154,7 +154,8 @@ func (s *suggestion) print(w io.Writer) {
 		services = append(services, s.swarm.Named(name))
 	}
 	slices.SortFunc(services, func(a, b *policy.Service) int {
-		return cmp.Or(cmp.Compare(a.Stack, b.Stack), cmp.Compare(a.Name, b.Name))
+		const last = "\xff" // services of no stack: "stack deploy" reads only the first document
+		return cmp.Or(cmp.Compare(cmp.Or(a.Stack, last), cmp.Or(b.Stack, last)), cmp.Compare(a.Name, b.Name))
 	})
 	for i, service := range services {
 		if i == 0 || service.Stack != services[i-1].Stack {

@@ -44,14 +44,6 @@ func TestSuggestion(t *testing.T) {
   api:
     deploy:
       labels:
-        ovnd.allow.29983-30057: "nodes" # changing ports: compare the range with the server's settings
-        ovnd.allow.8125/udp: "nodes, shop_api"
----
-# Stack "shop"
-services:
-  api:
-    deploy:
-      labels:
         ovnd.allow.all: "" # no client on its networks was seen
   db:
     deploy:
@@ -61,6 +53,14 @@ services:
         ovnd.allow.all: "" # in place of the service's current rule
         # Left out: "guest:bob" at port 7, because the log does not know who opened the connection
         # Left out: "scanner" at many ports, which the log does not list
+---
+# Services of no stack: "ovnd service update --label-add KEY=VALUE SERVICE" sets a label.
+services:
+  api:
+    deploy:
+      labels:
+        ovnd.allow.29983-30057: "nodes" # changing ports: compare the range with the server's settings
+        ovnd.allow.8125/udp: "nodes, shop_api"
 `
 	if _, got, _ := strings.Cut(out.String(), "\n"); got != want || len(s.warnings) != 1 {
 		t.Error(&out, s.warnings)

@@ -33,10 +33,11 @@ const (
 type flowKey struct {
 	from, fromKind, to, toKind, proto, verdict string
 	port                                       uint16
+	openerUnknown                              bool
 }
 
 func keyOfFlow(f *types.Flow) flowKey {
-	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.VerdictText(), f.Port}
+	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.Verdict, f.Port, f.OpenerUnknown}
 }
 
 // A flowSample has the flows of the time between two reports.
@@ -137,6 +138,7 @@ func (t *flowTable) mergeLocked(report types.FlowReport, now time.Time) {
 		}
 		sum.Connections += f.Connections
 		sum.Bytes += f.Bytes
+		sum.WouldDeny = f.WouldDeny // by the newest rules
 		if f.Last.After(sum.Last) {
 			sum.Last = f.Last
 		}

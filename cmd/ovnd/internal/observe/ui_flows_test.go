@@ -109,3 +109,17 @@ func TestUITotals(t *testing.T) {
 		t.Errorf("drops: %v", got.Drops)
 	}
 }
+
+func TestEdgeFollowsTheAudit(t *testing.T) {
+	var table flowTable
+	now := time.Now()
+	flow, probe := flowBetween("web", "db", now), flowBetween("job", "db", now)
+	probe.Probe = true
+	table.reset(reportOf(probe), now, now)
+	for _, flow.WouldDeny = range []bool{false, true, false} {
+		table.add(reportOf(flow), now)
+		if edges := graphOf(&table).Edges; len(edges) != 1 || edges[0].WouldDeny != flow.WouldDeny {
+			t.Errorf("%+v after %+v", edges, flow)
+		}
+	}
+}
