@@ -34,10 +34,20 @@ type flowSum struct {
 	warnings []string
 }
 
-// counted says that a node has connections of its own clients to a port. from is empty for "any client".
+// counted says that a node has connections of its own clients to a port. from is as [clientOf] returns it, or
+// empty for any client.
 type counted struct {
 	nodeID, from, to, proto string
 	port                    uint16
+}
+
+// clientOf returns a name for a flow's client on which both nodes agree. They do only for services: the server's
+// node takes another node's proxy for a container, for example.
+func clientOf(f *types.Flow) string {
+	if f.FromKind == types.FlowService {
+		return f.From
+	}
+	return "no service"
 }
 
 func (s *flowSum) warn(text string) {
@@ -64,7 +74,7 @@ func (s *flowSum) addNode(a nodeAnswer[types.FlowReport], cursor string) {
 	s.rows = append(s.rows, a.value.Flows...)
 	for _, f := range a.value.Flows {
 		if f.Origin == "" && !f.OpenerUnknown {
-			s.counted[counted{a.id, f.From, f.To, f.Proto, f.Port}] = true
+			s.counted[counted{a.id, clientOf(&f), f.To, f.Proto, f.Port}] = true
 			s.counted[counted{a.id, "", f.To, f.Proto, f.Port}] = true
 		}
 	}
@@ -83,7 +93,7 @@ func (s *flowSum) isCopy(f *types.Flow) bool {
 
 // isMissingAtOrigin reports whether the client's node lacks a row, because its log is shorter, damaged or off.
 func (s *flowSum) isMissingAtOrigin(f *types.Flow) bool {
-	own := counted{f.Origin, f.From, f.To, f.Proto, f.Port}
+	own := counted{f.Origin, clientOf(f), f.To, f.Proto, f.Port}
 	isBalancer := f.FromKind == types.FlowNode // its node has the row under the name of the real client
 	if isBalancer {
 		own.from = ""
@@ -93,7 +103,9 @@ func (s *flowSum) isMissingAtOrigin(f *types.Flow) bool {
 	switch {
 	case s.query.Cursor != "": // the two nodes may count it in different seconds
 		return false
-	case s.query.Denied, isBalancer && s.query.From != "": // the query may have left the row out
+	case f.From == f.To: // a replacement passes connections on to the tasks, and does not count them again
+		return false
+	case s.query.Denied, f.FromKind != types.FlowService && s.query.From != "": // the query may have left the row out
 		return false
 	}
 	return !s.counted[own] && !s.counted[many]

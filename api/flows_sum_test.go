@@ -41,6 +41,22 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 	}
 }
 
+func TestCopyUnderAnotherNameIsNoNewClient(t *testing.T) {
+	sum := flowSum{swarm: true}
+	for id, flows := range map[string][]types.Flow{
+		"c": {{From: "node:c", FromKind: types.FlowNode, To: "db"}},
+		"s": {
+			{From: "container:c-proxy", FromKind: types.FlowContainer, To: "db", Origin: "c"},
+			{From: "api", FromKind: types.FlowService, To: "db", Origin: "c"},
+		},
+	} {
+		sum.addNode(nodeAnswer[types.FlowReport]{id: id, value: &types.FlowReport{Flows: flows}}, "")
+	}
+	if got := sum.report().Flows; len(got) != 2 || got[0].From != "api" || got[1].From != "node:c" {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestFlowsStayText(t *testing.T) {
 	const evil = "a\x1b[2J\u202e\n b"
 	var sum flowSum
