@@ -40,9 +40,9 @@ api: $(BIN)/apicheck ## every exported Go name of the released versions is still
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
-long: ## the tests of whole nodes that test leaves out
-	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 20m ./node/e2e
-	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 20m -run TestEngines ./plugin
+long: ## the tests that test leaves out
+	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
+	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench
 
 release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
 

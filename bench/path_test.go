@@ -20,8 +20,14 @@ func TestMain(m *testing.M) {
 	bench.RunChild()
 	if !lab.Short() {
 		lab.Enter()
-		lab.Exclusive() // measures speed
+		if lab.Long() || os.Getenv("OVND_SOAK") != "" {
+			lab.Exclusive()
+		} else {
+			lab.Shared()
+		}
 	}
+	// These measure speed, so they run alone.
+	lab.SelectLong("RunPath", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers")
 	os.Exit(m.Run())
 }
 

@@ -28,8 +28,14 @@ var ovndPath string
 
 // longTests take most of this package's CPU time. `make long` runs them.
 var longTests = []string{
-	"PublicStacks", "DockerNode", "WithoutTUN", "MixedTUN", "ImagesWithoutTUN", "Images", "ContainersOfClients", "NetworkChangesSurvive", "Backup", "BackupOfWorker", "HTTPS", "RestoredDir", "Testcontainers",
-	"EtcdPartition",
+	// Images, other engines and real applications.
+	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition",
+	// Whole matrices of ways, modes and commands.
+	"NeverClear", "SealModes", "Proxies", "Datagrams", "WithoutTUN", "MixedTUN", "OverlayOverIPv6", "GuestCommands", "GuestsOfThreeManagers", "RemediesOfUp",
+	// Networks that change or block.
+	"NodesBehindNAT", "NetworkChangesSurvive", "LaptopWithoutNetwork", "OnePort",
+	// Loss, rest and shortage.
+	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SteadyLoad", "RemovedNode", "SealedRejoin",
 }
 
 func TestMain(m *testing.M) {
