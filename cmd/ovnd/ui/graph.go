@@ -23,6 +23,9 @@ type Party struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 	Kind string `json:"kind"` // [types.FlowService] and so on
+	// Stack and Rules, which has labels as KEY=VALUE, are those of a service. Only managers know them.
+	Stack string   `json:"stack,omitempty"`
+	Rules []string `json:"rules,omitempty"`
 }
 
 // An Edge sums up the flows from one party to another.
@@ -37,6 +40,8 @@ type Edge struct {
 	Verdicts map[string]uint64 `json:"verdicts"`
 	// WouldDeny means that the server's audited rules would deny some of the flows.
 	WouldDeny bool `json:"wouldDeny,omitempty"`
+	// Remedies have the commands that allow the flows which the server's rules deny now.
+	Remedies []string `json:"remedies,omitempty"`
 	// Flows has failures first. More counts the flows that it leaves out.
 	Flows []Flow `json:"flows"`
 	More  int    `json:"more,omitempty"`

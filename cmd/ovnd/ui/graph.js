@@ -1,19 +1,19 @@
 
 // The graph of who talks to whom, its table of edges, and the flows of an edge.
 
-// A graph with more edges labels only those of the highlighted party, and the denied ones.
+// A graph with more edges labels only those of the highlighted party, and the denied and failed ones.
 const maxLabelledEdges = 16;
 // A graph that is too wide shrinks to this scale, and then scrolls.
 const minScale = .7;
 const ways = {
-  "sealed": "Packets between the two are encrypted and authenticated wherever they cross a wire.",
-  "clear": "Packets between the nodes of the two are not encrypted. An encrypted network or ovnd up --seal all seals them.",
-  "partly clear": "Some packets between the two are not encrypted. An encrypted network or ovnd up --seal all seals them.",
+  "sealed": "Packets between the two are sealed (encrypted and authenticated) wherever they cross a wire.",
+  "clear": "Packets between the nodes of the two are not sealed. A network with --opt encrypted or ovnd up --seal all seals them.",
+  "partly clear": "Some packets between the two are not sealed. A network with --opt encrypted or ovnd up --seal all seals them.",
   "one node": "Both ends run on one node, so their packets cross no wire.",
   "outside": "One end is outside the swarm. Only the application's own TLS encrypts that way.",
   "unknown": "An end is not running, a node has not answered, or this node cannot see the whole way.",
 };
-const graph = { parties: new Map(), edges: [], layout: null, shape: "", pinned: null, hovered: null, focused: null, tabStop: null, openEdge: null };
+const graph = { parties: new Map(), edges: [], filtered: 0, layout: null, shape: "", pinned: null, hovered: null, focused: null, tabStop: null, openEdge: null };
 
 const svg = (tag, className) => { const e = document.createElementNS("http://www.w3.org/2000/svg", tag); e.setAttribute("class", className); return e; };
 const moveTo = (e, x, y) => { e.style.left = x + "px"; e.style.top = y + "px"; };
@@ -39,7 +39,7 @@ function byteSize(n) {
   return (i && n < 10 ? n.toFixed(1) : n.toFixed(0)) + " " + ["B", "kB", "MB", "GB", "TB"][i];
 }
 
-// selectGraph keeps the edges and parties of the chosen network, and returns the services without edges.
+// selectGraph keeps the edges and parties of the chosen network that pass the filters, and returns the services without edges.
 function selectGraph() {
   const all = new Map((now.graph.parties || []).map(p => [p.id, p]));
   const services = new Set(now.services.filter(s => !chosen() || s.networks.includes(chosen())).map(s => s.name));
@@ -47,11 +47,13 @@ function selectGraph() {
     const ends = [all.get(edge.from), all.get(edge.to)].filter(p => p.kind === "service");
     return !chosen() || ends.length > 0 && ends.every(p => services.has(p.name));
   };
-  graph.edges = (now.graph.edges || []).filter(onChosen).map(e => ({ ...e, key: JSON.stringify([e.from, e.to]), look: lookOf(e) }));
+  const onNetwork = (now.graph.edges || []).filter(onChosen);
+  graph.edges = onNetwork.filter(e => passesFilters(e, all)).map(e => ({ ...e, key: JSON.stringify([e.from, e.to]), look: lookOf(e) }));
+  graph.filtered = onNetwork.length - graph.edges.length;
   graph.parties = new Map(graph.edges.flatMap(e => [e.from, e.to]).sort().map(id => [id, all.get(id)]));
   for (const role of ["pinned", "hovered", "focused", "tabStop"]) if (!graph.parties.has(graph[role])) graph[role] = null;
-  for (const p of graph.parties.values()) if (p.kind === "service") services.delete(p.name);
-  return [...services];
+  for (const p of onNetwork.flatMap(e => [all.get(e.from), all.get(e.to)])) if (p.kind === "service") services.delete(p.name);
+  return [...services].filter(matchesSearch);
 }
 
 function showGraph() {
@@ -62,7 +64,9 @@ function showGraph() {
   keyed($("graph-warnings"), warnings, w => w, w => make("li", "", w), () => {});
   for (const id of ["graph-scroll", "legend", "edges-scroll", "graph-help"]) $(id).hidden = empty;
   showScope(silent, empty);
+  showFilters();
   updateLayout();
+  showFrames();
   showParties();
   showLines();
   showEdgeTable();
@@ -74,6 +78,7 @@ function showScope(silent, empty) {
   const { since, swarm, warnings } = now.graph;
   let text = silent.length ? `No connections in the last hour: ${silent.join(", ")}` : "";
   if (empty) text = "No connections in the last hour.";
+  if (graph.filtered) text = `The filters hide ${graph.filtered} of ${graph.filtered + graph.edges.length} edges. ${empty ? "" : text}`.trim();
   if (!since) text = warnings?.length ? "No flows to draw." : "Reading the flow log …";
   $("silent").hidden = !text;
   set($("silent"), text);
@@ -83,7 +88,7 @@ function showScope(silent, empty) {
 // updateLayout lays the graph out again only if its edges or its room have changed, so that nothing moves between ticks.
 function updateLayout() {
   const room = $("graph-scroll").clientWidth, parties = [...graph.parties.values()];
-  const shape = JSON.stringify([room, graph.edges.map(e => [e.key, e.look]), parties.map(p => p.name.length)]);
+  const shape = JSON.stringify([room, graph.edges.map(e => [e.key, e.look]), parties.map(p => [p.name.length, p.stack, !p.rules])]);
   if (shape === graph.shape) return;
   graph.shape = shape;
   graph.layout = layOut(parties, graph.edges, room, graph.layout);
@@ -101,6 +106,14 @@ function scrollToCenter(room) {
   const degree = b => b.clients.length + b.servers.length, boxes = graph.layout.boxes;
   const box = boxes.get(graph.pinned) || [...boxes.values()].sort((a, b) => degree(b) - degree(a))[0];
   $("graph-scroll").scrollLeft = (box.x + box.width / 2) * minScale - room / 2;
+}
+
+function showFrames() {
+  keyed($("frames"), graph.layout.frames, f => f.stack, f => make("div", "", f.stack), (e, f) => {
+    moveTo(e, f.x, f.y);
+    e.style.width = f.width + "px";
+    e.style.height = f.height + "px";
+  });
 }
 
 function newParty({ id }) {
@@ -122,7 +135,8 @@ function showParties() {
   keyed($("parties"), graph.parties.values(), p => p.id, newParty, (b, p) => {
     const box = boxes.get(p.id);
     set(b, p.name);
-    b.title = p.name;
+    b.title = [p.name, ...p.rules || []].join("\n");
+    b.classList.toggle("has-rules", !!p.rules);
     b.dataset.kind = p.kind;
     b.tabIndex = p.id === graph.tabStop ? 0 : -1;
     b.setAttribute("aria-pressed", p.id === graph.pinned);
@@ -182,7 +196,7 @@ function highlight() {
   for (const e of [...$("lines").children, ...$("parties").children]) e.classList.toggle("dim", !keys.has(e.dataset.key));
   const all = id || lit.length <= maxLabelledEdges;
   $("graph").classList.toggle("dense", !all);
-  showLabels(all ? lit : lit.filter(isDenied));
+  showLabels(all ? lit : lit.filter(e => isDenied(e) || hasFailures(e)));
 }
 
 // placeLabels returns a free spot for each label. Denied edges choose first, and get one in any case.
@@ -212,7 +226,7 @@ function showLabels(edges) {
   }, (label, { edge, x, y }) => {
     label.className = edge.look;
     set(label.children[1], labelText(edge));
-    set(label.children[2], edge.look !== "denied" && "denied" in edge.verdicts ? " ✕" : "");
+    set(label.children[2], (edge.look !== "denied" && "denied" in edge.verdicts ? " ✕" : "") + (edge.look !== "failed" && hasFailures(edge) ? " !" : ""));
     moveTo(label, x, y);
   });
 }
@@ -231,7 +245,7 @@ function showEdgeTable() {
   keyed($("edges"), list, e => e.key, newEdgeRow, (tr, e) => {
     const td = tr.children, ports = [...new Set(e.flows.map(portText))];
     set(td[0].firstElementChild, edgeName(e));
-    set(td[0].lastElementChild, isDenied(e) ? deniedText(e) : "");
+    set(td[0].lastElementChild, isDenied(e) ? deniedText(e) : hasFailures(e) ? "! failed" : "");
     set(td[1], ports.slice(0, 4).join(", ") + (ports.length > 4 ? ", …" : ""));
     set(td[2], bits(e.byteRate));
     set(td[3], e.connectionRate.toFixed(e.connectionRate < 10 ? 1 : 0) + "/s");
@@ -248,12 +262,26 @@ function openEdge(key) {
   $("edge").showModal();
 }
 
+// showRules says why a denied edge is denied, and how to allow it.
+function showRules(edge) {
+  const denied = edge !== undefined && isDenied(edge), server = denied ? graph.parties.get(edge.to) : {}, remedies = denied && edge.remedies || [];
+  $("edge-rules").hidden = !denied;
+  let text = "ovnd check says what denies these connections.";
+  if (server.rules) text = remedies.length ? `${server.name} allows only:` : `The rules of ${server.name} do not deny this client now; ovnd check says whether something else does. They are:`;
+  set($("edge-verdict"), text);
+  keyed($("rules"), server.rules || [], r => r, r => { const li = make("li"); li.append(make("code", "", r)); return li; }, () => {});
+  $("edge-remedy").hidden = remedies.length === 0;
+  keyed($("remedies"), new Set(remedies), r => r, r => make("code", "", r), () => {});
+  set($("edge-stack"), server.stack ? `Put the label into the file of stack ${server.stack} too, or the next deploy removes it.` : "");
+}
+
 // showFlows fills the dialog of the chosen edge.
 function showFlows() {
   if (!graph.openEdge) return;
   const edge = graph.edges.find(e => e.key === graph.openEdge), flows = edge?.flows || [];
   set($("edge-title"), edge ? edgeName(edge) : "This edge is no longer drawn");
   set($("edge-way"), edge ? `Way: ${edge.sealing}. ${ways[edge.sealing]}` : "");
+  showRules(edge);
   set($("more-flows"), edge?.more ? `ovnd flows lists ${edge.more.toLocaleString()} more.` : "");
   $("edge").classList.toggle("folded", flows.some(f => f.From !== graph.parties.get(edge.from).name || f.To !== graph.parties.get(edge.to).name));
   keyed($("flows"), flows, f => JSON.stringify([f.From, f.To, f.Port, f.Proto, verdictText(f)]), () => newRow(["ends", "ends", "", "", "n", "n", "n", "n", "n"]), (tr, f) => {

@@ -25,7 +25,7 @@ func connect(g *Graph, from, to string, port uint16, verdict, sealing string, ra
 		} else if strings.Contains(name, ".") || strings.Contains(name, "outside") {
 			p.Kind = types.FlowOutside
 		}
-		if !slices.Contains(g.Parties, p) {
+		if !slices.ContainsFunc(g.Parties, func(other Party) bool { return other.ID == p.ID }) {
 			g.Parties = append(g.Parties, p)
 		}
 	}
@@ -135,7 +135,7 @@ func TestGraph(t *testing.T) {
 	picture(b.ctx, t, "five")
 
 	// The keyboard leads from the leftmost box to a service, to its edges, and to the flows of one.
-	b.eval(`document.querySelector("#pause").focus()`)
+	b.eval(`document.querySelector("#verdict").focus()`)
 	b.press(kb.Tab, kb.ArrowRight)
 	b.want(`document.activeElement.textContent`, "web")
 	b.want(texts("#parties :not(.dim)"), "12 outside clients|api|db|web")

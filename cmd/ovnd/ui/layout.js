@@ -1,12 +1,12 @@
 
 // The layered layout of the graph (Sugiyama): clients are left of their servers.
 
-const boxHeight = 28, boxPitch = 38, lanePitch = 9, margin = 20, minGap = 104, maxGap = 190;
+const boxHeight = 28, boxPitch = 38, lanePitch = 9, margin = 20, minGap = 104, maxGap = 190, markWidth = 16, framePadding = 10, frameTitle = 14;
 const ruler = Object.assign(make("canvas").getContext("2d"), { font: "600 13px system-ui, sans-serif" });
 const boxWidth = name => Math.min(Math.max(Math.ceil(ruler.measureText(name).width) + 22, 64), 190);
 const mean = list => list.reduce((a, b) => a + b, 0) / list.length;
 
-// layOut returns the size of the graph, a box for each party by ID, and a route for each edge by key.
+// layOut returns the size of the graph, a box for each party by ID, a route for each edge by key, and a frame for each stack.
 // A route lists the points at which the edge leaves and enters columns, from its client to its server.
 // Boxes keep their height of the previous layout, until a quarter of the edges differs from the last fresh one.
 function layOut(parties, edges, room, previous) {
@@ -19,14 +19,17 @@ function layOut(parties, edges, room, previous) {
   const columns = [];
   for (const slot of [...boxes.values(), ...addLanes(links)]) (columns[slot.column] ||= []).push(slot);
   const used = columns.filter(Boolean);
-  const height = placeVertically(used), width = placeHorizontally(used, room);
+  let height = placeVertically(used);
+  const width = placeHorizontally(used, room), bands = bandsOf(used);
+  if (bands.some(band => band.stack)) height = placeBands(bands);
+  const frames = bands.filter(band => band.stack).map(frameOf);
   const routes = new Map(links.map(l => [l.edge.key, routeOf(l)]));
   for (const e of edges) if (e.from === e.to) routes.set(e.key, loopOf(boxes.get(e.from)));
-  return { width, height, boxes, routes, basis: previous?.basis ?? new Set(routes.keys()) };
+  return { width, height, boxes, routes, frames, basis: previous?.basis ?? new Set(routes.keys()) };
 }
 
 function newBox(party, anchor) {
-  return { party, anchor, y: anchor ?? 0, width: boxWidth(party.name), pitch: boxPitch, left: [], right: [] };
+  return { party, anchor, y: anchor ?? 0, stack: party.stack ?? "", width: boxWidth(party.name) + (party.rules ? markWidth : 0), pitch: boxPitch, left: [], right: [] };
 }
 
 // distancesFrom returns the number of links from the nearest start to each box that can be reached.
@@ -75,8 +78,8 @@ function addLanes(links) {
   for (const l of links) {
     l.slots = [l.from];
     for (let column = l.from.column + 1; column < l.to.column; column++) {
-      const key = [column, l.to.party.id, l.edge.look, l.reversed].join();
-      if (!lanes.has(key)) lanes.set(key, { column, width: 0, pitch: lanePitch, left: [], right: [], y: l.to.y });
+      const stack = l.from.stack === l.to.stack ? l.to.stack : "", key = [column, l.to.party.id, l.edge.look, l.reversed, stack].join();
+      if (!lanes.has(key)) lanes.set(key, { column, stack, width: 0, pitch: lanePitch, left: [], right: [], y: l.to.y });
       l.slots.push(lanes.get(key));
     }
     l.slots.push(l.to);
@@ -103,6 +106,31 @@ function placeVertically(columns) {
   const slots = columns.flat(), top = slots.reduce((y, s) => Math.min(y, s.y), Infinity) - boxHeight / 2 - margin;
   for (const s of slots) s.y = Math.round(s.y - top);
   return slots.reduce((y, s) => Math.max(y, s.y), 0) + boxHeight / 2 + margin;
+}
+
+// bandsOf returns the columns of each stack, and those of all else, from top to bottom.
+function bandsOf(columns) {
+  const stacks = new Set(columns.flat().map(s => s.stack));
+  const bands = [...stacks].map(stack => ({ stack, columns: columns.map(c => c.filter(s => s.stack === stack)).filter(c => c.length) }));
+  return bands.sort((a, b) => mean(a.columns.flat().map(s => s.y)) - mean(b.columns.flat().map(s => s.y)));
+}
+
+// placeBands gives each band its own rows, so that a stack's frame encloses nothing else. It returns the height.
+function placeBands(bands) {
+  let height = 0;
+  for (const band of bands) {
+    const slots = band.columns.flat(), own = s => s.stack === band.stack;
+    for (const s of slots) Object.assign(s, { left: s.left.filter(own), right: s.right.filter(own), y: s.anchor ?? s.y / 100 });
+    const top = height + (band.stack ? frameTitle : 0);
+    height = top + placeVertically(band.columns) - margin / 2;
+    for (const s of slots) s.y += top;
+  }
+  return height + margin / 2;
+}
+
+function frameOf({ stack, columns }) {
+  const slots = columns.flat(), x = Math.min(...slots.map(s => s.x)) - framePadding, y = Math.min(...slots.map(s => s.y)) - boxHeight / 2 - framePadding - frameTitle;
+  return { stack, x, y, width: Math.max(...slots.map(s => s.x + s.width)) + framePadding - x, height: Math.max(...slots.map(s => s.y)) + boxHeight / 2 + framePadding - y };
 }
 
 // separate sorts a column, and moves its slots as little as possible until none overlaps (pool adjacent violators).

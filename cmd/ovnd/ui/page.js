@@ -112,8 +112,8 @@ function wire() {
 }
 
 function showServices() {
-  const list = now.services.filter(s => !chosen() || s.networks.includes(chosen()));
-  $("no-services").hidden = list.length > 0;
+  const onChosen = now.services.filter(s => !chosen() || s.networks.includes(chosen())), list = onChosen.filter(s => matchesSearch(s.name));
+  $("no-services").hidden = onChosen.length > 0;
   keyed($("services"), list, s => s.id, s => {
     const tr = make("tr"), b = make("button");
     b.addEventListener("click", () => show({ service: s.id }));

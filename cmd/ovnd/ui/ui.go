@@ -30,11 +30,13 @@ var (
 	layoutScript string
 	//go:embed graph.js
 	graphScript string
+	//go:embed filter.js
+	filterScript string
 )
 
 // page returns the page as one document, whose styles and scripts have the nonce of the Content-Security-Policy.
 func page(nonce string) string {
-	return strings.NewReplacer("NONCE", nonce, "STYLES", pageStyles+graphStyles, "SCRIPTS", pageScript+layoutScript+graphScript).Replace(markup)
+	return strings.NewReplacer("NONCE", nonce, "STYLES", pageStyles+graphStyles, "SCRIPTS", pageScript+layoutScript+graphScript+filterScript).Replace(markup)
 }
 
 // State is what the page shows.

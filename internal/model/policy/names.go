@@ -63,8 +63,14 @@ func (p *Policy) Spell(stack, source string) string {
 // any rule for a range of them counts.
 func (p *Policy) WouldDeny(service, source string, protocol uint8, port uint16) bool {
 	s := p.byName[strings.ToLower(service)]
+	return s != nil && len(s.Audited) > 0 && p.Denies(service, source, protocol, port)
+}
+
+// Denies is like [Policy.WouldDeny], also for a service whose rules are enforced.
+func (p *Policy) Denies(service, source string, protocol uint8, port uint16) bool {
+	s := p.byName[strings.ToLower(service)]
 	source = strings.ToLower(source)
-	if s == nil || len(s.Audited) == 0 || source == SourceOfService(s.name) {
+	if s == nil || len(p.rulesOf(s)) == 0 || source == SourceOfService(s.name) {
 		return false
 	}
 	return !slices.ContainsFunc(p.rulesOf(s), func(r rule) bool {
@@ -111,9 +117,22 @@ func (p *Policy) hasAddressIn(source string, prefixes []netip.Prefix) bool {
 	return false
 }
 
-// HowToAllow returns a sentence with the command that lets a source reach one port of a service, and keeps the
-// port's other sources. It returns "" if there is no such service.
+// HowToAllow returns a sentence with [Policy.CommandToAllow], or "" if there is no such service.
 func (p *Policy) HowToAllow(service, source string, protocol uint8, port uint16) string {
+	s := p.byName[strings.ToLower(service)]
+	if s == nil {
+		return ""
+	}
+	text := "Run: " + p.CommandToAllow(service, source, protocol, port)
+	if s.Stack != "" {
+		text = "Put this label into the file of stack " + s.Stack + " too, or the next deploy removes it. " + text
+	}
+	return text
+}
+
+// CommandToAllow returns the command that lets a source reach one port of a service, and keeps the port's
+// other sources. It returns "" if there is no such service.
+func (p *Policy) CommandToAllow(service, source string, protocol uint8, port uint16) string {
 	s := p.byName[strings.ToLower(service)]
 	if s == nil {
 		return ""
@@ -125,9 +144,5 @@ func (p *Policy) HowToAllow(service, source string, protocol uint8, port uint16)
 			key, sources = r.Key, r.Sources()
 		}
 	}
-	text := fmt.Sprintf("Run: ovnd service update --label-add '%s=%s' %s", key, strings.Join(append(sources, p.Spell(s.Stack, source)), ","), s.Name)
-	if s.Stack != "" {
-		text = "Put this label into the file of stack " + s.Stack + " too, or the next deploy removes it. " + text
-	}
-	return text
+	return fmt.Sprintf("ovnd service update --label-add '%s=%s' %s", key, strings.Join(append(sources, p.Spell(s.Stack, source)), ","), s.Name)
 }

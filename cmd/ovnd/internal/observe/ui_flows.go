@@ -132,7 +132,9 @@ func (t *flowTable) mergeLocked(report types.FlowReport, now time.Time) {
 		}
 		sum := t.flows[keyOfFlow(&f)]
 		if sum == nil {
-			f.Sources = nil
+			if f.Verdict != types.VerdictDenied && !f.WouldDeny {
+				f.Sources = nil // only remedies need them
+			}
 			t.flows[keyOfFlow(&f)] = &f
 			continue
 		}
@@ -186,6 +188,7 @@ func (t *flowTable) graph(st *ui.State, facts swarmFacts) *ui.Graph {
 		flows = append(flows, ui.Flow{Flow: *f, Rates: rates[key]})
 	}
 	g.Parties, g.Edges = edgesOf(flows, sealingOfFlows(st, facts, t.foreign))
+	addRules(g, facts.services)
 	return g
 }
 

@@ -45,6 +45,7 @@ func (l *location) addNode(id string) {
 // swarmFacts are the inputs of a [sealingMap] that the page does not show.
 type swarmFacts struct {
 	encrypted map[string]bool // by network name
+	services  []swarm.Service // nil on a worker
 	// onGuests has the names of the services that also run on a guest or manager, without a task.
 	onGuests []string
 	// complete is set if onGuests is known.

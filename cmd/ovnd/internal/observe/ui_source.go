@@ -94,7 +94,7 @@ func (s *uiSource) load(ctx context.Context) (st ui.State) {
 		st.Faults = append(st.Faults, f.String())
 	}
 	facts := swarmFacts{encrypted: make(map[string]bool)}
-	if err := s.loadSwarm(ctx, &st, facts.encrypted); err == nil {
+	if err := s.loadSwarm(ctx, &st, &facts); err == nil {
 		st.Manager = true
 		addCommands(&st)
 		facts.onGuests, facts.complete = s.servicesOnGuests(ctx)
@@ -135,8 +135,8 @@ func (s *uiSource) servicesOnGuests(ctx context.Context) (names []string, ok boo
 	return names, err == nil
 }
 
-// loadSwarm asks a manager for nodes, services and tasks. It adds the names of encrypted networks to encrypted.
-func (s *uiSource) loadSwarm(ctx context.Context, st *ui.State, encrypted map[string]bool) error {
+// loadSwarm asks a manager for nodes, services and tasks. It adds the services and the encrypted networks to facts.
+func (s *uiSource) loadSwarm(ctx context.Context, st *ui.State, facts *swarmFacts) error {
 	nodes, err := s.docker.NodeList(ctx, client.NodeListOptions{})
 	if err != nil {
 		return err
@@ -161,9 +161,10 @@ func (s *uiSource) loadSwarm(ctx context.Context, st *ui.State, encrypted map[st
 	for _, n := range networks.Items {
 		names[n.ID] = n.Name
 		if _, ok := n.Options[directory.OptionEncrypted]; ok && n.Scope == "swarm" {
-			encrypted[n.Name] = true
+			facts.encrypted[n.Name] = true
 		}
 	}
+	facts.services = services.Items
 	serviceNames := make(map[string]string)
 	for _, svc := range services.Items {
 		serviceNames[svc.ID] = svc.Spec.Name

@@ -1,0 +1,60 @@
+package observe
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/ui"
+	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+// maxRemedies limits the commands that the page shows for one edge.
+const maxRemedies = 5
+
+// addRules adds the stacks and rules of services to a graph, and to each denied edge what would allow it.
+func addRules(g *ui.Graph, services []swarm.Service) {
+	byName := make(map[string]*swarm.Service)
+	for i := range services {
+		byName[services[i].Spec.Name] = &services[i]
+	}
+	for i := range g.Parties {
+		p := &g.Parties[i]
+		if s := byName[p.Name]; s != nil && p.Kind == types.FlowService {
+			p.Stack, p.Rules = s.Spec.Labels[policy.LabelStack], ruleTexts(s.Spec.Labels)
+		}
+	}
+	rules := policy.New(stateOf(services))
+	for i := range g.Edges {
+		g.Edges[i].Remedies = remediesOf(rules, g.Edges[i].Flows)
+	}
+}
+
+// ruleTexts returns a service's rules as its labels have them, sorted.
+func ruleTexts(labels map[string]string) (texts []string) {
+	rules := policy.Labels(labels)
+	for _, key := range slices.Sorted(maps.Keys(rules)) {
+		texts = append(texts, key+"="+rules[key])
+	}
+	return texts
+}
+
+// remediesOf returns the commands that allow those of some flows which the rules deny now.
+func remediesOf(rules *policy.Policy, flows []ui.Flow) (remedies []string) {
+	for _, f := range flows {
+		denied := f.Verdict == types.VerdictDenied || f.WouldDeny
+		if !denied || f.ToKind != types.FlowService || f.Port == 0 {
+			continue
+		}
+		protocol := diagnose.ProtocolOf(f.Proto)
+		for _, source := range f.Sources {
+			if rules.Denies(f.To, source, protocol, f.Port) && len(remedies) < maxRemedies {
+				remedies = append(remedies, rules.CommandToAllow(f.To, source, protocol, f.Port))
+			}
+		}
+	}
+	return slices.Compact(remedies)
+}
