@@ -46,6 +46,10 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 		}
 		store.SetKind(kind)
 	}
+	if cfg.Test.Active() {
+		// The first call starts a process. It ends while the swarm starts, and so does not delay the first task.
+		go func() { _, _ = store.Kind() }()
+	}
 	return im, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -40,9 +41,13 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	for i, nw := range req.Networks {
 		networks[i] = Network{Target: nw.Target, IP: nw.IP, Aliases: nw.Aliases, replace: req.Replace}
 	}
+	timeout := connectTimeout
+	if isTest {
+		timeout = math.MaxInt64 // it waits for the services, and the node ends with it
+	}
 	var box sandbox.Spec
 	if err = t.attachAll(ctx, networks); err == nil {
-		_, box, err = t.beginLaunch(connectTimeout)
+		_, box, err = t.beginLaunch(timeout)
 	}
 	if err == nil && t.hasEnded() {
 		err = overlay.ErrLeftSwarm

@@ -74,7 +74,7 @@ type Runner struct {
 func New(cfg Config) (*Runner, error) {
 	r := &Runner{
 		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: filepath.Join(cfg.Folders.RunDir, "sandboxes")},
-		starting: make(chan struct{}, max(1, runtime.NumCPU()/2)), joined: make(chan struct{}),
+		starting: make(chan struct{}, parallelStarts(cfg)), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
 	}
@@ -277,4 +277,13 @@ func (r *Runner) VolumeUsers() map[string][]string {
 		}
 	}
 	return users
+}
+
+// parallelStarts returns the number of tasks that may start at once. Under `ovnd test` the user waits for them, and
+// there is no traffic yet.
+func parallelStarts(cfg Config) int {
+	if cfg.Node.Test.Active() {
+		return 2 * runtime.NumCPU()
+	}
+	return max(1, runtime.NumCPU()/2)
 }

@@ -72,26 +72,51 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
 }
 
-// RunTest runs the command of `ovnd test` on networks of the node of c, with more variables. Without
-// namespaces it is an ordinary process with a proxy. The results are those of `ovnd run`.
-func RunTest(ctx context.Context, c *cli.CLI, networks, env, args []string) (code int, err error) {
-	f, job := new(runFlags), &runJob{args: args, env: env}
+// A TestCommand is the command of `ovnd test`, with its addresses.
+type TestCommand struct {
+	c       *cli.CLI
+	job     runJob
+	sandbox *sandbox.Spec // nil: the machine allows no namespaces
+}
+
+// AttachTest gets the addresses for the command of `ovnd test`, on networks of the node of c. The node keeps them
+// until it ends.
+func AttachTest(ctx context.Context, c *cli.CLI, networks []string) (*TestCommand, error) {
 	api, err := c.API()
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	t := &TestCommand{c: c}
+	status, err := api.Status(ctx)
+	if err == nil {
+		err = new(runFlags).connect(&t.job.attach, networks)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if status.TUN.NoContainers != "" {
+		fmt.Fprintf(c.Err, "WARNING: this machine allows no namespaces (%s). The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
+		return t, nil
+	}
+	t.job.attach.Name = model.TestCommand
+	answer, err := api.Attach(ctx, t.job.attach)
+	c.Warn(answer.Warnings)
+	t.sandbox = &answer.Spec
+	return t, err
+}
+
+// Run runs the command with more variables. Without namespaces it is an ordinary process with a proxy. The results
+// are those of `ovnd run`.
+func (t *TestCommand) Run(ctx context.Context, env, args []string) (code int, err error) {
+	api, err := t.c.API()
 	if err != nil {
 		return cli.ExitOwnFailure, err
 	}
 	defer api.Close()
-	status, err := api.Status(ctx)
-	if err == nil {
-		err = f.connect(&job.attach, networks)
+	t.job.args, t.job.env = args, env
+	if t.sandbox == nil {
+		return new(runFlags).runWithProxy(ctx, t.c, api, &t.job)
 	}
-	if err != nil {
-		return cli.ExitOwnFailure, err
-	}
-	if status.TUN.NoContainers != "" {
-		fmt.Fprintf(c.Err, "WARNING: this machine allows no namespaces (%s). The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
-		return f.runWithProxy(ctx, c, api, job)
-	}
-	job.attach.Name = model.TestCommand
-	return f.start(ctx, c, api, job)
+	return new(runFlags).runInSandbox(ctx, t.c, api, &t.job, *t.sandbox)
 }

@@ -46,6 +46,9 @@ func (c *converter) service(s types.ServiceConfig) (service Service, err error) 
 	}
 	spec, task := &service.Spec, &service.Spec.TaskTemplate
 	spec.Labels[convert.LabelImage] = s.Image
+	if c.isCompose && spec.UpdateConfig != nil {
+		spec.UpdateConfig.Monitor = 0 // Compose does not wait for that time
+	}
 	if s.Logging != nil {
 		task.LogDriver = &swarm.Driver{Name: s.Logging.Driver, Options: s.Logging.Options}
 	}

@@ -41,6 +41,9 @@ type Options struct {
 	// RegistryAuth returns the encoded credentials for an image. It may be nil.
 	RegistryAuth func(image string) (string, error)
 
+	// NetworksExist is called when they do, before the first service is created. It may be nil.
+	NetworksExist func()
+
 	// Wait waits until all services are ready. Otherwise Deploy waits only for those that others depend on.
 	Wait bool
 	// Timeout limits the wait; 0 is no limit.
@@ -100,6 +103,9 @@ func (d *deployment) prepare(ctx context.Context) error {
 		if err := d.createNetwork(ctx, &n); err != nil {
 			return err
 		}
+	}
+	if d.NetworksExist != nil {
+		d.NetworksExist()
 	}
 	if err := d.secrets.deployAll(ctx); err != nil {
 		return err

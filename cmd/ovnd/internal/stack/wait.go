@@ -18,7 +18,7 @@ import (
 
 const (
 	// minInterval and maxInterval limit the time between two looks at the tasks. It grows with the wait.
-	minInterval = 10 * time.Millisecond
+	minInterval = 15 * time.Millisecond
 	maxInterval = 200 * time.Millisecond
 	// progressInterval is the least time between two lines about a service that is not ready yet.
 	progressInterval = 2 * time.Second

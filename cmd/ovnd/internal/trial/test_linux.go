@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
@@ -168,7 +167,7 @@ func untilSignal(ctx context.Context) (_ context.Context, stop func()) {
 // setUpAndRun returns the exit status. An error has not been printed yet.
 func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err error) {
 	setup, stop := untilSignal(ctx)
-	networks, err := r.setUp(setup)
+	command, err := r.setUp(setup)
 	stop()
 	if interrupted, ok := errors.AsType[signalError](context.Cause(setup)); ok {
 		return 128 + int(interrupted.signal), errors.Join(interrupted, r.saveLogs(ctx))
@@ -179,7 +178,7 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	for _, name := range foreignVariables {
 		_ = os.Unsetenv(name) // the name is valid
 	}
-	code, err = access.RunTest(ctx, r.manager, networks, r.commandEnv(), args)
+	code, err = command.Run(ctx, r.commandEnv(), args)
 	if code != 0 && err == nil {
 		r.report(ctx, code)
 	}

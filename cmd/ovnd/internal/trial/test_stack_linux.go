@@ -10,7 +10,9 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/internal/model"
@@ -74,13 +76,21 @@ func keepVolumesTogether(s *compose.Stack) {
 	}
 }
 
-// deploy returns the stack's networks when all its services are ready.
-func (r *testRun) deploy(ctx context.Context) (networks []string, err error) {
-	for _, n := range r.stack.Networks {
-		networks = append(networks, n.Name)
+// deploy returns the command when all services are ready. It gets its addresses while they start.
+func (r *testRun) deploy(ctx context.Context) (command *access.TestCommand, err error) {
+	networks := make([]string, len(r.stack.Networks))
+	for i, n := range r.stack.Networks {
+		networks[i] = n.Name
 	}
-	return networks, stack.Deploy(ctx, r.stack, stack.Options{
-		CLI: r.manager, Docker: r.docker, Out: io.Discard, Progress: r.c.Err,
+	var attaching errgroup.Group
+	attach := func() (err error) {
+		command, err = access.AttachTest(ctx, r.manager, networks)
+		return err
+	}
+	err = stack.Deploy(ctx, r.stack, stack.Options{
+		CLI: r.manager, Docker: r.docker, Out: io.Discard, Progress: r.c.Err, NetworksExist: func() { attaching.Go(attach) },
 		ResolveImage: stack.ResolveNever, Wait: true, Timeout: r.flags.timeout, Monitor: testMonitor,
 	})
+	err = cmp.Or(err, attaching.Wait())
+	return command, err
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/moby/moby/client/pkg/jsonmessage"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
@@ -36,8 +37,8 @@ type testRun struct {
 	docker  *client.Client     // nil until the manager runs
 }
 
-// setUp starts the swarm and its services, and returns the networks of the command.
-func (r *testRun) setUp(ctx context.Context) (networks []string, err error) {
+// setUp starts the swarm and its services, and returns the command.
+func (r *testRun) setUp(ctx context.Context) (*access.TestCommand, error) {
 	if err := r.createSwarm(); err != nil {
 		return nil, err
 	}
