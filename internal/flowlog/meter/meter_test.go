@@ -318,3 +318,13 @@ func FuzzMeter(f *testing.F) {
 		}
 	})
 }
+
+func BenchmarkKnownFlow(b *testing.B) {
+	m := newBench(b)
+	m.up(syn, 0, 0, 0)
+	m.down(syn|ack, 0, 1, 0)
+	packet := segment(client, server, ack, 1, 1, 1000)
+	for b.Loop() {
+		m.Out(packet)
+	}
+}
