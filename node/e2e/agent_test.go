@@ -110,6 +110,8 @@ func (a *agent) do(args []string) (any, error) {
 		return udpEcho(args[1], n, size)
 	case "rtt":
 		return medianRoundTrip(args[1])
+	case "lost":
+		return percentLost(args[1])
 	case "sizes", "insist", "flood":
 		return nil, datagramCommand(args)
 	case "ping":

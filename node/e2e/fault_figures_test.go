@@ -36,6 +36,35 @@ func medianRoundTrip(to string) (time.Duration, error) {
 	return times[len(times)/2], nil
 }
 
+// percentLost returns how many of 20,000 datagrams to an agent get no echo. It sends them in small bursts.
+func percentLost(to string) (float64, error) {
+	const bursts, burst = 400, 50
+	c, err := net.Dial("udp", withPort(to, agentPort))
+	if err != nil {
+		return 0, err
+	}
+	defer c.Close()
+	echoes, buf := 0, make([]byte, 1)
+	for i := range bursts {
+		for range burst {
+			if _, err := c.Write(buf); err != nil {
+				return 0, err
+			}
+		}
+		wait := 5 * time.Millisecond
+		if i == bursts-1 {
+			wait = time.Second
+		}
+		for ; ; echoes++ {
+			_ = c.SetReadDeadline(time.Now().Add(wait))
+			if _, err := c.Read(buf); err != nil {
+				break
+			}
+		}
+	}
+	return 100 - 100*float64(echoes)/(bursts*burst), nil
+}
+
 // A faultBench measures the line from the manager to an agent, db, and to the service iperf, both on one node.
 type faultBench struct {
 	*testing.T
@@ -63,6 +92,7 @@ func TestFaultFigures(t *testing.T) {
 			b := faultBench{t, m, api, iperf}
 			b.measureStart()
 			b.measureDelay()
+			b.measureLoss()
 			b.measureStreams()
 			m.must("service", "rm", "iperf")
 			db.stdin.Close()
@@ -82,9 +112,9 @@ func (b faultBench) report(what string, got, low, high float64) {
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }
 
-// with runs f under a fault between all endpoints.
+// with runs f under a fault between the clients and the servers.
 func (b faultBench) with(req types.FaultRequest, f func()) {
-	req.From, req.To = "*", "*"
+	req.From, req.To = "api*", "*"
 	fault := b.m.openFault(b.Context(), req)
 	f()
 	if err := fault.Close(); err != nil {
@@ -120,35 +150,32 @@ func (b faultBench) measureDelay() {
 }
 
 func (b faultBench) measureStreams() {
-	b.report("one flow without a fault (Mbit/s)", b.stream().Rate/1e6, 1000, math.Inf(1))
-	b.with(types.FaultRequest{Delay: 10 * time.Millisecond}, func() { b.report("one flow with --delay 10ms (Mbit/s)", b.stream().Rate/1e6, 1000, math.Inf(1)) })
+	b.report("one flow without a fault (Mbit/s)", b.stream(), 1000, math.Inf(1))
+	b.with(types.FaultRequest{Delay: 10 * time.Millisecond}, func() { b.report("one flow with --delay 10ms (Mbit/s)", b.stream(), 1000, math.Inf(1)) })
 	for _, mbit := range []float64{8, 100, 1000} {
-		b.with(types.FaultRequest{Rate: uint64(mbit * 1e6)}, func() { b.report(fmt.Sprintf("--rate %vmbit (Mbit/s)", mbit), b.stream().Rate/1e6, 0.9*mbit, 1.1*mbit) })
+		b.with(types.FaultRequest{Rate: uint64(mbit * 1e6)}, func() { b.report(fmt.Sprintf("--rate %vmbit (Mbit/s)", mbit), b.stream(), 0.9*mbit, 1.1*mbit) })
 	}
-	b.with(types.FaultRequest{Loss: 0.1, OneWay: true, Seed: new(uint64(1))}, func() {
-		b.report("--loss 10% (%)", b.stream("--udp", "--bitrate", "2M", "--length", "100", "--window", "200K").Lost, 9, 11)
-	})
 }
 
-// received is what the server of iperf3 has received.
-type received struct {
-	Rate float64 `json:"bits_per_second"`
-	Lost float64 `json:"lost_percent"`
+func (b faultBench) measureLoss() {
+	var lost float64
+	b.with(types.FaultRequest{Loss: 0.02, OneWay: true, Seed: new(uint64(1))}, func() { b.api.mustAsk(&lost, "lost", "db") })
+	b.report("--loss 2% (%)", lost, 1.8, 2.2)
 }
 
-func (b faultBench) stream(args ...string) received {
+// stream returns the rate of one TCP flow in Mbit/s, after its first second.
+func (b faultBench) stream() float64 {
 	b.Helper()
 	var result struct {
 		End struct {
-			Sum received `json:"sum_received"`
+			Sum struct {
+				Rate float64 `json:"bits_per_second"`
+			} `json:"sum_received"`
 		}
 	}
-	b.m.eventually("iperf3", func() error { // it does not repeat its first datagram
-		out, err := b.m.try(append([]string{"run", "--network", "net", "--", b.iperf, "--client", "iperf", "--json", "--time", "3", "--omit", "1"}, args...)...)
-		if err != nil {
-			return err
-		}
-		return json.Unmarshal([]byte(out), &result)
-	})
-	return result.End.Sum
+	out := b.m.must("run", "--network", "net", "--name", "api-iperf", "--", b.iperf, "--client", "iperf", "--json", "--time", "3", "--omit", "1")
+	if err := json.Unmarshal([]byte(out), &result); err != nil {
+		b.Fatal(err)
+	}
+	return result.End.Sum.Rate / 1e6
 }
