@@ -26,7 +26,7 @@ import (
 
 // TestSameAsDocker compares what we and docker/cli's loader and converter make of stack files. A difference in a
 // task's spec would replace the tasks of a stack that an earlier version has deployed. OVND_STACK_FILES is a
-// pattern for more files.
+// pattern for more files; those that Docker misreads are reported too.
 func TestSameAsDocker(t *testing.T) {
 	t.Setenv("RELEASE", "blue")
 	t.Setenv("FROM_SHELL", "shell")

@@ -139,8 +139,9 @@ func explainYAML(path, text string, err error) error {
 	message := found[2]
 	lines := strings.Split(text, "\n")
 	tabbed := slices.IndexFunc(lines, func(l string) bool { return strings.HasPrefix(strings.TrimLeft(l, " "), "\t") })
+	blamesTab := strings.Contains(message, "tab character") || tabbed+1 == line
 	switch {
-	case tabbed >= 0 && (strings.Contains(message, "tab character") || tabbed+1 == line):
+	case tabbed >= 0 && blamesTab:
 		line, message = tabbed+1, "this line is indented with a tab: YAML needs spaces"
 	case strings.Contains(message, "UTF-8"), strings.Contains(message, "control characters"):
 		message += ": save the file as UTF-8 text"

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -157,7 +158,7 @@ func eachLine(log io.ReadCloser, spec *swarm.ContainerSpec, f func(line string) 
 		if err == nil {
 			err = f(string(line))
 		}
-		if err == io.EOF {
+		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {

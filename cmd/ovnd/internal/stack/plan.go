@@ -121,7 +121,8 @@ func (d *deployment) createBindDirs(ctx context.Context) (created []string, err 
 		isHere := isOneMachine || strings.HasPrefix(dir, d.stack.Dir+string(filepath.Separator))
 		if isHere && filepath.Ext(dir) != ".sock" { // the node has its own socket for Docker's
 			made, err := makeDirs(dir)
-			if created = append(created, made...); err != nil { // the manager refuses it, if only this node would do
+			created = append(created, made...)
+			if err != nil { // the manager refuses it, if only this node would do
 				d.CLI.Warn([]string{"cannot create the source of a bind mount: " + err.Error()})
 			}
 		}
