@@ -148,9 +148,9 @@ func testJobWithTest(t *testing.T, release string) {
 	if err := os.WriteFile(file, []byte("services: {web: {image: ovnd/whoami}}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const command = `echo "seen=$(ovnd node ls -q | wc -l) $(ovnd service ls --format '{{.Name}}')" >>"$GITHUB_OUTPUT"`
+	const command = `echo "seen=$(ovnd node ls -q | wc -l),$(ovnd service ls --format '{{.Name}}')" >>"$GITHUB_OUTPUT"`
 	job := startJob(t, release, map[string]string{"test": command, "files": file + "\n", "args": "--nodes 2"})
-	if got := job.output("seen"); got != "2 web" {
+	if got := job.output("seen"); got != "2,web" {
 		t.Errorf("the command saw %q, want 2 nodes and the service web", got)
 	}
 }

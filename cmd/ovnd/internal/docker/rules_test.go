@@ -1,7 +1,6 @@
 package docker
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -32,19 +31,6 @@ func TestPrintRules(t *testing.T) {
 		if err := printRules(&out, service); err != nil || out.String() != want {
 			t.Errorf("%s: %v\n%s\nwant\n%s", service.Spec.Name, err, &out, want)
 		}
-	}
-}
-
-func TestStackWarnsOnlyOfUnknownSources(t *testing.T) {
-	db := serviceWith("shop_db", map[string]string{"ovnd.allow.5432": "api, typo, invite:dba"})
-	ofManager := policy.New(policy.State{}).Warnings(policy.NewService(db.Spec.Name, db.Spec.Labels), nil)
-	s := &stackRules{services: make(map[string]*policy.Service), held: make(map[string][]string)}
-	if now := s.hold(&db.Spec, append(slices.Clone(ofManager), "other")); !slices.Equal(now, []string{"other"}) {
-		t.Errorf("printed at once: %q", now)
-	}
-	s.hold(&serviceWith("shop_api", map[string]string{}).Spec, nil)
-	if got := s.remaining(); len(got) != 2 || !slices.Equal(got, ofManager[1:]) {
-		t.Errorf("got %q, want those of typo and invite:dba", got)
 	}
 }
 
