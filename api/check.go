@@ -22,7 +22,6 @@ import (
 	"github.com/ovnd/ovnd/internal/channel"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -55,7 +54,7 @@ type checker struct {
 	backend  CheckBackend
 	networks NetworkBackend
 	system   SystemBackend
-	policy   func() *policy.Policy // may be nil
+	policy   policySource // may be nil
 }
 
 func checkRoutes(cfg Config, rm *forwarder) []router.Route {
@@ -137,7 +136,7 @@ func (c *checker) origins(ctx context.Context, from string) (list []origin, serv
 // originsInStack is origins for the short name of a stack's service or task. It returns notFound if there is none.
 func (c *checker) originsInStack(ctx context.Context, from string, notFound error) (list []origin, service string, err error) {
 	short, _, _ := strings.Cut(from, ".")
-	switch names := c.policy().FullNames(short); len(names) {
+	switch names := c.policy.Current().FullNames(short); len(names) {
 	case 0:
 		return nil, "", notFound
 	case 1:

@@ -27,7 +27,7 @@ func (c *checker) view(ctx context.Context) diagnose.View {
 	}
 	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts}
 	if c.policy != nil {
-		v.Policy = c.policy()
+		v.Policy = c.policy.Current()
 	}
 	if c.isManager() {
 		v.WhyNotReady, v.NodeDown = c.whyNotReady, c.nodeDown

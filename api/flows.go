@@ -17,7 +17,6 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -43,7 +42,7 @@ type flowAPI struct {
 	backend FlowBackend
 	nodes   NodeDialer
 	rm      *forwarder
-	policy  func() *policy.Policy // may be nil
+	policy  policySource // may be nil
 }
 
 func flowRoutes(cfg Config, rm *forwarder) []router.Route {
@@ -132,10 +131,10 @@ func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport,
 // audited is query with the flows marked that the rules of audited services would deny. It judges old flows too,
 // and those of nodes that know no audit.
 func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	if a.policy == nil || !a.policy().HasAudits() {
+	if a.policy == nil || !a.policy.Current().HasAudits() {
 		return a.query(ctx, q)
 	}
-	rules, onlyDenied := a.policy(), q.Denied
+	rules, onlyDenied := a.policy.Current(), q.Denied
 	q.Denied = false
 	r, err := a.query(ctx, q)
 	for i := range r.Flows {

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -49,9 +48,9 @@ type Config struct {
 	Metrics    http.Handler     // optional; serves /metrics
 	Events     *EventLog
 	// CheckStack serves a [types.StackCheck]. It is optional.
-	CheckStack func(context.Context, types.StackCheck) error
+	CheckStack stackChecker
 	// Policy returns the rules of services, for Check and Flows. It is optional.
-	Policy func() *policy.Policy
+	Policy policySource
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
 	// driver. It is optional.
 	DockerDriver http.Handler
@@ -67,6 +66,9 @@ type Server struct {
 	endStreams  context.CancelFunc
 	grace       time.Duration // for pending requests
 }
+
+// A policySource returns the current rules of services.
+type policySource interface{ Current() *policy.Policy }
 
 // New returns a server for the backends in cfg.
 func New(cfg Config) (*Server, error) {

@@ -11,7 +11,7 @@ import (
 )
 
 // stackRoutes serves the check of a stack. check may be nil.
-func stackRoutes(check func(context.Context, types.StackCheck) error) []router.Route {
+func stackRoutes(check stackChecker) []router.Route {
 	if check == nil {
 		return nil
 	}
@@ -20,10 +20,15 @@ func stackRoutes(check func(context.Context, types.StackCheck) error) []router.R
 		if err := httputils.ReadJSON(r, &request); err != nil {
 			return err
 		}
-		if err := check(ctx, request); err != nil {
+		if err := check.CheckStack(ctx, request); err != nil {
 			return err
 		}
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	})}
+}
+
+// A stackChecker returns why the swarm would refuse a stack.
+type stackChecker interface {
+	CheckStack(context.Context, types.StackCheck) error
 }

@@ -28,8 +28,8 @@ func (n *Node) openAPI(ctx context.Context) (*subsystem.Subsystem, error) {
 	cfg.Proxies, cfg.Backup, cfg.Leader = n.proxies, n, n.cluster
 	cfg.Nodes, cfg.Check = nodeDialer{n}, checkBackend{n}
 	cfg.Flows, cfg.Faults = flowBackend{n}, faultBackend{n}
-	cfg.CheckStack = n.cluster.CheckStack
-	cfg.Policy = n.policy
+	cfg.CheckStack = n.cluster
+	cfg.Policy = currentPolicy(n.policy)
 	cfg.Guests, cfg.Services = serviceBackend{n}, serviceBackend{n}
 	return n.serveAPI(ctx, cfg, n.proxies.OpenOwn, n.followEvents)
 }

@@ -103,3 +103,8 @@ func (b flowBackend) SaveFlows(ctx context.Context) error {
 		return fmt.Errorf("the disk does not take the flow log: %w", ctx.Err())
 	}
 }
+
+// A currentPolicy gives the API the rules of services.
+type currentPolicy func() *policy.Policy
+
+func (f currentPolicy) Current() *policy.Policy { return f() }

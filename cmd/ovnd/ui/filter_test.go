@@ -35,7 +35,7 @@ func stacksGraph() *Graph {
 			p.Stack = stack
 		}
 		if strings.HasSuffix(p.Name, "_db") {
-			p.Rules = []string{"ovnd.allow.5432=api,worker", "ovnd.allow.9100=" + nasty}
+			p.Rules = "ovnd.allow.5432=api,worker\novnd.allow.9100=" + nasty
 		}
 	}
 	return g

@@ -23,9 +23,9 @@ type Party struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 	Kind string `json:"kind"` // [types.FlowService] and so on
-	// Stack and Rules, which has labels as KEY=VALUE, are those of a service. Only managers know them.
-	Stack string   `json:"stack,omitempty"`
-	Rules []string `json:"rules,omitempty"`
+	// Stack and Rules, which has a line KEY=VALUE for each label, are those of a service. Only managers know them.
+	Stack string `json:"stack,omitempty"`
+	Rules string `json:"rules,omitempty"`
 }
 
 // An Edge sums up the flows from one party to another.

@@ -135,7 +135,7 @@ function showParties() {
   keyed($("parties"), graph.parties.values(), p => p.id, newParty, (b, p) => {
     const box = boxes.get(p.id);
     set(b, p.name);
-    b.title = [p.name, ...p.rules || []].join("\n");
+    b.title = p.rules ? `${p.name}\n${p.rules}` : p.name;
     b.classList.toggle("has-rules", !!p.rules);
     b.dataset.kind = p.kind;
     b.tabIndex = p.id === graph.tabStop ? 0 : -1;
@@ -269,7 +269,7 @@ function showRules(edge) {
   let text = "ovnd check says what denies these connections.";
   if (server.rules) text = remedies.length ? `${server.name} allows only:` : `The rules of ${server.name} do not deny this client now; ovnd check says whether something else does. They are:`;
   set($("edge-verdict"), text);
-  keyed($("rules"), server.rules || [], r => r, r => { const li = make("li"); li.append(make("code", "", r)); return li; }, () => {});
+  keyed($("rules"), server.rules?.split("\n") || [], r => r, r => { const li = make("li"); li.append(make("code", "", r)); return li; }, () => {});
   $("edge-remedy").hidden = remedies.length === 0;
   keyed($("remedies"), new Set(remedies), r => r, r => make("code", "", r), () => {});
   set($("edge-stack"), server.stack ? `Put the label into the file of stack ${server.stack} too, or the next deploy removes it.` : "");

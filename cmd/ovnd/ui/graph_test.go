@@ -25,7 +25,7 @@ func connect(g *Graph, from, to string, port uint16, verdict, sealing string, ra
 		} else if strings.Contains(name, ".") || strings.Contains(name, "outside") {
 			p.Kind = types.FlowOutside
 		}
-		if !slices.ContainsFunc(g.Parties, func(other Party) bool { return other.ID == p.ID }) {
+		if !slices.Contains(g.Parties, p) {
 			g.Parties = append(g.Parties, p)
 		}
 	}

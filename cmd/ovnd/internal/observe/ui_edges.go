@@ -97,7 +97,7 @@ func edgesOf(flows []ui.Flow, sealing func(*types.Flow) string) ([]ui.Party, []u
 	}
 	slices.SortFunc(edges, func(a, b ui.Edge) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	list := slices.SortedFunc(maps.Values(parties), func(a, b ui.Party) int { return cmp.Compare(a.ID, b.ID) })
-	return slices.CompactFunc(list, func(a, b ui.Party) bool { return a.ID == b.ID }), edges
+	return slices.Compact(list), edges
 }
 
 func newEdge(from, to string, flows []ui.Flow, sealing func(*types.Flow) string) ui.Edge {

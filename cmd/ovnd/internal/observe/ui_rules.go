@@ -3,6 +3,7 @@ package observe
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
 
@@ -33,13 +34,14 @@ func addRules(g *ui.Graph, services []swarm.Service) {
 	}
 }
 
-// ruleTexts returns a service's rules as its labels have them, sorted.
-func ruleTexts(labels map[string]string) (texts []string) {
+// ruleTexts returns a line for each of a service's rules, sorted.
+func ruleTexts(labels map[string]string) string {
 	rules := policy.Labels(labels)
+	var lines []string
 	for _, key := range slices.Sorted(maps.Keys(rules)) {
-		texts = append(texts, key+"="+rules[key])
+		lines = append(lines, key+"="+strings.Join(strings.Fields(rules[key]), " "))
 	}
-	return texts
+	return strings.Join(lines, "\n")
 }
 
 // remediesOf returns the commands that allow those of some flows which the rules deny now.

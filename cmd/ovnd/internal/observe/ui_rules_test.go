@@ -1,7 +1,6 @@
 package observe
 
 import (
-	"slices"
 	"strings"
 	"testing"
 
@@ -29,7 +28,7 @@ func TestDeniedEdgeNamesRuleAndCommand(t *testing.T) {
 		service("shop_api", map[string]string{}), service("shop_web", map[string]string{}),
 		service("shop_db", map[string]string{"ovnd.allow.5432": "api"}),
 	})
-	if db := g.Parties[1]; db.Stack != "shop" || !slices.Equal(db.Rules, []string{"ovnd.allow.5432=api"}) || g.Parties[0].Rules != nil {
+	if db := g.Parties[1]; db.Stack != "shop" || db.Rules != "ovnd.allow.5432=api" || g.Parties[0].Rules != "" {
 		t.Errorf("parties: %+v", g.Parties)
 	}
 	if got := g.Edges[0].Remedies; got != nil {
