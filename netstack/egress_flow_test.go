@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 )
@@ -115,7 +116,7 @@ func TestEgressFlowCap(t *testing.T) {
 func TestEgressPing(t *testing.T) {
 	needsNoWayOut(t)
 	o := newOutlet(t, EgressConfig{})
-	o.open = func(uint8, netip.AddrPort) (*datagramSocket, error) {
+	o.open = func(uint8, *clientaddr.Source, netip.AddrPort) (*datagramSocket, error) {
 		return nil, os.NewSyscallError("socket", syscall.EACCES)
 	}
 	received := o.sandbox.Stats().ICMP.V4.PacketsReceived
