@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -143,6 +144,9 @@ func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowRep
 		f.WouldDeny = passed && slices.ContainsFunc(f.Sources, func(source string) bool {
 			return rules.WouldDeny(f.To, source, diagnose.ProtocolOf(f.Proto), f.Port)
 		})
+		if client, err := netip.ParseAddr(f.From); err == nil && passed && len(f.Sources) == 0 {
+			f.WouldDeny = f.FromKind == types.FlowOutside && rules.WouldDenyPublished(f.To, client, diagnose.ProtocolOf(f.Proto), f.Port)
+		}
 	}
 	if onlyDenied {
 		r.Flows = slices.DeleteFunc(r.Flows, func(f types.Flow) bool { return f.Verdict != types.VerdictDenied && !f.WouldDeny })

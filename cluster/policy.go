@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
@@ -58,7 +59,7 @@ func (g *guestStore) followPolicy(ctx context.Context, node *raft.Node, report f
 	events, cancel := state.Watch(s.WatchQueue(),
 		swarmapi.EventCreateService{}, swarmapi.EventUpdateService{}, swarmapi.EventDeleteService{},
 		swarmapi.EventCreateTask{}, swarmapi.EventUpdateTask{}, swarmapi.EventDeleteTask{},
-		swarmapi.EventCreateNode{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{},
+		swarmapi.EventCreateNode{}, swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{}, swarmapi.EventUpdateNetwork{},
 		swarmapi.EventCreateResource{}, swarmapi.EventUpdateResource{}, swarmapi.EventDeleteResource{})
 	defer cancel()
 	r := &policyReader{cfg: &g.cfg}
@@ -134,6 +135,8 @@ func (r *policyReader) note(ev any) {
 		r.nodes = append(r.nodes, ev.Node.ID)
 	case swarmapi.EventDeleteNode:
 		r.nodes = append(r.nodes, ev.Node.ID)
+	case swarmapi.EventUpdateNetwork: // it has got its subnets
+		r.services = slices.AppendSeq(r.services, maps.Keys(r.protected))
 	default:
 		r.guests = true
 	}
@@ -159,7 +162,7 @@ func (r *policyReader) readAll(tx store.ReadTx) {
 // readNoted reads the objects that events have named.
 func (r *policyReader) readNoted(tx store.ReadTx) {
 	for _, id := range r.services {
-		r.setService(id, store.GetService(tx, id))
+		r.setService(tx, id)
 	}
 	if len(r.services) > 0 && r.updateNetworks() {
 		r.noteAllOwners(tx)
@@ -170,14 +173,14 @@ func (r *policyReader) readNoted(tx store.ReadTx) {
 	r.services, r.tasks, r.nodes, r.guests = nil, nil, nil, false
 }
 
-func (r *policyReader) setService(id string, s *swarmapi.Service) {
+func (r *policyReader) setService(tx store.ReadTx, id string) {
 	var now *policy.Service
 	delete(r.protected, id)
-	if s != nil && s.Spec.Task.GetContainer() != nil {
-		now = policy.NewService(s.Spec.Annotations.Name, s.Spec.Annotations.Labels)
-	}
-	if now != nil && len(now.Rules()) > 0 {
-		r.protected[id] = spec.NetworksOf(s)
+	if s := store.GetService(tx, id); s != nil && s.Spec.Task.GetContainer() != nil {
+		now = spec.PolicyOf(s, func() ([]*swarmapi.Network, error) { return store.FindNetworks(tx, store.All) })
+		if len(now.Rules()) > 0 {
+			r.protected[id] = spec.NetworksOf(s)
+		}
 	}
 	if !reflect.DeepEqual(now, r.state.Services[id]) {
 		r.record(policy.State{Services: map[string]*policy.Service{id: now}})

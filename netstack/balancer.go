@@ -86,12 +86,13 @@ type Balancer struct {
 	backends *backendTable
 	snap     atomic.Pointer[directory.Snapshot]
 
-	loop  *eventLoop
-	conns *connTable[*backendConn]
-	udp   udpNAT
-	vips  vipTable
-	late  lateTries
-	pins  *udpflow.Table[pinKey, *pin]
+	loop    *eventLoop
+	conns   *connTable[*backendConn]
+	udp     udpNAT
+	vips    vipTable
+	late    lateTries
+	clients clientTable
+	pins    *udpflow.Table[pinKey, *pin]
 
 	updating sync.Mutex // one Update at a time
 
@@ -157,7 +158,7 @@ func NewBalancer(cfg BalancerConfig) (*Balancer, error) {
 	b.pins = udpflow.NewTable[pinKey, *pin](udpflow.Config[pinKey]{Limit: cfg.MaxConnections, UnansweredTimeout: pinTimeout})
 	b.vips.init()
 	var err error
-	if b.loop, err = startLoop(cfg.MTU, cfg.Send); err != nil {
+	if b.loop, err = startLoop(cfg.MTU, b.send); err != nil {
 		return nil, err
 	}
 	b.stack, b.link = b.loop.stack, b.loop.out.link

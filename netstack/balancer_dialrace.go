@@ -31,6 +31,7 @@ const (
 type race struct {
 	b         *Balancer
 	selection *selection
+	client    netip.Addr    // zero for a published port
 	picked    *try          // selected by dialLocal, and not started
 	tries     []*try        // in the order of their start
 	due       time.Time     // when to dial the next backend
@@ -49,6 +50,10 @@ type try struct {
 	begun    time.Time
 	deadline time.Time
 	event    waiter.Entry
+
+	client  netip.Addr
+	clients *clientTable // has the try by its port; may be nil
+	port    uint16
 }
 
 // newRace returns a race between the backends of a selection, which may be nil.
@@ -133,7 +138,7 @@ func (r *race) pick(now time.Time) *try {
 		r.done = true
 		return nil
 	}
-	return &try{backend: bk, to: addr, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
+	return &try{backend: bk, to: addr, client: r.client, begun: now, deadline: now.Add(r.b.cfg.DialTimeout)}
 }
 
 // started records a try whose start returned err.
@@ -162,7 +167,7 @@ func (t *try) start(ctx context.Context, r *race) error {
 	t.side = &side{}
 	t.event = waiter.NewFunctionEntry(connectEvents, func(waiter.EventMask) { r.notify() })
 	t.queue.EventRegister(&t.event)
-	t.ep, err = r.b.dialer.startTCP(&t.queue, r.b.own(), t.to)
+	t.ep, err = r.b.dialer.startTCP(&t.queue, r.b.own(), t.to, func(port uint16) { r.b.clients.add(t, port) })
 	return err
 }
 
@@ -217,6 +222,9 @@ func (t *try) fail(err error) {
 func (t *try) unregister() {
 	if t.side != nil {
 		t.queue.EventUnregister(&t.event)
+	}
+	if t.clients != nil {
+		t.clients.remove(t)
 	}
 }
 

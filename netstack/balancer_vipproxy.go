@@ -58,6 +58,7 @@ type vipConn struct {
 // accepted the connection, so that the client sees a refusal by all backends as such.
 func (c *vipConn) dial() {
 	r := c.b.newRace(c.b.selectionFor(c.client.id))
+	r.client = c.client.key.remote.Addr()
 	if won := r.dialLocal(); won != nil {
 		c.dialed(won)
 		return

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -47,6 +48,8 @@ type IngressConfig struct {
 	HostPorts *HostPorts
 	// Flows is the node's flow log. It may be nil.
 	Flows *flowlog.Log
+	// Rules decide about clients. nil lets all in.
+	Rules firewall.PublishedRules
 }
 
 // An Ingress serves the published ports of a swarm at one node. It connects each client
@@ -237,6 +240,7 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
 		dial: func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p) },
 		wake: i.wake, flows: i.cfg.Flows, server: func() (flowlog.Party, uint16) { return i.serverOf(p) },
+		rules: i.cfg.Rules, service: func() (string, uint16) { return i.serviceOf(p) },
 	}, p.open)
 	switch {
 	case err != nil && p.open == nil:
@@ -281,6 +285,16 @@ func (i *Ingress) serverOf(p *ingressPort) (flowlog.Party, uint16) {
 		return flowlog.Party{Kind: flowlog.Node, Name: i.cfg.Node}, p.port.Published
 	}
 	return flowlog.Party{Kind: flowlog.Service, Name: p.service.Name}, p.port.Target
+}
+
+// serviceOf returns the ID of the service that publishes p, or "", and the port of its tasks.
+func (i *Ingress) serviceOf(p *ingressPort) (id string, target uint16) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if p.service == nil {
+		return "", 0
+	}
+	return p.service.ID, p.port.Target
 }
 
 // releaseLocked closes p unless it is still published or reserved.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil"
@@ -49,21 +50,28 @@ type hostPortConfig struct {
 	// flows may be nil. server returns that service or task for it, and the port there.
 	flows  *flowlog.Log
 	server func() (flowlog.Party, uint16)
+	// rules may be nil. service returns the service's ID for them, or "" while there is none, and its port.
+	rules   firewall.PublishedRules
+	service func() (id string, target uint16)
 }
 
 // connect dials for a client, and counts that in the flow log. The caller must close both results, unless
 // there is an error.
 func (c *hostPortConfig) connect(ctx context.Context, client netip.AddrPort) (net.Conn, *flowlog.Conn, error) {
-	far, err := c.dial(ctx, client)
+	far, err := c.dialAllowed(ctx, client)
 	for errors.Is(err, errNoBackend) && handover.Resuming() && backoff.Sleep(ctx, resumeInterval) {
-		far, err = c.dial(ctx, client)
+		far, err = c.dialAllowed(ctx, client)
 	}
 	if c.flows == nil {
 		return far, nil, err
 	}
 	e := flowlog.Edge{From: flowlog.Party{Name: client.Addr().Unmap().String()}, Protocol: c.port.Protocol.Number()}
 	e.To, e.Port = c.server()
-	return far, c.flows.Dialed(e, flowlog.VerdictOf(err)), err
+	verdict := flowlog.VerdictOf(err)
+	if errors.Is(err, errDenied) {
+		verdict = flowlog.Denied
+	}
+	return far, c.flows.Dialed(e, verdict), err
 }
 
 // listenAddrs are the addresses of the host on which a port listens.
@@ -206,12 +214,20 @@ func ListenTCP(network string, at netip.AddrPort) (*net.TCPListener, error) {
 
 // start serves the port. Its goroutines end after close and reset.
 func (h *hostPort) start() {
+	relays := make([]*udpRelay, len(h.packets))
+	for i, c := range h.packets {
+		relays[i] = newUDPRelay(h, c)
+	}
+	if h.rules != nil {
+		changed := h.rules.NextChange() // before the first client
+		h.work.Go(func() { h.followRules(changed, relays) })
+	}
 	for _, l := range h.listeners {
 		h.work.Go(func() { h.accept(l) })
 	}
-	for _, c := range h.packets {
-		h.unwatch = append(h.unwatch, h.drops.WatchSocket(drops.SocketOverflow, c))
-		h.work.Go(func() { newUDPRelay(h, c).run() })
+	for _, r := range relays {
+		h.unwatch = append(h.unwatch, h.drops.WatchSocket(drops.SocketOverflow, r.conn))
+		h.work.Go(r.run)
 	}
 }
 
@@ -275,7 +291,11 @@ func (h *hostPort) serve(c *net.TCPConn) {
 	defer h.leave(c)
 	far, flow, err := h.connect(h.ctx, c.RemoteAddr().(*net.TCPAddr).AddrPort())
 	if err != nil {
-		h.drops.Add(drops.PublishedUnserved, 1)
+		why := drops.PublishedUnserved
+		if errors.Is(err, errDenied) {
+			why = drops.PublishedDenied
+		}
+		h.drops.Add(why, 1)
 		h.log.Debug("connection to a published port refused", "client", c.RemoteAddr(), "error", err)
 		splice.Reset(c)
 		return

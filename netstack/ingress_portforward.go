@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -45,6 +46,9 @@ type PortForwardConfig struct {
 	// Flows is the node's flow log, and Task returns the task's name in it. Both may be nil together.
 	Flows *flowlog.Log
 	Task  func() flowlog.Party
+	// Rules decide about clients as for the service with ServiceID. nil lets all in.
+	Rules     firewall.PublishedRules
+	ServiceID string
 }
 
 // NewPortForward opens the port, or a free one if Published is 0. Run serves it. Errors are
@@ -76,6 +80,7 @@ func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
 			syncs.Signal(f.woke)
 		},
 		flows: cfg.Flows, server: func() (flowlog.Party, uint16) { return cfg.Task(), cfg.Port.Target },
+		rules: cfg.Rules, service: func() (string, uint16) { return cfg.ServiceID, cfg.Port.Target },
 	}
 	f.all.want(keyOf(cfg.Port))
 	var err error

@@ -43,6 +43,7 @@ type relayKey struct {
 // A relayFlow is one flow, with its counter in the flow log.
 type relayFlow struct {
 	udprelay.Flow
+	client  netip.AddrPort
 	counter *flowlog.Conn // may be nil
 }
 
@@ -99,6 +100,8 @@ func (r *udpRelay) forward(key relayKey, datagram []byte) {
 // refuse counts a datagram for which no flow could be opened.
 func (r *udpRelay) refuse(key relayKey, err error) {
 	switch {
+	case errors.Is(err, errDenied):
+		r.port.drops.Add(drops.PublishedDenied, 1)
 	case errors.Is(err, udpflow.ErrFull):
 		r.port.drops.Add(drops.PublishedFlowsFull, 1)
 	case budget.IsShortage(err):
@@ -127,5 +130,5 @@ func (r *udpRelay) open(key relayKey) (*relayFlow, error) {
 			r.port.drops.Add(drops.PublishedAnswer, 1)
 		}
 	}
-	return &relayFlow{udprelay.Flow{Conn: far, Answer: answer, Ended: counter.Close, Fragile: true}, counter}, nil
+	return &relayFlow{udprelay.Flow{Conn: far, Answer: answer, Ended: counter.Close, Fragile: true}, key.client, counter}, nil
 }

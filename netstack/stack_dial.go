@@ -35,7 +35,7 @@ func (d *stackDialer) dialTCP(ctx context.Context, queue *waiter.Queue, from, to
 	entry, ready := waiter.NewChannelEntry(connectEvents)
 	queue.EventRegister(&entry)
 	defer queue.EventUnregister(&entry)
-	ep, err := d.startTCP(queue, from, to)
+	ep, err := d.startTCP(queue, from, to, func(uint16) {})
 	if err != nil {
 		return nil, err
 	}
@@ -46,14 +46,17 @@ func (d *stackDialer) dialTCP(ctx context.Context, queue *waiter.Queue, from, to
 	return ep, nil
 }
 
-// startTCP begins a handshake. queue gets one of connectEvents when it ends.
-func (d *stackDialer) startTCP(queue *waiter.Queue, from, to netip.AddrPort) (tcpip.Endpoint, error) {
+// startTCP begins a handshake. queue gets one of connectEvents when it ends. bound gets the local port
+// before the SYN is sent.
+func (d *stackDialer) startTCP(queue *waiter.Queue, from, to netip.AddrPort, bound func(port uint16)) (tcpip.Endpoint, error) {
 	ep, terr := d.stack.NewEndpoint(tcp.ProtocolNumber, stacklink.ProtocolOf(to.Addr()), queue)
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
 	}
 	stacklink.SetKeepAlive(ep, d.keepAlive)
 	if terr = bind(ep, from); terr == nil {
+		local, _ := ep.GetLocalAddress() // it does not fail for TCP
+		bound(local.Port)
 		terr = ep.Connect(stacklink.ToFull(to))
 	}
 	if _, started := terr.(*tcpip.ErrConnectStarted); !started {

@@ -54,7 +54,7 @@ func currentLimits() *types.Limits {
 	return l
 }
 
-// withShortages returns warnings with those about descriptors, memory and disk space, errors first.
+// withShortages returns warnings with those about descriptors, memory, disk space and tasks, errors first.
 func (n *Node) withShortages(warnings []types.Warning, l *types.Limits) []types.Warning {
 	lacksDescriptors, lacksMemory := budget.RefusedRecently()
 	if lacksDescriptors || l.Descriptors >= budget.Published.Limit() {
@@ -64,6 +64,9 @@ func (n *Node) withShortages(warnings []types.Warning, l *types.Limits) []types.
 		warnings = append(warnings, memoryWarning(l.MaxMemory))
 	}
 	warnings = append(warnings, n.diskWarnings()...)
+	if n.tasks != nil {
+		warnings = append(warnings, n.tasks.Warnings()...)
+	}
 	slices.SortStableFunc(warnings, func(a, b types.Warning) int { return strings.Compare(a.Level, b.Level) })
 	return warnings
 }

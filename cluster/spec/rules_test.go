@@ -97,6 +97,33 @@ func TestLostRulesAreNamed(t *testing.T) {
 	}
 }
 
+func TestOpenPublishedPortsAreNamed(t *testing.T) {
+	published := func(labels ...string) swarm.ServiceSpec {
+		s := labelled(labels...)
+		s.EndpointSpec = &swarm.EndpointSpec{Ports: []swarm.PortConfig{{Protocol: "tcp", TargetPort: 80, PublishedPort: 8080}}}
+		return s
+	}
+	const office = "ovnd.allow.80=192.0.2.1,2001:db8::1"
+	ctl := &fakeControl{nodes: []*swarmapi.Node{enforcingNode("n1")}}
+	expect := func(req Request, want string) *swarmapi.Service {
+		t.Helper()
+		s, got, err := submit(t, ctl, req)
+		if err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Fatalf("warning %q, %v; want %q", got, err, want)
+		}
+		return &swarmapi.Service{Spec: *s}
+	}
+	limited, unpublished := expect(Request{Spec: published(office)}, ""), expect(Request{Spec: labelled(office)}, "")
+	expect(Request{Spec: published("ovnd.allow.80=nodes")}, "does not limit the clients there")
+	expect(Request{Spec: published(office + ",any")}, "it lists any")
+	expect(Request{Spec: published("ovnd.allow.80=nodes"), Current: limited}, "no longer limited")
+	old := enforcingNode("old")
+	delete(old.Description.Engine.Labels, LabelRulesVersion)
+	ctl.nodes = append(ctl.nodes, old)
+	expect(Request{Spec: published(office), Current: unpublished}, "old cannot apply rules to published ports")
+	expect(Request{Spec: labelled(office)}, "old cannot read IPv6")
+}
+
 // The first rule moves only the tasks on nodes that cannot enforce it, and the removal of the last one moves none.
 func TestRulesConstrainTasks(t *testing.T) {
 	current, old := enforcingNode("current"), testNode("old", "1024")

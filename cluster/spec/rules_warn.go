@@ -20,7 +20,7 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 // warnLabels returns the warnings about the labels that a request adds, changes or removes.
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
-		return slices.Concat(ineffectiveLabels(s), m.warnRules(sw, s))
+		return slices.Concat(ineffectiveLabels(s), warnPublished(sw, s, nil), m.warnRules(sw, s))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
@@ -29,7 +29,11 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	known := ineffectiveLabels(current)
 	warnings = slices.DeleteFunc(ineffectiveLabels(s), func(text string) bool { return slices.Contains(known, text) })
 	before, after := policyOf(current), policyOf(s)
-	if reflect.DeepEqual(before, after) {
+	sameRules := reflect.DeepEqual(before, after)
+	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {
+		warnings = append(warnings, warnPublished(sw, s, current)...)
+	}
+	if sameRules {
 		return warnings
 	}
 	warnings = slices.Concat(warnings, policy.Losses(before, after), m.warnRules(sw, s))
@@ -69,27 +73,21 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 		if j := slices.IndexFunc(rules[:i], func(other policy.Rule) bool { return other.Ports == r.Ports }); j >= 0 {
 			texts = append(texts, fmt.Sprintf("labels %s and %s are for the same ports, and the sources of both get in: keep one", rules[j].Key, r.Key))
 		}
-		texts = append(texts, warnPublished(s, &r)...)
+		texts = append(texts, warnPublishedNumber(s, &r)...)
 	}
 	return texts
 }
 
-// warnPublished names the published ports at which a rule does not do what it seems to.
-func warnPublished(s *swarmapi.ServiceSpec, r *policy.Rule) (texts []string) {
-	if s.Endpoint == nil || r.Ports.First != r.Ports.Last {
+// warnPublishedNumber names a rule for a published port's number, where that of the tasks is needed.
+func warnPublishedNumber(s *swarmapi.ServiceSpec, r *policy.Rule) (texts []string) {
+	if s.Endpoint == nil {
 		return nil
 	}
-	hasPort := func(p *swarmapi.PortConfig, port uint32) bool {
-		return r.Ports == policy.Ports{Protocol: directory.Protocol(p.Protocol).Number(), First: uint16(port), Last: uint16(port)}
-	}
-	isTarget := slices.ContainsFunc(s.Endpoint.Ports, func(p *swarmapi.PortConfig) bool { return hasPort(p, p.TargetPort) })
+	isTarget := slices.ContainsFunc(s.Endpoint.Ports, func(p *swarmapi.PortConfig) bool { return r.Ports == portsOf(p, p.TargetPort) })
 	for _, p := range s.Endpoint.Ports {
-		if !isTarget && hasPort(p, p.PublishedPort) {
+		if !isTarget && r.Ports == portsOf(p, p.PublishedPort) {
 			texts = append(texts, fmt.Sprintf("label %s names a published port, but rules are for the tasks' ports: did you mean port %d?", r.Key, p.TargetPort))
 		}
-	}
-	if isTarget && !r.Any {
-		texts = append(texts, fmt.Sprintf("port %s of service %s is published, and label %s does not limit the clients there", r.Ports, s.Annotations.Name, r.Key))
 	}
 	return texts
 }
@@ -133,6 +131,9 @@ func warnOldNodes(nodes []*swarmapi.Node, s *policy.Service) (warnings []string)
 	for _, r := range rules {
 		if len(old) > 0 && r.HasFullNames() {
 			warnings = append(warnings, fmt.Sprintf("%s cannot read service:NAME, so label %s allows nobody there: upgrade ovnd there", someNodes(old), r.Key))
+		}
+		if len(old) > 0 && r.HasIPv6() {
+			warnings = append(warnings, fmt.Sprintf("%s cannot read IPv6 addresses, so label %s allows nobody on the networks there: upgrade ovnd there", someNodes(old), r.Key))
 		}
 	}
 	return warnings

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -159,6 +160,10 @@ func TestBalancerAndBypass(t *testing.T) {
 	if n.verdict(lb, api, vip) != allow || n.verdict(lb, web, vip) != deny || n.verdict(db, lb, netip.AddrPortFrom(db, 80)) != allow {
 		t.Error("the balancer has to check its clients, and the task to trust it")
 	}
+	reset := encap.NewTCPSegment(vip, netip.AddrPortFrom(web, 1), encap.TCPFlagRST, 1, 1, 0)
+	if rules, _ := n.rules.Load(lb); firewall.New(rules.(firewall.Rules)).Out(reset) != firewall.Pass {
+		t.Error("a forbidden client does not learn that its connection has ended")
+	}
 	if why := n.Explain("net", encap.ProtocolTCP, web, vip); !strings.Contains(why, "ovnd.allow.80") {
 		t.Errorf("explanation %q", why)
 	}
@@ -172,6 +177,39 @@ func TestIngress(t *testing.T) {
 	n.expect("gossip knows web as a task, and api may be a node", allow, deny)
 	if n.verdict(db, api, netip.AddrPortFrom(db, 81)) != deny {
 		t.Error("a port that is not published is open")
+	}
+}
+
+// A guest that serves db and a service without rules has db's rules wherever db's program may listen.
+func TestSeveralServices(t *testing.T) {
+	n := newNode(t, "", false)
+	at := func(ports ...uint16) func(firewall.Flow) bool {
+		return func(f firewall.Flow) bool { return slices.Contains(ports, f.Local.Port()) }
+	}
+	n.Protect("net", db, Service{ID: "db", Serves: at(80, 83)})
+	n.Protect("net", db, Service{ID: "api", Serves: at(81, 83), Proxy: lb})
+	n.receive(stateWith(labelsFor("api")))
+	n.expect("db's port has its rules", allow, deny)
+	for port, want := range map[uint16]firewall.Verdict{81: allow, 82: deny, 83: deny} {
+		if got := n.verdict(db, web, netip.AddrPortFrom(db, port)); got != want {
+			t.Errorf("port %d: %v, want %v", port, got, want)
+		}
+	}
+	if n.verdict(db, lb, netip.AddrPortFrom(db, 83)) != allow {
+		t.Error("the rules of one service keep the other's proxy out")
+	}
+}
+
+// Gossip may announce a published port before a manager has sent the service's rules.
+func TestPublishedPortOfUnknownService(t *testing.T) {
+	n := newNode(t, "", false)
+	for late, labels := range map[firewall.Verdict]map[string]string{allow: nil, deny: labelsFor("api")} {
+		changed := n.NextChange()
+		n.receive(stateWith(labels))
+		<-changed
+		if n.DecidePublished("new", firewall.Query{}) != unknown || n.DecidePublished("new", firewall.Query{Late: true}) != late {
+			t.Errorf("with the rules %v a client has to wait, and then get %v", labels, late)
+		}
 	}
 }
 

@@ -43,6 +43,7 @@ type Enforcer struct {
 	networks *directory.Store
 	file     string // empty: the policy is not saved
 	log      *slog.Logger
+	started  time.Time
 	view     atomic.Pointer[view]
 	outdated chan struct{} // has an element if view lacks changes of state
 
@@ -66,6 +67,8 @@ type view struct {
 	// removed has the last policy of each removed service whose tasks still run.
 	removed map[string]*policy.Policy
 	ports   map[portAddr]*portRules // those with rules
+	// replaced is closed when a view has another policy.
+	replaced chan struct{}
 }
 
 // policyOf returns the policy that knows a service, or nil.
@@ -85,9 +88,9 @@ func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Lo
 	e := &Enforcer{
 		Changed: func() {},
 		sw:      sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
-		state: state, saved: err != nil || state.Reset, ports: make(map[portAddr]*port),
+		started: time.Now(), state: state, saved: err != nil || state.Reset, ports: make(map[portAddr]*port),
 	}
-	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil})
+	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil, replaced: make(chan struct{})})
 	return e
 }
 
@@ -183,10 +186,12 @@ func (e *Enforcer) apply() policy.Change {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old := e.view.Load()
-	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), ports: old.ports}
+	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), ports: old.ports, replaced: make(chan struct{})}
+	next.policy.Succeed(old.policy, time.Now())
 	next.removed = e.removedLocked(old, next.policy)
 	next.hasRules = next.hasRules || slices.ContainsFunc(slices.Collect(maps.Keys(next.removed)), func(id string) bool { return next.removed[id].HasRules(id) })
 	e.publishLocked(next, slices.Collect(maps.Keys(e.ports))...)
+	close(old.replaced)
 	if len(e.view.Load().ports) > 0 {
 		e.sw.ReviewFlows()
 	}

@@ -26,7 +26,14 @@ type Service struct {
 	Published []directory.Port
 	// Connections is as in [firewall.Rules]. It may be nil.
 	Connections func() []firewall.Flow
+
+	// A guest may serve several services. Serves reports whether a flow's local end belongs to this one, and must
+	// not block. Proxy is the address from which the service's clients arrive, already checked. Both may be zero.
+	Serves func(firewall.Flow) bool
+	Proxy  netip.Addr
 }
+
+func (s *Service) serves(f firewall.Flow) bool { return s.Serves != nil && s.Serves(f) }
 
 // A Limit reports whether a port may open a flow. It must not block.
 type Limit func(firewall.Query) bool

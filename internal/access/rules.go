@@ -28,15 +28,27 @@ func (r *portRules) Decide(q firewall.Query) firewall.Verdict {
 	case !q.Inbound, len(r.services) == 0, v.isOwnBalancer(snap.ID, q.Remote.Addr()):
 		return firewall.Allow
 	}
-	// A program may be in the place of several services.
-	verdict := firewall.Deny
-	for _, s := range r.services {
+	return v.decideServices(snap, r.services, q)
+}
+
+// decideServices decides about a flow to a port that counts as some services. All those that the flow's local end
+// belongs to have to allow it. If it belongs to none, it may be any's.
+func (v *view) decideServices(snap *directory.Snapshot, services []*Service, q firewall.Query) firewall.Verdict {
+	if slices.ContainsFunc(services, func(s *Service) bool { return s.Proxy == q.Remote.Addr() && s.serves(q.Flow) }) {
+		return firewall.Allow
+	}
+	claimed := slices.ContainsFunc(services, func(s *Service) bool { return s.serves(q.Flow) })
+	verdict := firewall.Allow
+	for _, s := range services {
+		if claimed && !s.serves(q.Flow) {
+			continue
+		}
 		switch v.decideService(snap, s, q) {
-		case firewall.Allow, firewall.Ignore:
-			return firewall.Allow
+		case firewall.Deny:
+			return firewall.Deny
 		case firewall.Unknown:
 			verdict = firewall.Unknown
-		case firewall.Deny:
+		case firewall.Allow, firewall.Ignore:
 		}
 	}
 	return verdict
@@ -80,7 +92,7 @@ func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firew
 // decideVIP decides about a flow at a load balancer. A VIP opens no flows, so the direction does not matter.
 func (v *view) decideVIP(snap *directory.Snapshot, q firewall.Query) firewall.Verdict {
 	s := snap.VIPs.At(q.Local.Addr())
-	if s == nil {
+	if s == nil || q.OwnReset { // the backend's node may have ended the connection before this filter knew it
 		return firewall.Ignore
 	}
 	switch p := v.policyOf(s.ID); {

@@ -2,6 +2,7 @@
 // flow, and a connection tracking table (conntrack) lets its other packets and its answers pass.
 //
 //	packet.go  the role of a packet in its flow
+//	client.go  the TCP option by which a load balancer names its client
 //	filter.go  what happens to a packet
 //	table.go   the flows, their limit and their timeouts
 //	review.go  changed rules end flows
@@ -14,7 +15,11 @@
 // Networks of a swarm have only IPv4 addresses. A filter drops all other packets.
 package firewall
 
-import "github.com/ovnd/ovnd/internal/flowtrack"
+import (
+	"net/netip"
+
+	"github.com/ovnd/ovnd/internal/flowtrack"
+)
 
 // A Flow is a connection, or the datagrams between two ports.
 type Flow = flowtrack.Flow
@@ -26,6 +31,12 @@ type Query struct {
 	AnyPort bool
 	// Late is set when the packet has waited in vain for its source to become known.
 	Late bool
+	// Open is set for a flow that has begun before.
+	Open bool
+	// OwnReset is set if the packet is a TCP reset from the port.
+	OwnReset bool
+	// Client is the address for which the opener says it connects, as a load balancer does. It may be zero.
+	Client netip.Addr
 }
 
 // A Verdict answers a [Query].
@@ -48,4 +59,13 @@ type Rules interface {
 	Decide(Query) Verdict
 	// Connections returns the port's open TCP connections and connected UDP sockets, as far as they can be known. It may block.
 	Connections() []Flow
+}
+
+// PublishedRules decide about the clients of published ports, which pass no filter. They are safe for concurrent use.
+type PublishedRules interface {
+	// DecidePublished returns Allow, Deny, or Unknown if it does not know the service yet. The query's local
+	// port is that of the tasks.
+	DecidePublished(serviceID string, q Query) Verdict
+	// NextChange returns a channel that is closed when a verdict may have changed.
+	NextChange() <-chan struct{}
 }

@@ -114,7 +114,7 @@ func (f *Filter) portless(p *packet) Action {
 
 // newEntry returns the entry for a packet that belongs to no known flow.
 func (f *Filter) newEntry(p *packet) entry {
-	e := entry{state: fresh, opener: p.dir.Sender(), progress: p.progress}
+	e := entry{state: fresh, opener: p.dir.Sender(), progress: p.progress, client: p.client}
 	switch p.role {
 	case roleSegment:
 		e.opener, e.tentative = flowtrack.Unknown, true
@@ -128,7 +128,8 @@ func (f *Filter) newEntry(p *packet) entry {
 // sender needs the right to open the flow.
 func (f *Filter) decide(p *packet, e entry, late bool) Action {
 	opener := cmp.Or(e.opener, p.dir.Sender())
-	query := Query{Flow: p.key.Flow(opener), Late: late && opener == p.dir.Sender()}
+	query := Query{Flow: p.key.Flow(opener), Late: late && opener == p.dir.Sender(), Open: e.state == undecided, Client: e.client.addr()}
+	query.OwnReset = p.role == roleReset && p.dir == flowtrack.Out
 	opensNothing := p.role == roleReset || p.role == roleEchoReply
 	for {
 		review, action, next := f.table.reviews.Load(), Pass, e

@@ -267,3 +267,14 @@ func BenchmarkKnownFlow(b *testing.B) {
 		f.In(p)
 	}
 }
+
+// Rules get the client that a SYN names, also when they are asked again.
+func TestClientOfBalancer(t *testing.T) {
+	var asked []Query
+	f := settled(rulesFunc(func(q Query) Verdict { asked = append(asked, q); return Allow }))
+	f.In(WithClient(segment(api, netip.MustParseAddrPort("10.0.0.1:80"), syn), web.Addr()))
+	f.Review()
+	if len(asked) != 2 || asked[0].Client != web.Addr() || asked[1].Client != web.Addr() || asked[0].Open || !asked[1].Open {
+		t.Errorf("the queries were %+v", asked)
+	}
+}

@@ -28,6 +28,7 @@ type packet struct {
 	role     role
 	dir      flowtrack.Direction
 	progress flowtrack.Progress
+	client   clientAddr // of a SYN
 }
 
 // parse reads the headers at the start of b. The end of the packet may be missing.
@@ -50,6 +51,9 @@ func (p *packet) parse(b []byte, dir flowtrack.Direction) {
 	case !ip.HasPorts():
 	case isTCP:
 		p.role, p.progress = roleOfSegment(&ip), flowtrack.Sent(dir, ip.TCP().Flags())
+		if p.role == roleSYN {
+			p.client = clientOf(ip.TCP())
+		}
 	default:
 		p.role = roleDatagram
 	}

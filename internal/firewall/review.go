@@ -44,7 +44,7 @@ func (f *Filter) Review() (probes [][]byte) {
 	f.table.reviews.Add(1)
 	rules := f.Rules()
 	f.table.update(func(k key, e entry) (entry, bool) {
-		switch verdictOn(rules, k, e.opener) {
+		switch verdictOn(rules, k, e) {
 		case Ignore:
 			return e, false
 		case Unknown:
@@ -63,10 +63,10 @@ func (f *Filter) Review() (probes [][]byte) {
 }
 
 // verdictOn decides about an open flow. One with an unknown opener is denied only if neither end may open it.
-func verdictOn(rules Rules, k key, opener flowtrack.Opener) Verdict {
-	verdict := rules.Decide(Query{Flow: k.Flow(opener)})
-	if verdict == Deny && opener == flowtrack.Unknown {
-		return rules.Decide(Query{Flow: k.Flow(flowtrack.Remote)})
+func verdictOn(rules Rules, k key, e entry) Verdict {
+	verdict := rules.Decide(Query{Flow: k.Flow(e.opener), Open: true, Client: e.client.addr()})
+	if verdict == Deny && e.opener == flowtrack.Unknown {
+		return rules.Decide(Query{Flow: k.Flow(flowtrack.Remote), Open: true})
 	}
 	return verdict
 }

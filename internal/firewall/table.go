@@ -26,6 +26,7 @@ const (
 // An entry is a flow in the table.
 type entry struct {
 	last      uint32 // time of its last packet, by the table's clock
+	client    clientAddr
 	state     state
 	progress  flowtrack.Progress
 	opener    flowtrack.Opener

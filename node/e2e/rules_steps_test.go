@@ -92,7 +92,7 @@ func hostilePackets(from, to netip.Addr) (packets [][]byte) {
 	return packets
 }
 
-// ingress: published ports work in spite of rules, and the ingress network is no way around them.
+// ingress: published ports work in spite of rules without outside addresses, and the ingress network is no way around them.
 func (s *ruleSwarm) ingress(t *testing.T) {
 	s.setAll(ruleModel{"web": {"7000": nil}, "api": {"7000": nil}})
 	outside := startHostAgent(s.nodes[1])
@@ -102,6 +102,7 @@ func (s *ruleSwarm) ingress(t *testing.T) {
 			outside.mustAsk(nil, "exchange")
 		}
 	}
+	s.outsideAddresses(t, outside)
 	outside.stdin.Close()
 	for from, to := range map[string]string{"api": "web", "web": "api"} {
 		vips := strings.Fields(s.m.must("service", "inspect", "--format", "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}", to))
@@ -116,6 +117,48 @@ func (s *ruleSwarm) ingress(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// outsideAddresses: a rule that lists some holds at published ports, on every node and in host mode.
+func (s *ruleSwarm) outsideAddresses(t *testing.T, outside *sandbox) {
+	own := outside.node.addr
+	ports := []string{hostPort(s.m.addr, 8003), hostPort(s.m.addr, 8002), hostPort(s.nodes[1].addr, 8002), hostPort(s.nodes[2].addr, 8002)}
+	expect := func(allowed bool) {
+		t.Helper()
+		for _, to := range ports {
+			s.m.eventually(fmt.Sprintf("%s is open: %t", to, allowed), func() error {
+				err := outside.ask(nil, "open", to)
+				if err == nil {
+					err = outside.ask(nil, "exchange")
+				}
+				if (err == nil) != allowed {
+					return fmt.Errorf("the result is %w", err)
+				}
+				return nil
+			})
+		}
+	}
+	listed := func(verdict string) {
+		t.Helper()
+		s.m.eventually("the flow log has "+verdict, func() error {
+			out := s.m.must("flows", "--denied", "--to", "web")
+			if !regexp.MustCompile(regexp.QuoteMeta(own) + ` .*` + verdict).MatchString(out) {
+				return fmt.Errorf("it has\n%s", out)
+			}
+			return nil
+		})
+	}
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all=10.10.0.0/31", "web") // on its network
+	expect(true)
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all=2001:db8::/32,192.0.2.99", "--label-add", "ovnd.audit=true", "web")
+	listed("would be denied")
+	expect(true)
+	s.m.must("service", "update", "-d", "--label-rm", "ovnd.audit", "web")
+	expect(false)
+	listed("  denied")
+	s.m.must("service", "update", "-d", "--label-add", "ovnd.allow.all="+own, "web")
+	expect(true)
+	s.m.must("service", "update", "-d", "--label-rm", "ovnd.allow.all", "web")
 }
 
 // gatewayBridge: the bridge to the outside is no way around the rules either.
@@ -167,6 +210,7 @@ func (s *ruleSwarm) withoutManager(t *testing.T) {
 	failsClosed := func(_ *ruleClient, _ probe, got outcome) bool { return got.Result != echoed }
 	s.converge(failsClosed)
 	s.checkKept(true)
+	s.outdatedBalancer(t)
 
 	w.kill()
 	if err := os.WriteFile(filepath.Join(w.stateDir, "discovery", "rules.json"), []byte("{"), 0o600); err != nil {
@@ -187,14 +231,32 @@ func (s *ruleSwarm) withoutManager(t *testing.T) {
 	s.checkKept(true)
 }
 
+// outdatedBalancer: a rule that the client's node lacks holds at the server's, though that node has allowed clients.
+func (s *ruleSwarm) outdatedBalancer(t *testing.T) {
+	s.forget(func(_ *ruleClient, to target) bool { return s.targets[to] == "web" })
+	s.update("web", modelRules{"7000": {"nodes"}})
+	defer s.update("web", s.model["web"])
+	row := []probe{{target: target{"tcp", "web", 7000}}}
+	if err := s.convergeRow(s.client("api"), row, func(*ruleClient, probe, outcome) bool { return true }); err != nil {
+		t.Error(err)
+	}
+}
+
 // forgetProxied closes the connections that a node's restart may end: all but those between the addresses of
 // sandboxes.
 func (s *ruleSwarm) forgetProxied() {
+	s.forget(func(c *ruleClient, to target) bool {
+		direct := slices.ContainsFunc(s.clients, func(server *ruleClient) bool { return server.addrIn("10.10.") == to.Host })
+		return !direct || c.tcpOnly || to.Proto == "udp"
+	})
+}
+
+// forget closes some of the kept connections.
+func (s *ruleSwarm) forget(wanted func(*ruleClient, target) bool) {
 	for _, c := range s.clients {
 		var list []target
 		for to := range c.kept {
-			direct := slices.ContainsFunc(s.clients, func(server *ruleClient) bool { return server.addrIn("10.10.") == to.Host })
-			if !direct || c.tcpOnly || to.Proto == "udp" {
+			if wanted(c, to) {
 				list = append(list, to)
 				delete(c.kept, to)
 			}

@@ -94,6 +94,8 @@ func (s *ruleSwarm) prober(name string) []string {
 func (s *ruleSwarm) startServices() {
 	ways := []string{"direct", "proxy", "direct", "proxy"}
 	s.random.Shuffle(len(ways), func(i, j int) { ways[i], ways[j] = ways[j], ways[i] })
+	proxied := slices.Index(ways, "proxy")
+	ways[3], ways[proxied] = ways[proxied], ways[3] // outdatedBalancer needs web's VIP to be proxied
 	s.ways = map[string]string{"shop_api": ways[0], "shop_db": ways[1], "api": ways[2], "web": ways[3]}
 	s.model = ruleModel{"shop_api": nil, "shop_db": nil, "api": nil, "web": nil, "bare": nil, "side": nil}
 	s.deploy(s.model)
@@ -102,7 +104,7 @@ func (s *ruleSwarm) startServices() {
 			args, []string{"host"}, s.prober(name))...)
 	}
 	create("api", "--label", "ovnd.vip="+s.ways["api"], "--constraint", "node.hostname==n2", "-p", "8001:7000")
-	create("web", "--label", "ovnd.vip="+s.ways["web"], "--constraint", "node.hostname==n1", "-p", "8002:7000")
+	create("web", "--label", "ovnd.vip="+s.ways["web"], "--constraint", "node.hostname==n1", "-p", "8002:7000", "-p", "mode=host,published=8003,target=7000")
 	create("bare", "--constraint", "node.hostname==n3", "--env", "PORT=7000")
 	s.m.must("service", "create", "-d", "--sidecar", "--name", "side", "--network", "net", "--env", "PORT=7000")
 }

@@ -321,7 +321,7 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 	if snap.Ingress && !n.noIngress {
 		b.publishPorts(netstack.IngressConfig{
 			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
-			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts, Flows: n.flows,
+			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts, Flows: n.flows, Rules: n.rules,
 		}, snap)
 	}
 	j.balancer = b

@@ -96,23 +96,34 @@ type DialFunc = func(ctx context.Context, network string, client netip.AddrPort)
 
 // Forward is ForwardTo with the node as the server in the flow log.
 //
-// Deprecated: use ForwardTo.
+// Deprecated: use ForwardToTask.
 func (m *Membership) Forward(p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	return m.ForwardTo(&naming.Owner{Identity: func() naming.Identity { return naming.OfNode(m.hostname) }}, p, at, dial)
 }
 
-// ForwardTo serves a port of a task at an address of the machine. If the address is unspecified or zero,
-// it uses those of all published ports.
+// ForwardTo is ForwardToTask without rules.
+//
+// Deprecated: use ForwardToTask.
 func (m *Membership) ForwardTo(task *naming.Owner, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
+	return m.ForwardToTask(task, "", p, at, dial)
+}
+
+// ForwardToTask serves a port of a task at an address of the machine. If the address is unspecified or zero,
+// it uses those of all published ports. The rules of the task's service apply, unless serviceID is empty.
+func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p directory.Port, at netip.Addr, dial DialFunc) (*Forward, error) {
 	addrs, all := m.publish, m.publishAll
 	if at.IsValid() && !at.IsUnspecified() {
 		addrs, all = []netip.Addr{at}, false
 	}
-	f, err := netstack.NewPortForward(netstack.PortForwardConfig{
+	cfg := netstack.PortForwardConfig{
 		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
 		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.hostPorts, DialFrom: dial,
 		Flows: m.flows, Task: func() flowlog.Party { return task.Identity().Party },
-	})
+	}
+	if serviceID != "" {
+		cfg.Rules, cfg.ServiceID = m.rules, serviceID
+	}
+	f, err := netstack.NewPortForward(cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -105,8 +105,12 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	}
 	local, port := t.local, p.Port
 	m := t.membership
+	var serviceID string
+	if t.spec != nil {
+		serviceID = t.spec.ServiceID
+	}
 	launched, connected := t.state != statePreparing, t.connected
-	p.forward, err = m.ForwardTo(t.flows, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	p.forward, err = m.ForwardToTask(t.flows, serviceID, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
 			return local.dial(ctx, network, port, t.clientSource())
 		}

@@ -167,6 +167,7 @@ func (t *Task) WaitRunning(ctx context.Context) error {
 	defer t.mu.Unlock()
 	_, t.started = session.Command()
 	t.startHealthCheckLocked()
+	t.startConfiningLocked()
 	return nil
 }
 

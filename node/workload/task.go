@@ -80,6 +80,8 @@ type Task struct {
 	session    *sandbox.Session // nil until the init has connected
 	resolver   taskResolver
 	checker    *subsystem.Subsystem // runs the health check; nil: not started
+	confining  bool                 // the goroutine of confine was started
+	unconfined error                // why its last attempt has failed
 	standsFor  *access.Service      // the service whose place a command takes; nil: none
 	expelled   string               // why the node has ended it; empty: it has not
 	started    time.Time            // of its command; zero before

@@ -104,6 +104,10 @@ func TestInstanceWaitsForItsServiceAndResumes(t *testing.T) {
 		now, _ := m.Instances(t.Context())
 		return len(now) == 1 && now[0].ID != before[0].ID && now[0].State == types.InstanceReady
 	})
+	m.Swarm.Edit(func(o *model.Outline) { o.Services[0].Sidecar = false }) // it gets an ordinary image
+	waitForStates(t, m)
+	m.Swarm.Edit(func(o *model.Outline) { o.Services[0].Sidecar = true })
+	waitForStates(t, m, types.InstanceReady)
 }
 
 func TestInstanceNeedsInvitationAndSidecarService(t *testing.T) {

@@ -305,6 +305,8 @@ func (r *Replacement) checkService(o *model.Outline) {
 	switch s := findService(o, r.service.ID); {
 	case s == nil:
 		r.end(fmt.Errorf("service %s was removed", r.service.Name))
+	case r.by.Instance && !s.Sidecar:
+		r.end(fmt.Errorf("service %s runs tasks of its own now", r.service.Name))
 	case !reflect.DeepEqual(s.Networks, r.service.Networks) || !slices.Equal(s.Ports, r.service.Ports):
 		r.end(fmt.Errorf("the networks or ports of service %s have changed: start the program again", r.service.Name))
 	case r.by.Instance && !slices.Equal(sidecarPorts(s), sidecarPorts(&r.service)):

@@ -96,7 +96,7 @@ func (s *session) route(o *model.Outline, service *model.ServiceOutline, req *wi
 	r.target, r.ports = ep.addr.Addr(), ports
 	s.replacements[service.Name] = r
 	for _, own := range s.endpoints {
-		s.protect(own, service)
+		s.protect(own, r)
 	}
 	s.g.connections.Go(func() { s.watchReplacement(r) })
 	return r, nil

@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -27,7 +26,7 @@ func (s *session) guard(ep *endpoint) {
 		})
 	}
 	for _, r := range s.replacements {
-		s.protect(ep, &r.service)
+		s.protect(ep, r)
 	}
 }
 
@@ -41,14 +40,26 @@ func (ep *endpoint) unguard() {
 }
 
 // protect applies a service's rules to an endpoint, if that is on one of the service's networks.
-func (s *session) protect(ep *endpoint, service *model.ServiceOutline) {
-	if _, on := service.Networks[ep.network.ID]; !on {
+func (s *session) protect(ep *endpoint, r *Replacement) {
+	service := &r.service
+	i := slices.IndexFunc(r.proxies, func(p *proxy) bool { return p.network.ID == ep.network.ID })
+	if i < 0 {
 		return
 	}
 	ep.standsFor.Store(&service.Name)
 	ep.unprotect[service.ID] = s.g.cfg.Networks.Rules().Protect(ep.network.ID, ep.addr.Addr(), access.Service{
-		ID: service.ID, HadRules: service.HasRules, Connections: ep.connections,
+		ID: service.ID, HadRules: service.HasRules, Connections: ep.connections, Serves: r.leadsTo, Proxy: r.proxies[i].record.Addr,
 	})
+}
+
+// leadsTo reports whether the replacement sends clients to the local end of a guest's flow.
+func (r *Replacement) leadsTo(f firewall.Flow) bool {
+	taken := r.ports.Load().TCP
+	if f.Protocol == encap.ProtocolUDP {
+		taken = r.ports.Load().UDP
+	}
+	hasPort := taken == nil || slices.Contains(taken, f.Local.Port())
+	return f.Local.Addr() == r.target && hasPort
 }
 
 func (ep *endpoint) connections() []firewall.Flow {

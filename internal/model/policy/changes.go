@@ -45,7 +45,7 @@ func labelList(rules []Rule) string {
 // keeps reports whether one of some rules lists a source, or a wider one, for all of some ports.
 func keeps(rules []Rule, ports Ports, source string) bool {
 	prefix, _ := netip.ParsePrefix(source) // else it is invalid
-	isWider := func(other netip.Prefix) bool { return other.Contains(prefix.Addr()) && other.Bits() <= prefix.Bits() }
+	isWider := func(other netip.Prefix) bool { return includes(other, prefix) }
 	return slices.ContainsFunc(rules, func(r Rule) bool {
 		covers := r.Ports.Contains(ports.Protocol, ports.First) && r.Ports.Contains(ports.Protocol, ports.Last)
 		lists := r.Any || slices.Contains(r.Sources(), source) || slices.ContainsFunc(r.Prefixes, isWider)

@@ -17,16 +17,23 @@ func (p *Policy) Decide(snap *directory.Snapshot, serviceID string, q firewall.Q
 	if !p.HasRules(serviceID) {
 		return firewall.Ignore
 	}
-	from := q.Remote.Addr()
+	s, from := p.services[serviceID], q.Remote.Addr()
 	src := p.sourceOf(snap, from)
-	// A load balancer sends pings only for "ovnd ping", which measures the path.
-	if src != nil && (p.isOwn(snap, src, serviceID) || src.Kind == KindBalancer && q.Protocol == encap.ProtocolICMP && !q.AnyPort) {
+	if src != nil && src.Kind == KindBalancer {
+		return p.decideBalancer(snap, s, machineOn{snap.ID, src.Machine}, q)
+	}
+	return p.decideSource(snap, s, from, src, q)
+}
+
+// decideSource decides about a flow from an address, whose owner src may be nil.
+func (p *Policy) decideSource(snap *directory.Snapshot, s *service, from netip.Addr, src *source, q firewall.Query) firewall.Verdict {
+	if src != nil && slices.Contains(src.services, s.id) {
 		return firewall.Allow
 	}
-	rules := p.rulesOf(p.services[serviceID])
+	rules := p.rulesOf(s)
 	for i := range rules {
 		r := &rules[i]
-		if (q.AnyPort || r.Ports.Contains(q.Protocol, q.Local.Port())) && p.allows(snap, r, from, src) {
+		if r.appliesTo(q) && r.allows(from, src) {
 			return firewall.Allow
 		}
 	}
@@ -53,54 +60,23 @@ func (p *Policy) sourceOf(snap *directory.Snapshot, addr netip.Addr) *source {
 	return src
 }
 
-// isOwn reports whether src counts as the service itself.
-func (p *Policy) isOwn(snap *directory.Snapshot, src *source, serviceID string) bool {
-	if src.Kind == KindBalancer {
-		return p.machineOf(snap, src).services[serviceID]
-	}
-	return slices.Contains(src.services, serviceID)
-}
-
-func (p *Policy) machineOf(snap *directory.Snapshot, src *source) machine {
-	if m := p.machines[machineOn{snap.ID, src.Machine}]; m != nil {
-		return *m
-	}
-	return machine{}
+func (r *rule) appliesTo(q firewall.Query) bool {
+	return q.AnyPort || r.Ports.Contains(q.Protocol, q.Local.Port())
 }
 
 // allows reports whether a rule lists an address, or its owner src, which may be nil.
-func (p *Policy) allows(snap *directory.Snapshot, r *rule, from netip.Addr, src *source) bool {
+func (r *rule) allows(from netip.Addr, src *source) bool {
 	switch {
 	case r.Any, slices.ContainsFunc(r.Prefixes, func(prefix netip.Prefix) bool { return prefix.Contains(from) }):
 		return true
 	case src == nil:
 		return false
-	case src.Kind == KindBalancer:
-		return r.allowsClientOf(p.machineOf(snap, src))
 	case r.Nodes && src.isNodes(), slices.ContainsFunc(src.services, func(id string) bool { return r.services[id] }):
 		return true
 	}
 	return src.Kind == KindGuest && slices.ContainsFunc(r.Invitations, func(pattern string) bool {
 		return matches(pattern, strings.ToLower(src.Invitation))
 	})
-}
-
-// allowsClientOf reports whether a load balancer may have a client that the rule lists. Its node has checked the
-// client, and a node that lies gains only what its own endpoints may do. Any node may serve external VTEPs.
-func (r *rule) allowsClientOf(m machine) bool {
-	if r.Nodes && m.nodes || len(r.Prefixes) > 0 {
-		return true
-	}
-	few, many := r.services, m.services
-	if len(many) < len(few) {
-		few, many = many, few
-	}
-	for id := range few {
-		if many[id] {
-			return true
-		}
-	}
-	return false
 }
 
 // Explain names the rule by which a service refuses a flow, with the remedy. It returns "" if the flow is

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 )
 
 // A Policy is a [State], indexed. It never changes, and is safe for concurrent use.
@@ -21,6 +22,7 @@ type Policy struct {
 	// unenforced are the names of services with rules and a task on a node that cannot enforce them.
 	unenforced []string
 	hasAudits  bool
+	departed   map[departure]time.Time // with the time of each
 }
 
 // A service is a [Service] with its rules.
@@ -29,8 +31,9 @@ type service struct {
 	id, name string // the name is in lower case
 	removed  bool   // only its tasks remain
 	// rules are resolved at their first use: a node needs few of them.
-	once  sync.Once
-	rules []rule
+	once   sync.Once
+	parsed []Rule
+	rules  []rule
 }
 
 // A rule is a [Rule] with the IDs of the services that it names.
@@ -143,8 +146,8 @@ func (p *Policy) HasAudits() bool { return p.hasAudits }
 
 func (p *Policy) rulesOf(s *service) []rule {
 	s.once.Do(func() {
-		parsed, _ := ParseRules(s.Rules()) // an invalid one allows nothing, and Warnings has it
-		for _, r := range parsed {
+		s.parsed, _ = ParseRules(s.Rules()) // an invalid one allows nothing, and Warnings has it
+		for _, r := range s.parsed {
 			resolved := rule{Rule: r, services: make(map[string]bool)}
 			for _, pattern := range r.Services {
 				for _, named := range p.resolve(s.Stack, pattern) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
@@ -170,7 +171,7 @@ func TestWarnings(t *testing.T) {
 func TestInvalidLabels(t *testing.T) {
 	for _, label := range []string{
 		"ovnd.allow=api", "ovnd.allow.=api", "ovnd.allow_80=api", "ovnd.allowed.80=api", "ovnd.allow.http=api", "ovnd.allow.0=api", "ovnd.allow.70000=api", "ovnd.allow.90-80=api",
-		"ovnd.allow.80/sctp=api", "ovnd.allow.all/udp=api", "ovnd.allow.80=nonsense:api", "ovnd.allow.80=invite:", "ovnd.allow.80=10.0.0.0/33", "ovnd.allow.80=fd00::/8",
+		"ovnd.allow.80/sctp=api", "ovnd.allow.all/udp=api", "ovnd.allow.80=nonsense:api", "ovnd.allow.80=invite:", "ovnd.allow.80=10.0.0.0/33", "ovnd.allow.80=fe80::1%eth0",
 		`ovnd.allow.80="api"`, "ovnd.allow.80=[api]", "ovnd.allow.80=api;web", "ovnd.allow.80=" + strings.Repeat("a,", maxSources+1),
 	} {
 		key, value, _ := strings.Cut(label, "=")
@@ -236,6 +237,82 @@ func TestAuditOfAddressesAndRemovedServices(t *testing.T) {
 	for source, want := range map[string]bool{"shop_web": false, "shop_job": false, "shop_api": true, "10.9.9.9": true} {
 		if got := p.WouldDeny("shop_db", source, encap.ProtocolTCP, 80); got != want || p.HasRules("shop_db") {
 			t.Errorf("%s would be denied: %t", source, got)
+		}
+	}
+}
+
+func TestPublished(t *testing.T) {
+	const all = "192.0.2.1 192.0.2.99 ::ffff:192.0.2.1 2001:db8::1 10.9.0.1"
+	for sources, want := range map[string]string{
+		"api":                      all,
+		"10.0.1.0/28":              all, // on its network
+		"any, 192.0.2.1":           all,
+		"api, 192.0.2.1":           "192.0.2.1 ::ffff:192.0.2.1",
+		"::ffff:192.0.2.99":        "192.0.2.99",
+		"2001:DB8::/32 10.0.0.0/8": "2001:db8::1 10.9.0.1",
+	} {
+		s := newSwarm(map[string]string{"ovnd.allow.80-81": sources})
+		s.Services["shop_db"].Subnets = []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24")}
+		s.Services["api"].Subnets, s.Services["api"].Audited = s.Services["shop_db"].Subnets, s.Services["shop_db"].Labels
+		p := New(s.State)
+		for text := range strings.FieldsSeq(all) {
+			client, allowed := netip.MustParseAddr(text), slices.Contains(strings.Fields(want), text)
+			if p.AllowsPublished("shop_db", client, encap.ProtocolTCP, 80) != allowed || p.WouldDenyPublished("api", client, encap.ProtocolTCP, 80) == allowed {
+				t.Errorf("%q: want %t for %s", sources, allowed, client)
+			}
+			if !p.AllowsPublished("shop_db", client, encap.ProtocolUDP, 80) || !p.AllowsPublished("api", client, encap.ProtocolTCP, 80) {
+				t.Errorf("%q: another port, or an audited service, refuses %s", sources, client)
+			}
+		}
+	}
+}
+
+// A balancer's flow waits for the news of its client, and outlives the client, but not the rule.
+func TestBalancerWithoutClient(t *testing.T) {
+	s, now := newSwarm(map[string]string{"ovnd.allow.80": "api"}), time.Now()
+	p := New(s.State)
+	delete(s.Owners, "shop_api")
+	delete(s.Services, "shop_api")
+	expect := func(what string, after time.Duration, q firewall.Query, want firewall.Verdict) {
+		t.Helper()
+		next := New(s.State)
+		next.Succeed(p, now.Add(after))
+		p, q.Flow = next, s.flow("n2", encap.ProtocolTCP, 80)
+		if got := p.Decide(&s.snap, "shop_db", q); got != want {
+			t.Errorf("%s: %v, want %v", what, got, want)
+		}
+	}
+	expect("an open flow", 0, firewall.Query{Open: true}, allow)
+	s.add("next", Owner{Kind: KindContainer, Machine: "n2"})
+	s.Owners["next"].Addrs["net"] = s.addrs["shop_api"]
+	expect("its client's address has another owner", 0, firewall.Query{Open: true, Client: s.addrs["shop_api"]}, allow)
+	expect("a new flow of that owner", 0, firewall.Query{Client: s.addrs["shop_api"]}, deny)
+	expect("a new flow", 0, firewall.Query{}, unknown)
+	expect("one that has waited", 0, firewall.Query{Late: true}, deny)
+	s.Services["shop_db"] = &Service{Name: "shop_db", Stack: "shop", Labels: map[string]string{"ovnd.allow.80": "web"}}
+	expect("another rule", 0, firewall.Query{Open: true}, deny)
+	s.Services["shop_db"] = &Service{Name: "shop_db", Stack: "shop", Labels: map[string]string{"ovnd.allow.80": "web, api"}}
+	expect("a wider rule", time.Minute, firewall.Query{Open: true}, allow)
+	expect("much later", 2*departedTime, firewall.Query{Open: true}, deny)
+}
+
+// A node with outdated rules passes on a forbidden client. One that lies names a client of another node.
+func TestClientOfBalancer(t *testing.T) {
+	s := newSwarm(map[string]string{"ovnd.allow.80": "web"})
+	for _, c := range []struct {
+		balancer, client string
+		open             bool
+		want             firewall.Verdict
+	}{
+		{"n3", "shop_web", false, allow},
+		{"n3", "container", false, deny},
+		{"n3", "container", true, deny},
+		{"n3", "outside", false, unknown},
+		{"n2", "shop_web", true, deny},
+	} {
+		q := firewall.Query{Flow: s.flow(c.balancer, encap.ProtocolTCP, 80), Client: s.addrs[c.client], Open: c.open}
+		if got := New(s.State).Decide(&s.snap, "shop_db", q); got != c.want {
+			t.Errorf("%+v: %v", c, got)
 		}
 	}
 }

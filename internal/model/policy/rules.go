@@ -133,6 +133,11 @@ func (r *Rule) HasFullNames() bool {
 	return slices.ContainsFunc(r.Services, func(pattern string) bool { return strings.HasPrefix(pattern, servicePrefix) })
 }
 
+// HasIPv6 reports whether the rule has an IPv6 address. Version 0.5 takes such a rule for invalid.
+func (r *Rule) HasIPv6() bool {
+	return slices.ContainsFunc(r.Prefixes, func(prefix netip.Prefix) bool { return prefix.Addr().Is6() })
+}
+
 // IsAudited reports whether a service's labels put its rules on trial. After an error they do not.
 func IsAudited(labels map[string]string) (bool, error) {
 	value, given := labels[LabelAudit]
@@ -235,15 +240,15 @@ func (r *Rule) addSource(source string) error {
 }
 
 func (r *Rule) addPrefix(source string) error {
-	if !strings.Contains(source, "/") {
-		source += "/32"
+	if addr, err := netip.ParseAddr(source); err == nil {
+		source += "/" + strconv.Itoa(addr.BitLen())
 	}
 	prefix, err := netip.ParsePrefix(source)
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("want the name of a service, %sNAME, %s, %s, or addresses such as 10.0.1.0/28", invitePrefix, SourceNodes, sourceAny)
-	case !prefix.Addr().Is4():
-		return errors.New("networks of the swarm have only IPv4 addresses")
+	}
+	if mapped := prefix.Masked().Addr(); mapped.Is4In6() { // as the logs of some servers write IPv4 clients
+		prefix = netip.PrefixFrom(mapped.Unmap(), prefix.Bits()-96)
 	}
 	r.Prefixes = append(r.Prefixes, prefix.Masked())
 	return nil

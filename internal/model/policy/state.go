@@ -25,6 +25,9 @@ type Service struct {
 	Labels map[string]string `json:",omitempty"` // only its enforced rules
 	// Audited are its rules while it has [LabelAudit]. Version 0.5 ignores them, and so lets everything pass too.
 	Audited map[string]string `json:",omitempty"`
+	// Subnets are those of its networks and the ingress network, if its rules list addresses. A manager of
+	// version 0.5 leaves them nil.
+	Subnets []netip.Prefix `json:",omitzero"`
 }
 
 // Rules returns the service's rules, whether they are enforced or audited.

@@ -48,6 +48,8 @@ const (
 	PublishedShortage
 	// PublishedAnswer: the host refused to send an answer to the client of a published port.
 	PublishedAnswer
+	// PublishedDenied: a datagram or a connection to a published port that rules forbid. The switch has the same name.
+	PublishedDenied
 	// Oversize: a datagram from outside that is larger than IPv4 allows.
 	Oversize
 	// SocketOverflow: the kernel had no room in the receive buffer of a socket of this process.
@@ -73,7 +75,7 @@ const (
 var names = [numReasons]string{
 	"connections_full", "udp_flows_full", "host_socket_full", "no_backend", "port_closed", "egress_refused", "no_socket",
 	"host_send_error", "host_too_big", "stack_malformed", "stack_receive_buffer_full", "stack_reassembly_timeout",
-	"published_udp_flows_full", "published_unserved", "published_shortage", "published_answer",
+	"published_udp_flows_full", "published_unserved", "published_shortage", "published_answer", "denied",
 	"oversize", "receive_overflow", "task_queue_full",
 	"proxy_foreign_sender", "proxy_malformed", "proxy_flows_full", "proxy_queue_full", "proxy_unreachable", "proxy_answer",
 }

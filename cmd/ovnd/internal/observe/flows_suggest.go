@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"path"
 	"regexp"
 	"slices"
@@ -35,8 +36,20 @@ func stateOf(services []swarm.Service) policy.State {
 	state := policy.State{Services: make(map[string]*policy.Service)}
 	for _, s := range services {
 		state.Services[s.ID] = policy.NewService(s.Spec.Name, s.Spec.Labels)
+		if s.Spec.EndpointSpec != nil && len(s.Spec.EndpointSpec.Ports) > 0 {
+			state.Services[s.ID].Subnets = subnetsOf(&s)
+		}
 	}
 	return state
+}
+
+// subnetsOf returns the subnets of a service's VIPs, and never nil.
+func subnetsOf(s *swarm.Service) []netip.Prefix {
+	subnets := make([]netip.Prefix, len(s.Endpoint.VirtualIPs))
+	for i, vip := range s.Endpoint.VirtualIPs {
+		subnets[i] = vip.Addr.Masked()
+	}
+	return subnets
 }
 
 // printSuggestion prints the rules that would allow the flows of a report.
@@ -198,6 +211,14 @@ func (s *suggestion) labelLines(service *policy.Service) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: %q%s", key, sources, comment))
 	}
 	rules := used.rules()
+	current, _ := policy.ParseRules(service.Rules()) // an invalid rule allows nothing
+	for _, r := range current {                      // without their outside addresses, published ports would be open
+		for _, prefix := range service.Outside(&r) {
+			if !r.Any {
+				rules[r.Ports] = append(slices.Clip(rules[r.Ports]), prefix.String())
+			}
+		}
+	}
 	for _, ports := range slices.SortedFunc(maps.Keys(rules), comparePorts) {
 		comment := ""
 		if ports.First != ports.Last {
@@ -205,7 +226,6 @@ func (s *suggestion) labelLines(service *policy.Service) (lines []string) {
 		}
 		set(policy.LabelPrefix+ports.String(), joinSources(rules[ports]), comment)
 	}
-	current, _ := policy.ParseRules(service.Rules()) // an invalid rule allows nothing
 	for _, r := range current {
 		if _, replaced := labels[r.Key]; !replaced && !s.partial {
 			set(r.Key, "", " # in place of the service's current rule")

@@ -194,3 +194,14 @@ func TestRangeLeavesOutThePortsOfOthers(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// Without its outside addresses a rule would open the published port.
+func TestSuggestionKeepsOutsideAddresses(t *testing.T) {
+	admin := policy.NewService("admin", map[string]string{"ovnd.allow.80": "web, 10.0.1.7, 192.0.2.1"})
+	admin.Subnets = []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24")}
+	s := newSuggestion(policy.State{Services: map[string]*policy.Service{"admin": admin}}, false)
+	s.include("admin")
+	if got := s.labelLines(admin); len(got) != 1 || got[0] != `ovnd.allow.80: "192.0.2.1/32"` {
+		t.Errorf("%q", got)
+	}
+}

@@ -1,0 +1,128 @@
+package spec
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
+)
+
+// PolicyOf returns a service as rules see it. networks are all of the swarm.
+func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
+	own := policyOf(&s.Spec)
+	rules, _ := policy.ParseRules(own.Rules()) // an invalid rule lists nothing
+	if !slices.ContainsFunc(rules, func(r policy.Rule) bool { return len(r.Prefixes) > 0 }) {
+		return own
+	}
+	all, _ := networks() // without them all addresses count as outside
+	own.Subnets = []netip.Prefix{}
+	for _, n := range all {
+		isOn := n.Spec.Ingress || slices.Contains(NetworksOf(s), n.ID)
+		if !isOn || n.IPAM == nil {
+			continue
+		}
+		for _, config := range n.IPAM.Configs {
+			if subnet, err := netip.ParsePrefix(config.Subnet); err == nil {
+				own.Subnets = append(own.Subnets, subnet)
+			}
+		}
+	}
+	slices.SortFunc(own.Subnets, netip.Prefix.Compare)
+	return own
+}
+
+// A ruledPort is a published port of a service with its rules.
+type ruledPort struct {
+	target   policy.Ports
+	hostMode bool
+	limited  bool // the rules accept only some outside addresses, or would without an audit
+}
+
+func ruledPorts(sw *Swarm, s *swarmapi.ServiceSpec) (ports []ruledPort) {
+	if s.Endpoint == nil {
+		return nil
+	}
+	own := PolicyOf(&swarmapi.Service{Spec: *s}, sw.Networks)
+	rules, _ := policy.ParseRules(own.Rules()) // checkRules reports the error
+	for _, p := range s.Endpoint.Ports {
+		target := portsOf(p, p.TargetPort)
+		limited := own.PublishedTo(rules, target.Protocol, target.First) != nil
+		ports = append(ports, ruledPort{target, p.PublishMode == swarmapi.PublishModeHost, limited})
+	}
+	return ports
+}
+
+// portsOf returns one number of a published port as a rule has it.
+func portsOf(p *swarmapi.PortConfig, number uint32) policy.Ports {
+	return policy.Ports{Protocol: directory.Protocol(p.Protocol).Number(), First: uint16(number), Last: uint16(number)}
+}
+
+// warnPublished names the published ports at which rules do not do what they seem to. current is nil for a new
+// service.
+func warnPublished(sw *Swarm, s, current *swarmapi.ServiceSpec) (texts []string) {
+	var before []ruledPort
+	if current != nil {
+		before = ruledPorts(sw, current)
+	}
+	ports, name := ruledPorts(sw, s), s.Annotations.Name
+	for _, p := range ports {
+		wasLimited := slices.ContainsFunc(before, func(old ruledPort) bool { return old.target == p.target && old.limited })
+		switch {
+		case p.limited && hasRules(s):
+			texts = append(texts, warnOpenNodes(sw, name, p)...)
+		case wasLimited && hasRules(current):
+			texts = append(texts, fmt.Sprintf("the published port %s of service %s is no longer limited to some addresses: everybody gets in", p.target, name))
+		case !p.limited:
+			texts = append(texts, warnUnlimited(s, p)...)
+		}
+	}
+	return slices.Compact(texts)
+}
+
+// warnUnlimited names the rules that seem to limit a published port.
+func warnUnlimited(s *swarmapi.ServiceSpec, p ruledPort) (texts []string) {
+	rules, _ := policy.ParseRules(s.Annotations.Labels) // checkRules reports the error
+	for _, r := range rules {
+		var why string
+		switch {
+		case r.Any && len(r.Prefixes) > 0 && r.Ports.Contains(p.target.Protocol, p.target.First):
+			why = "it lists any"
+		case !r.Any && r.Ports == p.target:
+			why = "only outside addresses do, and only without any"
+		default:
+			continue
+		}
+		texts = append(texts, fmt.Sprintf("port %s of service %s is published, and label %s does not limit the clients there: %s",
+			p.target, s.Annotations.Name, r.Key, why))
+	}
+	return texts
+}
+
+// warnOpenNodes names the nodes that let everybody in at a limited port.
+func warnOpenNodes(sw *Swarm, service string, p ruledPort) (texts []string) {
+	nodes, _ := sw.Nodes() // without them there is no warning
+	var open, managers []string
+	for _, n := range nodes {
+		if version, _ := engineLabel(n, LabelRulesVersion); version != "" || n.Description == nil {
+			continue
+		}
+		if !p.hostMode || EnforcesRules(n) { // other nodes get no task
+			open = append(open, Hostname(n))
+		}
+		if n.Role == swarmapi.NodeRoleManager && EnforcesRules(n) {
+			managers = append(managers, Hostname(n))
+		}
+	}
+	if len(open) > 0 {
+		texts = append(texts, fmt.Sprintf("%s cannot apply rules to published ports, so everybody reaches port %s of service %s there: "+
+			"upgrade ovnd there, or close the published port in a firewall", someNodes(open), p.target, service))
+	}
+	if len(managers) > 0 {
+		texts = append(texts, fmt.Sprintf("the same holds for nodes that get their rules from %s: upgrade all managers", someNodes(managers)))
+	}
+	return texts
+}

@@ -1,0 +1,55 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Outside returns the addresses of one of the service's rules that do not lie within its networks. It returns
+// none if these are unknown.
+func (s *Service) Outside(r *Rule) []netip.Prefix {
+	if s.Subnets == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(r.Prefixes), func(prefix netip.Prefix) bool {
+		return slices.ContainsFunc(s.Subnets, func(subnet netip.Prefix) bool { return includes(subnet, prefix) })
+	})
+}
+
+// includes reports whether outer has all addresses of inner.
+func includes(outer, inner netip.Prefix) bool {
+	return outer.Contains(inner.Addr()) && outer.Bits() <= inner.Bits()
+}
+
+// PublishedTo returns the only clients that the service's rules accept at a published port, or nil for all.
+// target is the port of the tasks.
+func (s *Service) PublishedTo(rules []Rule, protocol uint8, target uint16) (clients []netip.Prefix) {
+	for i := range rules {
+		switch r := &rules[i]; {
+		case !r.Ports.Contains(protocol, target):
+		case r.Any:
+			return nil
+		default:
+			clients = append(clients, s.Outside(r)...)
+		}
+	}
+	return clients
+}
+
+// AllowsPublished reports whether a service accepts a client of a published port.
+func (p *Policy) AllowsPublished(serviceID string, client netip.Addr, protocol uint8, target uint16) bool {
+	return !p.HasRules(serviceID) || p.listsPublished(p.services[serviceID], client, protocol, target)
+}
+
+// WouldDenyPublished is like [Policy.WouldDeny] for a client of a published port.
+func (p *Policy) WouldDenyPublished(service string, client netip.Addr, protocol uint8, target uint16) bool {
+	s := p.byName[strings.ToLower(service)]
+	return s != nil && len(s.Audited) > 0 && !p.listsPublished(s, client, protocol, target)
+}
+
+func (p *Policy) listsPublished(s *service, client netip.Addr, protocol uint8, target uint16) bool {
+	p.rulesOf(s) // it sets s.parsed
+	clients, addr := s.PublishedTo(s.parsed, protocol, target), client.Unmap().WithZone("")
+	return clients == nil || slices.ContainsFunc(clients, func(prefix netip.Prefix) bool { return prefix.Contains(addr) })
+}

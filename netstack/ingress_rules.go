@@ -1,0 +1,91 @@
+package netstack
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
+)
+
+// rulesTimeout is how long a client waits for the rules of a service that is new to this node. It is below
+// relayDialTimeout.
+const rulesTimeout = 900 * time.Millisecond
+
+var errDenied = errors.New("the service's rules do not list the client")
+
+// query returns the question about a client of a port of the tasks.
+func (c *hostPortConfig) query(client netip.AddrPort, target uint16) firewall.Query {
+	local := netip.AddrPortFrom(netip.Addr{}, target)
+	return firewall.Query{Flow: firewall.Flow{Protocol: c.port.Protocol.Number(), Local: local, Remote: client, Inbound: true}}
+}
+
+// dialAllowed dials for a client, or returns errDenied.
+func (c *hostPortConfig) dialAllowed(ctx context.Context, client netip.AddrPort) (net.Conn, error) {
+	if c.rules == nil {
+		return c.dial(ctx, client)
+	}
+	serviceID, target := c.service()
+	if serviceID == "" {
+		return nil, errNoBackend
+	}
+	if !c.allows(ctx, serviceID, c.query(client, target)) {
+		return nil, errDenied
+	}
+	return c.dial(ctx, client)
+}
+
+// allows asks the rules about a new client, and waits briefly if they do not know the service.
+func (c *hostPortConfig) allows(ctx context.Context, serviceID string, q firewall.Query) bool {
+	var timeout <-chan time.Time
+	for {
+		changed := c.rules.NextChange()
+		if verdict := c.rules.DecidePublished(serviceID, q); verdict != firewall.Unknown || q.Late {
+			return verdict == firewall.Allow
+		}
+		if timeout == nil {
+			timeout = time.After(rulesTimeout)
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			q.Late = true
+		case <-ctx.Done():
+			q.Late = true
+		}
+	}
+}
+
+// followRules ends the connections and flows that changed rules forbid, until the port is reset. changed is the
+// first change to wait for.
+func (h *hostPort) followRules(changed <-chan struct{}, relays []*udpRelay) {
+	for {
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-changed:
+		}
+		changed = h.rules.NextChange()
+		h.review(relays)
+	}
+}
+
+func (h *hostPort) review(relays []*udpRelay) {
+	serviceID, target := h.service()
+	forbidden := func(client netip.AddrPort) bool {
+		return h.rules.DecidePublished(serviceID, h.query(client, target)) == firewall.Deny
+	}
+	for _, r := range relays {
+		r.flows.CloseFunc(func(f *relayFlow) bool { return forbidden(f.client) })
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for c := range h.conns {
+		if forbidden(c.RemoteAddr().(*net.TCPAddr).AddrPort()) {
+			splice.Reset(c)
+		}
+	}
+}
