@@ -11,7 +11,7 @@ import (
 func TestStackOfEnd(t *testing.T) {
 	names := make(map[string][]fault.Names)
 	for stack, services := range map[string]string{"": "web", "shop": "shop_db shop_web shop_cache shop_worker", "Blog": "Blog_db"} {
-		for _, name := range strings.Fields(services) {
+		for name := range strings.FieldsSeq(services) {
 			names[stack] = append(names[stack], fault.NamesOf(name, name))
 		}
 	}

@@ -341,7 +341,7 @@ func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error
 	if err := assumeNetworks(sw, req.Networks); err != nil {
 		return invalid("%v", err)
 	}
-	errs := make([]error, len(req.Services))
+	errs := make([]error, len(req.Services), len(req.Services)+1)
 	var group errgroup.Group
 	group.SetLimit(parallelChecks)
 	for i, s := range req.Services {

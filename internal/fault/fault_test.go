@@ -83,7 +83,8 @@ func at(text string) netip.AddrPort {
 func tableOf(faults ...*Fault) *Table {
 	snap := new(directory.Snapshot)
 	for _, ep := range []*directory.Endpoint{
-		{Name: "api.1" + taskID, Addr: at("api.1:0").Addr()}, {Name: "lb", Addr: at("lb:0").Addr(), Kind: directory.LoadBalancer},
+		{Name: "api.1" + taskID, Addr: at("api.1:0").Addr()},
+		{Name: "lb", Addr: at("lb:0").Addr(), Kind: directory.LoadBalancer},
 		{Name: "db.1" + taskID, Addr: at("db.1:0").Addr(), ServiceID: "db", ServiceName: "db", VIP: at("db:0").Addr()},
 		{Name: "db.2" + taskID, Addr: at("db.2:0").Addr(), ServiceID: "db", ServiceName: "db", VIP: at("db:0").Addr()},
 	} {
@@ -123,7 +124,7 @@ func TestWhichPackets(t *testing.T) {
 	} {
 		ends := strings.Fields(c.ends)
 		table := tableOf(mustNew(t, types.FaultRequest{From: ends[0], To: ends[1], OneWay: len(ends) > 2, Cut: true}))
-		for _, segment := range strings.Fields(c.hit + " " + c.spared) {
+		for segment := range strings.FieldsSeq(c.hit + " " + c.spared) {
 			if _, hit := lineOf(table, segment); hit != slices.Contains(strings.Fields(c.hit), segment) {
 				t.Errorf("fault %s: %s is hit: %v", c.ends, segment, hit)
 			}

@@ -51,7 +51,7 @@ func (r *Runner) checkSidecar(task *cluster.Task) error {
 // sidecarPorts returns the ports of a service's application. named is the port of `up
 // --service` and replaces the first one; 0 replaces none.
 func sidecarPorts(task *cluster.Task, named uint16) ([]localPort, error) {
-	var published []directory.Port
+	published := make([]directory.Port, 0, len(task.Ports))
 	for _, p := range task.Ports {
 		published = append(published, p.Port)
 	}

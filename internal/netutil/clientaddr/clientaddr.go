@@ -94,7 +94,7 @@ func firstUsable(addrs []netip.Addr, loopback netip.Addr) netip.Addr {
 	if err != nil {
 		return netip.Addr{}
 	}
-	defer l.Close() //nolint:errcheck // it has accepted nothing
+	defer l.Close()
 	for _, a := range addrs {
 		d := net.Dialer{Timeout: tryTimeout, LocalAddr: &net.TCPAddr{IP: a.AsSlice()}}
 		if c, err := d.Dial("tcp", l.Addr().String()); err == nil {

@@ -139,7 +139,7 @@ func (p *Project) applyOverrides(ctx context.Context, files []types.ConfigFile) 
 		}
 	}
 	for name, service := range p.typed.Services {
-		var later []types.ServiceConfig
+		later := make([]types.ServiceConfig, 0, len(overrides))
 		for _, o := range overrides {
 			later = append(later, o.Services[name])
 		}

@@ -95,7 +95,7 @@ func (c *converter) findIgnored(path, owner string, node any) {
 // warnIgnored prints a warning for each key that has no effect.
 func (c *converter) warnIgnored() {
 	c.findIgnored("", "", c.model)
-	var warnings []string
+	warnings := make([]string, 0, len(c.ignored))
 	for k, owners := range c.ignored {
 		section := k.section
 		if len(owners) == 1 {

@@ -37,7 +37,7 @@ func addRules(g *ui.Graph, services []swarm.Service) {
 // ruleTexts returns a line for each of a service's rules, sorted.
 func ruleTexts(labels map[string]string) string {
 	rules := policy.Labels(labels)
-	var lines []string
+	lines := make([]string, 0, len(rules))
 	for _, key := range slices.Sorted(maps.Keys(rules)) {
 		lines = append(lines, key+"="+strings.Join(strings.Fields(rules[key]), " "))
 	}
