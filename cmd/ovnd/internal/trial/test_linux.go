@@ -55,7 +55,7 @@ start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.`,
 		Example: `  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
-  docker save app | ovnd test --load - -- mvn verify`,
+  ovnd test --load app.tar -- mvn verify`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
 	}
