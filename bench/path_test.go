@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 		}
 	}
 	// These measure speed, so they run alone.
-	lab.SelectLong("RunPath", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers")
+	lab.SelectLong("RunPath", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
 	os.Exit(m.Run())
 }
 

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	// Tests wait for containers most of the time, so more of them run in parallel. A
 	// value on the command line has priority.
 	_ = flag.Set("test.parallel", "3")
-	lab.SelectLong("Compose", "ComposeSidecars", "DoctorInContainer", "TwoContainers", "AttachInContainer", "SidecarsInContainers") // they need Docker
+	lab.SelectLong("Action", "Compose", "ComposeSidecars", "DoctorInContainer", "TwoContainers", "AttachInContainer", "SidecarsInContainers")
 	code := m.Run()
 	removeImages()
 	os.Exit(code)

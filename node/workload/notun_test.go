@@ -112,7 +112,7 @@ func TestSidecarPorts(t *testing.T) {
 		{cluster.Task{ServiceName: "app"}, 0, nil},
 	} {
 		got, err := sidecarPorts(&tc.task, tc.named)
-		if !slices.Equal(got, tc.want) || (err == nil) != (tc.want != nil) {
+		if !slices.Equal(got, tc.want) || err != nil {
 			t.Errorf("%d: %v, %v; want %v", tc.named, got, err, tc.want)
 		}
 	}
