@@ -14,7 +14,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long test-modules api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -40,9 +40,12 @@ api: $(BIN)/apicheck ## every exported Go name of the released versions is still
 $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 	$(GO) -C tools build -o ../$@ ./$(@F)
 
-long: ## the tests that test leaves out
+long: test-modules ## the tests that test leaves out
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
 	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench
+
+test-modules: ## downloads what tests build: the lab has no way out
+	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
 
 release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
 
@@ -114,7 +117,7 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 	cd $(BIN)/goals && ./ovnd bench vip --rounds 10 --time 1s --out vip
 	cd $(BIN)/goals && ./ovnd bench scale --out scale
 
-soak: cross ## the long forms of the tests: hours, not minutes
+soak: cross test-modules ## the long forms of the tests: hours, not minutes
 	$(GO) -C packaging/check test -vet=off ./...
 	OVND_SOAK=1 $(GO) test -count=1 -timeout 4h ./...
 

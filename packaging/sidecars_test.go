@@ -69,9 +69,10 @@ func TestSidecarsInContainers(t *testing.T) {
 	s, apps := newSwarm(t), programs(t)
 	unprivileged := s.member("web1", nil, "--service", "web")
 	start(t, append(beside(unprivileged), apps)...)
+	fromItsContainer := "nginx on web1, asked from " + docker(t, "inspect", "-f", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", unprivileged)
 	client := s.member("client", nil, "--proxy", "127.0.0.1:1080", "--proxy-network", "app")
 	byProxy := []string{"-u", "65532:65532", "-e", "ALL_PROXY=socks5h://127.0.0.1:1080", apps, "curl", "-sS", "-m", "5", "http://web/"}
-	asks(t, append(beside(client), byProxy...), "nginx on web1, asked from 127.0.0.1")
+	asks(t, append(beside(client), byProxy...), fromItsContainer)
 
 	tun := []string{"-u", "0:0", "--cap-add", "NET_ADMIN", "--device", "/dev/net/tun"}
 	privileged := s.member("web2", tun, "--service", "web")
@@ -82,7 +83,7 @@ func TestSidecarsInContainers(t *testing.T) {
 	})...)
 	transparently := append(beside(attached), apps, "curl", "-sS", "-m", "5", "http://web/")
 	asks(t, transparently, "nginx on web2, asked from 10.")
-	asks(t, transparently, "nginx on web1, asked from 127.0.0.1")
+	asks(t, transparently, fromItsContainer)
 	asks(t, append(beside(client), byProxy...), "nginx on web2, asked from 10.")
 
 	// A sidecar with a device beside a mere client: it resolves the networks' names without
