@@ -180,13 +180,15 @@ func TestFaultsOnPackets(t *testing.T) {
 	})
 	t.Run("the end of a delay releases its packets, and the queue has a limit", func(t *testing.T) {
 		slow := between
-		slow.Delay = 10 * time.Minute
+		// In one direction, because the nodes end the fault one after the other.
+		slow.To, slow.Delay, slow.OneWay = db.a.String(), 10*time.Minute, true
 		w.setFaults(slow)
-		c, large := api.mustDial("udp", 0, at(db.a, 80)), noise(60_000, 1)
+		// The flood has sockets of its own, since it overflows them.
+		c, flood, large := api.mustDial("udp", 0, at(db.a, 81)), api.mustDial("udp", 0, at(db.a, 80)), noise(60_000, 1)
 		c.Write([]byte("first"))
 		w.until("the queue is full", func() bool {
 			for range 5 {
-				c.Write(large)
+				flood.Write(large)
 			}
 			return drops(w.nodes[0])[dataplane.DropFaultQueue.String()] > 0
 		})
