@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -23,6 +24,7 @@ import (
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -203,8 +205,13 @@ func newEgress(cfg EgressConfig) (*Egress, error) {
 }
 
 // answerForAll makes the stack accept packets to any address, and send from any
-// address.
+// address. It answers pings to the gateway's ULA.
 func (e *Egress) answerForAll() error {
+	if e.gateway.Is4() {
+		if err := stacklink.AddAddr(e.stack, ip6.OnBridge(e.gateway), true); err != nil {
+			return err
+		}
+	}
 	if err := e.stack.SetPromiscuousMode(nic, true); err != nil {
 		return stacklink.ToError(err)
 	}
@@ -292,14 +299,22 @@ func (e *Egress) DialContext(ctx context.Context, network, addr string) (net.Con
 // client's address, so that its answers come back through the gateway. It sees the
 // gateway's address instead if answers would not come back, as for loopback addresses
 // and those of overlay networks.
-func (e *Egress) DialFrom(ctx context.Context, network string, client, to netip.AddrPort) (net.Conn, error) {
-	if !e.cfg.Gateway.Contains(to.Addr()) || to.Addr() == e.gateway {
+//
+// An IPv6 client keeps its address if to is the sandbox's ULA. If to is its IPv4 address, or the server
+// refuses the ULA, the sandbox sees a stand-in from 240.0.0.0/4.
+func (e *Egress) DialFrom(ctx context.Context, network string, client, to netip.AddrPort) (c net.Conn, err error) {
+	if !e.inSubnet(to.Addr()) || e.isGateway(to.Addr()) {
 		return nil, fmt.Errorf("egress: dial %s: not a sandbox's address in %s", to, e.cfg.Gateway.Masked())
 	}
-	from := netip.AddrPortFrom(client.Addr().Unmap(), client.Port())
-	if _, ok := e.Permits(encap.ProtocolTCP, from); !ok || from.Addr().Is4() != to.Addr().Is4() || from.Addr() == e.gateway {
-		from = netip.AddrPortFrom(e.gateway, 0)
+	for _, way := range e.inwardConnections(client, to) {
+		if c, err = e.dialInward(ctx, network, way.local, way.remote); !errors.Is(err, syscall.ECONNREFUSED) {
+			break
+		}
 	}
+	return c, err
+}
+
+func (e *Egress) dialInward(ctx context.Context, network string, from, to netip.AddrPort) (net.Conn, error) {
 	queue := &waiter.Queue{}
 	switch network {
 	case "tcp":
@@ -339,9 +354,9 @@ func (e *Egress) refuse(to netip.AddrPort) {
 	e.refusal.Do(func() {
 		reason := "tasks reach neither networks that they have not joined, nor loopback, multicast and reserved addresses"
 		switch {
-		case to.Addr() == e.gateway:
+		case e.isGateway(to.Addr()):
 			reason = "\"ovnd up --host-loopback\" opens the machine's 127.0.0.1 to tasks"
-		case to.Addr().IsLinkLocalUnicast():
+		case ip6.MayBeMetadata(to.Addr()):
 			reason = "tasks reach no link-local addresses, because a cloud's metadata server has one: give the server another address"
 		}
 		e.log.Warn("refused a connection of a task to the outside", "to", to, "reason", reason)
@@ -351,26 +366,34 @@ func (e *Egress) refuse(to netip.AddrPort) {
 // Permits returns the address to dial from the host for the address that a sandbox
 // uses, and false if sandboxes must not reach it. Forbidden are loopback, link-local,
 // multicast and reserved addresses, those of other sandboxes, and those that the
-// configuration refuses. protocol is an IP protocol number.
+// configuration refuses, also in their mapped and NAT64 forms. protocol is an IP protocol number.
 func (e *Egress) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 	a := to.Addr().Unmap()
 	if protocol == encap.ProtocolUDP && to.Port() == e.cfg.VXLANPort {
 		return to, false
 	}
-	if a == e.gateway {
+	if e.isGateway(a) {
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		if a.Is6() {
 			loopback = netip.IPv6Loopback()
 		}
 		return netip.AddrPortFrom(loopback, to.Port()), e.cfg.HostLoopback
 	}
+	ok := e.isOutside(a)
+	if ok && a.Is6() {
+		ok = e.isOutside(ip6.Embedded(a))
+	}
+	return netip.AddrPortFrom(a, to.Port()), ok
+}
+
+// isOutside reports whether a is an ordinary unicast address that belongs to no sandbox and is not refused.
+func (e *Egress) isOutside(a netip.Addr) bool {
 	const class, reserved = 0, 240 // 0/8 is this network, 240/4 for future use
 	if a.Is4() {
 		if a.As4()[0] == class || a.As4()[0] >= reserved {
-			return to, false
+			return false
 		}
 	}
-	ok := a.IsValid() && a.Zone() == "" && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast() &&
-		!e.cfg.Gateway.Contains(a) && !e.cfg.Refuse(a)
-	return netip.AddrPortFrom(a, to.Port()), ok
+	return a.IsValid() && a.Zone() == "" && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !ip6.MayBeMetadata(a) &&
+		!e.inSubnet(a) && !e.cfg.Refuse(a)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
@@ -22,7 +23,7 @@ type egressFlowKey struct {
 	client, to netip.AddrPort
 }
 
-func (k egressFlowKey) sandbox() netip.Addr { return k.client.Addr() }
+func (k egressFlowKey) sandbox() netip.Addr { return ip6.BridgeAddr(k.client.Addr()) }
 
 // An egressFlow forwards datagrams between a port of a sandbox and one outside, through
 // a socket of the host.
@@ -48,7 +49,7 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 	}
 	key := egressFlowKey{encap.ProtocolUDP, from, to}
 	f, err := e.flow(key)
-	if errors.Is(err, errEgressRefused) && to.Addr() == e.gateway {
+	if errors.Is(err, errEgressRefused) && e.isGateway(to.Addr()) {
 		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false
 	}
@@ -80,7 +81,7 @@ func (f *egressFlow) followDF(p *stack.PacketBuffer) {
 func (f *egressFlow) tooBig() {
 	f.e.counters.datagramsLost.Add(1)
 	f.e.cfg.Drops.Add(drops.TooBig, 1)
-	if mtu := f.socket.pathMTU(); mtu > 0 {
+	if mtu := f.socket.pathMTU(f.key.to.Addr().Is6()); mtu > 0 {
 		f.e.tooBigUDP(f.key.client, f.key.to, mtu)
 	}
 }

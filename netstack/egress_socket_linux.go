@@ -38,7 +38,10 @@ func openDatagram(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*
 		_ = unix.Close(fd)
 		return nil, err
 	}
-	if err := unix.Connect(fd, addr); err != nil {
+	if err = unix.Connect(fd, addr); noSource6(fd, to, err) {
+		err = unix.ENETUNREACH
+	}
+	if err != nil {
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("connect", err)
 	}
@@ -63,10 +66,14 @@ func setDF(socket syscall.RawConn, df bool) {
 	_ = socket.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, mode) })
 }
 
-// pathMTU returns the MTU in bytes of an IPv4 socket's path, or 0.
-func (s *datagramSocket) pathMTU() (mtu int) {
+// pathMTU returns the MTU in bytes of the socket's path, or 0.
+func (s *datagramSocket) pathMTU(is6 bool) (mtu int) {
+	level, option := unix.IPPROTO_IP, unix.IP_MTU
+	if is6 {
+		level, option = unix.IPPROTO_IPV6, unix.IPV6_MTU
+	}
 	_ = s.raw.Control(func(fd uintptr) {
-		if n, err := unix.GetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_MTU); err == nil {
+		if n, err := unix.GetsockoptInt(int(fd), level, option); err == nil {
 			mtu = n
 		}
 	})

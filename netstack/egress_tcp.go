@@ -14,6 +14,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -32,7 +33,7 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 	target, ok := e.target(encap.ProtocolTCP, to)
 	if !ok {
 		e.refuse(to)
-		if to.Addr() == e.gateway || !e.cfg.Gateway.Contains(to.Addr()) {
+		if e.isGateway(to.Addr()) || !e.inSubnet(to.Addr()) {
 			return false
 		}
 		// A reset would come from another sandbox's address, which the switch drops.
@@ -162,6 +163,10 @@ func (c *egressConn) refuse(err error) {
 		c.client.refuse()
 		c.fail()
 		return
+	case unreachable && why == encap.NetUnreachable:
+		e.counters.unreachable.Add(1)
+		c.refuseWithoutRoute()
+		return
 	case errors.Is(err, net.ErrClosed):
 	case errors.Is(err, unix.ETIMEDOUT):
 		// The client gets no answer, as it would without the egress.
@@ -175,6 +180,14 @@ func (c *egressConn) refuse(err error) {
 	if seq := c.fail(); unreachable {
 		e.unreachableTCP(c.from, c.to, seq, why)
 	}
+}
+
+// refuseWithoutRoute makes the client try its next address at once, which may be of the other family. The ICMP error
+// alone could cost a second: its rate is limited, and Linux ignores one that arrives before connect has returned.
+func (c *egressConn) refuseWithoutRoute() {
+	c.e.unreachableTCP(c.from, c.to, encap.TCP(c.client.syn.TransportHeader().Slice()).Seq(), encap.NetUnreachable)
+	c.client.refuse()
+	c.fail()
 }
 
 // unreachableBy returns the ICMP error that corresponds to err. It returns false for
@@ -201,6 +214,6 @@ func (e *Egress) probe() {
 	})
 }
 
-func (c *egressConn) sender() netip.Addr { return c.from.Addr() }
+func (c *egressConn) sender() netip.Addr { return ip6.BridgeAddr(c.from.Addr()) }
 func (c *egressConn) opened()            {}
 func (c *egressConn) closed()            {}

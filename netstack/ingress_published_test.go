@@ -13,6 +13,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
 // forwardTo publishes a port of the machine that leads to a server at to.
@@ -227,7 +228,7 @@ func TestEgressDialFrom(t *testing.T) {
 		"127.0.0.1:4711":             "172.18.0.1:",
 		"10.0.1.7:4711":              "172.18.0.1:",
 		"172.18.0.9:4711":            "172.18.0.1:",
-		"[2001:db8::1]:4711":         "172.18.0.1:",
+		"[2001:db8::1]:4711":         ip6.StandIn(netip.MustParseAddr("2001:db8::2")).String() + ":4711",
 	} {
 		c, err := o.DialFrom(t.Context(), "tcp", netip.MustParseAddrPort(client), to)
 		if err != nil {

@@ -87,6 +87,9 @@ func startConnect(fd int, to netip.AddrPort) (s *hostSocket, err error) {
 	if err = rawConnect(fd, to); errors.Is(err, unix.EINPROGRESS) {
 		err = connected(fd, to) // a second connect returns the result
 	}
+	if err != nil && noSource6(fd, to, err) {
+		err = unix.ENETUNREACH
+	}
 	if err != nil && !errors.Is(err, errConnecting) {
 		_ = unix.Close(fd)
 		return nil, os.NewSyscallError("connect", err)

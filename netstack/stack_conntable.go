@@ -7,6 +7,7 @@ import (
 
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
@@ -66,7 +67,7 @@ func newConnTable[C tcpConn](maxPending, maxConns int) *connTable[C] {
 // admit makes a connection pending unless a limit is reached. If it returns admitted it
 // has added one to work, for which the caller must call Done.
 func (t *connTable[C]) admit(id stack.TransportEndpointID, seq uint32, work *sync.WaitGroup) admission {
-	client := stacklink.FromAddr(id.RemoteAddress)
+	client := ip6.BridgeAddr(stacklink.FromAddr(id.RemoteAddress))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, ok := t.pending[id]; ok {

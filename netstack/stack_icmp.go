@@ -54,7 +54,7 @@ func parseEcho(message []byte, is6 bool) (echoRequest, bool) {
 // handles: errors, and echo requests to the gateway.
 func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer) bool {
 	from, to := stacklink.FromAddr(id.RemoteAddress), stacklink.FromAddr(id.LocalAddress)
-	if to == e.gateway {
+	if e.isGateway(to) {
 		return false
 	}
 	message := append(p.TransportHeader().View().ToSlice(), p.Data().AsRange().ToSlice()...)
@@ -117,9 +117,12 @@ func (e *Egress) unreachableUDP(client, to netip.AddrPort, why encap.Unreachable
 	e.unreachable(client.Addr(), to.Addr(), encap.ProtocolUDP, headOfDatagram(client, to), why)
 }
 
-// tooBigUDP sends a client "fragmentation needed" for a datagram.
+// tooBigUDP sends a client "fragmentation needed" or "packet too big" for a datagram.
 func (e *Egress) tooBigUDP(client, to netip.AddrPort, mtu int) {
 	e.sendError(client.Addr(), to.Addr(), encap.ProtocolUDP, headOfDatagram(client, to), func(dst []byte, about encap.IP) int {
+		if about.Is6() {
+			return encap.PutPacketTooBig(dst, about, mtu, e.gatewayOf(client.Addr()))
+		}
 		return encap.PutFragNeeded(dst, about, mtu, e.gateway)
 	})
 }
@@ -147,7 +150,7 @@ func (e *Egress) unreachablePing(client, to netip.AddrPort, seq uint16, why enca
 
 // unreachable is sendError for "destination unreachable".
 func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte, why encap.Unreachable) {
-	from := e.gateway
+	from := e.gatewayOf(client)
 	if why == encap.PortUnreachable || from.Is6() != to.Is6() {
 		from = to
 	}

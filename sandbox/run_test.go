@@ -49,7 +49,7 @@ func TestInterfaces(t *testing.T) {
 		// With IPv6, each address is alone in its subnet: see addAddresses.
 		{"eth0", 1450, []string{"10.10.0.3/32"}},
 		{"eth1", 1424, []string{"10.0.1.7/32", "fd00:1::7/64"}},
-		{"eth2", 1450, []string{"172.18.0.5/32"}},
+		{"eth2", 1450, []string{"172.18.0.5/16"}},
 	}
 	if got, want := fmt.Sprint(p.Interfaces), fmt.Sprint(want); got != want {
 		t.Errorf("interfaces:\n got %s\nwant %s", got, want)

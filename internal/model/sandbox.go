@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
 // An Interface is one network device of a sandbox. Its JSON form is sent on the node's
@@ -20,7 +21,7 @@ type Interface struct {
 	MAC         encap.MAC      `json:"mac"`   // on the wire; a TUN device itself has none
 	MTU         int            `json:"mtu"`   // of inner IP packets
 	Queues      int            `json:"queues"`
-	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route; zero: none
+	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route, also of that for a ULA in Addrs; zero: none
 	Routes      []netip.Prefix `json:"routes,omitempty"` // beyond the subnets, without gateway
 	// Ingress marks the network of published ports. The sandbox's host name does not
 	// stand for its address there, unless there is no other network.
@@ -81,7 +82,9 @@ func (s *Spec) HostEntries() []HostEntry { return append(s.ownEntries(), s.Hosts
 func (s *Spec) ownEntries() (list []HostEntry) {
 	for _, in := range s.named() {
 		for _, p := range in.Addrs {
-			list = append(list, HostEntry{Addr: p.Addr(), Names: s.ownNames()})
+			if !ip6.IsOnBridge(p.Addr()) { // a server that binds its host name must get IPv4's clients
+				list = append(list, HostEntry{Addr: p.Addr(), Names: s.ownNames()})
+			}
 		}
 	}
 	return list

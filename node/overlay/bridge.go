@@ -11,6 +11,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -20,7 +22,7 @@ import (
 // The gateway bridge is the network by which sandboxes reach the outside world.
 // It has the name of Docker's docker_gwbridge, but it exists only inside this
 // node. Sandboxes on it can reach only its gateway, which opens connections from
-// the host on their behalf.
+// the host on their behalf. Each of its IPv4 addresses has a ULA beside it: see package ip6.
 const (
 	BridgeID  = "docker_gwbridge"
 	bridgeMTU = 1500
@@ -78,11 +80,14 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 	}
 	sw.SetNetwork(&directory.Snapshot{
 		ID: BridgeID, Name: BridgeID, MTU: bridgeMTU,
-		Subnets: []directory.Subnet{{Prefix: subnet, Gateway: b.gateway()}},
+		Subnets: []directory.Subnet{
+			{Prefix: subnet, Gateway: b.gateway()},
+			{Prefix: ip6.PrefixOnBridge(subnet), Gateway: ip6.OnBridge(b.gateway())},
+		},
 	})
 	return b, b.wire.connect(sw, dataplane.StackPortConfig{
 		NetworkID: BridgeID, EndpointID: BridgeID, Name: "gateway", MAC: encap.EndpointMAC(b.gateway()),
-		Addrs: []netip.Addr{b.gateway()}, Hub: true, MTU: bridgeMTU, Deliver: b.Deliver, Batch: b,
+		Addrs: []netip.Addr{b.gateway(), ip6.OnBridge(b.gateway())}, Hub: true, MTU: bridgeMTU, Deliver: b.Deliver, Batch: b,
 	})
 }
 
@@ -135,13 +140,17 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netst
 }
 
 // BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that
-// is not in taken.
+// is not in taken. It has a ULA too if the machine has IPv6 at this moment.
 func (m *Membership) BridgeInterface(name string, taken map[netip.Addr]bool) (sandbox.Interface, error) {
 	addr, err := m.bridge.address(taken)
 	if err != nil {
 		return sandbox.Interface{}, err
 	}
-	return m.bridge.connect(name, addr, m.sw.Workers()), nil
+	in := m.bridge.connect(name, addr, m.sw.Workers())
+	if !m.overlay.cfg.NoIPv6 && netmon.RoutesIPv6() {
+		in.Addrs = append(in.Addrs, ip6.PrefixOnBridge(in.Addrs[0]))
+	}
+	return in, nil
 }
 
 // HostAddr returns the address at which sandboxes reach servers of the machine.

@@ -122,6 +122,7 @@ func (l interfaceList) aliasOf(in *networkInterface) netip.Addr {
 type taskAddr struct {
 	networkID string
 	addr      netip.Addr
+	ula       netip.Addr // on the gateway bridge; zero: none
 }
 
 // hostAddr returns the address to which ports in host mode lead: on the gateway bridge or, if
@@ -134,5 +135,9 @@ func (l interfaceList) hostAddr() *taskAddr {
 	if in == nil {
 		return nil
 	}
-	return &taskAddr{in.NetworkID, in.addr()}
+	to := &taskAddr{networkID: in.NetworkID, addr: in.addr()}
+	if in.attachment == nil && len(in.Addrs) > 1 {
+		to.ula = in.Addrs[1].Addr()
+	}
+	return to
 }

@@ -109,6 +109,7 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 	if t.spec != nil {
 		serviceID = t.spec.ServiceID
 	}
+	server := &ipv6Server{port: port}
 	launched, connected := t.state != statePreparing, t.connected
 	p.forward, err = m.ForwardToTask(t.flows, serviceID, port, p.hostIP, func(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
 		if t.bare {
@@ -125,7 +126,8 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 		if to == nil {
 			return nil, overlay.ErrNotConnected
 		}
-		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(to.addr, port.Target))
+		addr := server.addrFor(client.Addr(), to, int(t.netPID.Load()))
+		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(addr, port.Target))
 	})
 	if err == nil {
 		p.Port = p.forward.Port()

@@ -65,8 +65,12 @@ func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 		}
 		return nil, nil
 	}
+	hasIPv6, err := netdev.PrepareHotplug(&cfg.Spec)
+	if err != nil {
+		return nil, err
+	}
 	for i := range cfg.Spec.Interfaces {
-		q, err := netdev.CreateInterface(&cfg.Spec.Interfaces[i], false)
+		q, err := netdev.CreateInterface(&cfg.Spec.Interfaces[i], hasIPv6)
 		queues = append(queues, q...)
 		if err != nil {
 			return queues, fmt.Errorf("interface %s of network %s: %w", cfg.Spec.Interfaces[i].Name, cfg.Spec.Interfaces[i].NetworkName, err)

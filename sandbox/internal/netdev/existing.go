@@ -14,6 +14,9 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
+// lastResort is the metric of default routes through the gateway bridge, because the engine may add its own later.
+const lastResort = 1 << 16
+
 // ExplainDevices adds the options that a container needs to a permission error.
 func ExplainDevices(err error) error {
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) {
@@ -37,6 +40,12 @@ func AddDevices(s *model.Spec, device string, out bool) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, in := range s.Interfaces {
+		staysDown := in.Gateway.IsValid() && out
+		if hasIPv6Addr(&in) && !staysDown {
+			hasIPv6 = true
+		}
+	}
 	var queues []*os.File
 	number := 0
 	for i := range s.Interfaces {
@@ -53,13 +62,7 @@ func AddDevices(s *model.Spec, device string, out bool) ([]*os.File, error) {
 		if in.Gateway.IsValid() && out {
 			q, err = createDevice(&in)
 		} else {
-			gateway := in.Gateway
-			in.Gateway = netip.Addr{} // see lastResort
-			q, err = CreateInterface(&in, hasIPv6 || hasIPv6Interface(s))
-			in.Gateway = gateway
-		}
-		if err == nil && in.Gateway.IsValid() && !out {
-			err = addLastResortRoute(&in)
+			q, err = createInterface(&in, hasIPv6, lastResort)
 		}
 		queues = append(queues, q...)
 		if err == nil && !in.Gateway.IsValid() {
@@ -70,20 +73,6 @@ func AddDevices(s *model.Spec, device string, out bool) ([]*os.File, error) {
 		}
 	}
 	return queues, nil
-}
-
-// addLastResortRoute adds a default route through the gateway bridge with a low priority,
-// because the engine may add its own default route later.
-func addLastResortRoute(in *model.Interface) error {
-	const metric = 1 << 16
-	link, err := netlink.LinkByName(in.Name)
-	if err != nil {
-		return fmt.Errorf("find the device: %w", err)
-	}
-	if err := netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Gw: in.Gateway.AsSlice(), Priority: metric}); err != nil {
-		return fmt.Errorf("add default route by %s: %w", in.Gateway, err)
-	}
-	return nil
 }
 
 // outrankDefaultRoute gives the interface's subnets precedence over the same subnets at other

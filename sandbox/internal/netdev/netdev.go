@@ -89,6 +89,11 @@ func pingGroups(own int64, mapped []user.IDMap) string {
 // CreateInterface creates the device and returns its queues. hasIPv6 is set if the namespace
 // has, or will get, an IPv6 address: see addAddresses.
 func CreateInterface(in *model.Interface, hasIPv6 bool) ([]*os.File, error) {
+	return createInterface(in, hasIPv6, 0)
+}
+
+// createInterface is CreateInterface with a metric for the default routes; 0: the kernel's default.
+func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File, error) {
 	queues, err := createDevice(in)
 	if err != nil {
 		return nil, err
@@ -116,7 +121,10 @@ func CreateInterface(in *model.Interface, hasIPv6 bool) ([]*os.File, error) {
 			return nil, fmt.Errorf("add route %s: %w", r.Dst, err)
 		}
 	}
-	return queues, addDefaultRoute(in, link)
+	if err := addDefaultRoute(link, in.Gateway, metric); err != nil {
+		return queues, err
+	}
+	return queues, addGateway6(in, link, metric)
 }
 
 // createDevice creates the device without addresses and routes.
@@ -147,11 +155,13 @@ func setLinkUp(in *model.Interface, link netlink.Link, queues []*os.File) error 
 // leading bits that they share with the device's address, if both are in the same
 // subnet (sysdeps/posix/getaddrinfo.c, rule 9). Clients would then always use the same
 // tasks of a service without a VIP. To avoid that, the address gets a subnet of its
-// own.
+// own. No name leads to the gateway bridge or the ingress network, so these keep theirs.
 func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) (routes []netlink.Route, err error) {
-	for _, p := range in.Addrs {
+	sorted := hasIPv6 && !in.Gateway.IsValid() && !in.Ingress
+	addrs, _ := splitULA(in) // see addGateway6
+	for _, p := range addrs {
 		own := p
-		if a := p.Addr(); hasIPv6 && a.Is4() && !p.IsSingleIP() {
+		if a := p.Addr(); sorted && a.Is4() && !p.IsSingleIP() {
 			own = netip.PrefixFrom(a, a.BitLen())
 			routes = append(routes, netlink.Route{Dst: ipNet(p.Masked()), Src: a.AsSlice()})
 		}
@@ -165,13 +175,13 @@ func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) (routes 
 	return routes, nil
 }
 
-func addDefaultRoute(in *model.Interface, link netlink.Link) error {
-	if !in.Gateway.IsValid() {
+func addDefaultRoute(link netlink.Link, gateway netip.Addr, metric int) error {
+	if !gateway.IsValid() {
 		return nil
 	}
-	r := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: in.Gateway.AsSlice()}
+	r := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gateway.AsSlice(), Priority: metric}
 	if err := netlink.RouteAdd(r); err != nil {
-		return fmt.Errorf("add default route by %s: %w", in.Gateway, err)
+		return fmt.Errorf("add default route by %s: %w", gateway, err)
 	}
 	return nil
 }

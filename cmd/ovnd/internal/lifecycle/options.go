@@ -33,7 +33,7 @@ var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file
 // file: the others are meant for the user's own node, and would make it listen or join elsewhere.
 const testCacheFlag = "test-cache"
 
-var testOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
+var testOptions = []string{"registry-mirror", "insecure-registry", "images", "tun", "host-loopback", "no-ipv6", "default-addr-pool", "default-addr-pool-mask-length", "log-level"}
 
 // maxConfigFile limits the configuration file, in bytes.
 const maxConfigFile = 1 << 20
@@ -288,8 +288,8 @@ func plainValue(f *pflag.Flag) string {
 // rememberedOptions are stored in the state directory for the node's next start. The node
 // itself stores its name, labels and addresses; the name of a guest without a node is stored here.
 var rememberedOptions = []string{
-	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-port-mapping", "no-relay",
-	"no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
+	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-ipv6", "no-port-mapping",
+	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
 }
 
 // recall returns the remembered options of the node's last start.

@@ -40,7 +40,7 @@ type upFlags struct {
 	metrics                     string
 	noPortMapping               bool
 	noRemoteAccess              bool
-	noFlowLog                   bool
+	noFlowLog, noIPv6           bool
 	flowRetention               string
 	seal                        string
 	hostLoopback, noRelay       bool
@@ -72,7 +72,7 @@ the invitation. Later "ovnd up" alone returns, and a new invitation replaces the
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
---no-relay, --no-remote-access, --no-flow-log, --flow-retention,
+--no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
 --insecure-registry; an empty value forgets.`,
 		Example: `  ovnd up
@@ -167,6 +167,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.Var(&f.labels, "label", "Set metadata on the node, as engine.labels")
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
+	flags.BoolVar(&f.noIPv6, "no-ipv6", false, "Give new tasks no IPv6 address for the way out, even if this machine has IPv6")
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.StringVar(&f.seal, "seal", "", `Seal (encrypt) the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
@@ -201,6 +202,7 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 		Availability:   swarm.NodeAvailability(f.availability),
 		SubnetSize:     f.poolMask,
 		HostLoopback:   f.hostLoopback,
+		NoIPv6:         f.noIPv6,
 		Seal:           f.seal,
 		NoRelay:        f.noRelay,
 		NoRemoteAccess: f.noRemoteAccess,

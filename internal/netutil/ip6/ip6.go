@@ -1,0 +1,49 @@
+// Package ip6 maps between IPv4 and IPv6 addresses for the gateway bridge: a sandbox's ULA, the stand-in
+// for an IPv6 client, and the IPv4 address inside a NAT64 address.
+package ip6
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"net/netip"
+)
+
+// bridge has the unique local addresses (RFC 4193) of the gateway bridge. They never leave a node, so all nodes
+// have the same prefix. Running sandboxes depend on it.
+var bridge = netip.MustParsePrefix("fd6f:766e:6400::/96")
+
+// OnBridge returns the ULA that belongs to an IPv4 address of the gateway bridge. Its last 4 bytes are a.
+func OnBridge(a netip.Addr) netip.Addr {
+	b, low := bridge.Addr().As16(), a.As16()
+	copy(b[12:], low[12:])
+	return netip.AddrFrom16(b)
+}
+
+// PrefixOnBridge is [OnBridge] for an address with the length of its subnet.
+func PrefixOnBridge(p netip.Prefix) netip.Prefix {
+	return netip.PrefixFrom(OnBridge(p.Addr()), bridge.Bits()+p.Bits())
+}
+
+// BridgeAddr reverses [OnBridge], and returns other addresses unchanged. So the result names a sandbox for
+// both families.
+func BridgeAddr(a netip.Addr) netip.Addr {
+	if !IsOnBridge(a) {
+		return a
+	}
+	b := a.As16()
+	return netip.AddrFrom4([4]byte(b[12:]))
+}
+
+// IsOnBridge reports whether a is a result of [OnBridge].
+func IsOnBridge(a netip.Addr) bool { return bridge.Contains(a) }
+
+// StandIn returns the address in 240.0.0.0/4 that stands for an IPv6 client at a server without IPv6. It is a hash
+// of the client's /64, so a client cannot evade a ban by changing its interface ID.
+func StandIn(client netip.Addr) netip.Addr {
+	const first, broadcast = 240 << 24, 1<<32 - 1
+	b := client.As16()
+	sum := sha256.Sum256(b[:8])
+	var v4 [4]byte
+	binary.BigEndian.PutUint32(v4[:], min(first|binary.BigEndian.Uint32(sum[:]), broadcast-1))
+	return netip.AddrFrom4(v4)
+}
