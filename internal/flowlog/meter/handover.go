@@ -64,7 +64,7 @@ func (m *Meter) Resume(sockets []flowtrack.Flow) {
 
 // adopt adds a flow whose start the meter has missed. progress is what is certain about it, if it is of TCP.
 func (m *Meter) adopt(old flowtrack.Flow, progress flowtrack.Progress) {
-	if m == nil || !old.Local.Addr().Is4() || !old.Remote.Addr().Is4() {
+	if m == nil || !old.Local.IsValid() || old.Local.Addr().BitLen() != old.Remote.Addr().BitLen() {
 		return
 	}
 	k := old.Key()

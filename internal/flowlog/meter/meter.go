@@ -7,7 +7,7 @@
 //	handover.go  flows that began before the meter
 //
 // A meter sees packets as the port does, so a flow to a VIP is one flow, whichever backends are tried. The port's
-// filter (package firewall) sees them as the wire does, and exists only with rules. Only IPv4 is counted.
+// filter (package firewall) sees them as the wire does, and exists only with rules.
 package meter
 
 import (
@@ -110,7 +110,7 @@ func (m *Meter) tableOf(k *key) *table {
 
 func (m *Meter) count(b []byte, dir flowtrack.Direction) {
 	var p packet
-	if !p.Parse(b) || p.Is6() {
+	if !p.Parse(b) {
 		return
 	}
 	if !p.HasPorts() {
@@ -133,20 +133,42 @@ const (
 	codeFiltered       = 13
 )
 
+// Those of ICMPv6 (RFC 4443 §3.1).
+const (
+	codeProhibited6 = 1
+	codePort6       = 4
+	codePolicy6     = 5
+	codeReject6     = 6
+)
+
+// verdictOf returns the verdict for "destination unreachable".
+func verdictOf(p *flowtrack.Parsed) flowlog.Verdict {
+	code := p.Payload()[1]
+	if p.Is6() {
+		switch code {
+		case codePort6:
+			return flowlog.Refused
+		case codeProhibited6, codePolicy6, codeReject6:
+			return flowlog.Denied
+		}
+		return flowlog.NoAnswer
+	}
+	switch code {
+	case codePort:
+		return flowlog.Refused
+	case codeNetProhibited, codeHostProhibited, codeFiltered:
+		return flowlog.Denied
+	}
+	return flowlog.NoAnswer
+}
+
 // icmp makes a flow fail if p is an ICMP error that quotes it before it has had an answer.
 func (m *Meter) icmp(p *flowtrack.Parsed, dir flowtrack.Direction) {
 	q, ok := p.Quoted()
 	if !ok || !p.IsUnreachable() {
 		return
 	}
-	verdict := flowlog.NoAnswer
-	switch p.Payload()[1] {
-	case codePort:
-		verdict = flowlog.Refused
-	case codeNetProhibited, codeHostProhibited, codeFiltered:
-		verdict = flowlog.Denied
-	}
 	quoted := packet{Parsed: q}
 	quoted.setKey(dir.Reverse())
-	m.tableOf(&quoted.key).unreachable(quoted.key, verdict)
+	m.tableOf(&quoted.key).unreachable(quoted.key, verdictOf(p))
 }
