@@ -7,6 +7,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -179,6 +180,18 @@ func (p *plane) buildEgress() error {
 	}
 	sandbox.Route("0.0.0.0/0", "ov0", innerGateway)
 	p.moveSource(sandbox)
+	return nil
+}
+
+// buildEgress6 is buildEgress with IPv6 on both sides of the gateway.
+func (p *plane) buildEgress6() error {
+	if err := p.buildEgress(); err != nil {
+		return err
+	}
+	sandbox := p.ends[0].host
+	sandbox.Addr("ov0", ip6.PrefixOnBridge(netip.PrefixFrom(inner[0], innerSubnet.Bits())).String())
+	sandbox.Route("::/0", "ov0", ip6.OnBridge(innerGateway))
+	p.ends[1].addr = netip.AddrPortFrom(under6[1], sinkPort)
 	return nil
 }
 

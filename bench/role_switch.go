@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/netstack"
 )
 
@@ -146,9 +147,13 @@ func (r *switchRole) addPorts(sw *dataplane.Switch, snap *directory.Snapshot) er
 			queues = append(queues, os.NewFile(file, "tun"))
 			file++
 		}
+		addrs := []netip.Addr{e.Addr}
+		if r.spec.Gateway.IsValid() {
+			addrs = append(addrs, ip6.OnBridge(e.Addr))
+		}
 		_, err := sw.AddPort(dataplane.PortConfig{
 			NetworkID: snap.ID, EndpointID: e.Addr.String(), Name: e.Addr.String(),
-			Addrs: []netip.Addr{e.Addr}, MAC: encap.EndpointMAC(e.Addr),
+			Addrs: addrs, MAC: encap.EndpointMAC(e.Addr),
 			Queues: queues, MTU: r.spec.MTU, Meter: r.meter(snap, e),
 		})
 		if err != nil {

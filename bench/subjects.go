@@ -54,6 +54,9 @@ const (
 	WireGuardStack = "wireguard-netstack"
 )
 
+// ovndEgress6 is OvndEgress over IPv6.
+const ovndEgress6 = "ovnd-egress-ipv6"
+
 // A subjectSpec describes a subject that can be measured.
 type subjectSpec struct {
 	name, title string
@@ -87,6 +90,7 @@ var subjects = []subjectSpec{
 	{OvndVIP, "ovnd, VIP, direct", report.KindOvnd, false, "", (*plane).buildVIP},
 	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, "", (*plane).buildProxiedVIP},
 	{OvndEgress, "ovnd, gateway", report.KindOvnd, false, "", (*plane).buildEgress},
+	{ovndEgress6, "ovnd, gateway, IPv6", report.KindOvnd, false, "", (*plane).buildEgress6},
 	{OvndProxy, "ovnd, proxy", report.KindOvnd, false, "", (*plane).buildProxy},
 	{OvndPort, "ovnd, port without TUN", report.KindOvnd, false, "", (*plane).buildPort},
 	{OvndPublished, "ovnd, published port", report.KindOvnd, false, "", (*plane).buildPublished},
