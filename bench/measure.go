@@ -55,6 +55,7 @@ const (
 	loss        = "loss"
 	disordered  = "disordered"
 	opened      = "opened"
+	answered    = "answered"
 	p50         = "p50"
 	p99         = "p99"
 )

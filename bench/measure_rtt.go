@@ -61,6 +61,11 @@ func (m *measurement) roundTrips(ctx context.Context, beside load, udp bool) (ro
 			return round, err
 		}
 	}
+	return m.besideFlow(ctx, spec, func() (report.Round, error) { return m.echo(ctx, udp) })
+}
+
+// besideFlow calls measure while a TCP flow runs, and adds the flow's throughput to the result.
+func (m *measurement) besideFlow(ctx context.Context, spec traffic.Spec, measure func() (report.Round, error)) (round report.Round, err error) {
 	before, err := m.sinks()
 	if err != nil {
 		return round, err
@@ -79,7 +84,7 @@ func (m *measurement) roundTrips(ctx context.Context, beside load, udp bool) (ro
 	if before, err = m.sinks(); err != nil {
 		return round, err
 	}
-	if round, err = m.echo(ctx, udp); err != nil {
+	if round, err = measure(); err != nil {
 		return round, err
 	}
 	after, err := m.sinks()
@@ -124,16 +129,24 @@ func (m *measurement) echo(ctx context.Context, udp bool) (round report.Round, e
 	if c.Answered == 0 {
 		return round, errors.New("no echo request was answered")
 	}
-	h, err := hdrhistogram.Decode([]byte(c.RTT))
+	if round, err = latencyRound(c.RTT); err != nil {
+		return round, err
+	}
+	round.Latency.Lost = int64(c.Packets - c.Answered)
+	round.Values[loss] = lost(c.Packets, c.Answered)
+	return round, nil
+}
+
+// latencyRound returns a round with the distribution and the percentiles of a source's histogram.
+func latencyRound(histogram string) (round report.Round, err error) {
+	h, err := hdrhistogram.Decode([]byte(histogram))
 	if err != nil {
 		return round, fmt.Errorf("histogram of the source: %w", err)
 	}
 	round.Latency = report.NewLatency(h, 0)
-	round.Latency.Lost = int64(c.Packets - c.Answered)
 	round.Values = map[string]float64{
-		p50:  float64(h.ValueAtQuantile(50)) / 1e3,
-		p99:  float64(h.ValueAtQuantile(99)) / 1e3,
-		loss: lost(c.Packets, c.Answered),
+		p50: float64(h.ValueAtQuantile(50)) / 1e3,
+		p99: float64(h.ValueAtQuantile(99)) / 1e3,
 	}
 	return round, nil
 }

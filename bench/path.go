@@ -69,6 +69,12 @@ const (
 	TestUpload    = "upload"   // from the first byte, with small requests beside it
 	TestDownload  = "download" // the same from b to a
 	testCrossName = "iperf3"
+
+	// Small requests on open connections.
+	testRR      = "rr"       // one connection
+	testRRMany  = "rr-many"  // 8 and 64
+	testRRPaced = "rr-paced" // one, at a fixed rate
+	testRRFull  = "rr-full"  // one, beside a TCP flow
 )
 
 // DefaultSubjects are the subjects of ovnd that a run measures by default.
@@ -77,8 +83,8 @@ var DefaultSubjects = []string{Ovnd, OvndChaCha, OvndAES}
 // PathTests are all tests of a path, in the order in which they run.
 // DefaultPathTests are those that run by default.
 var (
-	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, TestRTT, TestRTTHalf, TestRTTFull, TestUpload, TestDownload}
-	DefaultPathTests = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestRTT, TestRTTHalf, TestRTTFull}
+	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, testRR, testRRMany, testRRPaced, testRRFull, TestRTT, TestRTTHalf, TestRTTFull, TestUpload, TestDownload}
+	DefaultPathTests = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, testRR, TestRTT, TestRTTHalf, TestRTTFull}
 )
 
 // Check returns an error that names the first invalid field. It fills in defaults.
@@ -297,6 +303,14 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 			}
 		case TestConnect, TestRequest:
 			out = append(out, connects(name == TestRequest))
+		case testRR:
+			out = append(out, rr(1))
+		case testRRMany:
+			out = append(out, rr(8), rr(64))
+		case testRRPaced:
+			out = append(out, rrPaced())
+		case testRRFull:
+			out = append(out, rrFull())
 		case TestRTT:
 			out = append(out, roundTrips(idle, noICMP))
 		case TestRTTHalf:

@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 		}
 	}
 	// These measure speed, so they run alone.
-	lab.SelectLong("RunPath", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
+	lab.SelectLong("RunPath", "RunPathRR", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
 	os.Exit(m.Run())
 }
 
@@ -132,6 +132,15 @@ func TestRunPath(t *testing.T) {
 
 // streams are the subjects whose programs use stream sockets.
 var streams = []string{bench.OvndEgress, "ovnd-egress-ipv6", bench.OvndProxy, bench.OvndPort, bench.OvndPublished, bench.OvndFarProxy, bench.OvndFarPort, bench.OvndFarPublished, bench.OvndForward}
+
+// The tests of requests that no default run has.
+func TestRunPathRR(t *testing.T) {
+	cfg := quick()
+	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndVIP}, nil, []string{"rr-many", "rr-paced", "rr-full"}
+	if r := run(t, cfg); len(r.Benchmarks) != 4 {
+		t.Errorf("%d benchmarks, want 4", len(r.Benchmarks))
+	}
+}
 
 func TestRunPathNAT(t *testing.T) {
 	cfg := quick()

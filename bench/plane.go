@@ -22,7 +22,7 @@ const (
 )
 
 // sinkPorts are the ports on which a sink listens, see [traffic.Sink].
-var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2, sinkPort + 3}
+var sinkPorts = []uint16{sinkPort, sinkPort + 1, sinkPort + 2, sinkPort + 3, sinkPort + 4}
 
 // Addresses of the hosts a and b: on the veth pair between them, and inside an
 // overlay.
@@ -79,6 +79,7 @@ type plane struct {
 	proxied  bool
 	socks    netip.AddrPort // proxy on the source's host; zero: none
 	library  *librarySpec   // the source's network stack; nil: its host's kernel
+	noFlows  bool           // its nodes keep no flow log
 	offloads []string
 	router   *lab.Host     // between the hosts; nil without LinkNAT
 	sealed   []*sealedSpec // of nodes behind NAT

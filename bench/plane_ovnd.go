@@ -225,6 +225,9 @@ func (p *plane) startSwitch(e *end, spec switchSpec, taps []*lab.Host) error {
 		}
 	}
 	spec.Queues = max(spec.Workers, 1)
+	if !p.noFlows && spec.Guest == nil {
+		spec.Flows = p.lab.TempDir()
+	}
 	byHost, err := p.taps(spec.Queues, taps, addrs)
 	var files []*os.File
 	for _, queues := range byHost {

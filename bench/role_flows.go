@@ -1,20 +1,16 @@
 package bench
 
 import (
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// buildFlows is buildOvnd with a flow log on each host. Both count each connection.
-func (p *plane) buildFlows() error {
-	err := p.startSwitches(encap.InnerMTU(p.setup.mtu, p.setup.ipv6), func(_ int, spec *switchSpec) { spec.Flows = p.lab.TempDir() })
-	if err == nil {
-		p.reachInside()
-	}
-	return err
+// buildNoFlows is buildOvnd without the flow logs.
+func (p *plane) buildNoFlows() error {
+	p.noFlows = true
+	return p.buildOvnd()
 }
 
 // meter returns the meter for an endpoint's port, or nil without a flow log.

@@ -27,8 +27,9 @@ const (
 	// Ovnd with rules for the sink: one, and 10 for each of 1,000 services.
 	OvndRules     = "ovnd-rules"
 	OvndManyRules = "ovnd-rules-many"
-	// Ovnd with the flow log on both nodes.
-	OvndFlows = "ovnd-flows"
+	// The same as Ovnd, which has the flow log as every node does, and Ovnd without it.
+	OvndFlows   = "ovnd-flows"
+	ovndNoFlows = "ovnd-no-flows"
 	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and via a relay.
 	OvndNAT      = "ovnd-nat"
 	OvndRelay    = "ovnd-relay"
@@ -80,7 +81,8 @@ var subjects = []subjectSpec{
 	{Ovnd, "ovnd, plain", report.KindOvnd, false, "", (*plane).buildOvnd},
 	{OvndRules, "ovnd, one rule", report.KindOvnd, false, "", (*plane).buildRules},
 	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, "", (*plane).buildManyRules},
-	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, "", (*plane).buildFlows},
+	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, "", (*plane).buildOvnd},
+	{ovndNoFlows, "ovnd, no flow log", report.KindOvnd, false, "", (*plane).buildNoFlows},
 	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, "", (*plane).buildChaCha},
 	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
 	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},

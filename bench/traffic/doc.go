@@ -1,5 +1,5 @@
 // Package traffic generates and counts the traffic of the benchmarks: bulk TCP
-// flows, TCP and UDP at a fixed rate, new connections, round trips, and uploads
+// flows, TCP and UDP at a fixed rate, new connections, requests, round trips, and uploads
 // and downloads with requests beside them ([Transfer]). It uses
 // ordinary sockets of the network namespace in which it runs.
 //
@@ -15,7 +15,7 @@ package traffic
 // Counters are the totals of a source or a sink.
 type Counters struct {
 	Bytes   uint64 `json:"bytes"`   // TCP or UDP payload
-	Packets uint64 `json:"packets"` // UDP datagrams, connections or echo requests; 0 for TCP
+	Packets uint64 `json:"packets"` // UDP datagrams, connections or requests; 0 for bulk TCP
 
 	// Nanoseconds is the time that a Trial sent for.
 	Nanoseconds uint64 `json:"nanoseconds,omitempty"`
@@ -24,7 +24,7 @@ type Counters struct {
 	Disordered uint64 `json:"disordered,omitempty"` // datagrams that arrived after a later one of their flow, or twice
 	Corrupt    uint64 `json:"corrupt,omitempty"`    // bytes that differ from those sent; only with Verify
 
-	// Sources of echo requests only:
+	// Sources of requests and echo requests only:
 	Answered uint64 `json:"answered,omitempty"`
 	// RTT is the histogram of round trips in nanoseconds, in HdrHistogram's
 	// compressed V2 format. A round trip begins when its request was due (see

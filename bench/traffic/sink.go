@@ -40,15 +40,16 @@ type SinkSpec struct {
 
 // A Sink accepts TCP connections and UDP datagrams at one address and discards the
 // data. At the next port it greets connections and returns datagrams (see
-// [GreetAddr]). At the third it answers one request on each connection, and at the
-// fourth it serves transfers (see [Transfer]).
+// [GreetAddr]). At the third it answers one request on each connection, at the
+// fourth it serves transfers (see [Transfer]), and at the fifth requests on open connections.
 type Sink struct {
 	verify             bool
 	tcp, greet, answer *net.TCPListener
-	transfers          *net.TCPListener
+	transfers, rr      *net.TCPListener
 	udp, echo          *net.UDPConn
 
 	bytes, packets, disordered, corrupt atomic.Uint64
+	returned                            atomic.Uint64 // bytes of requests on open connections
 }
 
 // NewSink opens the TCP and UDP sockets in the calling thread's network namespace.
@@ -76,6 +77,9 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 	if s.transfers, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(TransferAddr(addr))); err != nil {
 		return nil, err
 	}
+	if s.rr, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(rrAddr(addr))); err != nil {
+		return nil, err
+	}
 	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
 		return nil, err
 	}
@@ -88,7 +92,7 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 
 // close closes all open sockets.
 func (s *Sink) close() {
-	for _, l := range []*net.TCPListener{s.tcp, s.greet, s.answer, s.transfers} {
+	for _, l := range []*net.TCPListener{s.tcp, s.greet, s.answer, s.transfers, s.rr} {
 		if l != nil {
 			l.Close()
 		}
@@ -103,7 +107,7 @@ func (s *Sink) close() {
 // Counters returns the totals of all flows.
 func (s *Sink) Counters() Counters {
 	return Counters{
-		Bytes: s.bytes.Load(), Packets: s.packets.Load(),
+		Bytes: s.bytes.Load(), Packets: s.packets.Load() + s.returned.Load()/rrSize,
 		Disordered: s.disordered.Load(), Corrupt: s.corrupt.Load(),
 	}
 }
@@ -129,6 +133,7 @@ func (s *Sink) Run(ctx context.Context) error {
 	g.Go(func() error { return greeter(ctx, s.answer, true) })
 	transfers := transferServer{verify: s.verify, uploads: make(chan upload, 1)}
 	g.Go(func() error { return transfers.serve(ctx, s.transfers) })
+	g.Go(func() error { return stopped(ctx, s.serveRR(ctx, s.rr)) })
 	g.Go(func() error { return stopped(ctx, s.reflect()) })
 	g.Go(func() error { return stopped(ctx, s.receive()) })
 	return g.Wait()

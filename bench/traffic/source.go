@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/sched"
 )
 
-// A Spec configures a source. Exactly one of TCPFlows, Connect, UDPRate and
+// A Spec configures a source. Exactly one of TCPFlows, Connect, RR, UDPRate and
 // EchoInterval is set.
 type Spec struct {
 	To     netip.AddrPort `json:"to"`               // the sink; ICMP ignores the port
@@ -30,6 +30,9 @@ type Spec struct {
 
 	Connect int  `json:"connect,omitempty"` // TCP connections at a time; each is replaced when it ends
 	Request bool `json:"request,omitempty"` // with Connect: the source sends first
+
+	RR         int           `json:"rr,omitempty"`             // open TCP connections, each with one request at a time
+	RRInterval time.Duration `json:"rr_interval_ns,omitempty"` // time between requests; 0: none
 
 	UDPRate  float64 `json:"udp_rate,omitempty"`  // datagrams per second, of all flows together
 	UDPSize  int     `json:"udp_size,omitempty"`  // UDP payload in bytes, at least MinDatagram
@@ -49,7 +52,7 @@ type Source struct {
 	spec Spec
 
 	bytes, packets atomic.Uint64
-	echo           *echoLog // nil unless it sends echo requests
+	echo           *echoLog // nil unless it measures round trips
 }
 
 // NewSource returns a source. Run starts it.
@@ -58,7 +61,7 @@ func NewSource(spec Spec) *Source {
 	if spec.Verify {
 		PreparePattern()
 	}
-	if spec.EchoInterval > 0 {
+	if spec.EchoInterval > 0 || spec.RR > 0 {
 		s.echo = newEchoLog()
 	}
 	return s
@@ -82,20 +85,26 @@ func (s *Source) Run(ctx context.Context) error {
 		err = s.runTCP(ctx)
 	case s.spec.Connect > 0:
 		err = s.runConnect(ctx)
+	case s.spec.RR > 0:
+		err = s.runRR(ctx)
 	case s.spec.UDPRate > 0:
 		err = s.runUDP(ctx)
 	case s.spec.EchoInterval > 0:
 		err = s.runEcho(ctx)
 	default:
-		return errors.New("none of TCPFlows, Connect, UDPRate and EchoInterval is set")
+		return errors.New("none of TCPFlows, Connect, RR, UDPRate and EchoInterval is set")
 	}
 	return stopped(ctx, err)
 }
 
-func (s *Source) runTCP(ctx context.Context) error {
-	dialer := net.Dialer{ControlContext: func(_ context.Context, _, _ string, c syscall.RawConn) error {
-		return setCongestion(c, s.spec.Congestion)
+// dialer returns a dialer for connections with the congestion control of s.
+func (s *Spec) dialer() *net.Dialer {
+	return &net.Dialer{ControlContext: func(_ context.Context, _, _ string, c syscall.RawConn) error {
+		return setCongestion(c, s.Congestion)
 	}}
+}
+
+func (s *Source) runTCP(ctx context.Context) error {
 	files := make([]*os.File, 0, s.spec.TCPFlows)
 	defer func() {
 		for _, f := range files {
@@ -103,7 +112,7 @@ func (s *Source) runTCP(ctx context.Context) error {
 		}
 	}()
 	for range s.spec.TCPFlows {
-		conn, err := s.spec.dialTCP(ctx, &dialer, s.spec.To)
+		conn, err := s.spec.dialTCP(ctx, s.spec.dialer(), s.spec.To)
 		if err != nil {
 			return err
 		}

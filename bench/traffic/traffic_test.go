@@ -137,6 +137,19 @@ func TestEcho(t *testing.T) {
 	}
 }
 
+// Every request but the last of each connection is answered and timed, and an interval limits the rate.
+func TestRR(t *testing.T) {
+	for _, spec := range []traffic.Spec{{RR: 8}, {RR: 1, RRInterval: 10 * time.Millisecond}} {
+		sent, received, took := exchange(t, "127.0.0.1:5201", spec, traffic.Counters{Packets: 20})
+		if sent.Answered+uint64(spec.RR) != sent.Packets || received.Packets < sent.Answered || received.Packets > sent.Packets {
+			t.Errorf("%d connections: %d requests sent, %d received and %d answered", spec.RR, sent.Packets, received.Packets, sent.Answered)
+		}
+		if time.Duration(sent.Packets-1)*spec.RRInterval > took {
+			t.Errorf("sent %d requests in %v, want one in %v", sent.Packets, took, spec.RRInterval)
+		}
+	}
+}
+
 func TestUnknownCongestionControl(t *testing.T) {
 	h := lab.New(t).Host("h")
 	source := traffic.NewSource(traffic.Spec{
