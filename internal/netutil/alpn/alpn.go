@@ -3,18 +3,17 @@
 package alpn
 
 import (
-	"bytes"
 	"crypto/tls"
 	"errors"
 	"io"
 	"net"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/clienthello"
 )
 
-// helloTimeout limits the wait for a ClientHello. crypto/tls limits its size to 64 KiB.
+// helloTimeout limits the wait for a ClientHello.
 const helloTimeout = 10 * time.Second
-
-var errPeeked = errors.New("the ClientHello was read")
 
 // Peek returns the protocols that the client of conn offers, and a connection from which the
 // ClientHello can be read again. It writes nothing. The error reports a client that sends no
@@ -23,27 +22,22 @@ func Peek(conn *net.TCPConn) (protocols []string, unread net.Conn, err error) {
 	if err := conn.SetReadDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, nil, err
 	}
-	var read bytes.Buffer
-	err = tls.Server(readOnly{Conn: conn, r: io.TeeReader(conn, &read)}, &tls.Config{
-		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-			protocols = hello.SupportedProtos
-			return nil, errPeeked
-		},
-	}).Handshake()
-	if !errors.Is(err, errPeeked) {
-		return nil, nil, err
+	var reader clienthello.Reader
+	var head []byte
+	for buf := make([]byte, 2048); ; {
+		n, err := conn.Read(buf)
+		if err != nil {
+			return nil, nil, err
+		}
+		head = append(head, buf[:n]...)
+		switch hello, err := reader.Feed(buf[:n]); {
+		case err == nil:
+			return hello.Protocols, &replayed{TCPConn: conn, head: head}, conn.SetReadDeadline(time.Time{})
+		case !errors.Is(err, clienthello.ErrIncomplete):
+			return nil, nil, err
+		}
 	}
-	return protocols, &replayed{TCPConn: conn, head: read.Bytes()}, conn.SetReadDeadline(time.Time{})
 }
-
-// readOnly discards writes, such as the alert that ends the handshake of Peek.
-type readOnly struct {
-	net.Conn
-	r io.Reader
-}
-
-func (c readOnly) Read(b []byte) (int, error) { return c.r.Read(b) }
-func (readOnly) Write(b []byte) (int, error)  { return len(b), nil }
 
 // replayed is a socket whose first bytes were read already.
 type replayed struct {
