@@ -144,6 +144,10 @@ func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowRep
 		f.WouldDeny = passed && slices.ContainsFunc(f.Sources, func(source string) bool {
 			return rules.WouldDeny(f.To, source, diagnose.ProtocolOf(f.Proto), f.Port)
 		})
+		if f.FromKind == types.FlowService && f.ToKind == types.FlowOutside {
+			wentOut := f.Verdict != types.VerdictDenied && f.Verdict != types.VerdictNoName
+			f.WouldDeny = wentOut && rules.WouldDenyHost(f.From, f.To, diagnose.ProtocolOfFlow(f), f.Port)
+		}
 		if client, err := netip.ParseAddr(f.From); err == nil && passed && len(f.Sources) == 0 {
 			f.WouldDeny = f.FromKind == types.FlowOutside && rules.WouldDenyPublished(f.To, client, diagnose.ProtocolOf(f.Proto), f.Port)
 		}

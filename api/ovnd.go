@@ -86,7 +86,7 @@ func CheckAttach(req types.AttachRequest) error {
 		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
 	case req.Hostname != "" && !validHostname:
 		return invalid("invalid hostname (%s): up to %d bytes of letters, digits, hyphens and dots are allowed", req.Hostname, maxHostname)
-	case len(req.Networks) == 0:
+	case len(req.Networks) == 0 && req.Egress == nil:
 		return invalid("no network given: name at least one with --network")
 	case len(req.Networks) > maxAttachNetworks:
 		return invalid("%d networks given: a sandbox has at most %d", len(req.Networks), maxAttachNetworks)

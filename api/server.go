@@ -89,6 +89,7 @@ func New(cfg Config) (*Server, error) {
 		swarmRoutes(cfg),
 		routes(containerRoutes(cfg, s.execs, rm)),
 		routes(ovndRoutes(cfg)),
+		routes(unlistedRoutes(streams, cfg.Ovnd)),
 		routes(apicore.ReconnectRoutes(cfg.Reconnect)),
 		routes(counterRoutes(cfg.Counters, cfg.Metrics, rm)),
 		routes(apicore.ProxyRoutes(streams, cfg.Proxies, upgradeConn)),

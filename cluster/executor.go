@@ -21,6 +21,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // An executor implements SwarmKit's exec.Executor: the agent describes and configures
@@ -41,6 +42,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[LabelOvnd] = "true"
 	labels[spec.LabelRules] = "true"
 	labels[spec.LabelRulesVersion] = "2"
+	labels[policy.LabelEgress] = "true"
 	labels[model.EngineLabelHostIP] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()

@@ -22,6 +22,7 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
@@ -52,6 +53,8 @@ type EgressConfig struct {
 	Drops     *Drops       // counts dropped packets; may be nil
 	// Local connects to sandboxes without packets. It may be nil.
 	Local LocalSockets
+	// Guards limit sandboxes to their allowed hosts. It may be nil, and is for the node: its type is internal.
+	Guards *allowlist.Table
 
 	MaxConnections int           // TCP connections; 0: 8,192
 	MaxDials       int           // TCP connections that are not established yet; 0: 1,024
@@ -167,8 +170,15 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
 	}
+	cfg.Guards.OnChange(e.review)
 	e.handle()
 	return e, nil
+}
+
+// review ends the connections and flows that the lists of their sandboxes no longer allow.
+func (e *Egress) review() {
+	e.conns.reset(func(c *egressConn) bool { return !c.pass.Valid() })
+	e.flows.CloseFunc(func(f *egressFlow) bool { return !f.pass.Valid() || e.cfg.Guards.IsInherited(&f.pass) })
 }
 
 // newEgress returns an egress that handles no packets until handle is called.

@@ -9,6 +9,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
@@ -31,6 +32,7 @@ type egressFlow struct {
 	udprelay.Flow
 	e      *Egress
 	key    egressFlowKey
+	pass   allowlist.Pass
 	socket *datagramSocket
 	route  *stack.Route // to the client, from the far end's address
 }
@@ -154,6 +156,11 @@ func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
 		e.refuse(key.to)
 		return nil, errEgressRefused
 	}
+	f := &egressFlow{e: e, key: key}
+	if !e.cfg.Guards.Admit(&f.pass, key.protocol, key.client, key.to) {
+		e.counters.refused.Add(1)
+		return nil, errEgressRefused
+	}
 	route, terr := e.stack.FindRoute(nic, stacklink.ToAddr(key.to.Addr()), stacklink.ToAddr(key.client.Addr()), stacklink.ProtocolOf(key.client.Addr()), false)
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
@@ -164,7 +171,7 @@ func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
 		return nil, err
 	}
 	e.counters.flows.Add(1)
-	f := &egressFlow{e: e, key: key, socket: socket, route: route}
+	f.socket, f.route = socket, route
 	f.Flow = udprelay.Flow{Conn: socket, Answer: f.deliverUDP, Report: f.report, Ended: route.Release}
 	if key.protocol != encap.ProtocolUDP {
 		f.Answer, f.Brief = f.deliverPing, true

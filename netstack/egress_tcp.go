@@ -12,6 +12,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
@@ -40,6 +41,11 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		e.unreachableTCP(from, to, segment.Seq(), encap.AdminProhibited)
 		return true
 	}
+	c := &egressConn{e: e, from: from, to: to, target: target}
+	if !e.cfg.Guards.Admit(&c.pass, encap.ProtocolTCP, from, to) {
+		e.counters.refused.Add(1)
+		return false
+	}
 	switch e.conns.admit(id, segment.Seq(), &e.work) {
 	case repeated:
 		return true
@@ -49,7 +55,6 @@ func (e *Egress) handleTCP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return true // the client repeats its SYN
 	case admitted:
 	}
-	c := &egressConn{e: e, from: from, to: to, target: target}
 	c.client.open(e.loop, id, p, c.dial)
 	return true
 }
@@ -60,6 +65,8 @@ type egressConn struct {
 	e        *Egress
 	from, to netip.AddrPort // as the sandbox sees them
 	target   netip.AddrPort // that the host dials
+	pass     allowlist.Pass
+	check    helloCheck
 	socket   *hostSocket
 	timeout  *time.Timer // while the socket connects
 	timedOut atomic.Bool
@@ -126,11 +133,19 @@ func (c *egressConn) established(ok bool) {
 		return
 	}
 	c.join(c.socket)
-	if e.conns.add(c) {
-		e.counters.connections.Add(1)
-	} else {
+	if c.pass.WantsHello() {
+		c.check = helloCheck{pass: &c.pass, denials: &e.counters.refused, out: &c.writer}
+		c.hello = &c.check
+	}
+	switch {
+	case !e.conns.add(c):
 		e.counters.overCap.Add(1)
 		c.reset()
+	case !c.pass.Valid(): // the list has changed during the dial
+		e.counters.refused.Add(1)
+		c.reset()
+	default:
+		e.counters.connections.Add(1)
 	}
 	e.conns.settle(c.client.id)
 	c.carry(e.pool, func() {

@@ -37,6 +37,7 @@ type hostPair struct {
 	queue *waiter.Queue // of ep's events
 	far   hostEnd
 	raw   syscall.RawConn // of far
+	hello *helloCheck     // nil: none is needed, or it has passed
 
 	// Here they need no allocation for each call:
 	writer fdWriter
@@ -56,6 +57,9 @@ type mover func(fd int) (n int, err error)
 
 // upload is the [mover] from the endpoint to the socket.
 func (p *hostPair) upload(fd int) (int, error) {
+	if p.hello != nil {
+		return p.uploadHello(fd)
+	}
 	w := &p.writer
 	*w = fdWriter{fd: fd}
 	n, err := readEndpoint(p.ep, w)

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -208,6 +209,9 @@ func (n *Node) Attach(ctx context.Context, req types.AttachRequest) (types.Attac
 	}
 	return resp, nil
 }
+
+// OpenUnlisted follows the hosts that the list of a command lacks. It is for the API: its result's type is internal.
+func (n *Node) OpenUnlisted(id string) (apicore.ProxySession, error) { return n.tasks.OpenUnlisted(id) }
 
 // isHostNetwork reports whether target is the name or ID of one of this node's own networks.
 func (n *Node) isHostNetwork(target string) bool {

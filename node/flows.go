@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"path/filepath"
 	"time"
 
@@ -49,11 +51,35 @@ func (b flowBackend) Flows(ctx context.Context, q types.FlowQuery, after int64) 
 		}
 	}
 	r.Flows = make([]types.Flow, 0, len(result.Rows))
+	says := informative(maps.Keys(result.Rows))
 	for k, c := range result.Rows {
-		r.Flows = append(r.Flows, flowOf(k, c))
+		if says(k) {
+			r.Flows = append(r.Flows, flowOf(k, c))
+		}
 	}
 	r.Warnings = b.warnings(result)
 	return r, result.Cursor, nil
+}
+
+// informative returns a filter that leaves out the DNS questions which add nothing to the other rows: answered ones if
+// a connection has followed, and those without records if another type has had some.
+func informative(rows iter.Seq[flowlog.Key]) func(flowlog.Key) bool {
+	type ends struct{ from, to flowlog.Party }
+	connected, resolved := make(map[ends]bool), make(map[ends]bool)
+	for k := range rows {
+		if k.To.Kind == flowlog.Outside && k.Protocol != 0 {
+			connected[ends{k.From, k.To}] = true
+		} else if k.To.Kind == flowlog.Outside && k.Verdict == flowlog.OK {
+			resolved[ends{k.From, k.To}] = true
+		}
+	}
+	return func(k flowlog.Key) bool {
+		e := ends{k.From, k.To}
+		if k.Note == flowlog.NoData {
+			return !connected[e] && !resolved[e]
+		}
+		return k.Protocol != 0 || k.Verdict != flowlog.OK || !connected[e]
+	}
 }
 
 func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {

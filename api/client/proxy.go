@@ -37,6 +37,11 @@ func (c *Client) OpenExpose(ctx context.Context, req types.ExposeRequest) (*Sess
 	return c.openSession(ctx, "/ovnd/expose", req)
 }
 
+// OpenUnlisted follows the hosts that a sandbox asks for, and that its list lacks.
+func (c *Client) OpenUnlisted(ctx context.Context, req types.UnlistedRequest) (*Session, error) {
+	return c.openSession(ctx, "/ovnd/unlisted", req)
+}
+
 func (c *Client) openSession(ctx context.Context, path string, body any) (*Session, error) {
 	answer, err := c.open(ctx, path, body)
 	if err != nil {

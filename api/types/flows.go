@@ -62,9 +62,9 @@ type Flow struct {
 	// From and To are names of that time. They begin with their kind and a colon, unless that is a service or outside.
 	From string `json:"From"`
 	To   string `json:"To"`
-	// Port is the server's. It is 0 for many ports that were summed up, and for [VerdictNoName].
+	// Port is the server's. It is 0 for many ports that were summed up, and for DNS questions.
 	Port    uint16 `json:"Port"`
-	Proto   string `json:"Proto"` // "tcp", "udp", or empty for [VerdictNoName]
+	Proto   string `json:"Proto"` // "tcp", "udp", or empty for DNS questions
 	Verdict string `json:"Verdict"`
 	// Connections counts those that began in the time of the query. Bytes are payload in both directions, also of
 	// earlier connections.
@@ -81,7 +81,7 @@ type Flow struct {
 	OpenerUnknown bool `json:"OpenerUnknown,omitempty"`
 	// Probe means that "ovnd check" has made the connections.
 	Probe bool `json:"Probe,omitempty"`
-	// WouldDeny means that To has the label ovnd.audit, and its current rules do not allow the connections.
+	// WouldDeny means that a service has the label ovnd.audit, and its current rules or hosts do not allow the connections.
 	WouldDeny bool `json:"WouldDeny,omitempty"`
 	// Origin is only in the answer of one node to a manager: the ID of another node that counts the flow too.
 	Origin string `json:"Origin,omitempty"`

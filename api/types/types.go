@@ -30,6 +30,16 @@ type AttachRequest struct {
 	// Replace names a service whose place the sandbox is about to take. On a manager it may then use that
 	// service's networks, attachable or not.
 	Replace string `json:"Replace,omitempty"`
+	// Egress lists the hosts outside that the sandbox may reach, or is "audit". With it Networks may be empty.
+	// Nil: all. A node of version 0.5 ignores it, and leaves Private empty in the Spec of its answer.
+	Egress *string `json:"Egress,omitempty"`
+}
+
+// UnlistedRequest is the body of POST /ovnd/unlisted. The answer is a session as for [ProxyRequest], which ends with the
+// sandbox. Each notice is an entry that the sandbox's [AttachRequest.Egress] lacks: HOST:PORT for a connection, and
+// NAME for a DNS question.
+type UnlistedRequest struct {
+	ID string `json:"Id"` // of the sandbox
 }
 
 // AttachNetwork requests one interface of a sandbox.

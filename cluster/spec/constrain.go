@@ -16,6 +16,7 @@ var protections = []struct {
 	usedBy     func(*swarmapi.ServiceSpec) bool
 }{
 	{rulesConstraint, hasRules},
+	{egressConstraint, limitsEgress},
 	{model.ConstraintHostIP, hasHostIPs},
 }
 

@@ -21,6 +21,9 @@ const (
 	// rulesConstraint keeps a service with rules away from other nodes. A task whose node fulfils a new
 	// constraint is not restarted.
 	rulesConstraint = "engine.labels." + LabelRules + "==true"
+	// egressConstraint does the same for a list of allowed hosts. Nodes that apply them have the engine label
+	// [policy.LabelEgress].
+	egressConstraint = "engine.labels." + policy.LabelEgress + "==true"
 	// sidecarImage is that of services whose program runs beside a node.
 	sidecarImage = "ovnd/sidecar"
 )
@@ -113,8 +116,12 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	if forOthers(s) {
 		p.add(invalid("Docker's nodes cannot enforce the labels %s*: remove them, or the constraint engine.labels.%s!=true", policy.LabelPrefix, LabelOvnd))
 	}
-	if slices.ContainsFunc(networks, func(n *swarmapi.Network) bool { return n.Spec.Annotations.Name == HostNetwork && onNetwork(s, n.ID) }) {
+	if isOnHost(s, networks) {
 		p.add(invalid("the labels %s* protect only overlay networks, and the service is on the machine's: remove them, or --network host", policy.LabelPrefix))
 	}
 	return p.err()
+}
+
+func isOnHost(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) bool {
+	return slices.ContainsFunc(networks, func(n *swarmapi.Network) bool { return n.Spec.Annotations.Name == HostNetwork && onNetwork(s, n.ID) })
 }

@@ -20,7 +20,7 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 // warnLabels returns the warnings about the labels that a request adds, changes or removes.
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
-		return slices.Concat(ineffectiveLabels(s), warnPublished(sw, s, nil), m.warnRules(sw, s))
+		return slices.Concat(ineffectiveLabels(s), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
@@ -36,7 +36,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	if sameRules {
 		return warnings
 	}
-	warnings = slices.Concat(warnings, policy.Losses(before, after), m.warnRules(sw, s))
+	warnings = slices.Concat(warnings, policy.Losses(before, after), m.warnRules(sw, s), warnEgress(sw, s))
 	if !req.Rollback && mayRollBack(s, current) {
 		for _, text := range policy.Losses(after, before) {
 			warnings = append(warnings, "if this update fails and rolls back, "+text+"; to prevent that, set rules in an earlier update")
@@ -62,7 +62,7 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	if c := s.Task.GetContainer(); c != nil {
 		texts = append(texts, labelcheck.Warnings(labelcheck.Task, c.Labels)...)
 	}
-	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 {
+	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOfService(labels).Limited {
 		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
 	}
 	if _, asked := labels[directory.LabelWay]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {

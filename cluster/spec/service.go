@@ -99,6 +99,7 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	constrain(&s, req.Current)
 	var p problems
 	p.add(checkRules(&s, nets))
+	p.add(checkEgress(&s, nets))
 	p.add(checkHostIPs(&s))
 	p.add(checkSidecar(&s))
 	return &s, p.err()

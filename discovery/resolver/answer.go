@@ -100,14 +100,14 @@ func (c *client) networks(list []*index) []*index {
 	return list
 }
 
-// refuse returns a failure if a question about an unknown name must not be forwarded,
+// refuse returns the answer if a question about an unknown name must not be forwarded,
 // otherwise nil.
 func (c *client) refuse(q *query) *dns.Msg {
 	if c.scope.Internal && c.inside == nil {
 		return q.failure(dns.RcodeServerFailure)
 	}
 	if strings.Contains(q.name, ".") {
-		return nil
+		return c.limit(q)
 	}
 	for _, id := range c.scope.Networks {
 		if c.s.cfg.Store.Load(id) == nil {
@@ -116,13 +116,14 @@ func (c *client) refuse(q *query) *dns.Msg {
 			return q.failure(dns.RcodeServerFailure)
 		}
 	}
-	return nil
+	return c.limit(q)
 }
 
 // fromHosts answers from the host's /etc/hosts. It returns nil if the file does not
 // contain the name.
 func (c *client) fromHosts(q *query) *dns.Msg {
 	if addrs := c.hostsEntry(q); len(addrs) > 0 {
+		q.source = fromOutside
 		return c.addresses(q, addrs, 0)
 	}
 	if c.inside == nil && c.scope.NdotsSet && q.asksAddress() && !strings.Contains(q.name, ".") {

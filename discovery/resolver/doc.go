@@ -71,4 +71,7 @@
 // Without any answer the client gets SERVFAIL, as it does beyond the limit of
 // questions in flight. A sandbox all of whose networks are internal gets SERVFAIL
 // for all other names, as in Docker since CVE-2024-29018.
+//
+// A client with a list of allowed hosts gets NXDOMAIN for other names, and nobody is asked.
+// Its HTTPS and SVCB answers are empty.
 package resolver

@@ -1,6 +1,7 @@
 package resolver
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/netip"
@@ -53,6 +54,7 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 	ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 	defer cancel()
+	q.source = fromOutside
 	if c.inside != nil {
 		answer, silent := c.inside.ask(ctx, c.s, q)
 		if answer != nil {
@@ -65,6 +67,9 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 	reply, found := c.inSearchDomains(ctx, q)
 	if found {
 		return reply
+	}
+	if q.expanded != "" {
+		return cmp.Or(reply, nameError(q))
 	}
 	answer, _ := c.ask(ctx, q, false)
 	switch {
@@ -115,6 +120,9 @@ func (c *client) noUpstream(q *query) *dns.Msg {
 // client does so itself, but only with the domains at its start, not those of a VPN
 // that was connected later; and musl does not do it with ndots:0.
 func (c *client) expansions(q *query) (names []string) {
+	if q.expanded != "" {
+		return []string{q.expanded}
+	}
 	if c.scope.All || c.scope.NdotsSet || q.name == "" || strings.Contains(q.name, ".") || !q.asksAddress() {
 		return nil
 	}

@@ -23,7 +23,19 @@ type query struct {
 	name string       // in lower case, without the final dot
 	size int          // maximum length of the answer in bytes
 	q    dns.Question // as received
+
+	source   source // of its answer
+	expanded string // the only name that may be asked in its place; empty: any
 }
+
+// A source is where an answer comes from.
+type source uint8
+
+const (
+	fromNetworks source = iota // or from the server itself
+	fromOutside                // the name servers, or the host's /etc/hosts
+	denied                     // the client's list of allowed hosts
+)
 
 // read parses a message from UDP, or from TCP if tcp is set. If the message is not a
 // query, or of an unsupported kind, q is nil and reply is the error to send, if any.

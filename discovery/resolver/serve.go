@@ -134,22 +134,6 @@ func (c *client) serveUDP(ctx context.Context, g *errgroup.Group) error {
 	}
 }
 
-// observe tells the scope of an answer, and returns it.
-func (c *client) observe(q *query, reply *dns.Msg) *dns.Msg {
-	if c.scope.Answered == nil || q.q.Qtype != dns.TypeA || reply == nil || reply.Truncated {
-		return reply
-	}
-	var addrs []netip.Addr
-	for _, rr := range reply.Answer {
-		if a, ok := rr.(*dns.A); ok {
-			addr, _ := netip.AddrFromSlice(a.A.To4())
-			addrs = append(addrs, addr)
-		}
-	}
-	c.scope.Answered(q.name, addrs)
-	return reply
-}
-
 // sendUDP sends reply, truncated to size bytes, unless it is nil. It ignores errors.
 // out is a buffer for the packet.
 func (c *client) sendUDP(reply *dns.Msg, size int, to net.Addr, out []byte) {

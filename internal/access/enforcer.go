@@ -62,6 +62,7 @@ type Enforcer struct {
 type view struct {
 	policy   *policy.Policy
 	hasRules bool
+	heard    bool // the policy is from a manager, and not from the file
 	// damaged means that the node had rules and lost them. No task accepts connections until a manager answers.
 	damaged bool
 	// removed has the last policy of each removed service whose tasks still run.
@@ -186,7 +187,7 @@ func (e *Enforcer) apply() policy.Change {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old := e.view.Load()
-	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), ports: old.ports, replaced: make(chan struct{})}
+	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), heard: true, ports: old.ports, replaced: make(chan struct{})}
 	next.policy.Succeed(old.policy, time.Now())
 	next.removed = e.removedLocked(old, next.policy)
 	next.hasRules = next.hasRules || slices.ContainsFunc(slices.Collect(maps.Keys(next.removed)), func(id string) bool { return next.removed[id].HasRules(id) })
@@ -241,16 +242,27 @@ func (e *Enforcer) save(state policy.Change) {
 	e.saveErr = err
 }
 
-// Await returns when the node has a service's rules as they were when a task got these labels, or later ones.
-// It returns at once if the labels have no rules.
+// Egress returns which hosts outside a service may reach, or nil unless a manager has said so to this process.
+func (e *Enforcer) Egress(serviceID string) *policy.Egress {
+	v := e.view.Load()
+	if s := v.policy.Service(serviceID); s != nil && v.heard {
+		return s.Egress
+	}
+	return nil
+}
+
+// Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or
+// later ones. It returns at once if the labels have neither.
 func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {
-	want, since := policy.Enforced(labels), time.Now().Add(deliveryTime)
-	for len(want) > 0 {
+	rules, egress, since := policy.Enforced(labels), policy.EgressOfService(labels), time.Now().Add(deliveryTime)
+	for len(rules) > 0 || egress.Enforced() {
 		e.mu.Lock()
 		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news
 		e.mu.Unlock()
 		if s != nil {
-			if maps.Equal(s.Labels, want) || applied.After(since) {
+			sameEgress := s.Egress == nil || *s.Egress == egress
+			same := sameEgress && maps.Equal(s.Labels, rules)
+			if same || applied.After(since) {
 				break
 			}
 		}

@@ -71,6 +71,9 @@ func Explain(ctx context.Context, v View, req types.CheckRequest, sources []Sour
 
 // connects reports whether the trace shows no failure.
 func (e *explainer) connects() bool {
+	if e.Unlisted != nil && e.Unlisted.Enforced() {
+		return false
+	}
 	if e.Network == "" {
 		return slices.ContainsFunc(e.Attempts, func(a Attempt) bool { return !e.fails(a) })
 	}
@@ -206,7 +209,9 @@ func (e *explainer) explainOutside() {
 	case !e.isAddress():
 		e.ok(types.StepName, e.req.Host+" is "+list(texts(e.Addrs)))
 	}
-	e.explainOutsidePort(best)
+	if e.explainUnlisted(); !e.failed() {
+		e.explainOutsidePort(best)
+	}
 }
 
 func (e *explainer) failInternal() {

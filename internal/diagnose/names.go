@@ -95,6 +95,8 @@ func (e *explainer) explainUnknown() {
 		e.failOtherNetwork(found)
 	case e.Internal && (e.isAddress() || strings.Contains(e.host(), ".") && len(e.nearest()) == 0):
 		e.failInternal()
+	case e.Unlisted != nil && e.Unlisted.Enforced() && len(e.nearest()) == 0:
+		e.explainUnlisted()
 	default:
 		e.failNoName()
 	}

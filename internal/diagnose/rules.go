@@ -18,6 +18,49 @@ func ProtocolOf(name string) uint8 {
 	return encap.ProtocolTCP
 }
 
+// ProtocolOfFlow is like [ProtocolOf], but returns 0 for a DNS question.
+func ProtocolOfFlow(f *types.Flow) uint8 {
+	if f.Proto == "" {
+		return 0
+	}
+	return ProtocolOf(f.Proto)
+}
+
+// explainUnlisted adds a step if the source's list of allowed hosts lacks the destination.
+func (e *explainer) explainUnlisted() {
+	if e.Unlisted == nil {
+		return
+	}
+	host := strings.ToLower(strings.TrimSuffix(e.req.Host, "."))
+	text := fmt.Sprintf("the allowed hosts of %s (%s) lack %s at port %s", e.sourceName(), policy.LabelEgress, host, e.port())
+	var remedy string
+	if entry, ok := policy.HostEntry(host, ProtocolOf(e.req.Protocol), e.req.Port); ok {
+		remedy = e.howToList(entry)
+	}
+	if e.Unlisted.Audited {
+		e.warn(types.StepRules, text+", which passes only as an audit", remedy)
+	} else {
+		e.fail(types.StepRules, text, remedy)
+	}
+}
+
+func (e *explainer) howToList(entry string) string {
+	const maxCommand = maxText - 200
+	short := policy.Shorten([]string{entry})[0]
+	if e.source.Service == "" {
+		return fmt.Sprintf("Start it again with %s in its label %s, or in its --egress", short, policy.LabelEgress)
+	}
+	command := e.Unlisted.CommandToAllowHost(e.source.Service, entry)
+	if len(command) > maxCommand {
+		return fmt.Sprintf("Add %s to the service's label %s", short, policy.LabelEgress)
+	}
+	var service *policy.Service
+	if e.view.Policy != nil {
+		service = e.view.Policy.Named(e.source.Service)
+	}
+	return service.HowToRun(command)
+}
+
 func (e *explainer) explainRules() {
 	for _, a := range e.attemptsAndVIP() {
 		if a.Outcome == Denied {

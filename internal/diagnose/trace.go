@@ -10,6 +10,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 )
 
@@ -24,11 +25,16 @@ type Trace struct {
 	Resolver           string       // why the lookup got no answer; empty: it got one
 	Ambiguity          string       // a warning if other networks have the name too
 
+	Unlisted *Unlisted `json:",omitempty"` // nil: the source's list of hosts has the destination, or there is none
+
 	Service  string    // behind the name, if there is one
 	VIP      *Attempt  // at the service's virtual address; nil: the name does not lead there
 	Attempts []Attempt // at each endpoint or outside address
 	Untried  int       // endpoints beyond the limit
 }
+
+// Unlisted has the list of allowed hosts that lacks a destination.
+type Unlisted struct{ policy.Egress }
 
 // An Attempt is one connection to one address.
 type Attempt struct {

@@ -2,7 +2,7 @@
 //
 //	packets → meter ─┐
 //	sockets → Conn ──┼→ Log → a file for each minute, later for each hour
-//	failed lookups ──┘
+//	DNS questions ───┘
 //
 //	edge.go     what is counted
 //	log.go      the counts in memory

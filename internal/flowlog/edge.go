@@ -49,7 +49,7 @@ const SomeNode = "?"
 // An Edge is what connections of one row have in common, apart from their verdict.
 type Edge struct {
 	From, To Party
-	Protocol uint8  // as in the IP header; 0 for a name that did not resolve
+	Protocol uint8  // as in the IP header; 0 for a DNS question
 	Port     uint16 // of the server; 0: none, or many
 	// Source is how a rule would list From. It is empty if no rule applies, or if that is not known.
 	Source string
@@ -68,10 +68,12 @@ const (
 	OpenerUnknown
 	// Probe means that "ovnd check" has made the connections.
 	Probe
+	// NoData means that the name of a DNS question exists, but has no records of its type.
+	NoData
 	numNotes
 )
 
-var noteWords = [numNotes]string{"", "opener-unknown", "probe"}
+var noteWords = [numNotes]string{"", "opener-unknown", "probe", "no-data"}
 
 // sourceField returns the source and the note as one string of a file. Version 0.5 reads a source with a note as an
 // invalid source, and suggests no rule for it.

@@ -60,6 +60,9 @@ type Spec struct {
 	// JoinNetwork is the process ID of another sandbox's init, whose network this one
 	// shares; 0: none.
 	JoinNetwork int `json:",omitempty"`
+	// Private has the directories of the user's nodes, for a command with a list of allowed hosts. Such a command sees
+	// neither these nor the sockets below /run, through which it could ask for a way out.
+	Private []string `json:",omitempty"`
 	// Test marks the command of `ovnd test`. It starts when the node sends SIGCONT, and none of its processes
 	// outlives it or its caller.
 	Test       bool   `json:",omitempty"`

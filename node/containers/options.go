@@ -37,6 +37,9 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	if keys := slices.Sorted(maps.Keys(policy.Labels(rec.Config.Labels))); len(keys) > 0 {
 		return nil, invalidOption("label %q protects nothing on a container, because only services have rules: remove it, or run the container as a service with this label", keys[0])
 	}
+	if err := checkEgress(rec); err != nil {
+		return nil, err
+	}
 	warnings = append(warnings, labelcheck.Warnings(labelcheck.Container, rec.Config.Labels)...)
 	for _, settings := range rec.Networks {
 		more, err := options.Container.Check(settings, nil)
@@ -67,6 +70,19 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	}
 	_, score := workload.OOMScore(hc.OomScoreAdj)
 	return slices.Concat(warnings, more, score, warnLogOptions(hc)), nil
+}
+
+// checkEgress refuses a list of allowed hosts that is invalid, or cannot hold.
+func checkEgress(rec *record) error {
+	if err := policy.CheckEgress(rec.Config.Labels); err != nil {
+		return invalidOption("%v", err)
+	}
+	mode := rec.HostConfig.NetworkMode
+	sharesNetwork := mode.IsHost() || mode.IsContainer()
+	if sharesNetwork && policy.EgressOfContainer(rec.Config.Labels).Limited {
+		return invalidOption("label %s cannot hold with --network %s, because the container has no network of its own: remove one of them", policy.LabelEgress, mode)
+	}
+	return nil
 }
 
 // checkModes refuses modes of namespaces that Docker refuses.

@@ -144,6 +144,8 @@ func (a *agent) do(args []string) (any, error) {
 			err = c.Close()
 		}
 		return nil, err
+	case "tls":
+		return nil, greetTLS(args[1], args[2])
 	case "file":
 		return os.ReadFile(args[1])
 	case "canary":

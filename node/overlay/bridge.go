@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/addrpool"
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
@@ -65,6 +66,7 @@ type bridge struct {
 	subnet       netip.Prefix
 	hostLoopback bool // forward connections to the gateway to the machine's 127.0.0.1
 	wire         stackWire
+	guards       allowlist.Table
 }
 
 func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
@@ -73,7 +75,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
 		HostLoopback: hostLoopback, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
-		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains,
+		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains, Guards: &b.guards,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("gateway bridge: %w", err)
@@ -166,3 +168,6 @@ func (m *Membership) HostAddr() netip.Addr {
 func (m *Membership) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 	return m.bridge.Permits(protocol, to)
 }
+
+// Guards returns the lists of allowed hosts that the gateway applies.
+func (m *Membership) Guards() *allowlist.Table { return &m.bridge.guards }

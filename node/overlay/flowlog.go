@@ -40,7 +40,7 @@ func (m *Membership) forbids(networkID string, f firewall.Flow) bool {
 		return m.rules.Denies(networkID, f)
 	}
 	_, ok := m.bridge.Permits(f.Protocol, f.Remote)
-	return !ok
+	return !ok || m.bridge.guards.Denies(f)
 }
 
 // balancerMeter returns the meter for a load balancer, or nil. Only its clients behind external VTEPs have no

@@ -36,7 +36,7 @@ func (r *Runner) checkRequest(req *Request) error {
 // CheckNew returns everything that keeps this node, the only one for a new service, from
 // running its tasks.
 func (r *Runner) CheckNew(spec *cluster.Task) error {
-	err := r.checkOptions(spec)
+	err := errors.Join(r.checkOptions(spec), r.checkEgress(&Request{Spec: spec}))
 	if !images.RunsImage(spec) {
 		_, _, missing := r.program(spec)
 		err = errors.Join(missing, err)

@@ -25,15 +25,24 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if err := r.checkRoom(); err != nil {
 		return sandbox.Spec{}, err
 	}
+	egress, err := egressOfCommand(&req)
+	if err != nil {
+		return sandbox.Spec{}, err
+	}
 	id := cmp.Or(req.ID, randomid.New())
 	if req.Name == "" {
 		req.Name = id[:12]
 	}
 	isTest := r.localhost != nil && req.Name == model.TestCommand
-	t, err := r.reserve(id, sandbox.Spec{Name: req.Name, Hostname: req.Hostname, Test: isTest}, ownerCommand, nil)
+	box := sandbox.Spec{Name: req.Name, Hostname: req.Hostname, Test: isTest}
+	if egress.Limited {
+		box.Private = r.cfg.Folders.Private()
+	}
+	t, err := r.reserve(id, box, ownerCommand, nil)
 	if err != nil {
 		return sandbox.Spec{}, err
 	}
+	t.setEgress(egress)
 	t.mu.Lock()
 	t.foreign = req.Elsewhere
 	t.mu.Unlock()
@@ -45,7 +54,6 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if isTest {
 		timeout = math.MaxInt64 // it waits for the services, and the node ends with it
 	}
-	var box sandbox.Spec
 	if err = t.attachAll(ctx, networks); err == nil {
 		_, box, err = t.beginLaunch(timeout)
 	}

@@ -65,10 +65,14 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 		addrs[i] = p.Addr()
 	}
 	t.protectLocked(in, t.connections)
+	meter := t.meterLocked(in)
+	if in.attachment == nil {
+		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, meter)
+	}
 	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
-		Meter: t.meterLocked(in), PID: func() int { return int(t.netPID.Load()) },
+		Meter: meter, PID: func() int { return int(t.netPID.Load()) },
 	}, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)

@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
@@ -33,11 +32,4 @@ func (t *Task) meterLocked(in *networkInterface) *meter.Meter {
 	t.warn("list its connections: the flow log may not know who opened them", err)
 	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return !in.Addrs[0].Contains(f.Remote.Addr()) }))
 	return m
-}
-
-// lookedUp tells the flow log what the task's resolver has answered.
-func (t *Task) lookedUp(name string, addrs []netip.Addr) {
-	if log := t.runner.cfg.Overlay.Flows; log != nil {
-		t.flows.LookedUp(log, name, addrs)
-	}
 }

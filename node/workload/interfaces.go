@@ -35,7 +35,7 @@ type networkInterface struct {
 	sandbox.Interface
 	attachment *attachment // nil: on the gateway bridge
 	port       io.Closer   // of the switch; nil until the init has connected
-	unprotect  func()      // lifts the rules of its service; nil: it has none
+	unprotect  func()      // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
 	// hotplugged marks an interface that was added while the task ran. Its init does not
 	// know it, so its device ends with the node's process: see Task.Replug.
 	hotplugged bool

@@ -78,6 +78,7 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	if err != nil {
 		return nil, r.undoCommand(&req, err)
 	}
+	t.setEgress(egressOf(req.owner(), &spec))
 	t.mu.Lock()
 	t.command = cmd
 	t.mu.Unlock()
@@ -138,7 +139,7 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 	if req.Spec.HostNetwork && r.localhost != nil {
 		return box, cerrdefs.ErrInvalidArgument.WithMessage(`"ovnd test" keeps everything off the machine's network: remove the network "host", and publish the ports instead`)
 	}
-	if err := r.checkRequest(req); err != nil {
+	if err := errors.Join(r.checkRequest(req), r.checkEgress(req)); err != nil {
 		return box, err
 	}
 	m, err := r.Membership()

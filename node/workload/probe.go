@@ -46,7 +46,7 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 			networks.hosts = append(networks.hosts, sandboxHost{t, in.NetworkID, in.addr(), explain})
 		}
 	}
-	inside := &prober.Sandbox{Hosts: hostsFile(box.HostEntries()), Lookup: t.lookUp, Dial: t.dialForProbe, Internal: scope.Internal && !box.HostNetwork}
+	inside := &prober.Sandbox{Hosts: hostsFile(box.HostEntries()), Lookup: t.lookUp, Dial: t.dialForProbe, Internal: scope.Internal && !box.HostNetwork, Unlisted: t.unlisted}
 	if !box.Resolver {
 		inside.Lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)

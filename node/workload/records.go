@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -32,6 +34,8 @@ type record struct {
 	// Hotplugged has the interfaces that were added while the task ran. Spec, Attachments and
 	// Bridge lack them.
 	Hotplugged []hotpluggedRecord `json:",omitempty"`
+	// Egress is the task's last list of allowed hosts. Nil: that of its labels.
+	Egress *policy.Egress `json:",omitempty"`
 }
 
 // A hotpluggedRecord is an interface that the task's init does not know.
@@ -81,6 +85,9 @@ func (t *Task) saveLocked() error {
 	if t.state == statePreparing || t.state == stateRemoved {
 		return nil
 	}
+	if t.guard.Limited() && t.state.live() {
+		t.guard.Save()
+	}
 	err := t.runner.files.save(t.recordLocked())
 	if errors.Is(err, atomicfile.ErrPostponed) {
 		t.warn("save its record", err)
@@ -91,6 +98,9 @@ func (t *Task) saveLocked() error {
 
 func (t *Task) recordLocked() *record {
 	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init}
+	if egress := t.guard.Egress(); egress != egressOf(t.owner, t.spec) {
+		rec.Egress = &egress
+	}
 	for _, in := range t.interfaces {
 		switch {
 		case in.hotplugged:
@@ -127,6 +137,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 		}
 	}
 	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
+	t.setEgress(*cmp.Or(rec.Egress, new(egressOf(owner, spec))))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init, t.interfaces = rec.Init, rec.interfaces()
@@ -199,7 +210,7 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 	var list []*record
 	for _, e := range entries {
 		if e.IsDir() {
-			continue // the logs
+			continue // logs and lookups
 		}
 		path := filepath.Join(f.dir, e.Name())
 		rec, err := readRecord(path)
@@ -216,6 +227,9 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 	}
 	return list
 }
+
+// lookupFile is where a task with a list of allowed hosts has its DNS answers.
+func (f recordFiles) lookupFile(id string) string { return filepath.Join(f.dir, "lookups", id) }
 
 // logDir is the directory of the containers' logs.
 func (f recordFiles) logDir() string { return filepath.Join(f.dir, "logs") }

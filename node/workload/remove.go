@@ -61,6 +61,7 @@ func (t *Task) endLocked() {
 		t.warn("stop its health check", t.checker.Stop(helperTimeout))
 	}
 	t.closePortsLocked()
+	t.guard.Remove()
 	t.runner.claims.release(t.interfaces.bridgeAddr(), t.claimedPortsLocked(), t.ownDevice)
 	exit := sandbox.ExitStatus{Error: cmp.Or(t.expelled, "its init has gone"), FinishedAt: time.Now(), Code: sandbox.ExitFailure}
 	if t.session != nil && syncs.Closed(t.session.Exited()) {

@@ -142,7 +142,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	conf := t.resolvConf()
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
-	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Answered: t.lookedUp}
+	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
 	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams = conf.Upstreams()
 	}

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"errors"
+	"os"
 	"slices"
 	"time"
 
@@ -130,7 +131,7 @@ func (r *Runner) ForgetSwarm() error {
 	var errs []error
 	for _, rec := range r.files.load(r.log) {
 		if id := rec.Spec.ID; r.byID[id] == nil {
-			errs = append(errs, r.files.remove(id), sandbox.RemoveLogs(r.files.logConfig(id, cluster.LogLimits{})))
+			errs = append(errs, r.files.remove(id), os.RemoveAll(r.files.lookupFile(id)), sandbox.RemoveLogs(r.files.logConfig(id, cluster.LogLimits{})))
 		}
 	}
 	return errors.Join(errs...)

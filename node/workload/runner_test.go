@@ -30,7 +30,7 @@ func testRunner(t testing.TB) *Runner {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Images: im, Events: api.NewEventLog()})
+	r, err := New(Config{Node: cfg, Folders: dirs, TUN: types.TUNState{Sandboxes: true}, Overlay: new(overlay.Overlay), Images: im, Events: api.NewEventLog()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -45,6 +46,8 @@ type Task struct {
 	isTest  bool          // it is the command of `ovnd test`
 	created time.Time
 	flows   *naming.Owner // of its ports, for the flow log
+	guard   *allowlist.Guard
+	journal *allowlist.Journal // nil unless it is a command
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
@@ -96,6 +99,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	}
 	t.name.Store(&box.Name)
 	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
+	t.createGuard()
 	return t
 }
 

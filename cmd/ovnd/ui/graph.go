@@ -26,6 +26,8 @@ type Party struct {
 	// Stack and Rules, which has a line KEY=VALUE for each label, are those of a service. Only managers know them.
 	Stack string `json:"stack,omitempty"`
 	Rules string `json:"rules,omitempty"`
+	// Egress is a service's label ovnd.egress, as KEY=VALUE.
+	Egress string `json:"egress,omitempty"`
 }
 
 // An Edge sums up the flows from one party to another.
@@ -40,7 +42,7 @@ type Edge struct {
 	Verdicts map[string]uint64 `json:"verdicts"`
 	// WouldDeny means that the server's audited rules would deny some of the flows.
 	WouldDeny bool `json:"wouldDeny,omitempty"`
-	// Remedies have the commands that allow the flows which the server's rules deny now.
+	// Remedies have the commands that allow the flows which the server's rules, or the client's allowed hosts, deny now.
 	Remedies []string `json:"remedies,omitempty"`
 	// Flows has failures first. More counts the flows that it leaves out.
 	Flows []Flow `json:"flows"`

@@ -135,7 +135,7 @@ function showParties() {
   keyed($("parties"), graph.parties.values(), p => p.id, newParty, (b, p) => {
     const box = boxes.get(p.id);
     set(b, p.name);
-    b.title = p.rules ? `${p.name}\n${p.rules}` : p.name;
+    b.title = [p.name, p.rules, p.egress].filter(Boolean).join("\n");
     b.classList.toggle("has-rules", !!p.rules);
     b.dataset.kind = p.kind;
     b.tabIndex = p.id === graph.tabStop ? 0 : -1;
@@ -264,15 +264,19 @@ function openEdge(key) {
 
 // showRules says why a denied edge is denied, and how to allow it.
 function showRules(edge) {
-  const denied = edge !== undefined && isDenied(edge), server = denied ? graph.parties.get(edge.to) : {}, remedies = denied && edge.remedies || [];
+  const denied = edge !== undefined && isDenied(edge), remedies = denied && edge.remedies || [];
+  // The way out is the client's to allow.
+  const outbound = denied && graph.parties.get(edge.to).kind === "outside", owner = denied ? graph.parties.get(outbound ? edge.from : edge.to) : {};
+  const labels = outbound ? owner.egress : owner.rules;
   $("edge-rules").hidden = !denied;
   let text = "ovnd check says what denies these connections.";
-  if (server.rules) text = remedies.length ? `${server.name} allows only:` : `The rules of ${server.name} do not deny this client now; ovnd check says whether something else does. They are:`;
+  if (labels) text = `The labels of ${owner.name} do not deny these connections now; ovnd check says whether something else does. They are:`;
+  if (labels && remedies.length) text = outbound ? `${owner.name} may reach only:` : `${owner.name} allows only:`;
   set($("edge-verdict"), text);
-  keyed($("rules"), server.rules?.split("\n") || [], r => r, r => { const li = make("li"); li.append(make("code", "", r)); return li; }, () => {});
+  keyed($("rules"), labels?.split("\n") || [], r => r, r => { const li = make("li"); li.append(make("code", "", r)); return li; }, () => {});
   $("edge-remedy").hidden = remedies.length === 0;
   keyed($("remedies"), new Set(remedies), r => r, r => make("code", "", r), () => {});
-  set($("edge-stack"), server.stack ? `Put the label into the file of stack ${server.stack} too, or the next deploy removes it.` : "");
+  set($("edge-stack"), owner.stack ? `Put the label into the file of stack ${owner.stack} too, or the next deploy removes it.` : "");
 }
 
 // showFlows fills the dialog of the chosen edge.

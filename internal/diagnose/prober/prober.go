@@ -52,6 +52,8 @@ type Sandbox struct {
 	Dial   func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
 	// Internal is set if it has no route to the outside.
 	Internal bool
+	// Unlisted returns its list of allowed hosts if that lacks a host, which has resolved to addrs. It may be nil.
+	Unlisted func(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted
 }
 
 // A SourceError is a dial's error that says nothing about the destination, because no packet was sent.
@@ -72,6 +74,9 @@ func (s *Source) Trace(ctx context.Context, req types.CheckRequest) (*diagnose.T
 	t.Addrs, endpoints = t.Addrs[:min(len(t.Addrs), maxAttempts)], endpoints[:len(endpoints)-t.Untried]
 	if target.Network != nil {
 		t.Network, t.NetworkID = target.Network.Name, target.Network.ID
+	}
+	if target.Network == nil && s.Sandbox != nil && s.Sandbox.Unlisted != nil {
+		t.Unlisted = s.Sandbox.Unlisted(req, t.Addrs)
 	}
 	for _, ep := range endpoints {
 		t.Attempts = append(t.Attempts, s.attemptAt(ep))

@@ -26,6 +26,7 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 	switch f.state {
 	case opening, unnamed:
 		switch {
+		case when == eachSecond && f.awaitsHello(k, t.clock-f.began):
 		case f.answered(), !k.IsTCP() && waited(udpPatience):
 			t.countLocked(k, f, flowlog.OK)
 		case waited(patience):

@@ -52,10 +52,10 @@ func TestClients(t *testing.T) {
 }
 
 func TestServerOutsideHasItsLastName(t *testing.T) {
-	p, log, server := newPort(), flowlog.New(t.TempDir(), 0), addr("198.51.100.1")
+	p, server := newPort(), addr("198.51.100.1")
 	for _, want := range []string{"198.51.100.1", "a.example", "b.example"} {
 		if want != server.String() {
-			p.Owner.LookedUp(log, want, []netip.Addr{server})
+			p.Owner.Lookups.Add(want, server)
 		}
 		if e, _ := p.Edge(flowtrack.Flow{Remote: netip.AddrPortFrom(server, 443)}); e.To.String() != want {
 			t.Errorf("the server is %s, want %s", e.To, want)

@@ -42,7 +42,7 @@ func (p *Port) Edge(f flowtrack.Flow) (flowlog.Edge, bool) {
 func (p *Port) outbound(snap *directory.Snapshot, f flowtrack.Flow) flowlog.Edge {
 	to, known := p.identityAt(snap, f.Remote.Addr())
 	if !known {
-		return p.Owner.EdgeTo(p.Owner.nameOf(f.Remote.Addr()), f.Protocol, f.Remote.Port())
+		return p.Owner.EdgeTo(p.Owner.Lookups.NameOf(f.Remote.Addr()), f.Protocol, f.Remote.Port())
 	}
 	from := p.Owner.Identity()
 	return flowlog.Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}

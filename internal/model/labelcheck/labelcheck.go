@@ -34,6 +34,7 @@ type label struct {
 var labels = []label{
 	{name: "allow", hasPort: true, places: []Place{Service}},
 	{name: "audit", places: []Place{Service}},
+	{name: "egress", places: []Place{Service, Container}},
 	{name: "vip", places: []Place{Service}},
 	{name: "volumes", places: []Place{Service, Task}},
 	{name: "host-ip", hasPort: true, places: []Place{Task}},

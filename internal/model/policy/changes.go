@@ -7,8 +7,12 @@ import (
 	"strings"
 )
 
-// Losses describes each rule that a change of a service removes or narrows, in a sentence each.
-func Losses(before, after *Service) (texts []string) {
+// Losses describes each rule and each allowed host that a change of a service removes or narrows, in a sentence each.
+func Losses(before, after *Service) []string {
+	return append(ruleLosses(before, after), egressLosses(after.Name, before.Egress, after.Egress)...)
+}
+
+func ruleLosses(before, after *Service) (texts []string) {
 	old, _ := ParseRules(before.Labels) // an invalid rule has allowed nothing
 	now, _ := ParseRules(after.Rules())
 	switch {

@@ -7,6 +7,8 @@
 //	balancer.go   the same for a load balancer, which hides its clients
 //	published.go  the same for a client of a published port
 //	names.go      the same for a source by its name: audits, suggestions and remedies
+//	egress.go     the label ovnd.egress: which hosts outside a service may reach
+//	hosts.go      its list of hosts
 //	changes.go    which rules an update removes
 //
 // Rules name services, and managers say which addresses these have. Gossip is not signed, so it can

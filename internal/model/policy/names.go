@@ -123,8 +123,13 @@ func (p *Policy) HowToAllow(service, source string, protocol uint8, port uint16)
 	if s == nil {
 		return ""
 	}
-	text := "Run: " + p.CommandToAllow(service, source, protocol, port)
-	if s.Stack != "" {
+	return s.HowToRun(p.CommandToAllow(service, source, protocol, port))
+}
+
+// HowToRun returns a sentence with a command that sets a label of the service. s may be nil.
+func (s *Service) HowToRun(command string) string {
+	text := "Run: " + command
+	if s != nil && s.Stack != "" {
 		text = "Put this label into the file of stack " + s.Stack + " too, or the next deploy removes it. " + text
 	}
 	return text

@@ -34,6 +34,9 @@ type service struct {
 	once   sync.Once
 	parsed []Rule
 	rules  []rule
+	// So is its list of hosts.
+	hostsOnce sync.Once
+	hosts     *Hosts
 }
 
 // A rule is a [Rule] with the IDs of the services that it names.
@@ -92,7 +95,8 @@ func New(state State) *Policy {
 func (p *Policy) addService(id string, s *Service, removed bool) {
 	one := &service{Service: s, id: id, name: strings.ToLower(s.Name), removed: removed}
 	p.services[id] = one
-	p.hasAudits = p.hasAudits || len(s.Audited) > 0
+	auditsEgress := s.Egress != nil && s.Egress.Audited
+	p.hasAudits = p.hasAudits || len(s.Audited) > 0 || auditsEgress
 	if s.Stack != "" {
 		p.byStack[s.Stack] = append(p.byStack[s.Stack], one)
 	}
@@ -141,7 +145,7 @@ func (p *Policy) HasRules(serviceID string) bool {
 	return s != nil && len(s.Labels) > 0
 }
 
-// HasAudits reports whether any service has audited rules.
+// HasAudits reports whether any service has audited rules, or an audited list of hosts.
 func (p *Policy) HasAudits() bool { return p.hasAudits }
 
 func (p *Policy) rulesOf(s *service) []rule {

@@ -18,7 +18,7 @@ import (
 const (
 	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
 	LabelPrefix = "ovnd.allow."
-	// LabelAudit is "true" on a service whose rules are on trial: they let everything pass.
+	// LabelAudit is "true" on a service whose rules and allowed hosts are on trial: they let everything pass.
 	LabelAudit = "ovnd.audit"
 	// LabelStack is Docker's label for the stack of a service.
 	LabelStack = "com.docker.stack.namespace"
@@ -176,8 +176,9 @@ func Labels(all map[string]string) (rules map[string]string) {
 }
 
 // isRuleKey includes near misses: a typing error must not leave a service open.
-func isRuleKey(key string) bool {
-	const stem = "ovnd.allow"
+func isRuleKey(key string) bool { return hasStem(key, "ovnd.allow") }
+
+func hasStem(key, stem string) bool {
 	key = strings.TrimSpace(key)
 	return len(key) >= len(stem) && strings.EqualFold(key[:len(stem)], stem)
 }
@@ -210,7 +211,7 @@ func parseRule(key, value string) (r Rule, err error) {
 	if r.Ports, err = ParsePorts(ports); err != nil {
 		return r, fmt.Errorf("after %q: %w", LabelPrefix, err)
 	}
-	sources := strings.FieldsFunc(value, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
+	sources := splitList(value)
 	if len(sources) > maxSources {
 		return r, fmt.Errorf("%d sources: a rule can have %d; use * in names", len(sources), maxSources)
 	}
@@ -220,6 +221,11 @@ func parseRule(key, value string) (r Rule, err error) {
 		}
 	}
 	return r, nil
+}
+
+// splitList returns the entries of a label's value.
+func splitList(value string) []string {
+	return strings.FieldsFunc(value, func(c rune) bool { return c == ',' || unicode.IsSpace(c) })
 }
 
 func (r *Rule) addSource(source string) error {
@@ -240,18 +246,24 @@ func (r *Rule) addSource(source string) error {
 }
 
 func (r *Rule) addPrefix(source string) error {
-	if addr, err := netip.ParseAddr(source); err == nil {
-		source += "/" + strconv.Itoa(addr.BitLen())
-	}
-	prefix, err := netip.ParsePrefix(source)
-	if err != nil {
+	prefix, ok := parsePrefix(source)
+	if !ok {
 		return fmt.Errorf("want the name of a service, %sNAME, %s, %s, or addresses such as 10.0.1.0/28", invitePrefix, SourceNodes, sourceAny)
 	}
+	r.Prefixes = append(r.Prefixes, prefix)
+	return nil
+}
+
+// parsePrefix parses an address or a range.
+func parsePrefix(text string) (prefix netip.Prefix, ok bool) {
+	if addr, err := netip.ParseAddr(text); err == nil {
+		text += "/" + strconv.Itoa(addr.BitLen())
+	}
+	prefix, err := netip.ParsePrefix(text)
 	if mapped := prefix.Masked().Addr(); mapped.Is4In6() { // as the logs of some servers write IPv4 clients
 		prefix = netip.PrefixFrom(mapped.Unmap(), prefix.Bits()-96)
 	}
-	r.Prefixes = append(r.Prefixes, prefix.Masked())
-	return nil
+	return prefix.Masked(), err == nil
 }
 
 // matches reports whether a name in lower case fits a pattern. Patterns have no special character but *.

@@ -28,6 +28,8 @@ type Service struct {
 	// Subnets are those of its networks and the ingress network, if its rules list addresses. A manager of
 	// version 0.5 leaves them nil.
 	Subnets []netip.Prefix `json:",omitzero"`
+	// Egress is nil if it is unknown: a manager of version 0.5 does not send it.
+	Egress *Egress `json:",omitempty"`
 }
 
 // Rules returns the service's rules, whether they are enforced or audited.
@@ -40,7 +42,7 @@ func (s *Service) Rules() map[string]string {
 
 // NewService describes a service with all its labels.
 func NewService(name string, labels map[string]string) *Service {
-	s := &Service{Name: name, Stack: labels[LabelStack], Labels: Enforced(labels)}
+	s := &Service{Name: name, Stack: labels[LabelStack], Labels: Enforced(labels), Egress: new(EgressOfService(labels))}
 	if s.Labels == nil {
 		s.Audited = Labels(labels)
 	}

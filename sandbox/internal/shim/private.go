@@ -12,7 +12,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
-// openNodeDir opens the directory of the node's socket. A task's shim reaches the socket
+// openNodeDir opens the directory of the node's socket. The shim reaches the socket
 // through this descriptor after the directory has been covered. It returns no file if the
 // directory stays visible.
 func openNodeDir(cfg *config) ([]*os.File, error) {
@@ -41,7 +41,7 @@ func useNodeDir(cfg *config, fds []int) []int {
 // covers reports whether there are directories that the sandbox does not see.
 func (c *config) covers() bool {
 	if c.Task == nil || c.Spec.Bare {
-		return false
+		return len(c.Spec.Private) > 0
 	}
 	return len(c.Task.Private) > 0 || c.Task.Container != nil
 }
@@ -49,8 +49,8 @@ func (c *config) covers() bool {
 // cover mounts empty directories over the nodes' private directories. Processes in the sandbox
 // have no capability to unmount them. In new namespaces they cannot do it either,
 // because the mounts are locked there (mount_namespaces(7)).
-func cover(t *protocol.Task) error {
-	for _, dir := range t.Private {
+func cover(dirs []string) error {
+	for _, dir := range dirs {
 		// Another node of this user may just have been removed.
 		if err := mount("tmpfs", dir, "tmpfs", noExec|unix.MS_RDONLY, "mode=0555,size=4k"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("hide the node's files from the task: %w", err)

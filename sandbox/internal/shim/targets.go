@@ -61,10 +61,10 @@ func newTargets(cfg *config) (*targets, error) {
 	ts := &targets{base: filepath.Join(staging, "targets"), tmp: -1, all: cfg.Root}
 	t := cfg.Task
 	if t == nil {
-		return ts, nil
+		return ts, confineCommand(cfg.Spec.Private)
 	}
 	ts.sources = make([]mountSource, len(t.Mounts))
-	if err := errors.Join(ts.openSources(t, true), cover(t), ts.openSources(t, false)); err != nil {
+	if err := errors.Join(ts.openSources(t, true), cover(t.Private), ts.openSources(t, false)); err != nil {
 		return nil, err
 	}
 	if !wantsRoot(t) {

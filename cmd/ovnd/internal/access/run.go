@@ -27,6 +27,7 @@ type runFlags struct {
 	envFiles       []string
 	workdir        string
 	replace        string
+	egress         EgressFlag
 }
 
 // addDockerSwitches accepts the switches that scripts pass to `docker run`. ovnd always
@@ -60,12 +61,18 @@ With --replace the service's name, VIP and published ports lead to the command
 until it ends, at the ports on which it listens. The tasks keep the other ports.
 If the command listens on localhost only, the service has to declare the port, or
 --replace has to name it. The command gets the service's environment variables,
-except those that could run code on this machine, and not its secrets.`,
+except those that could run code on this machine, and not its secrets.
+
+With --egress the command reaches only the listed hosts outside, and needs no
+--network. It sees neither the node nor the sockets below /run. Each denied
+host is printed once.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server
   ovnd run --replace web -- npm run dev
-  ovnd run --replace api:8000 -- python manage.py runserver`,
+  ovnd run --replace api:8000 -- python manage.py runserver
+  ovnd run --egress audit -- npm ci
+  ovnd run --egress registry.npmjs.org,github.com:22 -- npm ci`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			code, err := f.run(cmd.Context(), c, args)
@@ -94,6 +101,7 @@ except those that could run code on this machine, and not its secrets.`,
 	flags.StringVarP(&f.workdir, "workdir", "w", "", "Working directory")
 	flags.StringVar(&f.replace, "replace", "", "Take the place of a service, on its networks: SERVICE[:PORT[/udp],...]")
 	_ = cmd.RegisterFlagCompletionFunc("replace", c.CompleteServices)
+	f.egress.Register(flags)
 	addDockerSwitches(flags)
 	return cmd
 }
@@ -116,6 +124,7 @@ type runJob struct {
 	replace    types.ReplaceRequest // without a service if none is replaced
 	serviceEnv []string             // of the replaced service
 	env        []string             // of the flags
+	unlisted   []string             // the entries that its --egress has lacked, once it has run
 }
 
 // run runs args on the networks. It returns the command's exit code or, with an error, Docker's
@@ -188,7 +197,7 @@ func parseReplace(text string) (req types.ReplaceRequest, err error) {
 var errNoNetwork = errors.New("a command needs a network: give --network NAME (\"ovnd network ls\" lists them)")
 
 func (f *runFlags) request() (types.AttachRequest, error) {
-	req := types.AttachRequest{Name: f.name, Hostname: f.hostname}
+	req := types.AttachRequest{Name: f.name, Hostname: f.hostname, Egress: f.egress.text}
 	for _, n := range f.networks.Value() {
 		if n.MacAddress != "" || n.IPv6Address.IsValid() || len(n.LinkLocalIPs) > 0 || len(n.DriverOpts) > 0 || n.GwPriority != 0 {
 			return req, fmt.Errorf("--network %s: the fields are name, alias and ip", n.Target)

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
@@ -15,31 +17,58 @@ import (
 // start runs the job in a sandbox, or with a proxy on a guest that has no sandboxes.
 func (f *runFlags) start(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (code int, err error) {
 	if len(job.attach.Networks) == 0 {
-		s, err := api.Status(ctx)
-		switch {
-		case err != nil || s.Guest == nil: // maybe a `docker run`
-			return cli.ExitOwnFailure, fmt.Errorf("%w. For a container image: ovnd container run", errNoNetwork)
-		case cli.AccessEnded(s):
-			return cli.ExitOwnFailure, cli.EndedError(s)
-		}
-		if err := f.connect(&job.attach, existingNetworks(ctx, api, s.Guest.Networks)); err != nil {
+		if err := f.useDefaultNetworks(ctx, api, job); err != nil {
 			return cli.ExitOwnFailure, err
 		}
 	}
-	answer, err := api.Attach(ctx, job.attach)
+	answer, err := attach(ctx, api, job.attach)
 	switch {
 	case err == nil:
 		c.Warn(answer.Warnings)
-		return f.runInSandbox(ctx, c, api, job, answer.Spec)
+		code, err = f.runInSandbox(ctx, c, api, job, answer.Spec)
+		if f.egress.Value().Audited && err == nil {
+			PrintAudit(c.Err, job.unlisted)
+		}
+		return code, err
 	case errors.Is(err, ovnd.ErrNoNode):
 		return cli.ExitOwnFailure, err
 	}
 	if s, wrong := api.Status(ctx); wrong == nil && !s.TUN.Sandboxes {
-		if s.Guest != nil || f.replace != "" {
+		if s.Guest != nil || f.replace != "" || job.attach.Egress != nil {
 			return f.runWithProxy(ctx, c, api, job)
 		}
 	}
 	return cli.ExitOwnFailure, err
+}
+
+// useDefaultNetworks completes a job that names no network. A guest uses all of its own. Elsewhere only --egress
+// does without any.
+func (f *runFlags) useDefaultNetworks(ctx context.Context, api *ovnd.Client, job *runJob) error {
+	s, err := api.Status(ctx)
+	isGuest, needsNetwork := err == nil && s.Guest != nil, f.ip != "" || len(f.aliases) > 0
+	switch {
+	case !isGuest && job.attach.Egress != nil && !needsNetwork:
+		return nil
+	case !isGuest: // maybe a `docker run`
+		return fmt.Errorf("%w. For a container image: ovnd container run", errNoNetwork)
+	case cli.AccessEnded(s):
+		return cli.EndedError(s)
+	}
+	return f.connect(&job.attach, existingNetworks(ctx, api, s.Guest.Networks))
+}
+
+// attach asks the node for a sandbox. It fails if the node does not know the request's list of hosts.
+func attach(ctx context.Context, api *ovnd.Client, req types.AttachRequest) (types.AttachResponse, error) {
+	answer, err := api.Attach(ctx, req)
+	switch {
+	case req.Egress == nil:
+	case err != nil && strings.Contains(err.Error(), "no network given"):
+		err = errEgressOldNode
+	case err == nil && len(answer.Spec.Private) == 0:
+		release(ctx, api, answer.Spec)
+		err = errEgressOldNode
+	}
+	return answer, err
 }
 
 // existingNetworks returns a guest's networks without those that were removed. If none is left it
@@ -69,33 +98,45 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 		}
 		defer stop()
 	}
+	if job.attach.Egress != nil {
+		watch, err := watchUnlisted(ctx, c.Err, api, spec.ID, f.egress.Value().Audited)
+		if err != nil {
+			return cli.ExitOwnFailure, err
+		}
+		defer func() { job.unlisted = watch.stop() }()
+	}
 	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
 }
 
 // A TestCommand is the command of `ovnd test`, with its addresses.
 type TestCommand struct {
 	c       *cli.CLI
+	flags   runFlags
 	job     runJob
 	sandbox *sandbox.Spec // nil: the machine allows no namespaces
 }
 
 // AttachTest gets the addresses for the command of `ovnd test`, on networks of the node of c. The node keeps them
 // until it ends.
-func AttachTest(ctx context.Context, c *cli.CLI, networks []string) (*TestCommand, error) {
+func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress EgressFlag) (*TestCommand, error) {
 	api, err := c.API()
 	if err != nil {
 		return nil, err
 	}
 	defer api.Close()
-	t := &TestCommand{c: c}
+	t := &TestCommand{c: c, flags: runFlags{egress: egress}}
+	t.job.attach.Egress = egress.text
 	status, err := api.Status(ctx)
 	if err == nil {
-		err = new(runFlags).connect(&t.job.attach, networks)
+		err = t.flags.connect(&t.job.attach, networks)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if status.TUN.NoContainers != "" {
+		if egress.text != nil {
+			return nil, errEgressWithoutSandbox
+		}
 		fmt.Fprintf(c.Err, "WARNING: this machine allows no namespaces (%s). The command has no name and reaches services through a proxy, and published ports are ports of 127.0.0.1 of the machine.\n", status.TUN.NoContainers)
 		return t, nil
 	}
@@ -116,7 +157,10 @@ func (t *TestCommand) Run(ctx context.Context, env, args []string) (code int, er
 	defer api.Close()
 	t.job.args, t.job.env = args, env
 	if t.sandbox == nil {
-		return new(runFlags).runWithProxy(ctx, t.c, api, &t.job)
+		return t.flags.runWithProxy(ctx, t.c, api, &t.job)
 	}
-	return new(runFlags).runInSandbox(ctx, t.c, api, &t.job, *t.sandbox)
+	return t.flags.runInSandbox(ctx, t.c, api, &t.job, *t.sandbox)
 }
+
+// Unlisted returns the entries that the --egress of a command that has run has lacked.
+func (t *TestCommand) Unlisted() []string { return t.job.unlisted }

@@ -18,6 +18,9 @@ import (
 // runWithProxy runs a command as an ordinary process, with the variables of a proxy that lasts as long
 // as the command. It is `run` on a guest without sandboxes.
 func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (code int, err error) {
+	if job.attach.Egress != nil {
+		return cli.ExitOwnFailure, errEgressWithoutSandbox
+	}
 	req := types.ProxyRequest{Listen: "127.0.0.1:0", Upstream: callersProxies()}
 	named := job.attach.Name != "" || job.attach.Hostname != ""
 	for _, n := range job.attach.Networks {

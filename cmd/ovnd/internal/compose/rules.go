@@ -22,7 +22,7 @@ func flattenRules(m *yaml.Node) (changed bool) {
 				flat = append(flat, textNode(policy.LabelPrefix+value.Content[j].Value), joinSources(value.Content[j+1]))
 			}
 			changed = true
-		case strings.HasPrefix(key.Value, policy.LabelPrefix) && value.Kind == yaml.SequenceNode:
+		case isList(key.Value) && value.Kind == yaml.SequenceNode:
 			flat, changed = append(flat, key, joinSources(value)), true
 		default:
 			flat = append(flat, key, m.Content[i+1])
@@ -32,13 +32,18 @@ func flattenRules(m *yaml.Node) (changed bool) {
 	return changed
 }
 
+// isList reports whether a label's value is a list: of a rule's sources, or of allowed hosts.
+func isList(key string) bool {
+	return strings.HasPrefix(key, policy.LabelPrefix) || key == policy.LabelEgress
+}
+
 // warnRepeatedRules warns of a rule that a list of labels has twice. The library keeps only the last.
 func (p *Project) warnRepeatedRules(path string, list *yaml.Node) {
 	seen := make(map[string]bool)
 	for _, entry := range list.Content {
 		key, _, _ := strings.Cut(dereference(entry).Value, "=")
-		if seen[key] && strings.HasPrefix(key, policy.LabelPrefix) {
-			p.warn("%s:%d: label %s replaces an earlier one: give it once, with commas between its sources", path, entry.Line, key)
+		if seen[key] && isList(key) {
+			p.warn("%s:%d: label %s replaces an earlier one: give it once, with commas between its entries", path, entry.Line, key)
 		}
 		seen[key] = true
 	}

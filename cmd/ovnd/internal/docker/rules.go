@@ -24,7 +24,7 @@ func refuseRepeatedLabels(cmd *cobra.Command, _ []string) error {
 	for _, label := range flag.Value.(*opts.ListOpts).GetSlice() {
 		key, value, _ := strings.Cut(label, "=")
 		if first, repeated := values[key]; repeated && first != value && strings.HasPrefix(key, "ovnd.") {
-			return fmt.Errorf("--%s %s is given twice, as %q and %q: give it once, with commas between the sources of a rule", flag.Name, key, first, value)
+			return fmt.Errorf("--%s %s is given twice, as %q and %q: give it once, with commas between its entries", flag.Name, key, first, value)
 		}
 		values[key] = value
 	}
@@ -49,6 +49,7 @@ func (d *dockerCLI) showRules(cmd *cobra.Command) {
 			if err := printRules(d.out, &last.service); err != nil {
 				return err
 			}
+			printEgress(d.out, policy.EgressOfService(last.service.Spec.Labels))
 			if pretty { // Docker's command has set the format, and would now refuse both
 				_ = cmd.Flags().Set("format", format)
 			}
@@ -102,4 +103,15 @@ func printRules(to io.Writer, s *swarm.Service) error {
 		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows what they would deny.\n", policy.LabelAudit)
 	}
 	return w.Flush()
+}
+
+// printEgress prints which hosts outside a service may reach, or nothing if it may reach all.
+func printEgress(w io.Writer, e policy.Egress) {
+	if !e.Limited {
+		return
+	}
+	fmt.Fprintf(w, "Allowed hosts:\n %s\n", cmp.Or(strings.Join(e.Entries(), ", "), "none"))
+	if e.Audited {
+		fmt.Fprintf(w, " Not enforced, because of the label %s: \"ovnd flows --denied\" shows the others.\n", policy.LabelAudit)
+	}
 }

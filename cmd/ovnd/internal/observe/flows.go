@@ -113,7 +113,7 @@ func (f *flowsCall) run(ctx context.Context, api *ovnd.Client, _ []string) error
 	}
 	if f.suggest {
 		defer f.warn(report.Warnings)
-		return f.printSuggestion(ctx, report)
+		return f.printSuggestion(ctx, api, report)
 	}
 	if err := table.print(report.Flows); err != nil {
 		return err

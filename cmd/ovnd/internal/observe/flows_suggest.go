@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -53,7 +54,7 @@ func subnetsOf(s *swarm.Service) []netip.Prefix {
 }
 
 // printSuggestion prints the rules that would allow the flows of a report.
-func (f *flowsCall) printSuggestion(ctx context.Context, report types.FlowReport) error {
+func (f *flowsCall) printSuggestion(ctx context.Context, api *ovnd.Client, report types.FlowReport) error {
 	if !report.Swarm {
 		return errors.New("--suggest needs the flows of the whole swarm: run it without --local, on a manager that has a leader")
 	}
@@ -61,13 +62,22 @@ func (f *flowsCall) printSuggestion(ctx context.Context, report types.FlowReport
 	if err != nil {
 		return err
 	}
+	outbound, err := f.outboundFlows(ctx, api, report)
+	if err != nil {
+		return err
+	}
 	s := newSuggestion(stateOf(services), f.query.From != "" || f.query.Denied)
+	for i := range outbound {
+		if outbound[i].Verdict == types.VerdictOK || f.query.Denied {
+			s.addHost(&outbound[i])
+		}
+	}
 	for _, flow := range report.Flows {
 		if flow.Verdict == types.VerdictOK || f.query.Denied {
 			s.add(flow)
 		}
 	}
-	if len(s.used) == 0 {
+	if len(s.used)+len(s.hosts) == 0 {
 		return errors.New("the log has no such connection to a service that exists: let the services run for a while, or choose a longer time with --since")
 	}
 	for _, service := range services {
@@ -75,6 +85,7 @@ func (f *flowsCall) printSuggestion(ctx context.Context, report types.FlowReport
 		switch {
 		case !f.canHaveRules(ctx, &service):
 			delete(s.used, service.Spec.Name)
+			delete(s.hosts, service.Spec.Name)
 			s.warn("service %s gets no labels, because rules cannot hold on the network host or on Docker's nodes", service.Spec.Name)
 		case selected && !s.partial:
 			s.include(service.Spec.Name)
@@ -105,11 +116,15 @@ type suggestion struct {
 	partial  bool                 // the flows are those of some clients only
 	used     map[string]usedPorts // by the name of the service
 	leftOut  map[string][]string  // likewise: the flows that get no rule, in words
+	hosts    map[string][]string  // likewise: the entries that its list of allowed hosts lacks
 	warnings []string
 }
 
 func newSuggestion(state policy.State, partial bool) *suggestion {
-	s := &suggestion{swarm: policy.New(state), partial: partial, used: make(map[string]usedPorts), leftOut: make(map[string][]string)}
+	s := &suggestion{
+		swarm: policy.New(state), partial: partial,
+		used: make(map[string]usedPorts), leftOut: make(map[string][]string), hosts: make(map[string][]string),
+	}
 	if partial {
 		s.warn("these labels have only some clients: add them to the others, or those are denied")
 	}
@@ -166,6 +181,11 @@ func (s *suggestion) print(w io.Writer) {
 	for name := range s.used {
 		services = append(services, s.swarm.Named(name))
 	}
+	for name := range s.hosts {
+		if s.used[name] == nil {
+			services = append(services, s.swarm.Named(name))
+		}
+	}
 	slices.SortFunc(services, func(a, b *policy.Service) int {
 		const last = "\xff" // services of no stack: "stack deploy" reads only the first document
 		return cmp.Or(cmp.Compare(cmp.Or(a.Stack, last), cmp.Or(b.Stack, last)), cmp.Compare(a.Name, b.Name))
@@ -205,6 +225,20 @@ func printStackHeader(w io.Writer, stack string, follows bool) {
 
 // labelLines returns the labels of a service, with comments.
 func (s *suggestion) labelLines(service *policy.Service) (lines []string) {
+	if s.used[service.Name] != nil {
+		lines = s.ruleLines(service)
+	}
+	if len(s.hosts[service.Name]) > 0 {
+		lines = append(lines, s.egressLine(service))
+	}
+	for _, text := range slices.Compact(slices.Sorted(slices.Values(s.leftOut[service.Name]))) {
+		lines = append(lines, "# Left out: "+text)
+	}
+	return lines
+}
+
+// ruleLines returns the labels ovnd.allow.* of a service.
+func (s *suggestion) ruleLines(service *policy.Service) (lines []string) {
 	used, labels := s.used[service.Name], make(map[string]string)
 	set := func(key, sources, comment string) {
 		labels[key] = sources
@@ -241,9 +275,6 @@ func (s *suggestion) labelLines(service *policy.Service) (lines []string) {
 		if slices.Contains(ports, 0) && len(changingRanges(use.protocol, ports)) == 0 {
 			s.leaveOut(service.Name, "%q at many ports, which the log does not list", use.source)
 		}
-	}
-	for _, text := range slices.Compact(slices.Sorted(slices.Values(s.leftOut[service.Name]))) {
-		lines = append(lines, "# Left out: "+text)
 	}
 	return lines
 }

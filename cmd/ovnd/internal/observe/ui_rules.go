@@ -26,6 +26,9 @@ func addRules(g *ui.Graph, services []swarm.Service) {
 		p := &g.Parties[i]
 		if s := byName[p.Name]; s != nil && p.Kind == types.FlowService {
 			p.Stack, p.Rules = s.Spec.Labels[policy.LabelStack], ruleTexts(s.Spec.Labels)
+			if e := policy.EgressOfService(s.Spec.Labels); e.Limited {
+				p.Egress = policy.LabelEgress + "=" + strings.Join(e.Entries(), ", ")
+			}
 		}
 	}
 	rules := policy.New(stateOf(services))
@@ -48,6 +51,9 @@ func ruleTexts(labels map[string]string) string {
 func remediesOf(rules *policy.Policy, flows []ui.Flow) (remedies []string) {
 	for _, f := range flows {
 		denied := f.Verdict == types.VerdictDenied || f.WouldDeny
+		if denied && len(remedies) < maxRemedies {
+			remedies = append(remedies, hostRemedy(rules, &f.Flow)...)
+		}
 		if !denied || f.ToKind != types.FlowService || f.Port == 0 {
 			continue
 		}
@@ -59,4 +65,13 @@ func remediesOf(rules *policy.Policy, flows []ui.Flow) (remedies []string) {
 		}
 	}
 	return slices.Compact(remedies)
+}
+
+// hostRemedy returns the command that allows a flow to the outside, if the client's list lacks its host now.
+func hostRemedy(rules *policy.Policy, f *types.Flow) []string {
+	entry, ok := HostEntry(f)
+	if !ok || !rules.DeniesHost(f.From, f.To, diagnose.ProtocolOfFlow(f), f.Port) {
+		return nil
+	}
+	return []string{rules.Named(f.From).Egress.CommandToAllowHost(f.From, entry)}
 }

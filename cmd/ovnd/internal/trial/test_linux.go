@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
@@ -33,6 +34,7 @@ type testFlags struct {
 	archives []string
 	nodes    int
 	logs     string
+	egress   access.EgressFlag
 }
 
 // NewTestCommand returns `test`.
@@ -52,9 +54,13 @@ Testcontainers. Images stay in a cache, which parallel runs share.
 
 The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
-connections that failed.`,
+connections that failed.
+
+--egress limits the command, and the services without the label ovnd.egress.
+The command then cannot reach the swarm's API.`,
 		Example: `  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
+  ovnd test -c compose.yml --egress '' -- go test ./...
   ovnd test --load app.tar -- mvn verify`,
 		Args: cli.SomeArgs,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd.Context(), c, args) },
@@ -68,6 +74,7 @@ connections that failed.`,
 	flags.StringArrayVar(&f.archives, "load", nil, `Load the images of a tar archive first, or "-" for the standard input; repeat for more`)
 	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
 	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
+	f.egress.Register(flags)
 	return cmd
 }
 
@@ -181,6 +188,9 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	code, err = command.Run(ctx, r.commandEnv(), args)
 	if code != 0 && err == nil {
 		r.report(ctx, code)
+	}
+	if r.flags.egress.Value().Audited && err == nil {
+		r.printAudit(ctx, command.Unlisted())
 	}
 	return code, errors.Join(err, r.saveLogs(ctx))
 }

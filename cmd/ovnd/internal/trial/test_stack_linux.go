@@ -48,7 +48,7 @@ func (r *testRun) readFiles(ctx context.Context) error {
 	if len(r.stack.Networks) == 0 {
 		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
 	}
-	return nil
+	return r.limitServices()
 }
 
 // keepVolumesTogether gives named volumes the meaning that they have on one machine, although each node has its own.
@@ -84,7 +84,7 @@ func (r *testRun) deploy(ctx context.Context) (command *access.TestCommand, err 
 	}
 	var attaching errgroup.Group
 	attach := func() (err error) {
-		command, err = access.AttachTest(ctx, r.manager, networks)
+		command, err = access.AttachTest(ctx, r.manager, networks, r.flags.egress)
 		return err
 	}
 	err = stack.Deploy(ctx, r.stack, stack.Options{

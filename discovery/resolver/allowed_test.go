@@ -1,0 +1,77 @@
+package resolver
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/model/lookup"
+)
+
+// A listGuard permits some names, and records results.
+type listGuard struct {
+	names []string
+
+	mu      sync.Mutex
+	results []string
+}
+
+func (*listGuard) Limited() bool              { return true }
+func (g *listGuard) Permits(name string) bool { return slices.Contains(g.names, name) }
+
+func (g *listGuard) Answered(name string, result lookup.Result, addrs []netip.Addr) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.results = append(g.results, fmt.Sprint(name, " ", result, addrs))
+}
+
+func (g *listGuard) last() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.results[len(g.results)-1]
+}
+
+func TestOnlyListedQuestionsLeave(t *testing.T) {
+	store, scope := guestWorld("laptop")
+	guard := &listGuard{names: []string{"a.test", "missing.test", "app", "wiki2.corp.example"}}
+	scope.Guard = guard
+	up := zone(t, "a.test.", "b.test.", "wiki2.corp.example.", "printer2.corp.example.")
+	server := serve(t, New(Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"other.example", "corp.example"} }}), scope)
+	for _, network := range []string{"udp", "tcp"} {
+		for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA, dns.TypeTXT, dns.TypeHTTPS, dns.TypeANY} {
+			for _, name := range []string{"b.test", "printer2", "x.a.test"} {
+				got := exchange(t, network, server, question(name, qtype))
+				if want := fmt.Sprint(name, " ", lookup.Denied, " []"); got.Rcode != dns.RcodeNameError || guard.last() != want {
+					t.Errorf("%s, type %d: %s\n%v", name, qtype, guard.last(), got)
+				}
+			}
+			exchange(t, network, server, question("laptop", qtype))
+		}
+	}
+	if got := exchange(t, "udp", server, question("a.test", dns.TypeHTTPS)); got.Rcode != dns.RcodeSuccess || len(got.Answer) > 0 {
+		t.Errorf("HTTPS of a listed name: %v", got)
+	}
+	if got := up.queries(); len(got) > 0 || addressOf(t, server, "laptop") != guestAddr {
+		t.Fatalf("%d questions have left, or the guest has no name", len(got))
+	}
+	for name, want := range map[string]string{
+		"a.test":       fmt.Sprint("a.test ", lookup.Found, " ["+outside+"]"),
+		"wiki2":        fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
+		"missing.test": fmt.Sprint("missing.test ", lookup.NoName, " []"),
+		"queue":        fmt.Sprint("queue ", lookup.Inside, " [10.40.0.2]"),
+		"app":          fmt.Sprint("app ", lookup.NoData, " []"),
+	} {
+		if addressOf(t, server, name); guard.last() != want {
+			t.Errorf("%s: got %q, want %q", name, guard.last(), want)
+		}
+	}
+	for _, q := range up.queries() {
+		if name := canonical(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
+			t.Errorf("%s has left", name)
+		}
+	}
+}

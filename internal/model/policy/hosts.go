@@ -1,0 +1,204 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/idna"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
+)
+
+const (
+	// maxHosts limits the entries of a list of hosts.
+	maxHosts = 10_000
+	// Limits of a DNS name and of its labels, in bytes (RFC 1035 §2.3.4).
+	maxNameLen  = 253
+	maxLabelLen = 63
+	// maxHostErrors limits the invalid entries that an error names.
+	maxHostErrors = 8
+
+	wildcardPrefix = "*."
+)
+
+// defaultPorts are those of an entry without any.
+var defaultPorts = Ports{Protocol: encap.ProtocolTCP, First: 443, Last: 443}
+
+// sharedRange is that of carrier-grade NAT and of VPNs such as Tailscale (RFC 6598).
+var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
+
+// Hosts is a list of allowed hosts, indexed: a decision does not take longer with more entries. It never changes.
+// Its methods take names in lower case and without the final dot.
+type Hosts struct {
+	names    map[string][]Ports
+	domains  map[string][]Ports // of the entries *.NAME
+	prefixes map[netip.Prefix][]Ports
+	lengths  []int // of the prefixes
+}
+
+// ParseHosts parses entries with commas or white space between them. Each is NAME, *.NAME, an address or a range,
+// and may end in ":" and ports as for [ParsePorts]. After an error the result has the valid entries.
+func ParseHosts(text string) (*Hosts, error) {
+	h := &Hosts{names: make(map[string][]Ports), domains: make(map[string][]Ports), prefixes: make(map[netip.Prefix][]Ports)}
+	entries := splitList(text)
+	switch {
+	case len(entries) > maxHosts:
+		return h, fmt.Errorf("%d entries: a list can have %d; use *.NAME and ranges of addresses", len(entries), maxHosts)
+	case len(entries) == 1 && strings.EqualFold(entries[0], Audit):
+		return h, fmt.Errorf("%q is no host: to try a service's list, add the label %s=true", entries[0], LabelAudit)
+	}
+	var errs []error
+	for _, entry := range entries {
+		if err := h.add(strings.ToLower(entry)); err != nil && len(errs) < maxHostErrors {
+			errs = append(errs, fmt.Errorf("entry %.300q: %w", entry, err))
+		}
+	}
+	return h, errors.Join(errs...)
+}
+
+func (h *Hosts) add(entry string) error {
+	if strings.Contains(entry, "://") {
+		return errors.New("want a host and not a URL, such as example.com or example.com:80")
+	}
+	host, ports, err := cutPorts(entry)
+	if err != nil {
+		return err
+	}
+	if prefix, ok := parsePrefix(host); ok {
+		h.prefixes[prefix] = append(h.prefixes[prefix], ports)
+		if !slices.Contains(h.lengths, prefix.Bits()) {
+			h.lengths = append(h.lengths, prefix.Bits())
+		}
+		return nil
+	}
+	name, isWildcard := strings.CutPrefix(host, wildcardPrefix)
+	if name, err = parseHostName(name); err != nil {
+		return err
+	}
+	if isWildcard {
+		h.domains[name] = append(h.domains[name], ports)
+	} else {
+		h.names[name] = append(h.names[name], ports)
+	}
+	return nil
+}
+
+// cutPorts splits an entry. An IPv6 address needs brackets before ports, and a range may have them.
+func cutPorts(entry string) (host string, ports Ports, err error) {
+	i := strings.LastIndexByte(entry, ':')
+	if _, isAddress := parsePrefix(withoutBrackets(entry)); i < 0 || isAddress && !strings.Contains(entry, "]:") {
+		return withoutBrackets(entry), defaultPorts, nil
+	}
+	if ports, err = ParsePorts(entry[i+1:]); err != nil {
+		return "", ports, fmt.Errorf(`after ":": %w`, err)
+	}
+	return withoutBrackets(entry[:i]), ports, nil
+}
+
+func withoutBrackets(host string) string {
+	if inside, ok := strings.CutPrefix(host, "["); ok && strings.Contains(inside, "]") {
+		return strings.Replace(inside, "]", "", 1)
+	}
+	return host
+}
+
+// parseHostName returns a name as DNS carries it.
+func parseHostName(text string) (string, error) {
+	name := strings.TrimSuffix(text, ".")
+	if strings.ContainsFunc(name, func(c rune) bool { return c > '~' }) {
+		if ascii, err := idna.Lookup.ToASCII(name); err == nil {
+			name = ascii
+		}
+	}
+	_, notPorts := ParsePorts(name)
+	switch {
+	case IsHostName(name) && notPorts != nil:
+		return name, nil
+	case notPorts == nil:
+		return "", errors.New("ports need a host: repeat it for each, as in example.com:80,example.com:443")
+	case strings.Contains(name, "*"), strings.HasPrefix(name, "."):
+		return "", errors.New("a wildcard is *.NAME, as in *.example.com")
+	}
+	return "", errors.New("want NAME, *.NAME, an address or a range, with or without :PORT, such as example.com, 10.1.0.0/16:5432 or [2001:db8::1]:22")
+}
+
+// IsHostName reports whether a list can have a name in lower case. Other texts match no entry.
+func IsHostName(name string) bool {
+	var last string
+	for last = range strings.SplitSeq(name, ".") {
+		if last == "" || len(last) > maxLabelLen || strings.ContainsFunc(last, isForeignToNames) {
+			return false
+		}
+	}
+	isNumber := strings.Trim(last, "0123456789") == "" // as in a mistyped address
+	return len(name) <= maxNameLen && !isNumber
+}
+
+func isForeignToNames(c rune) bool {
+	isLetter, isDigit := 'a' <= c && c <= 'z', '0' <= c && c <= '9'
+	return !isLetter && !isDigit && c != '-' && c != '_'
+}
+
+// HasName reports whether a name is listed, with any ports.
+func (h *Hosts) HasName(name string) bool {
+	return len(h.names[name]) > 0 || h.hasDomain(name, func([]Ports) bool { return true })
+}
+
+// AllowsName reports whether a name is listed with a port.
+func (h *Hosts) AllowsName(name string, protocol uint8, port uint16) bool {
+	return contain(h.names[name], protocol, port) || h.hasDomain(name, func(list []Ports) bool { return contain(list, protocol, port) })
+}
+
+// AllowsAnswer reports whether an address in the DNS answer for a name is open. A wildcard opens no private address:
+// whoever has a name below it chooses the answer.
+func (h *Hosts) AllowsAnswer(name string, protocol uint8, to netip.AddrPort) bool {
+	if isPrivate(to.Addr()) {
+		return contain(h.names[name], protocol, to.Port())
+	}
+	return h.AllowsName(name, protocol, to.Port())
+}
+
+// AllowsAddr reports whether an address or a range is listed for a destination.
+func (h *Hosts) AllowsAddr(protocol uint8, to netip.AddrPort) bool {
+	for _, bits := range h.lengths {
+		if prefix, err := to.Addr().Prefix(bits); err == nil && contain(h.prefixes[prefix], protocol, to.Port()) {
+			return true
+		}
+	}
+	return false
+}
+
+// Allows reports whether the list has a destination of the flow log, which is a name or an address. Protocol 0
+// stands for a DNS question.
+func (h *Hosts) Allows(host string, protocol uint8, port uint16) bool {
+	if addr, err := netip.ParseAddr(host); err == nil {
+		return h.AllowsAddr(protocol, netip.AddrPortFrom(addr, port))
+	}
+	if protocol == 0 {
+		return h.HasName(host)
+	}
+	return h.AllowsName(host, protocol, port)
+}
+
+// hasDomain reports whether match accepts the ports of a wildcard for name.
+func (h *Hosts) hasDomain(name string, match func([]Ports) bool) bool {
+	for _, domain, ok := strings.Cut(name, "."); ok; _, domain, ok = strings.Cut(domain, ".") {
+		if list := h.domains[domain]; len(list) > 0 && match(list) {
+			return IsHostName(name) // an escaped dot is no border of labels
+		}
+	}
+	return false
+}
+
+func contain(list []Ports, protocol uint8, port uint16) bool {
+	return slices.ContainsFunc(list, func(p Ports) bool { return p.Contains(protocol, port) })
+}
+
+func isPrivate(a netip.Addr) bool {
+	a = ip6.Embedded(a)
+	return !a.IsGlobalUnicast() || a.IsPrivate() || sharedRange.Contains(a)
+}

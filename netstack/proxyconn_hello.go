@@ -1,0 +1,74 @@
+package netstack
+
+import (
+	"errors"
+	"io"
+	"sync/atomic"
+
+	"github.com/ovnd/ovnd/internal/allowlist"
+	"github.com/ovnd/ovnd/internal/netutil/clienthello"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
+)
+
+var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")
+
+// A helloCheck stands before the upload of a [hostPair] until it has seen the TLS ClientHello, or that there is none.
+type helloCheck struct {
+	pass    *allowlist.Pass
+	denials *atomic.Uint64
+	out     *fdWriter
+	reader  clienthello.Reader
+	decided bool
+	denied  bool
+	pending []byte // from the client, and not written yet
+}
+
+// Write implements [io.Writer]. It takes all of b, unless b goes to the socket directly.
+func (h *helloCheck) Write(b []byte) (int, error) {
+	if !h.decided {
+		h.read(b)
+	}
+	if h.decided && !h.denied && len(h.pending) == 0 {
+		return h.out.Write(b)
+	}
+	h.pending = append(h.pending, b...)
+	return len(b), nil
+}
+
+func (h *helloCheck) read(b []byte) {
+	hello, err := h.reader.Feed(b)
+	h.decided = !errors.Is(err, clienthello.ErrIncomplete)
+	if h.decided && !errors.Is(err, clienthello.ErrNotTLS) && !h.pass.AdmitHello(hello.ServerName, err == nil) {
+		h.denied = true
+		h.denials.Add(1)
+	}
+}
+
+// holds reports whether the pending bytes have to wait for the rest of the ClientHello.
+func (h *helloCheck) holds() bool { return !h.decided && h.pass.HoldsHello() }
+
+// uploadHello is upload while there is a helloCheck.
+func (p *hostPair) uploadHello(fd int) (n int, err error) {
+	h, w := p.hello, &p.writer
+	*w = fdWriter{fd: fd}
+	if len(h.pending) > 0 && !h.holds() {
+		n, _ = w.Write(h.pending) // w has the error
+		h.pending = h.pending[n:]
+	} else {
+		n, err = readEndpoint(p.ep, h)
+	}
+	switch {
+	case h.denied:
+		return 0, errUnlistedName
+	case w.err != nil:
+		return n, splice.WriteError{Err: w.err}
+	case errors.Is(err, io.EOF) && len(h.pending) > 0: // a part of a ClientHello may have a name too
+		return 0, errUnlistedName
+	case h.decided && len(h.pending) == 0:
+		p.hello = nil
+	}
+	if w.full {
+		return n, errSocketWaits
+	}
+	return n, err
+}

@@ -1,0 +1,183 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	cerrdefs "github.com/containerd/errdefs"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/allowlist"
+	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/node/config"
+)
+
+// This file gives a task its list of allowed hosts.
+
+// egressOf returns the list with which a task begins. spec is nil for a command.
+func egressOf(owner owner, spec *cluster.Task) policy.Egress {
+	switch owner {
+	case ownerService:
+		return policy.EgressOfService(spec.ServiceLabels)
+	case ownerContainer:
+		return policy.EgressOfContainer(spec.Labels)
+	default:
+		return policy.Egress{}
+	}
+}
+
+func egressOfCommand(req *types.AttachRequest) (policy.Egress, error) {
+	if req.Egress == nil {
+		return policy.Egress{}, nil
+	}
+	egress, err := policy.ParseEgress(*req.Egress)
+	if err == nil && req.Elsewhere {
+		err = errors.New("a list of allowed hosts cannot hold for a container of another engine, which has its own way out")
+	}
+	if err != nil {
+		return egress, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
+	}
+	return egress, nil
+}
+
+// checkEgress refuses a task whose list cannot hold. An older manager may have accepted it.
+func (r *Runner) checkEgress(req *Request) error {
+	if !egressOf(req.owner(), req.Spec).Enforced() {
+		return nil
+	}
+	_, bare := r.withoutSandbox(req)
+	joins := req.Container != nil && req.Container.JoinNetwork != nil
+	return r.whyUnlimited(bare, req.Spec.HostNetwork || joins)
+}
+
+// whyUnlimited returns an error if a task's packets do not pass the gateway.
+func (r *Runner) whyUnlimited(bare, sharesNetwork bool) error {
+	var reason string
+	switch {
+	case sharesNetwork:
+		reason = "the task has no network of its own: remove the label"
+	case bare:
+		reason = fmt.Sprintf("the task has no namespaces on node %s: remove the label, or add --constraint engine.labels.%s==true", r.cfg.Node.Hostname, config.LabelTUN)
+	default:
+		return nil
+	}
+	return cerrdefs.ErrInvalidArgument.WithMessage("label " + policy.LabelEgress + " cannot hold, because " + reason)
+}
+
+// createGuard gives a new task a guard without a list.
+func (t *Task) createGuard() {
+	if t.owner == ownerCommand {
+		t.journal = new(allowlist.Journal)
+	}
+	t.guard = allowlist.NewGuard(allowlist.Config{
+		Owner: t.flows, Log: t.runner.cfg.Overlay.Flows, Journal: t.journal, File: t.runner.files.lookupFile(t.id),
+		Warn: func(err error) { t.warn("keep its DNS answers for the node's next start", err) },
+	})
+	for _, h := range t.box.Hosts { // the task finds these without a question
+		for _, name := range h.Names {
+			t.flows.Lookups.Add(strings.ToLower(name), h.Addr)
+		}
+	}
+}
+
+func (t *Task) setEgress(e policy.Egress) {
+	t.warn("read its allowed hosts", t.guard.Set(e))
+}
+
+// followEgress keeps the list of a service's task current, until the task ends.
+func (t *Task) followEgress() {
+	rules := t.currentMembership().Rules()
+	update := func() (changed <-chan struct{}) {
+		changed = rules.NextChange()
+		if e := rules.Egress(t.spec.ServiceID); e != nil && *e != t.guard.Egress() {
+			t.setEgress(*e)
+			t.mu.Lock()
+			t.warn("save its record", t.saveLocked())
+			t.mu.Unlock()
+		}
+		if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.guard.Egress().Enforced() {
+			t.expel(err.Error())
+		}
+		return changed
+	}
+	changed := update()
+	go func() {
+		for {
+			select {
+			case <-changed:
+				changed = update()
+			case <-t.ended:
+				return
+			}
+		}
+	}()
+}
+
+// unlisted implements [prober.Sandbox.Unlisted].
+func (t *Task) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted {
+	lacks := func(a netip.Addr) bool {
+		return !a.IsLoopback() && t.guard.Lacks(diagnose.ProtocolOf(req.Protocol), netip.AddrPortFrom(a.Unmap(), req.Port))
+	}
+	listed := slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !lacks(a) })
+	if len(addrs) == 0 {
+		listed = !t.guard.LacksName(strings.ToLower(strings.TrimSuffix(req.Host, ".")))
+	}
+	if listed {
+		return nil
+	}
+	return &diagnose.Unlisted{Egress: t.guard.Egress()}
+}
+
+// An unlistedSession passes a command's journal on. It implements [apicore.ProxySession].
+type unlistedSession struct {
+	entries chan string
+	done    chan struct{} // closed after the last entry of a command that has ended
+	closed  chan struct{}
+}
+
+// OpenUnlisted returns a session whose notices are the entries that the list of a command lacks.
+func (r *Runner) OpenUnlisted(id string) (apicore.ProxySession, error) {
+	t := r.Task(id)
+	if t == nil || t.journal == nil {
+		return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no command has the ID %q", id))
+	}
+	s := &unlistedSession{entries: make(chan string), done: make(chan struct{}), closed: make(chan struct{})}
+	go s.follow(t)
+	return s, nil
+}
+
+func (s *unlistedSession) follow(t *Task) {
+	defer close(s.done)
+	for sent := 0; ; {
+		ended := t.hasEnded()
+		entries, grown := t.journal.After(sent)
+		for _, entry := range entries {
+			select {
+			case s.entries <- entry:
+			case <-s.closed:
+				return
+			}
+		}
+		if ended {
+			return
+		}
+		sent += len(entries)
+		select {
+		case <-grown:
+		case <-t.ended:
+		case <-s.closed:
+			return
+		}
+	}
+}
+
+func (s *unlistedSession) Notices() <-chan string { return s.entries }
+func (s *unlistedSession) Done() <-chan struct{}  { return s.done }
+func (s *unlistedSession) Err() error             { return errors.New("the command has ended") }
+func (s *unlistedSession) Close()                 { close(s.closed) }
