@@ -164,14 +164,16 @@ func (p *plane) oneNode(vip *vipSpec) error {
 
 // buildEgress connects a sandbox to host b through a node on host a. The node's
 // gateway opens the connections from there, as slirp4netns and pasta do.
-func (p *plane) buildEgress() error {
+func (p *plane) buildEgress() error { return p.egressWith(netip.Addr{}) }
+
+func (p *plane) egressWith(listedSink netip.Addr) error {
 	sandbox, err := p.behindA()
 	if err != nil {
 		return err
 	}
 	spec := switchSpec{
 		Underlay: netip.AddrPortFrom(p.setup.under()[0], encap.VXLANPort), MTU: p.mtu, Workers: p.setup.workers,
-		Subnet: innerSubnet, Gateway: innerGateway,
+		Subnet: innerSubnet, Gateway: innerGateway, ListedSink: listedSink,
 		Endpoints: []switchEndpoint{{Addr: inner[0], VTEP: p.setup.under()[0], Local: true}},
 	}
 	node := p.ends[0]

@@ -82,9 +82,14 @@ func (v *vipSpec) run(ctx context.Context, sw *dataplane.Switch, snap *directory
 }
 
 // runGateway runs the data plane of a star network and its gateway.
-func runGateway(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot, gateway netip.Prefix, ready func()) error {
+func (s *switchSpec) runGateway(ctx context.Context, sw *dataplane.Switch, snap *directory.Snapshot, ready func()) error {
 	var wire stackWire
-	g, err := netstack.NewEgress(netstack.EgressConfig{Gateway: gateway, MTU: snap.MTU, Send: wire.send})
+	var g *netstack.Egress
+	gateway := netip.PrefixFrom(s.Gateway, s.Subnet.Bits())
+	guards, err := s.guards()
+	if err == nil {
+		g, err = netstack.NewEgress(netstack.EgressConfig{Gateway: gateway, MTU: snap.MTU, Send: wire.send, Guards: guards})
+	}
 	if err != nil {
 		sw.Close()
 		return err

@@ -33,8 +33,10 @@ type switchSpec struct {
 	// Gateway, if valid, makes the network a star around a gateway that opens
 	// connections from the host.
 	Gateway netip.Addr `json:"gateway,omitzero"`
-	Host    *hostSpec  `json:"host,omitempty"`  // nil: no endpoint without a device
-	Rules   *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
+	// ListedSink, if valid, is the only host that the gateway's sandbox may reach.
+	ListedSink netip.Addr `json:"listed_sink,omitzero"`
+	Host       *hostSpec  `json:"host,omitempty"`  // nil: no endpoint without a device
+	Rules      *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
 	// Flows, if not empty, is the directory of the flow log.
 	Flows string `json:"flows,omitempty"`
 	// Sealed, if not nil, makes the network encrypted.
@@ -117,7 +119,7 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 	case r.spec.Manager != nil:
 		return r.spec.Manager.run(ctx, sw, snap, ready)
 	case r.spec.Gateway.IsValid():
-		return runGateway(ctx, sw, snap, netip.PrefixFrom(r.spec.Gateway, r.spec.Subnet.Bits()), ready)
+		return r.spec.runGateway(ctx, sw, snap, ready)
 	}
 	if r.sealer != nil {
 		r.sealer.sw = sw

@@ -55,8 +55,11 @@ const (
 	WireGuardStack = "wireguard-netstack"
 )
 
-// ovndEgress6 is OvndEgress over IPv6.
-const ovndEgress6 = "ovnd-egress-ipv6"
+// OvndEgress over IPv6, and with a list of allowed hosts.
+const (
+	ovndEgress6    = "ovnd-egress-ipv6"
+	ovndEgressList = "ovnd-egress-list"
+)
 
 // A subjectSpec describes a subject that can be measured.
 type subjectSpec struct {
@@ -93,6 +96,7 @@ var subjects = []subjectSpec{
 	{OvndVIPVia, "ovnd, VIP, proxied", report.KindOvnd, false, "", (*plane).buildProxiedVIP},
 	{OvndEgress, "ovnd, gateway", report.KindOvnd, false, "", (*plane).buildEgress},
 	{ovndEgress6, "ovnd, gateway, IPv6", report.KindOvnd, false, "", (*plane).buildEgress6},
+	{ovndEgressList, "ovnd, gateway, allowed hosts", report.KindOvnd, false, "", (*plane).buildEgressList},
 	{OvndProxy, "ovnd, proxy", report.KindOvnd, false, "", (*plane).buildProxy},
 	{OvndPort, "ovnd, port without TUN", report.KindOvnd, false, "", (*plane).buildPort},
 	{OvndPublished, "ovnd, published port", report.KindOvnd, false, "", (*plane).buildPublished},
