@@ -137,10 +137,14 @@ func (e *Egress) reportError(key egressFlowKey, seq uint16, err error) {
 	case !ok:
 		return
 	}
-	if key.protocol == encap.ProtocolUDP {
-		e.unreachableUDP(key.client, key.to, why)
-	} else {
+	if key.protocol != encap.ProtocolUDP {
 		e.unreachablePing(key.client, key.to, seq, why)
+		return
+	}
+	e.unreachableUDP(key.client, key.to, why)
+	if why == encap.NetUnreachable && key.to.Addr().Is6() {
+		// Linux hides "no route" from most UDP sockets. The client would wait before it tries IPv4.
+		e.unreachableUDP(key.client, key.to, encap.PortUnreachable)
 	}
 }
 
