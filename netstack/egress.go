@@ -222,13 +222,7 @@ func (e *Egress) answerForAll() error {
 			return err
 		}
 	}
-	if err := e.stack.SetPromiscuousMode(nic, true); err != nil {
-		return stacklink.ToError(err)
-	}
-	if err := e.stack.SetSpoofing(nic, true); err != nil {
-		return stacklink.ToError(err)
-	}
-	return nil
+	return e.link.AcceptAll(e.stack)
 }
 
 // handle starts serving connections, datagrams and pings.

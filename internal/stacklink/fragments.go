@@ -1,20 +1,21 @@
 package stacklink
 
 import (
-	"net/netip"
 	"sync"
 	"time"
 
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
+	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
 // maxPartial limits the datagrams whose fragments are followed. Beyond it gVisor's 4 MiB for
 // reassembly are used up too, unless the fragments are tiny.
 const maxPartial = 4096
 
-// fragments follows the reassembly of IPv4 datagrams, because gVisor does not count those that it
+// fragments follows the reassembly of datagrams, because gVisor does not count those that it
 // gives up. The zero value is ready to use.
 type fragments struct {
 	mu      sync.Mutex
@@ -22,12 +23,8 @@ type fragments struct {
 	lost    uint64 // fragments
 }
 
-// A datagramID has the values that all fragments of a datagram share (RFC 791 §3.2).
-type datagramID struct {
-	src, dst netip.Addr
-	id       uint16
-	protocol uint8
-}
+// A datagramID has the values that all fragments of a datagram share.
+type datagramID = flowtrack.Key
 
 type partialDatagram struct {
 	since          time.Time
@@ -37,10 +34,10 @@ type partialDatagram struct {
 
 // received records a fragment.
 func (f *fragments) received(ip encap.IP, now time.Time) {
-	if ip.Is6() {
-		return // networks have IPv4 only
+	id, ok := (&flowtrack.Parsed{IP: ip}).DatagramKey()
+	if !ok {
+		return
 	}
-	id := datagramID{ip.Src(), ip.Dst(), encap.IPv4(ip.Packet).ID(), ip.Protocol}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	d, known := f.partial[id]
@@ -76,7 +73,11 @@ func (f *fragments) makeRoomLocked() {
 
 // expireLocked gives up a datagram if gVisor has done so, and reports that.
 func (f *fragments) expireLocked(id datagramID, now time.Time) bool {
-	expired := now.Sub(f.partial[id].since) >= ipv4.ReassembleTimeout
+	timeout := ipv4.ReassembleTimeout
+	if id.Local().Addr().Is6() {
+		timeout = ipv6.ReassembleTimeout
+	}
+	expired := now.Sub(f.partial[id].since) >= timeout
 	if expired {
 		f.giveUpLocked(id)
 	}
@@ -98,5 +99,5 @@ func (f *fragments) count(now time.Time) uint64 {
 	return f.lost
 }
 
-// Incomplete returns the number of received fragments whose datagram did not become complete in 30 s.
+// Incomplete returns the number of received fragments whose datagram did not become complete in 30 s, or 60 s for IPv6.
 func (l *Link) Incomplete() uint64 { return l.fragments.count(time.Now()) }

@@ -8,6 +8,27 @@ import (
 	"github.com/ovnd/ovnd/encap"
 )
 
+func TestIncompleteDatagramsOfIPv6(t *testing.T) {
+	var f fragments
+	now, addr := time.Now(), netip.MustParseAddr("2001:db8::1")
+	receive := func(id, offset, more byte) {
+		const fragmentHeader = 44
+		p := encap.PutIPv6(make([]byte, 56), addr, addr, fragmentHeader, 64, 16)
+		copy(p.Payload(), []byte{encap.ProtocolUDP, 0, 0, offset | more, 0, 0, 0, id})
+		ip, err := encap.ParseIP(p)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.received(ip, now)
+	}
+	receive(1, 0, 1)
+	receive(2, 0, 1)
+	receive(1, 8, 0)
+	if early, late := f.count(now.Add(45*time.Second)), f.count(now.Add(time.Minute)); early != 0 || late != 1 {
+		t.Errorf("%d fragments count after 45 s and %d after a minute, want 0 and 1", early, late)
+	}
+}
+
 // Only the fragments of incomplete datagrams count, in any order, and once gVisor has given them up.
 func TestIncompleteDatagrams(t *testing.T) {
 	var f fragments

@@ -31,7 +31,10 @@ type Link struct {
 	stats      linkCounters
 }
 
-type attached struct{ stack.NetworkDispatcher }
+type attached struct {
+	stack.NetworkDispatcher
+	transport stack.TransportDispatcher // nil unless the stack accepts all addresses
+}
 
 // A scratch contains the buffers for one call of WritePackets.
 type scratch struct {
@@ -147,7 +150,11 @@ func (d *attached) deliver(v *buffer.View, like encap.IP) {
 		protocol = header.IPv6ProtocolNumber
 	}
 	p := stack.NewPacketBuffer(stack.PacketBufferOptions{Payload: buffer.MakeWithView(v)})
-	d.DeliverNetworkPacket(protocol, p)
+	if d.transport != nil && isPlainSegment6(like) {
+		d.deliverSegment6(p)
+	} else {
+		d.DeliverNetworkPacket(protocol, p)
+	}
 	p.DecRef()
 }
 
@@ -258,7 +265,7 @@ func (l *Link) Attach(d stack.NetworkDispatcher) {
 		l.Close()
 		return
 	}
-	l.dispatcher.Store(&attached{d})
+	l.dispatcher.Store(&attached{NetworkDispatcher: d})
 }
 
 // IsAttached implements [stack.NetworkLinkEndpoint].
