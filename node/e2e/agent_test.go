@@ -58,6 +58,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "datagrams" {
 		datagramServerMain()
 	}
+	if len(os.Args) > 1 && os.Args[1] == "client-addrs" {
+		clientAddrServerMain()
+	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
 		fmt.Println("agent:", err)
@@ -114,6 +117,8 @@ func (a *agent) do(args []string) (any, error) {
 		return percentLost(args[1])
 	case "sizes", "insist", "flood":
 		return nil, datagramCommand(args)
+	case "seen", "ping6", "sendfrom":
+		return ipv6Command(args)
 	case "ping":
 		size, _ := strconv.Atoi(args[2])
 		return nil, ping(args[1], size, patienceOf(args[3:], pingPatience))
