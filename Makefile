@@ -112,6 +112,7 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 	cd $(BIN)/goals && ./ovnd bench path --subject ovnd --baseline kernel --mtu 9000 --test tcp --rounds 10 --time 1s --out jumbo
 	cd $(BIN)/goals && ./ovnd bench path --subject ovnd-local --baseline veth --test tcp --rounds 10 --time 1s --out local
 	cd $(BIN)/goals && ./ovnd bench path --subject ovnd-egress,ovnd-proxy,ovnd-port,ovnd-proxy-far,ovnd-port-far --baseline slirp4netns,pasta --test tcp,connect,request --rounds 10 --time 1s --out outside
+	cd $(BIN)/goals && ./ovnd bench path --subject ovnd-egress-ipv6 --baseline ovnd-egress --test tcp,connect --rounds 10 --time 1s --out ipv6
 	cd $(BIN)/goals && ./ovnd bench path --subject ovnd-published --baseline rootlesskit --test tcp,connect --rounds 10 --time 1s --out published
 	cd $(BIN)/goals && ./ovnd bench path --link nat --subject ovnd-aes-256-gcm,ovnd-nat,ovnd-relay --test tcp,connect --rounds 10 --time 1s --out nat
 	cd $(BIN)/goals && ./ovnd bench vip --rounds 10 --time 1s --out vip
