@@ -39,7 +39,8 @@ func TestPermitsIPv6(t *testing.T) {
 	for want, list := range map[bool][]string{true: allowed, false: refused} {
 		for _, a := range list {
 			to := netip.AddrPortFrom(netip.MustParseAddr(a), 80)
-			if got, ok := e.Permits(encap.ProtocolTCP, to); ok != want || ok && got != to {
+			got, ok := e.Permits(encap.ProtocolTCP, to)
+			if redirected := ok && got != to; ok != want || redirected {
 				t.Errorf("Permits(%s) = %s, %v", to, got, ok)
 			}
 		}

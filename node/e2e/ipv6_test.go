@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -27,7 +28,7 @@ func machineAndOutside(t *testing.T) (machine *lab.Host, outside *sandbox) {
 	return machine, startHostAgent(newNode(t, far, "outside", outside4))
 }
 
-// wantAddrs compares the end of the list of a sandbox's addresses.
+// wantAddrs matches the list of a sandbox's addresses with a pattern.
 func (s *sandbox) wantAddrs(want string) {
 	s.node.t.Helper()
 	var links []link
@@ -36,8 +37,8 @@ func (s *sandbox) wantAddrs(want string) {
 	for _, l := range links {
 		got += " " + strings.Join(l.Addrs, " ")
 	}
-	if !strings.HasSuffix(got, want) {
-		s.node.t.Errorf("the sandbox has%s, want %s at the end", got, want)
+	if !regexp.MustCompile(want).MatchString(got) {
+		s.node.t.Errorf("the sandbox has%s, want %s", got, want)
 	}
 }
 
@@ -87,7 +88,7 @@ func TestIPv6(t *testing.T) {
 	machine.Sysctl("net/ipv4/ping_group_range", "0 0")
 	n := newNode(t, machine, "n1", machine4).up()
 	n.must("network", "create", "--attachable", "net")
-	n.startAgent("--network", "net").wantAddrs("/24 172.18.0.2/16")
+	n.startAgent("--network", "net").wantAddrs("/24 172.18.0.2/16$")
 
 	machine.Addr("ens3", machine6+"/64")
 	job := n.startAgent("--network", "net", "--name", "job")
@@ -110,7 +111,14 @@ func TestIPv6(t *testing.T) {
 	n.waitMentions("spoofed", "status")
 
 	n.must("network", "create", "--attachable", "--internal", "closed")
-	n.startAgent("--network", "closed").wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
+	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "host", "sleep", "1000")
+	late := n.attend(n.command(t.Context(), "exec", "-i", "--env", agentEnv+"=1", "late", testProgram(t)))
+	late.waitOutput("agent ready")
+	late.wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
+	n.must("network", "connect", "net", "late")
+	late.mustAsk(nil, "dial", withPort(outside6, agentPort))
+	late.wantAddrs(`/32 \S+/32 \S+/16 \S+/112$`)
+	late.open(job.addr())
 
 	n.must("service", "update", "-q", "--sysctl-add", "net.ipv6.conf.all.disable_ipv6=1", "edge")
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
@@ -119,7 +127,7 @@ func TestIPv6(t *testing.T) {
 	for _, network := range []string{"udp", "tcp"} {
 		job.wantError([]string{"unreachable", "refused"}, "seen", network, withPort(outside6, agentPort))
 	}
-	n.startAgent("--network", "net").wantAddrs("/16")
+	n.startAgent("--network", "net").wantAddrs("/16$")
 }
 
 // TestUpgradeToIPv6: a task from before IPv6 keeps working, and one with IPv6 keeps that. Later programs

@@ -14,8 +14,8 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
-// localRouteTimeout limits awaitLocalRoute. The kernel needs less than a millisecond.
-const localRouteTimeout = 5 * time.Second
+// localRouteTimeout limits awaitLocalRoute: after it, TCP would have repeated its SYN too.
+const localRouteTimeout = time.Second
 
 // splitULA returns an interface's addresses without its ULA on the gateway bridge, and that ULA or zero.
 func splitULA(in *model.Interface) (others []netip.Prefix, ula netip.Prefix) {
@@ -43,19 +43,19 @@ func addGateway6(in *model.Interface, link netlink.Link, metric int) error {
 	if err := addDefaultRoute(link, ip6.OnBridge(in.Gateway), metric); err != nil {
 		return err
 	}
-	return awaitLocalRoute(ula.Addr())
+	awaitLocalRoute(ula.Addr())
+	return nil
 }
 
 // awaitLocalRoute returns when the namespace accepts packets for a new IPv6 address. Even without duplicate address
 // detection the kernel adds that route in the background (addrconf_dad_work). A command that connects earlier
 // would lose the answer to its first SYN.
-func awaitLocalRoute(a netip.Addr) error {
+func awaitLocalRoute(a netip.Addr) {
 	for began := time.Now(); time.Since(began) < localRouteTimeout; time.Sleep(200 * time.Microsecond) {
 		if routes, err := netlink.RouteGet(a.AsSlice()); err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL {
-			return nil
+			return
 		}
 	}
-	return fmt.Errorf("the kernel has not activated address %s in %s", a, localRouteTimeout)
 }
 
 // PrepareHotplug reports whether this namespace has IPv6 once it has the interfaces of s. If these bring IPv6, it
