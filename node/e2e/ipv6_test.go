@@ -1,10 +1,13 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -110,15 +113,9 @@ func TestIPv6(t *testing.T) {
 	job.mustAsk(nil, "sendfrom", edge, outside6)
 	n.waitMentions("spoofed", "status")
 
-	n.must("network", "create", "--attachable", "--internal", "closed")
-	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "host", "sleep", "1000")
-	late := n.attend(n.command(t.Context(), "exec", "-i", "--env", agentEnv+"=1", "late", testProgram(t)))
-	late.waitOutput("agent ready")
-	late.wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
-	n.must("network", "connect", "net", "late")
-	late.mustAsk(nil, "dial", withPort(outside6, agentPort))
-	late.wantAddrs(`/32 \S+/32 \S+/16 \S+/112$`)
-	late.open(job.addr())
+	n.must("network", "create", "--attachable", "--internal", "--subnet", "10.20.0.0/24", "closed")
+	n.startAgent("--network", "closed").wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
+	testIPv6ByConnect(n)
 
 	n.must("service", "update", "-q", "--sysctl-add", "net.ipv6.conf.all.disable_ipv6=1", "edge")
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
@@ -128,6 +125,19 @@ func TestIPv6(t *testing.T) {
 		job.wantError([]string{"unreachable", "refused"}, "seen", network, withPort(outside6, agentPort))
 	}
 	n.startAgent("--network", "net").wantAddrs("/16$")
+}
+
+// testIPv6ByConnect: a running container gets IPv6 with its first open network. Its earlier address becomes a /32,
+// which has no broadcast address, and keeps the route to its subnet.
+func testIPv6ByConnect(n *node) {
+	n.must("image", "load", "-i", saveImage(n.t, "team/app:1", runtime.GOARCH))
+	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "team/app:1")
+	n.must("network", "connect", "net", "late")
+	n.must("check", "late", withPort(outside6, agentPort))
+	routes, err := os.ReadFile("/proc/" + n.must("inspect", "-f", "{{.State.Pid}}", "late") + "/net/fib_trie")
+	if !regexp.MustCompile(`10\.20\.0\.0\s+/24 link UNICAST`).Match(routes) || bytes.Contains(routes, []byte("10.20.0.255")) {
+		n.t.Errorf("the container's routes: %v\n%s", err, routes)
+	}
 }
 
 // TestUpgradeToIPv6: a task from before IPv6 keeps working, and one with IPv6 keeps that. Later programs
