@@ -102,6 +102,9 @@ func (g *Guard) Answered(name string, result lookup.Result, addrs []netip.Addr) 
 		edge.Note = flowlog.NoData
 	case lookup.NoName:
 	}
+	if result != lookup.NoData && g.owner.Probes.IsLookup(name) {
+		edge.Note = flowlog.Probe
+	}
 	if g.log != nil {
 		g.log.Add(flowlog.Key{Edge: edge, Verdict: verdict}, 1, 0)
 	}

@@ -150,6 +150,8 @@ func TestAllowedHosts(t *testing.T) {
 		m.waitMentions(row, "flows", "--denied", "--format", "{{.To}} {{.PortText}} {{.Verdict}}")
 	}
 	m.waitChecks("api secret.test:22", `fail +rules`, `'ovnd.egress=a.test,\*.wild.test:7001,secret.test:22' api`)
+	m.waitChecks("api probe.test:22", `fail +rules`)
+	m.waitPrints("denied (check)", "flows", "--to", "probe.test", "--format", "{{.VerdictText}}")
 	m.waitChecks("api a.test:7000", `fail +rules .*ovnd.egress`)
 	m.mustPrint("a.test, *.wild.test:7001", "service", "inspect", "--pretty", "api")
 

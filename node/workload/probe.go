@@ -96,6 +96,7 @@ func (t *Task) dialForProbe(ctx context.Context, network string, to netip.AddrPo
 
 // lookUp asks the task's resolver for a name, and then for the name in each of the task's search domains.
 func (t *Task) lookUp(ctx context.Context, name string) (addrs []netip.Addr, err error) {
+	defer t.flows.Probes.ExpectLookup(name)()
 	r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return t.dialForProbe(ctx, "tcp", sandbox.ResolverAddr) // older shims have no UDP sockets
 	}}
