@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/node/config"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 // This file gives a task its list of allowed hosts.
@@ -70,8 +71,8 @@ func (r *Runner) whyUnlimited(bare, sharesNetwork bool) error {
 	return cerrdefs.ErrInvalidArgument.WithMessage("label " + policy.LabelEgress + " cannot hold, because " + reason)
 }
 
-// createGuard gives a new task a guard without a list.
-func (t *Task) createGuard() {
+// createGuard gives a new task a guard without a list. hosts are the names that --add-host gives it.
+func (t *Task) createGuard(hosts []sandbox.HostEntry) {
 	if t.owner == ownerCommand {
 		t.journal = new(allowlist.Journal)
 	}
@@ -79,7 +80,7 @@ func (t *Task) createGuard() {
 		Owner: t.flows, Log: t.runner.cfg.Overlay.Flows, Journal: t.journal, File: t.runner.files.lookupFile(t.id),
 		Warn: func(err error) { t.warn("keep its DNS answers for the node's next start", err) },
 	})
-	for _, h := range t.box.Hosts { // the task finds these without a question
+	for _, h := range hosts { // the task finds these without a question
 		for _, name := range h.Names {
 			t.flows.Lookups.Add(strings.ToLower(name), h.Addr)
 		}

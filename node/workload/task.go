@@ -99,7 +99,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 	}
 	t.name.Store(&box.Name)
 	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
-	t.createGuard()
+	t.createGuard(box.Hosts)
 	return t
 }
 

@@ -1,9 +1,9 @@
 package naming
 
 import (
-	"strings"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 

@@ -33,16 +33,35 @@ func TestHosts(t *testing.T) {
 		port     uint16
 		want     bool
 	}{
-		{"api.example.com", viaTCP, 443, true}, {"api.example.com", viaUDP, 443, false}, {"api.example.com", viaTCP, 80, false},
-		{"x.api.example.com", 0, 0, false}, {"example.com", 0, 0, false},
-		{"a.b.cdn.example", viaTCP, 443, true}, {"a.cdn.example", viaTCP, 8099, true}, {"cdn.example", 0, 0, false}, {"badcdn.example", 0, 0, false},
-		{`evil\.cdn.example`, 0, 0, false}, {"evil.example\x00.cdn.example", viaTCP, 443, false}, {".cdn.example", 0, 0, false},
-		{"git.example", 0, 0, true}, {"git.example", viaTCP, 22, true}, {"git.example", viaTCP, 443, false},
-		{"ntp.example", viaUDP, 123, true}, {"xn--mnchen-3ya.example", viaTCP, 443, true},
-		{"10.1.255.1", viaTCP, 5432, true}, {"10.2.0.1", viaTCP, 5432, false}, {"192.0.2.1", viaTCP, 443, true}, {"192.0.2.3", viaTCP, 443, true},
-		{"192.0.2.1", encap.ProtocolICMP, 0, false}, {"192.0.2.2", encap.ProtocolICMP, 0, true},
-		{"2001:db8::1", viaTCP, 443, true}, {"2001:db8::2", viaTCP, 22, true}, {"2001:db8::2", viaTCP, 443, false}, {"2001:db8::3", viaTCP, 443, true},
-		{"2001:db8:1::9", viaTCP, 80, true}, {"2001:db8:2::9", viaTCP, 81, true},
+		{"api.example.com", viaTCP, 443, true},
+		{"api.example.com", viaUDP, 443, false},
+		{"api.example.com", viaTCP, 80, false},
+		{"x.api.example.com", 0, 0, false},
+		{"example.com", 0, 0, false},
+		{"a.b.cdn.example", viaTCP, 443, true},
+		{"a.cdn.example", viaTCP, 8099, true},
+		{"cdn.example", 0, 0, false},
+		{"badcdn.example", 0, 0, false},
+		{`evil\.cdn.example`, 0, 0, false},
+		{"evil.example\x00.cdn.example", viaTCP, 443, false},
+		{".cdn.example", 0, 0, false},
+		{"git.example", 0, 0, true},
+		{"git.example", viaTCP, 22, true},
+		{"git.example", viaTCP, 443, false},
+		{"ntp.example", viaUDP, 123, true},
+		{"xn--mnchen-3ya.example", viaTCP, 443, true},
+		{"10.1.255.1", viaTCP, 5432, true},
+		{"10.2.0.1", viaTCP, 5432, false},
+		{"192.0.2.1", viaTCP, 443, true},
+		{"192.0.2.3", viaTCP, 443, true},
+		{"192.0.2.1", encap.ProtocolICMP, 0, false},
+		{"192.0.2.2", encap.ProtocolICMP, 0, true},
+		{"2001:db8::1", viaTCP, 443, true},
+		{"2001:db8::2", viaTCP, 22, true},
+		{"2001:db8::2", viaTCP, 443, false},
+		{"2001:db8::3", viaTCP, 443, true},
+		{"2001:db8:1::9", viaTCP, 80, true},
+		{"2001:db8:2::9", viaTCP, 81, true},
 	} {
 		if got := h.Allows(tc.host, tc.protocol, tc.port); got != tc.want {
 			t.Errorf("%+v: got %v", tc, got)
@@ -105,10 +124,21 @@ func TestShorten(t *testing.T) {
 		protocol uint8
 		port     uint16
 	}{
-		{"a.test", 0, 0}, {"a.test", viaTCP, 443}, {"b.test", 0, 0}, {"b.test", viaTCP, 22}, {"mx.test", 0, 0}, {"2001:db8::1", viaUDP, 53},
-		{"192.0.2.1", encap.ProtocolICMP, 0}, {"audit", viaTCP, 443},
+		{"a.test", 0, 0},
+		{"a.test", viaTCP, 443},
+		{"b.test", 0, 0},
+		{"b.test", viaTCP, 22},
+		{"mx.test", 0, 0},
+		{"2001:db8::1", viaUDP, 53},
+		{"192.0.2.1", encap.ProtocolICMP, 0},
+		{"audit", viaTCP, 443},
 		// A program must not choose more than one host:
-		{"*.test", 0, 0}, {"*", viaTCP, 443}, {"a,b.test", viaTCP, 443}, {"10.0.0.0/8", viaTCP, 443}, {"1.2.0.192.in-addr.arpa", 0, 0}, {"c.test", viaTCP, 0},
+		{"*.test", 0, 0},
+		{"*", viaTCP, 443},
+		{"a,b.test", viaTCP, 443},
+		{"10.0.0.0/8", viaTCP, 443},
+		{"1.2.0.192.in-addr.arpa", 0, 0},
+		{"c.test", viaTCP, 0},
 	} {
 		if entry, ok := HostEntry(to.host, to.protocol, to.port); ok {
 			entries = append(entries, entry)
