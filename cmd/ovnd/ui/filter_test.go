@@ -77,3 +77,17 @@ func TestTwelveServices(t *testing.T) {
 	b.want(`document.querySelectorAll("img").length`, "0")
 	picture(b.ctx, t, "twelve-denied")
 }
+
+func TestDeniedHost(t *testing.T) {
+	const list, allow = "ovnd.egress=a.test", "ovnd service update --label-add 'ovnd.egress=a.test,api.example.com' shop_api"
+	b := openGraph(t, func() *Graph {
+		g := &Graph{Since: time.Now(), Swarm: true}
+		connect(g, "shop_api", "api.example.com", 443, types.VerdictDenied, SealingOutside, 0)
+		g.Parties[0].Egress, g.Edges[0].Remedies = list, []string{allow}
+		return g
+	})
+	b.click("#labels .denied")
+	b.want(texts("#edge-verdict"), "shop_api may reach only:")
+	b.want(texts("#rules code"), list)
+	b.want(texts("#remedies code"), allow)
+}

@@ -38,3 +38,19 @@ func TestDeniedEdgeNamesRuleAndCommand(t *testing.T) {
 		t.Errorf("remedies: %q", got)
 	}
 }
+
+func TestDeniedHostNamesListAndCommand(t *testing.T) {
+	denied := func(to, proto string, port uint16) ui.Flow {
+		return ui.Flow{Flow: types.Flow{From: "api", FromKind: types.FlowService, To: to, ToKind: types.FlowOutside, Port: port, Proto: proto, Verdict: types.VerdictDenied}}
+	}
+	var g ui.Graph
+	flows := []ui.Flow{denied("a.test", "", 0), denied("a.test", "tcp", 22), denied("b'.test", "", 0)}
+	g.Parties, g.Edges = edgesOf(flows, func(*types.Flow) string { return ui.SealingOutside })
+	addRules(&g, []swarm.Service{{Spec: swarm.ServiceSpec{Annotations: swarm.Annotations{Name: "api", Labels: map[string]string{policy.LabelEgress: "a.test"}}}}})
+	if got := g.Parties[2]; got.Egress != "ovnd.egress=a.test" {
+		t.Errorf("the service: %+v", got)
+	}
+	if got := g.Edges[0].Remedies; len(got) != 1 || !strings.HasSuffix(got[0], "'ovnd.egress=a.test,a.test:22' api") || g.Edges[1].Remedies != nil {
+		t.Errorf("remedies: %q and %q", got, g.Edges[1].Remedies)
+	}
+}
