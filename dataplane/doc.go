@@ -17,7 +17,7 @@
 //
 // A worker is a goroutine that forwards in both directions (worker.go). It waits
 // for its TUN queues and one socket at once, and handles each packet to the end,
-// without a queue or an allocation. Forwarding takes no lock. The flow log and a port
+// without an allocation. Forwarding takes no lock. The flow log and a port
 // with rules take one for each super-packet, and the replay window one for each run.
 // A worker spends its life in system calls, so it has a thread of its own in effect
 // (package sched); it does not poll before it waits. For as long as possible a packet
@@ -30,8 +30,8 @@
 //
 // A flow has one queue, one socket and one worker, so it keeps its order. The kernel
 // moves a flow to the worker that receives its first answer; earlier datagrams may then
-// be overtaken once. Packets queue only in the socket's receive buffer, which aqm.go
-// manages. The TUN queue is not managed: reading ahead would cost throughput.
+// be overtaken once. Packets queue in the socket's receive buffer, which aqm.go manages,
+// and in TUN queues, where sparse flows pass bulk flows (backlog.go).
 //
 // A stack port (stackport.go) belongs to a network stack in this process, which has
 // the services' VIPs or is the hub of a star network. The stack's goroutines

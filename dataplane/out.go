@@ -92,21 +92,33 @@ func (f *forwarder) flush() {
 	f.tx.flush()
 }
 
-// readPort reads queue i of the port in a slot until the queue is empty or its turn
-// ends. The port may have been closed since the event.
+// readPort gives a turn to queue i of the port in a slot. The port may have been closed since the
+// event.
 func (w *worker) readPort(slot, i int) {
 	t := w.sw.table.Load()
 	if slot >= len(t.ports) || t.ports[slot].port == nil || i >= len(t.ports[slot].port.queues) {
 		return
 	}
 	e := &t.ports[slot]
+	if w.backlog.isOf(e.port, i) {
+		return // it has its turn in serveBacklog
+	}
+	w.readQueue(e, i)
+	w.tunWriter.flush()
+}
+
+// readQueue reads queue i of a port until it is empty or its turn ends.
+func (w *worker) readQueue(e *entry, i int) {
 	q := e.port.queues[i]
-	w.tunReader.begin()
+	w.tunReader.begin(1)
 	for packets, sent := 0, 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
 		for _, frame := range frames {
+			if max(sent, bytes, len(frame)) > sparseFrame {
+				w.classify(e.port, frame)
+			}
 			w.forward(e, frame)
 			bytes += len(frame)
 		}
@@ -118,12 +130,14 @@ func (w *worker) readPort(slot, i int) {
 		packets += len(frames)
 		sent += wire + (bytes-wire)/localShare
 		w.readBytes += bytes
-		if err != nil {
+		switch {
+		case err != nil:
 			w.stopReading(e, q, err)
-			break
+			return
+		case sent >= turnBytes && bulk(wire, len(frames)):
+			w.startBacklog(e.port, i)
 		}
 	}
-	w.tunWriter.flush()
 }
 
 // stopReading removes a queue whose device no longer exists, for example because its
@@ -184,6 +198,15 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 func (f *forwarder) accept(p *packet) {
 	p.port.cfg.Meter.Out(p.ip.Packet)
 	f.dispatch(p)
+}
+
+// hasData reports whether a packet is anything but a TCP segment without payload.
+func hasData(ip *encap.IP) bool {
+	b := ip.Payload()
+	if ip.Protocol != encap.ProtocolTCP || ip.IsFragment() || len(b) < encap.TCPHeaderLen {
+		return true
+	}
+	return len(b) > encap.TCP(b).HeaderLen()
 }
 
 // dispatch routes a packet, after NAT if it needs that.

@@ -60,11 +60,12 @@ type Port struct {
 // A portWriter writes to a port for one goroutine.
 type portWriter struct {
 	*Port
-	queue     *tun.Queue // nil for a stack port, which has scratch
-	shard     int        // index of its counters
-	tunWriter *tunWriter // nil for goroutines that do not receive datagrams of other nodes
-	forwarder *forwarder // likewise
-	scratch   []byte     // for super-packets in pieces
+	queue     *tun.Queue  // nil for a stack port, which has scratch
+	shard     int         // index of its counters
+	tunWriter *tunWriter  // nil for goroutines that do not receive datagrams of other nodes
+	forwarder *forwarder  // likewise
+	scratch   []byte      // for super-packets in pieces
+	history   readHistory // of a worker
 
 	toobig, unreachable icmpLimit
 	oversizeID          uint16 // of the port's last datagram with DF that was too big for its path

@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"errors"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -30,7 +31,7 @@ const (
 // call, or several if many are waiting and the kernel has io_uring.
 type tunReader struct {
 	ring   *uring.Ring // nil: always one at a time
-	mem    []byte
+	slots  [readSlots][]byte
 	used   int // slots whose frames are still needed
 	taken  int // slots after those, filled by the last read
 	batch  int // frames to read next
@@ -38,11 +39,17 @@ type tunReader struct {
 }
 
 func newTUNReader(ring *uring.Ring) *tunReader {
-	return &tunReader{ring: ring, mem: make([]byte, readSlots*slotStride), frames: make([][]byte, 0, maxBatch)}
+	r := &tunReader{ring: ring, frames: make([][]byte, 0, maxBatch)}
+	mem := make([]byte, readSlots*slotStride)
+	for i := range r.slots {
+		r.slots[i] = mem[i*slotStride:][:pkt.MaxSuper]
+	}
+	return r
 }
 
-// begin starts reading another queue. The frames read before are no longer needed.
-func (r *tunReader) begin() { r.used, r.batch = 0, 1 }
+// begin starts reading a queue, at first batch frames at a time. The frames read before are no
+// longer needed.
+func (r *tunReader) begin(batch int) { r.used, r.batch = 0, batch }
 
 // full reports whether there is no room for another frame in this turn.
 func (r *tunReader) full() bool { return r.used == readSlots }
@@ -87,7 +94,16 @@ func (r *tunReader) read(q *tun.Queue) ([][]byte, error) {
 }
 
 // slot returns the memory for a frame, i slots after those in use.
-func (r *tunReader) slot(i int) []byte { return r.mem[(r.used+i)*slotStride:][:pkt.MaxSuper] }
+func (r *tunReader) slot(i int) []byte { return r.slots[r.used+i] }
+
+// exchange leaves the memory of a frame of the last read to the caller, and takes spare instead.
+func (r *tunReader) exchange(frame, spare []byte) {
+	for i := range r.taken {
+		if &r.slot(i)[0] == &frame[:1][0] {
+			r.slots[r.used+i] = spare
+		}
+	}
+}
 
 // release ends the use of the frames of the last read, or with keep leaves them as
 // they are until the turn ends. wire is how many of their bytes left by the
@@ -107,3 +123,8 @@ func (r *tunReader) release(wire int, keep bool) {
 
 // bulk reports whether frames with this total size are large.
 func bulk(bytes, frames int) bool { return bytes > frames*smallFrame }
+
+// A readHistory is what a worker knows about a port's traffic from its earlier turns.
+type readHistory struct {
+	sparseAt time.Time // when it last read a packet of a sparse flow beside a bulk flow
+}

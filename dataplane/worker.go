@@ -38,6 +38,7 @@ type worker struct {
 	forwarder          // outbound: out.go
 	in        *inbound // inbound: in.go
 	tunReader *tunReader
+	backlog   backlog
 	readBytes int                              // read from queues since the socket's last turn
 	batches   []BatchReceiver                  // stacks to flush at the end of the turn
 	polled    atomic.Pointer[map[int]readFunc] // by descriptor; never changed once stored
@@ -102,7 +103,7 @@ func (w *worker) run() error {
 	var events [64]unix.EpollEvent
 	var pace sched.Pace
 	for {
-		n, err := unix.EpollWait(w.epoll, events[:], -1)
+		n, err := w.wait(events[:])
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
@@ -118,6 +119,14 @@ func (w *worker) run() error {
 			return nil
 		}
 	}
+}
+
+// wait returns the next events. It does not wait while the backlog has work.
+func (w *worker) wait(events []unix.EpollEvent) (int, error) {
+	if w.backlog.port != nil {
+		return unix.EpollWait(w.epoll, events, 0)
+	}
+	return unix.EpollWait(w.epoll, events, -1)
 }
 
 // handle gives a turn to each queue and socket with packets. It returns false if the
@@ -137,6 +146,9 @@ func (w *worker) handle(events []unix.EpollEvent) bool {
 				w.readSocket()
 			}
 		}
+	}
+	if w.backlog.port != nil {
+		w.serveBacklog()
 	}
 	w.tx.flush()
 	return true

@@ -1,0 +1,145 @@
+package dataplane
+
+import (
+	"encoding/binary"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// A backlogLab is a node whose worker runs turn by turn, with a record of the forwarded datagrams.
+type backlogLab struct {
+	t         *testing.T
+	node      *node
+	sandbox   *sandbox
+	worker    *worker
+	sent      uint32   // number of the last datagram
+	forwarded []uint32 // numbers, in the worker's order
+}
+
+const bulkDatagram = 40 * 1400 // bytes of a super-packet
+
+func newBacklogLab(t *testing.T) *backlogLab {
+	n, sb, _ := haltedNode(t)
+	l := &backlogLab{t: t, node: n, sandbox: sb, worker: n.sw.workers[0]}
+	_, err := n.sw.AddTap(TapConfig{Match: func(b []byte) bool {
+		if ip, err := encap.ParseIP(b); err == nil && ip.Protocol == encap.ProtocolUDP {
+			l.forwarded = append(l.forwarded, binary.BigEndian.Uint32(ip.Payload()[encap.UDPHeaderLen:]))
+		}
+		return false
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !sb.port.queues[0].USO() {
+		t.Skip("a kernel before 6.2")
+	}
+	return l
+}
+
+// flow returns a function that sends numbered super-packets of a new flow, and returns the last number.
+func (l *backlogLab) flow() func(size, count int) uint32 {
+	var conn net.Conn
+	if err := l.sandbox.host.Do(func() (err error) { conn, err = net.Dial("udp", "10.10.0.9:9"); return err }); err != nil {
+		l.t.Fatal(err)
+	}
+	l.t.Cleanup(func() { conn.Close() })
+	raw, _ := conn.(*net.UDPConn).SyscallConn()
+	raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.IPPROTO_UDP, unix.UDP_SEGMENT, 1400) })
+	return func(size, count int) uint32 {
+		for range count {
+			l.sent++
+			if _, err := conn.Write(binary.BigEndian.AppendUint32(make([]byte, 0, size), l.sent)[:size]); err != nil {
+				l.t.Fatal(err)
+			}
+		}
+		return l.sent
+	}
+}
+
+// turn runs one turn. It blocks if the worker sees no work.
+func (l *backlogLab) turn() {
+	events := make([]unix.EpollEvent, 8)
+	n, _ := l.worker.wait(events)
+	l.worker.handle(events[:max(n, 0)])
+}
+
+// finish runs the worker until it has forwarded all datagrams.
+func (l *backlogLab) finish() {
+	for len(l.forwarded) < int(l.sent) {
+		l.turn()
+	}
+	l.node.w.checkLedgers()
+}
+
+// A small packet passes the queue of another flow, but not that of its own.
+func TestSparseFlowPasses(t *testing.T) {
+	l := newBacklogLab(t)
+	bulk, sparse := l.flow(), l.flow()
+	bulk(bulkDatagram, 1)
+	sparse(100, 1) // shows that the port has a sparse flow
+	bulk(bulkDatagram, 30)
+	bulk(100, 1)
+	request := sparse(100, 1)
+	bulk(bulkDatagram, 5)
+	l.finish()
+	at := slices.Index(l.forwarded, request)
+	if at > 3*bulkBatch {
+		t.Errorf("the sparse flow waited for %d super-packets: %v", at, l.forwarded)
+	}
+	if rest := slices.Delete(l.forwarded, at, at+1); !slices.IsSorted(rest) {
+		t.Errorf("the bulk flow is out of order: %v", rest)
+	}
+}
+
+// Bulk flows alone are not read ahead, even if some of their packets are small.
+func TestBulkIsNotReadAhead(t *testing.T) {
+	l := newBacklogLab(t)
+	bulk := l.flow()
+	for i := range 30 {
+		bulk(bulkDatagram, 1)
+		bulk(100, i%2)
+	}
+	l.finish()
+	if n := len(l.worker.backlog.spare); n > 0 {
+		t.Errorf("%d frames were read ahead", n)
+	}
+}
+
+// What does not fit the backlog waits in the queue, and an idle worker sleeps again.
+func TestBacklogLimit(t *testing.T) {
+	l := newBacklogLab(t)
+	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
+	l.flow()(bulkDatagram, 3*maxBacklog)
+	l.finish()
+	if !slices.IsSorted(l.forwarded) {
+		t.Errorf("the flow is out of order: %v", l.forwarded)
+	}
+	if b := &l.worker.backlog; b.port != nil || len(b.spare) < maxBacklog/2 || len(b.spare) > maxBacklog {
+		t.Errorf("the backlog is still in use (%t), or has had %d frames", b.port != nil, len(b.spare))
+	}
+}
+
+// The backlog of a port that is closed counts as dropped, and no later port gets it.
+func TestBacklogOfClosedPort(t *testing.T) {
+	l := newBacklogLab(t)
+	l.sandbox.port.writers[0].history.sparseAt = time.Now().Add(time.Hour)
+	l.flow()(bulkDatagram, 30)
+	for len(l.worker.backlog.frames) == 0 {
+		l.turn()
+	}
+	forwarded := len(l.forwarded)
+	l.sandbox.port.Close()
+	l.sandbox.open("net")
+	l.turn()
+	if len(l.forwarded) != forwarded || l.worker.backlog.port != nil {
+		t.Errorf("the backlog has outlived its port: %v", l.forwarded)
+	}
+	l.node.waitDrops(DropPortDown, uint64(30-forwarded))
+	l.node.w.checkLedgers()
+}
