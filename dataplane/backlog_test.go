@@ -111,6 +111,27 @@ func TestBulkIsNotReadAhead(t *testing.T) {
 	}
 }
 
+// A port that sends one packet at a time is read once for each. A burst then takes one more turn.
+func TestExpectsOne(t *testing.T) {
+	l := newBacklogLab(t)
+	send := l.flow()
+	for history := &l.sandbox.port.writers[0].history; history.frames != 1; { // the device sends packets of its own too
+		send(100, 1)
+		l.finish()
+	}
+	l.worker.handle(nil)
+	l.forwarded = nil
+	send(100, 10)
+	l.turn()
+	if n := len(l.forwarded); n > 1 {
+		t.Errorf("%d packets after the first turn, want one", n)
+	}
+	l.turn()
+	if len(l.forwarded) != 10 || !slices.IsSorted(l.forwarded) {
+		t.Errorf("after the second turn: %v, want all 10 in order", l.forwarded)
+	}
+}
+
 // What does not fit the backlog waits in the queue, and an idle worker sleeps again.
 func TestBacklogLimit(t *testing.T) {
 	l := newBacklogLab(t)

@@ -103,15 +103,18 @@ func (w *worker) readPort(slot, i int) {
 	if w.backlog.isOf(e.port, i) {
 		return // it has its turn in serveBacklog
 	}
-	w.readQueue(e, i)
+	history := &e.port.writers[w.shard].history
+	frames := w.readQueue(e, i, history.expectsOne(w.turn))
+	history.turn, history.frames = w.turn, frames
 	w.tunWriter.flush()
 }
 
-// readQueue reads queue i of a port until it is empty or its turn ends.
-func (w *worker) readQueue(e *entry, i int) {
+// readQueue reads queue i of a port until it is empty or its turn ends, and returns the number of
+// frames. With expectsOne a small frame ends the turn.
+func (w *worker) readQueue(e *entry, i int, expectsOne bool) (packets int) {
 	q := e.port.queues[i]
 	w.tunReader.begin(1)
-	for packets, sent := 0, 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
+	for sent := 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
@@ -133,11 +136,14 @@ func (w *worker) readQueue(e *entry, i int) {
 		switch {
 		case err != nil:
 			w.stopReading(e, q, err)
-			return
+			return packets
+		case expectsOne && packets == 1 && bytes <= maxRequest:
+			return packets
 		case sent >= turnBytes && bulk(wire, len(frames)):
 			w.startBacklog(e.port, i)
 		}
 	}
+	return packets
 }
 
 // stopReading removes a queue whose device no longer exists, for example because its
@@ -199,6 +205,9 @@ func (f *forwarder) accept(p *packet) {
 	p.port.cfg.Meter.Out(p.ip.Packet)
 	f.dispatch(p)
 }
+
+// maxRequest is the size in bytes of the largest packet that counts as a small request or answer.
+const maxRequest = 1100
 
 // hasData reports whether a packet is anything but a TCP segment without payload.
 func hasData(ip *encap.IP) bool {

@@ -126,5 +126,11 @@ func bulk(bytes, frames int) bool { return bytes > frames*smallFrame }
 
 // A readHistory is what a worker knows about a port's traffic from its earlier turns.
 type readHistory struct {
+	turn     uint64    // the last one in which it read the port
+	frames   int       // of that turn
 	sparseAt time.Time // when it last read a packet of a sparse flow beside a bulk flow
 }
+
+// expectsOne reports whether the port seems to send one packet at a time. The worker then saves the
+// read that finds the queue empty. If more packets wait, the port has an event in the very next turn.
+func (h *readHistory) expectsOne(turn uint64) bool { return h.frames == 1 && h.turn+1 != turn }

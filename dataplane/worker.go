@@ -39,6 +39,7 @@ type worker struct {
 	in        *inbound // inbound: in.go
 	tunReader *tunReader
 	backlog   backlog
+	turn      uint64                           // counts the calls of handle
 	readBytes int                              // read from queues since the socket's last turn
 	batches   []BatchReceiver                  // stacks to flush at the end of the turn
 	polled    atomic.Pointer[map[int]readFunc] // by descriptor; never changed once stored
@@ -132,6 +133,7 @@ func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 // handle gives a turn to each queue and socket with packets. It returns false if the
 // worker must stop.
 func (w *worker) handle(events []unix.EpollEvent) bool {
+	w.turn++
 	for _, ev := range events {
 		switch ev.Fd {
 		case wakeEvent:
