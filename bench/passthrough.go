@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/busypoll"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -50,6 +51,8 @@ const (
 	passStride = pkt.MaxSuper + 246
 	// passWait is the longest wait for packets in milliseconds. It delays the end.
 	passWait = 100
+	// passBulk is the size in bytes of a turn after which the baseline does not poll.
+	passBulk = 16 << 10
 )
 
 // A passThroughSpec configures one end of the baseline, which inherits a TUN queue.
@@ -111,16 +114,19 @@ func (r *passThroughRole) forward(ctx context.Context) error {
 	}
 	defer sched.Reserve(1)()
 	var events [2]unix.EpollEvent
+	var poller busypoll.Poller
 	for pace := (sched.Pace{}); ctx.Err() == nil; pace.Pass() {
-		n, err := unix.EpollWait(epoll, events[:], passWait)
+		n, err := poller.Wait(epoll, events[:], passWait)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("epoll: %w", err)
 		}
 		for _, ev := range events[:max(n, 0)] {
+			turn := r.inbound
 			if int(ev.Fd) == r.queue.FD() {
-				r.outbound()
-			} else {
-				r.inbound()
+				turn = r.outbound
+			}
+			if turn() > passBulk {
+				poller.Reset()
 			}
 		}
 	}
@@ -128,16 +134,17 @@ func (r *passThroughRole) forward(ctx context.Context) error {
 }
 
 // outbound is the device's turn. Like the data plane it reads one frame first, and
-// several at a time if more follow.
-func (r *passThroughRole) outbound() {
-	for reads, size, batch := 0, 0, 1; reads < passTurnReads && size < passTurnBytes; batch = passBatch {
+// several at a time if more follow. It returns their size in bytes.
+func (r *passThroughRole) outbound() (size int) {
+	for reads, batch := 0, 1; reads < passTurnReads && size < passTurnBytes; batch = passBatch {
 		r.read(batch)
 		size += r.send()
 		reads += batch
 		if len(r.frames) < batch {
-			return
+			break
 		}
 	}
+	return size
 }
 
 // read reads at most n frames.
@@ -182,9 +189,9 @@ func (r *passThroughRole) send() (size int) {
 	return size
 }
 
-// inbound is the socket's turn.
-func (r *passThroughRole) inbound() {
-	for size, more := 0, true; more && size < passTurnBytes; {
+// inbound is the socket's turn. It returns the received bytes.
+func (r *passThroughRole) inbound() (size int) {
+	for more := true; more && size < passTurnBytes; {
 		var n int
 		n, more, _ = r.receiver.Receive()
 		for i := range n {
@@ -194,6 +201,7 @@ func (r *passThroughRole) inbound() {
 		}
 		r.flush()
 	}
+	return size
 }
 
 // write queues a frame for the device.

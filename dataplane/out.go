@@ -73,6 +73,7 @@ type forwarder struct {
 	tx         *transmitter
 	tunWriter  *tunWriter
 	dropped    Drop         // the reason of the last drop, for taps
+	streaming  bool         // a port has sent a packet of a stream since the worker's last wait
 	fragments  []byte       // memory of tooBigForPath
 	fragmentID uint16       // its last one for a packet with DF
 	segments   []fault.Fate // memory of impair
@@ -203,10 +204,12 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 // accept passes on a packet that its port may send. The flow log sees it before NAT.
 func (f *forwarder) accept(p *packet) {
 	p.port.cfg.Meter.Out(p.ip.Packet)
+	f.streaming = f.streaming || len(p.ip.Packet) > maxRequest || !hasData(&p.ip)
 	f.dispatch(p)
 }
 
 // maxRequest is the size in bytes of the largest packet that counts as a small request or answer.
+// Full segments are larger, and so belong to a stream, as do pure acknowledgments.
 const maxRequest = 1100
 
 // hasData reports whether a packet is anything but a TCP segment without payload.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/tun"
+	"github.com/ovnd/ovnd/internal/busypoll"
 )
 
 const (
@@ -39,6 +40,7 @@ type worker struct {
 	in        *inbound // inbound: in.go
 	tunReader *tunReader
 	backlog   backlog
+	poller    busypoll.Poller
 	turn      uint64                           // counts the calls of handle
 	readBytes int                              // read from queues since the socket's last turn
 	batches   []BatchReceiver                  // stacks to flush at the end of the turn
@@ -127,7 +129,11 @@ func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 	if w.backlog.port != nil {
 		return unix.EpollWait(w.epoll, events, 0)
 	}
-	return unix.EpollWait(w.epoll, events, -1)
+	if w.streaming {
+		w.poller.Reset()
+		w.streaming = false
+	}
+	return w.poller.Wait(w.epoll, events, -1)
 }
 
 // handle gives a turn to each queue and socket with packets. It returns false if the

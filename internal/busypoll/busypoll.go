@@ -1,0 +1,87 @@
+// Package busypoll waits for epoll events. It polls instead of sleeping while small requests and
+// their answers follow each other closely, and a CPU is free. It adapts like Linux's halt polling
+// (Documentation/virt/guest-halt-polling.rst).
+//
+// A thread that polls needs no wake-up. It yields the CPU before each poll, so a program that it
+// has just woken runs at once, and is not preempted by each packet that it sends: the next poll
+// finds all of them.
+//
+//	busypoll.go  whether polling pays off
+//	load.go      whether a CPU is free
+package busypoll
+
+import (
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// window is the longest time to poll before sleeping. A shorter wait earns one credit, and a
+	// longer one halves the credit.
+	window = 200 * time.Microsecond
+	// minCredit is the credit that polling needs. The packets of a few requests do not earn it.
+	minCredit = 16
+	maxCredit = 2 * minCredit
+	// maxRepeats limits the events in a row of one descriptor. More are a stream without answers.
+	maxRepeats = 16
+)
+
+// A Poller decides by its earlier waits whether to poll. It is for one goroutine, and the zero value
+// is ready to use.
+type Poller struct {
+	credit  int
+	last    unix.EpollEvent
+	repeats int // of last
+	load    load
+}
+
+// Wait is epoll_wait(2), with a timeout in milliseconds.
+func (p *Poller) Wait(epoll int, events []unix.EpollEvent, timeout int) (n int, err error) {
+	start := time.Now()
+	polls := p.paysOff() && p.load.permits(start, hasFreeCPU)
+	if polls {
+		n, err = p.poll(epoll, events, start)
+	}
+	short := n != 0
+	if !short {
+		n, err = unix.EpollWait(epoll, events, timeout)
+		short = time.Since(start) <= window
+	}
+	p.record(events[:max(n, 0)], short)
+	return n, err
+}
+
+// Reset stops polling until it has been earned again. Call it after packets of a bulk flow, whose
+// programs need the CPU.
+func (p *Poller) Reset() { p.credit = 0 }
+
+func (p *Poller) paysOff() bool { return p.credit >= minCredit && p.repeats < maxRepeats }
+
+// poll polls until there are events or the window is over.
+func (p *Poller) poll(epoll int, events []unix.EpollEvent, start time.Time) (n int, err error) {
+	for now := start; n == 0 && now.Sub(start) <= window; {
+		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // never fails
+		n, err = unix.EpollWait(epoll, events, 0)
+		before := now
+		now = time.Now()
+		p.load.record(now, now.Sub(before), n > 0, hasFreeCPU)
+	}
+	return n, err
+}
+
+// record records the events of a wait. short means that a poll has found them, or could have.
+func (p *Poller) record(events []unix.EpollEvent, short bool) {
+	if short {
+		p.credit = min(p.credit+1, maxCredit)
+	} else {
+		p.credit /= 2
+	}
+	for _, ev := range events {
+		if ev == p.last {
+			p.repeats = min(p.repeats+1, maxRepeats)
+		} else {
+			p.last, p.repeats = ev, 0
+		}
+	}
+}

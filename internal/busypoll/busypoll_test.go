@@ -1,0 +1,108 @@
+package busypoll
+
+import (
+	"os"
+	"runtime"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestPaysOff(t *testing.T) {
+	// Each letter is a wait that ends with an event of that descriptor; a capital one was long.
+	for waits, want := range map[string]bool{
+		"ab":       true,  // requests and answers
+		"aaaabbbb": true,  // of several connections
+		"a":        false, // a stream
+		"Ab":       false, // a request now and then
+		"Ababab":   false, // three of them
+	} {
+		var p Poller
+		polled := false
+		for i := range 100 * len(waits) {
+			c := waits[i%len(waits)]
+			p.record([]unix.EpollEvent{{Fd: int32(c | 0x20)}}, c >= 'a')
+			polled = polled || i > maxRepeats && p.paysOff()
+		}
+		if polled != want {
+			t.Errorf("waits %q: polled %t, want %t", waits, polled, want)
+		}
+		if p.Reset(); p.paysOff() {
+			t.Errorf("waits %q: polls after Reset", waits)
+		}
+	}
+}
+
+// share returns the part of a minute that a thread spends in polls that are all alike. A CPU is
+// free at first, when polling starts, and then, while the thread polls.
+func share(first, then bool, took time.Duration, found bool) float64 {
+	var l load
+	var polled time.Duration
+	start := time.Now()
+	for now := start; now.Sub(start) < time.Minute; now = now.Add(took) {
+		if l.permits(now, func() bool { return first }) {
+			l.record(now.Add(took), took, found, func() bool { return then })
+			polled += took
+		}
+	}
+	return polled.Minutes()
+}
+
+func TestLoad(t *testing.T) {
+	const us = time.Microsecond
+	for _, c := range []struct {
+		name               string
+		first, then, found bool
+		took               time.Duration
+		least, most        float64
+	}{
+		{"a free CPU", true, true, false, 10 * us, 0.99, 1.01},
+		{"the yield runs the receiver", true, false, true, 300 * us, 0.99, 1.01},
+		{"no free CPU", false, false, true, 100 * us, 0, 0},
+		{"the yield runs another program", true, false, false, 30 * us, 0.0001, 0.002},
+		{"the same, but another CPU is free", true, true, false, 30 * us, 0.99, 1.01},
+		{"the yield loses a time slice", true, false, true, 3000 * us, 0.0001, 0.002},
+	} {
+		if got := share(c.first, c.then, c.took, c.found); got < c.least || got > c.most {
+			t.Errorf("%s: polled %.4f of the time, want %g to %g", c.name, got, c.least, c.most)
+		}
+	}
+}
+
+func TestRunnable(t *testing.T) {
+	for text, want := range map[string]int{"0.20 0.18 0.12 13/80 11206\n": 13, "": 0, "0.20 0.18\n": 0} {
+		if got := runnable([]byte(text)); got != want {
+			t.Errorf("%q: %d runnable threads, want %d", text, got, want)
+		}
+	}
+	if text, err := os.ReadFile("/proc/loadavg"); err != nil || runnable(text) < 1 {
+		t.Errorf("/proc/loadavg has %q, error %v: want at least this thread", text, err)
+	}
+}
+
+// A thread that polls finds an event, and sleeps if none comes.
+func TestWait(t *testing.T) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	epoll, _ := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	defer unix.Close(epoll)
+	fd, _ := unix.Eventfd(1, unix.EFD_CLOEXEC)
+	defer unix.Close(fd)
+	if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLONESHOT, Fd: 7}); err != nil {
+		t.Fatal(err)
+	}
+	events := make([]unix.EpollEvent, 2)
+	polling := func() *Poller { return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}} }
+	if n, err := polling().Wait(epoll, events, -1); n != 1 || events[0].Fd != 7 {
+		t.Errorf("%d events %v, error %v: want that of the eventfd", n, events, err)
+	}
+	var before, after unix.Timespec
+	unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &before)
+	p := polling()
+	n, _ := p.Wait(epoll, events, 200)
+	unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &after)
+	if used := time.Duration(after.Nano() - before.Nano()); n > 0 || used > 50*time.Millisecond || p.credit == maxCredit {
+		t.Errorf("without events: %d events, %v of CPU time, credit %d", n, used, p.credit)
+	}
+}
