@@ -89,7 +89,7 @@ func TestSparseFlowPasses(t *testing.T) {
 	bulk(bulkDatagram, 5)
 	l.finish()
 	at := slices.Index(l.forwarded, request)
-	if at > 3*bulkBatch {
+	if at > 20 {
 		t.Errorf("the sparse flow waited for %d super-packets: %v", at, l.forwarded)
 	}
 	if rest := slices.Delete(l.forwarded, at, at+1); !slices.IsSorted(rest) {

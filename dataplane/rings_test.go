@@ -4,12 +4,14 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
+	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/uring"
+	"github.com/ovnd/ovnd/lab"
 )
 
 // Forwarding works on three kinds of kernel: with io_uring for TUN devices, with
@@ -44,16 +46,39 @@ func TestRings(t *testing.T) {
 			a := w.nodes[0].sandbox("sa", "net", "10.10.0.3/16")
 			b := w.nodes[0].sandbox("sb", "net", "10.10.0.4/16")
 			c := w.nodes[1].sandbox("sc", "net", "10.10.0.5/16")
+			stop := keepPinging(a, c) // so that the queue is also read ahead
+			defer stop()
 			for _, to := range []*sandbox{b, c} {
 				transfer(t, a, to, 20<<20)
 				inOrder(t, a, to)
 			}
+			stop()
 			w.checkLedgers()
 			if _, now := uring.Usage(); now-before > 10<<20 != kernel.used {
 				t.Errorf("%d bytes were transferred by io_uring, want none", now-before)
 			}
 		})
 	}
+}
+
+// keepPinging pings until stop is called.
+func keepPinging(from, to *sandbox) (stop func()) {
+	stopped, done := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(time.Millisecond):
+				_ = from.tryPing(to.addr, lab.Ping{}, time.Second)
+			}
+		}
+	}()
+	return sync.OnceFunc(func() {
+		close(stopped)
+		<-done
+	})
 }
 
 // inOrder sends numbered datagrams in bursts. All must arrive, in order.
