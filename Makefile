@@ -102,7 +102,7 @@ bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 
 performance: ## the table of docs/performance.md, from a run on this machine
 	@mkdir -p $(BIN)
-	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard,pass-through --rounds 6 --time 500ms --json >$(BIN)/performance.json
+	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard,pass-through --rounds 6 --time 300ms --json >$(BIN)/performance.json
 	$(GO) run ./bench/report/readme $(BIN)/performance.json docs/performance.md
 
 goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of an hour on an idle machine
