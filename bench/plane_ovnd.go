@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -227,9 +228,6 @@ func (p *plane) startSwitch(e *end, spec switchSpec, taps []*lab.Host) error {
 		}
 	}
 	spec.Queues = max(spec.Workers, 1)
-	if !p.noFlows && spec.Guest == nil {
-		spec.Flows = p.lab.TempDir()
-	}
 	byHost, err := p.taps(spec.Queues, taps, addrs)
 	var files []*os.File
 	for _, queues := range byHost {
@@ -250,6 +248,10 @@ func (p *plane) startSwitch(e *end, spec switchSpec, taps []*lab.Host) error {
 			return err
 		}
 		files = append(files, f)
+	}
+	if !p.noFlows && spec.Guest == nil {
+		spec.Flows = "/proc/self/fd/" + strconv.Itoa(firstFile+len(files))
+		files = append(files, p.lab.MemDir())
 	}
 	c, err := startChild(e.host, childSpec{Switch: &spec}, files...)
 	if err != nil {

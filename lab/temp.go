@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -21,6 +22,21 @@ func (l *Lab) TempDir() string {
 		l.tb.Fatalf("lab: mount on %s: %v", dir, err)
 	}
 	l.tb.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) }) // with everything mounted in it
+	return dir
+}
+
+// MemDir returns a new directory in memory that has no path, so that nothing remains of it even after a kill. A
+// process that inherits it as descriptor N finds it at /proc/self/fd/N. The caller closes it.
+func (l *Lab) MemDir() *os.File {
+	l.tb.Helper()
+	path := l.TempDir()
+	dir, err := os.Open(path)
+	if err == nil {
+		err = errors.Join(unix.Unmount(path, unix.MNT_DETACH), os.Remove(path))
+	}
+	if err != nil {
+		l.tb.Fatalf("lab: %v", err)
+	}
 	return dir
 }
 
