@@ -182,6 +182,17 @@ func TestReview(t *testing.T) {
 	play(t, f, step{datagram(web, server), Pass})
 }
 
+// No window has the sequence numbers of two probes: it is at most 2^30 bytes (RFC 7323 §2.3).
+func TestProbesLeaveAnyWindow(t *testing.T) {
+	f := settled(accepts(web))
+	play(t, f, step{segment(web, server, syn), Pass})
+	f.SetRules(accepts())
+	seq := func(probes [][]byte) uint32 { return encap.TCP(encap.IPv4(probes[0]).Payload()).Seq() }
+	if first, second := seq(f.Review()), seq(f.Tick()); min(second-first, first-second) <= 1<<30 {
+		t.Errorf("the sequence numbers are %d and %d", first, second)
+	}
+}
+
 // Sockets can mislead: a server may have closed its listener, and a client may use the port of one.
 func TestAdoptKeepsKnownDirections(t *testing.T) {
 	f := settled(accepts(web))
