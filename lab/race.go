@@ -11,8 +11,9 @@ var swarmkitRaces = []string{
 	// A second after a cancelled call, the task manager reads a variable that its end sets to
 	// nil. At worst this blocks a goroutine.
 	"agent.(*taskManager).run.func",
-	// It swaps the pointer to a member's record, which others read without the lock.
+	// It swaps the pointer to a member's record, which others read without the lock. Join has filled it in.
 	"membership.(*Cluster).UpdateMember",
+	"raft.(*Node).Join(",
 	// The scheduler replaces nil by an empty slice in the store's copy of a task that it has not
 	// assigned itself: an attachment on a drained node.
 	"scheduler.(*NodeInfo).addTask",

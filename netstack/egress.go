@@ -222,7 +222,7 @@ func (e *Egress) answerForAll() error {
 			return err
 		}
 	}
-	return e.link.AcceptAll(e.stack)
+	return stacklink.AcceptAll(e.stack, e.link)
 }
 
 // handle starts serving connections, datagrams and pings.

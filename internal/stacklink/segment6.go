@@ -13,7 +13,7 @@ import (
 
 // AcceptAll makes s accept packets to any address, and send from any address. l is its link. Call it after
 // [Configure], before the first packet.
-func (l *Link) AcceptAll(s *stack.Stack) error {
+func AcceptAll(s *stack.Stack, l *Link) error {
 	if err := s.SetPromiscuousMode(NIC, true); err != nil {
 		return ToError(err)
 	}
