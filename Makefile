@@ -14,7 +14,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long test-modules api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -29,7 +29,7 @@ packages: build $(BIN)/nfpm ## a .deb and an .rpm in bin/, for GOARCH
 $(BIN)/nfpm:
 	GOARCH= GOBIN=$(abspath $(BIN)) $(GO) install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 
-check: lint api test long race ## what has to pass before a change lands
+check: lint api test long long-bench race ## what has to pass before a change lands
 
 test:
 	$(GO) test -p 3 -timeout 20m ./node/e2e ./...
@@ -42,6 +42,8 @@ $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 
 long: test-modules ## the tests that test leaves out
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
+
+long-bench: ## the same for the benchmark, whose tests need an idle machine
 	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench
 
 test-modules: ## downloads what tests build: the lab has no way out
