@@ -50,7 +50,7 @@ type hostPortConfig struct {
 	// flows may be nil. server returns that service or task for it, and the port there.
 	flows  *flowlog.Log
 	server func() (flowlog.Party, uint16)
-	// rules may be nil. service returns the service's ID for them, or "" while there is none, and its port.
+	// rules may be nil. service returns the ID and the target port to check. The ID is empty without a service.
 	rules   firewall.PublishedRules
 	service func() (id string, target uint16)
 }

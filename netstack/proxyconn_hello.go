@@ -12,7 +12,7 @@ import (
 
 var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")
 
-// A helloCheck stands before the upload of a [hostPair] until it has seen the TLS ClientHello, or that there is none.
+// A helloCheck holds back the upload of a [hostPair] until it has read the TLS ClientHello or found another protocol.
 type helloCheck struct {
 	pass    *allowlist.Pass
 	denials *atomic.Uint64

@@ -3,7 +3,6 @@ package resolver
 import (
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/miekg/dns"
 
@@ -48,13 +47,7 @@ func (c *client) deny(q *query) *dns.Msg {
 	if !slices.ContainsFunc(withDomains(q.name, c.searchDomains()), c.permits) {
 		c.unanswered.note(q) // the same name in the search domains is no new denial
 	}
-	return nameError(q)
-}
-
-func nameError(q *query) *dns.Msg {
-	reply := q.reply()
-	reply.Rcode = dns.RcodeNameError
-	return withSOA(reply, 0)
+	return nameError(q, 0)
 }
 
 // observe tells the scope of an answer, and returns it.
@@ -69,7 +62,7 @@ func (c *client) observe(q *query, reply *dns.Msg) *dns.Msg {
 	if result, matters := resultOf(q, reply); matters && c.scope.Guard != nil {
 		name := q.name
 		if q.expanded != "" {
-			name = strings.ToLower(strings.TrimSuffix(q.expanded, "."))
+			name = canonical(q.expanded)
 		}
 		c.scope.Guard.Answered(name, result, addrs)
 	}

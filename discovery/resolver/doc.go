@@ -72,6 +72,6 @@
 // questions in flight. A sandbox all of whose networks are internal gets SERVFAIL
 // for all other names, as in Docker since CVE-2024-29018.
 //
-// A client with a list of allowed hosts gets NXDOMAIN for other names, and nobody is asked.
+// A client with a list of allowed hosts gets NXDOMAIN for other names, which are not forwarded.
 // Its HTTPS and SVCB answers are empty.
 package resolver

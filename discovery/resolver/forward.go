@@ -69,7 +69,7 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 		return reply
 	}
 	if q.expanded != "" {
-		return cmp.Or(reply, nameError(q))
+		return cmp.Or(reply, nameError(q, 0))
 	}
 	answer, _ := c.ask(ctx, q, false)
 	switch {

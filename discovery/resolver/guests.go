@@ -232,7 +232,7 @@ func (c *client) searchFor(ctx context.Context, name string, qtype uint16) findi
 // probe sends a question to the client's name servers as it is, and gives each a short time.
 func (c *client) probe(ctx context.Context, q *query) (answer *dns.Msg, noResponse bool) {
 	if !c.permits(q.name) {
-		return nameError(q), false
+		return nameError(q, 0), false
 	}
 	if c.inside != nil {
 		answer, noResponse = c.inside.ask(ctx, c.s, q)

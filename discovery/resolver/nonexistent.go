@@ -25,6 +25,10 @@ func (c *client) nonexistent(q *query, networks []*index) *dns.Msg {
 	} else if !c.unanswered.expands(q, domains) {
 		return nil
 	}
+	return nameError(q, version)
+}
+
+func nameError(q *query, version uint64) *dns.Msg {
 	reply := q.reply()
 	reply.Rcode = dns.RcodeNameError
 	return withSOA(reply, version)

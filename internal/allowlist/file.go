@@ -20,7 +20,7 @@ const minAppends = 1024
 // A lookupFile keeps a task's lookups for the node's next process. It has a line "ADDRESS NAME" for each, oldest
 // first. A line is written before the task gets the answer. Tasks end with their machine, so nothing is synced.
 type lookupFile struct {
-	path    string // empty: there is none
+	path    string // empty if nothing is saved
 	lookups *naming.Lookups
 	warn    func(error)
 

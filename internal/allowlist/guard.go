@@ -111,7 +111,7 @@ func (g *Guard) Answered(name string, result lookup.Result, addrs []netip.Addr) 
 }
 
 func (g *Guard) noteQuestion(name string) {
-	if l := g.list.Load(); l != nil && !l.hosts.HasName(name) {
+	if g.LacksName(name) {
 		g.journal.note(name, 0, 0)
 	}
 }

@@ -12,7 +12,7 @@ type Journal struct {
 	mu      sync.Mutex
 	seen    map[destination]bool
 	entries []string
-	grown   chan struct{} // closed by the next entry; nil: nobody waits
+	grown   chan struct{} // closed when an entry is added; nil until a reader waits
 }
 
 type destination struct {

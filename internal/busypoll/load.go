@@ -97,7 +97,7 @@ func hasFreeCPU() bool {
 	return threads > 0 && threads <= runtime.NumCPU()
 }
 
-// runnable returns the number before the slash in proc_loadavg(5), or 0 if there is none.
+// runnable returns the count of runnable threads in proc_loadavg(5), or 0 for malformed text.
 func runnable(loadavg []byte) int {
 	before, _, _ := bytes.Cut(loadavg, []byte("/"))
 	n, _ := strconv.Atoi(string(before[bytes.LastIndexByte(before, ' ')+1:]))

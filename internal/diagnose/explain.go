@@ -209,7 +209,8 @@ func (e *explainer) explainOutside() {
 	case !e.isAddress():
 		e.ok(types.StepName, e.req.Host+" is "+list(texts(e.Addrs)))
 	}
-	if e.explainUnlisted(); !e.failed() {
+	e.explainUnlisted()
+	if !e.failed() {
 		e.explainOutsidePort(best)
 	}
 }

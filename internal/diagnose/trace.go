@@ -25,7 +25,7 @@ type Trace struct {
 	Resolver           string       // why the lookup got no answer; empty: it got one
 	Ambiguity          string       // a warning if other networks have the name too
 
-	Unlisted *Unlisted `json:",omitempty"` // nil: the source's list of hosts has the destination, or there is none
+	Unlisted *Unlisted `json:",omitempty"` // set only if the source has a list of hosts that lacks the destination
 
 	Service  string    // behind the name, if there is one
 	VIP      *Attempt  // at the service's virtual address; nil: the name does not lead there

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -123,7 +122,7 @@ func Shorten(entries []string) []string {
 		}
 	}
 	short := make([]string, 0, len(list))
-	for entry := range maps.Keys(list) {
+	for entry := range list {
 		if host := strings.TrimSuffix(entry, ":"+defaultPorts.String()); host != Audit {
 			entry = host
 		} else {

@@ -154,7 +154,7 @@ func (h *Hosts) AllowsName(name string, protocol uint8, port uint16) bool {
 }
 
 // AllowsAnswer reports whether an address in the DNS answer for a name is open. A wildcard opens no private address:
-// whoever has a name below it chooses the answer.
+// the owner of any subdomain could point it at the local network.
 func (h *Hosts) AllowsAnswer(name string, protocol uint8, to netip.AddrPort) bool {
 	if isPrivate(to.Addr()) {
 		return contain(h.names[name], protocol, to.Port())
