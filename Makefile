@@ -10,7 +10,7 @@ RACEMORE ?= ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The released commits, oldest first. node/e2e reads this line.
-RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 

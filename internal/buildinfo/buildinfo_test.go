@@ -24,6 +24,7 @@ func TestCommitOf(t *testing.T) {
 func TestNumber(t *testing.T) {
 	for version, want := range map[string]string{
 		"0.0.0-20261226171022-eb41d1d0a1b2":       "0.5.0",
+		"0.0.0-20261229040000-2993e20d0a1b":       "0.6.0",
 		"0.0.0-20261226171022-eb41d1d0a1b2+dirty": "0.0.0-20261226171022-eb41d1d0a1b2+dirty",
 		"0.0.0-20261221171022-7d6667f0a1b2":       "0.0.0-20261221171022-7d6667f0a1b2",
 		"28.2.2":                                  "28.2.2",

@@ -3,7 +3,7 @@ package buildinfo
 import "strings"
 
 // next is the number of the version that this source will be released as.
-const next = "0.6.0"
+const next = "0.7.0"
 
 // releases has the numbers of the released commits. Their programs know only their commit.
 var releases = map[string]string{
@@ -12,6 +12,7 @@ var releases = map[string]string{
 	"69bd0b2": "0.3.0",
 	"3d3029a": "0.4.0",
 	"eb41d1d": "0.5.0",
+	"2993e20": "0.6.0",
 }
 
 // shortCommit is the number of digits by which a version names its commit.

@@ -16,10 +16,11 @@ import (
 // The releases that brought a feature. RELEASES in the Makefile lists all of them.
 const (
 	firstRelease  = "5a7e056"
-	secondRelease = "a5526c0" // images and containers
-	thirdRelease  = "69bd0b2" // nodes behind NAT
-	fourthRelease = "3d3029a" // guests
-	fifthRelease  = "eb41d1d" // rules, sealing by default, backups of other nodes
+	secondRelease = "a5526c0"  // images and containers
+	thirdRelease  = "69bd0b2"  // nodes behind NAT
+	fourthRelease = "3d3029a"  // guests
+	fifthRelease  = "eb41d1d"  // rules, sealing by default, backups of other nodes
+	sixthRelease  = "2993e20d" // faults, allowed hosts, IPv6 for tasks
 )
 
 // releasesEnv names a directory with the programs of the releases, as ovnd-COMMIT.
