@@ -41,8 +41,9 @@ func hasIngressPort(ports []*swarmapi.PortConfig) bool {
 	return false
 }
 
-// freshPorts returns the given ports that no service publishes on all nodes yet. It
-// omits ports whose number the allocator will choose.
+// freshPorts returns the given ports that no service publishes yet. One in host mode is open
+// because of the service's own task, and SwarmKit refuses it to other services. It omits
+// ports whose number the allocator will choose.
 func freshPorts(sw *Swarm, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig, error) {
 	wanted := make(map[portKey]*swarmapi.PortConfig)
 	for _, p := range ports {
@@ -59,9 +60,7 @@ func freshPorts(sw *Swarm, ports []*swarmapi.PortConfig) ([]*swarmapi.PortConfig
 	}
 	for _, s := range services {
 		for _, p := range publishedPorts(s) {
-			if p.PublishMode == swarmapi.PublishModeIngress {
-				delete(wanted, portKey{p.PublishedPort, p.Protocol})
-			}
+			delete(wanted, portKey{p.PublishedPort, p.Protocol})
 		}
 	}
 	fresh := make([]*swarmapi.PortConfig, 0, len(wanted))
