@@ -126,6 +126,8 @@ func warn(sw *Swarm, s *swarmapi.ServiceSpec, current *swarmapi.Service) (warnin
 	}
 	if current == nil {
 		warnings = append(warnings, warnMixed(sw, s)...)
+	} else {
+		warnings = append(warnings, warnOtherVolumes(&current.Spec, s)...)
 	}
 	if current == nil || !reflect.DeepEqual(current.Spec.Task, s.Task) {
 		warnings = append(warnings, warnLimits(sw, s)...)

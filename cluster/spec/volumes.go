@@ -3,6 +3,7 @@ package spec
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -124,4 +125,31 @@ func warnVolumes(sw *Swarm, s *swarmapi.ServiceSpec) []string {
 	}
 	return []string{fmt.Sprintf("service %s may run on several nodes, but volume %s stays on one: a task that moves starts with an empty volume. To keep tasks with their data: %s. If any node's copy will do, use %s=%s",
 		name, firstNames(volumes), remedy, LabelVolumes, VolumesAny)}
+}
+
+// warnOtherVolumes returns a warning for each target at which an update replaces a named volume.
+func warnOtherVolumes(old, s *swarmapi.ServiceSpec) (warnings []string) {
+	before, after := old.Task.GetContainer(), s.Task.GetContainer()
+	if before == nil || after == nil {
+		return nil
+	}
+	volumes := make(map[string]string) // by target
+	for _, m := range before.Mounts {
+		if m.Type == swarmapi.MountTypeVolume && m.Source != "" {
+			volumes[path.Clean(m.Target)] = m.Source
+		}
+	}
+	for _, m := range after.Mounts {
+		was, ok := volumes[path.Clean(m.Target)]
+		if !ok || was == m.Source {
+			continue
+		}
+		now := cmp.Or(m.Source, "an empty mount")
+		if m.Type == swarmapi.MountTypeVolume && m.Source != "" {
+			now = "volume " + m.Source
+		}
+		warnings = append(warnings, fmt.Sprintf("service %s: %s changes from volume %s to %s. The files stay in %s: mount that again if the service needs them",
+			s.Annotations.Name, m.Target, was, now, was))
+	}
+	return warnings
 }
