@@ -13,13 +13,12 @@ func CheckEnvFile(path string) (warnings []string, err error) {
 	if !ok {
 		return nil, nil
 	}
-	return lintEnvFile(path, data)
+	return LintEnvFile(path, data)
 }
 
-// lintEnvFile is CheckEnvFile for the contents of a file. No message has a value, which may be a
-// password.
-func lintEnvFile(path string, data []byte) (warnings []string, err error) {
-	text := strings.TrimPrefix(string(data), "\ufeff")
+// CheckEnvText checks the encoding and the line ends of an env file, in Docker's format or in Compose's.
+func CheckEnvText(path string, data []byte) (warnings []string, err error) {
+	text := string(data)
 	switch {
 	case IsUTF16(data):
 		return nil, fmt.Errorf("%s is not UTF-8 text, perhaps UTF-16: save it as UTF-8", path)
@@ -27,14 +26,27 @@ func lintEnvFile(path string, data []byte) (warnings []string, err error) {
 		return nil, fmt.Errorf("%s: its lines end in CR alone, which makes them one line: save it with LF or CRLF", path)
 	}
 	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimLeft(strings.TrimSuffix(line, "\r"), " \t")
-		name, value, _ := strings.Cut(line, "=")
 		switch {
 		case !utf8.ValidString(line):
 			return warnings, fmt.Errorf("%s:%d: this is not UTF-8 text: save the file as UTF-8", path, i+1)
-		case strings.Contains(line, "\r"):
+		case strings.Contains(strings.TrimSuffix(line, "\r"), "\r"):
 			warnings = append(warnings, fmt.Sprintf("%s:%d: a CR alone does not end the line: save the file with LF or CRLF", path, i+1))
-		case strings.TrimSpace(line) == "" || line[0] == '#':
+		}
+	}
+	return warnings, nil
+}
+
+// LintEnvFile is CheckEnvFile for the contents of a file. No message has a value, which may be a
+// password.
+func LintEnvFile(path string, data []byte) (warnings []string, err error) {
+	if warnings, err = CheckEnvText(path, data); err != nil {
+		return warnings, err
+	}
+	for i, line := range strings.Split(strings.TrimPrefix(string(data), "\ufeff"), "\n") {
+		line = strings.TrimLeft(strings.TrimSuffix(line, "\r"), " \t")
+		name, value, _ := strings.Cut(line, "=")
+		switch {
+		case strings.TrimSpace(line) == "" || line[0] == '#' || strings.Contains(line, "\r"):
 		case name == "" || strings.ContainsAny(name, " \t"):
 			return warnings, fmt.Errorf(`%s:%d: want NAME=VALUE on one line, without "export" and without blanks before "="`, path, i+1)
 		case literalPart(value) != "":

@@ -11,7 +11,7 @@ func FuzzEnvFile(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		messages, err := lintEnvFile("file", data)
+		messages, err := LintEnvFile("file", data)
 		if err != nil {
 			messages = append(messages, err.Error())
 		}

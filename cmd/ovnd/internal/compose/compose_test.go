@@ -3,7 +3,6 @@
 package compose
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -22,7 +21,7 @@ func check(t *testing.T, err error) {
 
 func convertFiles(o Options) (s *Stack, warnings []string, err error) {
 	o.Warn = func(list []string) { warnings = append(warnings, list...) }
-	p, err := Load(context.Background(), o)
+	p, err := Load(o)
 	if err == nil {
 		s, err = p.Stack(testStack)
 	}
@@ -129,6 +128,50 @@ func TestConversion(t *testing.T) {
 	}
 }
 
+// TestOldFiles has the forms that Docker's stacks and compose-go read differently, with what the user is told.
+func TestOldFiles(t *testing.T) {
+	t.Setenv("STAGE", "prod")
+	later := func(first, second string) []string {
+		return append(web(first), "b.yaml", "services: {web: {"+second+"}}")
+	}
+	const kept = "so the value of the earlier file stays"
+	for _, c := range []fileCase{
+		{"an empty value", Swarm, later("user: app, read_only: true", `user: "${UNSET:-}", read_only: false`), []string{
+			`"User":"app"`, `"ReadOnly":true`, "b.yaml: services.web.user is empty", "b.yaml: services.web.read_only is empty",
+		}},
+		{"an empty variable", Swarm, later("environment: [A=a, B=b]", "environment: [A, B=, C=]"), []string{`["A=a","B=b","C="]`, "variable A is empty", "!variable C"}},
+		{"emptied on purpose", Swarm, later("user: app, environment: [A=a, B=b]", `user: !override "", environment: {A: !override "", B: !reset null}`), []string{
+			`"Env":["A="]`, "!app", "!" + kept,
+		}},
+		{"Compose empties", Compose, later("user: app, environment: [A=a]", `user: "", environment: [A=]`), []string{`"Env":["A="]`, "!app", "!" + kept}},
+		{"names with x-", Compose, []string{"a.yaml", "services: {web: {image: x, x-own: 1, environment: {x-a: b}, labels: {x-c: d}, networks: [x-n]}}\nnetworks: {x-n: }"}, []string{
+			`"x-a=b"`, `"x-c":"d"`, `"Target":"s_x-n"`, "!extensions", "!x-own",
+		}},
+		{"a left-over restart", Swarm, web(`restart: "no"`), []string{`service web: with restart "no" it stays down`}},
+		{"a migration", Swarm, web(`depends_on: {m: {condition: service_completed_successfully}}}, m: {image: x, restart: "no"`), []string{"!stays down"}},
+		{"what Docker ignores", Swarm, web(`cgroupns_mode: host, devices: ["a:b:c:d"], build: {a: b}, extra_hosts: [a], tmpfs: ["/t:size=5%"], environment: ["A = 1"]`), []string{
+			"cgroupns_mode has no effect", "devices has no effect", "build has no effect", "extra_hosts a has no effect", "size=5% has no effect", `"A " has a blank`, `"Target":"/t"`,
+		}},
+		{"unset where Docker allows it", Swarm, web(`container_name: $UNSET, shm_size: $UNSET, deploy: {resources: {limits: {cpus: $UNSET}}}`), []string{"a.yaml:1: variable UNSET is not set"}},
+		{"another reading", Swarm, web(`command: "a $STAGE-b c", user: "${STAGE}-b"`), []string{`"Rereadings":[{"Place":"a.yaml:1","Docker":"prod","Own":"prod-b"}]`}},
+		{"a decimal mode", Swarm, web("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 1777}}, {type: tmpfs, target: /b, tmpfs: {mode: 0700}}]"), []string{
+			"a.yaml:1: mode 1777 is a decimal number, and means 03361", "!mode 0700",
+		}},
+		{"a dollar sign in env files", Compose, append(web("env_file: e"), ".env", "A=pa$word", "e", "# $other\nB=a$other\nC='$quoted'\nD=${UNSET:-d}\nE=$B"), []string{
+			".env:1: variable word is not set", "e:2: variable other is not set", "!e:1", "!e:3", "!e:4", "!e:5", `"E=a"`,
+		}},
+		{"an included file like any other", Compose, []string{"a.yaml", "include: [i.yaml]", "i.yaml", "\ufeffservices:\r  web: {image: x, user: $UNSET, labels: {ovnd.allow: {80: [a]}}}"}, []string{
+			"i.yaml:2: variable UNSET", `"ovnd.allow.80":"a"`,
+		}},
+		{"UTF-16 in .env", Compose, append(web(""), ".env", "\xff\xfeA\x00=\x00"), []string{"error: .env is not UTF-8"}},
+		{"CR in an env file", Compose, append(web("env_file: e"), "e", "A=1\rB=2\r"), []string{"error: ", "e: its lines end in CR alone"}},
+		{"Latin-1 in a label file", Compose, append(web("label_file: l"), "l", "a=\xe4"), []string{"error: ", "l:1: this is not UTF-8"}},
+		{"a broken .env that does not count", Swarm, append(web(""), ".env", "\xff\xfeA\x00=\x00"), []string{"!UTF"}},
+	} {
+		t.Run(c.name, c.run)
+	}
+}
+
 // FuzzFile: no file causes a panic.
 func FuzzFile(f *testing.F) {
 	all, err := os.ReadFile("testdata/all.yaml")
@@ -141,7 +184,7 @@ func FuzzFile(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string, isCompose bool) {
 		if strings.Contains(text, "/dev/") || strings.Contains(text, "/proc/") {
-			t.Skip("reading such a file may never end")
+			t.Skip("the fuzzer's own pipes would be read")
 		}
 		o := Options{Files: []string{"-"}, Stdin: strings.NewReader(text)}
 		if isCompose {

@@ -121,11 +121,13 @@ func (c *converter) setRestart(spec *swarm.ServiceSpec, s *types.ServiceConfig) 
 		return nil
 	}
 	policy, err := restartPolicy(cmp.Or(s.Restart, types.RestartPolicyNo))
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	if c.isCompose {
+	case c.isCompose:
 		policy.Delay = new(composeRestartDelay)
+	case policy.Condition == swarm.RestartPolicyConditionNone && !isJob && !endsByItself:
+		c.warn(`service %s: with restart "no" it stays down once it or its node has stopped, unlike in Docker's stacks: remove the key if it is a server`, s.Name)
 	}
 	spec.TaskTemplate.RestartPolicy = policy
 	if policy.Condition == swarm.RestartPolicyConditionNone && spec.UpdateConfig == nil && !isJob {

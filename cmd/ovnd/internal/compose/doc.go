@@ -1,8 +1,9 @@
 // Package compose reads Compose files, and converts them to the networks, secrets, configs and services of a swarm.
 // It asks no node and changes nothing: package stack deploys the result.
 //
-// [Load] reads files with compose-go, and [Project.Stack] converts them. Each key either reaches a spec or draws a
-// warning (ignored.go).
+// [Load] opens every file itself, within the limits of limits.go. It parses it (source.go), replaces its aliases and
+// variables (decode.go), and follows include and extends. compose-go merges, checks and types the result (merge.go).
+// [Project.Stack] converts that. Each key either reaches a spec or draws a warning (ignored.go).
 //
 // # Dialects
 //

@@ -41,7 +41,7 @@ func (c *converter) appendFile(list []swarm.SecretSpec, key string, f types.File
 	case f.Driver != "":
 		spec.Driver = &swarm.Driver{Name: f.Driver, Options: f.DriverOpts}
 	case f.File != "":
-		spec.Data, err = readLimited(f.File, nil)
+		spec.Data, err = c.quotas.readFile(f.File)
 	case f.Environment != "" && f.Content == "":
 		err = fmt.Errorf("variable %s is not set, or empty", f.Environment)
 	default:

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-
-	"github.com/compose-spec/compose-go/v2/consts"
 )
 
 // applied has the keys that reach a spec, by the path of their mapping. "*" stands for each entry of a mapping or
@@ -80,7 +78,7 @@ func (c *converter) findIgnored(path, owner string, node any) {
 		case path == "services" && isInactive:
 		case hasNamesAsKeys:
 			c.findIgnored(path+".*", cmp.Or(owner, key), keys[key])
-		case strings.HasPrefix(key, "x-"), key == consts.Extensions:
+		case isExtension(key):
 		case !isChecked, slices.Contains(strings.Fields(known), key):
 			c.findIgnored(keyPath, owner, keys[key])
 		case path == "":

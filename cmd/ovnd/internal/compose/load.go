@@ -2,11 +2,11 @@ package compose
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"path/filepath"
 	"regexp"
@@ -52,50 +52,94 @@ type mapping = map[string]any
 // A Project is the merged content of some files.
 type Project struct {
 	options Options
-	dir     string // where relative paths begin
+	scope   // of the files of the command line
+	name    string
+	quotas  *quotas
 
-	variables       types.Mapping
-	unreadVariables types.Mapping     // those of .env, if that does not count
-	places          map[string]string // "FILE:LINE" by the values that have variables
+	unreadVariables types.Mapping // those of .env, if that does not count
 	warnedVariables map[string]bool
 	warned          map[string]bool
+	rereadings      map[Rereading]bool
 
 	model mapping        // the keys that the files have
 	typed *types.Project // nil with SkipInterpolation
 }
 
 // Load reads and merges files.
-func Load(ctx context.Context, o Options) (_ *Project, err error) {
+func Load(o Options) (_ *Project, err error) {
 	if len(o.Files) == 0 {
 		return nil, errors.New("specify a Compose file (with --compose-file)")
 	}
-	// The library logs what it takes for obsolete, such as the key "version".
+	// The library logs what it takes for obsolete.
 	defer logrus.SetLevel(logrus.GetLevel())
 	logrus.SetLevel(logrus.ErrorLevel)
+	defer func() {
+		if cause := recover(); cause != nil { // the library merges files before it checks their types
+			err = fmt.Errorf("%s: a value has the wrong type: %v", strings.Join(o.Files, " or "), cause)
+		}
+	}()
 
-	p := &Project{options: o, places: make(map[string]string), warnedVariables: make(map[string]bool), warned: make(map[string]bool)}
-	if p.dir, err = filepath.Abs(filepath.Dir(o.Files[0])); err != nil {
+	p := &Project{
+		options: o, quotas: newQuotas(),
+		warnedVariables: make(map[string]bool), warned: make(map[string]bool), rereadings: make(map[Rereading]bool),
+	}
+	documents, err := p.readArguments()
+	if err != nil {
+		return nil, err
+	}
+	m := &merger{Project: p, isStack: o.Dialect == Swarm}
+	if p.model, err = m.mergeAll(documents); err != nil || o.SkipInterpolation {
+		return p, err
+	}
+	if err := p.bind(m.layers); err != nil {
+		return nil, at(filesOf(documents), err)
+	}
+	return p, p.checkProfiles()
+}
+
+// readArguments reads the files of the command line, and those that they include.
+func (p *Project) readArguments() (_ []*document, err error) {
+	if p.dir, err = filepath.Abs(filepath.Dir(p.options.Files[0])); err != nil {
 		return nil, err
 	}
 	if err := p.readVariables(); err != nil {
 		return nil, err
 	}
-	files := make([]types.ConfigFile, len(o.Files))
-	for i, path := range o.Files {
-		if files[i], err = p.readSource(path, i > 0); err != nil {
+	var sources []source
+	for _, path := range p.options.Files {
+		more, err := p.readArgument(path)
+		if err != nil {
 			return nil, err
 		}
+		sources = append(sources, more...)
 	}
-	if p.model, p.typed, err = p.load(ctx, files, false); err != nil {
-		return nil, explain(err, files)
+	if err := p.chooseName(sources); err != nil {
+		return nil, err
 	}
-	if o.SkipInterpolation {
-		return p, nil
+	return p.decodeAll(sources, p.scope, nil)
+}
+
+// chooseName sets the name that Compose gives the project. Only images and variables use it.
+func (p *Project) chooseName(sources []source) error {
+	given := loader.NormalizeProjectName(p.variables[consts.ComposeProjectName])
+	p.name = cmp.Or(given, loader.NormalizeProjectName(filepath.Base(p.dir)), "default")
+	for _, s := range sources {
+		for i := 1; i < len(s.root.Content) && given == ""; i += 2 {
+			if s.root.Content[i-1].Value != "name" {
+				continue
+			}
+			place := fmt.Sprint(s.file, ":", s.root.Content[i].Line)
+			name, err := p.substitute(place, dereference(s.root.Content[i]).Value, p.variables)
+			if err != nil {
+				return at(place, err)
+			}
+			p.name = cmp.Or(name, p.name)
+		}
 	}
-	if o.Dialect == Swarm {
-		p.applyOverrides(ctx, files[1:])
+	if p.options.Dialect == Compose {
+		p.variables[consts.ComposeProjectName] = p.name
 	}
-	return p, p.checkProfiles()
+	return nil
 }
 
 func (p *Project) warn(format string, args ...any) {
@@ -105,45 +149,39 @@ func (p *Project) warn(format string, args ...any) {
 	}
 }
 
-// load merges files. isPartial accepts an override without the files before it.
-func (p *Project) load(ctx context.Context, files []types.ConfigFile, isPartial bool) (model mapping, typed *types.Project, err error) {
-	defer func() {
-		if cause := recover(); cause != nil { // the library merges files before it checks their types
-			err = fmt.Errorf("a value has the wrong type: %v", cause)
+// bind makes the typed project of the model. The library's ModelToProject would read files without limits, and take
+// variables and labels that begin with "x-" for extensions.
+func (p *Project) bind(layers []layer) (err error) {
+	if p.options.Dialect == Compose {
+		layers = []layer{newLayer(p.model, nil)}
+	}
+	for _, service := range entriesOf(p.model, "services") {
+		delete(service, "environment")
+	}
+	for _, secret := range entriesOf(p.model, "secrets") {
+		if value, ok := secret[types.SecretConfigXValue]; ok {
+			secret["content"] = value
 		}
-	}()
-	details := types.ConfigDetails{WorkingDir: p.dir, ConfigFiles: files, Environment: p.variables.Clone()}
-	configure := func(o *loader.Options) { p.configure(o, isPartial) }
-	model, err = loader.LoadModelWithContext(ctx, details, configure)
-	if err != nil || p.options.SkipInterpolation {
-		return model, nil, err
 	}
-	if err := p.splitCommands(model); err != nil {
-		return nil, nil, err
+	if err := p.splitCommands(p.model); err != nil {
+		return err
 	}
-	typed, err = loader.ModelToProject(model, loader.ToOptions(&details, []func(*loader.Options){configure}), details)
-	if err != nil {
-		return nil, nil, err
+	typed := &types.Project{WorkingDir: p.dir, Extensions: make(types.Extensions)}
+	if err := loader.Transform(p.model, typed); err != nil {
+		return err
 	}
-	typed.Name, typed.Environment = details.Environment[consts.ComposeProjectName], p.variables
-	typed, err = p.resolveEnvironment(typed)
-	return model, typed, err
+	for key, value := range p.model {
+		if isExtension(key) {
+			typed.Extensions[key] = value
+		}
+	}
+	if p.typed, err = typed.WithProfiles(p.profiles()); err != nil {
+		return err
+	}
+	return p.readServiceFiles(layers)
 }
 
-func (p *Project) configure(o *loader.Options, isPartial bool) {
-	// The library's defaults and checks are Compose's. Project.Stack has those of a swarm.
-	o.SkipNormalization, o.SkipDefaultValues, o.SkipConsistencyCheck = true, true, true
-	o.SkipResolveEnvironment = true
-	o.SkipValidation = isPartial
-	o.SkipInterpolation = p.options.SkipInterpolation
-	o.Interpolate.Substitute = p.substitute
-	if p.options.Dialect == Swarm {
-		o.Interpolate.LookupValue = p.variables.Resolve // without the project's name, which the library adds
-	}
-	o.Profiles = p.profiles()
-	given := loader.NormalizeProjectName(p.variables[consts.ComposeProjectName])
-	o.SetProjectName(cmp.Or(given, loader.NormalizeProjectName(filepath.Base(p.dir)), "default"), given != "")
-}
+func isExtension(key string) bool { return strings.HasPrefix(key, "x-") }
 
 func (p *Project) profiles() []string {
 	if len(p.options.Profiles) > 0 {
@@ -164,28 +202,25 @@ func (p *Project) checkProfiles() error {
 }
 
 // unknownKey matches the library's two messages for a key that files do not have. They have no type.
-var unknownKey = regexp.MustCompile(`^validating (.*): (?:(\S*) additional properties '([^']*)'.* not allowed|(\S*)\.([^.]*) false schema)$`)
+var unknownKey = regexp.MustCompile(`^(?:(\S*) additional properties '([^']*)'.* not allowed|(\S*)\.([^.]*) false schema)$`)
 
-// explain makes an error of the library name its file. For an unknown key it suggests the key that was meant.
-func explain(err error, files []types.ConfigFile) error {
+// suggestKey suggests the key that was meant, if an error of the schema is about an unknown one.
+func suggestKey(err error) error {
 	found := unknownKey.FindStringSubmatch(err.Error())
-	if text, namesFile := strings.CutPrefix(err.Error(), "validating "); found == nil && namesFile {
-		return errors.New(text)
-	}
 	if found == nil {
-		names := make([]string, len(files))
-		for i, file := range files {
-			names[i] = file.Filename
-		}
-		return fmt.Errorf("%s: %w", strings.Join(names, " or "), err)
+		return err
 	}
 	var definitions any
 	_ = json.Unmarshal([]byte(schema.Schema), &definitions) // the library has just used it
 	keys := make(map[string]bool)
 	addSchemaKeys(keys, definitions)
-	where, key := strings.TrimSuffix(found[1]+": "+found[2]+found[4], ": "), found[3]+found[5]
+	where, key := found[1]+found[3], found[2]+found[4]
 	delete(keys, key) // it may stand elsewhere
-	return fmt.Errorf("%s: there is no key %q%s", where, key, cli.Suggest(key, "", sortedKeys(keys)))
+	err = fmt.Errorf("there is no key %q%s", key, cli.Suggest(key, "", sortedKeys(keys)))
+	if where == "" {
+		return err
+	}
+	return at(where, err)
 }
 
 // addSchemaKeys adds the keys that a part of a JSON schema defines.
@@ -204,3 +239,31 @@ func addSchemaKeys(keys map[string]bool, node any) {
 }
 
 func sortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }
+
+// entriesOf returns those entries of a section that are mappings, sorted by name. The file may not be valid yet.
+func entriesOf(content mapping, section string) iter.Seq2[string, mapping] {
+	entries, _ := content[section].(mapping)
+	return func(yield func(string, mapping) bool) {
+		for _, name := range sortedKeys(entries) {
+			if entry, ok := entries[name].(mapping); ok && !yield(name, entry) {
+				return
+			}
+		}
+	}
+}
+
+// mappingAt returns the mapping at a path below another one, or nil.
+func mappingAt(m mapping, path ...string) mapping {
+	for _, key := range path {
+		m, _ = m[key].(mapping)
+	}
+	return m
+}
+
+// valueOf returns what p points to, or the zero value.
+func valueOf[T any](p *T) (value T) {
+	if p != nil {
+		value = *p
+	}
+	return value
+}

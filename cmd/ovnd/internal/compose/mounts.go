@@ -1,17 +1,17 @@
 package compose
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
+	"path"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
-	"github.com/docker/go-units"
 	"github.com/moby/moby/api/types/mount"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // addMounts adds a service's volumes, bind mounts and tmpfs.
@@ -31,15 +31,15 @@ func (c *converter) addMounts(service *Service, s *types.ServiceConfig) error {
 		}
 	}
 	for _, entry := range c.tmpfsOf(s) {
-		m, err := parseTmpfs(entry)
-		if err != nil {
-			return fmt.Errorf("tmpfs %s: %w", entry, err)
-		}
-		if slices.ContainsFunc(spec.Mounts, func(o mount.Mount) bool { return o.Target == m.Target }) {
+		m := c.tmpfs(s.Name, entry)
+		switch {
+		case !path.IsAbs(m.Target) || path.Clean(m.Target) == "/":
+			c.ignore(s.Name, fmt.Sprintf("tmpfs %q", m.Target), "want an absolute path below /")
+		case slices.ContainsFunc(spec.Mounts, func(o mount.Mount) bool { return path.Clean(o.Target) == path.Clean(m.Target) }):
 			c.ignore(s.Name, "tmpfs "+m.Target, "the service has another mount there")
-			continue
+		default:
+			spec.Mounts = append(spec.Mounts, m)
 		}
-		spec.Mounts = append(spec.Mounts, m)
 	}
 	return nil
 }
@@ -88,24 +88,27 @@ func (c *converter) tmpfsOf(s *types.ServiceConfig) []string {
 	return s.Tmpfs
 }
 
-// parseTmpfs reads TARGET[:OPTION,...]. The manager checks the options that have no field.
-func parseTmpfs(entry string) (m mount.Mount, err error) {
+// tmpfs reads TARGET[:OPTION,...]. It leaves out the options that a manager would refuse: Docker deploys such a file.
+func (c *converter) tmpfs(service, entry string) mount.Mount {
 	target, options, _ := strings.Cut(entry, ":")
-	m = mount.Mount{Type: mount.TypeTmpfs, Target: target, TmpfsOptions: &mount.TmpfsOptions{}}
+	m := mount.Mount{Type: mount.TypeTmpfs, Target: target, TmpfsOptions: &mount.TmpfsOptions{}}
 	for option := range strings.SplitSeq(options, ",") {
-		switch name, value, _ := strings.Cut(option, "="); name {
+		var parsed model.TaskMount
+		if err := parsed.SetTmpfs(option); err != nil {
+			c.ignore(service, "tmpfs option "+option, "use size in bytes as in 64m, mode, uid, gid, exec and ro")
+			continue
+		}
+		switch name, _, _ := strings.Cut(option, "="); name {
 		case "", "rw":
 		case "ro":
 			m.ReadOnly = true
 		case "size":
-			size, wrong := units.RAMInBytes(value)
-			m.TmpfsOptions.SizeBytes, err = size, cmp.Or(err, wrong)
+			m.TmpfsOptions.SizeBytes = parsed.Size
 		case "mode":
-			mode, wrong := strconv.ParseUint(value, 8, 32)
-			m.TmpfsOptions.Mode, err = os.FileMode(mode), cmp.Or(err, wrong)
+			m.TmpfsOptions.Mode = parsed.Mode
 		default:
 			m.TmpfsOptions.Options = append(m.TmpfsOptions.Options, strings.SplitN(option, "=", 2))
 		}
 	}
-	return m, err
+	return m
 }

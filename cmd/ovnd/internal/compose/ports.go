@@ -15,14 +15,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 )
 
-// samePublishedPort reports whether two ports have the same published number and protocol.
-func samePublishedPort(a, b types.ServicePortConfig) bool {
-	if a.Published == "" {
-		return b.Published == "" && a.Target == b.Target && protocolOf(a) == protocolOf(b)
-	}
-	return a.Published == b.Published && protocolOf(a) == protocolOf(b)
-}
-
 func protocolOf(p types.ServicePortConfig) string { return cmp.Or(strings.ToLower(p.Protocol), "tcp") }
 
 // addPorts publishes a service's ports. One with an address is in host mode, with [model.LabelHostIP].

@@ -53,14 +53,12 @@ func tidy(value any) any {
 	return value
 }
 
-func encodeYAML[T any](documents ...T) ([]byte, error) {
+func encodeYAML(content any) ([]byte, error) {
 	var text bytes.Buffer
 	encoder := yaml.NewEncoder(&text)
 	encoder.SetIndent(2)
-	for _, document := range documents {
-		if err := encoder.Encode(document); err != nil {
-			return nil, err
-		}
+	if err := encoder.Encode(content); err != nil {
+		return nil, err
 	}
 	err := encoder.Close()
 	return text.Bytes(), err

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"fmt"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -8,28 +9,27 @@ import (
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
-// flattenRules rewrites the rules in a mapping that are written in YAML's own forms, and reports whether it had any.
-// The library accepts only texts as labels.
+// flattenRules rewrites the rules in a mapping that are written in YAML's own forms. The library accepts only texts
+// as labels.
 //
 //	ovnd.allow: {80: [api, web]}  becomes  ovnd.allow.80: "api, web"
-func flattenRules(m *yaml.Node) (changed bool) {
-	var flat []*yaml.Node
-	for i := 0; i+1 < len(m.Content); i += 2 {
-		key, value := m.Content[i], dereference(m.Content[i+1])
-		switch {
-		case key.Value+"." == policy.LabelPrefix && value.Kind == yaml.MappingNode:
-			for j := 0; j+1 < len(value.Content); j += 2 {
-				flat = append(flat, textNode(policy.LabelPrefix+value.Content[j].Value), joinSources(value.Content[j+1]))
+func flattenRules(m mapping) error {
+	group := strings.TrimSuffix(policy.LabelPrefix, ".")
+	if rules, ok := m[group].(mapping); ok {
+		delete(m, group)
+		for _, port := range sortedKeys(rules) {
+			if _, exists := m[policy.LabelPrefix+port]; exists {
+				return fmt.Errorf("label %s stands twice: give it once", policy.LabelPrefix+port)
 			}
-			changed = true
-		case isList(key.Value) && value.Kind == yaml.SequenceNode:
-			flat, changed = append(flat, key, joinSources(value)), true
-		default:
-			flat = append(flat, key, m.Content[i+1])
+			m[policy.LabelPrefix+port] = rules[port]
 		}
 	}
-	m.Content = flat
-	return changed
+	for key, value := range m {
+		if list, ok := value.([]any); ok && isList(key) {
+			m[key] = joinSources(list)
+		}
+	}
+	return nil
 }
 
 // isList reports whether a label's value is a list: of a rule's sources, or of allowed hosts.
@@ -50,20 +50,16 @@ func (p *Project) warnRepeatedRules(path string, list *yaml.Node) {
 }
 
 // joinSources returns a list of texts as one text. It leaves other values for the library to refuse.
-func joinSources(list *yaml.Node) *yaml.Node {
-	if dereference(list).Kind != yaml.SequenceNode {
-		return list
-	}
-	var sources []string
-	for _, entry := range dereference(list).Content {
-		if dereference(entry).Kind != yaml.ScalarNode {
+func joinSources(list []any) any {
+	sources := make([]string, len(list))
+	for i, entry := range list {
+		switch entry.(type) {
+		case mapping, []any, nil:
 			return list
 		}
-		sources = append(sources, dereference(entry).Value)
+		sources[i] = fmt.Sprint(entry)
 	}
-	joined := textNode(strings.Join(sources, ", "))
-	joined.Anchor = list.Anchor
-	return joined
+	return strings.Join(sources, ", ")
 }
 
 func dereference(n *yaml.Node) *yaml.Node {

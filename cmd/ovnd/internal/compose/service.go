@@ -70,7 +70,7 @@ func (c *converter) chooseImage(s *types.ServiceConfig) (buildCommand string, er
 	case s.Image != "" && !c.isCompose:
 		c.ignore(s.Name, "build", "")
 	default:
-		s.Image = cmp.Or(s.Image, strings.ToLower(c.typed.Name+"-"+s.Name)) // as Compose names it
+		s.Image = cmp.Or(s.Image, strings.ToLower(c.name+"-"+s.Name)) // as Compose names it
 		buildCommand = "docker compose"
 		for _, file := range c.options.Files {
 			buildCommand += " -f " + cli.ShellQuote(file)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -30,6 +31,8 @@ type Stack struct {
 	Services         []Service
 	// Inactive are the services whose profiles are not active.
 	Inactive []string
+	// Rereadings are the values whose variables Docker's stack commands replace in another way.
+	Rereadings []Rereading
 }
 
 // A Service is a service of a [Stack].
@@ -78,6 +81,7 @@ func (p *Project) Stack(name string) (*Stack, error) {
 		return nil, err
 	}
 	c.warnIgnored()
+	c.stack.Rereadings = slices.SortedFunc(maps.Keys(p.rereadings), func(a, b Rereading) int { return cmp.Compare(a.Place, b.Place) })
 	return c.stack, nil
 }
 

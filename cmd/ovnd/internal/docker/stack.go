@@ -44,7 +44,7 @@ func (d *dockerCLI) loadProject(cmd *cobra.Command) (*compose.Project, error) {
 	o.Files, _ = cmd.Flags().GetStringSlice("compose-file")
 	o.Profiles, _ = cmd.Flags().GetStringSlice("profile")
 	o.SkipInterpolation, _ = cmd.Flags().GetBool("skip-interpolation") // only `stack config` has it
-	return compose.Load(cmd.Context(), o)
+	return compose.Load(o)
 }
 
 func (d *dockerCLI) printStackFile(cmd *cobra.Command, _ []string) error {

@@ -41,8 +41,12 @@ func (d *deployment) plan(ctx context.Context) (err error) {
 		for _, dir := range slices.Backward(created) {
 			_ = os.Remove(dir) // somebody else uses it by now
 		}
+		return err
 	}
-	return err
+	for _, r := range d.rollouts {
+		d.CLI.Warn(r.warnRereadings(d.stack.Rereadings))
+	}
+	return nil
 }
 
 func (d *deployment) planServices(ctx context.Context) error {

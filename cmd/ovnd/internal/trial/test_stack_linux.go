@@ -29,10 +29,10 @@ const (
 )
 
 // readFiles reads the Compose files, before anything is started.
-func (r *testRun) readFiles(ctx context.Context) error {
+func (r *testRun) readFiles(_ context.Context) error {
 	r.stack = &compose.Stack{Name: model.TestStack}
 	if len(r.flags.files) > 0 {
-		project, err := compose.Load(ctx, compose.Options{
+		project, err := compose.Load(compose.Options{
 			Files: r.flags.files, Stdin: r.c.In, Profiles: r.flags.profiles, Dialect: compose.Compose, Warn: r.c.Warn,
 		})
 		if err != nil {
