@@ -4,12 +4,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/sys/signal"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // A refusal is a field of a task's spec that ovnd does not support.
@@ -67,7 +71,7 @@ func privilegeRefusals(c *swarmapi.ContainerSpec) []refusal {
 	}
 	selinux := p.SELinuxContext
 	return []refusal{
-		{!networkOnly(c.Sysctls), "--sysctl", "a task can set only net.*; root sets the others for the whole machine; leave them out"},
+		{!areOwnSysctls(c.Sysctls), "--sysctl", "a task can set only " + model.OwnSysctls + "; root sets the others for the whole machine; leave them out"},
 		{c.Isolation != swarmapi.ContainerIsolationDefault, "--isolation", "it is for Windows; leave it out"},
 		{p.CredentialSpec != nil, "--credential-spec", "it is for Windows; leave it out"},
 		{selinux != nil && selinux.User+selinux.Role+selinux.Type+selinux.Level != "", "Privileges.SELinuxContext", "tasks have no SELinux label of their own; leave it out"},
@@ -83,14 +87,15 @@ func programRefusals(c *swarmapi.ContainerSpec) []refusal {
 		{c.ReadOnly, "--read-only", "a program sees the files of its node; leave it out, and protect directories with --mount …,readonly"},
 		{len(c.Groups) > 0, "--group", "a program has its user's groups; leave it out"},
 		{c.OomScoreAdj != 0, "--oom-score-adj", "it is for container images; leave it out"},
+		{slices.ContainsFunc(slices.Collect(maps.Keys(c.Sysctls)), model.IsIPCSysctl), "--sysctl", "a program shares the machine's IPC, so it can set only net.*; leave the others out"},
 		{seccomp, "Privileges.Seccomp", "it is for container images; leave it out"},
 	}
 }
 
-// networkOnly reports whether all settings belong to a network namespace.
-func networkOnly(sysctls map[string]string) bool {
+// areOwnSysctls reports whether all settings belong to a container's namespaces.
+func areOwnSysctls(sysctls map[string]string) bool {
 	for name := range sysctls {
-		if !strings.HasPrefix(name, "net.") {
+		if !model.IsOwnSysctl(name) {
 			return false
 		}
 	}
@@ -209,16 +214,12 @@ func checkHealth(h *swarmapi.HealthConfig) error {
 	switch form, args := h.Test[0], len(h.Test)-1; form {
 	case "NONE":
 		return nil
-	case "CMD":
+	case "CMD", "CMD-SHELL":
 		if args > 0 {
-			return nil
-		}
-	case "CMD-SHELL":
-		if args == 1 {
 			return nil
 		}
 	default:
 		return fmt.Errorf("health check %q: want NONE, CMD or CMD-SHELL first", form)
 	}
-	return fmt.Errorf("health check %s: want a command behind it, in one string for CMD-SHELL", h.Test[0])
+	return fmt.Errorf("health check %s: want a command behind it", h.Test[0])
 }

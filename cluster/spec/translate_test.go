@@ -84,7 +84,7 @@ func TestCheckTaskSpec(t *testing.T) {
 		},
 		`health check "FOO"`:     health("FOO", "x"),
 		"health check CMD:":      health("CMD"),
-		"health check CMD-SHELL": health("CMD-SHELL", "a", "b"),
+		"health check CMD-SHELL": health("CMD-SHELL"),
 		"--log-driver syslog":    logs("syslog", nil),
 		"--log-opt tag":          logs("json-file", map[string]string{"tag": "x"}),
 		"--log-opt max-size=-3":  logs("", map[string]string{"max-size": "-3"}),
@@ -149,7 +149,7 @@ func TestContainerImageSpec(t *testing.T) {
 		t.Errorf("an unknown option: %v", err)
 	}
 	other = spec(pinned)
-	other.GetContainer().Sysctls["kernel.shmmax"] = "5"
+	other.GetContainer().Sysctls["vm.swappiness"] = "5"
 	if err := checkTaskSpec(other); err == nil || !strings.Contains(err.Error(), "--sysctl") {
 		t.Errorf("a setting of the machine: %v", err)
 	}

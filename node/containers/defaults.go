@@ -17,6 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
@@ -62,8 +63,11 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 		return nil, cerrdefs.ErrInvalidArgument.WithMessage("unknown or invalid runtime name: " + hc.Runtime)
 	}
 	for name := range hc.Sysctls {
-		if !strings.HasPrefix(name, "net.") {
-			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q: a container can set only net.*: leave it out", name))
+		if !model.IsOwnSysctl(name) {
+			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q: a container can set only %s: leave it out", name, model.OwnSysctls))
+		}
+		if model.IsIPCSysctl(name) && hc.IpcMode.IsHost() {
+			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q is the machine's with --ipc host: leave one of them out", name))
 		}
 	}
 	return slices.Concat(warnings, ineffective(hc), warnLowPorts(hc, s.cfg.Runner.LowestPort())), nil

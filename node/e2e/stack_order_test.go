@@ -82,7 +82,7 @@ func testRefusedStack(n *node) {
 	const good = "a: {image: ovnd/whoami, ports: ['8080:80'], deploy: {replicas: 0}"
 	n.wantResult(n.deployFile("r", "services: {"+good+"}, old: {image: ovnd/whoami, deploy: {mode: global, placement: {constraints: [node.id==none]}}}}", "--detach=false"), 0)
 	for z, want := range map[string]string{
-		"z: {image: ovnd/whoami, sysctls: {kernel.shmmax: 1}}":      "service r_z: sysctls is not supported",
+		"z: {image: ovnd/whoami, sysctls: {vm.swappiness: 1}}":      "service r_z: sysctls is not supported",
 		"z: {image: ovnd/whoami, healthcheck: {interval: 1us}}":     "service r_z: .*Interval",
 		"z: {image: ovnd/whoami, ports: ['8080:81']}":               "port 8080 is already in use by service r_a",
 		"z: {image: 'localhost:1/none'}":                            "service r_z: No such image",

@@ -3,14 +3,17 @@ package shim
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
 
@@ -43,7 +46,7 @@ func takeOwn(cfg *config, fds []int) []int {
 	return fds
 }
 
-// setSysctls sets kernel parameters of this network namespace.
+// setSysctls sets kernel parameters of this network namespace and of this IPC namespace.
 func setSysctls(t *protocol.Task) error {
 	if t == nil {
 		return nil
@@ -63,9 +66,31 @@ func setSysctls(t *protocol.Task) error {
 			_, err = f.WriteString(t.Sysctls[name])
 			err = errors.Join(err, f.Close())
 		}
+		if errors.Is(err, fs.ErrPermission) && model.IsIPCSysctl(name) {
+			err = checkIPCLimit(path, t.Sysctls[name])
+		}
 		if err != nil {
 			return fmt.Errorf("--sysctl %s=%s: %w", name, t.Sysctls[name], err)
 		}
+	}
+	return nil
+}
+
+// checkIPCLimit accepts a limit that this process may not set, if the namespace has a higher one. Only the namespace's
+// user 0 may set it, which a container with one user lacks. Programs ask for these limits in order to raise them.
+func checkIPCLimit(path, value string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	have, want := strings.Fields(string(text)), strings.Fields(value)
+	isEnough := slices.EqualFunc(have, want, func(a, b string) bool {
+		limit, _ := strconv.ParseUint(a, 10, 64) // the kernel has written it
+		wanted, err := strconv.ParseUint(b, 10, 64)
+		return err == nil && wanted <= limit
+	})
+	if !isEnough {
+		return fmt.Errorf(`it is %s, and only a node with subordinate IDs on a recent kernel can raise it: see "ovnd doctor", or leave it out`, strings.Join(have, " "))
 	}
 	return nil
 }

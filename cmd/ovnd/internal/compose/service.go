@@ -92,6 +92,9 @@ func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {
 		TTY: s.Tty, OpenStdin: s.StdinOpen, ReadOnly: s.ReadOnly, Init: s.Init, Isolation: container.Isolation(s.Isolation),
 		Privileges: c.privileges(s), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
 	}
+	if h := spec.Healthcheck; h != nil && len(h.Test) > 2 && h.Test[0] == "CMD-SHELL" {
+		c.warn(`service %s: the health check runs only %q, as in Docker: write the whole command in one string behind CMD-SHELL`, s.Name, h.Test[1])
+	}
 	spec.CapabilityAdd, spec.CapabilityDrop = opts.EffectiveCapAddCapDrop(s.CapAdd, s.CapDrop)
 	// An empty entrypoint removes the image's. A spec says so by one empty word.
 	if c.isCompose && s.Entrypoint != nil && len(s.Entrypoint) == 0 && !isProgram(s.Image) {
