@@ -77,7 +77,7 @@ type index struct {
 }
 
 // A record contains the answers for a name. If no task of the name accepts new
-// connections, it has no addresses.
+// connections, it has no addresses, except with [directory.AliasEarly].
 type record struct {
 	v4, v6 []netip.Addr // sorted, without duplicates
 
@@ -273,7 +273,7 @@ func (r *record) setAddresses() {
 		}
 	}
 	for _, svc := range r.services {
-		if svc.VIP.IsValid() {
+		if answersWithVIP(svc) {
 			r.add(svc.VIP)
 		} else {
 			r.addTasks(svc)
@@ -289,7 +289,25 @@ func (r *record) setAddresses() {
 			}
 		}
 	}
+	if r.empty() {
+		for _, ep := range r.notReady {
+			if !ep.Disabled && slices.Contains(ep.Aliases, directory.AliasEarly) {
+				r.add(ep.Addr)
+			}
+		}
+	}
 	r.v4, r.v6 = unique(r.v4), unique(r.v6)
+}
+
+// answersWithVIP reports whether a service's names lead to its VIP, and not to its tasks.
+func answersWithVIP(svc *directory.Service) bool {
+	switch {
+	case len(svc.Backends) == 0 && slices.Contains(svc.Aliases, directory.AliasEarly):
+		return false
+	case len(svc.Backends) == 1 && slices.Contains(svc.Aliases, directory.AliasSingle):
+		return false
+	}
+	return svc.VIP.IsValid()
 }
 
 func unique(addrs []netip.Addr) []netip.Addr {

@@ -40,6 +40,35 @@ func TestIndexFollowsChanges(t *testing.T) {
 	}
 }
 
+// The aliases of `ovnd test` give a service the names that it has in Compose.
+func TestNamesOfCompose(t *testing.T) {
+	early, single := []string{directory.AliasEarly}, []string{directory.AliasEarly, directory.AliasSingle}
+	for _, c := range []struct {
+		aliases []string
+		pending []bool // of each task
+		want    string
+	}{
+		{nil, []bool{true}, "[]"},
+		{nil, []bool{false}, "[10.0.0.99]"},
+		{early, []bool{true, true}, "[10.0.0.1 10.0.0.2]"},
+		{early, []bool{true, false}, "[10.0.0.99]"},
+		{single, []bool{true}, "[10.0.0.1]"},
+		{single, []bool{true, false}, "[10.0.0.2]"},
+		{single, []bool{false, false}, "[10.0.0.99]"},
+	} {
+		builder := directory.NewBuilder(0)
+		for i, pending := range c.pending {
+			a := netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
+			builder.Set(&directory.Endpoint{ID: a.String(), Addr: a, ServiceID: "db", ServiceName: "db", Aliases: c.aliases, VIP: netip.MustParseAddr("10.0.0.99"), Pending: pending})
+		}
+		snap := &directory.Snapshot{Name: "net", VNI: 1}
+		builder.Fill(snap)
+		if got := fmt.Sprint(newIndex(snap, nil).lookup("db").addresses()); got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}
+
 // names returns the addresses of all names, sorted.
 func names(ix *index) (list []string) {
 	for name, r := range ix.records.All() {

@@ -27,6 +27,14 @@ type Service struct {
 	claimedVIP netip.Addr // VIP in its endpoints' records; another service may get it, see Builder.assignVIP
 }
 
+// A service with one of these aliases has the names of Compose. `ovnd test` adds them.
+const (
+	// AliasEarly makes the service's names lead to its starting tasks while none is ready.
+	AliasEarly = "early.ovnd"
+	// AliasSingle makes them lead to its task, and not to its VIP, while it has only one.
+	AliasSingle = "single.ovnd"
+)
+
 // A Protocol is the transport protocol of a published port. The numbers are those in
 // libnetwork's and SwarmKit's records.
 type Protocol uint8
