@@ -60,9 +60,15 @@ func (t *Task) healthCheckLocked() (cfg health.Config, check checkFunc) {
 		Interval: h.Interval, Timeout: h.Timeout, StartPeriod: h.StartPeriod,
 		StartInterval: h.StartInterval, Retries: h.Retries,
 	}
+	if t.runner.cfg.Node.Test.Active() && cfg.Interval == 0 && cfg.StartPeriod == 0 {
+		cfg.StartPeriod = health.DefaultInterval // so a test need not wait for that interval. No failure counts earlier
+	}
 	session := t.session
 	return cfg, func(ctx context.Context) (int, string, error) {
 		code, output, err := probe(ctx, session, args)
+		if errors.Is(err, sandbox.ErrEnded) || syncs.Closed(session.Exited()) {
+			return 0, "", context.Canceled // so the last result is one of the running task
+		}
 		if errors.Is(err, unix.EAGAIN) && t.spec.Limits.PIDs > 0 {
 			err = errors.New(err.Error()) // no shortage of the machine: the task has used up its own processes
 		}
