@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/docker/cli/cli/compose/convert"
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
@@ -44,6 +45,10 @@ type Options struct {
 	// NetworksExist is called when they do, before the first service is created. It may be nil.
 	NetworksExist func()
 
+	// StateOf returns the state of a task's container, or nil if it is unknown. Without it Deploy asks the manager,
+	// which knows those of its own node.
+	StateOf func(context.Context, *swarm.Task) *container.State
+
 	// Wait waits until all services are ready. Otherwise Deploy waits only for those that others depend on.
 	Wait bool
 	// Timeout limits the wait; 0 is no limit.
@@ -67,6 +72,9 @@ type deployment struct {
 
 // Deploy creates or updates a stack. If the manager refuses any part of it, nothing is changed.
 func Deploy(ctx context.Context, s *compose.Stack, o Options) error {
+	if o.StateOf == nil {
+		o.StateOf = func(ctx context.Context, t *swarm.Task) *container.State { return StateOn(ctx, o.Docker, t) }
+	}
 	d := &deployment{
 		Options: o, stack: s, ruleWarnings: newRuleWarnings(s),
 		secrets: versions{kind: "secret", maxSize: maxSecretSize, api: secretAPI{o.Docker}, out: o.Out},

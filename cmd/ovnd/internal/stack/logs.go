@@ -12,7 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/moby/moby/api/pkg/stdcopy"
 	"github.com/moby/moby/api/types/swarm"
@@ -22,13 +21,8 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
-const (
-	// failureLines is the number of a task's last lines in an error, and failureTimeout limits the wait for them.
-	failureLines   = "10"
-	failureTimeout = 5 * time.Second
-	// maxLine is the length in bytes at which a line of a log is split.
-	maxLine = 64 << 10
-)
+// maxLine is the length in bytes at which a line of a log is split.
+const maxLine = 64 << 10
 
 // LogOptions select lines of logs, as for `service logs`.
 type LogOptions struct {
@@ -165,24 +159,4 @@ func eachLine(log io.ReadCloser, spec *swarm.ContainerSpec, f func(line string) 
 			return err
 		}
 	}
-}
-
-// lastLines returns the end of a task's log, indented for an error. t may be nil.
-func lastLines(ctx context.Context, api client.APIClient, t *swarm.Task) (lines []string) {
-	if t == nil || t.NodeID == "" {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, failureTimeout)
-	defer cancel()
-	log, err := api.TaskLogs(ctx, t.ID, client.TaskLogsOptions{ShowStdout: true, ShowStderr: true, Tail: failureLines})
-	if err == nil {
-		err = eachLine(log, t.Spec.ContainerSpec, func(line string) error {
-			lines = append(lines, "  | "+line)
-			return nil
-		})
-	}
-	if err != nil && t.Status.ContainerStatus != nil {
-		lines = append(lines, "  Its log cannot be read: "+cli.WithoutDaemon(err))
-	}
-	return lines
 }

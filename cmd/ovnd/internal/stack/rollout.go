@@ -20,6 +20,8 @@ const (
 	patience = 15 * time.Second
 	// placementTime is the time after which a global service without tasks is taken to have no nodes.
 	placementTime = time.Second
+	// endReportTime is the time in which a node reports that a task has ended.
+	endReportTime = 2 * time.Second
 	// defaultHealthInterval is Docker's time between two health checks.
 	defaultHealthInterval = 30 * time.Second
 )
@@ -41,6 +43,8 @@ type status struct {
 	task  *swarm.Task // whose log explains the text; may be nil
 	// started, healthy and completed are the conditions of depends_on.
 	started, healthy, completed bool
+	// hasEnded says that a task has ended with 0 for good, so the service will not be healthy.
+	hasEnded bool
 }
 
 // A rollout follows one service through a deployment.
@@ -55,6 +59,7 @@ type rollout struct {
 
 	ended         map[string]bool      // IDs of the tasks that had ended before the deployment
 	runningSince  map[string]time.Time // by task ID; zero for those that ran before the deployment
+	isChecked     map[string]bool      // by task ID; see findChecked
 	troubledSince time.Time
 	status        status
 	printed       string
@@ -62,7 +67,10 @@ type rollout struct {
 }
 
 func newRollout(s *compose.Service, seen *view) *rollout {
-	r := &rollout{Service: s, before: seen.service(s.Spec.Name), ended: make(map[string]bool), runningSince: make(map[string]time.Time)}
+	r := &rollout{
+		Service: s, before: seen.service(s.Spec.Name),
+		ended: make(map[string]bool), runningSince: make(map[string]time.Time), isChecked: make(map[string]bool),
+	}
 	if r.before == nil {
 		return r
 	}
@@ -183,6 +191,9 @@ func (r *rollout) judgeSlots(seen *view, slots map[string][]swarm.Task, monitor 
 	for _, key := range slices.Sorted(maps.Keys(slots)) {
 		one := r.judgeSlot(seen, slots[key], monitor)
 		all.started = all.started || one.started
+		if one.hasEnded {
+			all.hasEnded, all.task = true, cmp.Or(all.task, one.task)
+		}
 		healthy += count(one.healthy)
 		completed += count(one.completed)
 		ready += count(one.phase == phaseReady)
@@ -237,9 +248,9 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 	isFinal := t.DesiredState == swarm.TaskStateShutdown
 	switch state := t.Status.State; {
 	case state == swarm.TaskStateComplete:
-		s := status{text: endOf(t), task: t, started: true, healthy: true, completed: true}
+		s := status{text: endOf(t), task: t, started: true, completed: true}
 		if isFinal || !r.restartsAfterSuccess() {
-			s.phase = phaseReady
+			s.phase, s.hasEnded = phaseReady, true
 		}
 		return s
 	case hasFailed(t) && isFinal:
@@ -250,6 +261,11 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 		if _, ok := r.runningSince[t.ID]; !ok {
 			r.runningSince[t.ID] = now
 		}
+		// A task that ends with 0 while it starts is reported as running first, but without a process.
+		mayHaveEnded := t.Status.ContainerStatus != nil && t.Status.ContainerStatus.PID == 0
+		if mayHaveEnded && now.Sub(r.runningSince[t.ID]) < endReportTime {
+			return status{text: "starting", task: t, started: true}
+		}
 		s := status{text: "running", task: t, started: true, healthy: true}
 		if now.Sub(r.runningSince[t.ID]) >= monitor && !r.isJob() {
 			s.phase = phaseReady
@@ -257,6 +273,8 @@ func (r *rollout) judgeTask(t *swarm.Task, now time.Time, monitor time.Duration)
 		return s
 	case state == swarm.TaskStatePending && t.Status.Err != "" && t.DesiredState != swarm.TaskStateReady:
 		return status{phase: phaseTroubled, text: t.Status.Err, started: true} // waiting would not help its dependents
+	case state == swarm.TaskStateStarting && r.isChecked[t.ID]:
+		return status{text: "waiting for its health check", task: t, started: true}
 	case state == swarm.TaskStateStarting && r.hasHealthCheck():
 		// Its name answers once it is healthy, so dependents wait for the first check. They wait no longer, because
 		// the check may need them.

@@ -25,7 +25,9 @@ func TestJudging(t *testing.T) {
 		failed     = task(1, swarm.TaskStateFailed, swarm.TaskStateShutdown, "exit 3")
 		ended      = task(1, swarm.TaskStateComplete, swarm.TaskStateShutdown, "")
 		unassigned = task(1, swarm.TaskStatePending, swarm.TaskStateRunning, "no suitable node")
+		gone       = running
 	)
+	gone.Status.ContainerStatus = &swarm.ContainerStatus{}
 	for _, c := range []struct {
 		name                   string
 		tasks                  []swarm.Task
@@ -44,6 +46,8 @@ func TestJudging(t *testing.T) {
 		{name: "keeps failing", tasks: []swarm.Task{failed, failed, delayed}, after: long, want: phaseFailed, wantStarted: true},
 		{name: "keeps ending", tasks: []swarm.Task{ended, ended, delayed}, after: long, want: phaseFailed, wantStarted: true},
 		{name: "may need another", tasks: []swarm.Task{failed, delayed}, after: long, othersStart: true, want: phaseTroubled, wantStarted: true},
+		{name: "ended before it was healthy", tasks: []swarm.Task{ended}, hasCheck: true, want: phaseReady, wantStarted: true},
+		{name: "about to be reported as ended", tasks: []swarm.Task{gone}, hasCheck: true, want: phaseStarting, wantStarted: true},
 		{name: "given up", tasks: []swarm.Task{failed}, want: phaseFailed, wantStarted: true},
 		{name: "no node", tasks: []swarm.Task{unassigned}, after: long, want: phaseFailed, wantStarted: true},
 	} {

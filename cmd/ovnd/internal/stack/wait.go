@@ -111,7 +111,7 @@ func (d *deployment) blockers(r *rollout) (list []*rollout) {
 		other := d.rollout(dependency.Service)
 		status := other.status
 		reached := map[compose.Condition]bool{compose.Started: status.started, compose.Healthy: status.healthy, compose.Completed: status.completed}
-		isExcused := dependency.Optional && status.phase == phaseFailed
+		isExcused := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == compose.Healthy)
 		if !reached[dependency.Condition] && !isExcused {
 			list = append(list, other)
 		}
@@ -142,11 +142,18 @@ func (d *deployment) observe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if d.stack.Dialect == compose.Compose { // their names answer already, so dependents need not wait
+		d.findChecked(ctx, seen)
+	}
 	submitted := slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool { return r.submitted.IsZero() })
 	// A service that fails may only lack another that is still starting.
 	othersStart := slices.ContainsFunc(submitted, func(r *rollout) bool { return r.status.phase == phaseStarting })
 	for _, r := range submitted {
 		r.observe(seen, d.Monitor, othersStart)
+		if dependent := d.needsHealthy(r); dependent != nil && r.status.hasEnded {
+			r.status.phase = phaseFailed
+			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it runs once, write %s", dependent.name(), compose.Completed)
+		}
 		status := r.status
 		isDue := status.phase == phaseReady || seen.at.Sub(cmp.Or(r.printedAt, r.submitted)) >= progressInterval
 		if isDue && status.text != r.printed && status.phase != phaseFailed {
@@ -157,16 +164,47 @@ func (d *deployment) observe(ctx context.Context) error {
 	return nil
 }
 
-// failure returns an error with the states and last lines of some services.
+// findChecked marks the starting tasks that run, and wait for their health check.
+func (d *deployment) findChecked(ctx context.Context, seen *view) {
+	for _, r := range d.rollouts {
+		for _, t := range seen.tasks[r.id] {
+			if t.Status.State == swarm.TaskStateStarting && !r.isChecked[t.ID] {
+				state := d.StateOf(ctx, &t)
+				r.isChecked[t.ID] = state != nil && state.Running && state.Health != nil
+			}
+		}
+	}
+}
+
+// needsHealthy returns a service that cannot be submitted until r is healthy, or nil.
+func (d *deployment) needsHealthy(r *rollout) *rollout {
+	for _, other := range d.rollouts {
+		if other.submitted.IsZero() && slices.Contains(other.DependsOn, compose.Dependency{Service: r.name(), Condition: compose.Healthy}) {
+			return other
+		}
+	}
+	return nil
+}
+
+// failure returns an error with the states and last lines of some services, and of all others whose tasks fail.
 func (d *deployment) failure(ctx context.Context, culprits []*rollout, verdict string) error {
 	var lines, left []string
-	for _, r := range culprits {
+	add := func(r *rollout, verdict string) {
 		lines = append(lines, fmt.Sprintf("service %s %s: %s", r.name(), verdict, r.status.text))
-		lines = append(lines, lastLines(ctx, d.Docker, r.status.task)...)
+		if t := r.status.task; t != nil {
+			lines = append(lines, Explain(ctx, d.Docker, t, d.StateOf(ctx, t))...)
+		}
+	}
+	for _, r := range culprits {
+		add(r, verdict)
 	}
 	for _, r := range d.rollouts {
-		if r.submitted.IsZero() {
+		switch phase := r.status.phase; {
+		case r.submitted.IsZero():
 			left = append(left, r.name())
+		case slices.Contains(culprits, r):
+		case phase == phaseFailed, phase == phaseTroubled:
+			add(r, "is failing too")
 		}
 	}
 	if len(left) > 0 {
