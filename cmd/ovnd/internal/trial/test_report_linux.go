@@ -18,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -33,6 +34,7 @@ const (
 type logSource struct {
 	kind, name, state string
 	tty               bool
+	failed            failedTask // of a service; zero if it has none
 	open              func(ctx context.Context, tail string) (io.ReadCloser, error)
 }
 
@@ -51,8 +53,22 @@ func (s logSource) copyTo(ctx context.Context, w io.Writer, tail string) error {
 	return err
 }
 
-// logSources returns the services and containers, each sorted by name.
-func (r *testRun) logSources(ctx context.Context) (sources []logSource, err error) {
+// logSources returns the services and containers, sorted by name.
+func (r *testRun) logSources(ctx context.Context) ([]logSource, error) {
+	services, err := r.serviceSources(ctx)
+	if err != nil {
+		return nil, err
+	}
+	containers, err := r.containerSources(ctx)
+	return sortedByName(append(services, containers...)), err
+}
+
+func sortedByName(sources []logSource) []logSource {
+	slices.SortFunc(sources, func(a, b logSource) int { return strings.Compare(a.name, b.name) })
+	return sources
+}
+
+func (r *testRun) serviceSources(ctx context.Context) (sources []logSource, err error) {
 	services, err := r.docker.ServiceList(ctx, client.ServiceListOptions{})
 	if err != nil {
 		return nil, err
@@ -61,19 +77,17 @@ func (r *testRun) logSources(ctx context.Context) (sources []logSource, err erro
 	if err != nil {
 		return nil, err
 	}
+	failed := r.failedTasks(ctx, tasks.Items)
 	for _, s := range services.Items {
 		spec := s.Spec.TaskTemplate.ContainerSpec
 		sources = append(sources, logSource{
-			kind: "service", name: s.Spec.Name, state: stateOf(s.ID, tasks.Items), tty: spec != nil && spec.TTY,
+			kind: "service", name: s.Spec.Name, state: stateOf(s.ID, tasks.Items), tty: spec != nil && spec.TTY, failed: failed[s.ID],
 			open: func(ctx context.Context, tail string) (io.ReadCloser, error) {
 				return r.docker.ServiceLogs(ctx, s.ID, client.ServiceLogsOptions{ShowStdout: true, ShowStderr: true, Tail: tail, Timestamps: tail == "all"})
 			},
 		})
 	}
-	containers, err := r.containerSources(ctx)
-	sources = append(sources, containers...)
-	slices.SortFunc(sources, func(a, b logSource) int { return strings.Compare(a.name, b.name) })
-	return sources, err
+	return sources, nil
 }
 
 func (r *testRun) containerSources(ctx context.Context) (sources []logSource, err error) {
@@ -121,10 +135,15 @@ func stateOf(serviceID string, tasks []swarm.Task) string {
 	return strings.Join(states, ", ")
 }
 
-// report prints what helps to understand a failed command: states, last lines and failed connections.
+// report prints what helps to understand a failed command: states, last lines and failed connections. After a
+// success it prints only the services that have failed.
 func (r *testRun) report(ctx context.Context, code int) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+	if code == 0 {
+		r.warnFailed(ctx)
+		return
+	}
 	w := r.c.Err
 	fmt.Fprintf(w, "ovnd test: the command ended with status %d\n", code)
 	sources, err := r.logSources(ctx)
@@ -135,6 +154,7 @@ func (r *testRun) report(ctx context.Context, code int) {
 		for line := range strings.Lines(log.String()) {
 			fmt.Fprintf(w, "  | %s\n", strings.TrimRight(line, "\r\n"))
 		}
+		printLines(w, stack.FailedCheck(s.failed.state))
 	}
 	flows, flowErr := r.flows(ctx)
 	flows = slices.DeleteFunc(flows, func(f types.Flow) bool { return f.Verdict == types.VerdictOK })
@@ -144,6 +164,12 @@ func (r *testRun) report(ctx context.Context, code int) {
 	}
 	if err = errors.Join(err, flowErr); err != nil {
 		fmt.Fprintln(w, "WARNING: this report is incomplete:", err)
+	}
+}
+
+func printLines(w io.Writer, lines []string) {
+	for _, line := range lines {
+		fmt.Fprintln(w, line)
 	}
 }
 

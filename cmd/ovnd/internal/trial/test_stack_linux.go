@@ -3,10 +3,13 @@ package trial
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
+	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -16,6 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (
@@ -45,6 +49,7 @@ func (r *testRun) readFiles(_ context.Context) error {
 	if r.flags.nodes > 1 {
 		keepVolumesTogether(r.stack)
 	}
+	nameAsCompose(r.stack)
 	if len(r.stack.Networks) == 0 {
 		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
 	}
@@ -76,8 +81,72 @@ func keepVolumesTogether(s *compose.Stack) {
 	}
 }
 
+// nameAsCompose lets the names of services answer from the start of their tasks. That of a single task leads to its own
+// address, unless the file asks for a VIP. The services keep their VIPs, which published ports and scaling need.
+func nameAsCompose(s *compose.Stack) {
+	for i := range s.Services {
+		spec := &s.Services[i].Spec
+		aliases := []string{directory.AliasEarly}
+		if isSingle(spec) && spec.EndpointSpec.Mode != swarm.ResolutionModeVIP {
+			aliases = append(aliases, directory.AliasSingle)
+		}
+		for j, n := range spec.TaskTemplate.Networks {
+			if container.NetworkMode(n.Target).IsUserDefined() {
+				spec.TaskTemplate.Networks[j].Aliases = slices.Concat(n.Aliases, aliases)
+			}
+		}
+	}
+}
+
+// isSingle reports whether a service has one task.
+func isSingle(spec *swarm.ServiceSpec) bool {
+	return spec.Mode.Replicated != nil && *cmp.Or(spec.Mode.Replicated.Replicas, new(uint64(1))) == 1
+}
+
+// shareTmpfsVolumes replaces each tmpfs volume that several tasks mount by a directory of the swarm. A node would give
+// each task a tmpfs of its own.
+func (r *testRun) shareTmpfsVolumes() error {
+	drivers := make(map[string][]*mount.Driver) // by volume, twice if the service has several tasks
+	for _, s := range r.stack.Services {
+		for _, m := range s.Spec.TaskTemplate.ContainerSpec.Mounts {
+			if m.VolumeOptions == nil || m.VolumeOptions.DriverConfig == nil || m.VolumeOptions.DriverConfig.Options["type"] != "tmpfs" {
+				continue
+			}
+			drivers[m.Source] = append(drivers[m.Source], m.VolumeOptions.DriverConfig)
+			if !isSingle(&s.Spec) {
+				drivers[m.Source] = append(drivers[m.Source], m.VolumeOptions.DriverConfig)
+			}
+		}
+	}
+	for name, list := range drivers {
+		var tmpfs model.TaskMount
+		if len(list) == 1 || tmpfs.SetTmpfs(list[0].Options["o"]) != nil { // the manager refuses wrong options
+			continue
+		}
+		if tmpfs.Size > 0 || tmpfs.Tmpfs != "" || tmpfs.Mode != 0 || tmpfs.ReadOnly {
+			r.c.Warn([]string{"volume " + name + ": its tmpfs options have no effect: tasks share it as a directory that all users may write"})
+		}
+		dir, err := os.MkdirTemp(r.swarm.ImageDir, "tmpfs-")
+		if err == nil {
+			err = os.Chmod(dir, 0o777|os.ModeSticky)
+		}
+		if err != nil {
+			return fmt.Errorf("volume %s: %w", name, err)
+		}
+		for _, driver := range list {
+			driver.Options = map[string]string{"type": "none", "o": "bind", "device": dir}
+		}
+	}
+	return nil
+}
+
 // deploy returns the command when all services are ready. It gets its addresses while they start.
 func (r *testRun) deploy(ctx context.Context) (command *access.TestCommand, err error) {
+	if err := r.shareTmpfsVolumes(); err != nil {
+		return nil, err
+	}
+	nodes := r.connectNodes()
+	defer nodes.close()
 	networks := make([]string, len(r.stack.Networks))
 	for i, n := range r.stack.Networks {
 		networks[i] = n.Name
@@ -89,7 +158,7 @@ func (r *testRun) deploy(ctx context.Context) (command *access.TestCommand, err 
 	}
 	err = stack.Deploy(ctx, r.stack, stack.Options{
 		CLI: r.manager, Docker: r.docker, Out: io.Discard, Progress: r.c.Err, NetworksExist: func() { attaching.Go(attach) },
-		ResolveImage: stack.ResolveNever, Wait: true, Timeout: r.flags.timeout, Monitor: testMonitor,
+		ResolveImage: stack.ResolveNever, Wait: true, Timeout: r.flags.timeout, Monitor: testMonitor, StateOf: nodes.stateOf,
 	})
 	err = cmp.Or(err, attaching.Wait())
 	return command, err
