@@ -134,21 +134,62 @@ func TestTestWithFiles(t *testing.T) {
 	n := testUser(t, "compose.yml", orderFile, ".env", "WORD=once\n")
 	n.env = append(n.env, "PWD="+n.home())
 	r := n.run("test", "-c", "compose.yml", "--profile", "extra", "--nodes", "2", "--", lab.Program(t, "bash"), "-c", orderScript)
-	n.wantTest(r, 0)
+	n.wantTest(r, 0, `but service slow is unhealthy\n  Its health check ended with status 1, without output`)
 	if want := "service: api\nservice: db\nslow migrate-once\napi db extra migrate slow\nstill there\n"; r.stdout != want {
 		t.Errorf("output %q, want %q\n%s", r.stdout, want, r.stderr)
+	}
+}
+
+// membersFile needs what Compose gives. The check of one passes only when two has written to their tmpfs, although two
+// depends on one. seed fails when the command says so.
+const membersFile = `x-member: &member
+  image: team/app:1
+  entrypoint: [/bin/sh, -c]
+  volumes: [shared:/shared]
+  sysctls: {kernel.shmmax: 68719476736}
+services:
+  one:
+    <<: *member
+    command: ["exec ovnd-whoami"]
+    ports: ["8080:80"]
+    healthcheck: {test: [CMD-SHELL, "[ -e /shared/two ] && getent hosts one", ignored], interval: 50ms, retries: 2000}
+  two:
+    <<: *member
+    command: ["getent hosts one && getent hosts two && echo >/shared/two; exec sleep 600"]
+    depends_on: [one]
+  seed:
+    <<: *member
+    command: ["until [ -e /shared/fail ]; do sleep 0.05; done; echo no such table; exit 3"]
+volumes: {shared: {driver_opts: {type: tmpfs, device: tmpfs}}}
+`
+
+const membersScript = `set -e; exec 3<>/dev/tcp/localhost/8080
+ovnd service ps -q one | xargs ovnd inspect --format '{{range .NetworksAttachments}}{{.Addresses}}{{end}}' | grep -F "[$(getent hosts one | cut -d' ' -f1)/"
+ovnd exec two.1 /bin/sh -c 'echo >/shared/fail'
+until ovnd service ps seed | grep -q Failed; do sleep 0.05; done`
+
+func TestTestAsCompose(t *testing.T) {
+	t.Parallel()
+	n := testUser(t, "compose.yml", membersFile)
+	r := n.run("test", "-c", "compose.yml", "--load", saveImage(t, "team/app:1", runtime.GOARCH), "--", lab.Program(t, "bash"), "-c", membersScript)
+	n.wantTest(r, 0, `ended with 0, but service seed failed: non-zero exit \(3\)\n  \| no such table`, `health check runs only`)
+	if strings.Count(r.stderr, "but service") != 1 {
+		t.Errorf("it names other services too:\n%s", r.stderr)
 	}
 }
 
 func TestTestRefusesBadFiles(t *testing.T) {
 	t.Parallel()
 	n := testUser(t)
+	const needsA = "b: {image: ovnd/whoami, depends_on: {a: {condition: service_healthy}}}"
 	for services, want := range map[string]string{
-		"a: {image: x, depends_on: [a]}":                                               "cycle: a -> a",
-		"a: {image: x, depends_on: [bee]}":                                             `undefined service "bee"`,
-		"a: {build: ., image: own/a}":                                                  `docker save own/a \| ovnd test --load -`,
-		"a: {image: 'localhost:1/a', volumes: [./d:/d]}":                               "localhost:1/a",
-		"a: {image: host, command: [sh, -c, 'echo no password; exit 3'], ports: [80]}": `service a failed: non-zero exit \(3\)\n  \| no password`,
+		"a: {image: x, depends_on: [a]}":                                                    "cycle: a -> a",
+		"a: {image: x, depends_on: [bee]}":                                                  `undefined service "bee"`,
+		"a: {build: ., image: own/a}":                                                       `docker save own/a \| ovnd test --load -`,
+		"a: {image: 'localhost:1/a', volumes: [./d:/d]}":                                    "localhost:1/a",
+		"a: {image: host, command: [sh, -c, 'echo no password; exit 3'], ports: [80]}":      `service a failed: non-zero exit \(3\)\n  \| no password`,
+		"a: {image: host, command: [echo, usage], healthcheck: {test: 'false'}}, " + needsA: `service a failed: it has ended with 0, but b waits.*\n  \| usage`,
+		"a: {image: host, command: [sleep, '600'], healthcheck: {test: 'echo no login; exit 2', interval: 10ms}}, " + needsA: `status 2:\n  \| no login`,
 	} {
 		r := n.runWith(strings.NewReader("services: {"+services+"}"), "test", "-c", "-", "--", "touch", "d")
 		n.wantTest(r, 125, want)

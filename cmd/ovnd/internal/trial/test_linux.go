@@ -115,7 +115,7 @@ func (f *testFlags) run(ctx context.Context, c *cli.CLI, args []string) error {
 		return err
 	}
 	r := &testRun{flags: f, c: c}
-	if err := r.readFiles(ctx); err != nil {
+	if err := r.readFiles(); err != nil {
 		return testFailure(err)
 	}
 	if f.logs != "" {
@@ -186,7 +186,7 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 		_ = os.Unsetenv(name) // the name is valid
 	}
 	code, err = command.Run(ctx, r.commandEnv(), args)
-	if code != 0 && err == nil {
+	if err == nil {
 		r.report(ctx, code)
 	}
 	if r.flags.egress.Value().Audited && err == nil {

@@ -33,7 +33,7 @@ const (
 )
 
 // readFiles reads the Compose files, before anything is started.
-func (r *testRun) readFiles(_ context.Context) error {
+func (r *testRun) readFiles() error {
 	r.stack = &compose.Stack{Name: model.TestStack}
 	if len(r.flags.files) > 0 {
 		project, err := compose.Load(compose.Options{
