@@ -189,7 +189,7 @@ func TestTestRefusesBadFiles(t *testing.T) {
 		"a: {image: 'localhost:1/a', volumes: [./d:/d]}":                                    "localhost:1/a",
 		"a: {image: host, command: [sh, -c, 'echo no password; exit 3'], ports: [80]}":      `service a failed: non-zero exit \(3\)\n  \| no password`,
 		"a: {image: host, command: [echo, usage], healthcheck: {test: 'false'}}, " + needsA: `service a failed: it has ended with 0, but b waits.*\n  \| usage`,
-		"a: {image: host, command: [sleep, '600'], healthcheck: {test: 'echo no login; exit 2', interval: 10ms}}, " + needsA: `status 2:\n  \| no login`,
+		"a: {image: host, command: [sh, -c, 'trap \"sleep 0.3\" TERM; sleep 600 & wait'], healthcheck: {test: 'echo no login; exit 2', interval: 10ms}}, " + needsA: `status 2:\n  \| no login`,
 	} {
 		r := n.runWith(strings.NewReader("services: {"+services+"}"), "test", "-c", "-", "--", "touch", "d")
 		n.wantTest(r, 125, want)

@@ -53,8 +53,13 @@ type ShimError struct {
 
 func (e ShimError) Error() string { return e.Text }
 
-// Is reports whether target is the error's errno.
-func (e ShimError) Is(target error) bool { return e.Errno != 0 && target == error(e.Errno) }
+// Is reports whether target is the error's errno, or [ErrEnded] for its text.
+func (e ShimError) Is(target error) bool {
+	if target == ErrEnded {
+		return e.Text == ErrEnded.Error()
+	}
+	return e.Errno != 0 && target == error(e.Errno)
+}
 
 // MaxReason limits the text that says why a command did not start, in bytes. An error
 // may contain the longest argument, and must fit into a message.
