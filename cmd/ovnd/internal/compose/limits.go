@@ -23,7 +23,7 @@ const (
 	maxFileSize    = cli.MaxCheckedFile
 	maxDepth       = 100 // of YAML, of include and of extends
 	maxDocuments   = 64  // that are merged with each other
-	maxListEntries = 5000
+	maxListEntries = 10_000
 	maxServices    = 2000
 	maxEnvLines    = 100_000
 	// specialFileTime is the time in which a named pipe or a device has to end.

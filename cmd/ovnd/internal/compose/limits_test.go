@@ -72,7 +72,7 @@ func TestLimitsOfYAML(t *testing.T) {
 		"a repeated text":  {"x-a: &a " + strings.Repeat("a", 1<<20) + "\nx-b: [" + strings.Repeat("*a,", 100) + "]", "bytes, with each use"},
 		"many defaults":    {"x-a: " + strings.Repeat("${A:-b}", 10_000), "values and variables"},
 		"a range of ports": {fmt.Sprintf(service, `ports: ["10000-60000:10000-60000"]`), "32768 ports"},
-		"a list of ports":  {fmt.Sprintf(service, "ports: ["+repeat(50_000, "%[2]d,")+"]"), "more than 5000 entries"},
+		"a list of ports":  {fmt.Sprintf(service, "ports: ["+repeat(50_000, "%[2]d,")+"]"), "more than 10000 entries"},
 		"many services":    {"services:\n" + repeat(2001, " s%[1]d: {image: x}\n"), "at most 2000 services"},
 	} {
 		t.Run(name, fileCase{files: []string{"a.yaml", c.content}, want: []string{"error: a.yaml", c.want}}.runQuickly)

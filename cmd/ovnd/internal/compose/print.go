@@ -19,7 +19,9 @@ func (p *Project) YAML() ([]byte, error) {
 		return nil, err
 	}
 	var content mapping
-	if err := yaml.Unmarshal(encoded, &content); err != nil {
+	decoder := json.NewDecoder(bytes.NewReader(encoded)) // YAML's takes quadratic time for a mapping
+	decoder.UseNumber()
+	if err := decoder.Decode(&content); err != nil {
 		return nil, err
 	}
 	delete(content, "name") // the command names the stack
@@ -45,6 +47,8 @@ func tidy(value any) any {
 		for i, entry := range v {
 			v[i] = tidy(entry)
 		}
+	case json.Number:
+		return &yaml.Node{Kind: yaml.ScalarNode, Value: v.String()}
 	case string:
 		if strings.Contains(v, "\n") {
 			return textNode(v)
