@@ -163,6 +163,8 @@ func TestOldFiles(t *testing.T) {
 		{"an included file like any other", Compose, []string{"a.yaml", "include: [i.yaml]", "i.yaml", "\ufeffservices:\r  web: {image: x, user: $UNSET, labels: {ovnd.allow: {80: [a]}}}"}, []string{
 			"i.yaml:2: variable UNSET", `"ovnd.allow.80":"a"`,
 		}},
+		{"an empty included file", Swarm, []string{"a.yaml", "include: [/dev/null, i]\nservices: {web: {image: x}}", "i", "# later"}, []string{"s_web"}},
+		{"an empty extended file", Swarm, web("extends: {file: /dev/null, service: a}"), []string{"error: ", `/dev/null has no service "a"`}},
 		{"UTF-16 in .env", Compose, append(web(""), ".env", "\xff\xfeA\x00=\x00"), []string{"error: .env is not UTF-8"}},
 		{"CR in an env file", Compose, append(web("env_file: e"), "e", "A=1\rB=2\r"), []string{"error: ", "e: its lines end in CR alone"}},
 		{"Latin-1 in a label file", Compose, append(web("label_file: l"), "l", "a=\xe4"), []string{"error: ", "l:1: this is not UTF-8"}},

@@ -11,6 +11,8 @@ import (
 	"github.com/compose-spec/compose-go/v2/override"
 	"github.com/compose-spec/compose-go/v2/paths"
 	"github.com/compose-spec/compose-go/v2/transform"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 )
 
 // An extender resolves the key extends for the services of one document.
@@ -110,7 +112,7 @@ func (e extender) baseInFile(from *document, path, name string, chain []string) 
 		base = service
 	}
 	if base == nil {
-		return nil, fmt.Errorf("%s has no service %q", documents[0].file, name)
+		return nil, fmt.Errorf("%s has no service %q", cli.ShortPath(path), name)
 	}
 	content, err := e.prepare(documents[0].file, mapping{"services": mapping{name: base}})
 	if err == nil {

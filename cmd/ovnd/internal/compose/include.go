@@ -39,7 +39,9 @@ func (p *Project) decodeAll(sources []source, in scope, parents []string) (docum
 			if err != nil {
 				return nil, err
 			}
-			d.includes = append(d.includes, included)
+			if len(included) > 0 {
+				d.includes = append(d.includes, included)
+			}
 		}
 		documents = append(documents, d)
 	}

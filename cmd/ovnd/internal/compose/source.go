@@ -35,10 +35,14 @@ func (p *Project) readArgument(path string) (_ []source, err error) {
 	if err := p.quotas.bytes.spend(len(data)); err != nil {
 		return nil, at(path, err)
 	}
-	return p.parse(path, data, p.options.Dialect == Swarm)
+	sources, err := p.parse(path, data, p.options.Dialect == Swarm)
+	if err == nil && len(sources) == 0 {
+		err = fmt.Errorf(`%s is empty: want "services:"`, path)
+	}
+	return sources, err
 }
 
-// readNamed parses a file of include or extends.
+// readNamed parses a file of include or extends. It may be empty.
 func (p *Project) readNamed(path string) ([]source, error) {
 	if err := p.quotas.files.spend(1); err != nil {
 		return nil, err
@@ -60,8 +64,6 @@ func (p *Project) parse(file string, data []byte, onlyFirst bool) (sources []sou
 	for {
 		node, isFirst := new(yaml.Node), len(sources) == 0
 		switch err := decoder.Decode(node); {
-		case errors.Is(err, io.EOF) && isFirst:
-			return nil, fmt.Errorf(`%s is empty: want "services:"`, file)
 		case errors.Is(err, io.EOF):
 			return sources, nil
 		case err != nil:
