@@ -63,6 +63,8 @@ type Spec struct {
 	// Private has the directories of the user's nodes, for a command with a list of allowed hosts. Such a command sees
 	// neither these nor the sockets below /run, through which it could ask for a way out.
 	Private []string `json:",omitempty"`
+	// KeptSocket is the path of one socket that such a command still sees, or empty.
+	KeptSocket string `json:",omitempty"`
 	// Test marks the command of `ovnd test`. It starts when the node sends SIGCONT, and none of its processes
 	// outlives it or its caller.
 	Test       bool   `json:",omitempty"`
