@@ -18,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 const (
@@ -132,24 +133,15 @@ func (a *flowAPI) own(ctx context.Context, q types.FlowQuery) (types.FlowReport,
 // audited is query with the flows marked that the rules of audited services would deny. It judges old flows too,
 // and those of nodes that know no audit.
 func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	if a.policy == nil || !a.policy.Current().HasAudits() {
-		return a.query(ctx, q)
+	rules, onlyDenied := policy.New(policy.State{}), q.Denied
+	if a.policy != nil {
+		rules = a.policy.Current()
 	}
-	rules, onlyDenied := a.policy.Current(), q.Denied
-	q.Denied = false
-	r, err := a.query(ctx, q)
+	q.Denied = onlyDenied && !rules.HasAudits()
+	r, err := a.query(ctx, q, rules)
 	for i := range r.Flows {
-		f := &r.Flows[i]
-		passed := f.ToKind == types.FlowService && f.Verdict != types.VerdictDenied
-		f.WouldDeny = passed && slices.ContainsFunc(f.Sources, func(source string) bool {
-			return rules.WouldDeny(f.To, source, diagnose.ProtocolOf(f.Proto), f.Port)
-		})
-		if f.FromKind == types.FlowService && f.ToKind == types.FlowOutside {
-			wentOut := f.Verdict != types.VerdictDenied && f.Verdict != types.VerdictNoName
-			f.WouldDeny = wentOut && rules.WouldDenyHost(f.From, f.To, diagnose.ProtocolOfFlow(f), f.Port)
-		}
-		if client, err := netip.ParseAddr(f.From); err == nil && passed && len(f.Sources) == 0 {
-			f.WouldDeny = f.FromKind == types.FlowOutside && rules.WouldDenyPublished(f.To, client, diagnose.ProtocolOf(f.Proto), f.Port)
+		if f := &r.Flows[i]; rules.HasAudits() && f.ToKind == types.FlowService {
+			f.WouldDeny = f.Verdict != types.VerdictDenied && wouldDeny(rules, f)
 		}
 	}
 	if onlyDenied {
@@ -158,9 +150,18 @@ func (a *flowAPI) audited(ctx context.Context, q types.FlowQuery) (types.FlowRep
 	return r, err
 }
 
+// wouldDeny reports whether the audited rules of a flow's server would deny its client.
+func wouldDeny(rules *policy.Policy, f *types.Flow) bool {
+	protocol := diagnose.ProtocolOf(f.Proto)
+	if client, err := netip.ParseAddr(f.From); err == nil && len(f.Sources) == 0 {
+		return f.FromKind == types.FlowOutside && rules.WouldDenyPublished(f.To, client, protocol, f.Port)
+	}
+	return slices.ContainsFunc(f.Sources, func(source string) bool { return rules.WouldDeny(f.To, source, protocol, f.Port) })
+}
+
 // query returns the flows of the swarm on a manager, and else those of this node.
-func (a *flowAPI) query(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
-	sum := flowSum{query: q}
+func (a *flowAPI) query(ctx context.Context, q types.FlowQuery, rules *policy.Policy) (types.FlowReport, error) {
+	sum := flowSum{query: q, rules: rules}
 	others := make(chan []nodeAnswer[types.FlowReport], 1)
 	nodes := a.nodesToAsk(q, &sum)
 	timeout := flowsTimeout

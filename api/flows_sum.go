@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/printable"
 )
 
@@ -16,6 +18,7 @@ const (
 	maxFlowWarning  = 500
 	maxNodeWarnings = 8
 	maxFlowSources  = 256 // of one flow
+	maxFlowHosts    = 64  // likewise; further ones begin another row
 )
 
 // unknownOrigin is the Origin of a client that its server's node did not know.
@@ -25,10 +28,12 @@ const unknownOrigin = "?"
 // node counts only if the client's node has not answered, or has no such row.
 type flowSum struct {
 	query    types.FlowQuery
+	rules    *policy.Policy // has the current lists of allowed hosts; may be nil
 	swarm    bool
 	partial  bool            // some node has not answered
 	answered map[string]bool // by node ID
 	counted  map[counted]bool
+	guessed  map[string]bool // the audited services with flows that lack a decision
 	rows     []types.Flow
 	cursor   []string
 	warnings []string
@@ -115,6 +120,7 @@ func (s *flowSum) report() types.FlowReport {
 	type key struct {
 		from, to, proto, verdict string
 		port                     uint16
+		wouldDeny                bool // the remark of a probe hides it
 	}
 	flows, index := []types.Flow{}, make(map[key]int)
 	for _, f := range s.rows {
@@ -122,8 +128,9 @@ func (s *flowSum) report() types.FlowReport {
 			continue
 		}
 		cleanFlow(&f)
-		k := key{f.From, f.To, f.Proto, f.VerdictText(), f.Port}
-		if i, ok := index[k]; ok {
+		s.updateDecision(&f)
+		k := key{f.From, f.To, f.Proto, f.VerdictText(), f.Port, f.WouldDeny}
+		if i, ok := index[k]; ok && len(flows[i].Hosts)+len(flows[i].Missing) < maxFlowHosts {
 			addFlow(&flows[i], &f)
 		} else {
 			index[k] = len(flows)
@@ -132,6 +139,23 @@ func (s *flowSum) report() types.FlowReport {
 	}
 	slices.SortFunc(flows, compareFlows)
 	return types.FlowReport{Flows: flows, Swarm: s.swarm, Warnings: s.warnings, Cursor: strings.Join(s.cursor, ",")}
+}
+
+// updateDecision applies the client's current list of allowed hosts to a flow.
+func (s *flowSum) updateDecision(f *types.Flow) {
+	var list *policy.Hosts
+	var audited bool
+	if s.rules != nil && f.FromKind == types.FlowService {
+		list, audited = s.rules.HostsOf(f.From)
+	}
+	if flowrows.Update(f, list, audited) && !s.guessed[f.From] {
+		if s.guessed == nil {
+			s.guessed = make(map[string]bool)
+		}
+		s.guessed[f.From] = true
+		s.warn(fmt.Sprintf("the audit of service %s may miss denials: some of its flows have only the server's name, as version 0.6 logs them. "+
+			"Upgrade its nodes, and leave older flows out with --since", f.From))
+	}
 }
 
 // cleanFlow makes each text of a flow one printable word. Clients and other nodes have chosen them.
@@ -143,6 +167,13 @@ func cleanFlow(f *types.Flow) {
 	f.Origin, f.Sources = "", f.Sources[:min(len(f.Sources), maxFlowSources)]
 	for i := range f.Sources {
 		clean(&f.Sources[i])
+	}
+	f.Hosts, f.Missing = f.Hosts[:min(len(f.Hosts), maxFlowHosts)], f.Missing[:min(len(f.Missing), maxFlowHosts)]
+	for i := range f.Hosts {
+		clean(&f.Hosts[i].Name)
+	}
+	for i := range f.Missing {
+		clean(&f.Missing[i])
 	}
 }
 
@@ -160,6 +191,19 @@ func addFlow(sum, f *types.Flow) {
 			sum.Sources = slices.Insert(sum.Sources, i, source)
 		}
 	}
+	sum.Proxy = sum.Proxy || f.Proxy
+	sum.Hosts, sum.Missing = union(sum.Hosts, f.Hosts), union(sum.Missing, f.Missing)
+	slices.Sort(sum.Missing)
+}
+
+// union appends the elements of more that list lacks.
+func union[T comparable](list, more []T) []T {
+	for _, one := range more {
+		if !slices.Contains(list, one) {
+			list = append(list, one)
+		}
+	}
+	return list
 }
 
 // compareFlows orders by server and port, then puts failures last and the busiest clients first.

@@ -43,6 +43,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[spec.LabelRules] = "true"
 	labels[spec.LabelRulesVersion] = "2"
 	labels[policy.LabelEgress] = "true"
+	labels[policy.EngineLabelAnyPublic] = "true"
 	labels[model.EngineLabelHostIP] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()

@@ -38,7 +38,11 @@ func (h *helloCheck) Write(b []byte) (int, error) {
 func (h *helloCheck) read(b []byte) {
 	hello, err := h.reader.Feed(b)
 	h.decided = !errors.Is(err, clienthello.ErrIncomplete)
-	if h.decided && !errors.Is(err, clienthello.ErrNotTLS) && !h.pass.AdmitHello(hello.ServerName, err == nil) {
+	switch {
+	case !h.decided:
+	case errors.Is(err, clienthello.ErrNotTLS):
+		h.pass.NoteOther(b)
+	case !h.pass.AdmitHello(hello.ServerName, err == nil):
 		h.denied = true
 		h.denials.Add(1)
 	}

@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
-	"maps"
 	"path/filepath"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -50,55 +48,9 @@ func (b flowBackend) Flows(ctx context.Context, q types.FlowQuery, after int64) 
 			return r, 0, fmt.Errorf("cannot read the flow log: %w", err)
 		}
 	}
-	r.Flows = make([]types.Flow, 0, len(result.Rows))
-	says := informative(maps.Keys(result.Rows))
-	for k, c := range result.Rows {
-		if says(k) {
-			r.Flows = append(r.Flows, flowOf(k, c))
-		}
-	}
+	r.Flows = flowrows.Of(result.Rows)
 	r.Warnings = b.warnings(result)
 	return r, result.Cursor, nil
-}
-
-// informative returns a filter that leaves out the DNS questions which add nothing to the other rows: answered ones if
-// a connection has followed, and those without records if another type has had some.
-func informative(rows iter.Seq[flowlog.Key]) func(flowlog.Key) bool {
-	type ends struct{ from, to flowlog.Party }
-	connected, resolved := make(map[ends]bool), make(map[ends]bool)
-	for k := range rows {
-		if k.To.Kind == flowlog.Outside && k.Protocol != 0 {
-			connected[ends{k.From, k.To}] = true
-		} else if k.To.Kind == flowlog.Outside && k.Verdict == flowlog.OK {
-			resolved[ends{k.From, k.To}] = true
-		}
-	}
-	return func(k flowlog.Key) bool {
-		e := ends{k.From, k.To}
-		if k.Note == flowlog.NoData {
-			return !connected[e] && !resolved[e]
-		}
-		return k.Protocol != 0 || k.Verdict != flowlog.OK || !connected[e]
-	}
-}
-
-func flowOf(k flowlog.Key, c *flowlog.Counts) types.Flow {
-	f := types.Flow{
-		From: k.From.String(), To: k.To.String(), Port: k.Port, Verdict: k.Verdict.String(),
-		Connections: c.Connections, Bytes: c.Bytes, First: time.Unix(c.First, 0).UTC(), Last: time.Unix(c.Last, 0).UTC(),
-		FromKind: k.From.Kind.String(), ToKind: k.To.Kind.String(), Origin: k.Origin,
-		OpenerUnknown: k.Note == flowlog.OpenerUnknown, Probe: k.Note == flowlog.Probe,
-	}
-	switch k.Protocol {
-	case encap.ProtocolTCP:
-		f.Proto = "tcp"
-	case encap.ProtocolUDP:
-		f.Proto = "udp"
-	}
-	if k.Source != "" && k.Note == flowlog.NoNote {
-		f.Sources = []string{k.Source}
-	}
-	return f
 }
 
 func (b flowBackend) warnings(r flowlog.Result) (list []string) {

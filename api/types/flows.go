@@ -64,7 +64,7 @@ type Flow struct {
 	To   string `json:"To"`
 	// Port is the server's. It is 0 for many ports that were summed up, and for DNS questions.
 	Port    uint16 `json:"Port"`
-	Proto   string `json:"Proto"` // "tcp", "udp", or empty for DNS questions
+	Proto   string `json:"Proto"` // "tcp", "udp", "icmp" for pings to the outside, or empty for DNS questions
 	Verdict string `json:"Verdict"`
 	// Connections counts those that began in the time of the query. Bytes are payload in both directions, also of
 	// earlier connections.
@@ -81,18 +81,34 @@ type Flow struct {
 	OpenerUnknown bool `json:"OpenerUnknown,omitempty"`
 	// Probe means that "ovnd check" has made the connections.
 	Probe bool `json:"Probe,omitempty"`
-	// WouldDeny means that a service has the label ovnd.audit, and its current rules or hosts do not allow the connections.
+	// WouldDeny means that only an audit has let the connections pass, or that a service's audited rules or hosts
+	// do not allow them.
 	WouldDeny bool `json:"WouldDeny,omitempty"`
+	// Hosts are what a list of allowed hosts needs at Port for connections to the outside, according to the client's
+	// node. They are empty if no list applies, or the row sums up many. They are nil in rows of version 0.6.
+	Hosts []FlowHost `json:"Hosts,omitzero"`
+	// Missing are the entries that the client's list lacks, if the connections were denied for that or would be.
+	Missing []string `json:"Missing,omitempty"`
+	// Proxy means that To is a proxy, behind which a list of allowed hosts does not hold.
+	Proxy bool `json:"Proxy,omitempty"`
 	// Origin is only in the answer of one node to a manager: the ID of another node that counts the flow too.
 	Origin string `json:"Origin,omitempty"`
 }
 
-// PortText returns the port as rules write it, "*" for many, or "-" for none.
+// A FlowHost is a name that a client has looked up or has sent by TLS, or an address that it has dialed.
+type FlowHost struct {
+	Name    string `json:"Name"`              // "?" for a name that no list can have
+	Private bool   `json:"Private,omitempty"` // it has led to a private address, so no wildcard allows it
+}
+
+// PortText returns the port as rules write it, "*" for many, "ping", or "-" for none.
 func (f Flow) PortText() string {
 	text := fmt.Sprint(f.Port)
 	switch {
 	case f.Proto == "":
 		return "-"
+	case f.Proto == "icmp":
+		return "ping"
 	case f.Port == 0:
 		text = "*"
 	}

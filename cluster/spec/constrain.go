@@ -17,6 +17,7 @@ var protections = []struct {
 }{
 	{rulesConstraint, hasRules},
 	{egressConstraint, limitsEgress},
+	{anyPublicConstraint, limitsEgressToPublic},
 	{model.ConstraintHostIP, hasHostIPs},
 }
 

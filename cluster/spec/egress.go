@@ -10,7 +10,11 @@ import (
 )
 
 func limitsEgress(s *swarmapi.ServiceSpec) bool {
-	return policy.EgressOfService(s.Annotations.Labels).Enforced()
+	return policy.EgressOf(s.Annotations.Labels).Enforced()
+}
+
+func limitsEgressToPublic(s *swarmapi.ServiceSpec) bool {
+	return limitsEgress(s) && policy.EgressOf(s.Annotations.Labels).HasAnyPublic()
 }
 
 // checkEgress refuses a list of allowed hosts that is invalid, or cannot hold.
@@ -19,11 +23,11 @@ func checkEgress(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	var p problems
 	p.add(errdefs.InvalidParameter(policy.CheckEgress(s.Annotations.Labels)))
 	c := s.Task.GetContainer()
-	if policy.EgressOfContainer(c.Labels).Limited {
+	if policy.EgressOf(c.Labels).Limited {
 		p.add(invalid("label %s is on the containers, where it limits nothing: give it to the service, by --label or below deploy.labels", label))
 	}
 	switch {
-	case !policy.EgressOfService(s.Annotations.Labels).Limited:
+	case !policy.EgressOf(s.Annotations.Labels).Limited:
 	case forOthers(s):
 		p.add(invalid("Docker's nodes cannot enforce the label %s: remove it, or the constraint engine.labels.%s!=true", label, LabelOvnd))
 	case isOnHost(s, networks):
@@ -34,20 +38,35 @@ func checkEgress(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	return p.err()
 }
 
-// warnEgress names the nodes that cannot enforce a service's list of allowed hosts.
-func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) []string {
-	if !limitsEgress(s) {
+// warnEgress names the nodes that cannot enforce a service's list of allowed hosts, or cannot read it.
+func warnEgress(sw *Swarm, s *swarmapi.ServiceSpec) (warnings []string) {
+	egress, name := policy.EgressOf(s.Annotations.Labels), s.Annotations.Name
+	if !egress.Limited {
 		return nil
 	}
+	hasAnyPublic := egress.HasAnyPublic()
 	nodes, _ := sw.Nodes() // without them there is no warning
-	var unable []string
+	var unable, old []string
 	for _, n := range nodes {
-		if value, _ := engineLabel(n, policy.LabelEgress); value != "true" && n.Description != nil {
+		enforces, _ := engineLabel(n, policy.LabelEgress)
+		readsAnyPublic, _ := engineLabel(n, policy.EngineLabelAnyPublic)
+		switch {
+		case n.Description == nil:
+		case enforces != "true":
 			unable = append(unable, Hostname(n))
+		case hasAnyPublic && readsAnyPublic != "true":
+			old = append(old, Hostname(n))
 		}
 	}
-	if len(unable) == 0 {
-		return nil
+	if len(unable) > 0 && egress.Enforced() {
+		warnings = append(warnings, fmt.Sprintf("%s cannot enforce the label %s, so tasks of service %s do not run there: upgrade ovnd there", someNodes(unable), policy.LabelEgress, name))
 	}
-	return []string{fmt.Sprintf("%s cannot enforce the label %s, so tasks of service %s do not run there: upgrade ovnd there", someNodes(unable), policy.LabelEgress, s.Annotations.Name)}
+	if len(old) > 0 {
+		effect := fmt.Sprintf("tasks of service %s do not run there", name)
+		if egress.Audited {
+			effect = fmt.Sprintf("its audit of service %s reports public hosts too", name)
+		}
+		warnings = append(warnings, fmt.Sprintf("%s cannot read the entry * of the label %s, so %s: upgrade ovnd there", someNodes(old), policy.LabelEgress, effect))
+	}
+	return warnings
 }

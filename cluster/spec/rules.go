@@ -24,6 +24,8 @@ const (
 	// egressConstraint does the same for a list of allowed hosts. Nodes that apply them have the engine label
 	// [policy.LabelEgress].
 	egressConstraint = "engine.labels." + policy.LabelEgress + "==true"
+	// anyPublicConstraint does the same for a list with the entry *.
+	anyPublicConstraint = "engine.labels." + policy.EngineLabelAnyPublic + "==true"
 	// sidecarImage is that of services whose program runs beside a node.
 	sidecarImage = "ovnd/sidecar"
 )
@@ -103,6 +105,7 @@ func hasRules(s *swarmapi.ServiceSpec) bool { return len(policy.Enforced(s.Annot
 // checkRules refuses rules that are invalid, or would have no effect.
 func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	var p problems
+	p.add(errdefs.InvalidParameter(policy.CheckKeys(s.Annotations.Labels)))
 	_, err := policy.ParseRules(s.Annotations.Labels)
 	p.add(errdefs.InvalidParameter(err))
 	_, err = policy.IsAudited(s.Annotations.Labels)

@@ -47,6 +47,7 @@ func TestRulesAreChecked(t *testing.T) {
 		"valid":              {spec: labelled("ovnd.allow.80=web, db, invite:dba, nodes, 10.0.0.0/8")},
 		"port":               {spec: labelled("ovnd.allow.http=any"), err: `"ovnd.allow.http"`},
 		"typing error":       {spec: labelled("ovnd.allow80=any"), err: "want ovnd.allow.PORT"},
+		"invisible":          {spec: labelled("\u200bovnd.allow.80=any"), err: "invisible character"},
 		"on containers":      {spec: onContainers, err: "deploy.labels"},
 		"on Docker's nodes":  {spec: onDocker, err: "Docker's nodes cannot enforce"},
 		"mistyped":           {spec: labelled("ovnd.alow.80=web"), warning: "did you mean ovnd.allow.80?"},

@@ -62,7 +62,7 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	if c := s.Task.GetContainer(); c != nil {
 		texts = append(texts, labelcheck.Warnings(labelcheck.Task, c.Labels)...)
 	}
-	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOfService(labels).Limited {
+	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOf(labels).Limited {
 		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
 	}
 	if _, asked := labels[directory.LabelWay]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {

@@ -3,6 +3,7 @@ package resolver
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/miekg/dns"
 
@@ -33,21 +34,33 @@ func (c *client) limit(q *query) *dns.Msg {
 
 // expandToListed reports whether a short name is listed in a search domain, and makes q ask only there.
 func (c *client) expandToListed(q *query) bool {
-	names := c.expansions(q)
-	i := slices.IndexFunc(names, c.permits)
-	if i >= 0 {
-		q.expanded = names[i]
+	listed := slices.DeleteFunc(slices.Clone(c.expansions(q)), func(name string) bool { return !c.permits(name) })
+	if len(listed) > 0 {
+		q.listed = listed
 	}
-	return i >= 0
+	return len(listed) > 0
 }
 
 // deny answers NXDOMAIN. With REFUSED musl would give up before it has tried its search domains.
 func (c *client) deny(q *query) *dns.Msg {
 	q.source = denied
+	if c.searchesListed(q.name) {
+		q.source = searching
+	}
 	if !slices.ContainsFunc(withDomains(q.name, c.searchDomains()), c.permits) {
 		c.unanswered.note(q) // the same name in the search domains is no new denial
 	}
 	return nameError(q, 0)
+}
+
+// searchesListed reports whether a name is a listed one with a search domain more or less. The C library asks such
+// names on its own: before the listed one, or after that has had no answer.
+func (c *client) searchesListed(name string) bool {
+	isPartial := !existsOutside(name, nil) // the wildcard of a search domain must not hide the denial of example.com
+	return slices.ContainsFunc(c.searchDomains(), func(domain string) bool {
+		short, hasDomain := strings.CutSuffix(name, "."+domain)
+		return hasDomain && c.permits(short) || isPartial && c.permits(name+"."+domain)
+	})
 }
 
 // observe tells the scope of an answer, and returns it.
@@ -60,18 +73,16 @@ func (c *client) observe(q *query, reply *dns.Msg) *dns.Msg {
 		c.scope.Answered(q.name, addrs)
 	}
 	if result, matters := resultOf(q, reply); matters && c.scope.Guard != nil {
-		name := q.name
-		if q.expanded != "" {
-			name = canonical(q.expanded)
-		}
-		c.scope.Guard.Answered(name, result, addrs)
+		c.scope.Guard.Answered(lookup.Answer{Name: q.name, Expanded: q.expanded, Result: result, Addrs: addrs, TCPPort: q.tcpPort})
 	}
 	return reply
 }
 
 // resultOf returns how a question has ended. Of the names on the client's networks only IPv4 addresses matter.
 func resultOf(q *query, reply *dns.Msg) (result lookup.Result, matters bool) {
-	hasRecords := len(reply.Answer) > 0
+	hasRecords := slices.ContainsFunc(reply.Answer, func(rr dns.RR) bool { // a CNAME alone answers nothing
+		return rr.Header().Rrtype == q.q.Qtype || q.q.Qtype == dns.TypeANY
+	})
 	switch {
 	case q.source == denied:
 		return lookup.Denied, true

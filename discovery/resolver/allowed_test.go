@@ -1,8 +1,8 @@
 package resolver
 
 import (
+	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -23,10 +23,10 @@ type listGuard struct {
 func (*listGuard) Limited() bool              { return true }
 func (g *listGuard) Permits(name string) bool { return slices.Contains(g.names, name) }
 
-func (g *listGuard) Answered(name string, result lookup.Result, addrs []netip.Addr) {
+func (g *listGuard) Answered(a lookup.Answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.results = append(g.results, fmt.Sprint(name, " ", result, addrs))
+	g.results = append(g.results, fmt.Sprint(cmp.Or(a.Expanded, a.Name), " ", a.Result, a.Addrs))
 }
 
 func (g *listGuard) last() string {
@@ -73,5 +73,38 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 		if name := canonical(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
 			t.Errorf("%s has left", name)
 		}
+	}
+}
+
+// The C library's own questions in search domains are no denials, and a listed name is found in any of them.
+func TestSearchForListedNames(t *testing.T) {
+	store, scope := guestWorld("laptop")
+	guard := &listGuard{names: []string{"a.test", "wiki.eng.corp.example", "example.com.corp.example", "wiki2.other.example", "wiki2.corp.example"}}
+	scope.Guard = guard
+	up := zone(t, "wiki2.corp.example.")
+	server := serve(t, New(Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"other.example", "corp.example"} }}), scope)
+	for name, want := range map[string]string{
+		"a.test.corp.example": fmt.Sprint("a.test.corp.example ", lookup.NoName, " []"),
+		"wiki.eng":            fmt.Sprint("wiki.eng ", lookup.NoName, " []"),
+		"example.com":         fmt.Sprint("example.com ", lookup.Denied, " []"),
+		"b.test.corp.example": fmt.Sprint("b.test.corp.example ", lookup.Denied, " []"),
+		"wiki2":               fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
+	} {
+		if addressOf(t, server, name); guard.last() != want {
+			t.Errorf("%s: got %q, want %q", name, guard.last(), want)
+		}
+	}
+	for _, q := range up.queries() {
+		if name := canonical(q.msg.Question[0].Name); !guard.Permits(name) {
+			t.Errorf("%s has left", name)
+		}
+	}
+}
+
+func TestAliasAloneIsNoAnswer(t *testing.T) {
+	q := &query{q: dns.Question{Qtype: dns.TypeAAAA}, source: fromOutside}
+	reply := &dns.Msg{Answer: []dns.RR{&dns.CNAME{Hdr: dns.RR_Header{Rrtype: dns.TypeCNAME}}}}
+	if result, _ := resultOf(q, reply); result != lookup.NoData {
+		t.Errorf("the result is %v", result)
 	}
 }

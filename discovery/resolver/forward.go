@@ -68,7 +68,7 @@ func (c *client) forward(ctx context.Context, q *query) *dns.Msg {
 	if found {
 		return reply
 	}
-	if q.expanded != "" {
+	if q.listed != nil {
 		return cmp.Or(reply, nameError(q, 0))
 	}
 	answer, _ := c.ask(ctx, q, false)
@@ -97,6 +97,7 @@ func (c *client) inSearchDomains(ctx context.Context, q *query) (reply *dns.Msg,
 			reply = q.failure(dns.RcodeServerFailure)
 		case answer == nil:
 		case len(answer.Answer) > 0:
+			q.expanded = canonical(full)
 			reply = q.relay(answer)
 			alias := &dns.CNAME{
 				Hdr:    dns.RR_Header{Name: q.q.Name, Rrtype: dns.TypeCNAME, Class: dns.ClassINET, Ttl: ttl},
@@ -120,8 +121,8 @@ func (c *client) noUpstream(q *query) *dns.Msg {
 // client does so itself, but only with the domains at its start, not those of a VPN
 // that was connected later; and musl does not do it with ndots:0.
 func (c *client) expansions(q *query) (names []string) {
-	if q.expanded != "" {
-		return []string{q.expanded}
+	if q.listed != nil {
+		return q.listed
 	}
 	if c.scope.All || c.scope.NdotsSet || q.name == "" || strings.Contains(q.name, ".") || !q.asksAddress() {
 		return nil

@@ -24,8 +24,11 @@ type query struct {
 	size int          // maximum length of the answer in bytes
 	q    dns.Question // as received
 
-	source   source // of its answer
-	expanded string // the only name that may be asked in its place; empty: any
+	tcpPort uint16 // of the client; 0: it uses UDP
+
+	source   source   // of its answer
+	listed   []string // the only names that may be asked in its place; nil: any
+	expanded string   // the name in the search domain that has answered; empty: none has
 }
 
 // A source is where an answer comes from.
@@ -35,6 +38,7 @@ const (
 	fromNetworks source = iota // or from the server itself
 	fromOutside                // the name servers, or the host's /etc/hosts
 	denied                     // the client's list of allowed hosts
+	searching                  // that list too, but the client is only searching for a listed name
 )
 
 // read parses a message from UDP, or from TCP if tcp is set. If the message is not a

@@ -202,6 +202,7 @@ func (c *client) serveConn(ctx context.Context, conn net.Conn) {
 
 		q, reply := c.read(in[:n], true)
 		if q != nil {
+			q.tcpPort = netutil.AddrPort(conn.RemoteAddr()).Port()
 			reply = c.answer(q)
 			if reply == nil {
 				reply = c.resolveTCP(ctx, q)

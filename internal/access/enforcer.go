@@ -254,7 +254,7 @@ func (e *Enforcer) Egress(serviceID string) *policy.Egress {
 // Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or
 // later ones. It returns at once if the labels have neither.
 func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {
-	rules, egress, since := policy.Enforced(labels), policy.EgressOfService(labels), time.Now().Add(deliveryTime)
+	rules, egress, since := policy.Enforced(labels), policy.EgressOf(labels), time.Now().Add(deliveryTime)
 	for len(rules) > 0 || egress.Enforced() {
 		e.mu.Lock()
 		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news

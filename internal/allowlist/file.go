@@ -52,8 +52,11 @@ func (f *lookupFile) load() {
 func (f *lookupFile) save() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.path != "" && !f.active {
-		f.active = true
+	if f.path == "" || f.active {
+		return
+	}
+	f.active, f.appends = true, 0 // the first answer creates the file
+	if len(f.lookups.All()) > 0 {
 		f.checkLocked(f.rewriteLocked())
 	}
 }

@@ -2,6 +2,8 @@ package allowlist
 
 import (
 	"net/netip"
+	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ovnd/ovnd/internal/flowlog"
@@ -12,36 +14,45 @@ import (
 
 // Config describes the guard of a task. Owner is required.
 type Config struct {
-	Owner   *naming.Owner
-	Log     *flowlog.Log // may be nil
-	Journal *Journal     // may be nil
-	// File keeps the task's lookups while it has a list. Empty: none does. Warn gets the first error about it.
+	Owner *naming.Owner // the guard becomes its Decide
+	Log   *flowlog.Log  // may be nil
+	// File keeps the task's lookups. Empty: none does. Warn gets the first error about it.
 	File string
 	Warn func(error)
 }
 
 // A Guard applies a list to one task. It implements [lookup.Guard]. All methods are safe for concurrent use.
 type Guard struct {
-	owner   *naming.Owner
-	log     *flowlog.Log
-	journal *Journal
-	file    lookupFile
-	list    atomic.Pointer[list] // nil: the task has none
-	port    atomic.Pointer[port] // nil: it was never on a gateway
+	Journal Journal
+
+	owner *naming.Owner
+	log   *flowlog.Log
+	file  lookupFile
+	list  atomic.Pointer[list] // nil: the task has none
+	port  atomic.Pointer[port] // nil: it was never on a gateway
+
+	mu     sync.Mutex
+	checks map[uint16]*Check // that run, by the TCP ports of their questions
 }
 
 var _ lookup.Guard = (*Guard)(nil)
 
-// A list never changes.
+// A list never changes. Its methods take nil for a task without a list.
 type list struct {
 	policy.Egress
 	hosts *policy.Hosts
 }
 
+func (l *list) allows(n policy.Need) bool { return l == nil || l.hosts.Allows(n) }
+
+// denies is the only difference between an enforced list and an audited one.
+func (l *list) denies(d flowlog.Decision) bool { return d.Lacks() && !l.Audited }
+
 // NewGuard returns a guard without a list. It has the lookups that an earlier guard has left in the file.
 func NewGuard(cfg Config) *Guard {
-	g := &Guard{owner: cfg.Owner, log: cfg.Log, journal: cfg.Journal, file: lookupFile{path: cfg.File, lookups: &cfg.Owner.Lookups, warn: cfg.Warn}}
+	g := &Guard{owner: cfg.Owner, log: cfg.Log, file: lookupFile{path: cfg.File, lookups: &cfg.Owner.Lookups, warn: cfg.Warn}}
 	g.file.load()
+	cfg.Owner.Decide = g.describe
 	return g
 }
 
@@ -79,61 +90,78 @@ func (g *Guard) Limited() bool { return g.list.Load() != nil }
 // Permits implements [lookup.Guard].
 func (g *Guard) Permits(name string) bool {
 	l := g.list.Load()
-	return l == nil || l.Audited || l.hosts.HasName(name)
+	return !l.denies(l.decideQuestion(name, ""))
 }
 
 // Answered implements [lookup.Guard].
-func (g *Guard) Answered(name string, result lookup.Result, addrs []netip.Addr) {
-	if len(addrs) > 0 {
-		g.owner.Lookups.Add(name, addrs...)
-		g.file.add(name, addrs)
+func (g *Guard) Answered(a lookup.Answer) {
+	check := g.checkAt(a.TCPPort)
+	for _, name := range []string{a.Name, a.Expanded} {
+		switch {
+		case name == "", len(a.Addrs) == 0:
+		case check != nil:
+			check.lookups.Add(name, a.Addrs...)
+		default:
+			g.owner.Lookups.Add(name, a.Addrs...)
+			g.file.add(name, a.Addrs)
+		}
 	}
-	edge, verdict := g.owner.EdgeTo(name, 0, 0), flowlog.NoName
-	switch result {
-	case lookup.Inside:
+	if a.Result == lookup.Inside {
 		return
-	case lookup.Found:
-		verdict = flowlog.OK
-		g.noteQuestion(name)
-	case lookup.Denied:
-		verdict = flowlog.Denied
-		g.noteQuestion(name)
-	case lookup.NoData:
-		edge.Note = flowlog.NoData
-	case lookup.NoName:
 	}
-	if result != lookup.NoData && g.owner.Probes.IsLookup(name) {
-		edge.Note = flowlog.Probe
+	row := g.rowOf(a)
+	switch {
+	case check == nil:
+		g.Journal.note(row.Decision, 0, 0)
+	case row.Note == flowlog.NoNote:
+		row.Note = flowlog.Probe
 	}
 	if g.log != nil {
-		g.log.Add(flowlog.Key{Edge: edge, Verdict: verdict}, 1, 0)
+		g.log.Add(row, 1, 0)
 	}
 }
 
-func (g *Guard) noteQuestion(name string) {
-	if g.LacksName(name) {
-		g.journal.note(name, 0, 0)
+// rowOf returns the row of the flow log for a question about a name outside. One without records needs no entry.
+func (g *Guard) rowOf(a lookup.Answer) flowlog.Key {
+	row := flowlog.Key{Edge: g.owner.EdgeTo(a.Name, 0, 0), Verdict: flowlog.NoName}
+	row.Decision.Made = true
+	switch a.Result {
+	case lookup.Found:
+		row.Verdict, row.Decision = flowlog.OK, g.list.Load().decideQuestion(a.Name, a.Expanded)
+	case lookup.Denied:
+		row.Verdict, row.Decision = flowlog.Denied, g.list.Load().decideQuestion(a.Name, "")
+	case lookup.NoData:
+		row.Note = flowlog.NoData
+	case lookup.NoName, lookup.Inside:
 	}
+	return row
 }
 
-// Lacks reports whether the task has a list, enforced or audited, that lacks a destination.
-func (g *Guard) Lacks(protocol uint8, to netip.AddrPort) bool {
+// Denied returns the entries that the task has lacked, and that its enforced list still lacks.
+func (g *Guard) Denied() []string {
 	l := g.list.Load()
-	if l == nil {
-		return false
+	if l == nil || l.Audited {
+		return nil
 	}
-	_, listed := g.find(l, protocol, to)
-	return !listed
+	return policy.Shorten(policy.EntriesFor(slices.DeleteFunc(g.Journal.needs(), l.allows)))
 }
 
-// LacksName is like Lacks for a DNS question.
-func (g *Guard) LacksName(name string) bool {
-	l := g.list.Load()
-	return l != nil && !l.hosts.HasName(name)
+// describe implements [naming.Owner.Decide].
+func (g *Guard) describe(protocol uint8, to netip.AddrPort) (name string, d flowlog.Decision) {
+	if name = g.findName(to.Addr(), func(string) bool { return true }); name == "" {
+		name = to.Addr().String()
+	}
+	return name, g.list.Load().decide(g.findName, protocol, to, "")
 }
 
-// find reports whether l lists a destination. name is the one whose answer has opened it, or empty for an address.
-func (g *Guard) find(l *list, protocol uint8, to netip.AddrPort) (name string, listed bool) {
-	name = g.owner.Lookups.Find(to.Addr(), func(name string) bool { return l.hosts.AllowsAnswer(name, protocol, to) })
-	return name, name != "" || l.hosts.AllowsAddr(protocol, to)
+// findName is the [nameFinder] for the task's lookups, and those of the checks that are running.
+func (g *Guard) findName(addr netip.Addr, match func(name string) bool) string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, c := range g.checks {
+		if name := c.lookups.Find(addr, match); name != "" {
+			return name
+		}
+	}
+	return g.owner.Lookups.Find(addr, match)
 }

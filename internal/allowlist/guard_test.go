@@ -30,7 +30,7 @@ type world struct {
 
 func newWorld(t *testing.T, file, hosts string) *world {
 	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService("api") }}
-	w := &world{t: t, Guard: NewGuard(Config{Owner: owner, Journal: new(Journal), File: file, Warn: func(err error) { t.Error(err) }})}
+	w := &world{t: t, Guard: NewGuard(Config{Owner: owner, File: file, Warn: func(err error) { t.Error(err) }})}
 	w.limit(hosts)
 	w.Save()
 	w.remove = w.table.Add(task, w.Guard, nil)
@@ -42,6 +42,10 @@ func (w *world) limit(option string) {
 	if err != nil || w.Set(e) != nil {
 		w.t.Fatal(err)
 	}
+}
+
+func (w *world) found(name string, addrs ...netip.Addr) {
+	w.Answered(lookup.Answer{Name: name, Result: lookup.Found, Addrs: addrs})
 }
 
 // connect returns nil if the connection is denied.
@@ -63,8 +67,8 @@ func TestAnswersOpenAddresses(t *testing.T) {
 	if w.connect(server, 443) != nil || w.connect(six, 443) != nil {
 		t.Error("an address is open without an answer")
 	}
-	w.Answered("a.test", lookup.Found, []netip.Addr{server, six})
-	w.Answered("b.test", lookup.Found, []netip.Addr{server})
+	w.found("a.test", server, six)
+	w.found("b.test", server)
 	if w.connect(server, 443) == nil || w.connect(server, 22) == nil || w.connect(six, 443) == nil || w.connect(six, 22) != nil {
 		t.Error("the addresses are not open at the ports of their names")
 	}
@@ -81,12 +85,12 @@ func TestAnswersOpenAddresses(t *testing.T) {
 func TestChangingAddressesWorkForEver(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "lookups", "id")
 	w := newWorld(t, file, "a.test, turn.test")
-	w.Answered("a.test", lookup.Found, []netip.Addr{server})
-	w.Answered("turn.test", lookup.Found, []netip.Addr{nth(0)})
+	w.found("a.test", server)
+	w.found("turn.test", nth(0))
 	open := w.connect(nth(0), 443)
 	const answers = naming.MaxLookups + 100
 	for i := 1; i <= answers; i++ {
-		w.Answered("turn.test", lookup.Found, []netip.Addr{nth(i)})
+		w.found("turn.test", nth(i))
 		if w.connect(nth(i), 443) == nil {
 			t.Fatalf("answer %d opens nothing", i)
 		}
@@ -112,7 +116,7 @@ func TestChangingAddressesWorkForEver(t *testing.T) {
 func TestLookupsAreLimited(t *testing.T) {
 	w := newWorld(t, "", "*.test")
 	for i := range 2 * naming.MaxLookups {
-		w.Answered(fmt.Sprint("host", i, ".test"), lookup.Found, []netip.Addr{nth(i), server})
+		w.found(fmt.Sprint("host", i, ".test"), nth(i), server)
 		if w.connect(nth(0), 443) == nil {
 			t.Fatalf("an address in use is closed after %d answers", i)
 		}
@@ -125,14 +129,14 @@ func TestLookupsAreLimited(t *testing.T) {
 func TestChangeJudgesOpenConnections(t *testing.T) {
 	w, reviews := newWorld(t, "", policy.Audit), 0
 	w.table.OnChange(func() { reviews++ })
-	w.Answered("a.test", lookup.Found, []netip.Addr{server})
+	w.found("a.test", server)
 	plain, neighbour, other := w.connect(server, 443), w.connect(server, 443), w.connect(nth(1), 80)
 	neighbour.AdmitHello("b.test", true)
 	w.limit("a.test")
 	if !plain.Valid() || neighbour.Valid() || other.Valid() || reviews != 1 {
 		t.Errorf("valid: %v %v %v after %d reviews", plain.Valid(), neighbour.Valid(), other.Valid(), reviews)
 	}
-	if entries, _ := w.journal.After(0); !slices.Equal(policy.Shorten(entries), []string{"11.0.0.1:80", "a.test", "b.test"}) {
+	if entries, _ := w.Journal.After(0); !slices.Equal(policy.Shorten(entries), []string{"11.0.0.1:80", "a.test", "b.test"}) {
 		t.Errorf("the journal has %q", entries)
 	}
 }
@@ -148,5 +152,47 @@ func TestAddressChangesHands(t *testing.T) {
 	w.table.Add(task, next.Guard, nil)
 	if !w.table.IsInherited(old) {
 		t.Error("the next task may use a flow of the last one")
+	}
+}
+
+func TestCheckLeavesLookupsAlone(t *testing.T) {
+	const port = 40001
+	w, private := newWorld(t, "", "a.test, *.corp.test, b.test:22"), netip.MustParseAddr("10.0.0.1")
+	check := func(name string, addr netip.Addr) string {
+		c := w.NewCheck()
+		defer c.End()
+		c.AsksFrom(port)
+		w.Answered(lookup.Answer{Name: name, Result: lookup.Found, Addrs: []netip.Addr{addr}, TCPPort: port})
+		lacking := c.Lacking(name, encap.ProtocolTCP, 443, []netip.Addr{addr})
+		if len(lacking) == 0 && w.connect(addr, 443) == nil {
+			t.Errorf("the check's own connection to %s is denied", name)
+		}
+		return fmt.Sprint(policy.Shorten(policy.EntriesFor(lacking)))
+	}
+	if got := check("a.test", server); got != "[]" || w.connect(server, 443) != nil {
+		t.Errorf("a listed name lacks %s, or the check has opened its address", got)
+	}
+	if got := check("a.test", server); got != "[198.51.100.2]" {
+		t.Errorf("after the task has dialed the address without a lookup: %s", got)
+	}
+	w.found("a.test", server)
+	for name, want := range map[string]string{"a.test": "[]", "b.test": "[b.test]", "c.test": "[c.test]"} {
+		if got := check(name, server); got != want {
+			t.Errorf("%s at the same address lacks %s", name, got)
+		}
+	}
+	if got := check("db.corp.test", private); got != "[db.corp.test]" {
+		t.Errorf("a wildcard's private host lacks %s", got)
+	}
+}
+
+func TestProxyRequests(t *testing.T) {
+	for first, want := range map[string]bool{
+		"CONNECT a.test:443 HTTP/1.1\r\n": true, "GET http://a.test/ HTTP/1.1\r\n": true, "\x05\x02\x00\x02": true,
+		"GET /?to=http://a.test HTTP/1.1\r\n": false, `CONNECT {"verbose":false}`: false, "\x05\x00\x0b\x03": false, "SSH-2.0": false, "": false,
+	} {
+		if isProxyRequest([]byte(first)) != want {
+			t.Errorf("%q: want %v", first, want)
+		}
 	}
 }

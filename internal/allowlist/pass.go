@@ -1,11 +1,15 @@
 package allowlist
 
 import (
+	"bytes"
 	"net/netip"
 	"strings"
 	"sync/atomic"
 
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
 // A Pass says why a flow is allowed. The zero value is always valid. After [Table.Admit] its methods are safe for
@@ -14,20 +18,49 @@ type Pass struct {
 	guard   *Guard // nil: the client has none
 	flow    flowtrack.Flow
 	list    *list                  // that has admitted the flow; nil: none
-	name    string                 // whose answer has opened the address; the guard may forget it
+	opener  policy.Need            // for its address; the guard may forget the lookup
 	tlsName atomic.Pointer[string] // nil: none so far
 }
 
 func (p *Pass) admit() bool {
-	g, to := p.guard, p.flow.Remote
-	if p.list = g.list.Load(); p.list == nil {
-		return true
+	g, protocol, to := p.guard, p.flow.Protocol, p.flow.Remote
+	p.list = g.list.Load()
+	d := p.list.decide(g.findName, protocol, to, "")
+	p.opener = policy.Need{Host: d.Host, Protocol: protocol, Port: to.Port(), Private: d.Private}
+	g.Journal.note(d, protocol, to.Port())
+	denied := p.list.denies(d)
+	if protocol != encap.ProtocolTCP && protocol != encap.ProtocolUDP {
+		p.countPing(d, denied)
 	}
-	var listed bool
-	if p.name, listed = g.find(p.list, p.flow.Protocol, to); !listed && g.journal != nil {
-		g.journal.note(g.owner.Lookups.NameOf(to.Addr()), p.flow.Protocol, to.Port())
+	return !denied
+}
+
+// countPing adds pings to the flow log. Meters see only flows with ports.
+func (p *Pass) countPing(d flowlog.Decision, denied bool) {
+	owner := p.guard.owner
+	if p.guard.log == nil {
+		return
 	}
-	return listed || p.list.Audited
+	row := flowlog.Key{Edge: owner.EdgeTo(owner.Lookups.NameOf(p.flow.Remote.Addr()), encap.ProtocolICMP, 0)}
+	row.Decision = d
+	if denied {
+		row.Verdict = flowlog.Denied
+	}
+	p.guard.log.Add(row, 1, 0)
+}
+
+// decide decides about the open flow by a list.
+func (p *Pass) decide(l *list) flowlog.Decision {
+	tlsName := ""
+	if name := p.tlsName.Load(); name != nil {
+		tlsName = *name
+	}
+	d := l.decide(p.guard.findName, p.flow.Protocol, p.flow.Remote, tlsName)
+	if d.LacksHost && l.allows(p.opener) {
+		d.Host, d.Private = p.opener.Host, p.opener.Private
+		d.LacksHost = false
+	}
+	return d
 }
 
 // enforced returns the current list if it denies anything, or else nil.
@@ -43,15 +76,8 @@ func (p *Pass) enforced() *list {
 
 // Valid reports whether the current list allows the flow. It does not block.
 func (p *Pass) Valid() bool {
-	l, protocol, to := p.enforced(), p.flow.Protocol, p.flow.Remote
-	if l == nil || l == p.list {
-		return true
-	}
-	if name := p.tlsName.Load(); name != nil && !l.hosts.AllowsName(*name, protocol, to.Port()) {
-		return false
-	}
-	_, listed := p.guard.find(l, protocol, to)
-	return listed || l.hosts.AllowsAnswer(p.name, protocol, to)
+	l := p.enforced()
+	return l == nil || l == p.list || !l.denies(p.decide(l))
 }
 
 // WantsHello reports whether AdmitHello needs the connection's TLS ClientHello.
@@ -71,17 +97,36 @@ func (p *Pass) AdmitHello(name string, readable bool) bool {
 	if name == "" && readable {
 		return true
 	}
-	if name != "" {
-		p.tlsName.Store(&name) // first, so that a list that is set meanwhile sees it
+	p.tlsName.Store(new(policy.NameOrUnnamed(name))) // first, so that a list that is set meanwhile sees it
+	l := p.guard.list.Load()
+	d := p.decide(l)
+	p.guard.Journal.note(d, p.flow.Protocol, p.flow.Remote.Port())
+	p.revise(name[:min(len(name), maxName)], d, l.denies(d))
+	return !l.denies(d)
+}
+
+// NoteOther takes the first bytes of a connection that does not begin with a ClientHello. It tells the flow log if
+// they are a request to a proxy.
+func (p *Pass) NoteOther(first []byte) {
+	if isProxyRequest(first) {
+		d := p.decide(p.guard.list.Load())
+		d.Proxy = true
+		p.revise("", d, false)
 	}
-	l, port := p.guard.list.Load(), p.flow.Remote.Port()
-	unlisted := l != nil && !l.hosts.AllowsName(name, p.flow.Protocol, port)
-	if unlisted && name != "" {
-		p.guard.journal.note(name, p.flow.Protocol, port)
-	}
-	denied := unlisted && !l.Audited
+}
+
+func (p *Pass) revise(name string, d flowlog.Decision, denied bool) {
 	if on := p.guard.port.Load(); on != nil {
-		on.meter.NameServer(p.flow, name[:min(len(name), maxName)], denied)
+		on.meter.Revise(p.flow, name, d, denied)
 	}
-	return !denied
+}
+
+// isProxyRequest recognizes HTTP's CONNECT and absolute URLs (RFC 9112 §3.2), and the greeting of SOCKS 5 (RFC 1928 §3).
+func isProxyRequest(b []byte) bool {
+	const socksVersion, maxMethods, longestStart = 5, 8, len("OPTIONS http://")
+	if len(b) > 2 && b[0] == socksVersion {
+		return b[1] <= maxMethods && len(b) == 2+int(b[1])
+	}
+	method, target, _ := bytes.Cut(b[:min(len(b), longestStart)], []byte(" "))
+	return string(method) == "CONNECT" && bytes.Contains(b, []byte(" HTTP/1.")) || bytes.HasPrefix(target, []byte("http://"))
 }

@@ -77,7 +77,11 @@ func (t *Table) Admit(p *Pass, protocol uint8, from, to netip.AddrPort) bool {
 // Denies reports whether a task's list denies a new flow. Unlike Admit it notes nothing.
 func (t *Table) Denies(f flowtrack.Flow) bool {
 	g := t.guardOf(f.Local.Addr())
-	return g != nil && g.Egress().Enforced() && g.Lacks(f.Protocol, f.Remote)
+	if g == nil {
+		return false
+	}
+	l := g.list.Load()
+	return l.denies(l.decide(g.findName, f.Protocol, f.Remote, ""))
 }
 
 // IsInherited reports whether a pass is of an earlier task at its address, and the present one has a list.

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -18,24 +19,25 @@ func ProtocolOf(name string) uint8 {
 	return encap.ProtocolTCP
 }
 
-// ProtocolOfFlow is like [ProtocolOf], but returns 0 for a DNS question.
-func ProtocolOfFlow(f *types.Flow) uint8 {
-	if f.Proto == "" {
-		return 0
-	}
-	return ProtocolOf(f.Proto)
-}
-
 // explainUnlisted adds a step if the source's list of allowed hosts lacks the destination.
 func (e *explainer) explainUnlisted() {
 	if e.Unlisted == nil {
 		return
 	}
 	host := strings.ToLower(strings.TrimSuffix(e.req.Host, "."))
-	text := fmt.Sprintf("the allowed hosts of %s (%s) lack %s at port %s", e.sourceName(), policy.LabelEgress, host, e.port())
-	var remedy string
-	if entry, ok := policy.HostEntry(host, ProtocolOf(e.req.Protocol), e.req.Port); ok {
-		remedy = e.howToList(entry)
+	lacking := e.Unlisted.Lacking
+	if len(lacking) == 0 {
+		lacking = []policy.Need{{Host: host, Protocol: ProtocolOf(e.req.Protocol), Port: e.req.Port}}
+	}
+	text := fmt.Sprintf("the allowed hosts of %s (%s) lack %s at port %s", e.sourceName(), policy.LabelEgress, lacking[0].Host, e.port())
+	remedy := e.howToList(policy.EntriesFor(lacking))
+	_, notAddress := netip.ParseAddr(lacking[0].Host)
+	switch {
+	case lacking[0].Private:
+		text += " (no wildcard allows its private address)"
+	case notAddress == nil && !e.isAddress():
+		text += " (the task dials this address of " + host + " without a lookup that its node knows)"
+		remedy = "Restart the task, or list the address. " + remedy
 	}
 	if e.Unlisted.Audited {
 		e.warn(types.StepRules, text+", which passes only as an audit", remedy)
@@ -44,13 +46,17 @@ func (e *explainer) explainUnlisted() {
 	}
 }
 
-func (e *explainer) howToList(entry string) string {
+// howToList returns the remedy for some results of [policy.HostEntry], or "" if there are none.
+func (e *explainer) howToList(entries []string) string {
 	const maxCommand = maxText - 200
-	short := policy.Shorten([]string{entry})[0]
-	if e.source.Service == "" {
+	short := strings.Join(policy.Shorten(entries), ",")
+	switch {
+	case len(entries) == 0:
+		return ""
+	case e.source.Service == "":
 		return fmt.Sprintf("Start it again with %s in its label %s, or in its --egress", short, policy.LabelEgress)
 	}
-	command := e.Unlisted.CommandToAllowHost(e.source.Service, entry)
+	command := e.Unlisted.CommandToAllowHosts(e.source.Service, entries)
 	if len(command) > maxCommand {
 		return fmt.Sprintf("Add %s to the service's label %s", short, policy.LabelEgress)
 	}

@@ -34,7 +34,11 @@ type Trace struct {
 }
 
 // Unlisted has the list of allowed hosts that lacks a destination.
-type Unlisted struct{ policy.Egress }
+type Unlisted struct {
+	policy.Egress
+	// Lacking is the node's decision. Version 0.6 leaves it out.
+	Lacking []policy.Need `json:",omitempty"`
+}
 
 // An Attempt is one connection to one address.
 type Attempt struct {

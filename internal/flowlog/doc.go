@@ -5,6 +5,7 @@
 //	DNS questions ───┘
 //
 //	edge.go     what is counted
+//	decision.go what a list of allowed hosts needs for a row, and lacks
 //	log.go      the counts in memory
 //	conn.go     connections that do not pass the switch
 //	summary.go  sums, and the limits that keep scans and floods small

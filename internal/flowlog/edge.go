@@ -54,8 +54,9 @@ type Edge struct {
 	// Source is how a rule would list From. It is empty if no rule applies, or if that is not known.
 	Source string
 	// Origin is the ID of another node that counts these connections too, or [SomeNode]. Empty: none does.
-	Origin string
-	Note   Note
+	Origin   string
+	Note     Note
+	Decision Decision // only if To is outside
 }
 
 // A Note marks connections that say nothing certain about who needs access. Files contain its word.

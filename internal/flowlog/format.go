@@ -54,7 +54,7 @@ func encode(all rows, start int64) []byte {
 	for k, c := range all {
 		for _, field := range [numFields]uint64{
 			fieldFromKind: uint64(k.From.Kind), fieldFrom: index(k.From.Name), fieldToKind: uint64(k.To.Kind), fieldTo: index(k.To.Name),
-			fieldSource: index(k.sourceField()), fieldOrigin: index(k.Origin),
+			fieldSource: index(k.sourceField()), fieldOrigin: index(k.originField()),
 			fieldProtocol: uint64(k.Protocol), fieldPort: uint64(k.Port), fieldVerdict: uint64(k.Verdict),
 			fieldConnections: c.Connections, fieldBytes: c.Bytes, fieldFirst: uint64(c.First - start), fieldLast: uint64(c.Last - start),
 		} {
@@ -138,8 +138,8 @@ func (d *decoder) row(start int64) (Key, Counts) {
 		From:     Party{Kind(d.below(f[fieldFromKind], int(numKinds))), d.name(f[fieldFrom])},
 		To:       Party{Kind(d.below(f[fieldToKind], int(numKinds))), d.name(f[fieldTo])},
 		Protocol: uint8(d.below(f[fieldProtocol], 1<<8)), Port: uint16(d.below(f[fieldPort], 1<<16)),
-		Origin: d.name(f[fieldOrigin]),
 	}
+	edge.setOriginField(d.name(f[fieldOrigin]))
 	edge.setSourceField(d.name(f[fieldSource]))
 	return Key{edge, Verdict(d.below(f[fieldVerdict], int(numVerdicts)))},
 		Counts{Connections: f[fieldConnections], Bytes: f[fieldBytes], First: start + int64(f[fieldFirst]), Last: start + int64(f[fieldLast])}

@@ -276,7 +276,7 @@ func TestMinutesAreSummedUpBeforeHistoryGoes(t *testing.T) {
 const firstFile = "ovnd-flows/1\x0a\x04\x03bob\x02db\x0cinvite:carol\x05node1\x02\x00\x01\x01\x02\x03\x06\xb8\x2a\x01\x03\xe8\x07\x01;\xc9\xcf\xee\x89"
 
 func TestFormat(t *testing.T) {
-	k := Key{Edge{Party{Guest, "bob"}, Party{Service, "db"}, 6, 5432, "invite:carol", "node1", NoNote}, Denied}
+	k := Key{Edge{Party{Guest, "bob"}, Party{Service, "db"}, 6, 5432, "invite:carol", "node1", NoNote, Decision{}}, Denied}
 	want, got := rows{k: {3, 1000, 601, 659}}, make(rows)
 	if err := decode([]byte(firstFile), 600, func(k Key, c Counts) { got[k] = &c }); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v; a new file is %q", got, err, encode(want, 600))

@@ -20,7 +20,7 @@ type Filter struct {
 	// From and To are names with or without their kind, in which * stands for any text, or address ranges.
 	// From may also be a source as in rules.
 	From, To string
-	Denied   bool // only those
+	Denied   bool // only those, and the ones that an audited list of hosts would deny
 }
 
 // A Result has the sums of the selected rows.
@@ -99,7 +99,7 @@ func (s *selection) overlaps(first, last int64) bool {
 }
 
 func (s *selection) selects(k *Key) bool {
-	return (!s.Denied || k.Verdict == Denied) && s.to.matches(k.To) &&
+	return (!s.Denied || k.Verdict == Denied || k.Decision.Lacks()) && s.to.matches(k.To) &&
 		(s.from.matches(k.From) || k.Source != "" && s.from.matches(Party{Name: k.Source}))
 }
 

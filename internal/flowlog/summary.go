@@ -60,12 +60,15 @@ func (s *summary) add(k Key, c Counts) {
 // It returns k itself if it does not apply.
 var wildcards = [...]func(k Key) (wider Key, limit int){
 	func(k Key) (Key, int) {
-		k.Port = 0
+		if k.Port != 0 {
+			k.Port, k.Decision = 0, k.Decision.summed()
+		}
 		return k, maxPorts
 	},
 	func(k Key) (Key, int) {
 		if k.To.Kind == Outside && k.Verdict < omitted {
 			k.To, k.Port = Many, 0
+			k.Decision = k.Decision.summed()
 		}
 		if k.Verdict == OK {
 			return k, maxDestinations

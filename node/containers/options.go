@@ -74,12 +74,12 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 
 // checkEgress refuses a list of allowed hosts that is invalid, or cannot hold.
 func checkEgress(rec *record) error {
-	if err := policy.CheckEgress(rec.Config.Labels); err != nil {
+	if err := cmp.Or(policy.CheckKeys(rec.Config.Labels), policy.CheckEgress(rec.Config.Labels)); err != nil {
 		return invalidOption("%v", err)
 	}
 	mode := rec.HostConfig.NetworkMode
 	sharesNetwork := mode.IsHost() || mode.IsContainer()
-	if sharesNetwork && policy.EgressOfContainer(rec.Config.Labels).Limited {
+	if sharesNetwork && policy.EgressOf(rec.Config.Labels).Limited {
 		return invalidOption("label %s cannot hold with --network %s, because the container has no network of its own: remove one of them", policy.LabelEgress, mode)
 	}
 	return nil

@@ -130,6 +130,8 @@ func TestAllowedHosts(t *testing.T) {
 	m.waitPrints("echo.test\nonly.test", "flows", "--denied", "--format", "{{.To}}")
 	w.waitChecks("api echo.test:7001", `warn +rules .*audit`, `ok +port`)
 	api.mustAsk(nil, "exchange")
+	api.mustAsk(nil, "tls", "a.test.", "vault.test")
+	m.waitPrints("ok (would be denied) [vault.test]", "flows", "--denied", "--to", "vault.test", "--format", "{{.VerdictText}} {{.Missing}}")
 
 	m.must("service", "update", "-d", "--label-rm", "ovnd.audit", "api")
 	m.eventually("the list ends the open connection", func() error {
@@ -154,6 +156,10 @@ func TestAllowedHosts(t *testing.T) {
 	m.waitPrints("denied (check)", "flows", "--to", "probe.test", "--format", "{{.VerdictText}}")
 	m.waitChecks("api a.test:7000", `fail +rules .*ovnd.egress`)
 	m.mustPrint("a.test, *.wild.test:7001", "service", "inspect", "--pretty", "api")
+
+	m.must("service", "update", "-d", "--label-add", "ovnd.egress=*:7000", "api")
+	m.eventually("public hosts are open", func() error { return api.ask(nil, "dial", "public.test.:7000") })
+	api.fails("refused", "dial", "public.test.:7001")
 
 	m.mustPrint("reaches all hosts", "service", "update", "-d", "--label-rm", "ovnd.egress", "api")
 	m.eventually("all hosts are open", func() error { return api.ask(nil, "dial", "secret.test.:7000") })
@@ -190,9 +196,12 @@ func TestAllowedHostsOfCommands(t *testing.T) {
 	}
 	n.must("network", "create", "--attachable", "net")
 	n.must("run", "--network", "net", n.exe, "status")
-	if r := n.run("run", "--egress", "audit", n.exe, "status"); r.code == 0 {
+	n.must("run", "--egress", "audit", n.exe, "status")
+	if r := n.run("run", "--egress", "*", n.exe, "status"); r.code == 0 {
 		t.Errorf("the command reaches the node: %+v", r)
 	}
+	viaProxy := fmt.Sprintf(`exec 3<>/dev/tcp/%s/7001 && echo 'CONNECT a.test:443 HTTP/1.1' >&3 && read -r <&3`, outside.addr)
+	n.mustPrint("uses the proxy "+outside.addr, "run", "--egress", "audit", lab.Program(t, "bash"), "-c", viaProxy)
 	testSocketsAreHidden(t, n)
 	n.refuses("not a URL", "run", "--egress", "https://a.test", "true")
 
@@ -201,22 +210,31 @@ func TestAllowedHostsOfCommands(t *testing.T) {
 	n.runIdle("box", "--label", "ovnd.egress=a.test", "--dns", outside.addr)
 	n.waitChecks("box a.test:443", `ok +port`)
 	n.waitChecks("box "+outside.addr+":7000", `fail +rules`)
+	n.runIdle("trial", "--label", "ovnd.egress=", "--label", "ovnd.audit=true", "--dns", outside.addr)
+	n.waitChecks("trial a.test:443", `warn +rules .*audit`, `ok +port`)
+	n.waitMentions("443 [a.test]", "flows", "--denied", "--from", "container:trial", "--format", "{{.Port}} {{.Missing}}")
+
+	n.must(strings.Fields("service create -d --name seed --restart-condition none --label ovnd.egress= host bash -c </dev/tcp/" + outside.addr + "/7000")...)
+	n.waitMentions("its label ovnd.egress has denied "+outside.addr+":7000", "service", "ps", "--no-trunc", "seed")
 }
 
-// testSocketsAreHidden gives the machine another /run, with a daemon's socket and a file.
+// testSocketsAreHidden gives the machine another /run, with a daemon's socket, that of an SSH agent, and a file.
 func testSocketsAreHidden(t *testing.T, n *node) {
 	run := filepath.Join(n.home(), "run")
 	if err := os.MkdirAll(filepath.Join(run, "daemon"), 0o777); err != nil {
 		t.Fatal(err)
 	}
 	writeFile(t, filepath.Join(run, "daemon", "settings"))
-	if err := unix.Mknod(filepath.Join(run, "daemon", "socket"), unix.S_IFSOCK|0o666, 0); err != nil {
-		t.Fatal(err)
+	for _, name := range []string{"socket", "agent"} {
+		if err := unix.Mknod(filepath.Join(run, "daemon", name), unix.S_IFSOCK|0o666, 0); err != nil {
+			t.Fatal(err)
+		}
 	}
-	const script = `mount --bind "$1" /run && for option in --network=net --egress=; do "$0" run $option sh -c 'test -f /run/daemon/settings && stat -Lc %F /run/daemon/socket'; done`
-	r := n.program(nil, "env", "OVND_STATE_DIR="+n.stateDir, lab.Program(t, "unshare"), "-Umc", "--keep-caps", "sh", "-c", script, n.exe, run)
-	if want := "socket\ncharacter special file"; strings.TrimSpace(r.stdout) != want {
-		t.Errorf("below /run, without and with --egress: %+v", r)
+	const script = `mount --bind "$1" /run && for option in --network=net --egress=audit --egress=git.test --egress=git.test:22; do
+		"$0" run $option sh -c 'cd /run/daemon && test -f settings && echo $(for f in ./*; do test -S $f && echo $f; done)'; done`
+	r := n.program(nil, "env", "OVND_STATE_DIR="+n.stateDir, "SSH_AUTH_SOCK=/run/daemon/agent", lab.Program(t, "unshare"), "-Umc", "--keep-caps", "sh", "-c", script, n.exe, run)
+	if want := "./agent ./socket\n./agent ./socket\n\n./agent"; strings.TrimSpace(r.stdout) != want {
+		t.Errorf("the sockets below /run without a list, with an audit, with a list, and with port 22: %+v", r)
 	}
 }
 
@@ -233,11 +251,11 @@ func TestAllowedHostsOfTests(t *testing.T) {
 	}
 	script := "until rm tried 2>/dev/null; do sleep 0.05; done; " + dial(443) + " && rm out"
 	n.wantTest(n.run("test", "-c", "compose.yml", "--egress", "audit", "--", bash, "-c", script), 0, fmt.Sprintf("--egress '%s,%[1]s:7001'", addrs[1]))
-	n.wantTest(n.run("test", "-c", "compose.yml", "--egress", addrs[1], "--", bash, "-c", script), 1, `^api +\S+ +7001 +denied`)
+	n.wantTest(n.run("test", "-c", "compose.yml", "--egress", addrs[1], "--", bash, "-c", script), 1, `^api +\S+ +7001 +denied`, `:7001 for service api: .* --egress`)
 }
 
-// An older node gets no task with a list. After its upgrade a list applies to its running tasks, and the addresses
-// that they have looked up outlast the next upgrade.
+// An older node gets no task with a list that it cannot read. After its upgrade the audit reports the addresses whose
+// lookups that node has not kept. From then on they outlast upgrades, and a later list applies to the running task.
 func TestAllowedHostsThroughUpgrade(t *testing.T) {
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
@@ -246,23 +264,61 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 		w := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)
 		outside := startOutsideHost(t, hosts[2], addrs[2])
 		m.serve("api", "--dns", outside.addr, "--constraint", "node.hostname==old", "host", "sleep", "1000")
-		if m.must("node", "inspect", "-f", `{{index .Description.Engine.Labels "ovnd.egress"}}`, "old") != "true" {
-			m.mustPrint("cannot enforce the label ovnd.egress", "service", "create", "-d", "--name", "all", "--mode", "global", "--label", "ovnd.egress=", "host", "sleep", "1000")
-			m.waitPrints("n1", "service", "ps", "--format", "{{.Node}}", "all")
-			w.exe = ovndPath
-			w.refuses("ovnd upgrade", "run", "--egress", "", "true")
+		task, isOlder := m.must("service", "ps", "-q", "api"), m.engineLabel("old", "ovnd.egress-any") != "true"
+		w.agentIn("api.1").mustAsk(nil, "tls", "a.test.", "a.test")
+		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
+		if isOlder {
+			expectOlderNode(m, w)
 		}
-		task := m.must("service", "ps", "-q", "api")
 		w.upgrade()
-		m.waitPrints("true", "node", "inspect", "-f", `{{index .Description.Engine.Labels "ovnd.egress"}}`, "old")
-		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "api")
-		w.waitChecks("api.1 "+outside.addr+":443", `fail +rules`)
-		w.waitChecks("api.1 a.test:443", `ok +port`)
+		m.eventually("the node is upgraded", func() error {
+			if m.engineLabel("old", "ovnd.egress-any") != "true" {
+				return errors.New("it lacks the label")
+			}
+			return nil
+		})
+		w.waitChecks("api.1 a.test:7000", `warn +rules`)
+		w.agentIn("api.1").mustAsk(nil, "tls", outside.addr, "a.test")
+		if isOlder {
+			m.waitMentions("a.test ["+outside.addr+"]", "flows", "--denied", "--format", "{{.To}} {{.Missing}}")
+			m.waitMentions(`"a.test, `+outside.addr+`"`, "flows", "--suggest")
+			w.waitChecks("api.1 a.test:443", `warn +rules .*without a lookup`)
+		}
+
+		m.must("service", "update", "-d", "--label-rm", "ovnd.egress", "--label-rm", "ovnd.audit", "api")
+		w.waitChecks("api.1 a.test:7000", `ok +name[^\n]*\nok +port`)
+		w.agentIn("api.1").mustAsk(nil, "lookup", "b.test.")
+		w.upgrade()
+		m.must("service", "update", "-d", "--label-add", "ovnd.egress=b.test", "api")
+		w.waitChecks("api.1 "+outside.addr+":7000", `fail +rules`)
+		w.agentIn("api.1").mustAsk(nil, "tls", outside.addr, "b.test")
 		if now := m.must("service", "ps", "-q", "api"); now != task {
 			t.Errorf("the task %s was replaced: %s", task, now)
 		}
-		w.upgrade()
-		w.waitChecks("api.1 "+outside.addr+":443", `ok +port`)
-		w.waitChecks("api.1 "+outside.addr+":7000", `fail +rules`)
 	})
+}
+
+func (n *node) engineLabel(node, key string) string {
+	n.t.Helper()
+	return n.must("node", "inspect", "-f", `{{index .Description.Engine.Labels "`+key+`"}}`, node)
+}
+
+// expectOlderNode checks that the manager m and this program say what the node old cannot do.
+func expectOlderNode(m, old *node) {
+	m.t.Helper()
+	m.waitMentions("a.test 443", "flows", "--format", "{{.To}} {{.Port}}")
+	m.eventually("the audit warns of the older node's rows", func() error {
+		if r := m.run("flows", "--denied"); !strings.Contains(r.stderr, "may miss denials") {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	warning := "cannot read the entry *"
+	if m.engineLabel("old", "ovnd.egress") != "true" {
+		warning = "cannot enforce the label ovnd.egress"
+	}
+	m.mustPrint(warning, "service", "create", "-d", "--name", "all", "--mode", "global", "--label", "ovnd.egress=*", "host", "sleep", "1000")
+	m.waitPrints("n1", "service", "ps", "--format", "{{.Node}}", "all")
+	old.exe = ovndPath
+	old.refuses("ovnd upgrade", "run", "--egress", "*", "true")
 }

@@ -22,7 +22,17 @@ func (m *Membership) Meter(networkID string, addr netip.Addr, owner *naming.Owne
 }
 
 func (m *Membership) namer(networkID string, addr netip.Addr, owner *naming.Owner) *naming.Port {
-	return &naming.Port{Owner: owner, NetworkID: networkID, Addr: addr, Store: m.store, VTEP: m.vtep, Forbids: m.forbids}
+	p := &naming.Port{Owner: owner, NetworkID: networkID, Addr: addr, Store: m.store, VTEP: m.vtep, Forbids: m.forbids}
+	if networkID == BridgeID {
+		p.Leaves = m.leaves
+	}
+	return p
+}
+
+// leaves reports whether the gateway passes a flow on, unless a list of allowed hosts denies it.
+func (m *Membership) leaves(protocol uint8, to netip.AddrPort) bool {
+	_, ok := m.bridge.Permits(protocol, to)
+	return ok
 }
 
 // localCounter returns [netstack.HostConfig.DialedLocal] for a host.
@@ -39,8 +49,7 @@ func (m *Membership) forbids(networkID string, f firewall.Flow) bool {
 	if networkID != BridgeID {
 		return m.rules.Denies(networkID, f)
 	}
-	_, ok := m.bridge.Permits(f.Protocol, f.Remote)
-	return !ok || m.bridge.guards.Denies(f)
+	return !m.leaves(f.Protocol, f.Remote) || m.bridge.guards.Denies(f)
 }
 
 // balancerMeter returns the meter for a load balancer, or nil. Only its clients behind external VTEPs have no

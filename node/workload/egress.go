@@ -3,8 +3,6 @@ package workload
 import (
 	"errors"
 	"fmt"
-	"net/netip"
-	"slices"
 	"strings"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -13,7 +11,6 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/apicore"
-	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
@@ -25,12 +22,20 @@ import (
 func egressOf(owner owner, spec *cluster.Task) policy.Egress {
 	switch owner {
 	case ownerService:
-		return policy.EgressOfService(spec.ServiceLabels)
+		return policy.EgressOf(spec.ServiceLabels)
 	case ownerContainer:
-		return policy.EgressOfContainer(spec.Labels)
+		return policy.EgressOf(spec.Labels)
 	default:
 		return policy.Egress{}
 	}
+}
+
+// recordedEgress returns the list of a task whose record has none. Version 0.6 has enforced the list of a container
+// in spite of the label ovnd.audit, and an upgrade does not change that while the container runs.
+func recordedEgress(owner owner, spec *cluster.Task) policy.Egress {
+	e := egressOf(owner, spec)
+	e.Audited = e.Audited && owner != ownerContainer
+	return e
 }
 
 func egressOfCommand(req *types.AttachRequest) (policy.Egress, error) {
@@ -73,11 +78,8 @@ func (r *Runner) whyUnlimited(bare, sharesNetwork bool) error {
 
 // createGuard gives a new task a guard without a list. hosts are the names that --add-host gives it.
 func (t *Task) createGuard(hosts []sandbox.HostEntry) {
-	if t.owner == ownerCommand {
-		t.journal = new(allowlist.Journal)
-	}
 	t.guard = allowlist.NewGuard(allowlist.Config{
-		Owner: t.flows, Log: t.runner.cfg.Overlay.Flows, Journal: t.journal, File: t.runner.files.lookupFile(t.id),
+		Owner: t.flows, Log: t.runner.cfg.Overlay.Flows, File: t.runner.files.lookupFile(t.id),
 		Warn: func(err error) { t.warn("keep its DNS answers for the node's next start", err) },
 	})
 	for _, h := range hosts { // the task finds these without a question
@@ -120,19 +122,18 @@ func (t *Task) followEgress() {
 	}()
 }
 
-// unlisted implements [prober.Sandbox.Unlisted].
-func (t *Task) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted {
-	lacks := func(a netip.Addr) bool {
-		return !a.IsLoopback() && t.guard.Lacks(diagnose.ProtocolOf(req.Protocol), netip.AddrPortFrom(a.Unmap(), req.Port))
+// blameEgress adds the hosts that the list has denied to the exit of a task that has failed.
+func (t *Task) blameEgress(exit cluster.TaskExit) cluster.TaskExit {
+	const maxNamed = 5
+	denied := t.guard.Denied()
+	if exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
+		return exit
 	}
-	listed := slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !lacks(a) })
-	if len(addrs) == 0 {
-		listed = !t.guard.LacksName(strings.ToLower(strings.TrimSuffix(req.Host, ".")))
+	exit.Error = fmt.Sprintf("its label %s has denied %s", policy.LabelEgress, strings.Join(denied[:min(len(denied), maxNamed)], ", "))
+	if len(denied) > maxNamed {
+		exit.Error += ` and more: see "ovnd flows --denied"`
 	}
-	if listed {
-		return nil
-	}
-	return &diagnose.Unlisted{Egress: t.guard.Egress()}
+	return exit
 }
 
 // An unlistedSession passes a command's journal on. It implements [apicore.ProxySession].
@@ -145,7 +146,7 @@ type unlistedSession struct {
 // OpenUnlisted returns a session whose notices are the entries that the list of a command lacks.
 func (r *Runner) OpenUnlisted(id string) (apicore.ProxySession, error) {
 	t := r.Task(id)
-	if t == nil || t.journal == nil {
+	if t == nil || t.owner != ownerCommand {
 		return nil, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no command has the ID %q", id))
 	}
 	s := &unlistedSession{entries: make(chan string), done: make(chan struct{}), closed: make(chan struct{})}
@@ -157,7 +158,7 @@ func (s *unlistedSession) follow(t *Task) {
 	defer close(s.done)
 	for sent := 0; ; {
 		ended := t.hasEnded()
-		entries, grown := t.journal.After(sent)
+		entries, grown := t.guard.Journal.After(sent)
 		for _, entry := range entries {
 			select {
 			case s.entries <- entry:

@@ -9,10 +9,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -46,7 +49,11 @@ func (t *Task) ProbeSource(explain ExplainFunc) (*prober.Source, error) {
 			networks.hosts = append(networks.hosts, sandboxHost{t, in.NetworkID, in.addr(), explain})
 		}
 	}
-	inside := &prober.Sandbox{Hosts: hostsFile(box.HostEntries()), Lookup: t.lookUp, Dial: t.dialForProbe, Internal: scope.Internal && !box.HostNetwork, Unlisted: t.unlisted}
+	check := hostCheck{t, t.guard.NewCheck()}
+	inside := &prober.Sandbox{
+		Hosts: hostsFile(box.HostEntries()), Lookup: check.lookUp, Dial: t.dialForProbe,
+		Internal: scope.Internal && !box.HostNetwork, Unlisted: check.unlisted, Done: check.End,
+	}
 	if !box.Resolver {
 		inside.Lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
 			return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
@@ -94,11 +101,37 @@ func (t *Task) dialForProbe(ctx context.Context, network string, to netip.AddrPo
 	return c, err
 }
 
+// A hostCheck is the part of a check that the task's guard takes part in.
+type hostCheck struct {
+	task *Task
+	*allowlist.Check
+}
+
+// unlisted implements [prober.Sandbox.Unlisted].
+func (h hostCheck) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted {
+	if slices.ContainsFunc(addrs, netip.Addr.IsLoopback) {
+		return nil
+	}
+	unmapped := make([]netip.Addr, len(addrs))
+	for i, addr := range addrs {
+		unmapped[i] = addr.Unmap()
+	}
+	lacking := h.Lacking(strings.ToLower(strings.TrimSuffix(req.Host, ".")), diagnose.ProtocolOf(req.Protocol), req.Port, unmapped)
+	if len(lacking) == 0 {
+		return nil
+	}
+	return &diagnose.Unlisted{Egress: h.task.guard.Egress(), Lacking: lacking}
+}
+
 // lookUp asks the task's resolver for a name, and then for the name in each of the task's search domains.
-func (t *Task) lookUp(ctx context.Context, name string) (addrs []netip.Addr, err error) {
-	defer t.flows.Probes.ExpectLookup(name)()
+func (h hostCheck) lookUp(ctx context.Context, name string) (addrs []netip.Addr, err error) {
+	t := h.task
 	r := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return t.dialForProbe(ctx, "tcp", sandbox.ResolverAddr) // older shims have no UDP sockets
+		c, err := t.dialForProbe(ctx, "tcp", sandbox.ResolverAddr) // older shims have no UDP sockets
+		if err == nil {
+			h.AsksFrom(netutil.AddrPort(c.LocalAddr()).Port())
+		}
+		return c, err
 	}}
 	c, err := r.Dial(ctx, "", "") // a lookup would hide the kind of the error
 	if err != nil {

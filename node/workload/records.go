@@ -85,8 +85,8 @@ func (t *Task) saveLocked() error {
 	if t.state == statePreparing || t.state == stateRemoved {
 		return nil
 	}
-	if t.guard.Limited() && t.state.live() {
-		t.guard.Save()
+	if t.state.live() {
+		t.guard.Save() // also without a list, because one may follow
 	}
 	err := t.runner.files.save(t.recordLocked())
 	if errors.Is(err, atomicfile.ErrPostponed) {
@@ -98,7 +98,7 @@ func (t *Task) saveLocked() error {
 
 func (t *Task) recordLocked() *record {
 	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init}
-	if egress := t.guard.Egress(); egress != egressOf(t.owner, t.spec) {
+	if egress := t.guard.Egress(); egress != recordedEgress(t.owner, t.spec) {
 		rec.Egress = &egress
 	}
 	for _, in := range t.interfaces {
@@ -137,7 +137,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 		}
 	}
 	t := newTask(r, m, rec.Spec, owner, spec, rec.Created)
-	t.setEgress(*cmp.Or(rec.Egress, new(egressOf(owner, spec))))
+	t.setEgress(*cmp.Or(rec.Egress, new(recordedEgress(owner, spec))))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init, t.interfaces = rec.Init, rec.interfaces()
@@ -228,7 +228,7 @@ func (f recordFiles) load(log *slog.Logger) []*record {
 	return list
 }
 
-// lookupFile is where a task with a list of allowed hosts has its DNS answers.
+// lookupFile is where a task has its DNS answers.
 func (f recordFiles) lookupFile(id string) string { return filepath.Join(f.dir, "lookups", id) }
 
 // logDir is the directory of the containers' logs.

@@ -23,7 +23,7 @@ const isDenied = edge => "denied" in edge.verdicts || edge.wouldDeny === true;
 const deniedText = edge => edge.wouldDeny ? "✕ would be denied" : "✕ denied";
 const verdictText = f => f.Verdict + (f.WouldDeny ? " (would be denied)" : f.OpenerUnknown ? " (opener unknown)" : "");
 const edgeName = edge => `${graph.parties.get(edge.from).name} → ${graph.parties.get(edge.to).name}`;
-const portText = f => !f.Proto ? "-" : (f.Port || "*") + (f.Proto === "tcp" ? "" : "/" + f.Proto);
+const portText = f => !f.Proto ? "-" : f.Proto === "icmp" ? "ping" : (f.Port || "*") + (f.Proto === "tcp" ? "" : "/" + f.Proto);
 const sealingClass = edge => ({ "sealed": "sealed", "clear": "clear", "partly clear": "clear" })[edge.sealing] || "";
 
 // lookOf returns the class of an edge's line.

@@ -54,6 +54,8 @@ type Sandbox struct {
 	Internal bool
 	// Unlisted returns its list of allowed hosts if that lacks a host, which has resolved to addrs. It may be nil.
 	Unlisted func(req types.CheckRequest, addrs []netip.Addr) *diagnose.Unlisted
+	// Done is called at the end of a trace. It may be nil.
+	Done func()
 }
 
 // A SourceError is a dial's error that says nothing about the destination, because no packet was sent.
@@ -63,6 +65,9 @@ func (e SourceError) Error() string { return e.Err.Error() }
 
 // Trace tries the connection of a request. It fails only if the source cannot try.
 func (s *Source) Trace(ctx context.Context, req types.CheckRequest) (*diagnose.Trace, error) {
+	if s.Sandbox != nil && s.Sandbox.Done != nil {
+		defer s.Sandbox.Done()
+	}
 	t := new(diagnose.Trace)
 	target, err := s.resolve(ctx, req.Host, t)
 	if err != nil {

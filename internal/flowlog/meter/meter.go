@@ -4,7 +4,7 @@
 //	tcp.go       handshake, bytes and end of a connection
 //	table.go     the open flows and their limit
 //	report.go    when a flow enters the log
-//	name.go      the TLS name of a server outside
+//	name.go      the TLS name of a server outside, and the decision about it
 //	handover.go  flows that began before the meter
 //
 // A meter sees packets as the port does, so a flow to a VIP is one flow, whichever backends are tried. The port's

@@ -8,9 +8,9 @@ import (
 // helloPatience is how many seconds a connection to the outside waits for its TLS name before it enters the log.
 const helloPatience = 2
 
-// NameServer gives a connection to the outside the name in its TLS ClientHello, unless that is empty. denied
-// means that the connection ends for this name.
-func (m *Meter) NameServer(conn flowtrack.Flow, name string, denied bool) {
+// Revise gives a connection to the outside a new decision, after its first bytes. name is that in its TLS
+// ClientHello, or empty. denied means that the connection ends for this decision.
+func (m *Meter) Revise(conn flowtrack.Flow, name string, d flowlog.Decision, denied bool) {
 	if m == nil {
 		return
 	}
@@ -26,9 +26,13 @@ func (m *Meter) NameServer(conn flowtrack.Flow, name string, denied bool) {
 	if name != "" {
 		f.edge.To.Name = name
 	}
-	if denied {
+	f.edge.Decision = d
+	switch {
+	case denied:
 		f.state = ignored
 		m.log.Add(flowlog.Key{Edge: f.edge, Verdict: flowlog.Denied}, 1, 0)
+	case f.state == logged: // the log has the connection with its first decision, and may have these bytes too
+		m.log.Add(flowlog.Key{Edge: f.edge}, 0, 0)
 	}
 }
 

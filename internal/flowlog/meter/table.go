@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxFlows limits the flows of one port. Each takes about 260 bytes.
+	// maxFlows limits the flows of one port. Each takes about 300 bytes.
 	maxFlows = 1 << 17
 	// evictionSample is the number of flows that a full table compares. It evicts the one that is idle longest.
 	evictionSample = 8

@@ -7,6 +7,8 @@
 package naming
 
 import (
+	"net/netip"
+
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -43,6 +45,9 @@ type Owner struct {
 	Forwards bool
 	Probes   *Probes // may be nil
 	Lookups  Lookups
+	// Decide returns the name and the decision for a new flow to the outside, and must not block. It is nil if the
+	// owner has no guard.
+	Decide func(protocol uint8, to netip.AddrPort) (name string, d flowlog.Decision)
 }
 
 // EdgeTo returns the edge from the owner to a name or address outside.

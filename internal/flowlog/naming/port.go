@@ -20,6 +20,8 @@ type Port struct {
 	VTEP      netip.Addr       // of this node
 	// Forbids reports whether a flow on the network is forbidden.
 	Forbids func(networkID string, f flowtrack.Flow) bool
+	// Leaves reports whether the gateway would pass a flow on to the outside. It is nil on other networks.
+	Leaves func(protocol uint8, to netip.AddrPort) bool
 
 	mu      sync.Mutex
 	nodeIDs map[string]string // by gossip name, of the clients' nodes
@@ -42,10 +44,24 @@ func (p *Port) Edge(f flowtrack.Flow) (flowlog.Edge, bool) {
 func (p *Port) outbound(snap *directory.Snapshot, f flowtrack.Flow) flowlog.Edge {
 	to, known := p.identityAt(snap, f.Remote.Addr())
 	if !known {
-		return p.Owner.EdgeTo(p.Owner.Lookups.NameOf(f.Remote.Addr()), f.Protocol, f.Remote.Port())
+		return p.outside(f)
 	}
 	from := p.Owner.Identity()
 	return flowlog.Edge{From: from.Party, Source: from.Source, To: to.Party, Protocol: f.Protocol, Port: f.Remote.Port()}
+}
+
+// outside names a flow to an address without an endpoint. A list of allowed hosts applies only if it would leave.
+func (p *Port) outside(f flowtrack.Flow) flowlog.Edge {
+	var name string
+	d := flowlog.Decision{Made: p.Owner.Decide != nil}
+	if d.Made && p.Leaves != nil && p.Leaves(f.Protocol, f.Remote) {
+		name, d = p.Owner.Decide(f.Protocol, f.Remote)
+	} else {
+		name = p.Owner.Lookups.NameOf(f.Remote.Addr())
+	}
+	e := p.Owner.EdgeTo(name, f.Protocol, f.Remote.Port())
+	e.Decision = d
+	return e
 }
 
 // Awaits implements meter.Namer.

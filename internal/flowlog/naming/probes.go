@@ -3,7 +3,6 @@ package naming
 import (
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,7 +21,6 @@ const (
 type Probes struct {
 	mu       sync.Mutex
 	expected []probe
-	names    []string // that checks are looking up
 }
 
 type probe struct {
@@ -37,30 +35,6 @@ func (p *Probes) Expect(protocol uint8, to netip.AddrPort) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.expected = append(p.expected[max(len(p.expected)+1-maxProbes, 0):], probe{protocol, to, time.Now().Add(probeLife)})
-}
-
-// ExpectLookup marks the DNS questions about a name as probes, also in search domains, until done is called.
-func (p *Probes) ExpectLookup(name string) (done func()) {
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.names = append(p.names, name)
-	return func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		i := slices.Index(p.names, name)
-		p.names = slices.Delete(p.names, i, i+1)
-	}
-}
-
-// IsLookup reports whether a question is that of a check. p may be nil.
-func (p *Probes) IsLookup(question string) bool {
-	if p == nil {
-		return false
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.names, func(name string) bool { return question == name || strings.HasPrefix(question, name+".") })
 }
 
 // take returns the note for a new flow. p and snap may be nil.

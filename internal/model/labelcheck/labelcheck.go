@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/agext/levenshtein"
 )
@@ -33,7 +34,7 @@ type label struct {
 
 var labels = []label{
 	{name: "allow", hasPort: true, places: []Place{Service}},
-	{name: "audit", places: []Place{Service}},
+	{name: "audit", places: []Place{Service, Container}},
 	{name: "egress", places: []Place{Service, Container}},
 	{name: "vip", places: []Place{Service}},
 	{name: "volumes", places: []Place{Service, Task}},
@@ -47,7 +48,7 @@ var keyRE = regexp.MustCompile(`^(?:(?:com|io|org|dev)\.)?(ovnd|[a-z]+)[._/: -]*
 func Warnings(place Place, all map[string]string) (warnings []string) {
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if remedy := check(place, key); remedy != "" {
-			warnings = append(warnings, fmt.Sprintf("label %q has no effect: %s", key, remedy))
+			warnings = append(warnings, fmt.Sprintf("label %+q has no effect: %s", key, remedy))
 		}
 	}
 	return warnings
@@ -55,7 +56,7 @@ func Warnings(place Place, all map[string]string) (warnings []string) {
 
 // check returns the remedy for a key, or "" if the key is right or is not meant for ovnd.
 func check(place Place, key string) string {
-	m := keyRE.FindStringSubmatch(strings.ToLower(strings.TrimSpace(key)))
+	m := keyRE.FindStringSubmatch(strings.Map(toASCII, strings.ToLower(strings.TrimSpace(key))))
 	if m == nil || m[2] == "" || !resembles(m[1], prefix) {
 		return ""
 	}
@@ -80,6 +81,21 @@ func check(place Place, key string) string {
 		return "give it to a service's containers, by --container-label"
 	}
 	return "give it to a service, by --label or below deploy.labels"
+}
+
+// toASCII makes a key with other characters resemble the one that it looks like. A letter of another script, such as
+// a Cyrillic o, becomes a typo, and a mark or an invisible character is dropped.
+func toASCII(c rune) rune {
+	const fullwidthOffset = '！' - '!'
+	switch {
+	case ' ' <= c && c <= '~':
+		return c
+	case '！' <= c && c <= '～':
+		return c - fullwidthOffset
+	case unicode.IsLower(c):
+		return 'x'
+	}
+	return -1
 }
 
 // key returns the label's key for some ports, which may be empty.

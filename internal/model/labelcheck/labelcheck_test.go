@@ -31,7 +31,13 @@ func TestWarnings(t *testing.T) {
 		{Service, "ovnd.firewall", "ovnd knows ovnd.allow.PORT, "},
 		{Service, "ovnd.host-ip.80", "--container-label"},
 		{Task, "ovnd.vip", "deploy.labels"},
-		{Container, "ovnd.audit", "give it to a service"},
+		{Container, "ovnd.audit", ""},
+		{Container, "ovnd.vip", "give it to a service"},
+		{Service, "\u200bovnd.vip", "mean ovnd.vip?"},
+		{Task, "ovnd.host-\u00adip.80", "mean ovnd.host-ip.80?"},
+		{Service, "\u043evnd.allow.80", "mean ovnd.allow.80?"},
+		{Service, "ovnd\uff0eegress", "mean ovnd.egress?"},
+		{Service, "größe", ""},
 		{Network, "ovnd.allow.80", "give it to a service"},
 	} {
 		got := strings.Join(Warnings(c.place, map[string]string{c.key: "x"}), "")

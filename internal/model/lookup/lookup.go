@@ -10,8 +10,18 @@ type Guard interface {
 	Limited() bool
 	// Permits reports whether questions about a name may leave the machine.
 	Permits(name string) bool
-	// Answered is called before the client gets an answer. addrs are those in it.
-	Answered(name string, result Result, addrs []netip.Addr)
+	// Answered is called before the client gets an answer.
+	Answered(Answer)
+}
+
+// An Answer is the end of one question.
+type Answer struct {
+	Name string
+	// Expanded is Name in the search domain in which the resolver has found it, or empty.
+	Expanded string
+	Result   Result
+	Addrs    []netip.Addr
+	TCPPort  uint16 // of the client; 0: it has asked by UDP
 }
 
 // A Result is how a question has ended.

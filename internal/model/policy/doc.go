@@ -9,6 +9,8 @@
 //	names.go      the same for a source by its name: audits, suggestions and remedies
 //	egress.go     the label ovnd.egress: which hosts outside a service may reach
 //	hosts.go      its list of hosts
+//	need.go       what a list has to allow, and the entries for that
+//	keys.go       keys that only look like those of these labels
 //	changes.go    which rules an update removes
 //
 // Rules name services, and managers say which addresses these have. Gossip is not signed, so it can

@@ -2,19 +2,18 @@ package policy
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/ovnd/ovnd/encap"
 )
 
 const (
 	// LabelEgress lists the hosts outside that a service or a container may reach, as for [ParseHosts].
 	LabelEgress = "ovnd.egress"
+	// EngineLabelAnyPublic is "true" on nodes that can read the entry *. Version 0.6 lacks it.
+	EngineLabelAnyPublic = "ovnd.egress-any"
 	// Audit stands in place of a command's list. It allows all hosts.
 	Audit = "audit"
-	// MaxUnlisted limits the entries that a node reports as missing in a command's list.
+	// MaxUnlisted limits the entries that a node reports as missing in a task's list.
 	MaxUnlisted = 4096
 )
 
@@ -39,22 +38,16 @@ func ParseEgress(option string) (Egress, error) {
 	return Egress{Limited: true, Hosts: option}, nil
 }
 
-// EgressOfService returns what a service's labels allow.
-func EgressOfService(labels map[string]string) Egress {
-	e := EgressOfContainer(labels)
-	audited, _ := IsAudited(labels) // an invalid value leaves the list on
-	e.Audited = e.Limited && audited
-	return e
-}
-
-// EgressOfContainer returns what a container's labels allow. A mistyped key allows nothing.
-func EgressOfContainer(labels map[string]string) (e Egress) {
+// EgressOf returns what the labels of a service or a container allow. A mistyped key allows nothing.
+func EgressOf(labels map[string]string) (e Egress) {
 	for _, key := range egressKeys(labels) {
 		e.Limited = true
 		if isEgressLabel(key) {
 			e.Hosts = labels[key]
 		}
 	}
+	audited, _ := IsAudited(labels) // an invalid value leaves the list on
+	e.Audited = e.Limited && audited
 	return e
 }
 
@@ -87,76 +80,36 @@ func isEgressLabel(key string) bool { return strings.EqualFold(strings.TrimSpace
 // Entries returns the entries of the list, as the user wrote them.
 func (e Egress) Entries() []string { return splitList(e.Hosts) }
 
-// HostEntry returns the entry for one port of a name or an address, always with that port. Protocol 0 stands for a
-// DNS question, whose entry has none. ok is false if no list can have the host.
-func HostEntry(host string, protocol uint8, port uint16) (entry string, ok bool) {
-	addr, err := netip.ParseAddr(host)
-	switch {
-	case err != nil && !IsHostName(host), addr.Zone() != "":
-		return "", false
-	case protocol == 0:
-		_, notPorts := ParsePorts(host)
-		return host, !addr.IsValid() && notPorts != nil && !strings.HasSuffix(host, ".arpa") // programs do without reverse names
-	case addr.Is6():
-		host = "[" + host + "]"
-	}
-	var ports Ports // a ping needs all
-	if protocol == encap.ProtocolTCP || protocol == encap.ProtocolUDP {
-		ports = Ports{Protocol: protocol, First: port, Last: port}
-	}
-	entry = host + ":" + ports.String()
-	_, err = ParseHosts(entry)
-	return entry, err == nil
+// HasAnyPublic reports whether the list has the entry *. Version 0.6 takes that entry for invalid.
+func (e Egress) HasAnyPublic() bool {
+	return slices.ContainsFunc(e.Entries(), func(entry string) bool {
+		host, _, _ := cutPorts(entry) // an invalid entry has no host
+		return host == anyPublic
+	})
 }
 
-// Shorten returns the shortest sorted list for some results of [HostEntry]. A name that was only looked up gets the
-// default port.
-func Shorten(entries []string) []string {
-	list := make(map[string]bool)
-	for _, entry := range entries {
-		list[entry] = true
-	}
-	for _, entry := range entries {
-		if i := strings.LastIndexByte(entry, ':'); i >= 0 {
-			delete(list, entry[:i])
-		}
-	}
-	short := make([]string, 0, len(list))
-	for entry := range list {
-		if host := strings.TrimSuffix(entry, ":"+defaultPorts.String()); host != Audit {
-			entry = host
-		} else {
-			entry = Audit + ":" + defaultPorts.String()
-		}
-		short = append(short, entry)
-	}
-	slices.Sort(short)
-	return short
-}
-
-// hostsOf returns the service's list, or nil if it has none.
-func hostsOf(s *service) *Hosts {
-	if s == nil || s.Egress == nil || !s.Egress.Limited {
+// Parsed returns the valid entries of the list, or nil if there is no list.
+func (e Egress) Parsed() *Hosts {
+	if !e.Limited {
 		return nil
 	}
-	s.hostsOnce.Do(func() { s.hosts, _ = ParseHosts(s.Egress.Hosts) }) // an invalid entry allows nothing
-	return s.hosts
+	hosts, _ := ParseHosts(e.Hosts) // an invalid entry allows nothing
+	return hosts
 }
 
-// DeniesHost reports whether a service has a list, enforced or audited, that lacks a destination as for [Hosts.Allows].
-func (p *Policy) DeniesHost(service, host string, protocol uint8, port uint16) bool {
-	hosts := hostsOf(p.byName[strings.ToLower(service)])
-	return hosts != nil && !hosts.Allows(host, protocol, port)
+// HostsOf returns the list of a service, or nil if it has none or is unknown.
+func (p *Policy) HostsOf(service string) (hosts *Hosts, audited bool) {
+	s := p.byName[strings.ToLower(service)]
+	if s == nil || s.Egress == nil {
+		return nil, false
+	}
+	s.hostsOnce.Do(func() { s.hosts = s.Egress.Parsed() })
+	return s.hosts, s.Egress.Audited
 }
 
-// WouldDenyHost is like [Policy.DeniesHost] for a service whose list is audited.
-func (p *Policy) WouldDenyHost(service, host string, protocol uint8, port uint16) bool {
-	return p.DeniesHost(service, host, protocol, port) && p.byName[strings.ToLower(service)].Egress.Audited
-}
-
-// CommandToAllowHost returns the command that adds a result of [HostEntry] to the list of a service.
-func (e Egress) CommandToAllowHost(service, entry string) string {
-	entries := slices.Concat(e.Entries(), Shorten([]string{entry}))
+// CommandToAllowHosts returns the command that adds some results of [HostEntry] to the list of a service.
+func (e Egress) CommandToAllowHosts(service string, missing []string) string {
+	entries := slices.Concat(e.Entries(), Shorten(missing))
 	return fmt.Sprintf("ovnd service update --label-add '%s=%s' %s", LabelEgress, strings.Join(entries, ","), service)
 }
 

@@ -3,6 +3,7 @@ package policy
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ const (
 	maxHostErrors = 8
 
 	wildcardPrefix = "*."
+	// anyPublic is the entry for all public hosts.
+	anyPublic = "*"
 )
 
 // defaultPorts are those of an entry without any.
@@ -34,14 +37,15 @@ var sharedRange = netip.MustParsePrefix("100.64.0.0/10")
 // Hosts is a list of allowed hosts, indexed: a decision does not take longer with more entries. It never changes.
 // Its methods take names in lower case and without the final dot.
 type Hosts struct {
+	public   []Ports // of the entries *
 	names    map[string][]Ports
 	domains  map[string][]Ports // of the entries *.NAME
 	prefixes map[netip.Prefix][]Ports
 	lengths  []int // of the prefixes
 }
 
-// ParseHosts parses entries with commas or white space between them. Each is NAME, *.NAME, an address or a range,
-// and may end in ":" and ports as for [ParsePorts]. After an error the result has the valid entries.
+// ParseHosts parses entries with commas or white space between them. Each is NAME, *.NAME, *, an address or a
+// range, and may end in ":" and ports as for [ParsePorts]. After an error the result has the valid entries.
 func ParseHosts(text string) (*Hosts, error) {
 	h := &Hosts{names: make(map[string][]Ports), domains: make(map[string][]Ports), prefixes: make(map[netip.Prefix][]Ports)}
 	entries := splitList(text)
@@ -67,6 +71,10 @@ func (h *Hosts) add(entry string) error {
 	host, ports, err := cutPorts(entry)
 	if err != nil {
 		return err
+	}
+	if host == anyPublic {
+		h.public = append(h.public, ports)
+		return nil
 	}
 	if prefix, ok := parsePrefix(host); ok {
 		h.prefixes[prefix] = append(h.prefixes[prefix], ports)
@@ -121,7 +129,7 @@ func parseHostName(text string) (string, error) {
 	case notPorts == nil:
 		return "", errors.New("ports need a host: repeat it for each, as in example.com:80,example.com:443")
 	case strings.Contains(name, "*"), strings.HasPrefix(name, "."):
-		return "", errors.New("a wildcard is *.NAME, as in *.example.com")
+		return "", errors.New("a wildcard is *.NAME, as in *.example.com, or * for all public hosts")
 	}
 	return "", errors.New("want NAME, *.NAME, an address or a range, with or without :PORT, such as example.com, 10.1.0.0/16:5432 or [2001:db8::1]:22")
 }
@@ -143,45 +151,36 @@ func isForeignToNames(c rune) bool {
 	return !isLetter && !isDigit && c != '-' && c != '_'
 }
 
-// HasName reports whether a name is listed, with any ports.
-func (h *Hosts) HasName(name string) bool {
-	return len(h.names[name]) > 0 || h.hasDomain(name, func([]Ports) bool { return true })
-}
-
-// AllowsName reports whether a name is listed with a port.
-func (h *Hosts) AllowsName(name string, protocol uint8, port uint16) bool {
-	return contain(h.names[name], protocol, port) || h.hasDomain(name, func(list []Ports) bool { return contain(list, protocol, port) })
-}
-
-// AllowsAnswer reports whether an address in the DNS answer for a name is open. A wildcard opens no private address:
-// the owner of any subdomain could point it at the local network.
-func (h *Hosts) AllowsAnswer(name string, protocol uint8, to netip.AddrPort) bool {
-	if isPrivate(to.Addr()) {
-		return contain(h.names[name], protocol, to.Port())
+// Allows reports whether the list meets a need. A wildcard opens no private address: the owner of any name could
+// point it at the local network.
+func (h *Hosts) Allows(n Need) bool {
+	match := func(list []Ports) bool { return contain(list, n.Protocol, n.Port) }
+	if n.Protocol == 0 {
+		match = func(list []Ports) bool { return len(list) > 0 }
 	}
-	return h.AllowsName(name, protocol, to.Port())
+	if addr, err := netip.ParseAddr(n.Host); err == nil {
+		return h.hasRange(addr, match) || match(h.public) && !IsPrivate(addr)
+	}
+	if match(h.names[n.Host]) {
+		return true
+	}
+	return !n.Private && (match(h.public) || h.hasDomain(n.Host, match))
 }
 
-// AllowsAddr reports whether an address or a range is listed for a destination.
-func (h *Hosts) AllowsAddr(protocol uint8, to netip.AddrPort) bool {
+// HasPort reports whether any entry includes a port.
+func (h *Hosts) HasPort(protocol uint8, port uint16) bool {
+	lists := slices.Concat(slices.Collect(maps.Values(h.names)), slices.Collect(maps.Values(h.domains)), slices.Collect(maps.Values(h.prefixes)))
+	return contain(h.public, protocol, port) || contain(slices.Concat(lists...), protocol, port)
+}
+
+// hasRange reports whether match accepts the ports of an entry that includes an address.
+func (h *Hosts) hasRange(addr netip.Addr, match func([]Ports) bool) bool {
 	for _, bits := range h.lengths {
-		if prefix, err := to.Addr().Prefix(bits); err == nil && contain(h.prefixes[prefix], protocol, to.Port()) {
+		if prefix, err := addr.Prefix(bits); err == nil && match(h.prefixes[prefix]) {
 			return true
 		}
 	}
 	return false
-}
-
-// Allows reports whether the list has a destination of the flow log, which is a name or an address. Protocol 0
-// stands for a DNS question.
-func (h *Hosts) Allows(host string, protocol uint8, port uint16) bool {
-	if addr, err := netip.ParseAddr(host); err == nil {
-		return h.AllowsAddr(protocol, netip.AddrPortFrom(addr, port))
-	}
-	if protocol == 0 {
-		return h.HasName(host)
-	}
-	return h.AllowsName(host, protocol, port)
 }
 
 // hasDomain reports whether match accepts the ports of a wildcard for name.
@@ -198,7 +197,8 @@ func contain(list []Ports, protocol uint8, port uint16) bool {
 	return slices.ContainsFunc(list, func(p Ports) bool { return p.Contains(protocol, port) })
 }
 
-func isPrivate(a netip.Addr) bool {
+// IsPrivate reports whether an address is not that of a public host.
+func IsPrivate(a netip.Addr) bool {
 	a = ip6.Embedded(a)
 	return !a.IsGlobalUnicast() || a.IsPrivate() || sharedRange.Contains(a)
 }

@@ -63,21 +63,60 @@ func TestHosts(t *testing.T) {
 		{"2001:db8:1::9", viaTCP, 80, true},
 		{"2001:db8:2::9", viaTCP, 81, true},
 	} {
-		if got := h.Allows(tc.host, tc.protocol, tc.port); got != tc.want {
+		if got := h.Allows(Need{Host: tc.host, Protocol: tc.protocol, Port: tc.port}); got != tc.want {
 			t.Errorf("%+v: got %v", tc, got)
 		}
 	}
 }
 
 func TestWildcardOpensNoPrivateAddress(t *testing.T) {
-	h := mustHosts(t, "*.example, own.example")
+	h, all := mustHosts(t, "*.example, own.example"), mustHosts(t, "*, own.example")
 	for text, private := range map[string]bool{
 		"192.0.2.1": false, "2001:db8::1": false, "64:ff9b::192.0.2.1": false,
 		"10.0.0.1": true, "172.18.0.1": true, "192.168.1.1": true, "100.100.1.1": true, "fd00::1": true, "64:ff9b::10.0.0.1": true,
 	} {
-		to := netip.AddrPortFrom(netip.MustParseAddr(text), 443)
-		if h.AllowsAnswer("any.example", viaTCP, to) == private || !h.AllowsAnswer("own.example", viaTCP, to) {
+		named := func(name string) Need { return Need{name, viaTCP, 443, IsPrivate(netip.MustParseAddr(text))} }
+		if all.Allows(named("any.test")) == private || all.Allows(Need{text, viaTCP, 443, false}) == private || !all.Allows(named("own.example")) {
+			t.Errorf("* does not judge %s as private=%v", text, private)
+		}
+		if h.Allows(named("any.example")) == private || !h.Allows(named("own.example")) {
 			t.Errorf("%s is not judged as private=%v", text, private)
+		}
+	}
+}
+
+func TestAnyPublicHost(t *testing.T) {
+	h := mustHosts(t, "*, *:53/udp")
+	for need, want := range map[Need]bool{
+		{Host: "a.test"}: true, {Host: Unnamed}: true, {Unnamed, viaTCP, 443, false}: true, {"192.0.2.1", viaUDP, 53, false}: true,
+		{"a.test", viaTCP, 80, false}: false, {"192.0.2.1", encap.ProtocolICMP, 0, false}: false,
+	} {
+		if h.Allows(need) != want {
+			t.Errorf("%+v: want %v", need, want)
+		}
+	}
+	for hosts, want := range map[string]bool{"a.test,*": true, "*:all": true, "*.a.test:22": false, "": false} {
+		if got := (Egress{Limited: true, Hosts: hosts}).HasAnyPublic(); got != want {
+			t.Errorf("%q: got %v", hosts, got)
+		}
+	}
+}
+
+func TestHasPort(t *testing.T) {
+	for hosts, want := range map[string]bool{"a.test:22": true, "*.test:20-30": true, "10.0.0.1:all": true, "*:22": true, "*, a.test:22/udp": false} {
+		if got := mustHosts(t, hosts).HasPort(viaTCP, 22); got != want {
+			t.Errorf("%q: got %v", hosts, got)
+		}
+	}
+}
+
+func TestInvisibleCharactersInKeys(t *testing.T) {
+	for key, refused := range map[string]bool{
+		"\u200bovnd.allow.80": true, "ovnd\u200b.allow.80": true, "ovnd.al\u00adlow.all": true, "\ufeffovnd.egress": true, "ovnd.\u3164egress": true,
+		"ovnd.audit\u2060": true, "ovnd.\u00a0allow.80": true, "ovnd.allow.80": false, " ovnd.egress\t": false, "other\u200b": false,
+	} {
+		if err := CheckKeys(map[string]string{key: ""}); (err != nil) != refused {
+			t.Errorf("%+q: %v", key, err)
 		}
 	}
 }
@@ -85,7 +124,7 @@ func TestWildcardOpensNoPrivateAddress(t *testing.T) {
 func TestHostErrorsHaveRemedies(t *testing.T) {
 	for text, want := range map[string]string{
 		"https://example.com/": "not a URL", "example.com/path": "want NAME", "a.test:http": "want a port", "a.test:80:1": "want NAME", "a.test:": "want a port",
-		"a.test:80,443": "ports need a host", "all": "ports need a host", "*": "a wildcard is", "a*.test": "a wildcard is", ".example.com": "a wildcard is",
+		"a.test:80,443": "ports need a host", "all": "ports need a host", "**": "a wildcard is", "a*.test": "a wildcard is", ".example.com": "a wildcard is",
 		"10.1.2": "want NAME", "10.0.0.0/33": "want NAME", "fe80::1%eth0": "", "Audit": "ovnd.audit", strings.Repeat("a", 64) + ".test": "want NAME",
 		strings.Repeat("a.test,", maxHosts+1): "a list can have",
 	} {
@@ -93,7 +132,7 @@ func TestHostErrorsHaveRemedies(t *testing.T) {
 			t.Errorf("%.80q: got %v, want %q", text, err, want)
 		}
 	}
-	if h, err := ParseHosts("a.test, *"); err == nil || !h.HasName("a.test") || h.HasName("b.test") {
+	if h, err := ParseHosts("a.test, *."); err == nil || !h.Allows(Need{Host: "a.test"}) || h.Allows(Need{Host: "b.test"}) {
 		t.Errorf("a list with an invalid entry: %+v, %v", h, err)
 	}
 }
@@ -111,7 +150,7 @@ func TestEgressLabels(t *testing.T) {
 		{map[string]string{"ovnd.egress.443": "a.test"}, Egress{Limited: true}, false},
 		{map[string]string{"ovnd.Egress": "a.test", LabelEgress: "b.test"}, Egress{true, "b.test", false}, false},
 	} {
-		if got, err := EgressOfService(tc.labels), CheckEgress(tc.labels); got != tc.want || (err == nil) != tc.valid {
+		if got, err := EgressOf(tc.labels), CheckEgress(tc.labels); got != tc.want || (err == nil) != tc.valid {
 			t.Errorf("%v: got %+v, %v", tc.labels, got, err)
 		}
 	}
@@ -169,7 +208,7 @@ func FuzzHosts(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string, port uint16) {
 		h, _ := ParseHosts(text)
-		h.Allows(text, viaTCP, port)
+		h.Allows(Need{Host: text, Protocol: viaTCP, Port: port})
 		if addr, err := netip.ParseAddr(text); err == nil && addr.Is4In6() {
 			return // no flow has one
 		}
@@ -178,7 +217,7 @@ func FuzzHosts(f *testing.F) {
 			if !ok {
 				continue
 			}
-			if list := mustHosts(t, Shorten([]string{entry})[0]); !list.Allows(text, protocol, port) || list.Allows("x."+text, protocol, port) {
+			if list := mustHosts(t, Shorten([]string{entry})[0]); !list.Allows(Need{text, protocol, port, true}) || list.Allows(Need{"x." + text, protocol, port, false}) {
 				t.Errorf("entry %q does not allow just %q", entry, text)
 			}
 		}

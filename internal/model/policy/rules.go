@@ -18,7 +18,7 @@ import (
 const (
 	// LabelPrefix begins the key of each rule. The rest is "all", or ports as for [ParsePorts].
 	LabelPrefix = "ovnd.allow."
-	// LabelAudit is "true" on a service whose rules and allowed hosts are on trial: they let everything pass.
+	// LabelAudit is "true" on a service or container whose rules and allowed hosts are on trial: they let everything pass.
 	LabelAudit = "ovnd.audit"
 	// LabelStack is Docker's label for the stack of a service.
 	LabelStack = "com.docker.stack.namespace"

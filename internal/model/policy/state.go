@@ -42,7 +42,7 @@ func (s *Service) Rules() map[string]string {
 
 // NewService describes a service with all its labels.
 func NewService(name string, labels map[string]string) *Service {
-	s := &Service{Name: name, Stack: labels[LabelStack], Labels: Enforced(labels), Egress: new(EgressOfService(labels))}
+	s := &Service{Name: name, Stack: labels[LabelStack], Labels: Enforced(labels), Egress: new(EgressOf(labels))}
 	if s.Labels == nil {
 		s.Audited = Labels(labels)
 	}

@@ -14,20 +14,20 @@ import (
 const runDir = "/run"
 
 // confineCommand hides what a command with a list of allowed hosts could ask for a way out: the directories of the
-// user's nodes, and the sockets below /run. It does nothing if private is empty.
-func confineCommand(private []string) error {
+// user's nodes, and the sockets below /run except kept. It does nothing if private is empty.
+func confineCommand(private []string, kept string) error {
 	if len(private) == 0 {
 		return nil
 	}
 	if err := cover(private); err != nil {
 		return err
 	}
-	return hideSockets(runDir)
+	return hideSockets(runDir, kept)
 }
 
-// hideSockets mounts /dev/null on each socket below dir. The other files stay, because programs and their settings may be
-// there. It does not enter mounted disks, such as those below /run/media.
-func hideSockets(dir string) error {
+// hideSockets mounts /dev/null on each socket below dir, except kept. The other files stay, because programs and their
+// settings may be there. It does not enter mounted disks, such as those below /run/media.
+func hideSockets(dir, kept string) error {
 	var root unix.Stat_t
 	if err := unix.Stat(dir, &root); err != nil {
 		return nil // the machine has none
@@ -38,7 +38,7 @@ func hideSockets(dir string) error {
 			return nil
 		case e.IsDir() && !isRuntimeFiles(path, root.Dev):
 			return fs.SkipDir
-		case e.IsDir(), !isSocket(path):
+		case e.IsDir(), !isSocket(path), isSameFile(path, kept):
 			return nil
 		}
 		if err := mount(os.DevNull, path, "", unix.MS_BIND, ""); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -52,6 +52,13 @@ func hideSockets(dir string) error {
 func isSocket(path string) bool {
 	info, err := os.Lstat(path)
 	return err == nil && info.Mode().Type() == fs.ModeSocket
+}
+
+// isSameFile follows symbolic links, by which shells name the agent of the newest login.
+func isSameFile(a, b string) bool {
+	one, errA := os.Stat(a)
+	other, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(one, other)
 }
 
 // isRuntimeFiles reports whether a directory is on the device of /run, or in memory.

@@ -61,7 +61,7 @@ func newTargets(cfg *config) (*targets, error) {
 	ts := &targets{base: filepath.Join(staging, "targets"), tmp: -1, all: cfg.Root}
 	t := cfg.Task
 	if t == nil {
-		return ts, confineCommand(cfg.Spec.Private)
+		return ts, confineCommand(cfg.Spec.Private, cfg.Spec.KeptSocket)
 	}
 	ts.sources = make([]mountSource, len(t.Mounts))
 	if err := errors.Join(ts.openSources(t, true), cover(t.Private), ts.openSources(t, false)); err != nil {

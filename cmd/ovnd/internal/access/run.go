@@ -64,8 +64,9 @@ If the command listens on localhost only, the service has to declare the port, o
 except those that could run code on this machine, and not its secrets.
 
 With --egress the command reaches only the listed hosts outside, and needs no
---network. It sees neither the node nor the sockets below /run. Each denied
-host is printed once.`,
+--network. It sees neither the node nor the sockets below /run, but a list with
+port 22 keeps the SSH agent, and "audit" hides nothing. Each denied host is
+printed once.`,
 		Example: `  ovnd run --network my_net --name a -- sh
   ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
   ovnd run --network name=front,alias=web --network back -- ./server

@@ -15,7 +15,7 @@ type EgressFlag struct {
 
 // Register defines the flag.
 func (f *EgressFlag) Register(flags *pflag.FlagSet) {
-	flags.Var(f, "egress", `Allow only these hosts outside: NAME, *.NAME or addresses, each with :PORT unless it is 443. "audit" allows all, and prints the list`)
+	flags.Var(f, "egress", `Allow only these hosts outside: NAME, *.NAME, addresses, or * for all public ones, each with :PORT unless it is 443. "audit" allows all, and prints the list`)
 }
 
 // Set implements [pflag.Value].

@@ -5,12 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"time"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 const (
@@ -22,7 +26,10 @@ const (
 	maxDeniedPorts = 3
 )
 
-var errEgressOldNode = errors.New(`the running node is older than --egress: run "ovnd upgrade"`)
+var (
+	errEgressOldNode    = errors.New(`the running node is older than --egress: run "ovnd upgrade"`)
+	errAnyPublicOldNode = errors.New(`the running node is older than the entry * of --egress: run "ovnd upgrade"`)
+)
 
 // An unlistedWatch follows the hosts that a command's list lacks. It prints them as they are denied, or collects
 // them for an audit.
@@ -106,7 +113,37 @@ func (w *unlistedWatch) stop() (entries []string) {
 	return entries
 }
 
-// PrintAudit prints the option that allows some results of [policy.HostEntry].
-func PrintAudit(w io.Writer, entries []string) {
-	fmt.Fprintf(w, "ovnd: this option allows the hosts that were used, and no others:\n  --egress '%s'\n", strings.Join(policy.Shorten(entries), ","))
+// PrintAudit prints the option that allows some results of [policy.HostEntry], and warns of the proxies in flows.
+func PrintAudit(w io.Writer, entries []string, flows []types.Flow) {
+	for i := range flows {
+		if flows[i].Proxy {
+			fmt.Fprintln(w, "ovnd: WARNING:", flowrows.ProxyWarning(&flows[i]))
+		}
+	}
+	fmt.Fprintf(w, "ovnd: this option allows the hosts that were used:\n  --egress '%s'\n", strings.Join(policy.Shorten(entries), ","))
+}
+
+// printAudit prints the result of a command that has run in a sandbox since a time.
+func (job *runJob) printAudit(ctx context.Context, w io.Writer, api *ovnd.Client, sandboxName string, since time.Time) {
+	q := types.FlowQuery{From: types.FlowContainer + ":" + sandboxName, Since: since, Local: true}
+	report, _ := api.Flows(ctx, q) // a guest has no flow log, and so gives no warning
+	PrintAudit(w, job.unlisted, report.Flows)
+}
+
+// confine returns the sandbox with what a command's list hides. An audit hides nothing, and a list with the port
+// of SSH keeps the agent.
+func confine(spec sandbox.Spec, egress policy.Egress, env []string) sandbox.Spec {
+	const sshPort = 22
+	switch {
+	case !egress.Enforced():
+		spec.Private = nil
+	case egress.Parsed().HasPort(encap.ProtocolTCP, sshPort):
+		spec.KeptSocket = os.Getenv("SSH_AUTH_SOCK")
+		for _, variable := range env {
+			if path, ok := strings.CutPrefix(variable, "SSH_AUTH_SOCK="); ok {
+				spec.KeptSocket = path
+			}
+		}
+	}
+	return spec
 }

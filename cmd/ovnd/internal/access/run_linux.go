@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -25,9 +26,10 @@ func (f *runFlags) start(ctx context.Context, c *cli.CLI, api *ovnd.Client, job 
 	switch {
 	case err == nil:
 		c.Warn(answer.Warnings)
+		began := time.Now()
 		code, err = f.runInSandbox(ctx, c, api, job, answer.Spec)
 		if f.egress.Value().Audited && err == nil {
-			PrintAudit(c.Err, job.unlisted)
+			job.printAudit(ctx, c.Err, api, answer.Spec.Name, began)
 		}
 		return code, err
 	case errors.Is(err, ovnd.ErrNoNode):
@@ -64,6 +66,8 @@ func attach(ctx context.Context, api *ovnd.Client, req types.AttachRequest) (typ
 	case req.Egress == nil:
 	case err != nil && strings.Contains(err.Error(), "no network given"):
 		err = errEgressOldNode
+	case err != nil && strings.Contains(err.Error(), "a wildcard is"): // this program has accepted the list
+		err = errAnyPublicOldNode
 	case err == nil && len(answer.Spec.Private) == 0:
 		release(ctx, api, answer.Spec)
 		err = errEgressOldNode
@@ -105,7 +109,7 @@ func (f *runFlags) runInSandbox(ctx context.Context, c *cli.CLI, api *ovnd.Clien
 		}
 		defer func() { job.unlisted = watch.stop() }()
 	}
-	return sandbox.Run(ctx, spec, sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
+	return sandbox.Run(ctx, confine(spec, f.egress.Value(), job.env), sandbox.Command{Args: job.args, Env: slices.Concat(job.serviceEnv, job.env), Dir: f.workdir})
 }
 
 // A TestCommand is the command of `ovnd test`, with its addresses.

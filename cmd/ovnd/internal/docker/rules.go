@@ -49,7 +49,7 @@ func (d *dockerCLI) showRules(cmd *cobra.Command) {
 			if err := printRules(d.out, &last.service); err != nil {
 				return err
 			}
-			printEgress(d.out, policy.EgressOfService(last.service.Spec.Labels))
+			printEgress(d.out, policy.EgressOf(last.service.Spec.Labels))
 			if pretty { // Docker's command has set the format, and would now refuse both
 				_ = cmd.Flags().Set("format", format)
 			}

@@ -52,7 +52,7 @@ worker for the connections that have an end on it. The log has no payload.`,
 	flags.StringVar(&f.until, "until", "", "Show flows before a time, or until a duration ago")
 	flags.StringVar(&f.query.From, "from", "", "Show only this client: a name with or without *, invite:NAME, or an address range")
 	flags.StringVar(&f.query.To, "to", "", "Show only this server: a name with or without *, or an address range")
-	flags.BoolVar(&f.query.Denied, "denied", false, "Show only connections that were denied, or that audited rules would deny")
+	flags.BoolVar(&f.query.Denied, "denied", false, "Show only connections that were denied, or that an audit would deny")
 	flags.BoolVar(&f.query.Local, "local", false, "Show only what this node has seen")
 	flags.BoolVarP(&f.follow, "follow", "f", false, "Print the new flows of each second")
 	flags.StringVar(&f.format, "format", "", `Format each flow with a Go template, or as "json"`)

@@ -3,27 +3,16 @@ package observe
 import (
 	"context"
 	"fmt"
+	"io"
+	"maps"
 	"slices"
 	"strings"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
-
-// goesOutside reports whether a flow is from a service to a host outside.
-func goesOutside(f *types.Flow) bool {
-	return f.FromKind == types.FlowService && f.ToKind == types.FlowOutside && !f.Probe
-}
-
-// HostEntry returns the entry that allows a flow from a service to the outside, as [policy.HostEntry] does.
-func HostEntry(f *types.Flow) (entry string, ok bool) {
-	if !goesOutside(f) || f.Verdict == types.VerdictNoName {
-		return "", false
-	}
-	return policy.HostEntry(f.To, diagnose.ProtocolOfFlow(f), f.Port)
-}
 
 // outboundFlows returns the flows from which the labels ovnd.egress are made. --to selects the services that get
 // labels, and so would leave all hosts outside out.
@@ -37,19 +26,49 @@ func (f *flowsCall) outboundFlows(ctx context.Context, api *ovnd.Client, report 
 	return slices.Concat(report.Flows, more.Flows), err
 }
 
-// addHost makes the client of a flow to the outside get a list that allows it.
-func (s *suggestion) addHost(f *types.Flow) {
-	if !goesOutside(f) || s.swarm.Named(f.From) == nil {
-		return
+// addHosts makes the clients of flows to the outside get lists that allow them. Flows that were denied count only
+// if the query asks for those. Containers are many, and those of commands have random names: one gets a list if the
+// query selects clients, or if its audit has reported a flow.
+func (s *suggestion) addHosts(flows []types.Flow, q types.FlowQuery) {
+	wanted := make(map[string]bool)
+	for i := range flows {
+		wanted[flows[i].From] = wanted[flows[i].From] || flows[i].WouldDeny || q.Denied || q.From+q.To != ""
 	}
-	from := s.swarm.Named(f.From)
-	entry, ok := HostEntry(f)
-	switch {
-	case !ok && f.Proto == "": // such as a reverse name
-	case !ok:
-		s.leaveOut(from.Name, "host %q at port %s, for which there is no entry", f.To, f.PortText())
-	case !from.Egress.Limited, s.swarm.DeniesHost(from.Name, f.To, diagnose.ProtocolOfFlow(f), f.Port):
-		s.hosts[from.Name] = append(s.hosts[from.Name], entry)
+	for i := range flows {
+		f := &flows[i]
+		switch {
+		case !flowrows.GoesOutside(f), f.Probe, f.Verdict == types.VerdictDenied && !q.Denied:
+		case f.FromKind == types.FlowService && s.swarm.Named(f.From) != nil:
+			s.addHostsOfService(f)
+		case f.FromKind == types.FlowContainer && wanted[f.From]:
+			if entries := policy.EntriesFor(flowrows.Needs(f)); len(entries) > 0 {
+				s.containers[f.From] = append(s.containers[f.From], entries...)
+			}
+			s.warnOfProxy(f)
+		}
+	}
+}
+
+func (s *suggestion) addHostsOfService(f *types.Flow) {
+	name := s.swarm.Named(f.From).Name
+	list, _ := s.swarm.HostsOf(name)
+	needs := flowrows.Needs(f)
+	lacking := list.Lacking(needs)
+	entries := policy.EntriesFor(lacking)
+	if len(entries) > 0 {
+		s.hosts[name] = append(s.hosts[name], entries...)
+	}
+	isSummed := f.To == "*" || f.PortText()[0] == '*'
+	mayLack := list == nil || f.WouldDeny || f.Verdict == types.VerdictDenied
+	if f.Proto != "" && (len(entries) < len(lacking) || isSummed && mayLack) { // programs do without reverse names
+		s.leaveOut(name, "host %q at port %s, for which there is no entry", f.To, f.PortText())
+	}
+	s.warnOfProxy(f)
+}
+
+func (s *suggestion) warnOfProxy(f *types.Flow) {
+	if f.Proxy {
+		s.warn("%s", flowrows.ProxyWarning(f))
 	}
 }
 
@@ -57,4 +76,14 @@ func (s *suggestion) addHost(f *types.Flow) {
 func (s *suggestion) egressLine(service *policy.Service) string {
 	entries := slices.Concat(service.Egress.Entries(), policy.Shorten(s.hosts[service.Name]))
 	return fmt.Sprintf("%s: %q", policy.LabelEgress, strings.Join(entries, ", "))
+}
+
+// printContainers writes the lists of containers as comments, so that the output stays a stack file.
+func (s *suggestion) printContainers(w io.Writer) {
+	if len(s.containers) > 0 {
+		fmt.Fprintln(w, `# Containers get their list when they are created, and commands of "ovnd run" by --egress:`)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.containers)) {
+		fmt.Fprintf(w, "#   %s: --label '%s=%s'\n", name, policy.LabelEgress, strings.Join(policy.Shorten(s.containers[name]), ","))
+	}
 }

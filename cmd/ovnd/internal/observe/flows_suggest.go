@@ -67,17 +67,13 @@ func (f *flowsCall) printSuggestion(ctx context.Context, api *ovnd.Client, repor
 		return err
 	}
 	s := newSuggestion(stateOf(services), f.query.From != "" || f.query.Denied)
-	for i := range outbound {
-		if outbound[i].Verdict == types.VerdictOK || f.query.Denied {
-			s.addHost(&outbound[i])
-		}
-	}
+	s.addHosts(outbound, f.query)
 	for _, flow := range report.Flows {
 		if flow.Verdict == types.VerdictOK || f.query.Denied {
 			s.add(flow)
 		}
 	}
-	if len(s.used)+len(s.hosts) == 0 {
+	if len(s.used)+len(s.hosts)+len(s.containers) == 0 {
 		return errors.New("the log has no such connection to a service that exists: let the services run for a while, or choose a longer time with --since")
 	}
 	for _, service := range services {
@@ -118,12 +114,15 @@ type suggestion struct {
 	leftOut  map[string][]string  // likewise: the flows that get no rule, in words
 	hosts    map[string][]string  // likewise: the entries that its list of allowed hosts lacks
 	warnings []string
+
+	containers map[string][]string // the entries that they need, by their names in the log
 }
 
 func newSuggestion(state policy.State, partial bool) *suggestion {
 	s := &suggestion{
 		swarm: policy.New(state), partial: partial,
 		used: make(map[string]usedPorts), leftOut: make(map[string][]string), hosts: make(map[string][]string),
+		containers: make(map[string][]string),
 	}
 	if partial {
 		s.warn("these labels have only some clients: add them to the others, or those are denied")
@@ -199,6 +198,7 @@ func (s *suggestion) print(w io.Writer) {
 			fmt.Fprintln(w, "        "+line)
 		}
 	}
+	s.printContainers(w)
 }
 
 // notPlainRE matches the names that YAML may read as a number, a Boolean or null.

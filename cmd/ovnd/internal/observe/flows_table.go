@@ -3,6 +3,7 @@ package observe
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/template"
 	"time"
@@ -49,7 +50,10 @@ func (p *flowPrinter) printTable(flows []types.Flow) error {
 	var rows [][]string
 	if p.widths == nil {
 		rows = append(rows, []string{"FROM", "TO", "PORT", "VERDICT", "CONNECTIONS", "BYTES", "LAST"})
-		p.widths = make([]int, len(rows[0]))
+		p.widths = make([]int, len(rows[0])+1)
+		if slices.ContainsFunc(flows, func(f types.Flow) bool { return len(f.Missing) > 0 }) {
+			rows[0] = append(rows[0], "MISSING")
+		}
 		if p.live { // room for rows that come later
 			copy(p.widths, []int{20, 20, 8, 9, 0, 7})
 		}
@@ -59,7 +63,11 @@ func (p *flowPrinter) printTable(flows []types.Flow) error {
 		if p.live {
 			last = f.Last.Local().Format(time.DateTime)
 		}
-		rows = append(rows, []string{f.From, f.To, f.PortText(), f.VerdictText(), withCommas(f.Connections), units.HumanSizeWithPrecision(float64(f.Bytes), 3), last})
+		row := []string{f.From, f.To, f.PortText(), f.VerdictText(), withCommas(f.Connections), units.HumanSizeWithPrecision(float64(f.Bytes), 3), last}
+		if len(f.Missing) > 0 {
+			row = append(row, strings.Join(f.Missing, ","))
+		}
+		rows = append(rows, row)
 	}
 	for _, row := range rows {
 		for i, cell := range row {

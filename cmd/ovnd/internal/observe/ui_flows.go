@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,10 +35,11 @@ type flowKey struct {
 	from, fromKind, to, toKind, proto, verdict string
 	port                                       uint16
 	openerUnknown                              bool
+	missing                                    string // a host may have addresses that a list allows, and others
 }
 
 func keyOfFlow(f *types.Flow) flowKey {
-	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.Verdict, f.Port, f.OpenerUnknown}
+	return flowKey{f.From, f.FromKind, f.To, f.ToKind, f.Proto, f.Verdict, f.Port, f.OpenerUnknown, strings.Join(f.Missing, ",")}
 }
 
 // A flowSample has the flows of the time between two reports.
@@ -140,7 +142,7 @@ func (t *flowTable) mergeLocked(report types.FlowReport, now time.Time) {
 		}
 		sum.Connections += f.Connections
 		sum.Bytes += f.Bytes
-		sum.WouldDeny = f.WouldDeny // by the newest rules
+		sum.WouldDeny, sum.Hosts = f.WouldDeny, f.Hosts // by the newest rules
 		if f.Last.After(sum.Last) {
 			sum.Last = f.Last
 		}

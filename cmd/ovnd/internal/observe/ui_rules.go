@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/ui"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -26,7 +27,7 @@ func addRules(g *ui.Graph, services []swarm.Service) {
 		p := &g.Parties[i]
 		if s := byName[p.Name]; s != nil && p.Kind == types.FlowService {
 			p.Stack, p.Rules = s.Spec.Labels[policy.LabelStack], ruleTexts(s.Spec.Labels)
-			if e := policy.EgressOfService(s.Spec.Labels); e.Limited {
+			if e := policy.EgressOf(s.Spec.Labels); e.Limited {
 				p.Egress = policy.LabelEgress + "=" + strings.Join(e.Entries(), ", ")
 			}
 		}
@@ -69,9 +70,10 @@ func remediesOf(rules *policy.Policy, flows []ui.Flow) (remedies []string) {
 
 // hostRemedy returns the command that allows a flow to the outside, if the client's list lacks its host now.
 func hostRemedy(rules *policy.Policy, f *types.Flow) []string {
-	entry, ok := HostEntry(f)
-	if !ok || !rules.DeniesHost(f.From, f.To, diagnose.ProtocolOfFlow(f), f.Port) {
+	list, _ := rules.HostsOf(f.From)
+	entries := policy.EntriesFor(list.Lacking(flowrows.Needs(f)))
+	if list == nil || len(entries) == 0 || f.Probe {
 		return nil
 	}
-	return []string{rules.Named(f.From).Egress.CommandToAllowHost(f.From, entry)}
+	return []string{rules.Named(f.From).Egress.CommandToAllowHosts(f.From, entries)}
 }

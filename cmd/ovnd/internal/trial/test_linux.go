@@ -57,7 +57,7 @@ start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.
 
 --egress limits the command, and the services without the label ovnd.egress.
-The command then cannot reach the swarm's API.`,
+Unless it is "audit", the command then cannot reach the swarm's API.`,
 		Example: `  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
   ovnd test -c compose.yml --egress '' -- go test ./...
@@ -180,6 +180,7 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 		return 128 + int(interrupted.signal), errors.Join(interrupted, r.saveLogs(ctx))
 	}
 	if err != nil {
+		r.printDenied(ctx)
 		return cli.ExitOwnFailure, errors.Join(err, r.saveLogs(ctx))
 	}
 	for _, name := range foreignVariables {
@@ -189,6 +190,7 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	if err == nil {
 		r.report(ctx, code)
 	}
+	r.printDenied(ctx)
 	if r.flags.egress.Value().Audited && err == nil {
 		r.printAudit(ctx, command.Unlisted())
 	}

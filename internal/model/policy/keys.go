@@ -1,0 +1,36 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// CheckKeys refuses each label whose key would be that of a rule, a list of hosts or an audit without its invisible
+// characters. Text that was copied from a web page has such characters, and the label would have no effect.
+func CheckKeys(labels map[string]string) error {
+	var errs []error
+	for _, key := range slices.Sorted(maps.Keys(labels)) {
+		visible := strings.Map(keepVisible, key)
+		protects := isRuleKey(visible) || hasStem(visible, LabelEgress) || visible == LabelAudit
+		if protects && strings.ContainsFunc(strings.TrimSpace(key), isInvisible) {
+			errs = append(errs, fmt.Errorf("label %+q has an invisible character in its key: type the key again, as %s", key, visible))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func keepVisible(c rune) rune {
+	if isInvisible(c) || c == ' ' {
+		return -1
+	}
+	return c
+}
+
+// isInvisible is false for the ordinary space, which users see between other characters.
+func isInvisible(c rune) bool {
+	return c != ' ' && unicode.In(c, unicode.C, unicode.Z, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
+}

@@ -1,0 +1,94 @@
+package policy
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ovnd/ovnd/encap"
+)
+
+// Unnamed is the [Need.Host] for a name that no list can have, or that is unreadable. Only the entry * allows it.
+const Unnamed = "?"
+
+// A Need is a destination that a list of hosts has to allow. A DNS question has one need. A connection has one for
+// its address, and one for its TLS name.
+type Need struct {
+	Host     string // a name in lower case, an address, or [Unnamed]
+	Protocol uint8  // 0: a DNS question
+	Port     uint16
+	Private  bool // Host is a name that has led to a private address
+}
+
+// NameOrUnnamed returns the [Need.Host] for a name in lower case that a task has chosen.
+func NameOrUnnamed(name string) string {
+	if IsHostName(name) {
+		return name
+	}
+	return Unnamed
+}
+
+// Lacking returns the needs that the list does not meet. If h is nil, those are all.
+func (h *Hosts) Lacking(needs []Need) []Need {
+	if h == nil {
+		return needs
+	}
+	return slices.DeleteFunc(slices.Clone(needs), h.Allows)
+}
+
+// EntriesFor returns the results of [HostEntry] for those of some needs that have one.
+func EntriesFor(needs []Need) (entries []string) {
+	for _, n := range needs {
+		if entry, ok := HostEntry(n.Host, n.Protocol, n.Port); ok {
+			entries = append(entries, entry)
+		}
+	}
+	return entries
+}
+
+// HostEntry returns the entry for one port of a name or an address, always with that port. Protocol 0 stands for a
+// DNS question, whose entry has none. ok is false if no list can have the host.
+func HostEntry(host string, protocol uint8, port uint16) (entry string, ok bool) {
+	addr, err := netip.ParseAddr(host)
+	switch {
+	case err != nil && !IsHostName(host), addr.Zone() != "":
+		return "", false
+	case protocol == 0:
+		_, notPorts := ParsePorts(host)
+		return host, !addr.IsValid() && notPorts != nil && !strings.HasSuffix(host, ".arpa") // programs do without reverse names
+	case addr.Is6():
+		host = "[" + host + "]"
+	}
+	var ports Ports // a ping needs all
+	if protocol == encap.ProtocolTCP || protocol == encap.ProtocolUDP {
+		ports = Ports{Protocol: protocol, First: port, Last: port}
+	}
+	entry = host + ":" + ports.String()
+	_, err = ParseHosts(entry)
+	return entry, err == nil
+}
+
+// Shorten returns the shortest sorted list for some results of [HostEntry]. A name that was only looked up gets the
+// default port.
+func Shorten(entries []string) []string {
+	list := make(map[string]bool)
+	for _, entry := range entries {
+		list[entry] = true
+	}
+	for _, entry := range entries {
+		if i := strings.LastIndexByte(entry, ':'); i >= 0 {
+			delete(list, entry[:i])
+		}
+	}
+	short := make([]string, 0, len(list))
+	for entry := range list {
+		if host := strings.TrimSuffix(entry, ":"+defaultPorts.String()); host != Audit {
+			entry = host
+		} else {
+			entry = Audit + ":" + defaultPorts.String()
+		}
+		short = append(short, entry)
+	}
+	slices.Sort(short)
+	return short
+}
