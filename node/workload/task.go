@@ -47,7 +47,6 @@ type Task struct {
 	created time.Time
 	flows   *naming.Owner // of its ports, for the flow log
 	guard   *allowlist.Guard
-	journal *allowlist.Journal // nil unless it is a command
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
