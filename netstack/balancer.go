@@ -47,7 +47,7 @@ type BalancerConfig struct {
 	MaxHandshakes int
 	// Deprecated: 16,384 UDP flows at the same time.
 	MaxFlows int
-	// Deprecated: 1.5 s for a backend to answer. Others are dialed meanwhile.
+	// Deprecated: 1.5 s for a backend to answer. Others are dialed meanwhile. The last ones get eight times as long.
 	DialTimeout time.Duration
 	// Deprecated: 10 s for a client to complete its handshake.
 	HandshakeTimeout time.Duration

@@ -22,12 +22,20 @@ const (
 	maxTries = 8
 	// minTryDelay is the shortest delay before dialing the next backend.
 	minTryDelay = 20 * time.Millisecond
+	// lastTryTimeouts is how many dial timeouts a backend gets if no other is left: 12 s, and so four SYNs.
+	lastTryTimeouts = 8
 )
+
+// errSilent is the result of a handshake that still runs at its deadline.
+var errSilent = fmt.Errorf("no answer: %w", syscall.ETIMEDOUT)
 
 // A race dials the backends of one connection one after the other, until one answers.
 // Before it dials the next it waits only for a delay, which gets shorter each time,
 // instead of a timeout. So many unresponsive backends delay a client hardly longer than
 // one does. RFC 8305 (Happy Eyeballs) does the same with addresses.
+//
+// When no backend is left, the race goes on waiting for the silent ones. A busy node answers
+// late, and a reset would tell the client that nothing listens.
 type race struct {
 	b         *Balancer
 	selection *selection
@@ -49,6 +57,7 @@ type try struct {
 	to       netip.AddrPort
 	begun    time.Time
 	deadline time.Time
+	overdue  bool // it has missed a deadline, and its backend has counted that
 	event    waiter.Entry
 
 	client  netip.Addr
@@ -154,7 +163,7 @@ func (r *race) started(t *try, err error) {
 // startLocal is start for a backend in a sandbox of this node. ok is false if the connection
 // must use packets.
 func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
-	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, r.b.cfg.DialTimeout, r.notify)
+	t.local, ok, err = r.b.local.race(ctx, r.b.own(), t.to, lastTryTimeouts*r.b.cfg.DialTimeout, r.notify)
 	return ok, err
 }
 
@@ -175,7 +184,7 @@ func (r *race) notify() { syncs.Signal(r.wake) }
 
 // next returns the time of the next action, if no handshake ends before.
 func (r *race) next() time.Time {
-	next := r.tries[0].deadline
+	next := slices.MinFunc(r.tries, func(a, b *try) int { return a.deadline.Compare(b.deadline) }).deadline
 	if !r.done && len(r.tries) < maxTries && r.due.Before(next) {
 		next = r.due
 	}
@@ -192,17 +201,41 @@ func (r *race) settle(now time.Time) (won *try) {
 		switch {
 		case !ended:
 			return false
+		case errors.Is(err, errSilent) && r.waitsFor(t, now):
+			t.extend(now.Add(r.b.cfg.DialTimeout))
+			return false
 		case err != nil:
 			r.failed(t, err)
 			r.due = now // the next at once
 		default:
 			t.unregister()
-			t.backend.answered(now.Sub(t.begun))
+			t.backend.answered(t.roundTrip(now))
 			won = t
 		}
 		return true
 	})
 	return won
+}
+
+// waitsFor reports whether a silent backend gets more time.
+func (r *race) waitsFor(t *try, now time.Time) bool {
+	return r.done && t.backend.serving.Load() && now.Sub(t.begun) < lastTryTimeouts*r.b.cfg.DialTimeout
+}
+
+// extend gives a silent backend a new deadline. Other connections skip it meanwhile.
+func (t *try) extend(deadline time.Time) {
+	if !t.overdue {
+		t.backend.failed(true)
+	}
+	t.deadline, t.overdue = deadline, true
+}
+
+// roundTrip returns the duration of a handshake that has ended, or 0 if that says nothing about the path.
+func (t *try) roundTrip(now time.Time) time.Duration {
+	if t.overdue {
+		return 0
+	}
+	return now.Sub(t.begun)
 }
 
 // failed counts a backend that did not accept the connection.
@@ -215,7 +248,9 @@ func (r *race) failed(t *try, err error) {
 func (t *try) fail(err error) {
 	t.unregister()
 	t.abort()
-	t.backend.failed(errors.Is(err, syscall.ETIMEDOUT))
+	if !t.overdue {
+		t.backend.failed(errors.Is(err, syscall.ETIMEDOUT))
+	}
 }
 
 // unregister stops the events of the handshake.
@@ -240,15 +275,14 @@ func (t *try) abort() {
 // result reports whether the handshake has ended, and its error.
 func (t *try) result(now time.Time) (ended bool, err error) {
 	if t.local != nil {
-		return t.local.result()
+		ended, err = t.local.result()
+	} else if t.ep.Readiness(connectEvents) != 0 {
+		ended, err = true, stacklink.ToError(t.ep.LastError())
 	}
-	if t.ep.Readiness(connectEvents) != 0 {
-		return true, stacklink.ToError(t.ep.LastError())
+	if ended || now.Before(t.deadline) {
+		return ended, err
 	}
-	if now.Before(t.deadline) {
-		return false, nil
-	}
-	return true, syscall.ETIMEDOUT
+	return true, errSilent
 }
 
 // lateTries are handshakes that lost their race. They continue in order to detect

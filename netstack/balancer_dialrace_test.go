@@ -70,3 +70,24 @@ func TestVIPManySilentBackends(t *testing.T) {
 		t.Errorf("connection took %v although unresponsive backends should be skipped", took)
 	}
 }
+
+// TestVIPWaitsForLateBackend: the only backend answers after the dial timeout, as one on a busy node does.
+func TestVIPWaitsForLateBackend(t *testing.T) {
+	t.Parallel() // mostly waiting
+	l := newLAN(t, func(c *BalancerConfig) { c.DialTimeout = 700 * time.Millisecond })
+	late := l.addBackend("10.10.0.11")
+	serveTCP(t, late, 80, nameOf(late))
+	client := l.addHost("10.10.0.20")
+	l.publish()
+	l.cut(late.addr)
+	dialed := make(chan error, 1)
+	go func() {
+		_, err := dialVIP(t, client, 80)
+		dialed <- err
+	}()
+	eventually(t, "the backend has missed the timeout", func() bool { return backendStats(t, l, late).Failures > 0 })
+	l.mend(late.addr)
+	if err := <-dialed; err != nil {
+		t.Errorf("the client gets %v, want a connection", err)
+	}
+}

@@ -263,7 +263,7 @@ func TestVIPDrains(t *testing.T) {
 func TestVIPCapsHandshakes(t *testing.T) {
 	t.Parallel() // mostly waiting
 	l := newLAN(t, func(c *BalancerConfig) {
-		c.MaxHandshakes, c.DialTimeout = 6, 300*time.Millisecond
+		c.MaxHandshakes, c.DialTimeout = 6, 50*time.Millisecond
 	})
 	h := l.addBackend("10.10.0.11")
 	flooder, other := l.addHost("10.10.0.20"), l.addHost("10.10.0.21")

@@ -135,6 +135,13 @@ func (l *lan) cut(addr netip.Addr) {
 	l.ports[addr].cut = true
 }
 
+// mend undoes cut.
+func (l *lan) mend(addr netip.Addr) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ports[addr].cut = false
+}
+
 // addHost adds a host.
 func (l *lan) addHost(addr string) *host {
 	l.t.Helper()

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -18,6 +19,21 @@ import (
 
 // shortSilence is the timeout for echoes that must not come, and get no refusal.
 const shortSilence = 300 * time.Millisecond
+
+// stalledNode: connections to a node that gets no CPU for a while, as on a busy machine, are late and not refused.
+// The stall is longer than a load balancer's dial timeout, and too short for gossip to give the node up.
+func (s *ruleSwarm) stalledNode(t *testing.T) {
+	const stall = 2 * time.Second
+	server := s.nodes[0].process // it has the only task of web, whose VIP is proxied
+	if err := server.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	time.AfterFunc(stall, func() { _ = server.Signal(syscall.SIGCONT) }) // the connection fails if this does
+	row := []probe{{target{"tcp", "web", proberPorts[0]}, true}}
+	if err := s.convergeRow(s.client("api"), row, func(*ruleClient, probe, outcome) bool { return false }); err != nil {
+		t.Error(err)
+	}
+}
 
 // hostileClient: a container that makes its own packets gets none to a task whose rules do not list it.
 func (s *ruleSwarm) hostileClient(t *testing.T) {

@@ -25,6 +25,7 @@ func testRules(t *testing.T, seed uint64) {
 	s.converge(func(*ruleClient, probe, outcome) bool { return true })
 	run := subtests(t, s.nodes[:]...)
 	run("flow log without rules", s.flowLog)
+	run("stalled node", s.stalledNode)
 	tasks := s.tasks()
 	names := slices.Sorted(maps.Keys(s.model))
 	for _, i := range s.random.Perm(len(names)) {
