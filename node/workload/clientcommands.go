@@ -57,6 +57,9 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	if err = t.attachAll(ctx, networks); err == nil {
 		_, box, err = t.beginLaunch(timeout)
 	}
+	if err == nil && isTest {
+		err = t.announceEarly()
+	}
 	if err == nil && t.hasEnded() {
 		err = overlay.ErrLeftSwarm
 	}

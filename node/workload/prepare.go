@@ -130,7 +130,11 @@ func (t *Task) openNetworks(ctx context.Context, req *Request) error {
 	if err := t.openPorts(ctx, req.Ports); err != nil {
 		return err
 	}
-	return t.attachAll(ctx, req.Networks)
+	if err := t.attachAll(ctx, req.Networks); err != nil {
+		return err
+	}
+	t.leadHostGatewayToTest(ctx)
+	return nil
 }
 
 // sandboxOf returns the sandbox of a task, without interfaces. It refuses a task that this

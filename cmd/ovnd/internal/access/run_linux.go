@@ -151,9 +151,9 @@ func AttachTest(ctx context.Context, c *cli.CLI, networks []string, egress Egres
 	return t, err
 }
 
-// Run runs the command with more variables. Without namespaces it is an ordinary process with a proxy. The results
-// are those of `ovnd run`.
-func (t *TestCommand) Run(ctx context.Context, env, args []string) (code int, err error) {
+// Run runs the command with more variables. It keeps the machine's proxies, except for the names of the swarm. Without
+// namespaces it is an ordinary process with a proxy. The results are those of `ovnd run`.
+func (t *TestCommand) Run(ctx context.Context, env, names, args []string) (code int, err error) {
 	api, err := t.c.API()
 	if err != nil {
 		return cli.ExitOwnFailure, err
@@ -163,6 +163,7 @@ func (t *TestCommand) Run(ctx context.Context, env, args []string) (code int, er
 	if t.sandbox == nil {
 		return t.flags.runWithProxy(ctx, t.c, api, &t.job)
 	}
+	t.job.env = slices.Concat(machineProxies(t.c.Err, t.sandbox, t.flags.egress.Value(), names), env)
 	return t.flags.runInSandbox(ctx, t.c, api, &t.job, *t.sandbox)
 }
 

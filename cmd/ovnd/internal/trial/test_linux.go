@@ -50,7 +50,8 @@ The files mean what they mean to Compose. The command starts when every service
 is ready, or has ended with 0. It runs as with "ovnd run", on all networks of the
 files, under the name "test". It finds services by name, and every published port
 at localhost. OVND_HOST and DOCKER_HOST lead to the swarm, for ovnd's commands and
-Testcontainers. Images stay in a cache, which parallel runs share.
+Testcontainers. It keeps the machine's proxy for the outside, and host-gateway
+leads to it. Images stay in a cache, which parallel runs share.
 
 The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
@@ -186,7 +187,7 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	for _, name := range foreignVariables {
 		_ = os.Unsetenv(name) // the name is valid
 	}
-	code, err = command.Run(ctx, r.commandEnv(), args)
+	code, err = command.Run(ctx, r.commandEnv(), r.swarmNames(), args)
 	if err == nil {
 		r.report(ctx, code)
 	}
@@ -210,4 +211,20 @@ func (r *testRun) commandEnv() []string {
 		"TESTCONTAINERS_DOCKER_SOCKET_OVERRIDE=/var/run/docker.sock",
 		r.swarm.Mark(),
 	}
+}
+
+// swarmNames returns the names by which the command reaches the services. NO_PROXY includes the names below them,
+// such as tasks.SERVICE and SERVICE.NETWORK.
+func (r *testRun) swarmNames() (names []string) {
+	for _, n := range r.stack.Networks {
+		names = append(names, n.Name)
+	}
+	for _, s := range r.stack.Services {
+		names = append(names, s.Spec.Name, s.Spec.TaskTemplate.ContainerSpec.Hostname)
+		for _, n := range s.Spec.TaskTemplate.Networks {
+			names = append(names, n.Aliases...)
+		}
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" || strings.Contains(name, "{{") })
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"syscall"
 
 	"github.com/moby/moby/client"
 	"github.com/moby/moby/client/pkg/jsonmessage"
@@ -64,7 +65,7 @@ func (r *testRun) createSwarm() error {
 	if err != nil {
 		return err
 	}
-	if r.cache, err = openCache(); err != nil {
+	if r.cache, err = openCache(r.c.Err); err != nil {
 		return err
 	}
 	// The files of containers lie beside the layers, because the node tries overlay mounts on that file system.
@@ -92,11 +93,16 @@ func (r *testRun) chooseAddrs() (addrs []netip.Addr, err error) {
 }
 
 // openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,
-// among the temporary files.
-func openCache() (string, error) {
+// among the temporary files. It warns if it passes over a directory that exists.
+func openCache(warnings io.Writer) (string, error) {
 	if parent, err := os.UserCacheDir(); err == nil && filepath.IsAbs(parent) {
-		if dir := filepath.Join(parent, "ovnd", "test"); localsock.PrivateDir(dir) == nil {
+		dir := filepath.Join(parent, "ovnd", "test")
+		makePrivate(warnings, dir)
+		if localsock.PrivateDir(dir) == nil {
 			return dir, nil
+		}
+		if _, err := os.Lstat(dir); err == nil {
+			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is no directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
 		}
 	}
 	dir, err := filepath.Abs(filepath.Join(os.TempDir(), "ovnd-cache-"+strconv.Itoa(os.Geteuid())))
@@ -107,6 +113,18 @@ func openCache() (string, error) {
 		return "", fmt.Errorf("cannot create the private directory %s for the image cache: set XDG_CACHE_HOME or TMPDIR to a directory of yours", dir)
 	}
 	return dir, nil
+}
+
+// makePrivate closes the user's own directory to others who can only read it. CI systems restore caches that way.
+func makePrivate(warnings io.Writer, dir string) {
+	info, err := os.Lstat(dir)
+	if err != nil || !info.IsDir() {
+		return
+	}
+	mode, isOwn := info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+	if isOwn && mode&0o055 != 0 && mode&0o022 == 0 && os.Chmod(dir, 0o700) == nil {
+		fmt.Fprintf(warnings, "ovnd test: changed the mode of the image cache %s from %o to 700, so that other users cannot read it\n", dir, mode)
+	}
 }
 
 // nodeArgs returns the arguments of `up` for all nodes, and more.

@@ -1,0 +1,8 @@
+package localhost
+
+// Namespace returns that of [Ports.Enter], or nil while the command does not run.
+func (ps *Ports) Namespace() Namespace {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.namespace
+}
