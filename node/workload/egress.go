@@ -122,11 +122,11 @@ func (t *Task) followEgress() {
 	}()
 }
 
-// blameEgress adds the hosts that the list has denied to the exit of a task that has failed.
+// blameEgress adds the hosts that the list has denied to the exit of a service's task that has failed.
 func (t *Task) blameEgress(exit cluster.TaskExit) cluster.TaskExit {
 	const maxNamed = 5
 	denied := t.guard.Denied()
-	if exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
+	if t.owner != ownerService || exit.Code == 0 || exit.Error != "" || len(denied) == 0 {
 		return exit
 	}
 	exit.Error = fmt.Sprintf("its label %s has denied %s", policy.LabelEgress, strings.Join(denied[:min(len(denied), maxNamed)], ", "))

@@ -125,7 +125,7 @@ func (s Services) WaitTask(ctx context.Context, taskID string) (cluster.TaskExit
 			exited = nil
 			t.withdraw()
 		case <-t.ended:
-			return t.blameEgress(t.Exit()), nil
+			return t.Exit(), nil
 		case <-unhealthy:
 			return cluster.TaskExit{}, cluster.ErrUnhealthy
 		case <-ctx.Done():

@@ -246,7 +246,7 @@ func (t *Task) Exit() model.ExitStatus {
 	exit := exitStatus(t.exit)
 	t.mu.Unlock()
 	exit.OOMKilled = t.runner.cfg.Cgroup.OOMKilled(t.id)
-	return exit
+	return t.blameEgress(exit)
 }
 
 func exitStatus(e sandbox.ExitStatus) model.ExitStatus {
