@@ -266,7 +266,6 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 		m.serve("api", "--dns", outside.addr, "--constraint", "node.hostname==old", "host", "sleep", "1000")
 		task, isOlder := m.must("service", "ps", "-q", "api"), m.engineLabel("old", "ovnd.egress-any") != "true"
 		w.agentIn("api.1").mustAsk(nil, "tls", "a.test.", "a.test")
-		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
 		if isOlder {
 			expectOlderNode(m, w)
 		}
@@ -277,11 +276,13 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 			}
 			return nil
 		})
+		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
 		w.waitChecks("api.1 a.test:7000", `warn +rules`)
 		w.agentIn("api.1").mustAsk(nil, "tls", outside.addr, "a.test")
 		if isOlder {
 			m.waitMentions("a.test ["+outside.addr+"]", "flows", "--denied", "--format", "{{.To}} {{.Missing}}")
 			m.waitMentions(`"a.test, `+outside.addr+`"`, "flows", "--suggest")
+			m.mustPrint("may miss denials", "flows", "--denied") // for the rows from before the upgrade
 			w.waitChecks("api.1 a.test:443", `warn +rules .*without a lookup`)
 		}
 
@@ -307,12 +308,6 @@ func (n *node) engineLabel(node, key string) string {
 func expectOlderNode(m, old *node) {
 	m.t.Helper()
 	m.waitMentions("a.test 443", "flows", "--format", "{{.To}} {{.Port}}")
-	m.eventually("the audit warns of the older node's rows", func() error {
-		if r := m.run("flows", "--denied"); !strings.Contains(r.stderr, "may miss denials") {
-			return fmt.Errorf("%+v", r)
-		}
-		return nil
-	})
 	warning := "cannot read the entry *"
 	if m.engineLabel("old", "ovnd.egress") != "true" {
 		warning = "cannot enforce the label ovnd.egress"
