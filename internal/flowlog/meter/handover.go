@@ -36,7 +36,8 @@ func (t *table) appendOpen(flows []flowtrack.Flow) []flowtrack.Flow {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, f := range t.flows {
-		isOpen := f.state != failed
+		mayBeDenied := f.opener == flowtrack.Unknown && !f.progress.Has(flowtrack.Sent(flowtrack.Out, 0)) // the meter sees those too
+		isOpen := f.state != failed && !mayBeDenied
 		if k.IsTCP() {
 			isOpen = f.answered() && !f.progress.Has(flowtrack.Closed)
 		}

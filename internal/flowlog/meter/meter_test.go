@@ -202,6 +202,20 @@ func TestExpectedFlowNeedsPackets(t *testing.T) {
 	b.expect("out 80 ok 0 2")
 }
 
+// The meter sees denied datagrams too. Soon after a crash one must not pass for an open flow, which rules would adopt.
+func TestDeniedDatagramOpensNoFlow(t *testing.T) {
+	b := newBench(t)
+	b.Resume(nil)
+	b.In(datagram(server, client, 1))
+	if flows := b.Flows(); len(flows) != 0 {
+		t.Errorf("open: %v", flows)
+	}
+	b.Out(datagram(client, server, 1))
+	if flows := b.Flows(); len(flows) != 1 {
+		t.Errorf("open after the port has sent: %v", flows)
+	}
+}
+
 func TestNamesWaitForTheDirectory(t *testing.T) {
 	b := newBench(t)
 	b.young = true
