@@ -100,6 +100,17 @@ func (n *node) agentIn(task string) *sandbox {
 	return s
 }
 
+// askOnce runs one command of an agent in a task, and ends the agent, so that the next one gets its ports.
+func (n *node) askOnce(task string, command ...string) {
+	n.t.Helper()
+	agent := n.agentIn(task)
+	agent.mustAsk(nil, command...)
+	agent.stdin.Close()
+	if err := agent.process.Wait(); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
 // fails checks that a command of an agent fails with a text.
 func (s *sandbox) fails(text string, command ...string) {
 	s.node.t.Helper()
@@ -265,7 +276,7 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 		outside := startOutsideHost(t, hosts[2], addrs[2])
 		m.serve("api", "--dns", outside.addr, "--constraint", "node.hostname==old", "host", "sleep", "1000")
 		task, isOlder := m.must("service", "ps", "-q", "api"), m.engineLabel("old", "ovnd.egress-any") != "true"
-		w.agentIn("api.1").mustAsk(nil, "tls", "a.test.", "a.test")
+		w.askOnce("api.1", "tls", "a.test.", "a.test")
 		if isOlder {
 			expectOlderNode(m, w)
 		}
@@ -278,7 +289,7 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 		})
 		m.must("service", "update", "-d", "--label-add", "ovnd.egress=a.test", "--label-add", "ovnd.audit=true", "api")
 		w.waitChecks("api.1 a.test:7000", `warn +rules`)
-		w.agentIn("api.1").mustAsk(nil, "tls", outside.addr, "a.test")
+		w.askOnce("api.1", "tls", outside.addr, "a.test")
 		if isOlder {
 			m.waitMentions("a.test ["+outside.addr+"]", "flows", "--denied", "--format", "{{.To}} {{.Missing}}")
 			m.waitMentions(`"a.test, `+outside.addr+`"`, "flows", "--suggest")
@@ -288,11 +299,11 @@ func TestAllowedHostsThroughUpgrade(t *testing.T) {
 
 		m.must("service", "update", "-d", "--label-rm", "ovnd.egress", "--label-rm", "ovnd.audit", "api")
 		w.waitChecks("api.1 a.test:7000", `ok +name[^\n]*\nok +port`)
-		w.agentIn("api.1").mustAsk(nil, "lookup", "b.test.")
+		w.askOnce("api.1", "lookup", "b.test.")
 		w.upgrade()
 		m.must("service", "update", "-d", "--label-add", "ovnd.egress=b.test", "api")
 		w.waitChecks("api.1 "+outside.addr+":7000", `fail +rules`)
-		w.agentIn("api.1").mustAsk(nil, "tls", outside.addr, "b.test")
+		w.askOnce("api.1", "tls", outside.addr, "b.test")
 		if now := m.must("service", "ps", "-q", "api"); now != task {
 			t.Errorf("the task %s was replaced: %s", task, now)
 		}
