@@ -24,10 +24,8 @@ const shortSilence = 300 * time.Millisecond
 // The stall is longer than a load balancer's dial timeout, and too short for gossip to give the node up.
 func (s *ruleSwarm) stalledNode(t *testing.T) {
 	const stall = 2 * time.Second
-	server := s.nodes[0].process // it has the only task of web, whose VIP is proxied
-	if err := server.Signal(syscall.SIGSTOP); err != nil {
-		t.Fatal(err)
-	}
+	s.m.suspend() // it has the only task of web, whose VIP is proxied
+	server := s.m.process
 	time.AfterFunc(stall, func() { _ = server.Signal(syscall.SIGCONT) }) // the connection fails if this does
 	row := []probe{{target{"tcp", "web", proberPorts[0]}, true}}
 	if err := s.convergeRow(s.client("api"), row, func(*ruleClient, probe, outcome) bool { return false }); err != nil {
