@@ -1,7 +1,6 @@
 package firewall
 
 import (
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowtrack"
 )
 
@@ -83,14 +82,12 @@ func (f *Filter) Tick() (probes [][]byte) {
 	return probes
 }
 
-// probe appends a probe for a TCP connection that may still be open. An acknowledgment outside the window
-// is answered with one that has the right numbers (RFC 9293 §3.10.7.4), or with a reset. gVisor ignores one that
-// happens to be inside, so the next probe has the opposite sequence number.
+// probe appends a [Probe] for a TCP connection that may still be open.
 func (e *entry) probe(k key, probes [][]byte) [][]byte {
 	if !k.IsTCP() || e.progress.Has(flowtrack.Closed) || e.probes == maxProbes {
 		return probes
 	}
-	seq := uint32(e.probes) << 31
+	probes = append(probes, Probe(k.Local(), k.Remote(), int(e.probes)))
 	e.probes++
-	return append(probes, encap.NewTCPSegment(k.Remote(), k.Local(), encap.TCPFlagACK, seq, 0, 0))
+	return probes
 }
