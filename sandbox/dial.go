@@ -78,6 +78,13 @@ func (s *Session) NewSocket(ctx context.Context, network string, to netip.Addr) 
 	return fd, err
 }
 
+// RawSocket returns one of the raw sockets that the shim of a test's command keeps: a packet socket for AF_PACKET, and
+// one that sends complete IP packets for AF_INET or AF_INET6. Each call returns the same socket, which is non-blocking.
+// The caller closes its descriptor.
+func (s *Session) RawSocket(ctx context.Context, family int) (fd int, err error) {
+	return s.requestSocket(ctx, protocol.NodeMessage{Kind: protocol.NodeSocket, Family: family, Type: unix.SOCK_RAW})
+}
+
 func (s *Session) requestSocket(ctx context.Context, m protocol.NodeMessage) (fd int, err error) {
 	answer, theirs, err := protocol.ControlPair()
 	if err != nil {

@@ -108,7 +108,7 @@ func (cfg *Config) SetupCapabilities() []uintptr {
 	if cfg.Container() != nil {
 		caps = append(caps, container.MountCapabilities...)
 	}
-	if HasVeth(&cfg.Spec) {
+	if HasVeth(&cfg.Spec) || cfg.Spec.Test {
 		caps = append(caps, unix.CAP_NET_RAW)
 	}
 	return caps

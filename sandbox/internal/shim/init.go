@@ -27,6 +27,8 @@ type config struct {
 	cgroup, users int
 	// first is the running command of a container.
 	first *container.Command
+	// raw has the raw sockets of a test's command, by family.
+	raw map[int]int
 }
 
 // MaybeInit runs the shim of a sandbox if this process was started as one, and then does
@@ -111,6 +113,9 @@ func setup() (cfg config, fds []int, err error) {
 	}
 	if fds, err = takeDescriptors(slices.Concat(files, users, cgroup)); err != nil {
 		return cfg, nil, err
+	}
+	if cfg.Spec.Test {
+		cfg.raw = openRawSockets()
 	}
 	err = dropCapabilities(cfg.RealIDs())
 	if err == nil && cfg.Check {

@@ -328,7 +328,7 @@ func (r *shim) handleNodeEvent(e protocol.LinkEvent) {
 		r.sendNode(protocol.ShimMessage{Kind: protocol.EventSockets}, fds...)
 		sys.CloseFDs(fds)
 	case protocol.NodeSocket:
-		sendSocket(e.FDs[0], e.Message.Family, e.Message.Type)
+		r.sendSocket(e.FDs[0], e.Message.Family, e.Message.Type)
 	case protocol.NodeResize:
 		if r.log != nil {
 			r.log.Console.Resize(e.Message.Rows, e.Message.Columns)
@@ -441,14 +441,4 @@ func (r *shim) sendControl(m protocol.ControlMessage) {
 // namespace.
 func providesSockets(s *model.Spec) bool {
 	return protocol.HasOwnNetwork(s) && !s.Bare && sockets.Prepared(sys.ProcSys)
-}
-
-// sendSocket sends a new socket of this network namespace. After an error the receiver reads the end of
-// its connection.
-func sendSocket(receiver, family, kind int) {
-	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
-	if err == nil {
-		_ = unix.Sendmsg(receiver, []byte{0}, unix.UnixRights(fd), nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
-		_ = unix.Close(fd)
-	}
 }
