@@ -1,34 +1,28 @@
 package dataplane
 
 import (
-	"context"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
-	"github.com/ovnd/ovnd/internal/syncs"
 )
 
 /* Faults
 
 Each packet of this node's ports passes the faults of its network after NAT (package fault). A network without faults
-costs one load of a nil pointer. The packets that a fault does not drop all wait at the faultRunner, even for no time,
-so that they stay in order. */
+costs one load of a nil pointer. The packets that a fault does not drop all wait at the faultRunner (fault_runner.go),
+even for no time, so that they stay in order. fault_reset.go has the faults that refuse packets. */
 
 const (
-	// maxDelayedBytes limits the memory of the packets that wait for all faults of a node. Each counts with
-	// delayedOverhead more.
-	maxDelayedBytes = 64 << 20
-	delayedOverhead = 128
 	// maxSpread is how long the first segment of a super-packet may wait for the last, so that it stays whole.
 	maxSpread = time.Millisecond
-	// releaseBatch is how many super-packets the faultRunner forwards before it sends them.
-	releaseBatch = 16
+	// recentRemoval is how long a removed port counts as a possible end of a fault that the switch gets late.
+	recentRemoval = 30 * time.Second
 )
 
 // SetFaults replaces the faults of all networks. They apply to each packet that the switch reads after the call.
@@ -56,35 +50,100 @@ func (s *Switch) FaultsBetween(networkID string, protocol uint8, client, server 
 	return nil
 }
 
+// FaultsOutside returns the faults on either direction of a flow between a sandbox and a host outside.
+func (s *Switch) FaultsOutside(sandbox fault.Sandbox, protocol uint8, host netip.AddrPort) []*fault.Fault {
+	for _, e := range s.table.Load().ports {
+		if e.net != nil && e.net.star && e.port.cfg.Sandbox == sandbox {
+			return e.net.faults.Between(protocol, netip.AddrPortFrom(e.port.cfg.Addrs[0], 0), host)
+		}
+	}
+	return nil
+}
+
+// HasFaultEnd reports whether a port is at an end of a fault. With lately, a port that was removed a short time
+// ago may have been.
+func (s *Switch) HasFaultEnd(f *fault.Fault, lately bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if lately && time.Since(s.lastRemoved) < recentRemoval {
+		return true
+	}
+	return slices.ContainsFunc(s.ports, func(p *Port) bool { return p != nil && !p.isNodes() && f.Matches(p.names()) })
+}
+
+// AwaitDelayed returns when the packets of a sandbox that wait for faults are sent. After limit it sends the rest early.
+func (s *Switch) AwaitDelayed(sandbox fault.Sandbox, limit time.Duration) {
+	deadline := time.Now().Add(limit)
+	var waits []delayedSender
+	var ports []*Port
+	for _, e := range s.table.Load().ports {
+		if sender, ok := s.delayed.senderAt(e.port); ok && e.port.cfg.Sandbox == sandbox {
+			waits, ports = append(waits, sender), append(ports, e.port)
+		}
+	}
+	for _, sender := range waits {
+		select {
+		case <-sender.empty:
+		case <-time.After(min(time.Until(sender.lastDue), time.Until(deadline))): // its kernel may go on answering
+		}
+	}
+	for _, p := range ports {
+		s.delayed.flushFrom(p)
+	}
+}
+
+// isNodes reports whether the port is a load balancer, a gateway or an uplink. These are never at an end of a fault.
+func (p *Port) isNodes() bool { return p.stack != nil && (p.stack.vips || p.stack.hub) }
+
+// names returns those by which an end of a fault can mean the port.
+func (p *Port) names() fault.Names {
+	if p.cfg.Sandbox != nil {
+		return p.cfg.Sandbox.Names()
+	}
+	return fault.NamesOf(p.cfg.Name, "")
+}
+
 // faultTableLocked returns the faults of a network, or nil.
 func (s *Switch) faultTableLocked(snap *directory.Snapshot) *fault.Table {
-	if len(s.faults) == 0 || isStar(snap) {
+	if len(s.faults) == 0 {
 		return nil
 	}
-	names := make(map[netip.Addr]string)
+	names, sandboxes := make(map[netip.Addr]fault.Names), make(map[netip.Addr]fault.Sandbox)
 	for _, p := range s.ports {
-		if p == nil || p.cfg.NetworkID != snap.ID {
+		if p == nil || p.cfg.NetworkID != snap.ID || p.isNodes() {
 			continue
 		}
-		isBalancer := p.stack != nil && p.stack.vips
 		for _, addr := range p.cfg.Addrs {
-			if !isBalancer {
-				names[addr] = p.cfg.Name
+			names[addr] = p.names()
+			if p.cfg.Sandbox != nil {
+				sandboxes[addr] = p.cfg.Sandbox
 			}
 		}
+	}
+	if isStar(snap) {
+		return fault.NewGatewayTable(s.faults, sandboxes)
 	}
 	return fault.NewTable(s.faults, snap, names)
 }
 
-// impair drops or delays a packet, and returns false if no fault applies to it.
-func (f *forwarder) impair(p *packet) bool {
+// lineOf returns the line of a packet after NAT, on a network with faults. ok is false if none applies.
+func (n *network) lineOf(ip encap.IP) (line fault.Line, ok bool) {
 	var balancer fault.Balancer
-	if port := p.net.from.balancer; port != nil {
+	if port := n.from.balancer; port != nil {
 		balancer, _ = port.stack.balancer.(fault.Balancer)
 	}
-	line, ok := p.net.faults.LineOf(p.ip, balancer)
+	return n.faults.LineOf(ip, balancer)
+}
+
+// impair drops, refuses or delays a packet, and returns false if no fault applies to it.
+func (f *forwarder) impair(p *packet) bool {
+	line, ok := p.net.lineOf(p.ip)
 	if !ok {
 		return false
+	}
+	if line.Resets() && f.refuse(p) {
+		line.CountRefused(p.plan.Count())
+		return true
 	}
 	f.segments = f.segments[:0]
 	for range p.plan.Count() - 1 {
@@ -123,142 +182,7 @@ func (f *forwarder) impairSegments(p *packet, by *fault.Fault, now time.Time) {
 func (f *forwarder) delay(d delayedFrame, due time.Time) {
 	if !f.sw.delayed.add(d, due) {
 		f.drop(d.port, DropFaultQueue, d.packets)
+		d.by.Overflow(d.packets)
 		d.free()
 	}
-}
-
-// A delayedFrame is a super-packet that waits for a fault.
-type delayedFrame struct {
-	port    *Port // its sender
-	by      *fault.Fault
-	frame   []byte
-	packets int
-}
-
-// cloneFrame returns a copy. A large one is from a pool, so that a fast flow makes little garbage.
-func cloneFrame(frame []byte) []byte {
-	if len(frame) < pkt.MaxSuper/2 {
-		return append(make([]byte, 0, len(frame)), frame...)
-	}
-	return append(largeFrames.Get().(*[pkt.MaxSuper]byte)[:0], frame...)
-}
-
-func (d delayedFrame) free() {
-	if cap(d.frame) == pkt.MaxSuper {
-		largeFrames.Put((*[pkt.MaxSuper]byte)(d.frame[:pkt.MaxSuper]))
-	}
-}
-
-func (d delayedFrame) memory() int { return cap(d.frame) + delayedOverhead }
-
-// A faultRunner holds the packets that faults delay, and forwards them when they are due. It sleeps while there are none.
-type faultRunner struct {
-	forwarder
-	earlier chan struct{} // the first packet is due earlier than before
-
-	mu    sync.Mutex
-	queue shaper.Queue[delayedFrame]
-	bytes int // at most maxDelayedBytes
-}
-
-func newFaultRunner(s *Switch, shard int) *faultRunner {
-	return &faultRunner{forwarder: newForwarder(s, shard, nil), earlier: make(chan struct{}, 1)}
-}
-
-// add takes a packet over. It returns false if there is no room.
-func (r *faultRunner) add(d delayedFrame, due time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.bytes+d.memory() > maxDelayedBytes {
-		return false
-	}
-	if r.queue.Len() == 0 || due.Before(r.queue.NextDue()) {
-		syncs.Signal(r.earlier)
-	}
-	r.queue.Push(d, due)
-	r.bytes += d.memory()
-	d.port.account.held.Add(int64(d.packets))
-	return true
-}
-
-// removedLocked accounts for a packet that has left the queue.
-func (r *faultRunner) removedLocked(d delayedFrame) {
-	r.bytes -= d.memory()
-	d.port.account.held.Add(-int64(d.packets))
-}
-
-// releaseExcept makes the packets due that wait for other faults than these.
-func (r *faultRunner) releaseExcept(faults []*fault.Fault) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	for _, d := range r.queue.Take(func(d delayedFrame) bool { return !slices.Contains(faults, d.by) }) {
-		r.queue.Push(d, now)
-	}
-	syncs.Signal(r.earlier)
-}
-
-// dropFrom drops the packets of a port that no worker uses any more.
-func (r *faultRunner) dropFrom(p *Port) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, d := range r.queue.Take(func(d delayedFrame) bool { return d.port == p }) {
-		r.removedLocked(d)
-		p.account.ledgers[r.shard].drop(DropPortDown, d.packets)
-	}
-}
-
-func (r *faultRunner) run(ctx context.Context) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-r.earlier:
-		case <-timer.C:
-		}
-		if next := r.release(); !next.IsZero() {
-			timer.Reset(time.Until(next))
-		}
-	}
-}
-
-// release forwards some packets that are due. It returns when the next one is, or the zero time.
-func (r *faultRunner) release() time.Time {
-	r.epoch.enter()
-	defer r.epoch.leave()
-	var batch [releaseBatch]delayedFrame
-	due, next := r.takeDue(batch[:0])
-	for _, d := range due {
-		p := packet{net: r.network(d.port), port: d.port, src: d.port.cfg.MAC, frame: d.frame}
-		if p.net == nil || p.parse() != nil { // parsed before
-			r.drop(d.port, DropNoNetwork, d.packets)
-			continue
-		}
-		p.lookup()
-		if r.permits(&p) {
-			r.nextHop(&p)
-		}
-	}
-	r.flush()
-	for _, d := range due {
-		d.free()
-	}
-	return next
-}
-
-// takeDue fills a batch up to its capacity.
-func (r *faultRunner) takeDue(batch []delayedFrame) (_ []delayedFrame, next time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for now := time.Now(); len(batch) < cap(batch); {
-		d, _, ok := r.queue.Pop(now)
-		if !ok {
-			break
-		}
-		r.removedLocked(d)
-		batch = append(batch, d)
-	}
-	return batch, r.queue.NextDue()
 }

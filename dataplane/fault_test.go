@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -20,11 +22,11 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// setFaults replaces the faults of both nodes. An endpoint's name is its address.
-func (w *vipWorld) setFaults(requests ...types.FaultRequest) {
+// setFaults replaces the faults of both nodes. It returns those of the first node.
+func (w *vipWorld) setFaults(requests ...types.FaultRequest) (faults []*fault.Fault) {
 	w.t.Helper()
-	for _, sw := range w.nodes {
-		var faults []*fault.Fault
+	for _, sw := range slices.Backward(w.nodes[:]) {
+		faults = nil
 		for _, req := range requests {
 			f, err := fault.New(types.Fault{FaultRequest: req})
 			if err != nil {
@@ -34,6 +36,7 @@ func (w *vipWorld) setFaults(requests ...types.FaultRequest) {
 		}
 		sw.SetFaults(faults)
 	}
+	return faults
 }
 
 func (w *vipWorld) faultDrops() uint64 { return drops(w.nodes[0])[dataplane.DropFault.String()] }
@@ -77,7 +80,7 @@ func TestCutBehindVIP(t *testing.T) {
 			greeted(t, open)
 			greeted(t, spared)
 
-			w.setFaults(types.FaultRequest{From: api.a.String(), To: db1.a.String(), Cut: true})
+			w.setFaults(types.FaultRequest{From: nameAt(api.a), To: nameAt(db1.a), Cut: true})
 			waiting := api.dialLater(vip)
 			w.until("the SYN is repeated for the third time", func() bool { return w.faultDrops() >= 4 })
 			fmt.Fprintln(open, "held")
@@ -104,6 +107,51 @@ func TestCutBehindVIP(t *testing.T) {
 	}
 }
 
+// A reset to one backend refuses the flows whose turn falls on it, by both ways of a VIP, and ends an open connection.
+func TestResetBehindVIP(t *testing.T) {
+	for _, way := range []directory.Way{directory.Direct, directory.Proxied} {
+		t.Run(way.String(), func(t *testing.T) {
+			t.Parallel()
+			w := newVIPWorld(t, false)
+			db1, db2, api := w.guest(1, 1), w.guest(0, 2), w.guest(0, 3)
+			for _, db := range []*guest{db1, db2} {
+				db.serves()
+				db.change(func(ep *directory.Endpoint) { ep.Way = way })
+				db.listen(80)
+			}
+			vip := at(webVIP, 80)
+			w.until("the next turn is the first backend's", func() bool {
+				who, _ := greeted(t, api.mustDial("tcp", 0, vip))
+				return who == db2.Name()
+			})
+			open := api.mustDial("tcp", 0, vip)
+			greeted(t, open)
+			wantServers(t, api, vip, db2)
+
+			w.setFaults(types.FaultRequest{From: api.end(), To: db1.end(), Reset: true})
+			for _, to := range []netip.AddrPort{vip, at(db1.a, 80), at(db1.b, 80)} {
+				if _, err := api.dial("tcp", 0, to); !errors.Is(err, unix.ECONNREFUSED) {
+					t.Errorf("connection to %s: %v, want a refusal", to, err)
+				}
+			}
+			wantServers(t, api, vip, db2)
+			for c, want := range map[net.Conn]error{open: unix.ECONNRESET, api.mustDial("udp", 0, at(db1.b, 80)): unix.ECONNREFUSED} {
+				fmt.Fprintln(c, "refused")
+				if _, err := c.Read(make([]byte, 100)); !errors.Is(err, want) {
+					t.Errorf("%s to %s: %v, want %v", c.LocalAddr().Network(), c.RemoteAddr(), err, want)
+				}
+			}
+			w.closes()
+		})
+	}
+}
+
+// end returns the name by which a fault means the guest's endpoints.
+func (g *guest) end() string { return nameAt(g.a) + "," + nameAt(g.b) }
+
+// nameAt returns the name of the endpoint at an address.
+func nameAt(addr netip.Addr) string { return "at-" + strings.ReplaceAll(addr.String(), ":", "-") }
+
 func wantServers(t *testing.T, client *guest, to netip.AddrPort, servers ...*guest) {
 	t.Helper()
 	for _, server := range servers {
@@ -127,10 +175,10 @@ func wantSilence(t *testing.T, c net.Conn) {
 func TestFaultsOnPackets(t *testing.T) {
 	t.Parallel()
 	w := newVIPWorld(t, true)
-	api, db := w.guest(0, 1), w.guest(1, 2)
+	api, db, web := w.guest(0, 1), w.guest(1, 2), w.guest(0, 3)
 	db.listen(80)
 	db.listen(81)
-	between := types.FaultRequest{From: api.a.String(), To: db.a.String() + ":80"}
+	between := types.FaultRequest{From: nameAt(api.a), To: nameAt(db.a) + ":80"}
 
 	t.Run("a port takes all fragments, and no ping", func(t *testing.T) {
 		cut := between
@@ -140,7 +188,7 @@ func TestFaultsOnPackets(t *testing.T) {
 		w.until("four fragments are dropped", func() bool { return w.faultDrops() == 4 })
 		asked(t, api.mustDial("udp", 0, at(db.a, 81)), 5000)
 		api.reaches(db.a)
-		cut.To = db.a.String()
+		cut.To = nameAt(db.a)
 		w.setFaults(cut)
 		if ping(t, api.Host, db.a.String(), lab.Ping{}, 100*time.Millisecond) == nil {
 			t.Error("a ping passes a cut")
@@ -178,11 +226,12 @@ func TestFaultsOnPackets(t *testing.T) {
 			t.Errorf("%d bytes after %v, %v", len(got), took, err)
 		}
 	})
-	t.Run("the end of a delay releases its packets, and the queue has a limit", func(t *testing.T) {
+	t.Run("the end of a delay releases its packets, and each queue has its own limit", func(t *testing.T) {
 		slow := between
 		// In one direction, because the nodes end the fault one after the other.
-		slow.To, slow.Delay, slow.OneWay = db.a.String(), 10*time.Minute, true
-		w.setFaults(slow)
+		slow.To, slow.Delay, slow.OneWay = nameAt(db.a), 10*time.Minute, true
+		other := types.FaultRequest{From: nameAt(web.a), To: nameAt(db.a), Delay: time.Millisecond}
+		faults := w.setFaults(slow, other)
 		// The flood has sockets of its own, since it overflows them.
 		c, flood, large := api.mustDial("udp", 0, at(db.a, 81)), api.mustDial("udp", 0, at(db.a, 80)), noise(60_000, 1)
 		c.Write([]byte("first"))
@@ -192,6 +241,10 @@ func TestFaultsOnPackets(t *testing.T) {
 			}
 			return drops(w.nodes[0])[dataplane.DropFaultQueue.String()] > 0
 		})
+		asked(t, web.mustDial("udp", 0, at(db.a, 81)), 60_000)
+		if full, spared := faults[0].Counts(), faults[1].Counts(); full.Overflowed == 0 || spared.Dropped > 0 || spared.Packets == 0 {
+			t.Errorf("the full queue counts %+v, the other %+v", full, spared)
+		}
 		w.closes()
 		w.setFaults()
 		got := make([]byte, 100)

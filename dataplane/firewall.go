@@ -195,6 +195,7 @@ type refusal struct {
 	quote   []byte // its start
 	inbound bool   // it was for the port
 	abort   bool   // its receiver is told too
+	byFault bool   // the receiver's node applies the fault too, so a reset needs no repetition
 }
 
 // tell queues the answer to a denied packet, if the action has one and the limits allow it.
@@ -202,8 +203,14 @@ func (r *guardRunner) tell(p *Port, g *guard, action firewall.Action, packet []b
 	if action != firewall.Reject && action != firewall.Abort || !g.refusals[senderOf(packet).As4()[3]%refusalLimits].Allow() {
 		return
 	}
+	r.enqueue(refusal{port: p, inbound: inbound, abort: action == firewall.Abort}, packet)
+}
+
+// enqueue queues the answer to a packet, if there is room.
+func (r *guardRunner) enqueue(f refusal, packet []byte) {
+	f.quote = bytes.Clone(packet[:min(len(packet), quoteLen)])
 	select {
-	case r.refusals <- refusal{port: p, quote: bytes.Clone(packet[:min(len(packet), quoteLen)]), inbound: inbound, abort: action == firewall.Abort}:
+	case r.refusals <- f:
 	default: // the sender repeats its packet
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -29,6 +28,7 @@ const (
 type guardRunner struct {
 	forwarder
 	refusals chan refusal
+	probes   chan probe    // of faults
 	changed  chan struct{} // rules may decide otherwise
 	holding  chan struct{} // a packet was held
 	repeated []repeatedReset
@@ -42,7 +42,7 @@ type repeatedReset struct {
 
 func newGuardRunner(s *Switch, shard int) *guardRunner {
 	return &guardRunner{
-		forwarder: newForwarder(s, shard, nil), refusals: make(chan refusal, maxRefusals),
+		forwarder: newForwarder(s, shard, nil), refusals: make(chan refusal, maxRefusals), probes: make(chan probe),
 		changed: make(chan struct{}, 1), holding: make(chan struct{}, 1),
 	}
 }
@@ -59,6 +59,9 @@ func (r *guardRunner) run(ctx context.Context) error {
 			return nil
 		case f := <-r.refusals:
 			r.answer(f)
+			continue
+		case p := <-r.probes:
+			r.toPort(p.port, p.packet)
 			continue
 		case <-r.changed:
 			if review == nil {
@@ -168,7 +171,7 @@ func (r *guardRunner) withNetwork(p *Port, f func(*network)) {
 // answer tells the sender of a denied packet, and the receiver of an aborted one.
 func (r *guardRunner) answer(f refusal) {
 	local, remote := firewall.Refusal(f.quote), []byte(nil)
-	if f.abort && encap.IPv4(f.quote).Protocol() == encap.ProtocolTCP {
+	if f.abort {
 		remote = firewall.Reset(f.quote)
 	}
 	if f.inbound {
@@ -180,7 +183,7 @@ func (r *guardRunner) answer(f refusal) {
 	if remote != nil {
 		r.withNetwork(f.port, func(n *network) { r.fromPort(n, f.port, remote) })
 	}
-	if remote != nil && f.abort && len(r.repeated) < maxRepeated {
+	if remote != nil && f.abort && !f.byFault && len(r.repeated) < maxRepeated {
 		r.repeated = append(r.repeated, repeatedReset{f.port, remote, resetRepeats})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
 )
 
@@ -35,6 +37,8 @@ type PortConfig struct {
 	PID func() int
 	// Meter counts the port's flows for the node's flow log. It may be nil. The port closes it.
 	Meter *meter.Meter
+	// Sandbox tells faults what lies behind the port. It may be nil, and is for the node: its type is internal.
+	Sandbox fault.Sandbox
 }
 
 // A Port is a TUN device that the switch reads and writes, or the switch's end of a
@@ -185,6 +189,9 @@ func (s *Switch) removeLocked(p *Port) {
 	p.closeFlows()
 	p.dropHeld(p.guard.Load())
 	s.delayed.dropFrom(p)
+	if !p.isNodes() {
+		s.lastRemoved = time.Now()
+	}
 	s.closeAccountLocked(p.cfg.NetworkID)
 }
 
@@ -192,6 +199,7 @@ func (s *Switch) removeLocked(p *Port) {
 func (p *Port) Close() error {
 	p.closeOnce.Do(func() {
 		s := p.sw
+		s.delayed.flushFrom(p)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.closed {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
 )
 
@@ -48,6 +49,8 @@ type StackPortConfig struct {
 	Rewrite func(frame []byte, packets int) bool
 	// Meter is as in [PortConfig]. A port with a meter does not use Rewrite, which would hide the packets from it.
 	Meter *meter.Meter
+	// Sandbox is as in [PortConfig].
+	Sandbox fault.Sandbox
 }
 
 // A BatchReceiver is a stack that processes the packets of a worker's turn together.
@@ -104,7 +107,7 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 		sw: s,
 		cfg: PortConfig{
 			NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name,
-			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU, Meter: cfg.Meter,
+			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU, Meter: cfg.Meter, Sandbox: cfg.Sandbox,
 		},
 		stack: &stackEnd{deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub},
 	}

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -122,6 +123,7 @@ type Switch struct {
 	ports       []*Port // by slot, nil where free
 	rules       map[portAddr]firewall.Rules
 	faults      []*fault.Fault
+	lastRemoved time.Time // when the last port was removed that could have been at an end of a fault
 	accounts    map[string]*account
 	plainPeers  map[netip.Addr]*plainPeer
 	sealedPeers map[*crypto.Peer]*sealedPeer

@@ -112,7 +112,7 @@ func (w *vipWorld) closes() {
 // place adds an endpoint on a node to the snapshot.
 func (w *vipWorld) place(s *directory.Snapshot, addr netip.Addr, node int) *directory.Endpoint {
 	ep := &directory.Endpoint{
-		ID: "ep-" + addr.String(), Name: addr.String(), Addr: addr, MAC: encap.EndpointMAC(addr), VTEP: w.addrs[node], Owner: w.ids[node],
+		ID: "ep-" + addr.String(), Name: nameAt(addr), Addr: addr, MAC: encap.EndpointMAC(addr), VTEP: w.addrs[node], Owner: w.ids[node],
 	}
 	s.Endpoints = s.Endpoints.With(addr, ep)
 	return ep

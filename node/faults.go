@@ -9,6 +9,16 @@ import (
 // faultBackend implements api.FaultBackend.
 type faultBackend struct{ node *Node }
 
+var _ fault.Surveyor = faultBackend{}
+
+func (b faultBackend) SurveyFault(f *fault.Fault) fault.Survey {
+	survey := b.node.tasks.SurveyFault(f)
+	if m := b.node.current(); m != nil {
+		survey.Parties = append(survey.Parties, m.FaultParties(f)...)
+	}
+	return survey
+}
+
 func (b faultBackend) PutFault(f *fault.Fault) (fault.Applied, error) {
 	m := b.node.current()
 	if m == nil {

@@ -133,7 +133,8 @@ func call[T any](ctx context.Context, c *Client, method, path string, body any) 
 	if resp.StatusCode >= http.StatusBadRequest {
 		return answer, answerError(resp, content)
 	}
-	if resp.StatusCode == http.StatusNoContent || method == http.MethodDelete {
+	_, wantsNothing := any(answer).(struct{})
+	if resp.StatusCode == http.StatusNoContent || method == http.MethodDelete && wantsNothing {
 		return answer, nil
 	}
 	if err := json.NewDecoder(content).Decode(&answer); err != nil {

@@ -2,6 +2,7 @@ package types
 
 import (
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -9,10 +10,13 @@ import (
 
 // FaultRequest is the body of POST /ovnd/faults. The answer is a [Fault], once that is in force on all nodes, and
 // then a [ProxyEvent] for each message. The fault lasts as long as the request, or until DELETE /ovnd/faults/{id},
-// which answers when it has ended on all nodes.
+// which answers when it has ended on all nodes: with ?report=1 by a [FaultReport]. If a node that runs an end has
+// been without the fault, the last event or that answer is an error.
 type FaultRequest struct {
 	// From and To are the two ends: services, tasks such as "db.1", commands or containers. "*" stands for any
 	// text. ":PORT", ":PORT/tcp" or ":PORT/udp" limits the fault to the flows of that end's port.
+	// An end may be a group, with commas between its members; each has its own port. A member of To may be a host
+	// outside: a name with a dot, an address or a subnet.
 	From string `json:"From"`
 	To   string `json:"To"`
 	// OneWay spares the packets from To to From.
@@ -20,6 +24,9 @@ type FaultRequest struct {
 
 	// Cut drops all packets. It excludes the other effects.
 	Cut bool `json:"Cut,omitempty"`
+	// Reset ends the open TCP connections, and refuses new ones, datagrams and pings. It excludes the other effects
+	// and OneWay.
+	Reset bool `json:"Reset,omitempty"`
 	// Delay holds each packet, and Jitter varies that time by up to so much either way. JSON has nanoseconds.
 	Delay  time.Duration `json:"Delay,omitempty"`
 	Jitter time.Duration `json:"Jitter,omitempty"`
@@ -35,9 +42,35 @@ type FaultRequest struct {
 type Fault struct {
 	ID string `json:"Id"`
 	FaultRequest
-	// FromStack and ToStack are set if an end names services of that stack without its prefix.
+	// FromStack and ToStack are set if an end names services of that stack without its prefix. For a group they
+	// have one entry for each member, with commas between them.
 	FromStack string `json:"FromStack,omitempty"`
 	ToStack   string `json:"ToStack,omitempty"`
+	// Outside is set if To has a host outside.
+	Outside *FaultOutside `json:"Outside,omitempty"`
+}
+
+// FaultOutside describes the hosts outside that are members of a fault's second end.
+type FaultOutside struct {
+	// Hosts has their names in lower case, each with the addresses that the manager has found for it. The fault also
+	// holds for the addresses that a task gets for the name.
+	Hosts map[string][]netip.Addr `json:"Hosts,omitempty"`
+}
+
+// FaultCounts are the wire packets of a fault, in both directions.
+type FaultCounts struct {
+	// Packets have met the fault, and it has dropped or refused Dropped of them.
+	Packets uint64 `json:"Packets"`
+	Dropped uint64 `json:"Dropped"`
+	// Overflowed are those of Dropped that it should have delayed, but had no room for.
+	Overflowed uint64 `json:"Overflowed"`
+}
+
+// A FaultReport says what a fault has done on all nodes.
+type FaultReport struct {
+	FaultCounts
+	// Uncounted has the nodes whose packets are missing because they run version 0.6, such as "node n2".
+	Uncounted []string `json:"Uncounted,omitempty"`
 }
 
 // String describes the fault, as in "between api and db:5432: delay 100ms, loss 2%, seed 7".
@@ -51,6 +84,9 @@ func (f FaultRequest) String() string {
 func (f FaultRequest) effects() string {
 	if f.Cut {
 		return "cut"
+	}
+	if f.Reset {
+		return "reset"
 	}
 	var list []string
 	if f.Delay > 0 {

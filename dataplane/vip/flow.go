@@ -73,6 +73,7 @@ type flow struct {
 	outEnd    atomic.Uint32 // the sequence number after the client's FIN
 	inEnd     atomic.Uint32 // the sequence number after the backend's FIN
 	reported  atomic.Bool   // a job about the flow is queued
+	rejected  atomic.Bool   // a fault has refused it: see Table.Refuse
 
 	// Guarded by Table.mu.
 	asked     time.Time // when the backend got its SYN

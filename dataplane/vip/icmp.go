@@ -48,7 +48,7 @@ func (t *Table) icmpIn(p *packet) Verdict {
 	if f == nil {
 		return Pass
 	}
-	if f.backend != nil && p.IsUnreachable() {
+	if f.backend != nil && p.IsUnreachable() && !f.rejected.Load() {
 		switch {
 		case !f.outKey.IsTCP():
 			if f.trustsError(p) && t.backendUnreachable(f) {

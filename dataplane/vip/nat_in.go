@@ -48,6 +48,16 @@ func (t *Table) In(frame []byte) Verdict {
 	return Translated
 }
 
+// Refuse tells the table that a fault refuses a packet of the sandbox, after NAT. The refusal then reaches the client:
+// a retry at the next backend would hide the fault.
+func (t *Table) Refuse(ip encap.IP) {
+	var k key
+	k.SetPacket(&flowtrack.Parsed{IP: ip}, flowtrack.Out)
+	if f := t.find(&k); f != nil {
+		f.rejected.Store(true)
+	}
+}
+
 // synAnswer handles a packet of a flow whose SYN is still unanswered.
 func (f *flow) synAnswer(p *packet) Verdict {
 	tcp := p.TCP()
@@ -62,7 +72,7 @@ func (f *flow) synAnswer(p *packet) Verdict {
 			return Translated
 		}
 	case encap.TCPFlagRST | encap.TCPFlagACK:
-		if ours && f.backend != nil {
+		if ours && f.backend != nil && !f.rejected.Load() {
 			f.report(refused)
 			return Consumed
 		}

@@ -210,6 +210,9 @@ func (e *explainer) explainOutside() {
 		e.ok(types.StepName, e.req.Host+" is "+list(texts(e.Addrs)))
 	}
 	e.explainUnlisted()
+	if !e.failed() && (best.Outcome != Answered || len(best.Faults) > 0) {
+		e.explainFaults()
+	}
 	if !e.failed() {
 		e.explainOutsidePort(best)
 	}

@@ -9,8 +9,12 @@ import (
 
 const faultRemedy = `It ends with its "ovnd fault" command`
 
-// brokenByFault reports whether a fault explains why an attempt got no answer. Few servers answer a datagram anyway.
+// brokenByFault reports whether a fault explains why an attempt got no answer or was refused. Few servers answer a
+// datagram anyway.
 func (e *explainer) brokenByFault(a Attempt) bool {
+	if a.Outcome == Refused {
+		return slices.ContainsFunc(a.Faults, func(f types.FaultRequest) bool { return f.Reset })
+	}
 	if a.Outcome != Silent || len(a.Faults) == 0 {
 		return false
 	}
@@ -21,7 +25,11 @@ func (e *explainer) brokenByFault(a Attempt) bool {
 func (e *explainer) explainFaults() {
 	if i := slices.IndexFunc(e.Attempts, e.brokenByFault); i >= 0 {
 		a := e.Attempts[i]
-		e.fail(types.StepFault, fmt.Sprintf("%s does not answer because of the fault %s%s", a, a.faults(), e.othersWork()), faultRemedy)
+		effect := "does not answer"
+		if a.Outcome == Refused {
+			effect = "refuses the connection"
+		}
+		e.fail(types.StepFault, fmt.Sprintf("%s %s because of the fault %s%s", a, effect, a.faults(), e.othersWork()), faultRemedy)
 		return
 	}
 	if i := slices.IndexFunc(e.Attempts, func(a Attempt) bool { return len(a.Faults) > 0 }); i >= 0 {

@@ -1,7 +1,8 @@
 // Package fault has the network faults of `ovnd fault`: which packets they take, and what they do to them.
 //
 //	fault.go  a fault, and its lines between two tasks
-//	end.go    the names and the port of an end
+//	end.go    the names, addresses and ports of an end
+//	check.go  whether a fault can hold, by what the nodes know of its ends
 //	table.go  the faults of one network, by address
 //	set.go    the faults of a node, and their leases
 //
@@ -11,6 +12,8 @@
 //
 // A proxied flow is impaired between its client and the VIP, as the flow to the backend that the load balancer names.
 // Load balancers themselves are never an end, so published ports and the channel from managers are not affected.
+//
+// A host outside is an end on the gateway bridge, where the node of the task applies the fault in both directions.
 //
 // Faults are stored nowhere. The manager that has the client's request lends the fault to each node, and renews that
 // lease while the request lasts (api/faults.go).

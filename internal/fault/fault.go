@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/fnv"
+	"net/netip"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -12,7 +15,7 @@ import (
 )
 
 // ErrNoEffect means that a request asks for nothing.
-var ErrNoEffect = errors.New("the fault has no effect: ask for a cut, or for delay, jitter, loss or rate")
+var ErrNoEffect = errors.New("the fault has no effect: ask for a cut, a reset, or for delay, jitter, loss or rate")
 
 const (
 	// MinRate is the lowest rate, in bits per second.
@@ -32,6 +35,8 @@ type Fault struct {
 	Ends   [2]End // From and To
 	shaper shaper.Config
 
+	packets, dropped, overflowed atomic.Uint64 // see Counts
+
 	mu    sync.Mutex
 	lines map[pair]*shaper.Line
 }
@@ -46,13 +51,55 @@ func New(spec types.Fault) (*Fault, error) {
 	if err := errors.Join(fromErr, toErr, checkEffects(spec.FaultRequest)); err != nil {
 		return nil, err
 	}
-	from.Stack, to.Stack = spec.FromStack, spec.ToStack
+	if from.HasHost() {
+		return nil, fmt.Errorf("invalid end %q: an address outside has to be the second end", spec.From)
+	}
+	from.setStacks(spec.FromStack)
+	to.setStacks(spec.ToStack)
+	to.setHosts(spec.Outside)
 	cfg := shaper.Config{Loss: spec.Loss, Delay: spec.Delay, Jitter: spec.Jitter, Rate: float64(spec.Rate)}
 	cfg.Queue = max(minQueue, cfg.TransmissionTime(minQueueBytes), 2*spec.Delay)
 	if spec.Cut {
 		cfg.Loss = 1
 	}
 	return &Fault{Fault: spec, Ends: [2]End{from, to}, shaper: cfg, lines: make(map[pair]*shaper.Line)}, nil
+}
+
+// setStacks reads [types.Fault.FromStack].
+func (e End) setStacks(list string) {
+	for i, stack := range strings.SplitN(list, ",", len(e)) {
+		e[i].Stack = stack
+	}
+}
+
+// setHosts marks the names that are hosts outside. outside may be nil.
+func (e End) setHosts(outside *types.FaultOutside) {
+	if outside == nil {
+		return
+	}
+	for i := range e {
+		addrs, isHost := outside.Hosts[e[i].Pattern]
+		e[i].IsHost = e[i].IsHost || isHost
+		for _, addr := range addrs {
+			e[i].Prefixes = append(e[i].Prefixes, netip.PrefixFrom(addr, addr.BitLen()))
+		}
+	}
+}
+
+// IsBasic reports whether version 0.6 knows this kind of fault: it has no group, no reset and no host outside.
+func (f *Fault) IsBasic() bool {
+	return len(f.Ends[0]) == 1 && len(f.Ends[1]) == 1 && !f.Reset && !f.Ends[1].HasHost()
+}
+
+// Counts returns what the fault has done on this node.
+func (f *Fault) Counts() types.FaultCounts {
+	return types.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}
+}
+
+// Overflow counts packets that the fault should have delayed, but had no room for.
+func (f *Fault) Overflow(packets int) {
+	f.dropped.Add(uint64(packets))
+	f.overflowed.Add(uint64(packets))
 }
 
 func checkEffects(f types.FaultRequest) error {
@@ -69,7 +116,11 @@ func checkEffects(f types.FaultRequest) error {
 		return fmt.Errorf("invalid rate %dbit: want 1kbit or more", f.Rate)
 	case f.Cut && impairs:
 		return errors.New("a cut leaves no packets for delay, jitter, loss or rate: ask for one or the other")
-	case !f.Cut && !impairs:
+	case f.Reset && (f.Cut || impairs):
+		return errors.New("a reset leaves no packets for a cut, delay, jitter, loss or rate: ask for one or the other")
+	case f.Reset && f.OneWay:
+		return errors.New("a reset ends both directions of a connection: limit it by the server's port, such as db:5432, instead of one way")
+	case !f.Cut && !f.Reset && !impairs:
 		return ErrNoEffect
 	}
 	return nil
@@ -105,6 +156,7 @@ type Fate struct {
 func (f *Fault) apply(p pair, segments []Fate, now time.Time) (longest time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.packets.Add(uint64(len(segments)))
 	line := f.lineLocked(p)
 	bySegment := f.shaper.Loss > 0 || f.shaper.Rate > 0 // a delay is the same for all
 	var due time.Time
@@ -119,6 +171,8 @@ func (f *Fault) apply(p pair, segments []Fate, now time.Time) (longest time.Dura
 		if s.Verdict == shaper.Arrives {
 			longest = due.Sub(now)
 			s.Wait += longest
+		} else {
+			f.dropped.Add(1)
 		}
 	}
 	return longest

@@ -1,6 +1,7 @@
 package fault
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
 )
@@ -29,18 +31,26 @@ func mustNew(t *testing.T, req types.FaultRequest) *Fault {
 
 func TestBadRequests(t *testing.T) {
 	for want, req := range map[string]types.FaultRequest{
-		`end ""`:         {To: "db", Cut: true},
-		`end "db:"`:      {From: "api", To: "db:", Cut: true},
-		`end "d[b"`:      {From: "api", To: "d[b", Cut: true},
-		`end "db:1/icmp`: {From: "api", To: "db:1/icmp", Cut: true},
-		"1 to 65535":     {From: "api:65536", To: "db", Cut: true},
-		"no effect":      {From: "api", To: "db", OneWay: true},
-		"one or the":     {From: "api", To: "db", Cut: true, Loss: 0.1},
-		"delay -1s":      {From: "api", To: "db", Delay: -time.Second},
-		"jitter 1h":      {From: "api", To: "db", Jitter: time.Hour},
-		"loss 200%":      {From: "api", To: "db", Loss: 2},
-		"loss NaN":       {From: "api", To: "db", Loss: math.NaN()},
-		"rate 8bit":      {From: "api", To: "db", Rate: 8},
+		`end ""`:               {To: "db", Cut: true},
+		`end "db:"`:            {From: "api", To: "db:", Cut: true},
+		`end "d[b"`:            {From: "api", To: "d[b", Cut: true},
+		`end "db:1/icmp`:       {From: "api", To: "db:1/icmp", Cut: true},
+		"1 to 65535":           {From: "api:65536", To: "db", Cut: true},
+		"no effect":            {From: "api", To: "db", OneWay: true},
+		"one or the":           {From: "api", To: "db", Cut: true, Loss: 0.1},
+		"a reset leaves":       {From: "api", To: "db", Reset: true, Delay: time.Second},
+		"both directions":      {From: "api", To: "db", Reset: true, OneWay: true},
+		`end "a,,b"`:           {From: "a,,b", To: "db", Cut: true},
+		"65 members":           {From: strings.Repeat("a,", 64) + "a", To: "db", Cut: true},
+		"second end":           {From: "api,192.0.2.1", To: "db", Cut: true},
+		"stay inside":          {From: "api", To: "[::1]:80", Cut: true},
+		`not "https://a.test"`: {From: "api", To: "https://a.test", Cut: true},
+		`not "10.0.0.0/33"`:    {From: "api", To: "10.0.0.0/33", Cut: true},
+		"delay -1s":            {From: "api", To: "db", Delay: -time.Second},
+		"jitter 1h":            {From: "api", To: "db", Jitter: time.Hour},
+		"loss 200%":            {From: "api", To: "db", Loss: 2},
+		"loss NaN":             {From: "api", To: "db", Loss: math.NaN()},
+		"rate 8bit":            {From: "api", To: "db", Rate: 8},
 	} {
 		if _, err := New(types.Fault{FaultRequest: req}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", req, err, want)
@@ -56,10 +66,11 @@ func TestNames(t *testing.T) {
 	for text, want := range map[string]string{
 		"db": "db.1 db.10 laptop", "DB.1:80": "db.1", "db.*": "db.1 db.10", "db*": "db.1 db.10 dbx laptop", "/dbx": "dbx",
 		"db.1" + taskID: "db.1", "*abc*": "", "d": "", "db.1 Shop": "db.1 shop_db.1",
+		"dbx,db.1:80": "db.1 dbx", "dbx,db.1 ,shop": "db.1 dbx shop_db.1", "db.1,dbx ,shop": "db.1 dbx",
 	} {
 		text, stack, _ := strings.Cut(text, " ")
 		end, err := ParseEnd(text)
-		end.Stack = stack
+		end.setStacks(stack)
 		var got []string
 		for name, names := range all {
 			if end.Matches(names) {
@@ -91,7 +102,7 @@ func tableOf(faults ...*Fault) *Table {
 		snap.Endpoints = snap.Endpoints.With(ep.Addr, ep)
 	}
 	snap.Services, snap.VIPs = directory.Services(snap.Endpoints)
-	return NewTable(faults, snap, map[netip.Addr]string{at("late.1:0").Addr(): "late.1" + taskID})
+	return NewTable(faults, snap, map[netip.Addr]Names{at("late.1:0").Addr(): NamesOf("late.1"+taskID, "")})
 }
 
 // byClientPort is a balancer that leads the client's port 1 to db.1 and port 2 to db.2, and knows no other flow.
@@ -120,6 +131,9 @@ func TestWhichPackets(t *testing.T) {
 		{"api db:80/udp", "", "api.1:7>db.1:80"},
 		{"api db.2", "api.1:2>db:80 db:80>api.1:2", "api.1:1>db:80 db:80>api.1:1 api.1:7>db:80 api.1:7>db.1:80"},
 		{"db.1 db.*", "db.1:7>db.2:80 db.2:7>db.1:80 db.1:2>db:80", "db.1:7>db.1:80 db.1:1>db:80 db:80>db.1:1 db.2:2>db:80"},
+		{"api,db.1 db.2,late", "api.1:7>db.2:80 late.1:7>db.1:80 db.1:2>db:80", "api.1:7>db.1:80 late.1:7>db.2:80 api.1:1>db:80"},
+		{"api db.1:80,db.2:81", "api.1:7>db.1:80 db.2:81>api.1:7", "api.1:7>db.1:81 api.1:7>db.2:80"},
+		{"api db.1,db.2", "api.1:7>db:80", "late.1:7>db:80"},
 		{"* *", "late.1:7>api.1:80", "lb:7>api.1:80 api.1:7>api.1:80"},
 	} {
 		ends := strings.Fields(c.ends)
@@ -132,6 +146,85 @@ func TestWhichPackets(t *testing.T) {
 	}
 	if tableOf(mustNew(t, types.FaultRequest{From: "a", To: "b", Cut: true})) != nil {
 		t.Error("a network without an end of a fault has a table")
+	}
+}
+
+// A client is a sandbox with the answers that it has got.
+type client struct {
+	name    string
+	answers map[string]string // names by address
+}
+
+func (c client) Names() Names                { return NamesOf(c.name, "") }
+func (client) Connections() []flowtrack.Flow { return nil }
+
+func (c client) LookedUp(addr netip.Addr, match func(string) bool) bool {
+	name, ok := c.answers[addr.String()]
+	return ok && match(name)
+}
+
+func TestHostsOutside(t *testing.T) {
+	api, api6, web := netip.MustParseAddr("172.18.0.2"), netip.MustParseAddr("fd00::2"), netip.MustParseAddr("172.18.0.3")
+	answers := map[string]string{"192.0.2.1": "pay.example.com", "192.0.2.2": "example.com"}
+	sandboxes := map[netip.Addr]Sandbox{api: client{"api", answers}, api6: client{"api", answers}, web: client{"web", answers}}
+	outside := &types.FaultOutside{Hosts: map[string][]netip.Addr{"pay.example.com": {netip.MustParseAddr("192.0.2.9")}, "*.example.com": nil}}
+	for _, c := range []struct{ to, hit, spared string }{
+		{"Pay.example.com:443", "192.0.2.1:443 192.0.2.9:443", "192.0.2.1:80 192.0.2.2:443"},
+		{"*.example.com", "192.0.2.1:80", "192.0.2.2:80 192.0.2.9:80"},
+		{"192.0.2.0/30:80/tcp,db", "192.0.2.3:80 [64:ff9b::c000:203]:80", "192.0.2.4:80 192.0.2.3:81"},
+		{"2001:db8::1,[2001:db8:1::/48]:80", "[2001:db8::1]:1 [2001:db8:1::7]:80", "[2001:db8::2]:1 [2001:db8:1::7]:81"},
+		{"*", "", "192.0.2.1:80"},
+	} {
+		f, err := New(types.Fault{FaultRequest: types.FaultRequest{From: "api", To: c.to, Cut: true}, Outside: outside})
+		if err != nil {
+			t.Fatal(err)
+		}
+		table := NewGatewayTable([]*Fault{f}, sandboxes)
+		meets := func(from, to netip.AddrPort) bool { return len(table.Between(encap.ProtocolTCP, from, to)) > 0 }
+		for text := range strings.FieldsSeq(c.hit + " " + c.spared) {
+			host, task, want := netip.MustParseAddrPort(text), netip.AddrPortFrom(api, 7), slices.Contains(strings.Fields(c.hit), text)
+			if host.Addr().Is6() {
+				task = netip.AddrPortFrom(api6, 7)
+			}
+			if meets(task, host) != want || meets(host, task) != want || meets(netip.AddrPortFrom(web, 7), host) {
+				t.Errorf("fault api %s: %s is hit: %v, want %v", c.to, host, meets(task, host), want)
+			}
+		}
+	}
+}
+
+func TestCheck(t *testing.T) {
+	front, back := []string{"front"}, []string{"back"}
+	parties := []Party{
+		{Name: "api", Service: "api", Networks: []string{"front", "back"}},
+		{Name: "api.1" + taskID, Networks: []string{"front", "back"}, Running: true, Gateway: true, Listens: []uint16{}},
+		{Name: "db", Service: "db", Networks: back, Published: map[uint16]uint16{15432: 5432, 80: 81, 8080: 80}},
+		{Name: "db.1" + taskID, Networks: back, Running: true, Listens: []uint16{5432}},
+		{Name: "web", Service: "web", Networks: front},
+		{Name: "onhost.1" + taskID, HostNetwork: true},
+		{Name: "bare.1" + taskID, Networks: front, Running: true, NoTUN: true},
+		{Name: "stopped", AnyNetwork: true},
+	}
+	for ends, want := range map[string]string{
+		"api db:5432": "", "db:5432 api": "", "api db:80": "", "api api": "", "api.1 api.*": "", "db *": "", "db stopped": "", "web unknown": "",
+		"api,web db,bare": "", "api 192.0.2.1": "", "web 192.0.2.1": "", "web:5432 api": "",
+
+		"api db:15432":    "write db:5432",
+		"api web,onhost":  "onhost is on the network host",
+		"web db":          "web and db have no network in common",
+		"api,web db":      "web and db have no network in common",
+		"web api,db":      "db and web have no network in common",
+		"api:5432 db":     "api does not listen on port 5432, but db does: write db:5432",
+		"api.1 api.1":     "both ends are api.1",
+		"stopped stopped": "both ends are stopped",
+		"db 192.0.2.1":    "db does not reach 192.0.2.1",
+		"* 192.0.2.1":     "without TUN",
+	} {
+		from, to, _ := strings.Cut(ends, " ")
+		err := mustNew(t, types.FaultRequest{From: from, To: to, Cut: true}).Check(parties)
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("fault %s: %v, want %q", ends, err, want)
+		}
 	}
 }
 
@@ -184,7 +277,10 @@ func TestLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		installed := 0
 		set := NewSet(func(faults []*Fault) { installed = len(faults) })
-		put := func(id int) (bool, error) { return set.Put(&Fault{Fault: types.Fault{ID: fmt.Sprint(id)}}) }
+		put := func(id int) (bool, error) {
+			_, isNew, err := set.Put(&Fault{Fault: types.Fault{ID: fmt.Sprint(id)}})
+			return isNew, err
+		}
 		for id := range Max + 1 {
 			if isNew, err := put(id); isNew != (id < Max) || isNew != (err == nil) {
 				t.Fatalf("fault %d: %v, %v", id, isNew, err)
@@ -200,6 +296,10 @@ func TestLeases(t *testing.T) {
 		}
 		if set.Remove("3"); installed != 0 {
 			t.Error("the fault was not removed")
+		}
+		set.Watch(func([]*Fault) error { return errors.ErrUnsupported })
+		if _, err := put(1); err == nil || installed != 0 {
+			t.Errorf("a fault that the watcher refuses: %v, %d are installed", err, installed)
 		}
 	})
 }

@@ -22,19 +22,25 @@ type Applied struct {
 	New bool
 	// Known says for each end of a new fault whether the node knows something with such a name.
 	Known [2]bool
+	// Idle is set if nothing on the node is at an end. For a new fault, nothing has ended there lately either.
+	Idle bool
+	// Counts begin when the node gets the fault. Version 0.6 has neither these nor Idle.
+	Counts *types.FaultCounts
 }
 
 // A Set has the faults of a node. All methods are safe for concurrent use.
 type Set struct {
 	install func([]*Fault)
 
-	mu     sync.Mutex
-	faults []*Fault          // replaced, never changed
-	leases map[string]*lease // by the fault's ID
+	mu      sync.Mutex
+	faults  []*Fault             // replaced, never changed
+	leases  map[string]*lease    // by the fault's ID
+	watcher func([]*Fault) error // may be nil
 }
 
 // A lease is the time for which a node keeps a fault.
 type lease struct {
+	fault *Fault
 	until time.Time
 	timer *time.Timer
 }
@@ -44,22 +50,43 @@ func NewSet(install func([]*Fault)) *Set {
 	return &Set{install: install, leases: make(map[string]*lease)}
 }
 
-// Put adds a fault for the time of a [Lease], or renews the lease of the one with its ID.
-func (s *Set) Put(f *Fault) (isNew bool, err error) {
+// Watch calls a function with the faults, now and after each change. Its error refuses a new fault. It replaces the
+// function of an earlier call, and may be nil.
+func (s *Set) Watch(watcher func([]*Fault) error) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watcher = watcher
+	return s.tellLocked(s.faults)
+}
+
+func (s *Set) tellLocked(faults []*Fault) error {
+	if s.watcher == nil {
+		return nil
+	}
+	return s.watcher(faults)
+}
+
+// Put adds a fault for the time of a [Lease], or renews the lease of the one with its ID. It returns the fault that is
+// in force.
+func (s *Set) Put(f *Fault) (inForce *Fault, isNew bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := s.leases[f.ID]; l != nil {
 		l.until = time.Now().Add(Lease)
 		l.timer.Reset(Lease)
-		return false, nil
+		return l.fault, false, nil
 	}
 	if len(s.faults) == Max {
-		return false, fmt.Errorf("it has %d faults already: end some", Max)
+		return nil, false, fmt.Errorf("it has %d faults already: end some", Max)
 	}
-	s.faults = append(slices.Clone(s.faults), f)
+	faults := append(slices.Clone(s.faults), f)
+	if err := s.tellLocked(faults); err != nil {
+		return nil, false, err
+	}
+	s.faults = faults
 	s.install(s.faults)
-	s.leases[f.ID] = &lease{until: time.Now().Add(Lease), timer: time.AfterFunc(Lease, func() { s.expire(f.ID) })}
-	return true, nil
+	s.leases[f.ID] = &lease{fault: f, until: time.Now().Add(Lease), timer: time.AfterFunc(Lease, func() { s.expire(f.ID) })}
+	return f, true, nil
 }
 
 // expire ends a fault, unless its lease was renewed after the timer had fired.
@@ -85,6 +112,7 @@ func (s *Set) removeLocked(id string) {
 	delete(s.leases, id)
 	s.faults = slices.DeleteFunc(slices.Clone(s.faults), func(f *Fault) bool { return f.ID == id })
 	s.install(s.faults)
+	_ = s.tellLocked(s.faults) // it has accepted each of them
 }
 
 // List returns the faults, oldest first.

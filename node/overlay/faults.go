@@ -9,30 +9,66 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/netstack"
 )
 
 var _ fault.Balancer = (*Balancer)(nil)
 
 // PutFault applies a fault for the time of a lease, or renews that. The error's text calls the node "it".
 func (m *Membership) PutFault(f *fault.Fault) (applied fault.Applied, err error) {
-	if applied.New, err = m.faults.Put(f); !applied.New {
+	if f, applied.New, err = m.faults.Put(f); err != nil {
 		return applied, err
 	}
-	// From now on new connections take the switch.
-	if b := m.sockets.find(func(b *bypass) bool { return slices.Contains(b.faults(), f) }); b != nil {
-		m.faults.Remove(f.ID)
-		return fault.Applied{}, fmt.Errorf("the kernel carries an open connection from %s to port %d of %s past its switch: make the fault before that connection",
-			m.nameAt(b.networkID, b.from), b.to.Port(), m.nameAt(b.networkID, b.to.Addr()))
-	}
-	for _, snap := range m.store.Networks() {
-		for ep := range snap.Endpoints.Values() {
-			for i := range f.Ends {
-				matches := ep.Kind == directory.Task && f.Ends[i].Matches(fault.NamesOf(ep.Name, ep.ServiceName))
-				applied.Known[i] = applied.Known[i] || matches
+	if applied.New {
+		if err := m.applyToOpenConnections(f); err != nil {
+			m.faults.Remove(f.ID)
+			return fault.Applied{}, err
+		}
+		for _, p := range m.FaultParties(f) {
+			for i, end := range f.Ends {
+				applied.Known[i] = applied.Known[i] || end.Matches(p.Names())
 			}
 		}
 	}
+	applied.Idle, applied.Counts = !m.sw.HasFaultEnd(f, applied.New), new(f.Counts())
 	return applied, nil
+}
+
+// applyToOpenConnections makes a new fault hold for the connections that are older, or returns why it cannot.
+func (m *Membership) applyToOpenConnections(f *fault.Fault) error {
+	if f.Reset {
+		m.sockets.review()
+		m.sw.ResetConnections()
+		return nil
+	}
+	// From now on new connections take the switch.
+	if b := m.sockets.find(func(b *bypass) bool { return slices.Contains(b.faults(), f) }); b != nil {
+		return fmt.Errorf("the kernel carries an open connection from %s to port %d of %s past its switch: make the fault before that connection",
+			m.nameAt(b.networkID, b.from), b.to.Port(), m.nameAt(b.networkID, b.to.Addr()))
+	}
+	return nil
+}
+
+// FaultParties returns the endpoints in the node's directory that are at an end of a fault.
+func (m *Membership) FaultParties(f *fault.Fault) (list []fault.Party) {
+	for _, snap := range m.store.Networks() {
+		for ep := range snap.Endpoints.Values() {
+			p := fault.Party{Name: ep.Name, Service: ep.ServiceName, Running: true}
+			if ep.Kind != directory.Task || !f.Matches(p.Names()) {
+				continue
+			}
+			if !snap.Ingress {
+				p.Networks = []string{snap.ID}
+			}
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// WatchFaults is [fault.Set.Watch] for the node's faults.
+func (m *Membership) WatchFaults(watcher func([]*fault.Fault) error) error {
+	return m.faults.Watch(watcher)
 }
 
 // RemoveFault returns when a fault has ended on this node.
@@ -67,3 +103,17 @@ func (m *Membership) nameAt(networkID string, addr netip.Addr) string {
 func (b *bypass) faults() []*fault.Fault {
 	return b.sw.FaultsBetween(b.networkID, encap.ProtocolTCP, netip.AddrPortFrom(b.from, 0), b.to)
 }
+
+// isReset reports whether a fault refuses a connection.
+func (b *bypass) isReset() bool {
+	return slices.ContainsFunc(b.faults(), func(f *fault.Fault) bool { return f.Reset })
+}
+
+// A hostSandbox implements [fault.Sandbox] for a [StackHost], which is never on the gateway bridge.
+type hostSandbox struct {
+	*netstack.Host
+	names fault.Names
+}
+
+func (h hostSandbox) Names() fault.Names                        { return h.names }
+func (hostSandbox) LookedUp(netip.Addr, func(string) bool) bool { return false }

@@ -71,7 +71,7 @@ const (
 // may have begun to forbid one.
 func (l *localSockets) decide(b *bypass) bypassVerdict {
 	switch {
-	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to):
+	case b.rules != nil && !b.rules.AllowsTCP(b.networkID, b.from, b.to), b.isReset():
 		return bypassForbidden
 	case b.sw.Tapped(), len(b.faults()) > 0: // a fault that an open one would miss is refused
 		return bypassNotNew

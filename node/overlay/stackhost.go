@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -68,6 +69,7 @@ func (m *Membership) StartHost(cfg HostConfig) (*StackHost, error) {
 	}
 	h.stack = subsystem.Start(context.Background(), "endpoint "+cfg.Name, h.Run)
 	port.Deliver, port.Batch = h.Deliver, h
+	port.Sandbox = hostSandbox{h.Host, fault.NamesOf(cfg.Name, "")}
 	if err := h.wire.connect(m.sw, port); err != nil {
 		return nil, errors.Join(fmt.Errorf("endpoint %s: %w", cfg.Name, err), h.stack.Stop(stackTimeout))
 	}

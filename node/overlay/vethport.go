@@ -28,7 +28,7 @@ func startVethPort(log *slog.Logger, m *Membership, cfg dataplane.PortConfig) (*
 	p := &vethPort{device: device}
 	err = p.wire.connect(m.sw, dataplane.StackPortConfig{
 		NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name, MAC: cfg.MAC, Addrs: cfg.Addrs, MTU: cfg.MTU, Deliver: device.Deliver,
-		Meter: cfg.Meter,
+		Meter: cfg.Meter, Sandbox: cfg.Sandbox,
 	})
 	if err != nil {
 		return nil, errors.Join(err, device.Close())

@@ -50,6 +50,7 @@ func (r *Runner) serveTest(t *Task) {
 	c := &testCommand{Task: t, joined: make(map[string][]context.Context)}
 	r.localhost.Enter(c)
 	defer r.localhost.Leave()
+	defer c.followFaults()()
 	var start sync.Once
 	r.cfg.WatchRunning(ctx, func(running model.RunningTasks) {
 		r.localhost.SetServices(running.Ports)
@@ -97,6 +98,11 @@ func (t *Task) networkAddrs() (addrs []model.NetworkAddr) {
 // Socket implements localhost.Namespace.
 func (c *testCommand) Socket(ctx context.Context, network string, family netip.Addr) (fd int, err error) {
 	return c.initSession().NewSocket(ctx, network, family)
+}
+
+// RawSocket implements localhost.Namespace.
+func (c *testCommand) RawSocket(ctx context.Context, family int) (fd int, err error) {
+	return c.initSession().RawSocket(ctx, family)
 }
 
 // Dial implements localhost.Namespace. The connection is the command's own, so faults and rules apply to it. Only if

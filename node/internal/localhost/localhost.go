@@ -31,6 +31,8 @@ const socketTimeout = 30 * time.Second
 type Namespace interface {
 	// Socket returns a new socket for the IP version of an address. network is "tcp" or "udp".
 	Socket(ctx context.Context, network string, family netip.Addr) (fd int, err error)
+	// RawSocket returns a packet socket for AF_PACKET, or one that sends IP packets of a family.
+	RawSocket(ctx context.Context, family int) (fd int, err error)
 	// Dial connects to a server of p. The context port ends when the port is closed.
 	Dial(ctx, port context.Context, p model.PublishedPort) (net.Conn, error)
 	// Closed is called after a port was closed.
@@ -47,6 +49,7 @@ type Ports struct {
 	mu        sync.Mutex
 	namespace Namespace // nil: the command does not run, and no port listens
 	open      map[*Port]bool
+	gate      *gate // nil: the kernel answers each SYN at once
 }
 
 // A servicePort is a port of a service, whose servers change.
@@ -57,11 +60,12 @@ type servicePort struct {
 
 // A Port is one published port.
 type Port struct {
-	all     *Ports
-	port    directory.Port
-	addrs   []netip.Addr // failing to listen on the first is an error
-	servers func() []model.NetworkAddr
-	stop    func() // closes sockets and connections; nil: it does not listen. all.mu guards it.
+	all       *Ports
+	port      directory.Port
+	addrs     []netip.Addr // failing to listen on the first is an error
+	servers   func() []model.NetworkAddr
+	stop      func()      // closes sockets and connections; nil: it does not listen. all.mu guards it.
+	listeners []*listener // of a TCP port that listens. all.mu guards them.
 }
 
 // New returns an empty set of ports.
@@ -90,6 +94,7 @@ func (ps *Ports) Enter(ns Namespace) {
 // Leave closes the sockets of all ports.
 func (ps *Ports) Leave() {
 	ps.mu.Lock()
+	ps.closeGateLocked()
 	ps.namespace = nil
 	for p := range ps.open {
 		p.stopLocked()
@@ -171,7 +176,7 @@ func (p *Port) Close() {
 func (p *Port) stopLocked() {
 	if p.stop != nil {
 		p.stop()
-		p.stop = nil
+		p.stop, p.listeners = nil, nil
 	}
 }
 
@@ -197,7 +202,15 @@ func (p *Port) listenLocked() error {
 		return ns.Dial(dial, ctx, model.PublishedPort{Port: p.port, Servers: p.servers()})
 	}}
 	for _, socket := range sockets {
+		if tcp, ok := socket.(*net.TCPListener); ok {
+			l := newListener(ctx, tcp, forward.Dial)
+			p.listeners, socket = append(p.listeners, l), l
+		}
 		go serve(ctx, forward, socket)
+	}
+	if err := p.filterLocked(); err != nil {
+		p.stopLocked()
+		return err
 	}
 	return nil
 }

@@ -33,17 +33,20 @@ func NewFaultCommand(c *cli.CLI) *cobra.Command {
 	f := faultFlags{period: math.MaxInt64}
 	cmd := &cobra.Command{
 		Use:   "fault [OPTIONS] FROM[:PORT] TO[:PORT] [-- COMMAND [ARG...]]",
-		Short: "Cut, delay or thin out the network between two services",
+		Short: "Cut, reset, delay or thin out the network between two services",
 		Long: `Break the line between FROM and TO: services, tasks (db.1), commands or containers.
-"*" stands for any text. A port limits the fault to the flows of that port. Each
+TO may also be a host outside, by its name, address or subnet. Commas make a group,
+and "*" stands for any text. A port limits the fault to the flows of that port. Each
 direction gets the fault, so --delay 50ms makes a round trip 100 ms longer.
 
 One line is printed when the fault is in force on all nodes. It lasts until the
-command ends, --for has passed, or you interrupt it. The exit status is the
-command's, or 125 if the fault fails. Run it on a manager.`,
+command ends, --for has passed, or you interrupt it. Then the standard error gets
+the number of packets that it has met. The exit status is the command's, or 125 if
+the fault is refused or does not hold all the time. Run it on a manager.`,
 		Example: `  ovnd fault api db:5432 --delay 100ms --loss 2% -- go test ./...
-  ovnd fault db.1 'db.*' --cut --for 30s
-  ovnd fault web api --rate 8mbit --one-way`,
+  ovnd fault n1,n2 n3,n4,n5 --cut --for 30s
+  ovnd fault api db:5432 --reset --for 1s
+  ovnd fault api pay.example.com:443 --rate 8mbit --one-way`,
 		Args: faultArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.From, f.To = args[0], args[1]
@@ -65,6 +68,7 @@ command's, or 125 if the fault fails. Run it on a manager.`,
 func (f *faultFlags) add(flags *pflag.FlagSet) {
 	const wantDuration = "a time with its unit, such as 100ms"
 	flags.BoolVar(&f.Cut, "cut", false, "Drop all packets, without an answer")
+	flags.BoolVar(&f.Reset, "reset", false, "End the open connections, and refuse new ones")
 	flags.Func("delay", "Hold each packet for a `duration`, such as 100ms", flagInto(&f.Delay, parseDuration, wantDuration))
 	flags.Func("jitter", "Vary the delay by up to a `duration`, either way", flagInto(&f.Jitter, parseDuration, wantDuration))
 	flags.Func("loss", "Lose a `percentage` of the packets, such as 2%", flagInto(&f.Loss, parsePercentage, "0% to 100%, such as 2% or 0.5%"))
@@ -84,7 +88,7 @@ func faultArgs(cmd *cobra.Command, args []string) error {
 	if len(ends) == 2 {
 		return nil
 	}
-	return cli.Exit(cli.ExitOwnFailure, fmt.Sprintf(`ovnd fault: want two ends, not %q. Quote a name with *, and put "--" before a command`, ends))
+	return cli.Exit(cli.ExitOwnFailure, fmt.Sprintf(`ovnd fault: want two ends, not %q. Quote a name with *, write a group without spaces, and put "--" before a command`, ends))
 }
 
 // run returns the exit status. An error has not been printed yet.
@@ -116,18 +120,18 @@ func (f *faultFlags) run(ctx context.Context, c *cli.CLI, command []string) (cod
 		code, err = runProcess(cmd, cli.TerminalFile(c.In) != nil)
 		end()
 	}
-	err = errors.Join(err, <-ended)
-	if err != nil && code == 0 { // a test must not pass without its fault
+	lost := <-ended
+	if lost != nil || err != nil && code == 0 { // without its fault, the result of a test means nothing
 		code = cli.ExitOwnFailure
 	}
-	return code, err
+	return code, errors.Join(err, lost)
 }
 
 // open makes the fault. Bad input needs no node.
 func (f *faultFlags) open(ctx context.Context, api *ovnd.Client) (*ovnd.Fault, error) {
 	_, err := fault.New(types.Fault{FaultRequest: f.FaultRequest})
 	if errors.Is(err, fault.ErrNoEffect) {
-		return nil, errors.New("the fault has no effect: give --cut, or a --delay, --jitter, --loss or --rate above 0")
+		return nil, errors.New("the fault has no effect: give --cut, --reset, or a --delay, --jitter, --loss or --rate above 0")
 	}
 	if err != nil {
 		return nil, err
@@ -139,19 +143,46 @@ func (f *faultFlags) open(ctx context.Context, api *ovnd.Client) (*ovnd.Fault, e
 	return made, err
 }
 
-// keepFault ends a fault when ctx ends, and returns when it has ended on all nodes. It fails if the fault ends before.
+// keepFault ends a fault when ctx ends, and prints its report when it has ended on all nodes. It fails if the fault has
+// not held until then.
 func keepFault(ctx context.Context, c *cli.CLI, f *ovnd.Fault) error {
-	lost := make(chan error, 1)
-	go func() { lost <- f.Wait(ctx, func(text string) { fmt.Fprintln(c.Err, "ovnd fault:", text) }) }()
-	select {
-	case err := <-lost:
-		if err != nil {
-			_ = f.Close() // it fails for the same reason
-			return fmt.Errorf("the fault has ended early: %w", err)
-		}
-	case <-ctx.Done():
+	say := func(text string) { fmt.Fprintln(c.Err, "ovnd fault:", text) }
+	if err := f.Wait(ctx, say); err != nil {
+		_ = f.Close() // it fails for the same reason
+		return fmt.Errorf("the fault has ended early: %w", err)
 	}
-	return f.Close()
+	report, err := f.End()
+	if err != nil {
+		return fmt.Errorf("the fault has not held until its end: %w", err)
+	}
+	for _, line := range describeReport(f.FaultRequest, report) {
+		say(line)
+	}
+	return nil
+}
+
+// describeReport returns the lines that say what a fault has done.
+func describeReport(f types.FaultRequest, r types.FaultReport) []string {
+	met := fmt.Sprintf("the fault met %d packets", r.Packets)
+	if r.Packets == 1 {
+		met = "the fault met 1 packet"
+	}
+	switch {
+	case r.Dropped > 0 && f.Reset:
+		met += fmt.Sprintf(", and refused %d", r.Dropped)
+	case r.Dropped > 0:
+		met += fmt.Sprintf(", and dropped %d", r.Dropped)
+	}
+	switch {
+	case len(r.Uncounted) > 0:
+		met += ". An earlier version of ovnd counts none, on " + strings.Join(r.Uncounted, ", ")
+	case r.Packets == 0:
+		met = fmt.Sprintf(`warning: the fault met no packet, so it had no effect. "ovnd flows" shows whether %s talks to %s, and on which port`, f.From, f.To)
+	}
+	if r.Overflowed == 0 {
+		return []string{met}
+	}
+	return []string{met, fmt.Sprintf("warning: the fault's queue was full, so it lost %d packets instead of delaying them: send less, or shorten the delay", r.Overflowed)}
 }
 
 // flagInto returns the function that reads the value of a flag. want says what it may be.

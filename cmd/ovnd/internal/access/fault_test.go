@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/ovnd/ovnd/api/types"
 )
 
 func TestFaultFlags(t *testing.T) {
@@ -12,6 +14,7 @@ func TestFaultFlags(t *testing.T) {
 		"--delay=100ms|--jitter=10MS|--loss=2%|--rate=8mbit|--seed=0": "between a and b: delay 100ms, jitter 10ms, loss 2%, rate 8mbit, seed 0",
 		"--cut|--one-way|--seed=7|--for=1d":                           "from a to b: cut",
 		"--delay=1.5 s|--loss=0":                                      ": delay 1.5s",
+		"--reset":                                                     "between a and b: reset",
 		"--loss=0.07 %":                                               ": loss 0.07%",
 		"--rate=1.5 Gbit/s":                                           ": rate 1.5gbit",
 		"--rate=8Mbps":                                                ": rate 8mbit",
@@ -30,6 +33,19 @@ func TestFaultFlags(t *testing.T) {
 			t.Errorf("%s: %q, want %q", args, got, want)
 		} else if err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", args, err, want)
+		}
+	}
+}
+
+func TestFaultReport(t *testing.T) {
+	for want, report := range map[string]types.FaultReport{
+		"warning: the fault met no packet":   {},
+		"met 5 packets, and dropped 2":       {FaultCounts: types.FaultCounts{Packets: 5, Dropped: 2}},
+		"it lost 2 packets instead of delay": {FaultCounts: types.FaultCounts{Packets: 5, Dropped: 2, Overflowed: 2}},
+		"counts none, on node old":           {Uncounted: []string{"node old"}},
+	} {
+		if got := strings.Join(describeReport(types.FaultRequest{}, report), "\n"); !strings.Contains(got, want) {
+			t.Errorf("%+v: %q, want %q", report, got, want)
 		}
 	}
 }

@@ -1,0 +1,308 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/network"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/randomid"
+)
+
+// This file finds out what the ends of a fault mean, before any node applies it.
+
+const (
+	// maxRandomSeed keeps the seed that a manager picks short enough to type.
+	maxRandomSeed = 1_000_000
+	// hostLookupTimeout limits the lookups of all hosts of a fault, and maxHostAddrs the addresses of one.
+	hostLookupTimeout = 10 * time.Second
+	maxHostAddrs      = 32
+)
+
+// A faultScene is what the swarm has for the ends of one fault.
+type faultScene struct {
+	services []swarm.Service
+	tasks    []swarm.Task
+	networks []network.Network
+	fault.Survey
+	// oldNodes are those that answer no survey, such as "node n2". They may know more parties.
+	oldNodes []string
+}
+
+// resolve completes a valid request, and refuses a fault that cannot hold.
+func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []*faultLease) (*fault.Fault, *faultScene, error) {
+	scene, err := a.readScene(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	spec := types.Fault{ID: randomid.New(), FaultRequest: req}
+	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
+	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
+	names := namesByStack(scene.services, scene.tasks)
+	var errs [2]error
+	spec.FromStack, errs[0] = stacksOf(spec.From, names)
+	spec.ToStack, errs[1] = stacksOf(spec.To, names)
+	f, err := fault.New(spec)
+	if err := errors.Join(errs[0], errs[1], err); err != nil {
+		return nil, nil, invalid("%v", err)
+	}
+	if err := scene.survey(ctx, f, nodes); err != nil {
+		return nil, nil, err
+	}
+	spec.Outside = scene.findHosts(ctx, f.Ends[1])
+	if f, err = fault.New(spec); err != nil {
+		return nil, nil, invalid("%v", err)
+	}
+	return f, scene, scene.check(f)
+}
+
+func (a *faultAPI) readScene(ctx context.Context) (s *faultScene, err error) {
+	s = new(faultScene)
+	if s.services, err = a.swarm.GetServices(swarmbackend.ServiceListOptions{}); err != nil {
+		return nil, err
+	}
+	if s.tasks, err = a.swarm.GetTasks(swarmbackend.TaskListOptions{}); err != nil {
+		return nil, err
+	}
+	if s.networks, err = a.networks.GetNetworks(ctx); err != nil {
+		return nil, err
+	}
+	for i := range s.services {
+		s.Parties = append(s.Parties, partiesOf(&s.services[i], s.tasks)...)
+	}
+	return s, nil
+}
+
+// partiesOf returns a service, and its tasks that run or will run.
+func partiesOf(s *swarm.Service, tasks []swarm.Task) []fault.Party {
+	p := fault.Party{Name: s.Spec.Name, Service: s.Spec.Name, Published: make(map[uint16]uint16)}
+	for _, on := range s.Spec.TaskTemplate.Networks {
+		p.Networks = append(p.Networks, on.Target)
+	}
+	for _, port := range s.Endpoint.Ports {
+		if port.PublishedPort != 0 {
+			p.Published[uint16(port.PublishedPort)] = uint16(port.TargetPort)
+		}
+	}
+	list := []fault.Party{p}
+	for i := range tasks {
+		if t := &tasks[i]; t.ServiceID == s.ID && t.DesiredState != swarm.TaskStateRemove {
+			p.Name = taskName(s.Spec.Name, t)
+			list = append(list, p)
+		}
+	}
+	return list
+}
+
+// namesByStack returns the names of services and of their tasks, by their stack, which may be "".
+func namesByStack(services []swarm.Service, tasks []swarm.Task) map[string][]fault.Names {
+	names := make(map[string][]fault.Names)
+	for i := range services {
+		stack := services[i].Spec.Labels[policy.LabelStack]
+		for _, p := range partiesOf(&services[i], tasks) {
+			names[stack] = append(names[stack], p.Names())
+		}
+	}
+	return names
+}
+
+// stacksOf returns [types.Fault.FromStack] for an end.
+func stacksOf(text string, names map[string][]fault.Names) (string, error) {
+	end, err := fault.ParseEnd(text)
+	stacks := make([]string, len(end))
+	for i := 0; i < len(end) && err == nil; i++ {
+		stacks[i], err = stackOf(end[i], names)
+	}
+	return strings.TrimRight(strings.Join(stacks, ","), ","), err
+}
+
+// stackOf returns the stack whose services a target names without their prefix, or "". A full name goes first, but a
+// pattern with * means both.
+func stackOf(t fault.Target, names map[string][]fault.Names) (string, error) {
+	var stacks []string
+	known := false
+	for stack, list := range names {
+		short := fault.Target{Pattern: strings.ToLower(stack) + "_" + t.Pattern, IsHost: t.IsHost}
+		known = known || slices.ContainsFunc(list, t.Matches)
+		if stack != "" && slices.ContainsFunc(list, short.Matches) {
+			stacks = append(stacks, stack)
+		}
+	}
+	slices.Sort(stacks)
+	switch {
+	case known && !t.IsPattern():
+	case len(stacks) == 1:
+		return stacks[0], nil
+	case len(stacks) > 1 && !known:
+		return "", fmt.Errorf("%s is in the stacks %s: write its full name, such as %s_%[1]s", t.Pattern, strings.Join(stacks, " and "), stacks[0])
+	}
+	return "", nil
+}
+
+// survey adds what the nodes know.
+func (s *faultScene) survey(ctx context.Context, f *fault.Fault, nodes []*faultLease) error {
+	type answer struct {
+		fault.Survey
+		from *faultLease
+		err  error
+	}
+	answers := make(chan answer, len(nodes))
+	for _, l := range nodes {
+		go func() {
+			survey, err := l.node.survey(ctx, f)
+			answers <- answer{survey, l, err}
+		}()
+	}
+	var failure error
+	for range nodes {
+		a := <-answers
+		s.Parties, s.Hosts = append(s.Parties, a.Parties...), append(s.Hosts, a.Hosts...)
+		if errors.Is(a.err, errOldNode) {
+			s.oldNodes = append(s.oldNodes, a.from.name)
+		} else if a.err != nil {
+			failure = cerrdefs.ErrUnavailable.WithMessage(a.from.refusal(a.err).Error())
+		}
+	}
+	slices.Sort(s.oldNodes)
+	return failure
+}
+
+// has reports whether a target means a party or a host.
+func (s *faultScene) has(t fault.Target) bool {
+	return t.IsHost || slices.ContainsFunc(s.Parties, func(p fault.Party) bool { return t.Matches(p.Names()) })
+}
+
+// findHosts returns the hosts outside in the second end, or nil. A name in the swarm goes first.
+func (s *faultScene) findHosts(ctx context.Context, end fault.End) *types.FaultOutside {
+	ctx, cancel := context.WithTimeout(ctx, hostLookupTimeout)
+	defer cancel()
+	hosts := make(map[string][]netip.Addr)
+	for _, t := range end {
+		if s.has(t) || !t.MayBeHost() || s.ownerOfAlias(t) != "" {
+			continue
+		}
+		if t.IsPattern() || slices.Contains(s.Hosts, t.Pattern) {
+			hosts[t.Pattern] = nil
+		}
+		if t.IsPattern() {
+			continue
+		}
+		addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", t.Pattern) // without an address it is not found
+		for _, addr := range addrs[:min(len(addrs), maxHostAddrs)] {
+			hosts[t.Pattern] = append(hosts[t.Pattern], addr.Unmap())
+		}
+	}
+	if len(hosts) == 0 && !end.HasHost() {
+		return nil
+	}
+	return &types.FaultOutside{Hosts: hosts}
+}
+
+// ownerOfAlias returns the service that has a target's name as an alias, or "".
+func (s *faultScene) ownerOfAlias(t fault.Target) string {
+	isTarget := func(alias string) bool { return strings.EqualFold(alias, t.Pattern) }
+	for i := range s.services {
+		for _, on := range s.services[i].Spec.TaskTemplate.Networks {
+			if slices.ContainsFunc(on.Aliases, isTarget) {
+				return s.services[i].Spec.Name
+			}
+		}
+	}
+	return ""
+}
+
+// check refuses a fault that cannot hold.
+func (s *faultScene) check(f *fault.Fault) error {
+	if len(s.oldNodes) > 0 && !f.IsBasic() {
+		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
+			" cannot apply the fault: it runs an earlier version of ovnd, without groups, resets and hosts outside: upgrade it")
+	}
+	if len(s.oldNodes) == 0 {
+		if err := s.checkKnown(f, [2]bool{}); err != nil {
+			return err
+		}
+	}
+	for i, end := range f.Ends {
+		for _, t := range end {
+			if err := cmp.Or(s.checkIsOutside(t), s.checkAttachable(t, f.Ends[1-i])); err != nil {
+				return err
+			}
+		}
+	}
+	if err := f.Check(s.Parties); err != nil {
+		return invalid("%v", err)
+	}
+	return nil
+}
+
+// checkKnown refuses a target that means nothing. onNodes says for each end whether an old node knows it.
+func (s *faultScene) checkKnown(f *fault.Fault, onNodes [2]bool) error {
+	for i, end := range f.Ends {
+		for _, t := range end {
+			if s.has(t) || onNodes[i] {
+				continue
+			}
+			text := fmt.Sprintf("service %s not found, and no task, command or container has that name", t.Pattern)
+			switch owner := s.ownerOfAlias(t); {
+			case owner != "":
+				text += fmt.Sprintf(". It is an alias: write %s", owner)
+			case t.MayBeHost() && i == 0:
+				text += ". A host outside has to be the second end"
+			case t.MayBeHost():
+				text += ". DNS has no address for it either"
+			}
+			return cerrdefs.ErrNotFound.WithMessage(text)
+		}
+	}
+	return nil
+}
+
+// checkIsOutside refuses addresses that belong to a network. Packets to them do not pass the gateway.
+func (s *faultScene) checkIsOutside(t fault.Target) error {
+	for _, n := range s.networks {
+		for _, pool := range n.IPAM.Config {
+			isInside := func(p netip.Prefix) bool { return pool.Subnet.Contains(p.Addr()) && pool.Subnet.Bits() <= p.Bits() }
+			if !t.MayBeHost() && slices.ContainsFunc(t.Prefixes, isInside) {
+				return invalid("%s belongs to network %s, and is not outside: name its service, task or container", t.Pattern, n.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// checkAttachable refuses a fault between the command of `ovnd test` and a service on whose networks that cannot be.
+// The node connects to the published ports of such a service, so the fault would miss them.
+func (s *faultScene) checkAttachable(t fault.Target, other fault.End) error {
+	isService := func(p fault.Party) bool { return p.Service != "" && t.Matches(p.Names()) }
+	if t.Pattern != model.TestCommand || slices.ContainsFunc(s.Parties, isService) {
+		return nil
+	}
+	isAttachable := func(on swarm.NetworkAttachmentConfig) bool {
+		return slices.ContainsFunc(s.networks, func(n network.Network) bool { return n.ID == on.Target && n.Attachable })
+	}
+	for i := range s.services {
+		service := &s.services[i]
+		if len(service.Endpoint.Ports) == 0 || slices.ContainsFunc(service.Spec.TaskTemplate.Networks, isAttachable) {
+			continue
+		}
+		if slices.ContainsFunc(partiesOf(service, s.tasks), func(p fault.Party) bool { return other.Matches(p.Names()) }) {
+			return invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add it to one", service.Spec.Name)
+		}
+	}
+	return nil
+}

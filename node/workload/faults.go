@@ -1,0 +1,132 @@
+package workload
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// faultLinger is how long a task that has ended keeps its addresses for the packets that a fault delays. Other nodes
+// may refuse packets from an address without an owner. With sandbox.DrainTimeout it has to stay below KillTimeout.
+const faultLinger = 3 * time.Second
+
+// tcpSynSent is TCP_SYN_SENT of the kernel's include/net/tcp_states.h.
+const tcpSynSent = 2
+
+// A faultSandbox implements [fault.Sandbox] for a task. It does not use the task's mutex.
+type faultSandbox struct{ task *Task }
+
+func (s faultSandbox) Names() fault.Names {
+	if service := s.task.replaces.Load(); service != nil {
+		return fault.NamesOf(s.task.Name(), *service)
+	}
+	return fault.NamesOf(s.task.Name(), "")
+}
+
+func (s faultSandbox) LookedUp(addr netip.Addr, match func(name string) bool) bool {
+	return s.task.flows.Lookups.Find(addr, match) != ""
+}
+
+func (s faultSandbox) Connections() []flowtrack.Flow {
+	flows, err := connectionsOf(int(s.task.netPID.Load()), func(state uint64) bool { return state != tcpTimeWait && state != tcpSynSent })
+	if !s.task.hasEnded() {
+		s.task.warn("list its connections: a fault may leave idle ones open", err)
+	}
+	return flows
+}
+
+// awaitDelayed returns when the task's packets that wait for faults are sent.
+func (t *Task) awaitDelayed() {
+	t.currentMembership().Switch().AwaitDelayed(faultSandbox{t}, faultLinger)
+}
+
+// FaultsOutside returns the faults that a flow of the task to a host outside meets.
+func (t *Task) FaultsOutside(protocol uint8, to netip.AddrPort) (list []types.FaultRequest) {
+	for _, f := range t.currentMembership().Switch().FaultsOutside(faultSandbox{t}, protocol, to) {
+		list = append(list, f.FaultRequest)
+	}
+	return list
+}
+
+// SurveyFault implements [fault.Surveyor] for the node's tasks.
+func (r *Runner) SurveyFault(f *fault.Fault) (survey fault.Survey) {
+	for _, t := range r.all() {
+		names := faultSandbox{t}.Names()
+		if t.hasEnded() || !f.Matches(names) {
+			continue
+		}
+		survey.Parties = append(survey.Parties, t.party(f))
+		for _, to := range f.Ends[1] {
+			if to.MayBeHost() && !slices.Contains(survey.Hosts, to.Pattern) && t.knowsHost(to) {
+				survey.Hosts = append(survey.Hosts, to.Pattern)
+			}
+		}
+	}
+	return survey
+}
+
+// knowsHost reports whether the task has got an address outside for a name, by DNS or --add-host.
+func (t *Task) knowsHost(host fault.Target) bool {
+	networks := t.runner.cfg.Overlay.Store.Networks()
+	return slices.ContainsFunc(t.flows.Lookups.All(), func(l naming.Lookup) bool {
+		return host.MatchesHost(l.Name) && !slices.ContainsFunc(networks, func(n *directory.Snapshot) bool { return n.Contains(l.Addr) })
+	})
+}
+
+// party describes a task at an end of a fault.
+func (t *Task) party(f *fault.Fault) fault.Party {
+	p := fault.Party{Name: t.Name(), Published: make(map[uint16]uint16)}
+	if service := t.replaces.Load(); service != nil {
+		p.Service = *service
+	}
+	t.mu.Lock()
+	p.HostNetwork, p.Running, p.Gateway = t.box.HostNetwork, t.interfaces.connected(), t.interfaces.bridge() != nil
+	p.NoTUN = t.bare && !t.ownDevice
+	p.AnyNetwork = t.isTest || t.session == nil // the test's command joins the networks of published ports
+	for _, in := range t.interfaces.own() {
+		p.Networks = append(p.Networks, in.NetworkID)
+	}
+	for _, port := range t.portsLocked() {
+		if f.HasPort(port.Published) || f.HasPort(port.Target) {
+			p.Published[port.Published] = port.Target
+		}
+	}
+	t.mu.Unlock()
+	delete(p.Published, 0)
+	if p.Running && !t.bare {
+		p.Listens = t.listensOn(f)
+	}
+	return p
+}
+
+// listensOn returns those of a fault's ports on which the task listens, or nil if that is unknown.
+func (t *Task) listensOn(f *fault.Fault) []uint16 {
+	sockets, err := t.Listeners()
+	if err != nil {
+		return nil
+	}
+	ports := []uint16{}
+	for _, s := range sockets {
+		if port := s.Addr.Port(); f.HasPort(port) && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+	return ports
+}
+
+// followFaults makes the ports at localhost wait for their servers while the test's command is at an end of a fault.
+func (c *testCommand) followFaults() (stop func()) {
+	m := c.currentMembership()
+	err := m.WatchFaults(func(faults []*fault.Fault) error {
+		names := faultSandbox{c.Task}.Names()
+		return c.runner.localhost.HoldHandshakes(slices.ContainsFunc(faults, func(f *fault.Fault) bool { return f.Matches(names) }))
+	})
+	c.warn("apply faults to its ports at localhost", err)
+	return func() { _ = m.WatchFaults(nil) } // only a watcher fails
+}
