@@ -72,7 +72,7 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
-		Meter: meter, PID: func() int { return int(t.netPID.Load()) },
+		Meter: meter, Sandbox: faultSandbox{t}, PID: func() int { return int(t.netPID.Load()) },
 	}, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)

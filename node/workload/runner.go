@@ -223,6 +223,7 @@ func (r *Runner) Attach(_ context.Context, a sandbox.Attachment) error {
 // Detach implements sandbox.Handler: the init has ended, and with it the task.
 func (r *Runner) Detach(id string) {
 	if t := r.Task(id); t != nil {
+		t.awaitDelayed()
 		t.end()
 	}
 }
