@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -74,6 +76,9 @@ func TestFaults(t *testing.T) {
 	run := subtests(t, m, w, late)
 	run("cut", func(t *testing.T) { testCut(t, m, w, api) })
 	run("command", func(t *testing.T) { testFaultWithCommand(t, m, w) })
+	run("reset", func(t *testing.T) { testReset(t, m, api) })
+	run("a job that ends", func(t *testing.T) { testDelayOfJob(t, m, w, api) })
+	run("outside", func(t *testing.T) { testFaultOutside(t, hosts[0], m, api) })
 	run("refusals", func(t *testing.T) { testFaultRefusals(t, m, w, api) })
 	run("later", func(*testing.T) { testFaultHoldsLater(m, late, join, api) })
 	run("the manager is killed", func(t *testing.T) {
@@ -122,16 +127,97 @@ func testFaultWithCommand(t *testing.T, m, w *node) {
 	if r.code != 7 || !strings.HasPrefix(r.stdout, "Fault "+fault+".\n") || !strings.Contains(r.stdout, "meet the fault "+fault) {
 		t.Errorf("%+v", r)
 	}
-	m.must("fault", "api", "db", "--cut", "--for", "1ms")
+	if !strings.Contains(r.stderr, "ovnd fault: the fault met ") || strings.Contains(r.stderr, "warning") {
+		t.Errorf("the report is %q", r.stderr)
+	}
+	expectError(t, m.run("fault", "api", "db:9", "--cut", "--for", "1ms"), 0, "warning: the fault met no packet")
 	interrupted := m.startFault("api", "db", "--cut")
 	if err := errors.Join(interrupted.process.Signal(syscall.SIGTERM), interrupted.process.Wait(), m.hasFaults(0)(), w.hasFaults(0)()); err != nil {
 		t.Errorf("%v: %s", err, interrupted.out)
 	}
 }
 
+func testReset(t *testing.T, m *node, api *sandbox) {
+	m.must("fault", "api", "db:7000,db:7001", "--reset", "--", "true") // the open connection is idle
+	api.fails("connection reset", "exchange")
+
+	api.open("db")
+	fault := m.openFault(t.Context(), types.FaultRequest{From: "api,db", To: "db.1:7000", Reset: true})
+	api.fails("connection refused", "dial", hostPort("db", agentPort))
+	api.mustAsk(nil, "exchange") // another port
+	if r := m.run("check", "api", "db:7000"); !strings.Contains(r.stdout, "refuses the connection because of the fault between api,db and db.1:7000: reset") {
+		t.Errorf("check: %+v", r)
+	}
+	if report, err := fault.End(); err != nil || report.Dropped == 0 {
+		t.Errorf("the report is %+v, %v", report, err)
+	}
+	api.mustAsk(nil, "dial", hostPort("db", agentPort))
+}
+
+// testDelayOfJob: a job on the worker sends a datagram, and ends while the fault still holds that.
+func testDelayOfJob(t *testing.T, m, w *node, api *sandbox) {
+	for i, delay := range []time.Duration{300 * time.Millisecond, 10 * time.Minute} {
+		fault := m.openFault(t.Context(), types.FaultRequest{From: "*", To: "api:7000/udp", Delay: delay})
+		began := time.Now()
+		w.must("run", "--network", "net", "--", lab.Program(t, "bash"), "-c", "echo "+clearMark+" >/dev/udp/"+api.addr()+"/7000")
+		m.eventually("the datagram arrives", func() error {
+			var heard int
+			if api.mustAsk(&heard, "heard"); heard <= i {
+				return fmt.Errorf("%d have arrived", heard)
+			}
+			return nil
+		})
+		if took := time.Since(began); took < 300*time.Millisecond {
+			t.Errorf("it has arrived after %v", took)
+		}
+		if err := fault.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// testFaultOutside: the machine has an address with an echo server, which a service on the worker knows by name.
+func testFaultOutside(t *testing.T, machine *lab.Host, m *node, api *sandbox) {
+	const addr = "192.0.2.1"
+	machine.Addr("lo", addr+"/32")
+	var l net.Listener
+	if err := machine.Do(func() (err error) { l, err = net.Listen("tcp", hostPort(addr, agentPort+1)); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go serve(l, func(c net.Conn) { io.Copy(c, c) })
+	api.open(addr)
+	m.must("fault", "api", "192.0.2.0/24", "--reset", "--", "true")
+	api.fails("connection reset", "exchange")
+	fault := m.openFault(t.Context(), types.FaultRequest{From: "api", To: addr + ":7001", Cut: true})
+	api.expectSilence(addr + ":7001")
+	api.fails("connection refused", "dial", addr+":7002")
+	api.open("db")
+	if report, err := fault.End(); err != nil || report.Dropped == 0 {
+		t.Errorf("the report is %+v, %v", report, err)
+	}
+
+	m.serve("shop", "--constraint", "node.hostname==n2", "--network", "net", "--host", "pay.example:"+addr, "ovnd/whoami")
+	r := m.run("fault", "shop", "pay.example", "--reset", "--", ovndPath, "check", "shop", "pay.example:7001")
+	if r.code != 1 || !strings.Contains(r.stdout, "because of the fault between shop and pay.example: reset") {
+		t.Errorf("%+v", r)
+	}
+	m.must("check", "shop", "pay.example:7001")
+}
+
 func testFaultRefusals(t *testing.T, m, w *node, api *sandbox) {
 	expectError(t, m.run("fault", "api", "db.2", "--cut", "--", "echo", "ran"), 125, "db.2 not found")
 	expectError(t, w.run("fault", "api", "db", "--cut", "--for", "1ms"), 125, "only a manager")
+	m.must("network", "create", "other")
+	m.must("service", "create", "-d", "--name", "apart", "--replicas", "0", "--network", "other", "-p", "8080:80", "ovnd/whoami")
+	m.serve("onhost", "--network", "host", "--stop-grace-period", brief, "host", "sleep", "600")
+	for ends, want := range map[string]string{
+		"api apart": "no network in common", "* apart:8080": "write apart:80", "api onhost": "on the network host", "api api": "both ends are api",
+		"shop:7000 db": "write db:7000", "api db,bd": "bd not found", "api " + api.addr(): "belongs to network net",
+	} {
+		from, to, _ := strings.Cut(ends, " ")
+		expectError(t, m.run("fault", from, to, "--reset", "--for", "1ms"), 125, want)
+	}
 
 	// The node's own connection to a task does not pass the switch, unless the fault came first.
 	m.serve("near", "--constraint", "node.hostname==n1", "--network", "net", "--stop-grace-period", brief, "--env", agentEnv+"=1", "host", testProgram(t), "serve")
@@ -150,14 +236,21 @@ func testFaultRefusals(t *testing.T, m, w *node, api *sandbox) {
 	m.must("fault", "*", "near", "--cut", "--for", "1ms")
 	byKernel := nc()
 	expectError(t, m.run("fault", "*", "near", "--cut", "--for", "1ms"), 125, "port 7001 of near.1", "past its switch")
-	bySwitch.process.Kill()
-	byKernel.process.Kill()
+	m.must("fault", "*", "near", "--reset", "--for", "1ms")
+	for _, s := range []*sandbox{bySwitch, byKernel} {
+		m.eventually("the reset ends nc", func() error {
+			if !s.ended() {
+				return errors.New("it runs")
+			}
+			return nil
+		})
+	}
 	if err := errors.Join(m.hasFaults(0)(), w.hasFaults(0)(), api.ask(nil, "exchange")); err != nil {
 		t.Errorf("after the refusals: %v", err)
 	}
 }
 
-// testFaultHoldsLater: a node joins, gets a task, which has no TUN device, and restarts.
+// testFaultHoldsLater: a node joins, gets a task, which has no TUN device, and restarts. That is a gap.
 func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	fault := m.startFault("db*", "api", "--cut", "--one-way")
 	late.up(append([]string{"--tun", "never"}, join...)...)
@@ -167,8 +260,10 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	api.expectSilence("shop_db2:80")
 	late.kill()
 	late.up("--tun", "never")
-	late.eventually("the restarted node has the fault", late.hasFaults(1))
-	fault.process.Kill()
+	fault.waitOutput("packets may have passed without it")
+	if fault.process.Wait(); !strings.Contains(fault.out.String(), "ended early") {
+		m.t.Errorf("after the restart: %s", fault.out)
+	}
 	m.eventually("the fault has ended", func() error { return api.ask(nil, "dial", "shop_db2:80", silence) })
 
 	late.down()
@@ -183,25 +278,75 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	m.must("node", "rm", "--force", "n3")
 }
 
-// TestFaultWithRelease: a node from before faults refuses them, until it is upgraded.
+// TestFaultWithRelease: a node refuses the faults that it does not know, until it is upgraded.
 func TestFaultWithRelease(t *testing.T) {
 	needReleases(t)
 	t.Parallel()
-	hosts, addrs := oneMachine(t)
-	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
-	old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(earlierProgram(t, fifthRelease), m.joinArgs()...)
-	m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
-	m.must("service", "create", "-d", "--name", "db", "--replicas", "0", "ovnd/whoami")
-	fault := []string{"fault", "db", "db", "--cut", "--for", "1ms"}
-	expectError(t, m.run(fault...), 125, "node old cannot apply the fault: it runs an earlier version")
-	old.upgrade()
-	m.waitSucceeds(fault...)
+	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
+		hosts, addrs := oneMachine(t)
+		m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
+		old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)
+		m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
+		m.must("network", "create", "--attachable", "net")
+		m.must("service", "create", "-d", "--name", "db", "--network", "net", "--replicas", "0", "ovnd/whoami")
+		unknown := [][]string{{"db", "db,d*", "--cut"}, {"db", "db", "--reset"}, {"db", "192.0.2.1", "--cut"}, {"db", "*.example.com", "--cut"}}
+		if strings.HasSuffix(program, fifthRelease) {
+			unknown = append(unknown, []string{"db", "db", "--cut"})
+		} else {
+			testFaultBesideRelease(t, m, old)
+		}
+		for _, args := range unknown {
+			expectError(t, m.run(append([]string{"fault", "--for", "1ms"}, args...)...), 125, "node old cannot apply the fault: it runs an earlier version")
+		}
+		old.upgrade()
+		for _, args := range unknown {
+			m.waitSucceeds(append([]string{"fault", "--for", "1ms"}, args...)...)
+		}
+	})
+}
+
+// testFaultBesideRelease: a node of 0.6 applies the faults that it knows, and makes them as a manager.
+func testFaultBesideRelease(t *testing.T, m, old *node) {
+	api, job := m.startAgent("--network", "net", "--name", "api"), old.startAgent("--network", "net", "--name", "job")
+	job.open("api")
+	fault := m.openFault(t.Context(), types.FaultRequest{From: "job", To: "api", Cut: true, OneWay: true})
+	job.expectSilence("api")
+	if report, err := fault.End(); err != nil || fmt.Sprint(report.Uncounted) != "[node old]" {
+		t.Errorf("the report is %+v, %v", report, err)
+	}
+
+	m.must("node", "promote", "old")
+	old.waitSucceeds("fault", "api", "job", "--cut", "--for", "1ms")
+	program := old.exe
+	old.exe = ovndPath // as a client
+	fault = old.openFault(t.Context(), types.FaultRequest{From: "api", To: "job", Cut: true, OneWay: true})
+	api.expectSilence("job")
+	if report, err := fault.End(); err != nil || len(report.Uncounted) == 0 {
+		t.Errorf("the report of the old manager is %+v, %v", report, err)
+	}
+	for want, args := range map[string]string{"has no resets": "job --reset", "invalid end": "job,db --cut", "not found": "192.0.2.1 --cut"} {
+		expectError(t, old.run(append([]string{"fault", "--for", "1ms", "api"}, strings.Fields(args)...)...), 125, want)
+	}
+	old.exe = program
+	m.must("node", "demote", "old")
+	old.eventually("it is a worker", func() error {
+		if r := old.run("node", "ls"); r.code == 0 {
+			return errors.New("it lists the nodes")
+		}
+		return nil
+	})
+	m.waitSucceeds("fault", "api", "job", "--cut", "--for", "1ms")
 }
 
 // localhostScript cuts the command of "ovnd test" off from published ports. The node connects to those of alone.
 const localhostScript = `create() { ovnd service create -q --update-monitor 1ms --name "$@" ovnd/whoami >/dev/null; }
 create web --network test_default -p 80:80 & create alone -p 81:80; wait
-ovnd fault test web:80 --cut -- curl -s -m 0.5 localhost; echo "cut: $?"
+for to in 127.0.0.1 '[::1]'; do
+  ovnd fault test web:80 --cut -- curl -s -m 0.5 -w "$to connects in %{time_connect}\n" "$to"
+  ovnd fault test web --delay 200ms -- curl -s -o /dev/null -w "$to is slow: %{http_code} %{time_connect}\n" "$to"
+  ovnd fault test web --reset -- curl -s "$to"; echo "$to refuses: $?"
+done
+ovnd fault test web --cut --for 300ms -- curl -s -o /dev/null -w 'heals: %{http_code}\n' localhost
 ovnd fault test alone --cut -- true
 curl -s localhost`
 
@@ -209,5 +354,7 @@ func TestFaultAtLocalhost(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "curl")
 	n := testUser(t)
-	n.wantTest(n.run("test", "--", "sh", "-c", localhostScript), 0, "^cut: 28$", "alone has no attachable network", "^service: web")
+	n.wantTest(n.run("test", "--", "sh", "-c", localhostScript), 0, "alone has no attachable network", "^service: web", "^heals: 200$",
+		`^127.0.0.1 connects in 0\.0+$`, `^127.0.0.1 is slow: 200 (0\.[4-9]|[1-9])`, "^127.0.0.1 refuses: 7$",
+		`^\[::1\] connects in 0\.0+$`, `^\[::1\] is slow: 200 (0\.[4-9]|[1-9])`, `^\[::1\] refuses: 7$`)
 }
