@@ -66,7 +66,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 	if err != nil {
 		return types.Fault{}, nil, err
 	}
-	f, scene, err := a.resolve(ctx, req, nodes)
+	f, view, err := a.resolve(ctx, req, nodes)
 	if err != nil {
 		for _, l := range nodes {
 			l.node.remove("") // it has no fault
@@ -76,7 +76,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 	s := a.newSession(ctx, f)
 	onNodes, err := s.start(nodes)
 	if err == nil {
-		err = scene.checkKnown(f, onNodes)
+		err = view.checkKnown(f, onNodes)
 	}
 	if err != nil {
 		s.Close()

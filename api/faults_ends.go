@@ -34,8 +34,8 @@ const (
 	maxHostAddrs      = 32
 )
 
-// A faultScene is what the swarm has for the ends of one fault.
-type faultScene struct {
+// A faultView is what the swarm has for the ends of one fault.
+type faultView struct {
 	services []swarm.Service
 	tasks    []swarm.Task
 	networks []network.Network
@@ -45,15 +45,15 @@ type faultScene struct {
 }
 
 // resolve completes a valid request, and refuses a fault that cannot hold.
-func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []*faultLease) (*fault.Fault, *faultScene, error) {
-	scene, err := a.readScene(ctx)
+func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []*faultLease) (*fault.Fault, *faultView, error) {
+	view, err := a.readView(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
 	spec := types.Fault{ID: randomid.New(), FaultRequest: req}
 	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
 	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
-	names := namesByStack(scene.services, scene.tasks)
+	names := namesByStack(view.services, view.tasks)
 	var errs [2]error
 	spec.FromStack, errs[0] = stacksOf(spec.From, names)
 	spec.ToStack, errs[1] = stacksOf(spec.To, names)
@@ -61,18 +61,18 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 	if err := errors.Join(errs[0], errs[1], err); err != nil {
 		return nil, nil, invalid("%v", err)
 	}
-	if err := scene.survey(ctx, f, nodes); err != nil {
+	if err := view.survey(ctx, f, nodes); err != nil {
 		return nil, nil, err
 	}
-	spec.Outside = scene.findHosts(ctx, f.Ends[1])
+	spec.Outside = view.findHosts(ctx, f.Ends[1])
 	if f, err = fault.New(spec); err != nil {
 		return nil, nil, invalid("%v", err)
 	}
-	return f, scene, scene.check(f)
+	return f, view, view.check(f)
 }
 
-func (a *faultAPI) readScene(ctx context.Context) (s *faultScene, err error) {
-	s = new(faultScene)
+func (a *faultAPI) readView(ctx context.Context) (s *faultView, err error) {
+	s = new(faultView)
 	if s.services, err = a.swarm.GetServices(swarmbackend.ServiceListOptions{}); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func stackOf(t fault.Target, names map[string][]fault.Names) (string, error) {
 }
 
 // survey adds what the nodes know.
-func (s *faultScene) survey(ctx context.Context, f *fault.Fault, nodes []*faultLease) error {
+func (s *faultView) survey(ctx context.Context, f *fault.Fault, nodes []*faultLease) error {
 	type answer struct {
 		fault.Survey
 		from *faultLease
@@ -183,12 +183,12 @@ func (s *faultScene) survey(ctx context.Context, f *fault.Fault, nodes []*faultL
 }
 
 // has reports whether a target means a party or a host.
-func (s *faultScene) has(t fault.Target) bool {
+func (s *faultView) has(t fault.Target) bool {
 	return t.IsHost || slices.ContainsFunc(s.Parties, func(p fault.Party) bool { return t.Matches(p.Names()) })
 }
 
 // findHosts returns the hosts outside in the second end, or nil. A name in the swarm goes first.
-func (s *faultScene) findHosts(ctx context.Context, end fault.End) *types.FaultOutside {
+func (s *faultView) findHosts(ctx context.Context, end fault.End) *types.FaultOutside {
 	ctx, cancel := context.WithTimeout(ctx, hostLookupTimeout)
 	defer cancel()
 	hosts := make(map[string][]netip.Addr)
@@ -214,7 +214,7 @@ func (s *faultScene) findHosts(ctx context.Context, end fault.End) *types.FaultO
 }
 
 // ownerOfAlias returns the service that has a target's name as an alias, or "".
-func (s *faultScene) ownerOfAlias(t fault.Target) string {
+func (s *faultView) ownerOfAlias(t fault.Target) string {
 	isTarget := func(alias string) bool { return strings.EqualFold(alias, t.Pattern) }
 	for i := range s.services {
 		for _, on := range s.services[i].Spec.TaskTemplate.Networks {
@@ -227,7 +227,7 @@ func (s *faultScene) ownerOfAlias(t fault.Target) string {
 }
 
 // check refuses a fault that cannot hold.
-func (s *faultScene) check(f *fault.Fault) error {
+func (s *faultView) check(f *fault.Fault) error {
 	if len(s.oldNodes) > 0 && !f.IsBasic() {
 		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
 			" cannot apply the fault: it runs an earlier version of ovnd, without groups, resets and hosts outside: upgrade it")
@@ -251,7 +251,7 @@ func (s *faultScene) check(f *fault.Fault) error {
 }
 
 // checkKnown refuses a target that means nothing. onNodes says for each end whether an old node knows it.
-func (s *faultScene) checkKnown(f *fault.Fault, onNodes [2]bool) error {
+func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 	for i, end := range f.Ends {
 		for _, t := range end {
 			if s.has(t) || onNodes[i] {
@@ -273,7 +273,7 @@ func (s *faultScene) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 }
 
 // checkIsOutside refuses addresses that belong to a network. Packets to them do not pass the gateway.
-func (s *faultScene) checkIsOutside(t fault.Target) error {
+func (s *faultView) checkIsOutside(t fault.Target) error {
 	for _, n := range s.networks {
 		for _, pool := range n.IPAM.Config {
 			isInside := func(p netip.Prefix) bool { return pool.Subnet.Contains(p.Addr()) && pool.Subnet.Bits() <= p.Bits() }
@@ -287,7 +287,7 @@ func (s *faultScene) checkIsOutside(t fault.Target) error {
 
 // checkAttachable refuses a fault between the command of `ovnd test` and a service on whose networks that cannot be.
 // The node connects to the published ports of such a service, so the fault would miss them.
-func (s *faultScene) checkAttachable(t fault.Target, other fault.End) error {
+func (s *faultView) checkAttachable(t fault.Target, other fault.End) error {
 	isService := func(p fault.Party) bool { return p.Service != "" && t.Matches(p.Names()) }
 	if t.Pattern != model.TestCommand || slices.ContainsFunc(s.Parties, isService) {
 		return nil

@@ -119,7 +119,8 @@ func (s *faultSession) lend(l *faultLease, first chan<- firstAnswer) {
 		first <- firstAnswer{applied, err}
 	}
 	for again, isLast := s.pause(); again; again, isLast = s.pause() {
-		if s.renew(l, isLast); isLast {
+		s.renew(l, isLast)
+		if isLast {
 			return
 		}
 	}
@@ -129,7 +130,7 @@ func (s *faultSession) lend(l *faultLease, first chan<- firstAnswer) {
 func (s *faultSession) renew(l *faultLease, isLast bool) {
 	before := l.leaseState
 	var applied fault.Applied
-	if !isLast || l.failure == nil { // the end does not wait for a node that is known to be silent
+	if !isLast || l.failure == nil || l.hasEnd { // the end does not wait for a silent node that does not matter
 		applied, _ = l.put(s.ctx, s.fault) // l.failure has the error
 	}
 	if s.ctx.Err() != nil {
@@ -261,7 +262,8 @@ func (l *faultLease) put(ctx context.Context, f *fault.Fault) (fault.Applied, er
 		l.failure = l.refusal(err)
 		return fault.Applied{}, l.failure
 	}
-	l.renewed, l.failure, l.isOld = sent, nil, applied.Counts == nil
+	l.renewed, l.failure = sent, nil
+	l.isOld = applied.Counts == nil
 	if applied.New {
 		l.earlier, l.counts = addCounts(l.earlier, l.counts), types.FaultCounts{}
 	}

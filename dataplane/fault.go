@@ -21,6 +21,9 @@ even for no time, so that they stay in order. fault_reset.go has the faults that
 const (
 	// maxSpread is how long the first segment of a super-packet may wait for the last, so that it stays whole.
 	maxSpread = time.Millisecond
+	// deliveryGrace is how long the last delayed packet of a sandbox may take to reach another node. It may have to
+	// wait for a session, and that node has to know its source still.
+	deliveryGrace = 500 * time.Millisecond
 	// recentRemoval is how long a removed port counts as a possible end of a fault that the switch gets late.
 	recentRemoval = 30 * time.Second
 )
@@ -68,10 +71,24 @@ func (s *Switch) HasFaultEnd(f *fault.Fault, lately bool) bool {
 	if lately && time.Since(s.lastRemoved) < recentRemoval {
 		return true
 	}
-	return slices.ContainsFunc(s.ports, func(p *Port) bool { return p != nil && !p.isNodes() && f.Matches(p.names()) })
+	return slices.ContainsFunc(s.table.Load().ports, func(e entry) bool { return e.isAtEnd(f) })
 }
 
-// AwaitDelayed returns when the packets of a sandbox that wait for faults are sent. After limit it sends the rest early.
+// isAtEnd reports whether the entry has a port at an end of a fault.
+func (e entry) isAtEnd(f *fault.Fault) bool {
+	if e.port == nil || e.port.isInfrastructure() {
+		return false
+	}
+	if e.net != nil { // only the directory has the service of a guest's endpoint
+		if ep := e.net.snap.Endpoints.At(e.port.cfg.Addrs[0]); ep != nil && f.Matches(fault.NamesOf(ep.Name, ep.ServiceName)) {
+			return true
+		}
+	}
+	return f.Matches(e.port.names())
+}
+
+// AwaitDelayed returns when the packets of a sandbox that wait for faults are sent, and have had time to arrive.
+// After limit it sends the rest early.
 func (s *Switch) AwaitDelayed(sandbox fault.Sandbox, limit time.Duration) {
 	deadline := time.Now().Add(limit)
 	var waits []delayedSender
@@ -90,10 +107,13 @@ func (s *Switch) AwaitDelayed(sandbox fault.Sandbox, limit time.Duration) {
 	for _, p := range ports {
 		s.delayed.flushFrom(p)
 	}
+	if len(ports) > 0 {
+		time.Sleep(deliveryGrace)
+	}
 }
 
-// isNodes reports whether the port is a load balancer, a gateway or an uplink. These are never at an end of a fault.
-func (p *Port) isNodes() bool { return p.stack != nil && (p.stack.vips || p.stack.hub) }
+// isInfrastructure reports whether the port is a load balancer, a gateway or an uplink. These are never at an end of a fault.
+func (p *Port) isInfrastructure() bool { return p.stack != nil && (p.stack.vips || p.stack.hub) }
 
 // names returns those by which an end of a fault can mean the port.
 func (p *Port) names() fault.Names {
@@ -110,7 +130,7 @@ func (s *Switch) faultTableLocked(snap *directory.Snapshot) *fault.Table {
 	}
 	names, sandboxes := make(map[netip.Addr]fault.Names), make(map[netip.Addr]fault.Sandbox)
 	for _, p := range s.ports {
-		if p == nil || p.cfg.NetworkID != snap.ID || p.isNodes() {
+		if p == nil || p.cfg.NetworkID != snap.ID || p.isInfrastructure() {
 			continue
 		}
 		for _, addr := range p.cfg.Addrs {

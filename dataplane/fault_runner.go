@@ -59,9 +59,10 @@ type faultRunner struct {
 
 // A delayedSender sums up the waiting super-packets of a port.
 type delayedSender struct {
-	frames  int
-	lastDue time.Time
-	empty   chan struct{} // closed when the last one has left the queue
+	frames   int
+	lastDue  time.Time
+	flushing bool          // further packets are due at once
+	empty    chan struct{} // closed when the last one has left the queue
 }
 
 func newFaultRunner(s *Switch, shard int) *faultRunner {
@@ -78,20 +79,23 @@ func (r *faultRunner) add(d delayedFrame, due time.Time) bool {
 	if r.bytes[d.by]+d.memory() > maxDelayedBytes {
 		return false
 	}
-	if r.queue.Len() == 0 || due.Before(r.queue.NextDue()) {
-		syncs.Signal(r.earlier)
-	}
-	r.queue.Push(d, due)
-	r.bytes[d.by] += d.memory()
 	sender := r.senders[d.port]
 	if sender == nil {
 		sender = &delayedSender{empty: make(chan struct{})}
 		r.senders[d.port] = sender
 	}
+	if sender.flushing {
+		due = time.Now()
+	}
 	sender.frames++
 	if due.After(sender.lastDue) {
 		sender.lastDue = due
 	}
+	if r.queue.Len() == 0 || due.Before(r.queue.NextDue()) {
+		syncs.Signal(r.earlier)
+	}
+	r.queue.Push(d, due)
+	r.bytes[d.by] += d.memory()
 	d.port.account.held.Add(int64(d.packets))
 	return true
 }
@@ -123,13 +127,13 @@ func (r *faultRunner) senderAt(p *Port) (_ delayedSender, ok bool) {
 
 // releaseExcept makes the packets due that wait for other faults than these.
 func (r *faultRunner) releaseExcept(faults []*fault.Fault) {
-	r.releaseEarly(func(d delayedFrame) bool { return !slices.Contains(faults, d.by) })
-}
-
-// releaseEarly makes the packets due that match.
-func (r *faultRunner) releaseEarly(match func(delayedFrame) bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.releaseEarlyLocked(func(d delayedFrame) bool { return !slices.Contains(faults, d.by) })
+}
+
+// releaseEarlyLocked makes the packets due that match.
+func (r *faultRunner) releaseEarlyLocked(match func(delayedFrame) bool) {
 	now := time.Now()
 	for _, d := range r.queue.Take(match) {
 		r.queue.Push(d, now)
@@ -139,16 +143,28 @@ func (r *faultRunner) releaseEarly(match func(delayedFrame) bool) {
 
 // flushFrom forwards the waiting packets of a port now, and returns when they are sent.
 func (r *faultRunner) flushFrom(p *Port) {
-	sender, ok := r.senderAt(p)
-	if !ok {
+	empty := r.releaseFrom(p)
+	if empty == nil {
 		return
 	}
-	r.releaseEarly(func(d delayedFrame) bool { return d.port == p })
 	select {
-	case <-sender.empty:
+	case <-empty:
 		r.sw.waitForReaders() // the runner may still have the last batch
 	case <-time.After(flushTimeout):
 	}
+}
+
+// releaseFrom makes the packets of a port due. It returns [delayedSender.empty], or nil if there are none.
+func (r *faultRunner) releaseFrom(p *Port) <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	sender := r.senders[p]
+	if sender == nil {
+		return nil
+	}
+	sender.flushing = true
+	r.releaseEarlyLocked(func(d delayedFrame) bool { return d.port == p })
+	return sender.empty
 }
 
 // dropFrom drops the packets of a port that no worker uses any more.

@@ -189,7 +189,7 @@ func (s *Switch) removeLocked(p *Port) {
 	p.closeFlows()
 	p.dropHeld(p.guard.Load())
 	s.delayed.dropFrom(p)
-	if !p.isNodes() {
+	if !p.isInfrastructure() {
 		s.lastRemoved = time.Now()
 	}
 	s.closeAccountLocked(p.cfg.NetworkID)

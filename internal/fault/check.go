@@ -54,7 +54,7 @@ type surveyed struct {
 	parties []Party
 }
 
-func (s surveyed) any(is func(Party) bool) bool { return slices.ContainsFunc(s.parties, is) }
+func (s surveyed) has(is func(Party) bool) bool { return slices.ContainsFunc(s.parties, is) }
 
 // Check returns an error if a target of the fault cannot meet a packet. It gives the benefit of the doubt to a pattern,
 // and to a target without a party.
@@ -88,7 +88,7 @@ func (f *Fault) Check(parties []Party) error {
 
 // checkAlone makes the checks that do not depend on the other end.
 func (s surveyed) checkAlone() error {
-	if !s.IsPattern() && s.any(func(p Party) bool { return p.HostNetwork }) {
+	if !s.IsPattern() && s.has(func(p Party) bool { return p.HostNetwork }) {
 		return fmt.Errorf("%s is on the network host, so its packets do not pass ovnd: put it on another network, or name its address as the second end", s.Pattern)
 	}
 	for _, p := range s.parties {
@@ -101,9 +101,9 @@ func (s surveyed) checkAlone() error {
 
 // checkAsFirst makes the checks for a target of the first end.
 func (s surveyed) checkAsFirst(second []surveyed) error {
-	isDeaf := s.port != 0 && !s.mayListen(s.port) && s.any(func(p Party) bool { return p.Listens != nil })
+	isDeaf := s.port != 0 && !s.mayListen(s.port) && s.has(func(p Party) bool { return p.Listens != nil })
 	for _, other := range second {
-		if other.IsHost && s.any(func(p Party) bool { return p.NoTUN }) {
+		if other.IsHost && s.has(func(p Party) bool { return p.NoTUN }) {
 			return fmt.Errorf("%s runs without TUN, so its connections to %s do not pass ovnd's gateway: run it from an image, or on a node with TUN", s.Pattern, other.Pattern)
 		}
 		if isDeaf && other.port == 0 && other.mayListen(s.port) {
@@ -115,7 +115,7 @@ func (s surveyed) checkAsFirst(second []surveyed) error {
 
 // mayListen reports whether a party listens on a port, or publishes it as its own.
 func (s surveyed) mayListen(port uint16) bool {
-	return s.any(func(p Party) bool {
+	return s.has(func(p Party) bool {
 		for _, own := range p.Published {
 			if own == port {
 				return true
@@ -143,13 +143,13 @@ func whyNoLine(a, b surveyed) error {
 	switch {
 	case a.isOpen():
 	case b.IsHost:
-		if a.any(func(p Party) bool { return p.Running }) && !a.any(func(p Party) bool { return p.Gateway }) {
+		if a.has(func(p Party) bool { return p.Running }) && !a.has(func(p Party) bool { return p.Gateway }) {
 			return fmt.Errorf("%s does not reach %s by a node's gateway: its networks are internal, or it is a proxy, a sidecar or on a guest", a.Pattern, b.Pattern)
 		}
 	case b.isOpen():
 	case areOneTask(slices.Concat(a.parties, b.parties)):
 		return fmt.Errorf("both ends are %s, and a fault does not affect a task's way to itself: name another end", a.Pattern)
-	case !a.any(func(p Party) bool { return b.any(p.mayMeet) }):
+	case !a.has(func(p Party) bool { return b.has(p.mayMeet) }):
 		return fmt.Errorf("%s and %s have no network in common. If one uses a published port of the other, name the node's address and that port as the second end", a.Pattern, b.Pattern)
 	}
 	return nil

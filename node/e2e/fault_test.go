@@ -162,7 +162,8 @@ func testDelayOfJob(t *testing.T, m, w *node, api *sandbox) {
 		w.must("run", "--network", "net", "--", lab.Program(t, "bash"), "-c", "echo "+clearMark+" >/dev/udp/"+api.addr()+"/7000")
 		m.eventually("the datagram arrives", func() error {
 			var heard int
-			if api.mustAsk(&heard, "heard"); heard <= i {
+			api.mustAsk(&heard, "heard")
+			if heard <= i {
 				return fmt.Errorf("%d have arrived", heard)
 			}
 			return nil
@@ -261,8 +262,8 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 	late.kill()
 	late.up("--tun", "never")
 	fault.waitOutput("packets may have passed without it")
-	if fault.process.Wait(); !strings.Contains(fault.out.String(), "ended early") {
-		m.t.Errorf("after the restart: %s", fault.out)
+	if err := fault.process.Wait(); err == nil || !strings.Contains(fault.out.String(), "ended early") {
+		m.t.Errorf("after the restart: %v: %s", err, fault.out)
 	}
 	m.eventually("the fault has ended", func() error { return api.ask(nil, "dial", "shop_db2:80", silence) })
 

@@ -13,7 +13,8 @@ import (
 )
 
 // faultLinger is how long a task that has ended keeps its addresses for the packets that a fault delays. Other nodes
-// may refuse packets from an address without an owner. With sandbox.DrainTimeout it has to stay below KillTimeout.
+// may refuse packets from an address without an owner. With sandbox.DrainTimeout it has to stay well below
+// KillTimeout.
 const faultLinger = 3 * time.Second
 
 // tcpSynSent is TCP_SYN_SENT of the kernel's include/net/tcp_states.h.
@@ -86,7 +87,9 @@ func (t *Task) party(f *fault.Fault) fault.Party {
 		p.Service = *service
 	}
 	t.mu.Lock()
-	p.HostNetwork, p.Running, p.Gateway = t.box.HostNetwork, t.interfaces.connected(), t.interfaces.bridge() != nil
+	p.HostNetwork = t.box.HostNetwork
+	p.Running = t.interfaces.connected()
+	p.Gateway = t.interfaces.bridge() != nil
 	p.NoTUN = t.bare && !t.ownDevice
 	p.AnyNetwork = t.isTest || t.session == nil // the test's command joins the networks of published ports
 	for _, in := range t.interfaces.own() {

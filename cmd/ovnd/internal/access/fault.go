@@ -153,7 +153,7 @@ func keepFault(ctx context.Context, c *cli.CLI, f *ovnd.Fault) error {
 	}
 	report, err := f.End()
 	if err != nil {
-		return fmt.Errorf("the fault has not held until its end: %w", err)
+		return fmt.Errorf("the fault has not held until its end: %s", cli.WithoutDaemon(err))
 	}
 	for _, line := range describeReport(f.FaultRequest, report) {
 		say(line)
