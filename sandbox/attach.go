@@ -59,6 +59,10 @@ func AddInterface(pid int, in Interface) ([]*os.File, error) {
 	return attach.AddInterface(pid, in)
 }
 
+// UpdateAddrs makes a running sandbox gain or lose IPv6. all are its interfaces, with the IPv6
+// addresses and routes that they shall have. Connections over IPv4 go on.
+func UpdateAddrs(pid int, all []Interface) error { return attach.UpdateAddrs(pid, all) }
+
 // RemoveInterface removes an interface from the network of a running sandbox, if it is there.
 func RemoveInterface(pid int, name string) error {
 	return attach.RemoveInterface(pid, name)

@@ -46,9 +46,9 @@ func TestInterfaces(t *testing.T) {
 
 	want := []probedInterface{
 		{"lo", 65536, []string{"127.0.0.1/8", "::1/128"}},
-		// With IPv6, each address is alone in its subnet: see addAddresses.
-		{"eth0", 1450, []string{"10.10.0.3/32"}},
-		{"eth1", 1424, []string{"10.0.1.7/32", "fd00:1::7/64"}},
+		// With IPv6 too, programs see the subnets' masks: see netdev's kernelAddr.
+		{"eth0", 1450, []string{"10.10.0.3/16"}},
+		{"eth1", 1424, []string{"10.0.1.7/24", "fd00:1::7/64"}},
 		{"eth2", 1450, []string{"172.18.0.5/16"}},
 	}
 	if got, want := fmt.Sprint(p.Interfaces), fmt.Sprint(want); got != want {

@@ -23,6 +23,8 @@ type Interface struct {
 	Queues      int            `json:"queues"`
 	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route, also of that for a ULA in Addrs; zero: none
 	Routes      []netip.Prefix `json:"routes,omitempty"` // beyond the subnets, without gateway
+	// Routes6 are the ranges that a ULA in Addrs reaches via the gateway; empty: all, by a default route.
+	Routes6 []netip.Prefix `json:"routes6,omitempty"`
 	// Ingress marks the network of published ports. The sandbox's host name does not
 	// stand for its address there, unless there is no other network.
 	Ingress bool `json:"ingress,omitempty"`

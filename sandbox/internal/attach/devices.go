@@ -48,8 +48,9 @@ type devicesConfig struct {
 	AllServers bool // redirect queries to any server, not only Servers
 	Device     string
 	// Exact creates the interfaces with the given names, and nothing else. Remove is
-	// the name of an interface to remove instead.
+	// the name of an interface to remove instead. With Update the interfaces exist, and get their addresses.
 	Exact  bool
+	Update bool
 	Remove string
 }
 

@@ -30,6 +30,12 @@ func RemoveInterface(pid int, name string) error {
 	return err
 }
 
+// UpdateAddrs makes the interfaces of a running sandbox gain or lose IPv6. See sandbox.UpdateAddrs.
+func UpdateAddrs(pid int, all []model.Interface) error {
+	_, err := changeInterfaces(pid, devicesConfig{Spec: model.Spec{Interfaces: all}, Exact: true, Update: true})
+	return err
+}
+
 func changeInterfaces(pid int, cfg devicesConfig) ([]*os.File, error) {
 	n, err := ProcessNamespace(pid)
 	if err != nil {
@@ -52,7 +58,7 @@ func changeInterfaces(pid int, cfg devicesConfig) ([]*os.File, error) {
 	return files, nil
 }
 
-// change creates the interfaces, or removes one, in this process's network namespace.
+// change creates or updates the interfaces, or removes one, in this process's network namespace.
 func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 	if cfg.Remove != "" {
 		link, err := netlink.LinkByName(cfg.Remove)
@@ -65,12 +71,11 @@ func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 		}
 		return nil, nil
 	}
-	hasIPv6, err := netdev.PrepareHotplug(&cfg.Spec)
-	if err != nil {
-		return nil, err
+	if cfg.Update {
+		return nil, netdev.UpdateAddrs(&cfg.Spec)
 	}
 	for i := range cfg.Spec.Interfaces {
-		q, err := netdev.CreateInterface(&cfg.Spec.Interfaces[i], hasIPv6)
+		q, err := netdev.Hotplug(&cfg.Spec.Interfaces[i])
 		queues = append(queues, q...)
 		if err != nil {
 			return queues, fmt.Errorf("interface %s of network %s: %w", cfg.Spec.Interfaces[i].Name, cfg.Spec.Interfaces[i].NetworkName, err)

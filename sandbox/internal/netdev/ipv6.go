@@ -3,6 +3,8 @@ package netdev
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -26,24 +28,54 @@ func splitULA(in *model.Interface) (others []netip.Prefix, ula netip.Prefix) {
 	return slices.Delete(slices.Clone(in.Addrs), i, i+1), in.Addrs[i]
 }
 
-// addGateway6 gives a device that is up its ULA on the gateway bridge and a default route, if the interface has a
+// addGateway6 gives a device that is up its ULA on the gateway bridge and its routes, if the interface has a
 // ULA. It does nothing in a namespace whose owner has turned IPv6 off.
 func addGateway6(in *model.Interface, link netlink.Link, metric int) error {
 	_, ula := splitULA(in)
 	if !ula.IsValid() {
 		return nil
 	}
-	err := netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(ula), Flags: unix.IFA_F_NODAD})
+	err := netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(ula), Flags: unix.IFA_F_NODAD})
 	if errors.Is(err, unix.EACCES) { // disable_ipv6 is set, and /proc/sys is read-only
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("add address %s: %w", ula, err)
 	}
-	if err := addDefaultRoute(link, ip6.OnBridge(in.Gateway), metric); err != nil {
-		return err
+	for _, p := range routes6(in) {
+		r := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(p), Gw: ip6.OnBridge(in.Gateway).AsSlice(), Priority: metric}
+		if err := netlink.RouteAdd(r); err != nil && !errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("add route %s: %w", p, err)
+		}
 	}
 	awaitLocalRoute(ula.Addr())
+	return deprecateLoopback6()
+}
+
+// routes6 returns the IPv6 ranges that an interface reaches via its gateway.
+func routes6(in *model.Interface) []netip.Prefix {
+	switch _, ula := splitULA(in); {
+	case !ula.IsValid():
+		return nil
+	case len(in.Routes6) > 0:
+		return in.Routes6
+	}
+	return []netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+}
+
+// deprecateLoopback6 keeps 127.0.0.1 the first address of localhost, for clients that try only one and servers on
+// 0.0.0.0. In a namespace with IPv6, glibc returns ::1 first unless that is deprecated (RFC 6724 §6, rule 3).
+// A deprecated address works like any other.
+func deprecateLoopback6() error {
+	const loopbackIndex = 1
+	var forever uint32 = math.MaxUint32
+	addr := &netlink.Addr{
+		LinkIndex: loopbackIndex, IPNet: ipNet(netip.PrefixFrom(netip.IPv6Loopback(), 128)),
+		Flags: unix.IFA_F_NOPREFIXROUTE, ValidLft: int(forever), PreferedLft: 0,
+	}
+	if err := netlink.AddrReplace(nil, addr); err != nil && !errors.Is(err, unix.EACCES) { // disable_ipv6 is set for lo
+		return fmt.Errorf("deprecate ::1: %w", err)
+	}
 	return nil
 }
 
@@ -56,46 +88,4 @@ func awaitLocalRoute(a netip.Addr) {
 			return
 		}
 	}
-}
-
-// PrepareHotplug reports whether this namespace has IPv6 once it has the interfaces of s. If these bring IPv6, it
-// gives the present IPv4 addresses subnets of their own, as addAddresses would have.
-func PrepareHotplug(s *model.Spec) (hasIPv6 bool, err error) {
-	if hasIPv6, err = hasIPv6Address(); err != nil || hasIPv6 || !hasIPv6Interface(s) {
-		return hasIPv6, err
-	}
-	addrs, err := netlink.AddrList(nil, netlink.FAMILY_V4)
-	if err != nil {
-		return true, fmt.Errorf("list addresses: %w", err)
-	}
-	routes, err := netlink.RouteList(nil, netlink.FAMILY_V4)
-	if err != nil {
-		return true, fmt.Errorf("list routes: %w", err)
-	}
-	for _, a := range addrs {
-		onBridge := slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.LinkIndex == a.LinkIndex && r.Gw != nil })
-		if ones, bits := a.Mask.Size(); ones == bits || onBridge || a.Peer != nil || a.IP.IsLoopback() {
-			continue
-		}
-		if err := narrow(a); err != nil {
-			return true, fmt.Errorf("address %s: %w", a.IPNet, err)
-		}
-	}
-	return true, nil
-}
-
-// narrow replaces an address by a /32 and a route to its subnet. The device keeps both all the time, so connections go on.
-func narrow(a netlink.Addr) error {
-	const metric = 1 // beside the kernel's route, which ends with a
-	addr, _ := netip.AddrFromSlice(a.IP.To4())
-	bits, _ := a.Mask.Size()
-	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: a.LinkIndex}}
-	if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(addr, addr.BitLen()))}); err != nil {
-		return err
-	}
-	subnet := ipNet(netip.PrefixFrom(addr, bits).Masked())
-	if err := netlink.RouteAdd(&netlink.Route{LinkIndex: a.LinkIndex, Scope: netlink.SCOPE_LINK, Dst: subnet, Src: a.IP, Priority: metric}); err != nil {
-		return err
-	}
-	return netlink.AddrDel(link, &a)
 }

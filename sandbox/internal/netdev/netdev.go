@@ -42,7 +42,7 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 	var queues []*os.File
 	for i := range s.Interfaces {
 		in := &s.Interfaces[i]
-		q, err := CreateInterface(in, hasIPv6Interface(s))
+		q, err := createInterface(in, hasIPv6Interface(s), 0)
 		if err != nil {
 			return nil, fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
 		}
@@ -86,13 +86,18 @@ func pingGroups(own int64, mapped []user.IDMap) string {
 	return fmt.Sprintf("%d %d", own, min(last, math.MaxInt32))
 }
 
-// CreateInterface creates the device and returns its queues. hasIPv6 is set if the namespace
-// has, or will get, an IPv6 address: see addAddresses.
-func CreateInterface(in *model.Interface, hasIPv6 bool) ([]*os.File, error) {
-	return createInterface(in, hasIPv6, 0)
+// Hotplug adds an interface to the namespace of a running sandbox, and returns its queues. If the interface
+// brings IPv6, the earlier ones need [UpdateAddrs].
+func Hotplug(in *model.Interface) ([]*os.File, error) {
+	hasIPv6, err := hasIPv6Address()
+	if err != nil {
+		return nil, err
+	}
+	return createInterface(in, hasIPv6 || hasIPv6Addr(in), 0)
 }
 
-// createInterface is CreateInterface with a metric for the default routes; 0: the kernel's default.
+// createInterface creates the device and returns its queues. hasIPv6 is set if the namespace has, or will get,
+// an IPv6 address: see kernelAddr. metric is that of the routes via the gateway; 0: the kernel's default.
 func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File, error) {
 	queues, err := createDevice(in)
 	if err != nil {
@@ -105,19 +110,15 @@ func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File,
 	if err != nil {
 		return nil, fmt.Errorf("find the device: %w", err)
 	}
-	routes, err := addAddresses(in, link, hasIPv6)
-	if err != nil {
+	if err := addAddresses(in, link, hasIPv6); err != nil {
 		return nil, err
 	}
 	if err := setLinkUp(in, link, queues); err != nil {
 		return nil, fmt.Errorf("set up: %w", err)
 	}
 	for _, p := range in.Routes {
-		routes = append(routes, netlink.Route{Dst: ipNet(p.Masked())})
-	}
-	for _, r := range routes {
-		r.LinkIndex, r.Scope = link.Attrs().Index, netlink.SCOPE_LINK
-		if err := netlink.RouteAdd(&r); err != nil && !errors.Is(err, fs.ErrExist) {
+		r := &netlink.Route{LinkIndex: link.Attrs().Index, Scope: netlink.SCOPE_LINK, Dst: ipNet(p.Masked())}
+		if err := netlink.RouteAdd(r); err != nil && !errors.Is(err, fs.ErrExist) {
 			return nil, fmt.Errorf("add route %s: %w", r.Dst, err)
 		}
 	}
@@ -148,31 +149,33 @@ func setLinkUp(in *model.Interface, link netlink.Link, queues []*os.File) error 
 	return veth.AwaitCarrier(queues[0], in.Name)
 }
 
-// addAddresses sets the device's addresses and returns the routes to subnets that these
-// do not imply.
-//
-// If the namespace has IPv6, glibc sorts the IPv4 addresses of a name by the number of
-// leading bits that they share with the device's address, if both are in the same
-// subnet (sysdeps/posix/getaddrinfo.c, rule 9). Clients would then always use the same
-// tasks of a service without a VIP. To avoid that, the address gets a subnet of its
-// own. No name leads to the gateway bridge or the ingress network, so these keep theirs.
-func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) (routes []netlink.Route, err error) {
-	sorted := hasIPv6 && !in.Gateway.IsValid() && !in.Ingress
-	addrs, _ := splitULA(in) // see addGateway6
+// addAddresses sets the device's addresses, except for its ULA: see addGateway6.
+func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) error {
+	addrs, _ := splitULA(in)
 	for _, p := range addrs {
-		own := p
-		if a := p.Addr(); sorted && a.Is4() && !p.IsSingleIP() {
-			own = netip.PrefixFrom(a, a.BitLen())
-			routes = append(routes, netlink.Route{Dst: ipNet(p.Masked()), Src: a.AsSlice()})
-		}
-		// Duplicate address detection is not needed, because the swarm's allocator
-		// gives each address only once.
-		addr := &netlink.Addr{IPNet: ipNet(own), Flags: unix.IFA_F_NODAD}
-		if err := netlink.AddrAdd(link, addr); err != nil {
-			return nil, fmt.Errorf("add address %s: %w", p, err)
+		if err := netlink.AddrAdd(link, kernelAddr(in, p, hasIPv6)); err != nil {
+			return fmt.Errorf("add address %s: %w", p, err)
 		}
 	}
-	return routes, nil
+	return nil
+}
+
+// kernelAddr returns an address of an interface in the form that its device gets.
+//
+// If the namespace has IPv6, glibc sorts the IPv4 addresses of a name by the number of leading bits that they
+// share with the device's address, if both are in its subnet (sysdeps/posix/getaddrinfo.c, rule 9). Clients would
+// then always use the same tasks of a service without a VIP. The form "10.0.1.5 peer 10.0.1.0/24" avoids that:
+// the sort takes the peer for the device's address, and finds no subnet for 10.0.1.5. getifaddrs(3) and
+// SIOCGIFNETMASK still report 10.0.1.5/24, which servers need that trust their own subnet.
+// No name leads to the gateway bridge or the ingress network, so these keep the usual form.
+func kernelAddr(in *model.Interface, p netip.Prefix, hasIPv6 bool) *netlink.Addr {
+	// Duplicate address detection is not needed, because the swarm's allocator gives each address only once.
+	addr := &netlink.Addr{IPNet: ipNet(p), Flags: unix.IFA_F_NODAD}
+	hasNames := !in.Gateway.IsValid() && !in.Ingress
+	if hasIPv6 && hasNames && p.Addr().Is4() && p != p.Masked() {
+		addr.Peer = ipNet(p.Masked())
+	}
+	return addr
 }
 
 func addDefaultRoute(link netlink.Link, gateway netip.Addr, metric int) error {

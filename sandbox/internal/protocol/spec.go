@@ -108,7 +108,7 @@ func ValidateInterface(in *model.Interface) error {
 	if in.Queues < 1 || in.Queues > maxQueues {
 		return fmt.Errorf("%d queues are not in 1 to %d", in.Queues, maxQueues)
 	}
-	for _, p := range slices.Concat(in.Addrs, in.Routes) {
+	for _, p := range slices.Concat(in.Addrs, in.Routes, in.Routes6) {
 		if !p.IsValid() {
 			return errors.New("an address or route is missing or malformed")
 		}
