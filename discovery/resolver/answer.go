@@ -124,7 +124,7 @@ func (c *client) refuse(q *query) *dns.Msg {
 func (c *client) fromHosts(q *query) *dns.Msg {
 	if addrs := c.hostsEntry(q); len(addrs) > 0 {
 		q.source = fromOutside
-		return c.addresses(q, addrs, 0)
+		return c.addresses(q, c.routable(addrs), 0)
 	}
 	if c.inside == nil && c.scope.NdotsSet && q.asksAddress() && !strings.Contains(q.name, ".") {
 		return q.reply() // the client continues with its search domains

@@ -44,7 +44,7 @@ func (c *client) resolve(ctx context.Context, q *query) *dns.Msg {
 		reply = c.fromHosts(q)
 	}
 	if reply == nil {
-		reply = c.forward(ctx, q)
+		reply = c.withoutUnroutable(ctx, q, c.forward(ctx, q))
 	}
 	return reply
 }

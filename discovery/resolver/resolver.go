@@ -70,6 +70,9 @@ type Scope struct {
 	// ([Conf.NdotsSet]). Unknown names of a single label then get an empty answer,
 	// after which the client tries its search domains, as in Docker.
 	NdotsSet bool
+	// HasRoute, if not nil, reports whether the client may reach an address outside. A name that it reaches
+	// only over IPv6 gets no IPv4 addresses.
+	HasRoute func(netip.Addr) bool
 	// Answered, if not nil, is called before the answer to each question for IPv4 addresses is sent. name is in
 	// lower case and without the final dot. addrs is empty if the name did not resolve.
 	Answered func(name string, addrs []netip.Addr)
