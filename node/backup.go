@@ -44,7 +44,7 @@ func (n *Node) BackupSwarm(ctx context.Context, req types.BackupRequest, others 
 	m := backup.Manifest{
 		Version: version, Created: time.Now().UTC().Truncate(time.Second), NodeID: state.NodeID, Hostname: n.cfg.Hostname,
 		Labels: n.cfg.Labels, Locked: state.Locked, Volumes: plan.Own, Omitted: plan.Omitted, Copies: plan.Copies, Lacking: plan.Lacking,
-		SwarmID: state.SwarmID, Warnings: plan.Warnings,
+		SwarmID: state.SwarmID, Warnings: plan.Warnings, NoIPv6: !n.IPv6(),
 	}
 	return backupResult(plan, state.Locked), func(ctx context.Context, to io.Writer) error {
 		w, err := backup.NewWriter(to, m, state.Store)

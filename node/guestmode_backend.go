@@ -52,6 +52,7 @@ func (g *guestNode) Status(context.Context) (types.Status, error) {
 	st.Sidecars = g.sidecars.States()
 	g.programs.Describe(&st)
 	g.networks.AddStatus(&st)
+	g.tasks.DescribeIPv6(&st)
 	g.addLimits(&st)
 	return st, nil
 }

@@ -33,6 +33,7 @@ type Restored struct {
 	Copies   []RestoredCopy
 	Lacking  []string // describes the volumes of other nodes that the backup lacks
 	Warnings []string // what else the backup lacks, and what files have not got back
+	NoIPv6   bool     // the manager gave its tasks no IPv6: see Config.NoIPv6
 	cluster.Placement
 }
 
@@ -92,7 +93,7 @@ type restoreJob struct {
 
 func (j *restoreJob) result() Restored {
 	m := &j.archive.Manifest
-	r := Restored{Created: m.Created, Volumes: m.Volumes, Lacking: m.Lacking, Placement: j.placement}
+	r := Restored{Created: m.Created, Volumes: m.Volumes, Lacking: m.Lacking, Placement: j.placement, NoIPv6: m.LacksIPv6()}
 	r.Missing = slices.DeleteFunc(m.Omitted, j.images.Volumes.Has)
 	r.Warnings = m.Warnings
 	for _, loss := range j.losses {

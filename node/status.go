@@ -29,6 +29,7 @@ func (n *Node) Status(ctx context.Context) (types.Status, error) {
 		}
 		m.AddStatus(&st, info.ControlAvailable)
 	}
+	n.tasks.DescribeIPv6(&st)
 	n.addLimits(&st)
 	return st, nil
 }

@@ -34,6 +34,7 @@ const (
 	WarnDescriptors      = "descriptors-short"
 	WarnMemory           = "memory-short"
 	WarnDiskFull         = "disk-full"
+	WarnStandIn          = "stand-in-address"
 )
 
 // A Warning is something that is wrong with a node now.

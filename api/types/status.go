@@ -39,6 +39,8 @@ type Status struct {
 	Flows    FlowState      `json:"Flows"`
 	// TUN tells whether tasks run in namespaces with TUN devices.
 	TUN TUNState `json:"TUN"`
+	// IPv6 tells whether tasks get IPv6 if the machine has it. It is nil on macOS and Windows, and before version 0.7.
+	IPv6 *bool `json:"IPv6,omitempty"`
 	// Proxies are the proxies, forwarded ports and exposed programs of this node.
 	Proxies []ProxyState `json:"Proxies"`
 	// Sidecars are the applications for which this node is a sidecar.

@@ -56,7 +56,12 @@ type Manifest struct {
 	Copies   []Copy            `json:",omitempty"` // volumes of other nodes
 	Lacking  []string          `json:",omitempty"` // see Plan
 	Warnings []string          `json:",omitempty"` // likewise
+	NoIPv6   bool              `json:",omitempty"` // the node had IPv6 turned off: see LacksIPv6
 }
+
+// LacksIPv6 reports whether the node had IPv6 turned off, or was older than version 0.6, which brought
+// both IPv6 and SwarmID.
+func (m *Manifest) LacksIPv6() bool { return m.NoIPv6 || m.SwarmID == "" }
 
 // names returns the names of all volumes in the archive.
 func (m *Manifest) names() []string {

@@ -3,6 +3,7 @@ package backup
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/json"
 	"errors"
 	"io"
 	"strings"
@@ -94,4 +95,15 @@ func FuzzReader(f *testing.F) {
 			t.Errorf("read = %d bytes, %q", len(text), err)
 		}
 	})
+}
+
+func TestLacksIPv6(t *testing.T) {
+	for text, want := range map[string]bool{
+		`{"Version":"dev"}`: true, `{"SwarmID":"s"}`: false, `{"SwarmID":"s","NoIPv6":true}`: true,
+	} {
+		var m Manifest
+		if err := json.Unmarshal([]byte(text), &m); err != nil || m.LacksIPv6() != want {
+			t.Errorf("%s: want %t; %v", text, want, err)
+		}
+	}
 }

@@ -87,7 +87,8 @@ type Config struct {
 	// HostLoopback lets sandboxes reach the machine's 127.0.0.1 at the address of
 	// the gateway bridge.
 	HostLoopback bool
-	// NoIPv6 leaves new sandboxes without IPv6 on the gateway bridge, even if the machine has it.
+	// NoIPv6 leaves new sandboxes without IPv6 on the gateway bridge, even if the machine has it. A client of
+	// the API can change that while the node runs.
 	NoIPv6 bool
 	// Seal says with which nodes the packets of plain networks are sealed: "public" (the
 	// default), "all" or "none".

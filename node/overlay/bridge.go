@@ -13,7 +13,6 @@ import (
 	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
-	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
@@ -142,17 +141,13 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netst
 }
 
 // BridgeInterface returns a sandbox's interface on the gateway bridge, with an address that
-// is not in taken. It has a ULA too if the machine has IPv6 at this moment.
+// is not in taken. The caller may add its ULA.
 func (m *Membership) BridgeInterface(name string, taken map[netip.Addr]bool) (sandbox.Interface, error) {
 	addr, err := m.bridge.address(taken)
 	if err != nil {
 		return sandbox.Interface{}, err
 	}
-	in := m.bridge.connect(name, addr, m.sw.Workers())
-	if !m.overlay.cfg.NoIPv6 && netmon.RoutesIPv6() {
-		in.Addrs = append(in.Addrs, ip6.PrefixOnBridge(in.Addrs[0]))
-	}
-	return in, nil
+	return m.bridge.connect(name, addr, m.sw.Workers()), nil
 }
 
 // HostAddr returns the address at which sandboxes reach servers of the machine.

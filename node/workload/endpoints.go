@@ -60,9 +60,9 @@ func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.
 // connectDeviceLocked connects a device to the switch and announces its address. The
 // addresses come from the node's own record, never from the init.
 func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
-	addrs := make([]netip.Addr, len(in.Addrs))
-	for i, p := range in.Addrs {
-		addrs[i] = p.Addr()
+	var addrs []netip.Addr
+	for _, p := range in.portAddrs() {
+		addrs = append(addrs, p.Addr())
 	}
 	t.protectLocked(in, t.connections)
 	meter := t.meterLocked(in)

@@ -106,6 +106,9 @@ func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
 	if err := t.connectDeviceLocked(in, dev, t.session); err != nil {
 		return err
 	}
+	if bringsIPv6 := len(in.Addrs) > 1; bringsIPv6 {
+		t.warn("adapt its IPv4 addresses to IPv6", t.updateAddrsLocked())
+	}
 	return t.interfacesChangedLocked()
 }
 
@@ -185,10 +188,7 @@ func (t *Task) updateHosts(ctx context.Context) {
 	}
 	t.mu.Lock()
 	box, pid := t.sandboxLocked(), t.init.PID
-	box.Interfaces = nil
-	for _, in := range t.interfaces {
-		box.Interfaces = append(box.Interfaces, in.Interface)
-	}
+	box.Interfaces = t.interfaces.devices()
 	t.mu.Unlock()
 	root, err := containerfs.Open(pid)
 	if err == nil {

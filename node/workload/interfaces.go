@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
@@ -43,12 +44,30 @@ type networkInterface struct {
 
 func (in *networkInterface) addr() netip.Addr { return in.Addrs[0].Addr() }
 
+// portAddrs returns the addresses of the interface's port. On the gateway bridge these always include the ULA,
+// because a port cannot change, and the task may get IPv6 while it runs.
+func (in *networkInterface) portAddrs() []netip.Prefix {
+	if in.attachment != nil {
+		return in.Addrs
+	}
+	return []netip.Prefix{in.Addrs[0], ip6.PrefixOnBridge(in.Addrs[0])}
+}
+
 func (in *networkInterface) onIngress() bool {
 	return in.attachment != nil && in.attachment.Network.Ingress
 }
 
 // An interfaceList has a task's interfaces in the order of their creation.
 type interfaceList []*networkInterface
+
+// devices returns the interfaces as a sandbox knows them.
+func (l interfaceList) devices() []sandbox.Interface {
+	list := make([]sandbox.Interface, len(l))
+	for i, in := range l {
+		list[i] = in.Interface
+	}
+	return list
+}
 
 // attached returns the interfaces without that on the gateway bridge.
 func (l interfaceList) attached() interfaceList {
@@ -122,7 +141,14 @@ func (l interfaceList) aliasOf(in *networkInterface) netip.Addr {
 type taskAddr struct {
 	networkID string
 	addr      netip.Addr
-	ula       netip.Addr // on the gateway bridge; zero: none
+	ula       netip.Addr     // on the gateway bridge; zero: none
+	routes6   []netip.Prefix // see sandbox.Interface
+}
+
+// reaches6 reports whether the task has a route to an IPv6 address outside.
+func (to *taskAddr) reaches6(a netip.Addr) bool {
+	contains := func(p netip.Prefix) bool { return p.Contains(a) }
+	return to.ula.IsValid() && (len(to.routes6) == 0 || slices.ContainsFunc(to.routes6, contains))
 }
 
 // hostAddr returns the address to which ports in host mode lead: on the gateway bridge or, if
@@ -138,6 +164,7 @@ func (l interfaceList) hostAddr() *taskAddr {
 	to := &taskAddr{networkID: in.NetworkID, addr: in.addr()}
 	if in.attachment == nil && len(in.Addrs) > 1 {
 		to.ula = in.Addrs[1].Addr()
+		to.routes6 = in.Routes6
 	}
 	return to
 }

@@ -139,7 +139,11 @@ func bindSocket(pid, theirs int, inode uint64) error {
 // Warnings names the tasks with rules that may be open at the machine's addresses.
 func (r *Runner) Warnings() (warnings []types.Warning) {
 	for _, t := range r.all() {
-		if !t.bare || t.hasEnded() {
+		if t.hasEnded() {
+			continue
+		}
+		warnings = append(warnings, t.standInWarnings()...)
+		if !t.bare {
 			continue
 		}
 		t.mu.Lock()

@@ -127,7 +127,11 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 			return nil, overlay.ErrNotConnected
 		}
 		addr := server.addrFor(client.Addr(), to, int(t.netPID.Load()))
-		return m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(addr, port.Target))
+		conn, err := m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(addr, port.Target))
+		if err == nil && client.Addr().Unmap().Is6() {
+			t.noteStandIn(conn, port.Target)
+		}
+		return conn, err
 	})
 	if err == nil {
 		p.Port = p.forward.Port()

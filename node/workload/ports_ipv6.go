@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"sync"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/prometheus/procfs"
 
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
 // rereadFactor keeps a flood of clients from making the node read /proc all the time: an answer is used this many
@@ -29,7 +32,8 @@ type ipv6Server struct {
 
 // addrFor returns the task's address for a client. pid is a process in the task's network namespace.
 func (s *ipv6Server) addrFor(client netip.Addr, to *taskAddr, pid int) netip.Addr {
-	if !client.Unmap().Is6() || !to.ula.IsValid() {
+	canAnswer := to.reaches6(client) || client.IsLoopback() && to.ula.IsValid() // that one appears as the gateway
+	if !client.Unmap().Is6() || !canAnswer {
 		return to.addr
 	}
 	s.mu.Lock()
@@ -46,6 +50,36 @@ func (s *ipv6Server) addrFor(client netip.Addr, to *taskAddr, pid int) netip.Add
 		return to.ula
 	}
 	return to.addr
+}
+
+// noteStandIn warns when a server of the task first sees a stand-in, as the source of conn.
+func (t *Task) noteStandIn(conn net.Conn, target uint16) {
+	if t.standInPort.Load() != 0 {
+		return
+	}
+	from, _ := netip.ParseAddrPort(conn.LocalAddr().String()) // both kinds of address have this form
+	if ip6.IsStandIn(from.Addr()) && t.standInPort.CompareAndSwap(0, uint32(target)) {
+		w := t.standInWarnings()[0]
+		t.runner.log.Warn("a server sees stand-in addresses for IPv6 clients", "task", t.Name(), "cause", w.Cause, "remedy", w.Remedy)
+	}
+}
+
+// standInWarnings returns one warning if a server of the task has seen a stand-in.
+func (t *Task) standInWarnings() []types.Warning {
+	port := t.standInPort.Load()
+	if port == 0 {
+		return nil
+	}
+	remedy := "Make it listen on :: too"
+	if to := t.hostAddr.Load(); to == nil || !to.ula.IsValid() {
+		remedy = `Give the task IPv6 ("ovnd up --ipv6", and no sysctl disable_ipv6) and make it listen on ::`
+	}
+	return []types.Warning{{
+		Code: types.WarnStandIn, Level: types.LevelWarning,
+		Cause: fmt.Sprintf("Port %d of %s sees IPv6 clients at stand-in addresses in 240.0.0.0/4, "+
+			"which Python, Symfony and others count as private: if it trusts private clients, it trusts these strangers", port, t.Name()),
+		Remedy: remedy + ", or publish the port on an IPv4 address only",
+	}}
 }
 
 // hasAddr6 reports whether the network namespace of a process has an IPv6 address. A task loses its ULA by the

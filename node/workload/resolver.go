@@ -143,6 +143,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 	// If the file of the node's own container was replaced, the resolver in the
 	// original file knows names without a dot.
 	sc := resolver.Scope{Internal: !t.reachesOutsideLocked(), NdotsSet: conf.NdotsSet() && t.resolver.restoreFile == nil, Guard: t.guard}
+	sc.HasRoute = t.hasRoute
 	if t.spec != nil && len(t.spec.DNS) > 0 {
 		sc.Upstreams = conf.Upstreams()
 	}
@@ -150,7 +151,7 @@ func (t *Task) resolverScopeLocked() resolver.Scope {
 		sc.Search = conf.Search
 	}
 	for _, in := range t.interfaces {
-		for _, addr := range in.Addrs {
+		for _, addr := range in.portAddrs() {
 			sc.Subnets = append(sc.Subnets, addr.Masked())
 		}
 	}

@@ -62,6 +62,7 @@ type Runner struct {
 	// CPUs to the data path.
 	starting chan struct{}
 	backup   atomic.Pointer[backupRun] // nil: none pauses tasks
+	noIPv6   atomic.Bool
 
 	mu         sync.Mutex
 	membership *overlay.Membership // nil: in no swarm
@@ -78,6 +79,7 @@ func New(cfg Config) (*Runner, error) {
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
 	}
+	r.noIPv6.Store(cfg.Node.NoIPv6)
 	if cfg.Node.Test.Isolated {
 		r.localhost = localhost.New(r.log)
 	}

@@ -55,6 +55,8 @@ type Task struct {
 	health   atomic.Pointer[health.State] // nil before the first check
 	hostAddr atomic.Pointer[taskAddr]     // where its ports in host mode lead
 	netPID   atomic.Int32                 // a process in its network namespace; 0 before the init has connected
+	// standInPort is the port of its first server that has seen a stand-in for an IPv6 client; 0: none.
+	standInPort atomic.Uint32
 
 	pause taskPause
 
@@ -146,10 +148,7 @@ func (t *Task) InitPID() int {
 // sandboxLocked returns the task's sandbox with the interfaces that its init knows.
 func (t *Task) sandboxLocked() sandbox.Spec {
 	box := t.box
-	box.Name, box.Interfaces = t.Name(), make([]sandbox.Interface, 0, len(t.interfaces))
-	for _, in := range t.interfaces.ofInit() {
-		box.Interfaces = append(box.Interfaces, in.Interface)
-	}
+	box.Name, box.Interfaces = t.Name(), t.interfaces.ofInit().devices()
 	return box
 }
 

@@ -47,3 +47,8 @@ func StandIn(client netip.Addr) netip.Addr {
 	binary.BigEndian.PutUint32(v4[:], min(first|binary.BigEndian.Uint32(sum[:]), broadcast-1))
 	return netip.AddrFrom4(v4)
 }
+
+// IsStandIn reports whether a may be a result of [StandIn].
+func IsStandIn(a netip.Addr) bool { return standIns.Contains(a.Unmap()) }
+
+var standIns = netip.MustParsePrefix("240.0.0.0/4")

@@ -1,8 +1,11 @@
 package netmon
 
 import (
+	"errors"
 	"net"
 	"net/netip"
+
+	"golang.org/x/sys/unix"
 )
 
 // AddrTowards returns the local address of packets to dst (host:port). It connects a UDP socket, which
@@ -14,6 +17,13 @@ func AddrTowards(dst string) (netip.Addr, error) {
 	}
 	defer conn.Close()
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone(""), nil
+}
+
+// HasRoute reports whether the machine may reach an address. It is false only if the routing table denies that.
+func HasRoute(to netip.Addr) bool {
+	const anyPort = 9
+	_, err := AddrTowards(netip.AddrPortFrom(to, anyPort).String())
+	return !errors.Is(err, unix.ENETUNREACH) && !errors.Is(err, unix.EHOSTUNREACH) && !errors.Is(err, unix.EADDRNOTAVAIL)
 }
 
 // DefaultAddr returns the machine's address on its default route, or 127.0.0.1 if it has none.

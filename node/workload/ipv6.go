@@ -1,0 +1,149 @@
+package workload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// A task reaches the outside over IPv6 by a ULA on the gateway bridge. It has one if the node has IPv6 turned on,
+// the machine has IPv6, and the task's sysctls do not disable it.
+
+// switchTimeout is how long SetIPv6 waits for a task that is starting.
+const switchTimeout = 20 * time.Second
+
+// IPv6 reports whether the node has IPv6 turned on.
+func (r *Runner) IPv6() bool { return !r.noIPv6.Load() }
+
+// SetIPv6 turns IPv6 on or off for new tasks, and for the running tasks of services and containers. These also get
+// the machine's present routes. No task ends.
+func (r *Runner) SetIPv6(ctx context.Context, on bool) types.IPv6Response {
+	r.noIPv6.Store(!on)
+	var res types.IPv6Response
+	_, res.MachineHasIPv6 = netmon.Routes6()
+	for _, t := range r.all() {
+		changed, err := t.followIPv6(ctx)
+		if err != nil && !t.hasEnded() {
+			res.Warnings = append(res.Warnings, fmt.Sprintf("%s keeps its IPv6 as it is until it starts again: %v", t.Name(), err))
+		} else if changed {
+			res.Changed++
+		}
+	}
+	r.log.Info("IPv6 for tasks was set", "on", on, "changed", res.Changed)
+	return res
+}
+
+// DescribeIPv6 adds the node's setting to a status. It removes the ULAs that tasks do not have from the ports:
+// see networkInterface.portAddrs.
+func (r *Runner) DescribeIPv6(st *types.Status) {
+	st.IPv6 = new(r.IPv6())
+	unused := make(map[netip.Addr]bool)
+	for _, t := range r.all() {
+		if to := t.hostAddr.Load(); to != nil && to.networkID == overlay.BridgeID && !to.ula.IsValid() {
+			unused[ip6.OnBridge(to.addr)] = true
+		}
+	}
+	for i := range st.Ports {
+		p := &st.Ports[i]
+		p.Addresses = slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool { return unused[a] })
+	}
+}
+
+// withIPv6 returns the task's interface on the gateway bridge with the ULA and routes that it shall have now.
+func (t *Task) withIPv6(bridge sandbox.Interface) sandbox.Interface {
+	bridge.Addrs, bridge.Routes6 = bridge.Addrs[:1:1], nil
+	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, bridge.Name)
+	if optedOut || !t.runner.IPv6() {
+		return bridge
+	}
+	if routes, ok := netmon.Routes6(); ok {
+		bridge.Addrs = append(bridge.Addrs, ip6.PrefixOnBridge(bridge.Addrs[0]))
+		bridge.Routes6 = routes
+	}
+	return bridge
+}
+
+// disablesIPv6 reports whether sysctls turn IPv6 off for a device. In Docker "default" does too, because the
+// devices are added later.
+func disablesIPv6(sysctls map[string]string, device string) bool {
+	return slices.ContainsFunc([]string{"all", "default", device}, func(name string) bool {
+		value, _ := strconv.Atoi(strings.TrimSpace(sysctls["net.ipv6.conf."+name+".disable_ipv6"])) // the shim refuses other texts
+		return value != 0
+	})
+}
+
+// followIPv6 gives the task the IPv6 that a new one would get, and reports whether that has changed anything.
+func (t *Task) followIPv6(ctx context.Context) (changed bool, err error) {
+	if changed, err = t.updateIPv6(); !errors.Is(err, errStarting) {
+		return changed, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, switchTimeout)
+	defer cancel()
+	if t.waitFor(ctx, t.connected) != nil {
+		return false, errStarting
+	}
+	return t.updateIPv6()
+}
+
+var (
+	errStarting   = errors.New("it is still starting")
+	errNotManaged = errors.New("its namespace belongs to a command, a sidecar or another engine")
+)
+
+func (t *Task) updateIPv6() (changed bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	bridge := t.interfaces.bridge()
+	if bridge == nil || !t.state.live() {
+		return false, nil
+	}
+	have, want := bridge.Interface, t.withIPv6(bridge.Interface)
+	switch {
+	case len(want.Addrs) == len(have.Addrs) && slices.Equal(want.Routes6, have.Routes6):
+		return false, nil
+	case t.owner == ownerCommand || t.bare:
+		return false, errNotManaged
+	case t.state != statePreparing && t.session == nil:
+		return false, errStarting
+	}
+	bridge.Addrs, bridge.Routes6 = want.Addrs, want.Routes6
+	if err := t.updateAddrsLocked(); err != nil {
+		bridge.Addrs, bridge.Routes6 = have.Addrs, have.Routes6
+		return false, err
+	}
+	t.hostAddr.Store(t.interfaces.hostAddr())
+	t.warn("save its record", t.saveLocked())
+	return true, nil
+}
+
+// updateAddrsLocked gives the devices of a running task the IPv6 of its interfaces.
+func (t *Task) updateAddrsLocked() error {
+	if t.session == nil {
+		return nil // the init will create them
+	}
+	return sandbox.UpdateAddrs(t.init.PID, t.interfaces.devices())
+}
+
+// hasRoute reports whether the task may reach an address outside. Without a ULA it is true for all IPv4
+// addresses, since the task has no other choice. It does not take the mutex.
+func (t *Task) hasRoute(a netip.Addr) bool {
+	to := t.hostAddr.Load()
+	if to == nil || !to.ula.IsValid() {
+		return a.Is4()
+	}
+	if a.Is6() && !to.reaches6(a) {
+		return false
+	}
+	return netmon.HasRoute(a)
+}
