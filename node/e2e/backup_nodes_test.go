@@ -47,6 +47,7 @@ func TestBackupOfWorker(t *testing.T) {
 	file, later := filepath.Join(dir, "swarm.tar.gz"), filepath.Join(dir, "later.tar.gz")
 	table := func(n *node) string { return filepath.Join(n.stateDir, "volumes/data/_data/file") }
 	hasAttributes := unix.Setxattr(table(w), "user.etag", []byte("1"), 0) == nil
+	old.must("up", "--no-ipv6")
 	expectRefusal(t, old.run("swarm", "backup", "--volumes", file), "the backup would lack private on n2")
 	expectBackup(old, file, "on other nodes: data on n2.", "lacks volumes of other nodes: private on n2 (it gives only")
 	w.waitLog("action=backup")
@@ -57,6 +58,9 @@ func TestBackupOfWorker(t *testing.T) {
 	w.waitMentions("No manager answers", "status", "--format", "{{json .Warnings}}")
 
 	m := restoredNode(newNode(t, hosts[2], "living", addrs[2]), file)
+	if *m.status().IPv6 {
+		t.Error("the restored manager has turned IPv6 on")
+	}
 	if r := w.run("up", "--join", m.token("worker"), hostPort(m.addr, 2377)); r.code != 0 || strings.Contains(r.stderr, old.addr) {
 		t.Errorf("up with the new address: %+v", r)
 	}
@@ -140,7 +144,11 @@ func TestBackupWithReleaseAsWorker(t *testing.T) {
 			t.Fatal(err)
 		}
 		file := filepath.Join(filepath.Dir(m.stateDir), "swarm.tar.gz")
-		expectBackup(m, file, "on other nodes: data on n2.", "node n2 runs an earlier version")
+		texts := []string{"on other nodes: data on n2."}
+		if strings.HasSuffix(earlier, fifthRelease) { // later ones keep holes
+			texts = append(texts, "node n2 runs an earlier version")
+		}
+		expectBackup(m, file, texts...)
 		w.upgrade()
 		m.waitSucceeds("swarm", "backup", "--volumes", file)
 		w.must("exec", "db.1", "sh", "-c", "cat /bin/ovnd >/data/large")

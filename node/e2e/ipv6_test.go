@@ -1,16 +1,21 @@
 package e2e
 
 import (
-	"bytes"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/lab"
 )
@@ -90,14 +95,13 @@ func TestIPv6(t *testing.T) {
 	machine, outside := machineAndOutside(t)
 	machine.Sysctl("net/ipv4/ping_group_range", "0 0")
 	n := newNode(t, machine, "n1", machine4).up()
-	n.must("network", "create", "--attachable", "net")
+	n.must("network", "create", "--attachable", "--subnet", "10.10.0.0/24", "net")
 	n.startAgent("--network", "net").wantAddrs("/24 172.18.0.2/16$")
 
 	machine.Addr("ens3", machine6+"/64")
 	job := n.startAgent("--network", "net", "--name", "job")
 	job.mustAsk(nil, "send", outside6, "3000000")
-	// With a /24 glibc would sort the addresses of a dnsrr service.
-	job.wantAddrs("/32 172.18.0.3/16 fd6f:766e:6400::ac12:3/112")
+	job.wantAddrs("/24 172.18.0.3/16 fd6f:766e:6400::ac12:3/112")
 	job.background("udp", outside6, "3", "20000")(t, 3)
 	job.mustAsk(nil, "ping6", outside6)
 	n.waitFlows([]string{"container:job " + outside6 + " 7000 ok 1 3000032", "container:job " + outside6 + " 7000 ok 1 120000"}, "--from", "job")
@@ -105,7 +109,13 @@ func TestIPv6(t *testing.T) {
 	n.serveClientAddrs("--network", "net")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
 	outside.waitSeenAs(outside6, machine6, onlyIPv6Port)
+	if s := n.status(); hasWarningCode(s, types.WarnStandIn) {
+		t.Errorf("before the first stand-in the node warns: %v", s.Warnings)
+	}
 	outside.waitSeenAs(outsideStandIn, machine6, onlyIPv4Port)
+	if w := n.waitWarning(types.WarnStandIn); !strings.Contains(w.Cause, "Port "+onlyIPv4Port+" of edge.1.") {
+		t.Errorf("the warning is %q", w)
+	}
 	outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
 
 	const edge = "fd6f:766e:6400::ac12:4"
@@ -116,9 +126,15 @@ func TestIPv6(t *testing.T) {
 	n.must("network", "create", "--attachable", "--internal", "--subnet", "10.20.0.0/24", "closed")
 	n.startAgent("--network", "closed").wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
 	testIPv6ByConnect(n)
+	testSwitchIPv6(n, outside)
+	testOnlyIPv6Leads(n, outside)
 
 	n.must("service", "update", "-q", "--sysctl-add", "net.ipv6.conf.all.disable_ipv6=1", "edge")
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
+	n.must("up", "--ipv6")
+	n.wantIPv4Form("edge.1", usualForm)
+	n.must("service", "update", "-q", "--sysctl-rm", "net.ipv6.conf.all.disable_ipv6", "edge")
+	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
 
 	machine.Sysctl("net/ipv6/conf/ens3/disable_ipv6", "1")
 	for _, network := range []string{"udp", "tcp"} {
@@ -127,41 +143,166 @@ func TestIPv6(t *testing.T) {
 	n.startAgent("--network", "net").wantAddrs("/16$")
 }
 
-// testIPv6ByConnect: a running container gets IPv6 with its first open network. Its earlier address becomes a /32,
-// which has no broadcast address, and keeps the route to its subnet.
-func testIPv6ByConnect(n *node) {
-	n.must("image", "load", "-i", saveImage(n.t, "team/app:1", runtime.GOARCH))
-	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "team/app:1")
-	n.must("network", "connect", "net", "late")
-	n.must("check", "late", withPort(outside6, agentPort))
-	routes, err := os.ReadFile("/proc/" + n.must("inspect", "-f", "{{.State.Pid}}", "late") + "/net/fib_trie")
-	if !regexp.MustCompile(`10\.20\.0\.0\s+/24 link UNICAST`).Match(routes) || bytes.Contains(routes, []byte("10.20.0.255")) {
-		n.t.Errorf("the container's routes: %v\n%s", err, routes)
+// The forms of a task's first IPv4 address, as `ip addr` prints them.
+const (
+	usualForm = `inet 10\.[0-9.]+/24 `
+	peerForm  = `inet 10\.[0-9.]+ peer 10\.[0-9.]+\.0/24 `
+)
+
+// ip runs that program in the network namespace of a task or container.
+func (n *node) ip(task string, args ...string) string {
+	n.t.Helper()
+	netns := "--net=/proc/" + n.must("inspect", "-f", "{{.State.Pid}}", task) + "/ns/net"
+	out, err := exec.Command(lab.Program(n.t, "nsenter"), append([]string{netns, lab.Program(n.t, "ip")}, args...)...).CombinedOutput()
+	if err != nil {
+		n.t.Fatalf("ip %s: %v: %s", args, err, out)
+	}
+	return string(out)
+}
+
+// wantIPv4Form fails the test unless a task's first device has one IPv4 address, in a form, and one route.
+func (n *node) wantIPv4Form(task, form string) {
+	n.t.Helper()
+	got := n.ip(task, "-4", "-o", "addr", "show", "dev", "eth0") + n.ip(task, "-4", "route", "show", "dev", "eth0")
+	if !regexp.MustCompile(form).MatchString(got) || strings.Count(got, "\n") != 2 {
+		n.t.Errorf("%s has\n%swant %s", task, got, form)
 	}
 }
 
-// TestUpgradeToIPv6: a task from before IPv6 keeps working, and one with IPv6 keeps that. Later programs
-// stand for the old one with --no-ipv6.
+// testIPv6ByConnect: a running container gets IPv6 with its first open network. Its earlier address changes its form.
+func testIPv6ByConnect(n *node) {
+	n.must("image", "load", "-i", saveImage(n.t, "team/app:1", runtime.GOARCH))
+	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "team/app:1")
+	n.wantIPv4Form("late", usualForm)
+	n.must("network", "connect", "net", "late")
+	n.must("check", "late", withPort(outside6, agentPort))
+	n.wantIPv4Form("late", peerForm)
+}
+
+// wantOrderOfNames fails the test if glibc returns ::1 first for localhost, or sorts the addresses of a subnet as it
+// would those of a dnsrr service: the nearest first.
+func (n *node) wantOrderOfNames() {
+	n.t.Helper()
+	for name, first := range map[string]string{"localhost": "127.0.0.1 ", "many": "10.10.0.200 "} {
+		if got := n.must("exec", "idle.1", lab.Program(n.t, "getent"), "ahosts", name); !strings.HasPrefix(got, first) || strings.Count(got, "STREAM") < 2 {
+			n.t.Errorf("%s is\n%s", name, got)
+		}
+	}
+}
+
+// testSwitchIPv6 turns IPv6 off and on for running tasks. They follow the machine's routes then.
+func testSwitchIPv6(n *node, outside *sandbox) {
+	t := n.t
+	n.serve("idle", "--network", "net", "--host", "many:10.10.0.200", "--host", "many:10.10.0.30", "--env", "RESOLV_MULTI=on", "host", "sleep", "1000")
+	n.wantOrderOfNames()
+	if routes := n.ip("idle.1", "-6", "route"); strings.Contains(routes, "default") || !strings.Contains(routes, "2001:db8::/64 via") {
+		t.Errorf("on a machine without a default route, a task has\n%s", routes)
+	}
+	before := taskPIDs(n)
+
+	r := n.run("up", "--no-ipv6")
+	if r.code != 0 || !strings.Contains(r.stdout, "have changed: 3.") || !strings.Contains(r.stderr, "job keeps its IPv6") || strings.Contains(r.stderr, "Ignored") {
+		t.Errorf("up --no-ipv6: %+v", r)
+	}
+	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
+	if left := n.ip("idle.1", "-6", "addr", "show", "scope", "global") + n.ip("idle.1", "-6", "route", "show", "2001:db8::/64"); left != "" {
+		t.Errorf("without IPv6 a task has\n%s", left)
+	}
+	n.wantIPv4Form("idle.1", usualForm)
+	n.must("container", "restart", "-t", "0", "late")
+	n.refuses("", "check", "late", withPort(outside6, agentPort))
+	withULA := slices.DeleteFunc(n.status().Ports, func(p types.PortState) bool { return !slices.ContainsFunc(p.Addresses, ip6.IsOnBridge) })
+	if len(withULA) != 2 {
+		t.Errorf("only the gateway and job have a ULA, but the status shows %+v", withULA)
+	}
+
+	n.host.Route("::/0", "ens3", netip.MustParseAddr(outside6))
+	n.must("up", "--ipv6")
+	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
+	n.must("check", "late", withPort(outside6, agentPort))
+	if routes := n.ip("idle.1", "-6", "route"); !strings.Contains(routes, "default via") {
+		t.Errorf("on a machine with a default route, a task has\n%s", routes)
+	}
+	n.wantIPv4Form("idle.1", peerForm)
+	n.wantOrderOfNames()
+	if after := taskPIDs(n); after != before {
+		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
+	}
+}
+
+// testOnlyIPv6Leads: a name has no IPv4 address while the machine reaches it only over IPv6.
+func testOnlyIPv6Leads(n *node, outside *sandbox) {
+	const far4 = "198.51.100.1"
+	var udp net.PacketConn
+	if err := outside.node.host.Do(func() (err error) { udp, err = net.ListenPacket("udp", ":53"); return err }); err != nil {
+		n.t.Fatal(err)
+	}
+	defer udp.Close()
+	go func() {
+		_ = dns.ActivateAndServe(nil, udp, dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+			data := map[uint16]string{dns.TypeA: " A " + far4, dns.TypeAAAA: " AAAA " + outside6}[q.Question[0].Qtype]
+			rr, _ := dns.NewRR(q.Question[0].Name + data)
+			reply := new(dns.Msg).SetReply(q)
+			reply.Answer = []dns.RR{rr}
+			_ = w.WriteMsg(reply)
+		}))
+	}()
+	n.serve("client", "--dns", outside6, "host", "sleep", "1000")
+	first := []string{"exec", "client.1", "sh", "-c", "getent ahosts both.test. | head -n 1 | cut -d ' ' -f 1"}
+	n.waitPrints(outside6, first...)
+	n.host.Route("0.0.0.0/0", "ens3", netip.MustParseAddr(outside4))
+	n.waitPrints(far4, first...)
+}
+
+// TestUpgradeToIPv6: tasks have IPv6 after an upgrade only if they had it before, or if the user asks. The node
+// remembers that.
 func TestUpgradeToIPv6(t *testing.T) {
 	t.Parallel()
 	fromEarlier(t, fifthRelease, func(t *testing.T, earlier string) {
 		machine, outside := machineAndOutside(t)
 		machine.Addr("ens3", machine6+"/64")
-		n := newNode(t, machine, "n1", machine4)
-		var off []string
-		if !strings.HasSuffix(earlier, fifthRelease) {
-			off = []string{"--no-ipv6"}
+		n := newNode(t, machine, "n1", machine4).upInBackground(earlier)
+		expect := func(on bool) {
+			t.Helper()
+			if s := n.status(); *s.IPv6 != on {
+				t.Fatalf("IPv6 is %t, want %t", *s.IPv6, on)
+			}
+			outside.waitSeenAs(map[bool]string{true: outside6, false: outsideStandIn}[on], machine6, bothFamiliesPort)
+			outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
 		}
-		n.upInBackground(earlier, off...)
-		n.serveClientAddrs()
+		had := !strings.HasSuffix(earlier, fifthRelease)
+		n.must("network", "create", "net")
+		n.serveClientAddrs("--network", "net")
+		before := taskPIDs(n)
 		n.upgrade()
-		outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
-		outside.waitSeenAs(outside4, machine4, bothFamiliesPort)
-		if off != nil {
-			return
+		expect(had)
+		n.byOwner(ovndPath, "upgrade", fmt.Sprint("--ipv6=", !had))
+		expect(!had)
+		n.wantIPv4Form("edge.1", map[bool]string{true: usualForm, false: peerForm}[had])
+		if after := taskPIDs(n); after != before {
+			t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
 		}
-		n.must("service", "update", "-q", "--force", "edge")
+		n.byOwner(ovndPath, "down")
+		n.upInBackground(ovndPath)
+		expect(!had)
+
+		// The state directory of a stopped node of 0.6 lacks the first file, and that of 0.5 both.
+		files := []string{"options.json", "discovery/claim-sequence.json"}
+		for count := 1; count <= len(files); count++ {
+			n.byOwner(ovndPath, "down")
+			for _, file := range files[:count] {
+				if err := os.Remove(filepath.Join(n.stateDir, file)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			n.upInBackground(ovndPath)
+			expect(count == 1)
+		}
+
+		// An upgrade repeats the node's command line, but not a flag that the user has overruled since.
+		n.byOwner(ovndPath, "down")
+		n.upInBackground(ovndPath, "--no-ipv6").must("up", "--ipv6")
 		n.upgrade()
-		outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
+		expect(true)
 	})
 }

@@ -56,6 +56,9 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
 		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, and have what started the node kill it (SIGKILL) and start it again within 10 seconds", n.pid, programOf(n.pid))
 	}
+	if before.IPv6 != nil && n.setsIPv6() { // it may have been switched since
+		n.args = append(n.args, IPv6Flag(*before.IPv6))
+	}
 	prepare(before)
 	if n.sockets, err = handover.Fetch(ctx, paths.RuntimeDir); err != nil {
 		slog.Warn("published ports may refuse clients for a moment", "error", err)
@@ -133,6 +136,16 @@ func (n *runningNode) variable(name string) string {
 	}
 	return ""
 }
+
+// setsIPv6 reports whether the node's command line or environment overrides the remembered IPv6 setting.
+func (n *runningNode) setsIPv6() bool {
+	return n.variable("OVND_NO_IPV6") != "" || slices.ContainsFunc(n.args, func(arg string) bool {
+		return strings.HasPrefix(arg, "--no-ipv6") || strings.HasPrefix(arg, "--ipv6")
+	})
+}
+
+// IPv6Flag returns the argument of `up` that turns IPv6 on or off, whatever the arguments before it say.
+func IPv6Flag(on bool) string { return fmt.Sprint("--no-ipv6=", !on) }
 
 // replace starts this program in place of the killed node. If that fails, it starts
 // the node's previous program.
@@ -215,18 +228,18 @@ func OtherProgram(pid int) string {
 }
 
 // Restarter returns a function that replaces this process by a new one with the
-// same command line, environment, directory and join token. Call it before anything
-// changes them.
-func Restarter(joinToken string) func() error {
+// same command line, environment, directory and join token, and with more arguments. Call it before
+// anything changes them.
+func Restarter(joinToken string) func(more ...string) error {
 	dir, wrong := os.Getwd()
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, ReadyEnv+"=") })
 	if joinToken != "" {
 		env = append(env, tokenarg.MovedEnv+"="+joinToken)
 	}
-	return func() error {
+	return func(more ...string) error {
 		if err := cmp.Or(wrong, os.Chdir(dir)); err != nil {
 			return err
 		}
-		return syscall.Exec(tokenarg.OwnProgram(), os.Args, env)
+		return syscall.Exec(tokenarg.OwnProgram(), slices.Concat(os.Args, more), env)
 	}
 }

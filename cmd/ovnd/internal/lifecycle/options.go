@@ -26,8 +26,8 @@ import (
 // file and the node's last start, in this order of precedence. The flags define them: a
 // new flag is also an option of the file and the environment, without further code.
 
-// notOptions are the flags of `up` that concern one call only.
-var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help"}
+// notOptions are the flags of `up` that concern one call only, or set another flag.
+var notOptions = []string{"join", "join-token-file", "restore", "unlock-key-file", "foreground", "help", "ipv6"}
 
 // testCacheFlag marks a node of `ovnd test`. Such a node takes only testOptions from the environment and the
 // file: the others are meant for the user's own node, and would make it listen or join elsewhere.

@@ -52,6 +52,7 @@ func (f *restoreFlags) run(ctx context.Context, u *upCall, cfg *node.Config, for
 		return fmt.Errorf("--restore %s: %w", f.file, err)
 	}
 	tellRestored(c, restored)
+	u.setDefaultIPv6(cfg, !restored.NoIPv6)
 	c.Args = append(c.Args, "--restore=", "--unlock-key-file=") // for the node in the background, and its upgrades
 	return nil
 }

@@ -74,7 +74,8 @@ file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
---insecure-registry; an empty value forgets.`,
+--insecure-registry; an empty value forgets. A running node takes --ipv6 and
+--no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
@@ -104,6 +105,9 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 		return err
 	}
 	if err := f.restore.run(ctx, u, &cfg, f.foreground); err != nil {
+		return err
+	}
+	if err := u.applyIPv6(ctx, &cfg, f.foreground); err != nil {
 		return err
 	}
 	switch {
@@ -167,7 +171,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.Var(&f.labels, "label", "Set metadata on the node, as engine.labels")
 	flags.StringVar(&f.metrics, "metrics", "", "Serve metrics for Prometheus at a PORT of 127.0.0.1, or at another loopback ADDR[:PORT] (default port 9323)")
 	flags.BoolVar(&f.hostLoopback, "host-loopback", false, "Let tasks reach this machine's 127.0.0.1, at the address of their gateway")
-	flags.BoolVar(&f.noIPv6, "no-ipv6", false, "Give new tasks no IPv6 address for the way out, even if this machine has IPv6")
+	addIPv6Flags(flags, &f.noIPv6)
 	flags.BoolVar(&f.noPortMapping, "no-port-mapping", false, "Do not ask the router to map a port to this node (PCP, NAT-PMP, UPnP)")
 	flags.StringVar(&f.seal, "seal", "", `Seal (encrypt) the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
@@ -307,10 +311,16 @@ func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 		cfg.JoinAddr, cfg.JoinToken = "", ""
 		u.token = ""
 	}
-	cfg.Moved = background.Restarter(u.passedToken())
-	return u.runHere(ctx, func(ready func()) error {
-		n, err := node.New(cfg)
-		if err != nil {
+	var n *node.Node
+	restart := background.Restarter(u.passedToken())
+	cfg.Moved = func() error {
+		if switched := n.IPv6() == cfg.NoIPv6; switched {
+			return restart(background.IPv6Flag(n.IPv6()))
+		}
+		return restart()
+	}
+	return u.runHere(ctx, func(ready func()) (err error) {
+		if n, err = node.New(cfg); err != nil {
 			return err
 		}
 		return n.Run(ctx, ready)

@@ -18,8 +18,9 @@ import (
 
 // NewUpgradeCommand returns `upgrade`.
 func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
-	return &cobra.Command{
-		Use:   "upgrade",
+	var noIPv6 bool
+	cmd := &cobra.Command{
+		Use:   "upgrade [OPTIONS]",
 		Short: "Replace the running node by this version and keep its tasks running",
 		Long: `Replace the running node by this program, with the same options. Tasks and commands
 of "ovnd run" go on. Their connections to each other and to services pause for
@@ -29,21 +30,31 @@ the previous one does again.
 
 Upgrade one node after the other, managers last. A leader first hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
-with a restart policy start again.`,
+with a restart policy start again.
+
+A node that comes from version 0.5 or earlier keeps IPv6 off for its tasks until
+you give --ipv6, here or to "ovnd up".`,
 		Example: `  go install ./cmd/ovnd && ovnd upgrade`,
 		Args:    cli.NoArgs,
 		PreRunE: needLocal(c),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return upgrade(cmd.Context(), c)
+			paths, err := c.Paths()
+			if err != nil {
+				return err
+			}
+			switches := cmd.Flags().Changed(noIPv6Option)
+			if err := upgrade(cmd.Context(), c, paths, switches); err != nil || !switches {
+				return err
+			}
+			return switchIPv6(cmd.Context(), c, paths, cli.Find(cmd.Root(), "up").Flags(), !noIPv6)
 		},
 	}
+	addIPv6Flags(cmd.Flags(), &noIPv6)
+	return cmd
 }
 
-func upgrade(ctx context.Context, c *cli.CLI) error {
-	paths, err := c.Paths()
-	if err != nil {
-		return err
-	}
+// upgrade replaces the node. switchesIPv6 is set if the user has chosen a setting for IPv6.
+func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6 bool) error {
 	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !hasGuest(paths) {
 		return fmt.Errorf("an ephemeral guest cannot come back as itself: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
@@ -52,6 +63,7 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 			handOver(ctx, c, paths)
 		}
 		saveFlows(ctx, paths)
+		keepIPv6(c, paths, s)
 	})
 	if errors.Is(err, background.ErrNotRunning) {
 		return fmt.Errorf("%w in %s: \"%s up\" starts this version", err, paths.StateDir, c.Program())
@@ -70,6 +82,9 @@ func upgrade(ctx context.Context, c *cli.CLI) error {
 		fmt.Fprintf(c.Out, "The guest runs version %s now, after %s. Its commands and connections have ended.\n", after.Version, buildinfo.Number(before.Version))
 	} else {
 		fmt.Fprintf(c.Out, "The node runs version %s now, after %s. Its tasks go on.\n", after.Version, buildinfo.Number(before.Version))
+	}
+	if isOff := after.IPv6 != nil && !*after.IPv6; isOff && !hasIPv6Version(before) && !switchesIPv6 {
+		tellIPv6StaysOff(c)
 	}
 	if after.Error != "" { // for example, the swarm is locked
 		fmt.Fprintf(c.Err, "WARNING: %s\n", cli.InOwnName(after.Error))

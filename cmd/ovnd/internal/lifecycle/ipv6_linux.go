@@ -1,0 +1,181 @@
+package lifecycle
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/spf13/pflag"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/node"
+)
+
+// IPv6 changes the source addresses of running applications. So it is on for a new node, and a node from before
+// version 0.6 keeps it off. The first start of this version remembers which of these applies, as the option no-ipv6.
+
+const noIPv6Option = "no-ipv6"
+
+// addIPv6Flags adds --no-ipv6, and --ipv6, which sets it to the opposite. The last one on a command line wins.
+func addIPv6Flags(flags *pflag.FlagSet, off *bool) {
+	flags.BoolVar(off, noIPv6Option, false, "Give tasks no IPv6 address for the way out, even if this machine has IPv6")
+	flags.BoolFunc("ipv6", "Give tasks IPv6 for the way out if this machine has it (the default, except on a node from version 0.5 or earlier)", func(value string) error {
+		on, err := strconv.ParseBool(value)
+		if err != nil {
+			return errors.New("want true or false")
+		}
+		return flags.Set(noIPv6Option, strconv.FormatBool(!on))
+	})
+}
+
+// applyIPv6 chooses the default for a node that is about to start. It passes --ipv6 and --no-ipv6 to one that runs,
+// and takes them from u.given.
+func (u *upCall) applyIPv6(ctx context.Context, cfg *node.Config, foreground bool) error {
+	if _, running := u.paths.Running(); !running {
+		if !cfg.Ephemeral {
+			u.setDefaultIPv6(cfg, !hasRun(u.paths) || ranWithIPv6(u.paths))
+		}
+		return nil
+	}
+	if foreground || !slices.Contains(u.given, noIPv6Option) {
+		return nil
+	}
+	err := switchIPv6(ctx, u.c, u.paths, u.flags, !cfg.NoIPv6)
+	if errors.Is(err, ovnd.ErrNoNode) { // it is starting or stopping
+		return nil
+	}
+	u.given = slices.DeleteFunc(u.given, func(name string) bool { return name == noIPv6Option || name == "ipv6" })
+	return err
+}
+
+// setDefaultIPv6 remembers a default unless the node has one. It applies to cfg unless an option says otherwise.
+func (u *upCall) setDefaultIPv6(cfg *node.Config, on bool) {
+	if !rememberDefaultIPv6(u.c, u.paths, on) || u.flags.Changed(noIPv6Option) {
+		return
+	}
+	cfg.NoIPv6 = !on
+	if !on {
+		tellIPv6StaysOff(u.c)
+	}
+}
+
+// keepIPv6 makes the node that replaces a running one default to that one's IPv6.
+func keepIPv6(c *cli.CLI, paths statedir.Paths, old types.Status) {
+	if hasRun(paths) {
+		rememberDefaultIPv6(c, paths, hasIPv6Version(old))
+	}
+}
+
+// rememberDefaultIPv6 remembers a setting unless the node has one, and reports whether it had none.
+func rememberDefaultIPv6(c *cli.CLI, paths statedir.Paths, on bool) (isNew bool) {
+	if last, _ := background.LoadOptions(paths); last[noIPv6Option] != nil { // recall reports a damaged file
+		return false
+	}
+	if paths.Prepare() != nil {
+		return true // the node says why it cannot start
+	}
+	if err := rememberIPv6(paths, on); err != nil {
+		fmt.Fprintln(c.Err, "WARNING:", err)
+	}
+	return true
+}
+
+func rememberIPv6(paths statedir.Paths, on bool) error {
+	values, _ := background.LoadOptions(paths) // recall reports a damaged file
+	values[noIPv6Option] = []string{strconv.FormatBool(!on)}
+	if err := values.Save(paths); err != nil {
+		return fmt.Errorf("the setting for IPv6 is not remembered for the node's next start: %w", err)
+	}
+	return nil
+}
+
+func tellIPv6StaysOff(c *cli.CLI) {
+	if _, machineHasIPv6 := netmon.Routes6(); machineHasIPv6 {
+		fmt.Fprintf(c.Out, "Tasks stay without IPv6, as before. \"%s up --ipv6\" turns it on.\n", c.Program())
+	}
+}
+
+// switchIPv6 turns IPv6 on or off in the running node, and remembers that. upFlags are those of `up`.
+func switchIPv6(ctx context.Context, c *cli.CLI, paths statedir.Paths, upFlags *pflag.FlagSet, on bool) error {
+	api, err := cli.NewClient(paths.APIHost())
+	if err != nil {
+		return err
+	}
+	defer api.Close()
+	res, err := api.SetIPv6(ctx, on)
+	state, flag := "off", "--no-ipv6"
+	if on {
+		state, flag = "on", "--ipv6"
+	}
+	if cerrdefs.IsNotFound(err) {
+		return fmt.Errorf("the running version cannot turn IPv6 %s: \"%s upgrade %s\" replaces it and keeps its tasks", state, c.Program(), flag)
+	}
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(c.Out, "IPv6 is %s for new tasks. Running tasks that have changed: %d.\n", state, res.Changed)
+	if on && !res.MachineHasIPv6 {
+		res.Warnings = append(res.Warnings, "this machine has no IPv6 address or route now, so tasks get none: run this command again when it has")
+	}
+	if source := contraryIPv6Option(upFlags, on); source != "" {
+		res.Warnings = append(res.Warnings, source+" says the opposite, and wins at the node's next start: remove it")
+	}
+	c.Warn(res.Warnings)
+	return rememberIPv6(paths, on)
+}
+
+// contraryIPv6Option returns the variable or the line of the configuration file that has the opposite setting, or "".
+func contraryIPv6Option(upFlags *pflag.FlagSet, on bool) (source string) {
+	source = envName(noIPv6Option)
+	value := os.Getenv(source)
+	if value == "" {
+		file, err := readConfigFile(configFile(), options(upFlags))
+		if err != nil || file.values[noIPv6Option] == nil { // the node's next start reports the error
+			return ""
+		}
+		source, value = file.source(noIPv6Option), file.values[noIPv6Option][0]
+	}
+	if off, err := strconv.ParseBool(value); err != nil || off != on {
+		return ""
+	}
+	return source
+}
+
+// hasIPv6Version reports whether a running node has version 0.6 or later, which brought Limits. Its version
+// does not tell: a program that was built without git's information calls itself "dev".
+func hasIPv6Version(s types.Status) bool { return s.Limits != nil }
+
+// hasRun reports whether a node or guest that was not ephemeral has run in a state directory. All versions
+// save the subnet of the gateway bridge.
+func hasRun(paths statedir.Paths) bool { return exists(filepath.Join(paths.StateDir, "bridge.json")) }
+
+// ranWithIPv6 reports whether version 0.6 has run in a state directory. No version writes its number there, so this
+// looks for a file that 0.6 brought to all members of a swarm, and for a sandbox with a ULA. A guest that was
+// stopped has neither.
+func ranWithIPv6(paths statedir.Paths) bool {
+	if exists(filepath.Join(paths.StateDir, "discovery", "claim-sequence.json")) {
+		return true
+	}
+	dir := filepath.Join(paths.StateDir, "sandboxes")
+	records, _ := os.ReadDir(dir) // a node without tasks has none
+	return slices.ContainsFunc(records, func(e os.DirEntry) bool {
+		record, _ := os.ReadFile(filepath.Join(dir, e.Name())) // it may be a directory
+		return bytes.Contains(record, []byte(`"fd6f:766e:6400:`))
+	})
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
