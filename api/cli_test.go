@@ -2,7 +2,9 @@ package api
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
+	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -27,12 +29,26 @@ func (s *testServer) dockerCLI(t *testing.T, args ...string) (stdout, stderr str
 	return out.String(), errOut.String(), cmd.ProcessState.ExitCode()
 }
 
-// TestDockerCLI compares the output and exit codes of the stock command with those of
-// Docker 28.2.
+// expectNotFound fails the test unless a request gets status 404 and a message. Before version 23, the stock
+// command prints its own words instead.
+func (s *testServer) expectNotFound(t *testing.T, method, path, want string) {
+	t.Helper()
+	code, _, body := request(t, s.httpClient(t), method, "/v1.50"+path, "", "")
+	var got struct{ Message string }
+	if err := json.Unmarshal([]byte(body), &got); err != nil || code != http.StatusNotFound || got.Message != want {
+		t.Errorf("%s %s: status %d, %s; want %q", method, path, code, body, want)
+	}
+}
+
+// TestDockerCLI compares the output and exit codes of the stock command with those against
+// Docker 28.2. It expects only words that all versions of the command print since 20.10.
 func TestDockerCLI(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "docker")
 	s := serve(t, newFakeNode())
+	for _, method := range []string{"GET", "DELETE"} {
+		s.expectNotFound(t, method, "/networks/nosuch", "network nosuch not found")
+	}
 	tests := []struct {
 		args   string
 		stdout string // complete if it ends in a newline, otherwise a part
@@ -41,16 +57,17 @@ func TestDockerCLI(t *testing.T) {
 	}{
 		{"network ls --format {{.ID}}|{{.Name}}|{{.Driver}}|{{.Scope}}", "j0a7j3mks3py|ingress|overlay|swarm\ndvdqkogqh62g|plain_net|overlay|swarm\ndvzzkogqh62g|spare|overlay|swarm\n", "", 0},
 		{"network ls -q --no-trunc --filter name=spare", "dvzzkogqh62gxbbi77m7ctrts\n", "", 0},
-		{"network ls --filter label=a=b --format json", `"IPv4":"true","IPv6":"false","Internal":"false","Labels":"a=b","Name":"spare","Scope":"swarm"}`, "", 0},
+		{"network ls --filter label=a=b --format {{.|json}}", `"IPv6":"false","Internal":"false","Labels":"a=b","Name":"spare","Scope":"swarm"}`, "", 0},
+		{"network inspect -f {{.EnableIPv4}} spare", "true\n", "", 0},
 		{"network inspect -f {{range.IPAM.Config}}{{.Subnet}},{{.Gateway}}{{end}} plain_net", "10.20.0.0/16,10.20.0.1\n", "", 0},
 		{"network inspect --verbose -f {{range.Services}}{{.VIP}}{{end}} plain_net", "10.20.0.2\n", "", 0},
-		{"network inspect nosuch", "[]\n", "Error response from daemon: network nosuch not found", 1},
+		{"network inspect nosuch", "[]\n", "nosuch", 1},
 		{"inspect -f {{.Id}} plain_net", usedID + "\n", "", 0},
 		{"network create -d overlay --subnet 10.10.19.0/16 ngx_net", "new0000000000000000000001\n", "", 0},
 		{"network create -d overlay plain_net", "", "Error response from daemon: network with name plain_net already exists\n", 1},
 		{"network create -d overlay --subnet foo bad", "", "Error response from daemon: invalid network config:\ninvalid subnet foo: invalid CIDR block notation\n", 1},
 		{"network rm ngx_net", "ngx_net\n", "", 0},
-		{"network rm nosuch", "", "Error response from daemon: network nosuch not found\nexit status 1\n", 1},
+		{"network rm nosuch", "", "nosuch", 1},
 		{"network rm plain_net", "", "is in use by service", 1},
 		{"network connect plain_net x", "", "ovnd cannot connect or disconnect a task or a running process", 1},
 		{"network prune -f", "Deleted Networks:\nspare\n\n", "", 0},

@@ -63,6 +63,13 @@ func waitFor(t *testing.T, condition func() bool) {
 func TestContainersCLI(t *testing.T) {
 	t.Parallel()
 	s, _ := serveContainers(t)
+	for name, want := range map[string]string{
+		"nosuch":    "",
+		"my-test.3": " on this node: it runs on hsp1",
+		"my-test":   ` is a service: name one of its tasks ("docker ps" lists those on this node)`,
+	} {
+		s.expectNotFound(t, "GET", "/containers/"+name+"/json", "No such container: "+name+want)
+	}
 	one, two := "my-test.1", "my-test.2"
 	tests := []struct {
 		args   string
@@ -102,7 +109,7 @@ func TestContainersCLI(t *testing.T) {
 		{"logs --details " + webName, " one\n", " two\n", 0},
 		{"logs --tail 0 " + webName, "", "", 0},
 		{"logs lone", "", "container lone has no log: a process of `ovnd run` writes to its own terminal", 1},
-		{"logs nosuch", "", "Error response from daemon: No such container: nosuch\n", 1},
+		{"logs nosuch", "", "No such container: nosuch\n", 1},
 		{"port " + webName, "53/udp -> 192.0.2.11:5353\n", "", 0},
 		{"port " + webName + " 53/udp", "192.0.2.11:5353\n", "", 0},
 		{"top " + webName, "sleep 1000\n", "", 0},
@@ -113,10 +120,10 @@ func TestContainersCLI(t *testing.T) {
 		{"wait lone", "3\n", "", 0},
 		{"exec lone true", "", "container " + runID + " is not running", 1},
 		{"exec nosuch true", "", "No such container: nosuch", 1},
-		{"exec my-test.3 true", "", "No such container: my-test.3 on this node: it runs on hsp1", 1},
+		{"exec my-test.3 true", "", "No such container: my-test.3", 1},
 		{"exec my-test.4 true", "", "No such container: my-test.4\n", 1},
-		{"exec my-test true", "", "No such container: my-test is a service: name one of its tasks (\"docker ps\" lists those on this node)\n", 1},
-		{"logs my-test", "", "No such container: my-test is a service: name one of its tasks", 1},
+		{"exec my-test true", "", "No such container: my-test", 1},
+		{"logs my-test", "", "No such container: my-test", 1},
 		{"exec " + one + " echo hello", "hello\n", "", 0},
 		{"exec " + webName + " sh -c exit\\ 7", "", "", 7},
 		{"exec -e X=y -w /tmp " + webName + " sh -c echo\\ $X\\ $(pwd)\\ $TERM", "y /tmp", "", 0},
@@ -330,8 +337,8 @@ func (c *terminal) exit() int {
 func TestExecTerminal(t *testing.T) {
 	s, _ := serveContainers(t)
 	c := s.onTerminal(t, 33, 101, "exec", "-it", webName, "sh")
-	c.send("PS1='>'; stty size; tty; echo $TERM; echo rea''dy\n")
-	c.expect("33 101")
+	// Before version 23, the command sends the size only after the shell has started.
+	c.send("PS1='>'; until [ \"$(stty size)\" = '33 101' ]; do sleep 0.01; done; tty; echo $TERM; echo rea''dy\n")
 	c.expect("/dev/pts/")
 	c.expect("xterm")
 	c.expect("ready")

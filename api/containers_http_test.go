@@ -63,6 +63,16 @@ func startRequest(id, header string, tty bool) string {
 
 const upgrade = "Connection: Upgrade\r\nUpgrade: tcp\r\n"
 
+// A command sees the size of its terminal from its start, if the client has sent one.
+func TestExecConsoleSize(t *testing.T) {
+	s, _ := serveContainers(t)
+	id := createExec(t, s.httpClient(t), `{"AttachStdout":true,"Tty":true,"ConsoleSize":[33,101],"Cmd":["stty","size"]}`)
+	_, r, _ := s.raw(t, startRequest(id, upgrade, true))
+	if out, err := io.ReadAll(r); string(out) != "33 101\r\n" {
+		t.Errorf("stty prints %q, %v", out, err)
+	}
+}
+
 // TestHijack tests both ways to take over a connection, with and without frames, and
 // input that arrives together with the request.
 func TestHijack(t *testing.T) {

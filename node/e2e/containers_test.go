@@ -129,7 +129,8 @@ func (c containerTest) terminal() {
 			return nil
 		})
 	}
-	step("stty size; tty; hostname; echo rea''dy\n", "33 101", "/dev/pts/", "ready")
+	// Before version 23, Docker's CLI sends the size only after the command has started.
+	step("until [ \"$(stty size)\" = '33 101' ]; do sleep 0.01; done; tty; hostname; echo rea''dy\n", "/dev/pts/", "ready")
 	if err := pty.Setsize(screen, &pty.Winsize{Rows: 40, Cols: 120}); err != nil {
 		t.Fatal(err)
 	}

@@ -21,13 +21,24 @@ const shellOfImage = "--rm --entrypoint sh team/app:1 -c "
 // expectSteps runs commands in order and compares their results.
 func (n *node) expectSteps(steps []dockerStep) {
 	n.t.Helper()
+	n.expectStepsOf(dockerCLI, steps)
+}
+
+// expectOwnSteps is expectSteps with `ovnd container`, which has the options of a recent Docker CLI on every machine.
+func (n *node) expectOwnSteps(steps []dockerStep) {
+	n.t.Helper()
+	n.expectStepsOf(func(n *node, args ...string) result { return n.run(append([]string{"container"}, args...)...) }, steps)
+}
+
+func (n *node) expectStepsOf(cli func(*node, ...string) result, steps []dockerStep) {
+	n.t.Helper()
 	for _, c := range steps {
 		before, script, found := strings.Cut(c.args, " -c ")
 		args := strings.Fields(before)
 		if found {
 			args = append(args, "-c", script)
 		}
-		r := dockerCLI(n, args...)
+		r := cli(n, args...)
 		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
 			n.t.Errorf("docker %s: %+v; want exit code %d and %q", c.args, r, c.code, c.want)
 		}
@@ -164,6 +175,8 @@ func testVolumeFiles(t *testing.T, n *node) {
 		{"exec server sh -c umask 777; echo hidden >/kept/closed", 0, ""},
 		{"cp server:/kept/closed -", 0, "hidden"},
 		{"cp " + filepath.Dir(file) + " server:/kept/sub", 0, ""},
+	})
+	n.expectOwnSteps([]dockerStep{ // Docker's CLI knows volume-subpath since version 26
 		{"run --rm --mount type=volume,source=kept,target=/part,volume-subpath=sub --entrypoint cat team/app:1 /part/file", 0, "copied\n"},
 		{"run --rm --mount type=volume,source=kept,target=/part,volume-subpath=../.. --entrypoint cat team/app:1 /part/file", 125, "within the volume"},
 	})

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -170,7 +171,8 @@ func testUnknownUser(t *testing.T, n *node) {
 		t.Errorf("exec as an unknown user: exit %d: %s%s", r.code, r.stdout, r.stderr)
 	}
 	r := dockerCLI(n, "run", "--name", "nobody", "--user", "nobody-such", "team/app:1")
-	if want := "response from daemon: unable to find user nobody-such: no matching entries in passwd file\n"; r.code != 125 || !strings.Contains(r.stderr, want) {
+	want := regexp.MustCompile(`response from daemon: unable to find user nobody-such: no matching entries in passwd file\.?\n`) // older CLIs add the dot
+	if r.code != 125 || !want.MatchString(r.stderr) {
 		t.Errorf("run as an unknown user: exit %d: %s", r.code, r.stderr)
 	}
 	n.expectDocker("created 128", "inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", "nobody")

@@ -23,8 +23,8 @@ func TestDockerServices(t *testing.T) {
 	m.mustDocker("network", "create", "--driver", "overlay", "--attachable", "--subnet", "10.10.0.0/16", "ngx_net")
 	out := m.mustDocker("service", "create", "--update-monitor", brief, "--replicas", "3", "--network", "ngx_net", "--name", "my-test", "-p", "8080:80", "nginx")
 	id, _, _ := strings.Cut(out, "\n")
-	for _, want := range []string{"overall progress: 3 out of 3 tasks", "verify: Service " + id + " converged"} {
-		if !strings.Contains(out, want) {
+	for _, want := range []string{"overall progress: 3 out of 3 tasks", "verify: Service (" + id + " )?converged"} { // older CLIs print no ID
+		if !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("service create prints no %q:\n%s", want, out)
 		}
 	}

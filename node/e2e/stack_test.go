@@ -24,7 +24,11 @@ func TestStack(t *testing.T) {
 		if err := os.Chmod(filepath.Dir(file), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if r := dockerCLI(m, "stack", "deploy", "--detach=false", "-c", file, "shop"); r.code != 0 {
+		args := []string{"stack", "deploy", "-c", file, "shop"}
+		if strings.Contains(m.mustDocker("stack", "deploy", "--help"), "--detach") { // since version 26
+			args = append(args, "--detach=false")
+		}
+		if r := dockerCLI(m, args...); r.code != 0 {
 			t.Fatalf("stack deploy: %+v", r)
 		}
 	}
@@ -40,9 +44,7 @@ func TestStack(t *testing.T) {
 	outside.waitFetch("http://"+m.addr+":8080/", 2)
 	deploy(3)
 	client.waitNames("tasks.web", 3)
-	if r := dockerCLI(m, "stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop"); strings.TrimSpace(r.stdout) != "shop_web 3/3" {
-		t.Errorf("stack services: %+v", r)
-	}
+	m.waitDocker("shop_web 3/3", "stack", "services", "--format", "{{.Name}} {{.Replicas}}", "shop")
 	client.stdin.Close()
 	m.eventually("the stack is removed", func() error { return succeeded(dockerCLI(m, "stack", "rm", "shop")) })
 	m.eventually("nothing is left", func() error {
