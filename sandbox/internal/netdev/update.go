@@ -98,10 +98,14 @@ func replaceAddr(link netlink.Link, have, want *netlink.Addr, p netip.Prefix) er
 	if err := netlink.RouteAdd(route); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("add route %s: %w", route.Dst, err)
 	}
-	if !isSingle {
-		if err := netlink.AddrDel(link, have); err != nil {
-			return fmt.Errorf("remove address %s: %w", p, err)
-		}
+	var err error
+	if isSingle { // its route is not the kernel's, and would stay
+		err = netlink.RouteDel(&netlink.Route{LinkIndex: route.LinkIndex, Scope: route.Scope, Dst: route.Dst})
+	} else {
+		err = netlink.AddrDel(link, have)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the earlier form of address %s: %w", p, err)
 	}
 	if err := netlink.AddrAdd(link, want); err != nil {
 		return fmt.Errorf("add address %s: %w", p, err)
