@@ -149,7 +149,8 @@ func TestSystemdUnit(t *testing.T) {
 	}
 	cmd := exec.Command(analyze, "verify", "--user", "--man=no", unit)
 	cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+t.TempDir())
-	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
+	// It also warns of the machine's other units.
+	if out, err := cmd.CombinedOutput(); err != nil || bytes.Contains(out, []byte("ovnd.service")) {
 		t.Errorf("%v: %s", err, out)
 	}
 }

@@ -36,7 +36,7 @@ func atTerminal(t *testing.T, cmd *exec.Cmd) *console {
 	if cmd.Env == nil {
 		cmd.Env = os.Environ()
 	}
-	cmd.Env = append(cmd.Env, "PS1=prompt> ", "TERM=dumb")
+	cmd.Env = append(cmd.Env, "PS1=prompt> ", "TERM=dumb", "LC_ALL=C")
 	p, err := pty.StartWithSize(cmd, &pty.Winsize{Rows: 24, Cols: 80})
 	if err != nil {
 		t.Fatal(err)

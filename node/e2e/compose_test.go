@@ -48,15 +48,15 @@ func testCompose(t *testing.T, n *node) {
 		}
 	}
 	compose("", "up", "-d")
-	compose("Up (healthy)", "ps")
+	compose("(healthy)", "ps")
 	compose("prepared", "exec", "-T", "database", "cat", "/run/state")
 	n.waitAnswer("http://127.0.0.2:8078/")
 	compose("prepared", "logs", "web")
 	compose("", "down", "-v", "-t", "1")
-	if r := dockerCLI(n, "ps", "-aq"); r.stdout != "" {
+	if r := n.run("ps", "-aq"); r.code != 0 || r.stdout != "" {
 		t.Errorf("left behind: %+v", r)
 	}
-	if r := dockerCLI(n, "volume", "ls", "-q"); r.stdout != "" {
+	if r := n.run("volume", "ls", "-q"); r.code != 0 || r.stdout != "" {
 		t.Errorf("left behind: %+v", r)
 	}
 	compose("", "up", "-d", "cache")

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -95,10 +93,7 @@ func (c containerTest) echoes() {
 func (c containerTest) docker(args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	c.n.t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, "docker", append([]string{"-H", "unix://" + filepath.Join(c.n.stateDir, "run", "ovnd.sock")}, args...)...)
-	cmd.Env = append(os.Environ(), "TERM=xterm")
-	ordinaryUser(cmd)
-	return cmd
+	return c.n.dockerCommand(ctx, args...)
 }
 
 // terminal tests exec -it: a terminal with the client's size, changes of the size, job

@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 // An engineCall is a request of Docker's API and what it answers.
@@ -109,6 +111,7 @@ var toolCalls = []engineCall{
 
 // testTools asks what other programs ask, beside the containers of testDockerRun.
 func testTools(t *testing.T, n *node) {
+	lab.Program(t, "docker")
 	n.waitPrints("1/1", "service", "ls", "--format", "{{.Replicas}}")
 	checkCalls(t, n, toolCalls)
 }

@@ -116,6 +116,7 @@ const guestProject = `version: "3"
 services:
   app:
     image: team/app:1
+    container_name: dev-app # the default differs between versions
     networks: [default, staging]
 networks:
   staging: {external: true}
@@ -138,7 +139,7 @@ func testGuestContainers(t *testing.T, g *node) {
 	if r := g.program(nil, "docker-compose", "-H", "unix://"+g.status().Addresses.API, "-p", "dev", "-f", file, "up", "-d"); r.code != 0 {
 		t.Fatalf("docker-compose up: %+v", r)
 	}
-	g.waitMentions("service: web\n", curlAfter("http://web/", "exec", "dev_app_1")...)
+	g.waitMentions("service: web\n", curlAfter("http://web/", "exec", "dev-app")...)
 }
 
 // testGuestRestarts kills the guest. It returns without a token, and starts the container of

@@ -22,15 +22,25 @@ func nodeWithImage(t *testing.T) *node {
 	return n
 }
 
+// dockerCommand returns the stock CLI for the node's socket, without the settings of the user who runs the tests.
+// Tests expect only words and flags that all versions since 20.10 have.
+func (n *node) dockerCommand(ctx context.Context, args ...string) *exec.Cmd {
+	n.t.Helper()
+	cmd := exec.CommandContext(ctx, lab.Program(n.t, "docker"), append([]string{"-H", "unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")}, args...)...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "DOCKER_") })
+	cmd.Env = append(cmd.Env, "DOCKER_CONFIG="+filepath.Join(filepath.Dir(n.stateDir), "docker-config"), "TERM=xterm")
+	ordinaryUser(cmd)
+	return cmd
+}
+
 // dockerCLI runs the stock CLI against the node's socket.
 func dockerCLI(n *node, args ...string) result {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "docker", append([]string{"-H", "unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")}, args...)...)
+	cmd := n.dockerCommand(ctx, args...)
 	var stdout, stderr lockedBuffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	ordinaryUser(cmd)
 	_ = cmd.Run() // the exit code says it
 	return result{stdout.String(), stderr.String(), cmd.ProcessState.ExitCode()}
 }
@@ -79,7 +89,7 @@ func (n *node) waitAnswer(url string) {
 // runIdle starts a container of team/app:1 that does nothing.
 func (n *node) runIdle(name string, args ...string) {
 	n.t.Helper()
-	n.mustDocker(slices.Concat([]string{"run", "-d", "--name", name}, args, []string{"--entrypoint", "sleep", "team/app:1", "10000"})...)
+	n.must(slices.Concat([]string{"container", "run", "-d", "--name", name}, args, []string{"--entrypoint", "sleep", "team/app:1", "10000"})...)
 }
 
 // readableFile creates a file in a new directory, and returns its path.

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -9,8 +11,18 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// nginxSizes are the sizes of the default page of Debian's nginx, in bytes.
-var nginxSizes = []int{612, 615}
+// nginxSizes returns the sizes of the default pages of this machine's nginx, in bytes.
+func nginxSizes() (sizes []int) {
+	for _, root := range []string{"/usr/share/nginx", "/usr/local/nginx", "/etc/nginx", "/var/lib/nginx", "/var/www"} {
+		pages, _ := filepath.Glob(root + "/html/index*.html") // the pattern is valid
+		for _, page := range pages {
+			if info, err := os.Stat(page); err == nil {
+				sizes = append(sizes, int(info.Size()))
+			}
+		}
+	}
+	return sizes
+}
 
 // TestDockerServices runs this machine's nginx as a service on two nodes, with the
 // stock docker CLI. `ovnd demo`, which has its own tests, does more with ovnd's
@@ -71,8 +83,8 @@ func fetchPages(from *sandbox, url string) {
 		from.node.t.Errorf("%s: %d of 25 requests failed: %s", url, got.Failed, got.Error)
 	}
 	for size, count := range got.Sizes {
-		if !slices.Contains(nginxSizes, size) {
-			from.node.t.Errorf("%s: %d pages of %d bytes, want %v", url, count, size, nginxSizes)
+		if want := nginxSizes(); !slices.Contains(want, size) {
+			from.node.t.Errorf("%s: %d pages of %d bytes, want %v", url, count, size, want)
 		}
 	}
 }

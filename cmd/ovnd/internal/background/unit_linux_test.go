@@ -44,7 +44,8 @@ func verifyUnit(t *testing.T, text string) {
 	}
 	cmd := exec.Command(analyze, "verify", "--user", "--man=no", file)
 	cmd.Env = append(os.Environ(), "XDG_RUNTIME_DIR="+t.TempDir())
-	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
+	// It also warns of the machine's other units.
+	if out, err := cmd.CombinedOutput(); err != nil || strings.Contains(string(out), "ovnd.service") {
 		t.Errorf("%v: %s\n%s", err, out, text)
 	}
 }
