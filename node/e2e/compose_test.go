@@ -35,6 +35,7 @@ volumes:
 // testCompose starts services that depend on each other with the stock docker-compose.
 func testCompose(t *testing.T, n *node) {
 	lab.Program(t, "docker-compose")
+	lab.Program(t, "docker") // Compose 1 runs it for exec
 	file := filepath.Join(filepath.Dir(n.stateDir), "shop.yaml")
 	if err := os.WriteFile(file, []byte(shop), 0o644); err != nil { //nolint:gosec // the node's user must be able to read it
 		t.Fatal(err)

@@ -73,7 +73,8 @@ func (l *layer) copy(path, from string) {
 
 var libraryPath = regexp.MustCompile(`/\S+`)
 
-// programs adds programs of this machine with their libraries.
+// programs adds programs of this machine with their libraries. One without a directory goes to /usr/bin,
+// wherever this machine's PATH has it.
 func (l *layer) programs(names ...string) {
 	l.t.Helper()
 	for _, program := range names {
@@ -81,8 +82,12 @@ func (l *layer) programs(names ...string) {
 		if err != nil {
 			l.t.Fatal(err)
 		}
+		if !filepath.IsAbs(program) {
+			program = "/usr/bin/" + program
+		}
+		l.copy(strings.TrimPrefix(program, "/"), path)
 		out, _ := exec.Command("ldd", path).Output() // a static program has none
-		for _, f := range append([]string{path}, libraryPath.FindAllString(string(out), -1)...) {
+		for _, f := range libraryPath.FindAllString(string(out), -1) {
 			l.copy(strings.TrimPrefix(f, "/"), f)
 		}
 	}

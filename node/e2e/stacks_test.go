@@ -86,12 +86,14 @@ func TestPublicStacks(t *testing.T) {
 	t.Parallel()
 	n := singleNode(t)
 	n.must("image", "load", "-i", savePublicImages(t))
-	_, err := exec.LookPath("docker")
+	// Before version 26 the stock CLI lacks --detach, and before 23 it refuses a file without a version.
+	help, _ := exec.Command("docker", "stack", "deploy", "--help").Output() // the machine may have none
+	hasRecentDocker := strings.Contains(string(help), "--detach")
 	for round := range rounds(20) {
 		t.Run(fmt.Sprint("round ", round+1), func(t *testing.T) {
 			for i, s := range publicStacks {
 				cli := (*node).run
-				if (i+round)%2 == 1 && err == nil {
+				if (i+round)%2 == 1 && hasRecentDocker {
 					cli = dockerCLI
 				}
 				t.Run(s.file, func(t *testing.T) {

@@ -94,6 +94,9 @@ func contain(f *os.File) (code int, err error) {
 		}
 		id.Namespace = int(namespace.Fd())
 	}
+	if err := os.Setenv("PATH", "/usr/local/bin:/usr/bin"); err != nil { // the image's, not the machine's
+		return 0, err
+	}
 	start := func(id container.Identity, args []string) (*container.Command, error) {
 		path, err := exec.LookPath(args[0])
 		if err != nil {
@@ -204,16 +207,17 @@ func rootOf(t *testing.T, programs ...string) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		files := []string{path}
-		if out, err := exec.Command("ldd", path).Output(); err == nil {
-			files = append(files, library.FindAllString(string(out), -1)...)
+		files := map[string]string{"/usr/bin/" + p: path} // wherever this machine's PATH has it
+		out, _ := exec.Command("ldd", path).Output()      // a static program has none
+		for _, f := range library.FindAllString(string(out), -1) {
+			files[f] = f
 		}
-		for _, f := range files {
-			b, err := os.ReadFile(f)
+		for to, from := range files {
+			b, err := os.ReadFile(from)
 			if err != nil {
 				t.Fatal(err)
 			}
-			write(t, filepath.Join(dir, f), string(b), 0o755)
+			write(t, filepath.Join(dir, to), string(b), 0o755)
 		}
 	}
 	write(t, filepath.Join(dir, "etc/passwd"), "root:x:0:0::/root:/bin/sh\nredis:x:999:998::/data:/bin/sh\n", 0o644)
