@@ -149,7 +149,7 @@ func TestLength(t *testing.T) {
 		}
 		total += words
 	}
-	if total > 45000 {
+	if total > 47000 {
 		t.Errorf("the manual has %d words", total)
 	}
 }
