@@ -15,6 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/internal/sparsetar"
 )
 
@@ -40,9 +42,12 @@ func (a *archiver) path(r *Root, name string) error {
 }
 
 // Export writes all files of the container, except mounts.
-func (r *Root) Export(w io.Writer) error {
+func (r *Root) Export(w io.Writer) error { return r.export(nil, w) }
+
+// export is Export with the programs of the image's layers in place of their replacements.
+func (r *Root) export(originals []string, w io.Writer) error {
 	a := newArchiver(w)
-	a.oneDevice = true
+	a.oneDevice, a.originals = true, originals
 	return a.end(a.dirPath(r, "/", ""))
 }
 
@@ -59,6 +64,10 @@ type archiver struct {
 	// oneDevice omits the contents of directories on other file systems than device.
 	oneDevice bool
 	device    uint64
+	// ownerOf returns the owner of an entry, if stat(2) does not know it. It may be nil.
+	ownerOf func(name string) (owner owners.Owner, known bool)
+	// originals are the layers that have the programs which ovnd has replaced.
+	originals []string
 }
 
 func newArchiver(w io.Writer) *archiver {
@@ -116,7 +125,7 @@ func (a *archiver) open(dir *os.File, st *unix.Stat_t, as string) (err error) {
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
 	if as != "" {
 		h := a.header(st, below(as, ""), tar.TypeDir)
-		if h.PAXRecords, err = a.records(int(dir.Fd())); err != nil {
+		if err := a.addAttributes(h, int(dir.Fd())); err != nil {
 			return fmt.Errorf("%s: %w", as, err)
 		}
 		if omitted := specialFiles(entries); a.exact && omitted != "" {
@@ -216,7 +225,7 @@ func (a *archiver) fifo(dir int, name string, st *unix.Stat_t, as string) error 
 	}
 	defer unix.Close(fd) //nolint:errcheck // only looked at
 	h := a.header(st, as, tar.TypeFifo)
-	if h.PAXRecords, err = a.records(fd); err != nil {
+	if err := a.addAttributes(h, fd); err != nil {
 		return fmt.Errorf("%s: %w", as, err)
 	}
 	return a.add(h)
@@ -245,6 +254,10 @@ func openAt(dir int, name string, flags int) (int, error) {
 // file writes a regular file with its initial size, even if it changes meanwhile.
 func (a *archiver) file(dir int, name, as string) error {
 	f, err := openToRead(dir, name, 0, as)
+	if err == nil && a.isReplaced(f) {
+		f.Close()
+		return a.original(as)
+	}
 	if err != nil {
 		return err
 	}
@@ -256,7 +269,7 @@ func (a *archiver) file(dir int, name, as string) error {
 	plain := a.header(&st, as, tar.TypeReg)
 	plain.Size = st.Size
 	h := sparsetar.Dense(plain)
-	if h.PAXRecords, err = a.records(int(f.Fd())); err != nil {
+	if err := a.addAttributes(&h.Header, int(f.Fd())); err != nil {
 		return fmt.Errorf("%s: %w", as, err)
 	}
 	if a.exact {
@@ -265,6 +278,24 @@ func (a *archiver) file(dir int, name, as string) error {
 		}
 	}
 	return a.tar.Add(h, io.MultiReader(inode.Data(f, h.Extents), zeros{}))
+}
+
+// isReplaced reports whether an open file is ovnd's replacement for a program, and the original is wanted.
+func (a *archiver) isReplaced(f *os.File) bool {
+	if a.originals == nil {
+		return false
+	}
+	_, err := unix.Fgetxattr(int(f.Fd()), layers.Replacement, nil)
+	return err == nil
+}
+
+// original writes the image's program in place of its replacement. It omits a copy of a replacement.
+func (a *archiver) original(as string) error {
+	at, info := layers.Find(a.originals, path.Join("/", as))
+	if info == nil {
+		return nil
+	}
+	return a.entry(unix.AT_FDCWD, at, as)
 }
 
 type zeros struct{}
@@ -277,6 +308,11 @@ func (zeros) Read(p []byte) (int, error) {
 // header describes a file.
 func (a *archiver) header(st *unix.Stat_t, name string, kind byte) *tar.Header {
 	h := &tar.Header{Name: name, Typeflag: kind, Uid: int(st.Uid), Gid: int(st.Gid), Mode: int64(st.Mode & 0o7777), ModTime: time.Unix(st.Mtim.Unix())}
+	if a.ownerOf != nil {
+		if owner, known := a.ownerOf(name); known {
+			h.Uid, h.Gid = int(owner.UID), int(owner.GID)
+		}
+	}
 	if a.exact {
 		h.AccessTime = time.Unix(st.Atim.Unix())
 	} else {

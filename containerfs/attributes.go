@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/internal/untar"
 )
 
@@ -25,18 +26,21 @@ const (
 // escapeAttribute has GNU tar's escapes for the name of an attribute: "=" would end the key of its record.
 var escapeAttribute = strings.NewReplacer("%", "%25", "=", "%3D")
 
-// records returns the PAX records for the extended attributes of an open file or directory.
-func (a *archiver) records(fd int) (map[string]string, error) {
+// addAttributes gives an entry the extended attributes of an open file or directory, and its recorded owner.
+func (a *archiver) addAttributes(h *tar.Header, fd int) error {
 	attributes, err := inode.Attributes(fd)
 	if !a.exact {
 		err = nil
+		if owner, ok := owners.Parse(attributes[owners.Attribute]); ok && a.ownerOf == nil {
+			h.Uid, h.Gid = int(owner.UID), int(owner.GID)
+		}
 		maps.DeleteFunc(attributes, func(name, _ string) bool { return name != inode.Capabilities })
 	}
-	records := make(map[string]string, len(attributes))
+	h.PAXRecords = make(map[string]string, len(attributes))
 	for name, value := range attributes {
-		records[untar.AttributeRecord+escapeAttribute.Replace(name)] = value
+		h.PAXRecords[untar.AttributeRecord+escapeAttribute.Replace(name)] = value
 	}
-	return records, err
+	return err
 }
 
 // ownerFailed goes on if the container does not have that user, or if this process is not the

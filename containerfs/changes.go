@@ -10,9 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
 )
 
 // A Kind is the kind of a change. The numbers are those of Docker's API.
@@ -38,21 +40,21 @@ type Overlay struct {
 	// Own are files that ovnd wrote for the container, with absolute paths. They do not
 	// count as changes.
 	Own []string
+	// Owners decides who owns the files of a layer. If it is nil, stat(2) does.
+	Owners *owners.Table
 }
-
-// opaque is the attribute of a directory that hides the directory's contents in lower layers.
-const opaque = "user.overlay.opaque"
 
 // Changes returns the container's changes, sorted by path. A directory counts as modified
 // if its contents have changed.
 func (o *Overlay) Changes() ([]Change, error) {
-	list, _, err := o.dirPath("/")
+	list, _, err := o.dirPath("/", false)
 	slices.SortFunc(list, func(a, b Change) int { return strings.Compare(a.Path, b.Path) })
 	return list, err
 }
 
-// directory returns the changes in a directory of the upper layer, and whether there are any.
-func (o *Overlay) dirPath(dir string) (list []Change, changed bool, err error) {
+// dirPath returns the changes in a directory of the upper layer, and whether there are any. hidden means that
+// the directory hides the image's.
+func (o *Overlay) dirPath(dir string, hidden bool) (list []Change, changed bool, err error) {
 	entries, err := os.ReadDir(filepath.Join(o.Upper, dir))
 	if err != nil {
 		return nil, false, err
@@ -71,19 +73,20 @@ func (o *Overlay) dirPath(dir string) (list []Change, changed bool, err error) {
 		}
 		below, inside := []Change(nil), false
 		if info.IsDir() {
-			if below, inside, err = o.dirPath(name); err != nil {
+			if below, inside, err = o.dirPath(name, hidden || layers.IsOpaque(filepath.Join(o.Upper, name))); err != nil {
 				return nil, false, err
 			}
 		}
-		was := o.original(name)
+		wasAt, was := layers.Find(o.Layers, name)
 		switch {
-		case isWhiteout(info):
+		case layers.IsWhiteout(info):
 			if was != nil {
 				list = append(list, Change{name, Deleted})
 			}
 		case was == nil:
 			list = append(list, Change{name, Added})
-		case !info.IsDir() || !was.IsDir() || inside || info.Mode() != was.Mode() || isOpaque(filepath.Join(o.Upper, name)):
+		case isReplacement(filepath.Join(o.Upper, name), info):
+		case !info.IsDir() || !was.IsDir() || inside || hidden || o.dirChanged(name, info, wasAt, was):
 			list = append(list, Change{name, Modified})
 		}
 		list = append(list, below...)
@@ -91,39 +94,19 @@ func (o *Overlay) dirPath(dir string) (list []Change, changed bool, err error) {
 	return list, len(list) > 0, nil
 }
 
-// original returns the image's file at a path, or nil if the image has no such file.
-func (o *Overlay) original(name string) fs.FileInfo {
-	for _, layer := range o.Layers {
-		info, err := os.Lstat(filepath.Join(layer, name))
-		if err == nil {
-			if isWhiteout(info) {
-				return nil
-			}
-			return info
-		}
-		for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
-			above, err := os.Lstat(filepath.Join(layer, dir))
-			if err != nil {
-				continue
-			}
-			if !above.IsDir() || isOpaque(filepath.Join(layer, dir)) {
-				return nil // hides the contents in lower layers
-			}
-		}
+// dirChanged reports whether a directory differs from the image's, apart from its contents.
+func (o *Overlay) dirChanged(name string, info fs.FileInfo, wasAt string, was fs.FileInfo) bool {
+	at := filepath.Join(o.Upper, name)
+	return info.Mode() != was.Mode() || layers.IsOpaque(at) || o.owner(name, info) != o.storedOwner(wasAt, was)
+}
+
+// isReplacement reports whether a file is ovnd's replacement for a program, which the container has copied up.
+func isReplacement(path string, info fs.FileInfo) bool {
+	if !info.Mode().IsRegular() {
+		return false
 	}
-	return nil
-}
-
-// isWhiteout reports whether a file of a layer marks a deleted file.
-func isWhiteout(info fs.FileInfo) bool {
-	st, ok := info.Sys().(*syscall.Stat_t)
-	return ok && info.Mode()&fs.ModeCharDevice != 0 && st.Rdev == 0
-}
-
-func isOpaque(dir string) bool {
-	value := make([]byte, 1)
-	n, err := unix.Lgetxattr(dir, opaque, value)
-	return err == nil && n == 1 && value[0] == 'y'
+	_, err := unix.Lgetxattr(path, layers.Replacement, nil)
+	return err == nil
 }
 
 // Names that mark deleted files in a layer, from the OCI image specification.
@@ -144,6 +127,7 @@ func (o *Overlay) WriteLayer(w io.Writer) error {
 	}
 	defer root.Close() //nolint:errcheck // only read
 	a := newArchiver(w)
+	a.ownerOf = o.entryOwner
 	for _, c := range changes {
 		dir, name := path.Split(c.Path)
 		if c.Kind == Deleted {
@@ -174,7 +158,7 @@ func (o *Overlay) layerEntry(a *archiver, root *Root, name string) error {
 		return a.entry(fd, path.Base(name), as)
 	}
 	err = a.add(a.header(&st, as+"/", tar.TypeDir))
-	if err == nil && isOpaque(filepath.Join(o.Upper, name)) {
+	if err == nil && layers.IsOpaque(filepath.Join(o.Upper, name)) {
 		err = a.add(&tar.Header{Name: as + "/" + whiteoutOpaque, Typeflag: tar.TypeReg, Mode: 0o600})
 	}
 	return err

@@ -40,6 +40,7 @@ type request struct {
 	Restore       bool
 	Extract       *extraction
 	Export        bool
+	Originals     []string // of Export
 	Changes       *Overlay
 	Layer         *Overlay
 }
@@ -69,6 +70,11 @@ func (c Child) Restore(ctx context.Context, r *Root, in io.Reader) (losses []str
 // Export is [Root.Export].
 func (c Child) Export(ctx context.Context, r *Root, w io.Writer) error {
 	return c.run(ctx, r, request{Export: true}, nil, w)
+}
+
+// ExportImage is like Export, with the programs of the image's layers in place of ovnd's replacements.
+func (c Child) ExportImage(ctx context.Context, r *Root, layers []string, w io.Writer) error {
+	return c.run(ctx, r, request{Export: true, Originals: layers}, nil, w)
 }
 
 // Extract is [Root.Extract]. Files get the owners that the archive says, if the container
@@ -151,7 +157,7 @@ func (q *request) serve(r *Root, in io.Reader, out io.Writer) error {
 		err := x.run(in)
 		return errors.Join(err, json.NewEncoder(out).Encode(x.describeLosses()))
 	case q.Export:
-		return r.Export(out)
+		return r.export(q.Originals, out)
 	case q.Extract != nil:
 		return r.Extract(q.Extract.Dir, in, q.Extract.KeepKind)
 	case q.Stat != nil:

@@ -29,6 +29,13 @@ func (r *Root) Extract(dir string, in io.Reader, keepKind bool) error {
 	return newExtractor(r, dir, keepKind).run(in)
 }
 
+// ExtractEach is like Extract. It calls each before it creates an entry, which each may change.
+func (r *Root) ExtractEach(dir string, in io.Reader, each func(*tar.Header) error) error {
+	x := newExtractor(r, dir, false)
+	x.each = each
+	return x.run(in)
+}
+
 func (x *extractor) run(in io.Reader) error {
 	fd, err := x.root.open(x.dir, unix.O_PATH)
 	if err != nil {
@@ -53,6 +60,9 @@ func (x *extractor) run(in io.Reader) error {
 		if errors.Is(err, io.EOF) {
 			return x.files.Finish()
 		}
+		if err == nil && x.each != nil {
+			err = x.each(&h.Header)
+		}
 		if err != nil {
 			return err
 		}
@@ -67,6 +77,7 @@ type extractor struct {
 	root     *Root
 	dir      string
 	keepKind bool
+	each     func(*tar.Header) error // may be nil
 	files    untar.Extractor
 	losses   map[string]loss // by their kind
 }
@@ -176,10 +187,14 @@ func (r *Root) makeDirs(name string) (int, error) {
 		return -1, err
 	}
 	defer unix.Close(dir) //nolint:errcheck // only a path
-	if err := unix.Mkdirat(dir, last, 0o755); err != nil && !errors.Is(err, unix.EEXIST) {
-		return -1, err
+	made := unix.Mkdirat(dir, last, 0o755)
+	if made != nil && !errors.Is(made, unix.EEXIST) {
+		return -1, made
 	}
-	return r.open(name, unix.O_PATH|unix.O_DIRECTORY)
+	if fd, err = r.open(name, unix.O_PATH|unix.O_DIRECTORY); err == nil && made == nil {
+		_ = unix.Chmod(inode.Path(fd), 0o755) // in spite of the umask, if the file system has modes
+	}
+	return fd, err
 }
 
 // removeAll removes the entry name of a directory, with its contents.

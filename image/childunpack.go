@@ -13,6 +13,8 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/moby/go-archive"
 	"github.com/moby/go-archive/compression"
+
+	"github.com/ovnd/ovnd/internal/untar"
 )
 
 // An unpacked is what a child process reports about a layer.
@@ -150,7 +152,7 @@ func adapt(w io.Writer, r io.Reader, kind Kind, left *budget) error {
 }
 
 // adaptHeader returns false for devices, except those with which some tools mark a deleted
-// file. If containers have one user ID, it gives the file to root.
+// file. If containers have one user ID, it gives the file to root, and records its owner.
 func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 	if h.Typeflag == tar.TypeChar || h.Typeflag == tar.TypeBlock {
 		if h.Devmajor != 0 || h.Devminor != 0 {
@@ -160,7 +162,11 @@ func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 		h.Name, h.Typeflag, h.Size = dir+archive.WhiteoutPrefix+name, tar.TypeReg, 0
 	}
 	h.Uname, h.Gname = "", ""
-	if kind != ManyUsers {
+	delete(h.PAXRecords, untar.OwnerRecord) // only the entry's fields say who owns it
+	switch kind {
+	case OneUser:
+		untar.RecordOwner(h)
+	case Copied:
 		h.Uid, h.Gid = 0, 0
 	}
 	return true

@@ -55,7 +55,7 @@ func (s *Store) isUnpacked(diff v1.Hash) bool {
 func (s *Store) unpackLayer(ctx context.Context, blob, diff v1.Hash) error {
 	return s.unpacking.do(ctx, diff.Hex, func(ctx context.Context) error {
 		if s.isUnpacked(diff) {
-			return nil
+			return s.restoreOwners(ctx, blob, diff)
 		}
 		return s.unpackAgain(ctx, blob, diff)
 	})

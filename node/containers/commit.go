@@ -18,6 +18,8 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/node/images"
 )
 
@@ -39,10 +41,11 @@ func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, re
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	if kind, _ := s.cfg.Images.Kind(); kind == image.Copied {
+	kind, _ := s.cfg.Images.Kind()
+	if kind == image.Copied {
 		return nil, nil, nil, cerrdefs.ErrNotImplemented.WithMessage("this machine allows no overlay mounts, so ovnd cannot tell which files a container changed: see 'ovnd doctor'")
 	}
-	layers, release, err := s.cfg.Images.Unpack(context.Background(), img)
+	dirs, release, err := s.cfg.Images.Unpack(context.Background(), img)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -51,7 +54,23 @@ func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, re
 		release()
 		return nil, nil, nil, err
 	}
-	return &containerfs.Overlay{Upper: upper, Layers: layers, Own: ownFiles}, img, release, nil
+	o = &containerfs.Overlay{Upper: upper, Layers: dirs, Own: ownFiles}
+	if kind == image.OneUser {
+		o.Owners = &owners.Table{User: s.userOf(id, append([]string{upper}, dirs...))}
+	}
+	return o, img, release, nil
+}
+
+// userOf returns the user as whom a container runs. stack has its files.
+func (s *Store) userOf(id string, stack []string) owners.Owner {
+	var name string
+	if c := s.get(id); c != nil {
+		name = c.record().Config.User
+	} else if t := s.cfg.Runner.Task(id); t != nil {
+		name = t.User()
+	}
+	owner, _ := layers.LookupUser(stack, name) // a container with an unknown user has not run
+	return owner
 }
 
 // ChangedFiles implements api.StoredContainers.

@@ -166,5 +166,10 @@ func (s *Store) ExportFiles(ctx context.Context, id string, w io.Writer) error {
 		return err
 	}
 	defer done()
-	return s.cfg.Images.FileWorker().Export(ctx, root, w)
+	var layers []string
+	if o, _, release, err := s.overlay(id); err == nil { // else it has no layers
+		defer release()
+		layers = o.Layers
+	}
+	return s.cfg.Images.FileWorker().ExportImage(ctx, root, layers, w)
 }

@@ -110,6 +110,14 @@ func (t *Task) ID() string { return t.id }
 // Name returns the name of the task's container.
 func (t *Task) Name() string { return *t.name.Load() }
 
+// User returns the USER[:GROUP] of the task's command; empty: root.
+func (t *Task) User() string {
+	if t.spec == nil {
+		return ""
+	}
+	return t.spec.User
+}
+
 // Ended returns a channel that is closed when the task has ended and left its networks.
 func (t *Task) Ended() <-chan struct{} { return t.ended }
 

@@ -18,11 +18,12 @@ import (
 type Confinement struct {
 	Capabilities []string
 	// Filters are two seccomp filters. The first one answers system calls about owners
-	// and identities; it is missing if the container has several user IDs. The second
-	// is a profile.
+	// and identities, if the container has one user ID and the shim cannot answer them. The
+	// second is a profile.
 	Filters []Filter
-	// Groups is a filter that passes getgroups(2) to the shim, for containers with one
-	// user ID.
+	// Groups is not used.
+	//
+	// Deprecated: the shim makes the filter for its listener itself.
 	Groups Filter
 	// Init puts a small init in front of the container's command, as with --init.
 	Init bool
@@ -37,11 +38,15 @@ type Confinement struct {
 func (c *Confinement) program(id Identity, limits []Limit, path string, attr *syscall.ProcAttr) (*os.File, error) {
 	l, terminal := launch.New(path), attr.Sys.Setctty
 	filters := c.Filters
-	if id.Namespace != 0 {
-		filters = filters[min(1, len(filters)):]
-	} else {
+	replaced := id.Namespace != 0 // the first filter is not needed
+	if !replaced {
 		l.Call("set no_new_privs", unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-		c.reportGroups(l, &id)
+		replaced = len(filters) > 0 && id.listen(l)
+	}
+	if replaced {
+		filters = filters[min(1, len(filters)):]
+	} else if id.Inodes != nil {
+		return nil, errNoListener
 	}
 	id.enterNamespaces(l, terminal)
 	switch beside := id.Beside; {

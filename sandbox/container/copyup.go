@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/owners"
 )
 
 // copyUp copies an open directory of the image into an open, empty directory, or completes
@@ -240,7 +241,7 @@ func (c *copier) extendedAttributes(name string, st fs.FileInfo) error {
 	}
 	defer out.Close()
 	for key, value := range attributes {
-		if !strings.HasPrefix(key, "user.overlay.") {
+		if !strings.HasPrefix(key, "user.overlay.") && key != owners.Attribute {
 			_ = unix.Fsetxattr(int(out.Fd()), key, []byte(value), 0)
 		}
 	}

@@ -10,9 +10,7 @@
 //	      process 1, its own /proc             Identity: uid 0, or the image's USER; the user's own uid outside
 //
 // Every file of the root belongs to that one user, whoever that is inside.
-// Programs that expect more users are answered as they expect (see Filter):
-// changing an owner succeeds and changes nothing. Where a program looks at its
-// own uid afterwards, as the entrypoints of many images do after gosu, su-exec or
-// setpriv, a replacement for these gives it a further user namespace that shows the
-// uid it asked for: see replacement.go.
+// Programs that expect more users are answered as they expect: see package users. Where a program
+// looks at its own uid afterwards, as the entrypoints of many images do after su, gosu or setpriv, a
+// replacement for these gives it a further user namespace that shows the uid it asked for: see replacement.go.
 package container

@@ -25,6 +25,9 @@ type Identity struct {
 	Namespace int
 	// Beside is the container's command if another one is executed beside it.
 	Beside *Command
+	// Inodes is not nil in a build step with one user ID, whose processes and files get emulated IDs. The
+	// owners of symbolic links are written to it.
+	Inodes io.Writer
 }
 
 // LookupUser finds USER[:GROUP] in the container's own /etc/passwd and /etc/group. An

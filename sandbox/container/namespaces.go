@@ -84,7 +84,7 @@ func (id *Identity) enterNamespaces(l *launch.Launcher, terminal bool) {
 		l.Call("make the container's namespaces", unix.SYS_UNSHARE, own)
 		fds++
 	default:
-		id.enter(l, os.Geteuid(), os.Getegid())
+		id.shown().enter(l, os.Geteuid(), os.Getegid())
 		l.Call("make the container's namespaces", unix.SYS_UNSHARE, own)
 	}
 	l.Fork("start a process", unix.CLONE_PARENT|int(unix.SIGCHLD), reportFD)
@@ -154,7 +154,7 @@ func (id *Identity) launch(program *os.File, argv []string, attr *syscall.ProcAt
 	return pid, nil
 }
 
-// readReport reads what a launcher writes: the listener for groups, if there are some, and
+// readReport reads what a launcher writes: the seccomp listener, if there is one, and
 // the ID of its next process, or an error.
 func (id *Identity) readReport(fd int) (pid int, err error) {
 	report, rights := make([]byte, 256), make([]byte, unix.CmsgSpace(4))

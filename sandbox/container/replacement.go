@@ -7,26 +7,30 @@ import (
 	"io/fs"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+	"syscall"
 
-	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// replacedPrograms are the paths of the programs with which the entrypoints of images change
-// the user. They cannot work in a container with one user ID, so this program replaces
-// them: it runs the command in a user namespace in which that one ID is the requested
-// user.
-var replacedPrograms = []string{
-	"/usr/local/bin/gosu", "/usr/local/sbin/gosu", "/usr/sbin/gosu", "/usr/bin/gosu", "/bin/gosu", "/sbin/gosu",
-	"/sbin/su-exec", "/usr/sbin/su-exec", "/usr/local/bin/su-exec", "/usr/local/sbin/su-exec", "/usr/bin/su-exec", "/bin/su-exec",
-	"/usr/bin/setpriv", "/bin/setpriv",
-}
+// The programs with which entrypoints change the user cannot work in a container with one user ID. So this
+// program replaces them: see switchuser.go. It is mounted in programDir, and a layer above the image's has a small
+// launcher for it in place of each such program. A package manager can thus replace or remove those.
+
+// programDirs are the directories in which programs are replaced.
+var programDirs = []string{"/usr/local/bin", "/usr/local/sbin", "/usr/bin", "/usr/sbin", "/bin", "/sbin"}
+
+const (
+	programDir  = ".ovnd" // in ownDir
+	programName = "ovnd"
+	// replacementLayer is the directory of that layer, in Root.Dir.
+	replacementLayer = "replacements"
+)
 
 // A detached file is one of the machine that can be mounted in a container.
 type detached struct {
@@ -42,10 +46,14 @@ func openDetached(name, path string) (detached, error) {
 	return detached{name, fd}, nil
 }
 
-// replacements are the files that replace replacedPrograms.
+// replacements are the files of the replacements.
 type replacements struct {
-	programs []detached // by the name that they replace, or one for all of them
-	linked   []detached // for linkedDir
+	dir     string     // programDir, in the container
+	files   []detached // for that directory
+	command []string   // executes this program
+	used    bool       // the container has a program that is replaced
+	// covered are the programs that the container has installed itself. Their launchers are mounted.
+	covered []detached
 }
 
 // openReplacements opens the replacements. Call it while the machine's files are visible.
@@ -55,17 +63,9 @@ func openReplacements(dir, own string) (*replacements, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &replacements{}
-	linker, libraries, err := dynamicLinking()
-	if err == nil && linker == "" {
-		r.programs = []detached{self}
-		return r, nil
-	}
-	r.linked = []detached{self}
-	if err == nil {
-		err = r.openLinked(dir, own, linker, libraries)
-	}
-	if err != nil {
+	r := &replacements{dir: filepath.Join(own, programDir), files: []detached{self}}
+	r.command = []string{filepath.Join(r.dir, programName)}
+	if err := r.openLibraries(); err != nil {
 		r.close()
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func openReplacements(dir, own string) (*replacements, error) {
 }
 
 func (r *replacements) close() {
-	for _, f := range slices.Concat(r.programs, r.linked) {
+	for _, f := range slices.Concat(r.files, r.covered) {
 		_ = unix.Close(f.fd) // it was mounted
 	}
 }
@@ -92,7 +92,7 @@ func openSelf(dir string) (detached, error) {
 			return detached{}, err
 		}
 	}
-	return openDetached("", path)
+	return openDetached(programName, path)
 }
 
 func sameFile(a, b string) bool {
@@ -118,57 +118,128 @@ func copyProgram(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// place mounts the replacements over those of replacedPrograms that the container has.
-func (r *replacements) place() error {
-	targets := make(map[string][]int) // by the program's name
-	defer func() { closeAll(slices.Concat(slices.Collect(maps.Values(targets))...)) }()
-	for _, path := range replacedPrograms {
-		target, err := openPath(unix.AT_FDCWD, path, unix.O_PATH|unix.O_NOFOLLOW, 0)
-		if err != nil {
-			continue // the container lacks it
-		}
-		name := filepath.Base(path)
-		targets[name] = append(targets[name], target)
-	}
-	if len(targets) == 0 {
+// addLayer puts the layer with the launchers on top of a stack, if it has a program to replace. r may be nil.
+func (r *replacements) addLayer(stack *layers.Stack) error {
+	if r == nil {
 		return nil
 	}
-	if err := r.placeLinked(); err != nil {
+	layer, all := filepath.Join(stack.Dir, replacementLayer), append([]string{stack.Upper()}, stack.Layers...)
+	if err := os.RemoveAll(layer); err != nil { // of the last start
 		return err
 	}
-	for _, program := range r.programs {
-		over := targets[program.name]
-		if program.name == "" {
-			over = slices.Concat(slices.Collect(maps.Values(targets))...)
+	if err := r.write(all, layer); err != nil || !r.used {
+		return err
+	}
+	stack.Layers = append([]string{layer}, stack.Layers...)
+	for _, path := range replaceable([]string{stack.Upper()}) {
+		launcher, err := openDetached(path, filepath.Join(layer, path))
+		if err != nil {
+			return err
 		}
-		if err := program.replace(over); err != nil {
+		r.covered = append(r.covered, launcher)
+	}
+	return nil
+}
+
+// replaceable returns the paths of the programs to replace in an overlay of layers.
+func replaceable(stack []string) (paths []string) {
+	for _, dir := range programDirs {
+		if _, info := layers.Find(stack, dir); info == nil || !info.IsDir() {
+			continue
+		}
+		for _, name := range slices.Sorted(maps.Keys(parsers)) {
+			path := filepath.Join(dir, name)
+			if _, info := layers.Find(stack, path); info != nil && isReplaced(name, info) {
+				paths = append(paths, path)
+			}
+		}
+	}
+	return paths
+}
+
+// isReplaced reports false for BusyBox's setpriv, which changes no user, and for a link to another of the programs.
+func isReplaced(name string, info fs.FileInfo) bool {
+	if name == "su" {
+		return info.Mode().IsRegular() || info.Mode().Type() == fs.ModeSymlink
+	}
+	st, ok := info.Sys().(*syscall.Stat_t)
+	return ok && info.Mode().IsRegular() && st.Nlink == 1
+}
+
+// write writes a launcher below root for each program of the layers that is replaced. r may be nil.
+func (r *replacements) write(stack []string, root string) error {
+	if r == nil {
+		return nil
+	}
+	for _, path := range replaceable(stack) {
+		r.used = true
+		if err := mirrorDir(stack, filepath.Dir(path), root); err != nil {
+			return err
+		}
+		l := launch.New(r.command[0])
+		l.ReplaceArg0(append(slices.Clone(r.command), filepath.Base(path))...)
+		if err := writeLauncher(l, filepath.Join(root, path)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// replace mounts the file over each target that is a program of its own.
-func (d *detached) replace(targets []int) error {
-	placed := false
-	for _, target := range targets {
-		// If the program is busybox, its file has other names too.
-		var st unix.Stat_t
-		if unix.Fstat(target, &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFREG || st.Nlink > 1 {
-			continue
+// mirrorDir creates a directory of the layers below root, with the same mode and owner.
+func mirrorDir(stack []string, dir, root string) error {
+	to := filepath.Join(root, dir)
+	if dir == "/" || exists(to) {
+		return os.MkdirAll(to, 0o755)
+	}
+	from, info := layers.Find(stack, dir)
+	if err := errors.Join(mirrorDir(stack, filepath.Dir(dir), root), os.Mkdir(to, 0o755)); err != nil {
+		return err
+	}
+	if o, ok := owners.Get(from); ok {
+		if err := owners.Set(to, o); err != nil {
+			return err
 		}
-		if !placed {
-			placed = true
-			if err := mountOn(target, d.fd); err != nil {
-				return err
-			}
-			continue
-		}
-		clone, err := unix.OpenTree(d.fd, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
+	}
+	return os.Chmod(to, mode(info))
+}
+
+// writeLauncher replaces the file at path. That may be a link to BusyBox.
+func writeLauncher(l *launch.Launcher, path string) error {
+	f, err := l.File()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := copyProgram(descriptorPath(f), path); err != nil {
+		return err
+	}
+	_ = unix.Setxattr(path, layers.Replacement, nil, 0) // without overlays a file system may have no attributes
+	return os.Chmod(path, 0o755)
+}
+
+// place mounts this program, and the launchers that cover the container's own files.
+func (r *replacements) place() error {
+	if !r.used {
+		return nil
+	}
+	for _, f := range r.files {
+		target, err := openTarget(filepath.Join(r.dir, f.name), false)
 		if err != nil {
-			return os.NewSyscallError("open_tree", err)
+			return err
 		}
-		if err := errors.Join(mountOn(target, clone), unix.Close(clone)); err != nil {
+		if err := errors.Join(mountOn(target, f.fd), unix.Close(target), makeReadOnly(f.fd, 0)); err != nil {
+			return err
+		}
+	}
+	for _, f := range r.covered {
+		target, err := openPath(unix.AT_FDCWD, f.name, unix.O_PATH|unix.O_NOFOLLOW, 0)
+		if err != nil {
+			continue // a mount hides it
+		}
+		if err := errors.Join(mountOn(target, f.fd), unix.Close(target)); err != nil {
 			return err
 		}
 	}
@@ -197,97 +268,4 @@ func configureAPT() error {
 	f := os.NewFile(uintptr(fd), "90one-user")
 	_, err = f.WriteString("APT::Sandbox::User \"root\";\n")
 	return errors.Join(err, f.Close())
-}
-
-// parsers parse the arguments of the programs that are replaced.
-var parsers = map[string]func([]string) (user string, command []string, err error){
-	"gosu": parseGosu, "su-exec": parseGosu, "setpriv": parseSetpriv,
-}
-
-// MaybeStandIn runs as gosu, su-exec or setpriv if this process was started as one in a
-// container, and then does not return. Call it early in main.
-func MaybeStandIn() {
-	args := os.Args
-	if len(args) > 1 && args[0] == filepath.Join(ownDir(), linkedDir, linkedProgram) {
-		args = args[1:]
-	}
-	program := filepath.Base(args[0])
-	parse := parsers[program]
-	if parse == nil {
-		return
-	}
-	name, command, err := parse(args[1:])
-	if err == nil {
-		err = become(name, command)
-	}
-	fmt.Fprintf(os.Stderr, "%s: %v\n", program, err)
-	os.Exit(1)
-}
-
-func parseGosu(args []string) (name string, command []string, err error) {
-	if len(args) < 2 {
-		return "", nil, errors.New("usage: gosu USER[:GROUP] COMMAND [ARG…]")
-	}
-	return args[0], args[1:], nil
-}
-
-// parseSetpriv parses the options with which entrypoints change the user. It ignores
-// others, such as those about capabilities, because they have no effect here.
-func parseSetpriv(args []string) (name string, command []string, err error) {
-	uid, gid := "", ""
-	for len(args) > 0 {
-		option, value, has := strings.Cut(args[0], "=")
-		if !strings.HasPrefix(option, "-") {
-			break
-		}
-		args = args[1:]
-		if option == "--" {
-			break
-		}
-		takes := slices.Contains([]string{
-			"--reuid", "--ruid", "--euid", "--regid", "--rgid", "--egid", "--groups", "--inh-caps", "--ambient-caps",
-			"--bounding-set", "--securebits", "--pdeathsig", "--selinux-label", "--apparmor-profile",
-		}, option)
-		if takes && !has {
-			if len(args) == 0 {
-				return "", nil, fmt.Errorf("option %s needs a value", option)
-			}
-			value, args = args[0], args[1:]
-		}
-		switch option {
-		case "--reuid", "--ruid", "--euid":
-			uid = value
-		case "--regid", "--rgid", "--egid":
-			gid = value
-		}
-	}
-	if len(args) == 0 {
-		return "", nil, errors.New("no command given")
-	}
-	if gid != "" {
-		uid += ":" + gid
-	}
-	return uid, args, nil
-}
-
-// become replaces this process by a command that runs as another user. It returns
-// only errors.
-func become(name string, command []string) error {
-	present := &user.ExecUser{Uid: os.Geteuid(), Gid: os.Getegid(), Home: "/"}
-	u, err := user.GetExecUserPath(name, present, "/etc/passwd", "/etc/group")
-	if err != nil {
-		return fmt.Errorf("user %q: %w", name, err)
-	}
-	path, err := exec.LookPath(command[0])
-	if err != nil && !errors.Is(err, exec.ErrDot) {
-		return fmt.Errorf("exec: %w", errors.Unwrap(err))
-	}
-	env := slices.DeleteFunc(os.Environ(), func(kv string) bool { return strings.HasPrefix(kv, "HOME=") })
-	env = append(env, "HOME="+u.Home)
-	if u.Uid == os.Geteuid() && u.Gid == os.Getegid() {
-		return &fs.PathError{Op: "exec", Path: path, Err: unix.Exec(path, command, env)}
-	}
-	l := launch.New(path)
-	Identity{UID: u.Uid, GID: u.Gid}.enter(l, os.Geteuid(), os.Getegid())
-	return l.Exec(command, env)
 }

@@ -6,10 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/layers"
 )
 
 // A Root is the root file system of a container. Layers and Dir are paths on the
@@ -36,6 +37,8 @@ type Root struct {
 	// files.
 	Copy   bool
 	NoProc bool // there is no PID namespace, so no /proc is mounted
+	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
+	Step *Step
 }
 
 // A File is mounted in the container's root. It exists only in memory.
@@ -91,6 +94,12 @@ var MountCapabilities = []uintptr{
 // process may share. After that the machine's files cannot be reached.
 func (r *Root) Mount() error {
 	leaveKeyring()
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
+		return fmt.Errorf("make mounts private: %w", err)
+	}
+	if err := r.Step.mountSources(); err != nil {
+		return err
+	}
 	private := r.privateEntries()
 	sources, err := openSources(r.Mounts)
 	defer closeAll(sources)
@@ -98,16 +107,13 @@ func (r *Root) Mount() error {
 		return err
 	}
 	var programs *replacements
-	if !r.RealIDs {
+	if !r.RealIDs && r.Step == nil {
 		if programs, err = openReplacements(r.Dir, r.ownDir()); err != nil {
-			return fmt.Errorf("replacement for gosu: %w", err)
+			return fmt.Errorf("replacements for su and gosu: %w", err)
 		}
 		defer programs.close()
 	}
-	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-		return fmt.Errorf("make mounts private: %w", err)
-	}
-	root, err := r.mountLayers()
+	root, err := r.mountLayers(programs)
 	if err != nil {
 		return err
 	}
@@ -126,7 +132,7 @@ func (r *Root) Mount() error {
 		r.stageProcMounts,
 		func() error { return r.attachMounts(sources, private) },
 		func() error { return makeTarget(r.WorkDir, true) },
-		func() error { return makeTarget("/.dockerenv", false) }, // programs recognise a container by it
+		r.markAsContainer,
 		func() error { return r.attachFiles(files) },
 		func() error { return r.adaptToOneUser(programs) },
 		r.makeReadOnly,
@@ -138,6 +144,14 @@ func (r *Root) Mount() error {
 	return nil
 }
 
+// markAsContainer creates the file by which programs recognise a container. Docker's build steps have none.
+func (r *Root) markAsContainer() error {
+	if r.Step != nil {
+		return nil
+	}
+	return makeTarget("/.dockerenv", false)
+}
+
 // leaveKeyring gives this thread, and the container's processes, a session keyring of their
 // own: that of the node's user may have keys. Where that is forbidden it is so for the
 // container too.
@@ -147,11 +161,11 @@ func leaveKeyring() {
 
 // adaptToOneUser adapts the root for programs of the image that expect several users.
 func (r *Root) adaptToOneUser(programs *replacements) error {
-	if r.RealIDs {
+	if programs == nil {
 		return nil
 	}
 	if err := programs.place(); err != nil {
-		return fmt.Errorf("replacement for gosu: %w", err)
+		return fmt.Errorf("replacements for su and gosu: %w", err)
 	}
 	return configureAPT()
 }
@@ -169,7 +183,7 @@ func (r *Root) MountFiles() error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
-	root, err := r.mountLayers()
+	root, err := r.mountLayers(nil)
 	if err != nil {
 		return err
 	}
@@ -189,52 +203,19 @@ func (r *Root) makeReadOnly() error {
 	return nil
 }
 
-// mountLayers mounts the layers as one file system and returns its path.
-func (r *Root) mountLayers() (root string, err error) {
+// mountLayers mounts the layers as one file system and returns its path. programs may be nil.
+func (r *Root) mountLayers(programs *replacements) (root string, err error) {
 	if r.Copy {
-		return r.copyLayers()
-	}
-	root, upper, work, empty := filepath.Join(r.Dir, "root"), filepath.Join(r.Dir, "upper"), filepath.Join(r.Dir, "work"), filepath.Join(r.Dir, "empty")
-	for _, dir := range []string{root, upper, work, empty} {
-		if err := os.MkdirAll(dir, 0o755); err != nil {
+		if root, err = r.copyLayers(); err != nil {
 			return "", err
 		}
+		return root, programs.write([]string{root}, root)
 	}
-	layers := r.Layers
-	if len(layers) == 0 { // an image from scratch
-		layers = []string{empty}
+	stack := layers.Stack{Layers: r.Layers, Dir: r.Dir, Volatile: r.Step != nil}
+	if err := programs.addLayer(&stack); err != nil {
+		return "", fmt.Errorf("replacements for su and gosu: %w", err)
 	}
-	// Use descriptors: the option is limited to one page, and a path may contain
-	// separators of options.
-	var opened []int
-	defer func() { closeAll(opened) }()
-	open := func(path string) (string, error) {
-		fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-		if err != nil {
-			return "", &fs.PathError{Op: "open", Path: path, Err: err}
-		}
-		opened = append(opened, fd)
-		return "/proc/self/fd/" + strconv.Itoa(fd), nil
-	}
-	lower := make([]string, len(layers))
-	for i, l := range layers {
-		if lower[i], err = open(l); err != nil {
-			return "", err
-		}
-	}
-	up, err := open(upper)
-	if err != nil {
-		return "", err
-	}
-	wk, err := open(work)
-	if err != nil {
-		return "", err
-	}
-	options := "userxattr,lowerdir=" + strings.Join(lower, ":") + ",upperdir=" + up + ",workdir=" + wk
-	if err := unix.Mount("overlay", root, "overlay", unix.MS_NODEV, options); err != nil {
-		return "", fmt.Errorf("mount the image's layers: %w (this needs a state directory on a local disk)", err)
-	}
-	return root, nil
+	return stack.Root(), stack.Mount()
 }
 
 func (r *Root) mountProc(root string) error {
@@ -427,69 +408,4 @@ func CheckKind(source string, isDir bool, target string) error {
 
 func otherKind(source string) error {
 	return fmt.Errorf("%s: Are you trying to mount a directory onto a file (or vice-versa)? Check if the specified host path exists and is the expected type", source)
-}
-
-// writeFiles returns a mount for each of r.Files, which are in memory. So files of the
-// image, and of the machine below a mount, stay unchanged.
-func (r *Root) writeFiles() (mounts []int, err error) {
-	if len(r.Files) == 0 {
-		return nil, nil
-	}
-	if err := os.Mkdir(memoryDir, 0o700); err != nil {
-		return nil, err
-	}
-	// Scripts among them can be executed, as with Docker. The container may write to some of
-	// the files, but cannot fill the machine's memory.
-	size := spareMemory
-	for _, f := range r.Files {
-		size += len(f.Data) + os.Getpagesize()
-	}
-	if err := unix.Mount(mountSource, memoryDir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("mode=0700,size=%d", size)); err != nil {
-		return nil, err
-	}
-	// The container's mountinfo shows this path.
-	dir := filepath.Join(memoryDir, "docker/containers", r.ID)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, err
-	}
-	for i, f := range r.Files {
-		name := strconv.Itoa(i)
-		if filepath.Dir(f.Path) == "/etc" {
-			name = filepath.Base(f.Path)
-		}
-		fd, err := r.writeFile(filepath.Join(dir, name), f)
-		if err != nil {
-			return mounts, fmt.Errorf("write %s: %w", f.Path, err)
-		}
-		mounts = append(mounts, fd)
-	}
-	return mounts, errors.Join(unix.Unmount(memoryDir, unix.MNT_DETACH), os.Remove(memoryDir))
-}
-
-func (r *Root) writeFile(path string, f File) (mount int, err error) {
-	err = errors.Join(os.WriteFile(path, f.Data, f.Mode), os.Chmod(path, f.Mode)) // regardless of the umask
-	if err == nil && r.RealIDs {
-		err = os.Chown(path, f.UID, f.GID)
-	}
-	if err != nil {
-		return -1, err
-	}
-	return unix.OpenTree(unix.AT_FDCWD, path, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
-}
-
-// attachFiles mounts r.Files at their paths.
-func (r *Root) attachFiles(mounts []int) error {
-	for i, f := range r.Files {
-		target, err := openTarget(f.Path, false)
-		if err == nil {
-			err = errors.Join(mountOn(target, mounts[i]), unix.Close(target))
-		}
-		if err == nil && r.ReadOnly {
-			err = makeReadOnly(mounts[i], 0)
-		}
-		if err != nil {
-			return fmt.Errorf("write %s: %w", f.Path, err)
-		}
-	}
-	return nil
 }

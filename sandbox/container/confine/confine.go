@@ -18,11 +18,7 @@ func Docker(add, drop []string) (container.Confinement, error) {
 		return container.Confinement{}, err
 	}
 	f, err := filters(caps)
-	if err != nil {
-		return container.Confinement{}, err
-	}
-	groups, err := groupsFilter()
-	return container.Confinement{Capabilities: caps, Filters: f, Groups: groups, MaskedPaths: MaskedPaths(), ReadonlyPaths: ReadonlyPaths()}, err
+	return container.Confinement{Capabilities: caps, Filters: f, MaskedPaths: MaskedPaths(), ReadonlyPaths: ReadonlyPaths()}, err
 }
 
 // WithoutProfile returns c without Docker's seccomp profile, as --privileged and

@@ -1,7 +1,6 @@
 package confine
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -13,20 +12,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/users"
 )
-
-// ownership are the system calls that succeed without an effect, because a container
-// with one user ID owns all its files.
-var ownership = []string{
-	"chown", "fchown", "lchown", "fchownat",
-	"setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid", "setfsuid", "setfsgid", "setgroups",
-}
 
 // Offsets in struct seccomp_data, include/uapi/linux/seccomp.h.
 const (
 	offNumber = 0
 	offArch   = 4
-	offArgs   = 16
 )
 
 // filters returns the two filters of a container's processes. One answers system calls
@@ -38,16 +30,12 @@ func filters(capabilities []string) ([]container.Filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	one, err := assemble(oneUser(info))
-	if err != nil {
-		return nil, err
-	}
 	rules, err := dockerProfile(info, capabilities)
 	if err != nil {
 		return nil, err
 	}
-	two, err := assemble(rules)
-	return []container.Filter{one, two}, err
+	filter, err := assemble(rules)
+	return []container.Filter{users.Mode{}.Filter(), filter}, err
 }
 
 func assemble(program []bpf.Instruction) (container.Filter, error) {
@@ -60,61 +48,6 @@ func assemble(program []bpf.Instruction) (container.Filter, error) {
 		f[i] = unix.SockFilter{Code: r.Op, Jt: r.Jt, Jf: r.Jf, K: r.K}
 	}
 	return f, nil
-}
-
-// oneUser answers the calls in ownership, and mknod of a device, with success.
-func oneUser(info *arch.Info) []bpf.Instruction {
-	allow := bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW}
-	succeed := bpf.RetConstant{Val: unix.SECCOMP_RET_ERRNO}
-	p := []bpf.Instruction{
-		bpf.LoadAbsolute{Off: offArch, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(info.ID), SkipTrue: 1},
-		allow,
-		bpf.LoadAbsolute{Off: offNumber, Size: 4},
-	}
-	for _, name := range ownership {
-		if nr, ok := info.SyscallNames[name]; ok {
-			p = append(p, bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(nr), SkipTrue: 1}, succeed)
-		}
-	}
-	for name, mode := range map[string]uint32{"mknod": 1, "mknodat": 2} {
-		if nr, ok := info.SyscallNames[name]; ok {
-			p = append(p,
-				bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(nr), SkipTrue: 6},
-				bpf.LoadAbsolute{Off: offArgs + 8*mode + lowWord(), Size: 4},
-				bpf.ALUOpConstant{Op: bpf.ALUOpAnd, Val: unix.S_IFMT},
-				bpf.JumpIf{Cond: bpf.JumpEqual, Val: unix.S_IFCHR, SkipTrue: 1},
-				bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.S_IFBLK, SkipTrue: 1},
-				succeed,
-				allow,
-			)
-		}
-	}
-	return append(p, allow)
-}
-
-// groupsFilter passes getgroups to a listener.
-func groupsFilter() (container.Filter, error) {
-	info, err := arch.GetInfo("")
-	if err != nil {
-		return nil, err
-	}
-	return assemble([]bpf.Instruction{
-		bpf.LoadAbsolute{Off: offArch, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(info.ID), SkipTrue: 3},
-		bpf.LoadAbsolute{Off: offNumber, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.SYS_GETGROUPS, SkipTrue: 1},
-		bpf.RetConstant{Val: unix.SECCOMP_RET_USER_NOTIF},
-		bpf.RetConstant{Val: unix.SECCOMP_RET_ALLOW},
-	})
-}
-
-// lowWord returns the offset of the lower half of a 64-bit argument.
-func lowWord() uint32 {
-	if binary.NativeEndian.Uint16([]byte{0, 1}) == 1 {
-		return 4
-	}
-	return 0
 }
 
 // namespaceFlags are the flags of clone(2) that Docker's profile refuses.

@@ -15,7 +15,9 @@ import (
 // Without allowSetuid it also sets no_new_privs, which all descendants inherit. With it,
 // set-user-ID programs work for descendants in another user namespace, because the kernel
 // gives those a new bounding set.
-func dropCapabilities(allowSetuid bool) error {
+//
+// keep has the bits of capabilities that this process keeps, and its programs do not inherit.
+func dropCapabilities(allowSetuid bool, keep uint32) error {
 	// Not with syscall.AllThreadsSyscall6, which a program with cgo does not have.
 	var thisThread, allThreads systemCall = syscall.RawSyscall6, psx.Syscall6
 	bounded := thisThread // no_new_privs restricts the others, and is faster
@@ -25,10 +27,10 @@ func dropCapabilities(allowSetuid bool) error {
 	if err := emptyBoundingSet(bounded); err != nil {
 		return err
 	}
-	if err := dropIn(thisThread, allowSetuid); err != nil {
+	if err := dropIn(thisThread, allowSetuid, keep); err != nil {
 		return err
 	}
-	return dropIn(allThreads, allowSetuid)
+	return dropIn(allThreads, allowSetuid, keep)
 }
 
 func emptyBoundingSet(call systemCall) error {

@@ -12,7 +12,7 @@ import (
 type systemCall func(trap, a1, a2, a3, a4, a5, a6 uintptr) (r1, r2 uintptr, err syscall.Errno)
 
 // dropIn drops the capabilities of the threads in which call makes system calls.
-func dropIn(call systemCall, allowSetuid bool) error {
+func dropIn(call systemCall, allowSetuid bool, keep uint32) error {
 	if !allowSetuid {
 		if _, _, errno := call(unix.SYS_PRCTL, unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0, 0); errno != 0 {
 			return fmt.Errorf("set no_new_privs: %w", errno)
@@ -22,8 +22,8 @@ func dropIn(call systemCall, allowSetuid bool) error {
 		return fmt.Errorf("clear ambient capabilities: %w", errno)
 	}
 	head := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-	var none [2]unix.CapUserData
-	if _, _, errno := call(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&head)), uintptr(unsafe.Pointer(&none[0])), 0, 0, 0, 0); errno != 0 {
+	kept := [2]unix.CapUserData{{Effective: keep, Permitted: keep}}
+	if _, _, errno := call(unix.SYS_CAPSET, uintptr(unsafe.Pointer(&head)), uintptr(unsafe.Pointer(&kept[0])), 0, 0, 0, 0); errno != 0 {
 		return fmt.Errorf("drop capabilities: %w", errno)
 	}
 	return nil

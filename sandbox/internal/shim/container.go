@@ -8,7 +8,10 @@ import (
 	"slices"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
@@ -25,8 +28,27 @@ func (cfg *config) openUsers() ([]*os.File, error) {
 
 // setupRoot sets up this process's mount namespace for the container.
 func setupRoot(c *protocol.Container, cfg *config) error {
+	if c.Root.Step != nil && c.IDs == nil {
+		if err := os.MkdirAll(c.Root.Dir, 0o755); err != nil {
+			return err
+		}
+		inodes, err := os.Create(filepath.Join(c.Root.Dir, owners.InodesFile))
+		if err != nil {
+			return err
+		}
+		cfg.inodes = inodes
+	}
 	root := containerRoot(c, cfg)
 	return root.Mount()
+}
+
+// keptCapabilities returns the bits of the capabilities that the shim needs after the setup. In a build step it reads and
+// creates files for the container's root, whatever their modes are.
+func (cfg *config) keptCapabilities() uint32 {
+	if cfg.inodes == nil {
+		return 0
+	}
+	return 1 << unix.CAP_DAC_OVERRIDE
 }
 
 // containerRoot returns the container's root with the files and mounts of the task. A mount at the
@@ -80,6 +102,7 @@ func (cfg *config) forkExec(user, path string, args []string, attr *syscall.Proc
 	if err != nil {
 		return 0, &protocol.ExitError{Code: protocol.ExitFailure, Err: err}
 	}
+	id.Inodes = cfg.inodes
 	if c.IDs != nil {
 		id.Namespace = cfg.users
 	}

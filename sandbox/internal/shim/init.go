@@ -3,6 +3,7 @@ package shim
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -29,6 +30,8 @@ type config struct {
 	first *container.Command
 	// raw has the raw sockets of a test's command, by family.
 	raw map[int]int
+	// inodes is not nil in a build step with one user ID: see container.Identity.
+	inodes io.Writer
 }
 
 // MaybeInit runs the shim of a sandbox if this process was started as one, and then does
@@ -117,7 +120,7 @@ func setup() (cfg config, fds []int, err error) {
 	if cfg.Spec.Test {
 		cfg.raw = openRawSockets()
 	}
-	err = dropCapabilities(cfg.RealIDs())
+	err = dropCapabilities(cfg.RealIDs(), cfg.keptCapabilities())
 	if err == nil && cfg.Check {
 		err = errChecked
 	}

@@ -1,0 +1,104 @@
+package image
+
+import (
+	"archive/tar"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"strings"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
+	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/untar"
+)
+
+// ownersMark is an attribute of a layer's directory. It says that the files have their recorded owners, which
+// 0.6 and earlier did not record.
+const ownersMark = "user.ovnd.has-owners"
+
+// markOwners ignores a file system without attributes, which mounts no overlays either.
+func markOwners(dir string) error {
+	if err := unix.Setxattr(dir, ownersMark, nil, 0); !errors.Is(err, unix.ENOTSUP) {
+		return os.NewSyscallError("setxattr", err)
+	}
+	return nil
+}
+
+// restoreOwners records the owners of a layer that an earlier version has unpacked. Containers may be using it.
+// It ignores failures, as of a full disk: the layer's files then count as root's until the next attempt.
+func (s *Store) restoreOwners(ctx context.Context, blob, diff v1.Hash) error {
+	kind, _ := s.Kind()
+	dir := s.layerPath(kind, diff)
+	if _, err := unix.Getxattr(dir, ownersMark, nil); kind != OneUser || !errors.Is(err, unix.ENODATA) {
+		return nil
+	}
+	if s.hasRecipe(kind, diff) {
+		_ = child{kind: kind}.run(ctx, taskAddOwners, dir, s.recipePath(kind, diff))
+	} else if layer, _, err := s.openBlob(blob); err == nil {
+		defer layer.Close() //nolint:errcheck // it was only read
+		_ = child{kind: kind, input: layer}.run(ctx, taskAddOwners, dir)
+	}
+	return ctx.Err()
+}
+
+// addOwners records the owners of the files in dir. It takes them from a recipe if there is one, or else from the
+// layer on standard input.
+func addOwners(dir string, recipe []string) error {
+	var entries io.Reader
+	if len(recipe) > 0 {
+		records, file, err := openRecipe(recipe[0])
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		entries = &headerReader{records: records}
+	} else {
+		var err error
+		if entries, err = decompress(os.Stdin); err != nil {
+			return err
+		}
+	}
+	dirs, err := openDirPath(dir, false)
+	if err != nil {
+		return err
+	}
+	defer dirs.close()
+	for in := tar.NewReader(entries); ; {
+		h, err := in.Next()
+		if errors.Is(err, io.EOF) {
+			return markOwners(dir)
+		}
+		if err != nil {
+			return err
+		}
+		if err := addOwner(dirs, h); err != nil {
+			return fmt.Errorf("%s: %w", h.Name, err)
+		}
+	}
+}
+
+func addOwner(dirs *dirPath, h *tar.Header) error {
+	owner := untar.Owner(h)
+	if owner == owners.Root {
+		return nil
+	}
+	dir, base, err := dirs.parent(path.Clean(strings.TrimLeft(h.Name, "/")))
+	if err != nil {
+		return nil // the root itself, or a path through a link
+	}
+	fd, err := unix.Openat(dir, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil // a whiteout or a device
+	}
+	defer unix.Close(fd) //nolint:errcheck // only a path
+	if !owners.HasAttribute(untar.TypeOf(fd, "")) {
+		return nil
+	}
+	return owners.Set(inode.Path(fd), owner)
+}

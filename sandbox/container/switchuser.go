@@ -1,0 +1,124 @@
+package container
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/user"
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/sandbox/container/launch"
+)
+
+// A userSwitch is a command that is to run as another user. It gets a user namespace in which the container's one ID is that user.
+type userSwitch struct {
+	user    string // USER[:GROUP]
+	command []string
+	argv0   string // if it differs from the program's name
+	keepEnv bool   // HOME stays too
+}
+
+// parsers parse the arguments of the programs that are replaced.
+var parsers = map[string]func([]string) (*userSwitch, error){
+	"gosu": parseGosu, "su-exec": parseGosu, "setpriv": parseSetpriv, "su": prepareSu, "runuser": prepareSu,
+}
+
+// MaybeStandIn runs as su, runuser, gosu, su-exec or setpriv if this process was started as one in a
+// container, and then does not return. Call it early in main.
+func MaybeStandIn() {
+	args := os.Args
+	if len(args) > 1 && args[0] == filepath.Join(ownDir(), programDir, programName) {
+		args = args[1:]
+	}
+	program := filepath.Base(args[0])
+	parse := parsers[program]
+	if parse == nil {
+		return
+	}
+	s, err := parse(args[1:])
+	if err == nil {
+		err = s.execute()
+	}
+	fmt.Fprintf(os.Stderr, "%s: %v\n", program, err)
+	os.Exit(1)
+}
+
+func parseGosu(args []string) (*userSwitch, error) {
+	if len(args) < 2 {
+		return nil, errors.New("usage: gosu USER[:GROUP] COMMAND [ARG…]")
+	}
+	return &userSwitch{user: args[0], command: args[1:]}, nil
+}
+
+// parseSetpriv parses the options with which entrypoints change the user. It ignores
+// others, such as those about capabilities, because they have no effect here.
+func parseSetpriv(args []string) (*userSwitch, error) {
+	uid, gid := "", ""
+	for len(args) > 0 {
+		option, value, has := strings.Cut(args[0], "=")
+		if !strings.HasPrefix(option, "-") {
+			break
+		}
+		args = args[1:]
+		if option == "--" {
+			break
+		}
+		takes := slices.Contains([]string{
+			"--reuid", "--ruid", "--euid", "--regid", "--rgid", "--egid", "--groups", "--inh-caps", "--ambient-caps",
+			"--bounding-set", "--securebits", "--pdeathsig", "--selinux-label", "--apparmor-profile",
+		}, option)
+		if takes && !has {
+			if len(args) == 0 {
+				return nil, fmt.Errorf("option %s needs a value", option)
+			}
+			value, args = args[0], args[1:]
+		}
+		switch option {
+		case "--reuid", "--ruid", "--euid":
+			uid = value
+		case "--regid", "--rgid", "--egid":
+			gid = value
+		}
+	}
+	if len(args) == 0 {
+		return nil, errors.New("no command given")
+	}
+	if gid != "" {
+		uid += ":" + gid
+	}
+	return &userSwitch{user: uid, command: args}, nil
+}
+
+// execute replaces this process by the command. It returns only errors.
+func (s *userSwitch) execute() error {
+	present := &user.ExecUser{Uid: os.Geteuid(), Gid: os.Getegid(), Home: "/"}
+	u, err := user.GetExecUserPath(s.user, present, "/etc/passwd", "/etc/group")
+	if err != nil {
+		return fmt.Errorf("user %q: %w", s.user, err)
+	}
+	path, err := exec.LookPath(s.command[0])
+	if err != nil && !errors.Is(err, exec.ErrDot) {
+		return fmt.Errorf("exec %s: %w", s.command[0], errors.Unwrap(err))
+	}
+	if s.argv0 != "" {
+		s.command[0] = s.argv0
+	}
+	if !s.keepEnv {
+		_ = os.Setenv("HOME", u.Home) // the name is valid
+	}
+	if u.Uid == os.Geteuid() && u.Gid == os.Getegid() {
+		return &fs.PathError{Op: "exec", Path: path, Err: unix.Exec(path, s.command, os.Environ())}
+	}
+	to := owners.Owner{UID: uint32(u.Uid), GID: uint32(u.Gid)}
+	_ = unix.Setxattr("/", owners.Switched, []byte(to.String()), 0) // for a commit; the root may be read-only
+	l := launch.New(path)
+	Identity{UID: u.Uid, GID: u.Gid}.enter(l, os.Geteuid(), os.Getegid())
+	return l.Exec(s.command, os.Environ())
+}

@@ -1,0 +1,314 @@
+package users
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/owners"
+)
+
+const (
+	// A process has the index of its credentials in its soft limit RLIMIT_LOCKS, plus limitBase. Children inherit
+	// that limit, and Linux does not use it.
+	limitBase = 1 << 40
+	// maxCredentials limits the different sets of IDs in a step.
+	maxCredentials = 1 << 14
+	// maxGroups limits the groups of a process.
+	maxGroups = 1024
+	// groupSize is the size of the kernel's gid_t.
+	groupSize = 4
+	// unchanged is the ID -1.
+	unchanged = ^uint32(0)
+)
+
+// credentials are the emulated IDs of a process: see credentials(7).
+type credentials struct {
+	user, group ids
+	groups      string // as the kernel has them
+	keepCaps    bool   // PR_SET_KEEPCAPS
+	keptCaps    bool   // the process has left root with keepCaps
+}
+
+func (c credentials) privileged() bool { return c.user.effective == 0 || c.keptCaps }
+
+func (c credentials) owner() owners.Owner { return owners.Owner{UID: c.user.files, GID: c.group.files} }
+
+func (c credentials) inGroup(gid uint32) bool {
+	for group := range slices.Chunk([]byte(c.groups), groupSize) {
+		if binary.NativeEndian.Uint32(group) == gid {
+			return true
+		}
+	}
+	return gid == c.group.files
+}
+
+// ids are the user IDs of a process, or its group IDs.
+type ids struct{ real, effective, saved, files uint32 }
+
+func sameIDs(id uint32) ids { return ids{id, id, id, id} }
+
+func (i *ids) has(id uint32) bool {
+	return id == unchanged || id == i.real || id == i.effective || id == i.saved
+}
+
+// A change applies the arguments of a call to IDs.
+type change func(i *ids, privileged bool, a, b, c uint32) result
+
+// set is setuid(2).
+func (i *ids) set(privileged bool, id, _, _ uint32) result {
+	switch {
+	case id == unchanged:
+		return outcome(unix.EINVAL)
+	case privileged:
+		*i = sameIDs(id)
+	case id == i.real || id == i.saved:
+		i.effective, i.files = id, id
+	default:
+		return outcome(unix.EPERM)
+	}
+	return success
+}
+
+// setRealEffective is setreuid(2).
+func (i *ids) setRealEffective(privileged bool, real, effective, _ uint32) result {
+	leavesReal := effective != unchanged && effective != i.real
+	r := i.setAll(privileged, real, effective, unchanged)
+	if r == success && (real != unchanged || leavesReal) {
+		i.saved = i.effective
+	}
+	return r
+}
+
+// setAll is setresuid(2).
+func (i *ids) setAll(privileged bool, real, effective, saved uint32) result {
+	own := i.has(real) && i.has(effective) && i.has(saved)
+	if !privileged && !own {
+		return outcome(unix.EPERM)
+	}
+	i.real, i.effective, i.saved = or(real, i.real), or(effective, i.effective), or(saved, i.saved)
+	i.files = i.effective
+	return success
+}
+
+// setFiles is setfsuid(2), which returns the earlier ID.
+func (i *ids) setFiles(privileged bool, id, _, _ uint32) result {
+	earlier := i.files
+	if privileged || i.has(id) {
+		i.files = or(id, earlier)
+	}
+	return value(earlier)
+}
+
+// or returns id, unless it is -1.
+func or(id, old uint32) uint32 {
+	if id == unchanged {
+		return old
+	}
+	return id
+}
+
+func changeUser(apply change) func(*call, arguments) result {
+	return func(c *call, a arguments) result {
+		next := c.credentials()
+		privileged := next.privileged()
+		r := apply(&next.user, privileged, uint32(a[0]), uint32(a[1]), uint32(a[2]))
+		next.keptCaps = privileged && next.keepCaps
+		return c.become(next, r)
+	}
+}
+
+func changeGroup(apply change) func(*call, arguments) result {
+	return func(c *call, a arguments) result {
+		next := c.credentials()
+		r := apply(&next.group, next.privileged(), uint32(a[0]), uint32(a[1]), uint32(a[2]))
+		return c.become(next, r)
+	}
+}
+
+func (c *call) credentials() credentials { return c.server.credentialsOf(c.PID) }
+
+func (s *Server) credentialsOf(pid uint32) credentials {
+	if !s.cfg.Step {
+		return s.mappedCredentials(pid)
+	}
+	var limit unix.Rlimit
+	_ = unix.Prlimit(int(pid), unix.RLIMIT_LOCKS, nil, &limit) // fails if the process has ended
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if index := limit.Cur - limitBase; index < uint64(len(s.known)) {
+		return s.known[index]
+	}
+	return s.known[0]
+}
+
+// mappedCredentials returns the IDs that a process's user namespace shows. A replacement for gosu has given it a new one,
+// without further groups.
+func (s *Server) mappedCredentials(pid uint32) credentials {
+	mapped := func(file string, fallback uint32) uint32 {
+		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+		_, _ = fmt.Sscan(string(text), &fallback) // it stays if the process has ended
+		return fallback
+	}
+	c := credentials{user: sameIDs(mapped("uid_map", s.cfg.User.UID)), group: sameIDs(mapped("gid_map", s.cfg.User.GID))}
+	if c.owner() == s.cfg.User {
+		c.groups = string(s.cfg.Groups)
+	}
+	return c
+}
+
+// become gives the caller's process other credentials, and then returns r.
+func (c *call) become(next credentials, r result) result {
+	index, ok := c.server.indexOf(next)
+	if !ok {
+		return outcome(unix.EAGAIN)
+	}
+	var limit unix.Rlimit
+	err := unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, nil, &limit)
+	if err == nil {
+		limit.Cur = limitBase + uint64(index)
+		err = unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, &limit, nil)
+	}
+	if err != nil {
+		return outcome(err)
+	}
+	return r
+}
+
+func (s *Server) indexOf(c credentials) (index int, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if index, ok = s.indexes[c]; ok || len(s.known) >= maxCredentials {
+		return index, ok
+	}
+	s.indexes[c] = len(s.known)
+	s.known = append(s.known, c)
+	return len(s.known) - 1, true
+}
+
+// keepLimit ignores a new RLIMIT_LOCKS, which PAM sets.
+func (c *call) keepLimit(a arguments) result {
+	if a[2] == 0 {
+		return byKernel
+	}
+	if a[3] == 0 {
+		return success
+	}
+	return outcome(c.write(a[3], bytesOf(&unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})))
+}
+
+// getIDs is getresuid(2).
+func (c *call) getIDs(i ids, a arguments) result {
+	for n, id := range []uint32{i.real, i.effective, i.saved} {
+		if err := c.write(a[n], bytesOf(&id)); err != nil {
+			return outcome(err)
+		}
+	}
+	return success
+}
+
+func (c *call) getGroups(a arguments) result {
+	groups := c.credentials().groups
+	if groups == "" && !c.server.cfg.Step {
+		return byKernel
+	}
+	count := uint32(len(groups) / groupSize)
+	switch size := int32(a[0]); {
+	case size == 0:
+		return value(count)
+	case size < int32(count):
+		return outcome(unix.EINVAL)
+	}
+	if err := c.write(a[1], []byte(groups)); err != nil {
+		return outcome(err)
+	}
+	return value(count)
+}
+
+func (c *call) setGroups(a arguments) result {
+	next := c.credentials()
+	if !next.privileged() {
+		return outcome(unix.EPERM)
+	}
+	if uint32(a[0]) > maxGroups {
+		return outcome(unix.EINVAL)
+	}
+	groups := make([]byte, uint32(a[0])*groupSize)
+	if err := c.read(a[1], groups); err != nil {
+		return outcome(err)
+	}
+	next.groups = string(groups)
+	return c.become(next, success)
+}
+
+func (c *call) keepCapabilities(a arguments) result {
+	next := c.credentials()
+	next.keepCaps = a[1] != 0
+	return c.become(next, byKernel)
+}
+
+// execute changes the caller's IDs as execve(2) does.
+func (c *call) execute(arg fileArg) result {
+	f, err := c.find(arg)
+	if err != nil || f.st.Mode&unix.S_IFMT != unix.S_IFREG || f.st.Mode&0o111 == 0 {
+		return byKernel
+	}
+	old := c.credentials()
+	next := credentials{user: old.user, group: old.group, groups: old.groups}
+	if f.st.Mode&unix.S_ISUID != 0 {
+		next.user.effective = c.ownerOf(f).UID
+	}
+	if f.st.Mode&unix.S_ISGID != 0 {
+		next.group.effective = c.ownerOf(f).GID
+	}
+	for _, i := range []*ids{&next.user, &next.group} {
+		i.saved, i.files = i.effective, i.effective
+	}
+	if next == old {
+		return byKernel
+	}
+	return c.become(next, byKernel)
+}
+
+// peerCredentials is SO_PEERCRED, by which PostgreSQL and MariaDB recognize local users.
+func (c *call) peerCredentials(a arguments) result {
+	var size uint32
+	if int32(a[1]) != unix.SOL_SOCKET || c.read(a[4], bytesOf(&size)) != nil || size < unix.SizeofUcred {
+		return byKernel
+	}
+	peer, err := c.peer(int(int32(a[0])))
+	if err != nil {
+		return byKernel
+	}
+	size = unix.SizeofUcred
+	if err := c.write(a[3], bytesOf(peer)); err != nil {
+		return outcome(err)
+	}
+	return outcome(c.write(a[4], bytesOf(&size)))
+}
+
+// peer returns the process at the other end of the caller's socket, as the container sees it.
+func (c *call) peer(socket int) (*unix.Ucred, error) {
+	process, err := statusField(c.PID, "Tgid", 10)
+	if err != nil {
+		return nil, err
+	}
+	pidfd, err := c.keep(unix.PidfdOpen(int(process), 0))
+	if err != nil {
+		return nil, err
+	}
+	fd, err := c.keep(unix.PidfdGetfd(pidfd, socket, 0))
+	if err != nil {
+		return nil, err
+	}
+	peer, err := unix.GetsockoptUcred(fd, unix.SOL_SOCKET, unix.SO_PEERCRED)
+	if err != nil {
+		return nil, err
+	}
+	inside, err := statusField(uint32(peer.Pid), "NSpid", 10)
+	of := c.server.credentialsOf(uint32(peer.Pid))
+	return &unix.Ucred{Pid: int32(inside), Uid: of.user.effective, Gid: of.group.effective}, err
+}

@@ -1,0 +1,127 @@
+package users
+
+import (
+	"errors"
+	"io"
+	"runtime"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/owners"
+)
+
+// maxWorkers limits the goroutines that answer the processes of a build step.
+const maxWorkers = 4
+
+// Config describes the first process of a filter.
+type Config struct {
+	Mode
+	User   owners.Owner
+	Groups []byte // as the kernel has them
+	// Inodes gets the lines of an [owners.InodesFile], in a build step.
+	Inodes io.Writer
+}
+
+// A Server answers the calls of the processes that have one filter.
+type Server struct {
+	cfg      Config
+	listener int
+	root     unix.Statfs_t // of the container's root
+
+	mu      sync.Mutex
+	known   []credentials // by index: see credentialsOf
+	indexes map[credentials]int
+	inodes  map[fileID]owners.Owner // of files that cannot have the attribute
+}
+
+// A fileID has the file's type too, because inodes are used again.
+type fileID struct {
+	dev, ino uint64
+	kind     uint32
+}
+
+// Serve answers the processes of a listener until the last one has ended, and closes the listener. This process
+// must have the container's root, and a /proc that shows the container's processes.
+func Serve(listener int, cfg Config) {
+	defer unix.Close(listener) //nolint:errcheck // nothing was written
+	first := credentials{user: sameIDs(cfg.User.UID), group: sameIDs(cfg.User.GID), groups: string(cfg.Groups)}
+	s := &Server{
+		cfg: cfg, listener: listener,
+		known: []credentials{first}, indexes: map[credentials]int{first: 0}, inodes: make(map[fileID]owners.Owner),
+	}
+	_ = unix.Statfs("/", &s.root) // else no file counts as the container's own
+	var workers sync.WaitGroup
+	if cfg.Step {
+		// Since Linux 6.6 the caller and the server can take turns on one CPU, which is several times as fast.
+		_ = unix.IoctlSetInt(listener, unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
+		for range min(runtime.NumCPU()/2, maxWorkers) - 1 {
+			workers.Go(s.work)
+		}
+	}
+	s.work()
+	workers.Wait()
+}
+
+func (s *Server) work() {
+	// Old kernels do not end a receive with the last process. The shim of a step ends then anyway, so it saves the poll.
+	for received := false; s.cfg.Step && received || s.await(); {
+		c := call{server: s}
+		_, err := ioctl(s.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &c.notification)
+		received = err == nil
+		if received {
+			c.answer()
+		}
+	}
+}
+
+// await waits for a call, and reports false if no process is left.
+func (s *Server) await() bool {
+	for {
+		poll := []unix.PollFd{{Fd: int32(s.listener), Events: unix.POLLIN}}
+		if _, err := unix.Poll(poll, -1); !errors.Is(err, unix.EINTR) {
+			return err == nil && poll[0].Revents == unix.POLLIN
+		}
+	}
+}
+
+// A result is the answer to a call.
+type result struct {
+	value int64
+	errno unix.Errno
+	// byKernel lets the kernel execute the call.
+	byKernel bool
+}
+
+var (
+	success  = result{}
+	byKernel = result{byKernel: true}
+)
+
+func value(v uint32) result { return result{value: int64(v)} }
+
+// outcome returns success, or the errno of err.
+func outcome(err error) result {
+	if err == nil {
+		return success
+	}
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
+		return result{errno: errno}
+	}
+	return result{errno: unix.EIO}
+}
+
+func (c *call) answer() {
+	defer c.closeFiles()
+	all := rules()
+	r := byKernel
+	if i := slices.IndexFunc(all, func(r rule) bool { return r.number == c.Number && r.handle != nil }); i >= 0 {
+		r = all[i].handle(c, c.Args)
+	}
+	out := response{ID: c.ID, Value: r.value, Error: -int32(r.errno)}
+	if r.byKernel {
+		out.Flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
+	}
+	_, _ = ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_SEND, &out) // fails if the process was killed meanwhile
+}
