@@ -11,7 +11,7 @@
 //	guests         ovnet, internal/guest: the client, its daemon, the manager's gateway, their wire
 //	endpoint       internal/endpoint: dial, listen, resolve, ping and expose without an interface
 //	control plane  cluster (SwarmKit), discovery (NetworkDB, DNS), api (Docker's API)
-//	tasks          sandbox, image, containerfs, plugin
+//	tasks          sandbox, image, containerfs, plugin, internal/build
 //	packets        dataplane, netstack and internal/stacklink (gVisor), nat, crypto
 //	model          api/types, internal/model, internal/model/directory (the snapshots), encap
 //	helpers        internal/disk, internal/netutil, internal/backoff, …
@@ -24,6 +24,7 @@
 //	a path through NAT                    nat/doc.go
 //	a proxy's or a guest's connection     internal/endpoint/dial.go, internal/guest/wire/doc.go
 //	how a node starts and stops           node/run.go
+//	how an image is built                 internal/build/doc.go
 //	how a task starts                     node/workload/start.go
 //
 // docs/architecture.md tells each of these stories.

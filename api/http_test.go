@@ -57,7 +57,7 @@ func TestErrors(t *testing.T) {
 		{"images", "POST", "/v1.50/images/create", "", "", 501, "ovnd does not have images"},
 		{"containers", "POST", "/v1.50/containers/create?name=x", jsonType, "{}", 501, "ovnd does not have this call for containers"},
 		{"volumes", "POST", "/volumes/create", "", "", 501, "ovnd does not have volumes"},
-		{"build", "POST", "/build", "", "", 501, "`podman build -t docker.io/my/app . && podman save docker.io/my/app | ovnd image load`"},
+		{"build", "POST", "/build", "", "", 501, "ovnd does not have builds"},
 		{"container for inspect", "GET", "/v1.50/containers/x/json", "", "", 404, "No such container: x"},
 		{"image for inspect", "GET", "/v1.50/images/a/b/json", "", "", 404, "No such image: a/b"},
 		{"volume for inspect", "GET", "/v1.50/volumes/x", "", "", 404, "get x: no such volume"},

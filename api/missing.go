@@ -19,24 +19,18 @@ import (
 // path.
 var missing = map[string]string{
 	"auth":         "registries",
-	"build":        needsBuildKit,
+	"build":        "builds",
 	"commit":       "images",
 	"containers":   "this call for containers",
 	"distribution": "registries",
 	"exec":         "this call for containers",
-	"grpc":         needsBuildKit,
+	"grpc":         "builds",
 	"images":       "images",
 	"plugins":      "plugins",
-	"session":      needsBuildKit,
+	"session":      "builds",
 	"system":       "this call for the system",
 	"volumes":      "volumes",
 }
-
-// needsBuildKit says what to do instead of a build. Without the registry in the name,
-// Podman would call the image localhost/my/app.
-const needsBuildKit = "image builds of its own: build with another engine and load the result, as in " +
-	"`podman build -t docker.io/my/app . && podman save docker.io/my/app | ovnd image load`; or install the docker CLI's plugin buildx, then `docker build --load -t my/app .`. " +
-	"If a program or a test wants to build, build its image that way before, and give it the image's name instead of the Dockerfile"
 
 // missingRoutes covers the parts of Docker's API that ovnd does not have. `docker
 // inspect NAME` tries one kind of object after another and stops at any status but "not

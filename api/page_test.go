@@ -9,6 +9,8 @@ import (
 
 	"github.com/moby/moby/v2/daemon/server/router"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
+
+	"github.com/ovnd/ovnd/internal/build/server"
 )
 
 var (
@@ -39,7 +41,7 @@ func TestRoutesPage(t *testing.T) {
 	}
 	served := make(map[string]bool)
 	for _, list := range [][]router.Route{
-		systemRoutes(cfg, nil), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil, nil),
+		systemRoutes(cfg, nil), server.New(nil).Routes(t.Context()), usageRoutes(cfg), networkRoutes(cfg), containerRoutes(cfg, nil, nil),
 		imageRoutes(cfg), volumeRoutes(cfg.Volumes, nil), swarmrouter.NewRouter(nil).Routes(),
 	} {
 		for _, r := range list {

@@ -49,6 +49,8 @@ type Config struct {
 	Events     *EventLog
 	// CheckStack serves a [types.StackCheck]. It is optional.
 	CheckStack stackChecker
+	// Builds builds images. It is optional.
+	Builds buildServer
 	// Policy returns the rules of services, for Check and Flows. It is optional.
 	Policy policySource
 	// DockerDriver serves the calls of a dockerd that uses the node as its network
@@ -84,6 +86,7 @@ func New(cfg Config) (*Server, error) {
 	rm := newForwarder(streams, cfg)
 	mux := apicore.NewMux(cfg.Log, cfg.System.System().Version,
 		routes(systemRoutes(cfg, streams.Done())),
+		routes(buildRoutes(streams, cfg.Builds)),
 		routes(usageRoutes(cfg)),
 		routes(networkRoutes(cfg)),
 		swarmRoutes(cfg),
@@ -140,12 +143,13 @@ func dockerDriverCalls(driver, next http.Handler) http.Handler {
 	})
 }
 
-// limitBody bounds the bodies of requests, except for uploads of images and files.
+// limitBody bounds the bodies of requests, except for uploads of images, files and build contexts.
 func limitBody(next http.Handler) http.Handler {
 	limited := http.MaxBytesHandler(next, apicore.MaxBody)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		putsArchive := r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/archive")
-		if strings.HasSuffix(r.URL.Path, "/images/load") || strings.HasSuffix(r.URL.Path, "/images/create") || putsArchive {
+		hasSuffix := func(suffix string) bool { return strings.HasSuffix(r.URL.Path, suffix) }
+		if hasSuffix("/images/load") || hasSuffix("/images/create") || apicore.FirstElement(r.URL.Path) == "build" || putsArchive {
 			next.ServeHTTP(w, r)
 			return
 		}

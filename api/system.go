@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/registry"
 	"github.com/moby/moby/api/types/system"
@@ -46,6 +47,9 @@ func (a *systemAPI) ping(_ context.Context, w http.ResponseWriter, r *http.Reque
 	h.Set("Cache-Control", "no-cache, no-store, must-revalidate")
 	h.Set("Pragma", "no-cache")
 	h.Set("Swarm", a.cfg.swarmState().Status())
+	if a.cfg.Builds != nil {
+		h.Set("Builder-Version", string(build.BuilderBuildKit))
+	}
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	if r.Method == http.MethodHead {
 		h.Set("Content-Length", "0")

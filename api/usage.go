@@ -14,8 +14,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 )
 
-// usageAPI serves /system/df, and empty lists of plugins and build cache, which ovnd
-// does not have. Tools that show or clean up a whole engine would stop at an error.
+// usageAPI serves /system/df, and empty lists of plugins and, without a builder, of
+// the build cache. Tools that show or clean up a whole engine would stop at an error.
 type usageAPI struct{ cfg Config }
 
 func usageRoutes(cfg Config) []router.Route {
@@ -71,7 +71,7 @@ func (a usageAPI) diskUsage(ctx context.Context, w http.ResponseWriter, r *http.
 		case system.VolumeObject:
 			now.VolumeUsage, legacy.Volumes, err = a.volumes(verbose)
 		case system.BuildCacheObject:
-			now.BuildCacheUsage, legacy.BuildCache = &build.DiskUsage{}, &[]build.CacheRecord{}
+			now.BuildCacheUsage, legacy.BuildCache, err = a.buildCache(verbose)
 		default:
 			err = invalid("unknown object type: %s", t)
 		}

@@ -2,6 +2,7 @@ package image
 
 import (
 	"archive/tar"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,7 @@ func (s *Store) AddLayer(ctx context.Context, base *Image, config *v1.ConfigFile
 	if err != nil {
 		return nil, fmt.Errorf("store the layer: %w", err)
 	}
-	m := v1.Manifest{SchemaVersion: 2, MediaType: types.OCIManifestSchema1}
+	var m v1.Manifest
 	config.RootFS = v1.RootFS{Type: "layers"}
 	if base != nil {
 		m.Annotations = map[string]string{baseAnnotation: base.Manifest}
@@ -36,23 +37,28 @@ func (s *Store) AddLayer(ctx context.Context, base *Image, config *v1.ConfigFile
 	}
 	m.Layers = append(m.Layers, added)
 	config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, added.Digest)
-	b, digest, err := encode(config)
-	if err == nil {
-		err = s.writeBlob(b, digest)
-	}
-	if err != nil {
-		return nil, err
-	}
-	m.Config = v1.Descriptor{MediaType: types.OCIConfigJSON, Digest: digest, Size: int64(len(b))}
-	if b, digest, err = encode(m); err == nil {
-		err = s.writeBlob(b, digest)
-	}
+	b, _, err := encode(config)
 	if err != nil {
 		return nil, err
 	}
 	var names []string
 	if name != "" {
 		names = []string{name}
+	}
+	return s.addImage(m, b, names)
+}
+
+// addImage stores a configuration, and a manifest for it. m has the layers.
+func (s *Store) addImage(m v1.Manifest, config []byte, names []string) (*Image, error) {
+	id, size, _ := v1.SHA256(bytes.NewReader(config)) // it is in memory
+	m.SchemaVersion, m.MediaType = 2, types.OCIManifestSchema1
+	m.Config = v1.Descriptor{MediaType: types.OCIConfigJSON, Digest: id, Size: size}
+	manifest, digest, err := encode(m)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(s.writeBlob(config, id), s.writeBlob(manifest, digest)); err != nil {
+		return nil, err
 	}
 	if _, err := (&imageArchive{store: s}).name(digest, names); err != nil {
 		return nil, err

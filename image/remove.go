@@ -287,7 +287,7 @@ func (s *Store) sweepDir(dir string, unused func(fs.DirEntry) bool) (freed int64
 }
 
 // reachable returns the blobs (by digest) and layers (by diff ID) that are used by
-// images and running operations.
+// images, the build cache and running operations.
 func (s *Store) reachable() (blobs, layers map[string]bool, err error) {
 	blobs, layers = make(map[string]bool), make(map[string]bool)
 	images := make(map[string]*Image) // by the manifest's digest; nil: not read yet
@@ -295,6 +295,14 @@ func (s *Store) reachable() (blobs, layers map[string]bool, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	cached, err := s.BuildCache().List()
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, e := range cached {
+		blobs[e.Layer], layers[e.Layer] = true, true
+	}
+	delete(layers, "") // which begins the name of a layer that is being received
 	s.mu.Lock()
 	for _, r := range slices.AppendSeq(slices.Collect(maps.Values(others)), maps.Values(s.refs)) {
 		images[r.Manifest] = nil

@@ -40,6 +40,7 @@ func (n *Node) localAPI(counters func() types.Counters) api.Config {
 	return api.Config{
 		Containers: n.containers, Stored: n.containers, Images: n.images, System: n, Metrics: metricsOf(counters), Capture: n,
 		Volumes: n.images.VolumeBackend(n.events, n.containers.VolumeUsers), Events: n.events, DockerDriver: n.tasks.DockerDriver(), Log: n.log,
+		Builds: n.newBuilds(),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/constraint"
 	"github.com/moby/swarmkit/v2/template"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -28,7 +29,7 @@ const (
 
 	// HostGateway, in Task.Hosts, stands for the address at which a task reaches its
 	// node's machine, as in Docker.
-	HostGateway = "host-gateway"
+	HostGateway = model.HostGateway
 
 	// dockerOptions is the prefix of the option names that Docker's drivers know.
 	dockerOptions = "com.docker.network."

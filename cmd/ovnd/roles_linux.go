@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/build/worker"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 
@@ -28,7 +29,8 @@ func roles() []role {
 		{"init of a sandbox, ovnd-init", always, func() int { sandbox.MaybeInit(); return notThis }},
 		{"what unpacks an image's layer, ovnd-unpack", always, func() int { image.MaybeUnpack(); return notThis }},
 		{"what reads and writes a container's files, ovnd-files", always, func() int { containerfs.MaybeChild(); return notThis }},
-		{"replacement for gosu, su-exec and setpriv in containers", always, func() int { container.MaybeStandIn(); return notThis }},
+		{"a build's worker for files, ovnd-build", always, func() int { worker.MaybeChild(); return notThis }},
+		{"replacement for su, runuser, gosu, su-exec and setpriv in containers", always, func() int { container.MaybeStandIn(); return notThis }},
 		{"doctor's child that tries namespaces, ovnd-doctor", always, func() int { doctor.MaybeProbe(); return notThis }},
 		{"the built-in image ovnd/whoami", named(whoami.Name), func() int { return whoami.Main(os.Args[1:]) }},
 		{"the demo's view from inside a task", firstArgs(demo.ProbeName), func() int { return trial.Probe(os.Args[2:]) }},

@@ -18,6 +18,8 @@ import (
 // systemCommands are those that differ between Linux and the systems where ovnd is only a guest.
 type systemCommands struct {
 	up, down, enable, disable, upgrade, doctor, demo, test, bench, attach, plugin *cobra.Command
+	// newBuild returns the command build, which has several places.
+	newBuild func() *cobra.Command
 	// example is that of the root command.
 	example string
 }
@@ -57,7 +59,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 	// `service create --host` is another flag than the global one, which comes first.
 	root.TraverseChildren = true
 	docker.AddCommands(root, c)
-	root.AddCommand(docker.NewInfoCommand(c), docker.NewSystemCommand(c))
+	docker.AddBuild(root, system.newBuild)
 	lifecycle.AddConfigInit(root, c)
 	lifecycle.AdoptLeave(root, c)
 
@@ -83,7 +85,8 @@ func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
 		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
 		demo:    needsLinux("demo", onLinux), test: needsLinux("test", onLinux), bench: needsLinux("bench", onLinux),
-		attach: needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
+		newBuild: func() *cobra.Command { return needsLinux("build", onLinux) },
+		attach:   needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
 		example: `  ovnd up --join OVNDINV-1-...          # join as a guest, with an invitation
   ovnd status                           # the services that you can reach
   ovnd forward db:5432                  # a local port for one of them

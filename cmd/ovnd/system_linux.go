@@ -1,7 +1,10 @@
 package main
 
 import (
+	"github.com/spf13/cobra"
+
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
@@ -15,6 +18,7 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
 		test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
+		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
 		example: `  ovnd demo                                              # try everything, leave nothing
   ovnd test -- go test ./...                             # a swarm for one test run
   ovnd up                                                # start a node and a swarm

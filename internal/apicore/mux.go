@@ -47,18 +47,18 @@ func NewMux(log *slog.Logger, engineVersion string, routers ...router.Router) ht
 	lazily := func(first string) func() http.Handler {
 		return sync.OnceValue(func() http.Handler {
 			return compile(log, engineVersion, slices.DeleteFunc(slices.Clone(all), func(route router.Route) bool {
-				own := firstElement(route.Path())
+				own := FirstElement(route.Path())
 				return own != first && !strings.Contains(own, "{")
 			}))
 		})
 	}
 	groups, others := make(map[string]func() http.Handler), lazily("")
 	for _, route := range all {
-		first := firstElement(route.Path())
+		first := FirstElement(route.Path())
 		groups[first] = lazily(first)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		group := groups[firstElement(r.URL.Path)]
+		group := groups[FirstElement(r.URL.Path)]
 		if group == nil {
 			group = others
 		}
@@ -66,8 +66,8 @@ func NewMux(log *slog.Logger, engineVersion string, routers ...router.Router) ht
 	})
 }
 
-// firstElement returns the first element of a path that is not its API version.
-func firstElement(path string) string {
+// FirstElement returns the first element of a path that is not its API version.
+func FirstElement(path string) string {
 	first, rest, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
 	if strings.TrimRight(first, "0123456789.") == "v" {
 		first, _, _ = strings.Cut(rest, "/")

@@ -118,6 +118,9 @@ const (
 	MountTmpfs  = "tmpfs"  // a file system in memory; only for container images
 )
 
+// HostGateway stands for the address of the node's machine, in [Task.Hosts].
+const HostGateway = "host-gateway"
+
 // A TaskMount is a mount in the task's sandbox.
 type TaskMount struct {
 	// Source is an absolute path, the name of a volume, which may be empty, or empty

@@ -9,6 +9,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api"
+	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/workload"
 )
@@ -20,7 +21,10 @@ func (s *Store) Adopt(t *workload.Task) {
 	if c == nil {
 		go func() { // its init ends the command when it connects
 			t.Abort()
-			_ = t.Remove() // the next start tries again
+			_ = t.Remove()            // the next start tries again
+			if !s.hasRecord(t.ID()) { // a step of a build
+				_ = s.cfg.Runner.RemoveFiles(t.ID(), cluster.LogLimits{}) // the same
+			}
 		}()
 		return
 	}

@@ -33,15 +33,15 @@ func (s *Store) StartContainer(ctx context.Context, id string) error {
 	c.mu.Lock()
 	c.becomeWantedLocked()
 	c.mu.Unlock()
-	if err := s.needSwarm(); err != nil {
+	if err := s.NeedSwarm(); err != nil {
 		return err
 	}
 	return c.start(context.WithoutCancel(ctx))
 }
 
-// needSwarm starts a swarm if the node has left its own, because containers use the
+// NeedSwarm starts a swarm if the node has left its own, because containers use the
 // swarm's networks.
-func (s *Store) needSwarm() error {
+func (s *Store) NeedSwarm() error {
 	s.joining.Lock()
 	defer s.joining.Unlock()
 	if _, err := s.cfg.Runner.Membership(); !errors.Is(err, overlay.ErrNoSwarm) {

@@ -185,7 +185,7 @@ func TestTestRefusesBadFiles(t *testing.T) {
 	for services, want := range map[string]string{
 		"a: {image: x, depends_on: [a]}":                                                    "cycle: a -> a",
 		"a: {image: x, depends_on: [bee]}":                                                  `undefined service "bee"`,
-		"a: {build: ., image: own/a}":                                                       `docker save own/a \| ovnd test --load -`,
+		"a: {build: ., image: own/a}":                                                       "build service a: .*failed to read dockerfile",
 		"a: {image: 'localhost:1/a', volumes: [./d:/d]}":                                    "localhost:1/a",
 		"a: {image: host, command: [sh, -c, 'echo no password; exit 3'], ports: [80]}":      `service a failed: non-zero exit \(3\)\n  \| no password`,
 		"a: {image: host, command: [echo, usage], healthcheck: {test: 'false'}}, " + needsA: `service a failed: it has ended with 0, but b waits.*\n  \| usage`,
@@ -254,7 +254,7 @@ func TestTestcontainers(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	n.wantTest(n.run("test", "--load", saveImage(t, "team/app:1", runtime.GOARCH), "--", program, "team/app:1"), 0,
-		"on the default network: 200 OK", "exec: 0 copied", "on its own network: 200 OK", "^removed")
+		"on the default network: 200 OK", "exec: 0 copied", "on its own network: 200 OK", "built: as app", "^removed")
 	n.wantTest(n.run("test", "--", "ovnd", "image", "ls", "--format", "{{.Repository}}"), 0, "^team/app$") // from the cache
 }
 

@@ -50,12 +50,18 @@ func (r *Runner) commandOf(ctx context.Context, req *Request, bare bool) (*sandb
 		}
 		return cmd, r.useImage(ctx, cmd, req, img)
 	}
+	if o.Image == nil {
+		cmd.Path, cmd.Args = sandbox.Waiter(spec.Name)
+		cmd.Dir = "/"
+		return cmd, nil
+	}
 	if err := r.useImage(ctx, cmd, req, o.Image); err != nil {
 		return nil, err
 	}
 	cmd.Single, cmd.StdinOnce, cmd.Rows, cmd.Columns = true, o.StdinOnce, o.Rows, o.Columns
 	root, rights := &cmd.Container.Root, &cmd.Container.Confinement
 	root.ShmSize, root.HostIPC, root.NoShm = o.ShmSize, o.HostIPC, o.NoShm
+	root.Step = o.Step
 	rights.MaskedPaths, rights.ReadonlyPaths = o.MaskedPaths, o.ReadonlyPaths
 	return cmd, nil
 }

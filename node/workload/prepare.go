@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/cgroup"
+	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
 
 // attachTimeout limits the wait for a task's addresses and ports.
@@ -34,8 +35,10 @@ type Request struct {
 
 // ContainerOptions are the options that only containers of Docker's clients have.
 type ContainerOptions struct {
+	// Image is nil for a task that only waits, so that the node can connect from its sandbox.
 	Image  *image.Image
 	Domain string
+	Step   *rootfs.Step // nil unless the task is a step of a build
 	// NoNetwork leaves the task without interfaces and resolver. It uses the machine's
 	// network with Spec.HostNetwork, or that of JoinNetwork if that is not nil.
 	NoNetwork   bool

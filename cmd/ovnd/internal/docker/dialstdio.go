@@ -13,9 +13,9 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 )
 
-// NewSystemCommand returns the group with the remote end of ssh:// hosts, ovnd's and Docker's.
-func NewSystemCommand(c *cli.CLI) *cobra.Command {
-	return cli.NewGroup("system", "Serve the node's API to ssh:// clients", &cobra.Command{
+// newSystemCommand returns the group with the remote end of ssh:// hosts, ovnd's and Docker's.
+func newSystemCommand(c *cli.CLI) *cobra.Command {
+	return cli.NewGroup("system", "Show disk usage, and serve the API to ssh:// clients", &cobra.Command{
 		Use:   "dial-stdio",
 		Short: "Connect standard input and output to the node's API",
 		Long: `Connect standard input and output to the node's API. "ovnd -H ssh://user@server" runs

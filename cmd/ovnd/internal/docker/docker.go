@@ -20,13 +20,15 @@ import (
 // text. `info` is ovnd's own, because Docker's runs every plugin of the docker CLI.
 var topCommands = []string{
 	"network", "node", "swarm", "service", "ps", "exec", "logs", "stop", "kill", "wait", "top", "port", "container",
-	"inspect", "events", "version", "image", "volume", "stack", "config", "secret",
+	"inspect", "events", "version", "image", "builder", "volume", "stack", "config", "secret",
 }
 
 // subcommands lists the subcommands of Docker's groups that ovnd has. A group that is
 // missing here is complete.
 var subcommands = map[string][]string{
 	"image":   {"import", "inspect", "load", "ls", "prune", "pull", "push", "rm", "save", "tag"},
+	"builder": {"prune"},
+	"system":  {"df"},
 	"network": {"connect", "create", "disconnect", "inspect", "ls", "prune", "rm"},
 	"volume":  {"create", "inspect", "ls", "prune", "rm"},
 	"swarm":   {"init", "join", "join-token", "leave", "unlock", "unlock-key", "update"},
@@ -44,7 +46,7 @@ var hiddenFlags = []string{
 // options. They reach the node through a dockerCLI.
 func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d := newDockerCLI(c)
-	cmds := dockerCommands(d, topCommands...)
+	cmds := dockerCommands(d, append(slices.Clone(topCommands), "system")...)
 	for name, keep := range subcommands {
 		removeOthers(cmds[name], keep)
 	}
@@ -67,6 +69,19 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 		sortCommands(cmds[name])
 		root.AddCommand(cmds[name])
 	}
+	system := newSystemCommand(c)
+	system.AddCommand(cli.Find(cmds["system"], "df"))
+	root.AddCommand(NewInfoCommand(c), system)
+}
+
+// AddBuild adds ovnd's command build at the places of Docker's.
+func AddBuild(root *cobra.Command, newBuild func() *cobra.Command) {
+	for _, name := range []string{"image", "builder"} {
+		group := cli.Find(root, name)
+		group.AddCommand(newBuild())
+		sortCommands(group)
+	}
+	root.AddCommand(newBuild())
 }
 
 // adoptService adds ovnd's options and help to `service`.

@@ -5,6 +5,7 @@ import (
 	_ "unsafe" // for go:linkname
 
 	"github.com/docker/cli/cli/command"
+	_ "github.com/docker/cli/cli/command/builder"   // registers builder
 	_ "github.com/docker/cli/cli/command/config"    // registers config
 	_ "github.com/docker/cli/cli/command/container" // registers ps, exec, logs, container and more
 	_ "github.com/docker/cli/cli/command/image"     // registers image

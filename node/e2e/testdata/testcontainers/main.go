@@ -30,12 +30,28 @@ func main() {
 	check(err)
 	fmt.Printf("exec: %d %s\n", code, must(io.ReadAll(output)))
 
+	fmt.Printf("built: %s\n", buildAndRead(ctx, image))
+
 	own := must(network.New(ctx))
 	named := must(testcontainers.Run(ctx, image, port, ready, network.WithNetwork([]string{"db"}, own)))
 	fmt.Println("on its own network:", get(must(named.PortEndpoint(ctx, "80/tcp", "http"))))
 	check(named.Terminate(ctx, testcontainers.StopTimeout(0)))
 	check(own.Remove(ctx))
 	fmt.Println("removed") // the first container stays, for ovnd to remove
+}
+
+// buildAndRead builds an image from a Dockerfile, and returns a file that its step has written.
+func buildAndRead(ctx context.Context, base string) []byte {
+	dir := must(os.MkdirTemp("", ""))
+	defer os.RemoveAll(dir)
+	check(os.WriteFile(dir+"/Dockerfile", []byte("ARG BASE\nFROM $BASE\nUSER app\nRUN echo as $(id -un) >/built\n"), 0o644))
+	from := testcontainers.FromDockerfile{Context: dir, BuildArgs: map[string]*string{"BASE": &base}}
+	built := must(testcontainers.Run(ctx, "", testcontainers.WithDockerfile(from)))
+	file := must(built.CopyFileFromContainer(ctx, "/built"))
+	text := must(io.ReadAll(file))
+	check(file.Close())
+	check(built.Terminate(ctx, testcontainers.StopTimeout(0)))
+	return text
 }
 
 func get(url string) string {

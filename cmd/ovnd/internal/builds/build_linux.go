@@ -1,0 +1,119 @@
+package builds
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+
+	buildkit "github.com/moby/buildkit/client"
+	"github.com/moby/buildkit/exporter/containerimage/exptypes"
+	"github.com/moby/buildkit/solver/errdefs"
+	"github.com/moby/buildkit/util/progress/progressui"
+	"github.com/moby/moby/client"
+	"github.com/sirupsen/logrus"
+	"github.com/tonistiigi/fsutil"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/build"
+)
+
+// Build builds on the node of api, and shows the progress on c.Err. It returns the image's ID, if there is an image.
+func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id string, err error) {
+	req := &request{SolveOpt: buildkit.SolveOpt{Frontend: build.DockerfileFrontend, FrontendAttrs: o.frontendOptions(), LocalMounts: make(map[string]fsutil.FS)}}
+	defer req.close()
+	secrets, err := o.secrets()
+	if err != nil {
+		return "", err
+	}
+	req.Session = append(req.Session, secrets)
+	if req.Exports, err = o.exports(c.Out); err != nil {
+		return "", err
+	}
+	if err := req.addContexts(&o, c.In); err != nil {
+		return "", err
+	}
+	var held bytes.Buffer // the progress of a quiet build
+	display, err := newDisplay(c, &o, &held)
+	if err != nil {
+		return "", err
+	}
+	node, err := connect(ctx, api)
+	if err != nil {
+		return "", err
+	}
+	defer node.Close() //nolint:errcheck // the build has ended
+	status, shown := make(chan *buildkit.SolveStatus), make(chan struct{})
+	go func() {
+		defer close(shown)
+		warnings, _ := display.UpdateFrom(context.WithoutCancel(ctx), status) // it fails only with its context
+		printWarnings(c, &o, warnings)
+	}()
+	res, err := node.Solve(ctx, nil, req.SolveOpt, status)
+	<-shown
+	if err != nil {
+		_, _ = held.WriteTo(c.Err) // the error follows in any case
+		return "", explain(ctx, c.Err, err)
+	}
+	return res.ExporterResponse[exptypes.ExporterImageConfigDigestKey], nil
+}
+
+func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error) {
+	if _, err := api.Ping(ctx, client.PingOptions{}); err != nil { // its error says why no node answers
+		return nil, err
+	}
+	probe, err := api.DialHijack(ctx, "/grpc", "h2c", nil)
+	if err != nil {
+		return nil, fmt.Errorf(`this node builds no images (%w): if it is older than 0.7, run "ovnd upgrade"`, err)
+	}
+	probe.Close()
+	logrus.SetOutput(io.Discard) // BuildKit's client logs what it also returns
+	return buildkit.New(ctx, "",
+		buildkit.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return api.DialHijack(ctx, "/grpc", "h2c", nil) }),
+		buildkit.WithSessionDialer(func(ctx context.Context, protocol string, meta map[string][]string) (net.Conn, error) {
+			return api.DialHijack(ctx, "/session", protocol, meta)
+		}),
+	)
+}
+
+func newDisplay(c *cli.CLI, o *Options, held io.Writer) (progressui.Display, error) {
+	mode, to := progressui.DisplayMode(cmp.Or(o.Progress, os.Getenv("BUILDKIT_PROGRESS"), "auto")), c.Err
+	if o.Quiet || mode == progressui.QuietMode {
+		mode, to = progressui.PlainMode, held
+	} else if terminal := cli.TerminalFile(cli.Underlying(c.Err)); terminal != nil && mode != progressui.PlainMode {
+		to = terminal
+	}
+	display, err := progressui.NewDisplay(to, mode)
+	if err != nil {
+		return display, fmt.Errorf("--progress %s: %w", mode, err)
+	}
+	return display, nil
+}
+
+func printWarnings(c *cli.CLI, o *Options, warnings []buildkit.VertexWarning) {
+	for _, w := range warnings {
+		if !o.Quiet {
+			c.Warn([]string{string(w.Short)})
+		}
+	}
+}
+
+// explain prints the lines of the Dockerfile that an error concerns, and returns the error without gRPC's words.
+func explain(ctx context.Context, w io.Writer, err error) error {
+	if ctx.Err() != nil {
+		return errors.New("the build was interrupted")
+	}
+	for _, source := range errdefs.Sources(err) {
+		_ = source.Print(w) // the error follows in any case
+	}
+	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
+	if _, description, ok := strings.Cut(text, " desc = "); ok && strings.HasPrefix(text, "rpc error") {
+		text = description
+	}
+	return cli.Exit(cli.ExitFailed, "failed to build: "+text)
+}

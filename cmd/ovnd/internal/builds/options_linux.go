@@ -1,0 +1,155 @@
+package builds
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+
+	buildkit "github.com/moby/buildkit/client"
+	"github.com/moby/buildkit/session"
+	"github.com/moby/buildkit/session/secrets/secretsprovider"
+	"github.com/tonistiigi/go-csvvalue"
+
+	"github.com/ovnd/ovnd/internal/build"
+)
+
+// Options are those of the command build, in its syntax.
+type Options struct {
+	Context, File string
+	Inline        string // the Dockerfile's text, in place of File
+
+	Tags, Args, Labels, Contexts, Secrets, Hosts, Ulimits []string
+	Outputs, NoCacheStages, CacheFrom                     []string
+
+	SecretValues map[string][]byte // in place of Secrets
+
+	Target, Platform, Network, Progress string
+	Egress                              *string // nil: all hosts
+	NoCache, Pull, Quiet                bool
+
+	ShmSize, Memory, CPUShares, CPUPeriod, CPUQuota int64
+}
+
+// frontendOptions returns the options for BuildKit's frontend, except those of contexts.
+func (o *Options) frontendOptions() map[string]string {
+	attrs := map[string]string{
+		"target": o.Target, "platform": o.Platform, "ulimit": strings.Join(o.Ulimits, ","), "cache-from": strings.Join(o.CacheFrom, ","),
+	}
+	for _, arg := range o.Args {
+		name, value, given := strings.Cut(arg, "=")
+		if !given {
+			value, given = os.LookupEnv(name)
+		}
+		if given {
+			attrs["build-arg:"+name] = value
+		}
+	}
+	for _, label := range o.Labels {
+		name, value, _ := strings.Cut(label, "=")
+		attrs["label:"+name] = value
+	}
+	for name, n := range map[string]int64{"shm-size": o.ShmSize, "memory": o.Memory, "cpushares": o.CPUShares, "cpuperiod": o.CPUPeriod, "cpuquota": o.CPUQuota} {
+		if n != 0 {
+			attrs[name] = strconv.FormatInt(n, 10)
+		}
+	}
+	switch {
+	case o.NoCache:
+		attrs["no-cache"] = ""
+	case len(o.NoCacheStages) > 0:
+		attrs["no-cache"] = strings.Join(o.NoCacheStages, ",")
+	}
+	if o.Pull {
+		attrs["image-resolve-mode"] = "pull"
+	}
+	if o.Egress != nil {
+		attrs[build.EgressArg] = *o.Egress
+	}
+	build.SetNetwork(attrs, o.Network, o.Hosts)
+	return attrs
+}
+
+// fields parses a flag's value of the form KEY=VALUE,KEY=VALUE.
+func fields(flag, text string) (map[string]string, error) {
+	list, err := csvvalue.Fields(text, nil)
+	if err != nil {
+		return nil, fmt.Errorf("--%s %s: %w", flag, text, err)
+	}
+	values := make(map[string]string)
+	for _, field := range list {
+		key, value, ok := strings.Cut(field, "=")
+		if !ok {
+			return nil, fmt.Errorf("--%s %s: want KEY=VALUE, not %q", flag, text, field)
+		}
+		values[strings.ToLower(strings.TrimSpace(key))] = value
+	}
+	return values, nil
+}
+
+func (o *Options) secrets() (session.Attachable, error) {
+	if o.SecretValues != nil {
+		return secretsprovider.FromMap(o.SecretValues), nil
+	}
+	var sources []secretsprovider.Source
+	for _, text := range o.Secrets {
+		f, err := fields("secret", text)
+		if err != nil {
+			return nil, err
+		}
+		s := secretsprovider.Source{ID: f["id"], FilePath: cmp.Or(f["src"], f["source"]), Env: f["env"]}
+		if f["type"] == "env" {
+			s.FilePath, s.Env = "", cmp.Or(s.Env, s.FilePath, s.ID)
+		}
+		sources = append(sources, s)
+	}
+	store, err := secretsprovider.NewStore(sources)
+	if err != nil {
+		return nil, fmt.Errorf("--secret: %w", err)
+	}
+	return secretsprovider.NewSecretProvider(store), nil
+}
+
+// exports returns the outputs: an image, unless --output says otherwise.
+func (o *Options) exports(stdout io.Writer) (list []buildkit.ExportEntry, err error) {
+	toImage := buildkit.ExportEntry{Type: build.ImageExporter, Attrs: map[string]string{"name": strings.Join(o.Tags, ",")}}
+	if len(o.Outputs) == 0 {
+		return []buildkit.ExportEntry{toImage}, nil
+	}
+	for _, text := range o.Outputs {
+		f := map[string]string{"type": buildkit.ExporterLocal, "dest": text}
+		if text == "-" {
+			f["type"] = buildkit.ExporterTar
+		} else if strings.Contains(text, "=") {
+			if f, err = fields("output", text); err != nil {
+				return nil, err
+			}
+		}
+		switch kind, dest := f["type"], f["dest"]; {
+		case kind == "cacheonly":
+		case kind == buildkit.ExporterLocal && dest != "":
+			list = append(list, buildkit.ExportEntry{Type: kind, OutputDir: dest})
+		case kind == buildkit.ExporterTar:
+			list = append(list, buildkit.ExportEntry{Type: kind, Output: func(map[string]string) (io.WriteCloser, error) { return create(dest, stdout) }})
+		case (kind == buildkit.ExporterDocker || kind == buildkit.ExporterImage) && len(f) == 1:
+			list = append(list, toImage)
+		default:
+			return nil, errors.New("--output " + text + ": want DIRECTORY, type=local,dest=DIRECTORY, type=tar,dest=FILE, type=docker or type=cacheonly")
+		}
+	}
+	return list, nil
+}
+
+type nopCloser struct{ io.Writer }
+
+func (nopCloser) Close() error { return nil }
+
+func create(path string, stdout io.Writer) (io.WriteCloser, error) {
+	if path == "" || path == "-" {
+		return nopCloser{stdout}, nil
+	}
+	return os.Create(path)
+}

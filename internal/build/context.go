@@ -1,0 +1,185 @@
+package build
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/buildkit/session/filesync"
+	"github.com/moby/buildkit/solver/pb"
+	"github.com/tonistiigi/fsutil"
+	fstypes "github.com/tonistiigi/fsutil/types"
+
+	"github.com/ovnd/ovnd/containerfs"
+	"github.com/ovnd/ovnd/image"
+)
+
+// The limits of a context, and of a download.
+const (
+	maxContextBytes = 32 << 30
+	maxContextFiles = 2_000_000
+)
+
+// A budget counts the files of a context.
+type budget struct{ bytes, files int64 }
+
+func (b *budget) take(size int64) error {
+	b.bytes += min(size, maxContextBytes+1)
+	b.files++
+	if b.bytes > maxContextBytes || b.files > maxContextFiles {
+		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+			"the build context has more than %d GiB or %d files: leave some out by .dockerignore", maxContextBytes>>30, maxContextFiles))
+	}
+	return nil
+}
+
+// UnpackContext takes the context from a tar archive, compressed or not.
+func (j *Job) UnpackContext(archive io.Reader) error {
+	dir, err := j.unpack(archive)
+	if err != nil {
+		return fmt.Errorf("unpack the build context: %w", err)
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.archive = dir
+	return nil
+}
+
+// unpack returns a new directory with the files of an archive, as the node's user's. No entry or link leads out of it.
+func (j *Job) unpack(archive io.Reader) (dir string, err error) {
+	if dir, err = j.newDir(); err != nil {
+		return "", err
+	}
+	root, err := containerfs.OpenFolder(dir)
+	if err != nil {
+		return "", err
+	}
+	defer root.Close() //nolint:errcheck // a directory
+	var left budget
+	return dir, root.ExtractEach("/", archive, func(h *tar.Header) error {
+		h.Uid, h.Gid, h.PAXRecords = os.Geteuid(), os.Getegid(), nil
+		return left.take(h.Size)
+	})
+}
+
+// localSource returns a directory with the files of one of the client's.
+func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (dir string, err error) {
+	var filter fsutil.FilterOpt
+	for key, list := range map[string]*[]string{
+		pb.AttrIncludePatterns: &filter.IncludePatterns, pb.AttrExcludePatterns: &filter.ExcludePatterns, pb.AttrFollowPaths: &filter.FollowPaths,
+	} {
+		if text := attrs[key]; text != "" {
+			if err := json.Unmarshal([]byte(text), list); err != nil {
+				return "", fmt.Errorf("%s: %w", key, err)
+			}
+		}
+	}
+	j.mu.Lock()
+	dir = j.archive
+	j.mu.Unlock()
+	switch {
+	case dir != "":
+		return dir, removeIgnored(j.ctx, dir, filter.ExcludePatterns)
+	case j.client.Session == nil:
+		return "", fmt.Errorf("the build has no %s", name)
+	}
+	if dir, err = j.newDir(); err != nil {
+		return "", err
+	}
+	size, err := j.receive(attrs[pb.AttrLocalSessionID], filesync.FSSendRequestOpt{
+		Name: name, DestDir: dir, IncludePatterns: filter.IncludePatterns, ExcludePatterns: filter.ExcludePatterns, FollowPaths: filter.FollowPaths,
+	})
+	v.status(size, "transferring %s:", name)
+	return dir, err
+}
+
+// removeIgnored applies .dockerignore to a context that came as an archive. The frontend has read the Dockerfile by then.
+func removeIgnored(ctx context.Context, dir string, patterns []string) error {
+	if len(patterns) == 0 {
+		return nil
+	}
+	kept := map[string]bool{dir: true}
+	err := fsutil.WalkDir(ctx, dir, &fsutil.FilterOpt{ExcludePatterns: patterns}, func(name string, _ fs.DirEntry, err error) error {
+		kept[filepath.Join(dir, name)] = true
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return filepath.WalkDir(dir, func(at string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || kept[at]:
+			return err
+		case !d.IsDir():
+			return os.Remove(at)
+		}
+		if err := image.RemoveTree(at); err != nil {
+			return err
+		}
+		return fs.SkipDir
+	})
+}
+
+// receive transfers files from a session of the client, and returns their size. It transfers all in each build:
+// their times would not tell whether they have changed.
+func (j *Job) receive(sessionID string, opt filesync.FSSendRequestOpt) (size int64, err error) {
+	ctx, cancel := context.WithCancelCause(j.ctx)
+	defer cancel(nil)
+	caller, err := j.client.Session(ctx, sessionID)
+	if err != nil {
+		return 0, err
+	}
+	r := receiver{dir: opt.DestDir, cancel: cancel}
+	opt.Filter, opt.Differ = r.adapt, fsutil.DiffNone
+	if err := filesync.FSSync(ctx, caller, opt); err != nil || ctx.Err() != nil {
+		return 0, errors.Join(context.Cause(ctx), err)
+	}
+	return r.finish()
+}
+
+// A receiver adapts the files of a transfer to a process without privileges.
+type receiver struct {
+	dir    string
+	cancel context.CancelCauseFunc
+
+	mu       sync.Mutex
+	left     budget
+	last     string          // fsutil asks twice for each file
+	readOnly []*fstypes.Stat // directories that get their modes at the end
+}
+
+func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if name != r.last {
+		if err := r.left.take(st.Size); err != nil {
+			r.cancel(err)
+		}
+	}
+	r.last = name
+	st.Uid, st.Gid, st.Xattrs = uint32(os.Geteuid()), uint32(os.Getegid()), nil
+	mode := fs.FileMode(st.Mode)
+	if mode.IsDir() && mode&0o700 != 0o700 {
+		r.readOnly = append(r.readOnly, &fstypes.Stat{Path: name, Mode: st.Mode})
+		st.Mode |= 0o700
+	}
+	return mode&(fs.ModeDevice|fs.ModeSocket) == 0
+}
+
+func (r *receiver) finish() (size int64, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, st := range slices.Backward(r.readOnly) {
+		err = errors.Join(err, os.Chmod(filepath.Join(r.dir, st.Path), fs.FileMode(st.Mode)))
+	}
+	return r.left.bytes, err
+}

@@ -1,0 +1,149 @@
+// Package buildcache stores the build cache, in a directory of the image store. Several processes may use it at once.
+//
+//	KEY.json     an entry; its modification time is that of its last use
+//	mounts/KEY/  the files of a cache mount, and KEY.lock
+//
+// An entry is written after its layer is on the disk, and by a rename. One that cannot be read counts as missing.
+package buildcache
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The limits of the cache. Beyond them, the entries that were used longest ago are removed.
+const (
+	MaxBytes   = 20 << 30
+	MaxEntries = 10_000
+)
+
+const suffix = ".json"
+
+// A Cache is a directory with entries.
+type Cache string
+
+// In returns the cache of the image store in a directory.
+func In(store string) Cache { return Cache(filepath.Join(store, "build-cache")) }
+
+// An Entry is the result of a step, the digest of some files of a stage, or a cache mount.
+type Entry struct {
+	Key         string    `json:"-"` // in hexadecimal digits
+	Used        time.Time `json:"-"`
+	Description string    `json:",omitempty"`
+	Created     time.Time
+	Size        int64  `json:",omitempty"`
+	Layer       string `json:",omitempty"` // the diff ID of a step's layer, in hexadecimal digits
+	Digest      string `json:",omitempty"`
+	Path        string `json:",omitempty"` // of the files with the Digest
+	Mount       bool   `json:",omitempty"`
+}
+
+func (c Cache) path(key string) string { return filepath.Join(string(c), key+suffix) }
+
+// MountDir returns the directory of a cache mount. It may be missing.
+func (c Cache) MountDir(key string) string { return filepath.Join(string(c), "mounts", key) }
+
+// Get returns an entry, and marks it as used.
+func (c Cache) Get(key string) (Entry, bool) {
+	e, err := c.read(key)
+	if err == nil {
+		_ = os.Chtimes(c.path(key), time.Time{}, time.Now()) // else it is removed a little early
+	}
+	return e, err == nil
+}
+
+func (c Cache) read(key string) (e Entry, err error) {
+	b, err := os.ReadFile(c.path(key))
+	if err != nil {
+		return e, err
+	}
+	e.Key = key
+	return e, json.Unmarshal(b, &e)
+}
+
+// Put adds an entry, or replaces the one with its key.
+func (c Cache) Put(e Entry) error {
+	if err := c.write(e); err != nil {
+		return fmt.Errorf("write the build cache: %w", err)
+	}
+	return nil
+}
+
+func (c Cache) write(e Entry) error {
+	b, err := json.Marshal(e)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(string(c), 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(string(c), "new.*"+suffix) // List shows a leftover, so that it is removed
+	if err != nil {
+		return err
+	}
+	defer os.Remove(f.Name())
+	_, err = f.Write(b)
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), c.path(e.Key))
+}
+
+// List returns all entries, the one that was used last first. A damaged entry has only its key and time.
+func (c Cache) List() (list []Entry, err error) {
+	files, err := os.ReadDir(string(c))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, f := range files {
+		key, ok := strings.CutSuffix(f.Name(), suffix)
+		info, err := f.Info()
+		if !ok || err != nil {
+			continue
+		}
+		e, _ := c.read(key)
+		e.Key, e.Used = key, info.ModTime()
+		list = append(list, e)
+	}
+	slices.SortFunc(list, func(a, b Entry) int { return b.Used.Compare(a.Used) })
+	return list, err
+}
+
+// Remove removes an entry, and reports false for a cache mount that is in use. The image store removes the layer.
+func (c Cache) Remove(e Entry, removeTree func(dir string) error) (removed bool, err error) {
+	if e.Mount {
+		unlock, err := c.tryLock(e.Key, true)
+		if unlock == nil {
+			return false, err
+		}
+		defer unlock()
+		// By another name, so that no step gets a part of the files.
+		dir := c.MountDir(e.Key)
+		_ = removeTree(dir + ".removed")   // a leftover
+		_ = os.Rename(dir, dir+".removed") // it may be missing
+		if err := removeTree(dir + ".removed"); err != nil {
+			return false, err
+		}
+	}
+	if err := os.Remove(c.path(e.Key)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	return true, nil
+}
+
+// Excess returns the entries of List that are beyond a number of bytes, or beyond MaxEntries.
+func Excess(list []Entry, maxBytes int64) []Entry {
+	for i, e := range list {
+		if maxBytes -= e.Size; maxBytes < 0 || i == MaxEntries {
+			return list[i:]
+		}
+	}
+	return nil
+}

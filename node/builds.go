@@ -1,0 +1,31 @@
+package node
+
+import (
+	"maps"
+	"path/filepath"
+
+	"github.com/moby/moby/api/types/events"
+
+	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/build/server"
+	"github.com/ovnd/ovnd/internal/nschild"
+	"github.com/ovnd/ovnd/node/internal/buildsteps"
+)
+
+// newBuilds returns the server of the node's builds.
+func (n *Node) newBuilds() *server.Server {
+	return server.New(build.New(build.Config{
+		Dir: filepath.Join(n.dirs.ImageDir, "builds"), Store: n.images.Store, Pull: n.images.Pull, Log: n.log,
+		Users:  func() nschild.Users { return n.images.FileWorker().Users },
+		Steps:  buildsteps.Steps{Runner: n.tasks, Images: n.images, NeedSwarm: n.containers.NeedSwarm},
+		Tagged: n.publishTag,
+	}))
+}
+
+func (n *Node) publishTag(img *image.Image, name string) {
+	attributes := make(map[string]string)
+	maps.Copy(attributes, img.Config.Config.Labels)
+	attributes["name"] = image.Familiar(name)
+	n.events.Publish(events.Message{Type: events.ImageEventType, Action: events.ActionTag, Actor: events.Actor{ID: img.ID, Attributes: attributes}})
+}

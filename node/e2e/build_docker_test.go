@@ -1,0 +1,153 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/lab"
+)
+
+const (
+	// dockerEnv names the socket of a Docker engine, as unix:///PATH. The tests pull nothing there, and remove their images.
+	dockerEnv = "OVND_DOCKER"
+	// debianEnv names a directory of tools/debian-root.sh.
+	debianEnv = "OVND_DEBIAN"
+)
+
+// dockerFlags returns the flags with which ovnd's commands use the engine of dockerEnv, and removes images there at the end.
+func dockerFlags(t *testing.T, n *node, images ...string) []string {
+	t.Helper()
+	if os.Getenv(dockerEnv) == "" {
+		t.Skip("needs an engine to compare with: set " + dockerEnv)
+	}
+	flags := []string{"-H", os.Getenv(dockerEnv)}
+	t.Cleanup(func() { exec.Command(ovndPath, slices.Concat(flags, []string{"image", "rm", "-f"}, images)...).Run() })
+	return slices.Clip(flags)
+}
+
+// TestBuildsOfDocker shows that Docker builds the images that TestBuild expects of ovnd.
+func TestBuildsOfDocker(t *testing.T) {
+	hosts, addrs := oneMachine(t)
+	n := newNode(t, hosts[0], "client", addrs[0])
+	image := "ovnd-test-" + randomid.New()[:8]
+	flags := dockerFlags(t, n, image, buildImage)
+	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
+	for _, c := range buildCases {
+		if !c.needsNewDocker { // its line "# syntax" would make Docker pull
+			n.runSubtests(subtest{c.name, func(t *testing.T, n *node) {
+				defer n.run(append(flags, "image", "rm", image)...)
+				c.check(t, n, image, flags...)
+			}})
+		}
+	}
+}
+
+const (
+	debianImage = "ovnd-test-debian:1"
+	aptStep     = "FROM " + debianImage + "\nRUN --mount=source=debs,target=/debs DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends /debs/*.deb\n"
+)
+
+func debianDir(t *testing.T) string {
+	t.Helper()
+	if os.Getenv(debianEnv) == "" {
+		t.Skip("needs Debian's files: set " + debianEnv)
+	}
+	return os.Getenv(debianEnv)
+}
+
+// buildText builds a Dockerfile's text with a context, on the node or on the engine that flags name.
+func (n *node) buildText(flags []string, dockerfile, dir string, args ...string) {
+	n.t.Helper()
+	cmd := n.command(n.t.Context(), slices.Concat(flags, []string{"build", "--network", "none", "-f", "-", dir}, args)...)
+	var output lockedBuffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(dockerfile), &output, &output
+	if err := n.host.Start(cmd).Wait(); err != nil {
+		n.t.Fatalf("%v: %s", err, output.String())
+	}
+}
+
+// TestBuildDebian installs real packages with one user ID, and uses the image on ovnd and on Docker.
+func TestBuildDebian(t *testing.T) {
+	const image = "ovnd-test-postgres"
+	dir := debianDir(t)
+	n := singleNode(t)
+	flags := dockerFlags(t, n, image)
+	n.must("image", "import", filepath.Join(dir, "debian.tar"), debianImage)
+	n.buildText(nil, aptStep+`RUN useradd -m carol && usermod -u 69637 carol && echo 'carol ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/carol
+RUN pg_ctlcluster 15 main start && su postgres -c 'psql -c "create table kept as select 42 as answer"' && pg_ctlcluster 15 main stop
+USER carol
+RUN [ "$(sudo id -u) $(sudo -u postgres id -un) $(stat -c %u ~)" = "0 postgres 69637" ] && sudo -n runuser -u postgres -- true && sudo setpriv --reuid 7 --regid 7 --clear-groups true
+USER root
+`, dir, "-t", image)
+	archive := filepath.Join(t.TempDir(), "image.tar")
+	n.must("image", "save", "-o", archive, image)
+	n.must(append(flags, "image", "load", "-i", archive)...)
+	const query = `su postgres -c 'pg_ctlcluster 15 main start -o --ssl=$SSL >/dev/null && psql -tAc "table kept"'`
+	if got := n.must(append(flags, "container", "run", "--rm", "--pull", "never", "--network", "none", "-e", "SSL=on", image, "sh", "-c", "cd /; "+query)...); got != "42" {
+		t.Errorf("on Docker the database says %q", got)
+	}
+	upgrade := "dpkg -i /debs/util-linux_*.deb >/dev/null && echo upgraded"
+	// With one user ID, root's TLS key seems to be the server's own, for which its mode is too wide.
+	if got := n.must("container", "run", "--rm", "-e", "SSL=off", "-v", filepath.Join(dir, "debs")+":/debs:ro", image, "sh", "-c", "cd /; "+query+" && "+upgrade); got != "42\nupgraded" {
+		t.Errorf("on ovnd the container says %q", got)
+	}
+}
+
+// medianOfPairs runs two functions in turns, and returns their median times and the median of their ratios.
+func medianOfPairs(pairs int, first, second func()) string {
+	timed := func(f func()) float64 {
+		start := time.Now()
+		f()
+		return time.Since(start).Seconds()
+	}
+	var a, b, ratios []float64
+	for i := range pairs {
+		a, b = append(a, timed(first)), append(b, timed(second))
+		ratios = append(ratios, a[i]/b[i])
+	}
+	median := func(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
+	return fmt.Sprintf("%.2f s and %.2f s, ratio %.2f (medians of %d pairs)", median(a), median(b), median(ratios), pairs)
+}
+
+// TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
+func TestBuildFigures(t *testing.T) {
+	lab.SkipShort(t)
+	const image = "ovnd-test-figures"
+	debian := debianDir(t)
+	n := builderNode(t)
+	flags := dockerFlags(t, n, image, buildImage, debianImage)
+	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
+	for _, engine := range [][]string{nil, flags} {
+		n.must(append(engine, "image", "import", filepath.Join(debian, "debian.tar"), debianImage)...)
+	}
+	build := func(engine []string, dockerfile, dir string, args ...string) func() {
+		return func() { n.buildText(engine, dockerfile, dir, args...) }
+	}
+	beside := func(what string, pairs int, dockerfile, dir string, args ...string) {
+		args = append(args, "-t", image)
+		t.Logf("%s, ovnd and Docker: %s", what, medianOfPairs(pairs, build(nil, dockerfile, dir, args...), build(flags, dockerfile, dir, args...)))
+	}
+	steps, empty := "FROM "+buildImage+"\n", t.TempDir()
+	for i := range 10 {
+		steps += fmt.Sprintf("RUN echo %d >/file%[1]d\n", i)
+	}
+	beside("ten short steps", 5, steps, empty, "--no-cache")
+	beside("an unchanged build", 5, steps, empty)
+	beside("a step with apt", 3, aptStep, debian, "--no-cache")
+	copyFiles := func(count int) func() {
+		dir, files := t.TempDir(), make(map[string]string)
+		for i := range count {
+			files[fmt.Sprintf("d%d/f%d", i/100, i)] = fmt.Sprint(i)
+		}
+		writeContext(t, dir, files)
+		return build(nil, "FROM "+buildImage+"\nCOPY . /src\n", dir, "--no-cache")
+	}
+	t.Logf("a COPY of 20,000 and of 2,000 files: %s", medianOfPairs(3, copyFiles(20_000), copyFiles(2_000)))
+}
