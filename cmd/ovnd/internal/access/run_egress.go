@@ -44,6 +44,9 @@ func (f *EgressFlag) String() string {
 // Type implements [pflag.Value].
 func (*EgressFlag) Type() string { return "hosts" }
 
+// Text returns the flag's value, or nil if it was not given.
+func (f *EgressFlag) Text() *string { return f.text }
+
 // Value returns what the flag allows.
 func (f *EgressFlag) Value() (e policy.Egress) {
 	if f.text != nil {

@@ -109,7 +109,7 @@ func TestConversion(t *testing.T) {
 			"a.yaml", "include: [sub/i.yaml]\nservices: {web: {extends: {file: sub/i.yaml, service: db}, user: u}}", "sub/i.yaml", "services: {db: {image: x, volumes: ['./d:/d']}}",
 		}, []string{`"Name":"db"`, `"User":"u"`, `/sub/d"]`}},
 		{"other names", Compose, web("container_name: cc, hostname: h}, db: {image: x, links: ['web:l']"), []string{`"Aliases":["cc","h","l"]`, `"Service":"web"`}},
-		{"build", Compose, []string{"a.yaml", "name: shop\nservices: {web: {build: .}}"}, []string{`"Image":"shop-web"`, "docker compose -f a.yaml build web"}},
+		{"build", Compose, []string{"a.yaml", "name: shop\nservices: {web: {build: .}}"}, []string{`"Image":"shop-web"`, `"Build":{"context":`}},
 		{"contents", Compose, []string{"a.yaml", "services: {web: {image: x, secrets: [a], configs: [b]}}\nsecrets: {a: {environment: OWN}, unused: {file: none}}\nconfigs: {b: {content: hi}}"}, []string{
 			`"Data":"b3du"`, `"Data":"aGk="`,
 		}},

@@ -29,7 +29,7 @@ var applied = map[string]string{
 
 // reasons says why some keys have no effect, by their last name.
 var reasons = map[string]string{
-	"build":          "ovnd builds no images, and takes that of the key image",
+	"build":          `a stack takes the image of the key image: build it by "ovnd build"`,
 	"container_name": "tasks are named after their service; a network's aliases give it more names",
 	"devices":        "tasks get no devices of the machine",
 	"enable_ipv6":    "overlay networks have IPv4 only",

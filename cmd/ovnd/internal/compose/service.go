@@ -16,7 +16,6 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -30,7 +29,7 @@ func isProgram(image string) bool {
 }
 
 func (c *converter) service(s types.ServiceConfig) (service Service, err error) {
-	if service.BuildCommand, err = c.chooseImage(&s); err != nil {
+	if service.Build, err = c.chooseImage(&s); err != nil {
 		return service, err
 	}
 	if c.isCompose && s.Name == model.TestCommand {
@@ -61,26 +60,22 @@ func (c *converter) service(s types.ServiceConfig) (service Service, err error) 
 	)
 }
 
-// chooseImage checks a service's image. For one that the file builds it returns the command that does so.
-func (c *converter) chooseImage(s *types.ServiceConfig) (buildCommand string, err error) {
+// chooseImage checks a service's image. For one that the file builds it says how.
+func (c *converter) chooseImage(s *types.ServiceConfig) (build *Build, err error) {
 	switch {
 	case s.Build == nil && s.Image == "":
-		return "", errors.New(`it has no image: add "image:"`)
+		return nil, errors.New(`it has no image: add "image:"`)
 	case s.Build == nil:
 	case s.Image != "" && !c.isCompose:
 		c.ignore(s.Name, "build", "")
 	default:
 		s.Image = cmp.Or(s.Image, strings.ToLower(c.name+"-"+s.Name)) // as Compose names it
-		buildCommand = "docker compose"
-		for _, file := range c.options.Files {
-			buildCommand += " -f " + cli.ShellQuote(file)
-		}
-		buildCommand += " build " + s.Name
+		build = c.build(s)
 	}
 	if _, err := reference.ParseAnyReference(s.Image); err != nil {
-		return "", fmt.Errorf("image %q: %w", s.Image, err)
+		return nil, fmt.Errorf("image %q: %w", s.Image, err)
 	}
-	return buildCommand, nil
+	return build, nil
 }
 
 func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {

@@ -42,8 +42,8 @@ type Service struct {
 	DependsOn []Dependency
 	// BindDirs are the sources of bind mounts that are to be created if they are missing.
 	BindDirs []string
-	// BuildCommand builds the image, if that must not come from a registry. Otherwise it is empty.
-	BuildCommand string
+	// Build is nil unless the image is built, and so must not come from a registry.
+	Build *Build `json:",omitempty"`
 }
 
 // A converter makes a stack of a project.

@@ -80,29 +80,21 @@ func (d *deployment) rollout(name string) *rollout {
 	return nil
 }
 
-// checkBuilt returns an error for each image that the files build, and that has not been loaded.
+// checkBuilt returns an error for each image that the files build, and that the node lacks.
 func (d *deployment) checkBuilt(ctx context.Context) error {
 	var errs []error
 	for _, r := range d.rollouts {
-		if r.BuildCommand == "" {
+		if r.Build == nil {
 			continue
 		}
 		_, err := d.Docker.ImageInspect(ctx, r.image())
 		if cerrdefs.IsNotFound(err) {
-			err = fmt.Errorf("service %s: image %s is not loaded, and ovnd builds none. Build and load it: %s && %s",
-				r.name(), r.image(), r.BuildCommand, d.loadCommand(r.image()))
+			err = fmt.Errorf("service %s: image %s is not built yet. Run \"docker compose build\", or: %s build -t %[2]s %[4]s",
+				r.name(), r.image(), d.CLI.Program(), cli.ShellQuote(r.Build.Context))
 		}
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
-}
-
-// loadCommand returns the command line that brings an image from Docker to the swarm.
-func (d *deployment) loadCommand(image string) string {
-	if d.stack.Dialect == compose.Compose {
-		return "docker save " + image + " | ovnd test --load - …"
-	}
-	return "docker save " + image + " | " + d.CLI.Program() + " image load"
 }
 
 // createBindDirs creates the missing sources of bind mounts, as Compose does, and returns the new directories, parents
@@ -170,7 +162,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	case cerrdefs.IsNotFound(err), cerrdefs.IsNotImplemented(err):
 		d.CLI.Warn([]string{"the manager is too old to check the whole stack first: if it refuses a service, those before it stay deployed"})
 	case err != nil && d.stack.Dialect == compose.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
-		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by %s", cli.WithoutDaemon(err), d.loadCommand("IMAGE"))
+		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by docker save IMAGE | ovnd test --load - …", cli.WithoutDaemon(err))
 	case err != nil:
 		return fmt.Errorf("%s\nNothing was deployed", cli.WithoutDaemon(err))
 	}

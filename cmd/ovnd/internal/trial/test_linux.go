@@ -46,18 +46,19 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 		Long: `Start a swarm of its own, deploy the Compose files, run the command, and remove
 everything. It needs no node and touches none.
 
-The files mean what they mean to Compose. The command starts when every service
-is ready, or has ended with 0. It runs as with "ovnd run", on all networks of the
-files, under the name "test". It finds services by name, and every published port
-at localhost. OVND_HOST and DOCKER_HOST lead to the swarm, for ovnd's commands and
-Testcontainers. It keeps the machine's proxy for the outside, and host-gateway
-leads to it. Images stay in a cache, which parallel runs share.
+The files mean what they mean to Compose, and images with "build:" are built. The
+command starts when every service is ready, or has ended with 0. It runs as with
+"ovnd run", on all networks of the files, under the name "test". It finds services
+by name, and every published port at localhost. OVND_HOST and DOCKER_HOST lead to
+the swarm, for ovnd's commands and Testcontainers. It keeps the machine's proxy for
+the outside, and host-gateway leads to it. Images stay in a cache, which parallel
+runs share.
 
 The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.
 
---egress limits the command, and the services without the label ovnd.egress.
+--egress limits the command, builds, and the services without the label ovnd.egress.
 Unless it is "audit", the command then cannot reach the swarm's API.`,
 		Example: `  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest

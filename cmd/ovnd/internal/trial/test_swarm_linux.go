@@ -55,6 +55,9 @@ func (r *testRun) setUp(ctx context.Context) (*access.TestCommand, error) {
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
+	if err := r.buildImages(ctx); err != nil {
+		return nil, err
+	}
 	return r.deploy(ctx)
 }
 
