@@ -8,7 +8,9 @@ import (
 
 func TestDecisionsInFiles(t *testing.T) {
 	for _, d := range []Decision{
-		{}, {Made: true}, {Made: true, Host: "2001:db8::1", LacksHost: true, Proxy: true},
+		{},
+		{Made: true},
+		{Made: true, Host: "2001:db8::1", LacksHost: true, Proxy: true},
 		{Made: true, Host: "a.test", Private: true, TLSName: "?", LacksTLSName: true},
 	} {
 		want := Key{Edge: Edge{To: Party{Name: "a.test"}, Note: Probe, Decision: d}}

@@ -19,10 +19,10 @@ import (
 const (
 	// Attribute has a file's owner, as UID:GID.
 	Attribute = "user.ovnd.owner"
-	// Switched, an attribute of a container's root directory, has the user to which a replacement of su or
+	// Switched is an attribute of a container's root directory. It has the user to which a replacement of su or
 	// gosu has changed last.
 	Switched = "user.ovnd.switched"
-	// InodesFile, in the directory of a build step, lists the owners of inodes that cannot have the attribute.
+	// InodesFile is in the directory of a build step. It lists the owners of inodes that cannot have the attribute.
 	InodesFile = "inode-owners"
 )
 

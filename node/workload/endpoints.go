@@ -60,7 +60,7 @@ func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.
 // connectDeviceLocked connects a device to the switch and announces its address. The
 // addresses come from the node's own record, never from the init.
 func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, session *sandbox.Session) error {
-	var addrs []netip.Addr
+	addrs := make([]netip.Addr, 0, len(in.portAddrs()))
 	for _, p := range in.portAddrs() {
 		addrs = append(addrs, p.Addr())
 	}

@@ -7,8 +7,12 @@ func TestDisablesIPv6(t *testing.T) {
 		device, value string
 		want          bool
 	}{
-		{"all", "1", true}, {"default", "1", true}, {"eth2", " 1\n", true},
-		{"all", "0", false}, {"lo", "1", false}, {"eth0", "1", false},
+		{"all", "1", true},
+		{"default", "1", true},
+		{"eth2", " 1\n", true},
+		{"all", "0", false},
+		{"lo", "1", false},
+		{"eth0", "1", false},
 	} {
 		sysctls := map[string]string{"net.ipv6.conf." + c.device + ".disable_ipv6": c.value}
 		if got := disablesIPv6(sysctls, "eth2"); got != c.want {

@@ -24,7 +24,7 @@ var errNoTestCommand = errors.New("the test's command is on none of its networks
 func (t *Task) announceEarly() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var errs []error
+	errs := make([]error, 0, len(t.interfaces))
 	for _, in := range t.interfaces.attached() {
 		errs = append(errs, t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)))
 	}

@@ -24,7 +24,6 @@ import (
 	"github.com/moby/buildkit/util/grpcerrors"
 	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/errdefs"
-	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 
 	"github.com/ovnd/ovnd/internal/apicore"
@@ -106,11 +105,43 @@ func (s *Server) postSession(ctx context.Context, w http.ResponseWriter, r *http
 }
 
 func (s *Server) postGRPC(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	conn, err := upgrade(ctx, w, r)
-	if err == nil {
-		new(http2.Server).ServeConn(conn, &http2.ServeConnOpts{Context: ctx, Handler: s.grpc()})
+	if err != nil {
+		return err
 	}
-	return err
+	_ = s.grpc().Serve(&singleListener{conn: watchedConn{conn, cancel}}) // it returns at once, and goes on serving conn
+	<-ctx.Done()
+	return nil
+}
+
+// A singleListener accepts one connection that exists already.
+type singleListener struct {
+	conn     net.Conn
+	accepted bool
+}
+
+func (l *singleListener) Accept() (net.Conn, error) {
+	if l.accepted {
+		return nil, net.ErrClosed
+	}
+	l.accepted = true
+	return l.conn, nil
+}
+
+func (l *singleListener) Close() error   { return nil }
+func (l *singleListener) Addr() net.Addr { return l.conn.LocalAddr() }
+
+// A watchedConn reports that it is closed.
+type watchedConn struct {
+	net.Conn
+	closed func()
+}
+
+func (c watchedConn) Close() error {
+	c.closed()
+	return c.Conn.Close()
 }
 
 // withSession returns a client that has a session.

@@ -12,6 +12,9 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container"
 )
 
+// offArgs is the offset of the arguments in struct seccomp_data.
+const offArgs = 16
+
 // decide runs a filter for a system call, as the kernel does.
 func decide(t *testing.T, f container.Filter, call string, args ...uint64) int {
 	t.Helper()

@@ -74,22 +74,22 @@ func (i *ids) set(privileged bool, id, _, _ uint32) result {
 }
 
 // setRealEffective is setreuid(2).
-func (i *ids) setRealEffective(privileged bool, real, effective, _ uint32) result {
+func (i *ids) setRealEffective(privileged bool, realID, effective, _ uint32) result {
 	leavesReal := effective != unchanged && effective != i.real
-	r := i.setAll(privileged, real, effective, unchanged)
-	if r == success && (real != unchanged || leavesReal) {
+	r := i.setAll(privileged, realID, effective, unchanged)
+	if r == success && (realID != unchanged || leavesReal) {
 		i.saved = i.effective
 	}
 	return r
 }
 
 // setAll is setresuid(2).
-func (i *ids) setAll(privileged bool, real, effective, saved uint32) result {
-	own := i.has(real) && i.has(effective) && i.has(saved)
+func (i *ids) setAll(privileged bool, realID, effective, saved uint32) result {
+	own := i.has(realID) && i.has(effective) && i.has(saved)
 	if !privileged && !own {
 		return outcome(unix.EPERM)
 	}
-	i.real, i.effective, i.saved = or(real, i.real), or(effective, i.effective), or(saved, i.saved)
+	i.real, i.effective, i.saved = or(realID, i.real), or(effective, i.effective), or(saved, i.saved)
 	i.files = i.effective
 	return success
 }
