@@ -40,7 +40,13 @@ func TestFlows(t *testing.T) {
 	m.must("network", "create", "--attachable", "net")
 	m.serve("echo", "--network", "net", "--constraint", "node.hostname==n2", "--env", agentEnv+"=1", "--label", "ovnd.allow.7001=nodes,invite:carol",
 		"-p", "7101:7001", "-p", "mode=host,published=7102,target=7001", "host", testProgram(t), "serve")
-	m.waitSucceeds("ping", "--network", "net", "echo")
+	m.eventually("a ping is answered", func() error { // the first one attaches the manager to the network
+		_, err := m.try("ping", "--network", "net", "echo")
+		if err != nil && strings.Contains(err.Error(), "does not allow") {
+			t.Fatalf("rules do not apply to a member's ping: %v", err)
+		}
+		return err
+	})
 	follower := m.attend(m.command(t.Context(), "flows", "--follow", "--since", "1h", "--format", flowFormat))
 	g := newNode(t, hosts[2], "bob", "")
 	g.start("up", "--foreground", "--hostname", "bob", "--join", m.must("invite", "create", "-q", "--network", "net", "carol"))

@@ -325,6 +325,15 @@ func (e *nodeEndpoints) use(network string) *nodeEndpoint {
 	return nil
 }
 
+// keep keeps the shared endpoint of a network open, if there is one, until release is called. The node may have
+// its load balancer there only for this endpoint.
+func (e *nodeEndpoints) keep(networkID string) (release func()) {
+	if ep := e.use(networkID); ep != nil {
+		return func() { e.release(ep) }
+	}
+	return func() {}
+}
+
 // release ends one use of a shared endpoint.
 func (e *nodeEndpoints) release(ep *nodeEndpoint) {
 	e.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -27,7 +28,7 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	if err != nil {
 		return types.PingResponse{}, err
 	}
-	networks, release := p.pingNetworks(m, req)
+	networks, release := p.pingNetworks(ctx, m, req)
 	defer release()
 	out, err := p.hub.Ping(ctx, networks, req.Name, math.MaxUint16, pinger{m, m.Hostnames()}.describe)
 	meaning := p.endpoints.overlay.Names.Meaning(resolver.Scope{All: true}, req.Name)
@@ -37,9 +38,9 @@ func (p *Proxies) Ping(ctx context.Context, req types.PingRequest) (types.PingRe
 	return out, err
 }
 
-// pingNetworks returns the network to ping on. The source is the node's load balancer if the node is
-// on the network, or else an endpoint that the node attaches for this purpose.
-func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (networks endpoint.Networks, release func()) {
+// pingNetworks returns the network to ping on. The source is the node's load balancer, whose pings pass the rules
+// of services. A node that is not on the network attaches an endpoint, and so gets a load balancer.
+func (p *Proxies) pingNetworks(ctx context.Context, m *overlay.Membership, req types.PingRequest) (networks endpoint.Networks, release func()) {
 	o, term := p.endpoints.overlay, req.Network
 	if term == "" {
 		term = p.networkOf(req.Name)
@@ -49,7 +50,7 @@ func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (ne
 	}
 	for _, snap := range o.Store.Networks() {
 		if b := m.BalancerOf(snap.ID); b != nil && refersTo(term, snap.ID, snap.Name) {
-			return p.networkOfHost(snap.ID, b), func() {}
+			return p.networkOfHost(snap.ID, b), p.endpoints.keep(snap.ID)
 		}
 	}
 	if own, found := o.Local.Find(term); found {
@@ -60,7 +61,36 @@ func (p *Proxies) pingNetworks(m *overlay.Membership, req types.PingRequest) (ne
 		terms = []string{term}
 	}
 	hosts := p.shared(terms)
-	return hosts, hosts.Close
+	balancer := sync.OnceValues(func() ([]networkHost, error) {
+		list, err := hosts.list(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if b := p.awaitBalancer(ctx, m, list[0].networkID); b != nil {
+			list[0].host = b
+		}
+		return list, nil
+	})
+	return hostNetworks{o.Store, func(context.Context) ([]networkHost, error) { return balancer() }}, hosts.Close
+}
+
+// awaitBalancer returns the load balancer of a network that the node has just joined. It returns nil if none comes
+// within attachTimeout, as on a network without a free address.
+func (p *Proxies) awaitBalancer(ctx context.Context, m *overlay.Membership, networkID string) *overlay.Balancer {
+	ctx, cancel := context.WithTimeout(ctx, attachTimeout)
+	defer cancel()
+	changes, unsubscribe := p.endpoints.overlay.Store.Subscribe() // a new load balancer publishes its endpoint
+	defer unsubscribe()
+	for {
+		if b := m.BalancerOf(networkID); b != nil {
+			return b
+		}
+		select {
+		case <-changes:
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 // networkOf returns the ID of a network of this node that has this name or address, or
