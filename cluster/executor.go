@@ -44,6 +44,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[spec.LabelRulesVersion] = "2"
 	labels[policy.LabelEgress] = "true"
 	labels[policy.EngineLabelAnyPublic] = "true"
+	labels[policy.EngineLabelIPv6] = "true"
 	labels[model.EngineLabelHostIP] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()

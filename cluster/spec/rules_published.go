@@ -14,6 +14,8 @@ import (
 // PolicyOf returns a service as rules see it. networks are all of the swarm.
 func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
 	own := policyOf(&s.Spec)
+	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels) // an older manager may have accepted an invalid value
+	own.IPv6 = &ipv6
 	rules, _ := policy.ParseRules(own.Rules()) // an invalid rule lists nothing
 	if !slices.ContainsFunc(rules, func(r policy.Rule) bool { return len(r.Prefixes) > 0 }) {
 		return own

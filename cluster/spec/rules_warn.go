@@ -20,7 +20,7 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 // warnLabels returns the warnings about the labels that a request adds, changes or removes.
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
-		return slices.Concat(ineffectiveLabels(s), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
+		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
@@ -28,6 +28,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	}
 	known := ineffectiveLabels(current)
 	warnings = slices.DeleteFunc(ineffectiveLabels(s), func(text string) bool { return slices.Contains(known, text) })
+	warnings = append(warnings, warnIPv6(sw, s, current)...)
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)
 	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {

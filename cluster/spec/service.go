@@ -100,6 +100,7 @@ func (m *Manager) convert(sw *Swarm, req Request) (*swarmapi.ServiceSpec, error)
 	var p problems
 	p.add(checkRules(&s, nets))
 	p.add(checkEgress(&s, nets))
+	p.add(checkIPv6(&s))
 	p.add(checkHostIPs(&s))
 	p.add(checkSidecar(&s))
 	return &s, p.err()

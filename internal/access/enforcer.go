@@ -251,6 +251,16 @@ func (e *Enforcer) Egress(serviceID string) *policy.Egress {
 	return nil
 }
 
+// IPv6 returns whether a service's tasks may have IPv6. It returns nil unless a manager has said so, and still sends
+// changes: the labels of a new task may be more recent than a policy that has lost its manager.
+func (e *Enforcer) IPv6(serviceID string) *bool {
+	v := e.view.Load()
+	if s := v.policy.Service(serviceID); s != nil && v.heard && e.Health().Lost == nil {
+		return s.IPv6
+	}
+	return nil
+}
+
 // Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or
 // later ones. It returns at once if the labels have neither.
 func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {

@@ -104,7 +104,8 @@ func TestIPv6(t *testing.T) {
 	job.wantAddrs("/24 172.18.0.3/16 fd6f:766e:6400::ac12:3/112")
 	job.background("udp", outside6, "3", "20000")(t, 3)
 	job.mustAsk(nil, "ping6", outside6)
-	n.waitFlows([]string{"container:job " + outside6 + " 7000 ok 1 3000032", "container:job " + outside6 + " 7000 ok 1 120000"}, "--from", "job")
+	const ends = "container:job " + outside6
+	n.waitFlows([]string{ends + " 7000 ok 1 3000032", ends + " 7000 ok 1 120000", ends + " 0 ok 1 0"}, "--from", "job")
 
 	n.serveClientAddrs("--network", "net")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
@@ -127,6 +128,7 @@ func TestIPv6(t *testing.T) {
 	n.startAgent("--network", "closed").wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
 	testIPv6ByConnect(n)
 	testSwitchIPv6(n, outside)
+	testIPv6Label(n, outside)
 	testOnlyIPv6Leads(n, outside)
 
 	n.must("service", "update", "-q", "--sysctl-add", "net.ipv6.conf.all.disable_ipv6=1", "edge")
@@ -230,6 +232,23 @@ func testSwitchIPv6(n *node, outside *sandbox) {
 	}
 }
 
+// testIPv6Label turns IPv6 off and on for the running task of one service.
+func testIPv6Label(n *node, outside *sandbox) {
+	before := taskPIDs(n)
+	n.must("service", "update", "-d", "--label-add", "ovnd.ipv6=false", "edge")
+	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
+	n.must("up", "--ipv6")
+	n.wantIPv4Form("edge.1", usualForm)
+	n.wantIPv4Form("idle.1", peerForm)
+	n.must("service", "update", "-d", "--label-rm", "ovnd.ipv6", "edge")
+	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
+	if after := taskPIDs(n); after != before {
+		n.t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
+	}
+	n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000")
+	n.wantIPv4Form("plain.1", usualForm)
+}
+
 // testOnlyIPv6Leads: a name has no IPv4 address while the machine reaches it only over IPv6.
 func testOnlyIPv6Leads(n *node, outside *sandbox) {
 	const far4 = "198.51.100.1"
@@ -303,6 +322,13 @@ func TestUpgradeToIPv6(t *testing.T) {
 		n.byOwner(ovndPath, "down")
 		n.upInBackground(ovndPath, "--no-ipv6").must("up", "--ipv6")
 		n.upgrade()
+		expect(true)
+
+		// A service's label outlasts an upgrade, and its removal still reaches the task.
+		n.must("service", "update", "-d", "--label-add", "ovnd.ipv6=false", "edge")
+		n.upgrade()
+		outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
+		n.must("service", "update", "-d", "--label-rm", "ovnd.ipv6", "edge")
 		expect(true)
 	})
 }

@@ -69,7 +69,7 @@ func (t *Task) addBridgeLocked() (*networkInterface, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.addDeviceLocked(nil, t.withIPv6(device)), nil
+	return t.addDeviceLocked(nil, t.withIPv6Locked(device)), nil
 }
 
 // attach gets an address on a network, joins the network and adds an interface.

@@ -93,33 +93,17 @@ func (t *Task) setEgress(e policy.Egress) {
 	t.warn("read its allowed hosts", t.guard.Set(e))
 }
 
-// followEgress keeps the list of a service's task current, until the task ends.
-func (t *Task) followEgress() {
-	rules := t.currentMembership().Rules()
-	update := func() (changed <-chan struct{}) {
-		changed = rules.NextChange()
-		if e := rules.Egress(t.spec.ServiceID); e != nil && *e != t.guard.Egress() {
-			t.setEgress(*e)
-			t.mu.Lock()
-			t.warn("save its record", t.saveLocked())
-			t.mu.Unlock()
-		}
-		if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.guard.Egress().Enforced() {
-			t.expel(err.Error())
-		}
-		return changed
+// applyEgress gives a service's task the list that a manager has sent. e is nil if none has.
+func (t *Task) applyEgress(e *policy.Egress) {
+	if e != nil && *e != t.guard.Egress() {
+		t.setEgress(*e)
+		t.mu.Lock()
+		t.warn("save its record", t.saveLocked())
+		t.mu.Unlock()
 	}
-	changed := update()
-	go func() {
-		for {
-			select {
-			case <-changed:
-				changed = update()
-			case <-t.ended:
-				return
-			}
-		}
-	}()
+	if err := t.runner.whyUnlimited(t.bare, t.spec.HostNetwork); err != nil && t.guard.Egress().Enforced() {
+		t.expel(err.Error())
+	}
 }
 
 // blameEgress adds the hosts that the list has denied to the exit of a service's task that has failed.

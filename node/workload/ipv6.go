@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -18,7 +20,7 @@ import (
 )
 
 // A task reaches the outside over IPv6 by a ULA on the gateway bridge. It has one if the node has IPv6 turned on,
-// the machine has IPv6, and the task's sysctls do not disable it.
+// the machine has IPv6, and neither the task's sysctls nor a label of its service disable it.
 
 // switchTimeout is how long SetIPv6 waits for a task that is starting.
 const switchTimeout = 20 * time.Second
@@ -60,11 +62,11 @@ func (r *Runner) DescribeIPv6(st *types.Status) {
 	}
 }
 
-// withIPv6 returns the task's interface on the gateway bridge with the ULA and routes that it shall have now.
-func (t *Task) withIPv6(bridge sandbox.Interface) sandbox.Interface {
+// withIPv6Locked returns the task's interface on the gateway bridge with the ULA and routes that it shall have now.
+func (t *Task) withIPv6Locked(bridge sandbox.Interface) sandbox.Interface {
 	bridge.Addrs, bridge.Routes6 = bridge.Addrs[:1:1], nil
 	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, bridge.Name)
-	if optedOut || !t.runner.IPv6() {
+	if optedOut || t.noIPv6 || !t.runner.IPv6() {
 		return bridge
 	}
 	if routes, ok := netmon.Routes6(); ok {
@@ -81,6 +83,36 @@ func disablesIPv6(sysctls map[string]string, device string) bool {
 		value, _ := strconv.Atoi(strings.TrimSpace(sysctls["net.ipv6.conf."+name+".disable_ipv6"])) // the shim refuses other texts
 		return value != 0
 	})
+}
+
+// labelDisablesIPv6 reports whether a task's service had IPv6 turned off when the task was created.
+func labelDisablesIPv6(spec *cluster.Task) bool {
+	on, _ := policy.AllowsIPv6(spec.ServiceLabels) // an older manager may have accepted an invalid value
+	return !on
+}
+
+// applyIPv6Label gives a service's task the setting that a manager has sent. on is nil if none has. While the task
+// is starting, it returns a channel: call it again when that is closed.
+func (t *Task) applyIPv6Label(on *bool) (retry <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	was := t.noIPv6
+	if on == nil || was == !*on {
+		return nil
+	}
+	t.noIPv6 = !*on
+	changed, err := t.updateIPv6Locked()
+	switch {
+	case errors.Is(err, errStarting):
+		t.noIPv6 = was
+		return t.connected
+	case err != nil:
+		t.noIPv6 = was // the next change of the policy tries again
+		t.warn("apply the label "+policy.LabelIPv6, err)
+	case !changed:
+		t.warn("save its record", t.saveLocked())
+	}
+	return nil
 }
 
 // followIPv6 gives the task the IPv6 that a new one would get, and reports whether that has changed anything.
@@ -104,11 +136,15 @@ var (
 func (t *Task) updateIPv6() (changed bool, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.updateIPv6Locked()
+}
+
+func (t *Task) updateIPv6Locked() (changed bool, err error) {
 	bridge := t.interfaces.bridge()
 	if bridge == nil || !t.state.live() {
 		return false, nil
 	}
-	have, want := bridge.Interface, t.withIPv6(bridge.Interface)
+	have, want := bridge.Interface, t.withIPv6Locked(bridge.Interface)
 	switch {
 	case len(want.Addrs) == len(have.Addrs) && slices.Equal(want.Routes6, have.Routes6):
 		return false, nil

@@ -1,6 +1,26 @@
 package workload
 
-import "testing"
+import (
+	"log/slog"
+	"testing"
+)
+
+// A worker that restarts without a manager has only the record.
+func TestIPv6LabelIsRecorded(t *testing.T) {
+	r := testRunner(t)
+	r.noIPv6.Store(true) // the task has no devices to change
+	task := addTask(r, serviceRecord())
+	for _, c := range []struct {
+		sent *bool
+		off  bool
+	}{{new(false), true}, {nil, true}, {new(true), false}} {
+		task.applyIPv6Label(c.sent)
+		restored := r.files.load(slog.Default())[0].task(r, nil)
+		if restored.noIPv6 != c.off {
+			t.Errorf("%+v: the restored task has noIPv6 = %t", c, restored.noIPv6)
+		}
+	}
+}
 
 func TestDisablesIPv6(t *testing.T) {
 	for _, c := range []struct {

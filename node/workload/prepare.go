@@ -84,6 +84,7 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	t.setEgress(egressOf(req.owner(), &spec))
 	t.mu.Lock()
 	t.command = cmd
+	t.noIPv6 = labelDisablesIPv6(&spec)
 	t.mu.Unlock()
 	if err = t.createCgroup(); err == nil {
 		err = t.openNetworks(ctx, &req)

@@ -36,6 +36,8 @@ type record struct {
 	Hotplugged []hotpluggedRecord `json:",omitempty"`
 	// Egress is the task's last list of allowed hosts. Nil: that of its labels.
 	Egress *policy.Egress `json:",omitempty"`
+	// NoIPv6 is set if the task obeys the label ovnd.ipv6=false. Its own labels are those of its creation.
+	NoIPv6 bool `json:",omitempty"`
 }
 
 // A hotpluggedRecord is an interface that the task's init does not know.
@@ -97,7 +99,7 @@ func (t *Task) saveLocked() error {
 }
 
 func (t *Task) recordLocked() *record {
-	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init}
+	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init, NoIPv6: t.noIPv6}
 	if egress := t.guard.Egress(); egress != recordedEgress(t.owner, t.spec) {
 		rec.Egress = &egress
 	}
@@ -141,6 +143,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init, t.interfaces = rec.Init, rec.interfaces()
+	t.noIPv6 = rec.NoIPv6
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
 		for _, p := range saved.HostPorts {

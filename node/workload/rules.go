@@ -38,6 +38,28 @@ func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
 	return m.Rules().Await(patience, spec.ServiceID, spec.ServiceLabels)
 }
 
+// followLabels keeps the allowed hosts and the IPv6 of a service's task current, until the task ends.
+func (t *Task) followLabels() {
+	rules := t.currentMembership().Rules()
+	update := func() (changed, retry <-chan struct{}) {
+		changed = rules.NextChange()
+		t.applyEgress(rules.Egress(t.spec.ServiceID))
+		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
+	}
+	changed, retry := update()
+	go func() {
+		for {
+			select {
+			case <-changed:
+			case <-retry:
+			case <-t.ended:
+				return
+			}
+			changed, retry = update()
+		}
+	}()
+}
+
 // protectLocked applies the rules of the task's service to an interface. Call it before the switch has the
 // interface's port.
 func (t *Task) protectLocked(in *networkInterface, connections func() []firewall.Flow) {

@@ -52,7 +52,7 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 	}
 	t, err := s.runner.Prepare(ctx, serviceRequest(spec))
 	if err == nil {
-		t.followEgress()
+		t.followLabels()
 		t.publish(events.ActionCreate, nil)
 	}
 	return s.runner.blameShortage(ctx, err)
@@ -232,7 +232,7 @@ func (r *Runner) adoptServiceTask(t *Task) {
 			r.log.Error("a task without TUN has lost its proxy, and with it its networks", "task", t.Name(), "error", err)
 		}
 	}
-	t.followEgress()
+	t.followLabels()
 	t.resumeAfterBackup()
 	t.reopenPorts()
 }

@@ -84,6 +84,7 @@ type Task struct {
 	session    *sandbox.Session // nil until the init has connected
 	resolver   taskResolver
 	checker    *subsystem.Subsystem // runs the health check; nil: not started
+	noIPv6     bool                 // its service has turned IPv6 off, by a label
 	confining  bool                 // the goroutine of confine was started
 	unconfined error                // why its last attempt has failed
 	standsFor  *access.Service      // the service whose place a command takes; nil: none

@@ -10,6 +10,7 @@
 //	egress.go     the label ovnd.egress: which hosts outside a service may reach
 //	hosts.go      its list of hosts
 //	need.go       what a list has to allow, and the entries for that
+//	ipv6.go       the label ovnd.ipv6: whether a service's tasks may have IPv6
 //	keys.go       keys that only look like those of these labels
 //	changes.go    which rules an update removes
 //

@@ -139,8 +139,11 @@ func (r *Rule) HasIPv6() bool {
 }
 
 // IsAudited reports whether a service's labels put its rules on trial. After an error they do not.
-func IsAudited(labels map[string]string) (bool, error) {
-	value, given := labels[LabelAudit]
+func IsAudited(labels map[string]string) (bool, error) { return boolLabel(labels, LabelAudit, false) }
+
+// boolLabel returns the value of a label, or byDefault if the label is missing or invalid.
+func boolLabel(labels map[string]string, key string, byDefault bool) (bool, error) {
+	value, given := labels[key]
 	switch strings.ToLower(strings.TrimSpace(value)) {
 	case "true", "yes", "on", "1":
 		return true, nil
@@ -148,9 +151,9 @@ func IsAudited(labels map[string]string) (bool, error) {
 		return false, nil
 	}
 	if given {
-		return false, fmt.Errorf("label %s=%q: want true or false", LabelAudit, value)
+		return byDefault, fmt.Errorf("label %s=%q: want true or false", key, value)
 	}
-	return false, nil
+	return byDefault, nil
 }
 
 // Enforced is like [Labels], but returns nil for an audited service.

@@ -30,6 +30,8 @@ type Service struct {
 	Subnets []netip.Prefix `json:",omitzero"`
 	// Egress is nil if it is unknown: a manager of version 0.5 does not send it.
 	Egress *Egress `json:",omitempty"`
+	// IPv6 is the value of [LabelIPv6], or nil if it is unknown: a manager of version 0.6 does not send it.
+	IPv6 *bool `json:",omitempty"`
 }
 
 // Rules returns the service's rules, whether they are enforced or audited.

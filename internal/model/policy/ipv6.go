@@ -1,0 +1,11 @@
+package policy
+
+const (
+	// LabelIPv6 is "false" on a service whose tasks go without IPv6.
+	LabelIPv6 = "ovnd.ipv6"
+	// EngineLabelIPv6 is "true" on nodes that know [LabelIPv6]. Version 0.6 lacks it.
+	EngineLabelIPv6 = "ovnd.ipv6-label"
+)
+
+// AllowsIPv6 reports whether a service's labels let its tasks have IPv6. After an error they do.
+func AllowsIPv6(labels map[string]string) (bool, error) { return boolLabel(labels, LabelIPv6, true) }
