@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/miekg/dns"
 
 	"github.com/ovnd/ovnd/api/types"
@@ -128,13 +129,12 @@ func TestIPv6(t *testing.T) {
 	n.startAgent("--network", "closed").wantError([]string{"unreachable"}, "dial", withPort(outside6, agentPort))
 	testIPv6ByConnect(n)
 	testSwitchIPv6(n, outside)
-	testIPv6Label(n, outside)
 	testOnlyIPv6Leads(n, outside)
 
 	n.must("service", "update", "-q", "--sysctl-add", "net.ipv6.conf.all.disable_ipv6=1", "edge")
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
 	n.must("up", "--ipv6")
-	n.wantIPv4Form("edge.1", usualForm)
+	n.netOf("edge.1").wantIPv4Form(usualForm)
 	n.must("service", "update", "-q", "--sysctl-rm", "net.ipv6.conf.all.disable_ipv6", "edge")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
 
@@ -151,34 +151,49 @@ const (
 	peerForm  = `inet 10\.[0-9.]+ peer 10\.[0-9.]+\.0/24 `
 )
 
-// ip runs that program in the network namespace of a task or container.
-func (n *node) ip(task string, args ...string) string {
+// A taskNet is the network namespace of a running task or container.
+type taskNet struct {
+	t         *testing.T
+	name, pid string
+}
+
+func (n *node) netOf(task string) taskNet {
 	n.t.Helper()
-	netns := "--net=/proc/" + n.must("inspect", "-f", "{{.State.Pid}}", task) + "/ns/net"
-	out, err := exec.Command(lab.Program(n.t, "nsenter"), append([]string{netns, lab.Program(n.t, "ip")}, args...)...).CombinedOutput()
+	return taskNet{n.t, task, n.must("inspect", "-f", "{{.State.Pid}}", task)}
+}
+
+// ip runs that program in the namespace.
+func (ns taskNet) ip(args ...string) string {
+	ns.t.Helper()
+	enter := []string{"--net=/proc/" + ns.pid + "/ns/net", lab.Program(ns.t, "ip")}
+	out, err := exec.Command(lab.Program(ns.t, "nsenter"), append(enter, args...)...).CombinedOutput()
 	if err != nil {
-		n.t.Fatalf("ip %s: %v: %s", args, err, out)
+		ns.t.Fatalf("ip %s in %s: %v: %s", args, ns.name, err, out)
 	}
 	return string(out)
 }
 
-// wantIPv4Form fails the test unless a task's first device has one IPv4 address, in a form, and one route.
-func (n *node) wantIPv4Form(task, form string) {
-	n.t.Helper()
-	got := n.ip(task, "-4", "-o", "addr", "show", "dev", "eth0") + n.ip(task, "-4", "route", "show", "dev", "eth0")
+// wantIPv4Form fails the test unless the first device has one IPv4 address, in a form, and one route.
+func (ns taskNet) wantIPv4Form(form string) {
+	ns.t.Helper()
+	got := ns.ip("-4", "-o", "addr", "show", "dev", "eth0") + ns.ip("-4", "route", "show", "dev", "eth0")
 	if !regexp.MustCompile(form).MatchString(got) || strings.Count(got, "\n") != 2 {
-		n.t.Errorf("%s has\n%swant %s", task, got, form)
+		ns.t.Errorf("%s has\n%swant %s", ns.name, got, form)
 	}
 }
 
 // testIPv6ByConnect: a running container gets IPv6 with its first open network. Its earlier address changes its form.
 func testIPv6ByConnect(n *node) {
-	n.must("image", "load", "-i", saveImage(n.t, "team/app:1", runtime.GOARCH))
-	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "team/app:1")
-	n.wantIPv4Form("late", usualForm)
+	files, archive := newLayer(n.t), filepath.Join(n.home(), "sleep.tar")
+	files.programs("sleep")
+	files.save(archive, runtime.GOARCH, map[string]v1.Config{"sleep:1": {Cmd: []string{"/usr/bin/sleep", "1000"}}})
+	n.must("image", "load", "-i", archive)
+	n.must("container", "run", "-d", "--name", "late", "--network", "closed", "sleep:1")
+	late := n.netOf("late")
+	late.wantIPv4Form(usualForm)
 	n.must("network", "connect", "net", "late")
 	n.must("check", "late", withPort(outside6, agentPort))
-	n.wantIPv4Form("late", peerForm)
+	late.wantIPv4Form(peerForm)
 }
 
 // wantOrderOfNames fails the test if glibc returns ::1 first for localhost, or sorts the addresses of a subnet as it
@@ -195,9 +210,11 @@ func (n *node) wantOrderOfNames() {
 // testSwitchIPv6 turns IPv6 off and on for running tasks. They follow the machine's routes then.
 func testSwitchIPv6(n *node, outside *sandbox) {
 	t := n.t
-	n.serve("idle", "--network", "net", "--host", "many:10.10.0.200", "--host", "many:10.10.0.30", "--env", "RESOLV_MULTI=on", "host", "sleep", "1000")
+	n.serve("idle", "--network", "net", "--dns", outside6, "--host", "many:10.10.0.200", "--host", "many:10.10.0.30",
+		"--env", "RESOLV_MULTI=on", "host", "sleep", "1000")
+	idle := n.netOf("idle.1")
 	n.wantOrderOfNames()
-	if routes := n.ip("idle.1", "-6", "route"); strings.Contains(routes, "default") || !strings.Contains(routes, "2001:db8::/64 via") {
+	if routes := idle.ip("-6", "route"); strings.Contains(routes, "default") || !strings.Contains(routes, "2001:db8::/64 via") {
 		t.Errorf("on a machine without a default route, a task has\n%s", routes)
 	}
 	before := taskPIDs(n)
@@ -207,10 +224,10 @@ func testSwitchIPv6(n *node, outside *sandbox) {
 		t.Errorf("up --no-ipv6: %+v", r)
 	}
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
-	if left := n.ip("idle.1", "-6", "addr", "show", "scope", "global") + n.ip("idle.1", "-6", "route", "show", "2001:db8::/64"); left != "" {
+	if left := idle.ip("-6", "addr", "show", "scope", "global") + idle.ip("-6", "route", "show", "2001:db8::/64"); left != "" {
 		t.Errorf("without IPv6 a task has\n%s", left)
 	}
-	n.wantIPv4Form("idle.1", usualForm)
+	idle.wantIPv4Form(usualForm)
 	n.must("container", "restart", "-t", "0", "late")
 	n.refuses("", "check", "late", withPort(outside6, agentPort))
 	withULA := slices.DeleteFunc(n.status().Ports, func(p types.PortState) bool { return !slices.ContainsFunc(p.Addresses, ip6.IsOnBridge) })
@@ -222,31 +239,28 @@ func testSwitchIPv6(n *node, outside *sandbox) {
 	n.must("up", "--ipv6")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
 	n.must("check", "late", withPort(outside6, agentPort))
-	if routes := n.ip("idle.1", "-6", "route"); !strings.Contains(routes, "default via") {
+	if routes := idle.ip("-6", "route"); !strings.Contains(routes, "default via") {
 		t.Errorf("on a machine with a default route, a task has\n%s", routes)
 	}
-	n.wantIPv4Form("idle.1", peerForm)
+	idle.wantIPv4Form(peerForm)
 	n.wantOrderOfNames()
+	testIPv6Label(n, outside, idle)
 	if after := taskPIDs(n); after != before {
 		t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
 	}
+	n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000")
+	n.netOf("plain.1").wantIPv4Form(usualForm)
 }
 
-// testIPv6Label turns IPv6 off and on for the running task of one service.
-func testIPv6Label(n *node, outside *sandbox) {
-	before := taskPIDs(n)
+// testIPv6Label turns IPv6 off and on for the running task of one service. That of another service keeps it.
+func testIPv6Label(n *node, outside *sandbox, other taskNet) {
 	n.must("service", "update", "-d", "--label-add", "ovnd.ipv6=false", "edge")
 	outside.waitSeenAs(outsideStandIn, machine6, bothFamiliesPort)
 	n.must("up", "--ipv6")
-	n.wantIPv4Form("edge.1", usualForm)
-	n.wantIPv4Form("idle.1", peerForm)
+	n.netOf("edge.1").wantIPv4Form(usualForm)
+	other.wantIPv4Form(peerForm)
 	n.must("service", "update", "-d", "--label-rm", "ovnd.ipv6", "edge")
 	outside.waitSeenAs(outside6, machine6, bothFamiliesPort)
-	if after := taskPIDs(n); after != before {
-		n.t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
-	}
-	n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000")
-	n.wantIPv4Form("plain.1", usualForm)
 }
 
 // testOnlyIPv6Leads: a name has no IPv4 address while the machine reaches it only over IPv6.
@@ -266,8 +280,7 @@ func testOnlyIPv6Leads(n *node, outside *sandbox) {
 			_ = w.WriteMsg(reply)
 		}))
 	}()
-	n.serve("client", "--dns", outside6, "host", "sleep", "1000")
-	first := []string{"exec", "client.1", "sh", "-c", "getent ahosts both.test. | head -n 1 | cut -d ' ' -f 1"}
+	first := []string{"exec", "idle.1", "sh", "-c", "getent ahosts both.test. | head -n 1 | cut -d ' ' -f 1"}
 	n.waitPrints(outside6, first...)
 	n.host.Route("0.0.0.0/0", "ens3", netip.MustParseAddr(outside4))
 	n.waitPrints(far4, first...)
@@ -297,7 +310,7 @@ func TestUpgradeToIPv6(t *testing.T) {
 		expect(had)
 		n.byOwner(ovndPath, "upgrade", fmt.Sprint("--ipv6=", !had))
 		expect(!had)
-		n.wantIPv4Form("edge.1", map[bool]string{true: usualForm, false: peerForm}[had])
+		n.netOf("edge.1").wantIPv4Form(map[bool]string{true: usualForm, false: peerForm}[had])
 		if after := taskPIDs(n); after != before {
 			t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
 		}
