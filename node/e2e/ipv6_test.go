@@ -305,15 +305,24 @@ func TestUpgradeToIPv6(t *testing.T) {
 		had := !strings.HasSuffix(earlier, fifthRelease)
 		n.must("network", "create", "net")
 		n.serveClientAddrs("--network", "net")
+		n.serve("plain", "--network", "net", "--label", "ovnd.ipv6=false", "host", "sleep", "1000") // 0.6 ignores the label
 		before := taskPIDs(n)
 		n.upgrade()
 		expect(had)
+		plain := n.netOf("plain.1")
+		n.eventually("the label has an effect", func() error {
+			if left := plain.ip("-6", "addr", "show", "scope", "global"); left != "" {
+				return fmt.Errorf("the task has\n%s", left)
+			}
+			return nil
+		})
 		n.byOwner(ovndPath, "upgrade", fmt.Sprint("--ipv6=", !had))
 		expect(!had)
 		n.netOf("edge.1").wantIPv4Form(map[bool]string{true: usualForm, false: peerForm}[had])
 		if after := taskPIDs(n); after != before {
 			t.Errorf("the tasks were\n%s\nand are\n%s", before, after)
 		}
+		n.must("service", "rm", "plain")
 		n.byOwner(ovndPath, "down")
 		n.upInBackground(ovndPath)
 		expect(!had)
