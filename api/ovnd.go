@@ -142,3 +142,44 @@ func (a *ovndAPI) verbose(ctx context.Context, w http.ResponseWriter, _ *http.Re
 	addPackets(a.networks.backend, n.ID, out.Peers)
 	return httputils.WriteJSON(w, http.StatusOK, out)
 }
+
+// An unlistedBackend is an [OvndBackend] whose sandboxes can have lists of allowed hosts.
+type unlistedBackend interface {
+	OpenUnlisted(id string) (apicore.ProxySession, error)
+}
+
+func unlistedRoutes(streams context.Context, backend OvndBackend) []router.Route {
+	b, ok := backend.(unlistedBackend)
+	if !ok {
+		return nil
+	}
+	open := func(_ context.Context, req types.UnlistedRequest) (struct{}, apicore.ProxySession, error) {
+		s, err := b.OpenUnlisted(req.ID)
+		return struct{}{}, s, err
+	}
+	check := func(types.UnlistedRequest) error { return nil }
+	return []router.Route{router.NewPostRoute("/ovnd/unlisted", apicore.Session(streams, check, open))}
+}
+
+// An ipv6Backend turns IPv6 on and off for a node's tasks.
+type ipv6Backend interface {
+	SetIPv6(ctx context.Context, on bool) types.IPv6Response
+}
+
+// ipv6Routes serves /ovnd/ipv6, if the backend is an ipv6Backend.
+func ipv6Routes(backend OvndBackend) []router.Route {
+	b, ok := backend.(ipv6Backend)
+	if !ok {
+		return nil
+	}
+	return []router.Route{router.NewPostRoute("/ovnd/ipv6", func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		var req types.IPv6Request
+		if err := httputils.ReadJSON(r, &req); err != nil {
+			return err
+		}
+		if req.Enabled == nil {
+			return cerrdefs.ErrInvalidArgument.WithMessage("the request lacks the field Enabled: set it to true or false")
+		}
+		return httputils.WriteJSON(w, http.StatusOK, b.SetIPv6(ctx, *req.Enabled))
+	})}
+}

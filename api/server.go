@@ -10,6 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/moby/api/types/build"
+	"github.com/moby/moby/v2/daemon/server/router"
+
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -67,6 +70,20 @@ type Server struct {
 	execs       *execs
 	endStreams  context.CancelFunc
 	grace       time.Duration // for pending requests
+}
+
+// A buildServer serves the routes of builds.
+type buildServer interface {
+	// Routes returns the routes. The end of streams ends all builds.
+	Routes(streams context.Context) []router.Route
+	CacheUsage() ([]build.CacheRecord, error)
+}
+
+func buildRoutes(streams context.Context, b buildServer) []router.Route {
+	if b == nil {
+		return nil
+	}
+	return b.Routes(streams)
 }
 
 // A policySource returns the current rules of services.

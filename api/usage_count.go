@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/api/types/container"
 	imagetypes "github.com/moby/moby/api/types/image"
 	"github.com/moby/moby/api/types/volume"
@@ -130,4 +131,22 @@ func FolderSize(dir string) (size int64) {
 		return nil
 	})
 	return size
+}
+
+// buildCache counts the build cache. All of it can be removed.
+func (a usageAPI) buildCache(verbose bool) (*build.DiskUsage, *[]build.CacheRecord, error) {
+	usage, list := &build.DiskUsage{}, []build.CacheRecord{}
+	if a.cfg.Builds == nil {
+		return usage, &list, nil
+	}
+	list, err := a.cfg.Builds.CacheUsage()
+	for _, r := range list {
+		usage.TotalCount++
+		usage.TotalSize += r.Size
+	}
+	usage.Reclaimable = usage.TotalSize
+	if verbose {
+		usage.Items = list
+	}
+	return usage, &list, err
 }

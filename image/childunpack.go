@@ -14,6 +14,7 @@ import (
 	"github.com/moby/go-archive"
 	"github.com/moby/go-archive/compression"
 
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/internal/untar"
 )
 
@@ -162,7 +163,9 @@ func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 		h.Name, h.Typeflag, h.Size = dir+archive.WhiteoutPrefix+name, tar.TypeReg, 0
 	}
 	h.Uname, h.Gname = "", ""
-	delete(h.PAXRecords, untar.OwnerRecord) // only the entry's fields say who owns it
+	// Only the entry's fields say who owns it.
+	delete(h.PAXRecords, untar.OwnerRecord)
+	delete(h.Xattrs, owners.Attribute) //nolint:staticcheck // a tar.Writer would add the record again
 	switch kind {
 	case OneUser:
 		untar.RecordOwner(h)

@@ -99,6 +99,7 @@ func TestNoCommandNamesDocker(t *testing.T) {
 		}
 		help := strings.ReplaceAll(cmd.UsageString(), "docs.docker.com", "")
 		help = strings.ReplaceAll(help, "com.docker.network", "")
+		help = strings.ReplaceAll(help, "docker-image://", "") // BuildKit's scheme
 		for line := range strings.Lines(help) {
 			if strings.Contains(line, "docker") {
 				t.Errorf("%s: %s", cmd.CommandPath(), line)

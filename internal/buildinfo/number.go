@@ -7,12 +7,12 @@ const next = "0.7.0"
 
 // releases has the numbers of the released commits. Their programs know only their commit.
 var releases = map[string]string{
-	"5a7e056": "0.1.0",
-	"a5526c0": "0.2.0",
-	"69bd0b2": "0.3.0",
-	"3d3029a": "0.4.0",
-	"eb41d1d": "0.5.0",
-	"2993e20": "0.6.0",
+	"5a7e056":  "0.1.0",
+	"a5526c0":  "0.2.0",
+	"69bd0b2":  "0.3.0",
+	"3d3029a":  "0.4.0",
+	"eb41d1d":  "0.5.0",
+	"2993e20d": "0.6.0",
 }
 
 // shortCommit is the number of digits by which a version names its commit.
@@ -25,8 +25,10 @@ func Number(version string) string {
 	if commit == "" || strings.HasSuffix(version, "+dirty") {
 		return version
 	}
-	if number, ok := releases[commit[:shortCommit]]; ok {
-		return number
+	for release, number := range releases {
+		if release[:shortCommit] == commit[:shortCommit] {
+			return number
+		}
 	}
 	return version
 }
