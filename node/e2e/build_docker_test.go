@@ -119,35 +119,39 @@ func medianOfPairs(pairs int, first, second func()) string {
 // TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
 func TestBuildFigures(t *testing.T) {
 	lab.SkipShort(t)
-	const image = "ovnd-test-figures"
 	debian := debianDir(t)
 	n := builderNode(t)
-	flags := dockerFlags(t, n, image, buildImage, debianImage)
+	flags := dockerFlags(t, n, buildImage, debianImage)
 	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
-	for _, engine := range [][]string{nil, flags} {
-		n.must(append(engine, "image", "import", filepath.Join(debian, "debian.tar"), debianImage)...)
-	}
-	build := func(engine []string, dockerfile, dir string, args ...string) func() {
-		return func() { n.buildText(engine, dockerfile, dir, args...) }
-	}
-	beside := func(what string, pairs int, dockerfile, dir string, args ...string) {
-		args = append(args, "-t", image)
-		t.Logf("%s, ovnd and Docker: %s", what, medianOfPairs(pairs, build(nil, dockerfile, dir, args...), build(flags, dockerfile, dir, args...)))
+	beside := func(t *testing.T, pairs int, dockerfile, dir string, args ...string) {
+		onDocker := func() {
+			image := "ovnd-test-" + randomid.New()[:8]
+			n.buildText(dockerFlags(t, n, image), dockerfile, dir, append(args, "-t", image)...)
+		}
+		t.Log("ovnd and Docker:", medianOfPairs(pairs, func() { n.buildText(nil, dockerfile, dir, args...) }, onDocker))
 	}
 	steps, empty := "FROM "+buildImage+"\n", t.TempDir()
 	for i := range 10 {
 		steps += fmt.Sprintf("RUN echo %d >/file%[1]d\n", i)
 	}
-	beside("ten short steps", 5, steps, empty, "--no-cache")
-	beside("an unchanged build", 5, steps, empty)
-	beside("a step with apt", 3, aptStep, debian, "--no-cache")
-	copyFiles := func(count int) func() {
-		dir, files := t.TempDir(), make(map[string]string)
-		for i := range count {
-			files[fmt.Sprintf("d%d/f%d", i/100, i)] = fmt.Sprint(i)
+	run := subtests(t, n)
+	run("ten short steps", func(t *testing.T) { beside(t, 5, steps, empty, "--no-cache") })
+	run("unchanged", func(t *testing.T) { beside(t, 9, steps, empty) })
+	run("apt", func(t *testing.T) {
+		for _, engine := range [][]string{nil, flags} {
+			n.must(append(engine, "image", "import", filepath.Join(debian, "debian.tar"), debianImage)...)
 		}
-		writeContext(t, dir, files)
-		return build(nil, "FROM "+buildImage+"\nCOPY . /src\n", dir, "--no-cache")
-	}
-	t.Logf("a COPY of 20,000 and of 2,000 files: %s", medianOfPairs(3, copyFiles(20_000), copyFiles(2_000)))
+		beside(t, 3, aptStep, debian, "--no-cache")
+	})
+	run("files", func(t *testing.T) {
+		copyFiles := func(count int) func() {
+			dir, files := t.TempDir(), make(map[string]string)
+			for i := range count {
+				files[fmt.Sprintf("d%d/f%d", i/100, i)] = fmt.Sprint(i)
+			}
+			writeContext(t, dir, files)
+			return func() { n.buildText(nil, "FROM "+buildImage+"\nCOPY . /src\n", dir, "--no-cache") }
+		}
+		t.Log("a COPY of 20,000 and of 2,000 files:", medianOfPairs(3, copyFiles(20_000), copyFiles(2_000)))
+	})
 }
