@@ -141,9 +141,20 @@ func (j *Job) receive(sessionID string, opt filesync.FSSendRequestOpt) (size int
 	r := receiver{dir: opt.DestDir, cancel: cancel}
 	opt.Filter, opt.Differ = r.adapt, fsutil.DiffNone
 	if err := filesync.FSSync(ctx, caller, opt); err != nil || ctx.Err() != nil {
+		emptyFiles(opt.DestDir)
 		return 0, errors.Join(context.Cause(ctx), err)
 	}
 	return r.finish()
+}
+
+// emptyFiles frees the disk space of a failed transfer. Removing its files would not: fsutil leaves some of them open.
+func emptyFiles(dir string) {
+	_ = filepath.WalkDir(dir, func(at string, d fs.DirEntry, err error) error { // else the garbage collector closes them
+		if err == nil && d.Type().IsRegular() && os.Chmod(at, 0o600) == nil {
+			_ = os.Truncate(at, 0)
+		}
+		return nil
+	})
 }
 
 // A receiver adapts the files of a transfer to a process without privileges.

@@ -14,6 +14,7 @@ import (
 	buildkit "github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
 	"github.com/moby/buildkit/solver/errdefs"
+	"github.com/moby/buildkit/util/grpcerrors"
 	"github.com/moby/buildkit/util/progress/progressui"
 	"github.com/moby/moby/client"
 	"github.com/sirupsen/logrus"
@@ -112,6 +113,7 @@ func explain(ctx context.Context, w io.Writer, err error) error {
 		_ = source.Print(w) // the error follows in any case
 	}
 	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
+	text = strings.TrimPrefix(text, grpcerrors.Code(err).String()+": ")
 	if _, description, ok := strings.Cut(text, " desc = "); ok && strings.HasPrefix(text, "rpc error") {
 		text = description
 	}
