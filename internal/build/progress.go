@@ -57,8 +57,8 @@ func (v *vertex) status(size int64, format string, args ...any) {
 
 // The streams of a vertex's output.
 const (
-	stdout = 1
-	stderr = 2
+	Stdout = 1
+	Stderr = 2
 )
 
 // A logWriter reports the output of a step.

@@ -60,7 +60,7 @@ func (j *Job) run(o *operation, op *pb.ExecOp) (snapshot, error) {
 	return j.cached(o, base, runKey(op, base, mounts, network), func(layer io.Writer) error {
 		step := &Step{
 			Image: base.image(), Task: taskOf(op.Meta, o.meta.GetLinuxResources()), Network: network,
-			Stdout: logWriter{o.vertex, stdout}, Stderr: logWriter{o.vertex, stderr},
+			Stdout: logWriter{o.vertex, Stdout}, Stderr: logWriter{o.vertex, Stderr},
 		}
 		release, err := j.addMounts(step, mounts)
 		defer release()
@@ -160,14 +160,24 @@ func (j *Job) runStep(step *Step, base snapshot, op *pb.ExecOp, layer io.Writer)
 	status, err := j.builder.cfg.Steps.Run(j.ctx, *step, func(dir string) error {
 		return j.work(worker.Request{Layer: &worker.Layer{Stack: layers.Stack{Layers: tree.Layers, Dir: dir}, Targets: targets}}, layer)
 	})
-	if err == nil && status != 0 {
-		err = fmt.Errorf("exit code: %d", status)
-		if step.Network.Egress != nil {
-			err = fmt.Errorf(`%w (the build has a list of allowed hosts: "ovnd flows --denied" shows what it has denied)`, err)
-		}
+	exit := &ExitError{Command: strings.Join(op.Meta.Args, " "), Status: status}
+	switch {
+	case err != nil:
+		return fmt.Errorf("process %q did not complete successfully: %w", exit.Command, err)
+	case status == 0:
+		return nil
+	case step.Network.Egress != nil:
+		return fmt.Errorf(`%w (the build has a list of allowed hosts: "ovnd flows --denied" shows what it has denied)`, exit)
 	}
-	if err != nil {
-		return fmt.Errorf("process %q did not complete successfully: %w", strings.Join(op.Meta.Args, " "), err)
-	}
-	return nil
+	return exit
+}
+
+// An ExitError says that the command of a step has failed.
+type ExitError struct {
+	Command string
+	Status  int
+}
+
+func (e *ExitError) Error() string {
+	return fmt.Sprintf("process %q did not complete successfully: exit code: %d", e.Command, e.Status)
 }

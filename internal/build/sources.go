@@ -55,7 +55,7 @@ func (j *Job) imageSource(o *operation, ref string) (s snapshot, err error) {
 
 // resolveImage returns a base image. It asks the registry if the store lacks the image, or for --pull. opt may be nil.
 func (j *Job) resolveImage(ctx context.Context, ref string, opt *sourceresolver.ResolveImageOpt, v *vertex) (*image.Image, error) {
-	pull := image.PullOptions{Summary: func(text string) { fmt.Fprintln(logWriter{v, stdout}, text) }}
+	pull := image.PullOptions{Summary: func(text string) { fmt.Fprintln(logWriter{v, Stdout}, text) }}
 	if opt != nil && opt.Platform != nil && opt.Platform.Architecture != runtime.GOARCH {
 		pull.Architecture, pull.Variant = opt.Platform.Architecture, opt.Platform.Variant
 	}

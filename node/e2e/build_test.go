@@ -86,6 +86,8 @@ func TestBuild(t *testing.T) {
 		subtest{"failures", testBuildFailures},
 		subtest{"downloads and allowed hosts", testBuildNetwork},
 		subtest{"POST /build", testClassicBuild},
+		subtest{"as buildx", testBuildByGateway},
+		subtest{"as Docker 20.10", testBuildOfOldCLI},
 		subtest{"outputs", testBuildOutputs},
 		subtest{"commit", testCommitKeepsOwners},
 		subtest{"su", testSuInContainer},
@@ -229,11 +231,7 @@ func testBuildNetwork(t *testing.T, n *node) {
 // postBuild builds as docker-py and Testcontainers do, and returns the response or the error.
 func postBuild(t *testing.T, n *node, dockerfile string, o client.ImageBuildOptions, more ...tar.Header) string {
 	t.Helper()
-	api, err := client.New(client.WithHost("unix://" + filepath.Join(n.stateDir, "run", "ovnd.sock")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer api.Close()
+	ctx, api := buildClient(t, n)
 	var body bytes.Buffer
 	w := tar.NewWriter(&body)
 	for name, text := range map[string]string{"Dockerfile": strings.ReplaceAll(dockerfile, "BASE", buildImage), ".dockerignore": "Dockerfile\n.*"} {
@@ -242,7 +240,7 @@ func postBuild(t *testing.T, n *node, dockerfile string, o client.ImageBuildOpti
 	}
 	w.Flush()
 	body.WriteString(tarOf(more...))
-	res, err := api.ImageBuild(t.Context(), &body, o)
+	res, err := api.ImageBuild(ctx, &body, o)
 	if err != nil {
 		return err.Error()
 	}
@@ -268,8 +266,8 @@ func testClassicBuild(t *testing.T, n *node) {
 		}
 	}
 	n.wantListing("classic", "srv/deep/ 755 0:0\nsrv/deep/file 644 0:0 1\nsrv/up 200 0:0 1\n"+`config {"Labels":{"a":"b"}}`)
-	out = postBuild(t, n, "FROM BASE\nRUN echo the $((6*7))nd reason; false", client.ImageBuildOptions{SuppressOutput: true})
-	if !strings.Contains(out, "42nd reason") || !strings.Contains(out, `"errorDetail":{"message":"Dockerfile:2: process`) {
+	out = postBuild(t, n, "FROM BASE\nRUN echo the $((6*7))nd reason >&2; exit 3", client.ImageBuildOptions{SuppressOutput: true})
+	if !strings.Contains(out, "[91mthe 42nd reason") || !strings.Contains(out, `"errorDetail":{"code":3,"message":"Dockerfile:2: The command '/bin/sh`) {
 		t.Errorf("a failed quiet build: %s", out)
 	}
 	if out := postBuild(t, n, "FROM BASE", client.ImageBuildOptions{Dockerfile: "../../../../etc/passwd"}); !strings.Contains(out, "failed to read dockerfile") {

@@ -33,14 +33,11 @@ func (bridgeService) Ping(context.Context, *gatewaypb.PingRequest) (*gatewaypb.P
 	return &gatewaypb.PongResponse{FrontendAPICaps: caps, LLBCaps: pb.Caps.All(), Workers: workerRecords()}, nil
 }
 
-var errNotBegun = errors.New("the build has not begun")
-
 // exchange returns that of a call.
 func (b bridgeService) exchange(ctx context.Context) (*exchange, error) {
 	x, err := b.server.awaitExchange(ctx, buildid.FromIncomingContext(ctx))
 	if err == nil && x.job == nil {
-		<-ctx.Done() // the client reports the first error, which has to be that of Solve
-		return nil, errNotBegun
+		return nil, x.refusal // the client reports the first error that it gets
 	}
 	return x, err
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -23,13 +24,25 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/randomid"
 )
 
-// sessionContext is the value of the parameter remote if a session has the context.
-const sessionContext = "client-session"
+// The values of the parameter remote that are no URLs.
+const (
+	sessionContext = "client-session" // a session has the context
+	uploadContext  = "upload-request" // a second request has it
+)
 
 func (s *Server) postBuild(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	r.Form = r.URL.Query() // ParseForm could read the context
+	buildID := r.Form.Get("buildid")
+	if id, ok := strings.CutPrefix(buildID, uploadContext+":"); ok {
+		return s.postUpload(ctx, id, r.Body)
+	}
+	x, release := s.exchangeOf(cmp.Or(buildID, randomid.New()))
+	defer release()
+	ctx, cancel := x.cancellable(ctx)
+	defer cancel()
 	options, err := frontendOptions(r)
 	if err != nil {
 		return errdefs.InvalidParameter(err)
@@ -47,7 +60,7 @@ func (s *Server) postBuild(ctx context.Context, w http.ResponseWriter, r *http.R
 	if err != nil {
 		return err
 	}
-	response, err := runJob(ctx, job, r, options, outputs)
+	response, err := x.runJob(ctx, job, r, options, outputs)
 	job.Close() // before the end of the output, after which a client may look for leftovers
 	if err != nil {
 		return out.fail(build.WithLine(err))
@@ -56,9 +69,13 @@ func (s *Server) postBuild(ctx context.Context, w http.ResponseWriter, r *http.R
 	return nil
 }
 
-func runJob(ctx context.Context, job *build.Job, r *http.Request, options map[string]string, outputs []*control.Exporter) (map[string]string, error) {
+func (x *exchange) runJob(ctx context.Context, job *build.Job, r *http.Request, options map[string]string, outputs []*control.Exporter) (map[string]string, error) {
 	switch remote := r.Form.Get("remote"); remote {
 	case sessionContext:
+	case uploadContext:
+		if err := x.takeUpload(ctx, job); err != nil {
+			return nil, err
+		}
 	case "":
 		body := bufio.NewReader(r.Body)
 		if _, err := body.Peek(1); err != nil {

@@ -50,11 +50,12 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 	if len(outputs) == 0 && req.ExporterDeprecated != "" {
 		outputs = []*control.Exporter{{Type: req.ExporterDeprecated, Attrs: req.ExporterAttrsDeprecated}}
 	}
-	if err := errors.Join(checkRequest(req), build.CheckOutputs(outputs)); err != nil {
-		return nil, err
+	if x.refusal = errors.Join(checkRequest(req), build.CheckOutputs(outputs)); x.refusal != nil {
+		return nil, x.refusal
 	}
 	job, err := c.server.builder.Begin(ctx, c.server.withSession(req.Session, func(s *control.StatusResponse) { x.report(ctx, s) }))
 	if err != nil {
+		x.refusal = err
 		return nil, err
 	}
 	defer job.Close()

@@ -18,11 +18,12 @@ import (
 // statusBacklog is the number of messages that wait for a client. Beyond it a slow client delays its build.
 const statusBacklog = 1024
 
-// An exchange joins the gRPC calls of one build, which arrive in any order.
+// An exchange joins the calls or requests of one build, which arrive in any order.
 type exchange struct {
-	begun   chan struct{} // closed when job is set, or Solve has failed before
+	begun   chan struct{} // closed when job or refusal is set
 	ended   chan struct{} // closed after the last status
 	job     *build.Job
+	refusal error // why the build has no job
 	solving atomic.Bool
 	users   int // Server.mu guards it
 
@@ -31,6 +32,10 @@ type exchange struct {
 
 	references sync.Map // of the bridge, a *build.Reference by its ID
 	returned   chan *gatewaypb.ReturnRequest
+
+	// For POST /build?version=2.
+	uploads   chan upload
+	cancelled chan struct{}
 }
 
 // exchangeOf returns the exchange of a build, and keeps it until release is called.
@@ -41,6 +46,7 @@ func (s *Server) exchangeOf(ref string) (x *exchange, release func()) {
 		x = &exchange{
 			begun: make(chan struct{}), ended: make(chan struct{}),
 			status: make(chan *control.StatusResponse, statusBacklog), returned: make(chan *gatewaypb.ReturnRequest, 1),
+			uploads: make(chan upload), cancelled: make(chan struct{}, 1),
 		}
 		s.exchanges[ref] = x
 	}

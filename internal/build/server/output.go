@@ -2,6 +2,7 @@ package server
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -12,6 +13,7 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/build"
 )
 
 // maxHeld limits the text that a quiet build keeps for the case that it fails, in bytes.
@@ -19,11 +21,16 @@ const maxHeld = 64 << 10
 
 // A message is an object of the response to POST /build.
 type message struct {
-	Stream      string `json:"stream,omitempty"`
-	ID          string `json:"id,omitempty"`
-	Aux         any    `json:"aux,omitempty"`
-	Error       string `json:"error,omitempty"`
-	ErrorDetail any    `json:"errorDetail,omitempty"`
+	Stream      string       `json:"stream,omitempty"`
+	ID          string       `json:"id,omitempty"`
+	Aux         any          `json:"aux,omitempty"`
+	Error       string       `json:"error,omitempty"`
+	ErrorDetail *errorDetail `json:"errorDetail,omitempty"`
+}
+
+type errorDetail struct {
+	Code    int    `json:"code,omitempty"` // the exit status of a step
+	Message string `json:"message"`
 }
 
 // An output writes the response to POST /build.
@@ -67,7 +74,7 @@ func (o *output) report(status *control.StatusResponse) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.trace {
-		if b, err := status.MarshalVT(); err == nil && !o.quiet {
+		if b, err := status.MarshalVT(); err == nil { // a quiet client shows it after a failure
 			o.sendLocked(message{ID: "moby.buildkit.trace", Aux: b})
 		}
 		return
@@ -88,7 +95,11 @@ func (o *output) report(status *control.StatusResponse) {
 		o.shown[v.Digest] = true
 	}
 	for _, l := range status.Logs {
-		o.printLocked(string(l.Msg))
+		if l.Stream == build.Stderr {
+			o.printLocked("\x1b[91m" + string(l.Msg) + "\x1b[0m") // in red, by which clients tell the streams apart
+		} else {
+			o.printLocked(string(l.Msg))
+		}
 	}
 }
 
@@ -102,7 +113,12 @@ func (o *output) fail(err error) error {
 	if o.held != "" {
 		o.sendLocked(message{Stream: o.held})
 	}
-	o.sendLocked(message{Error: err.Error(), ErrorDetail: map[string]string{"message": err.Error()}})
+	detail := &errorDetail{Message: err.Error()}
+	if exit, ok := errors.AsType[*build.ExitError](err); ok && !o.trace { // clients look for the classic builder's words
+		classic := fmt.Sprintf("The command '%s' returned a non-zero code: %d", exit.Command, exit.Status)
+		detail = &errorDetail{Code: exit.Status, Message: strings.Replace(err.Error(), exit.Error(), classic, 1)}
+	}
+	o.sendLocked(message{Error: detail.Message, ErrorDetail: detail})
 	return nil
 }
 
@@ -114,10 +130,10 @@ func (o *output) succeed(id string, names []string) {
 	result := map[string]string{"ID": id}
 	switch {
 	case id == "":
-	case o.trace:
-		o.sendLocked(message{ID: "moby.image.id", Aux: result})
 	case o.quiet:
 		o.sendLocked(message{Stream: id + "\n"})
+	case o.trace:
+		o.sendLocked(message{ID: "moby.image.id", Aux: result})
 	default:
 		o.sendLocked(message{Aux: result})
 		o.printLocked("Successfully built " + strings.TrimPrefix(id, "sha256:")[:shortID] + "\n")

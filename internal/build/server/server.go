@@ -74,13 +74,10 @@ func (s *Server) Routes(streams context.Context) []router.Route {
 		})
 	}
 	return []router.Route{
-		route("/build", s.postBuild), route("/build/prune", s.postPrune), route("/build/cancel", postCancel),
+		route("/build", s.postBuild), route("/build/prune", s.postPrune), route("/build/cancel", s.postCancel),
 		route("/session", s.postSession), route("/grpc", s.postGRPC),
 	}
 }
-
-// postCancel has nothing to do: the client also closes the request of its build, which ends that.
-func postCancel(context.Context, http.ResponseWriter, *http.Request) error { return nil }
 
 // upgrade takes over a connection for HTTP/2, until ctx ends.
 func upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.Conn, error) {
