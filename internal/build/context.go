@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -103,12 +104,17 @@ func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (dir 
 }
 
 // removeIgnored applies .dockerignore to a context that came as an archive. The frontend has read the Dockerfile by then.
-func removeIgnored(ctx context.Context, dir string, patterns []string) error {
+func removeIgnored(ctx context.Context, dir string, patterns []string) (err error) {
 	if len(patterns) == 0 {
 		return nil
 	}
+	readOnly, err := makeWritable(dir)
+	defer func() { err = errors.Join(err, readOnly.restore(dir)) }()
+	if err != nil {
+		return err
+	}
 	kept := map[string]bool{dir: true}
-	err := fsutil.WalkDir(ctx, dir, &fsutil.FilterOpt{ExcludePatterns: patterns}, func(name string, _ fs.DirEntry, err error) error {
+	err = fsutil.WalkDir(ctx, dir, &fsutil.FilterOpt{ExcludePatterns: patterns}, func(name string, _ fs.DirEntry, err error) error {
 		kept[filepath.Join(dir, name)] = true
 		return err
 	})
@@ -127,6 +133,35 @@ func removeIgnored(ctx context.Context, dir string, patterns []string) error {
 		}
 		return fs.SkipDir
 	})
+}
+
+// readOnlyDirs are directories that this process has made writable, with their real modes. Parents come first.
+type readOnlyDirs []*fstypes.Stat
+
+// makeWritable lets this process change all directories below root.
+func makeWritable(root string) (list readOnlyDirs, err error) {
+	err = filepath.WalkDir(root, func(at string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() {
+			return err
+		}
+		info, err := d.Info()
+		if err != nil || info.Mode()&0o700 == 0o700 {
+			return err
+		}
+		list = append(list, &fstypes.Stat{Path: strings.TrimPrefix(at, root), Mode: uint32(info.Mode())})
+		return os.Chmod(at, info.Mode()|0o700)
+	})
+	return list, err
+}
+
+// restore sets the modes of the directories that still exist.
+func (list readOnlyDirs) restore(root string) error {
+	for _, st := range slices.Backward(list) {
+		if err := os.Chmod(filepath.Join(root, st.Path), fs.FileMode(st.Mode)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // receive transfers files from a session of the client, and returns their size. It transfers all in each build:
@@ -164,8 +199,8 @@ type receiver struct {
 
 	mu       sync.Mutex
 	left     budget
-	last     string          // fsutil asks twice for each file
-	readOnly []*fstypes.Stat // directories that get their modes at the end
+	last     string // fsutil asks twice for each file
+	readOnly readOnlyDirs
 }
 
 func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
@@ -189,8 +224,5 @@ func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
 func (r *receiver) finish() (size int64, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, st := range slices.Backward(r.readOnly) {
-		err = errors.Join(err, os.Chmod(filepath.Join(r.dir, st.Path), fs.FileMode(st.Mode)))
-	}
-	return r.left.bytes, err
+	return r.left.bytes, r.readOnly.restore(r.dir)
 }

@@ -98,6 +98,11 @@ srv/absolute 644 0:0 inside
 srv/context 644 0:0 of the context
 srv/relative 644 0:0 inside`,
 }, {
+	name:       "names in Latin-1",
+	dockerfile: "FROM BASE\nCOPY dir /srv\nRUN mv /srv/caf* /srv/cafe",
+	files:      map[string]string{"dir/caf\xe9": "1"},
+	want:       "srv/cafe 644 0:0 1",
+}, {
 	name: "an archive",
 	dockerfile: `FROM BASE
 ADD owned.tar /unpacked/

@@ -98,3 +98,12 @@ func testBuildOfOldCLI(t *testing.T, n *node) {
 		t.Errorf("a cancelled build: %s, %v", out, err)
 	}
 }
+
+// testBuildsLogNoErrors checks that the clients of the earlier subtests have left without a complaint in the node's log.
+func testBuildsLogNoErrors(t *testing.T, n *node) {
+	for _, text := range []string{"healthcheck failed", "error reading preface"} {
+		if n.logged(text) == nil {
+			t.Errorf("the log has %q", text)
+		}
+	}
+}

@@ -91,6 +91,7 @@ func TestBuild(t *testing.T) {
 		subtest{"outputs", testBuildOutputs},
 		subtest{"commit", testCommitKeepsOwners},
 		subtest{"su", testSuInContainer},
+		subtest{"log", testBuildsLogNoErrors},
 		subtest{"killed node", testBuildKilled},
 		subtest{"prune", testBuilderPrune},
 	)...)
@@ -234,7 +235,7 @@ func postBuild(t *testing.T, n *node, dockerfile string, o client.ImageBuildOpti
 	ctx, api := buildClient(t, n)
 	var body bytes.Buffer
 	w := tar.NewWriter(&body)
-	for name, text := range map[string]string{"Dockerfile": strings.ReplaceAll(dockerfile, "BASE", buildImage), ".dockerignore": "Dockerfile\n.*"} {
+	for name, text := range map[string]string{"Dockerfile": strings.ReplaceAll(dockerfile, "BASE", buildImage), ".dockerignore": "Dockerfile\n.*\n*/*.log"} {
 		w.WriteHeader(&tar.Header{Name: name, Size: int64(len(text)), Mode: 0o644})
 		io.WriteString(w, text)
 	}
@@ -255,6 +256,8 @@ func testClassicBuild(t *testing.T, n *node) {
 		client.ImageBuildOptions{Tags: []string{"classic"}, BuildArgs: map[string]*string{"WHO": new("carol")}, Labels: map[string]string{"a": "b"}},
 		tar.Header{Typeflag: tar.TypeReg, Name: "deep/file", Mode: 0o644, Uid: 1234, PAXRecords: map[string]string{"SCHILY.xattr.user.ovnd.owner": "5:5"}},
 		tar.Header{Typeflag: tar.TypeReg, Name: "../../up", Mode: 0o200},
+		tar.Header{Typeflag: tar.TypeDir, Name: "locked", Mode: 0o555},
+		tar.Header{Typeflag: tar.TypeReg, Name: "locked/ignored.log", Mode: 0o644},
 		tar.Header{Typeflag: tar.TypeDir, Name: "tmp", Mode: 0o755},
 		tar.Header{Typeflag: tar.TypeSymlink, Name: "out", Linkname: "/tmp"},
 		tar.Header{Typeflag: tar.TypeReg, Name: "out/" + filepath.Base(outside), Mode: 0o644},
@@ -265,7 +268,7 @@ func testClassicBuild(t *testing.T, n *node) {
 			t.Errorf("the response lacks %q:\n%s", want, out)
 		}
 	}
-	n.wantListing("classic", "srv/deep/ 755 0:0\nsrv/deep/file 644 0:0 1\nsrv/up 200 0:0 1\n"+`config {"Labels":{"a":"b"}}`)
+	n.wantListing("classic", "srv/deep/ 755 0:0\nsrv/deep/file 644 0:0 1\nsrv/locked/ 555 0:0\nsrv/up 200 0:0 1\n"+`config {"Labels":{"a":"b"}}`)
 	out = postBuild(t, n, "FROM BASE\nRUN echo the $((6*7))nd reason >&2; exit 3", client.ImageBuildOptions{SuppressOutput: true})
 	if !strings.Contains(out, "[91mthe 42nd reason") || !strings.Contains(out, `"errorDetail":{"code":3,"message":"Dockerfile:2: The command '/bin/sh`) {
 		t.Errorf("a failed quiet build: %s", out)

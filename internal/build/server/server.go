@@ -94,9 +94,11 @@ func upgrade(ctx context.Context, w http.ResponseWriter, r *http.Request) (net.C
 }
 
 func (s *Server) postSession(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	conn, err := upgrade(ctx, w, r)
 	if err == nil {
-		_ = s.sessions.HandleConn(ctx, conn, r.Header) // the build reports a missing session
+		_ = s.sessions.HandleConn(ctx, watchedConn{conn, cancel}, r.Header) // the build reports a missing session
 	}
 	return err
 }
@@ -130,7 +132,7 @@ func (l *singleListener) Accept() (net.Conn, error) {
 func (l *singleListener) Close() error   { return nil }
 func (l *singleListener) Addr() net.Addr { return l.conn.LocalAddr() }
 
-// A watchedConn reports that it is closed.
+// A watchedConn reports that gRPC has closed it. Otherwise a session would end when its health checks fail, and log each.
 type watchedConn struct {
 	net.Conn
 	closed func()
