@@ -38,6 +38,7 @@ type Job struct {
 	running sync.WaitGroup // the goroutines of results
 
 	added, replaced atomic.Bool // entries of the cache
+	emptied         sync.Map    // for each key of a cache mount, the func() error that empties it once
 
 	mu      sync.Mutex
 	network Network

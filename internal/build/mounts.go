@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/moby/buildkit/solver/pb"
@@ -97,6 +98,21 @@ func (j *Job) addSource(step *Step, s snapshot) (root string, err error) {
 
 // cacheKey tells cache mounts apart by their ID, and by their first files, which have their owner and mode.
 func (m mount) cacheKey() string { return keyOf("mount", m.CacheOpt.GetID(), m.sum.Digest) }
+
+// emptyCaches removes the files of cache mounts for --no-cache, once in a job. A mount that is in use keeps them.
+func (j *Job) emptyCaches(mounts []mount) (err error) {
+	for _, m := range mounts {
+		if m.MountType != pb.MountType_CACHE {
+			continue
+		}
+		empty, _ := j.emptied.LoadOrStore(m.cacheKey(), sync.OnceValue(func() error {
+			_, err := j.builder.cache.Remove(buildcache.Entry{Key: m.cacheKey(), Mount: true}, j.builder.cfg.Store.RemoveTree)
+			return err
+		}))
+		err = errors.Join(err, empty.(func() error)())
+	}
+	return err
+}
 
 // openCaches locks the cache mounts, and returns their directories by key. Each step locks them in the same order.
 func (j *Job) openCaches(all []mount) (dirs map[string]string, release func(), err error) {

@@ -57,6 +57,14 @@ func (j *Job) run(o *operation, op *pb.ExecOp) (snapshot, error) {
 	if name := map[pb.NetMode]string{pb.NetMode_NONE: "none", pb.NetMode_HOST: "host"}[op.Network]; name != "" {
 		network.Name = name
 	}
+	if network.Name == "host" && network.Egress != nil {
+		return snapshot{}, refuse("a list of allowed hosts cannot hold on the host's network: leave out --network=host")
+	}
+	if o.noCache {
+		if err := j.emptyCaches(mounts); err != nil {
+			return snapshot{}, err
+		}
+	}
 	return j.cached(o, base, runKey(op, base, mounts, network), func(layer io.Writer) error {
 		step := &Step{
 			Image: base.image(), Task: taskOf(op.Meta, o.meta.GetLinuxResources()), Network: network,

@@ -83,6 +83,7 @@ func TestBuild(t *testing.T) {
 	}
 	n.runSubtests(append(tests,
 		subtest{"cache", testBuildCache},
+		subtest{"cache mounts", testCacheMounts},
 		subtest{"failures", testBuildFailures},
 		subtest{"downloads and allowed hosts", testBuildNetwork},
 		subtest{"POST /build", testClassicBuild},
@@ -144,6 +145,17 @@ EOF
 			t.Errorf("after %s: the same image is %v, want %v", c.change, id == last, c.same)
 		}
 		last = id
+	}
+}
+
+func testCacheMounts(t *testing.T, n *node) {
+	dir := newContext(t, `FROM BASE
+ARG N
+RUN --mount=type=cache,id=counter,target=/c echo $N >>/c/f
+RUN --mount=type=cache,id=counter,target=/c cp /c/f /seen`, nil)
+	for i, want := range []string{"0", "0 1", "2"} {
+		n.must("build", "--network", "none", "-t", "app", fmt.Sprint("--build-arg=N=", i), fmt.Sprint("--no-cache=", i == 2), dir)
+		n.wantListing("app", "seen 644 0:0 "+want)
 	}
 }
 
@@ -222,6 +234,9 @@ func testBuildNetwork(t *testing.T, n *node) {
 		if r := n.run("build", "--egress", "other.example", dir); r.code != 1 || !strings.Contains(r.stderr, "refused") {
 			t.Errorf("a host that is not allowed: %+v", r)
 		}
+	}
+	if r := n.run("build", "--egress", server, newContext(t, "FROM BASE\nRUN --network=host true", nil)); !strings.Contains(r.stderr, "leave out --network=host") {
+		t.Errorf("a step on the host's network: %+v", r)
 	}
 	n.must("network", "create", "--attachable", "--internal", "closed")
 	if r := n.run("build", "--network", "closed", get); r.code != 1 || !strings.Contains(r.stderr, "wget") {
