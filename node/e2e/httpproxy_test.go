@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
@@ -42,9 +41,7 @@ func TestBehindHTTPProxy(t *testing.T) {
 			return err
 		})
 	}
-	if out := m.must("service", "logs", "there"); !strings.Contains(out, "HTTP on") {
-		t.Errorf("the log of the task behind the proxy: %q", out)
-	}
+	m.waitMentions("HTTP on", "service", "logs", "there")
 	n.down()
 	m.waitPrints("server", "node", "ls", "--format", "{{.Hostname}}")
 	if want := "198.51.100.1:2377"; !slices.Contains(proxy.asked(), want) {

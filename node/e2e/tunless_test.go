@@ -261,8 +261,8 @@ func (p *proxied) exitAndLog(_ *testing.T) {
 		if !strings.Contains(out, "non-zero exit (3)") {
 			return errors.New(out)
 		}
-		if logs := m.must("service", "logs", "short"); !strings.HasSuffix(logs, "| said") {
-			return errors.New(logs)
+		if logs, err := m.try("service", "logs", "short"); err != nil || !strings.HasSuffix(logs, "| said\n") {
+			return errors.Join(err, errors.New(logs))
 		}
 		return nil
 	})

@@ -192,9 +192,7 @@ func testKeptServices(_ *testing.T, n *node) {
 	}
 	serves()
 	for _, service := range []string{"app", "program"} {
-		if log := n.must("service", "logs", service); !strings.Contains(log, "HTTP on") {
-			n.t.Errorf("the log of %s is %q", service, log)
-		}
+		n.waitMentions("HTTP on", "service", "logs", service)
 		n.must("service", "update", "-q", "--force", service)
 	}
 	serves()
