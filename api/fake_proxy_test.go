@@ -36,7 +36,7 @@ func (s *fakeSession) Close()                 { close(s.closed) }
 func (p *fakeProxies) open(req any) *fakeSession {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := &fakeSession{notices: make(chan string), done: make(chan struct{}), closed: make(chan struct{})}
+	s := &fakeSession{notices: make(chan string, 1000), done: make(chan struct{}), closed: make(chan struct{})}
 	p.opened, p.sessions = append(p.opened, req), append(p.sessions, s)
 	return s
 }

@@ -182,3 +182,28 @@ func TestProxyRefusals(t *testing.T) {
 		t.Error("a node without proxies answers")
 	}
 }
+
+// A client that finishes its session gets the notices that were still queued.
+func TestFinishSession(t *testing.T) {
+	f := newFakeNode()
+	p := &fakeProxies{}
+	f.proxies = p
+	s, err := serve(t, f).ovndClient(t).OpenProxy(t.Context(), types.ProxyRequest{Listen: "127.0.0.1:1080"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	queue := p.sessions[0].notices
+	for range cap(queue) {
+		queue <- strings.Repeat("x", 1000) // more than the socket buffers
+	}
+	if err := s.Finish(); err != nil {
+		t.Fatal(err)
+	}
+	got := 0
+	_ = s.Wait(t.Context(), func(string) { got++ })
+	if got != cap(queue) {
+		t.Errorf("got %d of %d notices", got, cap(queue))
+	}
+	closedSoon(t, "the session is closed", p.sessions[0].closed)
+}

@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 
 	"github.com/ovnd/ovnd/api/types"
 )
@@ -18,6 +19,7 @@ import (
 // long as the session is open.
 type Session struct {
 	types.ProxySession
+	conn net.Conn
 	body io.ReadCloser
 	in   *json.Decoder
 }
@@ -43,11 +45,13 @@ func (c *Client) OpenUnlisted(ctx context.Context, req types.UnlistedRequest) (*
 }
 
 func (c *Client) openSession(ctx context.Context, path string, body any) (*Session, error) {
+	var conn net.Conn
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
 	answer, err := c.open(ctx, path, body)
 	if err != nil {
 		return nil, err
 	}
-	s := &Session{body: answer, in: json.NewDecoder(answer)}
+	s := &Session{conn: conn, body: answer, in: json.NewDecoder(answer)}
 	if err := s.in.Decode(&s.ProxySession); err != nil {
 		_ = answer.Close() // nothing was written to it
 		return nil, fmt.Errorf("answer to %s: %w", path, err)
@@ -75,6 +79,7 @@ func (c *Client) post(ctx context.Context, path string, body any) (*http.Respons
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+	req.Close = true // a session may half-close its connection
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return nil, c.dialError(err)
@@ -102,6 +107,14 @@ func (s *Session) Wait(ctx context.Context, notice func(string)) error {
 		}
 		notice(event.Notice)
 	}
+}
+
+// Finish asks the node to end the session. [Session.Wait] returns after the node's last message. The caller still calls Close.
+func (s *Session) Finish() error {
+	if conn, ok := s.conn.(interface{ CloseWrite() error }); ok {
+		return conn.CloseWrite()
+	}
+	return s.Close()
 }
 
 // Close ends the session.

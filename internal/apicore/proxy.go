@@ -107,16 +107,24 @@ func Session[R, A any](stop context.Context, check func(R) error, open func(cont
 
 // follow sends a session's events until the session or its request has ended.
 func follow(ctx, stop context.Context, s ProxySession, tell func(types.ProxyEvent)) {
+	tellQueued := func() {
+		for range len(s.Notices()) {
+			tell(types.ProxyEvent{Notice: <-s.Notices()})
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
+			tellQueued() // a client that has only half-closed still reads
 			return
 		case text := <-s.Notices():
 			tell(types.ProxyEvent{Notice: text})
 		case <-stop.Done():
+			tellQueued()
 			tell(types.ProxyEvent{Error: "the node stops"})
 			return
 		case <-s.Done():
+			tellQueued()
 			tell(types.ProxyEvent{Error: s.Err().Error()})
 			return
 		}

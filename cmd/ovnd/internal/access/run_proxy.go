@@ -69,11 +69,13 @@ func replaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types
 // command ends, and may notice that before this process does.
 const exitGrace = 500 * time.Millisecond
 
+// lastNoticesTimeout limits the wait for the notices that are under way when the command ends.
+const lastNoticesTimeout = 2 * time.Second
+
 // watchSession prints a session's notices, and a warning that begins with lost if the node ends it.
 // stop closes the session.
 func watchSession(ctx context.Context, c *cli.CLI, s *ovnd.Session, lost string) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
+	stopped, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
 		err := s.Wait(ctx, func(text string) { fmt.Fprintln(c.Err, "ovnd:", text) })
@@ -83,11 +85,17 @@ func watchSession(ctx context.Context, c *cli.CLI, s *ovnd.Session, lost string)
 		select {
 		case <-time.After(exitGrace):
 			fmt.Fprintf(c.Err, "ovnd: WARNING: %s: %v\n", lost, err)
+		case <-stopped:
 		case <-ctx.Done():
 		}
 	}()
 	return func() {
-		cancel()
+		close(stopped)
+		_ = s.Finish() // it fails if the session has ended
+		select {
+		case <-done:
+		case <-time.After(lastNoticesTimeout):
+		}
 		_ = s.Close() // nothing was written to it
 		<-done
 	}
