@@ -26,6 +26,7 @@ const bulkDatagram = 40 * 1400 // bytes of a super-packet
 
 func newBacklogLab(t *testing.T) *backlogLab {
 	n, sb, _ := haltedNode(t)
+	sb.host.Sysctl("net.ipv6.conf.all.disable_ipv6", "1") // a late router solicitation is a sparse flow
 	l := &backlogLab{t: t, node: n, sandbox: sb, worker: n.sw.workers[0]}
 	_, err := n.sw.AddTap(TapConfig{Match: func(b []byte) bool {
 		if ip, err := encap.ParseIP(b); err == nil && ip.Protocol == encap.ProtocolUDP {

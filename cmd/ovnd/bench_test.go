@@ -117,8 +117,16 @@ func (b *benchRunning) look() {
 		}
 	}
 	for pid := range b.pids {
-		for _, ns := range namespaces(pid) {
-			if ns != own {
+		for path, ns := range namespaces(pid) {
+			if ns == own || b.spaces[ns] {
+				continue
+			}
+			f, err := os.Open(path) // or another test's namespace may get this number
+			if err != nil {
+				continue // the thread has ended
+			}
+			b.t.Cleanup(func() { f.Close() })
+			if ns, _ = os.Readlink(fmt.Sprint("/proc/self/fd/", f.Fd())); ns != own { // the thread may have moved
 				b.spaces[ns] = true
 			}
 		}
@@ -151,19 +159,20 @@ func parents(t *testing.T) map[int]int {
 	return out
 }
 
-// namespaces returns the network namespaces of a process' threads.
-func namespaces(pid int) (out []string) {
+// namespaces returns the network namespaces of a process' threads, by their paths in /proc.
+func namespaces(pid int) map[string]string {
+	out := make(map[string]string)
 	tasks, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/ns/net", pid))
 	for _, task := range tasks {
 		if ns, err := os.Readlink(task); err == nil {
-			out = append(out, ns)
+			out[task] = ns
 		}
 	}
 	return out
 }
 
-// ended waits for the exit code, and until all processes and namespaces of the
-// benchmark have disappeared.
+// ended waits for the exit code, and until the benchmark's processes have ended and its
+// namespaces are empty.
 func (b *benchRunning) ended() (code int, said string) {
 	b.t.Helper()
 	exited := make(chan error, 1)
@@ -173,8 +182,8 @@ func (b *benchRunning) ended() (code int, said string) {
 	case <-time.After(benchPatience):
 		b.t.Fatal("the benchmark does not end")
 	}
-	// Processes that start later do not belong to it, even if they have the number of
-	// an old namespace.
+	// Processes that start later do not belong to it, even if they have the ID of
+	// an old one.
 	suspects := parents(b.t)
 	for end := time.Now().Add(benchPatience); ; time.Sleep(10 * time.Millisecond) {
 		left := b.left(suspects)
