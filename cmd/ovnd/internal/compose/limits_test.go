@@ -99,9 +99,13 @@ func TestLimitsOfEnvFiles(t *testing.T) {
 }
 
 func TestFilesWithoutEnd(t *testing.T) {
+	huge := t.TempDir() + "/huge"
+	check(t, os.WriteFile(huge, nil, 0o600))
+	check(t, os.Truncate(huge, 1<<36))
 	for _, users := range []map[string]string{yamlUsers, envUsers, otherUsers} {
 		for key, user := range users {
-			t.Run(key, naming(user, "/dev/zero", "", "at most 16 MiB").runQuickly)
+			t.Run(key, naming(user, huge, "", "at most 16 MiB").runQuickly)
+			t.Run(key+" of a device", naming(user, "/dev/zero", "", "/dev/zero").runQuickly) // by size or by time
 		}
 	}
 	pipe := t.TempDir() + "/pipe"
