@@ -98,12 +98,8 @@ func checkInterfaces(t *testing.T, a *sandbox, mtu int) {
 	if links[2].MTU != 1500 || !strings.HasPrefix(links[2].Addrs[0], "172.") {
 		t.Errorf("eth1 is %+v, want the gateway bridge", links[2])
 	}
-	length := "/16"
-	if strings.Contains(a.node.addr, ":") { // the task has IPv6, with which glibc would sort the addresses of its subnet
-		length = "/32"
-	}
-	if links[1].MTU != mtu || len(links[1].Addrs) == 0 || !strings.HasPrefix(links[1].Addrs[0], "10.10.0.") || !strings.HasSuffix(links[1].Addrs[0], length) {
-		t.Errorf("eth0 is %+v, want 10.10.0.x%s and MTU %d", links[1], length, mtu)
+	if links[1].MTU != mtu || len(links[1].Addrs) == 0 || !strings.HasPrefix(links[1].Addrs[0], "10.10.0.") || !strings.HasSuffix(links[1].Addrs[0], "/16") {
+		t.Errorf("eth0 is %+v, want 10.10.0.x/16 and MTU %d", links[1], mtu)
 	}
 	var status []byte
 	a.mustAsk(&status, "status")
