@@ -40,7 +40,7 @@ type Overlay struct {
 	// Own are files that ovnd wrote for the container, with absolute paths. They do not
 	// count as changes.
 	Own []string
-	// Owners decides who owns the files of a layer. If it is nil, stat(2) does.
+	// Owners gives the owners of a layer's files. If it is nil, stat(2) does.
 	Owners *owners.Table
 }
 

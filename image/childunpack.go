@@ -163,7 +163,7 @@ func adaptHeader(h *tar.Header, kind Kind) (keep bool) {
 		h.Name, h.Typeflag, h.Size = dir+archive.WhiteoutPrefix+name, tar.TypeReg, 0
 	}
 	h.Uname, h.Gname = "", ""
-	// Only the entry's fields say who owns it.
+	// Only the entry's fields give its owner.
 	delete(h.PAXRecords, untar.OwnerRecord)
 	delete(h.Xattrs, owners.Attribute) //nolint:staticcheck // a tar.Writer would add the record again
 	switch kind {

@@ -77,7 +77,7 @@ func HasAttribute(mode uint32) bool {
 	return mode&unix.S_IFMT == unix.S_IFREG || mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// A Table says who owns the changed files of a container, beyond their attributes.
+// A Table holds the owners of a container's changed files, beyond their attributes.
 type Table struct {
 	// Real means that the container has several user IDs, so that stat(2) is right.
 	Real bool
