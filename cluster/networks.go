@@ -54,6 +54,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 			return "", err
 		}
 		wanted := convert.BasicNetworkCreateToGRPC(req)
+		spec.HideMulticast(&wanted)
 		created, err := ctl.CreateNetwork(ctx, &swarmapi.CreateNetworkRequest{Spec: &wanted})
 		if err != nil {
 			return "", err
@@ -151,7 +152,7 @@ func (a *networkAPI) GetNetworks(ctx context.Context) ([]network.Inspect, error)
 	}
 	out := make([]network.Inspect, 0, len(nets))
 	for _, n := range nets {
-		ni, err := convert.NetworkInspectFromGRPC(*n)
+		ni, err := convert.NetworkInspectFromGRPC(*spec.ShowMulticast(n))
 		if err != nil {
 			return nil, fmt.Errorf("network %s: %w", n.ID, err)
 		}
@@ -176,7 +177,7 @@ func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Insp
 		}
 		n = nets[i]
 	}
-	return convert.NetworkInspectFromGRPC(*n)
+	return convert.NetworkInspectFromGRPC(*spec.ShowMulticast(n))
 }
 
 // RemoveNetwork removes the network with this ID, name or ID prefix.

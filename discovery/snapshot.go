@@ -55,6 +55,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Internal:    n.cfg.Internal,
 		Attachable:  n.cfg.Attachable,
 		Ingress:     n.cfg.Ingress,
+		Multicast:   n.opts.Multicast,
 		Encrypted:   n.opts.Encrypted,
 		Cipher:      n.opts.Cipher,
 		Reserved:    n.opts.Reserved,

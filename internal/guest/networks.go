@@ -180,7 +180,7 @@ func (ns *networks) beginLocked(id string, info *wire.Network) {
 	}
 	n.base = directory.Snapshot{
 		ID: id, VNI: nominalVNI, Name: wire.Printable(info.Name), MTU: max(info.MTU, minMTU), Created: info.Created,
-		Internal: info.Internal, Encrypted: info.Encrypted, Attachable: true,
+		Internal: info.Internal, Encrypted: info.Encrypted, Multicast: info.Multicast, Attachable: true,
 	}
 	n.base.Rank = slices.Index(ns.invited(), n.base.Name)
 	for _, p := range info.Subnets {

@@ -274,7 +274,7 @@ func (l *LocalNetworks) beginLocked(n *localNetwork) error {
 	s := n.forSandbox()
 	n.snap = &directory.Snapshot{
 		Version: 1, ID: n.ID, Name: n.Name, VNI: n.vni, Subnets: s.Subnets, MTU: mtu, Internal: n.Internal, Attachable: true,
-		Created: n.Created, Labels: n.Labels, Options: n.Options,
+		Multicast: true, Created: n.Created, Labels: n.Labels, Options: n.Options,
 	}
 	l.store.Publish(n.snap)
 	return nil

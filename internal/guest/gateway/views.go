@@ -123,7 +123,9 @@ func (v *views) joinLocked(n model.Network) *view {
 		v.g.log.Warn("guests cannot use a network", "network", n.Name, "error", err)
 		return nil
 	}
-	one := &view{network: n, info: &wire.Network{Name: n.Name, MTU: snap.MTU, Internal: n.Internal, Encrypted: snap.Encrypted, Created: n.Created}}
+	one := &view{network: n, info: &wire.Network{
+		Name: n.Name, MTU: snap.MTU, Internal: n.Internal, Encrypted: snap.Encrypted, Multicast: snap.Multicast, Created: n.Created,
+	}}
 	for _, s := range n.Subnets {
 		one.info.Subnets = append(one.info.Subnets, s.Prefix)
 	}

@@ -218,6 +218,7 @@ type Network struct {
 	MTU       int            `json:"mtu"`
 	Internal  bool           `json:"internal,omitempty"`
 	Encrypted bool           `json:"encrypted,omitempty"`
+	Multicast bool           `json:"multicast,omitempty"`
 	Created   time.Time      `json:"created,omitzero"`
 }
 

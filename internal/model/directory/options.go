@@ -18,6 +18,7 @@ const (
 	OptionVNIs      = "com.docker.network.driver.overlay.vxlanid_list" // decimal, separated by commas, one for each subnet
 	OptionEncrypted = "encrypted"
 	OptionReserved  = "ovnd.vxlan.reserved" // drop or ignore
+	OptionMulticast = "ovnd.multicast"      // true or false
 	// OptionVTEPPrefix is the start of the key for a VTEP outside the cluster. The rest
 	// of the key is the VTEP's name, and the value is ADDR,learn or
 	// ADDR,ip=ADDR,mac=MAC.
@@ -37,6 +38,7 @@ type Options struct {
 	StaticVTEPs []StaticVTEP // sorted by name
 	Encrypted   bool         // encrypted between nodes
 	Cipher      Cipher       // for an encrypted network
+	Multicast   bool         // multicast and broadcast are forwarded
 }
 
 // ParseOptions parses the driver options of a network. It refuses unknown keys, because
@@ -72,13 +74,17 @@ func (o *Options) set(key, value string) (err error) {
 		o.Cipher, err = parseCipher(value)
 	case key == OptionReserved:
 		o.Reserved, err = parseReserved(value)
+	case key == OptionMulticast:
+		if o.Multicast, err = strconv.ParseBool(value); err != nil {
+			err = errors.New(`want "true" or "false"`)
+		}
 	case isVTEP:
 		var v StaticVTEP
 		v, err = parseVTEP(name, value)
 		o.StaticVTEPs = append(o.StaticVTEPs, v)
 	default:
-		return fmt.Errorf("unknown driver option %q: valid are %s, %s, %s, %s and %s<name>",
-			key, OptionMTU, OptionVNIs, OptionEncrypted, OptionReserved, OptionVTEPPrefix)
+		return fmt.Errorf("unknown driver option %q: valid are %s, %s, %s, %s, %s and %s<name>",
+			key, OptionMTU, OptionVNIs, OptionEncrypted, OptionMulticast, OptionReserved, OptionVTEPPrefix)
 	}
 	if err != nil {
 		return fmt.Errorf("option %s=%q: %w", key, value, err)

@@ -24,6 +24,7 @@ type Snapshot struct {
 	Internal   bool   // no route to the outside
 	Attachable bool   // `ovnd run` and `docker run` may attach to it
 	Ingress    bool   // the routing-mesh network
+	Multicast  bool   // multicast and broadcast are forwarded
 	Encrypted  bool   // encrypted between nodes
 	Cipher     Cipher // for an encrypted network
 	Reserved   encap.Reserved

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"io"
 	"os"
 	"slices"
@@ -53,7 +54,17 @@ func (r *testRun) readFiles() error {
 	if len(r.stack.Networks) == 0 {
 		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
 	}
+	enableMulticast(r.stack)
 	return r.limitServices()
+}
+
+// enableMulticast gives the networks multicast and broadcast, which Compose's bridges have, unless the file decides.
+func enableMulticast(s *compose.Stack) {
+	for i := range s.Networks {
+		options := map[string]string{directory.OptionMulticast: "true"}
+		maps.Copy(options, s.Networks[i].Options)
+		s.Networks[i].Options = options
+	}
 }
 
 // keepVolumesTogether gives named volumes the meaning that they have on one machine, although each node has its own.

@@ -1,0 +1,48 @@
+package spec
+
+import (
+	"maps"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// labelMulticast holds the value of [directory.OptionMulticast] in the swarm's store. Nodes of 0.6 and
+// older refuse a network with a driver option that they do not know, and would run none of its tasks.
+const labelMulticast = "ovnd.option.multicast"
+
+// HideMulticast turns the multicast option of a new network into a label.
+func HideMulticast(s *swarmapi.NetworkSpec) {
+	value, ok := s.DriverConfig.Options[directory.OptionMulticast]
+	if !ok {
+		return
+	}
+	s.DriverConfig.Options = without(s.DriverConfig.Options, directory.OptionMulticast)
+	s.Annotations.Labels = with(s.Annotations.Labels, labelMulticast, value)
+}
+
+// ShowMulticast reverses [HideMulticast] for an allocated network. It does not change n.
+func ShowMulticast(n *swarmapi.Network) *swarmapi.Network {
+	value, ok := n.Spec.Annotations.Labels[labelMulticast]
+	if !ok || n.DriverState == nil {
+		return n
+	}
+	n = n.Copy()
+	delete(n.Spec.Annotations.Labels, labelMulticast)
+	n.DriverState.Options = with(n.DriverState.Options, directory.OptionMulticast, value)
+	return n
+}
+
+func with(m map[string]string, key, value string) map[string]string {
+	out := make(map[string]string, len(m)+1)
+	maps.Copy(out, m)
+	out[key] = value
+	return out
+}
+
+func without(m map[string]string, key string) map[string]string {
+	out := maps.Clone(m)
+	delete(out, key)
+	return out
+}
