@@ -62,7 +62,7 @@ type Container struct {
 	starting chan struct{}  // in stateStarting and stateRestarting: closed when it leaves them
 	timer    *time.Timer    // in stateRestartPlanned; nil if the node is about to resume it
 	attempts int            // restarts by the policy since the last long run
-	restarts int            // by clients, in progress
+	restarts int            // by clients, in progress: --rm does not apply meanwhile
 	run      *run           // the current or next one
 }
 

@@ -61,7 +61,7 @@ func (c *Container) statusLocked() container.ContainerState {
 		return container.StateRemoving
 	case c.state == stateRunning:
 		return container.StateRunning
-	case c.state.restarts():
+	case c.state.restarts(), c.restarts > 0:
 		return container.StateRestarting
 	case c.rec.StartedAt.IsZero():
 		return container.StateCreated

@@ -3,6 +3,7 @@ package containers
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"time"
 
@@ -174,6 +175,9 @@ func (c *Container) exited(exit api.ExitStatus) (remove bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.saveLocked()
+	if c.state != stateStarting { // a client learns of its failed start
+		c.publishEndLocked(exit)
+	}
 	if c.state == stateRunning {
 		return c.becomeExitedLocked(exit)
 	}
@@ -181,4 +185,13 @@ func (c *Container) exited(exit api.ExitStatus) (remove bool) {
 	remove = c.becomeExitedLocked(api.ExitStatus{Code: exit.Code})
 	c.rec.Exit = exit
 	return remove
+}
+
+// publishEndLocked publishes the end of a run. The caller changes the state before it releases the mutex: Compose
+// inspects the container after this event, and waits for a restart if it still runs.
+func (c *Container) publishEndLocked(exit api.ExitStatus) {
+	if exit.OOMKilled {
+		c.publishLocked(events.ActionOOM, nil)
+	}
+	c.publishLocked(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)})
 }

@@ -28,20 +28,29 @@ func (s *Store) RestartContainer(ctx context.Context, id string, opts api.StopOp
 	if err != nil {
 		return err
 	}
-	c.countRestart(1)
-	err = c.stop(context.WithoutCancel(ctx), opts)
-	c.countRestart(-1)
-	if err != nil {
+	c.mu.Lock()
+	c.restarts++
+	c.mu.Unlock()
+	defer c.finishRestart()
+	if err := c.stop(context.WithoutCancel(ctx), opts); err != nil {
 		return err
 	}
 	return s.StartContainer(ctx, id)
 }
 
-// countRestart counts the restarts in progress. A restart does not remove a container of --rm.
-func (c *Container) countRestart(n int) {
+// finishRestart ends a client's restart. If the container does not run now, its end is final.
+func (c *Container) finishRestart() {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.restarts += n
+	c.restarts--
+	ended := c.restarts == 0 && c.state == stateStopped && c.removal == removalNone
+	if ended {
+		c.publishLocked(events.ActionStop, nil) // its last event has promised a restart
+	}
+	remove := ended && c.rec.HostConfig.AutoRemove && c.beginRemovalLocked()
+	c.mu.Unlock()
+	if remove {
+		c.delete(true)
+	}
 }
 
 // stop stops a container without a restart.
@@ -63,6 +72,9 @@ func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
 // preventStarts records that a client wants the container to end, and returns as current does.
 func (c *Container) preventStarts(ctx context.Context) (*workload.Task, *run, error) {
 	c.mu.Lock()
+	if c.state == stateRestartPlanned && c.removal == removalNone {
+		c.publishLocked(events.ActionStop, nil) // no process ends, so there is no other event
+	}
 	c.becomeUnwantedLocked()
 	c.mu.Unlock()
 	return c.current(ctx)

@@ -72,7 +72,9 @@ func (t *Task) endLocked() {
 		t.becomeEndedLocked(exit)
 		return
 	}
-	t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)}) // before a waiter publishes a stop
+	if t.owner == ownerService { // a container publishes its own end, once its state shows that
+		t.publish(events.ActionDie, map[string]string{"exitCode": strconv.Itoa(exit.Code)}) // before a waiter publishes a stop
+	}
 	t.becomeEndedLocked(exit)
 	t.warn("record its end", t.saveLocked())
 }
