@@ -144,7 +144,7 @@ func (n *realNode) run(input io.Reader, args ...string) result {
 		input = strings.NewReader("")
 	}
 	var out, errs bytes.Buffer
-	code := execute(n.t.Context(), &cli.CLI{In: input, Out: &out, Err: &errs}, append([]string{"--state-dir", n.state}, args...))
+	code := program(newRootCommand).execute(n.t.Context(), &cli.CLI{In: input, Out: &out, Err: &errs}, append([]string{"--state-dir", n.state}, args...))
 	return result{out.String(), errs.String(), code}
 }
 

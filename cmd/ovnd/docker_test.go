@@ -94,12 +94,14 @@ func TestNoCommandNamesDocker(t *testing.T) {
 		if strings.HasPrefix(cmd.CommandPath(), "ovnd plugin") || cmd.Name() == "dial-stdio" {
 			return // it mentions Docker; engines call a hidden command
 		}
-		if cmd.Hidden && cmd.Name() != "demo-probe" && cmd.CommandPath() != "ovnd bench child" {
+		hidden := []string{"demo-probe", "child", "alpha", "bridge", "publish"} // the last three are Compose's
+		if cmd.Hidden && !slices.Contains(hidden, cmd.Name()) {
 			t.Errorf("%s is hidden", cmd.CommandPath())
 		}
 		help := strings.ReplaceAll(cmd.UsageString(), "docs.docker.com", "")
 		help = strings.ReplaceAll(help, "com.docker.network", "")
 		help = strings.ReplaceAll(help, "docker-image://", "") // BuildKit's scheme
+		help = strings.ReplaceAll(help, "no docker or docker-compose", "")
 		for line := range strings.Lines(help) {
 			if strings.Contains(line, "docker") {
 				t.Errorf("%s: %s", cmd.CommandPath(), line)

@@ -35,8 +35,11 @@ func dispatch() int {
 	return cli.ExitOwnFailure // the last role matches always
 }
 
+// A program returns the root command for one of the names of this binary.
+type program func(*cli.CLI) *cobra.Command
+
 // execute runs one command line and returns its exit code.
-func execute(ctx context.Context, c *cli.CLI, args []string) int {
+func (p program) execute(ctx context.Context, c *cli.CLI, args []string) int {
 	if err := tokenarg.Check(append([]string{"ovnd"}, args...)); err != nil {
 		fmt.Fprintln(c.Err, err)
 		return cli.ExitFailed
@@ -45,7 +48,7 @@ func execute(ctx context.Context, c *cli.CLI, args []string) int {
 	out := &cli.StickyWriter{W: c.Out}
 	c.Out = out
 	c.Err = printable.Writer{W: c.Err} // errors and warnings quote other nodes, registries and images
-	root := newRootCommand(c)
+	root := p(c)
 	root.SetArgs(args)
 	root.SetIn(c.In)
 	root.SetOut(c.Out)
@@ -91,10 +94,13 @@ const notThis = -1
 func always() bool { return true }
 
 // commandLine runs the command line of this process.
-func commandLine() int {
-	if len(os.Args) > 1 {
+func commandLine() int { return program(newRootCommand).run(os.Args[1:]) }
+
+// run runs a command line with the streams of this process.
+func (p program) run(args []string) int {
+	if len(args) > 0 {
 		cobra.MousetrapHelpText = "" // or cobra refuses to run from a shortcut of Windows, as at login
 	}
 	in, out, errs := term.StdStreams() // on Windows it enables escape sequences
-	return execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, os.Args[1:])
+	return p.execute(context.Background(), &cli.CLI{In: in, Out: out, Err: errs}, args)
 }

@@ -70,7 +70,7 @@ func ovndCommand(t *testing.T, args ...string) result {
 func ovndWithInput(t *testing.T, input string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code := execute(t.Context(), &cli.CLI{In: strings.NewReader(input), Out: &out, Err: &errs}, args)
+	code := program(newRootCommand).execute(t.Context(), &cli.CLI{In: strings.NewReader(input), Out: &out, Err: &errs}, args)
 	return result{out.String(), errs.String(), code}
 }
 

@@ -6,6 +6,8 @@ import (
 
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/doctor"
@@ -37,6 +39,9 @@ func roles() []role {
 		{"what cleans up after a killed test or demo, ovnd-swarm-guard", localswarm.IsGuard, localswarm.RunGuard},
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
+		{"Docker's CLI", named(stock.DockerName), func() int { return program(stock.NewDockerCommand).run(os.Args[1:]) }},
+		{"Compose", named(stock.ComposeName), func() int { return program(stock.NewDockerCommand).run(stock.ComposeArgs(os.Args[1:])) }},
+		{"the builds of Compose", named(stock.BuildxName), func() int { return program(builds.NewBuildxCommand).run(os.Args[1:]) }},
 		{"node and command line", always, commandLine},
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // systemCommands are those that differ between Linux and the systems where ovnd is only a guest.
 type systemCommands struct {
-	up, down, enable, disable, upgrade, doctor, demo, test, bench, attach, plugin *cobra.Command
+	up, down, enable, disable, upgrade, doctor, demo, compose, test, bench, attach, plugin *cobra.Command
 	// newBuild returns the command build, which has several places.
 	newBuild func() *cobra.Command
 	// example is that of the root command.
@@ -35,6 +35,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		observe.NewStatusCommand(c),
 		system.doctor,
 		system.demo,
+		system.compose,
 		system.test,
 		access.NewFaultCommand(c),
 		system.bench,
@@ -85,6 +86,7 @@ func newGuestOnlyCommands(c *cli.CLI) systemCommands {
 		enable: needsLinux("enable", atLogin), disable: needsLinux("disable", `"ovnd down" stops the guest`),
 		upgrade: needsLinux("upgrade", `run "ovnd down", replace the program, and run "ovnd up"`),
 		demo:    needsLinux("demo", onLinux), test: needsLinux("test", onLinux), bench: needsLinux("bench", onLinux),
+		compose:  needsLinux("compose", onLinux),
 		newBuild: func() *cobra.Command { return needsLinux("build", onLinux) },
 		attach:   needsLinux("attach", reach), plugin: needsLinux("plugin", reach),
 		example: `  ovnd up --join OVNDINV-1-...          # join as a guest, with an invitation

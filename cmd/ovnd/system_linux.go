@@ -7,6 +7,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
 )
 
@@ -17,10 +18,11 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 	return systemCommands{
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
-		test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
+		compose: stock.NewComposeCommand(c), test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
 		example: `  ovnd demo                                              # try everything, leave nothing
-  ovnd test -- go test ./...                             # a swarm for one test run
+  ovnd compose up -d                                     # Docker Compose, without Docker
+  ovnd test -- make test                                 # a swarm for one test run
   ovnd up                                                # start a node and a swarm
   ovnd network create --attachable my_net
   ovnd service create --network my_net -p 8080:80 nginx  # the image nginx, as a service

@@ -123,7 +123,7 @@ func TestSilentNode(t *testing.T) {
 	said, errs := io.Pipe()
 	done := make(chan int, 1)
 	go func() {
-		done <- execute(t.Context(), &cli.CLI{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: errs}, []string{"-H", "unix://" + socket, "service", "ls"})
+		done <- program(newRootCommand).execute(t.Context(), &cli.CLI{In: strings.NewReader(""), Out: &bytes.Buffer{}, Err: errs}, []string{"-H", "unix://" + socket, "service", "ls"})
 	}()
 	line, err := bufio.NewReader(said).ReadString('\n')
 	if err != nil || !strings.Contains(line, "accepts connections but does not answer") {
@@ -194,7 +194,7 @@ func TestCaptureRefusesTerminal(t *testing.T) {
 	defer control.Close()
 	defer terminal.Close()
 	var errs strings.Builder
-	execute(t.Context(), &cli.CLI{Out: terminal, Err: &errs}, []string{"-H", newFakeNode(t).host, "capture"})
+	program(newRootCommand).execute(t.Context(), &cli.CLI{Out: terminal, Err: &errs}, []string{"-H", newFakeNode(t).host, "capture"})
 	if !strings.Contains(errs.String(), "a capture is binary data") {
 		t.Errorf("%q", &errs)
 	}

@@ -168,7 +168,7 @@ func TestOutputCannotBeWritten(t *testing.T) {
 	n := newFakeNode(t)
 	n.on("GET /networks", 0, networkList)
 	var errs bytes.Buffer
-	code := execute(t.Context(), &cli.CLI{Out: full, Err: &errs}, []string{"-H", n.host, "network", "ls"})
+	code := program(newRootCommand).execute(t.Context(), &cli.CLI{Out: full, Err: &errs}, []string{"-H", n.host, "network", "ls"})
 	result{"", errs.String(), code}.want(t, "", "cannot write the output: write /dev/full: no space left on device\n", 1)
 }
 

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"math/big"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -71,6 +72,23 @@ func ManagerAddr(hostport string) string {
 func HasState(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, NodeCert))
 	return err == nil
+}
+
+// ReachableAddr returns an address other than loopback on which the node listens when it returns to its swarm, or
+// the zero Addr.
+func ReachableAddr(dir string) netip.Addr {
+	var last struct {
+		AdvertiseAddr, ListenAddr netip.AddrPort
+		DataPathAddr              netip.Addr
+	}
+	if HasState(dir) && read(dir, StartFile, &last) {
+		for _, addr := range []netip.Addr{last.AdvertiseAddr.Addr(), last.ListenAddr.Addr(), last.DataPathAddr} {
+			if addr.IsValid() && !addr.IsLoopback() {
+				return addr
+			}
+		}
+	}
+	return netip.Addr{}
 }
 
 // MarkLeft makes a node without state stay outside of any swarm the next time it starts.

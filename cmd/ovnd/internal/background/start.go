@@ -67,11 +67,11 @@ func Start(ctx context.Context, args []string, joinToken string, paths statedir.
 	if joinToken != "" {
 		child.Env = append(child.Env, tokenarg.MovedEnv+"="+joinToken)
 	}
-	return startCommand(ctx, child, paths)
+	return StartCommand(ctx, child, paths)
 }
 
-// startCommand starts a node, as Start does.
-func startCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
+// StartCommand is Start for a command that has --foreground.
+func StartCommand(ctx context.Context, child *exec.Cmd, paths statedir.Paths) error {
 	if err := closeInheritedFiles(); err != nil {
 		return err
 	}

@@ -151,21 +151,21 @@ func IPv6Flag(on bool) string { return fmt.Sprint("--no-ipv6=", !on) }
 // the node's previous program.
 func (n *runningNode) replace(ctx context.Context, paths statedir.Paths, outside bool) error {
 	stopOffer := n.offerSockets(paths)
-	err := startCommand(ctx, n.restartCommand(tokenarg.OwnProgram(), paths, outside), paths)
+	err := StartCommand(ctx, n.reStartCommand(tokenarg.OwnProgram(), paths, outside), paths)
 	stopOffer()
 	if err == nil {
 		return nil
 	}
 	defer n.offerSockets(paths)() // the node that failed may have taken the offer's place
-	previous := n.restartCommand(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths, outside)
-	if wrong := startCommand(context.WithoutCancel(ctx), previous, paths); wrong != nil {
+	previous := n.reStartCommand(fmt.Sprintf("/proc/self/fd/%d", n.exe.Fd()), paths, outside)
+	if wrong := StartCommand(context.WithoutCancel(ctx), previous, paths); wrong != nil {
 		return fmt.Errorf("%w\nThe previous version does not start either: %w", err, wrong)
 	}
 	return fmt.Errorf("%w\nThe previous version runs again", err)
 }
 
-// restartCommand returns the node's command line for another program.
-func (n *runningNode) restartCommand(program string, paths statedir.Paths, outside bool) *exec.Cmd {
+// reStartCommand returns the node's command line for another program.
+func (n *runningNode) reStartCommand(program string, paths statedir.Paths, outside bool) *exec.Cmd {
 	args := slices.Clone(n.args[1:])
 	// The directory may be relative to a working directory that this process does not
 	// know.

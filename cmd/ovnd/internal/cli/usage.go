@@ -109,6 +109,9 @@ func TerminalWidth() int {
 	return max(width, narrowestHelp)
 }
 
+// OwnRun is the annotation of a group whose RunE SetUsage does not replace.
+const OwnRun = "own-run"
+
 // SetUsage gives all commands Docker's help layout and error messages for wrong command
 // lines.
 func SetUsage(root *cobra.Command) {
@@ -117,15 +120,15 @@ func SetUsage(root *cobra.Command) {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if words := cmd.Flags().Args(); cmd.HasSubCommands() && len(words) > 0 {
-			return knownSubcommand(cmd, words) // its flags are unknown for that reason
+			return KnownSubcommand(cmd, words) // its flags are unknown for that reason
 		}
 		return Exit(ExitOwnFailure, fmt.Sprintf("%v%s\n\nUsage:  %s\n\nRun '%s --help' for more information", err, suggestFlag(cmd, err), cmd.UseLine(), cmd.CommandPath()))
 	})
 	EachCommand(root, func(cmd *cobra.Command) {
 		cmd.DisableFlagsInUseLine = true
 		addHelpFlag(cmd)
-		if cmd.HasSubCommands() {
-			cmd.Args, cmd.RunE = knownSubcommand, showCommands
+		if cmd.HasSubCommands() && cmd.Annotations[OwnRun] == "" {
+			cmd.Args, cmd.RunE = KnownSubcommand, showCommands
 		}
 	})
 }
@@ -225,7 +228,8 @@ func showCommands(cmd *cobra.Command, _ []string) error {
 	return cmd.Help()
 }
 
-func knownSubcommand(cmd *cobra.Command, args []string) error {
+// KnownSubcommand returns an error with a hint if a group of commands has arguments.
+func KnownSubcommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}

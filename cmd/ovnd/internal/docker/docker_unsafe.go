@@ -30,11 +30,18 @@ import (
 //go:linkname registered github.com/docker/cli/internal/commands.Commands
 func registered() []func(command.Cli) *cobra.Command
 
+// All returns the top-level commands of Docker's CLI whose packages are linked.
+func All(cli command.Cli) (all []*cobra.Command) {
+	for _, newCommand := range registered() {
+		all = append(all, newCommand(cli))
+	}
+	return all
+}
+
 // dockerCommands returns Docker's top-level commands with these names.
 func dockerCommands(cli command.Cli, names ...string) map[string]*cobra.Command {
 	found := make(map[string]*cobra.Command)
-	for _, newCommand := range registered() {
-		cmd := newCommand(cli)
+	for _, cmd := range All(cli) {
 		found[cmd.Name()] = cmd
 	}
 	wanted := make(map[string]*cobra.Command, len(names))

@@ -38,7 +38,7 @@ type upFlags struct {
 	poolMask                    uint32
 	labels                      opts.ListOpts
 	metrics                     string
-	noPortMapping               bool
+	noPortMapping, private      bool
 	noRemoteAccess              bool
 	noFlowLog, noIPv6           bool
 	flowRetention               string
@@ -94,7 +94,9 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 	if err != nil {
 		return u.sources.explain(err)
 	}
-	if u.emptyToken != nil && f.needsToken(u) {
+	if f.private {
+		makePrivate(&cfg, u.paths)
+	} else if u.emptyToken != nil && f.needsToken(u) {
 		return u.emptyToken
 	}
 	isGuest, err := u.startsGuest(&cfg)
@@ -188,6 +190,8 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
 	flags.StringVar(&f.test.ImageCache, testCacheFlag, "", `Image cache of a node of "ovnd test"`)
 	flags.Uint16Var(&f.test.GossipPort, "test-gossip-port", 0, `Gossip port of a node of "ovnd test"`)
+	flags.BoolVar(&f.private, privateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
+	flags.Lookup(privateFlag).Hidden = true
 	flags.Lookup(testCacheFlag).Hidden = true
 	flags.Lookup("test-gossip-port").Hidden = true
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")

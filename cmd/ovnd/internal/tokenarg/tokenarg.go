@@ -89,7 +89,7 @@ func tokenFlag(words [2]string) string {
 }
 
 // startPrograms are the commands whose arguments may be meant for another program, such as a nested ovnd.
-var startPrograms = []string{"run", "exec", "container", "service"}
+var startPrograms = []string{"run", "exec", "container", "service", "compose"}
 
 // Check returns an error if the command line args has a token where ovnd would take it for a name, an
 // address or a path, and so store or show it.

@@ -15,50 +15,57 @@ import (
 const serviceContext = "service:"
 
 // buildImages builds the images of the services that have the key build.
-func (r *testRun) buildImages(ctx context.Context) error {
-	visited := make(map[string]bool) // images
+func (r *testRun) buildImages(ctx context.Context) (err error) {
+	var images []string
+	targets, services := make(builds.Targets), make(map[string]compose.Service) // by image
 	for _, s := range r.stack.Services {
-		if err := r.buildImage(ctx, s, visited); err != nil {
+		if s.Build == nil || services[s.Build.Image].Build != nil {
+			continue
+		}
+		image := s.Build.Image
+		services[image] = s
+		if r.isLoaded(ctx, image) {
+			fmt.Fprintf(r.c.Err, "Using the loaded image %s; to build it instead, run: ovnd test -- ovnd image rm %[1]s\n", image)
+			continue
+		}
+		images, targets[image] = append(images, image), r.buildOptions(s.Build)
+	}
+	for image, o := range targets {
+		if o.Contexts, err = r.furtherContexts(services[image], targets); err != nil {
 			return err
 		}
+		targets[image] = o
 	}
-	return nil
+	return targets.Each(ctx, images, func(ctx context.Context, image string, o builds.Options) error {
+		fmt.Fprintf(r.c.Err, "Building image %s\n", image)
+		err := services[image].Build.Err
+		if err == nil {
+			_, err = builds.Build(ctx, r.docker, r.c, o)
+		}
+		if err != nil {
+			return fmt.Errorf("build service %s: %w", services[image].Spec.Name, err)
+		}
+		return nil
+	})
 }
 
-// buildImage builds a service's image, after those that it takes as contexts.
-func (r *testRun) buildImage(ctx context.Context, s compose.Service, visited map[string]bool) error {
-	b := s.Build
-	if b == nil || visited[b.Image] {
-		return nil
-	}
-	visited[b.Image] = true
-	if r.isLoaded(ctx, b.Image) {
-		fmt.Fprintf(r.c.Err, "Using the loaded image %s; to build it instead, run: ovnd test -- ovnd image rm %[1]s\n", b.Image)
-		return nil
-	}
-	o := r.buildOptions(b)
-	for name, source := range b.AdditionalContexts {
+// furtherContexts returns the additional_contexts of a service. Those that name services become targets or images.
+func (r *testRun) furtherContexts(s compose.Service, targets builds.Targets) (list []string, err error) {
+	for name, source := range s.Build.AdditionalContexts {
 		if other, ok := strings.CutPrefix(source, serviceContext); ok {
 			i := slices.IndexFunc(r.stack.Services, func(s compose.Service) bool { return s.Spec.Name == other })
 			if i < 0 {
-				return fmt.Errorf("build service %s: its context %s is service %s, which does not start: add its --profile", s.Spec.Name, name, other)
+				return nil, fmt.Errorf("build service %s: its context %s is service %s, which does not start: add its --profile", s.Spec.Name, name, other)
 			}
-			if err := r.buildImage(ctx, r.stack.Services[i], visited); err != nil {
-				return err
+			image := r.stack.Services[i].Spec.TaskTemplate.ContainerSpec.Image
+			source = "docker-image://" + image
+			if _, isBuilt := targets[image]; isBuilt {
+				source = builds.TargetContext + image
 			}
-			source = "docker-image://" + r.stack.Services[i].Spec.TaskTemplate.ContainerSpec.Image
 		}
-		o.Contexts = append(o.Contexts, name+"="+source)
+		list = append(list, name+"="+source)
 	}
-	fmt.Fprintf(r.c.Err, "Building image %s\n", b.Image)
-	err := b.Err
-	if err == nil {
-		_, err = builds.Build(ctx, r.docker, r.c, o)
-	}
-	if err != nil {
-		return fmt.Errorf("build service %s: %w", s.Spec.Name, err)
-	}
-	return nil
+	return list, nil
 }
 
 // isLoaded reports whether the cache has an image of this name that no test has built.

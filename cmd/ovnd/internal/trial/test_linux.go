@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
 )
 
 const (
@@ -46,13 +48,16 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 		Long: `Start a swarm of its own, deploy the Compose files, run the command, and remove
 everything. It needs no node and touches none.
 
-The files mean what they mean to Compose, and images with "build:" are built. The
-command starts when every service is ready, or has ended with 0. It runs as with
-"ovnd run", on all networks of the files, under the name "test". It finds services
-by name, and every published port at localhost. OVND_HOST and DOCKER_HOST lead to
-the swarm, for ovnd's commands and Testcontainers. It keeps the machine's proxy for
-the outside, and host-gateway leads to it. Images stay in a cache, which parallel
-runs share.
+The command runs as with "ovnd run", under the name "test". OVND_HOST and
+DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers. If
+the machine has no docker or docker-compose, this program takes their commands.
+The command finds every published port at localhost. It keeps the machine's proxy
+for the outside, and host-gateway and the network "host" lead to it. Images stay
+in a cache, which parallel runs share.
+
+The files of -c become services of the swarm, and images with "build:" are built.
+The command starts when every service is ready, or has ended with 0. It is on all
+networks of the files, and finds services by name.
 
 The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
@@ -60,7 +65,8 @@ connections that failed.
 
 --egress limits the command, builds, and the services without the label
 ovnd.egress. Unless it is "audit", the command then cannot reach the swarm's API.`,
-		Example: `  ovnd test -c compose.yml -- go test ./...
+		Example: `  ovnd test -- make integration
+  ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
   ovnd test -c compose.yml --egress '' -- go test ./...
   ovnd test --load app.tar -- mvn verify`,
@@ -137,6 +143,9 @@ func testFailure(err error) error { return cli.Exit(cli.ExitOwnFailure, "ovnd te
 
 // checkCommand refuses a command that is not in the PATH. One with a path may be made by a service.
 func checkCommand(name string) error {
+	if slices.Contains(linkNames, name) {
+		return nil
+	}
 	if _, err := exec.LookPath(name); errors.Is(err, exec.ErrNotFound) && !strings.Contains(name, "/") {
 		return cli.Exit(cli.ExitNotFound, "ovnd test: "+err.Error())
 	}
@@ -177,6 +186,9 @@ func untilSignal(ctx context.Context) (_ context.Context, stop func()) {
 func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err error) {
 	setup, stop := untilSignal(ctx)
 	command, err := r.setUp(setup)
+	if err == nil {
+		err = r.linkPrograms()
+	}
 	stop()
 	if interrupted, ok := errors.AsType[signalError](context.Cause(setup)); ok {
 		return 128 + int(interrupted.signal), errors.Join(interrupted, r.saveLogs(ctx))
@@ -197,6 +209,24 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 		r.printAudit(ctx, command.Unlisted())
 	}
 	return code, errors.Join(err, r.saveLogs(ctx))
+}
+
+// linkNames are the names under which the command finds this program, unless the machine has others of these names.
+var linkNames = []string{stock.DockerName, stock.ComposeName, "ovnd"}
+
+// linkPrograms adds a directory with linkNames to the end of this process's PATH, which the command inherits.
+func (r *testRun) linkPrograms() error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(r.swarm.Dir, "bin")
+	err = os.Mkdir(dir, 0o700)
+	for _, name := range linkNames {
+		err = errors.Join(err, os.Symlink(self, filepath.Join(dir, name)))
+	}
+	const defaultPath = "/bin:/usr/bin" // of exec(3)
+	return errors.Join(err, os.Setenv("PATH", cmp.Or(os.Getenv("PATH"), defaultPath)+":"+dir))
 }
 
 // foreignVariables would lead Docker's clients to another engine, or make them use TLS.

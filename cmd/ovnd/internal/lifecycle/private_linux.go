@@ -1,0 +1,95 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
+	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/node"
+)
+
+// privateFlag marks a node that a command has started for itself. It listens on loopback alone, whatever its options say.
+const privateFlag = "private"
+
+const (
+	// otherStartTimeout limits the wait for a node that another command is starting.
+	otherStartTimeout  = time.Minute
+	otherStartInterval = 20 * time.Millisecond
+)
+
+// NeedNode returns when a node runs in the state directory. If none does, it starts a private one and says so. It refuses
+// to start a guest, or a node that other machines have reached before.
+func NeedNode(ctx context.Context, c *cli.CLI) error {
+	paths, err := c.Paths()
+	if err != nil {
+		return err
+	}
+	if _, running := paths.Running(); !running {
+		err = startPrivate(ctx, c, paths)
+		if _, running := paths.Running(); err == nil || !running {
+			return err
+		}
+	}
+	return awaitOtherStart(ctx, paths)
+}
+
+func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
+	if addr := swarmdir.ReachableAddr(paths.SwarmDir()); addr.IsValid() {
+		return fmt.Errorf(`this machine's node is stopped, and other machines can reach it when it runs (%s): start it with "%s up"`, addr, c.Program())
+	}
+	if hasGuest(paths) {
+		return fmt.Errorf("%s belongs to a guest, which runs no containers: set OVND_STATE_DIR to another directory", paths.StateDir)
+	}
+	child := exec.Command(tokenarg.OwnProgram(), "up", "--foreground", "--"+privateFlag)
+	child.Args[0] = "ovnd" // this process may be called docker
+	if c.StateDirOrEnv() != "" {
+		child.Args = append(child.Args, "--state-dir", paths.StateDir)
+	}
+	child.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, tokenarg.Env+"=") })
+	if err := background.StartCommand(ctx, child, paths); err != nil {
+		return fmt.Errorf("no node is running, and none could be started: %w", err)
+	}
+	fmt.Fprintf(c.Err, "Started a node that listens on loopback alone. \"%s down\" stops it.\n", c.Program())
+	if warning := background.LifetimeWarning(); warning != "" {
+		c.Warn([]string{warning})
+	}
+	c.TellHealth(ctx, paths.APIHost())
+	return nil
+}
+
+// awaitOtherStart waits until the process that holds the state directory answers or ends. The caller's next request
+// reports any problem.
+func awaitOtherStart(ctx context.Context, paths statedir.Paths) error {
+	ctx, cancel := context.WithTimeout(ctx, otherStartTimeout)
+	defer cancel()
+	for {
+		_, err := background.Status(ctx, paths)
+		_, running := paths.Running()
+		if !errors.Is(err, ovnd.ErrNoNode) || !running || !backoff.Sleep(ctx, otherStartInterval) {
+			return nil
+		}
+	}
+}
+
+// makePrivate limits a node to loopback. One that has a swarm keeps its address, which NeedNode has checked.
+func makePrivate(cfg *node.Config, paths statedir.Paths) {
+	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
+	if cfg.Ephemeral || !node.Paths(paths).HasSwarm() {
+		cfg.AdvertiseAddr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
+	}
+	cfg.ListenAddr, cfg.DataPathAddr, cfg.PublishAddrs, cfg.NoPortMapping = netip.AddrPort{}, netip.Addr{}, nil, true
+	cfg.DNSAddr, cfg.ProxyAddr, cfg.ProxyNetworks = netip.AddrPort{}, "", nil
+}

@@ -1,0 +1,126 @@
+package stock
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+	"sync"
+
+	"github.com/docker/cli/cli/command"
+	"github.com/docker/cli/cli/context/docker"
+	"github.com/moby/moby/client"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+)
+
+// The names under which this program takes the commands of Docker's programs.
+const (
+	DockerName  = "docker"
+	ComposeName = "docker-compose"
+	BuildxName  = "docker-buildx"
+)
+
+// A stockCLI is Docker's command.Cli with a node in place of contexts. It is never initialized, which would set up
+// telemetry.
+type stockCLI struct {
+	*command.DockerCli
+	c *cli.CLI
+
+	// start is the context of the running command. It is nil during shell completion, which starts no node.
+	start  context.Context
+	client func() client.APIClient
+
+	mu      sync.Mutex
+	plugins string // a temporary directory with buildx; empty before the first build
+}
+
+func newStockCLI(c *cli.CLI) *stockCLI {
+	in, ok := c.In.(io.ReadCloser)
+	if !ok {
+		in = io.NopCloser(c.In)
+	}
+	// Their output has that of containers, and progress on a terminal.
+	own, _ := command.NewDockerCli( // these options do not fail
+		command.WithInputStream(in), command.WithOutputStream(cli.Underlying(c.Out)), command.WithErrorStream(cli.Underlying(c.Err)),
+	)
+	s := &stockCLI{DockerCli: own, c: c}
+	s.client = sync.OnceValue(func() client.APIClient {
+		api, err := s.connect()
+		if err != nil { // command.Cli cannot return it
+			fmt.Fprintln(c.Err, c.Explain(err))
+			os.Exit(cli.ExitFailed)
+		}
+		return api
+	})
+	return s
+}
+
+// begin prepares a command that may need a node.
+func (s *stockCLI) begin(ctx context.Context) {
+	s.start = ctx
+	s.ConfigFile() // it is loaded without a lock
+}
+
+func (s *stockCLI) connect() (*client.Client, error) {
+	if s.start != nil && !s.c.HostGiven() {
+		if err := lifecycle.NeedNode(s.start, s.c); err != nil {
+			return nil, err
+		}
+	}
+	return s.c.Docker()
+}
+
+// Client starts the node at its first call, so commands such as `compose config` start none.
+func (s *stockCLI) Client() client.APIClient       { return s.client() }
+func (s *stockCLI) CurrentVersion() string         { return s.Client().ClientVersion() }
+func (s *stockCLI) CurrentContext() string         { return command.DefaultContextName }
+func (s *stockCLI) ServerInfo() command.ServerInfo { return command.ServerInfo{OSType: "linux"} }
+
+// DockerEndpoint returns the address that Compose passes to its plugins.
+func (s *stockCLI) DockerEndpoint() (endpoint docker.Endpoint) {
+	s.Client()
+	endpoint.Host, _ = s.c.APIHost() // the client was made from it
+	return endpoint
+}
+
+// BuildKitEnabled makes this program the plugin buildx, which Compose looks for next. It ignores DOCKER_BUILDKIT:
+// a node has one builder.
+func (s *stockCLI) BuildKitEnabled() (enabled bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.plugins != "" {
+		return true, nil
+	}
+	if s.plugins, err = os.MkdirTemp("", "ovnd-compose-"); err != nil {
+		return false, err
+	}
+	config := s.ConfigFile()
+	config.CLIPluginsExtraDirs = append([]string{s.plugins}, config.CLIPluginsExtraDirs...)
+	// A child of this process has the same program until it calls exec, even if the file was replaced.
+	return true, os.Symlink("/proc/self/exe", filepath.Join(s.plugins, BuildxName))
+}
+
+// removePlugins undoes BuildKitEnabled.
+func (s *stockCLI) removePlugins() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_ = os.RemoveAll(s.plugins) // it has one link
+}
+
+// moduleVersion returns the version of a linked module, such as "5.6.0".
+func moduleVersion(path string) (version string) {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, m := range info.Deps {
+			if m.Path == path {
+				version, _, _ = strings.Cut(strings.TrimPrefix(m.Version, "v"), "+")
+			}
+		}
+	}
+	return cmp.Or(version, "unknown")
+}
