@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 )
@@ -40,8 +41,9 @@ type backlog struct {
 }
 
 type heldFrame struct {
-	data []byte
-	flow uint32 // hash
+	data   []byte
+	memory []byte // of the read that brought it
+	flow   uint32 // hash
 }
 
 // classify returns the hash of a frame's flow, and records whether the flow is bulk or sparse.
@@ -110,8 +112,12 @@ func (w *worker) readAhead(e *entry) *entry {
 		w.tunReader.begin(bulkBatch)
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e)
-		for _, frame := range frames {
-			if f := (heldFrame{frame, w.classify(e.port, frame)}); b.mustWait(f) {
+		for _, memory := range frames {
+			frame := w.unframe(e, memory)
+			if frame == nil {
+				continue
+			}
+			if f := (heldFrame{frame, memory, w.classify(e.port, frame)}); b.mustWait(f) {
 				b.hold(f, w.tunReader)
 			} else {
 				w.forward(e, frame)
@@ -136,10 +142,10 @@ func (b *backlog) mustWait(f heldFrame) bool {
 // hold adds a frame of r's last read, without copying it.
 func (b *backlog) hold(f heldFrame, r *tunReader) {
 	if len(b.spare) == 0 {
-		b.spare = append(b.spare, make([]byte, pkt.MaxSuper))
+		b.spare = append(b.spare, make([]byte, ether.MaxFrame))
 	}
 	last := len(b.spare) - 1
-	r.exchange(f.data, b.spare[last])
+	r.exchange(f.memory, b.spare[last])
 	b.spare = b.spare[:last]
 	b.frames = append(b.frames, f)
 }
@@ -147,7 +153,7 @@ func (b *backlog) hold(f heldFrame, r *tunReader) {
 // remove removes the oldest n frames. An empty backlog belongs to no queue.
 func (b *backlog) remove(n int) {
 	for _, f := range b.frames[:n] {
-		b.spare = append(b.spare, f.data[:pkt.MaxSuper])
+		b.spare = append(b.spare, f.memory[:ether.MaxFrame])
 	}
 	b.frames = slices.Delete(b.frames, 0, n)
 	if len(b.frames) == 0 {

@@ -20,8 +20,8 @@ import (
 
 Functions stand in the order in which a packet passes them:
 
- 1. readPort reads super-packets from a port's TUN queue; a stack in this process
-    hands its own to [StackPort.Inject].
+ 1. readPort reads super-packets from a port's queue, and unframe removes Ethernet
+    headers (ethernet.go). A stack in this process hands its own to [StackPort.Inject].
  2. forward parses one and checks source, destination and size.
  3. accept counts it for the flow log, and translate applies NAT to flows to service
     VIPs (package vip).
@@ -45,8 +45,7 @@ type packet struct {
 	known bool      // the network has a route to the destination
 }
 
-// parse reads p.frame. The kernel wrote it, so parse only makes the checks that
-// memory safety needs.
+// parse reads p.frame, which may come from a raw socket.
 func (p *packet) parse() (err error) {
 	if len(p.frame) < pkt.MetaLen {
 		return encap.ErrShort
@@ -120,6 +119,9 @@ func (w *worker) readQueue(e *entry, i int, expectsOne bool) (packets int) {
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
 		for _, frame := range frames {
+			if frame = w.unframe(e, frame); frame == nil {
+				continue
+			}
 			if max(sent, bytes, len(frame)) > sparseFrame {
 				w.classify(e.port, frame)
 			}

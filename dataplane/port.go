@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/vip"
@@ -26,8 +28,8 @@ type PortConfig struct {
 	EndpointID string
 	Name       string       // of the endpoint, for Stats
 	Addrs      []netip.Addr // the only source addresses that it may use
-	MAC        encap.MAC    // on the wire; the device has none
-	Queues     []*os.File   // of the TUN device, as package tun makes them
+	MAC        encap.MAC    // on the wire, and of an Ethernet device
+	Queues     []*os.File   // of the device, as packages tun and veth make them
 	MTU        int          // bytes; of the device, for Stats
 	// Alias is another, optional address of the sandbox. Servers that listen on it, on
 	// ports below 32768, can also be reached at Addrs[0].
@@ -41,7 +43,7 @@ type PortConfig struct {
 	Sandbox fault.Sandbox
 }
 
-// A Port is a TUN device that the switch reads and writes, or the switch's end of a
+// A Port is a device that the switch reads and writes, or the switch's end of a
 // stack port.
 type Port struct {
 	sw      *Switch
@@ -57,6 +59,9 @@ type Port struct {
 	drops   [numDrops]atomic.Uint64
 	account *account
 
+	ethernet  bool                      // the device has frames: ethernet.go
+	deviceMAC atomic.Pointer[encap.MAC] // of such a device
+
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -70,6 +75,11 @@ type portWriter struct {
 	forwarder *forwarder  // likewise
 	scratch   []byte      // for super-packets in pieces
 	history   readHistory // of a worker
+
+	// For an Ethernet device.
+	lastSender sender
+	header     ether.Header  // memory of writeDevice
+	framed     [2]unix.Iovec // likewise
 
 	toobig, unreachable icmpLimit
 	oversizeID          uint16 // of the port's last datagram with DF that was too big for its path
@@ -101,6 +111,8 @@ func (s *Switch) AddPort(cfg PortConfig) (_ *Port, err error) {
 	if len(p.queues) == 0 || len(cfg.Addrs) == 0 {
 		return nil, fmt.Errorf("data plane: port %s: a queue and an address are needed", cfg.Name)
 	}
+	p.ethernet = p.queues[0].Ethernet()
+	p.deviceMAC.Store(new(cmp.Or(p.queues[0].MAC(), cfg.MAC)))
 	if cfg.Alias.IsValid() {
 		if cfg.Alias.Is4() != cfg.Addrs[0].Is4() {
 			return nil, fmt.Errorf("data plane: port %s: alias %v and address %v are of different families", cfg.Name, cfg.Alias, cfg.Addrs[0])
@@ -248,13 +260,6 @@ func (w *portWriter) WriteSuper(pieces []unix.Iovec, packets, size int) {
 	w.tunWriter.add(tunWrite{to: w, packets: packets, size: size}, pieces...)
 }
 
-// writev writes one super-packet to the device.
-func (w *portWriter) writev(pieces []unix.Iovec, packets, size int) {
-	if w.translate(unsafeBytes(&pieces[0]), packets, size) {
-		w.settle(writeSuper(w.queue, pieces), pieces, packets, size)
-	}
-}
-
 // write writes one super-packet in one piece, behind its metadata.
 func (w *portWriter) write(frame []byte, packets, size int) {
 	if w.queue == nil {
@@ -269,7 +274,7 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 	if !w.translate(frame, packets, size) {
 		return
 	}
-	err := w.queue.Write(frame)
+	err := w.writeDevice(frame)
 	w.count(err, packets, size)
 	if w.sw.taps.Load() != nil {
 		w.tap(err, frame)
@@ -315,7 +320,7 @@ func writeDrop(err error) Drop {
 		return DropUnknownSource
 	case errors.Is(err, errFlowsFull):
 		return DropFlowsFull
-	case errors.Is(err, unix.EIO), errors.Is(err, unix.EBADFD):
+	case errors.Is(err, unix.EIO), errors.Is(err, unix.EBADFD), errors.Is(err, unix.ENXIO), errors.Is(err, unix.ENETDOWN):
 		return DropPortDown
 	}
 	return DropPortWrite

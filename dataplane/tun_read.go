@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/uring"
 )
@@ -17,7 +17,7 @@ const (
 	readSlots = 64
 	// slotStride is not a power of two, because that would put all headers into the
 	// same cache sets.
-	slotStride = pkt.MaxSuper + 246
+	slotStride = ether.MaxFrame + 232
 	// minBatch and maxBatch limit the frames that one system call reads. Fewer are read
 	// one by one, since the last reads of a batch find nothing.
 	minBatch = 4
@@ -42,7 +42,7 @@ func newTUNReader(ring *uring.Ring) *tunReader {
 	r := &tunReader{ring: ring, frames: make([][]byte, 0, maxBatch)}
 	mem := make([]byte, readSlots*slotStride)
 	for i := range r.slots {
-		r.slots[i] = mem[i*slotStride:][:pkt.MaxSuper]
+		r.slots[i] = mem[i*slotStride:][:ether.MaxFrame]
 	}
 	return r
 }
@@ -60,16 +60,18 @@ func (r *tunReader) read(q *tun.Queue) ([][]byte, error) {
 	r.frames = r.frames[:0]
 	if r.ring == nil || r.batch < minBatch {
 		r.taken = 1
-		b := r.slot(0)
+		b := r.emptySlot(0)
 		n, err := q.Read(b)
 		if err == nil {
 			r.frames = append(r.frames, b[:n])
+		} else if errors.Is(err, unix.EINVAL) { // the kernel has no metadata for this frame, and has dropped it
+			return append(r.frames, b[:0]), nil
 		}
 		return r.frames, err
 	}
 	r.taken = min(r.batch, readSlots-r.used)
 	for i := range r.taken {
-		r.ring.PrepRead(q.FD(), r.slot(i))
+		r.ring.PrepRead(q.FD(), r.emptySlot(i))
 	}
 	var last error
 	for i, n := range r.ring.Submit() {
@@ -95,6 +97,13 @@ func (r *tunReader) read(q *tun.Queue) ([][]byte, error) {
 
 // slot returns the memory for a frame, i slots after those in use.
 func (r *tunReader) slot(i int) []byte { return r.slots[r.used+i] }
+
+// emptySlot is slot for a read.
+func (r *tunReader) emptySlot(i int) []byte {
+	b := r.slot(i)
+	ether.Clear(b)
+	return b
+}
 
 // exchange leaves the memory of a frame of the last read to the caller, and takes spare instead.
 func (r *tunReader) exchange(frame, spare []byte) {

@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/uring"
@@ -28,6 +29,10 @@ type tunWriter struct {
 	queued   []tunWrite
 	pieces   []unix.Iovec // of queued
 	accepted uint64       // bytes that ports sent, since the start
+
+	// The frames of one system call, for Ethernet devices.
+	headers [uring.Entries]ether.Header
+	framed  []unix.Iovec
 }
 
 // A tunWrite is one super-packet for a device.
@@ -42,6 +47,7 @@ type tunWrite struct {
 func newTUNWriter(ring *uring.Ring) *tunWriter {
 	return &tunWriter{
 		ring: ring, queued: make([]tunWrite, 0, maxWrites), pieces: make([]unix.Iovec, 0, maxPieces),
+		framed: make([]unix.Iovec, 0, maxPieces+uring.Entries),
 	}
 }
 
@@ -78,7 +84,7 @@ func (t *tunWriter) flush() {
 		n := min(len(rest), uring.Entries)
 		if n == 1 || t.ring == nil {
 			n = 1
-			rest[0].to.writev(rest[0].pieces, rest[0].packets, rest[0].size)
+			t.writeOne(&rest[0])
 		} else {
 			t.writeBatch(rest[:n])
 		}
@@ -89,12 +95,32 @@ func (t *tunWriter) flush() {
 	t.queued, t.pieces = t.queued[:0], t.pieces[:0]
 }
 
+// writeOne writes one super-packet.
+func (t *tunWriter) writeOne(w *tunWrite) {
+	if w.to.translate(unsafeBytes(&w.pieces[0]), w.packets, w.size) {
+		w.to.settle(writeSuper(w.to.queue, t.forDevice(w, 0)), w.pieces, w.packets, w.size)
+	}
+}
+
+// forDevice returns the pieces that the device gets for write number i of a system call.
+func (t *tunWriter) forDevice(w *tunWrite, i int) []unix.Iovec {
+	if i == 0 {
+		t.framed = t.framed[:0]
+	}
+	if !w.to.ethernet {
+		return w.pieces
+	}
+	at := len(t.framed)
+	t.framed = w.to.appendFrame(t.framed, &t.headers[i], w.pieces...)
+	return t.framed[at:]
+}
+
 // writeBatch writes several super-packets with one system call.
 func (t *tunWriter) writeBatch(some []tunWrite) {
 	written := some[:0]
 	for _, w := range some {
 		if w.to.translate(unsafeBytes(&w.pieces[0]), w.packets, w.size) {
-			t.ring.PrepWritev(w.to.queue.FD(), w.pieces)
+			t.ring.PrepWritev(w.to.queue.FD(), t.forDevice(&w, len(written)))
 			written = append(written, w)
 		}
 	}
@@ -104,7 +130,7 @@ func (t *tunWriter) writeBatch(some []tunWrite) {
 			t.ring = nil
 		}
 		if err != nil { // the ring may have failed, for lack of memory for example
-			err = writeSuper(w.to.queue, w.pieces)
+			err = writeSuper(w.to.queue, t.forDevice(w, 0))
 		}
 		w.to.settle(err, w.pieces, w.packets, w.size)
 	}
@@ -142,7 +168,7 @@ func (w *portWriter) writeSplit(pieces []unix.Iovec) (packets, size int, err err
 	defer largeFrames.Put(single)
 	for i := range p.plan.Count() {
 		n := p.plan.Put(single[:], make([]byte, pkt.MetaLen), 0, i, i+1) // metadata of a complete packet: zeros
-		if err := w.queue.Write(single[:n]); err != nil {
+		if err := w.writeDevice(single[:n]); err != nil {
 			return packets, size, err
 		}
 		packets++

@@ -225,7 +225,7 @@ func checkQueue(f *os.File, in *Interface) error {
 	if err := errors.Join(cerr, err); err != nil {
 		return fmt.Errorf("interface %s: descriptor is not a TUN device's: %w", name, err)
 	}
-	const want = unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR
+	const want = unix.IFF_NO_PI | unix.IFF_VNET_HDR
 	if got := ifr.Uint16(); got&want != want {
 		return fmt.Errorf("interface %s: TUN device has flags %#x, lacks some of %#x", name, got, want)
 	}

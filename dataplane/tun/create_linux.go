@@ -30,6 +30,28 @@ const MaxQueues = 256
 // exists until the last file, or duplicate of one, is closed. The watcher has its own
 // descriptor: close it too.
 func Create(name string, mtu, queues int) (files []*os.File, w *Watcher, err error) {
+	return create(name, unix.IFF_TUN, mtu, queues)
+}
+
+// maxTAPMTU is the kernel's limit for the MTU of a TAP device.
+const maxTAPMTU = 65535 - encap.EthernetHeaderLen
+
+// CreateTAP is like [Create] for an Ethernet device, and returns no watcher. It fails if the name is taken.
+func CreateTAP(name string, mac encap.MAC, mtu, queues int) ([]*os.File, error) {
+	files, watcher, err := create(name, unix.IFF_TAP|unix.IFF_TUN_EXCL, min(mtu, maxTAPMTU), queues)
+	if err != nil {
+		return nil, err
+	}
+	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
+	if err := errors.Join(netlink.LinkSetHardwareAddr(link, mac[:]), watcher.Close()); err != nil {
+		closeAll(files)
+		return nil, fmt.Errorf("TAP device %s: MAC %s: %w", name, mac, err)
+	}
+	return files, nil
+}
+
+// create creates a device with the flags of TUNSETIFF for its kind.
+func create(name string, flags uint16, mtu, queues int) (files []*os.File, w *Watcher, err error) {
 	if queues < 1 || queues > MaxQueues {
 		return nil, nil, fmt.Errorf("TUN device %s: %d queues: must be 1 to %d", name, queues, MaxQueues)
 	}
@@ -39,12 +61,16 @@ func Create(name string, mtu, queues int) (files []*os.File, w *Watcher, err err
 			files = nil
 		}
 	}()
+	if queues > 1 {
+		flags |= unix.IFF_MULTI_QUEUE
+	}
 	for range queues {
-		f, err := openQueue(name, queues > 1)
+		f, err := openQueue(name, flags)
 		if err != nil {
 			return files, nil, err
 		}
 		files = append(files, f)
+		flags &^= unix.IFF_TUN_EXCL // the device exists now
 	}
 	own, err := Duplicate(files[0])
 	if err != nil {
@@ -62,7 +88,7 @@ func Create(name string, mtu, queues int) (files []*os.File, w *Watcher, err err
 	return files, newWatcher(dev), nil
 }
 
-func openQueue(name string, multi bool) (*os.File, error) {
+func openQueue(name string, flags uint16) (*os.File, error) {
 	fd, err := unix.Open(clonePath, unix.O_RDWR|unix.O_CLOEXEC, 0)
 	switch {
 	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENXIO):
@@ -77,11 +103,7 @@ func openQueue(name string, multi bool) (*os.File, error) {
 		_ = unix.Close(fd)
 		return nil, fmt.Errorf("TUN device name %q: %w", name, err)
 	}
-	flags := uint16(unix.IFF_TUN | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
-	if multi {
-		flags |= unix.IFF_MULTI_QUEUE
-	}
-	ifr.SetUint16(flags)
+	ifr.SetUint16(flags | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
 	if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, ifr); err != nil {
 		_ = unix.Close(fd)
 		if errors.Is(err, unix.EPERM) {

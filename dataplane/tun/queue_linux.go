@@ -8,13 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
+	"github.com/ovnd/ovnd/encap"
 )
 
-// A Queue is one queue of a TUN device with IFF_VNET_HDR, in non-blocking mode.
+// A Queue is one queue of a TUN or TAP device with IFF_VNET_HDR, in non-blocking mode. The
+// packet socket of package veth is read and written like a queue of a TAP device.
 // Read and Write may be called at the same time. Call nothing after Close.
 type Queue struct {
-	fd  int
-	uso bool
+	fd       int
+	uso      bool
+	ethernet bool
+	mac      encap.MAC
 }
 
 // Adopt returns a queue that replaces f, which it closes, and sets non-blocking mode.
@@ -31,41 +35,60 @@ func Adopt(f *os.File) (*Queue, error) {
 		_ = unix.Close(fd)
 		return nil, fmt.Errorf("adopt TUN queue: %w", err)
 	}
-	if err := check(fd); err != nil {
+	q := &Queue{fd: fd}
+	if err := q.examine(); err != nil {
 		_ = unix.Close(fd)
 		return nil, err
 	}
 	// wireguard/tun has requested the same, but without USO if the kernel is older than
 	// 6.2. This call shows which.
 	const offloads = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | unix.TUN_F_USO4 | unix.TUN_F_USO6
-	return &Queue{fd: fd, uso: unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, offloads) == nil}, nil
+	q.uso = unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, offloads) == nil
+	return q, nil
 }
 
 // USO reports whether the device accepts UDP super-packets.
 func (q *Queue) USO() bool { return q.uso }
 
-func check(fd int) error {
-	ifr, err := unix.NewIfreq("")
-	if err != nil {
-		return err
+// Ethernet reports whether packets have an Ethernet header, after the virtio_net_hdr.
+func (q *Queue) Ethernet() bool { return q.ethernet }
+
+// MAC returns the MAC that a TAP device had when the queue was adopted. It is zero for other devices.
+func (q *Queue) MAC() encap.MAC { return q.mac }
+
+// examine finds out the kind of the device, and sets non-blocking mode.
+func (q *Queue) examine() error {
+	if err := unix.SetNonblock(q.fd, true); err != nil {
+		return fmt.Errorf("adopt TUN queue: non-blocking mode: %w", err)
 	}
-	if err := unix.IoctlIfreq(fd, unix.TUNGETIFF, ifr); err != nil {
+	if on, err := unix.GetsockoptInt(q.fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR); err == nil && on != 0 {
+		q.ethernet = true
+		return nil
+	}
+	var ifr unix.Ifreq
+	if err := unix.IoctlIfreq(q.fd, unix.TUNGETIFF, &ifr); err != nil {
 		return fmt.Errorf("adopt TUN queue: not a TUN descriptor: %w", err)
 	}
 	if ifr.Uint16()&unix.IFF_VNET_HDR == 0 {
 		return fmt.Errorf("adopt TUN queue of %s: the device was made without IFF_VNET_HDR", ifr.Name())
 	}
-	if err := unix.SetNonblock(fd, true); err != nil {
-		return fmt.Errorf("adopt TUN queue of %s: non-blocking mode: %w", ifr.Name(), err)
+	q.ethernet = ifr.Uint16()&unix.IFF_TAP != 0
+	if !q.ethernet {
+		return nil
 	}
+	if err := unix.IoctlIfreq(q.fd, unix.SIOCGIFHWADDR, &ifr); err != nil {
+		return fmt.Errorf("adopt TAP queue of %s: read its MAC: %w", ifr.Name(), err)
+	}
+	const macOffset = unix.IFNAMSIZ + 2 // after the family of struct sockaddr
+	q.mac = *(*encap.MAC)(unsafe.Add(unsafe.Pointer(&ifr), macOffset))
 	return nil
 }
 
 // FD returns the descriptor, for epoll. The queue keeps it.
 func (q *Queue) FD() int { return q.fd }
 
-// Read reads a virtio_net_hdr and its super-packet into b. b must have pkt.MaxSuper
-// bytes, since the kernel truncates packets silently. The error is unix.EAGAIN if no
+// Read reads a virtio_net_hdr and its super-packet into b. b must have room for the largest
+// one, since the kernel truncates packets silently. The error is unix.EAGAIN if no
 // packet is waiting.
 func (q *Queue) Read(b []byte) (int, error) {
 	for {

@@ -127,8 +127,8 @@ func openSocket(device int) (*os.File, error) {
 // allProtocols is ETH_P_ALL in network byte order.
 const allProtocols = unix.ETH_P_ALL << 8
 
-// adaptInside makes the container's end similar to a TUN device: it has no neighbours,
-// and its super-packets have the same maximum size.
+// adaptInside makes the container's end similar to a TUN device: its super-packets have the same
+// maximum size, and it has no neighbours until the caller turns ARP on.
 func adaptInside(name string, mtu int) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {

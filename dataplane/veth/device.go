@@ -1,7 +1,6 @@
 package veth
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,17 +10,15 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 )
 
-const (
-	ethernetLen = encap.EthernetHeaderLen
-	// readBatch is the number of super-packets to read before they are forwarded.
-	readBatch = 8
-)
+// readBatch is the number of super-packets to read before they are forwarded.
+const readBatch = 8
 
 // A Config describes the device of a socket.
 type Config struct {
@@ -35,12 +32,14 @@ type Config struct {
 	Dropped func(packets int)
 }
 
-// A Device is the switch's end of a device from Create.
+// A Device is the switch's end of a device from Create. It answers no ARP.
+//
+// Deprecated: pass the socket to the switch, as the only queue of a port.
 type Device struct {
 	socket  *os.File
 	conn    syscall.RawConn
 	writer  int // a duplicate outside of the runtime's poller
-	headers [2][ethernetLen]byte
+	mac     encap.MAC
 	alias   *vip.Alias // nil without Config.Alias
 	dropped func(packets int)
 	closed  atomic.Bool
@@ -79,8 +78,10 @@ func Check(f syscall.Conn) error {
 }
 
 // Adopt takes over a socket, even if it fails.
+//
+// Deprecated: see [Device].
 func Adopt(socket *os.File, cfg Config) (*Device, error) {
-	d := &Device{socket: socket, writer: -1, dropped: cfg.Dropped}
+	d := &Device{socket: socket, writer: -1, mac: cfg.MAC, dropped: cfg.Dropped}
 	err := Check(socket)
 	if err == nil {
 		d.conn, err = socket.SyscallConn()
@@ -90,9 +91,6 @@ func Adopt(socket *os.File, cfg Config) (*Device, error) {
 	}
 	if err != nil {
 		return nil, errors.Join(err, socket.Close())
-	}
-	for i, ethertype := range []uint16{encap.EtherTypeIPv4, encap.EtherTypeIPv6} {
-		encap.PutEthernet(d.headers[i][:], cfg.MAC, encap.MAC{0x02}, ethertype)
 	}
 	if cfg.Alias.IsValid() {
 		d.alias = vip.NewAlias(cfg.Addr, cfg.Alias)
@@ -112,7 +110,7 @@ func (d *Device) Close() error {
 func (d *Device) Run(forward func(frames [][]byte)) error {
 	buffers := make([][]byte, readBatch)
 	for i := range buffers {
-		buffers[i] = make([]byte, ethernetLen+pkt.MaxSuper)
+		buffers[i] = make([]byte, ether.MaxFrame)
 	}
 	frames := make([][]byte, 0, readBatch)
 	for {
@@ -145,7 +143,7 @@ func (d *Device) readBatch(fd int, buffers, frames [][]byte) ([][]byte, error) {
 		if err != nil {
 			return frames, err
 		}
-		if frame := strip(b[:n]); frame != nil {
+		if frame := ether.Strip(b[:n]); frame != nil {
 			if d.alias != nil {
 				d.alias.Out(frame)
 			}
@@ -153,33 +151,6 @@ func (d *Device) readBatch(fd int, buffers, frames [][]byte) ([][]byte, error) {
 		}
 	}
 	return frames, nil
-}
-
-// strip removes the Ethernet header between metadata and packet, in place. It returns
-// nil if there is no IP packet.
-func strip(b []byte) []byte {
-	if len(b) <= pkt.MetaLen+ethernetLen {
-		return nil
-	}
-	ethertype := binary.BigEndian.Uint16(b[pkt.MetaLen+ethernetLen-2:])
-	if ethertype != encap.EtherTypeIPv4 && ethertype != encap.EtherTypeIPv6 {
-		return nil
-	}
-	m := pkt.ParseMeta(b)
-	shift(&m, -ethernetLen)
-	frame := b[ethernetLen:]
-	m.Put(frame)
-	return frame
-}
-
-// shift moves the offsets of metadata by n bytes.
-func shift(m *pkt.Meta, n int) {
-	if m.Flags&pkt.NeedsChecksum != 0 {
-		m.CsumStart = uint16(int(m.CsumStart) + n)
-	}
-	if m.HeaderLen != 0 {
-		m.HeaderLen = uint16(int(m.HeaderLen) + n)
-	}
 }
 
 // Deliver sends the container one super-packet, after its metadata. packets is the
@@ -198,17 +169,10 @@ func (d *Device) Deliver(frame []byte, packets int) {
 }
 
 func (d *Device) write(frame []byte) error {
-	m := pkt.ParseMeta(frame)
-	shift(&m, ethernetLen)
-	var meta [pkt.MetaLen]byte
-	m.Put(meta[:])
-	packet := frame[pkt.MetaLen:]
-	header := &d.headers[0]
-	if packet[0]>>4 == 6 {
-		header = &d.headers[1]
-	}
+	var header ether.Header
+	header.Put(frame, d.mac, encap.MAC{0x02})
 	for {
-		_, err := unix.Writev(d.writer, [][]byte{meta[:], header[:], packet})
+		_, err := unix.Writev(d.writer, [][]byte{header[:], frame[pkt.MetaLen:]})
 		if !errors.Is(err, unix.EINTR) {
 			return err
 		}

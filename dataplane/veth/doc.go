@@ -3,5 +3,5 @@
 //
 // The other end is alone in a network namespace that only the socket keeps open. So the
 // container sees one device, and the pair disappears when the last descriptor of the
-// socket is closed, like a TUN device. Neither end needs ARP or Neighbour Discovery.
+// socket is closed, like a TUN device. The switch reads the socket like a queue of a TAP device.
 package veth

@@ -18,7 +18,7 @@ type Interface struct {
 	NetworkName string         `json:"network_name"`
 	EndpointID  string         `json:"endpoint_id"`
 	Addrs       []netip.Prefix `json:"addrs"` // address and length of its subnet
-	MAC         encap.MAC      `json:"mac"`   // on the wire; a TUN device itself has none
+	MAC         encap.MAC      `json:"mac"`   // on the wire, and of an Ethernet device
 	MTU         int            `json:"mtu"`   // of inner IP packets
 	Queues      int            `json:"queues"`
 	Gateway     netip.Addr     `json:"gateway,omitzero"` // of the default route, also of that for a ULA in Addrs; zero: none
@@ -31,6 +31,10 @@ type Interface struct {
 	// Veth makes the device a veth pair, for machines without TUN. Its only queue is a
 	// packet socket: see package veth.
 	Veth bool `json:"veth,omitempty"`
+	// Ethernet makes the device a TAP device instead of a TUN device, and lets a veth pair use ARP.
+	Ethernet bool `json:"ethernet,omitempty"`
+	// Multicast adds routes for multicast and for the limited broadcast address.
+	Multicast bool `json:"multicast,omitempty"`
 }
 
 // A HostEntry is one line of /etc/hosts.

@@ -4,11 +4,10 @@ import (
 	"io"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// A devicePort connects a sandbox's TUN device or veth pair to the switch.
+// A devicePort connects a sandbox's device to the switch.
 type devicePort struct {
 	port       io.Closer
 	unregister func() // ends new connections by sockets of the kernel
@@ -19,25 +18,14 @@ type devicePort struct {
 // is closed. session opens sockets inside the sandbox.
 func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
 	m.wake()
-	end := localEnd{session: session, alias: cfg.Alias}
 	unwatch := m.watchQueue(cfg, isVeth)
-	var closer io.Closer
-	if isVeth {
-		p, err := startVethPort(m.log, m, cfg)
-		if err != nil {
-			unwatch()
-			return nil, err
-		}
-		closer, end.port = p, p.wire.port.Load().Port()
-	} else {
-		p, err := m.sw.AddPort(cfg)
-		if err != nil {
-			unwatch()
-			return nil, err
-		}
-		closer, end.port = p, p
+	port, err := m.sw.AddPort(cfg)
+	if err != nil {
+		unwatch()
+		return nil, err
 	}
-	return devicePort{closer, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
+	end := localEnd{session: session, port: port, alias: cfg.Alias}
+	return devicePort{port, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
 }
 
 // watchQueue counts the packets that the kernel drops because a sandbox sends faster than the switch reads.
@@ -46,7 +34,7 @@ func (m *Membership) watchQueue(cfg dataplane.PortConfig, isVeth bool) (stop fun
 		return func() {}
 	}
 	if isVeth {
-		return m.drops.WatchSocket(drops.TaskQueueFull, cfg.Queues[0])
+		return watchVeth(m.drops, cfg.Queues[0])
 	}
 	return watchTUN(m.drops, cfg.Queues[0], cfg.PID())
 }

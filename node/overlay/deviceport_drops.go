@@ -1,11 +1,14 @@
 package overlay
 
 import (
+	"os"
+	"sync"
 	"syscall"
 
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 )
 
@@ -23,6 +26,19 @@ func watchTUN(c *drops.Counters, queue syscall.Conn, pid int) (stop func()) {
 	}
 	before := read() // the device may be older than this process
 	return c.Watch(drops.TaskQueueFull, func() uint64 { return max(read(), before) - before })
+}
+
+// watchVeth counts the drops at the packet socket of a veth pair, by a descriptor of its own.
+func watchVeth(c *drops.Counters, socket *os.File) (stop func()) {
+	fd, err := sched.Dup(socket)
+	if err != nil {
+		return func() {} // the switch cannot take the socket either
+	}
+	unwatch := c.Watch(drops.TaskQueueFull, func() uint64 { return drops.OfSocket(fd) })
+	return sync.OnceFunc(func() {
+		unwatch()
+		_ = unix.Close(fd)
+	})
 }
 
 // deviceName returns the name of a queue's TUN device, or "".

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"slices"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/network"
@@ -12,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -151,7 +153,7 @@ func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, err
 	in := sandbox.Interface{
 		Name: cmp.Or(nw.Device, t.interfaces.nextDevice()), NetworkID: att.Network.ID, NetworkName: att.Network.Name,
 		EndpointID: randomid.New(), Addrs: att.Addrs, MAC: encap.EndpointMAC(att.Addrs[0].Addr()),
-		MTU: snap.MTU, Queues: t.membership.Switch().Workers(), Ingress: att.Network.Ingress,
+		MTU: snap.MTU, Queues: t.membership.Switch().Workers(), Ingress: att.Network.Ingress, Multicast: snap.Multicast,
 	}
 	if len(nw.MAC) == len(in.MAC) {
 		copy(in.MAC[:], nw.MAC)
@@ -166,7 +168,18 @@ func (t *Task) addDeviceLocked(att *attachment, device sandbox.Interface) *netwo
 	}
 	in := &networkInterface{Interface: device, attachment: att, hotplugged: t.state != statePreparing}
 	t.interfaces = append(t.interfaces, in)
+	if t.needsEthernetLocked() {
+		for _, other := range t.interfaces {
+			other.Ethernet = other.Ethernet || other == in || !in.hotplugged // devices that exist stay as they are
+		}
+	}
 	return in
+}
+
+// needsEthernetLocked reports whether the task's new devices are Ethernet: it is a container, or on a network with multicast.
+func (t *Task) needsEthernetLocked() bool {
+	isContainer := t.owner == ownerContainer || t.spec != nil && images.RunsImage(t.spec)
+	return isContainer || slices.ContainsFunc(t.interfaces, func(in *networkInterface) bool { return in.Multicast })
 }
 
 // attachmentIDs returns the swarm's IDs of the addresses that the task has asked for. The

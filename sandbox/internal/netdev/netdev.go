@@ -110,6 +110,9 @@ func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File,
 	if err != nil {
 		return nil, fmt.Errorf("find the device: %w", err)
 	}
+	if err := prepareEthernet(in, link, sys.ProcSys); err != nil {
+		return nil, err
+	}
 	if err := addAddresses(in, link, hasIPv6); err != nil {
 		return nil, err
 	}
@@ -121,6 +124,9 @@ func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File,
 		if err := netlink.RouteAdd(r); err != nil && !errors.Is(err, fs.ErrExist) {
 			return nil, fmt.Errorf("add route %s: %w", r.Dst, err)
 		}
+	}
+	if err := addMulticastRoutes(in, link); err != nil {
+		return nil, err
 	}
 	if err := addDefaultRoute(link, in.Gateway, metric); err != nil {
 		return queues, err
@@ -134,6 +140,9 @@ func createDevice(in *model.Interface) ([]*os.File, error) {
 		socket, err := veth.Create(in.Name, in.MAC, in.MTU)
 		return []*os.File{socket}, err
 	}
+	if in.Ethernet {
+		return tun.CreateTAP(in.Name, in.MAC, in.MTU, in.Queues)
+	}
 	queues, watcher, err := tun.Create(in.Name, in.MTU, in.Queues)
 	if err != nil {
 		return nil, err
@@ -143,10 +152,15 @@ func createDevice(in *model.Interface) ([]*os.File, error) {
 
 // setLinkUp sets the device up, and returns when it carries packets in both directions.
 func setLinkUp(in *model.Interface, link netlink.Link, queues []*os.File) error {
-	if err := netlink.LinkSetUp(link); err != nil || !in.Veth {
+	switch err := netlink.LinkSetUp(link); {
+	case err != nil:
 		return err
+	case in.Veth:
+		return veth.AwaitCarrier(queues[0], in.Name)
+	case in.Ethernet:
+		return setOperational(link)
 	}
-	return veth.AwaitCarrier(queues[0], in.Name)
+	return nil
 }
 
 // addAddresses sets the device's addresses, except for its ULA: see addGateway6.
