@@ -151,7 +151,10 @@ func (c *checker) localContainer(local []Container, from string) (Container, err
 	if i := slices.IndexFunc(local, func(c Container) bool { return serviceOf(c) == from && c.Running() }); i >= 0 {
 		return local[i], nil
 	}
-	one, err := findContainer(local, from)
+	one, err := c.composeContainer(local, from)
+	if err == nil && one.ID == "" {
+		one, err = findContainer(local, from)
+	}
 	switch {
 	case err == nil && !one.Running():
 		return one, notRunning(from)
@@ -163,6 +166,21 @@ func (c *checker) localContainer(local []Container, from string) (Container, err
 		return one, model.NotFoundError{Kind: model.KindService, Name: from, Detail: ", and no running task or container has that name"}
 	}
 	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command there", from))
+}
+
+// composeContainer returns a container of a service of Compose, a running one if there is any, or the zero value. The
+// service of a stack goes first.
+func (c *checker) composeContainer(local []Container, from string) (Container, error) {
+	if c.policy != nil && len(c.policy.Current().FullNames(from)) > 0 {
+		return Container{}, nil
+	}
+	list, err := model.ComposeContainers(local, from)
+	if len(list) == 0 {
+		return Container{}, err
+	}
+	return slices.MinFunc(list, func(a, b Container) int {
+		return cmp.Or(cmp.Compare(liveliness(b), liveliness(a)), cmp.Compare(a.Name, b.Name))
+	}), nil
 }
 
 // canTry reports whether a task may have a sandbox. One that cannot reach its database often stays in state starting.

@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/apicore"
 	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 const (
@@ -121,12 +122,17 @@ func (l localFaults) survey(_ context.Context, f *fault.Fault) (survey fault.Sur
 // stopped returns the containers at an end of a fault that have yet to start.
 func (l localFaults) stopped(f *fault.Fault) (list []fault.Party) {
 	for _, c := range l.containers.Containers() {
-		p := fault.Party{Name: c.Name, AnyNetwork: true}
+		p := partyOf(c)
 		if !isTask(c) && c.State.Status != container.StateRunning && f.Matches(p.Names()) {
 			list = append(list, p)
 		}
 	}
 	return list
+}
+
+// partyOf returns a container that may join any network.
+func partyOf(c Container) fault.Party {
+	return fault.Party{Name: c.Name, Service: directory.ComposeServiceOf(c.Labels).Name(), AnyNetwork: true}
 }
 
 // put is [FaultBackend.PutFault]. It also knows the containers that are on no network.
@@ -137,7 +143,7 @@ func (l localFaults) put(_ context.Context, f *fault.Fault) (fault.Applied, erro
 	}
 	for _, c := range l.containers.Containers() {
 		for i, end := range f.Ends {
-			matches := !isTask(c) && end.Matches(fault.NamesOf(c.Name, ""))
+			matches := !isTask(c) && end.Matches(partyOf(c).Names())
 			applied.Known[i] = applied.Known[i] || matches
 		}
 	}

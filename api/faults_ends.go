@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
@@ -39,6 +40,8 @@ type faultView struct {
 	services []swarm.Service
 	tasks    []swarm.Task
 	networks []network.Network
+	// containers are those of this node. Only they can be named without their project.
+	containers []Container
 	fault.Survey
 	// oldNodes are those that answer no survey, such as "node n2". They may know more parties.
 	oldNodes []string
@@ -53,7 +56,7 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 	spec := types.Fault{ID: randomid.New(), FaultRequest: req}
 	spec.Seed = cmp.Or(spec.Seed, new(rand.Uint64N(maxRandomSeed)))
 	spec.From, spec.To = a.local.byContainerID(spec.From), a.local.byContainerID(spec.To)
-	names := namesByStack(view.services, view.tasks)
+	names := view.namesByStack()
 	var errs [2]error
 	spec.FromStack, errs[0] = stacksOf(spec.From, names)
 	spec.ToStack, errs[1] = stacksOf(spec.To, names)
@@ -72,7 +75,7 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 }
 
 func (a *faultAPI) readView(ctx context.Context) (s *faultView, err error) {
-	s = new(faultView)
+	s = &faultView{containers: a.local.containers.Containers()}
 	if s.services, err = a.swarm.GetServices(swarmbackend.ServiceListOptions{}); err != nil {
 		return nil, err
 	}
@@ -109,13 +112,19 @@ func partiesOf(s *swarm.Service, tasks []swarm.Task) []fault.Party {
 	return list
 }
 
-// namesByStack returns the names of services and of their tasks, by their stack, which may be "".
-func namesByStack(services []swarm.Service, tasks []swarm.Task) map[string][]fault.Names {
+// namesByStack returns the names of services, tasks and the containers of Compose, by their stack or project, which
+// may be "".
+func (s *faultView) namesByStack() map[string][]fault.Names {
 	names := make(map[string][]fault.Names)
-	for i := range services {
-		stack := services[i].Spec.Labels[policy.LabelStack]
-		for _, p := range partiesOf(&services[i], tasks) {
+	for i := range s.services {
+		stack := s.services[i].Spec.Labels[policy.LabelStack]
+		for _, p := range partiesOf(&s.services[i], s.tasks) {
 			names[stack] = append(names[stack], p.Names())
+		}
+	}
+	for _, c := range s.containers {
+		if service := directory.ComposeServiceOf(c.Labels); service.IsValid() {
+			names[service.Project] = append(names[service.Project], partyOf(c).Names())
 		}
 	}
 	return names
@@ -232,6 +241,10 @@ func (s *faultView) check(f *fault.Fault) error {
 		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
 			" cannot apply the fault: it runs an earlier version of ovnd, without groups, resets and hosts outside: upgrade it")
 	}
+	if c := s.onlyByService(f); len(s.oldNodes) > 0 && c != "" {
+		return cerrdefs.ErrUnavailable.WithMessage(s.oldNodes[0] +
+			" runs an earlier version of ovnd, which does not know the services of Compose: upgrade it, or name the container, such as " + c)
+	}
 	if len(s.oldNodes) == 0 {
 		if err := s.checkKnown(f, [2]bool{}); err != nil {
 			return err
@@ -250,6 +263,18 @@ func (s *faultView) check(f *fault.Fault) error {
 	return nil
 }
 
+// onlyByService returns a container of Compose that an end means by its service and not by its name, or "".
+func (s *faultView) onlyByService(f *fault.Fault) string {
+	for _, c := range s.containers {
+		for _, end := range f.Ends {
+			if end.Matches(partyOf(c).Names()) && !end.Matches(fault.NamesOf(c.Name, "")) {
+				return c.Name
+			}
+		}
+	}
+	return ""
+}
+
 // checkKnown refuses a target that means nothing. onNodes says for each end whether an old node knows it.
 func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 	for i, end := range f.Ends {
@@ -265,6 +290,8 @@ func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 				text += ". A host outside has to be the second end"
 			case t.MayBeHost():
 				text += ". DNS has no address for it either"
+			case slices.ContainsFunc(s.containers, func(c Container) bool { return partyOf(c).Service != "" }):
+				text += fmt.Sprintf(`. A service of Compose needs a container first: "ovnd compose create %s"`, t.Pattern)
 			}
 			return cerrdefs.ErrNotFound.WithMessage(text)
 		}

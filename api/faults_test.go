@@ -34,6 +34,22 @@ func TestStackOfEnd(t *testing.T) {
 	}
 }
 
+// Version 0.6 would let the packets of a service of Compose pass, because it knows only its containers.
+func TestComposeServiceNeedsNewNodes(t *testing.T) {
+	view := &faultView{oldNodes: []string{"node n2"}, containers: []Container{{Name: "shop-db-1", Labels: map[string]string{
+		"com.docker.compose.project": "shop", "com.docker.compose.service": "db", "com.docker.compose.oneoff": "False",
+	}}}}
+	for to, wantRefusal := range map[string]bool{"shop_db": true, "shop-db-1": false, "*": false} {
+		f, err := fault.New(types.Fault{FaultRequest: types.FaultRequest{From: "web", To: to, Cut: true}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := view.check(f); (err != nil) != wantRefusal {
+			t.Errorf("%s: %v", to, err)
+		}
+	}
+}
+
 // A scriptedNode answers each request to apply a fault in the same way.
 type scriptedNode struct {
 	faultNode

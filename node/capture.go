@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/capture"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -67,14 +69,15 @@ func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cf
 			return nil
 		}
 	}
-	for _, p := range m.Switch().Stats().Ports {
-		if p.Name == req.Target || strings.HasPrefix(p.Name, req.Target+".") {
-			cfg.EndpointIDs = append(cfg.EndpointIDs, p.EndpointID)
-			cfg.Addrs = append(cfg.Addrs, p.Addrs...)
-		}
-	}
-	if len(cfg.EndpointIDs) > 0 {
+	if tapPorts(m, cfg, func(name string) bool { return name == req.Target || strings.HasPrefix(name, req.Target+".") }) {
 		return nil
+	}
+	ofCompose, err := model.ComposeContainers(n.containers.Containers(), req.Target)
+	isOfCompose := func(name string) bool {
+		return slices.ContainsFunc(ofCompose, func(c model.Container) bool { return c.Name == name })
+	}
+	if err != nil || tapPorts(m, cfg, isOfCompose) {
+		return err
 	}
 	for _, snap := range n.overlay.Store.Networks() {
 		for _, ep := range snap.Endpoints.All() {
@@ -89,6 +92,17 @@ func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cf
 		return nil
 	}
 	return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task, command or network on this node is called %s", req.Target))
+}
+
+// tapPorts limits a tap to the ports with some names. It reports false if there are none.
+func tapPorts(m *overlay.Membership, cfg *dataplane.TapConfig, wanted func(name string) bool) bool {
+	for _, p := range m.Switch().Stats().Ports {
+		if wanted(p.Name) {
+			cfg.EndpointIDs = append(cfg.EndpointIDs, p.EndpointID)
+			cfg.Addrs = append(cfg.Addrs, p.Addrs...)
+		}
+	}
+	return len(cfg.EndpointIDs) > 0
 }
 
 // futureNetwork returns the ID of a network that this node joins with its first task there, or

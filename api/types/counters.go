@@ -108,7 +108,8 @@ type BackendCounters struct {
 type TaskCounters struct {
 	// ID of its container.
 	ID string `json:"Id"`
-	// TaskID and service; empty for a command of `ovnd run`.
+	// TaskID and service; empty for a command of `ovnd run`. A container of Compose has the Service PROJECT_SERVICE,
+	// without an ID.
 	TaskID    string `json:"TaskID,omitempty"`
 	Service   string `json:"Service,omitempty"`
 	ServiceID string `json:"ServiceID,omitempty"`

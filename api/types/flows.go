@@ -52,7 +52,7 @@ const (
 const (
 	FlowService   = "service"
 	FlowGuest     = "guest"
-	FlowContainer = "container" // also a command of `ovnd run`
+	FlowContainer = "container" // also a command of `ovnd run`, and a service of Compose
 	FlowNode      = "node"      // its proxies and load balancers
 	FlowOutside   = "outside"   // an address or a DNS name; "*" for many that were summed up
 )

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
@@ -33,7 +34,7 @@ type End []Target
 type Target struct {
 	// Pattern is a name or an address in lower case. In a name, * stands for any text.
 	Pattern string
-	// Stack is a stack whose services also match without its prefix. It may be empty.
+	// Stack is a stack or a project of Compose whose services also match without its prefix. It may be empty.
 	Stack string
 	// IsHost is set for a host outside. Prefixes are then its addresses.
 	IsHost   bool
@@ -108,6 +109,11 @@ func NamesOf(name, service string) Names {
 		n.short, n.service = parts[1], parts[2]
 	}
 	return n
+}
+
+// ServiceAt returns the service of an endpoint, which may be one of Compose, or "".
+func ServiceAt(ep *directory.Endpoint) string {
+	return cmp.Or(ep.ServiceName, directory.ComposeServiceAt(ep).Name())
 }
 
 // Matches reports whether the end means a task, command or container.

@@ -67,7 +67,7 @@ func NewTable(faults []*Fault, snap *directory.Snapshot, ports map[netip.Addr]Na
 	t := newTable(faults)
 	for addr, ep := range snap.Endpoints.All() {
 		if ep.Kind == directory.Task {
-			t.add(addr, NamesOf(ep.Name, ep.ServiceName), nil)
+			t.add(addr, NamesOf(ep.Name, ServiceAt(ep)), nil)
 		}
 	}
 	for addr, names := range ports {

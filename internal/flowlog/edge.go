@@ -35,8 +35,32 @@ type Party struct {
 // Many stands for the parties outside that were summed up.
 var Many = Party{Outside, "*"}
 
-// String returns the name, behind the kind unless that is a service or outside.
+// ComposeContainer returns the party of a container that belongs to a service of Compose. No name may have a slash.
+func ComposeContainer(name, project, service string) Party {
+	return Party{Container, name + "/" + project + "/" + service}
+}
+
+// cutCompose returns the arguments of [ComposeContainer]. ok is false for other parties.
+func (p Party) cutCompose() (name, project, service string, ok bool) {
+	name, rest, _ := strings.Cut(p.Name, "/")
+	project, service, ok = strings.Cut(rest, "/")
+	return name, project, service, ok && p.Kind == Container
+}
+
+// names returns all names by which a filter can mean the party.
+func (p Party) names() []string {
+	if name, _, service, ok := p.cutCompose(); ok {
+		return append(Party{Container, name}.names(), p.String(), service)
+	}
+	return []string{p.String(), p.Name}
+}
+
+// String returns the name, behind the kind unless that is a service or outside. A container of Compose has the name
+// of its service, PROJECT_SERVICE.
 func (p Party) String() string {
+	if _, project, service, ok := p.cutCompose(); ok {
+		return project + "_" + service
+	}
 	if p.Kind == Outside || p.Kind == Service {
 		return p.Name
 	}

@@ -112,6 +112,7 @@ func TestFilter(t *testing.T) {
 		guest.From, guest.Source = Party{Guest, "Bob"}, "invite:carol"
 		client.From = Party{Outside, "198.51.100.7"}
 		denied.Verdict = Denied
+		denied.From = ComposeContainer("blog-app-1", "blog", "app")
 		for i, k := range []Key{guest, client, denied} {
 			l.Add(k, 1<<i, 0)
 			mustSave(t, l)
@@ -120,6 +121,7 @@ func TestFilter(t *testing.T) {
 		for f, want := range map[Filter]uint64{
 			{}: 7, {To: "shop_db"}: 5, {To: "db"}: 0, {To: "SHOP_*"}: 5, {To: "[s]hop_db"}: 0, {Denied: true}: 4,
 			{From: "guest:bob"}: 1, {From: "bob"}: 1, {From: "invite:carol"}: 1, {From: "198.51.100.0/24"}: 2,
+			{From: "app"}: 4, {From: "blog_*"}: 4, {From: "blog-app-1"}: 4, {From: "container:*"}: 4, {From: "blog"}: 0,
 			{Since: start.Add(time.Minute)}: 6, {Until: start.Add(90 * time.Minute)}: 3,
 		} {
 			if got := query(t, l, f).connections(); got != want {

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"path"
+	"slices"
 	"strings"
 	"time"
 )
@@ -152,7 +153,7 @@ func (p *pattern) matches(party Party) bool {
 	ok, known := p.known[party]
 	if !known {
 		addr, _ := netip.ParseAddr(party.Name)
-		ok = p.fits(party.String()) || p.fits(party.Name) || p.prefix.Contains(addr)
+		ok = slices.ContainsFunc(party.names(), p.fits) || p.prefix.Contains(addr)
 		if len(p.known) < maxResultRows {
 			p.known[party] = ok
 		}

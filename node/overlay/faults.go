@@ -53,7 +53,7 @@ func (m *Membership) applyToOpenConnections(f *fault.Fault) error {
 func (m *Membership) FaultParties(f *fault.Fault) (list []fault.Party) {
 	for _, snap := range m.store.Networks() {
 		for ep := range snap.Endpoints.Values() {
-			p := fault.Party{Name: ep.Name, Service: ep.ServiceName, Running: true}
+			p := fault.Party{Name: ep.Name, Service: fault.ServiceAt(ep), Running: true}
 			if ep.Kind != directory.Task || !f.Matches(p.Names()) {
 				continue
 			}

@@ -209,7 +209,9 @@ func (l *guestLease) name(ctx context.Context, req AttachRequest) error {
 func (l *guestLease) rename(ctx context.Context, ep *directory.Endpoint) error {
 	l.naming.Lock()
 	defer l.naming.Unlock()
-	ep.TaskAliases = slices.DeleteFunc(slices.Clone(ep.TaskAliases), func(name string) bool { return name == l.refused })
+	ep.TaskAliases = slices.DeleteFunc(slices.Clone(ep.TaskAliases), func(name string) bool {
+		return name == l.refused || directory.ParseComposeAlias(name).IsValid() // a guest's names have no dots
+	})
 	return l.announceLocked(ctx, append([]string{ep.Name}, ep.TaskAliases...))
 }
 

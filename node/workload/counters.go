@@ -35,7 +35,7 @@ func (r *Runner) Counters(stats dataplane.Stats) []types.TaskCounters {
 func (t *Task) counters(ports map[string]*dataplane.PortStats) (c types.TaskCounters, connected bool) {
 	c = types.TaskCounters{ID: t.id, Name: t.Name(), Networks: []types.TaskNetCounters{}}
 	if t.spec != nil {
-		c.TaskID, c.Service, c.ServiceID = t.spec.ID, t.spec.ServiceName, t.spec.ServiceID
+		c.TaskID, c.Service, c.ServiceID = t.spec.ID, cmp.Or(t.spec.ServiceName, t.compose.Name()), t.spec.ServiceID
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -119,6 +119,9 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	if t.box.Hostname != "" {
 		ep.TaskAliases = append(ep.TaskAliases, t.box.Hostname)
 	}
+	if t.compose.IsValid() {
+		ep.TaskAliases = append(ep.TaskAliases, t.compose.Alias())
+	}
 	if b := in.attachment.Service; b != nil {
 		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
 	}

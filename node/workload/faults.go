@@ -27,7 +27,7 @@ func (s faultSandbox) Names() fault.Names {
 	if service := s.task.replaces.Load(); service != nil {
 		return fault.NamesOf(s.task.Name(), *service)
 	}
-	return fault.NamesOf(s.task.Name(), "")
+	return fault.NamesOf(s.task.Name(), s.task.compose.Name())
 }
 
 func (s faultSandbox) LookedUp(addr netip.Addr, match func(name string) bool) bool {
@@ -82,7 +82,7 @@ func (t *Task) knowsHost(host fault.Target) bool {
 
 // party describes a task at an end of a fault.
 func (t *Task) party(f *fault.Fault) fault.Party {
-	p := fault.Party{Name: t.Name(), Published: make(map[uint16]uint16)}
+	p := fault.Party{Name: t.Name(), Service: t.compose.Name(), Published: make(map[uint16]uint16)}
 	if service := t.replaces.Load(); service != nil {
 		p.Service = *service
 	}

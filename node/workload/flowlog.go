@@ -13,7 +13,7 @@ func (t *Task) identity() naming.Identity {
 	if t.owner == ownerService {
 		return naming.OfService(t.spec.ServiceName)
 	}
-	id := naming.OfContainer(t.Name())
+	id := naming.OfComposeContainer(t.Name(), t.compose)
 	if service := t.replaces.Load(); service != nil {
 		id.Source = naming.OfService(*service).Source
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -47,6 +48,7 @@ type Task struct {
 	created time.Time
 	flows   *naming.Owner // of its ports, for the flow log
 	guard   *allowlist.Guard
+	compose directory.ComposeService // of its container
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
 	// is held while they are stopped.
@@ -100,6 +102,9 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 		ended: make(chan struct{}), removed: make(chan struct{}),
 	}
 	t.name.Store(&box.Name)
+	if owner == ownerContainer {
+		t.compose = directory.ComposeServiceOf(spec.Labels)
+	}
 	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
 	t.createGuard(box.Hosts)
 	return t

@@ -189,7 +189,8 @@ function detail() {
     fact("Image", s.image);
     fact("Ports", s.ports.join(", "));
     fact("Update", s.update);
-    if (!t) {
+    if (!t && s.compose) fact("Commands", make("code", "", `ovnd flows --from ${s.name}`), make("code", "", `ovnd capture ${s.name} | wireshark -k -i -`));
+    else if (!t) {
       for (const c of now.counters.Services?.filter(c => c.Id === s.id) || [])
         fact(`${c.Network}, from this node`, c.VIP && `VIP ${c.VIP}`, ...c.Backends.map(b => `${b.Name || b.Address}: ${b.Connections} connections${b.RoundTrip ? ", " + trip(b.RoundTrip) : ""}${b.Draining ? ", draining" : ""}`));
       fact("Commands", make("code", "", `ovnd service ps --no-trunc ${s.name}`), make("code", "", `ovnd service logs ${s.name}`));

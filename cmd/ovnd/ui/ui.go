@@ -65,7 +65,7 @@ type Node struct {
 	Warnings string `json:"warnings,omitempty"`
 }
 
-// A Service of the swarm.
+// A Service of the swarm, or of Compose.
 type Service struct {
 	ID       string   `json:"id"`
 	Name     string   `json:"name"`
@@ -75,6 +75,7 @@ type Service struct {
 	Ports    []string `json:"ports"`
 	Networks []string `json:"networks"`
 	Update   string   `json:"update,omitempty"` // state of the last update, unless completed
+	Compose  bool     `json:"compose,omitempty"`
 }
 
 // A Task of a service, or a command of `ovnd run`.

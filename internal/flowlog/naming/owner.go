@@ -10,6 +10,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/flowlog"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -30,6 +31,15 @@ func OfService(name string) Identity {
 // OfContainer returns the identity of a container or a command.
 func OfContainer(name string) Identity {
 	return Identity{flowlog.Party{Kind: flowlog.Container, Name: name}, policy.SourceNodes}
+}
+
+// OfComposeContainer is [OfContainer] for a container that may belong to a service of Compose.
+func OfComposeContainer(name string, s directory.ComposeService) Identity {
+	id := OfContainer(name)
+	if s.IsValid() {
+		id.Party = flowlog.ComposeContainer(name, s.Project, s.Service)
+	}
+	return id
 }
 
 // OfNode returns the identity of a node's proxies.

@@ -151,7 +151,7 @@ func (p *Port) identityAt(snap *directory.Snapshot, addr netip.Addr) (id Identit
 		hostname, _, _ := strings.Cut(ep.Name, ".")
 		id.Party = flowlog.Party{Kind: flowlog.Guest, Name: hostname}
 	default:
-		id = OfContainer(ep.Name)
+		id = OfComposeContainer(ep.Name, directory.ComposeServiceAt(ep))
 	}
 	return id, true
 }

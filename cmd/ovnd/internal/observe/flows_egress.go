@@ -28,11 +28,12 @@ func (f *flowsCall) outboundFlows(ctx context.Context, api *ovnd.Client, report 
 
 // addHosts makes the clients of flows to the outside get lists that allow them. Flows that were denied count only
 // if the query asks for those. Containers are many, and those of commands have random names: one gets a list if the
-// query selects clients, or if its audit has reported a flow.
+// query selects clients, if its audit has reported a flow, or if it is a service of Compose.
 func (s *suggestion) addHosts(flows []types.Flow, q types.FlowQuery) {
 	wanted := make(map[string]bool)
 	for i := range flows {
-		wanted[flows[i].From] = wanted[flows[i].From] || flows[i].WouldDeny || q.Denied || q.From+q.To != ""
+		f := &flows[i]
+		wanted[f.From] = wanted[f.From] || f.WouldDeny || q.Denied || q.From+q.To != "" || isComposeService(f.From, f.FromKind)
 	}
 	for i := range flows {
 		f := &flows[i]
@@ -84,6 +85,10 @@ func (s *suggestion) printContainers(w io.Writer) {
 		fmt.Fprintln(w, `# Containers get their list when they are created, and commands of "ovnd run" by --egress:`)
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.containers)) {
-		fmt.Fprintf(w, "#   %s: --label '%s=%s'\n", name, policy.LabelEgress, strings.Join(policy.Shorten(s.containers[name]), ","))
+		format := "#   %s: --label '%s=%s'\n"
+		if isComposeService(name, types.FlowContainer) {
+			format = "#   %s: labels: {%s: %q}\n"
+		}
+		fmt.Fprintf(w, format, name, policy.LabelEgress, strings.Join(policy.Shorten(s.containers[name]), ","))
 	}
 }

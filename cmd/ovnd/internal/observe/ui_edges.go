@@ -39,15 +39,28 @@ type flowEnd struct {
 	group      partyGroup
 }
 
+// endOf returns an end within the swarm. The page draws a service of Compose like other services.
+func endOf(name, kind string) flowEnd {
+	if isComposeService(name, kind) {
+		kind = types.FlowService
+	}
+	return flowEnd{name, kind, groupsByKind[kind]}
+}
+
+// isComposeService reports whether an end of a flow stands for the containers of a service of Compose.
+func isComposeService(name, kind string) bool {
+	return kind == types.FlowContainer && !strings.HasPrefix(name, kind+":")
+}
+
 func clientOf(f *types.Flow) flowEnd {
 	if f.FromKind == types.FlowOutside {
 		return flowEnd{f.From, f.FromKind, outsideClients}
 	}
-	return flowEnd{f.From, f.FromKind, groupsByKind[f.FromKind]}
+	return endOf(f.From, f.FromKind)
 }
 
 func serverOf(f *types.Flow) flowEnd {
-	end := flowEnd{f.To, f.ToKind, groupsByKind[f.ToKind]}
+	end := endOf(f.To, f.ToKind)
 	if f.ToKind != types.FlowOutside {
 		return end
 	}

@@ -128,16 +128,12 @@ func (m *sealingMap) addPeers(nodeID string, peers []types.PeerCounters, idByIP 
 // addClients adds the containers and guests of a node.
 func (m *sealingMap) addClients(nodeID string, c *types.Counters) {
 	for _, t := range c.Tasks {
-		if t.TaskID != "" {
+		if t.ServiceID != "" {
 			continue
 		}
 		l := m.locate(types.FlowContainer + ":" + t.Name)
 		l.addNode(nodeID)
-		for _, n := range t.Networks {
-			if n.ID != n.Name { // not the gateway bridge
-				l.networks = append(l.networks, n.Name)
-			}
-		}
+		l.networks = append(l.networks, networksOf(t)...)
 	}
 	if c.Guests == nil {
 		return

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -247,15 +248,43 @@ func uiTask(t swarm.Task, service string) ui.Task {
 	}
 }
 
-// addCommands adds the nodes' commands of `ovnd run` to st.
+// addCommands adds the nodes' containers and commands of `ovnd run` to st.
 func addCommands(st *ui.State) {
-	for nodeID, c := range countersByNode(&st.Counters) {
-		for _, t := range c.Tasks {
-			if t.TaskID == "" {
-				st.Tasks = append(st.Tasks, ui.Task{ID: t.ID, Name: t.Name, NodeID: nodeID, State: string(swarm.TaskStateRunning)})
+	byNode := countersByNode(&st.Counters)
+	for _, nodeID := range slices.Sorted(maps.Keys(byNode)) {
+		for _, t := range byNode[nodeID].Tasks {
+			if t.ServiceID == "" {
+				addRunning(st, nodeID, t)
 			}
 		}
 	}
+}
+
+// addRunning adds a task, command or container by its counters. A container of Compose also counts for its service.
+func addRunning(st *ui.State, nodeID string, t types.TaskCounters) {
+	task := ui.Task{ID: cmp.Or(t.TaskID, t.ID), Name: t.Name, ServiceID: t.ServiceID, NodeID: nodeID, State: string(swarm.TaskStateRunning)}
+	if t.ServiceID == "" && t.Service != "" {
+		task.ServiceID = "compose/" + t.Service
+		at := slices.IndexFunc(st.Services, func(s ui.Service) bool { return s.ID == task.ServiceID })
+		if at < 0 {
+			at = len(st.Services)
+			st.Services = append(st.Services, ui.Service{ID: task.ServiceID, Name: t.Service, Ports: []string{}, Networks: networksOf(t), Compose: true})
+		}
+		st.Services[at].Running++
+		st.Services[at].Desired++
+	}
+	st.Tasks = append(st.Tasks, task)
+}
+
+// networksOf returns the names of a task's networks, without the gateway bridge. The result is not nil.
+func networksOf(t types.TaskCounters) []string {
+	names := []string{}
+	for _, n := range t.Networks {
+		if n.ID != n.Name {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 // loadOwn fills st from the counters of this node.
@@ -268,7 +297,7 @@ func loadOwn(st *ui.State) {
 		byIP[p.IP.String()] = true
 	}
 	for _, t := range c.Tasks {
-		st.Tasks = append(st.Tasks, ui.Task{ID: cmp.Or(t.TaskID, t.ID), Name: t.Name, ServiceID: t.ServiceID, NodeID: c.NodeID, State: string(swarm.TaskStateRunning)})
+		addRunning(st, c.NodeID, t)
 	}
 	services := make(map[string]int)
 	for _, s := range c.Services {
