@@ -33,14 +33,15 @@ func (p networkProvider) NewAllocator(cfg *networkallocator.Config) (networkallo
 	if err != nil {
 		return nil, err
 	}
-	return &allocator{na, newAddressBook()}, nil
+	return &allocator{na, newAddressBook(), make(map[string]*fixedService)}, nil
 }
 
 // An allocator is moby's allocator with a record of the allocated addresses. SwarmKit
 // calls it from one goroutine.
 type allocator struct {
 	networkallocator.NetworkAllocator
-	book *addressBook
+	book  *addressBook
+	fixed map[string]*fixedService // by ID; see fixedaddrs.go
 }
 
 // Deallocate implements networkallocator.NetworkAllocator.
@@ -60,6 +61,7 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 				return err
 			}
 		}
+		defer a.holdFixed(t.Spec.Networks, requestAddrs(t))()
 	}
 	if err := a.NetworkAllocator.AllocateTask(t); err != nil {
 		return err
@@ -102,6 +104,9 @@ func (a *allocator) DeallocateTask(t *swarmapi.Task) error {
 
 // AllocateAttachment implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateAttachment(n *swarmapi.Node, na *swarmapi.NetworkAttachment) error {
+	if len(na.Addresses) == 0 {
+		defer a.holdFixed([]*swarmapi.NetworkAttachmentConfig{{Target: na.Network.ID}}, nil)()
+	}
 	if err := a.NetworkAllocator.AllocateAttachment(n, na); err != nil {
 		return err
 	}
@@ -130,6 +135,10 @@ func (a *allocator) DeallocateAttachment(n *swarmapi.Node, na *swarmapi.NetworkA
 
 // AllocateService implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateService(s *swarmapi.Service) error {
+	if err := a.requestVIPs(s); err != nil {
+		return err
+	}
+	defer a.holdFixed(s.Spec.Task.Networks, vipsOf(s))()
 	err := a.NetworkAllocator.AllocateService(s)
 	a.book.addService(s)
 	return err
@@ -140,6 +149,7 @@ func (a *allocator) DeallocateService(s *swarmapi.Service) error {
 	for _, u := range a.book.networks {
 		delete(u.services, s.ID)
 	}
+	delete(a.fixed, s.ID)
 	return a.NetworkAllocator.DeallocateService(s)
 }
 
@@ -169,10 +179,8 @@ func (b *addressBook) of(networkID string) *networkUse {
 
 func (b *addressBook) addTask(t *swarmapi.Task) {
 	b.tasks[t.ID] = true
-	for _, na := range t.Networks {
-		if na.Network != nil && len(na.Addresses) > 0 {
-			b.of(na.Network.ID).tasks[t.ID] = allocatedAddr(na.Addresses[0])
-		}
+	for _, f := range attachedAddrs(t.Networks) {
+		b.of(f.network).tasks[t.ID] = f.addr
 	}
 }
 
@@ -186,12 +194,22 @@ func (b *addressBook) addService(s *swarmapi.Service) {
 	for _, u := range b.networks {
 		delete(u.services, s.ID)
 	}
-	if s.Endpoint == nil {
-		return
+	for _, vip := range vipsOf(s) {
+		b.of(vip.network).services[s.ID] = vip.addr
 	}
-	for _, vip := range s.Endpoint.VirtualIPs {
-		b.of(vip.NetworkID).services[s.ID] = allocatedAddr(vip.Addr)
+}
+
+// isTaken reports whether an address is allocated, other than as the VIP of one service.
+func (b *addressBook) isTaken(f networkAddr, serviceID string) bool {
+	use := b.of(f.network)
+	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
+		for id, addr := range holders {
+			if addr == f.addr && id != serviceID {
+				return true
+			}
+		}
 	}
+	return false
 }
 
 // allocatedAddr parses an address with a prefix length. It returns the zero Addr if s
@@ -285,6 +303,11 @@ func explainWaiting(ctx context.Context, ctl swarmapi.ControlClient, tasks []*sw
 		return err
 	}
 	for _, t := range waiting {
+		for _, f := range fixedAddrs(&t.Spec) {
+			if book.isTaken(f, t.ServiceID) {
+				t.Status.Err = fmt.Sprintf("waiting for the address %s, which is still in use", f.addr)
+			}
+		}
 		for _, na := range t.Spec.Networks {
 			if n := networks[na.Target]; n != nil && t.Status.Err == "" {
 				if err := book.check(t, n); err != nil {

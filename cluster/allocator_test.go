@@ -8,6 +8,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager"
 	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
 
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/private"
 )
 
@@ -67,5 +68,39 @@ func TestForgetVotes(t *testing.T) {
 	b.votes["task"] = []string{"network"}
 	if forgetVotes(m); len(b.votes) > 0 {
 		t.Errorf("the votes are %v", b.votes)
+	}
+}
+
+// An earlier leader may have given a service another VIP than its fixed address. Its tasks announce that one.
+func TestFixedVIPFollowsTasks(t *testing.T) {
+	na, err := newNetworkProvider().NewAllocator(nil)
+	if err == nil {
+		err = na.Allocate(&swarmapi.Network{ID: "n", Spec: swarmapi.NetworkSpec{IPAM: &swarmapi.IPAMOptions{Configs: []*swarmapi.IPAMConfig{{Subnet: "10.9.0.0/24"}}}}})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	service := func(id, fixed string) *swarmapi.Service {
+		on := &swarmapi.NetworkAttachmentConfig{Target: "n", DriverAttachmentOpts: map[string]string{model.OptionFixedAddr: fixed}}
+		return &swarmapi.Service{ID: id, Spec: swarmapi.ServiceSpec{Task: swarmapi.TaskSpec{Networks: []*swarmapi.NetworkAttachmentConfig{on}}}}
+	}
+	want := func(s *swarmapi.Service, vip string) {
+		t.Helper()
+		if !na.IsServiceAllocated(s) {
+			err = na.AllocateService(s)
+		}
+		if err != nil || !na.IsServiceAllocated(s) || len(s.Endpoint.VirtualIPs) != 1 || s.Endpoint.VirtualIPs[0].Addr != vip {
+			t.Fatalf("service %s has %v, want %s: %v", s.ID, s.Endpoint, vip, err)
+		}
+	}
+	db := service("db", "10.9.0.2")
+	db.Endpoint = &swarmapi.Endpoint{VirtualIPs: []*swarmapi.Endpoint_VirtualIP{{NetworkID: "n", Addr: "10.9.0.7/24"}}}
+	want(db, "10.9.0.7/24")
+	want(service("other", ""), "10.9.0.3/24")
+	db.Spec.Task.ForceUpdate++
+	want(db, "10.9.0.2/24")
+	want(service("next", "10.9.0.7"), "10.9.0.7/24")
+	if rival := service("rival", "10.9.0.2"); na.IsServiceAllocated(rival) || na.AllocateService(rival) == nil {
+		t.Errorf("a second service has %v", rival.Endpoint)
 	}
 }

@@ -46,6 +46,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[policy.EngineLabelAnyPublic] = "true"
 	labels[policy.EngineLabelIPv6] = "true"
 	labels[model.EngineLabelHostIP] = "true"
+	labels[model.EngineLabelFixedAddr] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))

@@ -310,53 +310,14 @@ func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, a
 	if n.IPAM == nil || len(n.IPAM.Configs) == 0 {
 		return nil
 	}
-	name := n.Spec.Annotations.Name
-	s, err := spec.SubnetFromAPI(n.IPAM.Configs[0])
-	if err != nil {
+	if err := checkHostAddr(n, addr); err != nil {
 		return err
-	}
-	switch {
-	case !s.Prefix.Contains(addr):
-		return invalid("invalid IP address %s: it is outside the network's subnet %s", addr, s.Prefix)
-	case addr == s.Gateway:
-		return errdefs.Conflict(fmt.Errorf("address %s is the gateway of network %s: choose another one", addr, name))
-	case addr == s.Prefix.Addr() || addr == lastAddr(s.Prefix):
-		return invalid("invalid IP address %s: it is the network or broadcast address of %s", addr, s.Prefix)
 	}
 	ctl, err := a.controlClient()
 	if err != nil {
 		return nil // a worker cannot list the tasks
 	}
-	return checkTaken(ctx, ctl, n.ID, name, addr)
-}
-
-// checkTaken returns an error if a task or a node has the address.
-func checkTaken(ctx context.Context, ctl swarmapi.ControlClient, id, name string, addr netip.Addr) error {
-	taken := func(na *swarmapi.NetworkAttachment) bool {
-		return na != nil && na.Network != nil && na.Network.ID == id && slices.ContainsFunc(na.Addresses, func(s string) bool {
-			p, err := netip.ParsePrefix(s)
-			return err == nil && p.Addr() == addr
-		})
-	}
-	tasks, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{})
-	if err != nil {
-		return err
-	}
-	for _, t := range tasks.Tasks {
-		if t.Status.State <= swarmapi.TaskStateRunning && slices.ContainsFunc(t.Networks, taken) {
-			return errdefs.Conflict(fmt.Errorf("address %s is in use on network %s by %s: choose another one", addr, name, taskName(ctx, ctl, t)))
-		}
-	}
-	nodes, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
-	if err != nil {
-		return err
-	}
-	for _, node := range nodes.Nodes {
-		if slices.ContainsFunc(node.Attachments, taken) {
-			return errdefs.Conflict(fmt.Errorf("address %s is in use on network %s by node %s itself: choose another one", addr, name, node.ID))
-		}
-	}
-	return nil
+	return checkTaken(ctx, ctl, spec.NewSwarm(ctx, ctl), n, addr, func(*swarmapi.Service, *swarmapi.Task) bool { return false })
 }
 
 // lastAddr returns the broadcast address of an IPv4 prefix.

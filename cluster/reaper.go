@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
@@ -52,7 +53,10 @@ func (r *reaper) run(ctx context.Context) {
 				return struct{}{}, err
 			}
 			down.remove(ctx, r.log, ctl, down.due(resp.Nodes, r.NodeID(), time.Now()))
-			return struct{}{}, log.look(ctx, ctl, resp.Nodes)
+			if node := r.raftNode(); node != nil && node.IsLeader() {
+				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
+			}
+			return struct{}{}, errors.Join(err, log.look(ctx, ctl, resp.Nodes))
 		})
 		if err != nil && ctx.Err() == nil {
 			r.log.Debug("cannot check for nodes that are down", "error", err)

@@ -264,7 +264,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
 	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
-		s, warnings, err := a.serviceSpec(ctx, spec.NewSwarm(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
+		s, warnings, err := a.serviceSpec(ctx, ctl, spec.NewSwarm(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
 			return nil, err
 		}
@@ -294,7 +294,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 		}
 		req := spec.Request{Spec: wanted, Current: current, EncodedRegistryAuth: opts.EncodedRegistryAuth, AuthFrom: opts.RegistryAuthFrom}
 		req.Rollback = rollback == swarmapi.UpdateServiceRequest_PREVIOUS
-		s, warnings, err := a.serviceSpec(ctx, spec.NewSwarm(ctx, ctl), req)
+		s, warnings, err := a.serviceSpec(ctx, ctl, spec.NewSwarm(ctx, ctl), req)
 		if err != nil {
 			return nil, err
 		}
@@ -312,7 +312,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 }
 
 // serviceSpec converts and checks the spec of a service.
-func (a *serviceAPI) serviceSpec(ctx context.Context, sw *spec.Swarm, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
+func (a *serviceAPI) serviceSpec(ctx context.Context, ctl swarmapi.ControlClient, sw *spec.Swarm, req spec.Request) (*swarmapi.ServiceSpec, []string, error) {
 	if a.cfg.Tasks == nil {
 		return nil, nil, errNoServices
 	}
@@ -321,7 +321,16 @@ func (a *serviceAPI) serviceSpec(ctx context.Context, sw *spec.Swarm, req spec.R
 		PinImage: a.cfg.PinImage, CheckPorts: a.cfg.CheckPorts, CheckTask: a.cfg.CheckTask, HostNetwork: a.cfg.HostNetwork,
 		Invitations: a.cfg.Invitations,
 	}
-	return m.Service(ctx, sw, req)
+	s, warnings, err := m.Service(ctx, sw, req)
+	if err != nil {
+		return nil, nil, err
+	}
+	check := fixedAddrCheck{ctl: ctl, sw: sw, spec: s, current: req.Current}
+	if req.Rollback && req.Current.PreviousSpec != nil {
+		check.spec = req.Current.PreviousSpec.Copy()
+	}
+	more, err := check.run(ctx)
+	return s, append(warnings, more...), err
 }
 
 // parallelChecks limits the services of a stack that are checked at once. Each may ask a registry.
@@ -341,7 +350,9 @@ func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error
 	if err := assumeNetworks(sw, req.Networks); err != nil {
 		return invalid("%v", err)
 	}
-	errs := make([]error, len(req.Services), len(req.Services)+1)
+	remaining := slices.DeleteFunc(slices.Clone(existing), func(s *swarmapi.Service) bool { return slices.Contains(req.Removed, s.Spec.Annotations.Name) })
+	sw.Services = func() ([]*swarmapi.Service, error) { return remaining, nil }
+	errs := make([]error, len(req.Services), len(req.Services)+2)
 	var group errgroup.Group
 	group.SetLimit(parallelChecks)
 	for i, s := range req.Services {
@@ -354,7 +365,7 @@ func (a *serviceAPI) CheckStack(ctx context.Context, req model.StackCheck) error
 		})
 	}
 	_ = group.Wait() // the errors are in errs
-	return errdefs.InvalidParameter(errors.Join(append(errs, checkStackPorts(req, existing))...))
+	return errdefs.InvalidParameter(errors.Join(append(errs, checkStackPorts(req, remaining), checkStackAddrs(req))...))
 }
 
 // assumeNetworks checks requests for networks, and adds the networks to a view of the swarm.
@@ -384,7 +395,7 @@ func (a *serviceAPI) checkService(ctx context.Context, sw *spec.Swarm, wanted mo
 		req.Current = existing[i]
 	}
 	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
-		s, _, err := a.serviceSpec(ctx, sw, req)
+		s, _, err := a.serviceSpec(ctx, ctl, sw, req)
 		if err == nil && req.Current != nil {
 			err = checkSuccessor(req.Current, s)
 		}
@@ -417,7 +428,7 @@ func checkSuccessor(current *swarmapi.Service, s *swarmapi.ServiceSpec) error {
 func checkStackPorts(req model.StackCheck, existing []*swarmapi.Service) error {
 	ports := make(map[string][]swarm.PortConfig) // by service
 	for _, s := range existing {
-		if shown, err := convert.ServiceFromGRPC(*s); err == nil && !slices.Contains(req.Removed, shown.Spec.Name) {
+		if shown, err := convert.ServiceFromGRPC(*s); err == nil {
 			ports[shown.Spec.Name] = shown.Endpoint.Ports
 		}
 	}

@@ -106,6 +106,12 @@ func (c *Client) CheckStack(ctx context.Context, request types.StackCheck) error
 	return err
 }
 
+// ReserveAddresses keeps addresses free for the services of a stack that is being deployed.
+func (c *Client) ReserveAddresses(ctx context.Context, r types.Reservation) error {
+	_, err := call[struct{}](ctx, c, http.MethodPost, "/ovnd/stack/reserve", r)
+	return err
+}
+
 // call makes one request and decodes its answer. Errors that the node answers
 // with have their class of containerd/errdefs and the node's own words.
 func call[T any](ctx context.Context, c *Client, method, path string, body any) (answer T, err error) {

@@ -9,3 +9,7 @@ type StackCheck = model.StackCheck
 
 // A StackService is the Spec of a service in a [StackCheck], with the EncodedRegistryAuth of Docker's API.
 type StackService = model.StackService
+
+// A Reservation is the body of POST /ovnd/stack/reserve. The swarm then gives its Addrs, by network name, only to
+// services that ask for them. It replaces the Stack's earlier reservation; one without addresses ends that.
+type Reservation = model.Reservation

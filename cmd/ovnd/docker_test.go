@@ -237,8 +237,18 @@ func TestLogOptionsWithoutDriver(t *testing.T) {
 func TestAddressOfServiceTasks(t *testing.T) {
 	n := serviceNode(t)
 	n.on("GET /networks/my_net", 0, `{"Id":"n1","Name":"my_net"}`)
-	n.run(t, "service", "create", "-d", "--network", "name=my_net,ip=10.0.1.9", "nginx").want(t, serviceID+"\n",
-		"WARNING: --network my_net: the address has no effect, because the swarm chooses those of tasks\n", 0)
+	create := []string{"service", "create", "-d", "--network", "name=my_net,ip=10.0.1.9", "nginx"}
+	const manager = `[{"Spec":{"Role":"manager"},"Description":{"Hostname":"m1","Engine":{"Labels":{%s}}}}]`
+	for labels, warning := range map[string]string{
+		`"ovnd.fixed-addresses":"true"`: "",
+		"":                              "WARNING: --network my_net: the address has no effect: manager m1 cannot allocate fixed addresses: upgrade or demote it\n",
+	} {
+		n.on("GET /nodes", 0, strings.Replace(manager, "%s", labels, 1))
+		n.run(t, create...).want(t, serviceID+"\n", warning, 0)
+		if body := n.last(t, "POST /services/create").body; strings.Contains(body, `"ovnd.ip":"10.0.1.9"`) != (warning == "") {
+			t.Errorf("with the labels {%s} the node got %s", labels, body)
+		}
+	}
 }
 
 // The exit code and both outputs are those of the command, unchanged.

@@ -48,6 +48,10 @@ var plainForms = []fileForm{
 
 	{keys: `environment: {x-api-key: k}, labels: {x-a: b}, deploy: {labels: {x-team: shop}}`, with6: wasExtension},
 	{keys: `networks: {x-net: }, volumes: ["x-v:/v"]`, top: "networks: {x-net: }\nvolumes: {x-v: {labels: {x-a: b}}}", with6: wasExtension},
+	{
+		keys: `networks: {n: {ipv4_address: 10.78.0.9}}`, top: "networks: {n: {ipam: {config: [{subnet: 10.78.0.0/24}]}}}",
+		with5: wasDropped, with6: "0.6 drops ipv4_address", says: "changes to 10.78.0.9",
+	},
 	{keys: `restart: always`},
 	{keys: `restart: "no"`, with5: wasDropped, says: "it stays down"},
 	{keys: `restart: "on-failure:3"`},

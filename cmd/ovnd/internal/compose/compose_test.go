@@ -92,8 +92,8 @@ func TestConversion(t *testing.T) {
 		{"awaited to its end", Swarm, web(`depends_on: {m: {condition: service_completed_successfully}}}, m: {image: x`), []string{`"Condition":"none"`, `"Service":"s_m"`}},
 		{"Compose runs once", Compose, web(""), []string{`"Condition":"none"`, `"Name":"web"`, `"Attachable":true`}},
 		{"limits", Swarm, web("mem_limit: 1k, cpus: 0.3, scale: 2"), []string{`"NanoCPUs":300000000,"MemoryBytes":1024`, `"Replicas":2`}},
-		{"ignored keys", Swarm, web("privileged: true, x-a: 1, networks: {default: {ipv4_address: 10.0.0.2}}, volumes: ['/a:/a:z']}, db: {image: x, privileged: true"), []string{
-			"services db, web: privileged has no effect", "service web: networks.ipv4_address has no effect", "volumes.bind.selinux", "!x-a",
+		{"ignored keys", Swarm, web("privileged: true, x-a: 1, networks: {default: {ipv6_address: 'fd00::2'}}, volumes: ['/a:/a:z']}, db: {image: x, privileged: true"), []string{
+			"services db, web: privileged has no effect", "service web: networks.ipv6_address has no effect", "volumes.bind.selinux", "!x-a",
 		}},
 		{"bridge", Swarm, []string{"a.yaml", "\ufeffservices: {web: {image: x}}\r\nnetworks:\r\n  default: {driver: bridge, enable_ipv6: true}\r\n---\r\n"}, []string{
 			`"Driver":"overlay"`, "network default: enable_ipv6 has no effect", "!is ignored",

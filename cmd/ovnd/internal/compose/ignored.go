@@ -17,7 +17,7 @@ var applied = map[string]string{
 		"container_name links network_mode security_opt shm_size", // the conversion warns of these, where it drops them
 	"services.*.depends_on.*":                  "condition required",
 	"services.*.deploy.resources.reservations": "cpus memory generic_resources",
-	"services.*.networks.*":                    "aliases driver_opts",
+	"services.*.networks.*":                    "aliases driver_opts ipv4_address",
 	"services.*.ports.*":                       "host_ip mode name protocol published target",
 	"services.*.volumes.*":                     "bind consistency read_only source target tmpfs type volume",
 	"services.*.volumes.*.bind":                "create_host_path propagation",
@@ -34,7 +34,6 @@ var reasons = map[string]string{
 	"devices":        "tasks get no devices of the machine",
 	"enable_ipv6":    "overlay networks have IPv4 only",
 	"expose":         "all ports of a service are open on its networks",
-	"ipv4_address":   "the swarm chooses the addresses of tasks",
 	"ipv6_address":   "overlay networks have IPv4 only",
 	"links":          "services on one network find each other by name",
 	"network_mode":   "the service is on the networks of the key networks, or on the stack's default one",
@@ -46,7 +45,7 @@ var reasons = map[string]string{
 	"shm_size":       "mount a tmpfs of that size at /dev/shm",
 }
 
-// An ignoredKey is a key that has no effect, such as "networks.ipv4_address" of some "services".
+// An ignoredKey is a key that has no effect, such as "networks.ipv6_address" of some "services".
 type ignoredKey struct{ section, key, reason string }
 
 // ignore records that a key of a service has no effect. An empty reason stands for the usual one.

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -11,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 const (
@@ -43,10 +46,30 @@ func (c *converter) attachments(s *types.ServiceConfig) (list []swarm.NetworkAtt
 		if container.NetworkMode(a.Target).IsUserDefined() {
 			a.Aliases = slices.Concat(a.Aliases, names)
 		}
+		if err := c.fixAddr(&a, s.Name, own.Ipv4Address, &defined); err != nil {
+			return nil, err
+		}
 		list = append(list, a)
 	}
 	slices.SortFunc(list, func(a, b swarm.NetworkAttachmentConfig) int { return strings.Compare(a.Target, b.Target) })
 	return list, nil
+}
+
+// fixAddr gives a service the address of the key ipv4_address, if there is one.
+func (c *converter) fixAddr(a *swarm.NetworkAttachmentConfig, service, text string, n *types.NetworkConfig) error {
+	addr, err := netip.ParseAddr(text)
+	switch {
+	case text == "":
+	case err != nil || !addr.Is4():
+		return fmt.Errorf("ipv4_address %q: want an address such as 10.1.0.10", text)
+	case c.isCompose && bool(n.External):
+		c.ignore(service, "networks.ipv4_address", "a test creates the external network itself, with another subnet")
+	default:
+		options := map[string]string{model.OptionFixedAddr: addr.String()}
+		maps.Copy(options, a.DriverOpts)
+		a.DriverOpts = options
+	}
+	return nil
 }
 
 // namesOf returns the aliases that a service has on all its networks.

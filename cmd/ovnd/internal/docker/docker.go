@@ -14,6 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
+	"github.com/ovnd/ovnd/internal/model"
 )
 
 // topCommands are Docker's top-level commands that ovnd has, in the order of the help
@@ -91,7 +93,7 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 	}
 	for _, name := range []string{"create", "update"} {
 		before(cli.Find(service, name), setLogDriver)
-		before(cli.Find(service, name), d.warnAddresses)
+		before(cli.Find(service, name), d.fixAddresses)
 		before(cli.Find(service, name), refuseRepeatedLabels)
 	}
 	d.showReplacements(cli.Find(service, "ls"))
@@ -101,20 +103,28 @@ func (d *dockerCLI) adoptService(service *cobra.Command) {
 	addSidecar(create)
 }
 
-// warnAddresses prints a warning for addresses that the user wants for a service's tasks:
-// Docker's client drops them.
-func (d *dockerCLI) warnAddresses(cmd *cobra.Command, _ []string) error {
-	cmd.Flags().Visit(func(f *pflag.Flag) { // --network or --network-add
-		networks, ok := f.Value.(*opts.NetworkOpt)
-		if !ok {
-			return
+// fixAddresses passes the addresses of --network and --network-add on as driver options: Docker's client drops them.
+func (d *dockerCLI) fixAddresses(cmd *cobra.Command, _ []string) error {
+	flag := cmp.Or(cmd.Flags().Lookup("network"), cmd.Flags().Lookup("network-add"))
+	networks := flag.Value.(*opts.NetworkOpt).Value()
+	for i, n := range networks {
+		if n.IPv6Address.IsValid() || n.MacAddress != "" {
+			fmt.Fprintf(d.err, "WARNING: --%s %s: ip6 and mac-address have no effect, because a service can choose only its IPv4 address\n", flag.Name, n.Target)
 		}
-		for _, n := range networks.Value() {
-			if n.IPv4Address.IsValid() || n.IPv6Address.IsValid() || n.MacAddress != "" {
-				fmt.Fprintf(d.err, "WARNING: --%s %s: the address has no effect, because the swarm chooses those of tasks\n", f.Name, n.Target)
-			}
+		if !n.IPv4Address.IsValid() {
+			continue
 		}
-	})
+		obstacle, err := stack.FixedAddrObstacle(cmd.Context(), d.client)
+		switch {
+		case err != nil:
+			return err
+		case obstacle != "":
+			fmt.Fprintf(d.err, "WARNING: --%s %s: the address has no effect: %s\n", flag.Name, n.Target, obstacle)
+		default:
+			networks[i].DriverOpts = map[string]string{model.OptionFixedAddr: n.IPv4Address.String()}
+			maps.Copy(networks[i].DriverOpts, n.DriverOpts)
+		}
+	}
 	return nil
 }
 

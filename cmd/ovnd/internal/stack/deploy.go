@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"time"
 
 	"github.com/docker/cli/cli/compose/convert"
@@ -64,6 +65,7 @@ type deployment struct {
 	stack *compose.Stack
 
 	newNetworks      []network.CreateRequest
+	newAddrs         map[string][]netip.Addr // fixed ones, by network
 	secrets, configs versions
 	rollouts         []*rollout      // by name
 	pruned           []swarm.Service // to be removed
@@ -83,6 +85,7 @@ func Deploy(ctx context.Context, s *compose.Stack, o Options) error {
 	if err := d.plan(ctx); err != nil {
 		return err
 	}
+	defer d.release(ctx)
 	if err := d.prepare(ctx); err != nil {
 		return err
 	}
@@ -111,6 +114,9 @@ func (d *deployment) prepare(ctx context.Context) error {
 		if err := d.createNetwork(ctx, &n); err != nil {
 			return err
 		}
+	}
+	if err := d.reserve(ctx, d.newAddrs); err != nil {
+		return fmt.Errorf("reserve fixed addresses: %w", err)
 	}
 	if d.NetworksExist != nil {
 		d.NetworksExist()

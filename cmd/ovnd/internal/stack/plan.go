@@ -30,7 +30,7 @@ func (d *deployment) plan(ctx context.Context) (err error) {
 	if d.newNetworks, err = d.planNetworks(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(d.secrets.plan(ctx, d.stack.Secrets), d.configs.plan(ctx, d.stack.Configs), d.checkBuilt(ctx)); err != nil {
+	if err := errors.Join(d.secrets.plan(ctx, d.stack.Secrets), d.configs.plan(ctx, d.stack.Configs), d.checkBuilt(ctx), d.planAddresses(ctx)); err != nil {
 		return err
 	}
 	created, err := d.createBindDirs(ctx) // the manager looks for them

@@ -1,0 +1,266 @@
+package cluster
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/netip"
+	"reflect"
+	"slices"
+
+	gogotypes "github.com/gogo/protobuf/types"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
+	"github.com/moby/swarmkit/v2/manager/state/store"
+
+	"github.com/ovnd/ovnd/cluster/spec"
+	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// A service's fixed address is the one that its name gives: its VIP, or the address of its only task if the name
+// leads there. moby's allocator takes both as requests. But it would give the address away while no task has it, so
+// the allocator holds all fixed addresses whenever it chooses an address for somebody else.
+
+const (
+	// holderID is the owner of the addresses that the allocator holds for a moment.
+	holderID = "ovnd-holder"
+	// reservationPrefix begins the name of the lease that is a stack's [model.Reservation].
+	reservationPrefix = "ovnd-reserved-"
+)
+
+// A networkAddr is an address on the network of an ID.
+type networkAddr struct {
+	network string
+	addr    netip.Addr
+}
+
+// fixedAddrs returns the valid fixed addresses of a spec.
+func fixedAddrs(t *swarmapi.TaskSpec) (list []networkAddr) {
+	for _, na := range t.Networks {
+		if addr, err := netip.ParseAddr(na.DriverAttachmentOpts[model.OptionFixedAddr]); err == nil {
+			list = append(list, networkAddr{na.Target, addr})
+		}
+	}
+	return list
+}
+
+// namesTask reports whether a service's name leads to its task, and not to a VIP.
+func namesTask(s *swarmapi.ServiceSpec) bool {
+	if s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
+		return true
+	}
+	return slices.ContainsFunc(s.Task.Networks, func(na *swarmapi.NetworkAttachmentConfig) bool {
+		return slices.Contains(na.Aliases, directory.AliasSingle)
+	})
+}
+
+func vipsOf(s *swarmapi.Service) (list []networkAddr) {
+	if s.Endpoint != nil {
+		for _, vip := range s.Endpoint.VirtualIPs {
+			list = append(list, networkAddr{vip.NetworkID, allocatedAddr(vip.Addr)})
+		}
+	}
+	return list
+}
+
+func attachedAddrs(attachments []*swarmapi.NetworkAttachment) (list []networkAddr) {
+	for _, na := range attachments {
+		if na != nil && na.Network != nil && len(na.Addresses) > 0 {
+			list = append(list, networkAddr{na.Network.ID, allocatedAddr(na.Addresses[0])})
+		}
+	}
+	return list
+}
+
+// missingVIPs returns the fixed addresses that should be a service's VIPs, and are not yet.
+func missingVIPs(s *swarmapi.Service) []networkAddr {
+	if namesTask(&s.Spec) {
+		return nil
+	}
+	return slices.DeleteFunc(fixedAddrs(&s.Spec.Task), func(f networkAddr) bool { return slices.Contains(vipsOf(s), f) })
+}
+
+// A fixedService is what the allocator knows of a service that has or had fixed addresses.
+type fixedService struct {
+	version uint64
+	addrs   []networkAddr
+	// inherited is the spec of the tasks that run with another VIP, which an earlier leader has allocated. They
+	// announce that one, so it stays until an update replaces them.
+	inherited *swarmapi.TaskSpec
+}
+
+// IsServiceAllocated implements networkallocator.NetworkAllocator. SwarmKit calls it whenever a service has changed,
+// and a new leader calls it for all services before it chooses an address for one, or for a task.
+func (a *allocator) IsServiceAllocated(s *swarmapi.Service, flags ...func(*networkallocator.ServiceAllocationOpts)) bool {
+	known, addrs := a.fixed[s.ID], fixedAddrs(&s.Spec.Task)
+	if known != nil || len(addrs) > 0 {
+		if known == nil {
+			known = new(fixedService)
+			a.fixed[s.ID] = known
+		}
+		if s.Meta.Version.Index < known.version {
+			return true // SwarmKit retries an outdated spec that has failed
+		}
+		known.version, known.addrs = s.Meta.Version.Index, addrs
+		if len(missingVIPs(s)) > 0 && !reflect.DeepEqual(known.inherited, &s.Spec.Task) {
+			return false
+		}
+	}
+	return a.NetworkAllocator.IsServiceAllocated(s, flags...)
+}
+
+// requestVIPs puts a service's fixed addresses in the place of its VIPs, for moby's allocator to confirm. After an
+// error nothing has changed.
+func (a *allocator) requestVIPs(s *swarmapi.Service) error {
+	missing := missingVIPs(s)
+	for _, vip := range vipsOf(s) {
+		_, isAllocated := a.book.of(vip.network).services[s.ID]
+		if known := a.fixed[s.ID]; known != nil && len(missing) > 0 && vip.addr.IsValid() && !isAllocated {
+			known.inherited = s.Spec.Task.Copy()
+			return nil
+		}
+	}
+	for _, f := range missing {
+		release, err := a.hold(f)
+		if err != nil {
+			return fmt.Errorf("fixed address %s: %w", f.addr, err)
+		}
+		release()
+	}
+	for _, f := range missing {
+		if s.Endpoint == nil {
+			s.Endpoint = new(swarmapi.Endpoint)
+		}
+		vips := s.Endpoint.VirtualIPs
+		if i := slices.IndexFunc(vips, func(vip *swarmapi.Endpoint_VirtualIP) bool { return vip.NetworkID == f.network }); i >= 0 {
+			old := &swarmapi.Service{ID: holderID, Endpoint: &swarmapi.Endpoint{VirtualIPs: vips[i : i+1]}}
+			_ = a.NetworkAllocator.DeallocateService(old) // it only logs errors
+			vips = slices.Delete(vips, i, i+1)
+		}
+		s.Endpoint.VirtualIPs = append(vips, &swarmapi.Endpoint_VirtualIP{NetworkID: f.network, Addr: f.addr.String() + "/32"}) // it corrects the length
+	}
+	return nil
+}
+
+// requestAddrs gives a new task of a service the addresses that its spec requests, and returns them. SwarmKit has done
+// that once, but an allocation that fails erases them.
+func requestAddrs(t *swarmapi.Task) []networkAddr {
+	var requested []networkAddr
+	for _, config := range t.Spec.Networks {
+		for _, na := range t.Networks {
+			if t.ServiceID != "" && len(config.Addresses) > 0 && na.Network.ID == config.Target {
+				na.Addresses = slices.Clone(config.Addresses)
+				addr, _ := netip.ParseAddr(config.Addresses[0]) // the allocator refuses a malformed one
+				requested = append(requested, networkAddr{config.Target, addr})
+			}
+		}
+	}
+	return requested
+}
+
+// hold allocates an address until release is called. It fails if somebody has the address.
+func (a *allocator) hold(f networkAddr) (release func(), err error) {
+	t := &swarmapi.Task{ID: holderID, Networks: []*swarmapi.NetworkAttachment{{Network: &swarmapi.Network{ID: f.network}, Addresses: []string{f.addr.String()}}}}
+	return func() { _ = a.NetworkAllocator.DeallocateTask(t) }, a.NetworkAllocator.AllocateTask(t) // the first fails only without the network
+}
+
+// holdFixed holds the free fixed addresses of some networks, except for those in own, until release is called.
+func (a *allocator) holdFixed(networks []*swarmapi.NetworkAttachmentConfig, own []networkAddr) (release func()) {
+	var releases []func()
+	for _, s := range a.fixed {
+		for _, f := range s.addrs {
+			isNeeded := slices.ContainsFunc(networks, func(n *swarmapi.NetworkAttachmentConfig) bool { return n.Target == f.network })
+			if !isNeeded || slices.Contains(own, f) {
+				continue
+			}
+			if release, err := a.hold(f); err == nil {
+				releases = append(releases, release)
+			}
+		}
+	}
+	return func() {
+		for _, release := range releases {
+			release()
+		}
+	}
+}
+
+// releaseLostAddrs marks the tasks on nodes that are down as ended, if a new task waits for their addresses. SwarmKit
+// would do that after a day. A node that returns stops such a task, like any other that has been replaced.
+func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
+	var lost []*swarmapi.Task
+	s.View(func(tx store.ReadTx) { lost = findLostHolders(tx, nodes) })
+	for _, t := range lost {
+		t.Status.State, t.Status.Message, t.Status.Timestamp = swarmapi.TaskStateShutdown, "its node is down", gogotypes.TimestampNow()
+		if err := s.Update(func(tx store.Tx) error { return store.UpdateTask(tx, t) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.Task) {
+	var awaited []networkAddr
+	waiting, _ := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew)) // it fails only for other selectors
+	for _, t := range waiting {
+		awaited = append(awaited, fixedAddrs(&t.Spec)...)
+	}
+	for _, n := range nodes {
+		if len(awaited) == 0 || n.Status.State != swarmapi.NodeStatus_DOWN {
+			continue
+		}
+		tasks, _ := store.FindTasks(tx, store.ByNodeID(n.ID))
+		for _, t := range tasks {
+			isAwaited := slices.ContainsFunc(attachedAddrs(t.Networks), func(f networkAddr) bool { return slices.Contains(awaited, f) })
+			if isAwaited && t.Status.State <= swarmapi.TaskStateRunning && t.DesiredState > swarmapi.TaskStateRunning {
+				lost = append(lost, t)
+			}
+		}
+	}
+	return lost
+}
+
+// ReserveAddresses keeps the allocator from choosing some addresses. Services that ask for them get them. The
+// reservation is a lease without VIPs, so it also ends with its networks.
+func (a *serviceAPI) ReserveAddresses(ctx context.Context, r model.Reservation) error {
+	_, err := onManager(ctx, a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (any, error) {
+		lease, err := reservationSpec(spec.NewSwarm(ctx, ctl), r)
+		if err != nil {
+			return nil, err
+		}
+		earlier, err := ctl.ListServices(ctx, &swarmapi.ListServicesRequest{Filters: &swarmapi.ListServicesRequest_Filters{Names: []string{lease.Annotations.Name}}})
+		if err == nil && len(earlier.Services) > 0 && isLease(earlier.Services[0]) {
+			err = a.removeLease(ctx, earlier.Services[0].ID)
+		}
+		if err != nil || len(lease.Task.Networks) == 0 {
+			return nil, err
+		}
+		return ctl.CreateService(ctx, &swarmapi.CreateServiceRequest{Spec: lease})
+	})
+	return err
+}
+
+func reservationSpec(sw *spec.Swarm, r model.Reservation) (*swarmapi.ServiceSpec, error) {
+	networks, err := sw.Networks()
+	if err != nil {
+		return nil, err
+	}
+	name := fmt.Sprintf("%s%.16x", reservationPrefix, sha256.Sum256([]byte(r.Stack)))
+	lease := leaseSpec(model.Lease{Name: name, Data: []byte("stack " + r.Stack)})
+	lease.Endpoint = &swarmapi.EndpointSpec{Mode: swarmapi.ResolutionModeDNSRoundRobin}
+	for network, addrs := range r.Addrs {
+		n, err := spec.PickNetwork(networks, network)
+		if err != nil {
+			return nil, err
+		}
+		for _, addr := range addrs {
+			if err := checkHostAddr(n, addr); err != nil {
+				return nil, err
+			}
+			options := map[string]string{model.OptionFixedAddr: addr.String()}
+			lease.Task.Networks = append(lease.Task.Networks, &swarmapi.NetworkAttachmentConfig{Target: n.ID, DriverAttachmentOpts: options})
+		}
+	}
+	return lease, nil
+}
