@@ -97,6 +97,7 @@ type measurement struct {
 	window   time.Duration // measured time
 	interval time.Duration // the window is divided into these for progress and report.Intervals
 	progress func(from, to time.Duration, bytes, packets uint64)
+	members  []*child // the sinks of a multicast group; they count as b's
 }
 
 // An instant holds the values of all counters at one moment.
@@ -112,14 +113,9 @@ func (i *instant) bytes() uint64   { return i.sinks[0].Bytes + i.sinks[1].Bytes 
 func (i *instant) packets() uint64 { return i.sinks[0].Packets + i.sinks[1].Packets }
 
 func (m *measurement) instant() (i instant, err error) {
-	for k, e := range m.plane.ends {
-		if e.sink != nil {
-			if i.sinks[k], err = e.sink.counters(); err != nil {
-				return i, err
-			}
-		}
+	if i, err = m.sinks(); err != nil {
+		return i, err
 	}
-	i.at = time.Now()
 	for k, e := range m.plane.ends {
 		for _, t := range e.tools {
 			u, err := usageOf(t.Process)
@@ -179,10 +175,10 @@ func (m *measurement) started(ctx context.Context, count func() (uint64, error))
 	return nil
 }
 
-// sentBy returns a function that counts the packets sent by a source.
-func sentBy(source *child) func() (uint64, error) {
+// packetsOf returns a function that counts the packets of a source or sink.
+func packetsOf(counter *child) func() (uint64, error) {
 	return func() (uint64, error) {
-		c, err := source.counters()
+		c, err := counter.counters()
 		return c.Packets, err
 	}
 }
@@ -241,6 +237,14 @@ func (m *measurement) sinks() (i instant, err error) {
 				return i, err
 			}
 		}
+	}
+	for _, member := range m.members {
+		c, err := member.counters()
+		if err != nil {
+			return i, err
+		}
+		i.sinks[1].Packets += c.Packets
+		i.sinks[1].Corrupt += c.Corrupt
 	}
 	i.at = time.Now()
 	return i, nil

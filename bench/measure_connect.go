@@ -31,7 +31,7 @@ func (m *measurement) connects(ctx context.Context, request bool) (round report.
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, sentBy(source)); err != nil {
+	if err := m.started(ctx, packetsOf(source)); err != nil {
 		return round, err
 	}
 	if err := m.wait(ctx, m.warmup); err != nil {

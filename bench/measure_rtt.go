@@ -116,7 +116,7 @@ func (m *measurement) echo(ctx context.Context, udp bool) (round report.Round, e
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, sentBy(source)); err != nil {
+	if err := m.started(ctx, packetsOf(source)); err != nil {
 		return round, err
 	}
 	if err := m.wait(ctx, m.window); err != nil {

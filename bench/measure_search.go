@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -50,14 +51,16 @@ func search(size int) test {
 	return test{
 		name: "loss-search", title: fmt.Sprintf("UDP, highest rate without loss (NDR) and with at most %g %% (PDR)", pdrLoss),
 		params: map[string]string{"size": strconv.Itoa(size)}, varies: "size", metrics: searchMetrics,
-		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.search(ctx, size) },
+		measure: func(ctx context.Context, m *measurement) (report.Round, error) {
+			return m.search(ctx, m.plane.ends[1].addr, size)
+		},
 	}
 }
 
-func (m *measurement) search(ctx context.Context, size int) (round report.Round, err error) {
+func (m *measurement) search(ctx context.Context, to netip.AddrPort, size int) (round report.Round, err error) {
 	p := m.plane
 	source, err := startChild(p.ends[0].host, childSpec{Trials: &traffic.Spec{
-		To: p.ends[1].addr, UDPSize: size, Verify: p.setup.verify,
+		To: to, UDPSize: size, Verify: p.setup.verify,
 	}})
 	if err != nil {
 		return round, err
@@ -103,7 +106,7 @@ func (m *measurement) trial(ctx context.Context, source *child, rate float64) (t
 	}
 	return trial{
 		rate: float64(sent.Packets) / (float64(sent.Nanoseconds) / 1e9),
-		loss: lost(sent.Packets, after.packets()-before.packets()),
+		loss: lost(sent.Packets*uint64(max(len(m.members), 1)), after.packets()-before.packets()),
 	}, nil
 }
 

@@ -46,7 +46,7 @@ func (m *measurement) rate(ctx context.Context, size, pps int) (round report.Rou
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, sentBy(source)); err != nil {
+	if err := m.started(ctx, packetsOf(source)); err != nil {
 		return round, err
 	}
 	first, err := source.counters()

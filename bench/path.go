@@ -69,6 +69,7 @@ const (
 	TestUpload    = "upload"   // from the first byte, with small requests beside it
 	TestDownload  = "download" // the same from b to a
 	testCrossName = "iperf3"
+	testFanOut    = "fan-out" // NDR and PDR of multicast
 
 	// Small requests on open connections.
 	testRR      = "rr"       // one connection
@@ -83,7 +84,7 @@ var DefaultSubjects = []string{Ovnd, OvndChaCha, OvndAES}
 // PathTests are all tests of a path, in the order in which they run.
 // DefaultPathTests are those that run by default.
 var (
-	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, TestConnect, TestRequest, testRR, testRRMany, testRRPaced, testRRFull, TestRTT, TestRTTHalf, TestRTTFull, TestUpload, TestDownload}
+	PathTests        = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, testFanOut, TestConnect, TestRequest, testRR, testRRMany, testRRPaced, testRRFull, TestRTT, TestRTTHalf, TestRTTFull, TestUpload, TestDownload}
 	DefaultPathTests = []string{TestTCP, TestTCPMany, TestTCPBoth, TestUDP, TestSearch, testRR, TestRTT, TestRTTHalf, TestRTTFull}
 )
 
@@ -301,6 +302,8 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 			for _, size := range c.sizes(mtu) {
 				out = append(out, search(size))
 			}
+		case testFanOut:
+			out = append(out, fanOut())
 		case TestConnect, TestRequest:
 			out = append(out, connects(name == TestRequest))
 		case testRR:

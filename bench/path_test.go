@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 		}
 	}
 	// These measure speed, so they run alone.
-	lab.SelectLong("RunPath", "RunPathRR", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
+	lab.SelectLong("RunPath", "RunPathRR", "RunPathFanOut", "RunPathNAT", "RunPathIPv6", "RunVIP", "CostOfPath", "CostOfOvnet", "Line", "PassThrough", "Peers", "Verify")
 	os.Exit(m.Run())
 }
 
@@ -139,6 +139,14 @@ func TestRunPathRR(t *testing.T) {
 	cfg.Subjects, cfg.Baselines, cfg.Tests = []string{bench.OvndVIP}, nil, []string{"rr-many", "rr-paced", "rr-full"}
 	if r := run(t, cfg); len(r.Benchmarks) != 4 {
 		t.Errorf("%d benchmarks, want 4", len(r.Benchmarks))
+	}
+}
+
+func TestRunPathFanOut(t *testing.T) {
+	cfg := quick()
+	cfg.Verify, cfg.Subjects, cfg.Baselines, cfg.Tests = true, []string{"ovnd-multicast"}, []string{"kernel-bridge"}, []string{"fan-out"}
+	if r := run(t, cfg); len(r.Benchmarks) != 1 || len(r.Subjects) != 2 || len(r.Notes) > 0 {
+		t.Errorf("%d benchmarks of %+v, with the notes %q", len(r.Benchmarks), r.Subjects, r.Notes)
 	}
 }
 

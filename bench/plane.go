@@ -82,6 +82,7 @@ type plane struct {
 	noFlows  bool           // its nodes keep no flow log
 	offloads []string
 	router   *lab.Host     // between the hosts; nil without LinkNAT
+	members  []*lab.Host   // at b, that can join a multicast group
 	sealed   []*sealedSpec // of nodes behind NAT
 
 	line          *lab.ImpairedLink // nil on a perfect link
@@ -310,6 +311,11 @@ func (p *plane) buildKernel() error {
 func (p *plane) taps(queues int, hosts []*lab.Host, addrs []netip.Addr) (files [][]*os.File, err error) {
 	for i, h := range hosts {
 		err = h.Do(func() error {
+			if len(p.members) > 0 { // as on any network with multicast
+				fs, err := tun.CreateTAP("ov0", encap.EndpointMAC(addrs[i]), p.mtu, queues)
+				files = append(files, fs)
+				return err
+			}
 			fs, watcher, err := tun.Create("ov0", p.mtu, queues)
 			if err != nil {
 				return err

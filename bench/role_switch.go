@@ -37,6 +37,8 @@ type switchSpec struct {
 	ListedSink netip.Addr `json:"listed_sink,omitzero"`
 	Host       *hostSpec  `json:"host,omitempty"`  // nil: no endpoint without a device
 	Rules      *rulesSpec `json:"rules,omitempty"` // nil: no port has rules
+	// Multicast gives the network multicast. The other nodes get the datagrams of all groups.
+	Multicast bool `json:"multicast,omitempty"`
 	// Flows, if not empty, is the directory of the flow log.
 	Flows string `json:"flows,omitempty"`
 	// Sealed, if not nil, makes the network encrypted.
@@ -198,6 +200,12 @@ func (s switchSpec) snapshot() *directory.Snapshot {
 		snap.Endpoints = snap.Endpoints.With(e.Addr, &directory.Endpoint{
 			ID: e.Addr.String(), Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VTEP: e.VTEP,
 		})
+	}
+	if s.Multicast {
+		snap.Multicast, snap.Identities = true, make(map[string]directory.Identity)
+		for vtep, name := range snap.Peers {
+			snap.Identities[name] = directory.Identity{Name: name, VTEP: vtep, Features: directory.OwnFeatures}
+		}
 	}
 	return snap
 }

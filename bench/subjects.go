@@ -61,6 +61,12 @@ const (
 	ovndEgressList = "ovnd-egress-list"
 )
 
+// With the members of a multicast group on the second host.
+const (
+	kernelBridge  = "kernel-bridge"
+	ovndMulticast = "ovnd-multicast"
+)
+
 // A subjectSpec describes a subject that can be measured.
 type subjectSpec struct {
 	name, title string
@@ -74,6 +80,7 @@ type subjectSpec struct {
 var subjects = []subjectSpec{
 	{Veth, "bare veth", report.KindKernel, false, "", (*plane).buildVeth},
 	{Kernel, "kernel VXLAN", report.KindKernel, false, "", (*plane).buildKernel},
+	{kernelBridge, "kernel VXLAN with a bridge", report.KindKernel, false, "", (*plane).buildKernelBridge},
 	{PassThrough, "system calls alone", report.KindPeer, false, "", (*plane).buildPassThrough},
 	{WireGuard, "wireguard-go", report.KindPeer, true, "", (*plane).buildWireGuard},
 	{WireGuardStack, "wireguard-go, tun/netstack", report.KindPeer, true, "", (*plane).buildWireGuardStack},
@@ -86,6 +93,7 @@ var subjects = []subjectSpec{
 	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, "", (*plane).buildManyRules},
 	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, "", (*plane).buildOvnd},
 	{ovndNoFlows, "ovnd, no flow log", report.KindOvnd, false, "", (*plane).buildNoFlows},
+	{ovndMulticast, "ovnd, with multicast", report.KindOvnd, false, "", (*plane).buildMulticast},
 	{OvndChaCha, "ovnd, ChaCha20-Poly1305", report.KindOvnd, true, "", (*plane).buildChaCha},
 	{OvndAES, "ovnd, AES-256-GCM", report.KindOvnd, true, "", (*plane).buildAES},
 	{OvndNAT, "ovnd, AES-256-GCM, through NAT", report.KindOvnd, true, "", (*plane).buildNAT},

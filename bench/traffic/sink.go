@@ -42,6 +42,7 @@ type SinkSpec struct {
 // data. At the next port it greets connections and returns datagrams (see
 // [GreetAddr]). At the third it answers one request on each connection, at the
 // fourth it serves transfers (see [Transfer]), and at the fifth requests on open connections.
+// At a multicast address it joins the group, and only discards datagrams.
 type Sink struct {
 	verify             bool
 	tcp, greet, answer *net.TCPListener
@@ -65,29 +66,32 @@ func NewSink(spec SinkSpec) (_ *Sink, err error) {
 			err = fmt.Errorf("traffic sink: %w", err)
 		}
 	}()
-	if s.tcp, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(addr)); err != nil {
-		return nil, err
+	if addr.Addr().IsMulticast() {
+		s.udp, err = net.ListenMulticastUDP("udp", nil, net.UDPAddrFromAddrPort(addr))
+	} else {
+		err = s.listen(addr)
 	}
-	if s.greet, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(GreetAddr(addr))); err != nil {
-		return nil, err
-	}
-	if s.answer, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(requestAddr(addr))); err != nil {
-		return nil, err
-	}
-	if s.transfers, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(TransferAddr(addr))); err != nil {
-		return nil, err
-	}
-	if s.rr, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(rrAddr(addr))); err != nil {
-		return nil, err
-	}
-	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
-		return nil, err
-	}
-	if s.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr)); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	_ = s.udp.SetReadBuffer(sinkBuffer) // limited by net.core.rmem_max
 	return s, nil
+}
+
+// listen opens all sockets at a unicast address.
+func (s *Sink) listen(addr netip.AddrPort) (err error) {
+	for l, at := range map[**net.TCPListener]netip.AddrPort{
+		&s.tcp: addr, &s.greet: GreetAddr(addr), &s.answer: requestAddr(addr), &s.transfers: TransferAddr(addr), &s.rr: rrAddr(addr),
+	} {
+		if *l, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at)); err != nil {
+			return err
+		}
+	}
+	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
+		return err
+	}
+	s.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
+	return err
 }
 
 // close closes all open sockets.
@@ -120,6 +124,10 @@ func (s *Sink) Run(ctx context.Context) error {
 		s.close()
 		return nil
 	})
+	g.Go(func() error { return stopped(ctx, s.receive()) })
+	if s.tcp == nil { // a member of a group
+		return g.Wait()
+	}
 	g.Go(func() error {
 		for {
 			conn, err := s.tcp.AcceptTCP()
@@ -135,7 +143,6 @@ func (s *Sink) Run(ctx context.Context) error {
 	g.Go(func() error { return transfers.serve(ctx, s.transfers) })
 	g.Go(func() error { return stopped(ctx, s.serveRR(ctx, s.rr)) })
 	g.Go(func() error { return stopped(ctx, s.reflect()) })
-	g.Go(func() error { return stopped(ctx, s.receive()) })
 	return g.Wait()
 }
 
