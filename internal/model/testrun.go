@@ -19,6 +19,8 @@ type TestRun struct {
 	ImageCache string
 	// GossipPort replaces the default port, which another program may have on all addresses.
 	GossipPort uint16
+	// Egress is the value of --egress, which holds for containers without a list of their own. Nil: none.
+	Egress *string
 	// Isolated is set by the node if the machine allows namespaces. Published ports then listen in
 	// the namespace of [TestCommand], and not on the machine.
 	Isolated bool

@@ -4,14 +4,18 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// checkPage checks the page of `ovnd ui`.
-func checkPage(t *testing.T, n *node) {
+func checkPage(t *testing.T, n *node) { n.waitUI(`"name":"web.1"`, `"manager":true`) }
+
+// waitUI waits until the state of the page of `ovnd ui` has some texts.
+func (n *node) waitUI(texts ...string) {
+	t := n.t
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -29,10 +33,15 @@ func checkPage(t *testing.T, n *node) {
 		t.Fatal(err)
 	}
 	base, key, _ := strings.Cut(strings.TrimSpace(url), "#")
-	r := n.program(nil, "curl", "-sS", "-H", "Authorization: Bearer "+key, base+"state")
-	if r.code != 0 || !strings.Contains(r.stdout, `"name":"web.1"`) || !strings.Contains(r.stdout, `"manager":true`) {
-		t.Errorf("the page's state: %+v", r)
-	}
+	n.eventually("the page has its state", func() error {
+		r := n.program(nil, "curl", "-sS", "-H", "Authorization: Bearer "+key, base+"state")
+		for _, text := range texts {
+			if !strings.Contains(r.stdout, text) {
+				return fmt.Errorf("no %s in %+v", text, r)
+			}
+		}
+		return nil
+	})
 }
 
 // TestCapture captures the packets between a task of a service and its client, and

@@ -30,6 +30,17 @@ func egressOf(owner owner, spec *cluster.Task) policy.Egress {
 	}
 }
 
+// firstEgress returns the list of a new task. Under `ovnd test --egress` a container without a label gets that list,
+// unless it uses the network of another task, whose list holds.
+func (r *Runner) firstEgress(req *Request) policy.Egress {
+	e, ofTest := egressOf(req.owner(), req.Spec), r.cfg.Node.Test.Egress
+	if e.Limited || ofTest == nil || req.Container == nil || req.Container.NoNetwork {
+		return e
+	}
+	e, _ = policy.ParseEgress(*ofTest) // `ovnd test` has checked it
+	return e
+}
+
 // recordedEgress returns the list of a task whose record has none. Version 0.6 has enforced the list of a container
 // in spite of the label ovnd.audit, and an upgrade does not change that while the container runs.
 func recordedEgress(owner owner, spec *cluster.Task) policy.Egress {

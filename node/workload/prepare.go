@@ -81,7 +81,7 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	if err != nil {
 		return nil, r.undoCommand(&req, err)
 	}
-	t.setEgress(egressOf(req.owner(), &spec))
+	t.setEgress(r.firstEgress(&req))
 	t.mu.Lock()
 	t.command = cmd
 	t.noIPv6 = labelDisablesIPv6(&spec)

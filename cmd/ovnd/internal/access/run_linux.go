@@ -167,5 +167,12 @@ func (t *TestCommand) Run(ctx context.Context, env, names, args []string) (code 
 	return t.flags.runInSandbox(ctx, t.c, api, &t.job, *t.sandbox)
 }
 
+// KeepSockets lets a command with a list of allowed hosts reach the node's API and the machine's other sockets.
+func (t *TestCommand) KeepSockets() {
+	if t.sandbox != nil {
+		t.sandbox.Private = nil
+	}
+}
+
 // Unlisted returns the entries that the --egress of a command that has run has lacked.
 func (t *TestCommand) Unlisted() []string { return t.job.unlisted }

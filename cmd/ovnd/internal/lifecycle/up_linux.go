@@ -190,10 +190,14 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringSliceVar(&f.resources, "node-generic-resource", nil, "Resource that services can reserve: NAME=COUNT, or NAME=ID for each one; repeat for more")
 	flags.StringVar(&f.test.ImageCache, testCacheFlag, "", `Image cache of a node of "ovnd test"`)
 	flags.Uint16Var(&f.test.GossipPort, "test-gossip-port", 0, `Gossip port of a node of "ovnd test"`)
+	flags.Func("test-egress", `The --egress of "ovnd test"`, func(list string) error {
+		f.test.Egress = &list
+		return nil
+	})
 	flags.BoolVar(&f.private, privateFlag, false, `Listen on loopback alone, as the node that "ovnd compose" starts`)
-	flags.Lookup(privateFlag).Hidden = true
-	flags.Lookup(testCacheFlag).Hidden = true
-	flags.Lookup("test-gossip-port").Hidden = true
+	for _, name := range []string{privateFlag, testCacheFlag, "test-gossip-port", "test-egress"} {
+		flags.Lookup(name).Hidden = true
+	}
 	cli.CompleteValues(cmd, "availability", "active", "pause", "drain")
 	cli.CompleteValues(cmd, "images", node.ImagesFirst, node.ProgramsFirst)
 	cli.CompleteValues(cmd, "seal", "public", "all", "none")

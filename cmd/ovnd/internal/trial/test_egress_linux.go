@@ -3,6 +3,7 @@ package trial
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +14,9 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
+
+// commandInFlows is the command's name in the flow log.
+const commandInFlows = types.FlowContainer + ":" + model.TestCommand
 
 // limitServices gives the list of --egress to the services that have none.
 func (r *testRun) limitServices() error {
@@ -30,15 +34,21 @@ func (r *testRun) limitServices() error {
 	return nil
 }
 
-// printAudit prints the option that allows the hosts of the command, which are given, and of the services without a list.
+// printAudit prints the option that allows the hosts of the command, which are given, and of the services and
+// containers without a list.
 func (r *testRun) printAudit(ctx context.Context, entries []string) {
-	covered := map[string]bool{types.FlowContainer + ":" + model.TestCommand: true} // by the option
+	covered := map[string]bool{commandInFlows: true} // by the option
 	for _, s := range r.stack.Services {
 		covered[s.Spec.Name] = !policy.EgressOf(s.Spec.Labels).Limited
 	}
 	flows, err := r.flows(ctx)
 	if err != nil {
 		fmt.Fprintln(r.c.Err, "WARNING: the hosts of the services are left out:", err)
+	}
+	for i := range flows {
+		if f := &flows[i]; f.FromKind == types.FlowContainer && f.WouldDeny { // the node audits those without a list
+			covered[f.From] = true
+		}
 	}
 	flows = slices.DeleteFunc(flows, func(f types.Flow) bool { return !covered[f.From] || f.Probe || f.Verdict == types.VerdictDenied })
 	for i := range flows {
@@ -47,11 +57,11 @@ func (r *testRun) printAudit(ctx context.Context, entries []string) {
 	access.PrintAudit(r.c.Err, entries, flows)
 }
 
-// printDenied names the hosts that the lists of services have denied. A service may fail for that, or never be ready.
+// printDenied names the hosts that the lists of services and containers have denied. They may fail for that, or never
+// be ready.
 func (r *testRun) printDenied(ctx context.Context) {
 	const maxNamed = 20
-	hasList := func(s compose.Service) bool { return policy.EgressOf(s.Spec.Labels).Enforced() }
-	if r.docker == nil || !slices.ContainsFunc(r.stack.Services, hasList) {
+	if r.docker == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
@@ -60,22 +70,32 @@ func (r *testRun) printDenied(ctx context.Context) {
 	if err != nil {
 		fmt.Fprintln(r.c.Err, "WARNING: cannot tell which hosts the services were denied:", err)
 	}
-	denied := make(map[string][]string) // by service
+	denied := make(map[string][]string) // by client
 	for i := range flows {
-		if f := &flows[i]; f.FromKind == types.FlowService && f.Verdict == types.VerdictDenied && !f.Probe {
+		if f := &flows[i]; f.From != commandInFlows && f.Verdict == types.VerdictDenied && !f.Probe && len(f.Missing) > 0 {
 			denied[f.From] = append(denied[f.From], f.Missing...)
 		}
 	}
-	for _, s := range r.stack.Services {
-		entries := policy.Shorten(denied[s.Spec.Name])
-		if len(entries) == 0 {
-			continue
-		}
-		list := "its label " + policy.LabelEgress
-		if egress := r.flags.egress.Value(); egress.Enforced() && egress == policy.EgressOf(s.Spec.Labels) {
-			list = "--egress"
-		}
-		fmt.Fprintf(r.c.Err, "ovnd: denied %s for service %s: to allow that, add it to %s, with \":PORT\" unless the port is 443\n",
-			strings.Join(entries[:min(len(entries), maxNamed)], ", "), s.Spec.Name, list)
+	for _, name := range slices.Sorted(maps.Keys(denied)) {
+		entries := policy.Shorten(denied[name])
+		client, list := r.listOf(name)
+		fmt.Fprintf(r.c.Err, "ovnd: denied %s for %s: to allow that, add it to %s, with \":PORT\" unless the port is 443\n",
+			strings.Join(entries[:min(len(entries), maxNamed)], ", "), client, list)
 	}
+}
+
+// listOf returns the words for a client in the flow log, and for the place of its list of allowed hosts.
+func (r *testRun) listOf(name string) (client, list string) {
+	const label = "its label " + policy.LabelEgress
+	option := r.flags.egress.Value()
+	i := slices.IndexFunc(r.stack.Services, func(s compose.Service) bool { return s.Spec.Name == name })
+	switch {
+	case i >= 0 && option.Enforced() && option == policy.EgressOf(r.stack.Services[i].Spec.Labels):
+		return "service " + name, "--egress"
+	case i >= 0:
+		return "service " + name, label
+	case option.Enforced():
+		return name, "--egress, or to " + label + " if it has one"
+	}
+	return name, label
 }

@@ -37,6 +37,7 @@ type testFlags struct {
 	nodes    int
 	logs     string
 	egress   access.EgressFlag
+	keepAPI  bool
 }
 
 // NewTestCommand returns `test`.
@@ -63,8 +64,9 @@ The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.
 
---egress limits the command, builds, and the services without the label
-ovnd.egress. Unless it is "audit", the command then cannot reach the swarm's API.`,
+--egress limits the command, builds, and the services and containers without the
+label ovnd.egress. Unless it is "audit", the command then cannot reach the swarm's
+API: docker, Compose and "ovnd fault" need --keep-api.`,
 		Example: `  ovnd test -- make integration
   ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
@@ -83,6 +85,7 @@ ovnd.egress. Unless it is "audit", the command then cannot reach the swarm's API
 	flags.IntVar(&f.nodes, "nodes", 1, "Number of nodes: the manager node1, and the workers node2 and so on")
 	flags.StringVar(&f.logs, "logs", "", "Directory in which to keep the logs of services, containers and nodes, and the flows")
 	f.egress.Register(flags)
+	flags.BoolVar(&f.keepAPI, "keep-api", false, "Hide no sockets under --egress; a command that wants to can then get around the list")
 	return cmd
 }
 
@@ -199,6 +202,9 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	}
 	for _, name := range foreignVariables {
 		_ = os.Unsetenv(name) // the name is valid
+	}
+	if r.flags.keepAPI {
+		command.KeepSockets()
 	}
 	code, err = command.Run(ctx, r.commandEnv(), r.swarmNames(), args)
 	if err == nil {

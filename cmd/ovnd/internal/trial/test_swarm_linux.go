@@ -136,6 +136,9 @@ func (r *testRun) nodeArgs(more ...string) []string {
 		"--test-cache", filepath.Join(r.cache, "images"), "--test-gossip-port", strconv.Itoa(int(r.ports.Gossip)),
 		"--image-dir", r.swarm.ImageDir, "--no-port-mapping",
 	}
+	if list := r.flags.egress.Text(); list != nil {
+		args = append(args, "--test-egress="+*list)
+	}
 	if r.c.LogLevel != "info" {
 		args = append(args, "--log-level", r.c.LogLevel)
 	}

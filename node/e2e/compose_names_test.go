@@ -1,0 +1,75 @@
+package e2e
+
+import (
+	"fmt"
+	"runtime"
+	"testing"
+
+	"github.com/ovnd/ovnd/lab"
+)
+
+// namesFile has a database with two replicas, and clients. It takes the address of a name server outside.
+const namesFile = `name: shop
+x-app: &app {image: "team/app:1", stop_grace_period: 0s, dns: [%s]}
+services:
+  db: {<<: *app, scale: 2}
+  api: {<<: *app, container_name: front, labels: {ovnd.egress: "a.test:7001"}}
+  job: {<<: *app, profiles: [later], entrypoint: [sh, -c], command: [exit 7]}
+  ruled: {<<: *app, profiles: [later], labels: {ovnd.allow.80: api}}
+`
+
+// TestComposeNames uses the network's features by the names of a Compose file.
+func TestComposeNames(t *testing.T) {
+	t.Parallel()
+	lab.Program(t, "curl") // for the image
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	outside := startOutsideHost(t, hosts[2], addrs[2])
+	n := newNode(t, hosts[0], "n1", addrs[0]).up()
+	n.must("image", "load", "-i", saveImage(t, "team/app:1", runtime.GOARCH))
+	n.env = append(n.env, "COMPOSE_FILE="+readableFile(t, "compose.yml", fmt.Sprintf(namesFile, outside.addr)))
+	n.must("compose", "up", "-d")
+	fetch := func() { n.waitSucceeds("exec", "front", "curl", "-fsS", "shop-db-1", "shop-db-2") }
+	fetch()
+
+	n.wantResult(n.run("fault", "job", "db", "--cut", "--", "true"), 125, `ovnd compose create job`)
+	n.wantResult(n.run("compose", "up", "--exit-code-from", "job", "job"), 7)
+	n.wantResult(n.run("compose", "create", "ruled"), 1, `ovnd.allow.80.* protects nothing`)
+
+	// A reset needs no timeout to be seen.
+	const both = `curl -s shop-db-1 >/dev/null; first=$?; curl -s shop-db-2 >/dev/null; echo "curl $first $?"`
+	n.wantResult(n.run("fault", "api", "db:80", "--reset", "--", n.exe, "exec", "front", "sh", "-c", both), 0, `^curl 7 7$`)
+	n.wantResult(n.run("fault", "shop_api", "shop-db-2", "--reset", "--", n.exe, "exec", "front", "sh", "-c", both), 0, `^curl 0 7$`)
+	n.wantResult(n.run("fault", "job", "db", "--reset", "--", n.exe, "compose", "run", "--rm", "-T", "job", both), 0, `^curl 7 7$`)
+	n.wantResult(n.run("fault", "api", outside.addr, "--reset", "--", n.exe, "check", "api", "a.test:7001"), 1, `fault`)
+
+	n.waitChecks("api db:80", `ok +port`)
+	n.waitChecks("api a.test:7001", `ok +port`)
+	n.waitChecks("shop_api b.test:7001", `fail +rules .*ovnd.egress`)
+	for _, from := range []string{"api", "shop_api", "front", "container:front"} {
+		n.waitMentions("shop_api shop_db 80 ok\n", "flows", "--from", from, "--to", "db", "--format", "{{.From}} {{.To}} {{.Port}} {{.VerdictText}}")
+	}
+	n.waitMentions("shop_job", "flows", "--to", "shop-db-2") // its one-off container is gone
+	n.captureFour("db", fetch)
+	n.waitUI(`"id":"compose/shop_db","name":"shop_db","image":"","running":2`, `"name":"shop_api","kind":"service"`, `"sealing":"one node"`)
+
+	n.must("compose", "-p", "other", "create", "db")
+	n.wantResult(n.run("fault", "api", "db", "--cut", "--", "true"), 125, `db is in the stacks other and shop: .* other_db`)
+	n.wantResult(n.run("check", "db", "api:80"), 1, `name one of other_db, shop_db`)
+	n.wantResult(n.run("capture", "db"), 1, `name one of other_db, shop_db`)
+}
+
+// TestComposeUnderTestEgress gives the list of `ovnd test` to the containers that its command starts.
+func TestComposeUnderTestEgress(t *testing.T) {
+	t.Parallel()
+	hosts, addrs := threeMachines(t, "192.0.2.%d", 24)
+	outside := startOutsideHost(t, hosts[2], addrs[2])
+	n := newNode(t, hosts[0], "t", "")
+	n.env = []string{"TMPDIR=" + n.home(), "XDG_CACHE_HOME=", "COMPOSE_FILE=" + readableFile(t, "compose.yml", fmt.Sprintf(namesFile, outside.addr))}
+	run := func(options ...string) result {
+		const lookups = `for name in a.test. b.test.; do getent ahostsv4 $name >/dev/null; echo "$name $?"; done`
+		args := append([]string{"test", "--load", saveImage(t, "team/app:1", runtime.GOARCH)}, options...)
+		return n.run(append(args, "--", n.exe, "compose", "run", "--rm", "-T", "job", lookups)...)
+	}
+	n.wantTest(run("--egress", "audit"), 0, `^b.test. 0$`, `--egress 'a.test,b.test'`)
+	n.wantTest(run("--egress", "a.test", "--keep-api"), 0, `^a.test. 0$`, `^b.test. 2$`, `denied b.test for shop_job`)
+}
