@@ -56,6 +56,9 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		c.allLocked()
 	}
 	n.fib = c.fib.Map()
+	if snap.Multicast {
+		n.groups = c.groupsLocked()
+	}
 	n.faults = s.faultTableLocked(snap)
 	return n
 }
@@ -132,7 +135,7 @@ func (c *compilation) allLocked() {
 		c.setLocked(addr)
 	}
 	for _, sub := range c.snap.Subnets {
-		if b, ok := broadcast(sub.Prefix); ok {
+		if b, ok := sub.Broadcast(); ok {
 			c.setLocked(b)
 		}
 	}
@@ -203,7 +206,7 @@ func (c *compilation) routeLocked(addr netip.Addr) (r route, ok bool) {
 		return route{vip: true}, true
 	}
 	for _, sub := range c.snap.Subnets {
-		if b, ok := broadcast(sub.Prefix); ok && b == addr {
+		if b, ok := sub.Broadcast(); ok && b == addr {
 			return route{group: true}, true
 		}
 	}
@@ -268,16 +271,4 @@ func (s *Switch) isLowest(snap *directory.Snapshot) bool {
 // the underlay's family, or leads through NAT.
 func (s *Switch) foreign(addr netip.Addr) bool {
 	return !s.cfg.NoUnderlay && addr.IsValid() && addr != s.vtep && (addr.Is4() == s.local.Addr().Is4() || s.crosses(addr))
-}
-
-// broadcast returns the directed broadcast address of an IPv4 subnet.
-func broadcast(p netip.Prefix) (netip.Addr, bool) {
-	if !p.Addr().Is4() || p.Bits() > 30 {
-		return netip.Addr{}, false
-	}
-	a := p.Masked().Addr().As4()
-	for i := p.Bits(); i < 32; i++ {
-		a[i/8] |= 0x80 >> (i % 8)
-	}
-	return netip.AddrFrom4(a), true
 }

@@ -165,26 +165,32 @@ func (f *forwarder) impair(p *packet) bool {
 		line.CountRefused(p.plan.Count())
 		return true
 	}
+	f.sendOnLine(p, line, false)
+	return true
+}
+
+// sendOnLine drops or delays a packet. With isCopy it is a copy for p.port: see [delayedFrame].
+func (f *forwarder) sendOnLine(p *packet, line fault.Line, isCopy bool) {
 	f.segments = f.segments[:0]
 	for range p.plan.Count() - 1 {
 		f.segments = append(f.segments, fault.Fate{Size: p.plan.Len()})
 	}
 	f.segments = append(f.segments, fault.Fate{Size: p.plan.LastLen()})
 	now := time.Now()
-	by := line.Send(f.segments, now)
+	d := delayedFrame{port: p.port, isCopy: isCopy, by: line.Send(f.segments, now)}
 
 	first, last := f.segments[0].Wait, f.segments[len(f.segments)-1].Wait
 	hasDrops := slices.ContainsFunc(f.segments, func(s fault.Fate) bool { return s.Verdict != shaper.Arrives })
 	if hasDrops || last-first > maxSpread {
-		f.impairSegments(p, by, now)
+		f.impairSegments(p, d, now)
 	} else {
-		f.delay(delayedFrame{port: p.port, by: by, frame: cloneFrame(p.data()), packets: len(f.segments)}, now.Add(last))
+		d.frame, d.packets = cloneFrame(p.data()), len(f.segments)
+		f.delay(d, now.Add(last))
 	}
-	return true
 }
 
-// impairSegments splits a super-packet whose segments have different fates.
-func (f *forwarder) impairSegments(p *packet, by *fault.Fault, now time.Time) {
+// impairSegments splits a super-packet whose segments have different fates. d lacks their frames.
+func (f *forwarder) impairSegments(p *packet, d delayedFrame, now time.Time) {
 	for i, s := range f.segments {
 		switch s.Verdict {
 		case shaper.Lost:
@@ -192,9 +198,9 @@ func (f *forwarder) impairSegments(p *packet, by *fault.Fault, now time.Time) {
 		case shaper.QueueFull:
 			f.drop(p.port, DropFaultQueue, 1)
 		case shaper.Arrives:
-			frame := make([]byte, pkt.MetaLen+s.Size) // metadata of a complete packet: zeros
-			p.plan.Put(frame[pkt.MetaLen:], nil, 0, i, i+1)
-			f.delay(delayedFrame{port: p.port, by: by, frame: frame, packets: 1}, now.Add(s.Wait))
+			d.frame, d.packets = make([]byte, pkt.MetaLen+s.Size), 1 // metadata of a complete packet: zeros
+			p.plan.Put(d.frame[pkt.MetaLen:], nil, 0, i, i+1)
+			f.delay(d, now.Add(s.Wait))
 		}
 	}
 }

@@ -24,7 +24,8 @@ const (
 
 // A delayedFrame is a super-packet that waits for a fault.
 type delayedFrame struct {
-	port    *Port // its sender
+	port    *Port // its sender, or the receiver of a copy
+	isCopy  bool  // of a multicast or broadcast packet
 	by      *fault.Fault
 	frame   []byte
 	packets int
@@ -203,6 +204,11 @@ func (r *faultRunner) release() time.Time {
 		p := packet{net: r.network(d.port), port: d.port, src: d.port.cfg.MAC, frame: d.frame}
 		if p.net == nil || p.parse() != nil { // parsed before
 			r.drop(d.port, DropNoNetwork, d.packets)
+			continue
+		}
+		if d.isCopy {
+			g := r.groupPacketOf(&p)
+			r.deliverCopy(&g, d.port)
 			continue
 		}
 		p.lookup()

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
 )
 
@@ -202,6 +203,9 @@ type refusal struct {
 func (r *guardRunner) tell(p *Port, g *guard, action firewall.Action, packet []byte, inbound bool) {
 	if action != firewall.Reject && action != firewall.Abort || !g.refusals[senderOf(packet).As4()[3]%refusalLimits].Allow() {
 		return
+	}
+	if n := r.network(p); n != nil && n.isGroup(encap.MAC{}, encap.IPv4(packet).Dst()) {
+		return // RFC 1122 §3.2.2
 	}
 	r.enqueue(refusal{port: p, inbound: inbound, abort: action == firewall.Abort}, packet)
 }

@@ -74,16 +74,27 @@ type groRun struct {
 	partial  bool // inner transport checksums are partial
 }
 
-// A verdict is the decision about a datagram: it is delivered to port, consumed,
-// held, or dropped for the reason why. Without net it belongs to no network.
+// A verdict is the decision about a datagram: it is delivered to port or to its group,
+// consumed, held, or dropped for the reason why. Without net it belongs to no network.
 type verdict struct {
 	net      *network
 	traffic  []traffic // of the sender, by shard
 	port     *Port
 	why      Drop
+	group    bool // it is multicast or broadcast
 	consumed bool
 	held     bool
 	docker   bool // the sender is a Docker node
+}
+
+func (v *verdict) delivers() bool { return v.port != nil || v.group }
+
+// writer returns where a goroutine delivers the datagram.
+func (v *verdict) writer(shard int) pkt.Writer {
+	if v.group {
+		return &v.net.groups.writers[shard]
+	}
+	return &v.port.writers[shard]
 }
 
 func newInbound(f *forwarder, recv *udp.Receiver) *inbound {
@@ -244,7 +255,7 @@ func (w *inbound) checkDatagram(t *table, session *crypto.Session, b []byte) {
 	}
 	r.packets++
 	r.bytes += max(len(b)-prefixLen(session), 0)
-	if r.verdict.port != nil {
+	if r.verdict.delivers() {
 		w.deliver(b, ip)
 	}
 }
@@ -301,7 +312,7 @@ func prefixLen(session *crypto.Session) int {
 	return innerAt
 }
 
-// deliver passes a packet to the port of the run's verdict, through the joiner.
+// deliver passes a packet to the receivers of the run's verdict, through the joiner.
 func (w *inbound) deliver(b []byte, ip encap.IP) {
 	v := &w.run.verdict
 	w.run.joining = w.run.ecn == encap.ECNNotECT
@@ -312,7 +323,7 @@ func (w *inbound) deliver(b []byte, ip encap.IP) {
 	// The metadata overwrites the Ethernet header. The frame may have padding
 	// behind the packet, and priority tags before it.
 	at := cap(b) - cap(ip.Packet) - pkt.MetaLen
-	w.joiner.Add(&v.port.writers[w.shard], b[at:], ip, w.run.partial)
+	w.joiner.Add(v.writer(w.shard), b[at:], ip, w.run.partial)
 }
 
 // decapsulate applies the outer header and the network's options to the inner
@@ -374,7 +385,7 @@ func (w *inbound) endRun() {
 		case r.verdict.consumed:
 			l.consumed.add(r.packets, r.bytes)
 		case r.verdict.held:
-		case r.verdict.port == nil:
+		case !r.verdict.delivers():
 			l.drop(r.verdict.why, r.packets)
 		}
 	}

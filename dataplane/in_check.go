@@ -6,6 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/igmp"
 )
 
 /* Inbound path, second part: what is checked of the first datagram of a run, in this
@@ -69,7 +70,7 @@ func (w *inbound) checkPlainIP(v *verdict, from networkVTEP, dstMAC, srcMAC enca
 		v.why, v.consumed = w.tx.handleND(v.net, from, ip)
 		return
 	}
-	if v.net.isGroup(dstMAC, ip.Dst()) {
+	if v.net.refusesGroup(dstMAC, ip) {
 		v.why = DropMulticast
 		return
 	}
@@ -78,7 +79,7 @@ func (w *inbound) checkPlainIP(v *verdict, from networkVTEP, dstMAC, srcMAC enca
 		return
 	}
 	v.docker = from.docker
-	v.findPort(dstMAC, srcMAC, ip.Dst(), from.static)
+	v.findPort(dstMAC, srcMAC, ip, from.static)
 }
 
 // checkSealed checks the decrypted content of a datagram. ip is set as by checkPlain.
@@ -129,7 +130,7 @@ func (w *inbound) checkSealedIP(v verdict, from *sealedPeer, dstMAC, srcMAC enca
 	_, claimed := v.net.fib.Get(src)
 	why, ok := v.net.mayComeFrom(src, nextHop{node: from})
 	switch {
-	case v.net.isGroup(dstMAC, ip.Dst()):
+	case v.net.refusesGroup(dstMAC, ip):
 		v.why = DropMulticast
 	case !ok:
 		v.why = why
@@ -137,7 +138,7 @@ func (w *inbound) checkSealedIP(v verdict, from *sealedPeer, dstMAC, srcMAC enca
 		v.why, v.held = w.holdUnclaimed(v.net, origin{node: from.crypto}, dstMAC, srcMAC, ip)
 		return v, encap.IP{}
 	default:
-		v.findPort(dstMAC, srcMAC, ip.Dst(), false)
+		v.findPort(dstMAC, srcMAC, ip, false)
 	}
 	return v, ip
 }
@@ -145,6 +146,11 @@ func (w *inbound) checkSealedIP(v verdict, from *sealedPeer, dstMAC, srcMAC enca
 // isGroup reports whether a frame is for more than one endpoint.
 func (n *network) isGroup(mac encap.MAC, dst netip.Addr) bool {
 	return mac.IsMulticast() || n.fib.At(dst).group || isGroup(dst)
+}
+
+// refusesGroup reports whether a frame is for more than one endpoint, and the network does not carry it.
+func (n *network) refusesGroup(mac encap.MAC, ip encap.IP) bool {
+	return n.isGroup(mac, ip.Dst()) && !n.floods(ip)
 }
 
 // mayComeFrom reports whether a packet with the inner source src may come from a peer.
@@ -162,11 +168,15 @@ func (n *network) mayComeFrom(src netip.Addr, from nextHop) (why Drop, ok bool) 
 }
 
 // findPort completes the verdict for a packet whose source was accepted. The packet is
-// delivered if its destination is at a port of this node. static is set if the sender
-// is outside the cluster; only such VTEPs may send to VIPs.
-func (v *verdict) findPort(dstMAC, srcMAC encap.MAC, dst netip.Addr, static bool) {
+// delivered if its destination is a group, or at a port of this node. static is set if the
+// sender is outside the cluster; only such VTEPs may send to VIPs.
+func (v *verdict) findPort(dstMAC, srcMAC encap.MAC, ip encap.IP, static bool) {
+	dst := ip.Dst()
 	r, known := v.net.fib.Get(dst)
 	switch {
+	case v.net.floods(ip):
+		v.consumed = ip.Protocol == igmp.Protocol // a VTEP outside the cluster gets all groups anyway
+		v.group = !v.consumed
 	case r.vip && !static:
 		v.why = DropForeignVIP
 	case r.port != nil && srcMAC == r.mac:

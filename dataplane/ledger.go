@@ -9,7 +9,7 @@ type Drop uint8
 const (
 	// DropMalformed: not an IP packet, or lengths that contradict each other.
 	DropMalformed Drop = iota
-	// DropMulticast: a multicast or broadcast packet; networks carry unicast.
+	// DropMulticast: a multicast or broadcast packet that its network does not carry.
 	DropMulticast
 	// DropSpoofed: a sandbox sent from an address that is not its own.
 	DropSpoofed
@@ -113,6 +113,12 @@ const (
 	DropFault
 	// DropFaultQueue: too many packets wait for the rate or the delay of a fault.
 	DropFaultQueue
+	// DropNoMember: a multicast or broadcast packet without a receiver.
+	DropNoMember
+	// DropMulticastRate: its sender has exceeded the limit of multicast and broadcast packets.
+	DropMulticastRate
+	// DropGroupsFull: an IGMP report of a port that has joined too many groups.
+	DropGroupsFull
 
 	numDrops
 )
@@ -124,7 +130,7 @@ var dropNames = [numDrops]string{
 	"vlan", "ethertype", "wrong_mac", "stolen_source", "foreign_source", "split_horizon", "ecn", "queue",
 	"foreign_vip", "no_hub", "stack_loop", "stack_full", "clear_text", "unknown_session", "bad_sealed", "replayed",
 	"foreign_node", "unclaimed_source", "no_session", "handshake", "vip_full", "no_relay",
-	"denied", "unknown_source", "flows_full", "fault", "fault_queue",
+	"denied", "unknown_source", "flows_full", "fault", "fault_queue", "no_member", "multicast_rate", "groups_full",
 }
 
 // String returns the name that [Stats] and `ovnd status` use.

@@ -22,7 +22,8 @@ Functions stand in the order in which a packet passes them:
 
  1. readPort reads super-packets from a port's queue, and unframe removes Ethernet
     headers (ethernet.go). A stack in this process hands its own to [StackPort.Inject].
- 2. forward parses one and checks source, destination and size.
+ 2. forward parses one and checks source, destination and size. Multicast and
+    broadcast go on in multicast.go.
  3. accept counts it for the flow log, and translate applies NAT to flows to service
     VIPs (package vip).
  4. route applies faults (fault.go) and the rules of ports (firewall.go). nextHop picks
@@ -43,6 +44,7 @@ type packet struct {
 	plan  pkt.Plan  // how it is split into wire packets
 	to    route     // of its destination
 	known bool      // the network has a route to the destination
+	lane  uint8     // tells the copies of a packet apart, so that each next hop has its own batch
 }
 
 // parse reads p.frame, which may come from a raw socket.
@@ -76,6 +78,8 @@ type forwarder struct {
 	fragments  []byte       // memory of tooBigForPath
 	fragmentID uint16       // its last one for a packet with DF
 	segments   []fault.Fate // memory of impair
+	piece      [1]pkt.Iovec // memory of groupPacketOf
+	copies     int          // of multicast and broadcast super-packets, in this turn
 }
 
 // newForwarder returns a forwarder. ring may be nil.
@@ -90,6 +94,7 @@ func newForwarder(s *Switch, shard int, ring *uring.Ring) forwarder {
 func (f *forwarder) flush() {
 	f.tunWriter.flush()
 	f.tx.flush()
+	f.copies = 0
 }
 
 // readPort gives a turn to queue i of the port in a slot. The port may have been closed since the
@@ -114,7 +119,7 @@ func (w *worker) readPort(slot, i int) {
 func (w *worker) readQueue(e *entry, i int, expectsOne bool) (packets int) {
 	q := e.port.queues[i]
 	w.tunReader.begin(1)
-	for sent := 0; packets < turnPackets && sent < turnBytes && !w.tunReader.full(); {
+	for sent, copies := 0, w.copies; packets+w.copies-copies < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
 		bytes, before := 0, w.tunWriter.accepted
@@ -168,10 +173,10 @@ func (f *forwarder) forward(e *entry, frame []byte) {
 	f.forwardPacket(e, frame)
 }
 
-func (f *forwarder) forwardPacket(e *entry, frame []byte) {
-	p := packet{net: e.net, port: e.port, src: e.port.cfg.MAC, frame: frame}
+// countIn parses and counts a port's packet. It returns false if it has dropped the packet.
+func (f *forwarder) countIn(p *packet) bool {
 	err := p.parse()
-	packets, bytes := 1, len(frame)
+	packets, bytes := 1, len(p.frame)
 	if err == nil {
 		packets, bytes = p.plan.Count(), p.plan.WireLen()
 	}
@@ -180,9 +185,15 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 	switch {
 	case err != nil:
 		f.drop(p.port, DropMalformed, packets)
-		return
 	case p.net == nil:
 		f.drop(p.port, DropNoNetwork, packets)
+	}
+	return err == nil && p.net != nil
+}
+
+func (f *forwarder) forwardPacket(e *entry, frame []byte) {
+	p := packet{net: e.net, port: e.port, src: e.port.cfg.MAC, frame: frame}
+	if !f.countIn(&p) {
 		return
 	}
 	if p.port.alias != nil {
@@ -192,11 +203,11 @@ func (f *forwarder) forwardPacket(e *entry, frame []byte) {
 	src := p.ip.Src()
 	switch {
 	case p.to.group || isGroup(p.ip.Dst()):
-		f.drop(p.port, DropMulticast, packets)
+		f.forwardToGroup(&p)
 	case !p.port.has(src) && !p.port.mayBorrow(p.net, src):
-		f.drop(p.port, DropSpoofed, packets)
+		f.drop(p.port, DropSpoofed, p.plan.Count())
 	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port):
-		f.drop(p.port, DropTooBig, packets)
+		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	default:
 		f.accept(&p)

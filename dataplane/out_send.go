@@ -100,7 +100,7 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 	}
 	key.prefix, key.size = len(prefix), key.extra+p.plan.Len()
 	for first, count := 0, p.plan.Count(); first < count; {
-		b := t.batchFor(key, count, hash)
+		b := t.batchFor(key, count, hash+uint32(p.lane))
 		end := min(first+b.room(), count)
 		at := b.n
 		b.n += p.plan.Put(b.buf[at:], prefix, key.extra-key.prefix, first, end)

@@ -46,7 +46,7 @@ func (p *path) setMTULocked(datagram int) {
 func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 	// The fragments of earlier releases' stacks have DF too, and must keep their ID.
 	atomic := !p.ip.Is6() && !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment()
-	if p.ip.Is6() || atomic && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
+	if p.ip.Is6() || atomic && !p.to.group && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, mtu)
 		return
@@ -64,7 +64,7 @@ func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 			encap.IPv4(whole).SetID(f.fragmentID)
 		}
 		for fragment := range encap.IPv4(whole[:n]).Fragments(frame[pkt.MetaLen:], mtu) {
-			part := packet{net: p.net, port: p.port, src: p.src, to: p.to, known: p.known, frame: frame[:pkt.MetaLen+len(fragment)]}
+			part := packet{net: p.net, port: p.port, src: p.src, to: p.to, lane: p.lane, known: p.known, frame: frame[:pkt.MetaLen+len(fragment)]}
 			f.sendFragment(&part)
 		}
 	}

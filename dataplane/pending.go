@@ -136,20 +136,20 @@ func (q *pendingSession) empty() bool {
 }
 
 // holdStranger keeps a frame of a sender that is not on the network yet, if it opens a TCP
-// connection or is sealed. node is nil for VXLAN. It reports whether the frame is held.
+// connection, is for a group, or is sealed. node is nil for VXLAN. It reports whether the frame is held.
 func (w *inbound) holdStranger(n *network, node *crypto.Peer, frame []byte) (held bool) {
 	dst, src, etherType, payload, err := encap.ParseEthernet(frame)
 	if err != nil || src.IsMulticast() || etherType != encap.EtherTypeIPv4 && etherType != encap.EtherTypeIPv6 {
 		return false
 	}
 	ip, err := encap.ParseIP(payload)
-	if err != nil || ip.EtherType() != etherType || n.isGroup(dst, ip.Dst()) || !n.snap.Contains(ip.Src()) {
+	if err != nil || ip.EtherType() != etherType || n.refusesGroup(dst, ip) || !n.snap.Contains(ip.Src()) {
 		return false
 	}
 	from := origin{node: node}
 	if node == nil {
 		// Anyone can send VXLAN: it must leave room for the packets of members.
-		if !isSYN(ip) || n.held.Load() >= maxStrangers {
+		if !isSYN(ip) && !n.floods(ip) || n.held.Load() >= maxStrangers {
 			return false
 		}
 		from.vtep = w.run.from

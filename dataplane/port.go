@@ -20,6 +20,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/igmp"
 )
 
 // PortConfig describes a port: one sandbox's device on one network.
@@ -58,6 +59,7 @@ type Port struct {
 	traffic []traffic             // by shard
 	drops   [numDrops]atomic.Uint64
 	account *account
+	groups  igmp.Host
 
 	ethernet  bool                      // the device has frames: ethernet.go
 	deviceMAC atomic.Pointer[encap.MAC] // of such a device
@@ -285,10 +287,10 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 // frame, if it belongs to a flow to a VIP, and shows the result to the port's meter.
 // It returns false if the NAT table consumed the packet.
 func (w *portWriter) translate(frame []byte, packets, size int) bool {
-	if w.alias != nil {
+	if w.alias != nil && !w.isCopy(frame) {
 		w.alias.In(frame)
 	}
-	if w.flows == nil || !w.flows.Live() || w.flows.In(frame) != vip.Consumed {
+	if w.flows == nil || !w.flows.Live() || w.isCopy(frame) || w.flows.In(frame) != vip.Consumed {
 		w.cfg.Meter.In(frame[pkt.MetaLen:])
 		return true
 	}

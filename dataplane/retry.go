@@ -118,7 +118,7 @@ func (r *retrier) retryPending() (pending bool) {
 		r.retryUnclaimed(n, now)
 		pending = pending || !n.unclaimed.empty() || !n.keyless.empty() || !n.early.empty()
 	}
-	r.tx.flush()
+	r.flush()
 	return pending
 }
 
@@ -171,14 +171,17 @@ func (r *retrier) deliverClaimed(n *network, f *sessionFrame) {
 		var ok bool
 		v.why, ok = n.mayComeFrom(ip.Src(), from)
 		if ok {
-			v.findPort(f.dst, f.src, ip.Dst(), false)
+			v.findPort(f.dst, f.src, ip, false)
 		}
 	}
-	if v.port == nil {
+	switch {
+	case v.group:
+		r.deliverToGroup(n, []pkt.Iovec{pkt.Piece(f.frame)}, 1, len(ip.Packet))
+	case v.consumed:
+		n.ledgers[r.shard].consumed.add(1, len(ip.Packet))
+	case v.port == nil:
 		n.ledgers[r.shard].drop(v.why, 1)
-		return
-	}
-	if w := &v.port.writers[r.shard]; w.admits(1, pkt.Piece(f.frame)) {
-		w.write(f.frame, 1, len(ip.Packet))
+	case v.port.writers[r.shard].admits(1, pkt.Piece(f.frame)):
+		v.port.writers[r.shard].write(f.frame, 1, len(ip.Packet))
 	}
 }

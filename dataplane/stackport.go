@@ -34,6 +34,9 @@ type StackPortConfig struct {
 	// On any other network the hub is the uplink: the default route for the addresses of the
 	// subnets that no port has. A network can have one hub. It needs no Addrs.
 	Hub bool
+	// Multicast lets the stack send and receive multicast and broadcast packets, if the network has them. It joins
+	// groups by IGMP. Deliver gets those packets from any goroutine, and must not call [StackPort.Inject] for them.
+	Multicast bool
 	// Deliver passes one super-packet, after pkt.MetaLen bytes of metadata, to the
 	// stack. It must not keep frame. packets is the number of wire packets that it
 	// stands for. The switch's workers call Deliver and wait for it, so it must not
@@ -68,13 +71,14 @@ type StackPort struct{ port *Port }
 // A stackEnd is the part of a Port that only network stacks have. It takes the place
 // of queues.
 type stackEnd struct {
-	deliver  func(frame []byte, packets int)
-	batch    BatchReceiver                        // may be nil
-	rewrite  func(frame []byte, packets int) bool // may be nil
-	vips     bool
-	balancer vip.Balancer // of flows to the VIPs; may be nil
-	hub      bool
-	queue    *stackQueue // packets of other stacks
+	deliver   func(frame []byte, packets int)
+	batch     BatchReceiver                        // may be nil
+	rewrite   func(frame []byte, packets int) bool // may be nil
+	vips      bool
+	balancer  vip.Balancer // of flows to the VIPs; may be nil
+	hub       bool
+	multicast bool
+	queue     *stackQueue // packets of other stacks
 }
 
 // minInjectors is the minimum number of stack goroutines that can send at the same
@@ -109,7 +113,10 @@ func (s *Switch) AddStackPort(cfg StackPortConfig) (*StackPort, error) {
 			NetworkID: cfg.NetworkID, EndpointID: cfg.EndpointID, Name: cfg.Name,
 			Addrs: cfg.Addrs, MAC: cfg.MAC, MTU: cfg.MTU, Meter: cfg.Meter, Sandbox: cfg.Sandbox,
 		},
-		stack: &stackEnd{deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub},
+		stack: &stackEnd{
+			deliver: cfg.Deliver, batch: cfg.Batch, rewrite: cfg.Rewrite, vips: cfg.VIPs, balancer: cfg.Balancer, hub: cfg.Hub,
+			multicast: cfg.Multicast,
+		},
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,12 +153,19 @@ func (s *Switch) mayAddLocked(p *Port) error {
 // that Deliver takes: Inject never delivers to its own port. After Close it does
 // nothing.
 func (p *StackPort) Inject(frames [][]byte) {
+	p.inject(func(f *forwarder, e *entry) {
+		for _, frame := range frames {
+			f.forward(e, frame)
+		}
+	})
+}
+
+// inject calls forward with an injector and the port's entry, unless the port is closed, and sends the packets.
+func (p *StackPort) inject(forward func(*forwarder, *entry)) {
 	i := p.port.sw.takeInjector()
 	i.epoch.enter()
 	if e := i.sw.entryOf(p.port); e != nil {
-		for _, frame := range frames {
-			i.forward(e, frame)
-		}
+		forward(&i.forwarder, e)
 		i.flush()
 	}
 	i.epoch.leave()

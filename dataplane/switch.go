@@ -60,6 +60,9 @@ type Config struct {
 	// Traversal finds paths to nodes behind NAT, with sealed packets. nil: none can be
 	// reached. It may be a [PathWatcher].
 	Traversal Traversal
+	// Groups is called with the sorted multicast groups that this node's ports have joined on a network, after
+	// each change and at other times. It may keep them, and may be nil.
+	Groups func(networkID string, groups []netip.Addr)
 	// FlowFile keeps the flows to VIPs for the next process, if this one is killed. Empty:
 	// they are not kept.
 	FlowFile string
@@ -101,6 +104,7 @@ type Switch struct {
 	vips      *vipRunner
 	guards    *guardRunner
 	delayed   *faultRunner
+	querier   *querier
 	injectors []*injector
 	sessions  *crypto.Engine // nil: no encrypted networks
 	control   *control
@@ -172,6 +176,7 @@ func New(cfg Config) (*Switch, error) {
 	for i := range injectors {
 		s.injectors = append(s.injectors, newInjector(s, cfg.Workers+1+i))
 	}
+	s.querier = &querier{sw: s, changed: make(chan struct{}, 1)}
 	s.delayed = newFaultRunner(s, shards-5)
 	s.guards = newGuardRunner(s, shards-4)
 	s.relays = newRelayReceiver(s, shards-3)
@@ -205,6 +210,7 @@ func (s *Switch) Run(ctx context.Context) error {
 	g.Go(func() error { return s.vips.run(gctx) })
 	g.Go(func() error { return s.guards.run(gctx) })
 	g.Go(func() error { return s.delayed.run(gctx) })
+	g.Go(func() error { return s.querier.run(gctx) })
 	g.Go(func() error { return s.relays.run(gctx.Done()) })
 	g.Go(func() error {
 		<-gctx.Done()
@@ -349,6 +355,9 @@ func (s *Switch) publishLocked(id string) {
 		s.guards.reviewSoon()
 	}
 	s.retrier.retrySoon()
+	if n := next.networks[id]; n != nil && n.groups != nil {
+		s.querier.checkSoon()
+	}
 }
 
 // installLocked adds a network to a table that is being built. old is its earlier version; nil:
@@ -423,6 +432,11 @@ func (s *Switch) removePlainPeersLocked(t *table) {
 		}
 		for p := range n.from.routesVia {
 			used[p] = true
+		}
+		if n.groups != nil {
+			for _, hop := range n.groups.all.hops {
+				used[hop.vtep] = true
+			}
 		}
 	}
 	for addr, p := range s.plainPeers {

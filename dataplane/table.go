@@ -42,6 +42,8 @@ type network struct {
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
+	// groups is nil unless the network has multicast.
+	groups *groupTable
 	// faults is nil unless an endpoint of the network is at an end of a fault.
 	faults *fault.Table
 	// star marks a network whose packets stay on this node: its ports send only to the
@@ -68,7 +70,7 @@ type route struct {
 	port  *Port
 	via   nextHop
 	mac   encap.MAC
-	group bool // the broadcast address of a subnet
+	group bool // the broadcast address of a subnet, or the route of a copy
 	vip   bool // a service's address, which every node has
 	// awaitsKey is set instead of via while it is not known whether the address's node can seal.
 	awaitsKey bool
@@ -97,6 +99,7 @@ type account struct {
 	keyless    pendingSession // packets for a node whose key gossip has not brought yet
 	early      pendingSession // packets for an address that a young network may still learn
 	held       atomic.Int64   // wire packets that wait for a session, for gossip or for a fault
+	copyLimits copyLimits
 }
 
 // queued returns the number of waiting wire packets.

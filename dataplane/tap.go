@@ -298,7 +298,7 @@ func (w *inbound) datagramTapped(t *table, session *crypto.Session, b []byte) {
 	if v.net != nil {
 		p.NetworkID = v.net.snap.ID
 	}
-	dropped := v.port == nil && !v.consumed && !v.held
+	dropped := !v.delivers() && !v.consumed && !v.held
 	if dropped {
 		p.Drop = v.why.String()
 	}

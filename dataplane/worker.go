@@ -140,6 +140,7 @@ func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 // worker must stop.
 func (w *worker) handle(events []unix.EpollEvent) bool {
 	w.turn++
+	w.copies = 0
 	for _, ev := range events {
 		switch ev.Fd {
 		case wakeEvent:

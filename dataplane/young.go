@@ -26,15 +26,21 @@ func (s *Switch) retryAfterChange(n *network) {
 func (r *retrier) retryEarly(n *network, now time.Time) {
 	ready := func(f *sessionFrame) bool {
 		p, ok := n.reread(f)
+		if ok && n.floods(p.ip) {
+			return !n.awaitsNodes() || now.After(f.until)
+		}
 		return !ok || p.known || !n.snap.Young() || now.After(f.until)
 	}
 	for _, f := range n.early.take(ready) {
-		if p, ok := n.reread(&f); ok && p.known {
+		switch p, ok := n.reread(&f); {
+		case ok && n.floods(p.ip):
+			r.fanOut(&p, n.groups.receiversOf(p.ip.Dst()))
+		case ok && p.known:
 			r.dispatch(&p)
-			r.tunWriter.flush()
-		} else {
+		default:
 			n.ledgers[r.shard].drop(DropNoEndpoint, f.packets)
 		}
+		r.tunWriter.flush()
 	}
 }
 

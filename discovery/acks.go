@@ -127,34 +127,41 @@ func (a *acks) list(now time.Time) (changed bool) {
 	return true
 }
 
-// learn stores the record of a node; value is nil if it was deleted.
-func (a *acks) learn(node string, value []byte) error {
-	delete(a.others, node)
-	if value == nil {
+// learnApplied stores the record of a node; value is nil if it was deleted. It reports whether the
+// snapshot has changed.
+func (n *network) learnApplied(node string, value []byte) (changed bool, err error) {
+	var r *records.AppliedRecord
+	switch _, known := n.acks.others[node]; {
+	case value == nil:
+	case !known && len(n.acks.others) >= maxNodes:
+		err = fmt.Errorf("applied record: more than %d nodes", maxNodes)
+	default:
+		r, err = parseApplied(value)
+	}
+	n.acks.learn(node, r)
+	return n.opts.Multicast && node != n.self.name && n.groups.learn(node, r), err
+}
+
+// learn stores the record of a node, or deletes it if r is nil.
+func (a *acks) learn(node string, r *records.AppliedRecord) {
+	if r == nil {
+		delete(a.others, node)
 		delete(a.progress, node)
-		return nil
-	}
-	draining, err := parseApplied(value)
-	if err != nil {
-		return err
-	}
-	if len(a.others) >= maxNodes {
-		return fmt.Errorf("applied record: more than %d nodes", maxNodes)
+		return
 	}
 	if a.others == nil {
 		a.others, a.progress = make(map[string][]uint64), make(map[string]time.Time)
 	}
-	a.others[node] = draining
+	a.others[node] = r.Draining
 	for w := range a.drains {
-		if w.note(node, draining) {
+		if w.note(node, r.Draining) {
 			a.progress[node] = time.Now()
 		}
 	}
-	return nil
 }
 
 // parseApplied reads and checks an entry of appliedTable.
-func parseApplied(b []byte) ([]uint64, error) {
+func parseApplied(b []byte) (*records.AppliedRecord, error) {
 	var r records.AppliedRecord
 	if len(b) > maxRecord {
 		return nil, fmt.Errorf("applied record of %d bytes", len(b))
@@ -165,10 +172,17 @@ func parseApplied(b []byte) ([]uint64, error) {
 	if !r.Present || len(r.Draining) > maxDraining {
 		return nil, fmt.Errorf("applied record of %d endpoints, present %t", len(r.Draining), r.Present)
 	}
-	return r.Draining, nil
+	if err := checkGroups(r.Groups); err != nil {
+		return nil, fmt.Errorf("applied record: %w", err)
+	}
+	return &r, nil
 }
 
 // marshalApplied encodes this node's entry.
-func marshalApplied(draining []uint64) ([]byte, error) {
-	return proto.Marshal(&records.AppliedRecord{Draining: draining, Present: true})
+func (n *network) marshalApplied() ([]byte, error) {
+	r := &records.AppliedRecord{Draining: n.acks.listed, Present: true}
+	if n.opts.Multicast {
+		n.groups.list(r)
+	}
+	return proto.Marshal(r)
 }

@@ -280,6 +280,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	if old, ok := d.networks[cfg.ID]; ok {
 		n.local, n.entries, n.remote, n.members, n.acks = old.local, old.entries, old.remote, old.members, old.acks
 		n.ownership, n.departedNodes, n.caughtUp, n.learningUntil = old.ownership, old.departedNodes, old.caughtUp, old.learningUntil
+		n.groups = old.groups
 	} else {
 		n.learningUntil = time.Now().Add(learningTimeout)
 		n.rememberIdentities(d.saved.Identities[cfg.ID])
@@ -390,7 +391,7 @@ func (d *Discovery) wanted() (keys []Key, entries map[string]map[string]entry) {
 			}
 		}
 		// This cannot fail: the record has no text.
-		if applied, err := marshalApplied(n.acks.listed); err == nil {
+		if applied, err := n.marshalApplied(); err == nil {
 			m[d.name] = entry{applied: applied, identity: n.identityEntry()}
 		}
 		entries[id] = m

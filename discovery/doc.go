@@ -21,7 +21,7 @@
 //	                          a packet of gossip
 //	ovnd_starting_table       names of endpoints that are starting or unhealthy
 //	ovnd_applied_table        the draining endpoints that a node no longer chooses;
-//	                          [Discovery.Drain] waits for that
+//	                          [Discovery.Drain] waits for that. Also its multicast groups
 //	ovnd_identity_table       keys, host name and features of a node
 //	ovnd_revocation_table     nodes that managers have removed
 //	ovnd_service_table        names of all services, published by managers

@@ -173,7 +173,7 @@ func TestAckTurns(t *testing.T) {
 		if !a.list(now) || a.list(now.Add(turnDuration/2)) {
 			t.Fatalf("turn %d: the record must change once", turn)
 		}
-		record, err := marshalApplied(a.listed)
+		record, err := appliedRecord(a.listed)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,7 +181,7 @@ func TestAckTurns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, id := range listed {
+		for _, id := range listed.Draining {
 			seen[id] = true
 		}
 		now = now.Add(turnDuration)
@@ -330,29 +330,35 @@ func TestAcks(t *testing.T) {
 	}
 }
 
+func appliedRecord(draining []uint64) ([]byte, error) {
+	return (&network{acks: acks{listed: draining}}).marshalApplied()
+}
+
 // FuzzAppliedRecord: an accepted record is limited and does not change when it is
 // encoded again.
 func FuzzAppliedRecord(f *testing.F) {
 	for _, set := range [][]uint64{nil, {drainID("a")}, make([]uint64, maxDraining)} {
-		b, err := marshalApplied(set)
+		b, err := appliedRecord(set)
 		if err != nil || len(b) == 0 || len(b) > 1200 {
 			f.Fatalf("%d endpoints: %d bytes, %v", len(set), len(b), err)
 		}
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		set, err := parseApplied(b)
+		r, err := parseApplied(b)
 		if err != nil {
 			return
 		}
+		new(groups).learn("node", r)
+		set := r.Draining
 		if len(set) > maxDraining {
 			t.Fatalf("accepted %d endpoints", len(set))
 		}
-		again, err := marshalApplied(set)
+		again, err := appliedRecord(set)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m, err := parseApplied(again); err != nil || !reflect.DeepEqual(m, set) {
+		if m, err := parseApplied(again); err != nil || !reflect.DeepEqual(m.Draining, set) {
 			t.Fatalf("%x became %x, %v", set, m, err)
 		}
 	})

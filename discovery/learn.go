@@ -46,7 +46,7 @@ func (n *network) learn(table, id string, value []byte) (changed bool, err error
 	}
 	switch table {
 	case appliedTable:
-		return false, n.acks.learn(id, value)
+		return n.learnApplied(id, value)
 	case identityTable:
 		changed, err = n.learnIdentity(id, value)
 		// The endpoints of a plain network do not depend on identities, so these wait for

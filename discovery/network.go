@@ -49,6 +49,7 @@ type network struct {
 	legacy       map[string]bool               // see directory.Snapshot
 	members      map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address
 	acks         acks
+	groups       groups
 	serviceNames map[string]struct{} // of all services on the network, in lower case
 
 	caughtUp      bool      // the entries that gossip had when the network was joined have been read

@@ -408,7 +408,7 @@ func TestNetworkLearned(t *testing.T) {
 	n := newTestNetwork(t)
 	docker, ovnd := netip.MustParseAddr("192.0.2.11"), netip.MustParseAddr("192.0.2.12")
 	n.setMembers(map[netip.Addr]string{ownVTEP: n.self.name, docker: "5cd547ec3efb", ovnd: "ovndbbbbbbbb"})
-	applied, err := marshalApplied(nil)
+	applied, err := n.marshalApplied()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -62,6 +62,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 		Created:     n.cfg.Created,
 		Labels:      n.cfg.Labels,
 		Options:     n.cfg.Options,
+		Groups:      n.groups.others,
 		StaticVTEPs: n.opts.StaticVTEPs,
 		YoungUntil:  n.learningUntil,
 

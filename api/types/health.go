@@ -27,6 +27,7 @@ const (
 	WarnClearText        = "clear-text"
 	WarnNoKeys           = "no-keys"
 	WarnAccessEnded      = "access-ended"
+	WarnNoMulticast      = "no-multicast"
 	WarnFlowLog          = "flow-log"
 	WarnRulesOutdated    = "rules-outdated"
 	WarnRuleUnmatched    = "rule-unmatched"

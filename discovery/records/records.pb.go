@@ -551,7 +551,13 @@ type AppliedRecord struct {
 	Draining []uint64 `protobuf:"fixed64,1,rep,packed,name=draining,proto3" json:"draining,omitempty"`
 	// Always true, so that a record of no endpoints has bytes: NetworkDB takes
 	// one without for none.
-	Present       bool `protobuf:"varint,2,opt,name=present,proto3" json:"present,omitempty"`
+	Present bool `protobuf:"varint,2,opt,name=present,proto3" json:"present,omitempty"`
+	// On a network with multicast: the groups that the node's endpoints have joined,
+	// four bytes each, in ascending order. They are here because a record of their
+	// own would add to each sync.
+	Groups []byte `protobuf:"bytes,3,opt,name=groups,proto3" json:"groups,omitempty"`
+	// groups is complete. Otherwise the node gets all groups.
+	ListsGroups   bool `protobuf:"varint,4,opt,name=lists_groups,json=listsGroups,proto3" json:"lists_groups,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -596,6 +602,20 @@ func (x *AppliedRecord) GetDraining() []uint64 {
 func (x *AppliedRecord) GetPresent() bool {
 	if x != nil {
 		return x.Present
+	}
+	return false
+}
+
+func (x *AppliedRecord) GetGroups() []byte {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *AppliedRecord) GetListsGroups() bool {
+	if x != nil {
+		return x.ListsGroups
 	}
 	return false
 }
@@ -847,10 +867,12 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\x04vtep\x18\x05 \x01(\tR\x04vtep\x12\x1c\n" +
 	"\tsignature\x18\x06 \x01(\fR\tsignature\x12\x1a\n" +
 	"\bhostname\x18\a \x01(\fR\bhostname\x12\x1a\n" +
-	"\bfeatures\x18\b \x01(\x04R\bfeatures\"E\n" +
+	"\bfeatures\x18\b \x01(\x04R\bfeatures\"\x80\x01\n" +
 	"\rAppliedRecord\x12\x1a\n" +
 	"\bdraining\x18\x01 \x03(\x06R\bdraining\x12\x18\n" +
-	"\apresent\x18\x02 \x01(\bR\apresent\"f\n" +
+	"\apresent\x18\x02 \x01(\bR\apresent\x12\x16\n" +
+	"\x06groups\x18\x03 \x01(\fR\x06groups\x12!\n" +
+	"\flists_groups\x18\x04 \x01(\bR\vlistsGroups\"f\n" +
 	"\fEndpointPart\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x14\n" +

@@ -215,7 +215,16 @@ func (l Line) all(yield func(*Fault) bool) {
 
 // LineOf returns the line of a packet after NAT. ok is false if no fault applies. balancer may be nil.
 func (t *Table) LineOf(ip encap.IP, balancer Balancer) (l Line, ok bool) {
-	src, dst, ok := t.membersAt(ip.Src(), ip.Dst())
+	return t.line(ip, ip.Dst(), balancer)
+}
+
+// LineTo is like LineOf for one receiver of a multicast or broadcast packet, whose end may be missing.
+func (t *Table) LineTo(ip encap.IP, receiver netip.Addr) (l Line, ok bool) {
+	return t.line(ip, receiver, nil)
+}
+
+func (t *Table) line(ip encap.IP, to netip.Addr, balancer Balancer) (l Line, ok bool) {
+	src, dst, ok := t.membersAt(ip.Src(), to)
 	if !ok {
 		return l, false
 	}

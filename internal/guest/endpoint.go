@@ -31,6 +31,7 @@ type Endpoint struct {
 	key       string
 	networkID string
 	mtu       int
+	multicast bool
 	deliver   atomic.Pointer[func(frame []byte, packets int)]
 	done      chan struct{}
 
@@ -42,15 +43,27 @@ type Endpoint struct {
 
 // Attach returns a new endpoint without a name on a network; see [Client.Network].
 func (c *Client) Attach(ctx context.Context, network string) (*Endpoint, error) {
+	return c.attach(ctx, network, false)
+}
+
+// AttachMulticast is like Attach for an endpoint that also gets the frames of [wire.WrapCopy].
+func (c *Client) AttachMulticast(ctx context.Context, network string) (*Endpoint, error) {
+	return c.attach(ctx, network, true)
+}
+
+func (c *Client) attach(ctx context.Context, network string, multicast bool) (*Endpoint, error) {
 	snap, err := c.Network(ctx, network)
 	if err != nil {
 		return nil, err
 	}
-	e := &Endpoint{c: c, key: strings.ToLower(rand.Text()[:keyLen]), networkID: snap.ID, mtu: min(snap.MTU, wire.MTU), done: make(chan struct{})}
+	e := &Endpoint{
+		c: c, key: strings.ToLower(rand.Text()[:keyLen]), networkID: snap.ID, mtu: min(snap.MTU, wire.MTU),
+		multicast: multicast && snap.Multicast, done: make(chan struct{}),
+	}
 	if err := c.addEndpoint(e); err != nil {
 		return nil, err
 	}
-	m, err := c.request(ctx, &wire.Message{Attach: &wire.Attach{Endpoint: e.key, Network: snap.ID}})
+	m, err := c.request(ctx, &wire.Message{Attach: &wire.Attach{Endpoint: e.key, Network: snap.ID, Multicast: e.multicast}})
 	if err == nil {
 		if m.Attached == nil || !m.Attached.Addr.Addr().Is4() {
 			err = fmt.Errorf("%w: no address", wire.ErrProtocol)
@@ -139,7 +152,7 @@ func (e *Endpoint) Announce(ctx context.Context, names ...string) error {
 }
 
 func (e *Endpoint) resumeRequest(names []string) *wire.Attach {
-	return &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: names, Pings: true}
+	return &wire.Attach{Endpoint: e.key, Network: e.networkID, Resume: true, Names: names, Pings: true, Multicast: e.multicast}
 }
 
 // hasNames reports whether an endpoint has a DNS name.

@@ -30,6 +30,13 @@ func (w *stackWire) send(frames [][]byte) {
 	}
 }
 
+// sendCopy passes an uplink's copy of a multicast or broadcast packet to the port with the address to.
+func (w *stackWire) sendCopy(to netip.Addr, frame []byte) {
+	if p := w.port.Load(); p != nil {
+		p.InjectCopy(to, frame)
+	}
+}
+
 // connect connects the stack to a new port of the switch.
 func (w *stackWire) connect(sw *dataplane.Switch, cfg dataplane.StackPortConfig) error {
 	p, err := sw.AddStackPort(cfg)

@@ -16,6 +16,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/guest"
+	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
@@ -77,7 +78,7 @@ func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.At
 	if req.IP.IsValid() {
 		return cluster.Attachment{}, cerrdefs.ErrInvalidArgument.WithMessage("a guest cannot choose its address: leave --ip out")
 	}
-	att, err := g.lease(ctx, req.Target)
+	att, err := g.leaseBy(ctx, req.Target, g.client.AttachMulticast)
 	if err != nil {
 		return att, err
 	}
@@ -89,11 +90,15 @@ func (g *guestLeases) attach(ctx context.Context, req AttachRequest) (cluster.At
 }
 
 func (g *guestLeases) lease(ctx context.Context, target string) (cluster.Attachment, error) {
+	return g.leaseBy(ctx, target, g.client.Attach)
+}
+
+func (g *guestLeases) leaseBy(ctx context.Context, target string, attach func(context.Context, string) (*guest.Endpoint, error)) (cluster.Attachment, error) {
 	snap, err := g.client.Network(ctx, target)
 	if err != nil {
 		return cluster.Attachment{}, err
 	}
-	ep, err := g.client.Attach(ctx, snap.ID)
+	ep, err := attach(ctx, snap.ID)
 	if err != nil {
 		return cluster.Attachment{}, err
 	}
@@ -128,8 +133,15 @@ func (g *guestLeases) add(l *guestLease) error {
 		g.used[id] = n
 	}
 	g.byID[l.id] = l
-	n.leases[l.endpoint.Addr().Addr()] = l
-	l.endpoint.SetDeliver(func(frame []byte, _ int) { n.uplink.send([][]byte{frame}) })
+	addr := l.endpoint.Addr().Addr()
+	n.leases[addr] = l
+	l.endpoint.SetDeliver(func(frame []byte, _ int) {
+		if inner, ok := wire.UnwrapCopy(frame); ok {
+			n.uplink.sendCopy(addr, inner)
+		} else {
+			n.uplink.send([][]byte{frame})
+		}
+	})
 	return nil
 }
 

@@ -200,6 +200,7 @@ func (h *health) checkOverlaps() {
 // checkNetworks reports faults of this node's networks, keys and published ports.
 func (h *health) checkNetworks() {
 	h.checkOverlaps()
+	h.checkMulticast()
 	encrypted := slices.ContainsFunc(h.store.Networks(), func(snap *directory.Snapshot) bool { return snap.Encrypted })
 	needsKeys := encrypted || h.Roams() || h.sealsPlain()
 	if s := h.sealing.status(h.sealing.engine.Stats()); s.Error != "" && needsKeys {

@@ -42,6 +42,11 @@ func (p *Port) Edge(f flowtrack.Flow) (flowlog.Edge, bool) {
 }
 
 func (p *Port) outbound(snap *directory.Snapshot, f flowtrack.Flow) flowlog.Edge {
+	if snap.IsGroup(f.Remote.Addr()) {
+		e := p.Owner.EdgeTo(f.Remote.Addr().String(), f.Protocol, f.Remote.Port())
+		e.Decision.Made = true // it needs no allowed host
+		return e
+	}
 	to, known := p.identityAt(snap, f.Remote.Addr())
 	if !known {
 		return p.outside(f)
@@ -67,20 +72,25 @@ func (p *Port) outside(f flowtrack.Flow) flowlog.Edge {
 // Awaits implements meter.Namer.
 func (p *Port) Awaits(addr netip.Addr) bool {
 	snap := p.Store.Load(p.NetworkID)
-	return snap != nil && snap.VIPs.At(addr) == nil && snap.Endpoints.At(addr) == nil && snap.Contains(addr)
+	return snap != nil && snap.VIPs.At(addr) == nil && snap.Endpoints.At(addr) == nil && snap.Contains(addr) && !snap.IsGroup(addr)
 }
 
 // inbound names a flow whose client is on another node. The clients of this node are counted at their own ports.
+// The sender of multicast counts only the group, so each receiver counts its own flow: its rules have to allow that.
 func (p *Port) inbound(snap *directory.Snapshot, f flowtrack.Flow) (e flowlog.Edge, ok bool) {
 	if snap == nil || len(snap.Peers) == 0 { // a network of this node
 		return e, false
 	}
 	client := f.Remote.Addr()
 	ep := snap.Endpoints.At(client)
-	if ep != nil && ep.VTEP == p.VTEP {
-		return e, false
+	e = flowlog.Edge{Protocol: f.Protocol, Port: f.Local.Port()}
+	switch {
+	case snap.IsGroup(f.Local.Addr()):
+	case ep != nil && ep.VTEP == p.VTEP:
+		return flowlog.Edge{}, false
+	default:
+		e.Origin = p.originOf(snap, ep)
 	}
-	e = flowlog.Edge{Protocol: f.Protocol, Port: f.Local.Port(), Origin: p.originOf(snap, ep)}
 	from, known := p.identityAt(snap, client)
 	if !known {
 		from = Identity{flowlog.Party{Name: client.String()}, client.String()}

@@ -142,7 +142,7 @@ func (s *session) attach(req *wire.Attach) (*wire.Attached, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ep, err = s.openEndpoint(req.Endpoint, l, view); err != nil {
+		if ep, err = s.openEndpoint(req, l, view); err != nil {
 			return nil, err
 		}
 	}
@@ -247,14 +247,19 @@ func (s *session) leaseGone(view *view) error {
 	return notFound("the guest was away for so long that its address on network %s was released: start the program again", view.network.Name)
 }
 
-func (s *session) openEndpoint(key string, l model.Lease, view *view) (ep *endpoint, err error) {
-	addr := l.Addrs[view.network.ID]
+func (s *session) openEndpoint(req *wire.Attach, l model.Lease, view *view) (ep *endpoint, err error) {
+	key, addr := req.Endpoint, l.Addrs[view.network.ID]
 	ep = &endpoint{guestID: s.guestID, conns: s.conns, key: key, standsFor: new(atomic.Pointer[string]), leaseID: l.ID, addr: addr, network: view.network, record: directory.Endpoint{
 		ID: randomid.New(), Name: hostLabel(s.name) + "." + key + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
 	}}
 	s.guard(ep)
 	ep.meter = s.g.cfg.Networks.Meter(view.network.ID, addr.Addr(), s.ownerOf(ep))
-	if ep.port, err = s.g.openPort(view.network, &ep.record, ep.meter, s.toGuest, s); err != nil {
+	cfg := dataplane.StackPortConfig{Meter: ep.meter, Deliver: s.toGuest, Batch: s}
+	if req.Multicast && !s.inv.limited() { // groups would let it hear services that its invitation does not name
+		m := groupMember{s, addr.Addr()}
+		cfg.Multicast, cfg.Deliver, cfg.Batch = true, m.deliver, m
+	}
+	if ep.port, err = s.g.openPort(view.network, &ep.record, cfg); err != nil {
 		ep.unguard()
 		return nil, err
 	}
@@ -284,24 +289,20 @@ func hostLabel(name string) string {
 	return label[:min(len(label), maxLabel)]
 }
 
-// openPort adds a port for an endpoint to the switch. It takes over m, even if it fails. m and batch may
-// be nil. The caller must call closePort.
-func (g *Gateway) openPort(
-	network model.Network, ep *directory.Endpoint, m *meter.Meter,
-	deliver func(frame []byte, packets int), batch dataplane.BatchReceiver,
-) (*dataplane.StackPort, error) {
+// openPort adds a port for an endpoint to the switch. It completes cfg from the endpoint, and takes over its
+// meter even if it fails. The caller must call closePort.
+func (g *Gateway) openPort(network model.Network, ep *directory.Endpoint, cfg dataplane.StackPortConfig) (*dataplane.StackPort, error) {
 	snap, err := g.cfg.Networks.Acquire(network)
 	if err != nil {
-		m.Close()
+		cfg.Meter.Close()
 		return nil, err
 	}
-	cfg := dataplane.StackPortConfig{
-		NetworkID: network.ID, EndpointID: ep.ID, Name: ep.Name, MAC: ep.MAC, Addrs: []netip.Addr{ep.Addr}, MTU: snap.MTU,
-		Deliver: deliver, Batch: batch, Meter: m,
-	}
+	cfg.NetworkID, cfg.MTU = network.ID, snap.MTU
+	cfg.EndpointID, cfg.Name = ep.ID, ep.Name
+	cfg.MAC, cfg.Addrs = ep.MAC, []netip.Addr{ep.Addr}
 	port, err := g.cfg.Networks.Switch().AddStackPort(cfg)
 	if err != nil {
-		m.Close()
+		cfg.Meter.Close()
 		g.cfg.Networks.Release(network.ID)
 	}
 	return port, err

@@ -259,7 +259,9 @@ func (p *proxy) open(g *Gateway, addr netip.Prefix, service *model.ServiceOutlin
 		ID: service.ID, HadRules: service.HasRules, Published: p.record.Ports, Connections: p.stack.Connections,
 	})
 	owner := &naming.Owner{Identity: func() naming.Identity { return naming.OfService(service.Name) }, Forwards: true}
-	port, err := g.openPort(p.network, &p.record, g.cfg.Networks.Meter(p.network.ID, addr.Addr(), owner), p.stack.Deliver, nil)
+	port, err := g.openPort(p.network, &p.record, dataplane.StackPortConfig{
+		Meter: g.cfg.Networks.Meter(p.network.ID, addr.Addr(), owner), Deliver: p.stack.Deliver,
+	})
 	if err != nil {
 		p.unprotect()
 		p.stack.Close()

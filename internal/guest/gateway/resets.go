@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/randomid"
@@ -145,7 +146,7 @@ func (p *parking) reset(ep endpoint) {
 	defer g.cfg.Networks.Release(ep.network.ID)
 	ep.record.ID, ep.record.TaskAliases = randomid.New(), nil
 	var err error
-	ep.port, err = g.openPort(ep.network, &ep.record, nil, func(frame []byte, _ int) { ep.conns.Received(frame) }, nil)
+	ep.port, err = g.openPort(ep.network, &ep.record, dataplane.StackPortConfig{Deliver: func(frame []byte, _ int) { ep.conns.Received(frame) }})
 	if err == nil {
 		defer g.closePort(ep.network.ID, ep.port)
 		defer g.withdraw(ep.network.ID, &ep.record)

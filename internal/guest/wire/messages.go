@@ -95,6 +95,8 @@ type Attach struct {
 	Names  []string `json:"names,omitempty"`
 	// Pings promises a ping every NamedKeepAlive while the endpoint has names.
 	Pings bool `json:"pings,omitempty"`
+	// Multicast asks for multicast and broadcast, if the network has them: see [WrapCopy].
+	Multicast bool `json:"multicast,omitempty"`
 }
 
 // Attached answers Attach.

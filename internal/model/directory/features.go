@@ -1,6 +1,7 @@
 package directory
 
 import (
+	"maps"
 	"net/netip"
 	"strings"
 	"unicode"
@@ -27,8 +28,11 @@ const (
 // FeatureFlowLog is set by nodes that count the connections of their clients in a flow log.
 const FeatureFlowLog Features = 1 << 5
 
+// FeatureMulticast is set by nodes that take multicast and broadcast packets on the networks that have them.
+const FeatureMulticast Features = 1 << 6
+
 // OwnFeatures are the features of this version, apart from those that depend on its settings.
-const OwnFeatures = FeaturePathProbes | FeatureReplace
+const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast
 
 // Has reports whether f includes all of want.
 func (f Features) Has(want Features) bool { return f&want == want }
@@ -46,6 +50,19 @@ func CleanHostname(name string) string {
 		return r
 	}, name)
 	return strings.ToValidUTF8(name[:min(len(name), MaxHostname)], "")
+}
+
+// MulticastNodes returns the other nodes on the network that have [FeatureMulticast], by VTEP.
+func (s *Snapshot) MulticastNodes() map[netip.Addr]Identity {
+	nodes := make(map[netip.Addr]Identity, len(s.Identities))
+	for _, identity := range s.Identities {
+		// An earlier node at the same address may still have a record.
+		if _, taken := nodes[identity.VTEP]; !taken || s.Peers[identity.VTEP] == identity.Name {
+			nodes[identity.VTEP] = identity
+		}
+	}
+	maps.DeleteFunc(nodes, func(_ netip.Addr, node Identity) bool { return !node.Features.Has(FeatureMulticast) })
+	return nodes
 }
 
 // Hostnames returns the host names that the other nodes on the network have announced, by

@@ -1,6 +1,8 @@
 package directory
 
 import (
+	"encoding/binary"
+	"math"
 	"net/netip"
 	"slices"
 	"time"
@@ -60,6 +62,10 @@ type Snapshot struct {
 	// until a handshake confirms them. Nodes older than NAT traversal are missing on plain networks.
 	Identities map[string]Identity
 
+	// Groups are the sorted multicast groups that other nodes have joined, by gossip name. A node that is
+	// missing may have joined any.
+	Groups map[string][]netip.Addr
+
 	// Legacy has the gossip names of the peers that are Docker's, or so old that they may have no identity.
 	Legacy map[string]bool
 
@@ -77,6 +83,16 @@ func (s *Snapshot) Young() bool { return time.Now().Before(s.YoungUntil) }
 type Subnet struct {
 	Prefix  netip.Prefix
 	Gateway netip.Addr // invalid if there is none
+}
+
+// Broadcast returns the directed broadcast address of an IPv4 subnet.
+func (s Subnet) Broadcast() (netip.Addr, bool) {
+	if !s.Prefix.Addr().Is4() || s.Prefix.Bits() > 30 {
+		return netip.Addr{}, false
+	}
+	a := s.Prefix.Addr().As4()
+	binary.BigEndian.PutUint32(a[:], binary.BigEndian.Uint32(a[:])|math.MaxUint32>>s.Prefix.Bits())
+	return netip.AddrFrom4(a), true
 }
 
 // An EndpointKind is the purpose of an endpoint.
@@ -169,6 +185,15 @@ type StaticVTEP struct {
 // Lookup returns the endpoint with the inner address a.
 func (s *Snapshot) Lookup(a netip.Addr) (*Endpoint, bool) {
 	return s.Endpoints.Get(a)
+}
+
+// IsGroup reports whether a is a multicast or broadcast address, and the network has multicast. s may be nil.
+func (s *Snapshot) IsGroup(a netip.Addr) bool {
+	if s == nil || !s.Multicast || !a.Is4() {
+		return false
+	}
+	return a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}) ||
+		slices.ContainsFunc(s.Subnets, func(n Subnet) bool { b, _ := n.Broadcast(); return b == a })
 }
 
 // Contains reports whether a is in one of the network's subnets.

@@ -1,0 +1,40 @@
+package overlay
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// checkMulticast reports the nodes that get no multicast on a network that has it.
+func (h *health) checkMulticast() {
+	for _, snap := range h.store.Networks() {
+		if !snap.Multicast {
+			continue
+		}
+		if nodes := withoutMulticast(snap); len(nodes) > 0 {
+			h.add(types.WarnNoMulticast, types.LevelWarning, "Tasks on "+h.list(nodes)+" neither get nor send multicast and broadcast on network "+snap.Name,
+				"Upgrade ovnd there. Docker's nodes have no multicast: keep such tasks off them with --constraint engine.labels.ovnd==true")
+		}
+	}
+}
+
+// withoutMulticast returns the VTEPs of Docker's nodes and of older ones on a network, sorted.
+func withoutMulticast(snap *directory.Snapshot) []netip.Addr {
+	lacking := make(map[netip.Addr]bool)
+	for vtep, name := range snap.Peers {
+		if snap.Legacy[name] || directory.IsDocker(name) {
+			lacking[vtep] = true
+		}
+	}
+	able := snap.MulticastNodes()
+	for _, node := range snap.Identities {
+		if _, ok := able[node.VTEP]; !ok {
+			lacking[node.VTEP] = true
+		}
+	}
+	return slices.SortedFunc(maps.Keys(lacking), netip.Addr.Compare)
+}
