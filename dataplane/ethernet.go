@@ -66,7 +66,7 @@ func (f *forwarder) answerARP(e *entry, payload []byte) {
 		return
 	}
 	if mac, ok := f.resolve(e, a.Target, len(payload)); ok {
-		encap.PutARPReply(f.tx.frame[ether.HeaderLen:], a, mac)
+		encap.PutARPReply(f.tx.icmp[ether.HeaderLen:], a, mac)
 		f.sendAnswer(e.port, a.SenderMAC, mac, encap.EtherTypeARP, encap.ARPLen)
 	}
 }
@@ -92,7 +92,7 @@ func (f *forwarder) handleLinkControl(e *entry, ip encap.IP) {
 	}
 	e.port.learnDeviceMAC(ns.Src, ns.MAC)
 	if mac, ok := f.resolve(e, ns.Target, len(ip.Packet)); ok {
-		dst := encap.PutNA(f.tx.frame[ether.HeaderLen:], ns, mac)
+		dst := encap.PutNA(f.tx.icmp[ether.HeaderLen:], ns, mac)
 		f.sendAnswer(e.port, e.port.destinationMAC(dst), mac, encap.EtherTypeIPv6, encap.NDLen)
 	}
 }
@@ -137,9 +137,9 @@ func (n *network) macOf(a netip.Addr) encap.MAC {
 	return encap.EndpointMAC(a)
 }
 
-// sendAnswer writes a frame to a port. Its payload of size bytes is in f.tx.frame, after room for the header.
+// sendAnswer writes a frame to a port. Its payload of size bytes is in f.tx.icmp, after room for the header.
 func (f *forwarder) sendAnswer(p *Port, dst, src encap.MAC, etherType uint16, size int) {
-	frame, l := f.tx.frame[:ether.HeaderLen+size], &p.account.ledgers[f.shard]
+	frame, l := f.tx.icmp[:ether.HeaderLen+size], &p.account.ledgers[f.shard]
 	pkt.Meta{}.Put(frame)
 	encap.PutEthernet(frame[pkt.MetaLen:], dst, src, etherType)
 	l.originated.add(1, size)
