@@ -17,7 +17,10 @@ const (
 	AdminProhibited Unreachable = 13
 )
 
-const icmpv6Unreachable = 1
+const (
+	icmpv6Unreachable  = 1
+	icmpv6TimeExceeded = 3
+)
 
 // code6 returns the code of ICMPv6 (RFC 4443 §3.1).
 func (u Unreachable) code6() byte {
@@ -38,6 +41,22 @@ func (u Unreachable) code6() byte {
 // much of orig as dst and [MaxFragNeededLen] or [MaxPacketTooBigLen] allow. It returns
 // the size of the error, or 0 if no error may be sent, see [PutFragNeeded].
 func PutUnreachable(dst []byte, orig IP, why Unreachable, src netip.Addr) (n int) {
+	if orig.Is6() {
+		return putError(dst, orig, icmpv6Unreachable, why.code6(), src)
+	}
+	return putError(dst, orig, icmpUnreachable, byte(why), src)
+}
+
+// PutTimeExceeded is [PutUnreachable] for the error "time exceeded in transit" (RFC 792, RFC 4443 §3.3).
+func PutTimeExceeded(dst []byte, orig IP, src netip.Addr) (n int) {
+	if orig.Is6() {
+		return putError(dst, orig, icmpv6TimeExceeded, 0, src)
+	}
+	return putError(dst, orig, icmpTimeExceeded, 0, src)
+}
+
+// putError writes an error of orig's IP version whose header has only a type and a code.
+func putError(dst []byte, orig IP, kind, code byte, src netip.Addr) (n int) {
 	if orig.Is6() != src.Is6() || !mayAnswer(orig) {
 		return 0
 	}
@@ -48,7 +67,7 @@ func PutUnreachable(dst []byte, orig IP, why Unreachable, src netip.Addr) (n int
 		}
 		length := icmpHeaderLen + len(quote)
 		p := PutIPv6(dst, src, orig.Src(), ProtocolICMPv6, defaultTTL, length)
-		putUnreachable(p.Payload(), icmpv6Unreachable, why.code6(), quote, p.PseudoSum(ProtocolICMPv6, length))
+		putErrorMessage(p.Payload(), kind, code, quote, p.PseudoSum(ProtocolICMPv6, length))
 		return len(p)
 	}
 	quote := quoted(dst, orig, IPv4HeaderLen, MaxFragNeededLen)
@@ -58,11 +77,11 @@ func PutUnreachable(dst []byte, orig IP, why Unreachable, src netip.Addr) (n int
 	p := PutIPv4(dst, src, orig.Src(), ProtocolICMP, icmpHeaderLen+len(quote))
 	p[1] = icmpPrecedenceTOS
 	p.UpdateChecksum()
-	putUnreachable(p.Payload(), icmpUnreachable, byte(why), quote, 0)
+	putErrorMessage(p.Payload(), kind, code, quote, 0)
 	return len(p)
 }
 
-func putUnreachable(msg []byte, kind, code byte, quote []byte, pseudo Sum) {
+func putErrorMessage(msg []byte, kind, code byte, quote []byte, pseudo Sum) {
 	binary.BigEndian.PutUint64(msg, uint64(kind)<<56|uint64(code)<<48)
 	copy(msg[icmpHeaderLen:], quote)
 	binary.BigEndian.PutUint16(msg[2:], Checksum(msg, pseudo))

@@ -116,6 +116,8 @@ type Egress struct {
 	flows   *udprelay.Relay[egressFlowKey, *egressFlow] // UDP and ping
 	open    func(protocol uint8, from *clientaddr.Source, to netip.AddrPort) (*datagramSocket, error)
 	source  *clientaddr.Source // of a [Host]; else nil
+	// isRouter is false for a [Host], which traceroute does not see as a hop.
+	isRouter bool
 	// target returns the address to dial from the host for the address that a sandbox
 	// uses, and false if the sandbox must not reach it.
 	target  func(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool)
@@ -165,7 +167,7 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 	if err != nil {
 		return nil, err
 	}
-	e.target = e.Permits
+	e.target, e.isRouter = e.Permits, true
 	if err := e.answerForAll(); err != nil {
 		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)

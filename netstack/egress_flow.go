@@ -50,16 +50,12 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return true
 	}
 	key := egressFlowKey{encap.ProtocolUDP, from, to}
-	f, err := e.flow(key)
+	f, err := e.send(key, 0, p, payload)
 	if errors.Is(err, errEgressRefused) && e.isGateway(to.Addr()) {
 		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false
 	}
-	if err == nil {
-		f.followDF(p)
-		err = f.Send(payload)
-	}
-	if errors.Is(err, unix.EMSGSIZE) {
+	if f != nil && errors.Is(err, unix.EMSGSIZE) {
 		f.tooBig()
 	} else {
 		e.flowFailed(key, 0, err)
@@ -185,6 +181,10 @@ func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
 
 // report passes an ICMP error of the outside on to the client.
 func (f *egressFlow) report(err error) {
+	if f.Patient.Load() {
+		f.reportQueued()
+		return
+	}
 	if errors.Is(err, unix.EMSGSIZE) {
 		f.tooBig()
 		return

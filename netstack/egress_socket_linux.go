@@ -18,7 +18,8 @@ import (
 type datagramSocket struct {
 	*os.File
 	raw syscall.RawConn
-	df  atomic.Bool // datagrams leave with DF
+	df  atomic.Bool  // datagrams leave with DF
+	ttl atomic.Int32 // of the last packet, if that was a probe: see egress_trace.go
 }
 
 // openDatagram opens a connected socket. Only net.ipv4.ping_group_range decides whether

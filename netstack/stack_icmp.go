@@ -67,12 +67,10 @@ func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer)
 	if to.Is6() {
 		key.protocol = encap.ProtocolICMPv6
 	}
-	f, err := e.flow(key)
-	if err == nil {
-		if err = f.Send(req.message); err == nil {
-			e.counters.pings.Add(1)
-		}
-	} else if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EPERM) {
+	f, err := e.send(key, req.seq, p, req.message)
+	if f != nil && err == nil {
+		e.counters.pings.Add(1)
+	} else if f == nil && (errors.Is(err, unix.EACCES) || errors.Is(err, unix.EPERM)) {
 		e.counters.pingsDenied.Add(1)
 	}
 	e.flowFailed(key, req.seq, err)
@@ -138,14 +136,22 @@ func headOfDatagram(client, to netip.AddrPort) (head [8]byte) {
 // unreachablePing sends a client the ICMP error for its echo request with the sequence
 // number seq.
 func (e *Egress) unreachablePing(client, to netip.AddrPort, seq uint16, why encap.Unreachable) {
-	head := [8]byte{uint8(header.ICMPv4Echo)}
 	protocol := encap.ProtocolICMP
 	if to.Addr().Is6() {
-		head[0], protocol = uint8(header.ICMPv6EchoRequest), encap.ProtocolICMPv6
+		protocol = encap.ProtocolICMPv6
+	}
+	e.unreachable(client.Addr(), to.Addr(), protocol, headOfPing(client, seq), why)
+}
+
+// headOfPing returns the header of an echo request.
+func headOfPing(client netip.AddrPort, seq uint16) [8]byte {
+	head := [8]byte{uint8(header.ICMPv4Echo)}
+	if client.Addr().Is6() {
+		head[0] = uint8(header.ICMPv6EchoRequest)
 	}
 	binary.BigEndian.PutUint16(head[4:], client.Port())
 	binary.BigEndian.PutUint16(head[6:], seq)
-	e.unreachable(client.Addr(), to.Addr(), protocol, head, why)
+	return head
 }
 
 // unreachable is sendError for "destination unreachable".

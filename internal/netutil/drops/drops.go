@@ -37,6 +37,8 @@ const (
 	StackBufferFull
 	// StackReassembly: a fragment of a datagram that did not become complete.
 	StackReassembly
+	// TTLExpired: a probe of traceroute whose last hop is the gateway.
+	TTLExpired
 
 	// The switch need not have seen the following ones.
 
@@ -74,7 +76,7 @@ const (
 
 var names = [numReasons]string{
 	"connections_full", "udp_flows_full", "host_socket_full", "no_backend", "port_closed", "egress_refused", "no_socket",
-	"host_send_error", "host_too_big", "stack_malformed", "stack_receive_buffer_full", "stack_reassembly_timeout",
+	"host_send_error", "host_too_big", "stack_malformed", "stack_receive_buffer_full", "stack_reassembly_timeout", "ttl_expired",
 	"published_udp_flows_full", "published_unserved", "published_shortage", "published_answer", "denied",
 	"oversize", "receive_overflow", "task_queue_full",
 	"proxy_foreign_sender", "proxy_malformed", "proxy_flows_full", "proxy_queue_full", "proxy_unreachable", "proxy_answer",

@@ -47,6 +47,8 @@ type Flow struct {
 	Fragile bool
 	// Brief keeps the short timeout of an unanswered flow, which suits pings.
 	Brief bool
+	// Patient keeps the flow after all ICMP errors, as the probes of traceroute need. It may be set at any time.
+	Patient atomic.Bool
 
 	drops     *drops.Counters
 	remove    func()         // from the table
@@ -174,7 +176,7 @@ func (f *Flow) run(ctx context.Context) {
 		datagram, err := in.Next()
 		if err != nil {
 			f.report(err)
-			if f.Fragile || !isICMP(err) {
+			if f.Fragile || !isICMP(err) && !f.isPatientWith(err) {
 				return
 			}
 			continue
@@ -186,6 +188,10 @@ func (f *Flow) run(ctx context.Context) {
 		}
 		f.Answer(datagram)
 	}
+}
+
+func (f *Flow) isPatientWith(err error) bool {
+	return f.Patient.Load() && (neterr.Is(err, syscall.EHOSTUNREACH) || neterr.Is(err, syscall.ENETUNREACH))
 }
 
 // isICMP reports whether err is an ICMP error about one datagram, after which others may pass.
