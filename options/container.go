@@ -65,7 +65,7 @@ var recursion = map[string]answer{
 // resources are the limits of a container, which `docker update` changes too.
 var resources = fields{
 	works:   "Ulimits",
-	checked: "CpusetCpus",
+	checked: "CpusetCpus Devices",
 	ignored: "CPUCount CPUPercent IOMaximumIOps IOMaximumBandwidth",
 	warns: map[string]answer{
 		"Memory":            {"This node cannot limit memory: its cgroup is not delegated. Limitation discarded.", "memory"},
@@ -87,7 +87,6 @@ var resources = fields{
 		"BlkioDeviceWriteBps":  {text: noBlockIO},
 		"BlkioDeviceReadIOps":  {text: noBlockIO},
 		"BlkioDeviceWriteIOps": {text: noBlockIO},
-		"Devices":              {text: noDevices},
 		"DeviceRequests":       {text: noDevices},
 		"DeviceCgroupRules":    {text: noDevices},
 		"CPURealtimePeriod":    {text: noRealtime},
@@ -98,5 +97,5 @@ var resources = fields{
 const (
 	noBlockIO  = "This node cannot limit block I/O: --blkio-weight and --device-… limits have no effect."
 	noRealtime = "Only root may grant real-time scheduling: --cpu-rt-period and --cpu-rt-runtime have no effect."
-	noDevices  = "Without root ovnd cannot give devices to containers: --device and --gpus have no effect."
+	noDevices  = "Without root ovnd cannot give devices to containers: --gpus and --device-cgroup-rule have no effect."
 )

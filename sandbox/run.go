@@ -127,7 +127,7 @@ func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 	defer func() { _ = theirs.Close() }()
 
 	flags := unix.CLONE_NEWUSER | unix.CLONE_NEWNS | unix.CLONE_NEWUTS
-	if protocol.HasOwnNetwork(&cfg.Spec) {
+	if protocol.HasOwnNetwork(&cfg.Spec) && cfg.Container() == nil { // see container.EnterNewNetwork
 		flags |= unix.CLONE_NEWNET
 	}
 	if cfg.PIDNS {

@@ -3,6 +3,8 @@ package sandbox
 import (
 	"context"
 	"net/netip"
+
+	"github.com/ovnd/ovnd/sandbox/sockets"
 )
 
 // Socket returns a non-blocking TCP socket in the sandbox's network namespace, see
@@ -11,6 +13,9 @@ import (
 func (s *Session) Socket(ctx context.Context, from netip.AddrPort) (fd int, err error) {
 	return s.sockets.Take(ctx, from)
 }
+
+// StopSockets makes later calls of Socket fail.
+func (s *Session) StopSockets() { s.sockets.Fail(sockets.ErrNone) }
 
 // receiveSockets receives sockets from the shim.
 func (s *Session) receiveSockets(fds []int) {

@@ -66,6 +66,9 @@ type Spec struct {
 	// JoinNetwork is the process ID of another sandbox's init, whose network this one
 	// shares; 0: none.
 	JoinNetwork int `json:",omitempty"`
+	// NetAdmin marks a network that a container with NET_ADMIN uses. Such a container has /dev/net/tun. The node's
+	// connections reach the network only by its interfaces, where firewall rules and tc expect them.
+	NetAdmin bool `json:",omitempty"`
 	// Private has the directories of the user's nodes, for a command with a list of allowed hosts. Such a command sees
 	// neither these nor the sockets below /run, through which it could ask for a way out.
 	Private []string `json:",omitempty"`

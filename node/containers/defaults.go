@@ -129,7 +129,9 @@ func ineffective(hc *container.HostConfig) (warnings []string) {
 		{hc.PidMode != "" && !hc.PidMode.IsPrivate(), "Containers see only their own processes: --pid has no effect."},
 		{hc.IpcMode.IsContainer(), "A container cannot join the IPC namespace of another: --ipc container has no effect. Mount a volume at /dev/shm in both, or give both --ipc host."},
 		{images.CheckVolumeDriver(hc.VolumeDriver) != nil, "ovnd has only the volume driver local: --volume-driver has no effect."},
-		{slices.ContainsFunc(hc.CapAdd, isNetAdmin), "Containers cannot change their interfaces or firewall rules: --cap-add NET_ADMIN has no effect on them."},
+		{slices.ContainsFunc(hc.CapAdd, isNetAdmin) && hc.NetworkMode.IsHost(), "Only root may change the machine's network: --cap-add NET_ADMIN has no effect with --network host."},
+		{slices.ContainsFunc(hc.Devices, isOtherDevice), "Without root ovnd can give containers no device but /dev/net/tun: --device has no effect."},
+		{slices.ContainsFunc(hc.Devices, isTUN) && !hasTUN(hc), "A container has /dev/net/tun only with --cap-add NET_ADMIN, and not with --network host: --device has no effect."},
 		{propagates(hc), "Later mounts are not passed between the machine and the container: bind-propagation has no effect."},
 		{hc.NetworkMode == network.NetworkHost && len(hc.PortBindings) > 0, "Published ports are discarded when using host network mode"},
 		{(hc.NetworkMode == network.NetworkBridge) && len(hc.Links) > 0, "Links on the default bridge network are deprecated and will be removed in a future release. Use a custom network instead."},
@@ -155,6 +157,19 @@ func propagates(hc *container.HostConfig) bool {
 
 func isNetAdmin(capability string) bool {
 	return strings.TrimPrefix(strings.ToUpper(capability), "CAP_") == "NET_ADMIN"
+}
+
+func isTUN(d container.DeviceMapping) bool {
+	const tun = "/dev/net/tun"
+	return d.PathOnHost == tun && cmp.Or(d.PathInContainer, tun) == tun
+}
+
+func isOtherDevice(d container.DeviceMapping) bool { return !isTUN(d) }
+
+// hasTUN reports whether a container gets /dev/net/tun, which comes with NET_ADMIN.
+func hasTUN(hc *container.HostConfig) bool {
+	adds := func(capability string) bool { return isNetAdmin(capability) || strings.EqualFold(capability, "ALL") }
+	return (hc.Privileged || slices.ContainsFunc(hc.CapAdd, adds)) && !hc.NetworkMode.IsHost()
 }
 
 // Limits of a container's log without --log-opt max-size. Docker keeps all.

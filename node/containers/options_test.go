@@ -56,6 +56,9 @@ func TestCheckedOptions(t *testing.T) {
 		"container.LogConfig.Config": {host(func(hc *container.HostConfig) {
 			hc.LogConfig.Config = map[string]string{"tag": "x"}
 		}), "--log-opt tag has no effect"},
+		"container.Resources.Devices": {host(func(hc *container.HostConfig) {
+			hc.Devices = []container.DeviceMapping{{PathOnHost: "/dev/net/tun"}}
+		}), "only with --cap-add NET_ADMIN"},
 		"container.Resources.CpusetCpus": {host(func(hc *container.HostConfig) { hc.CpusetCpus = "1023" }), "Requested CPUs are not available"},
 		"mount.Mount.Type":               {mounts(mount.Mount{Type: "image"}), "the supported types are"},
 		"mount.BindOptions.Propagation":  {mounts(mount.Mount{Type: mount.TypeBind, Source: "/", BindOptions: &mount.BindOptions{Propagation: "shared"}}), "bind-propagation has no effect"},

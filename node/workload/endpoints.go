@@ -17,6 +17,9 @@ import (
 // connectLocked connects the devices of an init to the switch, and starts its resolver.
 func (t *Task) connectLocked(a sandbox.Attachment) error {
 	t.netPID.Store(int32(a.PID))
+	if t.box.NetAdmin {
+		a.Session.StopSockets()
+	}
 	if t.bare && !t.ownDevice {
 		return t.connectWithoutTUNLocked(a)
 	}

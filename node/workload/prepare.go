@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -74,6 +75,10 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	cmd, err := r.commandOf(ctx, &req, box.Bare)
 	if err != nil {
 		return nil, r.undoCommand(&req, err)
+	}
+	box.NetAdmin = !box.HostNetwork && cmd.Container != nil && slices.Contains(cmd.Container.Confinement.Capabilities, "NET_ADMIN")
+	if box.NetAdmin && req.Container != nil && req.Container.JoinNetwork != nil {
+		req.Container.JoinNetwork.markNetAdmin()
 	}
 	spec := *req.Spec
 	spec.Files = nil
@@ -197,6 +202,20 @@ func (t *Task) shareNetwork(box *sandbox.Spec) {
 	if !own.HostNetwork {
 		box.JoinNetwork = t.init.PID
 	}
+}
+
+// markNetAdmin records that a container with NET_ADMIN shares the task's network.
+func (t *Task) markNetAdmin() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() {
+		return
+	}
+	t.box.NetAdmin = true
+	if t.session != nil {
+		t.session.StopSockets()
+	}
+	t.warn("save its record", t.saveLocked())
 }
 
 // hostEntries parses lines for /etc/hosts. host is the address by which sandboxes reach the

@@ -48,18 +48,16 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 	} else if id.Inodes != nil {
 		return nil, errNoListener
 	}
-	id.enterNamespaces(l, terminal)
-	switch beside := id.Beside; {
-	case beside == nil:
+	id.enterNamespaces(l)
+	if id.Beside == nil {
 		if terminal {
 			if err := mountConsole(l, attr.Files[0]); err != nil {
 				return nil, fmt.Errorf("%s: %w", console, err)
 			}
 		}
 		c.mountProc(l)
-	case id.Namespace == 0 && (id.UID != beside.UID || id.GID != beside.GID):
-		id.enter(l, beside.UID, beside.GID)
 	}
+	id.awaitShim(l, terminal)
 	// Do this while the process has all capabilities, because the directory may belong to
 	// another user.
 	enterDir(l, attr.Dir)
@@ -139,6 +137,11 @@ func (c *Confinement) StartFirst(id Identity, limits []Limit, path string, argv 
 }
 
 func (c *Confinement) start(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr, begin func(pid int) error) (pid int, err error) {
+	done, err := id.findNamespaces()
+	if err != nil {
+		return 0, err
+	}
+	defer done()
 	program, err := c.program(id, limits, path, attr)
 	if err != nil {
 		return 0, err

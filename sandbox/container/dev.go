@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
-// deviceTUN exists only while the sandbox's network is being set up.
+// deviceTUN exists only while the sandbox's network is being set up, unless the container has NET_ADMIN.
 const deviceTUN = "net/tun"
 
 var (

@@ -2,12 +2,13 @@
 // its image expects, on a machine where the user has one user ID and no
 // privilege.
 //
-// The sandbox's shim calls it in two steps:
+// The sandbox's shim calls it in these steps:
 //
 //	user namespace of the sandbox              shim: keeps the network's devices
 //	│  Root.Mount                              layers, /proc, /dev, files, volumes
-//	└─ user, PID and mount namespaces          made by [Confinement.StartFirst], joined by [Confinement.Start]
-//	      process 1, its own /proc             Identity: uid 0, or the image's USER; the user's own uid outside
+//	└─ user and network namespaces             made by [EnterNewNetwork]; uid 0 is the user's own uid outside
+//	   └─ PID and mount namespaces             made by [Confinement.StartFirst], joined by [Confinement.Start]
+//	         process 1, its own /proc          Identity: uid 0, or the image's USER
 //
 // Every file of the root belongs to that one user, whoever that is inside.
 // Programs that expect more users are answered as they expect: see package users. Where a program

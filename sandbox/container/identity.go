@@ -20,14 +20,16 @@ type Identity struct {
 	Groups   []int // further ones
 	Home     string
 	// Namespace is used if the container has several user IDs: a descriptor from
-	// IDs.CommandNamespace. 0: the command gets its own namespace, with only one user
-	// ID.
+	// IDs.CommandNamespace. 0: the container has only one user ID.
 	Namespace int
 	// Beside is the container's command if another one is executed beside it.
 	Beside *Command
 	// Inodes is not nil in a build step with one user ID, whose processes and files get emulated IDs. The
 	// owners of symbolic links are written to it.
 	Inodes io.Writer
+
+	// joined are the namespaces that the launcher enters, in order. They are its descriptors from joinFD on.
+	joined []namespace
 }
 
 // LookupUser finds USER[:GROUP] in the container's own /etc/passwd and /etc/group. An
@@ -95,14 +97,22 @@ func (id *Identity) allGroups() (list []byte) {
 // (PR_SET_DUMPABLE), which its children inherit until they execute a program.
 func (id Identity) enter(l *launch.Launcher, uid, gid int) {
 	l.Call("make a user namespace", unix.SYS_UNSHARE, unix.CLONE_NEWUSER)
-	for _, f := range []struct{ name, text string }{
-		{"setgroups", "deny"},
-		{"uid_map", fmt.Sprintf("%d %d 1", id.UID, uid)},
-		{"gid_map", fmt.Sprintf("%d %d 1", id.GID, gid)},
-	} {
+	for _, f := range id.idFiles(uid, gid) {
 		at := unix.AT_FDCWD
 		l.Call("open "+f.name, unix.SYS_OPENAT, at, []byte("/proc/self/"+f.name+"\x00"), unix.O_WRONLY|unix.O_CLOEXEC)
 		l.Call("write "+f.name, unix.SYS_WRITE, launch.Result, []byte(f.text), len(f.text))
+	}
+}
+
+// An idFile is a file of /proc/PID that sets the IDs of a new user namespace.
+type idFile struct{ name, text string }
+
+// idFiles returns the files for a user namespace in which the user with the IDs uid and gid is id.
+func (id Identity) idFiles(uid, gid int) []idFile {
+	return []idFile{
+		{"setgroups", "deny"},
+		{"uid_map", fmt.Sprintf("%d %d 1", id.UID, uid)},
+		{"gid_map", fmt.Sprintf("%d %d 1", id.GID, gid)},
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/moby/sys/user"
 	"golang.org/x/sys/unix"
@@ -127,38 +126,21 @@ func mapIDs(helper string, pid int, ranges []IDRange) error {
 
 // sameIDs maps the IDs inside of ranges to themselves. The kernel accepts no entry that
 // spans several entries of the outer namespace.
-func sameIDs(ranges []IDRange) (maps []syscall.SysProcIDMap) {
+func sameIDs(ranges []IDRange) string {
+	var lines strings.Builder
 	for _, r := range ranges {
-		maps = append(maps, syscall.SysProcIDMap{ContainerID: r.Inside, HostID: r.Inside, Size: r.Count})
+		fmt.Fprintf(&lines, "%d %d %d\n", r.Inside, r.Inside, r.Count)
 	}
-	return maps
+	return lines.String()
 }
 
-// CommandNamespace creates the user namespace for a container's commands, with all IDs
-// of this process's own namespace. A process with the descriptor that created the
-// namespace can enter it even without capabilities. The container's root has
+// CommandNamespace returns the user namespace for a container's commands, with all IDs
+// of this process's own namespace: that of [EnterNewNetwork], or else a new one. This
+// process can enter it even without capabilities. The container's root has
 // capabilities only in this namespace, not in those around it.
 func (ids *IDs) CommandNamespace() (*os.File, error) {
-	l := launch.New("/")
-	l.Call("wait", unix.SYS_PPOLL, 0, 0, 0, 0, 0)
-	program, err := l.File()
-	if err != nil {
-		return nil, err
+	if owner, err := networkOwner(); owner != nil || err != nil {
+		return owner, err
 	}
-	defer program.Close()
-	cmd := exec.Command(descriptorPath(program))
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:                 unix.CLONE_NEWUSER,
-		UidMappings:                sameIDs(ids.UIDs),
-		GidMappings:                sameIDs(ids.GIDs),
-		GidMappingsEnableSetgroups: true,
-	}
-	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("make the commands' user namespace: %w", err)
-	}
-	defer func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // killed
-	}()
-	return os.Open(fmt.Sprintf("/proc/%d/ns/user", cmd.Process.Pid))
+	return newNamespace(ids, 0, "user")
 }

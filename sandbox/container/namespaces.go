@@ -1,6 +1,7 @@
 package container
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -20,7 +21,10 @@ import (
 // one, which becomes the command, and ends:
 //
 //	shim ──► launcher   makes or joins the namespaces, reports the ID of the next process
-//	└──────► command    mounts its /proc, gives up rights, executes the program
+//	└──────► command    mounts its /proc, reports that, gives up rights, executes the program
+//
+// The mount and PID namespaces belong to the user namespace of the container's root, as the network does. With one user
+// ID, any other user gets a user namespace inside that one, and so has no capability in these.
 
 // Descriptors of a launcher beside standard input and output.
 const (
@@ -28,71 +32,108 @@ const (
 	// Afterwards it is the command's standard error, which is errorFD until then.
 	reportFD = 2
 	errorFD  = 3
-	// joinFD is the first of the namespaces to join, in the order of joined.
+	// joinFD is the first of the namespaces to join.
 	joinFD = 4
 )
 
 // reportTimeout limits the wait for a launcher. It runs with the limits of the container.
 const reportTimeout = 10 * time.Second
 
-// joined are the namespaces that commands of Exec share with the container's command.
-var joined = [...]struct {
+// A namespace is one that a launcher joins.
+type namespace struct {
 	name string
 	flag int
-}{{"user", unix.CLONE_NEWUSER}, {"mnt", unix.CLONE_NEWNS}, {"pid", unix.CLONE_NEWPID}}
+	fd   uintptr
+}
 
 // A Command is the first process of a container.
 type Command struct {
 	PID      int // in the namespace of the shim
 	UID, GID int // with which it was started
-	// namespaces are open, because the command may enter others: see MaybeStandIn.
-	namespaces [len(joined)]*os.File // an array, so that Command is comparable as released
+	// Its namespaces are open, because the command may enter others: see MaybeStandIn.
+	user, mounts, processes *os.File
+	rootUser                *os.File // owns mounts and processes
 }
 
-func (c *Command) openNamespaces() error {
-	for i, ns := range joined {
-		f, err := os.Open(fmt.Sprintf("/proc/%d/ns/%s", c.PID, ns.name))
-		if err != nil {
-			c.Close()
-			return err
-		}
-		c.namespaces[i] = f
+func (c *Command) openNamespaces() (err error) {
+	open := func(name string) *os.File {
+		f, openErr := os.Open(fmt.Sprintf("/proc/%d/ns/%s", c.PID, name))
+		err = cmp.Or(err, openErr)
+		return f
 	}
-	return nil
+	c.user = open("user")
+	c.mounts = open("mnt")
+	c.processes = open("pid")
+	if err == nil {
+		c.rootUser, err = ownerOf(c.mounts)
+	}
+	if err != nil {
+		c.Close()
+	}
+	return err
 }
 
 // Close closes the command's namespaces. No more commands can be started beside it.
 func (c *Command) Close() {
-	for _, f := range c.namespaces {
+	for _, f := range []*os.File{c.user, c.mounts, c.processes, c.rootUser} {
 		f.Close() // also if it is nil
 	}
-	clear(c.namespaces[:])
 }
 
-// enterNamespaces makes a launcher continue as the process that becomes the command.
-func (id *Identity) enterNamespaces(l *launch.Launcher, terminal bool) {
-	const own = unix.CLONE_NEWNS | unix.CLONE_NEWPID
-	fds := 0
-	switch {
-	case id.Beside != nil:
-		for _, ns := range joined {
-			l.Call("enter the container's namespace "+ns.name, unix.SYS_SETNS, joinFD+fds, ns.flag)
-			fds++
+// findNamespaces chooses the namespaces that the launcher joins. Call done when it has started.
+func (id *Identity) findNamespaces() (done func(), err error) {
+	user := func(fd uintptr) namespace { return namespace{"user", unix.CLONE_NEWUSER, fd} }
+	var owner *os.File
+	switch first := id.Beside; {
+	case first != nil:
+		id.joined = []namespace{
+			user(first.rootUser.Fd()), {"mount", unix.CLONE_NEWNS, first.mounts.Fd()}, {"PID", unix.CLONE_NEWPID, first.processes.Fd()},
+		}
+		if id.isNested() && id.isUserOf(first) {
+			id.joined = append(id.joined, user(first.user.Fd())) // so that they may trace each other
 		}
 	case id.Namespace != 0:
-		l.Call("enter the container's user namespace", unix.SYS_SETNS, joinFD, unix.CLONE_NEWUSER)
-		l.Call("make the container's namespaces", unix.SYS_UNSHARE, own)
-		fds++
+		id.joined = []namespace{user(uintptr(id.Namespace))}
 	default:
-		id.shown().enter(l, os.Geteuid(), os.Getegid())
-		l.Call("make the container's namespaces", unix.SYS_UNSHARE, own)
+		if owner, err = networkOwner(); owner != nil {
+			id.joined = []namespace{user(owner.Fd())}
+		}
+	}
+	return func() { owner.Close() }, err // also if it is nil
+}
+
+// isNested reports whether the command needs a user namespace inside that of the container's root.
+func (id *Identity) isNested() bool {
+	shown := id.shown()
+	return id.Namespace == 0 && (shown.UID != 0 || shown.GID != 0)
+}
+
+func (id *Identity) isUserOf(c *Command) bool { return c != nil && id.UID == c.UID && id.GID == c.GID }
+
+// enterNamespaces makes a launcher continue as the process that becomes the command, as root of the container.
+func (id *Identity) enterNamespaces(l *launch.Launcher) {
+	if len(id.joined) == 0 {
+		Identity{}.enter(l, os.Geteuid(), os.Getegid())
+	}
+	for i, ns := range id.joined {
+		l.Call("enter the container's "+ns.name+" namespace", unix.SYS_SETNS, joinFD+i, ns.flag)
+		l.Call("close a descriptor", unix.SYS_CLOSE, joinFD+i)
+	}
+	if id.Beside == nil {
+		l.Call("make the container's namespaces", unix.SYS_UNSHARE, unix.CLONE_NEWNS|unix.CLONE_NEWPID)
 	}
 	l.Fork("start a process", unix.CLONE_PARENT|int(unix.SIGCHLD), reportFD)
+}
+
+// awaitShim makes a launcher enter its last namespace, report that, and wait until the shim lets it go on.
+func (id *Identity) awaitShim(l *launch.Launcher, terminal bool) {
+	if id.isNested() && !id.isUserOf(id.Beside) {
+		id.enter(l, 0, 0)
+	}
+	l.Call("report to the init", unix.SYS_WRITE, reportFD, make([]byte, 1), 1)
 	l.Call("wait for the init", unix.SYS_READ, reportFD, make([]byte, 1), 1)
 	l.Call("open standard error", unix.SYS_DUP3, errorFD, reportFD, 0)
-	for fd := range joinFD + fds - errorFD {
-		l.Call("close a descriptor", unix.SYS_CLOSE, errorFD+fd)
-	}
+	l.Call("close a descriptor", unix.SYS_CLOSE, errorFD)
 	l.Call("start a session", unix.SYS_SETSID)
 	if terminal {
 		l.Call("take the terminal", unix.SYS_IOCTL, 0, unix.TIOCSCTTY, 0)
@@ -102,15 +143,8 @@ func (id *Identity) enterNamespaces(l *launch.Launcher, terminal bool) {
 // descriptors returns the files of a launcher for a command with the standard files std.
 func (id *Identity) descriptors(std []uintptr, report int) []uintptr {
 	files := []uintptr{std[0], std[1], uintptr(report), std[2]}
-	if id.Beside == nil && id.Namespace != 0 {
-		return append(files, uintptr(id.Namespace))
-	}
-	if id.Beside != nil {
-		for _, f := range id.Beside.namespaces {
-			if f != nil {
-				files = append(files, f.Fd())
-			}
-		}
+	for _, ns := range id.joined {
+		files = append(files, ns.fd)
 	}
 	return files
 }
@@ -154,11 +188,11 @@ func (id *Identity) launch(program *os.File, argv []string, attr *syscall.ProcAt
 	return pid, nil
 }
 
-// readReport reads what a launcher writes: the seccomp listener, if there is one, and
-// the ID of its next process, or an error.
+// readReport reads what a launcher writes: the seccomp listener, if there is one, the
+// ID of its next process, and a zero byte of that process; or an error.
 func (id *Identity) readReport(fd int) (pid int, err error) {
 	report, rights := make([]byte, 256), make([]byte, unix.CmsgSpace(4))
-	for {
+	for ready := false; !ready || pid == 0; {
 		n, nr, _, _, err := unix.Recvmsg(fd, report, rights, unix.MSG_CMSG_CLOEXEC)
 		switch {
 		case errors.Is(err, unix.EINTR):
@@ -170,10 +204,13 @@ func (id *Identity) readReport(fd int) (pid int, err error) {
 			}
 		case n == 0:
 			return 0, errors.New("the container's launcher was killed: the limits of the container may be too low")
+		case n == 1:
+			ready = true
 		case slices.Contains(report[:n], 0):
-			return int(binary.NativeEndian.Uint64(report)), nil
+			pid = int(binary.NativeEndian.Uint64(report))
 		default:
 			return 0, fmt.Errorf("%s (see \"ovnd doctor\")", strings.TrimSpace(string(report[:n])))
 		}
 	}
+	return pid, nil
 }

@@ -59,10 +59,36 @@ func (r *Redirection) Install() error {
 	if err := r.addRules(c, t); err != nil {
 		return err
 	}
-	addNotrack(c, t, "in", nftables.ChainHookPrerouting, expr.MetaKeyIIF)
-	addNotrack(c, t, "out", nftables.ChainHookOutput, expr.MetaKeyOIF)
+	addNotrack(c, t, notrackIn, nftables.ChainHookPrerouting, expr.MetaKeyIIF)
+	addNotrack(c, t, notrackOut, nftables.ChainHookOutput, expr.MetaKeyOIF)
 	_ = c.Flush() // the redirection works without it
 	return nil
+}
+
+// The chains that exempt packets from connection tracking.
+const (
+	notrackIn  = "in"
+	notrackOut = "out"
+)
+
+// TrackAll removes the exemption of Install, which would break stateful rules and NAT of other programs. It reports
+// whether the table exists.
+func (r *Redirection) TrackAll() (installed bool) {
+	c, err := nftables.New(nftables.AsLasting())
+	if err != nil {
+		return false
+	}
+	defer func() { go c.CloseLasting() }() //nolint:errcheck // as in Install
+	if _, err := c.ListTableOfFamily(r.Table, nftables.TableFamilyIPv4); err != nil {
+		return false
+	}
+	for _, name := range []string{notrackIn, notrackOut} {
+		chain := &nftables.Chain{Name: name, Table: r.table()}
+		c.FlushChain(chain)
+		c.DelChain(chain)
+	}
+	_ = c.Flush() // it fails if there is no exemption
+	return true
 }
 
 func (r *Redirection) table() *nftables.Table {

@@ -48,8 +48,10 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 		}
 		queues = append(queues, q...)
 	}
-	// Where that is not possible, the node reaches the sandbox by its interfaces alone.
-	_ = sockets.Prepare(sys.ProcSys)
+	if !s.NetAdmin {
+		// Where that is not possible, the node reaches the sandbox by its interfaces alone.
+		_ = sockets.Prepare(sys.ProcSys)
+	}
 	return queues, nil
 }
 

@@ -61,6 +61,19 @@ func OpenResolver() ([]*os.File, error) {
 	return files, nil
 }
 
+// AllowFirewalls prepares a namespace of OpenResolver for the firewall rules of the sandbox with an ID. It turns connection
+// tracking on for all interfaces. And it repeats the resolver's redirection in a table that survives "nft flush ruleset",
+// until the result is closed. That is nil if the namespace has no redirection, or the kernel no such tables.
+func AllowFirewalls(id string) *os.File {
+	r := redirection(ResolverAddr.Addr())
+	if !r.TrackAll() {
+		return nil
+	}
+	r.Table = "ovnd-" + id[:12]
+	table, _ := r.Hold() // the first table works without it
+	return table
+}
+
 // OpenSharedResolver is like OpenResolver for any loopback address, in a namespace that is not ovnd's. at is where
 // the sockets are. A third file, if there is one, keeps the redirection until it is closed.
 func OpenSharedResolver(addr netip.Addr) (at netip.AddrPort, files []*os.File, err error) {

@@ -26,8 +26,13 @@ func (cfg *config) openUsers() ([]*os.File, error) {
 	return nil, nil
 }
 
-// setupRoot sets up this process's mount namespace for the container.
+// setupRoot sets up this process's network and mount namespaces for the container.
 func setupRoot(c *protocol.Container, cfg *config) error {
+	if protocol.HasOwnNetwork(&cfg.Spec) {
+		if err := container.EnterNewNetwork(c.IDs); err != nil {
+			return err
+		}
+	}
 	if c.Root.Step != nil && c.IDs == nil {
 		if err := os.MkdirAll(c.Root.Dir, 0o755); err != nil {
 			return err

@@ -32,6 +32,8 @@ type config struct {
 	raw map[int]int
 	// inodes is not nil in a build step with one user ID: see container.Identity.
 	inodes io.Writer
+	// redirection stays open: see netdev.AllowFirewalls. It may be nil.
+	redirection *os.File
 }
 
 // MaybeInit runs the shim of a sandbox if this process was started as one, and then does
@@ -148,7 +150,7 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if cfg.Container() != nil {
+	if cfg.Container() != nil && !cfg.Spec.NetAdmin {
 		if err := container.HideTUN(); err != nil {
 			return nil, err
 		}
@@ -162,6 +164,9 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 			return nil, err
 		}
 		files = append(files, sockets...)
+	}
+	if cfg.Spec.NetAdmin {
+		cfg.redirection = netdev.AllowFirewalls(cfg.Spec.ID)
 	}
 	return append(files, nodeDir...), nil
 }
