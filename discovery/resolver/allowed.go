@@ -13,7 +13,7 @@ import (
 // This file applies the client's list of allowed hosts, and reports answers to its guard.
 
 func (c *client) permits(name string) bool {
-	return c.scope.Guard == nil || c.scope.Guard.Permits(canonical(name))
+	return c.scope.Guard == nil || c.scope.Guard.Permits(lookup.Canonical(name))
 }
 
 // limit returns the answer to a question that the client's list keeps from leaving, otherwise nil.

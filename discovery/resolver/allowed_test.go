@@ -70,7 +70,7 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 		}
 	}
 	for _, q := range up.queries() {
-		if name := canonical(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
+		if name := lookup.Canonical(q.msg.Question[0].Name); !guard.Permits(name) && name != "app.other.example" && name != "app.corp.example" {
 			t.Errorf("%s has left", name)
 		}
 	}
@@ -95,7 +95,7 @@ func TestSearchForListedNames(t *testing.T) {
 		}
 	}
 	for _, q := range up.queries() {
-		if name := canonical(q.msg.Question[0].Name); !guard.Permits(name) {
+		if name := lookup.Canonical(q.msg.Question[0].Name); !guard.Permits(name) {
 			t.Errorf("%s has left", name)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // maxHostsLen is the maximum number of bytes to read from a hosts file. Public block
@@ -80,7 +82,7 @@ func parseHosts(content string) (addrs map[string][]netip.Addr, names map[netip.
 			names[addr] = fields[1]
 		}
 		for _, name := range fields[1:] {
-			name = strings.ToLower(strings.TrimSuffix(name, "."))
+			name = lookup.Canonical(name)
 			if !slices.Contains(addrs[name], addr) {
 				addrs[name] = append(addrs[name], addr)
 			}

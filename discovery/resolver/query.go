@@ -2,9 +2,10 @@ package resolver
 
 import (
 	"encoding/binary"
-	"strings"
 
 	"github.com/miekg/dns"
+
+	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 const (
@@ -59,7 +60,7 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 		return nil, headerOnly(packet, dns.RcodeFormatError)
 	}
 	q = &query{msg: msg, q: msg.Question[0]}
-	q.name = canonical(q.q.Name)
+	q.name = lookup.Canonical(q.q.Name)
 	opts := 0
 	for _, rr := range msg.Extra {
 		if opt, ok := rr.(*dns.OPT); ok {
@@ -78,9 +79,6 @@ func (c *client) read(packet []byte, tcp bool) (q *query, reply *dns.Msg) {
 	}
 	return q, nil
 }
-
-// canonical returns name in lower case and without the final dot.
-func canonical(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
 func (q *query) asksAddress() bool { return q.q.Qtype == dns.TypeA || q.q.Qtype == dns.TypeAAAA }
 

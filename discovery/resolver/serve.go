@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil"
 )
 
@@ -88,7 +89,7 @@ func (s *Server) client(scope Scope) *client {
 	}
 	c.search = c.searchDomains()
 	for name, addrs := range scope.Names {
-		name = canonical(name)
+		name = lookup.Canonical(name)
 		c.names[name] = append(c.names[name], addrs...)
 	}
 	for alias, name := range scope.Aliases {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // A Name is a name on one network.
@@ -54,7 +55,7 @@ func (e *explainer) isAddress() bool {
 
 // host returns the destination in lower case, without the prefixes that select a service's tasks.
 func (e *explainer) host() string {
-	host := strings.ToLower(strings.TrimSuffix(e.req.Host, "."))
+	host := lookup.Canonical(e.req.Host)
 	return strings.TrimPrefix(strings.TrimPrefix(host, "tasks."), "members.")
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -24,7 +25,7 @@ func (e *explainer) explainUnlisted() {
 	if e.Unlisted == nil {
 		return
 	}
-	host := strings.ToLower(strings.TrimSuffix(e.req.Host, "."))
+	host := lookup.Canonical(e.req.Host)
 	lacking := e.Unlisted.Lacking
 	if len(lacking) == 0 {
 		lacking = []policy.Need{{Host: host, Protocol: ProtocolOf(e.req.Protocol), Port: e.req.Port}}

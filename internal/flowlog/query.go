@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/model/lookup"
 )
 
 // maxResultRows limits the rows of a query.
@@ -138,7 +140,7 @@ type pattern struct {
 var globSpecials = strings.NewReplacer(`\`, `\\`, `[`, `\[`, `?`, `\?`)
 
 func newPattern(text string) *pattern {
-	text = strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), ".")
+	text = lookup.Canonical(strings.TrimSpace(text))
 	if text == "" {
 		return nil
 	}

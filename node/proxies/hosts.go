@@ -7,12 +7,12 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -122,7 +122,7 @@ func (n taskNetworks) DialedOutside(ctx context.Context, network, name string, p
 	case errors.Is(err, neterr.ErrNoName), errors.Is(err, neterr.ErrUnavailable):
 		protocol, port, verdict = 0, 0, flowlog.NoName
 	}
-	return hosts[0].CountOutside(protocol, strings.ToLower(strings.TrimSuffix(name, ".")), port, c, verdict)
+	return hosts[0].CountOutside(protocol, lookup.Canonical(name), port, c, verdict)
 }
 
 // egress permits the addresses outside that sandboxes may reach too.

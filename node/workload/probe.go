@@ -15,6 +15,7 @@ import (
 	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -116,7 +117,7 @@ func (h hostCheck) unlisted(req types.CheckRequest, addrs []netip.Addr) *diagnos
 	for i, addr := range addrs {
 		unmapped[i] = addr.Unmap()
 	}
-	lacking := h.Lacking(strings.ToLower(strings.TrimSuffix(req.Host, ".")), diagnose.ProtocolOf(req.Protocol), req.Port, unmapped)
+	lacking := h.Lacking(lookup.Canonical(req.Host), diagnose.ProtocolOf(req.Protocol), req.Port, unmapped)
 	if len(lacking) == 0 {
 		return nil
 	}

@@ -11,11 +11,9 @@ import (
 
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
-
-// maxName is the length of a DNS name, in bytes. Escapes can make its text longer.
-const maxName = 253
 
 // An Identity has the names of an owner in the log and in rules.
 type Identity struct {
@@ -62,5 +60,5 @@ type Owner struct {
 
 // EdgeTo returns the edge from the owner to a name or address outside.
 func (o *Owner) EdgeTo(name string, protocol uint8, port uint16) flowlog.Edge {
-	return flowlog.Edge{From: o.Identity().Party, To: flowlog.Party{Name: name[:min(len(name), maxName)]}, Protocol: protocol, Port: port}
+	return flowlog.Edge{From: o.Identity().Party, To: flowlog.Party{Name: name[:min(len(name), lookup.MaxNameLen)]}, Protocol: protocol, Port: port}
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
@@ -18,7 +19,6 @@ const (
 	// maxHosts limits the entries of a list of hosts.
 	maxHosts = 10_000
 	// Limits of a DNS name and of its labels, in bytes (RFC 1035 §2.3.4).
-	maxNameLen  = 253
 	maxLabelLen = 63
 	// maxHostErrors limits the invalid entries that an error names.
 	maxHostErrors = 8
@@ -143,7 +143,7 @@ func IsHostName(name string) bool {
 		}
 	}
 	isNumber := strings.Trim(last, "0123456789") == "" // as in a mistyped address
-	return len(name) <= maxNameLen && !isNumber
+	return len(name) <= lookup.MaxNameLen && !isNumber
 }
 
 func isForeignToNames(c rune) bool {
