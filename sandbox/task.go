@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"runtime"
 	"slices"
 	"time"
 
@@ -34,14 +33,6 @@ func (c *Child) PID() int { return c.pid }
 // Done returns a channel that is closed when the shim has ended. The Session has the
 // command's exit status.
 func (c *Child) Done() <-chan struct{} { return c.done }
-
-// starts limits the shims that start at the same time. Each takes a CPU for tens
-// of milliseconds, which forwarding needs too.
-var starts = make(chan struct{}, max(1, runtime.NumCPU()/2))
-
-// maxStartWait limits how long a task waits for others to start, because nodes remove a
-// sandbox whose shim does not connect in time.
-const maxStartWait = 5 * time.Second
 
 // Start creates a sandbox and returns when its shim runs. The shim connects to the
 // node's Server, and starts the task when the server has attached it. The shim has its
@@ -75,12 +66,8 @@ func StartWith(ctx context.Context, spec Spec, t Task, c *Console) (*Child, erro
 	if t.Dir == "" {
 		t.Dir = "/"
 	}
-	select {
-	case starts <- struct{}{}:
-		defer func() { <-starts }()
-	case <-time.After(maxStartWait):
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if err := ctx.Err(); err != nil {
+		return nil, err
 	}
 	child, err := startTask(ctx, spec, t, c, !spec.Bare)
 	if errors.Is(err, protocol.ErrNoProc) {

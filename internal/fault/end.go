@@ -15,12 +15,16 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
-// maxTargets limits the members of a group.
-const maxTargets = 64
+const (
+	// maxTargets limits the members of a group.
+	maxTargets = 64
+	// maxName limits a name, in bytes. In a regular expression it would slow each start of the program down.
+	maxName = 255
+)
 
 var (
 	portRE = regexp.MustCompile(`^(\[.*\]|[^:]*):([0-9]{1,5})(?:/(tcp|udp))?$`)
-	nameRE = regexp.MustCompile(`^/?([a-z0-9*][a-z0-9*_.-]{0,254})$`)
+	nameRE = regexp.MustCompile(`^/?([a-z0-9*][a-z0-9*_.-]*)$`)
 	// hostRE matches a name with a dot whose last label begins with a letter: not db, db.1 or db.*.
 	hostRE = regexp.MustCompile(`(\.[a-z][a-z0-9-]*|[a-z0-9]\.)$`)
 	// taskRE matches SERVICE.SLOT.ID. In a global service the ID of the node takes the slot's place.
@@ -77,7 +81,7 @@ func parseTarget(text string) (t Target, err error) {
 		return t, nil
 	}
 	parts := nameRE.FindStringSubmatch(text)
-	if parts == nil {
+	if parts == nil || len(parts[1]) > maxName {
 		return t, fmt.Errorf("want a service, task, command, container or host, such as db, db.1, 'db.*', db:5432, n1,n2 or example.com:443, not %.80q", text)
 	}
 	t.Pattern = parts[1]

@@ -7,13 +7,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cluster"
@@ -58,9 +58,8 @@ type Runner struct {
 	claims claims
 	// localhost has the published ports under `ovnd test`; nil: they listen on the machine.
 	localhost *localhost.Ports
-	// starting has an element for each task that is being started. The limit leaves
-	// CPUs to the data path.
-	starting chan struct{}
+	// starting limits the tasks that are being started: see waitTurn.
+	starting *semaphore.Weighted
 	backup   atomic.Pointer[backupRun] // nil: none pauses tasks
 	noIPv6   atomic.Bool
 
@@ -75,7 +74,7 @@ type Runner struct {
 func New(cfg Config) (*Runner, error) {
 	r := &Runner{
 		cfg: cfg, log: cfg.Node.Log, files: recordFiles{dir: filepath.Join(cfg.Folders.RunDir, "sandboxes")},
-		starting: make(chan struct{}, parallelStarts(cfg)), joined: make(chan struct{}),
+		starting: semaphore.NewWeighted(startSlots()), joined: make(chan struct{}),
 		byID: make(map[string]*Task), byTaskID: make(map[string]*Task),
 		disk: reserve.NewWatch(cfg.Folders.RunDir, cfg.Folders.ImageDir),
 	}
@@ -280,13 +279,4 @@ func (r *Runner) VolumeUsers() map[string][]string {
 		}
 	}
 	return users
-}
-
-// parallelStarts returns the number of tasks that may start at once. Under `ovnd test` the user waits for them, and
-// there is no traffic yet.
-func parallelStarts(cfg Config) int {
-	if cfg.Node.Test.Active() {
-		return 2 * runtime.NumCPU()
-	}
-	return max(1, runtime.NumCPU()/2)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"time"
 
 	"github.com/moby/moby/api/types/events"
@@ -38,7 +39,7 @@ func (t *Task) Start(ctx context.Context, console *sandbox.Console) error {
 		return err
 	}
 	defer started()
-	done, err := t.runner.waitTurn(ctx)
+	done, err := t.waitTurn(ctx)
 	if err != nil {
 		return err
 	}
@@ -50,20 +51,26 @@ func (t *Task) Start(ctx context.Context, console *sandbox.Console) error {
 	return t.WaitRunning(ctx)
 }
 
+// startSlots returns the number of tasks that may start at once if a user waits for them. Two for each CPU keep it
+// busy while one waits for the kernel.
+func startSlots() int64 { return 2 * int64(runtime.NumCPU()) }
+
 // waitTurn waits while too many other tasks are being started. Call done when this one
 // runs; after turnTimeout others no longer wait for it.
-func (r *Runner) waitTurn(ctx context.Context) (done func(), err error) {
-	select {
-	case r.starting <- struct{}{}:
-		next := time.AfterFunc(turnTimeout, func() { <-r.starting })
-		return func() {
-			if next.Stop() {
-				<-r.starting
-			}
-		}, nil
-	case <-ctx.Done():
-		return nil, ctx.Err()
+func (t *Task) waitTurn(ctx context.Context) (done func(), err error) {
+	r, slots := t.runner, int64(1)
+	if t.owner == ownerService && !r.cfg.Node.Test.Active() {
+		slots = min(4, startSlots()) // two CPUs, of which one is left to the data path
 	}
+	if err := r.starting.Acquire(ctx, slots); err != nil {
+		return nil, err
+	}
+	next := time.AfterFunc(turnTimeout, func() { r.starting.Release(slots) })
+	return func() {
+		if next.Stop() {
+			r.starting.Release(slots)
+		}
+	}, nil
 }
 
 // launch starts the task's init, once.

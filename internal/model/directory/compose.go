@@ -5,11 +5,15 @@ import (
 	"strings"
 )
 
-// composeDomain ends the alias by which an endpoint tells all nodes its [ComposeService].
-const composeDomain = ".compose.ovnd"
+const (
+	// composeDomain ends the alias by which an endpoint tells all nodes its [ComposeService].
+	composeDomain = ".compose.ovnd"
+	// maxComposeAlias is the length of a DNS name, in bytes.
+	maxComposeAlias = 253
+)
 
 // composeAliasRE matches SERVICE.PROJECT with the characters that Compose allows.
-var composeAliasRE = regexp.MustCompile(`^([a-zA-Z0-9._-]{1,120})\.([a-zA-Z0-9_-]{1,120})$`)
+var composeAliasRE = regexp.MustCompile(`^([\w.-]+)\.([\w-]+)$`)
 
 // A ComposeService is the service of a Compose file to which a container belongs. The zero value means none.
 type ComposeService struct{ Project, Service string }
@@ -35,7 +39,7 @@ func ComposeServiceAt(ep *Endpoint) ComposeService {
 // ParseComposeAlias reads the result of [ComposeService.Alias]. Other names give the zero value.
 func ParseComposeAlias(alias string) ComposeService {
 	name, ok := strings.CutSuffix(alias, composeDomain)
-	if !ok {
+	if !ok || len(alias) > maxComposeAlias {
 		return ComposeService{}
 	}
 	parts := composeAliasRE.FindStringSubmatch(name)
