@@ -1,14 +1,17 @@
 name: ovnd
-description: Run tests with a rootless Docker Swarm of their own, reach the networks of a swarm as a guest, or start a node on the runner.
+description: Run Compose and tests without root or Docker, reach the networks of a swarm as a guest, or start a node on the runner.
 branding: {icon: share-2, color: blue}
 
 inputs:
   test:
-    description: Shell command to run with "ovnd test", such as "go test ./...". The step ends with its status, and starts no node for later steps.
+    description: Shell command to run with "ovnd test", such as "make test" or "ovnd compose run tests". The step ends with its status, and starts no node for later steps.
     default: ""
   files:
     description: Compose files to deploy before the command of "test", one on each line. Later ones override earlier ones.
     default: ""
+  docker:
+    description: With "true", ovnd takes the commands docker and docker-compose, in "test" and in later steps. "ovnd compose" needs no such setting.
+    default: "false"
   invitation:
     description: Token of "ovnd invite create", from a secret. The runner joins as a guest, gets no tasks, and leaves at the job's end. An empty value is an error.
     default: none

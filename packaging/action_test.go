@@ -148,10 +148,10 @@ func testJobWithTest(t *testing.T, release string) {
 	if err := os.WriteFile(file, []byte("services: {web: {image: ovnd/whoami}}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	const command = `echo "seen=$(ovnd node ls -q | wc -l),$(ovnd service ls --format '{{.Name}}')" >>"$GITHUB_OUTPUT"`
-	job := startJob(t, release, map[string]string{"test": command, "files": file + "\n", "args": "--nodes 2"})
-	if got := job.output("seen"); got != "2,web" {
-		t.Errorf("the command saw %q, want 2 nodes and the service web", got)
+	const command = `echo "seen=$(ovnd node ls -q | wc -l),$(ovnd service ls --format '{{.Name}}'),$(docker --version | grep -o ovnd)" >>"$GITHUB_OUTPUT"`
+	job := startJob(t, release, map[string]string{"test": command, "files": file + "\n", "args": "--nodes 2", "docker": "true"})
+	if got := job.output("seen"); got != "2,web,ovnd" {
+		t.Errorf("the command saw %q, want 2 nodes, the service web, and ovnd as docker", got)
 	}
 }
 

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"io"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -31,6 +35,24 @@ func shellBlocks(t *testing.T, path string) string {
 	return commands.String()
 }
 
+// writeProject writes a project such as README expects its reader to have.
+func writeProject(t *testing.T, dir string) {
+	t.Helper()
+	lab.Program(t, "make")
+	base, err := tarball.ImageFromPath(buildBase(t, buildImage), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := io.ReadAll(mutate.Extract(base))
+	if err != nil {
+		t.Fatal(err)
+	}
+	writeContext(t, dir, map[string]string{
+		"files.tar": string(files), "Dockerfile": "FROM scratch\nADD files.tar /\n", "Makefile": "integration:\n\tovnd compose run --rm db true\n",
+		"compose.yml": "services: {db: {build: ., command: sleep 600, stop_grace_period: 0s}}",
+	})
+}
+
 // TestReadmeCommands runs the commands of README and quickstart as they are written,
 // one after the other, like a new user. Only git and go are replaced by programs that
 // do nothing: the program exists already, and the demo has its own tests.
@@ -48,9 +70,7 @@ func TestReadmeCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(home) })
-	if err := os.Mkdir(filepath.Join(home, "ovnd"), 0o755); err != nil { // the clone
-		t.Fatal(err)
-	}
+	writeProject(t, filepath.Join(home, "ovnd")) // the clone
 	run := func(commands string) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 		defer cancel()

@@ -203,7 +203,7 @@ func TestTestRefusesBadFiles(t *testing.T) {
 func TestTestInParallelAndKilled(t *testing.T) {
 	t.Parallel()
 	n := testUser(t)
-	occupyPort(t, n.host, 8080)
+	occupyPort(t, n.host, ":8080")
 	const script = `ovnd service create -q --update-monitor 1ms --name web --network test_default -p 8080:80 ovnd/whoami
 trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3; read; exit 3`
 	var runs [2]*sandbox
@@ -223,7 +223,7 @@ trap '' TERM HUP; exec 3<>/dev/tcp/localhost/8080; printf 'GET / HTTP/1.0\r\n\r\
 	n.eventuallyWithin(5*time.Second, "the killed run is gone", n.testLeftovers)
 }
 
-// TestTestingPage writes the files of docs/testing.md, and runs its commands.
+// TestTestingPage writes the files of docs/testing.md, and runs its commands. Those before the tutorial are README's.
 func TestTestingPage(t *testing.T) {
 	t.Parallel()
 	lab.Program(t, "curl")
@@ -232,6 +232,7 @@ func TestTestingPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	tutorial, _, _ := strings.Cut(string(page), "\n## Reference")
+	_, tutorial, _ = strings.Cut(tutorial, "\n## ")
 	var files, scripts []string
 	for _, block := range regexp.MustCompile("(?s)```(?:yaml|sh)\n(?:# (\\S+\\.\\w+)\n)?(.*?)```").FindAllStringSubmatch(tutorial, -1) {
 		if block[1] != "" {
@@ -258,11 +259,11 @@ func TestTestcontainers(t *testing.T) {
 	n.wantTest(n.run("test", "--", "ovnd", "image", "ls", "--format", "{{.Repository}}"), 0, "^team/app$") // from the cache
 }
 
-// occupyPort listens on a port of all addresses until the test ends.
-func occupyPort(t *testing.T, h *lab.Host, port int) {
+// occupyPort listens on a TCP address until the test ends.
+func occupyPort(t *testing.T, h *lab.Host, addr string) {
 	t.Helper()
 	err := h.Do(func() error {
-		ln, err := net.ListenTCP("tcp", &net.TCPAddr{Port: port})
+		ln, err := net.Listen("tcp", addr)
 		if err == nil {
 			t.Cleanup(func() { ln.Close() })
 		}

@@ -46,6 +46,11 @@ install_ovnd() {
 	else
 		download "${VERSION#v}"
 	fi
+	case ${INPUT_DOCKER:-false} in
+	true) ln -sf ovnd "$bin/docker" && ln -sf ovnd "$bin/docker-compose" ;;
+	false) ;;
+	*) echo "::error::the input \"docker\" is \"$INPUT_DOCKER\": want true or false"; exit 1 ;;
+	esac
 	echo "$bin" >>"$GITHUB_PATH"
 }
 

@@ -98,7 +98,7 @@ func (b *bake) run(ctx context.Context) error {
 	defer stop()
 	targets := make(Targets)
 	for name, t := range file.Target {
-		targets[name] = t.options(b.progress)
+		targets[name] = t.options(name, b.progress)
 	}
 	err := targets.Each(ctx, file.Group.Default.Targets, func(ctx context.Context, name string, o Options) error {
 		if err := b.build(ctx, name, file.Target[name], o); err != nil {
@@ -169,11 +169,11 @@ func (t *bakeTarget) check() error {
 	return nil
 }
 
-func (t *bakeTarget) options(progress string) Options {
+func (t *bakeTarget) options(name, progress string) Options {
 	// Compose escapes these two for the templates of bake files.
 	unescape := strings.NewReplacer("$${", "${").Replace
 	o := Options{
-		Context: t.Context, File: t.Dockerfile, Inline: unescape(t.Inline), Tags: t.Tags, Labels: pairs(t.Labels), Contexts: pairs(t.Contexts),
+		Name: name, Context: t.Context, File: t.Dockerfile, Inline: unescape(t.Inline), Tags: t.Tags, Labels: pairs(t.Labels), Contexts: pairs(t.Contexts),
 		Secrets: t.Secret, Ulimits: t.Ulimits, NoCacheStages: t.NoCacheFilter, CacheFrom: t.CacheFrom, Target: t.Target,
 		Platform: strings.Join(t.Platforms, ","), Network: t.Network, NoCache: t.NoCache, Pull: t.Pull, ShmSize: t.ShmSize, Progress: progress,
 	}
@@ -183,9 +183,9 @@ func (t *bakeTarget) options(progress string) Options {
 	for _, arg := range pairs(t.Args) {
 		o.Args = append(o.Args, unescape(arg))
 	}
-	for name, addrs := range t.ExtraHosts {
+	for host, addrs := range t.ExtraHosts {
 		for addr := range strings.SplitSeq(addrs, ",") {
-			o.Hosts = append(o.Hosts, name+"="+addr)
+			o.Hosts = append(o.Hosts, host+"="+addr)
 		}
 	}
 	slices.Sort(o.Hosts)

@@ -17,6 +17,7 @@ import (
 	"github.com/moby/buildkit/util/grpcerrors"
 	"github.com/moby/buildkit/util/progress/progressui"
 	"github.com/moby/moby/client"
+	"github.com/opencontainers/go-digest"
 	"github.com/sirupsen/logrus"
 	"github.com/tonistiigi/fsutil"
 
@@ -52,7 +53,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id
 	status, shown := make(chan *buildkit.SolveStatus), make(chan struct{})
 	go func() {
 		defer close(shown)
-		warnings, _ := display.UpdateFrom(context.WithoutCancel(ctx), status) // it fails only with its context
+		warnings, _ := display.UpdateFrom(context.WithoutCancel(ctx), withName(o.Name, status)) // it fails only with its context
 		printWarnings(c, &o, warnings)
 	}()
 	res, err := node.Solve(ctx, nil, req.SolveOpt, status)
@@ -94,6 +95,39 @@ func newDisplay(c *cli.CLI, o *Options, held io.Writer) (progressui.Display, err
 		return display, fmt.Errorf("--progress %s: %w", mode, err)
 	}
 	return display, nil
+}
+
+// withName returns the progress with a name in each step's title and identity.
+func withName(name string, in chan *buildkit.SolveStatus) chan *buildkit.SolveStatus {
+	if name == "" {
+		return in
+	}
+	own := func(step *digest.Digest) { *step = digest.FromString(name + step.String()) }
+	out := make(chan *buildkit.SolveStatus)
+	go func() {
+		defer close(out)
+		for s := range in {
+			for _, v := range s.Vertexes {
+				own(&v.Digest)
+				if title, hasStage := strings.CutPrefix(v.Name, "["); hasStage {
+					v.Name = "[" + name + " " + title
+				} else {
+					v.Name = "[" + name + "] " + title
+				}
+			}
+			for _, status := range s.Statuses {
+				own(&status.Vertex)
+			}
+			for _, log := range s.Logs {
+				own(&log.Vertex)
+			}
+			for _, warning := range s.Warnings {
+				own(&warning.Vertex)
+			}
+			out <- s
+		}
+	}()
+	return out
 }
 
 func printWarnings(c *cli.CLI, o *Options, warnings []buildkit.VertexWarning) {

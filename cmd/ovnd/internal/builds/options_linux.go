@@ -21,6 +21,7 @@ import (
 type Options struct {
 	Context, File string
 	Inline        string // the Dockerfile's text, in place of File
+	Name          string // tells its steps from those of other builds in the same progress; may be empty
 
 	Tags, Args, Labels, Contexts, Secrets, Hosts, Ulimits []string
 	Outputs, NoCacheStages, CacheFrom                     []string

@@ -14,6 +14,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
@@ -84,12 +85,18 @@ func awaitOtherStart(ctx context.Context, paths statedir.Paths) error {
 	}
 }
 
-// makePrivate limits a node to loopback. One that has a swarm keeps its address, which NeedNode has checked.
-func makePrivate(cfg *node.Config, paths statedir.Paths) {
+// makePrivate limits a node to loopback. One that has a swarm keeps its address, which NeedNode has checked. A new one
+// passes over the addresses of other users' nodes.
+func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false
 	if cfg.Ephemeral || !node.Paths(paths).HasSwarm() {
-		cfg.AdvertiseAddr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
+		free, err := localswarm.DefaultPorts.Addrs(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 1)
+		if err != nil {
+			return fmt.Errorf(`%w. "ovnd test" needs none of them`, err)
+		}
+		cfg.AdvertiseAddr = netip.AddrPortFrom(free[0], 0)
 	}
 	cfg.ListenAddr, cfg.DataPathAddr, cfg.PublishAddrs, cfg.NoPortMapping = netip.AddrPort{}, netip.Addr{}, nil, true
 	cfg.DNSAddr, cfg.ProxyAddr, cfg.ProxyNetworks = netip.AddrPort{}, "", nil
+	return nil
 }

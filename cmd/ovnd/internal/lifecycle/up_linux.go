@@ -95,9 +95,12 @@ func (f *upFlags) up(ctx context.Context, u *upCall) error {
 		return u.sources.explain(err)
 	}
 	if f.private {
-		makePrivate(&cfg, u.paths)
+		err = makePrivate(&cfg, u.paths)
 	} else if u.emptyToken != nil && f.needsToken(u) {
-		return u.emptyToken
+		err = u.emptyToken
+	}
+	if err != nil {
+		return err
 	}
 	isGuest, err := u.startsGuest(&cfg)
 	if isGuest {

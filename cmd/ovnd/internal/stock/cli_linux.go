@@ -3,8 +3,10 @@ package stock
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -35,9 +37,8 @@ type stockCLI struct {
 	// start is the context of the running command. It is nil during shell completion, which starts no node.
 	start  context.Context
 	client func() client.APIClient
-
-	mu      sync.Mutex
-	plugins string // a temporary directory with buildx; empty before the first build
+	// offerBuildx makes this program the first plugin of that name.
+	offerBuildx func() error
 }
 
 func newStockCLI(c *cli.CLI) *stockCLI {
@@ -58,6 +59,7 @@ func newStockCLI(c *cli.CLI) *stockCLI {
 		}
 		return api
 	})
+	s.offerBuildx = sync.OnceValue(s.linkBuildx)
 	return s
 }
 
@@ -89,28 +91,25 @@ func (s *stockCLI) DockerEndpoint() (endpoint docker.Endpoint) {
 	return endpoint
 }
 
-// BuildKitEnabled makes this program the plugin buildx, which Compose looks for next. It ignores DOCKER_BUILDKIT:
-// a node has one builder.
-func (s *stockCLI) BuildKitEnabled() (enabled bool, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.plugins != "" {
-		return true, nil
+// BuildKitEnabled is called just before Compose looks for buildx. It ignores DOCKER_BUILDKIT: a node has one builder.
+func (s *stockCLI) BuildKitEnabled() (bool, error) { return true, s.offerBuildx() }
+
+func (s *stockCLI) linkBuildx() error {
+	paths, err := s.c.Paths()
+	if err != nil {
+		return err
 	}
-	if s.plugins, err = os.MkdirTemp("", "ovnd-compose-"); err != nil {
-		return false, err
+	dir := filepath.Join(paths.StateDir, "cli-plugins")
+	if err = os.MkdirAll(dir, 0o700); err == nil {
+		// A child has its parent's program until it calls exec. So the link is right for each version of ovnd.
+		err = os.Symlink("/proc/self/exe", filepath.Join(dir, BuildxName))
+	}
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("builds need a link in the state directory: %w: set OVND_STATE_DIR to another one", err)
 	}
 	config := s.ConfigFile()
-	config.CLIPluginsExtraDirs = append([]string{s.plugins}, config.CLIPluginsExtraDirs...)
-	// A child of this process has the same program until it calls exec, even if the file was replaced.
-	return true, os.Symlink("/proc/self/exe", filepath.Join(s.plugins, BuildxName))
-}
-
-// removePlugins undoes BuildKitEnabled.
-func (s *stockCLI) removePlugins() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_ = os.RemoveAll(s.plugins) // it has one link
+	config.CLIPluginsExtraDirs = append([]string{dir}, config.CLIPluginsExtraDirs...)
+	return nil
 }
 
 // moduleVersion returns the version of a linked module, such as "5.6.0".

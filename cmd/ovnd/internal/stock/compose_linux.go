@@ -65,25 +65,21 @@ func (s *stockCLI) newCompose() *cobra.Command {
 		return dockercli.StatusError{StatusCode: cli.ExitFailed, Status: cmd.Root().FlagErrorFunc()(cmd, err).Error()}
 	})
 	cli.Find(root, "version").RunE = printVersion
-	cli.EachCommand(root, s.adoptCompose)
+	cli.EachCommand(root, refuse)
 	return root
 }
 
-// adoptCompose refuses one of Compose's commands, or makes it remove its temporary files.
-func (s *stockCLI) adoptCompose(cmd *cobra.Command) {
-	if reason, refused := refusedCommands[cmd.Name()]; refused {
-		cmd.ResetCommands()
-		cmd.ResetFlags()
-		cmd.Hidden, cmd.DisableFlagParsing, cmd.Args = true, true, nil
-		cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-			return fmt.Errorf("ovnd has no \"compose %s\": %s", cmd.Name(), reason)
-		}
+// refuse replaces a command if it is one of refusedCommands.
+func refuse(cmd *cobra.Command) {
+	reason, refused := refusedCommands[cmd.Name()]
+	if !refused {
+		return
 	}
-	if run := cmd.RunE; run != nil {
-		cmd.RunE = func(cmd *cobra.Command, args []string) error {
-			defer s.removePlugins()
-			return run(cmd, args)
-		}
+	cmd.ResetCommands()
+	cmd.ResetFlags()
+	cmd.Hidden, cmd.DisableFlagParsing, cmd.Args = true, true, nil
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		return fmt.Errorf(`ovnd has no "compose %s": %s`, cmd.Name(), reason)
 	}
 }
 
