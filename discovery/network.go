@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"strconv"
 	"strings"
 	"time"
 
@@ -96,6 +97,9 @@ func (c *NetworkConfig) check() (directory.Options, error) {
 	opts, err := directory.ParseOptions(c.Options)
 	if err != nil {
 		return fail(err)
+	}
+	if value, ok := c.Labels[directory.LabelMulticast]; ok { // an earlier version has saved the network
+		opts.Multicast, _ = strconv.ParseBool(value)
 	}
 	return opts, nil
 }

@@ -8,10 +8,6 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
-// labelMulticast holds the value of [directory.OptionMulticast] in the swarm's store. Nodes of 0.6 and
-// older refuse a network with a driver option that they do not know, and would run none of its tasks.
-const labelMulticast = "ovnd.option.multicast"
-
 // HideMulticast turns the multicast option of a new network into a label.
 func HideMulticast(s *swarmapi.NetworkSpec) {
 	value, ok := s.DriverConfig.Options[directory.OptionMulticast]
@@ -19,17 +15,17 @@ func HideMulticast(s *swarmapi.NetworkSpec) {
 		return
 	}
 	s.DriverConfig.Options = without(s.DriverConfig.Options, directory.OptionMulticast)
-	s.Annotations.Labels = with(s.Annotations.Labels, labelMulticast, value)
+	s.Annotations.Labels = with(s.Annotations.Labels, directory.LabelMulticast, value)
 }
 
 // ShowMulticast reverses [HideMulticast] for an allocated network. It does not change n.
 func ShowMulticast(n *swarmapi.Network) *swarmapi.Network {
-	value, ok := n.Spec.Annotations.Labels[labelMulticast]
+	value, ok := n.Spec.Annotations.Labels[directory.LabelMulticast]
 	if !ok || n.DriverState == nil {
 		return n
 	}
 	n = n.Copy()
-	delete(n.Spec.Annotations.Labels, labelMulticast)
+	delete(n.Spec.Annotations.Labels, directory.LabelMulticast)
 	n.DriverState.Options = with(n.DriverState.Options, directory.OptionMulticast, value)
 	return n
 }

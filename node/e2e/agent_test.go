@@ -61,6 +61,9 @@ func agentMain() {
 	if len(os.Args) > 1 && os.Args[1] == "client-addrs" {
 		clientAddrServerMain()
 	}
+	if len(os.Args) > 1 && os.Args[1] == "member" {
+		memberMain(os.Args[2])
+	}
 	a := &agent{}
 	if err := a.listen(); err != nil {
 		fmt.Println("agent:", err)
@@ -111,6 +114,8 @@ func (a *agent) do(args []string) (any, error) {
 		n, _ := strconv.Atoi(args[2])
 		size, _ := strconv.Atoi(args[3])
 		return udpEcho(args[1], n, size)
+	case "join", "call":
+		return groupCommand(args)
 	case "rtt":
 		return medianRoundTrip(args[1])
 	case "lost":

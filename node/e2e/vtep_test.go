@@ -19,18 +19,18 @@ import (
 
 // TestKernelVTEP connects a kernel VXLAN device outside the swarm to a network: once
 // with an address that was set when the network was created, once with an address
-// learned by ARP.
+// learned by ARP, and with multicast.
 func TestKernelVTEP(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, option string }{
 		{"fixed", "ovnd.vtep.kernel=192.0.2.20,ip=10.10.0.200,mac=02:00:00:00:00:c8"},
 		{"learned", "ovnd.vtep.kernel=192.0.2.20,learn"},
 	} {
-		t.Run(tc.name, func(t *testing.T) { testKernelVTEP(t, tc.option) })
+		t.Run(tc.name, func(t *testing.T) { testKernelVTEP(t, tc.option, tc.name == "learned") })
 	}
 }
 
-func testKernelVTEP(t *testing.T, option string) {
+func testKernelVTEP(t *testing.T, option string, multicast bool) {
 	l := lab.New(t)
 	machine, kernel := l.Host("machine"), l.Host("kernel")
 	l.Veth(1500,
@@ -38,7 +38,7 @@ func testKernelVTEP(t *testing.T, option string) {
 		lab.End{Host: kernel, Name: "ens3", Addrs: []string{"192.0.2.20/24"}})
 	n := newNode(t, machine, "n1", "192.0.2.11").up()
 	n.must("network", "create", "-d", "overlay", "--attachable", "--subnet", "10.10.0.0/16", "--ip-range", "10.10.0.0/25",
-		"--opt", option, "--opt", vniOption+"=4242", "net")
+		"--opt", option, "--opt", vniOption+"=4242", "--opt", fmt.Sprint("ovnd.multicast=", multicast), "net")
 	a := n.startAgent("--network", "net", "--name", "a")
 	kernel.VXLAN(lab.VXLAN{
 		Name: "vx0", VNI: 4242, Local: netip.MustParseAddr("192.0.2.20"), Remote: netip.MustParseAddr("192.0.2.11"),
@@ -65,6 +65,9 @@ func testKernelVTEP(t *testing.T, option string) {
 	}
 	n.waitWarning(types.WarnClearText)
 	checkRulesForVTEP(a, kernel)
+	if multicast {
+		checkMulticastWithVTEP(a, kernel)
+	}
 }
 
 // checkRulesForVTEP: a rule lists the hosts behind a VTEP by a CIDR, and not as nodes.

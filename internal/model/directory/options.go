@@ -25,6 +25,10 @@ const (
 	OptionVTEPPrefix = "ovnd.vtep."
 )
 
+// LabelMulticast holds the value of [OptionMulticast] in the swarm's store. Nodes of 0.6 and
+// older refuse a network with a driver option that they do not know, and would run none of its tasks.
+const LabelMulticast = "ovnd.option.multicast"
+
 const (
 	maxOptions  = 1024 // per network; bounds input from outside
 	maxVTEPName = 63   // bytes
