@@ -29,7 +29,7 @@ var ovndPath string
 // longTests take most of this package's CPU time. `make long` runs them.
 var longTests = []string{
 	// Images, other engines and real applications.
-	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition",
+	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition", "MulticastPrograms",
 	// Whole matrices of ways, modes and commands.
 	"NeverClear", "SealModes", "Proxies", "Datagrams", "WithoutTUN", "MixedTUN", "OverlayOverIPv6", "GuestCommands", "GuestsOfThreeManagers", "RemediesOfUp",
 	// Networks that change or block.
