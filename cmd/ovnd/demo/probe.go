@@ -68,6 +68,8 @@ func Probe(ctx context.Context, out io.Writer, args []string) error {
 		"ping":       {1, probePing},
 		"fit":        {2, probeFit},
 		"dial":       {1, probeDial},
+		"join":       {1, probeJoin},
+		"announce":   {1, probeAnnounce},
 		"interfaces": {0, probeInterfaces},
 	}
 	if len(args) == 0 {

@@ -67,6 +67,7 @@ func (w *walk) steps() []step {
 		{"The service's virtual addresses", false, w.inspectService},
 		{"A task's interfaces", false, w.interfaces},
 		{"From task to task, over all nodes", false, w.pingTasks},
+		{"Multicast: one task sends, and the others receive", false, w.multicast},
 		{"Names: the service is one address, its tasks are five", false, w.names},
 		{"The virtual address: each task in turn", false, w.throughVIP},
 		{"The published port, on every node", false, w.throughIngress},

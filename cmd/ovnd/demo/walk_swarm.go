@@ -72,6 +72,9 @@ func (w *walk) createNetwork(ctx context.Context, s *stepRun) error {
 	}
 	w.subnet = chooseSubnet(w.ingress, routes)
 	create := []string{"network", "create", "--driver", "overlay", "--subnet", hostBitsSet(w.subnet)}
+	if !w.cfg.Bare {
+		create = append(create, "--opt", "ovnd.multicast=true")
+	}
 	if w.sealed() {
 		create = append(create, "--opt", "encrypted")
 	}
