@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 )
 
 const (
@@ -50,8 +50,10 @@ func (c *Client) OpenFault(ctx context.Context, req types.FaultRequest) (*Fault,
 		}
 	}
 	answer, err := c.open(ctx, "/ovnd/faults", req)
-	if req.Reset && cerrdefs.IsInvalidArgument(err) && strings.Contains(err.Error(), "has no effect") {
-		return nil, cerrdefs.ErrNotImplemented.WithMessage("the manager runs an earlier version of ovnd, which has no resets: upgrade it")
+	if req.Reset && cerrdefs.IsInvalidArgument(err) {
+		if s, statusErr := c.Status(ctx); statusErr == nil && buildinfo.IsBefore(s.Version, 7) {
+			return nil, cerrdefs.ErrNotImplemented.WithMessage("the manager runs an earlier version of ovnd, which has no resets: upgrade it")
+		}
 	}
 	if err != nil {
 		return nil, err

@@ -60,3 +60,13 @@ func TestReleases(t *testing.T) {
 		}
 	}
 }
+
+func TestIsBefore(t *testing.T) {
+	for version, want := range map[string]bool{
+		"dev": true, "0.0.0-20261228120000-2993e20d0000+dirty": true, "0.6.0": true, "0.7.0-dev+1234567": false, "0.10.0": false, "1.0.0": false,
+	} {
+		if IsBefore(version, 7) != want {
+			t.Errorf("IsBefore(%q, 7) is not %v", version, want)
+		}
+	}
+}

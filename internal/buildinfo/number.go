@@ -1,6 +1,9 @@
 package buildinfo
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+)
 
 // next is the number of the version that this source will be released as.
 const next = "0.7.0"
@@ -31,6 +34,14 @@ func Number(version string) string {
 		}
 	}
 	return version
+}
+
+// IsBefore reports whether a version that a node reports is older than 0.minor and its previews. It is exact from 0.7
+// on: earlier programs may not know their number.
+func IsBefore(version string, minor int) bool {
+	var hasMajor, hasMinor int
+	_, _ = fmt.Sscanf(version, "%d.%d", &hasMajor, &hasMinor) // "dev" counts as 0.0
+	return hasMajor == 0 && hasMinor < minor
 }
 
 // unreleased returns the version of a build without a tag.

@@ -12,6 +12,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/sandbox"
@@ -30,6 +31,19 @@ var (
 	errEgressOldNode    = errors.New(`the running node is older than --egress: run "ovnd upgrade"`)
 	errAnyPublicOldNode = errors.New(`the running node is older than the entry * of --egress: run "ovnd upgrade"`)
 )
+
+// checkKnowsEgress returns an error if the node is too old for the value of --egress.
+func checkKnowsEgress(ctx context.Context, api *ovnd.Client, option string) error {
+	egress, _ := policy.ParseEgress(option) // the flag has checked it
+	switch s, err := api.Status(ctx); {
+	case err != nil, !buildinfo.IsBefore(s.Version, 7):
+	case s.Limits == nil: // they came with --egress, in 0.6
+		return errEgressOldNode
+	case egress.HasAnyPublic():
+		return errAnyPublicOldNode
+	}
+	return nil
+}
 
 // An unlistedWatch follows the hosts that a command's list lacks. It prints them as they are denied, or collects
 // them for an audit.

@@ -1,12 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
+
+	cerrdefs "github.com/containerd/errdefs"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
@@ -64,10 +66,8 @@ func attach(ctx context.Context, api *ovnd.Client, req types.AttachRequest) (typ
 	answer, err := api.Attach(ctx, req)
 	switch {
 	case req.Egress == nil:
-	case err != nil && strings.Contains(err.Error(), "no network given"):
-		err = errEgressOldNode
-	case err != nil && strings.Contains(err.Error(), "a wildcard is"): // this program has accepted the list
-		err = errAnyPublicOldNode
+	case cerrdefs.IsInvalidArgument(err):
+		err = cmp.Or(checkKnowsEgress(ctx, api, *req.Egress), err)
 	case err == nil && len(answer.Spec.Private) == 0:
 		release(ctx, api, answer.Spec)
 		err = errEgressOldNode
