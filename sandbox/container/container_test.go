@@ -38,7 +38,9 @@ type testContainer struct {
 	IDs      *container.IDs
 	// HostNetwork leaves the container in the machine's network.
 	HostNetwork bool
-	Init        bool
+	// OwnNetwork gives it a network in which its capabilities count.
+	OwnNetwork bool
+	Init       bool
 	// Open is a directory of the machine that the shim has open, as descriptor 3.
 	Open string
 	// Upgraded removes the file of the running program, like an upgrade.
@@ -75,6 +77,11 @@ func contain(f *os.File) (code int, err error) {
 	if slices.Contains(c.Add, "ALL") {
 		confinement = confine.WithoutProfile(confinement)
 		confinement.MaskedPaths, confinement.ReadonlyPaths = nil, nil
+	}
+	if c.OwnNetwork {
+		if err := container.EnterNewNetwork(c.IDs); err != nil {
+			return 0, err
+		}
 	}
 	keyring, kerr := unix.KeyctlGetKeyringID(unix.KEY_SPEC_SESSION_KEYRING, true)
 	if err := errors.Join(c.Root.Mount(), container.HideTUN()); err != nil {

@@ -50,6 +50,28 @@ exec setpriv --reuid nobody --regid nogroup --clear-groups "$0/test" -test.run "
 	}
 }
 
+// Root may change the network if it has NET_ADMIN, and other users may not.
+func TestNetworkCapabilities(t *testing.T) { testNetworkCapabilities(t, nil) }
+
+func TestNetworkCapabilitiesWithRealIDs(t *testing.T) { withSubordinateIDs(t, testNetworkCapabilities) }
+
+func testNetworkCapabilities(t *testing.T, ids *container.IDs) {
+	base := rootOf(t, "ip")
+	for _, c := range []struct {
+		user    string
+		add     []string
+		allowed bool
+	}{{"", []string{"NET_ADMIN"}, true}, {"", nil, false}, {"redis", []string{"NET_ADMIN"}, false}} {
+		out, code := run(t, testContainer{
+			User: c.user, Add: c.add, IDs: ids, OwnNetwork: true, Args: []string{"ip", "link", "set", "lo", "up"},
+			Root: container.Root{Layers: []string{base}, Dir: t.TempDir(), RealIDs: ids != nil, WorkDir: "/"},
+		})
+		if refused := strings.Contains(out, "not permitted"); c.allowed != (code == 0) || c.allowed == refused {
+			t.Errorf("%+v: exit %d: %q", c, code, out)
+		}
+	}
+}
+
 func testRealIDs(t *testing.T, ids *container.IDs) {
 	base, data := rootOf(t, "sh", "id", "stat", "chown", "touch", "cat"), t.TempDir()
 	write(t, filepath.Join(base, "home/redis/.keep"), "", 0o644)
