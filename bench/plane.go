@@ -82,6 +82,7 @@ type plane struct {
 	noFlows  bool           // its nodes keep no flow log
 	offloads []string
 	router   *lab.Host     // between the hosts; nil without LinkNAT
+	ethernet bool          // its devices are those of containers
 	members  []*lab.Host   // at b, that can join a multicast group
 	sealed   []*sealedSpec // of nodes behind NAT
 
@@ -306,12 +307,12 @@ func (p *plane) buildKernel() error {
 	return nil
 }
 
-// taps creates a TUN device with the given address on each of the hosts. The caller
+// taps creates a TUN or TAP device with the given address on each of the hosts. The caller
 // closes the queues.
 func (p *plane) taps(queues int, hosts []*lab.Host, addrs []netip.Addr) (files [][]*os.File, err error) {
 	for i, h := range hosts {
 		err = h.Do(func() error {
-			if len(p.members) > 0 { // as on any network with multicast
+			if p.ethernet || len(p.members) > 0 { // as on any network with multicast
 				fs, err := tun.CreateTAP("ov0", encap.EndpointMAC(addrs[i]), p.mtu, queues)
 				files = append(files, fs)
 				return err

@@ -21,6 +21,12 @@ func (p *plane) buildOvnd() error {
 	return nil
 }
 
+// buildEthernet is buildOvnd with TAP devices.
+func (p *plane) buildEthernet() error {
+	p.ethernet = true
+	return p.buildOvnd()
+}
+
 // startSwitches links the hosts and starts a data plane on each. change adapts the specification of a
 // side. One without a local endpoint gets no device.
 func (p *plane) startSwitches(mtu int, change func(side int, spec *switchSpec)) error {

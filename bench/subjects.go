@@ -30,6 +30,8 @@ const (
 	// The same as Ovnd, which has the flow log as every node does, and Ovnd without it.
 	OvndFlows   = "ovnd-flows"
 	ovndNoFlows = "ovnd-no-flows"
+	// Ovnd with the Ethernet devices of containers instead of TUN.
+	ovndEthernet = "ovnd-ethernet"
 	// Between nodes that NAT separates, sealed with AES-256-GCM: directly, and via a relay.
 	OvndNAT      = "ovnd-nat"
 	OvndRelay    = "ovnd-relay"
@@ -89,6 +91,7 @@ var subjects = []subjectSpec{
 	{Pasta, "pasta", report.KindPeer, false, "pasta", (*plane).buildPasta},
 	{RootlessKit, "rootlesskit, published port", report.KindPeer, false, "rootlesskit", (*plane).buildRootlessKit},
 	{Ovnd, "ovnd, plain", report.KindOvnd, false, "", (*plane).buildOvnd},
+	{ovndEthernet, "ovnd, Ethernet", report.KindOvnd, false, "", (*plane).buildEthernet},
 	{OvndRules, "ovnd, one rule", report.KindOvnd, false, "", (*plane).buildRules},
 	{OvndManyRules, "ovnd, 10,000 rules", report.KindOvnd, false, "", (*plane).buildManyRules},
 	{OvndFlows, "ovnd, flow log", report.KindOvnd, false, "", (*plane).buildOvnd},
