@@ -33,7 +33,7 @@ func OpenFiles(root container.Root, ids *container.IDs) (*Files, error) {
 	defer func() { _ = config.Close() }()
 	uid, gid := os.Geteuid(), os.Getegid()
 	if uid == 0 {
-		uid, gid = taskUser, taskUser
+		uid, gid = protocol.TaskUser, protocol.TaskUser
 	}
 	f := &Files{proc: &exec.Cmd{
 		Path: "/proc/self/exe", Args: []string{protocol.ShimName, protocol.StageFiles, "-"}, ExtraFiles: []*os.File{config},

@@ -37,8 +37,12 @@ func join(cfg *protocol.Config, proc *exec.Cmd) (done func(), err error) {
 	l := launch.New(fmt.Sprintf("/proc/self/fd/%d", protocol.JoinFD+2))
 	l.Call("join the user namespace", unix.SYS_SETNS, protocol.JoinFD, unix.CLONE_NEWUSER)
 	l.Call("join the network namespace", unix.SYS_SETNS, protocol.JoinFD+1, unix.CLONE_NEWNET)
+	kept := cfg.SetupCapabilities()
+	if cfg.Spec.HostNetwork { // to map the IDs of another user namespace
+		kept = append(kept, unix.CAP_SETUID, unix.CAP_SETGID, unix.CAP_SETFCAP)
+	}
 	var set uint64
-	for _, c := range cfg.SetupCapabilities() {
+	for _, c := range kept {
 		set |= 1 << c
 	}
 	header := binary.NativeEndian.AppendUint64(nil, unix.LINUX_CAPABILITY_VERSION_3)
@@ -49,7 +53,7 @@ func join(cfg *protocol.Config, proc *exec.Cmd) (done func(), err error) {
 		}
 	}
 	l.Call("keep capabilities", unix.SYS_CAPSET, header, data)
-	for _, c := range cfg.SetupCapabilities() {
+	for _, c := range kept {
 		l.Call("pass capabilities on", unix.SYS_PRCTL, unix.PR_CAP_AMBIENT, unix.PR_CAP_AMBIENT_RAISE, int(c), 0, 0)
 	}
 	program, err := l.File()

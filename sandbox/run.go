@@ -14,12 +14,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
-
-// taskUser is the user and group ID in the sandbox for a task whose node runs as root.
-const taskUser = 1000
 
 // Run runs a command in a sandbox from the user's terminal, as if it ran without one.
 // It returns when no process in the sandbox runs any more. Signals, terminal and job
@@ -120,6 +118,38 @@ func runOnce(ctx context.Context, spec Spec, cmd Command, pidns bool) (int, erro
 
 // startShim starts the first stage of a shim, which inherits the files.
 func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *protocol.Conn, error) {
+	if c := cfg.Container(); c != nil {
+		return startShimWith(c.IDs, cfg, cmd, more)
+	}
+	if ids := testIDs(&cfg.Spec); ids != nil {
+		// If the user cannot map them, neither can the node: its containers then have one ID too.
+		if proc, control, err := startShimWith(ids, cfg, cmd, more); err == nil {
+			return proc, control, nil
+		}
+	}
+	return startShimWith(nil, cfg, cmd, more)
+}
+
+// testIDs returns the user's own and subordinate IDs, each mapped to itself, for the command of `ovnd test`. Containers
+// on its network need them, because their user namespaces are inside its own. It returns nil for other sandboxes.
+func testIDs(spec *Spec) *container.IDs {
+	if !spec.Test {
+		return nil
+	}
+	ids, err := container.FindIDs()
+	if err != nil {
+		return nil
+	}
+	for _, ranges := range [][]container.IDRange{ids.UIDs, ids.GIDs} {
+		for i := range ranges {
+			ranges[i].Inside = ranges[i].Outside
+		}
+	}
+	return ids
+}
+
+// startShimWith is startShim with the IDs of the shim's user namespace. nil stands for the user's one ID.
+func startShimWith(ids *container.IDs, cfg protocol.Config, cmd Command, more []*os.File) (*exec.Cmd, *protocol.Conn, error) {
 	control, theirs, err := protocol.ControlPair()
 	if err != nil {
 		return nil, nil, err
@@ -136,13 +166,7 @@ func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 	if cfg.OwnIPC() {
 		flags |= unix.CLONE_NEWIPC
 	}
-	uid, gid := os.Geteuid(), os.Getegid()
-	cfg.Root = uid == 0
-	if cfg.Root && cfg.Task != nil {
-		// Programs that run as root try to change to another user, which is impossible
-		// in a sandbox.
-		uid, gid = taskUser, taskUser
-	}
+	cfg.Root = os.Geteuid() == 0
 	attr := &syscall.SysProcAttr{
 		// A separate process group from the caller's: signals that the terminal sends
 		// reach the command once, through Run. A task has no relation to the caller's
@@ -152,8 +176,7 @@ func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 	}
 	if !cfg.Spec.Bare {
 		attr.Cloneflags = uintptr(flags)
-		attr.UidMappings = []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}}
-		attr.GidMappings = []syscall.SysProcIDMap{{ContainerID: gid, HostID: os.Getegid(), Size: 1}}
+		cfg.MapOneID(attr)
 		attr.AmbientCaps = cfg.SetupCapabilities()
 	}
 	config, err := protocol.MemFile("ovnd-init", cfg)
@@ -174,8 +197,8 @@ func startShim(cfg protocol.Config, cmd Command, more ...*os.File) (*exec.Cmd, *
 		SysProcAttr: attr,
 	}
 	start := proc.Start
-	if c := cfg.Container(); c != nil && c.IDs != nil {
-		start = func() error { return c.IDs.Start(proc) }
+	if ids != nil {
+		start = func() error { return ids.Start(proc) }
 	}
 	if cfg.Spec.JoinNetwork != 0 {
 		start = proc.Start // the IDs are those of the other container

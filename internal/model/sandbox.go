@@ -64,7 +64,7 @@ type Spec struct {
 	// of its own.
 	HostNetwork bool `json:",omitempty"`
 	// JoinNetwork is the process ID of another sandbox's init, whose network this one
-	// shares; 0: none.
+	// shares; 0: none. With HostNetwork it is the command of `ovnd test`, which takes the machine's place.
 	JoinNetwork int `json:",omitempty"`
 	// NetAdmin marks a network that a container with NET_ADMIN uses. Such a container has /dev/net/tun. The node's
 	// connections reach the network only by its interfaces, where firewall rules and tc expect them.

@@ -175,11 +175,18 @@ func testStoppedNode(_ *testing.T, n *node) {
 // projectScript is a project's own, and knows only Docker.
 const projectScript = `set -e
 docker compose up -d --wait db 2>/dev/null
-docker-compose exec -T db hostname -s >/dev/null
-exec 3<>/dev/tcp/localhost/15432; printf 'GET / HTTP/1.0\r\n\r\n' >&3; while read -r line; do last=$line; done <&3; echo "port: $last"
-echo "network: $(docker run --rm --network shop_default ` + buildImage + ` wget -qO- http://db/)"`
+get() { exec 3<>/dev/tcp/localhost/$1 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && while read -r line; do last=$line; done <&3 && echo "$last"; }
+run() { docker run --rm "$1" ` + buildImage + ` "${@:2}"; }
+echo "port: $(get 15432)"
+echo "exec: $(docker-compose exec -T db cat /srv/index.html)"
+echo "network: $(run --network=shop_default wget -qO- http://db/)"
+echo "from host: $(run --network=host wget -qO- http://127.0.0.1:15432/)"
+docker run -d --name server --network host --user app ` + buildImage + ` sh -c 'id -un >/tmp/index.html; exec httpd -f -h /tmp' >/dev/null
+until get 80 &>/dev/null; do :; done; echo "to host: $(get 80)"
+echo "beside host: $(run --network=container:server wget -qO- http://127.0.0.1:15432/)"`
 
 // TestDockerUnderTest: a script with Docker's commands runs unchanged, twice at once, on a machine that has none.
+// The network "host" is the script's own.
 func TestDockerUnderTest(t *testing.T) {
 	t.Parallel()
 	n := composeUser(t)
@@ -191,7 +198,7 @@ func TestDockerUnderTest(t *testing.T) {
 	}
 	first, second := <-results, <-results
 	for _, r := range []result{first, second} {
-		n.wantTest(r, 0, "^port: page$", "^network: page$")
+		n.wantTest(r, 0, "^port: page$", "^exec: page$", "^network: page$", "^from host: page$", "^to host: app$", "^beside host: page$")
 	}
 }
 

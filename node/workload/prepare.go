@@ -149,8 +149,9 @@ func (t *Task) openNetworks(ctx context.Context, req *Request) error {
 // sandboxOf returns the sandbox of a task, without interfaces. It refuses a task that this
 // node cannot run.
 func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
-	if req.Spec.HostNetwork && r.localhost != nil {
-		return box, cerrdefs.ErrInvalidArgument.WithMessage(`"ovnd test" keeps everything off the machine's network: remove the network "host", and publish the ports instead`)
+	testHost, err := r.testHostOf(req)
+	if err != nil {
+		return box, err
 	}
 	if err := errors.Join(r.checkRequest(req), r.checkEgress(req)); err != nil {
 		return box, err
@@ -161,7 +162,11 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 	}
 	spec, options := req.Spec, req.Container
 	box = sandbox.Spec{Name: spec.Name, Hostname: spec.Hostname}
-	if box.Hosts, err = hostEntries(spec.Hosts, m.HostAddr()); err != nil {
+	gateway := m.HostAddr()
+	if testHost != nil {
+		gateway = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	}
+	if box.Hosts, err = hostEntries(spec.Hosts, gateway); err != nil {
 		return box, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())
 	}
 	if reason, bare := r.withoutSandbox(req); bare {
@@ -176,6 +181,9 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 		box.Domain = options.Domain
 	}
 	switch {
+	case testHost != nil:
+		testHost.shareNetwork(&box)
+		box.HostNetwork = true
 	case options != nil && options.JoinNetwork != nil:
 		options.JoinNetwork.shareNetwork(&box)
 	case box.HostNetwork, options != nil && options.NoNetwork:
@@ -199,8 +207,9 @@ func (t *Task) shareNetwork(box *sandbox.Spec) {
 	own := t.sandboxLocked()
 	box.ResolvConf, box.Hostname, box.HostNetwork = own.ResolvConf, own.Hostname, own.HostNetwork
 	box.Hosts = append(own.HostEntries(), box.Hosts...)
-	if !own.HostNetwork {
-		box.JoinNetwork = t.init.PID
+	box.JoinNetwork = t.init.PID
+	if own.HostNetwork {
+		box.JoinNetwork = own.JoinNetwork // 0 for the machine's
 	}
 }
 

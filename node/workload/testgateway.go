@@ -7,18 +7,32 @@ import (
 	"slices"
 	"time"
 
+	cerrdefs "github.com/containerd/errdefs"
+
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// This file makes host-gateway lead to the command of `ovnd test`. For the tests that is the machine, because the
-// servers that they run listen in its namespace.
+// This file makes host-gateway and the network "host" lead to the command of `ovnd test`. For the tests that is the
+// machine, because the servers that they run listen in its namespace.
 
 // commandPatience is how long a task waits for the address of the command, which attaches while services start.
 const commandPatience = 10 * time.Second
 
 var errNoTestCommand = errors.New("the test's command is on none of its networks")
+
+// testHostOf returns the test's command if a task asks for the network "host" under `ovnd test`, and otherwise nil.
+func (r *Runner) testHostOf(req *Request) (*Task, error) {
+	if !req.Spec.HostNetwork || r.localhost == nil {
+		return nil, nil
+	}
+	if c, runsHere := r.localhost.Namespace().(*testCommand); runsHere && req.Container != nil && c.InitPID() != 0 {
+		return c.Task, nil
+	}
+	return nil, cerrdefs.ErrInvalidArgument.WithMessage(
+		`under "ovnd test" the network "host" is the command's, and only for its containers: publish the ports instead, or run "ovnd test -- ovnd compose up"`)
+}
 
 // announceEarly publishes the addresses of the test's command, which starts only after the services.
 func (t *Task) announceEarly() error {

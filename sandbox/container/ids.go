@@ -66,7 +66,7 @@ func countIDs(ranges []IDRange) (n int) {
 	return n
 }
 
-// Start starts cmd as root of a user namespace with these IDs.
+// Start starts cmd in a user namespace with these IDs: as its root if that is the first of them.
 // cmd.SysProcAttr.Cloneflags must have CLONE_NEWUSER.
 func (ids *IDs) Start(cmd *exec.Cmd) error {
 	program, err := os.Open(cmd.Path)
@@ -87,8 +87,11 @@ func (ids *IDs) Start(cmd *exec.Cmd) error {
 	l := launch.New(fmt.Sprintf("/proc/self/fd/%d", self))
 	l.Call("wait for the IDs of the namespace", unix.SYS_READ, wait, make([]byte, 1), 1)
 	l.Call("close a pipe", unix.SYS_CLOSE, wait)
-	l.Call("become root of the namespace (group)", unix.SYS_SETRESGID, 0, 0, 0)
-	l.Call("become root of the namespace", unix.SYS_SETRESUID, 0, 0, 0)
+	if ids.UIDs[0].Inside == 0 {
+		l.Call("become root of the namespace (group)", unix.SYS_SETRESGID, 0, 0, 0)
+		l.Call("become root of the namespace", unix.SYS_SETRESUID, 0, 0, 0)
+		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_SETUID, unix.CAP_SETGID}
+	}
 	l.Call("keep a file from others", unix.SYS_FCNTL, self, unix.F_SETFD, unix.FD_CLOEXEC)
 	launcher, err := l.File()
 	if err != nil {
@@ -97,7 +100,6 @@ func (ids *IDs) Start(cmd *exec.Cmd) error {
 	defer launcher.Close()
 	cmd.Path = descriptorPath(launcher)
 	cmd.SysProcAttr.UidMappings, cmd.SysProcAttr.GidMappings = nil, nil
-	cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_SETUID, unix.CAP_SETGID}
 	if err := cmd.Start(); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -112,6 +113,20 @@ func (cfg *Config) SetupCapabilities() []uintptr {
 		caps = append(caps, unix.CAP_NET_RAW)
 	}
 	return caps
+}
+
+// TaskUser is the user and group ID in the sandbox for a task whose node runs as root. Programs that run as root try to
+// change to another user, which is impossible in a sandbox.
+const TaskUser = 1000
+
+// MapOneID gives the user namespace of a shim this process's user and group.
+func (cfg *Config) MapOneID(attr *syscall.SysProcAttr) {
+	uid, gid := os.Geteuid(), os.Getegid()
+	if cfg.Root && cfg.Task != nil {
+		uid, gid = TaskUser, TaskUser
+	}
+	attr.UidMappings = []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}}
+	attr.GidMappings = []syscall.SysProcIDMap{{ContainerID: gid, HostID: os.Getegid(), Size: 1}}
 }
 
 // FilesReady is the line that a process in StageFiles prints when it has mounted the files.

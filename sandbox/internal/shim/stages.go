@@ -51,6 +51,9 @@ func startJoined() int {
 			Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true, Cloneflags: uintptr(flags), AmbientCaps: cfg.SetupCapabilities()},
 		}
+		if cfg.Spec.HostNetwork {
+			cfg.newUserNamespace(proc.SysProcAttr)
+		}
 		for fd := protocol.ControlFD; fd < protocol.JoinFD; fd++ {
 			proc.ExtraFiles = append(proc.ExtraFiles, os.NewFile(uintptr(fd), "init"))
 		}
@@ -67,6 +70,24 @@ func startJoined() int {
 		fmt.Fprintln(os.Stderr, errors.Join(err, cerr))
 	}
 	return protocol.ExitFailure
+}
+
+// newUserNamespace gives a container on the network of a test's command the user namespace that it would have on
+// the machine's. The IDs of the command's namespace are those of the machine.
+func (cfg *config) newUserNamespace(attr *syscall.SysProcAttr) {
+	attr.Cloneflags |= unix.CLONE_NEWUSER
+	if !cfg.RealIDs() {
+		cfg.MapOneID(attr)
+		return
+	}
+	convert := func(ranges []container.IDRange) (maps []syscall.SysProcIDMap) {
+		for _, r := range ranges {
+			maps = append(maps, syscall.SysProcIDMap{ContainerID: r.Inside, HostID: r.Outside, Size: r.Count})
+		}
+		return maps
+	}
+	ids := cfg.Container().IDs
+	attr.UidMappings, attr.GidMappings, attr.GidMappingsEnableSetgroups = convert(ids.UIDs), convert(ids.GIDs), true
 }
 
 // wait runs the program of Waiter and returns the exit code.
