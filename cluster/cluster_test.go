@@ -121,6 +121,8 @@ func TestCreateRefused(t *testing.T) {
 		{network.CreateRequest{Name: "x", Ingress: true}, "rpc error: code = AlreadyExists desc = ingress network ("},
 		{network.CreateRequest{Name: "x", Options: opt("encrypted", "maybe")}, `option encrypted="maybe": want no value or "true"`},
 		{network.CreateRequest{Name: "x", Options: map[string]string{"encrypted": "", "ovnd.vtep.a": "192.0.2.1,learn"}}, "options encrypted and ovnd.vtep.a exclude each other"},
+		{network.CreateRequest{Name: "x", Ingress: true, Options: opt("ovnd.multicast", "true")}, "the ingress network cannot have multicast"},
+		{network.CreateRequest{Name: "x", Labels: opt("ovnd.option.multicast", "true")}, "label ovnd.option.multicast is reserved"},
 		{network.CreateRequest{Name: "x", Options: opt("nosuchopt", "1")}, `unknown driver option "nosuchopt"`},
 		{network.CreateRequest{Name: "x", Options: opt("com.docker.network.driver.mtu", "abc")}, "want a number of bytes"},
 		{network.CreateRequest{Name: "x", Options: opt("com.docker.network.driver.overlay.vxlanid_list", "4097")}, "VXLAN ID 4097 is taken by network ngx_net"},

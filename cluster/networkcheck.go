@@ -30,6 +30,12 @@ func checkCreate(req *network.CreateRequest) (warnings []string, err error) {
 	if err != nil {
 		return nil, errdefs.InvalidParameter(err)
 	}
+	if opts.Multicast && req.Ingress {
+		return nil, invalid("the ingress network cannot have multicast, because it joins all services that publish ports: leave out option %s", directory.OptionMulticast)
+	}
+	if _, ok := req.Labels[directory.LabelMulticast]; ok {
+		return nil, invalid("label %s is reserved: use option %s", directory.LabelMulticast, directory.OptionMulticast)
+	}
 	if len(opts.VNIs) > 1 {
 		return nil, invalid("option %s names %d VXLAN IDs: a network has one subnet and takes one", directory.OptionVNIs, len(opts.VNIs))
 	}

@@ -63,7 +63,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		if err != nil {
 			return "", err
 		}
-		warnings = append(warnings, hidesNodes(sw, n)...)
+		warnings = slices.Concat(warnings, hidesNodes(sw, n), sw.WarnMulticast(req.Options))
 		if req.Ingress {
 			if err := attachNodes(ctx, ctl); err != nil {
 				warnings = append(warnings, fmt.Sprintf("some nodes serve published ports only after a restart: %v", err))

@@ -301,11 +301,14 @@ func TestMulticast(t *testing.T) {
 	w.checkLedgers()
 }
 
-// A sender's super-packet reaches members on both nodes as single datagrams.
+// A sender's super-packet reaches members on both nodes as single datagrams. No port's alias changes it.
 func TestMulticastSuperPacket(t *testing.T) {
 	w := newLAN(t, []string{"n1", "n2"})
 	sender, members := w.task(0, 2), []*member{w.task(0, 4), w.task(1, 5), w.task(1, 6)}
 	for _, m := range members {
+		m.port.Close()
+		m.cfg.Alias = netip.MustParseAddr("127.0.0.1")
+		m.plug()
 		m.join(someGroup)
 	}
 	sender.reach(someGroup, members...)

@@ -199,7 +199,8 @@ func TestMulticastWithRelease(t *testing.T) {
 	hosts, addrs := oneMachine(t)
 	m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 	old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(earlierProgram(t, sixthRelease), m.joinArgs()...)
-	m.must("network", "create", "--attachable", "--opt", "ovnd.multicast=true", "lan")
+	m.waitPrints("Ready\nReady", "node", "ls", "--format", "{{.Status}}")
+	expectError(t, m.run("network", "create", "--attachable", "--opt", "ovnd.multicast=true", "lan"), 0, "tasks on node old neither get nor send")
 	a, b := m.startMember("a"), old.startAgent("--network", "lan", "--name", "b")
 	a.mustAsk(nil, "ping", a.waitNames("b", 1)[0], "100")
 	if cause := m.waitWarning(types.WarnNoMulticast).Cause; !strings.Contains(cause, "old") || !strings.Contains(cause, "network lan") {
