@@ -14,7 +14,7 @@ RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode darwin-types vulncheck fuzz bench performance goals soak first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -83,6 +83,10 @@ locks: $(BIN)/lockcheck ## mutexes guard the fields below them, and functions th
 
 deadcode: $(BIN)/deadcode ## no function that only tests call
 	.ci/deadcode
+
+# It loads all source with its types, in a tenth of the time that compiling takes.
+darwin-types: $(BIN)/deadcode ## the program for macOS has no type errors
+	GOOS=darwin $(BIN)/deadcode ./cmd/ovnd ./ovnet/... >/dev/null
 
 $(BIN)/deadcode: tools/go.mod
 	$(GO) -C tools build -o ../$@ golang.org/x/tools/cmd/deadcode

@@ -70,7 +70,9 @@ func (p program) execute(ctx context.Context, c *cli.CLI, args []string) int {
 		if e.Status == fmt.Sprintf("exit status %d", code) {
 			text = "" // the reasons have been printed
 		}
-		text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
+		if !c.AsDocker {
+			text = strings.NewReplacer("docker: ", "", "'docker run --help'", "'ovnd container run --help'").Replace(text)
+		}
 	}
 	if text != "" {
 		fmt.Fprintln(c.Err, tokentext.Redact(text+c.SuggestName(ctx, text)))

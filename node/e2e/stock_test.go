@@ -138,6 +138,7 @@ func testAsDocker(t *testing.T, n *node) {
 	docker.env = append(docker.env, "DOCKER_HOST=", "DOCKER_CONTEXT=", "DOCKER_CONFIG=")
 	n.wantResult(docker.run("--version"), 0, `^Docker version \d+\.\d+\.\d+, build ovnd-`)
 	n.wantResult(docker.run("run", "--rm", "--network", "shop_default", buildImage, "wget", "-qO-", "http://db/"), 0, "^hunter2$")
+	n.wantResult(docker.run("run", "--network", "missing", buildImage, "true"), 125, "'docker run --help'")
 	docker.must("network", "create", "plain")
 	n.wantResult(docker.run("network", "inspect", "-f", "{{.Driver}}", "plain"), 0, "^bridge$")
 
@@ -145,6 +146,7 @@ func testAsDocker(t *testing.T, n *node) {
 	n.wantResult(docker.run("pull", ref), 1)
 	n.wantResult(docker.runWith(strings.NewReader("secret"), "login", "-u", "me", "--password-stdin", strings.Split(ref, "/")[0]), 0)
 	docker.must("pull", ref)
+	n.wantResult(docker.run("buildx", "create", "--use"), 0, "no effect")
 	n.wantResult(docker.runWith(strings.NewReader("FROM "+ref), "buildx", "build", "-t", "made", "-"), 0)
 	n.wantResult(docker.run("images", "--format", "{{.Repository}}"), 0, "^made$")
 

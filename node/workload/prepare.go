@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
@@ -183,7 +184,7 @@ func (r *Runner) sandboxOf(req *Request) (box sandbox.Spec, err error) {
 	switch {
 	case testHost != nil:
 		testHost.shareNetwork(&box)
-		box.HostNetwork = true
+		box.HostNetwork, box.Hostname = true, model.TestCommand
 	case options != nil && options.JoinNetwork != nil:
 		options.JoinNetwork.shareNetwork(&box)
 	case box.HostNetwork, options != nil && options.NoNetwork:

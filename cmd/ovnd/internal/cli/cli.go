@@ -20,6 +20,7 @@ type CLI struct {
 	Args     []string // of the command line, without the program
 	In       io.Reader
 	Out, Err io.Writer
+	AsDocker bool // the program was called as docker, whose commands its messages then name
 
 	asks     atomic.Bool // whether this command asks a node
 	Host     string      // of the API, "unix:///path", "ssh://user@server" or "tcp://host:port"; empty: the socket of StateDir

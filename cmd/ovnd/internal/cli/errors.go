@@ -52,7 +52,11 @@ func (c *CLI) Explain(err error) string {
 	// `service scale` passes on only the text of an error.
 	const noNode = "failed to connect to the docker API at "
 	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
-		return c.ForThisNode(InOwnName(grpcPrefix.ReplaceAllString(err.Error(), "")))
+		text := grpcPrefix.ReplaceAllString(err.Error(), "")
+		if !c.AsDocker {
+			text = InOwnName(text)
+		}
+		return c.ForThisNode(text)
 	}
 	host, hostErr := c.APIHost()
 	if hostErr != nil {

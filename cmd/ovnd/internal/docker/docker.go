@@ -215,18 +215,24 @@ func (d *dockerCLI) adopt(cmd *cobra.Command) {
 		before(cmd, d.checkEnvFlags)
 	}
 	cmd.Hidden = false // DOCKER_HIDE_LEGACY_COMMANDS is about Docker's CLI
-	cmd.Short, cmd.Example = toOvnd(cmd.Short), toOvnd(cmd.Example)
 	cmd.Use = strings.ReplaceAll(cmd.Use, "docker cp", "ovnd container cp")
+	RenameHelp(cmd)
 	if names, ok := cmd.Annotations[cli.DockerPaths]; ok {
 		cmd.Annotations = maps.Clone(cmd.Annotations)
 		cmd.Annotations[cli.DockerPaths] = toOvnd(names)
 	}
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		f.Usage = toOvnd(f.Usage)
 		if slices.Contains(hiddenFlags, f.Name) {
 			f.Hidden = true
 		}
 	})
+}
+
+// RenameHelp replaces Docker's name in the help of one of its commands, and sorts the subcommands.
+func RenameHelp(cmd *cobra.Command) {
+	cmd.Use, cmd.Short, cmd.Long, cmd.Example = toOvnd(cmd.Use), toOvnd(cmd.Short), toOvnd(cmd.Long), toOvnd(cmd.Example)
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = toOvnd(f.Usage) })
+	sortCommands(cmd)
 }
 
 // dockerNames contains the replacements of toOvnd. Creating it for each text took a tenth

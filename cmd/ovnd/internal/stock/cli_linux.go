@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -91,8 +92,14 @@ func (s *stockCLI) DockerEndpoint() (endpoint docker.Endpoint) {
 	return endpoint
 }
 
-// BuildKitEnabled is called just before Compose looks for buildx. It ignores DOCKER_BUILDKIT: a node has one builder.
-func (s *stockCLI) BuildKitEnabled() (bool, error) { return true, s.offerBuildx() }
+// BuildKitEnabled is called just before Compose looks for buildx. With DOCKER_BUILDKIT=0 Compose uses the classic
+// protocol instead, and builds in the order of depends_on.
+func (s *stockCLI) BuildKitEnabled() (bool, error) {
+	if enabled, err := strconv.ParseBool(os.Getenv("DOCKER_BUILDKIT")); err == nil && !enabled {
+		return false, nil
+	}
+	return true, s.offerBuildx()
+}
 
 func (s *stockCLI) linkBuildx() error {
 	paths, err := s.c.Paths()

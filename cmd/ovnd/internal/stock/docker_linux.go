@@ -31,6 +31,7 @@ type dockerFlags struct {
 
 // NewDockerCommand returns the root command of this program under the name docker.
 func NewDockerCommand(c *cli.CLI) *cobra.Command {
+	c.AsDocker = true
 	s := newStockCLI(c)
 	root := cli.NewGroup(DockerName+" [OPTIONS] COMMAND", "Docker's commands, as ovnd has them built in", s.newCompose())
 	root.TraverseChildren = true
@@ -48,7 +49,7 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 		build.PreRun = func(*cobra.Command, []string) { s.Client() }
 		return build
 	})
-	cli.Find(root, "builder").Aliases = []string{"buildx"}
+	addBuildx(cli.Find(root, "builder"))
 	cli.Find(root, "stack").SetHelpFunc(nil) // Docker's needs Docker's root command
 
 	var f dockerFlags
@@ -68,6 +69,20 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	root.SetVersionTemplate("Docker version {{.Version}}\n")
 	cli.SetUsage(root)
 	return root
+}
+
+// addBuildx lets scripts call the group builder as buildx, and set a builder up first.
+func addBuildx(builder *cobra.Command) {
+	builder.Aliases = []string{"buildx"}
+	for _, name := range []string{"create", "inspect", "rm", "use", "version"} {
+		builder.AddCommand(&cobra.Command{
+			Use: name, Short: "Has no effect: a node has one builder", DisableFlagParsing: true,
+			Run: func(cmd *cobra.Command, _ []string) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "WARNING: buildx %s has no effect: this docker is ovnd, which has one builder\n", name)
+				fmt.Fprintln(cmd.OutOrStdout(), "default")
+			},
+		})
+	}
 }
 
 func (f *dockerFlags) add(root *cobra.Command, c *cli.CLI) {
