@@ -64,9 +64,9 @@ The exit status is the command's, or 125 if the swarm or a service does not
 start. After a failure ovnd prints each service's state and last lines, and the
 connections that failed.
 
---egress limits the command, builds, and the services and containers without the
-label ovnd.egress. Unless it is "audit", the command then cannot reach the swarm's
-API: docker, Compose and "ovnd fault" need --keep-api.`,
+--egress limits the command, builds, and the services and containers without
+the label ovnd.egress. Unless it is "audit", the command then cannot reach the
+swarm's API: Compose, Testcontainers and "ovnd fault" need --keep-api.`,
 		Example: `  ovnd test -- make integration
   ovnd test -c compose.yml -- go test ./...
   ovnd test -c compose.yml --nodes 3 --logs artifacts -- pytest
