@@ -50,6 +50,9 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 	}
 	hc.ShmSize = cmp.Or(hc.ShmSize, 64<<20)
 	hc.IpcMode = cmp.Or(hc.IpcMode, container.IPCModePrivate)
+	if other := s.named(hc.IpcMode.Container()); other != nil { // Docker shows its ID
+		hc.IpcMode = container.IpcMode("container:" + other.id)
+	}
 	hc.CgroupnsMode = cmp.Or(hc.CgroupnsMode, container.CgroupnsModePrivate)
 	hc.Runtime = cmp.Or(hc.Runtime, api.Runtimes[0])
 	completePaths(hc)

@@ -11,6 +11,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
@@ -123,5 +124,15 @@ func TestRulesAreRefused(t *testing.T) {
 	rec := &record{Config: config, HostConfig: &container.HostConfig{NetworkMode: network.NetworkBridge}}
 	if _, err := new(Store).checkOptions(rec); err == nil || !strings.Contains(err.Error(), "only services have rules") {
 		t.Errorf("a container with a rule: %v", err)
+	}
+}
+
+// As in Docker, inspect shows the ID of the container that --ipc names.
+func TestIPCModeHasID(t *testing.T) {
+	s := newTestStore(t)
+	first := s.create("true", func(c *api.CreateContainer) { c.Name = "first" })
+	id := s.create("true", func(c *api.CreateContainer) { c.HostConfig.IpcMode = "container:first" })
+	if mode := s.inspect(id).Stored.HostConfig.IpcMode; mode.Container() != first {
+		t.Errorf("mode %s", mode)
 	}
 }
