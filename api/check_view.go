@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -25,7 +26,7 @@ func (c *checker) view(ctx context.Context) diagnose.View {
 		v.OpenPorts = c.openPorts
 		return v
 	}
-	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts}
+	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts, Stopped: c.stopped}
 	if c.policy != nil {
 		v.Policy = c.policy.Current()
 	}
@@ -56,6 +57,22 @@ func (c *checker) names(ctx context.Context) (names []diagnose.Name) {
 		names = swarmNames(services, tasks, networkNames)
 	}
 	return append(names, diagnose.NamesOn(snaps)...)
+}
+
+// stopped implements [diagnose.View.Stopped] for the containers of this node.
+func (c *checker) stopped(name string, networks []string) string {
+	isName := func(s string) bool { return strings.EqualFold(s, name) }
+	for _, one := range c.containers.Containers() {
+		if one.Stored == nil || one.Running() {
+			continue
+		}
+		for _, network := range networks {
+			if on := one.Stored.Networks[network]; on != nil && (isName(one.Name) || slices.ContainsFunc(on.Aliases, isName)) {
+				return one.Name
+			}
+		}
+	}
+	return ""
 }
 
 // swarmNames returns the names of services and their running tasks. networks has the names of networks by ID.

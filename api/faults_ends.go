@@ -290,6 +290,7 @@ func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 				text += ". A host outside has to be the second end"
 			case t.MayBeHost():
 				text += ". DNS has no address for it either"
+			case strings.ContainsAny(t.Pattern, ".*"):
 			case slices.ContainsFunc(s.containers, func(c Container) bool { return partyOf(c).Service != "" }):
 				text += fmt.Sprintf(`. A service of Compose needs a container first: "ovnd compose create %s"`, t.Pattern)
 			}

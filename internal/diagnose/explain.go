@@ -22,6 +22,8 @@ type View struct {
 	OpenPorts func(ctx context.Context, networkID string, a Attempt) (Ports, error)
 	// WhyNotReady says why a service has no ready task, and how to change that. It may be nil.
 	WhyNotReady func(service string) (cause, remedy string)
+	// Stopped returns a container that would have a name on one of some networks if it ran, or "". It may be nil.
+	Stopped func(name string, networks []string) string
 	// NodeDown reports whether the swarm has lost the node of a task. It may be nil.
 	NodeDown func(task string) bool
 	// Policy has the rules of services. It is nil on a guest, which must not learn their other sources.

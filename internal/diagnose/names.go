@@ -87,11 +87,18 @@ func (e *explainer) serviceBehindHost() string {
 func (e *explainer) explainUnknown() {
 	found := e.namesOfHost()
 	shared := slices.IndexFunc(found, e.isShared)
+	var stopped string
+	if e.view.Stopped != nil {
+		stopped = e.view.Stopped(e.host(), e.Networks)
+	}
 	switch {
 	case shared >= 0:
 		e.ok(types.StepNetwork, "both are on network "+found[shared].Network)
 		e.fail(types.StepName, fmt.Sprintf("%s exists, but the node of %s has not learned the name", e.req.Host, e.source),
 			fmt.Sprintf(`Check that a task of %s runs, and that TCP and UDP 7946 pass between the nodes: "ovnd status" on both`, found[shared].owner()))
+	case stopped != "":
+		e.fail(types.StepName, fmt.Sprintf("%s has no address, because container %s is not running", e.req.Host, stopped),
+			fmt.Sprintf(`See "ovnd container logs %s", and start it`, stopped))
 	case len(found) > 0:
 		e.failOtherNetwork(found)
 	case e.Internal && (e.isAddress() || strings.Contains(e.host(), ".") && len(e.nearest()) == 0):
@@ -158,7 +165,7 @@ func (e *explainer) nearest() []string {
 	return firstOf(slices.Compact(here))
 }
 
-// resembles reports whether typed is name with a typo, or without the prefix of its stack.
+// resembles reports whether typed is name with a typo, without the prefix of its stack, or with that of its project.
 func resembles(typed, name string) bool {
 	if name == "" {
 		return false
@@ -168,7 +175,8 @@ func resembles(typed, name string) bool {
 	sameLetters := func() bool {
 		return slices.Equal(slices.Sorted(slices.Values([]byte(typed))), slices.Sorted(slices.Values([]byte(name))))
 	}
-	return distance <= min(max(len(typed)/3, 1), 2) || distance == 2 && sameLetters() || strings.HasSuffix(name, "_"+typed)
+	otherPrefix := strings.HasSuffix(name, "_"+typed) || strings.HasSuffix(typed, "_"+name)
+	return distance <= min(max(len(typed)/3, 1), 2) || distance == 2 && sameLetters() || otherPrefix
 }
 
 // networksOf returns the sorted names of the entries' networks.

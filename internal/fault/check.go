@@ -16,6 +16,8 @@ type Party struct {
 	Networks    []string `json:",omitempty"`
 	AnyNetwork  bool     `json:",omitempty"`
 	HostNetwork bool     `json:",omitempty"`
+	// SharesNetwork is set if it uses the interfaces of another container.
+	SharesNetwork bool `json:",omitempty"`
 	// Published has the party's own ports by their published ones.
 	Published map[uint16]uint16 `json:",omitempty"`
 
@@ -90,6 +92,9 @@ func (f *Fault) Check(parties []Party) error {
 func (s surveyed) checkAlone() error {
 	if !s.IsPattern() && s.has(func(p Party) bool { return p.HostNetwork }) {
 		return fmt.Errorf("%s is on the network host, so its packets do not pass ovnd: put it on another network, or name its address as the second end", s.Pattern)
+	}
+	if !s.IsPattern() && s.has(func(p Party) bool { return p.SharesNetwork }) {
+		return fmt.Errorf("%s uses the network of another container, and a fault cannot tell their packets apart: name that one", s.Pattern)
 	}
 	for _, p := range s.parties {
 		if own, ok := p.Published[s.port]; ok && !s.mayListen(s.port) {

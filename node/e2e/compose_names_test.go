@@ -12,10 +12,13 @@ import (
 const namesFile = `name: shop
 x-app: &app {image: "team/app:1", stop_grace_period: 0s, dns: [%s]}
 services:
-  db: {<<: *app, scale: 2}
+  db: {<<: *app, scale: 2, networks: [default, wide]}
   api: {<<: *app, container_name: front, labels: {ovnd.egress: "a.test:7001"}}
+  side: {<<: *app, dns: [], network_mode: "service:api", command: [sleep, "1000"]}
   job: {<<: *app, profiles: [later], entrypoint: [sh, -c], command: [exit 7]}
   ruled: {<<: *app, profiles: [later], labels: {ovnd.allow.80: api}}
+networks:
+  wide: {name: wide, driver: overlay, attachable: true}
 `
 
 // TestComposeNames uses the network's features by the names of a Compose file.
@@ -32,6 +35,7 @@ func TestComposeNames(t *testing.T) {
 	fetch()
 
 	n.wantResult(n.run("fault", "job", "db", "--cut", "--", "true"), 125, `ovnd compose create job`)
+	n.wantResult(n.run("fault", "side", "db", "--cut", "--", "true"), 125, `side uses the network of another container`)
 	n.wantResult(n.run("compose", "up", "--exit-code-from", "job", "job"), 7)
 	n.wantResult(n.run("compose", "create", "ruled"), 1, `ovnd.allow.80.* protects nothing`)
 
@@ -43,6 +47,8 @@ func TestComposeNames(t *testing.T) {
 	n.wantResult(n.run("fault", "api", outside.addr, "--reset", "--", n.exe, "check", "api", "a.test:7001"), 1, `fault`)
 
 	n.waitChecks("api db:80", `ok +port`)
+	n.waitChecks("api shop_db:80", `fail +name`, `Did you mean db`)
+	n.waitChecks("api job:80", `fail +name .*shop-job-1 is not running`)
 	n.waitChecks("api a.test:7001", `ok +port`)
 	n.waitChecks("shop_api b.test:7001", `fail +rules .*ovnd.egress`)
 	for _, from := range []string{"api", "shop_api", "front", "container:front"} {
@@ -51,6 +57,11 @@ func TestComposeNames(t *testing.T) {
 	n.waitMentions("shop_job", "flows", "--to", "shop-db-2") // its one-off container is gone
 	n.captureFour("db", fetch)
 	n.waitUI(`"id":"compose/shop_db","name":"shop_db","image":"","running":2`, `"name":"shop_api","kind":"service"`, `"sealing":"one node"`)
+
+	// Another node knows the service too: it names the flows of its clients.
+	worker := newNode(t, hosts[1], "n2", addrs[1]).up(n.joinArgs()...)
+	worker.waitSucceeds("run", "--network", "wide", "--", "curl", "-fsS", "--noproxy", "*", "db")
+	worker.waitMentions("shop_db", "flows", "--to", "db")
 
 	n.must("compose", "-p", "other", "create", "db")
 	n.wantResult(n.run("fault", "api", "db", "--cut", "--", "true"), 125, `db is in the stacks other and shop: .* other_db`)

@@ -88,6 +88,7 @@ func (t *Task) party(f *fault.Fault) fault.Party {
 	}
 	t.mu.Lock()
 	p.HostNetwork = t.box.HostNetwork
+	p.SharesNetwork = t.box.JoinNetwork != 0
 	p.Running = t.interfaces.connected()
 	p.Gateway = t.interfaces.bridge() != nil
 	p.NoTUN = t.bare && !t.ownDevice
