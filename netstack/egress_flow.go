@@ -50,7 +50,7 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 		return true
 	}
 	key := egressFlowKey{encap.ProtocolUDP, from, to}
-	f, err := e.send(key, 0, p, payload)
+	f, err := e.send(key, p, payload)
 	if errors.Is(err, errEgressRefused) && e.isGateway(to.Addr()) {
 		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false

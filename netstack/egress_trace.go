@@ -15,8 +15,12 @@ import (
 // To traceroute, the gateway is a router. It answers a datagram or ping whose TTL is 1. It passes other low TTLs on to
 // the host's socket, and the routers' "time exceeded" from the socket's error queue back to the client.
 
-// usualTTL is the lowest TTL with which a packet is not a probe.
-const usualTTL = 64
+const (
+	// usualTTL is the lowest TTL with which a packet is not a probe.
+	usualTTL = 64
+	// maxQuoted is how many bytes of a probe's payload an error quotes. Some programs recognise their probes by these.
+	maxQuoted = 64
+)
 
 // probeTTL returns the TTL or hop limit of a packet that probes the path to an address, or 0 for other packets.
 func (e *Egress) probeTTL(p *stack.PacketBuffer, to netip.Addr) int {
@@ -31,13 +35,12 @@ func (e *Egress) probeTTL(p *stack.PacketBuffer, to netip.Addr) int {
 	return max(int(ttl), 1)
 }
 
-// send sends the payload of a client's packet p on the flow for key. seq is the sequence number of a ping.
-// The flow is nil if none was opened.
-func (e *Egress) send(key egressFlowKey, seq uint16, p *stack.PacketBuffer, payload []byte) (*egressFlow, error) {
+// send sends the payload of a client's packet p on the flow for key. The flow is nil if none was opened.
+func (e *Egress) send(key egressFlowKey, p *stack.PacketBuffer, payload []byte) (*egressFlow, error) {
 	ttl := e.probeTTL(p, key.to.Addr())
 	if ttl == 1 {
 		e.cfg.Drops.Add(drops.TTLExpired, 1)
-		e.timeExceeded(key, seq, e.gatewayOf(key.client.Addr()))
+		e.timeExceeded(key, payload, e.gatewayOf(key.client.Addr()))
 		return nil, nil
 	}
 	f, err := e.flow(key)
@@ -76,11 +79,13 @@ func (f *egressFlow) reportQueued() {
 		case !ok:
 			return
 		case q.router.IsValid():
-			f.e.timeExceeded(f.key, q.seq, q.router)
+			f.e.timeExceeded(f.key, q.sent, q.router)
+		case q.errno == unix.ECONNREFUSED:
+			f.e.unreachable(f.key.client.Addr(), f.key.to.Addr(), f.key.protocol, f.key.quote(q.sent), encap.PortUnreachable)
 		case q.errno == unix.EMSGSIZE:
 			f.tooBig()
 		default:
-			f.e.reportError(f.key, q.seq, q.errno)
+			f.e.reportError(f.key, seqOf(q.sent), q.errno)
 		}
 	}
 }
@@ -88,23 +93,23 @@ func (f *egressFlow) reportQueued() {
 // A queuedError is an entry of a socket's error queue: see IP_RECVERR in ip(7).
 type queuedError struct {
 	errno  unix.Errno
-	seq    uint16     // of a ping
+	sent   []byte     // the beginning of the datagram or echo request, if the error quotes it
 	router netip.Addr // the sender of "time exceeded"; zero for other errors
 }
 
 // nextError takes an error from the socket's queue. ok is false if there is none.
 func (s *datagramSocket) nextError() (q queuedError, ok bool) {
 	const extendedErrLen = 16 // struct sock_extended_err, which the sender's address follows
-	var sent [icmpHeaderLen]byte
-	control, n := make([]byte, unix.CmsgSpace(extendedErrLen+unix.SizeofSockaddrInet6)), 0
+	sent, control := make([]byte, maxQuoted), make([]byte, unix.CmsgSpace(extendedErrLen+unix.SizeofSockaddrInet6))
+	var size, n int
 	_ = s.raw.Control(func(fd uintptr) { // n stays 0 after any error
-		_, n, _, _, _ = unix.Recvmsg(int(fd), sent[:], control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
+		size, n, _, _, _ = unix.Recvmsg(int(fd), sent, control, unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 	})
 	if n < unix.CmsgLen(extendedErrLen+unix.SizeofSockaddrInet4) {
 		return q, false
 	}
 	b := control[unix.CmsgLen(0):]
-	q.errno, q.seq = unix.Errno(binary.NativeEndian.Uint32(b)), binary.BigEndian.Uint16(sent[6:])
+	q.errno, q.sent = unix.Errno(binary.NativeEndian.Uint32(b)), sent[:size]
 	origin, kind, sender := b[4], b[5], b[extendedErrLen:]
 	switch {
 	case origin == unix.SO_EE_ORIGIN_ICMP && kind == uint8(header.ICMPv4TimeExceeded):
@@ -115,13 +120,28 @@ func (s *datagramSocket) nextError() (q queuedError, ok bool) {
 	return q, true
 }
 
-// timeExceeded tells the client of a flow that a probe has ended at a router.
-func (e *Egress) timeExceeded(key egressFlowKey, seq uint16, router netip.Addr) {
-	head := headOfDatagram(key.client, key.to)
-	if key.protocol != encap.ProtocolUDP {
-		head = headOfPing(key.client, seq)
-	}
-	e.sendError(key.client.Addr(), key.to.Addr(), key.protocol, head, func(dst []byte, about encap.IP) int {
+// timeExceeded tells the client of a flow that a probe with the payload sent has ended at a router.
+func (e *Egress) timeExceeded(key egressFlowKey, sent []byte, router netip.Addr) {
+	e.sendError(key.client.Addr(), key.to.Addr(), key.protocol, key.quote(sent), func(dst []byte, about encap.IP) int {
 		return encap.PutTimeExceeded(dst, about, router)
 	})
+}
+
+// quote returns the beginning of the client's datagram or echo request, of which the flow's socket has sent the payload sent.
+func (k egressFlowKey) quote(sent []byte) []byte {
+	sent = sent[:min(len(sent), maxQuoted)]
+	if k.protocol != encap.ProtocolUDP {
+		return append(headOfPing(k.client, seqOf(sent)), sent[min(len(sent), icmpHeaderLen):]...)
+	}
+	datagram := encap.UDP(append(headOfDatagram(k.client, k.to), sent...))
+	datagram.SetLength(len(datagram))
+	return datagram
+}
+
+// seqOf returns the sequence number of an echo request, or 0 if it is too short.
+func seqOf(request []byte) uint16 {
+	if len(request) < icmpHeaderLen {
+		return 0
+	}
+	return binary.BigEndian.Uint16(request[6:])
 }

@@ -67,7 +67,7 @@ func (e *Egress) handlePing(id stack.TransportEndpointID, p *stack.PacketBuffer)
 	if to.Is6() {
 		key.protocol = encap.ProtocolICMPv6
 	}
-	f, err := e.send(key, req.seq, p, req.message)
+	f, err := e.send(key, p, req.message)
 	if f != nil && err == nil {
 		e.counters.pings.Add(1)
 	} else if f == nil && (errors.Is(err, unix.EACCES) || errors.Is(err, unix.EPERM)) {
@@ -107,7 +107,7 @@ func (e *Egress) unreachableTCP(client, to netip.AddrPort, seq uint32, why encap
 	binary.BigEndian.PutUint16(head[0:], client.Port())
 	binary.BigEndian.PutUint16(head[2:], to.Port())
 	binary.BigEndian.PutUint32(head[4:], seq)
-	e.unreachable(client.Addr(), to.Addr(), encap.ProtocolTCP, head, why)
+	e.unreachable(client.Addr(), to.Addr(), encap.ProtocolTCP, head[:], why)
 }
 
 // unreachableUDP sends a client the ICMP error for a datagram.
@@ -126,7 +126,8 @@ func (e *Egress) tooBigUDP(client, to netip.AddrPort, mtu int) {
 }
 
 // headOfDatagram returns the header of an empty datagram.
-func headOfDatagram(client, to netip.AddrPort) (head [8]byte) {
+func headOfDatagram(client, to netip.AddrPort) []byte {
+	head := make([]byte, encap.UDPHeaderLen)
 	binary.BigEndian.PutUint16(head[0:], client.Port())
 	binary.BigEndian.PutUint16(head[2:], to.Port())
 	binary.BigEndian.PutUint16(head[4:], uint16(len(head)))
@@ -144,8 +145,9 @@ func (e *Egress) unreachablePing(client, to netip.AddrPort, seq uint16, why enca
 }
 
 // headOfPing returns the header of an echo request.
-func headOfPing(client netip.AddrPort, seq uint16) [8]byte {
-	head := [8]byte{uint8(header.ICMPv4Echo)}
+func headOfPing(client netip.AddrPort, seq uint16) []byte {
+	head := make([]byte, icmpHeaderLen)
+	head[0] = uint8(header.ICMPv4Echo)
 	if client.Addr().Is6() {
 		head[0] = uint8(header.ICMPv6EchoRequest)
 	}
@@ -155,7 +157,7 @@ func headOfPing(client netip.AddrPort, seq uint16) [8]byte {
 }
 
 // unreachable is sendError for "destination unreachable".
-func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte, why encap.Unreachable) {
+func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head []byte, why encap.Unreachable) {
 	from := e.gatewayOf(client)
 	if why == encap.PortUnreachable || from.Is6() != to.Is6() {
 		from = to
@@ -164,21 +166,21 @@ func (e *Egress) unreachable(client, to netip.Addr, protocol uint8, head [8]byte
 }
 
 // sendError sends client the ICMP error that put writes for a packet to an address, unless too many
-// were sent. head is the beginning of the packet's transport header, which the error
-// must quote.
-func (e *Egress) sendError(client, to netip.Addr, protocol uint8, head [8]byte, put func(dst []byte, about encap.IP) int) {
+// were sent. head is the beginning of the packet from its transport header on, at least
+// 8 bytes, which the error quotes.
+func (e *Egress) sendError(client, to netip.Addr, protocol uint8, head []byte, put func(dst []byte, about encap.IP) int) {
 	if !e.errors.Allow() {
 		return
 	}
-	var orig [encap.IPv6HeaderLen + len(head)]byte
+	orig := make([]byte, encap.IPv6HeaderLen+len(head))
 	var packet []byte
 	if to.Is6() {
 		const hops = 64
-		packet = encap.PutIPv6(orig[:], client, to, protocol, hops, len(head))
+		packet = encap.PutIPv6(orig, client, to, protocol, hops, len(head))
 	} else {
-		packet = encap.PutIPv4(orig[:], client, to, protocol, len(head))
+		packet = encap.PutIPv4(orig, client, to, protocol, len(head))
 	}
-	copy(packet[len(packet)-len(head):], head[:])
+	copy(packet[len(packet)-len(head):], head)
 	ip, err := encap.ParseIP(packet)
 	if err != nil {
 		return // cannot happen: the packet was built above
