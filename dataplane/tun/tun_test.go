@@ -17,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { lab.Main(m) }
 
-// create creates a TUN device on a host of its own.
-func create(t *testing.T, mtu, queues int) (*lab.Host, []*os.File, *Watcher) {
+// createOnHost creates a TUN device on a host of its own.
+func createOnHost(t *testing.T, mtu, queues int) (*lab.Host, []*os.File, *Watcher) {
 	t.Helper()
 	h := lab.New(t).Host("a")
 	var files []*os.File
@@ -35,7 +35,7 @@ func create(t *testing.T, mtu, queues int) (*lab.Host, []*os.File, *Watcher) {
 
 func TestCreate(t *testing.T) {
 	for _, queues := range []int{1, 4} {
-		h, files, w := create(t, 1450, queues)
+		h, files, w := createOnHost(t, 1450, queues)
 		link, err := h.Netlink().LinkByName("eth0")
 		if err != nil {
 			t.Fatal(err)
@@ -135,7 +135,7 @@ func TestGSOMaxSize(t *testing.T) {
 }
 
 func TestAdopt(t *testing.T) {
-	h, files, w := create(t, 1450, 1)
+	h, files, w := createOnHost(t, 1450, 1)
 	defer w.Close()
 	dup, err := Duplicate(files[0])
 	if err != nil {
@@ -177,7 +177,7 @@ func TestAdopt(t *testing.T) {
 }
 
 func TestCreateRefuses(t *testing.T) {
-	_, _, w := create(t, 1450, 1)
+	_, _, w := createOnHost(t, 1450, 1)
 	defer w.Close()
 	for _, tt := range []struct {
 		name   string

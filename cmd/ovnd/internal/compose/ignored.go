@@ -31,7 +31,7 @@ var applied = map[string]string{
 var reasons = map[string]string{
 	"build":          `a stack takes the image of the key image: build it by "ovnd build"`,
 	"container_name": "tasks are named after their service; a network's aliases give it more names",
-	"devices":        "tasks get no devices of the machine",
+	"devices":        "tasks get no devices of the machine, but /dev/net/tun comes with cap_add NET_ADMIN",
 	"enable_ipv6":    "overlay networks have IPv4 only",
 	"expose":         "all ports of a service are open on its networks",
 	"ipv6_address":   "overlay networks have IPv4 only",
