@@ -259,7 +259,12 @@ func TestMulticast(t *testing.T) {
 		m.want("start")
 	}
 	before := w.nodes[1].Stats().Total.WireIn.Packets
-	texts := []string{strings.Repeat("large", 1800)} // 7 fragments
+	large := strings.Repeat("large", 1800) // 7 fragments
+	sender.send(someGroup, large)
+	for _, m := range members {
+		m.want(large)
+	}
+	var texts []string
 	for i := range 40 {
 		texts = append(texts, fmt.Sprintf("%1200d", i))
 	}
@@ -387,8 +392,9 @@ func TestMulticastRulesAndFaults(t *testing.T) {
 		types.FaultRequest{From: "task2", To: "task8", Delay: time.Minute})
 
 	sender.send(someGroup, "first")
+	plain.want("first")
 	sender.send("10.0.0.255", "second")
-	plain.want("first", "second")
+	plain.want("second")
 	other.send(someGroup, "other")
 	for _, m := range all {
 		m.want("other")
@@ -470,8 +476,9 @@ func TestMulticastWithKernelPeer(t *testing.T) {
 		}
 	}
 	kernel.send(someGroup, "group")
+	near.want("group")
 	kernel.send("10.0.0.255", large)
-	near.want("group", large)
+	near.want(large)
 	near.send(someGroup, "end")
 	far.want("end")
 	w.checkLedgers()
@@ -498,9 +505,9 @@ func TestMulticastSealed(t *testing.T) {
 			texts := []string{strings.Repeat("canary", 1500), strings.Repeat("canary", 300)[:w.snap.MTU-28]}
 			for _, text := range texts {
 				members[0].send(someGroup, text)
+				members[1].want(text)
+				members[2].want(text)
 			}
-			members[1].want(texts...)
-			members[2].want(texts...)
 			w.nothingClear([]byte("canary"))
 			for _, n := range w.nodes {
 				checkLedger(t, n.sw)
