@@ -39,6 +39,9 @@ func (r *sourceRole) run(ctx context.Context, ready func()) error {
 
 func (r *sourceRole) counters() traffic.Counters { return r.source.Counters() }
 
+// maxStretch limits a trial whose source cannot keep up, as a multiple of its length.
+const maxStretch = 4
+
 // A trialRole sends UDP on command: "send RATE NANOSECONDS".
 type trialRole struct {
 	spec  traffic.Spec
@@ -67,6 +70,9 @@ func (r *trialRole) do(ctx context.Context, args []string) (answer reply, err er
 	if err != nil {
 		return answer, err
 	}
+	// A kernel that copies a datagram for each member does so in the source's time, far below the first rate of a search.
+	ctx, cancel := context.WithTimeout(ctx, maxStretch*time.Duration(d))
+	defer cancel()
 	var took time.Duration
 	answer.Packets, took, err = r.trial.Run(ctx, rate, time.Duration(d))
 	answer.Nanoseconds = uint64(took)
