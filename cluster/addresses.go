@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	gogotypes "github.com/gogo/protobuf/types"
@@ -61,7 +62,11 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 				return err
 			}
 		}
-		defer a.holdFixed(t.Spec.Networks, requestAddrs(t))()
+		requested := requestAddrs(t)
+		if slices.ContainsFunc(requested, func(f networkAddr) bool { return a.book.isTaken(f, t.ID) }) {
+			return errAddrTaken
+		}
+		defer a.holdFixed(t.Spec.Networks, requested)()
 	}
 	if err := a.NetworkAllocator.AllocateTask(t); err != nil {
 		return err
@@ -199,12 +204,12 @@ func (b *addressBook) addService(s *swarmapi.Service) {
 	}
 }
 
-// isTaken reports whether an address is allocated, other than as the VIP of one service.
-func (b *addressBook) isTaken(f networkAddr, serviceID string) bool {
+// isTaken reports whether an address is allocated to another owner than that of an ID.
+func (b *addressBook) isTaken(f networkAddr, owner string) bool {
 	use := b.of(f.network)
 	for _, holders := range []map[string]netip.Addr{use.tasks, use.nodes, use.services} {
 		for id, addr := range holders {
-			if addr == f.addr && id != serviceID {
+			if addr == f.addr && id != owner {
 				return true
 			}
 		}

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -28,6 +29,9 @@ const (
 	// reservationPrefix begins the name of the lease that is a stack's [model.Reservation].
 	reservationPrefix = "ovnd-reserved-"
 )
+
+// errAddrTaken keeps a task in state NEW, usually until its predecessor has ended.
+var errAddrTaken = errors.New("the task waits for its fixed address")
 
 // A networkAddr is an address on the network of an ID.
 type networkAddr struct {

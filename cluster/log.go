@@ -108,7 +108,7 @@ func benign(e *logrus.Entry) bool {
 		return errors.Is(err, context.Canceled)
 	}
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
-		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) ||
+		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) || errors.Is(err, errAddrTaken) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))
 }
 
