@@ -271,10 +271,10 @@ func (p *plane) reachInside() {
 	}
 }
 
-// address assigns a device its address inside the overlay and brings it up.
-func address(h *lab.Host, dev string, addr netip.Addr) {
-	h.Addr(dev, netip.PrefixFrom(addr, innerSubnet.Bits()).String())
-	h.Up(dev)
+// address assigns the device ov0 its address inside the overlay and brings it up.
+func address(h *lab.Host, addr netip.Addr) {
+	h.Addr("ov0", netip.PrefixFrom(addr, innerSubnet.Bits()).String())
+	h.Up("ov0")
 }
 
 // buildVeth builds the plane that is only the veth pair.
@@ -327,7 +327,7 @@ func (p *plane) taps(queues int, hosts []*lab.Host, addrs []netip.Addr) (files [
 		if err != nil {
 			return files, err
 		}
-		address(h, "ov0", addrs[i])
+		address(h, addrs[i])
 	}
 	return files, nil
 }

@@ -49,16 +49,15 @@ func (p *plane) buildKernelBridge() error {
 		e.host.VXLAN(lab.VXLAN{Name: "ov0", VNI: benchVNI, Local: under[i], MTU: p.mtu})
 		e.host.FDB("ov0", make(net.HardwareAddr, len(encap.MAC{})), under[1-i])
 	}
-	address(p.ends[0].host, "ov0", inner[0])
-	b, ports := p.ends[1].host, []string{"ov0"}
+	address(p.ends[0].host, inner[0])
+	b, ports := p.ends[1].host, make([]string, groupMembers)
 	p.members = p.addMembers(0)
 	for i, h := range p.members {
-		port := fmt.Sprint("port", i)
-		p.lab.Veth(p.mtu, lab.End{Host: b, Name: port}, lab.End{Host: h, Name: "ov0"})
-		address(h, "ov0", memberAddr(i))
-		ports = append(ports, port)
+		ports[i] = fmt.Sprint("port", i)
+		p.lab.Veth(p.mtu, lab.End{Host: b, Name: ports[i]}, lab.End{Host: h, Name: "ov0"})
+		address(h, memberAddr(i))
 	}
-	b.Bridge("br0", ports...)
+	b.Bridge("br0", append(ports, "ov0")...)
 	p.ends[1].host = p.members[0]
 	p.reachInside()
 	p.routeGroup()

@@ -77,7 +77,7 @@ func (p *plane) startWireGuard(side int, spec *wireguardSpec) error {
 		return err
 	}
 	p.tool(e, c)
-	address(e.host, "ov0", inner[side])
+	address(e.host, inner[side])
 	return nil
 }
 

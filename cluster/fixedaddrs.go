@@ -205,8 +205,8 @@ func releaseLostAddrs(s *store.MemoryStore, nodes []*swarmapi.Node) error {
 }
 
 func findLostHolders(tx store.ReadTx, nodes []*swarmapi.Node) (lost []*swarmapi.Task) {
-	var awaited []networkAddr
 	waiting, _ := store.FindTasks(tx, store.ByTaskState(swarmapi.TaskStateNew)) // it fails only for other selectors
+	awaited := make([]networkAddr, 0, len(waiting))
 	for _, t := range waiting {
 		awaited = append(awaited, fixedAddrs(&t.Spec)...)
 	}
