@@ -55,7 +55,7 @@ func newLAN(t *testing.T, names []string, options ...netOption) *lan {
 		w.snap.Identities[name] = directory.Identity{NodeID: name, Name: name, VTEP: under4(i + 1), Features: directory.FeatureMulticast}
 		cfg := dataplane.Config{
 			Underlay: netip.AddrPortFrom(under4(i+1), encap.VXLANPort),
-			Groups:   func(_ string, groups []netip.Addr) { w.announce(name, groups) },
+			Groups:   groupsFunc(func(groups []netip.Addr) { w.announce(name, groups) }),
 		}
 		var sw *dataplane.Switch
 		if err := w.hosts[i].Do(func() (err error) { sw, err = dataplane.New(cfg); return err }); err != nil {
@@ -515,3 +515,8 @@ func TestMulticastSealed(t *testing.T) {
 		})
 	}
 }
+
+// A groupsFunc is a Config.Groups for one network.
+type groupsFunc func([]netip.Addr)
+
+func (f groupsFunc) SetGroups(_ string, groups []netip.Addr) { f(groups) }

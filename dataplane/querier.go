@@ -83,7 +83,7 @@ func (q *querier) announce() {
 	}
 	for id, n := range q.sw.table.Load().networks {
 		if n.groups != nil {
-			q.sw.cfg.Groups(id, n.groups.joined)
+			q.sw.cfg.Groups.SetGroups(id, n.groups.joined)
 		}
 	}
 }

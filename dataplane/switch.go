@@ -60,9 +60,11 @@ type Config struct {
 	// Traversal finds paths to nodes behind NAT, with sealed packets. nil: none can be
 	// reached. It may be a [PathWatcher].
 	Traversal Traversal
-	// Groups is called with the sorted multicast groups that this node's ports have joined on a network, after
-	// each change and at other times. It may keep them, and may be nil.
-	Groups func(networkID string, groups []netip.Addr)
+	// Groups gets the sorted multicast groups that this node's ports have joined on a network, after each change and
+	// at other times. It may keep them, and may be nil.
+	Groups interface {
+		SetGroups(networkID string, groups []netip.Addr)
+	}
 	// FlowFile keeps the flows to VIPs for the next process, if this one is killed. Empty:
 	// they are not kept.
 	FlowFile string

@@ -131,6 +131,13 @@ func (o *Overlay) chooseAddrs(ctx context.Context, advertise, dataPath netip.Add
 	return memberAddrs{gossip: advertise, vtep: dataPath, gossipBind: o.gossipBind(advertise), underlay: underlay}
 }
 
+// A groupGossip passes the switch's multicast groups to gossip, which is created after the switch.
+type groupGossip func() *discovery.Discovery
+
+func (g groupGossip) SetGroups(networkID string, groups []netip.Addr) {
+	g().SetGroups(networkID, groups)
+}
+
 // openDataPath opens the switch with its paths and relay. A node that roams takes another port if
 // that of its last run is in use.
 func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *discovery.Discovery) (*traversal, *dataplane.Switch, error) {
@@ -138,7 +145,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 	sw, err := dataplane.New(dataplane.Config{
 		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep, SeparateVTEP: at.vtep != at.gossip,
 		Sessions: sealing.engine, Seal: o.seal, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
-		Groups: func(networkID string, groups []netip.Addr) { disc().SetGroups(networkID, groups) },
+		Groups: groupGossip(disc),
 	})
 	roams := encap.IsNodeAddr(at.vtep)
 	if err != nil && roams && at.underlay.Port() != 0 {

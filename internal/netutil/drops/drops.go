@@ -108,6 +108,11 @@ func (c *Counters) Add(why Reason, packets int) {
 	}
 }
 
+// SocketFull counts packets for which a socket of the host had no room.
+//
+// Deprecated: use Add.
+func (c *Counters) SocketFull(packets int) { c.Add(SocketFull, packets) }
+
 // Watch includes a counter of somebody else, which costs nothing for each packet. read returns its
 // value, or 0 if it is gone. stop reads it for the last time, and may be called more than once.
 func (c *Counters) Watch(why Reason, read func() uint64) (stop func()) {
