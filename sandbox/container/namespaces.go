@@ -142,7 +142,7 @@ func (id *Identity) awaitShim(l *launch.Launcher, terminal bool) {
 
 // descriptors returns the files of a launcher for a command with the standard files std.
 func (id *Identity) descriptors(std []uintptr, report int) []uintptr {
-	files := []uintptr{std[0], std[1], uintptr(report), std[2]}
+	files := append(make([]uintptr, 0, joinFD+len(id.joined)), std[0], std[1], uintptr(report), std[2])
 	for _, ns := range id.joined {
 		files = append(files, ns.fd)
 	}
