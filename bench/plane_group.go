@@ -50,10 +50,10 @@ func (p *plane) buildKernelBridge() error {
 		e.host.FDB("ov0", make(net.HardwareAddr, len(encap.MAC{})), under[1-i])
 	}
 	address(p.ends[0].host, inner[0])
-	b, ports := p.ends[1].host, make([]string, groupMembers)
+	b, ports := p.ends[1].host, make([]string, 0, groupMembers+1)
 	p.members = p.addMembers(0)
 	for i, h := range p.members {
-		ports[i] = fmt.Sprint("port", i)
+		ports = append(ports, fmt.Sprint("port", i))
 		p.lab.Veth(p.mtu, lab.End{Host: b, Name: ports[i]}, lab.End{Host: h, Name: "ov0"})
 		address(h, memberAddr(i))
 	}

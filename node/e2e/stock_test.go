@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -81,8 +82,9 @@ func testPrivateNode(t *testing.T, n *node) {
 	n.wantResult(n.run("compose", "version", "--short"), 0, `^5\.\d+\.\d+$`)
 	n.wantResult(n.run("status"), 1, "Is it running")
 
-	occupyPort(t, n.host, "127.0.0.1:2377") // as another user's node
-	eager := *n // the options of a server must not open this node
+	// Neither another user's node nor the options of a server make it listen elsewhere.
+	occupyPort(t, n.host, "127.0.0.1:2377")
+	eager := *n
 	eager.env = append(eager.env, "OVND_ADVERTISE_ADDR=192.0.2.11", "OVND_PUBLISH_ADDR=192.0.2.11", "OVND_DNS=192.0.2.11", "OVND_JOIN_TOKEN=for-a-service")
 	results := make(chan result)
 	for range 3 {
@@ -153,7 +155,7 @@ func testAsDocker(t *testing.T, n *node) {
 	// A command for another engine must not reach this node.
 	for variable, want := range map[string]string{"DOCKER_HOST=unix:///nonexistent": "/nonexistent", "DOCKER_CONTEXT=prod": `context "prod"`} {
 		elsewhere := *docker
-		elsewhere.env = append(elsewhere.env[:len(elsewhere.env):len(elsewhere.env)], variable)
+		elsewhere.env = append(slices.Clip(elsewhere.env), variable)
 		n.wantResult(elsewhere.run("ps"), 1, want)
 	}
 
