@@ -140,7 +140,8 @@ func testAsDocker(t *testing.T, n *node) {
 	docker.env = append(docker.env, "DOCKER_HOST=", "DOCKER_CONTEXT=", "DOCKER_CONFIG=")
 	n.wantResult(docker.run("--version"), 0, `^Docker version \d+\.\d+\.\d+, build ovnd-`)
 	n.wantResult(docker.run("run", "--rm", "--network", "shop_default", buildImage, "wget", "-qO-", "http://db/"), 0, "^hunter2$")
-	n.wantResult(docker.run("run", "--network", "missing", buildImage, "true"), 125, "'docker run --help'")
+	n.wantResult(docker.run("run", "--name", "lost", "--network", "missing", buildImage, "true"), 125, "'docker run --help'")
+	docker.must("rm", "lost")
 	docker.must("network", "create", "plain")
 	n.wantResult(docker.run("network", "inspect", "-f", "{{.Driver}}", "plain"), 0, "^bridge$")
 
