@@ -48,9 +48,10 @@ func (s *stockCLI) newCompose() *cobra.Command {
 	root.Args, root.Annotations = cobra.ArbitraryArgs, map[string]string{cli.OwnRun: "true"}
 	prepare := root.PersistentPreRunE
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		err := prepare(cmd, args) // it applies the flags of docker too
 		s.begin(cmd.Context())
 		api.ComposeVersion = moduleVersion(composeModule) // for its labels
-		return prepare(cmd, args)
+		return err
 	}
 	root.RunE = func(cmd *cobra.Command, args []string) error {
 		if version, _ := cmd.Flags().GetBool("version"); version {
