@@ -78,13 +78,12 @@ func contain(f *os.File) (code int, err error) {
 		confinement = confine.WithoutProfile(confinement)
 		confinement.MaskedPaths, confinement.ReadonlyPaths = nil, nil
 	}
+	mount := c.Root.Mount
 	if c.OwnNetwork {
-		if err := container.EnterNewNetwork(c.IDs); err != nil {
-			return 0, err
-		}
+		mount = func() error { return container.EnterNewNetwork(c.IDs, c.Root.Mount) }
 	}
 	keyring, kerr := unix.KeyctlGetKeyringID(unix.KEY_SPEC_SESSION_KEYRING, true)
-	if err := errors.Join(c.Root.Mount(), container.HideTUN()); err != nil {
+	if err := errors.Join(mount(), container.HideTUN()); err != nil {
 		return 0, err
 	}
 	if own, err := unix.KeyctlGetKeyringID(unix.KEY_SPEC_SESSION_KEYRING, false); kerr == nil && (err != nil || own == keyring) {

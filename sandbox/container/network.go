@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"syscall"
 
@@ -19,15 +20,25 @@ import (
 // share this user namespace too.
 
 // EnterNewNetwork creates the user namespace for a container's commands with a network namespace, and moves this process
-// into that network. ids is nil for a container with one user ID. Call it before [Root.Mount], whose /sys shows the network.
-func EnterNewNetwork(ids *IDs) error {
+// into that network. ids is nil for a container with one user ID. It calls mount, which is [Root.Mount], on a thread
+// that is there already, so that /sys shows the network.
+func EnterNewNetwork(ids *IDs, mount func() error) error {
 	network, err := newNamespace(ids, unix.CLONE_NEWNET, "net")
 	if err != nil {
 		return err
 	}
 	defer network.Close()
-	if _, _, errno := psx.Syscall3(unix.SYS_SETNS, network.Fd(), unix.CLONE_NEWNET, 0); errno != 0 { // in all threads
-		return fmt.Errorf("enter the container's network namespace: %w", errno)
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	if err := unix.Setns(int(network.Fd()), unix.CLONE_NEWNET); err != nil {
+		return fmt.Errorf("enter the container's network namespace: %w", err)
+	}
+	if err := mount(); err != nil {
+		return err
+	}
+	// With cgo, psx finds the other threads in /proc. Before the mount that is the machine's, which has other process IDs.
+	if _, _, errno := psx.Syscall3(unix.SYS_SETNS, network.Fd(), unix.CLONE_NEWNET, 0); errno != 0 {
+		return fmt.Errorf("enter the container's network namespace in all threads: %w", errno)
 	}
 	return nil
 }

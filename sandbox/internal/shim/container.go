@@ -28,11 +28,6 @@ func (cfg *config) openUsers() ([]*os.File, error) {
 
 // setupRoot sets up this process's network and mount namespaces for the container.
 func setupRoot(c *protocol.Container, cfg *config) error {
-	if protocol.HasOwnNetwork(&cfg.Spec) {
-		if err := container.EnterNewNetwork(c.IDs); err != nil {
-			return err
-		}
-	}
 	if c.Root.Step != nil && c.IDs == nil {
 		if err := os.MkdirAll(c.Root.Dir, 0o755); err != nil {
 			return err
@@ -44,6 +39,9 @@ func setupRoot(c *protocol.Container, cfg *config) error {
 		cfg.inodes = inodes
 	}
 	root := containerRoot(c, cfg)
+	if protocol.HasOwnNetwork(&cfg.Spec) {
+		return container.EnterNewNetwork(c.IDs, root.Mount)
+	}
 	return root.Mount()
 }
 
