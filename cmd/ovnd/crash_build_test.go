@@ -35,9 +35,8 @@ func TestBuildOnFullDisk(t *testing.T) {
 			if r := build(step); r.code == 0 || !strings.Contains(strings.ToLower(r.err), "no space left on device") {
 				t.Errorf("%s: %+v", step, r)
 			}
-			if now := free(); now < before/2 {
-				t.Fatalf("after %s the disk has %d of %d bytes free", step, now, before)
-			}
+			// The kernel frees a removed file with the last mount of it, when the step's shim has ended.
+			n.await("the disk has space again after "+step, func() bool { return free() >= before/2 })
 		}
 		if again := build(""); first.code != 0 || again != first {
 			t.Errorf("the first build gave %+v, and the same one now %+v", first, again)
