@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"regexp"
+	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/v2/daemon/server/httputils"
@@ -24,8 +25,10 @@ const (
 var (
 	idRE = regexp.MustCompile(`^[0-9a-f]{64}$`)
 	// hostRE is a host name: labels of RFC 1123 §2.1, and underscores, which Docker
-	// allows too.
-	hostRE = regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?(\.[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?)*$`)
+	// allows too. Compiling it takes too long for the start of each command.
+	hostRE = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?(\.[a-zA-Z0-9]([a-zA-Z0-9_-]{0,61}[a-zA-Z0-9])?)*$`)
+	})
 )
 
 // maxHostname is the kernel's limit for a host name, in bytes (sethostname(2)).
@@ -78,11 +81,11 @@ func (a *ovndAPI) release(_ context.Context, w http.ResponseWriter, r *http.Requ
 // CheckAttach checks names, counts and sizes. It does not check whether the networks
 // exist.
 func CheckAttach(req types.AttachRequest) error {
-	validHostname := len(req.Hostname) <= maxHostname && hostRE.MatchString(req.Hostname)
+	validHostname := len(req.Hostname) <= maxHostname && hostRE().MatchString(req.Hostname)
 	switch {
 	case req.ID != "" && !idRE.MatchString(req.ID):
 		return invalid("invalid ID (%s): it must have 64 hexadecimal digits", req.ID)
-	case req.Name != "" && !apicore.NameRE.MatchString(req.Name):
+	case req.Name != "" && !apicore.ValidName(req.Name):
 		return invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", req.Name)
 	case req.Hostname != "" && !validHostname:
 		return invalid("invalid hostname (%s): up to %d bytes of letters, digits, hyphens and dots are allowed", req.Hostname, maxHostname)
@@ -117,7 +120,7 @@ func checkAttachNetwork(n types.AttachNetwork) error {
 	}
 	total := 0
 	for _, alias := range n.Aliases {
-		if !hostRE.MatchString(alias) {
+		if !hostRE().MatchString(alias) {
 			return invalid("invalid alias (%s) on network %s: it must be a DNS name", alias, n.Target)
 		}
 		total += len(alias)

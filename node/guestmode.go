@@ -143,8 +143,7 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) {
 	go g.containers.Resume(ctx)
 	network := subsystem.Start(ctx, "network monitor", g.watchNetwork)
 	defer network.Stop(apiTimeout) //nolint:errcheck // it returns none
-	// The first requests would have to load the pages again.
-	defer time.AfterFunc(time.Second, g.releaseStartMemory).Stop()
+	defer g.releaseStartMemorySoon().Stop()
 	select {
 	case <-ctx.Done():
 	case <-g.stopping:

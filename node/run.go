@@ -8,6 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
+	"github.com/ovnd/ovnd/internal/startmem"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -85,7 +86,7 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 		return
 	}
 	ready()
-	n.releaseStartMemory()
+	defer n.releaseStartMemorySoon().Stop()
 	address := subsystem.Start(ctx, "address", n.watchAddress)
 	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)
@@ -96,10 +97,13 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 	}
 }
 
-func (n *Node) releaseStartMemory() {
-	if err := releaseInitPages(); err != nil {
-		n.log.Debug("cannot release the memory that only the start needed", "error", err)
-	}
+// releaseStartMemorySoon waits for the first requests, which would have to load the pages again.
+func (n *Node) releaseStartMemorySoon() *time.Timer {
+	return time.AfterFunc(time.Second, func() {
+		if err := startmem.Release(); err != nil {
+			n.log.Debug("cannot release the memory that only the start needed", "error", err)
+		}
+	})
 }
 
 // running returns the subsystems that were started.

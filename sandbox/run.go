@@ -188,7 +188,7 @@ func startShimWith(ids *container.IDs, cfg protocol.Config, cmd Command, more []
 		Path: "/proc/self/exe",
 		Args: []string{protocol.ShimName, protocol.StageSetup, cfg.Spec.Name},
 		// During the initialisation of a large program's packages the garbage collector
-		// would run several times for nothing. MaybeInit turns it on again.
+		// would run several times for nothing. The shim turns it on again.
 		Env:         append(os.Environ(), "GOGC=off"),
 		Stdin:       cmd.Stdin,
 		Stdout:      cmd.Stdout,

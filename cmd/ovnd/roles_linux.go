@@ -7,6 +7,7 @@ import (
 	"github.com/ovnd/ovnd/bench"
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
 	"github.com/ovnd/ovnd/containerfs"
@@ -15,12 +16,11 @@ import (
 	"github.com/ovnd/ovnd/internal/build/worker"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
-
-	// These two packages run before the large packages are initialised: a sandbox
-	// starts in half the time.
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
-	_ "github.com/ovnd/ovnd/sandbox/early"
 	"github.com/ovnd/ovnd/sandbox/whoami"
+
+	// These run before the large packages are initialized.
+	_ "github.com/ovnd/ovnd/cmd/ovnd/internal/early"
+	_ "github.com/ovnd/ovnd/sandbox/early"
 	_ "github.com/ovnd/ovnd/sandbox/whoami/early"
 )
 

@@ -15,6 +15,12 @@ import (
 
 const clonePath = "/dev/net/tun"
 
+// Flags of TUNSETOFFLOAD.
+const (
+	tcpOffloads = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6
+	udpOffloads = unix.TUN_F_USO4 | unix.TUN_F_USO6
+)
+
 // MaxQueues is the kernel's limit of queues per device (MAX_TAP_QUEUES in
 // drivers/net/tun.c).
 const MaxQueues = 256
@@ -30,7 +36,32 @@ const MaxQueues = 256
 // exists until the last file, or duplicate of one, is closed. The watcher has its own
 // descriptor: close it too.
 func Create(name string, mtu, queues int) (files []*os.File, w *Watcher, err error) {
-	return create(name, unix.IFF_TUN, mtu, queues)
+	if files, err = openQueues(name, unix.IFF_TUN, queues); err != nil {
+		return nil, nil, err
+	}
+	if w, err = configureTUN(name, files[0], mtu); err != nil {
+		closeAll(files)
+		return nil, nil, err
+	}
+	return files, w, nil
+}
+
+// configureTUN sets the offloads, MTU and limits of a new TUN device, by one of its queues.
+func configureTUN(name string, queue *os.File, mtu int) (*Watcher, error) {
+	own, err := Duplicate(queue)
+	if err != nil {
+		return nil, fmt.Errorf("TUN device %s: duplicate descriptor: %w", name, err)
+	}
+	dev, err := wgtun.CreateTUNFromFile(own, mtu)
+	if err != nil {
+		_ = own.Close()
+		return nil, fmt.Errorf("TUN device %s: offloads and MTU %d: %w", name, mtu, err)
+	}
+	if err := setLimits(name, mtu); err != nil {
+		_ = dev.Close()
+		return nil, err
+	}
+	return newWatcher(dev), nil
 }
 
 // maxTAPMTU is the kernel's limit for the MTU of a TAP device.
@@ -38,54 +69,51 @@ const maxTAPMTU = 65535 - encap.EthernetHeaderLen
 
 // CreateTAP is like [Create] for an Ethernet device, and returns no watcher. It fails if the name is taken.
 func CreateTAP(name string, mac encap.MAC, mtu, queues int) ([]*os.File, error) {
-	files, watcher, err := create(name, unix.IFF_TAP|unix.IFF_TUN_EXCL, min(mtu, maxTAPMTU), queues)
+	files, err := openQueues(name, unix.IFF_TAP|unix.IFF_TUN_EXCL, queues)
 	if err != nil {
 		return nil, err
 	}
-	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
-	if err := errors.Join(netlink.LinkSetHardwareAddr(link, mac[:]), watcher.Close()); err != nil {
+	if err := configureTAP(name, files[0], mac, min(mtu, maxTAPMTU)); err != nil {
 		closeAll(files)
-		return nil, fmt.Errorf("TAP device %s: MAC %s: %w", name, mac, err)
+		return nil, err
 	}
 	return files, nil
 }
 
-// create creates a device with the flags of TUNSETIFF for its kind.
-func create(name string, flags uint16, mtu, queues int) (files []*os.File, w *Watcher, err error) {
-	if queues < 1 || queues > MaxQueues {
-		return nil, nil, fmt.Errorf("TUN device %s: %d queues: must be 1 to %d", name, queues, MaxQueues)
-	}
-	defer func() {
-		if err != nil {
-			closeAll(files)
-			files = nil
+// configureTAP is like configureTUN. It does without wireguard/tun, whose tables for each device would take a third
+// of a shim's memory.
+func configureTAP(name string, queue *os.File, mac encap.MAC, mtu int) error {
+	fd := int(queue.Fd())
+	if unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, tcpOffloads|udpOffloads) != nil { // before Linux 6.2
+		if err := unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, tcpOffloads); err != nil {
+			return fmt.Errorf("TAP device %s: offloads: %w", name, err)
 		}
-	}()
+	}
+	link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
+	if err := errors.Join(netlink.LinkSetHardwareAddr(link, mac[:]), netlink.LinkSetMTU(link, mtu)); err != nil {
+		return fmt.Errorf("TAP device %s: MAC %s and MTU %d: %w", name, mac, mtu, err)
+	}
+	return setLimits(name, mtu)
+}
+
+// openQueues creates a device with the flags of TUNSETIFF for its kind.
+func openQueues(name string, flags uint16, queues int) (files []*os.File, err error) {
+	if queues < 1 || queues > MaxQueues {
+		return nil, fmt.Errorf("TUN device %s: %d queues: must be 1 to %d", name, queues, MaxQueues)
+	}
 	if queues > 1 {
 		flags |= unix.IFF_MULTI_QUEUE
 	}
 	for range queues {
 		f, err := openQueue(name, flags)
 		if err != nil {
-			return files, nil, err
+			closeAll(files)
+			return nil, err
 		}
 		files = append(files, f)
 		flags &^= unix.IFF_TUN_EXCL // the device exists now
 	}
-	own, err := Duplicate(files[0])
-	if err != nil {
-		return files, nil, fmt.Errorf("TUN device %s: duplicate descriptor: %w", name, err)
-	}
-	dev, err := wgtun.CreateTUNFromFile(own, mtu)
-	if err != nil {
-		_ = own.Close()
-		return files, nil, fmt.Errorf("TUN device %s: offloads and MTU %d: %w", name, mtu, err)
-	}
-	if err := setLimits(name, mtu); err != nil {
-		_ = dev.Close()
-		return files, nil, err
-	}
-	return files, newWatcher(dev), nil
+	return files, nil
 }
 
 func openQueue(name string, flags uint16) (*os.File, error) {

@@ -42,8 +42,7 @@ func Adopt(f *os.File) (*Queue, error) {
 	}
 	// wireguard/tun has requested the same, but without USO if the kernel is older than
 	// 6.2. This call shows which.
-	const offloads = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | unix.TUN_F_USO4 | unix.TUN_F_USO6
-	q.uso = unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, offloads) == nil
+	q.uso = unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, tcpOffloads|udpOffloads) == nil
 	return q, nil
 }
 

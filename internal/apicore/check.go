@@ -13,9 +13,15 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
+// Limits of a check's ends, in bytes. A host may end with a dot.
+const (
+	maxCheckFrom = 255
+	maxCheckHost = 254
+)
+
 var (
-	checkFromRE = regexp.MustCompile(`^[!-~]{0,255}$`)
-	checkHostRE = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,253}$`)
+	checkFromRE = regexp.MustCompile(`^[!-~]*$`)
+	checkHostRE = regexp.MustCompile(`^[a-zA-Z0-9_][a-zA-Z0-9_.-]*$`)
 )
 
 // CheckRoute serves /ovnd/check. check gets only requests that have passed [ValidCheck].
@@ -41,9 +47,9 @@ func CheckRoute(check func(context.Context, types.CheckRequest) (types.CheckResp
 func ValidCheck(req types.CheckRequest) error {
 	addr, err := netip.ParseAddr(req.Host)
 	switch {
-	case !checkFromRE.MatchString(req.From):
+	case len(req.From) > maxCheckFrom, !checkFromRE.MatchString(req.From):
 		return Invalid("invalid source %.64q: want a service, a task or a container", req.From)
-	case addr.Zone() != "", err != nil && !checkHostRE.MatchString(req.Host):
+	case addr.Zone() != "", len(req.Host) > maxCheckHost, err != nil && !checkHostRE.MatchString(req.Host):
 		return Invalid("invalid destination %.64q: want a DNS name or an IP address", req.Host)
 	case req.Port == 0:
 		return Invalid("invalid port: want 1 to 65535")

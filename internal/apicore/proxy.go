@@ -18,8 +18,10 @@ import (
 // MaxProxyNetworks bounds the networks of one proxy.
 const MaxProxyNetworks = 64
 
-// NameRE is Docker's rule for container names, except that one character is enough.
-var NameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}$`)
+var nameRE = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
+
+// ValidName applies Docker's rule for container names, except that one character is enough.
+func ValidName(name string) bool { return len(name) <= 128 && nameRE.MatchString(name) }
 
 // A ProxyBackend connects programs that have no interface on a network. Sessions last
 // until they are closed.
@@ -227,7 +229,7 @@ func checkExpose(req types.ExposeRequest) error {
 }
 
 func checkName(name string) error {
-	if !NameRE.MatchString(name) {
+	if !ValidName(name) {
 		return Invalid("invalid name (%s): 1 to 128 of [a-zA-Z0-9_.-] are allowed, the first a letter or digit", name)
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/lab"
@@ -102,17 +101,11 @@ USER root
 
 // medianOfPairs runs two functions in turns, and returns their median times and the median of their ratios.
 func medianOfPairs(pairs int, first, second func()) string {
-	timed := func(f func()) float64 {
-		start := time.Now()
-		f()
-		return time.Since(start).Seconds()
-	}
 	var a, b, ratios []float64
 	for i := range pairs {
-		a, b = append(a, timed(first)), append(b, timed(second))
+		a, b = append(a, timed(first).Seconds()), append(b, timed(second).Seconds())
 		ratios = append(ratios, a[i]/b[i])
 	}
-	median := func(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
 	return fmt.Sprintf("%.2f s and %.2f s, ratio %.2f (medians of %d pairs)", median(a), median(b), median(ratios), pairs)
 }
 

@@ -3,6 +3,8 @@ package e2e
 import (
 	"fmt"
 	"os"
+	"os/exec"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -61,6 +63,61 @@ func TestFootprint(t *testing.T) {
 	}
 }
 
+// What the packages allocate before a shim and before a command can run, in bytes. To raise a figure is to slow down
+// each start: see docs/development.md.
+const (
+	allocatedForShim    = 3_200_000
+	allocatedForCommand = 8_350_000
+)
+
+// TestAllocationsAtStart fails if the initialization of the program's packages has grown by a tenth.
+func TestAllocationsAtStart(t *testing.T) {
+	lab.SkipShort(t)
+	t.Parallel()
+	cmd := exec.Command(ovndPath, "--version")
+	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
+	trace, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatal(err, string(trace))
+	}
+	total, before := 0, make(map[string]int)
+	for _, m := range regexp.MustCompile(`(?m)^init (\S+) @.* (\d+) bytes,`).FindAllStringSubmatch(string(trace), -1) {
+		name := strings.TrimPrefix(m[1], "github.com/ovnd/ovnd/")
+		before[name] = total
+		if bytes, _ := strconv.Atoi(m[2]); name != "cmd/ovnd/internal/early" { // which never touches its blocks
+			total += bytes
+		}
+	}
+	for _, c := range []struct {
+		what      string
+		got, want int
+	}{
+		{"prefault", before["cmd/ovnd/internal/early"], 50_000},
+		{"a shim", before["sandbox/early"], allocatedForShim},
+		{"a command", total, allocatedForCommand},
+	} {
+		t.Logf("%d bytes before %s runs", c.got, c.what)
+		if c.got == 0 || c.got > c.want+c.want/10 {
+			t.Errorf("%d bytes are allocated before %s runs, want about %d: GODEBUG=inittrace=1 shows by whom", c.got, c.what, c.want)
+		}
+	}
+}
+
+// TestFootprintOfShim: an idle container's shim gives back what its start has taken.
+func TestFootprintOfShim(t *testing.T) {
+	t.Parallel()
+	n := nodeWithImage(t)
+	n.runIdle("idle")
+	command, _ := strconv.Atoi(n.must("inspect", "--format", "{{.State.Pid}}", "idle"))
+	shim := n.processStatus(command, "PPid")
+	n.eventually("the shim is small", func() error {
+		if own, program := n.processStatus(shim, "RssAnon"), n.processStatus(shim, "RssFile"); own > 7<<10 || program > 16<<10 {
+			return fmt.Errorf("it has %d kB of its own and %d kB of the program", own, program)
+		}
+		return nil
+	})
+}
+
 // cpu returns the CPU time that the node has used.
 func (n *node) cpu() time.Duration {
 	n.t.Helper()
@@ -74,17 +131,20 @@ func (n *node) cpu() time.Duration {
 // residentMB returns the node's resident memory, including the program's pages.
 func (n *node) residentMB() int { return n.memoryMB("VmRSS") }
 
-// memoryMB returns a field of the status of the node's process; see proc_pid_status(5).
-func (n *node) memoryMB(field string) int {
+// memoryMB returns a field of the status of the node's process.
+func (n *node) memoryMB(field string) int { return n.processStatus(n.process.Pid(), field) / 1024 }
+
+// processStatus returns a number of proc_pid_status(5). Sizes are in kB.
+func (n *node) processStatus(pid int, field string) int {
 	n.t.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Pid()))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		n.t.Fatal(err)
 	}
 	for line := range strings.Lines(string(status)) {
-		var kb int
-		if _, err := fmt.Sscanf(line, field+": %d kB", &kb); err == nil {
-			return kb / 1024
+		var number int
+		if _, err := fmt.Sscanf(line, field+": %d", &number); err == nil {
+			return number
 		}
 	}
 	n.t.Fatal("no " + field)

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"os/exec"
@@ -55,7 +56,7 @@ func TestStartOfImages(t *testing.T) {
 	}
 	for _, s := range engines {
 		t.Logf("%s: first instruction %v after the container's creation, %v after that of docker run (medians of %d)",
-			s.name, median(s.created), median(s.command), rounds)
+			s.name, median(s.created).Round(time.Millisecond), median(s.command).Round(time.Millisecond), rounds)
 	}
 
 	one := diskUsage(t, n.stateDir)
@@ -100,10 +101,7 @@ func (s *startTimes) run(t *testing.T, counts bool) {
 	}
 }
 
-func median(d []time.Duration) time.Duration {
-	d = slices.Sorted(slices.Values(d))
-	return d[len(d)/2].Round(time.Millisecond)
-}
+func median[T cmp.Ordered](values []T) T { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // instant parses the output of clockImage.
 func instant(t *testing.T, out string) time.Time {

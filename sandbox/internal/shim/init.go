@@ -42,19 +42,21 @@ func MaybeInit() {
 	if len(os.Args) < 3 || os.Args[0] != protocol.ShimName {
 		return
 	}
+	debug.SetGCPercent(setupGCPercent)
 	switch os.Args[1] {
 	case protocol.StageWait:
+		releaseMemorySoon()
 		os.Exit(wait(os.Args[2]))
 	case protocol.StageDevices:
 		os.Exit(attach.RunDevicesStage())
 	case protocol.StageAttached:
+		releaseMemorySoon()
 		os.Exit(attach.RunAttachedStage())
 	case protocol.StageJoin:
 		os.Exit(startJoined())
 	case protocol.StageFiles:
 		os.Exit(serveFiles())
 	}
-	debug.SetGCPercent(100) // see startShim
 	// Capabilities and the command's PR_SET_PDEATHSIG belong to a thread.
 	runtime.LockOSThread()
 	control, err := protocol.InheritedConn(protocol.DupCloexec(protocol.ControlFD), "control socket")

@@ -197,6 +197,7 @@ func (r *shim) receiveControl(ctx context.Context, requests chan<- protocol.Cont
 
 // loop handles events until no process is left. orders is nil for a task.
 func (r *shim) loop(children <-chan childEvent, requests <-chan protocol.ControlMessage, events <-chan protocol.LinkEvent, signals <-chan os.Signal) {
+	releaseMemorySoon()
 	for {
 		select {
 		case c, ok := <-children:

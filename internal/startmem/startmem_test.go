@@ -1,4 +1,6 @@
-package node
+//go:build linux
+
+package startmem
 
 import (
 	"os"
@@ -7,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestReleaseInitPages: changes of pages that are read-only by now stay, as those of the
+// TestReleaseKeepsChanges: changes of pages that are read-only by now stay, as those of the
 // dynamic linker in a program with cgo.
-func TestReleaseInitPages(t *testing.T) {
+func TestReleaseKeepsChanges(t *testing.T) {
 	exe, err := os.Open("/proc/self/exe")
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +26,7 @@ func TestReleaseInitPages(t *testing.T) {
 	if err := unix.Mprotect(page, unix.PROT_READ); err != nil {
 		t.Fatal(err)
 	}
-	if err := releaseInitPages(); err != nil {
+	if err := Release(); err != nil {
 		t.Fatal(err)
 	}
 	if page[0] != 'x' {
