@@ -100,7 +100,7 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 // releaseStartMemorySoon waits for the first requests, which would have to load the pages again.
 func (n *Node) releaseStartMemorySoon() *time.Timer {
 	return time.AfterFunc(time.Second, func() {
-		if err := startmem.Release(); err != nil {
+		if err := startmem.ReleaseProgram(); err != nil {
 			n.log.Debug("cannot release the memory that only the start needed", "error", err)
 		}
 	})

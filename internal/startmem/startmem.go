@@ -4,6 +4,8 @@
 package startmem
 
 import (
+	"bufio"
+	"bytes"
 	"fmt"
 	"os"
 	"runtime"
@@ -15,15 +17,21 @@ import (
 	"github.com/ovnd/ovnd/internal/startmem/prefault"
 )
 
-// Release frees the garbage of the start, and unmaps the program's code and constants. The start reads most of them,
-// but a running node needs a third and a shim far less; the kernel maps them again from the page cache when they are
-// needed. It takes some milliseconds. The process also works if it fails.
-func Release() error {
-	mappings, err := programMappings()
+// ReleaseHeap frees the garbage of the start and undoes [prefault.Heap], whose ballast counts as live until then.
+// Call it before allocating large buffers that mostly stay untouched: in reused memory the runtime has to clear them.
+// It takes some milliseconds.
+func ReleaseHeap() {
 	// The runtime releases only pages that it has used, so use the rest of the last huge page.
 	runtime.KeepAlive(make([]byte, prefault.HugePage))
 	prefault.SplitHeap()
 	debug.FreeOSMemory()
+}
+
+// ReleaseProgram unmaps the program's code and constants. The start reads most of them, but a running node needs a third
+// and a shim far less; the kernel maps them again from the page cache when they are needed. The process also works if
+// this fails.
+func ReleaseProgram() error {
+	mappings, err := programMappings()
 	for _, m := range mappings {
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED); errno != 0 {
 			return fmt.Errorf("madvise: %w", errno)
@@ -40,25 +48,30 @@ func programMappings() (found []mapping, err error) {
 	if err != nil {
 		return nil, err
 	}
-	maps, err := os.ReadFile("/proc/self/smaps")
+	smaps, err := os.Open("/proc/self/smaps")
 	if err != nil {
 		return nil, err
 	}
+	defer smaps.Close()
+	suffix := []byte(" " + exe)
 	var current mapping // zero for one of another file
-	for line := range strings.Lines(string(maps)) {
-		fields := strings.Fields(line)
-		switch {
-		case len(fields) < 3:
-		case !strings.HasSuffix(fields[0], ":"):
-			current = mapping{}
-			if strings.HasSuffix(line, " "+exe+"\n") && !strings.Contains(fields[1], "w") {
-				_, _ = fmt.Sscanf(fields[0], "%x-%x", &current.start, &current.end) // the kernel wrote it
+	lines := bufio.NewScanner(smaps)
+	for lines.Scan() { // without garbage for most lines, which would stay in an idle shim
+		line := lines.Bytes()
+		if changed, ok := bytes.CutPrefix(line, []byte("Anonymous:")); ok {
+			// Pages with changes are in no file. In a program with cgo some are read-only: the
+			// dynamic linker has written the addresses of the C library to them.
+			if current.start < current.end && string(bytes.TrimSpace(changed)) == "0 kB" {
+				found = append(found, current)
 			}
-		// Pages with changes are in no file. In a program with cgo some are read-only: the
-		// dynamic linker has written the addresses of the C library to them.
-		case fields[0] == "Anonymous:" && fields[1] == "0" && current.start < current.end:
-			found = append(found, current)
+			current = mapping{}
+		} else if bytes.HasSuffix(line, suffix) {
+			var start, end uintptr
+			var perms string
+			if n, _ := fmt.Sscanf(string(line), "%x-%x %s", &start, &end, &perms); n == 3 && !strings.Contains(perms, "w") {
+				current = mapping{start, end}
+			}
 		}
 	}
-	return found, nil
+	return found, lines.Err()
 }

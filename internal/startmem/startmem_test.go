@@ -26,7 +26,7 @@ func TestReleaseKeepsChanges(t *testing.T) {
 	if err := unix.Mprotect(page, unix.PROT_READ); err != nil {
 		t.Fatal(err)
 	}
-	if err := Release(); err != nil {
+	if err := ReleaseProgram(); err != nil {
 		t.Fatal(err)
 	}
 	if page[0] != 'x' {

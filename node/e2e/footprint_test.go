@@ -32,6 +32,9 @@ func TestFootprint(t *testing.T) {
 	start := time.Now()
 	m.up()
 	t.Logf("from start to the first answer: %v", time.Since(start).Round(time.Millisecond))
+	if status, err := m.tryStatus(); err != nil || status.Limits.Memory > managerMemory<<20 {
+		t.Errorf("a new node counts the ballast of its start as used: %+v, error %v", status.Limits, err)
+	}
 	w := newNode(t, h, "n2", "127.0.0.3").up("--join", m.token("worker"), "127.0.0.2:2377")
 	m.must("network", "create", "-d", "overlay", "--attachable", "net")
 	for i := range 10 {

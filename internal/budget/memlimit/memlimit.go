@@ -28,7 +28,6 @@ func Watch(ctx context.Context, available func() uint64) {
 	defer budget.SetMemoryShort(false)
 	defer budget.SetMemoryLimit(0)
 	budget.SetMemoryLimit(uint64(given / 3 * 2))
-	runtime.GC() // or the ballast of the program's start would count as used
 	for asked := (time.Time{}); ctx.Err() == nil; {
 		if given == math.MaxInt64 && time.Since(asked) >= recheckInterval {
 			size := max(available(), leastAvailable)

@@ -45,17 +45,3 @@ func TestMemoryRunsShortAndRecovers(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// TestBallastIsNotUse: what was live only at the program's start causes no shortage.
-func TestBallastIsNotUse(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
-	ballast := make([]byte, leastAvailable)
-	runtime.GC()
-	runtime.KeepAlive(ballast)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer budget.OnShortage(func(short bool) { t.Errorf("told short = %t", short) })()
-	Watch(ctx, func() uint64 {
-		cancel() // after this round
-		return 1 << 27
-	})
-}

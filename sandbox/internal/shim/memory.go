@@ -22,7 +22,8 @@ const (
 func releaseMemorySoon() {
 	time.AfterFunc(releaseDelay, func() {
 		runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), maxProcs))
-		_ = startmem.Release() // it works without
+		startmem.ReleaseHeap()
+		_ = startmem.ReleaseProgram() // it works without
 		debug.SetGCPercent(100)
 	})
 }
