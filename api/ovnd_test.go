@@ -79,6 +79,17 @@ func TestRelease(t *testing.T) {
 	}
 }
 
+// TestUnknownCall: a client can tell a node that lacks a route from one that has not found an object.
+func TestUnknownCall(t *testing.T) {
+	c := serve(t, newFakeNode()).ovndClient(t) // which makes no faults
+	if _, err := c.OpenFault(t.Context(), types.FaultRequest{}); !errors.Is(err, client.ErrUnknownCall) || !cerrdefs.IsNotFound(err) {
+		t.Errorf("a fault: %v, want an unknown call", err)
+	}
+	if err := c.Release(t.Context(), types.ReleaseRequest{ID: "a", Token: "guess"}); err == nil || errors.Is(err, client.ErrUnknownCall) {
+		t.Errorf("a wrong token: %v, want another error", err)
+	}
+}
+
 func TestCheckAttach(t *testing.T) {
 	ok := func(change func(*types.AttachRequest)) types.AttachRequest {
 		req := types.AttachRequest{Networks: []types.AttachNetwork{{Target: "net"}}}

@@ -30,6 +30,10 @@ const maxAnswer = 64 << 20
 // ErrNoNode means that no process listens on the socket: the node is not running.
 var ErrNoNode = errors.New("no node is running here: start one with `ovnd up`")
 
+// ErrUnknownCall means that the node's API lacks a call, usually because the node is older than the client.
+// Such an error is also of the class "not found".
+var ErrUnknownCall = errors.New("the node does not know this call")
+
 // Client makes calls to one node. [New] returns one. It is safe for concurrent use.
 type Client struct {
 	http   *http.Client
@@ -178,7 +182,12 @@ func answerError(resp *http.Response, content io.Reader) error {
 	if json.NewDecoder(content).Decode(&body) == nil && body.Message != "" {
 		message = body.Message
 	}
-	return statusError{message: message, class: errhttp.ToNative(resp.StatusCode)}
+	class := errhttp.ToNative(resp.StatusCode)
+	// In all versions each route sets this header, also for an object that is not found.
+	if resp.StatusCode == http.StatusNotFound && resp.Header.Get("Api-Version") == "" {
+		class = errors.Join(class, ErrUnknownCall)
+	}
+	return statusError{message: message, class: class}
 }
 
 // statusError has the words of the node and the class of its status.

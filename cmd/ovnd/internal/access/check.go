@@ -9,7 +9,6 @@ import (
 	"net"
 	"strings"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
@@ -38,7 +37,7 @@ address, also one outside the swarm. The exit code is 1 if a step fails.`,
 				return err
 			}
 			result, err := api.Check(ctx, req)
-			if cerrdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "page not found") {
+			if errors.Is(err, ovnd.ErrUnknownCall) {
 				return errNoCheck
 			}
 			if err != nil {

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	cerrdefs "github.com/containerd/errdefs"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
@@ -137,7 +136,7 @@ func (f *faultFlags) open(ctx context.Context, api *ovnd.Client) (*ovnd.Fault, e
 		return nil, err
 	}
 	made, err := api.OpenFault(ctx, f.FaultRequest)
-	if cerrdefs.IsNotFound(err) && strings.HasSuffix(err.Error(), "page not found") {
+	if errors.Is(err, ovnd.ErrUnknownCall) {
 		return nil, errors.New(`only a manager with this version of ovnd can make a fault: run the command there, or "ovnd upgrade"`)
 	}
 	return made, err
