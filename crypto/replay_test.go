@@ -10,10 +10,7 @@ import (
 // TestReplayMany: a million datagrams arrive out of order, within the replay
 // window, and are then all repeated. Each is delivered once.
 func TestReplayMany(t *testing.T) {
-	n := 1_000_000
-	if testing.Short() {
-		n = 50_000
-	}
+	n := size(1_000_000, 200_000, 50_000)
 	const text = 32
 	for _, suite := range []Suite{ChaCha20Poly1305, AES256GCM} {
 		a, b, err := Pair(suite)

@@ -22,15 +22,20 @@ import (
 	"github.com/ovnd/ovnd/lab"
 )
 
-// setFaults replaces the faults of both nodes. It returns those of the first node.
-func (w *vipWorld) setFaults(requests ...types.FaultRequest) (faults []*fault.Fault) {
+func (w *vipWorld) setFaults(requests ...types.FaultRequest) []*fault.Fault {
 	w.t.Helper()
-	for _, sw := range slices.Backward(w.nodes[:]) {
+	return setFaults(w.t, w.nodes[:], requests...)
+}
+
+// setFaults replaces the faults of all nodes. It returns those of the first node.
+func setFaults(tb testing.TB, nodes []*dataplane.Switch, requests ...types.FaultRequest) (faults []*fault.Fault) {
+	tb.Helper()
+	for _, sw := range slices.Backward(nodes) {
 		faults = nil
 		for _, req := range requests {
 			f, err := fault.New(types.Fault{FaultRequest: req})
 			if err != nil {
-				w.t.Fatal(err)
+				tb.Fatal(err)
 			}
 			faults = append(faults, f)
 		}

@@ -19,7 +19,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/igmp"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -387,7 +386,7 @@ func TestMulticastRulesAndFaults(t *testing.T) {
 		rules.verdicts.Store(other.addr, firewall.Allow)
 		m.sw.SetRules(m.cfg.NetworkID, m.addr, rules)
 	}
-	w.setFaults(
+	setFaults(t, w.nodes[:],
 		types.FaultRequest{From: "task2", To: "task6", Cut: true}, types.FaultRequest{From: "task2", To: "task7", Reset: true},
 		types.FaultRequest{From: "task2", To: "task8", Delay: time.Minute})
 
@@ -399,7 +398,7 @@ func TestMulticastRulesAndFaults(t *testing.T) {
 	for _, m := range all {
 		m.want("other")
 	}
-	w.setFaults()
+	setFaults(t, w.nodes[:])
 	slow.want("first", "second")
 	for i, m := range slices.Concat(denied, cut) {
 		if why := []string{"denied", "fault"}[i/2]; m.stats().Drops[why] != 2 {
@@ -410,21 +409,6 @@ func TestMulticastRulesAndFaults(t *testing.T) {
 		t.Errorf("the receivers' node answered with %d packets", n)
 	}
 	w.checkLedgers()
-}
-
-func (w *lan) setFaults(requests ...types.FaultRequest) {
-	w.t.Helper()
-	for _, sw := range w.nodes {
-		var faults []*fault.Fault
-		for _, req := range requests {
-			f, err := fault.New(types.Fault{FaultRequest: req})
-			if err != nil {
-				w.t.Fatal(err)
-			}
-			faults = append(faults, f)
-		}
-		sw.SetFaults(faults)
-	}
 }
 
 // A task that exceeds a limit loses its own packets, and no other's.

@@ -97,7 +97,7 @@ type queuedError struct {
 	router netip.Addr // the sender of "time exceeded"; zero for other errors
 }
 
-// nextError takes an error from the socket's queue. ok is false if there is none.
+// nextError takes an error from the socket's queue. ok is false if the queue is empty.
 func (s *datagramSocket) nextError() (q queuedError, ok bool) {
 	const extendedErrLen = 16 // struct sock_extended_err, which the sender's address follows
 	sent, control := make([]byte, maxQuoted), make([]byte, unix.CmsgSpace(extendedErrLen+unix.SizeofSockaddrInet6))

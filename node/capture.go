@@ -94,7 +94,7 @@ func (n *Node) captureTarget(m *overlay.Membership, req types.CaptureRequest, cf
 	return cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task, command or network on this node is called %s", req.Target))
 }
 
-// tapPorts limits a tap to the ports with some names. It reports false if there are none.
+// tapPorts limits a tap to the ports with some names. It reports false if no port has such a name.
 func tapPorts(m *overlay.Membership, cfg *dataplane.TapConfig, wanted func(name string) bool) bool {
 	for _, p := range m.Switch().Stats().Ports {
 		if wanted(p.Name) {

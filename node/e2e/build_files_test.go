@@ -40,7 +40,8 @@ func buildBase(tb testing.TB, ref string) string {
 	l.add(&tar.Header{Typeflag: tar.TypeDir, Name: "owned", Mode: 0o700, Uid: 1000, Gid: 2000}, nothing)
 	l.add(&tar.Header{Name: "owned/as-app", Mode: 0o4755, Uid: 1000, Gid: 1000}, nothing)
 	l.copy("bin/busybox", busybox)
-	l.programs(busybox, lab.Program(tb, "setcap"))
+	l.copy("bin/setcap", lab.Program(tb, "setcap"))
+	l.programs(busybox, lab.Program(tb, "setcap")) // for their libraries
 	for applet := range strings.FieldsSeq(string(applets)) {
 		if applet != "busybox" {
 			l.add(&tar.Header{Typeflag: tar.TypeSymlink, Name: "bin/" + applet, Linkname: "busybox"}, nothing)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -60,6 +61,8 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(code)
 	}
+	// As in a node: make and perf leave descriptors open, which no shim inherits.
+	_ = unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC) // since Linux 5.11
 	os.Exit(m.Run())
 }
 
