@@ -32,7 +32,7 @@ $(BIN)/nfpm:
 check: lint api test long long-bench race ## what has to pass before a change lands
 
 test:
-	$(GO) test -p 4 -timeout 30m ./node/e2e ./...
+	$(GO) test -p 3 -timeout 30m ./node/e2e ./...
 
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)
@@ -42,6 +42,7 @@ $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 
 long: test-modules ## the tests that test leaves out
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
+	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./cmd/ovnd
 
 long-bench: ## the same for the benchmark, whose tests need an idle machine
 	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench

@@ -36,6 +36,8 @@ var longTests = []string{
 	"NodesBehindNAT", "NetworkChangesSurvive", "LaptopWithoutNetwork", "OnePort",
 	// Loss, rest and shortage.
 	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SteadyLoad", "RemovedNode", "SealedRejoin",
+	// Upgrades from a copy of the program. `make compat` runs them with a release.
+	"IntroductionsWithRelease", "UpgradeContainers", "UpgradeChangedNetworks", "UpgradeToIPv6", "UpgradeInterfaces", "AllowedHostsThroughUpgrade",
 }
 
 func TestMain(m *testing.M) {

@@ -45,7 +45,7 @@ func Heap() {
 		last = make([]byte, steps*heapStep+heapPage)
 	}
 	if available {
-		firstHugePage = (uintptr(unsafe.Pointer(&last[0])) + uintptr(len(last))) &^ (HugePage - 1) //nolint:gosec // only for madvise
+		firstHugePage = (uintptr(unsafe.Pointer(&last[0])) + uintptr(len(last))) &^ (HugePage - 1)
 		advise(firstHugePage, hugePages*HugePage, syscall.MADV_HUGEPAGE)
 	}
 	runtime.KeepAlive(ballast)
