@@ -103,6 +103,9 @@ func benign(e *logrus.Entry) bool {
 	if e.Message == "ignoring task update with invalid desired state" { // see markIfStopped
 		return true
 	}
+	if e.Message == "healthcheck failed" { // BuildKit's, if a client leaves during a check; it reports a second one as fatal
+		return true
+	}
 	err, ok := e.Data[logrus.ErrorKey].(error)
 	if e.Message == "status reporter failed to report status to agent" { // once for each task when SwarmKit restarts
 		return errors.Is(err, context.Canceled)

@@ -376,6 +376,8 @@ func TestLogHook(t *testing.T) {
 		{logrus.WarnLevel, "careful", nil, "level=WARN"},
 		{logrus.FatalLevel, "end", nil, "level=ERROR"},
 		{logrus.InfoLevel, "step", nil, ""},
+		{logrus.WarnLevel, "healthcheck failed", errors.New("connection is closing"), ""},
+		{logrus.ErrorLevel, "healthcheck failed fatally", errors.New("deadline exceeded"), "healthcheck failed fatally"},
 		{logrus.ErrorLevel, "error creating cluster object", errors.New("x"), ""},
 		{logrus.ErrorLevel, "agent: session failed", errors.New("rpc error: dispatcher is stopped"), ""},
 		{logrus.ErrorLevel, "Failed to allocate network resources for node n", errors.New("could not find network allocator state for network x"), ""},
