@@ -225,7 +225,7 @@ func (w *removedWatcher) run(ctx context.Context) {
 // follow reports removed nodes until the stream of the swarm's changes breaks.
 func (w *removedWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
 	var reported map[string]time.Time
-	return onChanges(ctx, conn, "cluster", onCreate|onUpdate, func(ctl swarmapi.ControlClient) error {
+	return onChanges(ctx, conn, watch{kind: "cluster", actions: onCreate | onUpdate, onFollowers: true}, func(ctl swarmapi.ControlClient) error {
 		removed, err := removedNodes(ctx, ctl)
 		if err != nil || maps.Equal(removed, reported) {
 			return err

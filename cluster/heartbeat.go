@@ -27,7 +27,7 @@ func (w *heartbeatWatcher) run(ctx context.Context) {
 
 // follow adapts the period until an error.
 func (w *heartbeatWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
-	return onChanges(ctx, conn, "node", onCreate|onRemove, func(ctl swarmapi.ControlClient) (err error) {
+	return onChanges(ctx, conn, watch{kind: "node", actions: onCreate | onRemove}, func(ctl swarmapi.ControlClient) (err error) {
 		for range 5 { // another change of the settings may come between
 			if err = w.adapt(ctx, ctl); err == nil {
 				break

@@ -51,7 +51,7 @@ func (w *serviceWatcher) run(ctx context.Context) {
 
 // follow reports services until the stream of the swarm's changes breaks.
 func (w *serviceWatcher) follow(ctx context.Context, conn *grpc.ClientConn) error {
-	return onChanges(ctx, conn, "service", onCreate|onUpdate|onRemove, func(ctl swarmapi.ControlClient) error {
+	return onChanges(ctx, conn, watch{kind: "service", actions: onCreate | onUpdate | onRemove, onFollowers: true}, func(ctl swarmapi.ControlClient) error {
 		services, err := serviceNames(ctx, ctl)
 		if err != nil {
 			return err

@@ -1,14 +1,20 @@
 package cluster
 
 import (
+	"context"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
+	"net"
 	"os"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/moby/moby/api/types/swarm"
+	swarmapi "github.com/moby/swarmkit/v2/api"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/ovnd/ovnd/crypto"
 )
@@ -237,5 +243,43 @@ func TestNodesRemoved(t *testing.T) {
 	})
 	if got := worker.removed(); got != nil {
 		t.Errorf("a worker was told of %v", got)
+	}
+}
+
+// A oneChange is a store that reports a single change.
+type oneChange struct{}
+
+func (oneChange) Watch(_ *swarmapi.WatchRequest, stream swarmapi.Watch_WatchServer) error {
+	err := stream.Send(&swarmapi.WatchMessage{})
+	<-stream.Context().Done()
+	return err
+}
+
+// TestFollowerAsksAgain: the leader's first answer after a change may lack that change.
+func TestFollowerAsksAgain(t *testing.T) {
+	t.Parallel()
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	defer server.Stop()
+	swarmapi.RegisterWatchServer(server, oneChange{})
+	go server.Serve(listener)
+	conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	answers := []error{nil, errors.New("asked again")}
+	err = onChanges(ctx, conn, watch{kind: "cluster", onFollowers: true}, func(swarmapi.ControlClient) error {
+		answer := answers[0]
+		answers = answers[1:]
+		return answer
+	})
+	if len(answers) > 0 {
+		t.Errorf("it has asked only once: %v", err)
 	}
 }

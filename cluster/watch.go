@@ -45,13 +45,25 @@ func (l *localNode) whileManager(ctx context.Context, subject string, follow fun
 	}
 }
 
-// onChanges calls f at once, and again after actions on objects of a kind, until f
+// A watch selects actions on objects of a kind.
+type watch struct {
+	kind    string
+	actions swarmapi.WatchActionKind
+	// onFollowers is set if managers other than the leader need the result. Their own store reports a change, but the
+	// leader answers their requests, and it may apply the change later than they do.
+	onFollowers bool
+}
+
+// leaderLag is the time after a change at which a follower asks the leader again.
+const leaderLag = 2 * time.Second
+
+// onChanges calls f at once, and again after the actions of a watch, until f
 // fails or the stream breaks. All changes during one call lead to one more call.
-func onChanges(ctx context.Context, conn *grpc.ClientConn, kind string, actions swarmapi.WatchActionKind, f func(swarmapi.ControlClient) error) error {
+func onChanges(ctx context.Context, conn *grpc.ClientConn, w watch, f func(swarmapi.ControlClient) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stream, err := swarmapi.NewWatchClient(conn).Watch(ctx, &swarmapi.WatchRequest{
-		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: kind, Action: actions}},
+		Entries: []*swarmapi.WatchRequest_WatchEntry{{Kind: w.kind, Action: w.actions}},
 	})
 	if err != nil {
 		return err
@@ -67,11 +79,16 @@ func onChanges(ctx context.Context, conn *grpc.ClientConn, kind string, actions 
 			syncs.Signal(changed)
 		}
 	}()
+	var again <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
+		case <-again:
 		case <-changed:
+			if w.onFollowers {
+				again = time.After(leaderLag)
+			}
 		}
 		if err := f(swarmapi.NewControlClient(conn)); err != nil {
 			return err
@@ -83,7 +100,7 @@ func onChanges(ctx context.Context, conn *grpc.ClientConn, kind string, actions 
 // is a manager. It returns when ctx ends.
 func (c *Cluster) WatchRunning(ctx context.Context, changed func(model.RunningTasks)) {
 	c.whileManager(ctx, "running tasks", func(ctx context.Context, conn *grpc.ClientConn) error {
-		return onChanges(ctx, conn, "task", onUpdate|onRemove, func(ctl swarmapi.ControlClient) error {
+		return onChanges(ctx, conn, watch{kind: "task", actions: onUpdate | onRemove}, func(ctl swarmapi.ControlClient) error {
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 			defer cancel()
 			resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{})
