@@ -12,6 +12,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/dataplane/sched"
 )
 
 const (
@@ -112,6 +114,8 @@ func (s *Source) runEcho(ctx context.Context) error {
 	if err := unix.SetsockoptTimeval(int(file.Fd()), unix.SOL_SOCKET, unix.SO_RCVTIMEO, &timeout); err != nil {
 		return os.NewSyscallError("setsockopt", err)
 	}
+	// Both goroutines block in system calls. Without Ps of their own, one would wait up to 10 ms for the other's.
+	defer sched.Reserve(2)()
 	id := uint16(os.Getpid())
 	listening, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
