@@ -4,9 +4,9 @@ BIN := bin
 FUZZTIME ?= 30s
 FUZZPKGS ?= ./...
 LDFLAGS := -s -w
-RACEPKGS ?= ./api/... ./cluster ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
-	$(filter-out %/e2e,$(shell $(GO) list ./node/...)) $(RACEMORE)
-RACEMORE ?= ./ovnet ./sandbox/...
+RACEPKGS ?= ./crypto/... ./dataplane/... ./discovery/... ./internal/... ./nat/... ./netstack/... \
+	$(filter-out %/e2e %/containers,$(shell $(GO) list ./node/...)) $(RACEMORE)
+RACEMORE ?= ./api/... ./cluster ./node/containers ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The released commits, oldest first. node/e2e reads this line.
