@@ -50,11 +50,7 @@ func OpenFiles(root container.Root, ids *container.IDs) (*Files, error) {
 	if err != nil {
 		return nil, err
 	}
-	start := f.proc.Start
-	if ids != nil {
-		start = func() error { return ids.Start(f.proc) }
-	}
-	if err := start(); err != nil {
+	if err := ids.Start(f.proc); err != nil {
 		return nil, sys.ExplainNamespaces(fmt.Errorf("mount the container's files: %w", err), sys.ProcSys)
 	}
 	said := make([]byte, protocol.MaxReason)

@@ -197,7 +197,7 @@ func startShimWith(ids *container.IDs, cfg protocol.Config, cmd Command, more []
 		SysProcAttr: attr,
 	}
 	start := proc.Start
-	if ids != nil {
+	if ids != nil || cfg.Container() != nil && !cfg.Spec.Bare { // others need no launcher, which a machine may forbid
 		start = func() error { return ids.Start(proc) }
 	}
 	if cfg.Spec.JoinNetwork != 0 {

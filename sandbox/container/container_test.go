@@ -156,10 +156,6 @@ func run(t *testing.T, c testContainer) (string, int) {
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: 1000, HostID: gid, Size: 1}},
 		AmbientCaps: container.MountCapabilities,
 	}}
-	start := cmd.Start
-	if c.IDs != nil {
-		start = func() error { return c.IDs.Start(cmd) }
-	}
 	if c.HostNetwork {
 		cmd.SysProcAttr.Cloneflags &^= unix.CLONE_NEWNET
 	}
@@ -176,7 +172,7 @@ func run(t *testing.T, c testContainer) (string, int) {
 		copyFile(t, "/proc/self/exe", cmd.Path)
 		cmd.Stdin = io.MultiReader(&remover{cmd.Path}, &config) // the program waits for its configuration
 	}
-	err := start()
+	err := c.IDs.Start(cmd)
 	if err == nil {
 		err = cmd.Wait()
 	}

@@ -9,9 +9,6 @@ import (
 	"strings"
 
 	"github.com/moby/sys/user"
-	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
 // IDs are the subordinate user and group IDs that root has assigned to the user in
@@ -66,52 +63,9 @@ func countIDs(ranges []IDRange) (n int) {
 	return n
 }
 
-// Start starts cmd in a user namespace with these IDs: as its root if that is the first of them.
-// cmd.SysProcAttr.Cloneflags must have CLONE_NEWUSER.
-func (ids *IDs) Start(cmd *exec.Cmd) error {
-	program, err := os.Open(cmd.Path)
-	if err != nil {
-		return err
-	}
-	defer program.Close()
-	r, w, err := os.Pipe()
-	if err != nil {
-		return err
-	}
-	defer r.Close()
-	defer w.Close()
-	// The descriptor after the standard files and the extra files.
-	wait := 3 + len(cmd.ExtraFiles)
-	self := wait + 1
-	cmd.ExtraFiles = append(cmd.ExtraFiles, r, program)
-	l := launch.New(fmt.Sprintf("/proc/self/fd/%d", self))
-	l.Call("wait for the IDs of the namespace", unix.SYS_READ, wait, make([]byte, 1), 1)
-	l.Call("close a pipe", unix.SYS_CLOSE, wait)
-	if ids.UIDs[0].Inside == 0 {
-		l.Call("become root of the namespace (group)", unix.SYS_SETRESGID, 0, 0, 0)
-		l.Call("become root of the namespace", unix.SYS_SETRESUID, 0, 0, 0)
-		cmd.SysProcAttr.AmbientCaps = []uintptr{unix.CAP_SETUID, unix.CAP_SETGID}
-	}
-	l.Call("keep a file from others", unix.SYS_FCNTL, self, unix.F_SETFD, unix.FD_CLOEXEC)
-	launcher, err := l.File()
-	if err != nil {
-		return err
-	}
-	defer launcher.Close()
-	cmd.Path = descriptorPath(launcher)
-	cmd.SysProcAttr.UidMappings, cmd.SysProcAttr.GidMappings = nil, nil
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	err = errors.Join(mapIDs("newuidmap", cmd.Process.Pid, ids.UIDs), mapIDs("newgidmap", cmd.Process.Pid, ids.GIDs))
-	if err == nil {
-		_, err = w.Write([]byte{1})
-	}
-	if err != nil {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait() // killed
-	}
-	return err
+// mapAll gives the user namespace of a process these IDs.
+func (ids *IDs) mapAll(pid int) error {
+	return errors.Join(mapIDs("newuidmap", pid, ids.UIDs), mapIDs("newgidmap", pid, ids.GIDs))
 }
 
 // mapIDs runs the helper that writes the ID map of a process's user namespace.

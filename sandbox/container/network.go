@@ -55,7 +55,7 @@ func newNamespace(ids *IDs, flags uintptr, name string) (*os.File, error) {
 	defer program.Close()
 	pidfd := -1
 	cmd := exec.Command(descriptorPath(program))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER | flags, PidFD: &pidfd}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWUSER | vfork | flags, PidFD: &pidfd}
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("make the namespaces of the container's commands: %w (see \"ovnd doctor\")", err)
 	}
@@ -68,10 +68,8 @@ func newNamespace(ids *IDs, flags uintptr, name string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, f := range commandIDs(ids) {
-		if err := os.WriteFile(dir+"/"+f.name, []byte(f.text), 0); err != nil {
-			return nil, fmt.Errorf("map the IDs of the container's commands: %w", err)
-		}
+	if err := writeIDFiles(dir, commandIDs(ids)); err != nil {
+		return nil, fmt.Errorf("map the IDs of the container's commands: %w", err)
 	}
 	return os.Open(dir + "/ns/" + name)
 }

@@ -43,6 +43,7 @@ func MaybeInit() {
 		return
 	}
 	debug.SetGCPercent(setupGCPercent)
+	_ = os.WriteFile("/proc/self/comm", []byte("shim"), 0) // for top, instead of "exe" or the number of a descriptor
 	switch os.Args[1] {
 	case protocol.StageWait:
 		releaseMemorySoon()
