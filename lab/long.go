@@ -27,9 +27,11 @@ func SelectLong(names ...string) {
 }
 
 // BuildOvnd writes the program to path, stripped. env has further variables for the go command.
-// `go run` keeps what it links in Go's cache, so all packages share one build.
+// `go run` keeps what it links in Go's cache, so all packages share one build. Large blocks
+// put the copy into huge pages of the page cache, as a node would do if it were alone.
 func BuildOvnd(path string, env ...string) error {
-	build := exec.Command("go", "run", "-ldflags", "-s -w", "-exec", "cp", "github.com/ovnd/ovnd/cmd/ovnd", path)
+	const install = `sh -c 'dd bs=4M if="$0" of="$1" && chmod 755 "$1"'`
+	build := exec.Command("go", "run", "-ldflags", "-s -w", "-exec", install, "github.com/ovnd/ovnd/cmd/ovnd", path)
 	build.Env = append(os.Environ(), env...)
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("lab: building ovnd: %w: %s", err, out)

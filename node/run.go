@@ -8,7 +8,6 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
-	"github.com/ovnd/ovnd/internal/startmem"
 	"github.com/ovnd/ovnd/internal/syncs"
 	"github.com/ovnd/ovnd/node/internal/subsystem"
 	"github.com/ovnd/ovnd/node/overlay"
@@ -86,7 +85,7 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 		return
 	}
 	ready()
-	defer n.releaseStartMemorySoon().Stop()
+	defer subsystem.Start(ctx, "program", n.tendProgram).Stop(apiTimeout) //nolint:errcheck // it returns none
 	address := subsystem.Start(ctx, "address", n.watchAddress)
 	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)
@@ -95,15 +94,6 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 	case <-n.stopping:
 	case <-ended:
 	}
-}
-
-// releaseStartMemorySoon waits for the first requests, which would have to load the pages again.
-func (n *Node) releaseStartMemorySoon() *time.Timer {
-	return time.AfterFunc(time.Second, func() {
-		if err := startmem.ReleaseProgram(); err != nil {
-			n.log.Debug("cannot release the memory that only the start needed", "error", err)
-		}
-	})
 }
 
 // running returns the subsystems that were started.

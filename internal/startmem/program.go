@@ -1,15 +1,13 @@
 //go:build linux
 
-// Package startmem gives back the memory that only the start of a long-running process has needed.
 package startmem
 
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
-	"runtime"
-	"runtime/debug"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -17,32 +15,47 @@ import (
 	"github.com/ovnd/ovnd/internal/startmem/prefault"
 )
 
-// ReleaseHeap frees the garbage of the start and undoes [prefault.Heap], whose ballast counts as live until then.
-// Call it before allocating large buffers that mostly stay untouched: in reused memory the runtime has to clear them.
-// It takes some milliseconds.
-func ReleaseHeap() {
-	// The runtime releases only pages that it has used, so use the rest of the last huge page.
-	runtime.KeepAlive(make([]byte, prefault.HugePage))
-	prefault.SplitHeap()
-	debug.FreeOSMemory()
-}
-
 // ReleaseProgram unmaps the program's code and constants. The start reads most of them, but a running node needs a third
 // and a shim far less; the kernel maps them again from the page cache when they are needed. The process also works if
 // this fails.
 func ReleaseProgram() error {
 	mappings, err := programMappings()
 	for _, m := range mappings {
-		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED); errno != 0 {
-			return fmt.Errorf("madvise: %w", errno)
-		}
+		m.divide()
 	}
-	return err
+	return errors.Join(err, unmap(mappings))
 }
 
+// unmap removes the pages of mappings from the page tables.
+func unmap(mappings []mapping) error {
+	for _, m := range mappings {
+		if err := m.advise(unix.MADV_DONTNEED); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A mapping is a part of the program's file in this process's memory.
 type mapping struct{ start, end uintptr }
 
-// programMappings returns the mappings of the program's file that have no changed pages.
+// divide keeps the kernel from mapping a whole huge page of the page cache for one byte. It does that unless the page
+// spans two areas of the address space, so the second half of each gets flags of its own.
+func (m mapping) divide() {
+	const half = prefault.HugePage / 2
+	for at := m.start&^(prefault.HugePage-1) + half; at < m.end; at += prefault.HugePage {
+		_ = mapping{max(at, m.start), min(at+half, m.end)}.advise(unix.MADV_NOHUGEPAGE) // the kernel may have no huge pages
+	}
+}
+
+func (m mapping) advise(advice uintptr) error {
+	if _, _, errno := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, advice); errno != 0 {
+		return os.NewSyscallError("madvise", errno)
+	}
+	return nil
+}
+
+// programMappings returns the read-only mappings of the program's file that have no changed pages.
 func programMappings() (found []mapping, err error) {
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {
@@ -66,10 +79,10 @@ func programMappings() (found []mapping, err error) {
 			}
 			current = mapping{}
 		} else if bytes.HasSuffix(line, suffix) {
-			var start, end uintptr
+			var m mapping
 			var perms string
-			if n, _ := fmt.Sscanf(string(line), "%x-%x %s", &start, &end, &perms); n == 3 && !strings.Contains(perms, "w") {
-				current = mapping{start, end}
+			if n, _ := fmt.Sscanf(string(line), "%x-%x %s", &m.start, &m.end, &perms); n == 3 && !strings.Contains(perms, "w") {
+				current = m
 			}
 		}
 	}
