@@ -21,7 +21,7 @@
 // with rules take one for each super-packet, and the replay window one for each run.
 // A worker spends its life in system calls, so it has a thread of its own in effect
 // (package sched). Between small requests and answers it polls instead of sleeping, if
-// a CPU is free (package busypoll). For as long as possible a packet is a super-packet,
+// a CPU is free (package busypoll, exchange.go). For as long as possible a packet is a super-packet,
 // which stands for many wire packets (package pkt).
 //
 // With io_uring one system call reads four super-packets of a bulk flow and another

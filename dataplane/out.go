@@ -109,16 +109,21 @@ func (w *worker) readPort(slot, i int) {
 		return // it has its turn in serveBacklog
 	}
 	history := &e.port.writers[w.shard].history
-	frames := w.readQueue(e, i, history.expectsOne(w.turn))
-	history.turn, history.frames = w.turn, frames
+	before := w.readBytes
+	frames := w.readQueue(e, i, history.firstBatch(), history.expectsOne(w.turn))
+	if frames == 0 {
+		return
+	}
+	history.turn, history.frames, history.bytes = w.turn, frames, w.readBytes-before
+	w.exchange.record(queueID{slot, i}, frames)
 	w.tunWriter.flush()
 }
 
-// readQueue reads queue i of a port until it is empty or its turn ends, and returns the number of
-// frames. With expectsOne a small frame ends the turn.
-func (w *worker) readQueue(e *entry, i int, expectsOne bool) (packets int) {
+// readQueue reads queue i of a port, at first batch frames at once, until it is empty or its turn ends. It returns the
+// number of frames. With expectsOne a small frame ends the turn.
+func (w *worker) readQueue(e *entry, i, batch int, expectsOne bool) (packets int) {
 	q := e.port.queues[i]
-	w.tunReader.begin(1)
+	w.tunReader.begin(batch)
 	for sent, copies := 0, w.copies; packets+w.copies-copies < turnPackets && sent < turnBytes && !w.tunReader.full(); {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets

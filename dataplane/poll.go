@@ -53,6 +53,7 @@ func (w *worker) changePolled(change func(map[int]readFunc)) {
 func (w *worker) readPolled(fd int) {
 	w.tx.flush()
 	w.flushStacks()
+	w.exchange.interrupt()
 	read := (*w.polled.Load())[fd]
 	for calls, bytes, more := 0, 0, read != nil; more && calls < turnReceives && bytes < turnBytes; calls++ {
 		var n int

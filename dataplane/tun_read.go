@@ -137,9 +137,19 @@ func bulk(bytes, frames int) bool { return bytes > frames*smallFrame }
 type readHistory struct {
 	turn     uint64    // the last one in which it read the port
 	frames   int       // of that turn
+	bytes    int       // of these
 	sparseAt time.Time // when it last read a packet of a sparse flow beside a bulk flow
 }
 
 // expectsOne reports whether the port seems to send one packet at a time. The worker then saves the
 // read that finds the queue empty. If more packets wait, the port has an event in the very next turn.
 func (h *readHistory) expectsOne(turn uint64) bool { return h.frames == 1 && h.turn+1 != turn }
+
+// firstBatch returns the number of frames to ask for at the start of a turn. A port that has sent several requests or answers
+// in its last turn will do so again, and one system call then reads them all.
+func (h *readHistory) firstBatch() int {
+	if h.frames < 2 || h.bytes > h.frames*maxRequest {
+		return 1
+	}
+	return min(2*h.frames, maxBatch)
+}

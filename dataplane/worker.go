@@ -41,6 +41,7 @@ type worker struct {
 	tunReader *tunReader
 	backlog   backlog
 	poller    busypoll.Poller
+	exchange  exchange
 	turn      uint64                           // counts the calls of handle
 	readBytes int                              // read from queues since the socket's last turn
 	batches   []BatchReceiver                  // stacks to flush at the end of the turn
@@ -113,18 +114,24 @@ func (w *worker) run() error {
 		if err != nil {
 			return fmt.Errorf("data plane: wait for packets: %w", err)
 		}
-		w.epoch.enter()
-		running := w.handle(events[:n])
-		w.flushStacks()
-		w.epoch.leave()
-		pace.Pass()
-		if !running {
+		if hasWork := n > 0 || w.backlog.port != nil; hasWork && !w.takeTurn(events[:n]) {
 			return nil
 		}
+		pace.Pass()
 	}
 }
 
-// wait returns the next events. It does not wait while the backlog has work.
+// takeTurn handles events. It returns false if the worker must stop.
+func (w *worker) takeTurn(events []unix.EpollEvent) bool {
+	w.epoch.enter()
+	running := w.handle(events)
+	w.flushStacks()
+	w.epoch.leave()
+	return running
+}
+
+// wait returns the next events. It does not wait while the backlog has work. It returns none if it has forwarded the next
+// frame of an exchange itself.
 func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 	if w.backlog.port != nil {
 		return unix.EpollWait(w.epoll, events, 0)
@@ -132,6 +139,9 @@ func (w *worker) wait(events []unix.EpollEvent) (int, error) {
 	if w.streaming {
 		w.poller.Reset()
 		w.streaming = false
+	}
+	if w.exchange.isSteady() {
+		return w.poller.WaitOr(w.tryExchange, w.epoll, events, -1)
 	}
 	return w.poller.Wait(w.epoll, events, -1)
 }
@@ -176,6 +186,7 @@ func (w *worker) flushStacks() {
 // over.
 func (w *worker) readSocket() {
 	w.tx.flush() // packets from queues need not wait for packets from the underlay
+	w.exchange.interrupt()
 	w.readBytes = 0
 	for calls, bytes, more := 0, 0, w.in.recv != nil; more && calls < turnReceives && bytes < turnBytes; calls++ {
 		var n int

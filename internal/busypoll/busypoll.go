@@ -25,6 +25,8 @@ const (
 	maxCredit = 2 * minCredit
 	// maxRepeats limits the events in a row of one descriptor. More are a stream without answers.
 	maxRepeats = 16
+	// tryTime is how long WaitOr calls its function between two polls. Other events wait that much longer.
+	tryTime = 25 * time.Microsecond
 )
 
 // A Poller decides by its earlier waits whether to poll. It is for one goroutine, and the zero value
@@ -38,12 +40,17 @@ type Poller struct {
 
 // Wait is epoll_wait(2), with a timeout in milliseconds.
 func (p *Poller) Wait(epoll int, events []unix.EpollEvent, timeout int) (n int, err error) {
+	return p.WaitOr(nil, epoll, events, timeout)
+}
+
+// WaitOr is Wait for a caller that foresees the next event. Between polls it calls try, which may be nil, and it returns no
+// events as soon as that reports success. To read the right descriptor takes one system call less than to ask epoll first.
+func (p *Poller) WaitOr(try func() bool, epoll int, events []unix.EpollEvent, timeout int) (n int, err error) {
 	start := time.Now()
-	polls := p.paysOff() && p.load.permits(start, hasFreeCPU)
-	if polls {
-		n, err = p.poll(epoll, events, start)
+	var short bool
+	if p.paysOff() && p.load.permits(start, hasFreeCPU) {
+		n, short, err = p.poll(try, epoll, events, start)
 	}
-	short := n != 0
 	if !short {
 		n, err = unix.EpollWait(epoll, events, timeout)
 		short = time.Since(start) <= window
@@ -58,16 +65,22 @@ func (p *Poller) Reset() { p.credit = 0 }
 
 func (p *Poller) paysOff() bool { return p.credit >= minCredit && p.repeats < maxRepeats }
 
-// poll polls until there are events or the window is over.
-func (p *Poller) poll(epoll int, events []unix.EpollEvent, start time.Time) (n int, err error) {
-	for now := start; n == 0 && now.Sub(start) <= window; {
+// poll polls until it has found something or the window is over.
+func (p *Poller) poll(try func() bool, epoll int, events []unix.EpollEvent, start time.Time) (n int, found bool, err error) {
+	for now := start; !found && now.Sub(start) <= window; {
 		_, _, _ = unix.Syscall(unix.SYS_SCHED_YIELD, 0, 0, 0) // never fails
 		n, err = unix.EpollWait(epoll, events, 0)
 		before := now
 		now = time.Now()
 		p.load.record(now, now.Sub(before), n > 0, hasFreeCPU)
+		found = n != 0
+		for polled := now; !found && try != nil && now.Sub(polled) < tryTime; now = time.Now() {
+			if found = try(); found {
+				p.repeats = 0
+			}
+		}
 	}
-	return n, err
+	return n, found, err
 }
 
 // record records the events of a wait. short means that a poll has found them, or could have.

@@ -106,3 +106,25 @@ func TestWait(t *testing.T) {
 		t.Errorf("without events: %d events, %v of CPU time, credit %d", n, used, p.credit)
 	}
 }
+
+// WaitOr ends with the success of its function, but events come first.
+func TestWaitOr(t *testing.T) {
+	epoll, _ := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	defer unix.Close(epoll)
+	events := make([]unix.EpollEvent, 1)
+	polling := func() *Poller { return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}} }
+	tries := 0
+	try := func() bool { tries++; return true }
+	p := polling()
+	if n, err := p.WaitOr(try, epoll, events, 10_000); n != 0 || err != nil || tries != 1 || p.credit != maxCredit {
+		t.Errorf("%d events, error %v, %d tries, credit %d: want one try that counts as a short wait", n, err, tries, p.credit)
+	}
+	fd, _ := unix.Eventfd(1, unix.EFD_CLOEXEC)
+	defer unix.Close(fd)
+	if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN}); err != nil {
+		t.Fatal(err)
+	}
+	if n, _ := polling().WaitOr(try, epoll, events, 10_000); n != 1 || tries != 1 {
+		t.Errorf("%d events, %d tries: want the event and no further try", n, tries)
+	}
+}
