@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
+	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
@@ -159,7 +160,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	}
 	defer api.Close()
 	switch err := api.CheckStack(ctx, request); {
-	case cerrdefs.IsNotFound(err), cerrdefs.IsNotImplemented(err):
+	case errors.Is(err, ovnd.ErrUnknownCall), cerrdefs.IsNotImplemented(err):
 		d.CLI.Warn([]string{"the manager is too old to check the whole stack first: if it refuses a service, those before it stay deployed"})
 	case err != nil && d.stack.Dialect == compose.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
 		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by docker save IMAGE | ovnd test --load - …", cli.WithoutDaemon(err))
