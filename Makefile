@@ -32,7 +32,7 @@ $(BIN)/nfpm:
 check: lint api test long long-bench race ## what has to pass before a change lands
 
 test:
-	$(GO) test -p 3 -timeout 30m ./node/e2e ./...
+	$(GO) test -p 4 -timeout 30m ./node/e2e ./sandbox ./...
 
 api: $(BIN)/apicheck ## every exported Go name of the released versions is still there, and no new package or name is public by accident
 	$(BIN)/apicheck -exempt $(TESTHELPERS) -accept tools/apicheck/accepted.txt $(RELEASES)

@@ -99,16 +99,6 @@ USER root
 	}
 }
 
-// medianOfPairs runs two functions in turns, and returns their median times and the median of their ratios.
-func medianOfPairs(pairs int, first, second func()) string {
-	var a, b, ratios []float64
-	for i := range pairs {
-		a, b = append(a, timed(first).Seconds()), append(b, timed(second).Seconds())
-		ratios = append(ratios, a[i]/b[i])
-	}
-	return fmt.Sprintf("%.2f s and %.2f s, ratio %.2f (medians of %d pairs)", median(a), median(b), median(ratios), pairs)
-}
-
 // TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
 func TestBuildFigures(t *testing.T) {
 	lab.SkipShort(t)
@@ -121,7 +111,7 @@ func TestBuildFigures(t *testing.T) {
 			image := "ovnd-test-" + randomid.New()[:8]
 			n.buildText(dockerFlags(t, n, image), dockerfile, dir, append(args, "-t", image)...)
 		}
-		t.Log("ovnd and Docker:", medianOfPairs(pairs, func() { n.buildText(nil, dockerfile, dir, args...) }, onDocker))
+		printMedians(t, "s", pairs, inSeconds("ovnd", func() { n.buildText(nil, dockerfile, dir, args...) }), inSeconds("Docker", onDocker))
 	}
 	steps, empty := "FROM "+buildImage+"\n", t.TempDir()
 	for i := range 10 {
@@ -145,6 +135,6 @@ func TestBuildFigures(t *testing.T) {
 			writeContext(t, dir, files)
 			return func() { n.buildText(nil, "FROM "+buildImage+"\nCOPY . /src\n", dir, "--no-cache") }
 		}
-		t.Log("a COPY of 20,000 and of 2,000 files:", medianOfPairs(3, copyFiles(20_000), copyFiles(2_000)))
+		printMedians(t, "s", 3, inSeconds("20,000 files", copyFiles(20_000)), inSeconds("2,000 files", copyFiles(2_000)))
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
@@ -29,24 +28,26 @@ func TestContainerFigures(t *testing.T) {
 	}
 	engines := startContenders(t)
 	t.Run("version", func(t *testing.T) {
-		printMedians(t, "ms", 41, engines, func(e *contender) float64 {
+		unused := &contender{name: "no node", node: testUser(t)}
+		unused.node.exe = copyOfProgram(t, installerBlock)
+		compare(t, "ms", 41, append(slices.Clip(engines), unused), func(e *contender) float64 {
 			return milliseconds(timed(func() { e.must(t, "--version") }))
 		})
 	})
 	t.Run("run", func(t *testing.T) {
-		printMedians(t, "ms", 21, engines, func(e *contender) float64 {
+		compare(t, "ms", 21, engines, func(e *contender) float64 {
 			return milliseconds(timed(func() { e.runContainer(t, "--rm", e.image, "true") }))
 		})
 	})
 	t.Run("helper", func(t *testing.T) {
-		printMedians(t, "MB of PSS", 1, engines, func(e *contender) float64 { return e.helperMemory(t, 40) })
+		compare(t, "MB of PSS", 1, engines, func(e *contender) float64 { return e.helperMemory(t, 40) })
 	})
 	t.Run("redis", func(t *testing.T) {
 		for _, e := range engines {
 			e.startRedis(t)
 		}
 		for _, clients := range []int{1, 8, 50} {
-			printMedians(t, fmt.Sprintf("requests a second of %d clients", clients), 7, engines, func(e *contender) float64 { return e.redisRate(t, clients) })
+			compare(t, fmt.Sprintf("requests a second of %d clients", clients), 9, engines, func(e *contender) float64 { return e.redisRate(t, clients) })
 		}
 	})
 }
@@ -61,7 +62,11 @@ type contender struct {
 
 func startContenders(t *testing.T) []*contender {
 	t.Helper()
-	engines := []*contender{{name: "ovnd", node: singleNode(t)}, startTestSwarm(t)}
+	first := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
+	first.exe = copyOfProgram(t, installerBlock)
+	first.up("--log-level", "debug").waitLog("in huge pages")
+	first.down()
+	engines := []*contender{{name: "ovnd", node: first.up("--log-level", "info")}, startTestSwarm(t)}
 	if os.Getenv(releasesEnv) != "" {
 		n, releases := newNode(t, lab.New(t).Host("machine"), "release", "127.0.0.2"), releasesSince(t, fourthRelease)
 		n.exe = earlierProgram(t, releases[len(releases)-1])
@@ -87,6 +92,7 @@ func startContenders(t *testing.T) []*contender {
 func startTestSwarm(t *testing.T) *contender {
 	t.Helper()
 	n := testUser(t)
+	n.exe = copyOfProgram(t, installerBlock)
 	command := n.attend(n.command(t.Context(), "test", "--", "sh", "-c", `echo "<$OVND_HOST>"; cat`))
 	command.waitOutput(">")
 	host := command.out.String()
@@ -153,23 +159,12 @@ func (e *contender) redisRate(t *testing.T, clients int) float64 {
 	return rate
 }
 
-func timed(do func()) time.Duration {
-	start := time.Now()
-	do()
-	return time.Since(start)
-}
-
-// printMedians prints each engine's median, and the median of the rounds' ratios of the first engine to it.
-func printMedians(t *testing.T, unit string, rounds int, engines []*contender, measure func(*contender) float64) {
+// compare prints the medians of one measurement on all engines.
+func compare(t *testing.T, unit string, rounds int, engines []*contender, measure func(*contender) float64) {
 	t.Helper()
-	values, ratios := make([][]float64, len(engines)), make([][]float64, len(engines))
-	for round := range rounds {
-		for i, e := range engines {
-			values[i] = append(values[i], measure(e))
-			ratios[i] = append(ratios[i], values[0][round]/values[i][round])
-		}
+	var subjects []subject
+	for _, e := range engines {
+		subjects = append(subjects, subject{e.name, func() float64 { return measure(e) }})
 	}
-	for i, e := range engines {
-		t.Logf("%-9s %8.1f %s; %s has %.2f times that", e.name, median(values[i]), unit, engines[0].name, median(ratios[i]))
-	}
+	printMedians(t, unit, rounds, subjects...)
 }

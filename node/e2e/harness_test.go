@@ -17,10 +17,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/lab"
+	"github.com/ovnd/ovnd/sandbox/container"
 )
 
 // ovndPath is the program under test.
@@ -50,6 +54,7 @@ func TestMain(m *testing.M) {
 	if lab.Short() {
 		os.Exit(m.Run()) // lab.New skips the tests
 	}
+	relaxTimers()
 	lab.Enter()
 	lab.Shared()
 	dir, err := os.MkdirTemp("", "ovnd-e2e-")
@@ -67,6 +72,16 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	_ = os.RemoveAll(dir) // it is in a temporary directory
 	os.Exit(code)
+}
+
+// relaxTimers lets the timers of all processes in the lab be half a millisecond late. Go's monitor thread otherwise wakes every
+// 70 µs in each busy one, which takes a twentieth of the tests' CPU time. Tests that are run by name or soak may measure time.
+func relaxTimers() {
+	if flag.Parse(); flag.Lookup("test.run").Value.String() != "" || soaking() {
+		return
+	}
+	runtime.LockOSThread()                                                         // lab.Enter starts its child from this thread
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(500*time.Microsecond), 0, 0, 0) // without it the tests are only slower
 }
 
 func fatal(err error) {
@@ -290,7 +305,12 @@ func (n *node) resultOf(cmd *exec.Cmd) result {
 	n.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := n.host.Do(cmd.Start); err != nil {
+	start := cmd.Start
+	if cmd.Path == n.exe && cmd.SysProcAttr != nil && len(cmd.SysProcAttr.UidMappings) == 1 {
+		var oneID *container.IDs
+		start = func() error { return oneID.Start(cmd) } // which does not copy this large process
+	}
+	if err := n.host.Do(start); err != nil {
 		n.t.Fatalf("%s: %v", cmd.Args, err)
 	}
 	_ = cmd.Wait() // the exit code says it

@@ -227,5 +227,5 @@ func TestComposeFigures(t *testing.T) {
 		n.must(append(engine, "compose", "up", "-d", "--wait")...)
 		n.must(append(engine, "compose", "down")...)
 	}
-	t.Log("ovnd, with the node's start and stop, and Docker:", medianOfPairs(7, func() { upAndDown(nil); n.must("down") }, func() { upAndDown(flags) }))
+	printMedians(t, "s", 7, inSeconds("ovnd", func() { upAndDown(nil); n.must("down") }), inSeconds("Docker", func() { upAndDown(flags) }))
 }
