@@ -47,7 +47,7 @@ func writeIDFiles(dir string, files []idFile) error {
 
 // startThenMap starts a launcher, which executes cmd's program when writeMaps has returned.
 func startThenMap(cmd *exec.Cmd, asRoot bool, writeMaps func(pid int) error) error {
-	program, err := os.Open(cmd.Path)
+	program, err := os.OpenFile(cmd.Path, unix.O_PATH, 0)
 	if err != nil {
 		return err
 	}
