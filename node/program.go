@@ -23,6 +23,7 @@ func (n *Node) tendProgram(ctx context.Context) error {
 			break
 		}
 		if availableMemory() < memoryForCache {
+			n.log.Debug("too little memory to cache the program in huge pages")
 			break
 		}
 		err := startmem.CacheProgram(ctx)

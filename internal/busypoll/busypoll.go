@@ -44,7 +44,7 @@ func (p *Poller) Wait(epoll int, events []unix.EpollEvent, timeout int) (n int, 
 }
 
 // WaitOr is Wait for a caller that foresees the next event. Between polls it calls try, which may be nil, and it returns no
-// events as soon as that reports success. To read the right descriptor takes one system call less than to ask epoll first.
+// events as soon as that reports success. Reading the right descriptor saves the call of epoll.
 func (p *Poller) WaitOr(try func() bool, epoll int, events []unix.EpollEvent, timeout int) (n int, err error) {
 	start := time.Now()
 	var short bool

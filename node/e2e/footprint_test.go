@@ -135,9 +135,16 @@ func TestProgramIsCached(t *testing.T) {
 	}
 	n.up("--log-level", "debug")
 	n.waitLog("in huge pages") // hugeShare would keep the node from evicting pages
-	if share := hugeShare(t, n.exe); share < 0.25 && hugeShare(t, copyOfProgram(t, "4M")) > 0.9 {
-		t.Errorf("%.0f %% of the program are in huge pages, although some are free", 100*share)
+	isCached := func() error {
+		if share := hugeShare(t, n.exe); share < 0.25 {
+			return fmt.Errorf("%.0f %% of it are", 100*share)
+		}
+		return nil
 	}
+	if isCached() != nil && hugeShare(t, copyOfProgram(t, "4M")) < 0.9 {
+		t.Skip("the machine's free huge pages have run out")
+	}
+	n.eventually("the program is in huge pages", isCached) // the node tries again
 }
 
 // installerBlock is a usual size of the blocks in which installers write a file.
