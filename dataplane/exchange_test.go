@@ -64,8 +64,10 @@ func TestTryExchange(t *testing.T) {
 	}
 	before := n.sw.Stats().Total.PortOut.Packets
 	request()
-	if !eventually(w.tryExchange) || !eventually(w.tryExchange) {
-		t.Fatalf("a request and its answer were not found: %+v", w.exchange)
+	for _, frame := range []string{"request", "answer"} {
+		if !eventually(w.tryExchange) {
+			t.Fatalf("the %s was not found: %+v", frame, w.exchange)
+		}
 	}
 	if got := n.sw.Stats().Total.PortOut.Packets - before; got != 2 {
 		t.Errorf("%d packets were delivered, want 2", got)
