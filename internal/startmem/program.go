@@ -20,6 +20,13 @@ import (
 // this fails.
 func ReleaseProgram() error {
 	mappings, err := programMappings()
+	return errors.Join(err, unmap(mappings))
+}
+
+// ShedProgram is ReleaseProgram for a process that will only wait. It then gets small pages even if the page cache has huge
+// ones. That would slow down a process that keeps working.
+func ShedProgram() error {
+	mappings, err := programMappings()
 	for _, m := range mappings {
 		m.divide()
 	}

@@ -23,7 +23,7 @@ func releaseMemorySoon() {
 	time.AfterFunc(releaseDelay, func() {
 		runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), maxProcs))
 		startmem.ReleaseHeap()
-		_ = startmem.ReleaseProgram() // it works without
+		_ = startmem.ShedProgram() // it works without
 		debug.SetGCPercent(100)
 	})
 }
