@@ -7,6 +7,7 @@ import (
 	"time"
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
+	"github.com/moby/swarmkit/v2/manager/controlapi"
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/aligned"
@@ -48,7 +49,7 @@ func (r *reaper) run(ctx context.Context) {
 			forgetVotes(m)
 		}
 		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
-			resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+			resp, err := r.listNodes(ctx, ctl)
 			if err != nil {
 				return struct{}{}, err
 			}
@@ -62,6 +63,14 @@ func (r *reaper) run(ctx context.Context) {
 			r.log.Debug("cannot check for nodes that are down", "error", err)
 		}
 	}
+}
+
+// listNodes asks the leader. That one answers itself without gRPC, which would take a quarter of an idle node's CPU time.
+func (r *reaper) listNodes(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.ListNodesResponse, error) {
+	if node := r.raftNode(); node != nil && node.IsLeader() {
+		return controlapi.NewServer(node.MemoryStore(), node, nil, nil, nil).ListNodes(ctx, &swarmapi.ListNodesRequest{})
+	}
+	return ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
 }
 
 // downNodes has the ephemeral workers that are down, and the times at which this node
