@@ -197,11 +197,12 @@ func TestNamesTravel(t *testing.T) {
 		_, known := nodes[1].store.Load(cfg.ID).ServiceNames["lazy"]
 		return known
 	})
-	nodes[1].mu.Lock()
-	defer nodes[1].mu.Unlock()
-	if nodes[1].networks[cfg.ID].remote[ep.ID].joined == nil {
-		t.Error("ports arrived by bulk sync only")
-	}
+	// A bulk sync may have brought the whole record before its parts.
+	wait(t, testTimeout, "the ports from their parts", func() bool {
+		nodes[1].mu.Lock()
+		defer nodes[1].mu.Unlock()
+		return nodes[1].networks[cfg.ID].remote[ep.ID].joined != nil
+	})
 }
 
 func marshal(t *testing.T, m proto.Message) []byte {
