@@ -81,6 +81,11 @@ func TestRunnable(t *testing.T) {
 	}
 }
 
+// polling returns a Poller that polls, whatever the machine's load is.
+func polling() *Poller {
+	return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}}
+}
+
 // A thread that polls finds an event, and sleeps if none comes.
 func TestWait(t *testing.T) {
 	runtime.LockOSThread()
@@ -93,7 +98,6 @@ func TestWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	events := make([]unix.EpollEvent, 2)
-	polling := func() *Poller { return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}} }
 	if n, err := polling().Wait(epoll, events, -1); n != 1 || events[0].Fd != 7 {
 		t.Errorf("%d events %v, error %v: want that of the eventfd", n, events, err)
 	}
@@ -112,7 +116,6 @@ func TestWaitOr(t *testing.T) {
 	epoll, _ := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	defer unix.Close(epoll)
 	events := make([]unix.EpollEvent, 1)
-	polling := func() *Poller { return &Poller{credit: maxCredit, load: load{lastPoll: time.Now().Add(time.Hour)}} }
 	tries := 0
 	try := func() bool { tries++; return true }
 	p := polling()
