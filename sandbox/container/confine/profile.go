@@ -3,136 +3,159 @@ package confine
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
-	"github.com/elastic/go-seccomp-bpf"
-	"github.com/elastic/go-seccomp-bpf/arch"
 	profile "github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
-	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // WithProfile returns c with another seccomp profile than Docker's. text has Docker's JSON
 // format. As in Docker's own profile, a process may create a user namespace unless a rule
 // names that system call.
 func WithProfile(c container.Confinement, text string) (container.Confinement, error) {
-	caps := make([]string, len(c.Capabilities))
-	for i, name := range c.Capabilities {
-		caps[i] = "CAP_" + name
-	}
-	p, err := profile.LoadProfile(text, &specs.Spec{Process: &specs.Process{Capabilities: &specs.LinuxCapabilities{Bounding: caps}}})
+	p, err := profile.LoadProfile(text, specWith(c.Capabilities))
 	if err != nil {
 		return c, fmt.Errorf("seccomp profile: %w", err)
 	}
 	if p == nil {
 		return WithoutProfile(c), nil
 	}
-	program, err := compile(p)
+	filter, err := userFilter(p, seccomp.ABIs())
 	if err != nil {
 		return c, fmt.Errorf("seccomp profile: %w", err)
-	}
-	filter, err := assemble(program)
-	if err != nil {
-		return c, err
 	}
 	c.Filters = []container.Filter{c.Filters[0], filter}
 	return c, nil
 }
 
-// compile translates a profile. The first rule that matches a system call decides.
-func compile(p *specs.LinuxSeccomp) ([]bpf.Instruction, error) {
-	info, err := arch.GetInfo("")
+// userFilter compiles a user's profile. Like runc it ignores unknown names, since profiles list the calls of all CPUs.
+func userFilter(p *specs.LinuxSeccomp, abis []seccomp.ABI) (container.Filter, error) {
+	var more []specs.LinuxSyscall
+	if !slices.ContainsFunc(p.Syscalls, func(r specs.LinuxSyscall) bool { return slices.Contains(r.Names, "unshare") }) {
+		more = append(more, unshareUser)
+	}
+	policies, err := compile(p, abis, more...)
 	if err != nil {
 		return nil, err
 	}
+	filter := seccomp.Assemble(policies)
+	if len(filter) > unix.BPF_MAXINSNS {
+		return nil, fmt.Errorf("its filter has %d instructions, and the kernel takes %d: use fewer args or architectures", len(filter), unix.BPF_MAXINSNS)
+	}
+	return filter, nil
+}
+
+// compile translates a profile and more rules for the first of abis, and for each other one that the profile lists.
+// The first rule that matches a system call decides.
+func compile(p *specs.LinuxSeccomp, abis []seccomp.ABI, more ...specs.LinuxSyscall) (policies []seccomp.Policy, err error) {
 	standard, err := action(p.DefaultAction, p.DefaultErrnoRet)
 	if err != nil {
 		return nil, err
 	}
-	policy := seccomp.Policy{DefaultAction: seccomp.ActionAllow} // replaced below
-	named := make(map[string]bool)
-	for _, rule := range p.Syscalls {
-		group := seccomp.SyscallGroup{}
-		if group.Action, err = action(rule.Action, rule.ErrnoRet); err != nil {
-			return nil, err
+	for i, abi := range abis {
+		if i > 0 && !slices.Contains(p.Architectures, abiTables[abi].name) {
+			continue
 		}
-		conditions, err := alternatives(rule.Args)
+		policy, calls := seccomp.Policy{ABI: abi, Rules: make(map[uint32][]seccomp.Rule), Default: standard}, selectors(abi)
+		for _, entry := range slices.Concat(p.Syscalls, more) {
+			if err := addRules(&policy, calls, entry); err != nil {
+				return nil, err
+			}
+		}
+		policies = append(policies, policy)
+	}
+	return policies, nil
+}
+
+// addRules adds an entry of a profile to a policy.
+func addRules(p *seccomp.Policy, calls map[string][]selector, entry specs.LinuxSyscall) error {
+	rules, err := translate(entry)
+	if err != nil {
+		return err
+	}
+	for _, name := range entry.Names {
+		for _, s := range calls[name] {
+			switch {
+			case s.operation == 0:
+				p.Rules[s.number] = append(p.Rules[s.number], rules...)
+			case len(entry.Args) == 0: // a filter cannot read the arguments behind a multiplexer
+				operation := seccomp.Condition{Op: seccomp.Equal, Mask: math.MaxUint16, Value: s.operation}
+				p.Rules[s.number] = append(p.Rules[s.number], seccomp.Rule{When: []seccomp.Condition{operation}, Action: rules[0].Action})
+			}
+		}
+	}
+	return nil
+}
+
+// translate returns the rules for an entry. As in runc all of its conditions have to hold, unless two are for the
+// same argument: then one has to.
+func translate(entry specs.LinuxSyscall) (rules []seccomp.Rule, err error) {
+	var all seccomp.Rule
+	if all.Action, err = action(entry.Action, entry.ErrnoRet); err != nil {
+		return nil, err
+	}
+	arguments := make(map[uint]bool)
+	for _, a := range entry.Args {
+		c, err := condition(a)
 		if err != nil {
 			return nil, err
 		}
-		names := slices.Clone(rule.Names)
-		slices.Sort(names)
-		for _, name := range slices.Compact(names) {
-			if _, known := info.SyscallNames[name]; !known {
-				continue // of another architecture
-			}
-			named[name] = true
-			if len(conditions) == 0 {
-				group.Names = append(group.Names, name)
-			}
-			for _, c := range conditions {
-				group.NamesWithCondtions = append(group.NamesWithCondtions, seccomp.NameWithConditions{Name: name, Conditions: c})
-			}
-		}
-		policy.Syscalls = append(policy.Syscalls, group)
+		arguments[a.Index] = true
+		all.When = append(all.When, c)
+		rules = append(rules, seccomp.Rule{When: []seccomp.Condition{c}, Action: all.Action})
 	}
-	if !named["unshare"] {
-		policy.Syscalls = append(policy.Syscalls, seccomp.SyscallGroup{Action: seccomp.ActionAllow, NamesWithCondtions: []seccomp.NameWithConditions{
-			{Name: "unshare", Conditions: []seccomp.Condition{{Argument: 0, Operation: seccomp.Equal, Value: unix.CLONE_NEWUSER}}},
-		}})
+	if len(arguments) == len(entry.Args) {
+		return []seccomp.Rule{all}, nil
 	}
-	program, err := policy.Assemble()
-	if err != nil {
-		return nil, err
-	}
-	program[len(program)-1] = bpf.RetConstant{Val: uint32(standard)}
-	return program, nil
+	return rules, nil
 }
 
-// alternatives returns the conditions of a rule. All in one list have to match, except
-// those for the same argument, of which one has to.
-func alternatives(args []specs.LinuxSeccompArg) (lists []seccomp.ArgumentConditions, err error) {
-	all, err := translate(args)
-	if err != nil || len(all) == 0 {
-		return nil, err
+var operators = map[specs.LinuxSeccompOperator]seccomp.Op{
+	specs.OpEqualTo: seccomp.Equal, specs.OpNotEqual: seccomp.NotEqual, specs.OpMaskedEqual: seccomp.Equal,
+	specs.OpLessThan: seccomp.Less, specs.OpLessEqual: seccomp.LessOrEqual,
+	specs.OpGreaterThan: seccomp.Greater, specs.OpGreaterEqual: seccomp.GreaterOrEqual,
+}
+
+func condition(a specs.LinuxSeccompArg) (seccomp.Condition, error) {
+	op, known := operators[a.Op]
+	c := seccomp.Condition{Arg: uint32(a.Index), Op: op, Mask: math.MaxUint64, Value: a.Value}
+	switch {
+	case !known:
+		return c, fmt.Errorf("unknown operator %s", a.Op)
+	case a.Index > 5:
+		return c, fmt.Errorf("index %d of an argument is above 5", a.Index)
+	case a.Op == specs.OpMaskedEqual:
+		c.Mask, c.Value = a.Value, a.ValueTwo&a.Value
 	}
-	arguments := make(map[uint32]bool)
-	for _, c := range all {
-		arguments[c.Argument] = true
-	}
-	if len(arguments) == len(all) {
-		return []seccomp.ArgumentConditions{all}, nil
-	}
-	for _, c := range all {
-		lists = append(lists, seccomp.ArgumentConditions{c})
-	}
-	return lists, nil
+	return c, nil
 }
 
 // action translates what a profile does with a system call.
-func action(name specs.LinuxSeccompAction, errno *uint) (seccomp.Action, error) {
+func action(name specs.LinuxSeccompAction, errno *uint) (uint32, error) {
 	switch name {
 	case specs.ActAllow:
-		return seccomp.ActionAllow, nil
+		return unix.SECCOMP_RET_ALLOW, nil
 	case specs.ActLog:
-		return seccomp.ActionLog, nil
+		return unix.SECCOMP_RET_LOG, nil
 	case specs.ActKill, specs.ActKillThread:
-		return seccomp.ActionKillThread, nil
+		return unix.SECCOMP_RET_KILL_THREAD, nil
 	case specs.ActKillProcess:
-		return seccomp.ActionKillProcess, nil
+		return unix.SECCOMP_RET_KILL_PROCESS, nil
 	case specs.ActTrap:
-		return seccomp.ActionTrap, nil
+		return unix.SECCOMP_RET_TRAP, nil
 	case specs.ActErrno:
 		if errno == nil {
-			return seccomp.ActionErrno | seccomp.Action(unix.EPERM), nil
+			return unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM), nil
 		}
 		if *errno > 4095 {
 			return 0, errors.New("errnoRet is above 4095")
 		}
-		return seccomp.ActionErrno | seccomp.Action(*errno), nil
+		return unix.SECCOMP_RET_ERRNO | uint32(*errno), nil
 	}
 	return 0, fmt.Errorf("action %s is not supported: use SCMP_ACT_ALLOW, LOG, ERRNO, TRAP or KILL", name)
 }

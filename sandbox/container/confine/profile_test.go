@@ -1,49 +1,14 @@
 package confine
 
 import (
-	"encoding/binary"
 	"strings"
 	"testing"
 
-	"github.com/elastic/go-seccomp-bpf/arch"
-	"golang.org/x/net/bpf"
+	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
-
-// offArgs is the offset of the arguments in struct seccomp_data.
-const offArgs = 16
-
-// decide runs a filter for a system call, as the kernel does.
-func decide(t *testing.T, f container.Filter, call string, args ...uint64) int {
-	t.Helper()
-	info, err := arch.GetInfo("")
-	if err != nil {
-		t.Fatal(err)
-	}
-	program := make([]bpf.Instruction, len(f))
-	for i, in := range f {
-		program[i] = bpf.RawInstruction{Op: in.Code, Jt: in.Jt, Jf: in.Jf, K: in.K}.Disassemble()
-	}
-	vm, err := bpf.NewVM(program)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// The VM reads words in network byte order, and the kernel its own.
-	data := binary.BigEndian.AppendUint32(nil, uint32(info.SyscallNames[call]))
-	data = binary.BigEndian.AppendUint32(data, uint32(info.ID))
-	data = append(data, make([]byte, 8+6*8)...)
-	for i, a := range args {
-		binary.BigEndian.PutUint32(data[offArgs+8*i:], uint32(a))
-		binary.BigEndian.PutUint32(data[offArgs+8*i+4:], uint32(a>>32))
-	}
-	result, err := vm.Run(data)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return result
-}
 
 func TestProfileOfUser(t *testing.T) {
 	docker, err := Docker(nil, nil)
@@ -59,7 +24,7 @@ func TestProfileOfUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	refuse := func(errno int) int { return unix.SECCOMP_RET_ERRNO | errno }
+	k := newKernel(t, c.Filters[1], seccomp.ABIs()[0])
 	for _, tt := range []struct {
 		call string
 		arg  uint64
@@ -74,7 +39,7 @@ func TestProfileOfUser(t *testing.T) {
 		{"mount", 0, refuse(38)},
 		{"unshare", unix.CLONE_NEWUSER, unix.SECCOMP_RET_ALLOW},
 	} {
-		if got := decide(t, c.Filters[1], tt.call, tt.arg); got != tt.want {
+		if got := k.call(tt.call, tt.arg); got != tt.want {
 			t.Errorf("%s(%d): %#x, want %#x", tt.call, tt.arg, got, tt.want)
 		}
 	}
@@ -84,6 +49,28 @@ func TestProfileOfUser(t *testing.T) {
 	} {
 		if _, err := WithProfile(docker, text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}
+
+// A 32-bit program does not get around a user's profile.
+func TestProfileOfUserFor32Bits(t *testing.T) {
+	const connect, listen = 3, 4 // operations of socketcall(2)
+	const kill = unix.SECCOMP_RET_KILL_PROCESS
+	for listed, want := range map[specs.Arch][3]int{
+		specs.ArchX86:    {refuse(unix.EPERM), refuse(unix.EPERM), allow},
+		specs.ArchX86_64: {kill, kill, kill},
+	} {
+		filter, err := userFilter(&specs.LinuxSeccomp{
+			DefaultAction: specs.ActAllow, Architectures: []specs.Arch{listed},
+			Syscalls: []specs.LinuxSyscall{{Names: []string{"connect"}, Action: specs.ActErrno}},
+		}, seccomp.ABIsOf("amd64"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		k := newKernel(t, filter, seccomp.I386)
+		if got := [3]int{k.call("connect"), k.call("socketcall", connect), k.call("socketcall", listen)}; got != want {
+			t.Errorf("with %s: %#x, want %#x", listed, got, want)
 		}
 	}
 }

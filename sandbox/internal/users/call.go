@@ -9,11 +9,14 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // A call is a system call that a thread of the container is waiting in.
 type call struct {
 	notification
+	abi    seccomp.ABI
 	server *Server
 	files  []int // closed after the answer
 }

@@ -290,6 +290,19 @@ func (c *call) peerCredentials(a arguments) result {
 	return outcome(c.write(a[4], bytesOf(&size)))
 }
 
+// multiplexedPeerCredentials is peerCredentials through socketcall(2), which has the arguments in memory.
+func (c *call) multiplexedPeerCredentials(outer arguments) result {
+	var words [5]uint32
+	if c.read(outer[1], bytesOf(&words)) != nil || words[2] != unix.SO_PEERCRED {
+		return byKernel
+	}
+	var a arguments
+	for i, w := range words {
+		a[i] = uint64(w)
+	}
+	return c.peerCredentials(a)
+}
+
 // peer returns the process at the other end of the caller's socket, as the container sees it.
 func (c *call) peer(socket int) (*unix.Ucred, error) {
 	process, err := statusField(c.PID, "Tgid", 10)

@@ -67,7 +67,7 @@ func (c *call) stat(arg fileArg, addr uint64) result {
 		return byKernel
 	}
 	f.st.Uid, f.st.Gid = o.UID, o.GID
-	return outcome(c.write(addr, bytesOf(&f.st)))
+	return outcome(c.write(addr, encodeStat(c.abi, &f.st)))
 }
 
 // statx is like stat.

@@ -2,10 +2,13 @@ package users
 
 import (
 	"errors"
+	"math"
 	"runtime"
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // A Mode says how much is emulated. The zero value needs no listener.
@@ -15,45 +18,29 @@ type Mode struct {
 	Step     bool // processes have IDs, and files show their owners
 }
 
-// Offsets in struct seccomp_data, include/uapi/linux/seccomp.h. Both supported CPUs have the low half of an argument first.
-const (
-	offNumber = 0
-	offArch   = 4
-	offArgs   = 16
-)
-
-// A condition limits a rule to calls whose argument has one of some bits, or a value.
-type condition struct {
-	arg   uint32
-	test  uint16 // BPF_JSET or BPF_JEQ; 0: all calls
-	value uint32
+// anyBit limits a rule to calls whose argument has one of some bits.
+func anyBit(arg uint32, bits uint64) []seccomp.Condition {
+	return []seccomp.Condition{{Arg: arg, Op: seccomp.NotEqual, Mask: bits}}
 }
 
-func anyBit(arg, bits uint32) condition  { return condition{arg, unix.BPF_JSET, bits} }
-func equals(arg, value uint32) condition { return condition{arg, unix.BPF_JEQ, value} }
+// equals limits a rule to calls whose argument, an int, has a value.
+func equals(arg uint32, value uint64) []seccomp.Condition {
+	return []seccomp.Condition{{Arg: arg, Op: seccomp.Equal, Mask: math.MaxUint32, Value: value}}
+}
 
 // Filter returns the seccomp program for a mode.
 func (m Mode) Filter() []unix.SockFilter {
-	allow := instruction(unix.BPF_RET, unix.SECCOMP_RET_ALLOW)
-	program := []unix.SockFilter{load(offArch), {Code: unix.BPF_JMP | unix.BPF_JEQ, K: auditArch, Jt: 1}, allow, load(offNumber)}
-	for _, r := range rules() {
-		action := m.action(r.class)
-		if action == unix.SECCOMP_RET_ALLOW {
-			continue
+	policies := make([]seccomp.Policy, 0, seccomp.NumABIs)
+	for _, abi := range seccomp.ABIs() {
+		p := seccomp.Policy{ABI: abi, Rules: make(map[uint32][]seccomp.Rule), Default: unix.SECCOMP_RET_ALLOW}
+		for _, r := range rules() {
+			if number, action := numbers()[r.name][abi], m.action(r.class); number != none && action != p.Default {
+				p.Rules[number] = append(p.Rules[number], seccomp.Rule{When: r.when, Action: action})
+			}
 		}
-		body := []unix.SockFilter{instruction(unix.BPF_RET, action)}
-		if c := r.when; c.test != 0 {
-			body = []unix.SockFilter{load(offArgs + 8*c.arg), {Code: unix.BPF_JMP | c.test, K: c.value, Jf: 1}, body[0], load(offNumber)}
-		}
-		program = append(program, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: uint32(r.number), Jf: uint8(len(body))})
-		program = append(program, body...)
+		policies = append(policies, p)
 	}
-	return append(program, allow)
-}
-
-func instruction(code uint16, k uint32) unix.SockFilter { return unix.SockFilter{Code: code, K: k} }
-func load(offset uint32) unix.SockFilter {
-	return instruction(unix.BPF_LD|unix.BPF_W|unix.BPF_ABS, offset)
+	return seccomp.Assemble(policies)
 }
 
 // action returns what the filter does with the calls of a class.
@@ -105,7 +92,7 @@ func tryListener(flags int) error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return err
 	}
-	allow := instruction(unix.BPF_RET, unix.SECCOMP_RET_ALLOW)
+	allow := unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW}
 	listener, err := installFilter(flags, &unix.SockFprog{Len: 1, Filter: &allow})
 	if err != nil {
 		return err

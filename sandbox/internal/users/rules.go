@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // A class is a group of system calls that each mode treats alike: see Mode.action.
@@ -20,11 +22,13 @@ const (
 
 // A rule selects system calls, and says how the server answers them.
 type rule struct {
-	number int32
+	name   string // see numbers
 	class  class
-	when   condition
-	handle func(c *call, a arguments) result
+	when   []seccomp.Condition
+	handle handler
 }
+
+type handler = func(c *call, a arguments) result
 
 // arguments are those of a system call.
 type arguments = [6]uint64
@@ -34,50 +38,68 @@ const cwd = uint64(1<<64 + unix.AT_FDCWD)
 
 const (
 	// creates are the flags of open(2) that may create a file.
-	creates = unix.O_CREAT | unix.O_TMPFILE&^unix.O_DIRECTORY
-	setID   = unix.S_ISUID | unix.S_ISGID
+	creates  = unix.O_CREAT | unix.O_TMPFILE&^unix.O_DIRECTORY
+	creat    = unix.O_CREAT | unix.O_WRONLY | unix.O_TRUNC
+	noFollow = unix.AT_SYMLINK_NOFOLLOW
+	setID    = unix.S_ISUID | unix.S_ISGID
 	// deviceBit is in S_IFCHR and S_IFBLK, and not in the modes of other files that mknod(2) makes.
 	deviceBit = unix.S_IFCHR
+	// socketcallGetsockopt is SYS_GETSOCKOPT of socketcall(2).
+	socketcallGetsockopt = 15
 )
 
 // rules returns all rules. The filter takes the first one that matches a call.
 var rules = sync.OnceValue(func() []rule {
-	return append([]rule{
-		{unix.SYS_NEWFSTATAT, ofStep, condition{}, func(c *call, a arguments) result { return c.stat(at(a[0], a[1], a[3]), a[2]) }},
-		{unix.SYS_FSTAT, ofStep, condition{}, func(c *call, a arguments) result { return c.stat(descriptor(a[0]), a[1]) }},
-		{unix.SYS_STATX, ofStep, condition{}, func(c *call, a arguments) result { return c.statx(at(a[0], a[1], a[2]), a[3], a[4]) }},
-		{unix.SYS_OPENAT, ofStep, anyBit(2, creates), func(c *call, a arguments) result { return c.create(at(a[0], a[1], 0), a[2], a[3]) }},
-		{unix.SYS_MKDIRAT, ofStep, condition{}, func(c *call, a arguments) result { return c.mkdir(at(a[0], a[1], 0), a[2]) }},
-		{unix.SYS_SYMLINKAT, ofStep, condition{}, func(c *call, a arguments) result { return c.symlink(a[0], at(a[1], a[2], 0)) }},
-		{unix.SYS_MKNODAT, makesDevice, anyBit(2, deviceBit), nil},
-		{unix.SYS_MKNODAT, ofStep, condition{}, func(c *call, a arguments) result { return c.mknod(at(a[0], a[1], 0), a[2]) }},
-		{unix.SYS_FCHOWNAT, changesOwner, condition{}, func(c *call, a arguments) result { return c.chown(at(a[0], a[1], a[4]), a[2], a[3]) }},
-		{unix.SYS_FCHOWN, changesOwner, condition{}, func(c *call, a arguments) result { return c.chown(descriptor(a[0]), a[1], a[2]) }},
-		{unix.SYS_FCHMODAT, makesSetID, anyBit(2, setID), func(c *call, a arguments) result { return c.claim(at(a[0], a[1], 0)) }},
-		{unix.SYS_FCHMODAT2, makesSetID, anyBit(2, setID), func(c *call, a arguments) result { return c.claim(at(a[0], a[1], a[3])) }},
-		{unix.SYS_FCHMOD, makesSetID, anyBit(1, setID), func(c *call, a arguments) result { return c.claim(descriptor(a[0])) }},
+	return []rule{
+		{"newfstatat", ofStep, nil, func(c *call, a arguments) result { return c.stat(at(a[0], a[1], a[3]), a[2]) }},
+		{"fstat", ofStep, nil, func(c *call, a arguments) result { return c.stat(descriptor(a[0]), a[1]) }},
+		{"statx", ofStep, nil, func(c *call, a arguments) result { return c.statx(at(a[0], a[1], a[2]), a[3], a[4]) }},
+		{"openat", ofStep, anyBit(2, creates), func(c *call, a arguments) result { return c.create(at(a[0], a[1], 0), a[2], a[3]) }},
+		{"mkdirat", ofStep, nil, func(c *call, a arguments) result { return c.mkdir(at(a[0], a[1], 0), a[2]) }},
+		{"symlinkat", ofStep, nil, func(c *call, a arguments) result { return c.symlink(a[0], at(a[1], a[2], 0)) }},
+		{"mknodat", makesDevice, anyBit(2, deviceBit), nil},
+		{"mknodat", ofStep, nil, func(c *call, a arguments) result { return c.mknod(at(a[0], a[1], 0), a[2]) }},
+		{"fchownat", changesOwner, nil, func(c *call, a arguments) result { return c.chown(at(a[0], a[1], a[4]), a[2], a[3]) }},
+		{"fchown", changesOwner, nil, func(c *call, a arguments) result { return c.chown(descriptor(a[0]), a[1], a[2]) }},
+		{"fchmodat", makesSetID, anyBit(2, setID), func(c *call, a arguments) result { return c.claim(at(a[0], a[1], 0)) }},
+		{"fchmodat2", makesSetID, anyBit(2, setID), func(c *call, a arguments) result { return c.claim(at(a[0], a[1], a[3])) }},
+		{"fchmod", makesSetID, anyBit(1, setID), func(c *call, a arguments) result { return c.claim(descriptor(a[0])) }},
 
-		{unix.SYS_GETUID, ofStep, condition{}, func(c *call, _ arguments) result { return value(c.credentials().user.real) }},
-		{unix.SYS_GETEUID, ofStep, condition{}, func(c *call, _ arguments) result { return value(c.credentials().user.effective) }},
-		{unix.SYS_GETGID, ofStep, condition{}, func(c *call, _ arguments) result { return value(c.credentials().group.real) }},
-		{unix.SYS_GETEGID, ofStep, condition{}, func(c *call, _ arguments) result { return value(c.credentials().group.effective) }},
-		{unix.SYS_GETRESUID, ofStep, condition{}, func(c *call, a arguments) result { return c.getIDs(c.credentials().user, a) }},
-		{unix.SYS_GETRESGID, ofStep, condition{}, func(c *call, a arguments) result { return c.getIDs(c.credentials().group, a) }},
-		{unix.SYS_GETGROUPS, getsGroups, condition{}, (*call).getGroups},
-		{unix.SYS_SETGROUPS, changesIDs, condition{}, (*call).setGroups},
-		{unix.SYS_SETUID, changesIDs, condition{}, changeUser((*ids).set)},
-		{unix.SYS_SETGID, changesIDs, condition{}, changeGroup((*ids).set)},
-		{unix.SYS_SETREUID, changesIDs, condition{}, changeUser((*ids).setRealEffective)},
-		{unix.SYS_SETREGID, changesIDs, condition{}, changeGroup((*ids).setRealEffective)},
-		{unix.SYS_SETRESUID, changesIDs, condition{}, changeUser((*ids).setAll)},
-		{unix.SYS_SETRESGID, changesIDs, condition{}, changeGroup((*ids).setAll)},
-		{unix.SYS_SETFSUID, changesIDs, condition{}, changeUser((*ids).setFiles)},
-		{unix.SYS_SETFSGID, changesIDs, condition{}, changeGroup((*ids).setFiles)},
-		{unix.SYS_PRCTL, ofStep, equals(0, unix.PR_SET_KEEPCAPS), (*call).keepCapabilities},
-		{unix.SYS_EXECVE, ofStep, condition{}, func(c *call, a arguments) result { return c.execute(at(cwd, a[0], 0)) }},
-		{unix.SYS_EXECVEAT, ofStep, condition{}, func(c *call, a arguments) result { return c.execute(at(a[0], a[1], a[4])) }},
-		{unix.SYS_GETSOCKOPT, ofStep, equals(2, unix.SO_PEERCRED), (*call).peerCredentials},
-		{unix.SYS_SETRLIMIT, ofStep, equals(0, unix.RLIMIT_LOCKS), func(*call, arguments) result { return success }},
-		{unix.SYS_PRLIMIT64, ofStep, equals(1, unix.RLIMIT_LOCKS), (*call).keepLimit},
-	}, legacyRules()...)
+		{"getuid", ofStep, nil, func(c *call, _ arguments) result { return value(c.credentials().user.real) }},
+		{"geteuid", ofStep, nil, func(c *call, _ arguments) result { return value(c.credentials().user.effective) }},
+		{"getgid", ofStep, nil, func(c *call, _ arguments) result { return value(c.credentials().group.real) }},
+		{"getegid", ofStep, nil, func(c *call, _ arguments) result { return value(c.credentials().group.effective) }},
+		{"getresuid", ofStep, nil, func(c *call, a arguments) result { return c.getIDs(c.credentials().user, a) }},
+		{"getresgid", ofStep, nil, func(c *call, a arguments) result { return c.getIDs(c.credentials().group, a) }},
+		{"getgroups", getsGroups, nil, (*call).getGroups},
+		{"setgroups", changesIDs, nil, (*call).setGroups},
+		{"setuid", changesIDs, nil, changeUser((*ids).set)},
+		{"setgid", changesIDs, nil, changeGroup((*ids).set)},
+		{"setreuid", changesIDs, nil, changeUser((*ids).setRealEffective)},
+		{"setregid", changesIDs, nil, changeGroup((*ids).setRealEffective)},
+		{"setresuid", changesIDs, nil, changeUser((*ids).setAll)},
+		{"setresgid", changesIDs, nil, changeGroup((*ids).setAll)},
+		{"setfsuid", changesIDs, nil, changeUser((*ids).setFiles)},
+		{"setfsgid", changesIDs, nil, changeGroup((*ids).setFiles)},
+		{"prctl", ofStep, equals(0, unix.PR_SET_KEEPCAPS), (*call).keepCapabilities},
+		{"execve", ofStep, nil, func(c *call, a arguments) result { return c.execute(at(cwd, a[0], 0)) }},
+		{"execveat", ofStep, nil, func(c *call, a arguments) result { return c.execute(at(a[0], a[1], a[4])) }},
+		{"getsockopt", ofStep, equals(2, unix.SO_PEERCRED), (*call).peerCredentials},
+		{"setrlimit", ofStep, equals(0, unix.RLIMIT_LOCKS), func(*call, arguments) result { return success }},
+		{"prlimit64", ofStep, equals(1, unix.RLIMIT_LOCKS), (*call).keepLimit},
+		{"socketcall", ofStep, equals(0, socketcallGetsockopt), (*call).multiplexedPeerCredentials},
+
+		// arm64 lacks the calls without a directory's descriptor.
+		{"stat", ofStep, nil, func(c *call, a arguments) result { return c.stat(at(cwd, a[0], 0), a[1]) }},
+		{"lstat", ofStep, nil, func(c *call, a arguments) result { return c.stat(at(cwd, a[0], noFollow), a[1]) }},
+		{"open", ofStep, anyBit(1, creates), func(c *call, a arguments) result { return c.create(at(cwd, a[0], 0), a[1], a[2]) }},
+		{"creat", ofStep, nil, func(c *call, a arguments) result { return c.create(at(cwd, a[0], 0), creat, a[1]) }},
+		{"mkdir", ofStep, nil, func(c *call, a arguments) result { return c.mkdir(at(cwd, a[0], 0), a[1]) }},
+		{"symlink", ofStep, nil, func(c *call, a arguments) result { return c.symlink(a[0], at(cwd, a[1], 0)) }},
+		{"mknod", makesDevice, anyBit(1, deviceBit), nil},
+		{"mknod", ofStep, nil, func(c *call, a arguments) result { return c.mknod(at(cwd, a[0], 0), a[1]) }},
+		{"chown", changesOwner, nil, func(c *call, a arguments) result { return c.chown(at(cwd, a[0], 0), a[1], a[2]) }},
+		{"lchown", changesOwner, nil, func(c *call, a arguments) result { return c.chown(at(cwd, a[0], noFollow), a[1], a[2]) }},
+		{"chmod", makesSetID, anyBit(1, setID), func(c *call, a arguments) result { return c.claim(at(cwd, a[0], 0)) }},
+	}
 })

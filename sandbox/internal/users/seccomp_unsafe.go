@@ -12,7 +12,7 @@ type (
 	notification struct {
 		ID         uint64
 		PID, Flags uint32
-		Number     int32
+		Number     uint32
 		Arch       uint32
 		At         uint64
 		Args       arguments

@@ -3,13 +3,14 @@ package users
 import (
 	"errors"
 	"io"
+	"math"
 	"runtime"
-	"slices"
 	"sync"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // maxWorkers limits the goroutines that answer the processes of a build step.
@@ -114,14 +115,25 @@ func outcome(err error) result {
 
 func (c *call) answer() {
 	defer c.closeFiles()
-	all := rules()
-	r := byKernel
-	if i := slices.IndexFunc(all, func(r rule) bool { return r.number == c.Number && r.handle != nil }); i >= 0 {
-		r = all[i].handle(c, c.Args)
-	}
+	r := c.handle()
 	out := response{ID: c.ID, Value: r.value, Error: -int32(r.errno)}
 	if r.byKernel {
 		out.Flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE
 	}
 	_, _ = ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_SEND, &out) // fails if the process was killed meanwhile
+}
+
+// handle runs the handler of the call's rule.
+func (c *call) handle() result {
+	abi, number := seccomp.Identify(c.Arch, c.Number)
+	c.abi = abi
+	if abi.Is32Bit() {
+		for i := range c.Args {
+			c.Args[i] &= math.MaxUint32
+		}
+	}
+	if h := handlers()[callID{abi, number}]; h != nil {
+		return h(c, c.Args)
+	}
+	return byKernel
 }
