@@ -136,7 +136,7 @@ func contain(f *os.File) (code int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if got == pid {
+		if got == pid && !status.Stopped() {
 			return status.ExitStatus(), nil
 		}
 	}

@@ -27,6 +27,8 @@ type Identity struct {
 	// Inodes is not nil in a build step with one user ID, whose processes and files get emulated IDs. The
 	// owners of symbolic links are written to it.
 	Inodes io.Writer
+	// Warnings gets lines for the user if the emulation is incomplete. It may be nil.
+	Warnings io.Writer
 
 	// joined are the namespaces that the launcher enters, in order. They are its descriptors from joinFD on.
 	joined []namespace

@@ -51,7 +51,7 @@ func (id *Identity) takeListener(rights []byte) error {
 	if err != nil {
 		return err
 	}
-	cfg := users.Config{Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(), Inodes: id.Inodes}
+	cfg := users.Config{Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(), Inodes: id.Inodes, Warnings: id.Warnings}
 	for _, m := range messages {
 		fds, err := unix.ParseUnixRights(&m)
 		if err != nil {

@@ -106,6 +106,12 @@ func (r *consoleReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Write adds a message of the shim to the command's standard error, without logging it.
+func (c *Console) Write(p []byte) (int, error) {
+	c.write(Stderr, p)
+	return len(p), nil
+}
+
 func (c *Console) write(s Stream, p []byte) {
 	c.mu.Lock()
 	f := c.out[s]

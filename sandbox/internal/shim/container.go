@@ -105,7 +105,7 @@ func (cfg *config) forkExec(user, path string, args []string, attr *syscall.Proc
 	if err != nil {
 		return 0, &protocol.ExitError{Code: protocol.ExitFailure, Err: err}
 	}
-	id.Inodes = cfg.inodes
+	id.Inodes, id.Warnings = cfg.inodes, cfg.warnings
 	if c.IDs != nil {
 		id.Namespace = cfg.users
 	}

@@ -30,8 +30,8 @@ type config struct {
 	first *container.Command
 	// raw has the raw sockets of a test's command, by family.
 	raw map[int]int
-	// inodes is not nil in a build step with one user ID: see container.Identity.
-	inodes io.Writer
+	// These are not nil in a build step with one user ID: see container.Identity.
+	inodes, warnings io.Writer
 	// redirection stays open: see netdev.AllowFirewalls. It may be nil.
 	redirection *os.File
 }

@@ -231,6 +231,9 @@ func (r *shim) loop(children <-chan childEvent, requests <-chan protocol.Control
 }
 
 func (r *shim) handleChild(c childEvent) {
+	if c.status.Stopped() && r.cfg.Task != nil { // a task has no job control, and package users stops threads often
+		return
+	}
 	if id, ok := r.execs[c.pid]; ok {
 		r.execEnded(id, c)
 		return

@@ -30,6 +30,9 @@ func (r *shim) runTask() error {
 	}
 	if r.cfg.Console {
 		r.log.Console = takeConsole(r.cfg.Task.StdinOnce)
+		if r.cfg.inodes != nil {
+			r.cfg.warnings = r.log.Console
+		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup

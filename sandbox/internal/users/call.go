@@ -2,6 +2,7 @@ package users
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ type call struct {
 	notification
 	abi    seccomp.ABI
 	server *Server
+	held   bool  // see hold
 	files  []int // closed after the answer
 }
 
@@ -47,8 +49,14 @@ func (c *call) transfer(how func(int, []unix.Iovec, []unix.RemoteIovec, uint) (i
 	return nil
 }
 
-func (c *call) read(addr uint64, b []byte) error  { return c.transfer(unix.ProcessVMReadv, addr, b) }
-func (c *call) write(addr uint64, b []byte) error { return c.transfer(unix.ProcessVMWritev, addr, b) }
+func (c *call) read(addr uint64, b []byte) error { return c.transfer(unix.ProcessVMReadv, addr, b) }
+
+func (c *call) write(addr uint64, b []byte) error {
+	if err := c.hold(); err != nil {
+		return err
+	}
+	return c.transfer(unix.ProcessVMWritev, addr, b)
+}
 
 // text reads a path from the caller's memory. No read crosses a page's end, since the next page may be missing.
 func (c *call) text(addr uint64) (string, error) {
@@ -126,7 +134,7 @@ func (c *call) locate(f fileArg) (l location, err error) {
 	if base != "root" && base != "cwd" && errors.Is(err, unix.ENOENT) {
 		err = unix.EBADF
 	}
-	return l, err
+	return l, cmp.Or(err, c.checkWaiting())
 }
 
 // open opens a location as a place.

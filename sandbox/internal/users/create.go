@@ -1,6 +1,8 @@
 package users
 
 import (
+	"cmp"
+	"errors"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -10,7 +12,7 @@ import (
 )
 
 // The server creates the files that do not belong to root, because it learns nothing of the calls that the kernel executes.
-// If that fails, mostly because the file exists, the kernel executes the call and gives its own answer.
+// If the file exists, or its directory cannot be opened, the kernel executes the call and gives its own answer.
 
 // A newFile is a file to create.
 type newFile struct {
@@ -19,10 +21,13 @@ type newFile struct {
 	owner owners.Owner
 }
 
-// plan returns the file that a call would create, or nil after an error.
+// plan returns the file that a call would create, or nil if the kernel has to answer.
 func (c *call) plan(l location, name string) *newFile {
 	dir, err := c.findAt(l, 0)
 	if err != nil || name == "" {
+		return nil
+	}
+	if name != "." && unix.Fstatat(dir.fd, name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) == nil {
 		return nil
 	}
 	n := &newFile{dir: dir, name: name, owner: c.credentials().owner()}
@@ -53,8 +58,14 @@ func (c *call) finish(f *file, o owners.Owner, mode uint64) error {
 	return unix.Chmod(inode.Path(f.fd), uint32(mode)&0o7777&^umask|inherited)
 }
 
-// finishEntry is finish for a file that the server has not opened.
-func (c *call) finishEntry(n *newFile, mode uint64) result {
+// createEntry creates a file that the caller does not open.
+func (c *call) createEntry(n *newFile, mode uint64, create func() error) result {
+	if err := c.hold(); err != nil {
+		return outcome(err)
+	}
+	if err := create(); err != nil {
+		return outcome(err)
+	}
 	f, err := c.findAt(location{base: n.dir.fd, path: n.name}, unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil {
 		return success // another process has removed it
@@ -80,44 +91,62 @@ func (c *call) create(arg fileArg, flags, mode uint64) result {
 	if n == nil || n.owner == owners.Root {
 		return byKernel
 	}
+	if err := c.hold(); err != nil {
+		return outcome(err)
+	}
 	fd, err := c.keep(unix.Openat(n.dir.fd, n.name, own, 0o600))
-	f := &file{fd: fd}
-	if err != nil || unix.Fstat(fd, &f.st) != nil {
+	switch {
+	case err != nil && !c.held:
 		return byKernel
+	case errors.Is(err, unix.EEXIST) && n.name != ".": // another process was faster: the thread repeats its call
+		return outcome(errInterrupted)
+	case err != nil:
+		return outcome(err)
+	}
+	return c.handOver(n, &file{fd: fd}, flags, mode)
+}
+
+// handOver finishes a file that the server has created, and gives the caller a descriptor of it.
+func (c *call) handOver(n *newFile, f *file, flags, mode uint64) result {
+	if err := unix.Fstat(f.fd, &f.st); err != nil {
+		return outcome(err)
 	}
 	if err := c.finish(f, n.owner, mode); err != nil {
 		return outcome(err)
 	}
-	added, err := ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_ADDFD, &addedFD{ID: c.ID, Source: uint32(fd), NewFDFlags: uint32(flags & unix.O_CLOEXEC)})
-	if err != nil {
-		return outcome(err)
+	added, err := ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_ADDFD, &addedFD{ID: c.ID, Source: uint32(f.fd), NewFDFlags: uint32(flags & unix.O_CLOEXEC)})
+	if err == nil {
+		return value(uint32(added))
 	}
-	return value(uint32(added))
+	if flags&unix.O_EXCL != 0 {
+		_ = unix.Unlinkat(n.dir.fd, n.name, 0) // so that the next attempt can succeed; a file of O_TMPFILE has no name
+	}
+	return outcome(cmp.Or(c.checkWaiting(), err))
 }
 
 func (c *call) mkdir(arg fileArg, mode uint64) result {
 	n := c.planEntry(arg)
-	if n == nil || n.owner == owners.Root || unix.Mkdirat(n.dir.fd, n.name, 0o700) != nil {
+	if n == nil || n.owner == owners.Root {
 		return byKernel
 	}
-	return c.finishEntry(n, mode&^setID)
+	return c.createEntry(n, mode&^setID, func() error { return unix.Mkdirat(n.dir.fd, n.name, 0o700) })
 }
 
 // symlink creates root's links too, which would otherwise count as those of their directory's owner.
 func (c *call) symlink(targetAddr uint64, arg fileArg) result {
 	target, err := c.text(targetAddr)
 	n := c.planEntry(arg)
-	if err != nil || n == nil || unix.Symlinkat(target, n.dir.fd, n.name) != nil {
+	if err != nil || n == nil {
 		return byKernel
 	}
-	return c.finishEntry(n, 0)
+	return c.createEntry(n, 0, func() error { return unix.Symlinkat(target, n.dir.fd, n.name) })
 }
 
 // mknod creates FIFOs and regular files.
 func (c *call) mknod(arg fileArg, mode uint64) result {
 	n := c.planEntry(arg)
-	if n == nil || unix.Mknodat(n.dir.fd, n.name, uint32(mode)&unix.S_IFMT|0o600, 0) != nil {
+	if n == nil {
 		return byKernel
 	}
-	return c.finishEntry(n, mode)
+	return c.createEntry(n, mode, func() error { return unix.Mknodat(n.dir.fd, n.name, uint32(mode)&unix.S_IFMT|0o600, 0) })
 }

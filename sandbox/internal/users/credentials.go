@@ -2,6 +2,7 @@ package users
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -165,6 +166,9 @@ func (c *call) become(next credentials, r result) result {
 	index, ok := c.server.indexOf(next)
 	if !ok {
 		return outcome(unix.EAGAIN)
+	}
+	if r != byKernel && errors.Is(c.hold(), errInterrupted) { // a traced process has to change its IDs too
+		return outcome(errInterrupted)
 	}
 	var limit unix.Rlimit
 	err := unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, nil, &limit)

@@ -15,6 +15,8 @@
 // A call to the server takes some tens of microseconds, so a container that serves makes none on its hot paths.
 // Package owners has the form of the records. The kernel enforces no permissions between the emulated users.
 //
+// 32-bit programs are emulated alike: see abi.go. hold.go has what kernels before 5.19 need.
+//
 // The server acts on paths that a process chooses. It has the container's root as its own, and follows no magic
 // link of /proc, so it reaches only files that the process can reach too.
 package users

@@ -47,3 +47,10 @@ func ioctl[T any](listener int, request uintptr, arg *T) (int, error) {
 
 // bytesOf returns the memory of a value without pointers.
 func bytesOf[T any](v *T) []byte { return unsafe.Slice((*byte)(unsafe.Pointer(v)), unsafe.Sizeof(*v)) }
+
+func ptrace[T any](request uintptr, thread uint32, addr uintptr, data *T) error {
+	if _, _, errno := unix.Syscall6(unix.SYS_PTRACE, request, uintptr(thread), addr, uintptr(unsafe.Pointer(data)), 0, 0); errno != 0 {
+		return errno
+	}
+	return nil
+}

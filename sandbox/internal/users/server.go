@@ -23,6 +23,8 @@ type Config struct {
 	Groups []byte // as the kernel has them
 	// Inodes gets the lines of an [owners.InodesFile], in a build step.
 	Inodes io.Writer
+	// Warnings gets lines for the user; it may be nil.
+	Warnings io.Writer
 }
 
 // A Server answers the calls of the processes that have one filter.
@@ -30,6 +32,8 @@ type Server struct {
 	cfg      Config
 	listener int
 	root     unix.Statfs_t // of the container's root
+	warnOnce sync.Once
+	held     map[uint32]heldCall // by thread; only workInterruptible has any
 
 	mu      sync.Mutex
 	known   []credentials // by index: see credentialsOf
@@ -49,10 +53,14 @@ func Serve(listener int, cfg Config) {
 	defer unix.Close(listener) //nolint:errcheck // nothing was written
 	first := credentials{user: sameIDs(cfg.User.UID), group: sameIDs(cfg.User.GID), groups: string(cfg.Groups)}
 	s := &Server{
-		cfg: cfg, listener: listener,
+		cfg: cfg, listener: listener, held: make(map[uint32]heldCall),
 		known: []credentials{first}, indexes: map[credentials]int{first: 0}, inodes: make(map[fileID]owners.Owner),
 	}
 	_ = unix.Statfs("/", &s.root) // else no file counts as the container's own
+	if isInterruptible() {
+		s.workInterruptible()
+		return
+	}
 	var workers sync.WaitGroup
 	if cfg.Step {
 		// Since Linux 6.6 the caller and the server can take turns on one CPU, which is several times as fast.
@@ -67,24 +75,34 @@ func Serve(listener int, cfg Config) {
 
 func (s *Server) work() {
 	// Old kernels do not end a receive with the last process. The shim of a step ends then anyway, so it saves the poll.
-	for received := false; s.cfg.Step && received || s.await(); {
-		c := call{server: s}
-		_, err := ioctl(s.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &c.notification)
-		received = err == nil
-		if received {
-			c.answer()
+	for received := false; s.cfg.Step && received || s.poll(nil) == unix.POLLIN; {
+		received = s.serveOne()
+	}
+}
+
+// poll returns POLLIN when a call waits, 0 after the timeout, and anything else if no process is left.
+func (s *Server) poll(timeout *unix.Timespec) int16 {
+	for {
+		poll := []unix.PollFd{{Fd: int32(s.listener), Events: unix.POLLIN}}
+		switch _, err := unix.Ppoll(poll, timeout, nil); {
+		case err == nil && poll[0].Revents != unix.POLLERR: // the listener reports EINTR so
+			return poll[0].Revents
+		case err != nil && !errors.Is(err, unix.EINTR):
+			return unix.POLLERR
 		}
 	}
 }
 
-// await waits for a call, and reports false if no process is left.
-func (s *Server) await() bool {
-	for {
-		poll := []unix.PollFd{{Fd: int32(s.listener), Events: unix.POLLIN}}
-		if _, err := unix.Poll(poll, -1); !errors.Is(err, unix.EINTR) {
-			return err == nil && poll[0].Revents == unix.POLLIN
-		}
+// serveOne receives a call and answers it. It reports whether there was one.
+func (s *Server) serveOne() bool {
+	c := call{server: s}
+	if _, err := ioctl(s.listener, unix.SECCOMP_IOCTL_NOTIF_RECV, &c.notification); err != nil {
+		return false
 	}
+	if _, stopping := s.held[c.PID]; !stopping { // the stop interrupts this call
+		c.answer()
+	}
+	return true
 }
 
 // A result is the answer to a call.
@@ -93,6 +111,8 @@ type result struct {
 	errno unix.Errno
 	// byKernel lets the kernel execute the call.
 	byKernel bool
+	// interrupted means that the call had no effect, and the thread needs no answer.
+	interrupted bool
 }
 
 var (
@@ -102,10 +122,15 @@ var (
 
 func value(v uint32) result { return result{value: int64(v)} }
 
-// outcome returns success, or the errno of err.
+// outcome returns the result of a call that has ended with err.
 func outcome(err error) result {
-	if err == nil {
+	switch {
+	case err == nil:
 		return success
+	case errors.Is(err, errInterrupted):
+		return result{interrupted: true}
+	case errors.Is(err, errUntraceable):
+		return byKernel
 	}
 	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		return result{errno: errno}
@@ -116,6 +141,10 @@ func outcome(err error) result {
 func (c *call) answer() {
 	defer c.closeFiles()
 	r := c.handle()
+	if c.held {
+		c.server.held[c.PID] = heldCall{c.At, r}
+		return
+	}
 	out := response{ID: c.ID, Value: r.value, Error: -int32(r.errno)}
 	if r.byKernel {
 		out.Flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE

@@ -1,0 +1,102 @@
+package container_test
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox"
+	"github.com/ovnd/ovnd/sandbox/container"
+	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
+)
+
+// arch32 is the GOARCH of this machine's 32-bit programs.
+var arch32 = map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
+
+// probeLayer returns a layer with testdata/probe. The machines of "make vm" have no compiler, but have that program.
+func probeLayer(t *testing.T, goarch string) string {
+	t.Helper()
+	layer := rootOf(t, "sh", "mkdir")
+	program := filepath.Join(layer, "usr/bin/probe")
+	build := exec.Command("go", "build", "-o", program, "./testdata/probe")
+	if installed, err := exec.LookPath("ovnd-probe-" + goarch); err == nil {
+		build = exec.Command("cp", installed, program)
+	}
+	build.Env = append(os.Environ(), "GOARCH="+goarch, "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if errors.Is(exec.Command(program).Run(), unix.ENOEXEC) {
+		t.Skipf("this machine runs no programs for %s", goarch)
+	}
+	return layer
+}
+
+// imitate makes a system call fail in this test and its child processes, as on another kernel. Unless flag is 0, only
+// calls with that flag in their second argument fail.
+func imitate(t *testing.T, call uint32, flag uint64, errno unix.Errno) {
+	t.Helper()
+	runtime.LockOSThread() // the thread ends with the test
+	policies := make([]seccomp.Policy, len(seccomp.ABIs()))
+	for i, abi := range seccomp.ABIs() {
+		policies[i] = seccomp.Policy{ABI: abi, Default: unix.SECCOMP_RET_ALLOW}
+	}
+	policies[0].Rules = map[uint32][]seccomp.Rule{call: {{When: []seccomp.Condition{{Arg: 1, Mask: flag, Value: flag}}, Action: unix.SECCOMP_RET_ERRNO | uint32(errno)}}}
+	filter := seccomp.Assemble(policies)
+	err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
+		t.Fatal(errno, err)
+	}
+}
+
+func before519(t *testing.T) {
+	imitate(t, unix.SYS_SECCOMP, unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, unix.EINVAL)
+}
+
+// stepOf returns a build step. Its layer is copied, so that it runs on Linux 5.10 too.
+func stepOf(layer, user string) sandbox.Container {
+	return sandbox.Container{User: user, Root: container.Root{Layers: []string{layer}, Copy: true, Step: &container.Step{}}}
+}
+
+func wantOutput(t *testing.T, c sandbox.Container, script, want string) {
+	t.Helper()
+	if out := runTask(t, c, false, "exec 2>&1; "+script); out != want {
+		t.Errorf("%s:\n%s\nwant:\n%s", script, out, want)
+	}
+}
+
+// Programs for 64 and 32 bits have the same limits and the same emulated IDs, also where signals interrupt the emulation.
+func TestEmulation(t *testing.T) {
+	rounds := cmp.Or(os.Getenv("OVND_SIGNAL_ROUNDS"), "300")
+	for _, goarch := range []string{runtime.GOARCH, arch32} {
+		t.Run(goarch, func(t *testing.T) {
+			layer := probeLayer(t, goarch)
+			check := func(t *testing.T) {
+				wantOutput(t, sandbox.Container{Root: container.Root{Layers: []string{layer}, Copy: true}}, "probe limits", "keyctl: operation not permitted\n")
+				wantOutput(t, stepOf(layer, ""), "exec probe ids", "given to 70000 8\nother fields stay: true\nrunning as 70000 8 9\ncreated by 70000\npeer 70000\n")
+				wantOutput(t, stepOf(layer, "redis"), "probe signals "+rounds+" & probe signals "+rounds+"; wait", strings.Repeat("0 calls failed, 0 buffers were overwritten\n", 2))
+			}
+			t.Run("this kernel", check)
+			t.Run("before 5.19", func(t *testing.T) { before519(t); check(t) })
+		})
+	}
+}
+
+// Before Linux 5.19 the kernel answers a process that has a debugger, and the step says what that means.
+func TestTracedStep(t *testing.T) {
+	layer := probeLayer(t, runtime.GOARCH)
+	before519(t)
+	out := runTask(t, stepOf(layer, "redis"), false, "probe traced /usr/bin/mkdir /a /b && test -d /b")
+	if strings.Count(out, "belong to root") != 1 || !strings.Contains(out, "subordinate IDs") {
+		t.Errorf("the step printed %q", out)
+	}
+}
