@@ -30,6 +30,9 @@ func SelectLong(names ...string) {
 // `go run` keeps what it links in Go's cache, so all packages share one build. Large blocks
 // put the copy into huge pages of the page cache, as a node would do if it were alone.
 func BuildOvnd(path string, env ...string) error {
+	if program := os.Getenv("OVND_PROGRAM"); program != "" { // on a machine without a compiler
+		return exec.Command("cp", program, path).Run()
+	}
 	const install = `sh -c 'dd bs=4M if="$0" of="$1" && chmod 755 "$1"'`
 	build := exec.Command("go", "run", "-ldflags", "-s -w", "-exec", install, "github.com/ovnd/ovnd/cmd/ovnd", path)
 	build.Env = append(os.Environ(), env...)

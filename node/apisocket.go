@@ -24,20 +24,22 @@ const socketCheckInterval = 2 * time.Second
 // somebody removes it, for example the system, which removes a user's runtime directory at
 // logout. It implements [net.Listener].
 type apiSocket struct {
-	path  string
-	log   *slog.Logger
-	conns chan net.Conn
-	done  chan struct{}
-	once  sync.Once
-	work  sync.WaitGroup
+	path      string
+	log       *slog.Logger
+	recreated func()
+	conns     chan net.Conn
+	done      chan struct{}
+	once      sync.Once
+	work      sync.WaitGroup
 }
 
-func listenAPI(path string, log *slog.Logger) (*apiSocket, error) {
+// listenAPI calls recreated each time that it has created the socket again.
+func listenAPI(path string, log *slog.Logger, recreated func()) (*apiSocket, error) {
 	ln, err := openAPISocket(path)
 	if err != nil {
 		return nil, err
 	}
-	s := &apiSocket{path: path, log: log, conns: make(chan net.Conn), done: make(chan struct{})}
+	s := &apiSocket{path: path, log: log, recreated: recreated, conns: make(chan net.Conn), done: make(chan struct{})}
 	s.work.Go(func() { s.serve(ln) })
 	return s, nil
 }
@@ -79,6 +81,7 @@ func (s *apiSocket) serve(first net.Listener) {
 		_ = ln.Close()
 		ln, warned = next, false
 		file, _ = os.Lstat(s.path)
+		s.recreated()
 		s.work.Go(func() { s.accept(next) })
 	}
 	_ = ln.Close() // removes the socket

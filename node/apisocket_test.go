@@ -18,7 +18,7 @@ func TestAPISocketReturns(t *testing.T) {
 	lab.SkipShort(t)
 	dir := filepath.Join(t.TempDir(), "run")
 	path := filepath.Join(dir, "s")
-	ln, err := listenAPI(path, slog.New(slog.DiscardHandler))
+	ln, err := listenAPI(path, slog.New(slog.DiscardHandler), func() {})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func (n *Node) serveAPI(ctx context.Context, cfg api.Config, openProxy proxyOpen
 	if err != nil {
 		return nil, err
 	}
-	ln, err := listenAPI(n.paths.APISocket, n.log)
+	ln, err := listenAPI(n.paths.APISocket, n.log, n.adoptRuntimeDir)
 	if err != nil {
 		return nil, err
 	}

@@ -19,7 +19,7 @@ func (n *Node) newBuilds() *server.Server {
 		Dir: filepath.Join(n.dirs.ImageDir, "builds"), Store: n.images.Store, Pull: n.images.Pull, Log: n.log,
 		Users:  func() nschild.Users { return n.images.FileWorker().Users },
 		Steps:  buildsteps.Steps{Runner: n.tasks, Images: n.images, NeedSwarm: n.containers.NeedSwarm},
-		Tagged: n.publishTag,
+		Tagged: n.publishTag, NoContainers: n.tun.NoContainers,
 	}))
 }
 

@@ -88,8 +88,9 @@ type Node struct {
 
 	gateway atomic.Pointer[gateway.Gateway] // nil: in no swarm
 
-	stopOnce sync.Once
-	stopping chan struct{} // closed by Down
+	stopOnce      sync.Once
+	stopping      chan struct{} // closed by Down
+	newRuntimeDir chan struct{} // see adoptRuntimeDir
 
 	membershipOver chan struct{} // closed when the node will join no swarm any more
 
@@ -109,7 +110,7 @@ func New(cfg config.Config) (*Node, error) {
 	}
 	return &Node{
 		cfg: cfg, log: cfg.Log, paths: paths, events: api.NewEventLog(),
-		stopping: make(chan struct{}), swarm: newSwarmHooks(),
+		stopping: make(chan struct{}), newRuntimeDir: make(chan struct{}, 1), swarm: newSwarmHooks(),
 		membershipOver: make(chan struct{}), membershipChanged: make(chan struct{}),
 	}, nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/internal/backup"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -185,7 +186,7 @@ func (j *restoreJob) commit(volumes, state string) error {
 		return err
 	}
 	defer dir.Close()
-	if err := errors.Join(unix.Syncfs(int(dir.Fd())), os.MkdirAll(j.images.Volumes.Dir(), 0o755)); err != nil {
+	if err := errors.Join(unix.Syncfs(int(dir.Fd())), inode.MkdirAll(j.images.Volumes.Dir())); err != nil {
 		return err
 	}
 	for _, name := range j.archive.Manifest.Volumes {

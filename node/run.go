@@ -69,11 +69,8 @@ func (n *Node) waitStarted(ctx context.Context, s *subsystems) bool {
 // manager can answer requests for the swarm, which may be later than its first task needs
 // the node.
 func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
-	stop, err := handover.Serve(n.paths.RuntimeDir)
-	if err != nil {
-		n.log.Warn("published ports will refuse clients during an upgrade", "error", err)
-	}
-	defer stop()
+	stopHandover := n.serveHandover()
+	defer func() { stopHandover() }()
 	ended := subsystem.AnyEnded(s.running()...)
 	select {
 	case <-n.cluster.Ready():
@@ -89,10 +86,35 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 	address := subsystem.Start(ctx, "address", n.watchAddress)
 	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)
+	for {
+		select {
+		case <-n.newRuntimeDir:
+			stopHandover()
+			stopHandover = n.serveHandover()
+			continue
+		case <-ctx.Done():
+		case <-n.stopping:
+		case <-ended:
+		}
+		return
+	}
+}
+
+// serveHandover offers the sockets of published ports to the next process.
+func (n *Node) serveHandover() (stop func()) {
+	stop, err := handover.Serve(n.paths.RuntimeDir)
+	if err != nil {
+		n.log.Warn("published ports will refuse clients during an upgrade", "error", err)
+	}
+	return stop
+}
+
+// adoptRuntimeDir hides a runtime directory that was removed and created again from tasks, and tells serve.
+func (n *Node) adoptRuntimeDir() {
+	n.dirs.Protect()
 	select {
-	case <-ctx.Done():
-	case <-n.stopping:
-	case <-ended:
+	case n.newRuntimeDir <- struct{}{}:
+	default:
 	}
 }
 

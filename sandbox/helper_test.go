@@ -37,7 +37,6 @@ func init() {
 		"leave":  leaveOrphans,
 		"dial":   dialServer,
 		"get":    getPage,
-		"nosuid": nosuidHelper,
 	}
 }
 

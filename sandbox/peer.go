@@ -25,6 +25,7 @@ type peer struct {
 	pid      int
 	id       string // of the sandbox, once claimed
 	attached bool
+	holdsDir bool // see protocol.AttachMessage
 }
 
 // answer sends a message that contains only a text. It ignores errors, because listen
@@ -110,7 +111,7 @@ func (s *Server) attach(ctx context.Context, p *peer) (protocol.AttachMessage, e
 		sys.CloseFDs(fds)
 		return m, err
 	}
-	p.session.anySocket = m.AnySocket
+	p.session.anySocket, p.holdsDir = m.AnySocket, m.HoldsDir
 	if m.Sockets {
 		p.session.sockets = sockets.NewPool(func() error { return p.session.send(protocol.NodeMessage{Kind: protocol.NodeSockets}) }, nil)
 	}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 )
@@ -83,7 +85,24 @@ func (s *Server) keepSocket(ctx context.Context, accept func(socket)) {
 		s.socket = next
 		s.mu.Unlock()
 		_ = old.Close() // it cannot be reached any more
+		s.sendDir()
 		accept(next)
+	}
+}
+
+// sendDir gives the socket's directory to the shims that cannot see it. Without it they would not find the next node.
+func (s *Server) sendDir() {
+	dir, err := os.OpenFile(filepath.Dir(s.path), unix.O_PATH, 0)
+	if err != nil {
+		return // it was removed again, which the next check notices
+	}
+	defer dir.Close()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for p := range s.peers {
+		if p.attached && p.holdsDir {
+			_ = p.conn.SendInTime(protocol.NodeMessage{Kind: protocol.NodeDir}, int(dir.Fd())) // the shim may have ended
+		}
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -29,6 +30,7 @@ var worlds = map[string]func() error{
 	"no TUN device": func() error { return unix.Mount("tmpfs", "/dev/net", "tmpfs", 0, "") },
 	"bare etc":      bareEtc,
 	"name services": nameServices,
+	"resolved":      withResolved,
 }
 
 // maskProc hides a part of /proc like container runtimes, and of every other such mount:
@@ -80,6 +82,21 @@ func nameServices() error {
 		os.WriteFile("/etc/ssh/ssh_config", []byte("include conf.d/*.conf\n"), 0o644),
 		os.WriteFile(included, nil, 0o644),
 		unix.Mount("/proc/version", included, "", unix.MS_BIND, ""),
+	)
+}
+
+// withResolved links resolv.conf into /run, as systemd-resolved does.
+func withResolved() error {
+	if err := nameServices(); err != nil {
+		return err
+	}
+	return errors.Join(
+		os.Remove("/etc/resolv.conf"),
+		os.Symlink("../run/stub.conf", "/etc/resolv.conf"),
+		os.WriteFile("/run/stub.conf", []byte("nameserver 127.0.0.53\n"), 0o644),
+		os.WriteFile("/etc/passwd", nil, 0o644),
+		os.Symlink("../../run/file", "/etc/ssh/link"),
+		os.WriteFile("/run/file", []byte("behind a relative link\n"), 0o644),
 	)
 }
 
@@ -240,47 +257,48 @@ func TestPrivateEtc(t *testing.T) {
 	c.exits(0)
 }
 
-// This simulates a kernel without mount_setattr.
-func TestRemountNosuid(t *testing.T) {
-	if out, err := namespaced(t, "nosuid").CombinedOutput(); err != nil {
-		t.Errorf("%v: %s", err, out)
-	}
-	// This is the call on other kernels: mount_setattr.
+// The machine replaces its files for names, as after a change of Wi-Fi. The sandbox keeps its own, and sees other changes.
+func TestEtcReplaced(t *testing.T) {
 	n := newFakeNode(t)
-	out := mustOutput(t, n.spec(3), "cat", "/proc/self/mounts")
-	for line := range strings.Lines(out) {
-		if f := strings.Fields(line); len(f) > 3 && !strings.Contains(","+f[3]+",", ",nosuid,") {
-			t.Errorf("not nosuid: %s", line)
+	for uid, replaced := range map[int][]string{
+		1000: {"/run/stub.conf", "/etc/resolv.conf", "/etc/hosts", "/etc/nsswitch.conf", "/etc/passwd"},
+		0:    {"/run/stub.conf", "/etc/passwd"}, // root shares /etc with the machine
+	} {
+		s := n.spec(3)
+		s.ResolvConf = []byte("nameserver 127.0.0.11\n")
+		cmd := worldCommand(t, "resolved", testRun{Spec: s, Args: []string{"sh", "-c", `cd /etc; cat ssh/link; read x
+			echo $(grep -l replaced resolv.conf hosts nsswitch.conf passwd); cat resolv.conf; touch new 2>/dev/null; echo $?`}})
+		cmd.SysProcAttr.UidMappings[0].ContainerID = uid
+		c := startProcess(t, cmd)
+		c.expect("behind a relative link")
+		for _, name := range replaced {
+			path := fmt.Sprintf("/proc/%d/root%s", cmd.Process.Pid, name)
+			if err := errors.Join(os.WriteFile(path+"~", []byte("replaced\n"), 0o644), os.Rename(path+"~", path)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		c.in.Close()
+		for _, line := range []string{"passwd", "nameserver 127.0.0.11", fmt.Sprint(min(uid, 1))} {
+			c.expect(line)
+		}
+		c.exits(0)
+	}
+}
+
+func TestRemountNosuid(t *testing.T) {
+	n := newFakeNode(t)
+	if !errors.Is(unix.MountSetattr(-1, "", 0, new(unix.MountAttr)), unix.ENOSYS) {
+		for line := range strings.Lines(mustOutput(t, n.spec(3), "cat", "/proc/self/mounts")) {
+			if f := strings.Fields(line); len(f) > 3 && !strings.Contains(","+f[3]+",", ",nosuid,") {
+				t.Errorf("not nosuid: %s", line)
+			}
 		}
 	}
-}
-
-// namespaced returns a helper in user and mount namespaces, not yet started.
-func namespaced(t *testing.T, name string) *exec.Cmd {
-	h := helper(t, name)
-	cmd := exec.Command("/proc/self/exe")
-	cmd.Env = append(os.Environ(), h.Env...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Cloneflags:  unix.CLONE_NEWUSER | unix.CLONE_NEWNS,
-		UidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getuid(), HostID: os.Getuid(), Size: 1}},
-		GidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getgid(), HostID: os.Getgid(), Size: 1}},
-		AmbientCaps: []uintptr{unix.CAP_SYS_ADMIN},
-	}
-	return cmd
-}
-
-func nosuidHelper([]string) error {
-	if err := sys.RemountNosuid(); err != nil {
-		return err
-	}
-	var st unix.Statfs_t
-	if err := unix.Statfs("/", &st); err != nil {
-		return err
-	}
-	if st.Flags&unix.ST_NOSUID == 0 {
-		return errors.New("/ is not nosuid")
-	}
-	return nil
+	// Before Linux 5.12 only the mounts that can be reached are changed.
+	lab.FailCall(t, unix.SYS_MOUNT_SETATTR, 0, unix.ENOSYS)
+	c := startProcess(t, testRun{Spec: n.spec(4), Args: []string{"sh", "-c", `grep " / " /proc/self/mounts | tail -n 1 | grep -o nosuid`}}.command(t))
+	c.expect("nosuid")
+	c.exits(0)
 }
 
 // If the user cannot write to a state directory, the sandbox gets a private one.

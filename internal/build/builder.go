@@ -21,6 +21,8 @@ import (
 
 // Config has the parts of a node that builds need.
 type Config struct {
+	NoContainers string // why the node cannot run containers; empty: it can
+
 	Dir   string // for the temporary files of builds, on the file system of the store
 	Store *image.Store
 	Pull  func(ctx context.Context, ref string, o image.PullOptions) (*image.Image, error)
@@ -77,8 +79,11 @@ func New(cfg Config) *Builder {
 
 // Begin starts a build, which ends with ctx. The caller must close it.
 func (b *Builder) Begin(ctx context.Context, c Client) (*Job, error) {
+	if b.cfg.NoContainers != "" {
+		return nil, refuse("this node cannot run containers, which builds need: %s", b.cfg.NoContainers)
+	}
 	if kind, why := b.cfg.Store.Kind(); kind == image.Copied {
-		return nil, refuse("this node cannot mount overlays, which builds need (%v): start it with --image-dir on a local disk", why)
+		return nil, refuse("this node cannot mount overlays, which builds need (%v): they need Linux 5.11 or later, and a state directory or --image-dir on a local disk", why)
 	}
 	if err := os.MkdirAll(b.cfg.Dir, 0o700); err != nil {
 		return nil, err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/build/worker"
 	"github.com/ovnd/ovnd/internal/buildcache"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/layers"
 	"github.com/ovnd/ovnd/internal/model"
 )
@@ -93,7 +94,7 @@ func (j *Job) addSource(step *Step, s snapshot) (root string, err error) {
 		return "", err
 	}
 	step.Sources = append(step.Sources, stack)
-	return stack.Root(), os.Mkdir(stack.Root(), 0o755)
+	return stack.Root(), inode.MkdirAll(stack.Root())
 }
 
 // cacheKey tells cache mounts apart by their ID, and by their first files, which have their owner and mode.
@@ -170,7 +171,7 @@ func (j *Job) createCache(m mount, dir string) error {
 		return err
 	}
 	if m.Input < 0 {
-		return errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, 0o755))
+		return inode.MkdirAll(dir)
 	}
 	tree, err := j.treeOf(m.source)
 	if err != nil {

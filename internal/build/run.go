@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/buildkit/session/secrets"
 	"github.com/moby/buildkit/solver/pb"
@@ -91,8 +93,17 @@ func runKey(op *pb.ExecOp, base snapshot, mounts []mount, network Network) strin
 	for i, m := range mounts {
 		sums[i] = m.sum.Digest
 	}
-	return keyOf("run", base.diffs(), op, sums, network)
+	return keyOf(runKind(), base.diffs(), op, sums, network)
 }
+
+// runKind begins the keys of steps. Version 0.7 ran steps with the node's umask, so a node with another umask than 022
+// must not use that version's entries.
+var runKind = sync.OnceValue(func() string {
+	if status, _ := os.ReadFile("/proc/self/status"); strings.Contains(string(status), "\nUmask:\t0022\n") {
+		return "run"
+	}
+	return "run with umask 022"
+})
 
 // taskOf returns the command of a step, without its mounts.
 func taskOf(meta *pb.Meta, limits *pb.LinuxResources) model.Task {

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/randomid"
@@ -71,10 +72,12 @@ func (f *Folders) prepare() (err error) {
 	if err := f.openImageDir(); err != nil {
 		return err
 	}
+	inode.StopInheritance(f.StateDir)
+	inode.StopInheritance(f.ImageDir)
 	if !reserve.Fill(f.StateDir) {
 		f.cfg.Log.Warn(`the disk is full: free space, for example with "ovnd image prune"`, "directory", f.StateDir)
 	}
-	f.protect()
+	f.Protect()
 	f.preventCleanup()
 	return f.loadIdentity()
 }

@@ -92,9 +92,9 @@ func (u userDirs) private(own Paths) []string {
 	})
 }
 
-// protect hides the node's directories from the tasks of all nodes of this
+// Protect hides the node's directories from the tasks of all nodes of this
 // user: from later ones by the list, from those that run already by a mount.
-func (f *Folders) protect() {
+func (f *Folders) Protect() {
 	hidden, images := []string{f.RuntimeDir, f.StateDir}, ""
 	if f.cfg.ImageDir != "" {
 		images = f.ImageDir

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/layers"
 	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/node/images"
@@ -50,7 +50,7 @@ func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, re
 		return nil, nil, nil, err
 	}
 	upper := filepath.Join(s.cfg.Images.FilesDir(id), "upper")
-	if err := os.MkdirAll(upper, 0o755); err != nil { // it has not run yet
+	if err := inode.MkdirAll(upper); err != nil { // it has not run yet
 		release()
 		return nil, nil, nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/mount"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/images"
 )
@@ -188,7 +189,7 @@ func parseBind(spec string) (mountRecord, error) {
 		return volumeMount(source, target, writable, noCopy), nil
 	}
 	if _, err := os.Stat(source); err != nil && !images.IsDockerPath(source) {
-		if err := os.MkdirAll(source, 0o755); err != nil {
+		if err := inode.MkdirAll(source); err != nil {
 			return mountRecord{}, invalidMount("error while creating mount source path '%s': %v", source, err)
 		}
 	}
@@ -218,7 +219,7 @@ func (s *Store) mountOf(m mount.Mount) (mountRecord, error) {
 			if m.BindOptions == nil || !m.BindOptions.CreateMountpoint {
 				return problem("bind source path does not exist: " + m.Source)
 			}
-			if err := os.MkdirAll(m.Source, 0o755); err != nil {
+			if err := inode.MkdirAll(m.Source); err != nil {
 				return problem(err.Error())
 			}
 		}

@@ -107,7 +107,7 @@ func (rec *record) taskOptions() *workload.ContainerOptions {
 		Domain: rec.Config.Domainname, NoNetwork: rec.isolated(), StdinOnce: rec.Config.StdinOnce,
 		Rows: uint16(min(hc.ConsoleSize[0], math.MaxUint16)), Columns: uint16(min(hc.ConsoleSize[1], math.MaxUint16)),
 		MaskedPaths: hc.MaskedPaths, ReadonlyPaths: hc.ReadonlyPaths,
-		ShmSize: hc.ShmSize, HostIPC: hc.IpcMode.IsHost(), NoShm: hc.IpcMode.IsNone(),
+		ShmSize: hc.ShmSize, HostIPC: hc.IpcMode.IsHost(), NoShm: hc.IpcMode.IsNone(), HostCgroups: hc.CgroupnsMode.IsHost(),
 	}
 }
 

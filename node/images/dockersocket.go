@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/disk/inode"
 )
 
 // dockerSockets are the paths at which programs look for Docker. A task that mounts one
@@ -40,7 +42,7 @@ func (im *Images) ReplaceSource(path string) (source, entry string, err error) {
 		return im.api, sharedSocket, nil
 	}
 	if part, ok := inDockerVolumes(path); ok {
-		return filepath.Join(im.Volumes.dir, part), "", os.MkdirAll(im.Volumes.dir, 0o755)
+		return filepath.Join(im.Volumes.dir, part), "", inode.MkdirAll(im.Volumes.dir)
 	}
 	return path, "", nil
 }

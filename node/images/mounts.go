@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )
 
@@ -94,7 +95,7 @@ func (im *Images) openVolume(own string, m cluster.TaskMount) (cluster.TaskMount
 		return im.Volumes.Mount(m)
 	}
 	dir := filepath.Join(own, url.PathEscape(path.Clean(m.Target)))
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := inode.MkdirAll(dir); err != nil {
 		return m, err
 	}
 	if m.New == nil {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
@@ -127,13 +128,13 @@ func (v Volumes) create(name string, labels, options map[string]string) error {
 	// The volume appears complete, because other containers may use it at once.
 	draft := v.hiddenPath()
 	defer os.RemoveAll(draft) //nolint:errcheck // it has been renamed
-	if err := os.MkdirAll(draft, 0o755); err != nil {
+	if err := inode.MkdirAll(draft); err != nil {
 		return fmt.Errorf("volume %s: %w", name, err)
 	}
 	if content.Type == cluster.MountBind {
 		err = os.Symlink(content.Source, filepath.Join(draft, volumeData))
 	} else {
-		err = os.Mkdir(filepath.Join(draft, volumeData), 0o755)
+		err = inode.MkdirAll(filepath.Join(draft, volumeData))
 	}
 	if err == nil && len(labels) > 0 {
 		err = jsonfile.Save(filepath.Join(draft, volumeLabels), labels)

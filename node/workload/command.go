@@ -61,7 +61,7 @@ func (r *Runner) commandOf(ctx context.Context, req *Request, bare bool) (*sandb
 	cmd.Single, cmd.StdinOnce, cmd.Rows, cmd.Columns = true, o.StdinOnce, o.Rows, o.Columns
 	root, rights := &cmd.Container.Root, &cmd.Container.Confinement
 	root.ShmSize, root.HostIPC, root.NoShm = o.ShmSize, o.HostIPC, o.NoShm
-	root.Step = o.Step
+	root.Step, root.OwnCgroup = o.Step, !o.HostCgroups
 	rights.MaskedPaths, rights.ReadonlyPaths = o.MaskedPaths, o.ReadonlyPaths
 	return cmd, nil
 }
@@ -109,6 +109,7 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 		return err
 	}
 	cmd.Container.User, cmd.Container.Groups, cmd.Container.Confinement = spec.User, spec.Groups, rights
+	cmd.Container.Root.OwnCgroup = true
 	return nil
 }
 

@@ -52,6 +52,7 @@ type ContainerOptions struct {
 	MaskedPaths, ReadonlyPaths []string
 	ShmSize                    int64
 	HostIPC, NoShm             bool
+	HostCgroups                bool // --cgroupns host
 }
 
 func (req *Request) owner() owner {

@@ -55,7 +55,7 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 				return nil, fmt.Errorf("%s: %w", console, err)
 			}
 		}
-		c.mountProc(l)
+		c.mountProc(l, attr.Sys.UseCgroupFD && isCgroupDirFree())
 	}
 	id.awaitShim(l, terminal)
 	// Do this while the process has all capabilities, because the directory may belong to

@@ -40,7 +40,7 @@ func coverDirectory(dir int, path, file string) (int, error) {
 	if err != nil {
 		return -1, err
 	}
-	if err := makeReadOnly(cover, 0); err != nil {
+	if err := makeReadOnly(cover, path, 0); err != nil {
 		return -1, errors.Join(err, unix.Close(target))
 	}
 	return target, nil

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/sandbox/container/launch"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // deviceTUN exists only while the sandbox's network is being set up, unless the container has NET_ADMIN.
@@ -49,7 +50,15 @@ func (r *Root) mountDev(root string) error {
 	if err := mountBelow(dev, "pts", "devpts", terminals, "newinstance,ptmxmode=0666,mode=0620"); err != nil {
 		return err
 	}
-	return r.mountIPC(dev)
+	return errors.Join(mountLauncherDir(dev), r.mountIPC(dev))
+}
+
+// mountLauncherDir mounts sys.LauncherDir if this machine needs it.
+func mountLauncherDir(dev string) error {
+	if f, err := sys.ExecutableMemfd("trial"); err == nil {
+		return f.Close()
+	}
+	return mountBelow(dev, filepath.Base(sys.LauncherDir), "tmpfs", defaultNoExec&^unix.MS_NOEXEC, "mode=700,size=16m")
 }
 
 // spareDir takes the place of /dev as ownDir if a mount covers /dev. That mount may

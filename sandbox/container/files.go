@@ -71,7 +71,7 @@ func (r *Root) attachFiles(mounts []int) error {
 			err = errors.Join(mountOn(target, mounts[i]), unix.Close(target))
 		}
 		if err == nil && r.ReadOnly {
-			err = makeReadOnly(mounts[i], 0)
+			err = makeReadOnly(mounts[i], f.Path, 0)
 		}
 		if err != nil {
 			return fmt.Errorf("write %s: %w", f.Path, err)

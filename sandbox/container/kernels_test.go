@@ -9,13 +9,12 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
-	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
 // arch32 is the GOARCH of this machine's 32-bit programs.
@@ -40,26 +39,8 @@ func probeLayer(t *testing.T, goarch string) string {
 	return layer
 }
 
-// imitate makes a system call fail in this test and its child processes, as on another kernel. Unless flag is 0, only
-// calls with that flag in their second argument fail.
-func imitate(t *testing.T, call uint32, flag uint64, errno unix.Errno) {
-	t.Helper()
-	runtime.LockOSThread() // the thread ends with the test
-	policies := make([]seccomp.Policy, len(seccomp.ABIs()))
-	for i, abi := range seccomp.ABIs() {
-		policies[i] = seccomp.Policy{ABI: abi, Default: unix.SECCOMP_RET_ALLOW}
-	}
-	policies[0].Rules = map[uint32][]seccomp.Rule{call: {{When: []seccomp.Condition{{Arg: 1, Mask: flag, Value: flag}}, Action: unix.SECCOMP_RET_ERRNO | uint32(errno)}}}
-	filter := seccomp.Assemble(policies)
-	err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
-	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
-		t.Fatal(errno, err)
-	}
-}
-
 func before519(t *testing.T) {
-	imitate(t, unix.SYS_SECCOMP, unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, unix.EINVAL)
+	lab.FailCall(t, unix.SYS_SECCOMP, unix.SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, unix.EINVAL)
 }
 
 // stepOf returns a build step. Its layer is copied, so that it runs on Linux 5.10 too.
@@ -99,4 +80,22 @@ func TestTracedStep(t *testing.T) {
 	if strings.Count(out, "belong to root") != 1 || !strings.Contains(out, "subordinate IDs") {
 		t.Errorf("the step printed %q", out)
 	}
+}
+
+// With vm.memfd_noexec=2 containers start, and change their user.
+func TestWithoutExecutableMemfds(t *testing.T) {
+	layer := rootOf(t, "sh", "id")
+	write(t, filepath.Join(layer, "usr/bin/gosu"), "replaced", 0o755)
+	lab.FailCall(t, unix.SYS_MEMFD_CREATE, unix.MFD_EXEC, unix.EACCES)
+	wantOutput(t, sandbox.Container{Root: container.Root{Layers: []string{layer}, Copy: true, ReadOnly: true}}, "gosu redis id -u", "999\n")
+}
+
+// Before Linux 5.12 mounts are read-only too, with those below them.
+func TestWithoutMountSetattr(t *testing.T) {
+	c := sandbox.Container{Root: container.Root{
+		Layers: []string{rootOf(t, "sh")}, Copy: true, ReadOnly: true,
+		Mounts: []container.Mount{{Source: "/dev", Target: "/fixed", ReadOnly: true}, {Source: t.TempDir(), Target: "/fixed-not"}},
+	}}
+	lab.FailCall(t, unix.SYS_MOUNT_SETATTR, 0, unix.ENOSYS)
+	wantOutput(t, c, "for f in / /etc/hosts /fixed/shm /fixed-not; do [ ! -w $f ] || echo $f; done", "/fixed-not\n")
 }

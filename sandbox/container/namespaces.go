@@ -53,6 +53,7 @@ type Command struct {
 	// Its namespaces are open, because the command may enter others: see MaybeStandIn.
 	user, mounts, processes *os.File
 	rootUser                *os.File // owns mounts and processes
+	cgroups                 *os.File // nil: the shim's
 }
 
 func (c *Command) openNamespaces() (err error) {
@@ -64,6 +65,9 @@ func (c *Command) openNamespaces() (err error) {
 	c.user = open("user")
 	c.mounts = open("mnt")
 	c.processes = open("pid")
+	if path := fmt.Sprintf("/proc/%d/ns/cgroup", c.PID); exists(path) && !sameFile(path, "/proc/self/ns/cgroup") {
+		c.cgroups = open("cgroup")
+	}
 	if err == nil {
 		c.rootUser, err = ownerOf(c.mounts)
 	}
@@ -75,7 +79,7 @@ func (c *Command) openNamespaces() (err error) {
 
 // Close closes the command's namespaces. No more commands can be started beside it.
 func (c *Command) Close() {
-	for _, f := range []*os.File{c.user, c.mounts, c.processes, c.rootUser} {
+	for _, f := range []*os.File{c.user, c.mounts, c.processes, c.rootUser, c.cgroups} {
 		f.Close() // also if it is nil
 	}
 }
@@ -88,6 +92,9 @@ func (id *Identity) findNamespaces() (done func(), err error) {
 	case first != nil:
 		id.joined = []namespace{
 			user(first.rootUser.Fd()), {"mount", unix.CLONE_NEWNS, first.mounts.Fd()}, {"PID", unix.CLONE_NEWPID, first.processes.Fd()},
+		}
+		if first.cgroups != nil {
+			id.joined = append(id.joined, namespace{"cgroup", unix.CLONE_NEWCGROUP, first.cgroups.Fd()})
 		}
 		if id.isNested() && id.isUserOf(first) {
 			id.joined = append(id.joined, user(first.user.Fd())) // so that they may trace each other

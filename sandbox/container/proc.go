@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 )
 
@@ -36,12 +37,17 @@ func (r *Root) stageProcMounts() error {
 	return nil
 }
 
-// mountProc makes a launcher mount the /proc of its PID namespace over that of the shim.
-func (c *Confinement) mountProc(l *launch.Launcher) {
+// mountProc makes a launcher mount the /proc of its PID namespace over that of the shim. With ownCgroup it also
+// enters a new cgroup namespace, and mounts that.
+func (c *Confinement) mountProc(l *launch.Launcher, ownCgroup bool) {
 	mount := func(what, source, target, kind string, flags uintptr) {
 		l.Call(what, unix.SYS_MOUNT, []byte(source+"\x00"), []byte(target+"\x00"), []byte(kind+"\x00"), int(flags), 0)
 	}
-	mount("mount /proc", "proc", "/proc", "proc", defaultNoExec)
+	mount("mount /proc", "proc", "/proc", "proc", defaultNoExec|inode.AtimeFlags("/proc"))
+	if ownCgroup {
+		l.Call("make a cgroup namespace", unix.SYS_UNSHARE, unix.CLONE_NEWCGROUP)
+		mount("mount "+cgroupDir, "cgroup", cgroupDir, "cgroup2", defaultNoExec|unix.MS_RDONLY)
+	}
 	c.protectPaths(mount)
 	dir := filepath.Join(ownDir(), procMounts)
 	staged, _ := os.ReadDir(dir) // mostly there is none

@@ -226,11 +226,12 @@ func (r *replacements) place() error {
 		return nil
 	}
 	for _, f := range r.files {
-		target, err := openTarget(filepath.Join(r.dir, f.name), false)
+		path := filepath.Join(r.dir, f.name)
+		target, err := openTarget(path, false)
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(mountOn(target, f.fd), unix.Close(target), makeReadOnly(f.fd, 0)); err != nil {
+		if err := errors.Join(mountOn(target, f.fd), unix.Close(target), makeReadOnly(f.fd, path, 0)); err != nil {
 			return err
 		}
 	}

@@ -10,7 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // A Root is the root file system of a container. Layers and Dir are paths on the
@@ -37,6 +39,8 @@ type Root struct {
 	// files.
 	Copy   bool
 	NoProc bool // there is no PID namespace, so no /proc is mounted
+	// OwnCgroup gives a command that starts in its own cgroup a cgroup namespace, so that /sys/fs/cgroup has its limits.
+	OwnCgroup bool
 	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
 	Step *Step
 }
@@ -117,7 +121,7 @@ func (r *Root) Mount() error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(r.mountProc(root), mountSys(root), r.mountDev(root), r.mountSpareDir(root)); err != nil {
+	if err := errors.Join(r.mountProc(root), r.mountSys(root), r.mountDev(root), r.mountSpareDir(root)); err != nil {
 		return err
 	}
 	if err := pivot(root); err != nil {
@@ -197,7 +201,7 @@ func (r *Root) makeReadOnly() error {
 	if !r.ReadOnly {
 		return nil
 	}
-	if err := unix.Mount("", "/", "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY|unix.MS_NODEV, ""); err != nil {
+	if err := sys.RestrictMount(unix.AT_FDCWD, "/", unix.MS_RDONLY|unix.MS_NODEV, 0); err != nil {
 		return fmt.Errorf("make the root read-only: %w", err)
 	}
 	return nil
@@ -226,47 +230,10 @@ func (r *Root) mountProc(root string) error {
 	if r.NoProc {
 		return errors.New("an image needs /proc, which cannot be mounted here: it is masked in a container (docker run --security-opt systempaths=unconfined)")
 	}
-	if err := unix.Mount("proc", dir, "proc", defaultNoExec, ""); err != nil {
+	if err := unix.Mount("proc", dir, "proc", defaultNoExec|inode.AtimeFlags("/proc"), ""); err != nil {
 		return fmt.Errorf("mount /proc: %w", err)
 	}
 	return nil
-}
-
-// mountSys mounts a /sys that shows the container's network devices. If the kernel
-// refuses that, because parts of the current /sys are masked or the network is the
-// machine's, the container has the current one.
-func mountSys(root string) error {
-	dir, err := systemDir(root, "sys")
-	if err != nil {
-		return err
-	}
-	if unix.Mount("sysfs", dir, "sysfs", defaultNoExec|unix.MS_RDONLY, "") == nil {
-		mountCgroups(filepath.Join(dir, "fs/cgroup"))
-	} else {
-		bindReadOnly("/sys", dir)
-	}
-	return nil
-}
-
-// bindReadOnly mounts a directory of the machine, if the kernel allows that.
-func bindReadOnly(from, to string) {
-	if unix.Mount(from, to, "", unix.MS_BIND|unix.MS_REC, "") != nil {
-		return
-	}
-	if unix.MountSetattr(unix.AT_FDCWD, to, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) != nil {
-		_ = unix.Unmount(to, unix.MNT_DETACH) // a delegated cgroup has the container's own limits
-	}
-}
-
-// mountCgroups shows the machine's cgroups at dir, read-only. Programs find their limits
-// there, and container runtimes refuse to start without.
-func mountCgroups(dir string) {
-	const machine = "/sys/fs/cgroup"
-	if _, err := os.Stat(filepath.Join(machine, "cgroup.controllers")); err == nil &&
-		unix.Mount("cgroup2", dir, "cgroup2", defaultNoExec|unix.MS_RDONLY, "") == nil {
-		return
-	}
-	bindReadOnly(machine, dir)
 }
 
 // pivot makes dir, a mount point, the root directory, and unmounts the old one.
@@ -364,7 +331,7 @@ func (m *Mount) attach(source int, private []string) error {
 	if err := errors.Join(mountOn(target, source), hidePrivate(source, private)); err != nil || !m.ReadOnly {
 		return err
 	}
-	return makeReadOnly(source, unix.AT_RECURSIVE)
+	return makeReadOnly(source, m.Target, unix.AT_RECURSIVE)
 }
 
 func (m *Mount) attachTmpfs() error {
@@ -392,9 +359,9 @@ func (m *Mount) attachTmpfs() error {
 	return mountTmpfs(target, flags, strings.TrimSuffix(fmt.Sprintf("mode=%o,%s", mode, m.Options), ","))
 }
 
-// makeReadOnly makes a mount read-only, and with AT_RECURSIVE also those below it.
-func makeReadOnly(mount int, flags uint) error {
-	return os.NewSyscallError("mount_setattr", unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH|flags, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}))
+// makeReadOnly makes the mount that is attached at path read-only, and with AT_RECURSIVE also those below it.
+func makeReadOnly(mount int, path string, scope uint) error {
+	return sys.RestrictMount(mount, path, unix.MS_RDONLY, scope)
 }
 
 // CheckKind returns an error, in Docker's words, if the source of a mount is a directory and

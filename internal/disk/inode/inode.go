@@ -1,4 +1,4 @@
-// Package inode reads and writes the holes, extended attributes and times of Linux files.
+// Package inode reads and writes the holes, extended attributes, modes and times of Linux files.
 package inode
 
 // An Extent is a range of a file that has data, in bytes.

@@ -94,6 +94,18 @@ func (p Paths) Running() (pid int, ok bool) {
 	return pid, true
 }
 
+// LostRuntimeDir returns the directory of a running daemon's sockets if it no longer exists, and "" otherwise.
+func (p Paths) LostRuntimeDir() string {
+	_, dir := p.readLock()
+	if _, running := p.Running(); !running {
+		return ""
+	}
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		return ""
+	}
+	return dir
+}
+
 // WaitStopped returns when no daemon runs in the state directory, or with the error of ctx.
 func (p Paths) WaitStopped(ctx context.Context) error {
 	for {

@@ -14,7 +14,6 @@ package launch
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -106,29 +105,6 @@ type Pointer struct {
 	Buffer []byte
 	Offset int
 	Data   []byte
-}
-
-// File returns the program as a memfd, which can be executed by its descriptor.
-func (l *Launcher) File() (*os.File, error) {
-	image, err := l.image()
-	if err != nil {
-		return nil, err
-	}
-	// Since Linux 6.3 an executable memfd needs this flag, which earlier versions
-	// reject.
-	fd, err := unix.MemfdCreate("launch", unix.MFD_CLOEXEC|unix.MFD_EXEC)
-	if errors.Is(err, unix.EINVAL) {
-		fd, err = unix.MemfdCreate("launch", unix.MFD_CLOEXEC)
-	}
-	if err != nil {
-		return nil, os.NewSyscallError("memfd_create", err)
-	}
-	f := os.NewFile(uintptr(fd), "launch")
-	if _, err := f.Write(image); err != nil {
-		f.Close()
-		return nil, err
-	}
-	return f, nil
 }
 
 // Exec replaces this process by the launcher. It returns only if it fails.

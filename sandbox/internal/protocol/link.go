@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -30,6 +32,8 @@ type Link struct {
 	Inside    []netip.Addr
 	Sockets   bool // the shim provides sockets
 	AnySocket bool // and answers NodeSocket
+	// Dir is the descriptor through which spec.NodeSocket leads; 0: that is an ordinary path.
+	Dir int
 
 	mu    sync.Mutex
 	state CommandState
@@ -142,7 +146,7 @@ func (l *Link) introduce(conn *Conn) (CommandState, error) {
 	}
 	return state, conn.Send(AttachMessage{
 		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.spec.Interfaces,
-		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, AnySocket: l.AnySocket, State: state,
+		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, AnySocket: l.AnySocket, HoldsDir: l.Dir != 0, State: state,
 	}, fds...)
 }
 
@@ -166,6 +170,11 @@ func (l *Link) listen(ctx context.Context, conn *Conn, report func(LinkEvent)) {
 		if err != nil {
 			sys.CloseFDs(fds)
 			break
+		}
+		if m.Kind == NodeDir && l.Dir != 0 {
+			_ = unix.Dup3(fds[0], l.Dir, unix.O_CLOEXEC) // both are open
+			sys.CloseFDs(fds)
+			continue
 		}
 		report(LinkEvent{Conn: conn, Message: m, FDs: fds})
 	}

@@ -30,6 +30,7 @@ type AttachMessage struct {
 	Inside     []netip.Addr      `json:"inside,omitempty"`     // see Resolver.Servers
 	Sockets    bool              `json:"sockets,omitempty"`    // the shim answers NodeSockets
 	AnySocket  bool              `json:"any_socket,omitempty"` // the shim answers NodeSocket
+	HoldsDir   bool              `json:"holds_dir,omitempty"`  // the shim takes NodeDir
 	State      CommandState      `json:"state"`
 }
 
@@ -170,6 +171,7 @@ const (
 	NodeResize   NodeKind = "resize"   // set the terminal's size to Rows and Columns
 	NodeSockets  NodeKind = "sockets"  // provide TCP sockets; only for a shim with that option
 	NodeSocket   NodeKind = "socket"   // open a socket of Family and Type, and send it on the descriptor; only with AnySocket
+	NodeDir      NodeKind = "dir"      // the descriptor is the new directory of the node's socket; only with HoldsDir
 )
 
 // A NodeMessage is a message from a node to a shim.
@@ -213,7 +215,7 @@ func parseNodeMessage(b []byte, n int) (m NodeMessage, err error) {
 	valid := true
 	switch m.Kind {
 	case NodeAttached, NodeRefused, NodeGone, NodeGoodbye, NodeAck, NodeResize, NodeSockets:
-	case NodeSocket:
+	case NodeSocket, NodeDir:
 		files = 1
 	case NodeConsole:
 		files = StdFiles

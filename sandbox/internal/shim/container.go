@@ -28,6 +28,14 @@ func (cfg *config) openUsers() ([]*os.File, error) {
 
 // setupRoot sets up this process's network and mount namespaces for the container.
 func setupRoot(c *protocol.Container, cfg *config) error {
+	if err := resetInherited(); err != nil {
+		return err
+	}
+	if cfg.Check {
+		if err := prepareCheck(cfg); err != nil {
+			return err
+		}
+	}
 	if c.Root.Step != nil && c.IDs == nil {
 		if err := os.MkdirAll(c.Root.Dir, 0o755); err != nil {
 			return err
@@ -60,6 +68,7 @@ func containerRoot(c *protocol.Container, cfg *config) container.Root {
 	root := c.Root
 	root.ID = cfg.Spec.ID
 	root.NoProc, root.Private, root.RealIDs = !cfg.PIDNS, cfg.Task.Private, c.IDs != nil
+	root.OwnCgroup = root.OwnCgroup && cfg.Task.Cgroup != ""
 	root.Mounts = slices.Clone(root.Mounts)
 	for _, m := range cfg.Task.Mounts {
 		root.Mounts = append(root.Mounts, container.Mount{Source: m.Source, Target: m.Target, ReadOnly: m.ReadOnly, Entry: m.Entry})

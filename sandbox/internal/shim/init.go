@@ -127,7 +127,7 @@ func setup() (cfg config, fds []int, err error) {
 	}
 	err = dropCapabilities(cfg.RealIDs(), cfg.keptCapabilities())
 	if err == nil && cfg.Check {
-		err = errChecked
+		err = finishCheck(&cfg)
 	}
 	return cfg, fds, err
 }
@@ -138,14 +138,25 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c := cfg.Container(); c != nil {
-		err = setupRoot(c, cfg)
-	} else {
-		err = setupMounts(cfg)
-	}
-	if err != nil {
+	if err := detachMounts(); err != nil {
 		return nil, err
 	}
+	if c := cfg.Container(); c != nil {
+		if err := setupRoot(c, cfg); err != nil {
+			return nil, err
+		}
+	}
+	files, err := setupNetwork(cfg)
+	if err == nil && cfg.Container() == nil {
+		// After the network, whose sysctls need the machine's /proc: kernels from before August 2024 refuse writes
+		// through a /proc of a user namespace without user 0. A container's network has that user.
+		err = setupMounts(cfg)
+	}
+	return append(files, nodeDir...), err
+}
+
+// setupNetwork sets the host name and the sysctls. It returns the queues of the devices and the resolver's sockets.
+func setupNetwork(cfg *config) ([]*os.File, error) {
 	if err := setKernelNames(&cfg.Spec); err != nil {
 		return nil, err
 	}
@@ -171,7 +182,7 @@ func makeSandbox(cfg *config) ([]*os.File, error) {
 	if cfg.Spec.NetAdmin {
 		cfg.redirection = netdev.AllowFirewalls(cfg.Spec.ID)
 	}
-	return append(files, nodeDir...), nil
+	return files, nil
 }
 
 // setKernelNames sets the host name and the NIS domain name of this UTS namespace.
@@ -212,6 +223,3 @@ func takeDescriptors(files []*os.File) ([]int, error) {
 	}
 	return fds, nil
 }
-
-// errChecked ends the shim of Check when its sandbox exists.
-var errChecked = errors.New("sandboxes work")

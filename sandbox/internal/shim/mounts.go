@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
@@ -22,18 +22,11 @@ const noExec = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
 
 // setupMounts sets up the sandbox's mounts in this process's mount namespace.
 func setupMounts(cfg *config) error {
-	// New mounts of the host still appear here, but mounts of the sandbox do not appear
-	// on the host.
-	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
-		return sys.ExplainNamespaces(fmt.Errorf("make mounts private: %w", err), sys.ProcSys)
+	if err := mountProc(cfg); err != nil {
+		return err
 	}
 	if err := ignoreSetuid(); err != nil {
 		return err
-	}
-	if cfg.PIDNS {
-		if err := unix.Mount("proc", "/proc", "proc", noExec, ""); err != nil {
-			return fmt.Errorf("%w: %w", protocol.ErrNoProc, err)
-		}
 	}
 	targets, err := newTargets(cfg)
 	if err != nil {
@@ -42,15 +35,19 @@ func setupMounts(cfg *config) error {
 	if err := mount("tmpfs", staging, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=0755"); err != nil {
 		return err
 	}
+	etc, err := stageEtc(cfg)
 	err = errors.Join(
+		err,
 		stageSys(filepath.Join(staging, "sys")),
-		stageEtc(&cfg.Spec),
 		stageSkeletons(filepath.Join(staging, "skeletons"), cfg.Task != nil && cfg.Root),
 		hideNameCache(&cfg.Spec),
 		stageSSHConfig(filepath.Join(staging, "ssh"), cfg.Env),
 	)
 	if err == nil {
 		err = stageTask(cfg.Task, targets)
+	}
+	if err == nil && etc != "" && !cfg.Root {
+		err = os.Chmod(etc, 0o555) // the user cannot write to the machine's either
 	}
 	if err == nil {
 		err = targets.finish()
@@ -61,17 +58,31 @@ func setupMounts(cfg *config) error {
 	return bindMounts(cfg.Task, targets.sources) // some sources were covered by staging
 }
 
+// detachMounts keeps the sandbox's mounts from appearing on the host, whose new mounts still appear here.
+func detachMounts() error {
+	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
+		return sys.ExplainNamespaces(fmt.Errorf("make mounts private: %w", err), sys.ProcSys)
+	}
+	return nil
+}
+
+// mountProc mounts the /proc of the sandbox's PID namespace.
+func mountProc(cfg *config) error {
+	if !cfg.PIDNS {
+		return nil
+	}
+	if err := unix.Mount("proc", "/proc", "proc", noExec|inode.AtimeFlags("/proc"), ""); err != nil {
+		return fmt.Errorf("%w: %w", protocol.ErrNoProc, err)
+	}
+	return nil
+}
+
 // ignoreSetuid makes all mounts nosuid. no_new_privs is not enough: the kernel refuses
 // to execute a program whose file capabilities exceed the bounding set, such as
 // Debian's ping, unless the mount ignores them (bprm_caps_from_vfs_caps,
 // security/commoncap.c).
 func ignoreSetuid() error {
-	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_NOSUID}
-	err := unix.MountSetattr(unix.AT_FDCWD, "/", unix.AT_RECURSIVE, &attr)
-	if errors.Is(err, unix.ENOSYS) { // before Linux 5.12
-		return sys.RemountNosuid()
-	}
-	if err != nil {
+	if err := sys.RestrictMount(unix.AT_FDCWD, "/", unix.MS_NOSUID, unix.AT_RECURSIVE); err != nil {
 		return fmt.Errorf("make mounts nosuid: %w", err)
 	}
 	return nil
@@ -93,9 +104,10 @@ func stageSys(dir string) error {
 		return err
 	}
 	// Containers have a read-only /sys, which allows only another read-only one.
-	err := unix.Mount("sysfs", dir, "sysfs", noExec, "")
+	flags := noExec | inode.AtimeFlags("/sys")
+	err := unix.Mount("sysfs", dir, "sysfs", flags, "")
 	if err != nil {
-		err = unix.Mount("sysfs", dir, "sysfs", noExec|unix.MS_RDONLY, "")
+		err = unix.Mount("sysfs", dir, "sysfs", flags|unix.MS_RDONLY, "")
 	}
 	if err != nil {
 		return nil
@@ -106,64 +118,8 @@ func stageSys(dir string) error {
 	return mount(dir, "/sys", "", unix.MS_MOVE, "")
 }
 
-// stageEtc adds the sandbox's files to /etc.
-func stageEtc(s *model.Spec) error {
-	files := map[string][]byte{"hosts": hostsFile(s)}
-	if s.ResolvConf != nil {
-		files["resolv.conf"] = s.ResolvConf
-		if b, err := os.ReadFile("/etc/nsswitch.conf"); err == nil {
-			files["nsswitch.conf"] = namesByDNS(b)
-		}
-	}
-	for name := range files {
-		// A missing file, or a symbolic link without a target, cannot be mounted on.
-		if _, err := os.Stat(filepath.Join("/etc", name)); errors.Is(err, fs.ErrNotExist) {
-			if err := privateEtc(filepath.Join(staging, "etc"), files); err != nil {
-				return fmt.Errorf("make a private /etc: %w", err)
-			}
-			break
-		}
-	}
-	for name, content := range files {
-		file := filepath.Join(staging, name)
-		if err := os.WriteFile(file, content, 0o644); err != nil {
-			return err
-		}
-		if err := mount(file, filepath.Join("/etc", name), "", unix.MS_BIND, ""); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // hidden is the directory in a private copy that contains the original directory.
 const hidden = ".host"
-
-// privateEtc mounts a directory on /etc that has the same entries, but new files in place
-// of those in replaced. dir is created for it.
-func privateEtc(dir string, replaced map[string][]byte) error {
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
-	entries, err := os.ReadDir("/etc")
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		if _, ok := replaced[e.Name()]; ok {
-			continue
-		}
-		if err := linkOriginal("/etc", dir, hidden, e); err != nil {
-			return err
-		}
-	}
-	for name := range replaced {
-		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o644); err != nil {
-			return err
-		}
-	}
-	return coverWith("/etc", dir)
-}
 
 // linkOriginal adds a link to the directory to that leads to entry e of the directory from.
 // prefix is the relative path from to to the original directory.

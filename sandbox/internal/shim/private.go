@@ -28,19 +28,19 @@ func openNodeDir(cfg *config) ([]*os.File, error) {
 }
 
 // useNodeDir changes the path of the node's socket so that it goes through the
-// descriptor of its directory, the last of fds. It returns the other descriptors.
-func useNodeDir(cfg *config, fds []int) []int {
+// descriptor of its directory, the last of fds. It returns that descriptor, or 0, and the others.
+func useNodeDir(cfg *config, fds []int) (dir int, others []int) {
 	if !cfg.covers() {
-		return fds
+		return 0, fds
 	}
 	last := len(fds) - 1
 	cfg.Spec.NodeSocket = fmt.Sprintf("/proc/self/fd/%d/%s", fds[last], filepath.Base(cfg.Spec.NodeSocket))
-	return fds[:last:last]
+	return fds[last], fds[:last:last]
 }
 
 // covers reports whether there are directories that the sandbox does not see.
 func (c *config) covers() bool {
-	if c.Task == nil || c.Spec.Bare {
+	if c.Task == nil || c.Spec.Bare || c.Check {
 		return len(c.Spec.Private) > 0
 	}
 	return len(c.Task.Private) > 0 || c.Task.Container != nil

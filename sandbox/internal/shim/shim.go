@@ -63,7 +63,7 @@ func run(control *protocol.Conn, cfg config, fds []int) error {
 		return fmt.Errorf("clear the dumpable flag: %w", err)
 	}
 	fds = takeOwn(&cfg, fds)
-	fds = useNodeDir(&cfg, fds)
+	nodeDir, fds := useNodeDir(&cfg, fds)
 	if !cfg.PIDNS {
 		if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 			return fmt.Errorf("become a subreaper: %w", err)
@@ -72,7 +72,7 @@ func run(control *protocol.Conn, cfg config, fds []int) error {
 	r := &shim{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
 	r.link = protocol.NewLink(&r.cfg.Spec, fds)
 	r.link.Sockets = providesSockets(&r.cfg.Spec)
-	r.link.AnySocket = true
+	r.link.AnySocket, r.link.Dir = true, nodeDir
 	if cfg.Spec.Resolver {
 		split := len(fds) - protocol.ResolverSockets
 		r.link.Queues, r.link.Resolver = fds[:split:split], fds[split:]

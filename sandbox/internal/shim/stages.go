@@ -17,6 +17,7 @@ import (
 
 // serveFiles runs the process of sandbox.OpenFiles and returns the exit code.
 func serveFiles() int {
+	unix.Umask(containerUmask)
 	var root container.Root
 	err := protocol.ReadMemFile(os.NewFile(protocol.ControlFD, "configuration"), &root)
 	if err == nil {

@@ -33,11 +33,15 @@ func takeConsole(once bool) *logs.Console {
 // taskLimits returns the limits for the task's processes. They cannot exceed this process's
 // hard limits, because a sandbox has no capability to raise these. The shim does not
 // get the limits, because it may need more threads, descriptors and memory.
-func taskLimits(t *protocol.Task) ([]container.Limit, error) {
+func taskLimits(t *protocol.Task) (list []container.Limit, err error) {
 	if t == nil {
 		return nil, nil
 	}
-	list := make([]container.Limit, 0, len(t.Ulimits))
+	if t.Container != nil {
+		if list, err = defaultLimits(); err != nil {
+			return nil, err
+		}
+	}
 	for _, u := range t.Ulimits {
 		r, err := protocol.Rlimit(u)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // stageTask adds a task's files and creates the targets of its mounts.
@@ -73,8 +74,7 @@ func bindMount(m *protocol.Mount, from mountSource) error {
 	if !m.ReadOnly {
 		return nil
 	}
-	attr := unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}
-	if err := unix.MountSetattr(unix.AT_FDCWD, m.Target, unix.AT_RECURSIVE, &attr); err != nil {
+	if err := sys.RestrictMount(from.fd, m.Target, unix.MS_RDONLY, unix.AT_RECURSIVE); err != nil {
 		return fmt.Errorf("make it read-only: %w", err)
 	}
 	return nil

@@ -33,8 +33,7 @@ func ExplainNamespaces(err error, sys string) error {
 	case denied && read("kernel/unprivileged_userns_clone") == "0":
 		return fmt.Errorf("only root may create user namespaces here: as root, sysctl -w kernel.unprivileged_userns_clone=1: %w", err)
 	case denied && read("kernel/apparmor_restrict_unprivileged_userns") == "1":
-		return fmt.Errorf("AppArmor restricts user namespaces here: as root, sysctl -w kernel.apparmor_restrict_unprivileged_userns=0, "+
-			"or give ovnd an AppArmor profile with the rule \"userns,\": %w", err)
+		return fmt.Errorf("AppArmor restricts user namespaces here: \"ovnd doctor\" prints a profile that allows them for ovnd: %w", err)
 	case denied:
 		return fmt.Errorf("user namespaces are not permitted here: in a container, start it with "+
 			"--security-opt seccomp=unconfined --security-opt apparmor=unconfined: %w", err)

@@ -1,6 +1,7 @@
 package sys
 
 import (
+	"errors"
 	"fmt"
 	"os"
 
@@ -51,4 +52,19 @@ func ClosePIDFD(fd int) {
 	if fd >= 0 {
 		_ = unix.Close(fd)
 	}
+}
+
+// LauncherDir is a directory in memory for the launchers of a container, if ExecutableMemfd fails.
+const LauncherDir = "/dev/.launchers"
+
+// ExecutableMemfd returns an empty memfd for a program. The error is EACCES if vm.memfd_noexec is 2.
+func ExecutableMemfd(name string) (*os.File, error) {
+	fd, err := unix.MemfdCreate(name, unix.MFD_CLOEXEC|unix.MFD_EXEC)
+	if errors.Is(err, unix.EINVAL) { // before Linux 6.3
+		fd, err = unix.MemfdCreate(name, unix.MFD_CLOEXEC)
+	}
+	if err != nil {
+		return nil, os.NewSyscallError("memfd_create", err)
+	}
+	return os.NewFile(uintptr(fd), name), nil
 }
