@@ -65,6 +65,10 @@ nfpms: # as packaging/nfpm.yaml
       - {src: bin/package/ovnd.zsh, dst: /usr/share/zsh/vendor-completions/_ovnd, packager: deb}
       - {src: bin/package/ovnd.zsh, dst: /usr/share/zsh/site-functions/_ovnd, packager: rpm}
       - {src: LICENSE, dst: /usr/share/doc/ovnd/copyright, packager: deb}
+      - {src: packaging/apparmor/ovnd, dst: /usr/share/ovnd/apparmor, packager: deb}
+    overrides:
+      deb:
+        scripts: {postinstall: packaging/apparmor/postinst, preremove: packaging/apparmor/prerm}
 
 checksum:
   name_template: checksums.txt

@@ -57,8 +57,12 @@ type Peer struct {
 	Connected bool
 }
 
-// examineTimeout limits all checks together.
-const examineTimeout = 2500 * time.Millisecond
+const (
+	// examineTimeout limits the checks that may wait for other machines.
+	examineTimeout = 2500 * time.Millisecond
+	// sandboxTimeout limits the checks that start processes, which only a slow or busy machine delays.
+	sandboxTimeout = time.Minute
+)
 
 // Ports of Docker's swarm mode.
 const (
@@ -88,17 +92,20 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Examine runs all checks at the same time, in less than three seconds. Checks that ctx
+// Examine runs all checks at the same time, in less than three seconds unless this machine is slow. Checks that ctx
 // ends report that the result is unknown.
 func Examine(ctx context.Context, cfg Config) Report {
-	ctx, cancel := context.WithTimeout(ctx, examineTimeout)
-	defer cancel()
-	return newHost(cfg).examine(ctx)
+	return newHost(cfg).examine(ctx, examineTimeout)
 }
 
-func (h *host) examine(ctx context.Context) Report {
+func (h *host) examine(ctx context.Context, timeout time.Duration) Report {
+	slow, cancelSlow := context.WithTimeout(ctx, sandboxTimeout)
+	defer cancelSlow()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	sandboxes := func(context.Context) []Finding { return h.sandboxes(slow) }
 	checks := []func(context.Context) []Finding{
-		h.system, h.sandboxes, h.sockets, h.ports, h.underlay, h.nat, h.neighbours, h.clock,
+		h.system, sandboxes, h.sockets, h.ports, h.underlay, h.nat, h.neighbours, h.clock,
 	}
 	found := make([][]Finding, len(checks)+len(h.cfg.Peers))
 	var wg sync.WaitGroup

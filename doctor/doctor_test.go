@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -185,4 +187,15 @@ func TestPeer(t *testing.T) {
 	examineIn(t, a, cfg).finding(t, "peer n2 192.0.2.2").want(t, OK, "a node answers", "")
 	cfg.Gossip = 7947
 	examineIn(t, a, cfg).finding(t, "peer n2 192.0.2.2").want(t, Warn, "no node listens on port 7947/tcp", "ovnd status")
+}
+
+// The report is about a real container: it knows faults that no trial of single steps has.
+func TestRealContainer(t *testing.T) {
+	lab.SkipShort(t)
+	for found, call := range map[string]uint32{"pivot_root": unix.SYS_PIVOT_ROOT, "seccomp filter": unix.SYS_SECCOMP, "cannot change a file's owner": unix.SYS_FCHOWNAT} {
+		t.Run(found, func(t *testing.T) {
+			lab.FailCall(t, call, 0, unix.EIO)
+			NewReport(newHost(Config{}).sandboxes(t.Context())).finding(t, "containers").want(t, Warn, found, "")
+		})
+	}
 }

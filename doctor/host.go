@@ -80,9 +80,14 @@ func (h *host) findContainer() string {
 	return ""
 }
 
-// sysctl returns the command that sets a sysctl of the machine.
+// sysctl returns the command that sets a sysctl of the machine, now and after a reboot.
 func (h *host) sysctl(name, value string) string {
-	return h.onHost("sudo sysctl -w %s=%q", name, value)
+	return h.sysctls(fmt.Sprintf("%s=%q", name, value))
+}
+
+// sysctls is sysctl for several settings of the form NAME=VALUE.
+func (h *host) sysctls(settings ...string) string {
+	return h.onHost("sudo sysctl -w %s | sudo tee -a /etc/sysctl.d/60-ovnd.conf", strings.Join(settings, " "))
 }
 
 // netSysctl returns the command for a sysctl that belongs to a network namespace.

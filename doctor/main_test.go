@@ -57,7 +57,7 @@ func examineMain(config string) error {
 	if os.Getenv(hurryEnv) != "" {
 		r = Examine(ctx, cfg)
 	} else {
-		r = newHost(cfg).examine(ctx)
+		r = newHost(cfg).examine(ctx, enough)
 	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("the examination took %s", time.Since(began))

@@ -19,7 +19,9 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/veth"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/netutil/dnat"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 // probeName is argv[0] of the child that tries namespaces.
@@ -49,6 +51,7 @@ type tunTrial struct {
 // MaybeProbe runs the child's work and exits if this process was started as the child.
 // Call it first in main, and first in the TestMain of tests that use the package.
 func MaybeProbe() {
+	sandbox.MaybeInit() // of the container that Examine runs
 	if len(os.Args) != 2 || os.Args[0] != probeName {
 		return
 	}
@@ -63,10 +66,10 @@ func tryInside(pidns bool) trial {
 	var t trial
 	// These calls return only errors of the kernel.
 	t.Mount = errno(unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""))
-	if pidns && t.Mount == 0 {
-		t.Proc = errno(unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, ""))
-	}
 	t.Sys = errno(os.WriteFile("/proc/sys/net/ipv4/ip_unprivileged_port_start", []byte("0"), 0))
+	if pidns && t.Mount == 0 {
+		t.Proc = errno(unix.Mount("proc", "/proc", "proc", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC|inode.AtimeFlags("/proc"), ""))
+	}
 	t.TUN = tryTUN("ovnd-doctor0")
 	if t.TUN.USO {
 		t.TUN.Refuses, _ = tun.RefusesSuperPackets() // after an error it is unknown

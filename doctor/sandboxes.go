@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 const tunPath = "/dev/net/tun"
@@ -20,11 +22,11 @@ const tunPath = "/dev/net/tun"
 func (h *host) sandboxes(ctx context.Context) []Finding {
 	t, err := try(ctx, allNamespaces)
 	if h.cfg.Mode == Never {
-		return []Finding{ok("sandboxes", "not checked because of --tun never: programs are ordinary processes and use proxies"), h.containers(t, err)}
+		return []Finding{ok("sandboxes", "not checked because of --tun never: programs are ordinary processes and use proxies"), h.containers(ctx, t, err)}
 	}
 	findings := []Finding{h.tunDevice(), h.ids()}
 	if errors.Is(err, errLate) {
-		return append(findings, warn("sandboxes", tryAgain, "unknown: %v", err), h.containers(t, err))
+		return append(findings, warn("sandboxes", tryAgain, "unknown: %v", err), h.containers(ctx, t, err))
 	}
 	inside, possible := h.namespaces(ctx, t, err)
 	findings = append(findings, inside...)
@@ -38,14 +40,13 @@ func (h *host) sandboxes(ctx context.Context) []Finding {
 		findings = append(findings, h.lack("sandboxes", "see above, or start the node without them: ovnd up --tun never",
 			"cannot be created: programs have to be ordinary processes and use proxies"))
 	}
-	return append(findings, h.containers(t, err))
+	return append(findings, h.containers(ctx, t, err))
 }
 
 const tryAgain = "run \"ovnd doctor\" again"
 
-// containers checks the requirements of container images, which do not include a TUN
-// device. t and err are the result of [try].
-func (h *host) containers(t trial, err error) Finding {
+// containers runs a container, unless t and err, the result of [try], show a missing requirement. A TUN device is not one.
+func (h *host) containers(ctx context.Context, t trial, err error) Finding {
 	const cannot = "container images cannot run: "
 	if err == nil && t.Mount != 0 {
 		err = t.Mount
@@ -60,6 +61,12 @@ func (h *host) containers(t trial, err error) Finding {
 		return warn("containers", h.unmask(), cannot+"/proc cannot be mounted inside (%v)", t.Proc)
 	case t.Veth != "" && t.TUN.Create|t.TUN.Open != 0:
 		return warn("containers", h.onHost("sudo modprobe veth"), cannot+"there is no TUN device, and no veth pair in its place: %s", t.Veth)
+	}
+	switch err := sandbox.CheckContainersWith(ctx, h.cfg.Mode != Never && t.TUN.Create|t.TUN.Open == 0); {
+	case err != nil && ctx.Err() != nil:
+		return warn("containers", tryAgain, "unknown: %v", errLate)
+	case err != nil:
+		return warn("containers", "", cannot+"%s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	return ok("containers", "container images run")
 }
@@ -192,7 +199,7 @@ func (h *host) offloads(check string, t tunTrial) Finding {
 	case t.Create != 0:
 		return h.lack(check, "", "no device can be created: %v", t.Create)
 	case !t.VnetHeader:
-		return h.lack(check, "install a kernel from 5.12 on", "TUN devices have no virtio_net_hdr")
+		return h.lack(check, "install a kernel from 5.10 on", "TUN devices have no virtio_net_hdr")
 	case !t.TSO:
 		return warn(check, "", "TUN devices have no segmentation offload: throughput is much lower")
 	case !t.USO:
@@ -239,7 +246,8 @@ func (h *host) whyNoNamespaces(err error) (found, remedy string) {
 	case denied && h.read("proc/sys/kernel/unprivileged_userns_clone") == "0":
 		return "only root may create user namespaces: kernel.unprivileged_userns_clone is 0", h.sysctl("kernel.unprivileged_userns_clone", "1")
 	case denied && h.read("proc/sys/kernel/apparmor_restrict_unprivileged_userns") == "1" && h.container == "":
-		return "AppArmor restricts user namespaces: kernel.apparmor_restrict_unprivileged_userns is 1", h.sysctl("kernel.apparmor_restrict_unprivileged_userns", "0")
+		program, _ := os.Executable() // the trial has executed it
+		return "AppArmor restricts user namespaces: kernel.apparmor_restrict_unprivileged_userns is 1", appArmorRemedy(program)
 	case denied && h.container == "Kubernetes":
 		return fmt.Sprintf("the container may not create user namespaces (%v)", e), "securityContext: {seccompProfile: {type: Unconfined}, appArmorProfile: {type: Unconfined}}"
 	case denied && h.container != "", denied && h.field("proc/self/status", "Seccomp") == "2":

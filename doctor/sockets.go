@@ -65,7 +65,7 @@ func (h *host) buffers() Finding {
 	if remedies == nil {
 		return ok("socket buffers", "%s, enough for a node", found)
 	}
-	return warn("socket buffers", h.onHost("sudo sysctl -w %s", strings.Join(remedies, " ")),
+	return warn("socket buffers", h.sysctls(remedies...),
 		"%s, but a node needs %d: bursts of packets are dropped", found, wantedBuffer>>10)
 }
 
@@ -128,8 +128,8 @@ func trySegments() (gso, gro bool, err error) {
 		}
 		return false, gro, fmt.Errorf("send on loopback: %w", err)
 	}
-	n, err := receiveSoon(to, make([]byte, 2*segments*segmentSize))
-	return true, gro && n == segments*segmentSize, err
+	_, err = receiveSoon(to, make([]byte, 2*segments*segmentSize)) // before Linux 5.11, loopback splits the run in spite of UDP_GRO
+	return true, gro, err
 }
 
 func loopbackSocket() (fd int, at unix.Sockaddr, err error) {

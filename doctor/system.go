@@ -49,9 +49,11 @@ func kernel(release string) Finding {
 	case major == 0:
 		return warn("kernel", "", "%s: cannot read the version", name)
 	case older(major, minor, 4, 18):
-		return fail("kernel", "install a kernel from 5.12 on", "%s has no UDP_SEGMENT (4.18)", name)
-	case older(major, minor, 5, 12):
-		return warn("kernel", "install a kernel from 6.2 on", "%s has no mount_setattr (5.12) and no UDP segmentation offload on TUN (6.2)", name)
+		return fail("kernel", "install a kernel from 5.10 on", "%s has no UDP_SEGMENT (4.18)", name)
+	case older(major, minor, 5, 10):
+		return warn("kernel", "install a kernel from 6.2 on", "%s is older than any kernel that ovnd has run on (5.10)", name)
+	case older(major, minor, 5, 11):
+		return warn("kernel", "install a kernel from 6.2 on", "%s has no overlay mounts for users (5.11): each container copies its image, and builds are refused", name)
 	case older(major, minor, 6, 2):
 		return warn("kernel", "install a kernel from 6.2 on", "%s has no UDP segmentation offload on TUN (6.2): UDP goes packet by packet", name)
 	}

@@ -24,8 +24,9 @@ func TestKernel(t *testing.T) {
 		{"6.18.44-generic", OK, "Linux 6.18.44-generic", ""},
 		{"6.2", OK, "Linux 6.2", ""},
 		{"6.1.0-31-amd64", Warn, "(6.2)", "6.2"},
-		{"5.10.0", Warn, "mount_setattr", "6.2"},
-		{"4.15.0", Fail, "UDP_SEGMENT", "5.12"},
+		{"5.10.0", Warn, "builds are refused", "6.2"},
+		{"5.4.0", Warn, "older than", "6.2"},
+		{"4.15.0", Fail, "UDP_SEGMENT", "5.10"},
 		{"", Warn, "cannot read the version", ""},
 		{"next", Warn, "cannot read the version", ""},
 	} {
@@ -45,7 +46,7 @@ func TestWhyNoNamespaces(t *testing.T) {
 		{"switched off", map[string]string{"proc/sys/user/max_user_namespaces": "0\n"}, unix.ENOSPC, `sudo sysctl -w user.max_user_namespaces="15000"`},
 		{"too many", map[string]string{"proc/sys/user/max_user_namespaces": "10\n"}, unix.ENOSPC, `sudo sysctl -w user.max_user_namespaces="15000"`},
 		{"Debian", map[string]string{"proc/sys/kernel/unprivileged_userns_clone": "0\n"}, unix.EPERM, `sudo sysctl -w kernel.unprivileged_userns_clone="1"`},
-		{"Ubuntu", map[string]string{"proc/sys/kernel/apparmor_restrict_unprivileged_userns": "1\n"}, unix.EACCES, `sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns="0"`},
+		{"Ubuntu", map[string]string{"proc/sys/kernel/apparmor_restrict_unprivileged_userns": "1\n"}, unix.EACCES, "{ userns, }' | sudo tee /etc/apparmor.d/"},
 		{"Docker", map[string]string{"proc/1/cgroup": docker, ".dockerenv": ""}, unix.EPERM, "start the container with --security-opt seccomp=unconfined"},
 		{"Docker on Debian", map[string]string{"proc/1/cgroup": docker, "proc/sys/kernel/unprivileged_userns_clone": "0"}, unix.EPERM, `on the container's host: sudo sysctl -w kernel.unprivileged_userns_clone="1"`},
 		{"Kubernetes", map[string]string{"proc/1/cgroup": "0::/kubepods/x"}, unix.EPERM, "seccompProfile: {type: Unconfined}"},
@@ -233,4 +234,13 @@ func TestClock(t *testing.T) {
 	judgeCertificate("clock", "set it", cert, now).want(t, OK, "90 more days", "")
 	judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)).want(t, Fail, "at least 2h0m0s ahead", "set it")
 	judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)).want(t, Fail, "expired 240h0m0s ago", "set it")
+}
+
+func TestAppArmorRemedy(t *testing.T) {
+	const name = "home.j_rg_s.my__.ovnd"
+	want := "echo 'abi <abi/4.0>, profile " + name + " /home/j??rg?s/my??/ovnd flags=(unconfined) { userns, }' | " +
+		"sudo tee /etc/apparmor.d/" + name + " && sudo apparmor_parser -r /etc/apparmor.d/" + name
+	if got := appArmorRemedy("/home/jörg's/my */ovnd"); got != want {
+		t.Errorf("%s\nwant %s", got, want)
+	}
 }

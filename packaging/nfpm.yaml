@@ -17,10 +17,12 @@ contents: # packages.sh makes bin/package
   - {src: bin/package/ovnd.fish, dst: /usr/share/fish/vendor_completions.d/ovnd.fish}
   - {src: bin/package/ovnd.zsh, dst: /usr/share/zsh/vendor-completions/_ovnd, packager: deb}
   - {src: bin/package/ovnd.zsh, dst: /usr/share/zsh/site-functions/_ovnd, packager: rpm}
+  - {src: packaging/apparmor/ovnd, dst: /usr/share/ovnd/apparmor, packager: deb, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/ovnd/copyright, packager: deb}
   - {src: LICENSE, dst: /usr/share/licenses/ovnd/LICENSE, packager: rpm, type: license}
 overrides:
   deb:
+    scripts: {postinstall: packaging/apparmor/postinst, preremove: packaging/apparmor/prerm}
     recommends: [ca-certificates]
   rpm:
     recommends: [ca-certificates]

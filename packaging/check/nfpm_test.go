@@ -32,6 +32,10 @@ func TestPackages(t *testing.T) {
 			}
 		}
 		all := strings.Join(files, "\n")
+		hasProfile := strings.Contains(all, "/usr/share/ovnd/apparmor") && info.Scripts.PostInstall != "" && info.Scripts.PreRemove != ""
+		if hasProfile != (format == "deb") {
+			t.Errorf("%s: installs an AppArmor profile: %t", format, hasProfile)
+		}
 		for _, want := range []string{"/usr/bin/ovnd", "/systemd/user/ovnd.service", "/man1", "bash-completion", "zsh/", "fish/", "/usr/share/"} {
 			if !strings.Contains(all, want) {
 				t.Errorf("%s: no %s among\n%s", format, want, all)

@@ -227,6 +227,16 @@ func OtherProgram(pid int) string {
 	return programOf(pid)
 }
 
+// RunsThisProgramWith reports whether the running node is this program, and was started with an argument.
+func RunsThisProgramWith(paths statedir.Paths, arg string) bool {
+	n, err := findNode(paths)
+	if err != nil {
+		return false
+	}
+	defer n.close()
+	return slices.Contains(n.args, arg) && OtherProgram(n.pid) == ""
+}
+
 // Restarter returns a function that replaces this process by a new one with the
 // same command line, environment, directory and join token, and with more arguments. Call it before
 // anything changes them.

@@ -68,6 +68,12 @@ func (c *CLI) Explain(err error) string {
 	case GuestOnly():
 		return fmt.Sprintf(`No guest is running here. Start one with "%s up", or manage a swarm with "ovnd -H ssh://user@server".`, c.Program())
 	}
+	if paths, err := c.Paths(); err == nil && !c.HostGiven() {
+		if dir := paths.LostRuntimeDir(); dir != "" {
+			return fmt.Sprintf(`The node runs, but the directory of its sockets, %s, was removed, as at a logout. `+
+				`Log in again, or run "loginctl enable-linger", and the node creates them again.`, dir)
+		}
+	}
 	return fmt.Sprintf(`Cannot connect to the ovnd node at %s. Is it running? Start one with "%s up".`, host, c.Program())
 }
 

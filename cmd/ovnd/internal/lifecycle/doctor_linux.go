@@ -160,6 +160,12 @@ func withNode(cfg doctor.Config, s types.Status) doctor.Config {
 	cfg.Control = cmp.Or(cfg.Control, s.Addresses.Control.Port())
 	cfg.Gossip, cfg.DataPath = s.Addresses.Gossip.Port(), s.Addresses.DataPath.Port()
 	cfg.Health, cfg.Roaming = healthFindings(s.Warnings), s.Addresses.Roaming
+	if s.TUN.NoContainers != "" || !s.TUN.Sandboxes && s.TUN.Mode == string(doctor.Auto) {
+		cfg.Health = append(cfg.Health, doctor.Finding{
+			Check: "running node", Level: doctor.Warn, Found: "has started without namespaces or TUN devices, and checks them only at its start",
+			Remedy: `once "sandboxes" and "containers" are ok: ovnd down && ovnd up`,
+		})
+	}
 	if cfg.Roaming {
 		return cfg // it needs no port of a peer but the one that Health covers
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
@@ -20,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
 	"github.com/ovnd/ovnd/node"
+	"github.com/ovnd/ovnd/sandbox"
 )
 
 // privateFlag marks a node that a command has started for itself. It listens on loopback alone, whatever its options say.
@@ -44,7 +46,18 @@ func NeedNode(ctx context.Context, c *cli.CLI) error {
 			return err
 		}
 	}
-	return awaitOtherStart(ctx, paths)
+	return restartIfFixed(ctx, c, paths, awaitOtherStart(ctx, paths))
+}
+
+// restartIfFixed restarts a private node that cannot run containers, if this machine allows them by now. A node cannot
+// find that out itself, because an AppArmor profile applies only to new processes. Other nodes ask for a restart in their errors.
+func restartIfFixed(ctx context.Context, c *cli.CLI, paths statedir.Paths, s types.Status) error {
+	if s.TUN.NoContainers == "" || !background.RunsThisProgramWith(paths, "--"+privateFlag) || sandbox.CheckContainers(ctx) != nil {
+		return nil
+	}
+	fmt.Fprintln(c.Err, "Restarting the node, because this machine allows containers now.")
+	_, err := background.Upgrade(ctx, paths, func(types.Status) { saveFlows(ctx, paths) })
+	return err
 }
 
 func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
@@ -71,16 +84,16 @@ func startPrivate(ctx context.Context, c *cli.CLI, paths statedir.Paths) error {
 	return nil
 }
 
-// awaitOtherStart waits until the process that holds the state directory answers or ends. The caller's next request
-// reports any problem.
-func awaitOtherStart(ctx context.Context, paths statedir.Paths) error {
+// awaitOtherStart waits until the process that holds the state directory answers or ends, and returns its status.
+// The caller's next request reports any problem.
+func awaitOtherStart(ctx context.Context, paths statedir.Paths) types.Status {
 	ctx, cancel := context.WithTimeout(ctx, otherStartTimeout)
 	defer cancel()
 	for {
-		_, err := background.Status(ctx, paths)
+		status, err := background.Status(ctx, paths)
 		_, running := paths.Running()
 		if !errors.Is(err, ovnd.ErrNoNode) || !running || !backoff.Sleep(ctx, otherStartInterval) {
-			return nil
+			return status
 		}
 	}
 }
