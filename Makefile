@@ -10,11 +10,11 @@ RACEMORE ?= ./api/... ./cluster ./node/containers ./ovnet ./sandbox/...
 RACEGUESTS := TestGuestNode|TestGuestDaemon|TestOvnet$$
 RACENODES ?= OnOneMachine|Crash|RoundRobin|TasksOutlive
 # The released commits, oldest first. node/e2e reads this line.
-RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d
+RELEASES := 5a7e056 a5526c0 69bd0b2 3d3029a eb41d1d 2993e20d e057da1c
 # Their exported names may change.
 TESTHELPERS := lab,bench/lab,crypto/swarmtest
 
-.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode darwin-types vulncheck fuzz bench performance goals soak first-hour clean
+.PHONY: build cross packages check test long long-bench test-modules api release compat race race-build linters lint locks deadcode darwin-types vulncheck fuzz bench performance goals soak vm first-hour clean
 
 build: ## the binary, static and stripped
 	CGO_ENABLED=0 $(GO) build -buildvcs=auto -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ovnd ./cmd/ovnd
@@ -50,7 +50,7 @@ long-bench: ## the same for the benchmark, whose tests need an idle machine
 test-modules: ## downloads what tests build: the lab has no way out
 	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
 
-release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) ## the program of the newest release
+release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release, and of the last one without multicast
 
 $(BIN)/releases/ovnd-%:
 	.ci/release $* $@
@@ -128,6 +128,9 @@ goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of
 soak: cross test-modules ## the long forms of the tests: hours, not minutes
 	$(GO) -C packaging/check test -vet=off ./...
 	OVND_SOAK=1 $(GO) test -count=1 -timeout 4h ./...
+
+vm: ## other kernels and arm64, in emulated machines; VM=6.1 chooses one, JOB=settings other checks
+	tools/vm/run $(VM)
 
 first-hour: packages ## a new user's first hour in a clean container; needs Docker and debootstrap
 	packaging/firsthour.sh

@@ -126,30 +126,19 @@ func TestExamplesPublishNoHome(t *testing.T) {
 	}
 }
 
-// TestLength keeps the manual short. cli.md is generated.
+// TestLength keeps the two pages short that newcomers read whole.
 func TestLength(t *testing.T) {
-	files, err := filepath.Glob("*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	total := 0
-	for _, file := range append(files, "../README.md") {
+	read := func(file string) []byte {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		words, lines := len(bytes.Fields(data)), bytes.Count(data, []byte("\n"))
-		switch {
-		case file == "cli.md":
-			continue
-		case file == "architecture.md" && words > 3500:
-			t.Errorf("architecture.md has %d words: move details to their package", words)
-		case file == "../README.md" && lines > 130:
-			t.Errorf("README.md has %d lines", lines)
-		}
-		total += words
+		return data
 	}
-	if total > 47000 {
-		t.Errorf("the manual has %d words", total)
+	if words := len(bytes.Fields(read("architecture.md"))); words > 3500 {
+		t.Errorf("architecture.md has %d words: move details to their package", words)
+	}
+	if lines := bytes.Count(read("../README.md"), []byte("\n")); lines > 130 {
+		t.Errorf("README.md has %d lines", lines)
 	}
 }

@@ -6,9 +6,9 @@ import (
 )
 
 // next is the number of the version that this source will be released as.
-const next = "0.7.0"
+const next = "0.8.0"
 
-// releases has the numbers of the released commits. Their programs know only their commit.
+// releases has the numbers of the released commits. Their programs know only their commit, or call themselves a preview.
 var releases = map[string]string{
 	"5a7e056":  "0.1.0",
 	"a5526c0":  "0.2.0",
@@ -16,6 +16,7 @@ var releases = map[string]string{
 	"3d3029a":  "0.4.0",
 	"eb41d1d":  "0.5.0",
 	"2993e20d": "0.6.0",
+	"e057da1c": "0.7.0",
 }
 
 // shortCommit is the number of digits by which a version names its commit.
@@ -25,7 +26,10 @@ const shortCommit = 7
 // versions of released commits as they are.
 func Number(version string) string {
 	commit, _ := commitOf(version)
-	if commit == "" || strings.HasSuffix(version, "+dirty") {
+	if _, after, ok := strings.Cut(version, "-dev+"); ok {
+		commit = after
+	}
+	if len(commit) < shortCommit || strings.HasSuffix(version, "+dirty") {
 		return version
 	}
 	for release, number := range releases {

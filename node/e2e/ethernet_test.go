@@ -195,7 +195,9 @@ func TestUpgradeInterfaces(t *testing.T) {
 
 		n.upgrade()
 		subscribe("new")
-		n.waitScript("web", "ip link show eth0", "POINTOPOINT")
+		if strings.HasSuffix(earlier, sixthRelease) { // later ones have Ethernet
+			n.waitScript("web", "ip link show eth0", "POINTOPOINT")
+		}
 		n.waitScript("new", "ip link show eth0; "+fetchPage+"web/large | busybox wc -c", "link/ether.*1000000")
 		n.must("network", "connect", "later", "old")
 		n.waitScript("old", "ip link show eth2", "link/ether")
