@@ -16,7 +16,7 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -35,3 +35,21 @@ jobs:
         run: sudo cp -r . /srv/ovnd
       - name: Run .ci/run
         run: sudo -H env "PATH=$PATH" CI=true bash /srv/ovnd/.ci/run
+
+  # .ci/run needs amd64 for Wine, so this job runs README's two commands, as an ordinary user.
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      - name: Allow user namespaces without root
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Install BusyBox for the tests of containers and builds
+        run: sudo apt-get update && sudo apt-get install -y busybox-static
+      - run: go run ./cmd/ovnd demo
+      - run: make test
