@@ -118,7 +118,7 @@ func prepare() error {
 	// Mounts made by tests must not propagate to the parent namespace.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("the user namespace grants no capabilities (making mounts private: %w): "+
-			"set sysctl kernel.apparmor_restrict_unprivileged_userns to 0 (Ubuntu)", err)
+			"on Ubuntu, \"ovnd doctor\" prints an AppArmor profile for ovnd, and \"go test\" needs the sysctl kernel.apparmor_restrict_unprivileged_userns=0", err)
 	}
 	if AsRoot() {
 		if err := hideStateDirs(); err != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"os"
 	"slices"
 	"strings"
@@ -27,20 +26,8 @@ const (
 
 // watchMemory enforces the limit of memory for connections until ctx ends.
 func watchMemory(ctx context.Context) error {
-	memlimit.Watch(ctx, availableMemory)
+	memlimit.Watch(ctx, memlimit.Available)
 	return nil
-}
-
-// availableMemory returns the bytes that the machine or the node's cgroup has.
-func availableMemory() uint64 {
-	size, _, err := memlimit.AvailableMemory(func(name string) string {
-		text, _ := os.ReadFile("/" + name) // most groups have no such file
-		return strings.TrimSpace(string(text))
-	})
-	if err != nil {
-		return math.MaxInt64
-	}
-	return size
 }
 
 // currentLimits returns how much the process uses of its descriptors and its memory.

@@ -65,7 +65,10 @@ func (n *Node) checkContainers(check func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
 	if err := check(ctx); err != nil {
-		n.tun.NoContainers = err.Error() + `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
+		n.tun.NoContainers = err.Error()
+		if !n.cfg.Test.Active() { // each test has a new node
+			n.tun.NoContainers += `. After that is fixed, restart the node with "ovnd down" and "ovnd up"`
+		}
 		n.log.Warn("this node cannot run container images", "reason", err)
 	}
 }

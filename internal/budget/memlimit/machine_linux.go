@@ -1,6 +1,8 @@
 package memlimit
 
 import (
+	"math"
+	"os"
 	"path"
 	"strconv"
 	"strings"
@@ -56,4 +58,16 @@ func ControlGroups(read ReadFunc, controller string) []string {
 		}
 	}
 	return dirs
+}
+
+// Available returns the bytes that the machine or this process's cgroup has.
+func Available() uint64 {
+	size, _, err := AvailableMemory(func(name string) string {
+		text, _ := os.ReadFile("/" + name) // most groups have no such file
+		return strings.TrimSpace(string(text))
+	})
+	if err != nil {
+		return math.MaxInt64
+	}
+	return size
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/budget/memlimit"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -88,6 +89,7 @@ func runDemo(ctx context.Context, c *cli.CLI, cfg demo.Config, asJSON bool) erro
 	if !asJSON {
 		cfg.Out, cfg.Width = c.Out, demoWidth(c.Out)
 	}
+	warnOfMemory(c.Err, memlimit.Available())
 	report, err := demo.Run(ctx, cfg)
 	if err != nil {
 		return err
@@ -105,6 +107,17 @@ func runDemo(ctx context.Context, c *cli.CLI, cfg demo.Config, asJSON bool) erro
 		return cli.Exit(cli.ExitFailed, "")
 	}
 	return nil
+}
+
+// demoMemory is the smallest machine for the demo, in bytes. Its thirty processes take 350 MiB; the program's code, the
+// nodes' files in a tmpfs and the system take the rest.
+const demoMemory = 700 << 20
+
+func warnOfMemory(w io.Writer, available uint64) {
+	if available < demoMemory {
+		fmt.Fprintf(w, "WARNING: the demo runs four nodes and a dozen tasks, and needs %d MiB of memory. This machine has %d MiB, so tasks may be killed and checks may fail. "+
+			"A single node needs far less: try \"ovnd up\".\n", demoMemory>>20, available>>20)
+	}
 }
 
 // widestDemo is the greatest width, in columns, at which the output is still easy to
