@@ -353,7 +353,7 @@ func TestSocketOfNode(t *testing.T) {
 	dir := t.TempDir()
 	hidden, shared := filepath.Join(dir, "state"), filepath.Join(dir, "state/run/shared")
 	target := filepath.Join(dir, "link.sock")
-	if err := errors.Join(os.MkdirAll(shared, 0o700), os.Symlink("/nowhere", target), os.Mkdir(filepath.Join(dir, "real"), 0o755),
+	if err := errors.Join(os.MkdirAll(shared, 0o700), os.Symlink("missing/nowhere", target), os.Mkdir(filepath.Join(dir, "real"), 0o755),
 		os.Symlink("real", filepath.Join(dir, "linked"))); err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package shim
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
@@ -52,4 +53,10 @@ func (s *mountSource) bindEntry(target string) error {
 		}
 	}
 	return container.MountLink(s.entry.link, target)
+}
+
+// hasEntryTarget reports whether m shows one entry, and its target exists. That may be a dangling link, which is covered.
+func hasEntryTarget(m *protocol.Mount) bool {
+	_, err := os.Lstat(m.Target)
+	return m.Entry != "" && err == nil && container.CheckTarget(m.Target) == nil
 }

@@ -25,6 +25,9 @@ func stageTask(t *protocol.Task, ts *targets) error {
 		if below(m.Target, staging) {
 			continue // it belongs to the user: see bindMount
 		}
+		if hasEntryTarget(&m) {
+			continue
+		}
 		if _, err := ts.make(m.Target, ts.sources[i].isDir); err != nil {
 			return fmt.Errorf("bind mount of %s on %s: %w", m.Source, m.Target, err)
 		}
@@ -85,7 +88,7 @@ func makeTarget(m *protocol.Mount, isDir bool) error {
 	if err := container.CheckTarget(m.Target); err != nil {
 		return err
 	}
-	if _, err := os.Stat(m.Target); err == nil {
+	if _, err := os.Stat(m.Target); err == nil || hasEntryTarget(m) {
 		return nil
 	}
 	if isDir {
