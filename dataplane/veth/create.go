@@ -164,7 +164,9 @@ func AwaitCarrier(socket *os.File, name string) error {
 			return fmt.Errorf("device %s: read the flags of its outer end: %w", name, err)
 		}
 		if outer.Uint16()&unix.IFF_RUNNING != 0 {
-			return nil
+			// The kernel sets that flag just before it starts the device's queue, both under the RTNL lock. This request
+			// waits for that lock, and its answer does not matter.
+			return raw.Control(func(fd uintptr) { _, _ = unix.IoctlGetEthtoolDrvinfo(int(fd), name) })
 		}
 	}
 	return fmt.Errorf("device %s has no carrier after %v", name, carrierTimeout)
