@@ -167,13 +167,20 @@ func newMember(t *testing.T, h *lab.Host, dev string, addr netip.Addr) *member {
 	t.Helper()
 	h.Route("0.0.0.0/0", dev, netip.Addr{})
 	m := &member{t: t, host: h, addr: addr}
-	if err := h.Do(func() (err error) { m.conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: groupPort}); return err }); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { m.conn.Close() })
+	m.listen(groupPort)
 	m.conn.SetReadBuffer(1 << 20)
 	ipv4.NewPacketConn(m.conn).SetMulticastLoopback(false)
 	return m
+}
+
+// listen gives the member a new socket.
+func (m *member) listen(port int) {
+	m.t.Helper()
+	if err := m.host.Do(func() (err error) { m.conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: port}); return err }); err != nil {
+		m.t.Fatal(err)
+	}
+	conn := m.conn
+	m.t.Cleanup(func() { conn.Close() })
 }
 
 func (m *member) plug() {
@@ -419,8 +426,12 @@ func TestMulticastLimits(t *testing.T) {
 	other.reach(someGroup, m)
 
 	greedy.host.Sysctl("net.ipv4.igmp_max_memberships", "2000")
+	socket := *greedy
 	for i := range igmp.MaxGroups + 1 {
-		greedy.join(fmt.Sprintf("239.0.%d.%d", i/256, i%256))
+		if i%200 == 0 { // before Linux 6.8, a socket has memory for about 400 groups
+			socket.listen(0)
+		}
+		socket.join(fmt.Sprintf("239.0.%d.%d", i/256, i%256))
 	}
 	waitFor(t, "groups_full", func() bool { return greedy.stats().Drops["groups_full"] > 0 })
 	waitFor(t, "the groups up to the limit", func() bool { return len(w.current().Groups["n1"]) == igmp.MaxGroups+1 })

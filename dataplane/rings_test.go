@@ -28,7 +28,7 @@ func TestRings(t *testing.T) {
 		ring func() (*uring.Ring, error)
 		used bool
 	}{
-		{"today", uring.New, true},
+		{"this one", uring.New, lab.KernelSince(6, 4)},
 		{"before 6.4", func() (*uring.Ring, error) {
 			r, err := uring.New()
 			if err == nil {
@@ -55,7 +55,7 @@ func TestRings(t *testing.T) {
 			stop()
 			w.checkLedgers()
 			if _, now := uring.Usage(); now-before > 10<<20 != kernel.used {
-				t.Errorf("%d bytes were transferred by io_uring, want none", now-before)
+				t.Errorf("%d bytes were transferred by io_uring, want more than 10 MiB: %t", now-before, kernel.used)
 			}
 		})
 	}

@@ -104,6 +104,9 @@ func stream(t *testing.T, from, to *lab.Host, addr string) (stop func()) {
 				ended <- n
 				return
 			case <-tick.C:
+				if n > blocks.Load() { // on a slow machine, more would overflow a socket buffer of the stock size
+					continue
+				}
 				if _, err := conn.Write(block); err == nil {
 					n++
 				}

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -119,8 +120,8 @@ func TestSocketHasItsTurn(t *testing.T) {
 	}
 	st := n.sw.Stats().Total
 	// The turn ends with the read that completes it, which may return a whole
-	// batch.
-	if st.PortIn.Bytes < turnBytes || st.PortIn.Bytes > turnBytes+maxBatch*size {
+	// batch. It counts each packet's metadata too.
+	if st.PortIn.Bytes+st.PortIn.Packets*pkt.MetaLen < turnBytes || st.PortIn.Bytes > turnBytes+maxBatch*size {
 		t.Errorf("read %d bytes from the queue, want a turn of %d", st.PortIn.Bytes, turnBytes)
 	}
 	if st.WireIn.Packets != 1 {

@@ -287,7 +287,7 @@ func TestEtcReplaced(t *testing.T) {
 
 func TestRemountNosuid(t *testing.T) {
 	n := newFakeNode(t)
-	if !errors.Is(unix.MountSetattr(-1, "", 0, new(unix.MountAttr)), unix.ENOSYS) {
+	if lab.KernelSince(5, 12) {
 		for line := range strings.Lines(mustOutput(t, n.spec(3), "cat", "/proc/self/mounts")) {
 			if f := strings.Fields(line); len(f) > 3 && !strings.Contains(","+f[3]+",", ",nosuid,") {
 				t.Errorf("not nosuid: %s", line)

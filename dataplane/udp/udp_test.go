@@ -254,9 +254,9 @@ func TestOverflow(t *testing.T) {
 func TestQueuedOnce(t *testing.T) {
 	a, b := pair(t, 1500, false)
 	s, to := a.NewSender(), NewAddr(b.Local())
-	const runs, size = 3 * bulkMessages, 20 * 1400
+	const runs, size = 2 * bulkMessages, 11 * 1400 // one read takes less than a quarter of a stock buffer
 	for range runs {
-		if _, err := s.Send(to, 0, datagrams(20, 1400, 1400), 1400, 0); err != nil {
+		if _, err := s.Send(to, 0, datagrams(11, 1400, 1400), 1400, 0); err != nil {
 			t.Fatal(err)
 		}
 	}

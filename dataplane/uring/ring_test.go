@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/lab"
 )
 
 func newRing(t testing.TB) *Ring {
@@ -25,6 +27,9 @@ func newRing(t testing.TB) *Ring {
 // Operations run in the order in which they were added. One that fails does not
 // affect the others, also after the queues' indexes have wrapped around.
 func TestOrder(t *testing.T) {
+	if !lab.KernelSince(6, 4) {
+		t.Skip("pipes, like TUN devices, take RWF_NOWAIT only since Linux 6.4")
+	}
 	r := newRing(t)
 	for range 3*Entries/5 + 1 {
 		var p [2]int

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"fmt"
 	"runtime"
 	"unsafe"
 
@@ -33,4 +34,13 @@ func FailCall(tb TB, number, flag uint32, errno unix.Errno) {
 	if _, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, 0, uintptr(unsafe.Pointer(&program))); errno != 0 {
 		tb.Fatalf("lab: install a seccomp filter: %v", errno)
 	}
+}
+
+// KernelSince reports whether the kernel has at least this version.
+func KernelSince(major, minor int) bool {
+	var name unix.Utsname
+	_ = unix.Uname(&name) // fails only for a bad pointer
+	var hasMajor, hasMinor int
+	_, _ = fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &hasMajor, &hasMinor) // each release begins so
+	return hasMajor > major || hasMajor == major && hasMinor >= minor
 }
