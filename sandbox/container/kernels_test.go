@@ -1,7 +1,6 @@
 package container_test
 
 import (
-	"cmp"
 	"errors"
 	"os"
 	"os/exec"
@@ -57,14 +56,13 @@ func wantOutput(t *testing.T, c sandbox.Container, script, want string) {
 
 // Programs for 64 and 32 bits have the same limits and the same emulated IDs, also where signals interrupt the emulation.
 func TestEmulation(t *testing.T) {
-	rounds := cmp.Or(os.Getenv("OVND_SIGNAL_ROUNDS"), "300")
 	for _, goarch := range []string{runtime.GOARCH, arch32} {
 		t.Run(goarch, func(t *testing.T) {
 			layer := probeLayer(t, goarch)
 			check := func(t *testing.T) {
 				wantOutput(t, sandbox.Container{Root: container.Root{Layers: []string{layer}, Copy: true}}, "probe limits", "keyctl: operation not permitted\n")
 				wantOutput(t, stepOf(layer, ""), "exec probe ids", "given to 70000 8\nother fields stay: true\nrunning as 70000 8 9\ncreated by 70000\npeer 70000\n")
-				wantOutput(t, stepOf(layer, "redis"), "probe signals "+rounds+" & probe signals "+rounds+"; wait", strings.Repeat("0 calls failed, 0 buffers were overwritten\n", 2))
+				wantOutput(t, stepOf(layer, "redis"), "probe signals 300 & probe signals 300; wait", strings.Repeat("0 calls failed, 0 buffers were overwritten\n", 2))
 			}
 			t.Run("this kernel", check)
 			t.Run("before 5.19", func(t *testing.T) { before519(t); check(t) })

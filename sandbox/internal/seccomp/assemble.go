@@ -156,7 +156,7 @@ func when(test uint16, k uint32, result bool, body code) code {
 	if !result {
 		head[0].Jt, head[0].Jf = head[0].Jf, head[0].Jt
 	}
-	return append(head, body...)
+	return slices.Concat(head, body)
 }
 
 func jump(test uint16, k uint32, ifTrue, ifFalse uint8) unix.SockFilter {
