@@ -27,6 +27,7 @@ func TestCarried(t *testing.T) {
 		}
 		return port, stack, st.Total
 	}
+	w.checkLedgers() // waits until the reply is counted
 	portBefore, stackBefore, before := counts()
 	hub.port.Carried(a.port, Count{3, 300}, Count{5, 5000})
 	port, stack, total := counts()
