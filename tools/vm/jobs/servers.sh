@@ -6,7 +6,8 @@ mkdir /srv/servers
 cat >/srv/servers/Dockerfile <<'DOCKERFILE'
 FROM debian-servers
 RUN useradd -r postgres && install -d -o postgres /data /run/postgresql && ln -s /usr/lib/postgresql/*/bin/* /usr/local/bin
-RUN ln -s ../sites-available/default /etc/nginx/sites-enabled && echo hello >/var/www/html/index.html
+RUN mkdir -p /var/www/html /var/log/nginx /var/lib/nginx /etc/nginx/sites-enabled && \
+	ln -s ../sites-available/default /etc/nginx/sites-enabled && echo hello >/var/www/html/index.html
 RUN su postgres -c '/usr/local/bin/initdb --no-sync /data && echo host all all samenet trust >>/data/pg_hba.conf'
 DOCKERFILE
 cat >/srv/servers/compose.yaml <<'YAML'
@@ -23,7 +24,7 @@ services:
     ports: ["8090:80"]
 YAML
 check "import Debian" 'ovnd up; ovnd image import /job/servers.tar debian-servers'
-check "build, with initdb" 'ovnd build -t servers /srv/servers'
+check "build, with initdb" 'ovnd build -t servers /srv/servers' || finish
 check "compose up" 'cd /srv/servers; ovnd compose up -d --wait || { ovnd compose logs; false; }'
 eventually "nginx answers on its published port" 'curl -sS 127.0.0.1:8090 | grep -x hello'
 check "pgbench from another container" 'ovnd exec servers-web-1 sh -c "pgbench -h db -U postgres -i && pgbench -h db -U postgres -c 2 -t 50" | grep "processed: 100/100"'
