@@ -50,7 +50,7 @@ long-bench: ## the same for the benchmark, whose tests need an idle machine
 test-modules: ## downloads what tests build: the lab has no way out
 	$(GO) -C node/e2e/testdata/testcontainers list -deps . >/dev/null
 
-release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release, and of the last one without multicast
+release: $(BIN)/releases/ovnd-$(lastword $(RELEASES)) $(BIN)/releases/ovnd-2993e20d ## the programs of the newest release, and of 0.6, which lacks multicast and some faults
 
 $(BIN)/releases/ovnd-%:
 	.ci/release $* $@

@@ -283,7 +283,7 @@ func testFaultHoldsLater(m, late *node, join []string, api *sandbox) {
 func TestFaultWithRelease(t *testing.T) {
 	needReleases(t)
 	t.Parallel()
-	fromEarlier(t, fifthRelease, func(t *testing.T, program string) {
+	fromReleases(t, []string{fifthRelease, sixthRelease}, func(t *testing.T, program string) {
 		hosts, addrs := oneMachine(t)
 		m := newNode(t, hosts[0], "n1", addrs[0]).up().tolerateAbsence()
 		old := newNode(t, hosts[1], "old", addrs[1]).upInBackground(program, m.joinArgs()...)

@@ -60,11 +60,15 @@ func releasesSince(t *testing.T, oldest string) []string {
 // fromEarlier runs a test with earlier programs: in the long form with each release since the
 // oldest, with releasesEnv with the newest, and otherwise with a copy of the program under test.
 func fromEarlier(t *testing.T, oldest string, test func(t *testing.T, program string)) {
+	fromReleases(t, releasesSince(t, oldest), test)
+}
+
+// fromReleases is fromEarlier for some releases, the oldest first. `make release` has to build the last one.
+func fromReleases(t *testing.T, releases []string, test func(t *testing.T, program string)) {
 	lab.SkipShort(t)
 	if !releaseTests.MatchString(t.Name()) {
 		t.Fatalf("make compat would not run this test: its name has to match %s", releaseTests)
 	}
-	releases := releasesSince(t, oldest)
 	switch {
 	case !withReleases() && os.Getenv("OVND_CI") != "":
 		t.Skip("CI runs it with the newest release, in make compat")
