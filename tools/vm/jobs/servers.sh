@@ -27,6 +27,6 @@ check "import Debian" 'ovnd up; ovnd image import /job/servers.tar debian-server
 check "build, with initdb" 'ovnd build -t servers /srv/servers' || finish
 check "compose up" 'cd /srv/servers; ovnd compose up -d --wait || { ovnd compose logs; false; }'
 eventually "nginx answers on its published port" 'curl -sS 127.0.0.1:8090 | grep -x hello'
-check "pgbench from another container" 'ovnd exec servers-web-1 sh -c "pgbench -h db -U postgres -i && pgbench -h db -U postgres -c 2 -t 50" | grep "processed: 100/100"'
+check "pgbench from another container" 'ovnd exec servers-web-1 sh -c "pgbench -h db -U postgres -i postgres && pgbench -h db -U postgres -c 2 -t 50 postgres" | grep "processed: 100/100"'
 check "compose down" 'cd /srv/servers; ovnd compose down -v; ovnd down'
 finish
