@@ -67,7 +67,10 @@ func TestMoveIsRecordedOnce(t *testing.T) {
 
 	m = startChild(t, cfg).ready()
 	var info swarm.Info
-	m.must(request{Op: "info"}, &info)
+	eventually(t, "the node knows a manager", func() bool {
+		m.must(request{Op: "info"}, &info)
+		return len(info.RemoteManagers) > 0
+	})
 	if len(info.RemoteManagers) != 1 || addrPort(info.RemoteManagers[0].Addr).Addr() != cfg.AdvertiseAddr.Addr() {
 		t.Errorf("after the next start the managers are %+v", info.RemoteManagers)
 	}

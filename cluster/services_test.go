@@ -266,6 +266,7 @@ func TestServiceUpdate(t *testing.T) {
 	spec.UpdateConfig.Parallelism = 0
 	n.must(request{Op: "update", Target: "web", Service: spec}, nil)
 	n.awaitTasks("updated at once", id, 3, image("v3"))
+	eventually(t, "the update's end", state(swarm.UpdateStateCompleted)) // which changes the service's version
 	n.must(request{Op: "update", Target: "web", Data: "previous"}, nil)
 	before := n.awaitTasks("rolled back by hand", id, 3, image("v2"))
 	spec.TaskTemplate.ContainerSpec.Image = "v2"
