@@ -256,7 +256,7 @@ func endpointSettings(c Container) map[string]*network.EndpointSettings {
 			s.GlobalIPv6Address, s.GlobalIPv6PrefixLen, s.IPv6Gateway = addr, n.Addr.Bits(), n.Gateway
 		}
 		if n.Addr6.IsValid() {
-			s.GlobalIPv6Address, s.GlobalIPv6PrefixLen = n.Addr6.Addr(), n.Addr6.Bits()
+			s.GlobalIPv6Address, s.GlobalIPv6PrefixLen, s.IPv6Gateway = n.Addr6.Addr(), n.Addr6.Bits(), n.Gateway6
 		}
 		if c.Stored != nil && c.Stored.Networks[n.Name] != nil {
 			asked := c.Stored.Networks[n.Name]

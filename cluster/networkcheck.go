@@ -33,8 +33,13 @@ func checkCreate(req *network.CreateRequest) (warnings []string, err error) {
 	if opts.Multicast && req.Ingress {
 		return nil, invalid("the ingress network cannot have multicast, because it joins all services that publish ports: leave out option %s", directory.OptionMulticast)
 	}
-	if _, ok := req.Labels[directory.LabelMulticast]; ok {
-		return nil, invalid("label %s is reserved: use option %s", directory.LabelMulticast, directory.OptionMulticast)
+	if opts.DefaultRoute && (req.Ingress || req.Internal) {
+		return nil, invalid("an internal or ingress network has no default route: leave out option %s", directory.OptionDefaultRoute)
+	}
+	for option, label := range directory.OptionLabels {
+		if _, ok := req.Labels[label]; ok {
+			return nil, invalid("label %s is reserved: use option %s", label, option)
+		}
 	}
 	if len(opts.VNIs) > 1 {
 		return nil, invalid("option %s names %d VXLAN IDs: a network has one subnet and takes one", directory.OptionVNIs, len(opts.VNIs))
@@ -79,6 +84,9 @@ func checkKind(req *network.CreateRequest) error {
 	switch {
 	case req.ConfigOnly || hasConfigFrom:
 		return errdefs.NotImplemented(errors.New("configuration-only networks are not supported: leave out --config-only and --config-from"))
+	case req.Driver == "macvlan", req.Driver == "ipvlan":
+		return invalid("driver %s is not supported, because only root may attach containers to an interface of the machine: "+
+			"use driver bridge, and publish the ports that other machines need", req.Driver)
 	case req.Driver != spec.OverlayDriver:
 		return errdefs.NotFound(fmt.Errorf("plugin %q not found: use --driver overlay", req.Driver))
 	case req.Scope == "local":

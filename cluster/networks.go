@@ -54,7 +54,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 			return "", err
 		}
 		wanted := convert.BasicNetworkCreateToGRPC(req)
-		spec.HideMulticast(&wanted)
+		spec.HideOptions(&wanted)
 		created, err := ctl.CreateNetwork(ctx, &swarmapi.CreateNetworkRequest{Spec: &wanted})
 		if err != nil {
 			return "", err
@@ -63,7 +63,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		if err != nil {
 			return "", err
 		}
-		warnings = slices.Concat(warnings, hidesNodes(sw, n), sw.WarnMulticast(req.Options))
+		warnings = slices.Concat(warnings, hidesNodes(sw, n), sw.WarnOptions(req.Options))
 		if req.Ingress {
 			if err := attachNodes(ctx, ctl); err != nil {
 				warnings = append(warnings, fmt.Sprintf("some nodes serve published ports only after a restart: %v", err))
@@ -152,7 +152,7 @@ func (a *networkAPI) GetNetworks(ctx context.Context) ([]network.Inspect, error)
 	}
 	out := make([]network.Inspect, 0, len(nets))
 	for _, n := range nets {
-		ni, err := convert.NetworkInspectFromGRPC(*spec.ShowMulticast(n))
+		ni, err := convert.NetworkInspectFromGRPC(*spec.ShowOptions(n))
 		if err != nil {
 			return nil, fmt.Errorf("network %s: %w", n.ID, err)
 		}
@@ -177,7 +177,7 @@ func (a *networkAPI) GetNetwork(ctx context.Context, input string) (network.Insp
 		}
 		n = nets[i]
 	}
-	return convert.NetworkInspectFromGRPC(*spec.ShowMulticast(n))
+	return convert.NetworkInspectFromGRPC(*spec.ShowOptions(n))
 }
 
 // RemoveNetwork removes the network with this ID, name or ID prefix.

@@ -42,6 +42,7 @@ type backlog struct {
 
 type heldFrame struct {
 	data   []byte
+	macs   ether.Addrs
 	memory []byte // of the read that brought it
 	flow   uint32 // hash
 }
@@ -98,7 +99,7 @@ func (w *worker) serveBacklog() {
 		n = min(n, 1)
 	}
 	for _, f := range b.frames[:n] {
-		w.forward(e, f.data)
+		w.forward(e, f.data, f.macs)
 	}
 	w.flush()
 	b.remove(n)
@@ -113,14 +114,14 @@ func (w *worker) readAhead(e *entry) *entry {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e)
 		for _, memory := range frames {
-			frame := w.unframe(e, memory)
+			frame, macs := w.unframe(e, memory)
 			if frame == nil {
 				continue
 			}
-			if f := (heldFrame{frame, memory, w.classify(e.port, frame)}); b.mustWait(f) {
+			if f := (heldFrame{frame, macs, memory, w.classify(e.port, frame)}); b.mustWait(f) {
 				b.hold(f, w.tunReader)
 			} else {
-				w.forward(e, frame)
+				w.forward(e, frame, macs)
 				sent += len(frame)
 			}
 		}

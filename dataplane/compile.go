@@ -39,6 +39,9 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		n.mtu = encap.DefaultMTU
 	}
 	n.mtu = min(n.mtu, udp.MaxSend-encap.SealedOverhead) // one datagram has to hold it
+	if len(snap.Subnets) > 0 {
+		n.gatewayMAC = encap.EndpointMAC(snap.Subnets[0].Gateway)
+	}
 	n.addPortsLocked(s)
 	switch {
 	case n.star, s.cfg.NoUnderlay:
@@ -56,7 +59,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		c.allLocked()
 	}
 	n.fib = c.fib.Map()
-	if snap.Multicast {
+	if snap.Multicast || snap.Bridge {
 		n.groups = c.groupsLocked()
 	}
 	n.faults = s.faultTableLocked(snap)
@@ -66,13 +69,16 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 // addPortsLocked records the addresses of this node's ports. If several ports have the same
 // address, the last one gets it.
 func (n *network) addPortsLocked(s *Switch) {
-	n.from.ports = make(map[netip.Addr]*Port)
+	n.from.ports, n.byMAC = make(map[netip.Addr]*Port), make(map[encap.MAC]*Port)
 	for _, p := range s.ports {
 		if p == nil || p.cfg.NetworkID != n.snap.ID {
 			continue
 		}
 		for _, a := range p.cfg.Addrs {
 			n.from.ports[a] = p
+		}
+		if n.isBridge() && p.ethernet {
+			n.addBridgePort(p)
 		}
 		if p.stack != nil && p.stack.vips && n.from.balancer == nil {
 			n.from.balancer = p

@@ -38,6 +38,9 @@
 // the services' VIPs or is the hub of a star network. The stack's goroutines
 // forward their own packets; workers deliver to it.
 //
+// On a bridge network containers may route and take addresses (bridge.go). Its gateway leads to
+// the star network, by NAT (masquerade.go).
+//
 // # Tables
 //
 // Workers look everything up in one immutable table (table.go) behind an atomic

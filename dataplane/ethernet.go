@@ -1,6 +1,8 @@
 package dataplane
 
 import (
+	"cmp"
+	"encoding/binary"
 	"net/netip"
 
 	"golang.org/x/sys/unix"
@@ -8,66 +10,80 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/lan"
 )
 
 /* Ethernet ports
 
 A port's device is a TUN device, or an Ethernet device: TAP, or a veth pair whose other end is read by a packet socket.
-Ethernet ends at the port. The switch removes the header from a frame, forwards the packet by its IP address, and puts a
-new header before it. It answers ARP and neighbour solicitations itself, and forwards neither. So no sandbox can change
-the neighbour cache of another, and a stale entry there does no harm. */
+The switch removes the header from a frame, forwards the packet by its IP address, and puts a new header before it. It
+answers ARP and neighbour solicitations for the addresses that it knows. On an overlay it forwards neither. So no sandbox
+there can change the neighbour cache of another, and a stale entry does no harm. bridge.go has the rest for bridges. */
 
-// unframe returns the super-packet in a frame from a port's device, or nil if there is nothing to forward.
-func (f *forwarder) unframe(e *entry, frame []byte) []byte {
+// unframe returns the super-packet in a frame from a port's device, or nil if there is nothing to forward. The source MAC
+// is zero unless the network is a bridge.
+func (f *forwarder) unframe(e *entry, frame []byte) (super []byte, macs ether.Addrs) {
 	if !e.port.ethernet {
-		return frame
+		return frame, macs
 	}
-	super := ether.Strip(frame)
-	if super == nil {
-		f.handleOtherFrame(e, frame)
-		return nil
+	sent := ether.AddrsOf(frame)
+	macs.Dst = sent.Dst
+	if e.net.isBridge() {
+		macs.Src = e.net.checkedMAC(e.port, sent.Src)
 	}
-	if ip, ok := linkControl(super[pkt.MetaLen:]); ok {
+	if super = ether.Strip(frame); super == nil {
+		f.handleOtherFrame(e, macs, frame)
+		return nil, macs
+	}
+	if ip, ok := linkControl(super[pkt.MetaLen:]); ok && !e.bridgesControl(ip) {
 		f.handleLinkControl(e, ip)
-		return nil
+		return nil, macs
 	}
-	return super
+	return super, macs
 }
 
 // handleOtherFrame handles a frame without a valid IP packet.
-func (f *forwarder) handleOtherFrame(e *entry, frame []byte) {
+func (f *forwarder) handleOtherFrame(e *entry, macs ether.Addrs, frame []byte) {
 	const vlan, qinq = 0x8100, 0x88a8
 	payload := frame[min(len(frame), ether.HeaderLen):]
 	e.port.account.ledgers[f.shard].portIn.add(1, len(payload))
 	switch ether.Type(frame) {
 	case encap.EtherTypeARP:
-		f.answerARP(e, payload)
+		f.handleARP(e, macs, payload)
 	case 0:
 		f.drop(e.port, DropBadFrame, 1)
 	case encap.EtherTypeIPv4, encap.EtherTypeIPv6:
 		f.drop(e.port, DropMalformed, 1)
 	case vlan, qinq:
 		f.drop(e.port, DropVLAN, 1)
+		e.note(lan.NotIP, netip.Addr{})
 	default:
 		f.drop(e.port, DropEtherType, 1)
+		e.note(lan.NotIP, netip.Addr{})
 	}
 }
 
-// answerARP answers a port's ARP request for an address that another endpoint may have.
-func (f *forwarder) answerARP(e *entry, payload []byte) {
+// handleARP answers a port's ARP request for an address that another endpoint may have. Bridges pass other ARP packets on.
+func (f *forwarder) handleARP(e *entry, macs ether.Addrs, payload []byte) {
 	a, err := encap.ParseARP(payload)
 	if err != nil || a.SenderMAC.IsMulticast() {
 		f.drop(e.port, DropMalformed, 1)
 		return
 	}
 	e.port.learnDeviceMAC(a.Sender, a.SenderMAC)
-	if a.Op != encap.ARPRequest || a.Sender == a.Target { // an announcement
+	switch asks := a.Op == encap.ARPRequest && a.Sender != a.Target; {
+	case asks && e.isResolved(a.Target):
+		if mac, ok := f.resolve(e, a.Target, len(payload)); ok {
+			encap.PutARPReply(f.tx.icmp[ether.HeaderLen:], a, mac)
+			f.sendFrame(e.port, ether.Addrs{Dst: a.SenderMAC, Src: mac}, encap.EtherTypeARP, encap.ARPLen)
+		}
+	case e.net.isBridge():
+		f.bridgeARP(e, macs, a, payload)
+	default:
 		e.port.account.ledgers[f.shard].consumed.add(1, len(payload))
-		return
-	}
-	if mac, ok := f.resolve(e, a.Target, len(payload)); ok {
-		encap.PutARPReply(f.tx.icmp[ether.HeaderLen:], a, mac)
-		f.sendAnswer(e.port, a.SenderMAC, mac, encap.EtherTypeARP, encap.ARPLen)
+		if !e.port.has(a.Sender) {
+			e.note(lan.OverlaySource, a.Sender)
+		}
 	}
 }
 
@@ -78,7 +94,8 @@ func linkControl(packet []byte) (ip encap.IP, ok bool) {
 		return ip, false
 	}
 	ip, err := encap.ParseIP(packet)
-	return ip, err == nil && ip.Protocol == encap.ProtocolICMPv6 && (isNeighbourDiscovery(ip) || ip.Dst().IsLinkLocalMulticast())
+	isICMP := err == nil && ip.Protocol == encap.ProtocolICMPv6 && ip.FragmentOffset == 0
+	return ip, isICMP && (isNeighbourDiscovery(ip) || ip.Dst().IsLinkLocalMulticast())
 }
 
 // handleLinkControl answers a neighbour solicitation like an ARP request, and consumes all other messages.
@@ -93,8 +110,21 @@ func (f *forwarder) handleLinkControl(e *entry, ip encap.IP) {
 	e.port.learnDeviceMAC(ns.Src, ns.MAC)
 	if mac, ok := f.resolve(e, ns.Target, len(ip.Packet)); ok {
 		dst := encap.PutNA(f.tx.icmp[ether.HeaderLen:], ns, mac)
-		f.sendAnswer(e.port, e.port.destinationMAC(dst), mac, encap.EtherTypeIPv6, encap.NDLen)
+		if owner := e.net.fib.At(ns.Target).port; e.net.isBridge() && (owner == nil || owner.cfg.Host.Profile().NetAdmin) {
+			markAsRouter(f.tx.icmp[ether.HeaderLen:][:encap.NDLen])
+		}
+		f.sendFrame(e.port, ether.Addrs{Dst: cmp.Or(ns.MAC, e.port.destinationMAC(dst)), Src: mac}, encap.EtherTypeIPv6, encap.NDLen)
 	}
+}
+
+// markAsRouter sets the router flag of a neighbour advertisement. Without it, the receiver would remove the default route
+// that the target has advertised (RFC 4861 §7.2.5).
+func markAsRouter(ip encap.IPv6) {
+	const routerFlag = 0x80
+	message := ip.Payload()
+	message[4] |= routerFlag
+	clear(message[2:4])
+	binary.BigEndian.PutUint16(message[2:], encap.Checksum(message, ip.PseudoSum(encap.ProtocolICMPv6, len(message))))
 }
 
 // resolve returns the MAC with which to answer a request of size bytes for target, and accounts for the request. As on
@@ -105,6 +135,8 @@ func (f *forwarder) resolve(e *entry, target netip.Addr, size int) (mac encap.MA
 	case e.net == nil:
 		f.drop(e.port, DropNoNetwork, 1)
 		return mac, false
+	case e.port.cfg.Exit.NAT != nil && e.net.isGateway(target):
+		mac, ok = e.net.gatewayMAC, true
 	case !e.net.mayHave(target):
 		f.drop(e.port, DropNoEndpoint, 1)
 		return mac, false
@@ -137,11 +169,11 @@ func (n *network) macOf(a netip.Addr) encap.MAC {
 	return encap.EndpointMAC(a)
 }
 
-// sendAnswer writes a frame to a port. Its payload of size bytes is in f.tx.icmp, after room for the header.
-func (f *forwarder) sendAnswer(p *Port, dst, src encap.MAC, etherType uint16, size int) {
+// sendFrame writes a frame to a port. Its payload of size bytes is in f.tx.icmp, after room for the header.
+func (f *forwarder) sendFrame(p *Port, macs ether.Addrs, etherType uint16, size int) {
 	frame, l := f.tx.icmp[:ether.HeaderLen+size], &p.account.ledgers[f.shard]
 	pkt.Meta{}.Put(frame)
-	encap.PutEthernet(frame[pkt.MetaLen:], dst, src, etherType)
+	encap.PutEthernet(frame[pkt.MetaLen:], macs.Dst, macs.Src, etherType)
 	l.originated.add(1, size)
 	if err := p.writers[f.shard].queue.Write(frame); err != nil {
 		f.drop(p, writeDrop(err), 1)
@@ -162,10 +194,16 @@ func (p *Port) destinationMAC(dst netip.Addr) encap.MAC {
 	switch {
 	case dst.IsMulticast():
 		return encap.MulticastMAC(dst)
-	case dst.Is4() && dst != p.cfg.Alias && !p.has(dst):
+	case dst.Is4() && dst != p.cfg.Alias && !p.has(dst) && p.isBroadcast(dst):
 		return encap.BroadcastMAC
 	}
 	return *p.deviceMAC.Load()
+}
+
+// isBroadcast reports whether an address that is not the port's is a broadcast address, and not one that it routes.
+func (p *Port) isBroadcast(dst netip.Addr) bool {
+	e := p.sw.entryOf(p)
+	return e == nil || !e.net.isBridge() || e.net.isGroup(encap.MAC{}, dst)
 }
 
 // A sender is the source of a port's last packet. It saves looking the MAC up for each packet.
@@ -187,18 +225,25 @@ func (w *portWriter) sourceMAC(src netip.Addr) encap.MAC {
 
 // appendFrame appends the pieces of a frame to iov: h, which it fills, and the packet of a super-packet. The first of
 // its pieces has the metadata and the IP header. They do not change, because several ports may get them.
-func (w *portWriter) appendFrame(iov []unix.Iovec, h *ether.Header, pieces ...unix.Iovec) []unix.Iovec {
+func (d device) appendFrame(iov []unix.Iovec, h *ether.Header, pieces ...unix.Iovec) []unix.Iovec {
 	super := unsafeBytes(&pieces[0])
 	packet := super[pkt.MetaLen:]
 	ip := encap.IP{Packet: packet}
-	h.Put(super, w.destinationMAC(ip.Dst()), w.sourceMAC(ip.Src()))
+	dst, src := d.macs.Dst, d.macs.Src
+	if dst == (encap.MAC{}) {
+		dst = d.destinationMAC(ip.Dst())
+	}
+	if src == (encap.MAC{}) {
+		src = d.sourceMAC(ip.Src())
+	}
+	h.Put(super, dst, src)
 	return append(append(iov, pkt.Piece(h[:]), pkt.Piece(packet)), pieces[1:]...)
 }
 
-// writeDevice writes one super-packet in one piece to the port's device.
-func (w *portWriter) writeDevice(super []byte) error {
-	if !w.ethernet {
-		return w.queue.Write(super)
+// writeWhole writes one super-packet in one piece.
+func (d device) writeWhole(super []byte) error {
+	if !d.ethernet {
+		return d.queue.Write(super)
 	}
-	return w.queue.Writev(w.appendFrame(w.framed[:0], &w.header, pkt.Piece(super)))
+	return d.queue.Writev(d.appendFrame(d.framed[:0], &d.header, pkt.Piece(super)))
 }

@@ -199,8 +199,8 @@ func TestRandomFrames(t *testing.T) {
 		f.mu.Lock()
 		f.epoch.enter()
 		e := a.sw.entryOf(from.port)
-		if super := f.unframe(e, frame); super != nil {
-			f.forward(e, super)
+		if super, macs := f.unframe(e, frame); super != nil {
+			f.forward(e, super, macs)
 		}
 		f.flush()
 		f.epoch.leave()

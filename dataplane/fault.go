@@ -133,7 +133,7 @@ func (s *Switch) faultTableLocked(snap *directory.Snapshot) *fault.Table {
 		if p == nil || p.cfg.NetworkID != snap.ID || p.isInfrastructure() {
 			continue
 		}
-		for _, addr := range p.cfg.Addrs {
+		for _, addr := range slices.Concat(p.cfg.Addrs, p.cfg.DerivedAddrs) {
 			names[addr] = p.names()
 			if p.cfg.Sandbox != nil {
 				sandboxes[addr] = p.cfg.Sandbox
@@ -143,7 +143,7 @@ func (s *Switch) faultTableLocked(snap *directory.Snapshot) *fault.Table {
 	if isStar(snap) {
 		return fault.NewGatewayTable(s.faults, sandboxes)
 	}
-	return fault.NewTable(s.faults, snap, names)
+	return fault.NewTable(s.faults, snap, names, sandboxes)
 }
 
 // lineOf returns the line of a packet after NAT, on a network with faults. ok is false if none applies.
@@ -155,9 +155,17 @@ func (n *network) lineOf(ip encap.IP) (line fault.Line, ok bool) {
 	return n.faults.LineOf(ip, balancer)
 }
 
+// line is like lineOf. On a bridge the ports count, because the addresses may be anybody's.
+func (p *packet) line() (line fault.Line, ok bool) {
+	if !p.net.isBridge() || p.to.port == nil {
+		return p.net.lineOf(p.ip)
+	}
+	return p.net.faults.LineBetween(p.ip, p.port.cfg.Addrs[0], p.to.port.cfg.Addrs[0], p.port.sw.isOutside)
+}
+
 // impair drops, refuses or delays a packet, and returns false if no fault applies to it.
 func (f *forwarder) impair(p *packet) bool {
-	line, ok := p.net.lineOf(p.ip)
+	line, ok := p.line()
 	if !ok {
 		return false
 	}
@@ -177,7 +185,7 @@ func (f *forwarder) sendOnLine(p *packet, line fault.Line, isCopy bool) {
 	}
 	f.segments = append(f.segments, fault.Fate{Size: p.plan.LastLen()})
 	now := time.Now()
-	d := delayedFrame{port: p.port, isCopy: isCopy, by: line.Send(f.segments, now)}
+	d := delayedFrame{port: p.port, macs: p.macs, isCopy: isCopy, by: line.Send(f.segments, now)}
 
 	first, last := f.segments[0].Wait, f.segments[len(f.segments)-1].Wait
 	hasDrops := slices.ContainsFunc(f.segments, func(s fault.Fate) bool { return s.Verdict != shaper.Arrives })

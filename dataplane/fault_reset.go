@@ -34,7 +34,7 @@ func (f *forwarder) refuse(p *packet) bool {
 		p.port.flows.Refuse(p.ip)
 	}
 	f.drop(p.port, DropFault, p.plan.Count())
-	f.sw.guards.enqueue(refusal{port: p.port, abort: isSegment && !parsed.IsSYN(), byFault: true}, p.ip.Packet)
+	f.sw.guards.enqueue(refusal{port: p.port, macs: p.macs, abort: isSegment && !parsed.IsSYN(), byFault: true}, p.ip.Packet)
 	return true
 }
 
@@ -77,12 +77,13 @@ func (s *Switch) resetProbes(attempt int) (probes []probe) {
 				backends[f.Local] = f.Remote
 			}
 		}
-		for _, f := range e.port.cfg.Sandbox.Connections() {
+		for _, socket := range e.port.cfg.Sandbox.Connections() {
+			f, passes := e.port.outsideFlow(socket)
 			remote := f.Remote
 			if backend, ok := backends[f.Local]; ok && e.net.fib.At(remote.Addr()).vip {
 				remote = backend
 			}
-			if f.Protocol == encap.ProtocolTCP && e.port.has(f.Local.Addr()) && e.net.resets(f.Local, remote) {
+			if f.Protocol == encap.ProtocolTCP && passes && e.net.resets(f.Local, remote) {
 				probes = append(probes, probe{e.port, firewall.Probe(f.Local, f.Remote, attempt)})
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
@@ -26,6 +27,7 @@ const (
 type delayedFrame struct {
 	port    *Port // its sender, or the receiver of a copy
 	isCopy  bool  // of a multicast or broadcast packet
+	macs    ether.Addrs
 	by      *fault.Fault
 	frame   []byte
 	packets int
@@ -201,7 +203,7 @@ func (r *faultRunner) release() time.Time {
 	var batch [releaseBatch]delayedFrame
 	due, next := r.takeDue(batch[:0])
 	for _, d := range due {
-		p := packet{net: r.network(d.port), port: d.port, src: d.port.cfg.MAC, frame: d.frame}
+		p := packet{net: r.network(d.port), port: d.port, src: d.port.cfg.MAC, macs: d.macs, frame: d.frame}
 		if p.net == nil || p.parse() != nil { // parsed before
 			r.drop(d.port, DropNoNetwork, d.packets)
 			continue
@@ -212,7 +214,7 @@ func (r *faultRunner) release() time.Time {
 			continue
 		}
 		p.lookup()
-		if r.permits(&p) {
+		if (!p.to.byMAC || r.checkRouter(&p)) && r.permits(&p) { // the address may have lost its port meanwhile
 			r.nextHop(&p)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/firewall"
@@ -193,10 +194,11 @@ func (f *forwarder) admitted(p *packet) bool {
 // A refusal is a packet whose sender has to be told that it was denied.
 type refusal struct {
 	port    *Port
-	quote   []byte // its start
-	inbound bool   // it was for the port
-	abort   bool   // its receiver is told too
-	byFault bool   // the receiver's node applies the fault too, so a reset needs no repetition
+	macs    ether.Addrs // of a packet from the port
+	quote   []byte      // its start
+	inbound bool        // it was for the port
+	abort   bool        // its receiver is told too
+	byFault bool        // the receiver's node applies the fault too, so a reset needs no repetition
 }
 
 // tell queues the answer to a denied packet, if the action has one and the limits allow it.

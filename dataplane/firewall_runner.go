@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/firewall"
@@ -181,7 +182,7 @@ func (r *guardRunner) answer(f refusal) {
 		r.toPort(f.port, local)
 	}
 	if remote != nil {
-		r.withNetwork(f.port, func(n *network) { r.fromPort(n, f.port, remote) })
+		r.withNetwork(f.port, func(n *network) { r.fromPort(n, f.port, f.macs, remote) })
 	}
 	if remote != nil && f.abort && !f.byFault && len(r.repeated) < maxRepeated {
 		r.repeated = append(r.repeated, repeatedReset{f.port, remote, resetRepeats})
@@ -192,7 +193,7 @@ func (r *guardRunner) repeatResets() {
 	for i := range r.repeated {
 		reset := &r.repeated[i]
 		reset.left--
-		r.withNetwork(reset.port, func(n *network) { r.fromPort(n, reset.port, reset.packet) })
+		r.withNetwork(reset.port, func(n *network) { r.fromPort(n, reset.port, ether.Addrs{}, reset.packet) })
 	}
 	r.repeated = slices.DeleteFunc(r.repeated, func(reset repeatedReset) bool { return reset.left == 0 })
 }
@@ -208,8 +209,8 @@ func (r *guardRunner) toPort(p *Port, packets ...[]byte) {
 }
 
 // fromPort sends an IP packet in a port's name, past its rules.
-func (r *guardRunner) fromPort(n *network, port *Port, b []byte) {
-	p := packet{net: n, port: port, src: port.cfg.MAC, frame: withMeta(b)}
+func (r *guardRunner) fromPort(n *network, port *Port, macs ether.Addrs, b []byte) {
+	p := packet{net: n, port: port, src: port.cfg.MAC, macs: macs, frame: withMeta(b)}
 	if p.parse() != nil {
 		return // the switch made it
 	}

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/flowtrack"
@@ -43,7 +44,7 @@ var started = time.Now()
 
 // allow reports whether src may cause copies now, and counts them.
 func (l *copyLimits) allow(src netip.Addr, copies int) bool {
-	bucket, now := &l[src.As4()[3]], int64(time.Since(started))
+	bucket, now := &l[src.As16()[15]], int64(time.Since(started))
 	for {
 		full := bucket.Load()
 		if full-now > int64(copyBurst) {
@@ -59,6 +60,7 @@ func (l *copyLimits) allow(src netip.Addr, copies int) bool {
 type groupPacket struct {
 	net           *network
 	from          *Port        // nil if it came from the underlay or has waited
+	macs          ether.Addrs  // on a bridge
 	pieces        []unix.Iovec // the first has the metadata and the headers
 	packets, size int          // wire packets, and their bytes
 }
@@ -74,16 +76,21 @@ func (g *groupPacket) header() encap.IP {
 func (f *forwarder) groupPacketOf(p *packet) groupPacket {
 	p.plan.PutHeaderLen(p.frame)
 	f.piece[0] = pkt.Piece(p.data())
-	return groupPacket{net: p.net, from: p.port, pieces: f.piece[:], packets: p.plan.Count(), size: p.plan.WireLen()}
+	g := groupPacket{net: p.net, from: p.port, pieces: f.piece[:], packets: p.plan.Count(), size: p.plan.WireLen()}
+	if p.net.isBridge() {
+		g.macs = ether.Addrs{Dst: groupMAC(p.ip.Dst()), Src: p.macs.Src}
+	}
+	return g
 }
 
 // forwardToGroup checks and forwards a port's packet for a multicast or broadcast address.
 func (f *forwarder) forwardToGroup(p *packet) {
+	p.to = route{group: true}
 	switch {
-	case !p.net.floods(p.ip) || !p.port.hasMulticast():
-		f.drop(p.port, DropMulticast, p.plan.Count())
-	case !p.port.has(p.ip.Src()):
-		f.drop(p.port, DropSpoofed, p.plan.Count())
+	case !p.net.isBridge() && !p.net.floods(p.ip), !p.port.hasMulticast():
+		f.dropMulticast(p)
+	case !f.checkSource(p):
+	case p.net.isBridge() && !f.checkRouter(p):
 	case p.plan.Len() > p.net.mtu:
 		f.drop(p.port, DropTooBig, p.plan.Count())
 	case p.net.hub != nil:
@@ -132,7 +139,7 @@ func (f *forwarder) fanOut(p *packet, to *receivers) {
 			copies++
 		}
 	}
-	if why, ok := f.admitCopies(&g, p.ip.Src(), copies); !ok {
+	if why, ok := f.admitCopies(&g, p.port.cfg.Addrs[0], copies); !ok {
 		f.drop(p.port, why, g.packets)
 		return
 	}
@@ -171,8 +178,16 @@ func (f *forwarder) admitCopies(g *groupPacket, src netip.Addr, copies int) (why
 
 // deliverCopies passes a packet to ports other than its sender, each through its faults and rules.
 func (f *forwarder) deliverCopies(g *groupPacket, ports []*Port) {
+	var routed netip.Addr // the source, unless the sender was given it
+	if g.net.isBridge() && g.from != nil && !g.from.has(g.header().Src()) {
+		routed = g.header().Src()
+	}
 	for _, to := range ports {
-		if to != g.from && (g.net.faults == nil || !f.impairCopy(g, to)) {
+		switch {
+		case to == g.from:
+		case routed.IsValid() && to.trustsOverlayFor(routed):
+			f.drop(g.from, DropSpoofed, g.packets)
+		case g.net.faults == nil || !f.impairCopy(g, to):
 			f.deliverCopy(g, to)
 		}
 	}
@@ -181,7 +196,12 @@ func (f *forwarder) deliverCopies(g *groupPacket, ports []*Port) {
 // impairCopy drops or delays the copy for a port, and returns false if no fault applies to it. A fault that resets
 // only drops: nothing answers multicast with an error (RFC 1122 §3.2.2).
 func (f *forwarder) impairCopy(g *groupPacket, to *Port) bool {
-	line, ok := g.net.faults.LineTo(g.header(), to.cfg.Addrs[0])
+	ip := g.header()
+	from := ip.Src()
+	if g.from != nil {
+		from = g.from.cfg.Addrs[0]
+	}
+	line, ok := g.net.faults.LineBetween(ip, from, to.cfg.Addrs[0], nil)
 	if !ok {
 		return false
 	}
@@ -190,7 +210,7 @@ func (f *forwarder) impairCopy(g *groupPacket, to *Port) bool {
 		f.drop(to, DropFault, g.packets)
 		return true
 	}
-	p := packet{net: g.net, port: to, frame: joinPieces(nil, g.pieces)}
+	p := packet{net: g.net, port: to, macs: g.macs, frame: joinPieces(nil, g.pieces)}
 	_ = p.parse() // parsed before
 	f.sendOnLine(&p, line, true)
 	return true
@@ -201,7 +221,7 @@ func (f *forwarder) deliverCopy(g *groupPacket, to *Port) {
 	switch w := &to.writers[f.shard]; {
 	case !w.admits(g.packets, g.pieces...):
 	case to.stack == nil:
-		f.tunWriter.add(tunWrite{to: w, packets: g.packets, size: g.size}, g.pieces...)
+		f.tunWriter.add(tunWrite{to: w, device: device{macs: g.macs}, packets: g.packets, size: g.size}, g.pieces...)
 	default:
 		w.write(joinPieces(w.scratch, g.pieces), g.packets, g.size)
 	}

@@ -17,7 +17,7 @@ type receivers struct {
 
 // A groupTable has the receivers of the groups of one version of a network.
 type groupTable struct {
-	all     receivers // of broadcasts and 224.0.0.0/24
+	all     receivers // of broadcasts, 224.0.0.0/24 and all groups of IPv6
 	byGroup map[netip.Addr]*receivers
 	others  receivers // of a group without a known member: VTEPs whose groups are unknown
 	static  receivers // the VTEPs outside the cluster
@@ -30,7 +30,7 @@ type groupTable struct {
 
 // receiversOf returns the receivers of a multicast or broadcast address.
 func (t *groupTable) receiversOf(dst netip.Addr) *receivers {
-	if !dst.IsMulticast() || dst.IsLinkLocalMulticast() {
+	if !dst.IsMulticast() || dst.IsLinkLocalMulticast() || dst.Is6() {
 		return &t.all
 	}
 	if r := t.byGroup[dst]; r != nil {

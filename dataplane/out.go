@@ -1,15 +1,11 @@
 package dataplane
 
 import (
-	"cmp"
-	"errors"
 	"math/rand/v2"
 	"net/netip"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
@@ -20,10 +16,11 @@ import (
 
 Functions stand in the order in which a packet passes them:
 
- 1. readPort reads super-packets from a port's queue, and unframe removes Ethernet
+ 1. out_read.go reads super-packets from a port's queue, and unframe removes Ethernet
     headers (ethernet.go). A stack in this process hands its own to [StackPort.Inject].
- 2. forward parses one and checks source, destination and size. Multicast and
-    broadcast go on in multicast.go.
+ 2. forward moves one that is for the outside to the gateway bridge (masquerade.go).
+    forwardPacket parses it and checks source, destination and size (bridge.go).
+    Multicast and broadcast go on in multicast.go.
  3. accept counts it for the flow log, and translate applies NAT to flows to service
     VIPs (package vip).
  4. route applies faults (fault.go) and the rules of ports (firewall.go). nextHop picks
@@ -36,15 +33,17 @@ Functions stand in the order in which a packet passes them:
 // A packet is a super-packet on the outbound path, with the results of all lookups so
 // far. It is on the stack of the function that parses it.
 type packet struct {
-	net   *network
-	port  *Port     // the sender; nil for a packet that waited for an address
-	src   encap.MAC // of the sending endpoint
-	frame []byte    // offload metadata, then the IP packet
-	ip    encap.IP  // in frame
-	plan  pkt.Plan  // how it is split into wire packets
-	to    route     // of its destination
-	known bool      // the network has a route to the destination
-	lane  uint8     // tells the copies of a packet apart, so that each next hop has its own batch
+	net    *network
+	port   *Port       // the sender; nil for a packet that waited for an address
+	src    encap.MAC   // of the sending endpoint
+	macs   ether.Addrs // of its frame, as unframe returns them
+	device entry       // the interface that it has left by, if port is a NAT port
+	frame  []byte      // offload metadata, then the IP packet
+	ip     encap.IP    // in frame
+	plan   pkt.Plan    // how it is split into wire packets
+	to     route       // of its destination
+	known  bool        // the network has a route to the destination
+	lane   uint8       // tells the copies of a packet apart, so that each next hop has its own batch
 }
 
 // parse reads p.frame, which may come from a raw socket.
@@ -63,7 +62,11 @@ func (p *packet) parse() (err error) {
 func (p *packet) data() []byte { return p.frame[:pkt.MetaLen+len(p.ip.Packet)] }
 
 // lookup finds the route to the destination.
-func (p *packet) lookup() { p.to, p.known = p.net.fib.Get(p.ip.Dst()) }
+func (p *packet) lookup() {
+	if p.to, p.known = p.net.fib.Get(p.ip.Dst()); !p.known && p.net.isBridge() {
+		p.lookupByMAC()
+	}
+}
 
 // A forwarder forwards packets from ports of this node. It is for one goroutine at a
 // time.
@@ -97,85 +100,16 @@ func (f *forwarder) flush() {
 	f.copies = 0
 }
 
-// readPort gives a turn to queue i of the port in a slot. The port may have been closed since the
-// event.
-func (w *worker) readPort(slot, i int) {
-	t := w.sw.table.Load()
-	if slot >= len(t.ports) || t.ports[slot].port == nil || i >= len(t.ports[slot].port.queues) {
-		return
-	}
-	e := &t.ports[slot]
-	if w.backlog.isOf(e.port, i) {
-		return // it has its turn in serveBacklog
-	}
-	history := &e.port.writers[w.shard].history
-	before := w.readBytes
-	frames := w.readQueue(e, i, history.firstBatch(), history.expectsOne(w.turn))
-	if frames == 0 {
-		return
-	}
-	history.turn, history.frames, history.bytes = w.turn, frames, w.readBytes-before
-	w.exchange.record(queueID{slot, i}, frames)
-	w.tunWriter.flush()
-}
-
-// readQueue reads queue i of a port, at first batch frames at once, until it is empty or its turn ends. It returns the
-// number of frames. With expectsOne a small frame ends the turn.
-func (w *worker) readQueue(e *entry, i, batch int, expectsOne bool) (packets int) {
-	q := e.port.queues[i]
-	w.tunReader.begin(batch)
-	for sent, copies := 0, w.copies; packets+w.copies-copies < turnPackets && sent < turnBytes && !w.tunReader.full(); {
-		frames, err := w.tunReader.read(q)
-		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
-		bytes, before := 0, w.tunWriter.accepted
-		for _, frame := range frames {
-			if frame = w.unframe(e, frame); frame == nil {
-				continue
-			}
-			if max(sent, bytes, len(frame)) > sparseFrame {
-				w.classify(e.port, frame)
-			}
-			w.forward(e, frame)
-			bytes += len(frame)
-		}
-		wire := bytes - int(w.tunWriter.accepted-before)
-		if bulk(wire, len(frames)) {
-			w.tunWriter.flush() // small packets need not wait for more bulk data
-		}
-		w.tunReader.release(wire, !w.tunWriter.empty())
-		packets += len(frames)
-		sent += wire + (bytes-wire)/localShare
-		w.readBytes += bytes
-		switch {
-		case err != nil:
-			w.stopReading(e, q, err)
-			return packets
-		case expectsOne && packets == 1 && bytes <= maxRequest:
-			return packets
-		case sent >= turnBytes && bulk(wire, len(frames)):
-			w.startBacklog(e.port, i)
-		}
-	}
-	return packets
-}
-
-// stopReading removes a queue whose device no longer exists, for example because its
-// network namespace was removed: epoll would report it for ever. An empty queue stays.
-func (w *worker) stopReading(e *entry, q *tun.Queue, err error) {
-	if !errors.Is(err, unix.EAGAIN) {
-		w.unwatch(q)
-		w.sw.log.Info("a port's device is gone", "port", e.port.cfg.Name, "error", err)
-	}
-}
-
 // forward forwards one super-packet of a port. frame must not change until flush,
 // or until tunWriter is empty.
-func (f *forwarder) forward(e *entry, frame []byte) {
+func (f *forwarder) forward(e *entry, frame []byte, macs ether.Addrs) {
+	p := packet{net: e.net, port: e.port, src: e.port.cfg.MAC, macs: macs, frame: frame}
+	p.divert()
 	if taps := f.sw.taps.Load(); taps != nil {
-		f.forwardTapped(*taps, e, frame)
+		f.forwardTapped(*taps, &p)
 		return
 	}
-	f.forwardPacket(e, frame)
+	f.forwardPacket(&p)
 }
 
 // countIn parses and counts a port's packet. It returns false if it has dropped the packet.
@@ -196,32 +130,38 @@ func (f *forwarder) countIn(p *packet) bool {
 	return err == nil && p.net != nil
 }
 
-func (f *forwarder) forwardPacket(e *entry, frame []byte) {
-	p := packet{net: e.net, port: e.port, src: e.port.cfg.MAC, frame: frame}
-	if !f.countIn(&p) {
+// forwardPacket checks a packet. Each check counts the packets that it drops.
+func (f *forwarder) forwardPacket(p *packet) {
+	if !f.countIn(p) {
+		return
+	}
+	if p.port.masquerade != nil && !f.masquerade(p) {
 		return
 	}
 	if p.port.alias != nil {
-		p.port.alias.Out(frame)
+		p.port.alias.Out(p.frame)
 	}
 	p.lookup()
-	src := p.ip.Src()
 	switch {
 	case p.to.group || isGroup(p.ip.Dst()):
-		f.forwardToGroup(&p)
-	case !p.port.has(src) && !p.port.mayBorrow(p.net, src):
-		f.drop(p.port, DropSpoofed, p.plan.Count())
+		f.forwardToGroup(p)
+	case !f.checkSource(p):
+	case p.to.byMAC && !f.checkRouter(p):
 	case p.plan.Len() > p.net.mtu && !p.net.isUplink(p.port):
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, p.net.mtu)
 	default:
-		f.accept(&p)
+		f.accept(p)
 	}
 }
 
 // accept passes on a packet that its port may send. The flow log sees it before NAT.
 func (f *forwarder) accept(p *packet) {
-	p.port.cfg.Meter.Out(p.ip.Packet)
+	if p.to.byMAC {
+		p.port.cfg.Meter.OutVia(p.ip.Packet, p.to.port.cfg.Addrs[0])
+	} else {
+		p.port.cfg.Meter.Out(p.ip.Packet)
+	}
 	f.streaming = f.streaming || len(p.ip.Packet) > maxRequest || !hasData(&p.ip)
 	f.dispatch(p)
 }
@@ -301,9 +241,12 @@ func (f *forwarder) route(p *packet) {
 func (f *forwarder) nextHop(p *packet) {
 	switch {
 	case p.net.star && p.port != p.net.hub:
+		p.noteProtocol()
 		f.sendToHub(p)
 	case p.to.port != nil && p.to.port.stack != nil && p.port.stack != nil:
 		f.sendToStack(p)
+	case p.to.port != nil && p.to.port.masquerade != nil:
+		f.sendToNAT(p)
 	case p.to.port != nil:
 		f.sendToPort(p)
 	case p.to.via.vtep != nil:
@@ -318,7 +261,7 @@ func (f *forwarder) nextHop(p *packet) {
 	case p.known:
 		f.drop(p.port, DropNoEndpoint, p.plan.Count())
 	case !p.net.snap.Contains(p.ip.Dst()):
-		f.drop(p.port, DropNoRoute, p.plan.Count())
+		f.dropUnrouted(p)
 	case p.net.hub != nil:
 		f.sendToHub(p)
 	default:
@@ -337,7 +280,11 @@ func (f *forwarder) sendToPort(p *packet) {
 		}
 		return
 	}
-	f.tunWriter.send(w, p.data(), &p.ip, p.plan.Count(), p.plan.WireLen())
+	macs := ether.Addrs{Src: p.macs.Src}
+	if p.to.byMAC {
+		macs.Dst = p.to.mac
+	}
+	f.tunWriter.send(w, macs, p.data(), &p.ip, p.plan.Count(), p.plan.WireLen())
 }
 
 // sendToHub delivers to the hub, the only port that the other ports of a star network

@@ -44,13 +44,19 @@ func (p *path) setMTULocked(datagram int) {
 // tooBigForPath handles a packet that fits its network but not the path to its next hop, as a
 // router would: it fragments the packet if that is allowed, and tells the sender otherwise.
 func (f *forwarder) tooBigForPath(p *packet, mtu int) {
-	// The fragments of earlier releases' stacks have DF too, and must keep their ID.
-	atomic := !p.ip.Is6() && !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment()
-	if p.ip.Is6() || atomic && !p.to.group && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
+	if p.ip.Is6() || p.isAtomic() && !p.to.group && !p.tooBigBySealing(mtu) && f.insistsOnDF(p) {
 		f.drop(p.port, DropTooBig, p.plan.Count())
 		f.tx.sendTooBig(p.net, p.port, p.ip, mtu)
 		return
 	}
+	f.fragment(p, mtu)
+}
+
+// isAtomic reports whether an IPv4 packet is whole and has DF. The fragments of earlier releases' stacks have DF too.
+func (p *packet) isAtomic() bool { return !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment() }
+
+// fragment sends an IPv4 packet in fragments of up to mtu bytes.
+func (f *forwarder) fragment(p *packet, mtu int) {
 	if need := p.plan.Len() + pkt.MetaLen + mtu; len(f.fragments) < need {
 		f.fragments = make([]byte, need)
 	}
@@ -59,7 +65,7 @@ func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 	p.net.ledgers[f.shard].consumed.add(p.plan.Count(), p.plan.WireLen())
 	for i := range p.plan.Count() {
 		n := p.plan.Put(whole, nil, 0, i, i+1)
-		if atomic { // its ID need not be unique (RFC 6864)
+		if p.isAtomic() { // its ID need not be unique (RFC 6864)
 			f.fragmentID++
 			encap.IPv4(whole).SetID(f.fragmentID)
 		}
@@ -92,6 +98,9 @@ func (f *forwarder) sendFragment(p *packet) {
 	switch {
 	case p.parse() != nil:
 		l.drop(DropMalformed, 1)
+	case p.to.port != nil:
+		f.sendToPort(p)
+		f.tunWriter.flush() // the next fragment takes its memory
 	case p.to.via.node != nil:
 		f.sendSealed(p)
 	default:

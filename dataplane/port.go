@@ -21,6 +21,7 @@ import (
 	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/igmp"
+	"github.com/ovnd/ovnd/internal/lan"
 )
 
 // PortConfig describes a port: one sandbox's device on one network.
@@ -28,7 +29,7 @@ type PortConfig struct {
 	NetworkID  string
 	EndpointID string
 	Name       string       // of the endpoint, for Stats
-	Addrs      []netip.Addr // the only source addresses that it may use
+	Addrs      []netip.Addr // the source addresses that it was given
 	MAC        encap.MAC    // on the wire, and of an Ethernet device
 	Queues     []*os.File   // of the device, as packages tun and veth make them
 	MTU        int          // bytes; of the device, for Stats
@@ -42,17 +43,24 @@ type PortConfig struct {
 	Meter *meter.Meter
 	// Sandbox tells faults what lies behind the port. It may be nil, and is for the node: its type is internal.
 	Sandbox fault.Sandbox
+	// Host has the sandbox's privileges on bridges. It may be nil, and is for the node too.
+	Host *lan.Host
+	// Exit makes the gateway of the port's network lead to the outside, if it has a NAT port: see [Switch.AddNATPort].
+	Exit lan.Exit[*Port]
+	// DerivedAddrs are further addresses of an Ethernet device on a bridge, such as the link-local one. Stats omits them.
+	DerivedAddrs []netip.Addr
 }
 
-// A Port is a device that the switch reads and writes, or the switch's end of a
-// stack port.
+// A Port is a device that the switch reads and writes, the switch's end of a
+// stack port, or a NAT port.
 type Port struct {
 	sw      *Switch
 	cfg     PortConfig
 	slot    int
+	added   time.Time
 	queues  []*tun.Queue
 	stack   *stackEnd             // nil for a device
-	flows   *vip.Table            // NAT of flows to VIPs; nil for a stack
+	flows   *vip.Table            // NAT of flows to VIPs; nil without a device
 	alias   *vip.Alias            // nil without PortConfig.Alias
 	guard   atomic.Pointer[guard] // nil: it has no rules
 	writers []portWriter          // by shard
@@ -60,6 +68,8 @@ type Port struct {
 	drops   [numDrops]atomic.Uint64
 	account *account
 	groups  igmp.Host
+
+	masquerade *masquerade // nil unless it is a NAT port: masquerade.go
 
 	ethernet  bool                      // the device has frames: ethernet.go
 	deviceMAC atomic.Pointer[encap.MAC] // of such a device
@@ -71,7 +81,7 @@ type Port struct {
 // A portWriter writes to a port for one goroutine.
 type portWriter struct {
 	*Port
-	queue     *tun.Queue  // nil for a stack port, which has scratch
+	queue     *tun.Queue  // nil without a device
 	shard     int         // index of its counters
 	tunWriter *tunWriter  // nil for goroutines that do not receive datagrams of other nodes
 	forwarder *forwarder  // likewise
@@ -80,7 +90,7 @@ type portWriter struct {
 
 	// For an Ethernet device.
 	lastSender sender
-	header     ether.Header  // memory of writeDevice
+	header     ether.Header  // memory of writeWhole
 	framed     [2]unix.Iovec // likewise
 
 	toobig, unreachable icmpLimit
@@ -145,10 +155,10 @@ func (s *Switch) insertLocked(p *Port) {
 		p.slot = len(s.ports)
 		s.ports = append(s.ports, nil)
 	}
-	s.ports[p.slot] = p
+	s.ports[p.slot], p.added = p, time.Now()
 	p.account = s.accountLocked(p.cfg.NetworkID)
 	p.traffic = make([]traffic, len(s.epochs))
-	if p.stack == nil {
+	if len(p.queues) > 0 {
 		p.flows = s.vips.tables.Restore(p, p.cfg.EndpointID)
 	}
 	for w := range s.epochs {
@@ -156,7 +166,7 @@ func (s *Switch) insertLocked(p *Port) {
 		if f := s.receiver(w); f != nil {
 			writer.tunWriter, writer.forwarder = f.tunWriter, f
 		}
-		if p.stack == nil {
+		if len(p.queues) > 0 {
 			writer.queue = p.queues[s.queueOf(p, w)]
 		} else {
 			writer.scratch = s.scratch(w)
@@ -201,6 +211,7 @@ func (s *Switch) removeLocked(p *Port) {
 	s.publishLocked(p.cfg.NetworkID)
 	s.waitForReaders()
 	p.closeFlows()
+	p.account.learnedMACs.Forget(p)
 	p.dropHeld(p.guard.Load())
 	s.delayed.dropFrom(p)
 	if !p.isInfrastructure() {
@@ -246,14 +257,16 @@ func (p *Port) closeQueues() error {
 }
 
 // has reports whether a is an address of the port.
-func (p *Port) has(a netip.Addr) bool { return slices.Contains(p.cfg.Addrs, a) }
+func (p *Port) has(a netip.Addr) bool {
+	return slices.Contains(p.cfg.Addrs, a) || slices.Contains(p.cfg.DerivedAddrs, a)
+}
 
 // WriteSuper implements [pkt.Writer].
 func (w *portWriter) WriteSuper(pieces []unix.Iovec, packets, size int) {
 	if !w.admits(packets, pieces...) {
 		return
 	}
-	if w.queue == nil {
+	if w.stack != nil {
 		if len(pieces) > 1 || !w.forwardRewritten(unsafeBytes(&pieces[0]), packets, size) {
 			w.write(joinPieces(w.scratch, pieces), packets, size)
 		}
@@ -264,7 +277,7 @@ func (w *portWriter) WriteSuper(pieces []unix.Iovec, packets, size int) {
 
 // write writes one super-packet in one piece, behind its metadata.
 func (w *portWriter) write(frame []byte, packets, size int) {
-	if w.queue == nil {
+	if w.stack != nil {
 		w.count(nil, packets, size) // first, since the stack may answer at once
 		w.cfg.Meter.In(frame[pkt.MetaLen:])
 		if w.sw.taps.Load() != nil {
@@ -273,14 +286,37 @@ func (w *portWriter) write(frame []byte, packets, size int) {
 		w.deliverToStack(frame, packets)
 		return
 	}
-	if !w.translate(frame, packets, size) {
+	to, ok := w.deviceFor(frame, ether.Addrs{}, packets, size)
+	if !ok {
 		return
 	}
-	err := w.writeDevice(frame)
+	err := to.writeWhole(frame)
 	w.count(err, packets, size)
 	if w.sw.taps.Load() != nil {
 		w.tap(err, frame)
 	}
+}
+
+// A device is the Ethernet or TUN device that gets a super-packet, with the MACs of its frame. Those that are zero
+// follow from the IP addresses.
+type device struct {
+	*portWriter
+	macs ether.Addrs
+}
+
+// deviceFor applies NAT to a packet for the port's sandbox, and returns the device to write it to. ok is false if the
+// packet was consumed or dropped.
+func (w *portWriter) deviceFor(frame []byte, macs ether.Addrs, packets, size int) (to device, ok bool) {
+	if !w.translate(frame, packets, size) {
+		return to, false
+	}
+	if w.masquerade == nil {
+		return device{w, macs}, true
+	}
+	if to = w.unmasquerade(frame); to.portWriter == nil {
+		w.count(unix.ENETDOWN, packets, size)
+	}
+	return to, to.portWriter != nil
 }
 
 // translate applies NAT to a packet for the port's sandbox, whose headers are in

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
@@ -155,7 +156,7 @@ func (s *Switch) mayAddLocked(p *Port) error {
 func (p *StackPort) Inject(frames [][]byte) {
 	p.inject(func(f *forwarder, e *entry) {
 		for _, frame := range frames {
-			f.forward(e, frame)
+			f.forward(e, frame, ether.Addrs{})
 		}
 	})
 }
@@ -209,7 +210,7 @@ func (w *portWriter) forwardRewritten(frame []byte, packets, size int) bool {
 		return false
 	}
 	w.count(nil, packets, size)
-	w.forwarder.forward(e, frame)
+	w.forwarder.forward(e, frame, ether.Addrs{})
 	return true
 }
 

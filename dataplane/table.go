@@ -8,6 +8,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -16,7 +17,8 @@ type table struct {
 	networks map[string]*network    // by ID
 	byVNI    map[encap.VNI]*network // plain networks
 	sealed   map[encap.VNI]*network // encrypted networks
-	ports    []entry                // by slot; a free slot has no port
+	bridges  []*network
+	ports    []entry // by slot; a free slot has no port
 
 	paths       map[netip.Addr]*path // by VTEP
 	pathsByNode map[string]*path     // by node ID
@@ -42,6 +44,9 @@ type network struct {
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
 	fib directory.Map[netip.Addr, route] // routes by inner address
+	// byMAC has the Ethernet ports of a bridge, by the MACs that they were given.
+	byMAC      map[encap.MAC]*Port
+	gatewayMAC encap.MAC // for both families
 	// groups is nil unless the network has multicast.
 	groups *groupTable
 	// faults is nil unless an endpoint of the network is at an end of a fault.
@@ -71,6 +76,7 @@ type route struct {
 	via   nextHop
 	mac   encap.MAC
 	group bool // the broadcast address of a subnet, or the route of a copy
+	byMAC bool // no port of the bridge was given the address
 	vip   bool // a service's address, which every node has
 	// awaitsKey is set instead of via while it is not known whether the address's node can seal.
 	awaitsKey bool
@@ -93,13 +99,14 @@ type plainPeer struct {
 // An account contains the data that all versions of a network share: counters, learned
 // addresses and waiting packets.
 type account struct {
-	ledgers    []ledger // by shard
-	neighbours neighbours
-	unclaimed  pendingSession // packets whose source gossip has not announced yet
-	keyless    pendingSession // packets for a node whose key gossip has not brought yet
-	early      pendingSession // packets for an address that a young network may still learn
-	held       atomic.Int64   // wire packets that wait for a session, for gossip or for a fault
-	copyLimits copyLimits
+	ledgers     []ledger // by shard
+	neighbours  neighbours
+	unclaimed   pendingSession // packets whose source gossip has not announced yet
+	keyless     pendingSession // packets for a node whose key gossip has not brought yet
+	early       pendingSession // packets for an address that a young network may still learn
+	held        atomic.Int64   // wire packets that wait for a session, for gossip or for a fault
+	copyLimits  copyLimits
+	learnedMACs lan.MACs[*Port] // of a bridge
 }
 
 // queued returns the number of waiting wire packets.
@@ -108,6 +115,9 @@ func (a *account) queued() int { return a.neighbours.queued() + int(a.held.Load(
 // add adds n to a table that is being built.
 func (t *table) add(n *network) {
 	t.networks[n.snap.ID] = n
+	if n.isBridge() {
+		t.bridges = append(t.bridges, n)
+	}
 	switch {
 	case n.star:
 	case n.snap.Encrypted:

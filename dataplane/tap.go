@@ -179,23 +179,23 @@ func (t *Tap) add(p TappedPacket, ipAt int, pieces ...[]byte) {
 
 // forwardTapped forwards one super-packet from a port, and copies it to taps together
 // with the result.
-func (f *forwarder) forwardTapped(taps []*Tap, e *entry, frame []byte) {
-	wanted := slices.ContainsFunc(taps, func(t *Tap) bool { return t.wantsPort(e.port) })
-	if !wanted || len(frame) < pkt.MetaLen {
-		f.forwardPacket(e, frame)
+func (f *forwarder) forwardTapped(taps []*Tap, p *packet) {
+	wanted := slices.ContainsFunc(taps, func(t *Tap) bool { return t.wantsPort(p.port) })
+	if !wanted || len(p.frame) < pkt.MetaLen {
+		f.forwardPacket(p)
 		return
 	}
-	frame, was := slices.Clone(frame), frame // NAT may change the packet
+	sent := slices.Clone(p.frame[pkt.MetaLen:]) // NAT may change the packet
 	f.dropped = numDrops
-	f.forwardPacket(e, was)
-	p := tappedAt(e.port, true)
+	f.forwardPacket(p)
+	tapped := tappedAt(p.port, true)
 	if f.dropped != numDrops {
-		p.Drop = f.dropped.String()
+		tapped.Drop = f.dropped.String()
 	}
 	f.dropped = numDrops // a balancer may have sent this one on for another
 	for _, t := range taps {
-		if t.wantsPort(e.port) {
-			t.add(p, 0, frame[pkt.MetaLen:])
+		if t.wantsPort(p.port) {
+			t.add(tapped, 0, sent)
 		}
 	}
 }

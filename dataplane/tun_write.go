@@ -38,10 +38,17 @@ type tunWriter struct {
 // A tunWrite is one super-packet for a device.
 type tunWrite struct {
 	to      *portWriter
+	device  device // has only its MACs until translate
 	pieces  []unix.Iovec
 	ip      encap.IP // zero if it came from the underlay
 	packets int
 	size    int // bytes of all wire packets
+}
+
+// translate applies NAT and finds the device. It returns false if nothing is left to write.
+func (w *tunWrite) translate() (ok bool) {
+	w.device, ok = w.to.deviceFor(unsafeBytes(&w.pieces[0]), w.device.macs, w.packets, w.size)
+	return ok
 }
 
 func newTUNWriter(ring *uring.Ring) *tunWriter {
@@ -53,18 +60,18 @@ func newTUNWriter(ring *uring.Ring) *tunWriter {
 
 // send queues a super-packet of a port of this node. frame, metadata and ip, must
 // not change until flush.
-func (t *tunWriter) send(to *portWriter, frame []byte, ip *encap.IP, packets, size int) {
+func (t *tunWriter) send(to *portWriter, macs ether.Addrs, frame []byte, ip *encap.IP, packets, size int) {
 	t.accepted += uint64(len(frame))
 	piece := pkt.Piece(frame)
 	if n := len(t.queued); n > 0 {
-		if last := &t.queued[n-1]; last.to == to && pkt.Supersedes(ip, &last.ip) {
+		if last := &t.queued[n-1]; last.to == to && last.device.macs == macs && pkt.Supersedes(ip, &last.ip) {
 			last.pieces[0], last.ip = piece, *ip
 			last.packets += packets
 			last.size += size
 			return
 		}
 	}
-	t.add(tunWrite{to: to, ip: *ip, packets: packets, size: size}, piece)
+	t.add(tunWrite{to: to, device: device{macs: macs}, ip: *ip, packets: packets, size: size}, piece)
 }
 
 // add queues a super-packet in pieces, whose bytes must not change until flush.
@@ -97,8 +104,8 @@ func (t *tunWriter) flush() {
 
 // writeOne writes one super-packet.
 func (t *tunWriter) writeOne(w *tunWrite) {
-	if w.to.translate(unsafeBytes(&w.pieces[0]), w.packets, w.size) {
-		w.to.settle(writeSuper(w.to.queue, t.forDevice(w, 0)), w.pieces, w.packets, w.size)
+	if w.translate() {
+		w.settle(writeSuper(w.device.queue, t.forDevice(w, 0)))
 	}
 }
 
@@ -107,11 +114,11 @@ func (t *tunWriter) forDevice(w *tunWrite, i int) []unix.Iovec {
 	if i == 0 {
 		t.framed = t.framed[:0]
 	}
-	if !w.to.ethernet {
+	if !w.device.ethernet {
 		return w.pieces
 	}
 	at := len(t.framed)
-	t.framed = w.to.appendFrame(t.framed, &t.headers[i], w.pieces...)
+	t.framed = w.device.appendFrame(t.framed, &t.headers[i], w.pieces...)
 	return t.framed[at:]
 }
 
@@ -119,8 +126,8 @@ func (t *tunWriter) forDevice(w *tunWrite, i int) []unix.Iovec {
 func (t *tunWriter) writeBatch(some []tunWrite) {
 	written := some[:0]
 	for _, w := range some {
-		if w.to.translate(unsafeBytes(&w.pieces[0]), w.packets, w.size) {
-			t.ring.PrepWritev(w.to.queue.FD(), t.forDevice(&w, len(written)))
+		if w.translate() {
+			t.ring.PrepWritev(w.device.queue.FD(), t.forDevice(&w, len(written)))
 			written = append(written, w)
 		}
 	}
@@ -130,9 +137,9 @@ func (t *tunWriter) writeBatch(some []tunWrite) {
 			t.ring = nil
 		}
 		if err != nil { // the ring may have failed, for lack of memory for example
-			err = writeSuper(w.to.queue, t.forDevice(w, 0))
+			err = writeSuper(w.device.queue, t.forDevice(w, 0))
 		}
-		w.to.settle(err, w.pieces, w.packets, w.size)
+		w.settle(err)
 	}
 }
 
@@ -142,22 +149,23 @@ var writeSuper = (*tun.Queue).Writev
 // settle accounts for a write that returned err. Some kernels refuse super-packets with
 // EINVAL if the last wire packet is small (see [tun.RefusesSuperPackets]). Then settle
 // writes the wire packets one by one.
-func (w *portWriter) settle(err error, pieces []unix.Iovec, packets, size int) {
+func (w *tunWrite) settle(err error) {
+	packets, size := w.packets, w.size
 	if errors.Is(err, unix.EINVAL) {
 		var sent, bytes int
-		sent, bytes, err = w.writeSplit(pieces)
-		w.count(nil, sent, bytes)
+		sent, bytes, err = w.device.writeSplit(w.pieces)
+		w.to.count(nil, sent, bytes)
 		packets, size = packets-sent, size-bytes
 	}
 	if packets > 0 {
-		w.count(err, packets, size)
+		w.to.count(err, packets, size)
 	}
-	w.tapPieces(err, pieces)
+	w.to.tapPieces(err, w.pieces)
 }
 
 // writeSplit writes the wire packets of a super-packet until one is refused. It
 // returns the number and the size in bytes of those that were written.
-func (w *portWriter) writeSplit(pieces []unix.Iovec) (packets, size int, err error) {
+func (d device) writeSplit(pieces []unix.Iovec) (packets, size int, err error) {
 	whole := largeFrames.Get().(*[pkt.MetaLen + pkt.MaxIP]byte)
 	defer largeFrames.Put(whole)
 	p := packet{frame: joinPieces(whole[:0], pieces)}
@@ -168,7 +176,7 @@ func (w *portWriter) writeSplit(pieces []unix.Iovec) (packets, size int, err err
 	defer largeFrames.Put(single)
 	for i := range p.plan.Count() {
 		n := p.plan.Put(single[:], make([]byte, pkt.MetaLen), 0, i, i+1) // metadata of a complete packet: zeros
-		if err := w.writeDevice(single[:n]); err != nil {
+		if err := d.writeWhole(single[:n]); err != nil {
 			return packets, size, err
 		}
 		packets++

@@ -39,8 +39,10 @@ type EgressConfig struct {
 	Send    func(frames [][]byte) // as in [NewLink]
 
 	// HostLoopback makes the host's loopback address reachable at the gateway's.
-	// Otherwise the gateway refuses connections.
 	HostLoopback bool
+	// Machine returns the host's address to which a port of the gateway leads without HostLoopback. If it is nil or
+	// returns the zero Addr, the gateway refuses the connection. It is called like Refuse.
+	Machine func(protocol uint8, port uint16) netip.Addr
 	// Refuse reports whether sandboxes must not reach an address. Nil refuses none, but
 	// some addresses are always refused, see [Egress.Permits]. It is called from the
 	// switch's workers for each new connection and flow.
@@ -168,6 +170,11 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 		return nil, err
 	}
 	e.target, e.isRouter = e.Permits, true
+	e.refused = func(to netip.AddrPort) {
+		if e.isGateway(to.Addr()) && !cfg.HostLoopback { // the server may listen on 127.0.0.1 alone
+			e.logRefusal(to)
+		}
+	}
 	if err := e.answerForAll(); err != nil {
 		e.loop.stop()
 		return nil, fmt.Errorf("egress: %w", err)
@@ -357,6 +364,10 @@ func (e *Egress) shortage(to netip.AddrPort, err error) {
 // now and then.
 func (e *Egress) refuse(to netip.AddrPort) {
 	e.counters.refused.Add(1)
+	e.logRefusal(to)
+}
+
+func (e *Egress) logRefusal(to netip.AddrPort) {
 	e.refusal.Do(func() {
 		reason := "tasks reach neither networks that they have not joined, nor loopback, multicast and reserved addresses"
 		switch {
@@ -377,6 +388,10 @@ func (e *Egress) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, boo
 	a := to.Addr().Unmap()
 	if protocol == encap.ProtocolUDP && to.Port() == e.cfg.VXLANPort {
 		return to, false
+	}
+	if e.isGateway(a) && !e.cfg.HostLoopback && e.cfg.Machine != nil {
+		machine := e.cfg.Machine(protocol, to.Port())
+		return netip.AddrPortFrom(machine, to.Port()), machine.IsValid()
 	}
 	if e.isGateway(a) {
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
@@ -401,5 +416,5 @@ func (e *Egress) isOutside(a netip.Addr) bool {
 		}
 	}
 	return a.IsValid() && a.Zone() == "" && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !ip6.MayBeMetadata(a) &&
-		!e.inSubnet(a) && !e.cfg.Refuse(a)
+		!e.inSubnet(a) && !ip6.IsOnBridge(a) && !e.cfg.Refuse(a)
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"net/netip"
+	"slices"
 	"sync"
 
 	"github.com/ovnd/ovnd/internal/aligned"
@@ -19,6 +21,37 @@ type HostPorts struct {
 	mu            sync.Mutex
 	wanted        map[portKey]int
 	fallbackPorts map[portKey]*hostPort // by their own port
+	listening     sync.Map              // *hostPort, by its listenKey
+}
+
+// A listenKey is an open port with the first of its addresses.
+type listenKey struct {
+	portKey
+	addr netip.Addr
+}
+
+func (h *hostPort) listenKey() listenKey {
+	k := listenKey{portKey: portKey{h.number, h.port.Protocol}}
+	if len(h.addrs) > 0 {
+		k.addr = h.addrs[0]
+	}
+	return k
+}
+
+// Serves reports whether a port is open that was published on exactly these addresses. There must be at least one.
+func (t *HostPorts) Serves(protocol directory.Protocol, number uint16, addrs []netip.Addr) bool {
+	value, _ := t.listening.Load(listenKey{portKey{number, protocol}, addrs[0]})
+	h, ok := value.(*hostPort)
+	return ok && !h.displaced.Load() && slices.Equal(h.addrs, addrs)
+}
+
+// listen opens a port at cfg.number.
+func (t *HostPorts) listen(cfg hostPortConfig) (*hostPort, error) {
+	h, err := newHostPort(cfg)
+	if err == nil {
+		t.listening.Store(h.listenKey(), h)
+	}
+	return h, err
 }
 
 // want reserves a port against fallback ports, and closes a fallback port that uses it. Call
@@ -55,7 +88,7 @@ func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, erro
 		return nil, nil
 	}
 	cfg.number = cfg.port.Published
-	h, err := newHostPort(cfg)
+	h, err := t.listen(cfg)
 	if err == nil || !errors.Is(err, fs.ErrPermission) {
 		return h, err
 	}
@@ -71,7 +104,7 @@ func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, erro
 			continue
 		}
 		cfg.number = number
-		if h, fallbackPortErr := newHostPort(cfg); fallbackPortErr == nil {
+		if h, fallbackPortErr := t.listen(cfg); fallbackPortErr == nil {
 			t.fallbackPorts[key] = h
 			return h, nil
 		}
@@ -81,6 +114,7 @@ func (t *HostPorts) open(cfg hostPortConfig, current *hostPort) (*hostPort, erro
 
 // close closes a port that open returned. Its connections continue.
 func (t *HostPorts) close(h *hostPort) {
+	t.listening.CompareAndDelete(h.listenKey(), h)
 	h.close()
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -63,6 +63,10 @@ func AddInterface(pid int, in Interface) ([]*os.File, error) {
 // addresses and routes that they shall have. Connections over IPv4 go on.
 func UpdateAddrs(pid int, all []Interface) error { return attach.UpdateAddrs(pid, all) }
 
+// MoveDefaultRoute is like [UpdateAddrs], and also moves the default route to the interface that leads out and is not on
+// standby. A default route that the sandbox has set itself stays.
+func MoveDefaultRoute(pid int, all []Interface) error { return attach.MoveDefaultRoute(pid, all) }
+
 // RemoveInterface removes an interface from the network of a running sandbox, if it is there.
 func RemoveInterface(pid int, name string) error {
 	return attach.RemoveInterface(pid, name)

@@ -22,7 +22,7 @@ func NetworkFromAPI(n *swarmapi.Network) (Network, error) {
 	if n == nil || n.DriverState == nil || n.IPAM == nil {
 		return Network{}, fmt.Errorf("the swarm has not allocated the network yet")
 	}
-	n = ShowMulticast(n)
+	n = ShowOptions(n)
 	nw := Network{
 		ID:         n.ID,
 		Name:       n.Spec.Annotations.Name,

@@ -46,8 +46,12 @@ func (p *packet) addrs() (at, size int) {
 
 // checksumField returns the offset of the checksum in a transport header.
 func checksumField(protocol uint8) int {
-	if protocol == encap.ProtocolTCP {
+	const icmpChecksumOffset = 2
+	switch protocol {
+	case encap.ProtocolTCP:
 		return encap.TCPChecksumOffset
+	case encap.ProtocolICMPv6:
+		return icmpChecksumOffset
 	}
 	return encap.UDPChecksumOffset
 }

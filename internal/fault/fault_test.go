@@ -102,7 +102,7 @@ func tableOf(faults ...*Fault) *Table {
 		snap.Endpoints = snap.Endpoints.With(ep.Addr, ep)
 	}
 	snap.Services, snap.VIPs = directory.Services(snap.Endpoints)
-	return NewTable(faults, snap, map[netip.Addr]Names{at("late.1:0").Addr(): NamesOf("late.1"+taskID, "")})
+	return NewTable(faults, snap, map[netip.Addr]Names{at("late.1:0").Addr(): NamesOf("late.1"+taskID, "")}, nil)
 }
 
 // byClientPort is a balancer that leads the client's port 1 to db.1 and port 2 to db.2, and knows no other flow.

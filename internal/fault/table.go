@@ -46,7 +46,7 @@ type member struct {
 	addr    netip.Addr // of a VIP: that of its only backend, or zero
 	name    string     // empty for a host
 	at      [][2]End   // by fault and end: the targets that mean it; nil: none
-	sandbox Sandbox    // only on the gateway bridge
+	sandbox Sandbox    // nil on other nodes
 	isVIP   bool
 	isHost  bool
 }
@@ -62,17 +62,17 @@ func newTable(faults []*Fault) *Table {
 }
 
 // NewTable returns the table of at most [Max] faults, or nil if they have no end on the network. ports has the names
-// of this node's endpoints, which may send before the snapshot has them.
-func NewTable(faults []*Fault, snap *directory.Snapshot, ports map[netip.Addr]Names) *Table {
+// of this node's endpoints, which may send before the snapshot has them. sandboxes has what lies behind them.
+func NewTable(faults []*Fault, snap *directory.Snapshot, ports map[netip.Addr]Names, sandboxes map[netip.Addr]Sandbox) *Table {
 	t := newTable(faults)
 	for addr, ep := range snap.Endpoints.All() {
 		if ep.Kind == directory.Task {
-			t.add(addr, NamesOf(ep.Name, ServiceAt(ep)), nil)
+			t.add(addr, NamesOf(ep.Name, ServiceAt(ep)), sandboxes[addr])
 		}
 	}
 	for addr, names := range ports {
 		if snap.Endpoints.At(addr) == nil {
-			t.add(addr, names, nil)
+			t.add(addr, names, sandboxes[addr])
 		}
 	}
 	if len(t.members) == 0 {
@@ -215,16 +215,7 @@ func (l Line) all(yield func(*Fault) bool) {
 
 // LineOf returns the line of a packet after NAT. ok is false if no fault applies. balancer may be nil.
 func (t *Table) LineOf(ip encap.IP, balancer Balancer) (l Line, ok bool) {
-	return t.line(ip, ip.Dst(), balancer)
-}
-
-// LineTo is like LineOf for one receiver of a multicast or broadcast packet, whose end may be missing.
-func (t *Table) LineTo(ip encap.IP, receiver netip.Addr) (l Line, ok bool) {
-	return t.line(ip, receiver, nil)
-}
-
-func (t *Table) line(ip encap.IP, to netip.Addr, balancer Balancer) (l Line, ok bool) {
-	src, dst, ok := t.membersAt(ip.Src(), to)
+	src, dst, ok := t.membersAt(ip.Src(), ip.Dst())
 	if !ok {
 		return l, false
 	}
@@ -244,6 +235,44 @@ func (t *Table) line(ip encap.IP, to netip.Addr, balancer Balancer) (l Line, ok 
 	}
 	l.table, l.pair = t, pair{src.lineName(), dst.lineName()}
 	return l, true
+}
+
+// LineBetween is like LineOf for a packet between two endpoints, whatever its own addresses: one that a router sends or
+// gets, or a copy of a multicast packet. Its end may be missing. The faults to hosts outside apply too, for the addresses
+// that isOutside accepts. That may be nil.
+func (t *Table) LineBetween(ip encap.IP, from, to netip.Addr, isOutside func(netip.Addr) bool) (l Line, ok bool) {
+	src, dst := t.members[from], t.members[to]
+	if src.at == nil && dst.at == nil {
+		return l, false
+	}
+	f := t.flowOf(&flowtrack.Parsed{IP: ip})
+	add := func(a, b *member) {
+		if faults := t.match(f, a, b); faults != 0 {
+			l = Line{table: t, pair: pair{a.lineName(), b.lineName()}, faults: l.faults | faults}
+		}
+	}
+	if isOutside != nil && ip.Dst() != to && isOutside(ip.Dst()) {
+		add(&src, &member{addr: ip.Dst(), isHost: true})
+	}
+	if isOutside != nil && ip.Src() != from && isOutside(ip.Src()) {
+		add(&member{addr: ip.Src(), isHost: true}, &dst)
+	}
+	add(&src, &dst)
+	return l, l.faults != 0
+}
+
+// Cuts reports whether a fault cuts all packets from one endpoint to another. t may be nil.
+func (t *Table) Cuts(from, to netip.Addr) bool {
+	if t == nil {
+		return false
+	}
+	src, dst := t.members[from], t.members[to]
+	for f := range (Line{table: t, faults: t.match(flow{}, &src, &dst)}).all {
+		if f.Cut {
+			return true
+		}
+	}
+	return false
 }
 
 // lineName returns the member's half of a [pair].

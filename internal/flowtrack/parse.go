@@ -123,10 +123,14 @@ func (p *Parsed) IsUnreachable() bool {
 
 // Quoted returns the TCP or UDP packet that an ICMP error quotes. It has a key, but may end after its ports.
 func (p *Parsed) Quoted() (q Parsed, ok bool) {
-	if !p.IsICMPError() || !q.Parse(p.Payload()[ICMPHeaderLen:]) {
-		return q, false
-	}
-	return q, q.Is6() == p.Is6() && q.startsWithPorts()
+	q, ok = p.QuotedIP()
+	return q, ok && q.startsWithPorts()
+}
+
+// QuotedIP is like Quoted for a packet of any protocol. It may end after its IP header.
+func (p *Parsed) QuotedIP() (q Parsed, ok bool) {
+	ok = p.IsICMPError() && q.Parse(p.Payload()[ICMPHeaderLen:]) && q.Is6() == p.Is6()
+	return q, ok
 }
 
 // startsWithPorts is like HasPorts, but needs nothing of the header after them.

@@ -72,10 +72,11 @@ type ExitStatus = Exit
 type ContainerNetwork struct {
 	Name, NetworkID, EndpointID string
 	// Addr with the length of its subnet.
-	Addr    netip.Prefix
-	Addr6   netip.Prefix // a second address, for IPv6
-	Gateway netip.Addr   // invalid: none, which Docker shows for an overlay network
-	MAC     [6]byte
+	Addr     netip.Prefix
+	Addr6    netip.Prefix // a second address, for IPv6
+	Gateway6 netip.Addr   // of Addr6
+	Gateway  netip.Addr   // invalid: none, which Docker shows for an overlay network
+	MAC      [6]byte
 	// Aliases were given by the user; DNSNames are all DNS names of the endpoint.
 	Aliases, DNSNames []string
 	// Static is set for an address that the user requested or that belongs to a task.

@@ -10,6 +10,9 @@ import (
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
+// GatewayMTU is the MTU of the gateway bridge, in bytes.
+const GatewayMTU = 1500
+
 // An Interface is one network device of a sandbox. Its JSON form is sent on the node's
 // socket.
 type Interface struct {
@@ -35,7 +38,19 @@ type Interface struct {
 	Ethernet bool `json:"ethernet,omitempty"`
 	// Multicast adds routes for multicast and for the limited broadcast address.
 	Multicast bool `json:"multicast,omitempty"`
+	// Bridge makes the device like one on a bridge of Docker: it forwards, its neighbour entries expire, and with an
+	// IPv6 subnet it has a link-local address.
+	Bridge bool `json:"bridge,omitempty"`
+	// LeadsOut is set if Gateway is that of the interface's own network, and not the gateway bridge. Of several such
+	// interfaces all but one are Standby, and have no routes via their gateways.
+	LeadsOut bool `json:"leads_out,omitempty"`
+	Standby  bool `json:"standby,omitempty"`
+	// Gateway6 is the gateway of the network's own IPv6 subnet. It leads to Routes6 alone, even if that is empty.
+	Gateway6 netip.Addr `json:"gateway6,omitzero"`
 }
+
+// OnGatewayBridge reports whether the interface leads only to the outside.
+func (in *Interface) OnGatewayBridge() bool { return in.Gateway.IsValid() && !in.LeadsOut }
 
 // A HostEntry is one line of /etc/hosts.
 type HostEntry struct {
@@ -148,7 +163,7 @@ func (s *Spec) named() []Interface {
 		switch {
 		case in.Ingress || in.NetworkName == "ingress":
 			ingress = append(ingress, in)
-		case !in.Gateway.IsValid():
+		case !in.OnGatewayBridge():
 			own = append(own, in)
 		}
 	}

@@ -29,6 +29,9 @@ type record struct {
 	Networks   map[string]*network.EndpointSettings // as requested, by name
 	Mounts     []mountRecord
 	Ports      []api.ContainerPort // published while it runs
+	// DirectRoute is set if its networks lead to the outside themselves. Containers of 0.7 and older have a further
+	// interface for that.
+	DirectRoute bool `json:",omitempty"`
 
 	RestartCount          int
 	StartedAt, FinishedAt time.Time

@@ -104,7 +104,7 @@ func (rec *record) taskOptions() *workload.ContainerOptions {
 	hc := *rec.HostConfig
 	completePaths(&hc) // earlier versions did not store them
 	return &workload.ContainerOptions{
-		Domain: rec.Config.Domainname, NoNetwork: rec.isolated(), StdinOnce: rec.Config.StdinOnce,
+		Domain: rec.Config.Domainname, NoNetwork: rec.isolated(), GatewayDevice: !rec.DirectRoute, StdinOnce: rec.Config.StdinOnce,
 		Rows: uint16(min(hc.ConsoleSize[0], math.MaxUint16)), Columns: uint16(min(hc.ConsoleSize[1], math.MaxUint16)),
 		MaskedPaths: hc.MaskedPaths, ReadonlyPaths: hc.ReadonlyPaths,
 		ShmSize: hc.ShmSize, HostIPC: hc.IpcMode.IsHost(), NoShm: hc.IpcMode.IsNone(), HostCgroups: hc.CgroupnsMode.IsHost(),
@@ -113,6 +113,7 @@ func (rec *record) taskOptions() *workload.ContainerOptions {
 
 func networkRequest(name string, settings *network.EndpointSettings) workload.Network {
 	nw := workload.Network{Target: name, Aliases: settings.Aliases, Links: linkNames(settings.Links), MAC: net.HardwareAddr(settings.MacAddress)}
+	nw.GwPriority = settings.GwPriority
 	nw.Device, _ = interfaceName(settings) // checked when the container was connected
 	if ipam := settings.IPAMConfig; ipam != nil {
 		nw.IP, nw.IP6 = ipam.IPv4Address, ipam.IPv6Address

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/allowlist"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/randomid"
@@ -25,15 +26,20 @@ import (
 // the host on their behalf. Each of its IPv4 addresses has a ULA beside it: see package ip6.
 const (
 	BridgeID  = "docker_gwbridge"
-	bridgeMTU = 1500
+	bridgeMTU = model.GatewayMTU
 )
 
 // bridgePools returns the subnets that the bridge may have, in the order of
-// Docker's default pools.
-func bridgePools() []netip.Prefix {
+// Docker's default pools. With narrow they are the last sixteenth of each. That is for the command of `ovnd test`, which
+// has a device on the bridge and joins the networks of containers: these may have the whole pool.
+func bridgePools(narrow bool) []netip.Prefix {
 	var pools []netip.Prefix
 	for second := byte(18); second < 32; second++ {
-		pools = append(pools, netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 0, 0}), 16))
+		pool := netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 0, 0}), 16)
+		if narrow {
+			pool = netip.PrefixFrom(netip.AddrFrom4([4]byte{172, second, 240, 0}), 20)
+		}
+		pools = append(pools, pool)
 	}
 	return pools
 }
@@ -41,14 +47,13 @@ func bridgePools() []netip.Prefix {
 // chooseBridge returns the bridge's subnet: the first one that the machine does not
 // use. The choice is saved in a file. While running sandboxes have addresses in the
 // subnet (inUse), it does not change, even if a VPN starts to use the same subnet.
-func chooseBridge(file string, used []netip.Prefix, inUse bool) (netip.Prefix, error) {
+func chooseBridge(file string, pools, used []netip.Prefix, inUse bool) (netip.Prefix, error) {
 	var kept netip.Prefix
 	err := jsonfile.Load(file, &kept)
 	usable := inUse || !overlapsAny(kept, used)
 	if err == nil && kept.IsValid() && usable {
 		return kept, nil
 	}
-	pools := bridgePools()
 	chosen := pools[0] // if the machine uses all of them
 	for _, p := range pools {
 		if !overlapsAny(p, used) {
@@ -66,6 +71,7 @@ type bridge struct {
 	hostLoopback bool // forward connections to the gateway to the machine's 127.0.0.1
 	wire         stackWire
 	guards       allowlist.Table
+	machine      machine
 }
 
 func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, subnet netip.Prefix, hostLoopback bool, drops *netstack.Drops, sockets *localSockets) (*bridge, error) {
@@ -73,7 +79,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 	var err error
 	b.Egress, err = netstack.NewEgress(netstack.EgressConfig{
 		Gateway: netip.PrefixFrom(b.gateway(), subnet.Bits()), MTU: bridgeMTU, Send: b.wire.send,
-		HostLoopback: hostLoopback, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
+		HostLoopback: hostLoopback, Machine: b.machine.addrFor, VXLANPort: sw.PeerPort(), Log: log, Drops: drops,
 		Local: sockets.from(log, &bypassSource{networkID: BridgeID, sw: sw, wire: &b.wire}), Refuse: overlays.contains, Guards: &b.guards,
 	})
 	if err != nil {
@@ -95,7 +101,7 @@ func newBridge(log *slog.Logger, sw *dataplane.Switch, overlays *overlayAddrs, s
 func (b *bridge) gateway() netip.Addr { return b.subnet.Addr().Next() }
 
 // hostAddr returns the address at which sandboxes reach services of the machine: the
-// gateway's address if it is forwarded to 127.0.0.1, or else the machine's own.
+// gateway's address if it is forwarded to 127.0.0.1 or the node is private, or else the machine's own.
 func (b *bridge) hostAddr(own netip.Addr) netip.Addr {
 	if b.hostLoopback || own.IsLoopback() {
 		return b.gateway()
@@ -133,7 +139,7 @@ func (o *Overlay) openBridge(sw *dataplane.Switch, self netip.Addr, drops *netst
 		return nil, fmt.Errorf("gateway bridge: %w", err)
 	}
 	used = append(used, o.Local.subnets()...)
-	subnet, err := chooseBridge(o.bridgeFile(), used, keep)
+	subnet, err := chooseBridge(o.bridgeFile(), bridgePools(o.cfg.Test.Isolated), used, keep)
 	if err != nil {
 		return nil, err
 	}

@@ -7,25 +7,39 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// A devicePort connects a sandbox's device to the switch.
-type devicePort struct {
-	port       io.Closer
+// A SandboxPort connects a sandbox to the switch.
+type SandboxPort struct {
+	*dataplane.Port
 	unregister func() // ends new connections by sockets of the kernel
 	unwatch    func() // ends the counting of the kernel's drops
 }
 
-// ConnectDevice connects the queues of a sandbox's device to the switch, until the result
-// is closed. session opens sockets inside the sandbox.
+// ConnectDevice is ConnectSandbox with another type of result.
+//
+// Deprecated: use ConnectSandbox.
 func (m *Membership) ConnectDevice(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (io.Closer, error) {
+	port, err := m.ConnectSandbox(cfg, isVeth, session)
+	if err != nil {
+		return nil, err
+	}
+	return port, nil
+}
+
+// ConnectSandbox connects the queues of a sandbox's device to the switch, until the result is closed. On the gateway
+// bridge a port without queues is a NAT port. session opens sockets inside the sandbox.
+func (m *Membership) ConnectSandbox(cfg dataplane.PortConfig, isVeth bool, session *sandbox.Session) (*SandboxPort, error) {
 	m.wake()
-	unwatch := m.watchQueue(cfg, isVeth)
-	port, err := m.sw.AddPort(cfg)
+	unwatch, add := m.watchQueue(cfg, isVeth), m.sw.AddPort
+	if len(cfg.Queues) == 0 && cfg.NetworkID == BridgeID {
+		add = m.sw.AddNATPort
+	}
+	port, err := add(cfg)
 	if err != nil {
 		unwatch()
 		return nil, err
 	}
 	end := localEnd{session: session, port: port, alias: cfg.Alias}
-	return devicePort{port, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
+	return &SandboxPort{port, m.sockets.add(cfg.NetworkID, cfg.Addrs, end), unwatch}, nil
 }
 
 // watchQueue counts the packets that the kernel drops because a sandbox sends faster than the switch reads.
@@ -40,8 +54,8 @@ func (m *Membership) watchQueue(cfg dataplane.PortConfig, isVeth bool) (stop fun
 }
 
 // Close implements [io.Closer].
-func (p devicePort) Close() error {
+func (p *SandboxPort) Close() error {
 	p.unregister()
 	p.unwatch()
-	return p.port.Close()
+	return p.Port.Close()
 }

@@ -44,8 +44,8 @@ const (
 
 // LocalNetworks are this node's own networks, of driver bridge. Containers on one reach
 // each other, also by name, and none of its packets leave the node. The switch treats
-// them as networks without peers. As on any network, other machines are reached through
-// the gateway bridge.
+// them as networks without peers. Their gateways lead to the gateway bridge, and so to other
+// machines.
 type LocalNetworks struct {
 	log    *slog.Logger
 	store  *directory.Store
@@ -274,7 +274,7 @@ func (l *LocalNetworks) beginLocked(n *localNetwork) error {
 	s := n.forSandbox()
 	n.snap = &directory.Snapshot{
 		Version: 1, ID: n.ID, Name: n.Name, VNI: n.vni, Subnets: s.Subnets, MTU: mtu, Internal: n.Internal, Attachable: true,
-		Multicast: true, Created: n.Created, Labels: n.Labels, Options: n.Options,
+		Multicast: true, Bridge: true, Created: n.Created, Labels: n.Labels, Options: n.Options,
 	}
 	l.store.Publish(n.snap)
 	return nil

@@ -154,6 +154,7 @@ func (l *localSockets) from(log *slog.Logger, source *bypassSource) netstack.Loc
 		if l.decide(b) != bypassAllowed {
 			return netstack.LocalSocket{}, false
 		}
+		from, to = end.port.Inside(from, to)
 		fd, err := end.session.Socket(ctx, from)
 		if err != nil {
 			if !errors.Is(err, sockets.ErrNone) && ctx.Err() == nil {

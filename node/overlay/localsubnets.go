@@ -59,7 +59,7 @@ func uniqueLocalSubnet(id string) netip.Prefix {
 
 func (l *LocalNetworks) completeSubnetLocked(c *network.IPAMConfig) error {
 	c.Subnet = c.Subnet.Masked()
-	if c.Subnet.Addr().BitLen()-c.Subnet.Bits() < 2 {
+	if c.Subnet.IsSingleIP() {
 		return cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("subnet %s has no room for a container: choose a shorter prefix", c.Subnet))
 	}
 	if overlapsAny(c.Subnet, l.subnetsLocked()) {
@@ -67,6 +67,9 @@ func (l *LocalNetworks) completeSubnetLocked(c *network.IPAMConfig) error {
 	}
 	if !c.Gateway.IsValid() {
 		c.Gateway = c.Subnet.Addr().Next()
+		if isPointToPoint(c.Subnet) {
+			c.Gateway = c.Subnet.Addr()
+		}
 	}
 	rangeInside := c.Subnet.Contains(c.IPRange.Addr()) && c.IPRange.Bits() >= c.Subnet.Bits()
 	for what, in := range map[string]bool{"gateway " + c.Gateway.String(): c.Subnet.Contains(c.Gateway), "ip-range " + c.IPRange.String(): !c.IPRange.IsValid() || rangeInside} {
@@ -76,6 +79,9 @@ func (l *LocalNetworks) completeSubnetLocked(c *network.IPAMConfig) error {
 	}
 	return nil
 }
+
+// isPointToPoint reports whether a subnet has two addresses, which are both for hosts (RFC 3021).
+func isPointToPoint(p netip.Prefix) bool { return p.Bits() == p.Addr().BitLen()-1 }
 
 func (l *LocalNetworks) subnetsLocked() (list []netip.Prefix) {
 	for _, n := range l.byID {
@@ -147,8 +153,8 @@ func (n *localNetwork) addresses(want []netip.Addr) (list []netip.Prefix, err er
 // ended is not another's at once.
 func (n *localNetwork) address(c network.IPAMConfig, want netip.Addr) (netip.Addr, error) {
 	free := func(a netip.Addr) bool {
-		broadcast := !c.Subnet.Contains(a.Next())
-		return n.used[a] == "" && a != c.Gateway && a != c.Subnet.Addr() && !broadcast &&
+		reserved := !isPointToPoint(c.Subnet) && (a == c.Subnet.Addr() || !c.Subnet.Contains(a.Next()))
+		return n.used[a] == "" && a != c.Gateway && !reserved &&
 			!slices.Contains(slices.Collect(maps.Values(c.AuxAddress)), a)
 	}
 	if want.IsValid() {

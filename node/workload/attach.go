@@ -25,9 +25,10 @@ type Network struct {
 	Aliases []string
 	// Links are names that this task alone has for others on the network: the name that each
 	// stands for.
-	Links  map[string]string
-	Device string           // the interface's name; empty: ethN
-	MAC    net.HardwareAddr // empty: made from the address
+	Links      map[string]string
+	Device     string           // the interface's name; empty: ethN
+	MAC        net.HardwareAddr // empty: made from the address
+	GwPriority int              // the network with the highest gets the default route
 
 	replace string // the service whose place the task is about to take
 	// assigned is the attachment that the swarm has made for a service's task.
@@ -65,15 +66,6 @@ func (t *Task) reachesOutsideLocked() bool {
 	return t.interfaces.external() || t.owner != ownerContainer && len(t.interfaces.own()) == 0
 }
 
-// addBridgeLocked adds an interface on the gateway bridge.
-func (t *Task) addBridgeLocked() (*networkInterface, error) {
-	device, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
-	if err != nil {
-		return nil, err
-	}
-	return t.addDeviceLocked(nil, t.withIPv6Locked(device)), nil
-}
-
 // attach gets an address on a network, joins the network and adds an interface.
 func (t *Task) attach(ctx context.Context, nw Network) (*networkInterface, error) {
 	att, err := t.allocate(ctx, nw)
@@ -109,7 +101,7 @@ func (t *Task) allocate(ctx context.Context, nw Network) (*attachment, error) {
 		return nw.assigned, nil
 	}
 	o := t.runner.cfg.Overlay
-	att := &attachment{Aliases: nw.Aliases, Links: nw.Links}
+	att := &attachment{Aliases: nw.Aliases, Links: nw.Links, GwPriority: nw.GwPriority}
 	own, local := o.Local.Find(nw.Target)
 	mayUseLocal := t.owner == ownerContainer || t.isTest
 	local = local && mayUseLocal
@@ -158,6 +150,9 @@ func (t *Task) addInterface(nw Network, att *attachment) (*networkInterface, err
 	if len(nw.MAC) == len(in.MAC) {
 		copy(in.MAC[:], nw.MAC)
 	}
+	if t.directRoute {
+		in = withGateways(in, &att.Network)
+	}
 	return t.addDeviceLocked(att, in), nil
 }
 
@@ -168,6 +163,7 @@ func (t *Task) addDeviceLocked(att *attachment, device sandbox.Interface) *netwo
 	}
 	in := &networkInterface{Interface: device, attachment: att, hotplugged: t.state != statePreparing}
 	t.interfaces = append(t.interfaces, in)
+	t.interfaces.omitMulticastRoutes()
 	if t.needsEthernetLocked() {
 		for _, other := range t.interfaces {
 			other.Ethernet = other.Ethernet || other == in || !in.hotplugged // devices that exist stay as they are

@@ -45,6 +45,7 @@ func (r *Runner) PrepareCommand(ctx context.Context, req types.AttachRequest) (s
 	t.setEgress(egress)
 	t.mu.Lock()
 	t.foreign = req.Elsewhere
+	t.directRoute = !req.Elsewhere && !isTest // the test's command joins and leaves networks all the time
 	t.mu.Unlock()
 	networks := make([]Network, len(req.Networks))
 	for i, nw := range req.Networks {

@@ -126,13 +126,14 @@ func (t *Task) networksLocked() []model.ContainerNetwork {
 			Addr: in.Addrs[0], MAC: in.MAC, Aliases: aliases, Static: t.owner != ownerCommand,
 			DNSNames: slices.Concat([]string{t.Name()}, aliases, []string{t.id[:12]}),
 		}
-		if len(in.Addrs) > 1 {
-			n.Addr6 = in.Addrs[1]
+		if addrs := in.portAddrs(); len(addrs) > 1 {
+			n.Addr6 = addrs[1]
 		}
 		if h := t.box.Hostname; h != "" && !slices.Contains(n.DNSNames, h) {
 			n.DNSNames = append(n.DNSNames, h)
 		}
-		if bridge := t.interfaces.bridge(); bridge != nil && t.owner == ownerContainer {
+		n.Gateway, n.Gateway6 = in.Gateway, in.Gateway6
+		if bridge := t.interfaces.bridge(); bridge != nil && !bridge.hidden && t.owner == ownerContainer {
 			n.Gateway = bridge.Gateway
 		}
 		list = append(list, n)

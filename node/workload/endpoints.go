@@ -38,6 +38,11 @@ func (t *Task) connectLocked(a sandbox.Attachment) error {
 // connectDevicesLocked connects the devices of an init. A running container may have lost
 // interfaces. Its record can still have them, because earlier versions did not save the loss.
 func (t *Task) connectDevicesLocked(devices []sandbox.Devices, session *sandbox.Session) error {
+	if in := t.interfaces.bridge(); in != nil && in.hidden { // first, because the others need its NAT port
+		if err := t.connectDeviceLocked(in, sandbox.Devices{}, session); err != nil {
+			return err
+		}
+	}
 	devices = slices.Clone(devices)
 	for _, in := range t.interfaces.ofInit() {
 		i := slices.IndexFunc(devices, func(d sandbox.Devices) bool { return d.Interface.Name == in.Name })
@@ -67,18 +72,24 @@ func (t *Task) connectDeviceLocked(in *networkInterface, dev sandbox.Devices, se
 	for _, p := range in.portAddrs() {
 		addrs = append(addrs, p.Addr())
 	}
+	t.setProfileLocked()
 	t.protectLocked(in, t.connections)
 	meter := t.meterLocked(in)
 	if in.attachment == nil {
 		in.unprotect = t.membership.Guards().Add(in.addr(), t.guard, meter)
 	}
-	port, err := t.membership.ConnectDevice(dataplane.PortConfig{
+	port, err := t.membership.ConnectSandbox(dataplane.PortConfig{
 		NetworkID: in.NetworkID, EndpointID: in.EndpointID, Name: t.Name(),
 		Addrs: addrs, MAC: in.MAC, Queues: dev.Queues, MTU: in.MTU, Alias: t.interfaces.aliasOf(in),
 		Meter: meter, Sandbox: faultSandbox{t}, PID: func() int { return int(t.netPID.Load()) },
+		Host: t.host, Exit: t.interfaces.exitOf(in), DerivedAddrs: in.derivedAddrs(),
 	}, in.Veth, session)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", in.Name, err)
+	}
+	in.switchPort = port.Port
+	if in.LeadsOut && !in.Standby {
+		port.SetDefault()
 	}
 	return t.announceLocked(in, port)
 }
@@ -165,7 +176,7 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}
 	t.warn("close its port on "+in.NetworkName, in.port.Close())
-	in.port = nil
+	in.port, in.switchPort = nil, nil
 }
 
 func (t *Task) publishNetworkEvent(action events.Action, in *networkInterface) {

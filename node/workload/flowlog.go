@@ -30,6 +30,6 @@ func (t *Task) meterLocked(in *networkInterface) *meter.Meter {
 	}
 	open, err := connectionsOf(int(t.netPID.Load()), func(state uint64) bool { return state == tcpEstablished })
 	t.warn("list its connections: the flow log may not know who opened them", err)
-	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return !in.Addrs[0].Contains(f.Remote.Addr()) }))
+	m.Resume(slices.DeleteFunc(open, func(f flowtrack.Flow) bool { return in.hidden || !in.Addrs[0].Contains(f.Remote.Addr()) }))
 	return m
 }

@@ -49,7 +49,7 @@ func (t *Task) unplugAll() (err error) {
 	t.closePortsLocked()
 	for _, in := range t.interfaces {
 		t.disconnectDeviceLocked(in)
-		if !in.hotplugged && !in.Veth { // the init keeps it open; Replug removes veth pairs
+		if !in.hotplugged && !in.Veth && !in.hidden { // the init keeps it open; Replug removes veth pairs
 			err = errors.Join(err, sandbox.RemoveInterface(t.init.PID, in.Name))
 		}
 		in.hotplugged = true

@@ -15,8 +15,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox"
 )
 
-// Connect adds an interface to a running task. With its first network that is not internal,
-// the task also gets an interface on the gateway bridge.
+// Connect adds an interface to a running task. The default route may move to it.
 func (t *Task) Connect(ctx context.Context, nw Network) error {
 	t.mu.Lock()
 	hasResolver := t.box.Resolver
@@ -32,35 +31,17 @@ func (t *Task) Connect(ctx context.Context, nw Network) error {
 	if err != nil {
 		return err
 	}
-	if err = t.plug(in); err == nil {
-		if err = t.plugBridge(); err != nil {
-			err = errors.Join(err, t.removeInterface(in))
-		}
+	if err = t.fitBridge(); err == nil { // first, because the interface may need its NAT port
+		err = t.plug(in)
+	} else {
+		t.unplug(in)
 	}
 	if err != nil {
-		return fmt.Errorf("connect container %s to network %s: %w", t.Name(), nw.Target, err)
+		return fmt.Errorf("connect container %s to network %s: %w", t.Name(), nw.Target, errors.Join(err, t.fitBridge()))
 	}
+	t.moveDefaultRoute()
 	t.updateHosts(ctx)
 	return nil
-}
-
-// plugBridge connects a running task to the gateway bridge, if it needs that and is not
-// connected yet.
-func (t *Task) plugBridge() error {
-	in, err := t.addMissingBridge()
-	if in == nil {
-		return err
-	}
-	return t.plug(in)
-}
-
-func (t *Task) addMissingBridge() (*networkInterface, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.bridge() != nil {
-		return nil, nil
-	}
-	return t.addBridgeLocked()
 }
 
 // Replug creates the devices of a restored task's hotplugged interfaces again: they ended with
@@ -71,20 +52,27 @@ func (t *Task) Replug() error {
 	list := slices.DeleteFunc(slices.Clone(t.interfaces), func(in *networkInterface) bool { return !in.hotplugged || in.port != nil })
 	pid := t.init.PID
 	t.mu.Unlock()
+	if i := slices.IndexFunc(list, func(in *networkInterface) bool { return in.hidden }); i > 0 {
+		list = slices.Concat(list[i:i+1], list[:i], list[i+1:]) // the others need its NAT port
+	}
 	var errs []error
 	for _, in := range list {
-		if in.Veth { // the kernel may still be removing the old pair
+		if in.Veth && !in.hidden { // the kernel may still be removing the old pair
 			errs = append(errs, sandbox.RemoveInterface(pid, in.Name))
 		}
 		errs = append(errs, t.plug(in))
 	}
+	t.moveDefaultRoute()
 	return errors.Join(errs...)
 }
 
 // plug creates and connects the device of a hotplugged interface. If that fails, it removes
 // the interface.
-func (t *Task) plug(in *networkInterface) error {
-	queues, err := sandbox.AddInterface(t.InitPID(), in.Interface)
+func (t *Task) plug(in *networkInterface) (err error) {
+	var queues []*os.File
+	if !in.hidden {
+		queues, err = sandbox.AddInterface(t.InitPID(), in.Interface)
+	}
 	if err == nil {
 		err = t.connectQueues(in, queues)
 	}
@@ -106,7 +94,8 @@ func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
 	if err := t.connectDeviceLocked(in, dev, t.session); err != nil {
 		return err
 	}
-	if bringsIPv6 := len(in.Addrs) > 1; bringsIPv6 {
+	changesForm := func(other *networkInterface) bool { return !other.Bridge }
+	if bringsIPv6 := len(in.Addrs) > 1; bringsIPv6 && slices.ContainsFunc(t.interfaces.own(), changesForm) {
 		t.warn("adapt its IPv4 addresses to IPv6", t.updateAddrsLocked())
 	}
 	return t.interfacesChangedLocked()
@@ -114,26 +103,20 @@ func (t *Task) connectQueues(in *networkInterface, queues []*os.File) error {
 
 // Disconnect removes the interface on a network from a running task, if it has one. With its
 // last network that is not internal, the task also loses its access to the outside.
-func (t *Task) Disconnect(ctx context.Context, networkID string) error {
+func (t *Task) Disconnect(ctx context.Context, networkID string) (err error) {
 	t.mu.Lock()
-	var gone, rest interfaceList
-	for _, in := range t.interfaces.attached() {
-		if in.NetworkID == networkID {
-			gone = append(gone, in)
-		} else {
-			rest = append(rest, in)
-		}
-	}
-	if bridge := t.interfaces.bridge(); bridge != nil && !rest.external() {
-		gone = append(gone, bridge)
-	}
+	gone := slices.DeleteFunc(t.interfaces.attached(), func(in *networkInterface) bool { return in.NetworkID != networkID })
 	t.mu.Unlock()
-	errs := make([]error, len(gone))
-	for i, in := range gone {
-		errs[i] = t.removeInterface(in)
+	if len(gone) == 0 {
+		return nil
 	}
+	for _, in := range gone {
+		err = errors.Join(err, t.removeInterface(in))
+	}
+	err = errors.Join(err, t.fitBridge())
+	t.moveDefaultRoute()
 	t.updateHosts(ctx)
-	return errors.Join(errs...)
+	return err
 }
 
 // removeInterface removes an interface and its device from a running task.
@@ -142,7 +125,7 @@ func (t *Task) removeInterface(in *networkInterface) error {
 	t.mu.Lock()
 	pid, live := t.init.PID, t.state.live()
 	t.mu.Unlock()
-	if !live || in.hotplugged && !in.Veth { // such a TUN device has ended with its queues
+	if !live || in.hidden || in.hotplugged && !in.Veth { // such a TUN device has ended with its queues
 		return nil
 	}
 	return sandbox.RemoveInterface(pid, in.Name)
@@ -177,6 +160,7 @@ func (t *Task) dropInterfaceLocked(in *networkInterface) {
 // interfacesChangedLocked updates the task's published ports, resolver and record.
 func (t *Task) interfacesChangedLocked() error {
 	t.hostAddr.Store(t.interfaces.hostAddr())
+	t.setProfileLocked()
 	return errors.Join(t.renewResolverLocked(), t.saveLocked())
 }
 

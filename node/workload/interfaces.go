@@ -1,12 +1,14 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/netip"
 	"slices"
 
 	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/sandbox"
@@ -18,8 +20,9 @@ type attachment struct {
 	Aliases []string // of this sandbox alone
 	// Links are names that this sandbox alone has for others on the network: the name that
 	// each stands for.
-	Links   map[string]string `json:",omitempty"`
-	Service *serviceBinding   `json:",omitempty"`
+	Links      map[string]string `json:",omitempty"`
+	Service    *serviceBinding   `json:",omitempty"`
+	GwPriority int               `json:",omitempty"`
 }
 
 // A serviceBinding makes an endpoint a backend of a service.
@@ -34,12 +37,15 @@ type serviceBinding struct {
 // A networkInterface is one network interface of a task. Only the task's methods use it.
 type networkInterface struct {
 	sandbox.Interface
-	attachment *attachment // nil: on the gateway bridge
-	port       io.Closer   // of the switch; nil until the init has connected
-	unprotect  func()      // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
+	attachment *attachment     // nil: on the gateway bridge
+	port       io.Closer       // of the switch; nil until the init has connected
+	switchPort *dataplane.Port // the same port, unless the task has no namespaces
+	unprotect  func()          // lifts the rules of its service, or its guard on the gateway bridge; nil: it has neither
 	// hotplugged marks an interface that was added while the task ran. Its init does not
 	// know it, so its device ends with the node's process: see Task.Replug.
 	hotplugged bool
+	// hidden marks an interface on the gateway bridge without a device: see defaultroute.go.
+	hidden bool
 }
 
 func (in *networkInterface) addr() netip.Addr { return in.Addrs[0].Addr() }
@@ -48,7 +54,7 @@ func (in *networkInterface) addr() netip.Addr { return in.Addrs[0].Addr() }
 // because a port cannot change, and the task may get IPv6 while it runs.
 func (in *networkInterface) portAddrs() []netip.Prefix {
 	if in.attachment != nil {
-		return in.Addrs
+		return slices.DeleteFunc(slices.Clone(in.Addrs), func(p netip.Prefix) bool { return ip6.IsOnBridge(p.Addr()) })
 	}
 	return []netip.Prefix{in.Addrs[0], ip6.PrefixOnBridge(in.Addrs[0])}
 }
@@ -62,9 +68,11 @@ type interfaceList []*networkInterface
 
 // devices returns the interfaces as a sandbox knows them.
 func (l interfaceList) devices() []sandbox.Interface {
-	list := make([]sandbox.Interface, len(l))
-	for i, in := range l {
-		list[i] = in.Interface
+	list := make([]sandbox.Interface, 0, len(l))
+	for _, in := range l {
+		if !in.hidden {
+			list = append(list, in.Interface)
+		}
 	}
 	return list
 }
@@ -109,7 +117,7 @@ func (l interfaceList) external() bool {
 
 // ofInit returns the interfaces whose devices the init has.
 func (l interfaceList) ofInit() interfaceList {
-	return slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return in.hotplugged })
+	return slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return in.hotplugged || in.hidden })
 }
 
 // nextDevice returns the first device name that is free.
@@ -142,6 +150,7 @@ type taskAddr struct {
 	networkID string
 	addr      netip.Addr
 	ula       netip.Addr     // on the gateway bridge; zero: none
+	own6      netip.Addr     // the address by which the task knows ula
 	routes6   []netip.Prefix // see sandbox.Interface
 }
 
@@ -165,6 +174,8 @@ func (l interfaceList) hostAddr() *taskAddr {
 	if in.attachment == nil && len(in.Addrs) > 1 {
 		to.ula = in.Addrs[1].Addr()
 		to.routes6 = in.Routes6
+		_, hop := cmp.Or(l.exit(), in).hops()
+		to.own6 = hop.Addr
 	}
 	return to
 }

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,18 +63,10 @@ func (r *Runner) DescribeIPv6(st *types.Status) {
 	}
 }
 
-// withIPv6Locked returns the task's interface on the gateway bridge with the ULA and routes that it shall have now.
-func (t *Task) withIPv6Locked(bridge sandbox.Interface) sandbox.Interface {
-	bridge.Addrs, bridge.Routes6 = bridge.Addrs[:1:1], nil
-	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, bridge.Name)
-	if optedOut || t.noIPv6 || !t.runner.IPv6() {
-		return bridge
-	}
-	if routes, ok := netmon.Routes6(); ok {
-		bridge.Addrs = append(bridge.Addrs, ip6.PrefixOnBridge(bridge.Addrs[0]))
-		bridge.Routes6 = routes
-	}
-	return bridge
+// allowsIPv6Locked reports whether the task may reach the outside over IPv6 by a device, if the machine does.
+func (t *Task) allowsIPv6Locked(device string) bool {
+	optedOut := t.spec != nil && disablesIPv6(t.spec.Sysctls, device)
+	return !optedOut && !t.noIPv6 && t.runner.IPv6()
 }
 
 // disablesIPv6 reports whether sysctls turn IPv6 off for a device. In Docker "default" does too, because the
@@ -144,23 +137,34 @@ func (t *Task) updateIPv6Locked() (changed bool, err error) {
 	if bridge == nil || !t.state.live() {
 		return false, nil
 	}
-	have, want := bridge.Interface, t.withIPv6Locked(bridge.Interface)
+	device := cmp.Or(t.interfaces.exit(), bridge)
+	if device.Standby { // moveDefaultRoute is about to apply the setting
+		return false, nil
+	}
+	oldBridge, oldDevice := bridge.Interface, device.Interface
+	t.assignRoutesLocked()
 	switch {
-	case len(want.Addrs) == len(have.Addrs) && slices.Equal(want.Routes6, have.Routes6):
+	case sameIPv6(&oldBridge, &bridge.Interface) && sameIPv6(&oldDevice, &device.Interface):
 		return false, nil
 	case t.owner == ownerCommand || t.bare:
-		return false, errNotManaged
+		err = errNotManaged
 	case t.state != statePreparing && t.session == nil:
-		return false, errStarting
+		err = errStarting
+	default:
+		err = t.updateAddrsLocked()
 	}
-	bridge.Addrs, bridge.Routes6 = want.Addrs, want.Routes6
-	if err := t.updateAddrsLocked(); err != nil {
-		bridge.Addrs, bridge.Routes6 = have.Addrs, have.Routes6
+	if err != nil {
+		bridge.Interface, device.Interface = oldBridge, oldDevice
 		return false, err
 	}
 	t.hostAddr.Store(t.interfaces.hostAddr())
+	t.setProfileLocked()
 	t.warn("save its record", t.saveLocked())
 	return true, nil
+}
+
+func sameIPv6(a, b *sandbox.Interface) bool {
+	return len(a.Addrs) == len(b.Addrs) && slices.Equal(a.Routes6, b.Routes6)
 }
 
 // updateAddrsLocked gives the devices of a running task the IPv6 of its interfaces.

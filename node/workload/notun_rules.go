@@ -157,5 +157,5 @@ func (r *Runner) Warnings() (warnings []types.Warning) {
 			})
 		}
 	}
-	return warnings
+	return append(warnings, r.dropped.warnings(r.cfg.Node.Test.Active())...)
 }

@@ -40,9 +40,9 @@ func (s *ipv6Server) addrFor(client netip.Addr, to *taskAddr, pid int) netip.Add
 	defer s.mu.Unlock()
 	if began := time.Now(); began.After(s.expires) {
 		// A TCP server on IPv4 alone resets the connection. ICMP is no such signal for UDP: the kernel limits its rate.
-		s.possible = hasAddr6(pid, to.ula)
+		s.possible = hasAddr6(pid, to.own6)
 		if s.possible && s.port.Protocol == directory.UDP {
-			s.possible = bindsUDP6(pid, netip.AddrPortFrom(to.ula, s.port.Target))
+			s.possible = bindsUDP6(pid, netip.AddrPortFrom(to.own6, s.port.Target))
 		}
 		s.expires = time.Now().Add(min(rereadFactor*time.Since(began), time.Second))
 	}

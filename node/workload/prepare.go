@@ -45,6 +45,8 @@ type ContainerOptions struct {
 	// network with Spec.HostNetwork, or that of JoinNetwork if that is not nil.
 	NoNetwork   bool
 	JoinNetwork *Task
+	// GatewayDevice gives the task a further interface for its default route, as containers of 0.7 and older have.
+	GatewayDevice bool
 
 	StdinOnce     bool
 	Rows, Columns uint16
@@ -91,6 +93,7 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	t.setEgress(r.firstEgress(&req))
 	t.mu.Lock()
 	t.command = cmd
+	t.directRoute = !t.bare && (req.Container == nil || !req.Container.GatewayDevice)
 	t.noIPv6 = labelDisablesIPv6(&spec)
 	t.mu.Unlock()
 	if err = t.createCgroup(); err == nil {
@@ -145,6 +148,7 @@ func (t *Task) openNetworks(ctx context.Context, req *Request) error {
 		return err
 	}
 	t.leadHostGatewayToTest(ctx)
+	t.unshadowHostGateway()
 	return nil
 }
 
@@ -223,6 +227,7 @@ func (t *Task) markNetAdmin() {
 		return
 	}
 	t.box.NetAdmin = true
+	t.setProfileLocked()
 	if t.session != nil {
 		t.session.StopSockets()
 	}

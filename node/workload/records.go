@@ -38,6 +38,9 @@ type record struct {
 	Egress *policy.Egress `json:",omitempty"`
 	// NoIPv6 is set if the task obeys the label ovnd.ipv6=false. Its own labels are those of its creation.
 	NoIPv6 bool `json:",omitempty"`
+	// DirectRoute is that of the task. Hidden is its interface on the gateway bridge, if that has no device.
+	DirectRoute bool               `json:",omitempty"`
+	Hidden      *sandbox.Interface `json:",omitempty"`
 }
 
 // A hotpluggedRecord is an interface that the task's init does not know.
@@ -57,6 +60,9 @@ func (rec *record) interfaces() (list interfaceList) {
 	}
 	for _, h := range rec.Hotplugged {
 		list = append(list, &networkInterface{Interface: h.Interface, attachment: h.Attachment, hotplugged: true})
+	}
+	if rec.Hidden != nil {
+		list = append(list, &networkInterface{Interface: *rec.Hidden, hidden: true})
 	}
 	return list
 }
@@ -99,12 +105,14 @@ func (t *Task) saveLocked() error {
 }
 
 func (t *Task) recordLocked() *record {
-	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init, NoIPv6: t.noIPv6}
+	rec := &record{Spec: t.sandboxLocked(), Bridge: t.interfaces.ofInit().bridgeAddr(), Created: t.created, Init: t.init, NoIPv6: t.noIPv6, DirectRoute: t.directRoute}
 	if egress := t.guard.Egress(); egress != recordedEgress(t.owner, t.spec) {
 		rec.Egress = &egress
 	}
 	for _, in := range t.interfaces {
 		switch {
+		case in.hidden:
+			rec.Hidden = new(in.Interface)
 		case in.hotplugged:
 			rec.Hotplugged = append(rec.Hotplugged, hotpluggedRecord{in.Interface, in.attachment})
 		case in.attachment != nil:
@@ -143,7 +151,7 @@ func (rec *record) task(r *Runner, m *overlay.Membership) *Task {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.init, t.interfaces = rec.Init, rec.interfaces()
-	t.noIPv6 = rec.NoIPv6
+	t.noIPv6, t.directRoute = rec.NoIPv6, rec.DirectRoute
 	if saved != nil {
 		t.started, t.local, t.ownDevice = saved.Started, saved.Local, saved.Device
 		for _, p := range saved.HostPorts {

@@ -50,12 +50,13 @@ type Config struct {
 //
 // Lock order: Runner.mu, then Task.mu, then claims.mu.
 type Runner struct {
-	cfg    Config
-	log    *slog.Logger
-	files  recordFiles
-	disk   *reserve.Watch
-	server *sandbox.Server // nil before Listen
-	claims claims
+	cfg     Config
+	log     *slog.Logger
+	files   recordFiles
+	disk    *reserve.Watch
+	server  *sandbox.Server // nil before Listen
+	claims  claims
+	dropped dropWarnings
 	// localhost has the published ports under `ovnd test`; nil: they listen on the machine.
 	localhost *localhost.Ports
 	// starting limits the tasks that are being started: see waitTurn.

@@ -3,6 +3,7 @@ package workload
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -62,7 +63,11 @@ func (s Services) PrepareTask(ctx context.Context, spec *cluster.Task) error {
 // chosen.
 func serviceRequest(spec *cluster.Task) Request {
 	req := Request{ID: randomid.New(), Spec: spec}
-	for _, nw := range spec.Networks {
+	networks := slices.Clone(spec.Networks)
+	if len(networks) > 1 && networks[0].Network.Ingress && leadsOut(&networks[1].Network) {
+		networks = append(networks[1:], networks[0]) // programs expect their default route on eth0
+	}
+	for _, nw := range networks {
 		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)

@@ -11,6 +11,7 @@ import (
 	"github.com/ovnd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/lan"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
@@ -48,6 +49,7 @@ type Task struct {
 	created time.Time
 	flows   *naming.Owner // of its ports, for the flow log
 	guard   *allowlist.Guard
+	host    *lan.Host
 	compose directory.ComposeService // of its container
 
 	// Health checks and published ports use these. They must not wait for the mutex, which
@@ -74,25 +76,26 @@ type Task struct {
 	box        sandbox.Spec        // without Name and Interfaces: see sandboxLocked
 	command    *sandbox.Task       // nil after the launch
 	// foreign is set if the devices are in a namespace that ovnd did not create.
-	foreign    bool
-	hasCgroup  bool
-	interfaces interfaceList
-	ports      []hostPort
-	unreserve  func()      // releases its ports in ingress mode; nil: none
-	local      localPorts  // of a task without TUN
-	ownDevice  bool        // a sidecar has devices in the node's own network namespace
-	deadline   *time.Timer // for the init to connect; nil if none is expected
-	init       process
-	session    *sandbox.Session // nil until the init has connected
-	resolver   taskResolver
-	checker    *subsystem.Subsystem // runs the health check; nil: not started
-	noIPv6     bool                 // its service has turned IPv6 off, by a label
-	confining  bool                 // the goroutine of confine was started
-	unconfined error                // why its last attempt has failed
-	standsFor  *access.Service      // the service whose place a command takes; nil: none
-	expelled   string               // why the node has ended it; empty: it has not
-	started    time.Time            // of its command; zero before
-	exit       sandbox.ExitStatus   // once it has ended
+	foreign     bool
+	directRoute bool // its networks may lead to the outside themselves: see defaultroute.go
+	hasCgroup   bool
+	interfaces  interfaceList
+	ports       []hostPort
+	unreserve   func()      // releases its ports in ingress mode; nil: none
+	local       localPorts  // of a task without TUN
+	ownDevice   bool        // a sidecar has devices in the node's own network namespace
+	deadline    *time.Timer // for the init to connect; nil if none is expected
+	init        process
+	session     *sandbox.Session // nil until the init has connected
+	resolver    taskResolver
+	checker     *subsystem.Subsystem // runs the health check; nil: not started
+	noIPv6      bool                 // its service has turned IPv6 off, by a label
+	confining   bool                 // the goroutine of confine was started
+	unconfined  error                // why its last attempt has failed
+	standsFor   *access.Service      // the service whose place a command takes; nil: none
+	expelled    string               // why the node has ended it; empty: it has not
+	started     time.Time            // of its command; zero before
+	exit        sandbox.ExitStatus   // once it has ended
 }
 
 func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, spec *cluster.Task, created time.Time) *Task {
@@ -106,6 +109,7 @@ func newTask(r *Runner, m *overlay.Membership, box sandbox.Spec, owner owner, sp
 		t.compose = directory.ComposeServiceOf(spec.Labels)
 	}
 	t.flows = &naming.Owner{Identity: t.identity, Probes: new(naming.Probes)}
+	t.host = &lan.Host{Warn: t.warnDrops}
 	t.createGuard(box.Hosts)
 	return t
 }

@@ -34,6 +34,17 @@ func Type(frame []byte) uint16 {
 	return binary.BigEndian.Uint16(frame[typeOffset:])
 }
 
+// Addrs are the MACs of a frame.
+type Addrs struct{ Dst, Src encap.MAC }
+
+// AddrsOf returns the MACs of a frame, or zeros if it is too short.
+func AddrsOf(frame []byte) Addrs {
+	if len(frame) < HeaderLen {
+		return Addrs{}
+	}
+	return Addrs{Dst: encap.MAC(frame[pkt.MetaLen:]), Src: encap.MAC(frame[pkt.MetaLen+len(encap.MAC{}):])}
+}
+
 // Clear prepares memory of at least [HeaderLen] bytes for a read. With NET_ADMIN, a container can enlarge the metadata of
 // its device (TUNSETVNETHDRSZ), and older kernels then skip that part of the memory. It would pass for the container's
 // packet, although it is what another port has sent. After Clear such a frame has no valid type.

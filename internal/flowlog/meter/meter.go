@@ -56,14 +56,22 @@ func New(log *flowlog.Log, namer Namer) *Meter {
 // Out counts an IP packet from the port. b has at least its headers.
 func (m *Meter) Out(b []byte) {
 	if m != nil {
-		m.count(b, flowtrack.Out)
+		m.count(b, flowtrack.Out, netip.Addr{})
+	}
+}
+
+// OutVia is like Out for a packet that goes to the endpoint nextHop, although that was not given its destination. The log
+// names that endpoint as the server.
+func (m *Meter) OutVia(b []byte, nextHop netip.Addr) {
+	if m != nil {
+		m.count(b, flowtrack.Out, nextHop)
 	}
 }
 
 // In is like Out for a packet to the port.
 func (m *Meter) In(b []byte) {
 	if m != nil {
-		m.count(b, flowtrack.In)
+		m.count(b, flowtrack.In, netip.Addr{})
 	}
 }
 
@@ -86,8 +94,9 @@ type key = flowtrack.Key
 // A packet is an IP packet with its flow.
 type packet struct {
 	flowtrack.Parsed
-	key key
-	dir flowtrack.Direction
+	key     key
+	dir     flowtrack.Direction
+	nextHop netip.Addr // zero: its destination
 }
 
 func (p *packet) setKey(dir flowtrack.Direction) {
@@ -109,8 +118,8 @@ func (m *Meter) tableOf(k *key) *table {
 	return &m.tables[(h^h>>1^h>>5)%numTables] // Linux gives clients even ports
 }
 
-func (m *Meter) count(b []byte, dir flowtrack.Direction) {
-	var p packet
+func (m *Meter) count(b []byte, dir flowtrack.Direction, nextHop netip.Addr) {
+	p := packet{nextHop: nextHop}
 	if !p.Parse(b) {
 		return
 	}

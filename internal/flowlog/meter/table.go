@@ -78,10 +78,13 @@ func (t *table) addLocked(k key, local netip.Addr) *flow {
 // openLocked records that p is the first packet of the new flow f.
 func (t *table) openLocked(f *flow, p *packet) {
 	f.opener, f.state = p.dir.Sender(), opening
-	if t.meter.namer.Awaits(p.key.Remote().Addr()) {
+	k := p.key
+	if p.nextHop.IsValid() {
+		k = flowtrack.KeyOf(k.Protocol, netip.AddrPortFrom(p.nextHop, k.LocalPort), netip.AddrPortFrom(p.nextHop, k.RemotePort))
+	} else if t.meter.namer.Awaits(p.key.Remote().Addr()) {
 		f.state = unnamed
 	}
-	t.nameLocked(p.key, f)
+	t.nameLocked(k, f)
 }
 
 // evictLocked ends an idle flow. If that flow goes on, its opener is unknown.

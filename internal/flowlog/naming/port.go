@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
 )
 
 // A Port names the flows of one port of the switch. It implements meter.Namer.
@@ -149,7 +150,7 @@ func (p *Port) identityAt(snap *directory.Snapshot, addr netip.Addr) (id Identit
 	if s := snap.VIPs.At(addr); s != nil {
 		return OfService(s.Name), true
 	}
-	switch ep := snap.Endpoints.At(addr); {
+	switch ep := snap.Endpoints.At(ip6.BridgeAddr(addr)); {
 	case ep == nil:
 		return id, false
 	case ep.ServiceName != "":

@@ -14,11 +14,12 @@ import (
 
 // Keys of a network's driver options. The first three are Docker's.
 const (
-	OptionMTU       = "com.docker.network.driver.mtu"                  // bytes, of the inner IP packet
-	OptionVNIs      = "com.docker.network.driver.overlay.vxlanid_list" // decimal, separated by commas, one for each subnet
-	OptionEncrypted = "encrypted"
-	OptionReserved  = "ovnd.vxlan.reserved" // drop or ignore
-	OptionMulticast = "ovnd.multicast"      // true or false
+	OptionMTU          = "com.docker.network.driver.mtu"                  // bytes, of the inner IP packet
+	OptionVNIs         = "com.docker.network.driver.overlay.vxlanid_list" // decimal, separated by commas, one for each subnet
+	OptionEncrypted    = "encrypted"
+	OptionReserved     = "ovnd.vxlan.reserved" // drop or ignore
+	OptionMulticast    = "ovnd.multicast"      // true or false
+	OptionDefaultRoute = "ovnd.default-route"  // true or false
 	// OptionVTEPPrefix is the start of the key for a VTEP outside the cluster. The rest
 	// of the key is the VTEP's name, and the value is ADDR,learn or
 	// ADDR,ip=ADDR,mac=MAC.
@@ -29,6 +30,9 @@ const (
 // older refuse a network with a driver option that they do not know, and would run none of its tasks.
 const LabelMulticast = "ovnd.option.multicast"
 
+// OptionLabels has the label of each option that is stored like [OptionMulticast].
+var OptionLabels = map[string]string{OptionMulticast: LabelMulticast, OptionDefaultRoute: "ovnd.option.default-route"}
+
 const (
 	maxOptions  = 1024 // per network; bounds input from outside
 	maxVTEPName = 63   // bytes
@@ -36,13 +40,14 @@ const (
 
 // Options are the driver options of a network, parsed and checked.
 type Options struct {
-	MTU         int         // bytes, of the inner IP packet; 0: the default for the underlay
-	VNIs        []encap.VNI // one for each subnet; empty: the allocator chooses
-	Reserved    encap.Reserved
-	StaticVTEPs []StaticVTEP // sorted by name
-	Encrypted   bool         // encrypted between nodes
-	Cipher      Cipher       // for an encrypted network
-	Multicast   bool         // multicast and broadcast are forwarded
+	MTU          int         // bytes, of the inner IP packet; 0: the default for the underlay
+	VNIs         []encap.VNI // one for each subnet; empty: the allocator chooses
+	Reserved     encap.Reserved
+	StaticVTEPs  []StaticVTEP // sorted by name
+	Encrypted    bool         // encrypted between nodes
+	Cipher       Cipher       // for an encrypted network
+	Multicast    bool         // multicast and broadcast are forwarded
+	DefaultRoute bool         // the network's gateway leads to the outside
 }
 
 // ParseOptions parses the driver options of a network. It refuses unknown keys, because
@@ -79,21 +84,29 @@ func (o *Options) set(key, value string) (err error) {
 	case key == OptionReserved:
 		o.Reserved, err = parseReserved(value)
 	case key == OptionMulticast:
-		if o.Multicast, err = strconv.ParseBool(value); err != nil {
-			err = errors.New(`want "true" or "false"`)
-		}
+		o.Multicast, err = parseBool(value)
+	case key == OptionDefaultRoute:
+		o.DefaultRoute, err = parseBool(value)
 	case isVTEP:
 		var v StaticVTEP
 		v, err = parseVTEP(name, value)
 		o.StaticVTEPs = append(o.StaticVTEPs, v)
 	default:
-		return fmt.Errorf("unknown driver option %q: valid are %s, %s, %s, %s, %s and %s<name>",
-			key, OptionMTU, OptionVNIs, OptionEncrypted, OptionMulticast, OptionReserved, OptionVTEPPrefix)
+		return fmt.Errorf("unknown driver option %q: valid are %s, %s, %s, %s, %s, %s and %s<name>",
+			key, OptionMTU, OptionVNIs, OptionEncrypted, OptionMulticast, OptionDefaultRoute, OptionReserved, OptionVTEPPrefix)
 	}
 	if err != nil {
 		return fmt.Errorf("option %s=%q: %w", key, value, err)
 	}
 	return nil
+}
+
+func parseBool(value string) (bool, error) {
+	b, err := strconv.ParseBool(value)
+	if err != nil {
+		return false, errors.New(`want "true" or "false"`)
+	}
+	return b, nil
 }
 
 func parseMTU(value string) (int, error) {

@@ -27,6 +27,7 @@ type Snapshot struct {
 	Attachable bool   // `ovnd run` and `docker run` may attach to it
 	Ingress    bool   // the routing-mesh network
 	Multicast  bool   // multicast and broadcast are forwarded
+	Bridge     bool   // of this node alone; containers may route on it, and take addresses
 	Encrypted  bool   // encrypted between nodes
 	Cipher     Cipher // for an encrypted network
 	Reserved   encap.Reserved
@@ -189,7 +190,7 @@ func (s *Snapshot) Lookup(a netip.Addr) (*Endpoint, bool) {
 
 // IsGroup reports whether a is a multicast or broadcast address, and the network has multicast. s may be nil.
 func (s *Snapshot) IsGroup(a netip.Addr) bool {
-	if s == nil || !s.Multicast || !a.Is4() {
+	if s == nil || !s.Multicast || !a.Is4() && !s.Bridge {
 		return false
 	}
 	return a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255}) ||

@@ -12,7 +12,8 @@ import (
 // have the same prefix. Running sandboxes depend on it.
 var bridge = netip.MustParsePrefix("fd6f:766e:6400::/96")
 
-// OnBridge returns the ULA that belongs to an IPv4 address of the gateway bridge. Its last 4 bytes are a.
+// OnBridge returns the ULA that belongs to an IPv4 address of the gateway bridge, or of a network without IPv6 that
+// leads to it. Its last 4 bytes are a.
 func OnBridge(a netip.Addr) netip.Addr {
 	b, low := bridge.Addr().As16(), a.As16()
 	copy(b[12:], low[12:])
@@ -52,3 +53,8 @@ func StandIn(client netip.Addr) netip.Addr {
 func IsStandIn(a netip.Addr) bool { return standIns.Contains(a.Unmap()) }
 
 var standIns = netip.MustParsePrefix("240.0.0.0/4")
+
+// LinkLocal returns the link-local address that Linux makes from a device's MAC (modified EUI-64, RFC 4291 appendix A).
+func LinkLocal(mac [6]byte) netip.Addr {
+	return netip.AddrFrom16([16]byte{0xfe, 0x80, 8: mac[0] ^ 2, mac[1], mac[2], 0xff, 0xfe, mac[3], mac[4], mac[5]})
+}

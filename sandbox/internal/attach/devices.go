@@ -49,9 +49,10 @@ type devicesConfig struct {
 	Device     string
 	// Exact creates the interfaces with the given names, and nothing else. Remove is
 	// the name of an interface to remove instead. With Update the interfaces exist, and get their addresses.
-	Exact  bool
-	Update bool
-	Remove string
+	Exact     bool
+	Update    bool
+	Remove    string
+	MoveRoute bool // is like Update, and moves the default route too
 }
 
 // A devicesMessage is the result of protocol.StageDevices. Its descriptors are those of an

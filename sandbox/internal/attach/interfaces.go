@@ -36,6 +36,12 @@ func UpdateAddrs(pid int, all []model.Interface) error {
 	return err
 }
 
+// MoveDefaultRoute moves the default route of a running sandbox. See sandbox.MoveDefaultRoute.
+func MoveDefaultRoute(pid int, all []model.Interface) error {
+	_, err := changeInterfaces(pid, devicesConfig{Spec: model.Spec{Interfaces: all}, Exact: true, MoveRoute: true})
+	return err
+}
+
 func changeInterfaces(pid int, cfg devicesConfig) ([]*os.File, error) {
 	n, err := ProcessNamespace(pid)
 	if err != nil {
@@ -70,6 +76,9 @@ func (cfg *devicesConfig) change() (queues []*os.File, err error) {
 			return nil, fmt.Errorf("remove interface %s: %w", cfg.Remove, err)
 		}
 		return nil, nil
+	}
+	if cfg.MoveRoute {
+		return nil, netdev.MoveDefaultRoute(&cfg.Spec)
 	}
 	if cfg.Update {
 		return nil, netdev.UpdateAddrs(&cfg.Spec)

@@ -16,12 +16,16 @@ import (
 )
 
 // neighbourSysctls adapt ARP and neighbour discovery to the switch, which answers them.
-var neighbourSysctls = map[string]string{
+func neighbourSysctls(in *model.Interface) map[string]string {
 	// Ask for 3 s as usual, but more often: the switch may learn an address just after the program has.
-	"retrans_time_ms": "100",
-	"mcast_solicit":   "30",
-	// Do not ask again. The switch ignores the MAC, and while the node restarts a probe would end in "no route to host".
-	"base_reachable_time_ms": "86400000",
+	set := map[string]string{"retrans_time_ms": "100", "mcast_solicit": "30"}
+	// While the node restarts, the probe of a known neighbour must not end in "no route to host".
+	if in.Bridge {
+		set["mcast_resolicit"] = "300" // for 30 s
+	} else {
+		set["base_reachable_time_ms"] = "86400000" // no probes, because addresses do not move
+	}
+	return set
 }
 
 // prepareEthernet sets up ARP for a device that is still down. It does nothing for a TUN device.
@@ -31,7 +35,7 @@ func prepareEthernet(in *model.Interface, link netlink.Link, sys string) error {
 	}
 	// The defaults work too, so /proc/sys may be read-only or lack these files.
 	for _, family := range []string{"ipv4", "ipv6"} {
-		for name, value := range neighbourSysctls {
+		for name, value := range neighbourSysctls(in) {
 			_ = os.WriteFile(filepath.Join(sys, "net", family, "neigh", in.Name, name), []byte(value), 0)
 		}
 	}

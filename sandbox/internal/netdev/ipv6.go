@@ -1,6 +1,7 @@
 package netdev
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -28,12 +29,12 @@ func splitULA(in *model.Interface) (others []netip.Prefix, ula netip.Prefix) {
 	return slices.Delete(slices.Clone(in.Addrs), i, i+1), in.Addrs[i]
 }
 
-// addGateway6 gives a device that is up its ULA on the gateway bridge and its routes, if the interface has a
-// ULA. It does nothing in a namespace whose owner has turned IPv6 off.
+// addGateway6 gives a device that is up its ULA, if the interface has one, and its IPv6 routes.
+// It does nothing in a namespace whose owner has turned IPv6 off.
 func addGateway6(in *model.Interface, link netlink.Link, metric int) error {
 	_, ula := splitULA(in)
 	if !ula.IsValid() {
-		return nil
+		return addRoutes6(in, link, metric)
 	}
 	err := netlink.AddrReplace(link, &netlink.Addr{IPNet: ipNet(ula), Flags: unix.IFA_F_NODAD})
 	if errors.Is(err, unix.EACCES) { // disable_ipv6 is set, and /proc/sys is read-only
@@ -42,19 +43,39 @@ func addGateway6(in *model.Interface, link netlink.Link, metric int) error {
 	if err != nil {
 		return fmt.Errorf("add address %s: %w", ula, err)
 	}
-	for _, p := range routes6(in) {
-		r := &netlink.Route{LinkIndex: link.Attrs().Index, Dst: ipNet(p), Gw: ip6.OnBridge(in.Gateway).AsSlice(), Priority: metric}
+	awaitLocalRoute(ula.Addr())
+	return addRoutes6(in, link, metric)
+}
+
+func addRoutes6(in *model.Interface, link netlink.Link, metric int) error {
+	ranges := routes6(in)
+	if len(ranges) == 0 {
+		return nil
+	}
+	for _, p := range ranges {
+		r := routeVia(in, link, gateway6(in), metric)
+		r.Dst = ipNet(p)
 		if err := netlink.RouteAdd(r); err != nil && !errors.Is(err, fs.ErrExist) {
 			return fmt.Errorf("add route %s: %w", p, err)
 		}
 	}
-	awaitLocalRoute(ula.Addr())
 	return deprecateLoopback6()
+}
+
+// gateway6 returns the IPv6 address of an interface's gateway.
+func gateway6(in *model.Interface) netip.Addr { return cmp.Or(in.Gateway6, ip6.OnBridge(in.Gateway)) }
+
+// hasLinkLocal reports whether an interface is on a bridge with an IPv6 subnet.
+func hasLinkLocal(in *model.Interface) bool {
+	addrs, _ := splitULA(in)
+	return in.Bridge && len(addrs) > 1
 }
 
 // routes6 returns the IPv6 ranges that an interface reaches via its gateway.
 func routes6(in *model.Interface) []netip.Prefix {
 	switch _, ula := splitULA(in); {
+	case in.Gateway6.IsValid():
+		return in.Routes6
 	case !ula.IsValid():
 		return nil
 	case len(in.Routes6) > 0:

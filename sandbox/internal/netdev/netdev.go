@@ -32,6 +32,10 @@ func Setup(s *model.Spec) ([]*os.File, error) {
 	if err := networkSysctls(sys.ProcSys); err != nil {
 		return nil, err
 	}
+	if slices.ContainsFunc(s.Interfaces, func(in model.Interface) bool { return in.Bridge }) {
+		// Docker's containers inherit it from the machine. /proc/sys may be read-only.
+		_ = os.WriteFile(filepath.Join(sys.ProcSys, "net/ipv4/ip_forward"), []byte("1"), 0)
+	}
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return nil, fmt.Errorf("find lo: %w", err)
@@ -130,8 +134,11 @@ func createInterface(in *model.Interface, hasIPv6 bool, metric int) ([]*os.File,
 	if err := addMulticastRoutes(in, link); err != nil {
 		return nil, err
 	}
-	if err := addDefaultRoute(link, in.Gateway, metric); err != nil {
+	if err := addDefaultRoute(in, link, metric); err != nil {
 		return queues, err
+	}
+	if hasLinkLocal(in) {
+		awaitLocalRoute(in.Addrs[1].Addr())
 	}
 	return queues, addGateway6(in, link, metric)
 }
@@ -183,26 +190,36 @@ func addAddresses(in *model.Interface, link netlink.Link, hasIPv6 bool) error {
 // then always use the same tasks of a service without a VIP. The form "10.0.1.5 peer 10.0.1.0/24" avoids that:
 // the sort takes the peer for the device's address, and finds no subnet for 10.0.1.5. getifaddrs(3) and
 // SIOCGIFNETMASK still report 10.0.1.5/24, which servers need that trust their own subnet.
-// No name leads to the gateway bridge or the ingress network, so these keep the usual form.
+// No name leads to the gateway bridge or the ingress network, so these keep the usual form. So do bridges, where scripts parse it.
 func kernelAddr(in *model.Interface, p netip.Prefix, hasIPv6 bool) *netlink.Addr {
 	// Duplicate address detection is not needed, because the swarm's allocator gives each address only once.
 	addr := &netlink.Addr{IPNet: ipNet(p), Flags: unix.IFA_F_NODAD}
-	hasNames := !in.Gateway.IsValid() && !in.Ingress
-	if hasIPv6 && hasNames && p.Addr().Is4() && p != p.Masked() {
+	hasNames := !in.OnGatewayBridge() && !in.Ingress
+	if hasIPv6 && hasNames && !in.Bridge && p.Addr().Is4() && p != p.Masked() {
 		addr.Peer = ipNet(p.Masked())
 	}
 	return addr
 }
 
-func addDefaultRoute(link netlink.Link, gateway netip.Addr, metric int) error {
-	if !gateway.IsValid() {
+// addDefaultRoute adds the default route of IPv4, if the interface has it. One that the container has set itself stays.
+func addDefaultRoute(in *model.Interface, link netlink.Link, metric int) error {
+	if !in.Gateway.IsValid() || in.Standby {
 		return nil
 	}
-	r := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gateway.AsSlice(), Priority: metric}
-	if err := netlink.RouteAdd(r); err != nil {
-		return fmt.Errorf("add default route by %s: %w", gateway, err)
+	err := netlink.RouteAdd(routeVia(in, link, in.Gateway, metric))
+	if err == nil || in.LeadsOut && errors.Is(err, fs.ErrExist) {
+		return nil
 	}
-	return nil
+	return fmt.Errorf("add default route by %s: %w", in.Gateway, err)
+}
+
+// routeVia returns a default route. A network may have larger packets than the gateway bridge behind it.
+func routeVia(in *model.Interface, link netlink.Link, gateway netip.Addr, metric int) *netlink.Route {
+	r := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gateway.AsSlice(), Priority: metric}
+	if in.LeadsOut && in.MTU > model.GatewayMTU {
+		r.MTU = model.GatewayMTU
+	}
+	return r
 }
 
 // setIPv6Sysctls prevents the kernel from sending its own IPv6 packets to the overlay.
@@ -212,6 +229,9 @@ func setIPv6Sysctls(in *model.Interface, sys string) error {
 	set := map[string]string{"disable_ipv6": "1"}
 	if hasIPv6Addr(in) {
 		set = map[string]string{"disable_ipv6": "0", "accept_dad": "0", "accept_ra": "0", "addr_gen_mode": "1"}
+	}
+	if hasLinkLocal(in) {
+		set["addr_gen_mode"] = "0" // from the MAC, as the switch expects
 	}
 	for name, value := range set {
 		path := filepath.Join(sys, "net/ipv6/conf", in.Name, name)

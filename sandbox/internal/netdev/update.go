@@ -20,6 +20,35 @@ import (
 // UpdateAddrs makes the devices of a running sandbox gain or lose IPv6, so that they are as [Setup] would create
 // them for s. Connections over IPv4 go on. It skips the interfaces whose addresses no device has.
 func UpdateAddrs(s *model.Spec) error {
+	return eachDevice(s, func(in *model.Interface, link netlink.Link, have *netlink.Addr) error {
+		if err := replaceAddr(link, have, kernelAddr(in, in.Addrs[0], hasIPv6Interface(s)), in.Addrs[0]); err != nil {
+			return err
+		}
+		if !in.Gateway.IsValid() || in.Standby {
+			return nil
+		}
+		return updateGateway6(in, link)
+	})
+}
+
+// MoveDefaultRoute takes the routes via their gateways from the interfaces on standby, and gives them to the one that is not.
+func MoveDefaultRoute(s *model.Spec) error {
+	err := eachDevice(s, func(in *model.Interface, link netlink.Link, _ *netlink.Addr) error {
+		if !in.Standby {
+			return nil
+		}
+		if err := netlink.RouteDel(routeVia(in, link, in.Gateway, 0)); err != nil && !errors.Is(err, unix.ESRCH) {
+			return fmt.Errorf("remove default route by %s: %w", in.Gateway, err)
+		}
+		return removeGateway6(in, link)
+	})
+	return errors.Join(err, eachDevice(s, func(in *model.Interface, link netlink.Link, _ *netlink.Addr) error {
+		return addDefaultRoute(in, link, 0)
+	}), UpdateAddrs(s))
+}
+
+// eachDevice calls f for the interfaces whose devices have their IPv4 addresses.
+func eachDevice(s *model.Spec, f func(in *model.Interface, link netlink.Link, have *netlink.Addr) error) error {
 	present, err := netlink.AddrList(nil, netlink.FAMILY_V4)
 	if err != nil {
 		return fmt.Errorf("list addresses: %w", err)
@@ -30,13 +59,7 @@ func UpdateAddrs(s *model.Spec) error {
 			if have.Label != in.Name || len(in.Addrs) == 0 || !have.IP.Equal(in.Addrs[0].Addr().AsSlice()) {
 				continue
 			}
-			link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: have.LinkIndex}}
-			if in.Gateway.IsValid() {
-				err = updateGateway6(in, link)
-			} else {
-				err = replaceAddr(link, &have, kernelAddr(in, in.Addrs[0], hasIPv6Interface(s)), in.Addrs[0])
-			}
-			if err != nil {
+			if err := f(in, &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: have.LinkIndex}}, &have); err != nil {
 				return fmt.Errorf("interface %s of network %s: %w", in.Name, in.NetworkName, err)
 			}
 		}
@@ -44,26 +67,33 @@ func UpdateAddrs(s *model.Spec) error {
 	return nil
 }
 
-// updateGateway6 adds or removes the ULA and the IPv6 routes of the device on the gateway bridge.
+// updateGateway6 adds or removes the ULA and the IPv6 routes of the device with the default route.
 func updateGateway6(in *model.Interface, link netlink.Link) error {
 	// A VPN client does so, to keep traffic from bypassing its tunnel.
 	disabled, _ := os.ReadFile(filepath.Join(sys.ProcSys, "net/ipv6/conf/all/disable_ipv6")) // a kernel without IPv6 has none
-	if hasIPv6Addr(in) && string(disabled) == "1\n" {
+	if len(routes6(in)) > 0 && string(disabled) == "1\n" {
 		return errors.New("its program has set net.ipv6.conf.all.disable_ipv6")
 	}
-	if err := setIPv6Sysctls(in, sys.ProcSys); err != nil {
-		return err
+	if !hasLinkLocal(in) { // otherwise IPv6 stays on, with the container's own settings
+		if err := setIPv6Sysctls(in, sys.ProcSys); err != nil {
+			return err
+		}
 	}
 	if err := addGateway6(in, link, 0); err != nil {
 		return err
 	}
+	return removeGateway6(in, link)
+}
+
+// removeGateway6 removes the ULA and those routes via the gateway that the interface no longer has.
+func removeGateway6(in *model.Interface, link netlink.Link) error {
 	routes, err := netlink.RouteList(link, netlink.FAMILY_V6)
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
 	}
 	for _, r := range routes {
 		wanted := slices.ContainsFunc(routes6(in), func(p netip.Prefix) bool { return p.String() == r.Dst.String() })
-		if wanted || !r.Gw.Equal(ip6.OnBridge(in.Gateway).AsSlice()) {
+		if wanted || !r.Gw.Equal(gateway6(in).AsSlice()) {
 			continue
 		}
 		if err := netlink.RouteDel(&r); err != nil {
@@ -73,9 +103,10 @@ func updateGateway6(in *model.Interface, link netlink.Link) error {
 	if hasIPv6Addr(in) {
 		return nil
 	}
-	// The sysctl has removed the ULA already, unless /proc/sys is read-only.
+	// The device may lack the ULA, or IPv6 altogether.
 	ula := ip6.PrefixOnBridge(in.Addrs[0])
-	if err := netlink.AddrDel(link, &netlink.Addr{IPNet: ipNet(ula)}); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+	err = netlink.AddrDel(link, &netlink.Addr{IPNet: ipNet(ula)})
+	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENXIO) && !errors.Is(err, unix.EOPNOTSUPP) {
 		return fmt.Errorf("remove address %s: %w", ula, err)
 	}
 	return nil

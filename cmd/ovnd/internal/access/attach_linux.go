@@ -204,7 +204,7 @@ func (f *attachFlags) stay(ctx context.Context, c *cli.CLI, api *ovnd.Client, sp
 func printAttached(c *cli.CLI, spec sandbox.Spec) {
 	var to []string
 	for _, in := range spec.Interfaces {
-		if !in.Gateway.IsValid() { // the gateway bridge has one
+		if !in.OnGatewayBridge() {
 			to = append(to, fmt.Sprintf("%s on %s", in.Addrs[0], in.NetworkName))
 		}
 	}

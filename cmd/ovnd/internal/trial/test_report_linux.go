@@ -17,6 +17,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
 	"github.com/ovnd/ovnd/internal/model"
@@ -136,10 +137,11 @@ func stateOf(serviceID string, tasks []swarm.Task) string {
 }
 
 // report prints what helps to understand a failed command: states, last lines and failed connections. After a
-// success it prints only the services that have failed.
+// success it prints only the services that have failed, and the packets that ovnd could not carry.
 func (r *testRun) report(ctx context.Context, code int) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
+	defer r.warnUnsupported(ctx)
 	if code == 0 {
 		r.warnFailed(ctx)
 		return
@@ -165,6 +167,38 @@ func (r *testRun) report(ctx context.Context, code int) {
 	if err = errors.Join(err, flowErr); err != nil {
 		fmt.Fprintln(w, "WARNING: this report is incomplete:", err)
 	}
+}
+
+// warnUnsupported prints the warnings of all nodes about packets that ovnd cannot carry.
+func (r *testRun) warnUnsupported(ctx context.Context) {
+	for _, n := range r.nodes {
+		if !n.Started() {
+			continue
+		}
+		warnings, err := r.warningsOf(ctx, n)
+		if err != nil {
+			continue // the command may have stopped the node
+		}
+		for _, w := range warnings {
+			if w.Code == types.WarnUnsupportedTraffic {
+				r.c.Warn([]string{w.String()})
+			}
+		}
+	}
+}
+
+func (r *testRun) warningsOf(ctx context.Context, n *localswarm.Node) ([]types.Warning, error) {
+	c, err := r.cliFor(n)
+	if err != nil {
+		return nil, err
+	}
+	api, err := c.API()
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	status, err := api.Status(ctx)
+	return status.Warnings, err
 }
 
 func printLines(w io.Writer, lines []string) {

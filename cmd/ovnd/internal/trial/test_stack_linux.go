@@ -54,14 +54,17 @@ func (r *testRun) readFiles() error {
 	if len(r.stack.Networks) == 0 {
 		r.stack.Networks = []network.CreateRequest{{Name: defaultTestNetwork, Driver: "overlay", Attachable: true}}
 	}
-	enableMulticast(r.stack)
+	imitateBridges(r.stack)
 	return r.limitServices()
 }
 
-// enableMulticast gives the networks multicast and broadcast, which Compose's bridges have, unless the file decides.
-func enableMulticast(s *compose.Stack) {
+// imitateBridges gives the networks multicast, broadcast and the default route, which Compose's bridges have, unless the file decides.
+func imitateBridges(s *compose.Stack) {
 	for i := range s.Networks {
 		options := map[string]string{directory.OptionMulticast: "true"}
+		if !s.Networks[i].Internal {
+			options[directory.OptionDefaultRoute] = "true"
+		}
 		maps.Copy(options, s.Networks[i].Options)
 		s.Networks[i].Options = options
 	}

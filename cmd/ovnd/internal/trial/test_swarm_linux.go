@@ -145,13 +145,20 @@ func (r *testRun) nodeArgs(more ...string) []string {
 	return append(args, more...)
 }
 
-func (r *testRun) startManager(ctx context.Context) error {
-	manager := r.nodes[0]
-	paths, err := statedir.Resolve(manager.StateDir)
+// cliFor returns the CLI for commands to a node.
+func (r *testRun) cliFor(n *localswarm.Node) (*cli.CLI, error) {
+	paths, err := statedir.Resolve(n.StateDir)
 	if err != nil {
+		return nil, err
+	}
+	return &cli.CLI{In: r.c.In, Out: r.c.Out, Err: r.c.Err, Host: paths.APIHost()}, nil
+}
+
+func (r *testRun) startManager(ctx context.Context) (err error) {
+	manager := r.nodes[0]
+	if r.manager, err = r.cliFor(manager); err != nil {
 		return err
 	}
-	r.manager = &cli.CLI{In: r.c.In, Out: r.c.Out, Err: r.c.Err, Host: paths.APIHost()}
 	args := r.nodeArgs("--data-path-port", strconv.Itoa(int(r.ports.DataPath)), "--publish-addr", "127.0.0.1")
 	if err := manager.Start(ctx, "", args...); err != nil {
 		return err

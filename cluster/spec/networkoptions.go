@@ -1,0 +1,88 @@
+package spec
+
+import (
+	"fmt"
+	"maps"
+
+	swarmapi "github.com/moby/swarmkit/v2/api"
+
+	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/model/directory"
+)
+
+// HideOptions turns those options of a new network into labels that older nodes would refuse.
+func HideOptions(s *swarmapi.NetworkSpec) {
+	for option, label := range directory.OptionLabels {
+		if value, ok := s.DriverConfig.Options[option]; ok {
+			s.DriverConfig.Options = without(s.DriverConfig.Options, option)
+			s.Annotations.Labels = with(s.Annotations.Labels, label, value)
+		}
+	}
+}
+
+// ShowOptions reverses [HideOptions] for an allocated network. It does not change n.
+func ShowOptions(n *swarmapi.Network) *swarmapi.Network {
+	for option, label := range directory.OptionLabels {
+		if value, ok := n.Spec.Annotations.Labels[label]; ok && n.DriverState != nil {
+			n = n.Copy()
+			delete(n.Spec.Annotations.Labels, label)
+			n.DriverState.Options = with(n.DriverState.Options, option, value)
+		}
+	}
+	return n
+}
+
+// WarnOptions returns a warning for each option of a new network that some nodes of the swarm lack.
+func (sw *Swarm) WarnOptions(options map[string]string) (warnings []string) {
+	opts, _ := directory.ParseOptions(options)
+	if opts.Multicast {
+		warnings = sw.warnOlderThan(7, "neither get nor send multicast and broadcast")
+	}
+	if opts.DefaultRoute {
+		warnings = append(warnings, sw.warnOlderThan(8, "do not get their default route on this network")...)
+	}
+	return warnings
+}
+
+// warnOlderThan says what the tasks do on Docker's nodes, and on those before version 0.minor.
+func (sw *Swarm) warnOlderThan(minor int, effect string) []string {
+	nodes, _ := sw.Nodes() // the network works without the warning
+	var names []string
+	for _, n := range nodes {
+		if n.Description != nil && (!isOvnd(n) || buildinfo.IsBefore(n.Description.Engine.EngineVersion, minor)) {
+			names = append(names, Hostname(n))
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("tasks on %s %s: that needs ovnd 0.%d or later", someNodes(names), effect, minor)}
+}
+
+// HideMulticast is the earlier name of [HideOptions].
+//
+// Deprecated: use HideOptions.
+func HideMulticast(s *swarmapi.NetworkSpec) { HideOptions(s) }
+
+// ShowMulticast is the earlier name of [ShowOptions].
+//
+// Deprecated: use ShowOptions.
+func ShowMulticast(n *swarmapi.Network) *swarmapi.Network { return ShowOptions(n) }
+
+// WarnMulticast is the earlier name of [Swarm.WarnOptions].
+//
+// Deprecated: use WarnOptions.
+func (sw *Swarm) WarnMulticast(options map[string]string) []string { return sw.WarnOptions(options) }
+
+func with(m map[string]string, key, value string) map[string]string {
+	out := make(map[string]string, len(m)+1)
+	maps.Copy(out, m)
+	out[key] = value
+	return out
+}
+
+func without(m map[string]string, key string) map[string]string {
+	out := maps.Clone(m)
+	delete(out, key)
+	return out
+}

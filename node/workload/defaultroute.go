@@ -1,0 +1,196 @@
+package workload
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ovnd/ovnd/cluster"
+	"github.com/ovnd/ovnd/dataplane"
+	"github.com/ovnd/ovnd/internal/lan"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/node/overlay"
+	"github.com/ovnd/ovnd/sandbox"
+)
+
+// A task reaches the outside through the gateway bridge. As under Docker, it has a device there only if none of its
+// networks leads out itself, as bridges and overlays with the option ovnd.default-route do. Otherwise its interface on
+// the gateway bridge is hidden: it has addresses and a NAT port, but no device.
+
+// minMTU6 is the lowest MTU with which a device has IPv6 (RFC 8200 §5).
+const minMTU6 = 1280
+
+// leadsOut reports whether a network's own gateway leads to the outside.
+func leadsOut(n *cluster.Network) bool {
+	asked, _ := strconv.ParseBool(n.Options[directory.OptionDefaultRoute]) // checked at its creation
+	return !n.Internal && (asked || overlay.IsLocalNetwork(n.ID))
+}
+
+// withGateways returns a new interface of a task with directRoute. It is on standby until assignRoutesLocked.
+func withGateways(in sandbox.Interface, n *cluster.Network) sandbox.Interface {
+	in.Bridge = overlay.IsLocalNetwork(n.ID)
+	if !leadsOut(n) {
+		return in
+	}
+	in.LeadsOut, in.Standby, in.Gateway = true, true, n.Subnets[0].Gateway
+	if len(n.Subnets) > 1 {
+		in.Gateway6 = n.Subnets[1].Gateway
+	}
+	return in
+}
+
+// exit returns the interface that shall have the default route, or nil if none leads out. The order is Docker's: by
+// --gw-priority, then networks with IPv6, then by name.
+func (l interfaceList) exit() *networkInterface {
+	exits := slices.DeleteFunc(slices.Clone(l), func(in *networkInterface) bool { return !in.LeadsOut })
+	if len(exits) == 0 {
+		return nil
+	}
+	return slices.MinFunc(exits, func(a, b *networkInterface) int {
+		return cmp.Or(
+			cmp.Compare(b.attachment.GwPriority, a.attachment.GwPriority),
+			cmp.Compare(len(b.attachment.Addrs), len(a.attachment.Addrs)),
+			cmp.Compare(a.NetworkName, b.NetworkName))
+	})
+}
+
+// omitMulticastRoutes lets multicast take the default route if that is on a bridge, as under Docker.
+func (l interfaceList) omitMulticastRoutes() {
+	if exit := l.exit(); exit != nil && exit.Bridge {
+		for _, in := range l {
+			in.Multicast = in.Multicast && !in.Bridge
+		}
+	}
+}
+
+// hops returns the addresses of an interface and of its gateway. Without an IPv6 subnet it has ULAs.
+func (in *networkInterface) hops() (ipv4, ipv6 lan.Hop) {
+	ipv4 = lan.Hop{Addr: in.addr(), Gateway: in.Gateway}
+	if in.Gateway6.IsValid() {
+		return ipv4, lan.Hop{Addr: in.Addrs[1].Addr(), Gateway: in.Gateway6}
+	}
+	return ipv4, lan.Hop{Addr: ip6.OnBridge(in.addr()), Gateway: ip6.OnBridge(in.Gateway)}
+}
+
+// exitOf returns [dataplane.PortConfig.Exit] for an interface.
+func (l interfaceList) exitOf(in *networkInterface) (exit lan.Exit[*dataplane.Port]) {
+	if in.LeadsOut || in.hidden {
+		exit.IPv4, exit.IPv6 = in.hops()
+	}
+	if bridge := l.bridge(); in.LeadsOut && bridge != nil {
+		exit.NAT = bridge.switchPort
+	}
+	return exit
+}
+
+// assignRoutesLocked decides which interface has the default route, and gives it the IPv6 that it shall have now. It
+// changes no device.
+func (t *Task) assignRoutesLocked() {
+	bridge, exit := t.interfaces.bridge(), t.interfaces.exit()
+	if bridge == nil {
+		return
+	}
+	device := cmp.Or(exit, bridge)
+	allowed := t.allowsIPv6Locked(device.Name) && device.MTU >= minMTU6
+	routes, hasIPv6 := []netip.Prefix(nil), false
+	if allowed {
+		routes, hasIPv6 = netmon.Routes6()
+	}
+	for _, in := range t.interfaces {
+		in.Standby = in.LeadsOut && in != exit
+		if !in.Gateway.IsValid() {
+			continue
+		}
+		in.Routes6 = nil
+		if in.Gateway6.IsValid() {
+			if allowed && !in.Standby { // whatever the machine has, as under Docker
+				in.Routes6 = []netip.Prefix{netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+			}
+			continue
+		}
+		in.Addrs = in.Addrs[:1:1]
+		if hasIPv6 && !in.Standby {
+			in.Addrs, in.Routes6 = append(in.Addrs, ip6.PrefixOnBridge(in.Addrs[0])), routes
+		}
+	}
+}
+
+// addBridgeLocked adds an interface on the gateway bridge.
+func (t *Task) addBridgeLocked() (*networkInterface, error) {
+	device, err := t.runner.claims.takeBridge(t.membership, t.interfaces.nextDevice())
+	if err != nil {
+		return nil, err
+	}
+	in := t.addDeviceLocked(nil, device)
+	if t.interfaces.exit() != nil {
+		in.hidden, in.Name = true, ""
+	}
+	t.assignRoutesLocked()
+	return in, nil
+}
+
+// fitBridge gives a running task the interface on the gateway bridge that its networks need now: a device, a hidden
+// one, or none.
+func (t *Task) fitBridge() error {
+	t.mu.Lock()
+	old := t.interfaces.bridge()
+	outdated := old != nil && (!t.reachesOutsideLocked() || old.hidden != (t.interfaces.exit() != nil))
+	t.mu.Unlock()
+	if outdated {
+		if err := t.removeInterface(old); err != nil {
+			return err
+		}
+	}
+	in, err := t.addMissingBridge()
+	if in == nil {
+		return err
+	}
+	return t.plug(in)
+}
+
+func (t *Task) addMissingBridge() (*networkInterface, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.state.live() || !t.reachesOutsideLocked() || t.interfaces.bridge() != nil {
+		return nil, nil
+	}
+	return t.addBridgeLocked()
+}
+
+// moveDefaultRoute moves the default route of a running task, if another interface shall have it now.
+func (t *Task) moveDefaultRoute() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	exit := t.interfaces.exit()
+	if !t.state.live() || exit == nil || !exit.Standby || exit.port == nil {
+		return
+	}
+	t.assignRoutesLocked()
+	exit.switchPort.SetDefault()
+	t.warn("move its default route", errors.Join(sandbox.MoveDefaultRoute(t.init.PID, t.interfaces.devices()), t.interfacesChangedLocked()))
+}
+
+// unshadowHostGateway changes the names for host-gateway if one of the task's networks has that address in its
+// subnet. The gateway of the default route leads to the machine too.
+func (t *Task) unshadowHostGateway() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	exit := t.interfaces.exit()
+	if exit == nil || len(t.box.Hosts) == 0 {
+		return
+	}
+	machine := t.membership.HostAddr()
+	if !slices.ContainsFunc(t.interfaces.attached(), func(in *networkInterface) bool { return in.Addrs[0].Contains(machine) }) {
+		return
+	}
+	for i, line := range t.spec.Hosts { // they are the first of box.Hosts
+		if strings.HasPrefix(line, cluster.HostGateway) && t.box.Hosts[i].Addr == machine {
+			t.box.Hosts[i].Addr = exit.Gateway
+		}
+	}
+}
