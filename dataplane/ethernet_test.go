@@ -187,28 +187,34 @@ func TestRandomFrames(t *testing.T) {
 			rawPacket(pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: encap.EthernetHeaderLen, CsumOffset: 14}, from.addr, to, encap.ProtocolUDP),
 			rawPacket(pkt.Meta{Flags: pkt.NeedsChecksum, CsumStart: transport, CsumOffset: 16, GSO: pkt.GSOTCPv4, GSOSize: 16}, from.addr, to, encap.ProtocolTCP))
 	}
-	random, f := rand.New(rand.NewPCG(68, 2)), a.sw.injectors[0]
+	random := rand.New(rand.NewPCG(68, 2))
 	for range 50_000 {
 		frame := bytes.Clone(seeds[random.IntN(len(seeds))])
-		for range random.IntN(4) {
-			frame[random.IntN(min(len(frame), 64))] = byte(random.Uint32() >> random.IntN(32))
-		}
-		if random.IntN(8) == 0 {
-			frame = frame[:random.IntN(len(frame))]
-		}
-		f.mu.Lock()
-		f.epoch.enter()
-		e := a.sw.entryOf(from.port)
-		if super, macs := f.unframe(e, frame); super != nil {
-			f.forward(e, super, macs)
-		}
-		f.flush()
-		f.epoch.leave()
-		f.mu.Unlock()
+		writeDamaged(from.port, frame, random)
 	}
 	if arrived.Load() < 1000 {
 		t.Errorf("only %d packets arrived", arrived.Load())
 	}
 	from.ping(near, lab.Ping{})
 	w.checkLedgers()
+}
+
+// writeDamaged changes up to three bytes of a frame, may cut it short, and forwards it as if a port had sent it.
+func writeDamaged(from *Port, frame []byte, random *rand.Rand) {
+	for range random.IntN(4) {
+		frame[random.IntN(min(len(frame), 64))] = byte(random.Uint32() >> random.IntN(32))
+	}
+	if random.IntN(8) == 0 {
+		frame = frame[:random.IntN(len(frame))]
+	}
+	f := from.sw.injectors[0]
+	f.mu.Lock()
+	f.epoch.enter()
+	e := from.sw.entryOf(from)
+	if super, macs := f.unframe(e, frame); super != nil {
+		f.forward(e, super, macs)
+	}
+	f.flush()
+	f.epoch.leave()
+	f.mu.Unlock()
 }

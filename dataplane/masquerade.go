@@ -187,7 +187,7 @@ func (w *portWriter) unmasquerade(frame []byte) device {
 // sendToNAT delivers a packet of the hub. Its datagrams may be too large for the sandbox's network.
 func (f *forwarder) sendToNAT(p *packet) {
 	to := p.to.port.masquerade.defaultPort.Load()
-	if to != nil && p.plan.Len() > to.cfg.MTU && p.ip.Protocol != encap.ProtocolTCP && !p.ip.Is6() {
+	if to != nil && p.plan.Len() > to.cfg.MTU && p.ip.Protocol != encap.ProtocolTCP {
 		f.fragment(p, to.cfg.MTU)
 		return
 	}

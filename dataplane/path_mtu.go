@@ -1,6 +1,10 @@
 package dataplane
 
 import (
+	"encoding/binary"
+	"iter"
+	"math/rand/v2"
+
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 )
@@ -55,7 +59,7 @@ func (f *forwarder) tooBigForPath(p *packet, mtu int) {
 // isAtomic reports whether an IPv4 packet is whole and has DF. The fragments of earlier releases' stacks have DF too.
 func (p *packet) isAtomic() bool { return !p.ip.IsFragment() && encap.IPv4(p.ip.Packet).DontFragment() }
 
-// fragment sends an IPv4 packet in fragments of up to mtu bytes.
+// fragment sends a packet in fragments of up to mtu bytes. One of IPv6 has to be from a stack of this process.
 func (f *forwarder) fragment(p *packet, mtu int) {
 	if need := p.plan.Len() + pkt.MetaLen + mtu; len(f.fragments) < need {
 		f.fragments = make([]byte, need)
@@ -65,13 +69,49 @@ func (f *forwarder) fragment(p *packet, mtu int) {
 	p.net.ledgers[f.shard].consumed.add(p.plan.Count(), p.plan.WireLen())
 	for i := range p.plan.Count() {
 		n := p.plan.Put(whole, nil, 0, i, i+1)
-		if p.isAtomic() { // its ID need not be unique (RFC 6864)
-			f.fragmentID++
-			encap.IPv4(whole).SetID(f.fragmentID)
-		}
-		for fragment := range encap.IPv4(whole[:n]).Fragments(frame[pkt.MetaLen:], mtu) {
+		for fragment := range f.fragmentsOf(p, whole[:n], frame[pkt.MetaLen:], mtu) {
 			part := packet{net: p.net, port: p.port, src: p.src, to: p.to, lane: p.lane, known: p.known, frame: frame[:pkt.MetaLen+len(fragment)]}
 			f.sendFragment(&part)
+		}
+	}
+}
+
+// fragmentsOf splits one wire packet of p. Each fragment is written to buf.
+func (f *forwarder) fragmentsOf(p *packet, wire, buf []byte, mtu int) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		if p.ip.Is6() {
+			fragment6(wire, buf[:mtu], yield)
+			return
+		}
+		if p.isAtomic() { // its ID need not be unique (RFC 6864)
+			f.fragmentID++
+			encap.IPv4(wire).SetID(f.fragmentID)
+		}
+		encap.IPv4(wire).Fragments(buf, mtu)(func(fragment encap.IPv4) bool { return yield(fragment) })
+	}
+}
+
+// fragment6 splits an IPv6 packet into fragments that fit buf (RFC 8200 §4.5). The packet has no extension header, or is
+// a fragment itself.
+func fragment6(ip encap.IPv6, buf []byte, yield func([]byte) bool) {
+	const fragmentHeader, headerLen, moreFragments = 44, 8, 1
+	payload, header := ip.Payload(), [headerLen]byte{ip.NextHeader()}
+	binary.BigEndian.PutUint32(header[4:], rand.Uint32())
+	if ip.NextHeader() == fragmentHeader {
+		header, payload = [headerLen]byte(payload), payload[headerLen:]
+	}
+	offset, room := binary.BigEndian.Uint16(header[2:]), (len(buf)-encap.IPv6HeaderLen-headerLen)&^7
+	for at := 0; at < len(payload); at += room {
+		part, field := payload[at:], offset+uint16(at)
+		if len(part) > room {
+			part, field = part[:room], field|moreFragments
+		}
+		binary.BigEndian.PutUint16(header[2:], field)
+		fragment := encap.PutIPv6(buf, ip.Src(), ip.Dst(), fragmentHeader, ip.HopLimit(), headerLen+len(part))
+		copy(fragment.Payload(), header[:])
+		copy(fragment.Payload()[headerLen:], part)
+		if !yield(fragment) {
+			return
 		}
 	}
 }

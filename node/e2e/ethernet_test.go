@@ -18,20 +18,26 @@ import (
 // loadTools gives a node the image "tools", with programs of this machine. Its containers serve HTTP on port 80.
 func (n *node) loadTools(programs ...string) {
 	n.t.Helper()
-	l := newLayer(n.t)
+	n.must("image", "load", "-i", saveTools(n.t, programs...))
+}
+
+// saveTools returns an archive with the image of loadTools.
+func saveTools(t *testing.T, programs ...string) string {
+	t.Helper()
+	l := newLayer(t)
 	for _, name := range append(programs, "sh", "busybox", "curl") {
-		lab.Program(n.t, name)
+		lab.Program(t, name)
 		l.programs(name)
 	}
 	l.text("etc/passwd", "root:x:0:0::/:/bin/sh\ntcpdump:x:77:77::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", 0o644)
 	l.text("etc/group", "root:x:0:\nnogroup:x:65534:\n", 0o644)
 	l.text("www/index.html", "served\n", 0o644)
 	l.text("www/large", strings.Repeat("0123456789", 100_000), 0o644)
-	path := filepath.Join(n.t.TempDir(), "tools.tar")
+	path := filepath.Join(t.TempDir(), "tools.tar")
 	l.save(path, runtime.GOARCH, map[string]v1.Config{"tools:latest": {
 		Cmd: []string{"busybox", "httpd", "-f", "-h", "/www"}, Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin"}, StopSignal: "SIGKILL",
 	}})
-	n.must("image", "load", "-i", path)
+	return path
 }
 
 // runTools starts a container of "tools" on network "net", and returns its address.
