@@ -76,11 +76,13 @@ func testKeepalived(_ *testing.T, n *node) {
 // Two routers exchange the addresses of their loopbacks by OSPF, versions 2 and 3.
 func testBIRD(_ *testing.T, n *node) {
 	const family = `protocol kernel { ipv%d { export all; }; }
-protocol ospf v%d { ipv%[1]d; area 0 { interface "eth0" { hello 1; wait 2; retransmit 2; dead 20; }; interface "lo" { stub; }; }; }
+protocol ospf v%d { ipv%[1]d; area 0 { interface "eth0" { hello 1; wait 2; retransmit 2; dead 20; }; stubnet %[3]s; }; }
 `
 	for i, name := range []string{"one", "two"} {
-		n.script(name, fmt.Sprintf("ip addr add 10.99.0.%d/32 dev lo; ip addr add fd99::%[1]d/128 dev lo", i+1))
-		n.daemon(name, "log stderr all; protocol device {}\n"+fmt.Sprintf(family, 4, 2)+fmt.Sprintf(family, 6, 3), "bird -f -c /conf -s /run/bird.ctl")
+		own4, own6 := fmt.Sprintf("10.99.0.%d/32", i+1), fmt.Sprintf("fd99::%d/128", i+1)
+		n.script(name, "ip addr add "+own4+" dev lo; ip addr add "+own6+" dev lo")
+		n.daemon(name, "log stderr all; protocol device {}\n"+fmt.Sprintf(family, 4, 2, own4)+fmt.Sprintf(family, 6, 3, own6),
+			"bird -f -c /conf -s /run/bird.ctl")
 	}
 	n.waitScript("one", "ip route get 10.99.0.2; ip route get fd99::2", "via 172.28.1.12 .*via fe80:")
 	n.waitScript("one", fetchPage+"10.99.0.2 [fd99::2]", "host-two\nhost-two")

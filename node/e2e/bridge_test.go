@@ -50,7 +50,7 @@ func serveClientAddr(t *testing.T, h *lab.Host) {
 }
 
 // addrsPage is a script that gives a container of "tools" a page with both addresses of the request's connection.
-const addrsPage = `busybox mkdir -p /www/cgi-bin; printf '#!/usr/bin/sh\necho; busybox netstat -tnW | busybox grep ":$REMOTE_PORT "' >/www/cgi-bin/addrs
+const addrsPage = `busybox mkdir -p /www/cgi-bin; printf '#!/usr/bin/sh\necho; ss -Htn "dport = :$REMOTE_PORT"' >/www/cgi-bin/addrs
 busybox chmod +x /www/cgi-bin/addrs`
 
 // runOn starts a container of "tools". args begins with its network.
@@ -102,7 +102,7 @@ func TestBridgesWithoutTUN(t *testing.T) {
 
 func testBridges(t *testing.T, args ...string) {
 	n, outside := nodeWithOutside(t)
-	n.up(args...).loadTools("ip", "nft", "bash")
+	n.up(args...).loadTools("ip", "ss", "nft", "bash")
 	serveClientAddr(t, n.host)
 	serveClientAddr(t, outside.node.host)
 	n.createBridge("--subnet 172.18.0.0/16 --gateway 172.18.0.254 -o com.docker.network.driver.mtu=1300 net") // as the gateway bridge
@@ -158,10 +158,10 @@ func testOneInterface(_ *testing.T, n *node) {
 func testPublishedAtOwnAddr(n, outside *node) {
 	for i, name := range []string{"web", "admin"} {
 		n.script(name, addrsPage)
-		page, own := fmt.Sprintf(":%d/cgi-bin/addrs", 8080+i), fmt.Sprintf(`172\.18\.0\.%d:80 .*`, 1+i)
-		n.waitURL("127.0.0.1"+page, own+"172.18.0.254:")
+		page, own := fmt.Sprintf(":%d/cgi-bin/addrs", 8080+i), fmt.Sprintf(`172\.18\.0\.%d]?:80 .*`, 1+i)
+		n.waitURL("127.0.0.1"+page, own+"172.18.0.254]?:")
 		outside.waitURL(machine4+page, own+outside4)
-		outside.waitURL("["+machine6+"]"+page, fmt.Sprintf("ac12:%d:80 .*%s", 1+i, outside6))
+		outside.waitURL("["+machine6+"]"+page, fmt.Sprintf("ac12:%d]:80 .*%s", 1+i, outside6))
 	}
 }
 
@@ -182,7 +182,7 @@ func testDefaultRouteMoves(_ *testing.T, n *node) {
 	n.must("network", "connect", "--ip", "172.28.1.9", "--ip6", "fd00:1::9", "wan", "web") // it has IPv6
 	n.waitScript("web", defaultRoute, "^default via 172.28.1.1 dev eth2 \n"+bothFamilies)
 	n.waitScript("web", "ip addr show eth2", "inet 172.28.1.9/24 .*inet6 fe80::42:acff:fe1c:109/64")
-	n.waitURL("127.0.0.1:8080/cgi-bin/addrs", "172.28.1.9:80 .*172.28.1.1:")
+	n.waitURL("127.0.0.1:8080/cgi-bin/addrs", "172.28.1.9]?:80 .*172.28.1.1]?:")
 	fmt.Fprintln(held.stdin)
 	held.waitOutput("client ")
 
