@@ -3,10 +3,12 @@ package image
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
@@ -48,10 +50,20 @@ func (s *Store) AddLayer(ctx context.Context, base *Image, config *v1.ConfigFile
 	return s.addImage(m, b, names)
 }
 
+// ociLayerTypes are OCI's names for Docker's layers. Podman refuses a manifest that has both kinds.
+var ociLayerTypes = map[types.MediaType]types.MediaType{
+	types.DockerLayer: types.OCILayer, types.DockerUncompressedLayer: types.OCIUncompressedLayer, types.DockerForeignLayer: types.OCIRestrictedLayer,
+	"application/vnd.docker.image.rootfs.diff.tar.zstd": types.OCILayerZStd,
+}
+
 // addImage stores a configuration, and a manifest for it. m has the layers.
 func (s *Store) addImage(m v1.Manifest, config []byte, names []string) (*Image, error) {
 	id, size, _ := v1.SHA256(bytes.NewReader(config)) // it is in memory
 	m.SchemaVersion, m.MediaType = 2, types.OCIManifestSchema1
+	m.Layers = slices.Clone(m.Layers)
+	for i, l := range m.Layers {
+		m.Layers[i].MediaType = cmp.Or(ociLayerTypes[l.MediaType], l.MediaType)
+	}
 	m.Config = v1.Descriptor{MediaType: types.OCIConfigJSON, Digest: id, Size: size}
 	manifest, digest, err := encode(m)
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/owners"
 )
 
 // Limits of a service. Nodes would refuse each task of a service that exceeds them.
@@ -43,6 +44,10 @@ const (
 func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	var p problems
 	p.add(checkEndpointSpec(s.Endpoint))
+	p.add(checkUsers(s.Annotations.Labels))
+	if c := s.Task.GetContainer(); c != nil {
+		p.add(checkUsers(c.Labels))
+	}
 	p.add(checkWay(s.Annotations.Labels))
 	p.add(checkVolumePolicy(s))
 	if s.Task.Placement != nil {
@@ -75,6 +80,12 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 		}
 	}
 	return p.err()
+}
+
+// checkUsers refuses unknown values of the label ovnd.users.
+func checkUsers(labels map[string]string) error {
+	_, err := owners.EmulationOf(labels)
+	return err
 }
 
 // checkWay refuses unknown values of the label ovnd.vip.

@@ -67,6 +67,7 @@ type Step struct {
 type Builder struct {
 	cfg   Config
 	cache buildcache.Cache
+	turns turns // of steps, and of the names of base images
 }
 
 // New returns a builder, and removes the files of builds that a killed node has left.

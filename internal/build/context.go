@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/filesync"
 	"github.com/moby/buildkit/solver/pb"
 	"github.com/tonistiigi/fsutil"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
+	"github.com/ovnd/ovnd/internal/build/fingerprint"
 )
 
 // The limits of a context, and of a download.
@@ -72,35 +74,60 @@ func (j *Job) unpack(archive io.Reader) (dir string, err error) {
 	})
 }
 
-// localSource returns a directory with the files of one of the client's.
-func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (dir string, err error) {
+// localSource returns the files of one of the client's directories. If the client can give their fingerprint, they stay
+// there until a step needs them.
+func (j *Job) localSource(name string, attrs map[string]string, v *vertex) (s snapshot, err error) {
 	var filter fsutil.FilterOpt
 	for key, list := range map[string]*[]string{
 		pb.AttrIncludePatterns: &filter.IncludePatterns, pb.AttrExcludePatterns: &filter.ExcludePatterns, pb.AttrFollowPaths: &filter.FollowPaths,
 	} {
 		if text := attrs[key]; text != "" {
 			if err := json.Unmarshal([]byte(text), list); err != nil {
-				return "", fmt.Errorf("%s: %w", key, err)
+				return s, fmt.Errorf("%s: %w", key, err)
 			}
 		}
 	}
 	j.mu.Lock()
-	dir = j.archive
+	s.dir = j.archive
 	j.mu.Unlock()
 	switch {
-	case dir != "":
-		return dir, removeIgnored(j.ctx, dir, filter.ExcludePatterns)
+	case s.dir != "":
+		return s, removeIgnored(j.ctx, s.dir, filter.ExcludePatterns)
 	case j.client.Session == nil:
-		return "", fmt.Errorf("the build has no %s", name)
+		return s, fmt.Errorf("the build has no %s", name)
 	}
-	if dir, err = j.newDir(); err != nil {
-		return "", err
+	caller, err := j.client.Session(j.ctx, attrs[pb.AttrLocalSessionID])
+	if err != nil {
+		return s, err
 	}
-	size, err := j.receive(attrs[pb.AttrLocalSessionID], filesync.FSSendRequestOpt{
-		Name: name, DestDir: dir, IncludePatterns: filter.IncludePatterns, ExcludePatterns: filter.ExcludePatterns, FollowPaths: filter.FollowPaths,
+	req := fingerprint.Request{Name: name, Include: filter.IncludePatterns, Exclude: filter.ExcludePatterns, Follow: filter.FollowPaths}
+	if attrs[pb.AttrLocalDiffer] != pb.AttrLocalDifferNone { // that marks the files that the frontend reads itself
+		s.fingerprint = fingerprint.Ask(j.ctx, caller, req)
+	}
+	if s.fingerprint == "" {
+		return j.transfer(caller, req, v)
+	}
+	s.fetch = sync.OnceValues(func() (snapshot, error) {
+		v := j.newVertex("", "[internal] transfer "+name, nil).start()
+		got, err := j.transfer(caller, req, v)
+		if files, openErr := fsutil.NewFS(got.dir); err == nil && openErr == nil {
+			got.fingerprint, _ = fingerprint.Of(j.ctx, files) // without one the next build transfers them again
+		}
+		return got, v.end(err)
 	})
-	v.status(size, "transferring %s:", name)
-	return dir, err
+	return s, nil
+}
+
+// transfer copies files of the client into a new directory.
+func (j *Job) transfer(caller session.Caller, req fingerprint.Request, v *vertex) (s snapshot, err error) {
+	if s.dir, err = j.newDir(); err != nil {
+		return s, err
+	}
+	size, err := j.receive(caller, filesync.FSSendRequestOpt{
+		Name: req.Name, DestDir: s.dir, IncludePatterns: req.Include, ExcludePatterns: req.Exclude, FollowPaths: req.Follow,
+	})
+	v.status(size, "transferring %s:", req.Name)
+	return s, err
 }
 
 // removeIgnored applies .dockerignore to a context that came as an archive. The frontend has read the Dockerfile by then.
@@ -108,8 +135,8 @@ func removeIgnored(ctx context.Context, dir string, patterns []string) (err erro
 	if len(patterns) == 0 {
 		return nil
 	}
-	readOnly, err := makeWritable(dir)
-	defer func() { err = errors.Join(err, readOnly.restore(dir)) }()
+	modes, err := makeWritable(dir)
+	defer func() { err = errors.Join(err, modes.restore(dir)) }()
 	if err != nil {
 		return err
 	}
@@ -135,11 +162,11 @@ func removeIgnored(ctx context.Context, dir string, patterns []string) (err erro
 	})
 }
 
-// readOnlyDirs are directories that this process has made writable, with their real modes. Parents come first.
-type readOnlyDirs []*fstypes.Stat
+// savedModes are the real modes of files and directories that this process writes to. Parents come first.
+type savedModes []*fstypes.Stat
 
 // makeWritable lets this process change all directories below root.
-func makeWritable(root string) (list readOnlyDirs, err error) {
+func makeWritable(root string) (list savedModes, err error) {
 	err = filepath.WalkDir(root, func(at string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {
 			return err
@@ -154,8 +181,8 @@ func makeWritable(root string) (list readOnlyDirs, err error) {
 	return list, err
 }
 
-// restore sets the modes of the directories that still exist.
-func (list readOnlyDirs) restore(root string) error {
+// restore sets the modes of the files that still exist.
+func (list savedModes) restore(root string) error {
 	for _, st := range slices.Backward(list) {
 		if err := os.Chmod(filepath.Join(root, st.Path), fs.FileMode(st.Mode)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -164,15 +191,11 @@ func (list readOnlyDirs) restore(root string) error {
 	return nil
 }
 
-// receive transfers files from a session of the client, and returns their size. It transfers all in each build:
+// receive transfers files from a session of the client, and returns their size. It transfers all:
 // their times would not tell whether they have changed.
-func (j *Job) receive(sessionID string, opt filesync.FSSendRequestOpt) (size int64, err error) {
+func (j *Job) receive(caller session.Caller, opt filesync.FSSendRequestOpt) (size int64, err error) {
 	ctx, cancel := context.WithCancelCause(j.ctx)
 	defer cancel(nil)
-	caller, err := j.client.Session(ctx, sessionID)
-	if err != nil {
-		return 0, err
-	}
 	r := receiver{dir: opt.DestDir, cancel: cancel}
 	opt.Filter, opt.Differ = r.adapt, fsutil.DiffNone
 	if err := filesync.FSSync(ctx, caller, opt); err != nil || ctx.Err() != nil {
@@ -197,10 +220,10 @@ type receiver struct {
 	dir    string
 	cancel context.CancelCauseFunc
 
-	mu       sync.Mutex
-	left     budget
-	last     string // fsutil asks twice for each file
-	readOnly readOnlyDirs
+	mu    sync.Mutex
+	left  budget
+	last  string // fsutil asks twice for each file
+	modes savedModes
 }
 
 func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
@@ -215,8 +238,10 @@ func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
 	st.Uid, st.Gid, st.Xattrs = uint32(os.Geteuid()), uint32(os.Getegid()), nil
 	mode := fs.FileMode(st.Mode)
 	if mode.IsDir() && mode&0o700 != 0o700 {
-		r.readOnly = append(r.readOnly, &fstypes.Stat{Path: name, Mode: st.Mode})
+		r.modes = append(r.modes, &fstypes.Stat{Path: name, Mode: st.Mode})
 		st.Mode |= 0o700
+	} else if mode&(fs.ModeSetuid|fs.ModeSetgid) != 0 && mode.IsRegular() { // writing a file clears these bits
+		r.modes = append(r.modes, &fstypes.Stat{Path: name, Mode: st.Mode})
 	}
 	return mode&(fs.ModeDevice|fs.ModeSocket) == 0
 }
@@ -224,5 +249,5 @@ func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
 func (r *receiver) finish() (size int64, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.left.bytes, r.readOnly.restore(r.dir)
+	return r.left.bytes, r.modes.restore(r.dir)
 }

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/moby/buildkit/session/upload"
@@ -76,6 +77,9 @@ func (j *Job) fetch(from *url.URL, to io.Writer) (modified time.Time, err error)
 	if err != nil {
 		return modified, err
 	}
+	if err := j.authorize(req); err != nil {
+		return modified, err
+	}
 	res, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return modified, err
@@ -89,6 +93,20 @@ func (j *Job) fetch(from *url.URL, to io.Writer) (modified time.Time, err error)
 	}
 	_, err = io.Copy(to, res.Body)
 	return modified, err
+}
+
+// authorize adds the client's secret for a request's host, if it has one of those that BuildKit uses.
+func (j *Job) authorize(req *http.Request) error {
+	for _, kind := range []struct{ prefix, scheme string }{{"HTTP_AUTH_HEADER_", ""}, {"HTTP_AUTH_TOKEN_", "Bearer "}} {
+		value, found, err := j.secret(kind.prefix+req.URL.Hostname(), true)
+		if found {
+			req.Header.Set("Authorization", kind.scheme+strings.TrimSpace(string(value)))
+		}
+		if found || err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (j *Job) pullUpload(from *url.URL, to io.Writer) error {

@@ -58,8 +58,9 @@ func (j *Job) files(o *operation, op *pb.FileOp) (snapshot, error) {
 
 // inStore turns a context into a layer, if a stage begins with it.
 func (j *Job) inStore(s snapshot) (snapshot, error) {
-	if s.dir == "" {
-		return s, nil
+	s, err := s.local()
+	if err != nil || s.dir == "" {
+		return s, err
 	}
 	all := &pb.FileActionCopy{Src: "/", Dest: "/", DirCopyContents: true, Mode: -1, Timestamp: -1}
 	o := &operation{inputs: []snapshot{s}, vertex: j.newVertex("", "[internal] store a context as a layer", nil)}

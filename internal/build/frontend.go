@@ -41,6 +41,9 @@ const (
 // HostGateway stands for host-gateway in --add-host, because the frontend takes only addresses. It is reserved (RFC 1112).
 const HostGateway = "240.0.0.0"
 
+// HostEntitlement is the value of --allow that lets steps use the network of the machine.
+const HostEntitlement = "network.host"
+
 // DockerfileFrontend is the name of the built-in frontend.
 const DockerfileFrontend = "dockerfile.v0"
 
@@ -138,9 +141,11 @@ func (j *Job) takeOptions(options map[string]string) error {
 	for _, key := range []string{"cache-from", "cache-imports", NetworkArg, EgressArg} {
 		delete(options, key)
 	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.anyPlatform = options["platform"] == ""
+	j.onHost = j.onHost || options["force-network-mode"] == network.NetworkHost || on.Name == network.NetworkHost
 	if on != (Network{}) {
-		j.mu.Lock()
-		defer j.mu.Unlock()
 		j.network = on
 	}
 	return nil
@@ -150,6 +155,13 @@ func (j *Job) currentNetwork() Network {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.network
+}
+
+// allowsHostNetwork reports whether the command line lets a step use the network of the machine.
+func (j *Job) allowsHostNetwork() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.onHost || j.client.HostNetwork
 }
 
 // WithLine adds the line of the Dockerfile to an error that has one.
@@ -174,7 +186,7 @@ func (f *frontend) Solve(ctx context.Context, req gateway.SolveRequest) (*gatewa
 }
 
 func (f *frontend) BuildOpts() gateway.BuildOpts {
-	return gateway.BuildOpts{Opts: f.options, Product: "ovnd", LLBCaps: pb.Caps.CapSet(pb.Caps.All()), Caps: gatewaypb.Caps.CapSet(gatewaypb.Caps.All())}
+	return gateway.BuildOpts{Opts: f.options, Product: "ovnd", LLBCaps: pb.Caps.CapSet(capabilities()), Caps: gatewaypb.Caps.CapSet(gatewaypb.Caps.All())}
 }
 
 func (f *frontend) Inputs(context.Context) (map[string]llb.State, error) {
@@ -199,7 +211,7 @@ func (f *frontend) ResolveImageConfig(ctx context.Context, ref string, opt sourc
 		return "", "", nil, err
 	}
 	config, err := f.job.store.Config(img)
-	return ref, digest.Digest(img.Digest()), config, err
+	return ref, digest.Digest(img.Manifest), config, err // the digest of an index would be the same for all platforms
 }
 
 func (f *frontend) ResolveSourceMetadata(_ context.Context, op *pb.SourceOp, _ sourceresolver.Opt) (*sourceresolver.MetaResponse, error) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	control "github.com/moby/buildkit/api/services/control"
@@ -23,6 +24,8 @@ type Client struct {
 	Session func(ctx context.Context, id string) (session.Caller, error)
 	// Auth returns its credentials for a registry, or nil. It may be nil.
 	Auth func(ctx context.Context, registry string) *authn.AuthConfig
+	// HostNetwork lets RUN --network=host use the network of the machine.
+	HostNetwork bool
 	// Report gets the progress, from several goroutines.
 	Report func(*control.StatusResponse)
 }
@@ -33,6 +36,7 @@ type Job struct {
 	client  Client
 	store   image.Build
 	dir     string
+	began   time.Time
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 	running sync.WaitGroup // the goroutines of results
@@ -40,17 +44,19 @@ type Job struct {
 	added, replaced atomic.Bool // entries of the cache
 	emptied         sync.Map    // for each key of a cache mount, the func() error that empties it once
 
-	mu      sync.Mutex
-	network Network
-	archive string                    // the directory with the context of UnpackContext
-	results map[digest.Digest]*result // by operation
-	images  map[string]*image.Image   // that the frontend has resolved, by digest
-	idle    []*worker.Worker
+	mu          sync.Mutex
+	network     Network
+	onHost      bool                      // the command line has --network host
+	anyPlatform bool                      // it has no --platform
+	archive     string                    // the directory with the context of UnpackContext
+	results     map[digest.Digest]*result // by operation
+	images      map[string]*image.Image   // that the frontend has resolved, by manifest
+	idle        []*worker.Worker
 }
 
 func newJob(ctx context.Context, b *Builder, c Client, dir string) *Job {
 	j := &Job{
-		builder: b, client: c, store: b.cfg.Store.BeginBuild(), dir: dir,
+		builder: b, client: c, store: b.cfg.Store.BeginBuild(), dir: dir, began: time.Now(),
 		results: make(map[digest.Digest]*result), images: make(map[string]*image.Image),
 	}
 	j.ctx, j.cancel = context.WithCancelCause(ctx)

@@ -52,6 +52,8 @@ func (j *Job) addMounts(step *Step, mounts []mount) (release func(), err error) 
 		}
 		to := model.TaskMount{Target: m.Dest, ReadOnly: m.Readonly}
 		switch m.MountType {
+		case pb.MountType_SSH: // an optional one: the step has no agent
+			continue
 		case pb.MountType_SECRET:
 			err = j.addSecretFile(step, m.Dest, m.SecretOpt)
 			continue

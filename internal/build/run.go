@@ -35,7 +35,7 @@ func checkRun(op *pb.ExecOp, platform *pb.Platform, inputs int) error {
 		return refuse("ovnd has no RUN --device")
 	}
 	for _, m := range op.Mounts {
-		if m.MountType == pb.MountType_SSH {
+		if m.MountType == pb.MountType_SSH && !m.SSHOpt.GetOptional() {
 			return refuse("ovnd has no RUN --mount=type=ssh: pass a key by --mount=type=secret")
 		}
 		if m.Input >= int64(inputs) {
@@ -61,6 +61,9 @@ func (j *Job) run(o *operation, op *pb.ExecOp) (snapshot, error) {
 	}
 	if network.Name == "host" && network.Egress != nil {
 		return snapshot{}, refuse("a list of allowed hosts cannot hold on the host's network: leave out --network=host")
+	}
+	if network.Name == "host" && !j.allowsHostNetwork() {
+		return snapshot{}, refuse("RUN --network=host reaches the machine's own servers, so it needs your permission: add --allow network.host")
 	}
 	if o.noCache {
 		if err := j.emptyCaches(mounts); err != nil {

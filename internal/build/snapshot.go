@@ -25,6 +25,9 @@ const keyVersion = 1
 type snapshot struct {
 	layers []layer // the lowest first
 	dir    string  // of a context or a download, which has no layers
+	// fingerprint identifies the files of a context; it may be empty. While fetch is set, they are still at the client.
+	fingerprint string
+	fetch       func() (snapshot, error)
 }
 
 // A layer is one of the store.
@@ -32,6 +35,20 @@ type layer struct {
 	blob    v1.Descriptor
 	diff    v1.Hash
 	created time.Time // zero for those of a base image
+}
+
+// errNeedsFiles makes an operation begin again, after the transfer of its contexts. Their files may have changed since
+// their fingerprints were taken, so it has to compute its key again.
+var errNeedsFiles = errors.New("the step needs the files of its context")
+
+func (s snapshot) isRemote() bool { return s.fetch != nil }
+
+// local returns the snapshot with its files on this machine.
+func (s snapshot) local() (snapshot, error) {
+	if s.isRemote() {
+		return s.fetch()
+	}
+	return s, nil
 }
 
 func (s snapshot) diffs() []v1.Hash {
@@ -53,6 +70,10 @@ func (s snapshot) image() *image.Image {
 
 // treeOf unpacks the layers of a snapshot if that is needed, and returns their directories.
 func (j *Job) treeOf(s snapshot) (worker.Tree, error) {
+	s, err := s.local()
+	if err != nil {
+		return worker.Tree{}, err
+	}
 	store, img := j.builder.cfg.Store, s.image()
 	dirs, release, err := store.Unpack(j.ctx, img)
 	if err != nil {
@@ -69,15 +90,24 @@ func keyOf(parts ...any) string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// cached returns base with the layer that the cache has for a key. If it has none, write writes the layer.
+// cached returns base with the layer that the cache has for a key. If it has none, write writes the layer. Builds that
+// need the same layer at once write it once.
 func (j *Job) cached(o *operation, base snapshot, key string, write func(io.Writer) error) (snapshot, error) {
+	release, err := j.builder.turns.take(j.ctx, key)
+	if err != nil {
+		return snapshot{}, err
+	}
+	defer release()
 	e, found := j.builder.cache.Get(key)
 	blob, stored := j.store.Layer(e.Layer, e.Size)
-	hit := found && stored && !o.noCache
+	isFresh := e.Created.After(j.began) && e.Created.Before(time.Now())
+	hit := found && stored && (!o.noCache || isFresh)
+	if !hit && slices.ContainsFunc(o.inputs, snapshot.isRemote) {
+		return snapshot{}, errNeedsFiles
+	}
 	o.vertex.state.Cached = hit
 	if !hit {
 		o.vertex.start()
-		var err error
 		if blob, err = j.store.AddLayer(write); err != nil {
 			return snapshot{}, err
 		}
@@ -95,15 +125,31 @@ func (j *Job) remember(e buildcache.Entry) error {
 	return j.builder.cache.Put(e)
 }
 
-// sum identifies some files of a snapshot. The cache has the sums of layers, which never change.
-func (j *Job) sum(s snapshot, files worker.Selector) (sum worker.Sum, err error) {
-	key := keyOf("sum", s.diffs(), files)
+// sum identifies some files of a snapshot. The cache has the sums of layers, which never change, and of contexts by their
+// fingerprints.
+func (j *Job) sum(s snapshot, files worker.Selector) (worker.Sum, error) {
+	if s.dir != "" && s.fingerprint == "" {
+		return j.readSum(s, files)
+	}
+	key := keyOf("sum", s.diffs(), s.fingerprint, files)
+	if e, ok := j.builder.cache.Get(key); ok {
+		return worker.Sum{Digest: e.Digest, Path: e.Path}, nil
+	}
+	sum, err := j.readSum(s, files)
+	if err != nil {
+		return sum, err
+	}
+	return sum, j.remember(buildcache.Entry{Key: key, Created: time.Now().UTC(), Digest: sum.Digest, Path: sum.Path})
+}
+
+func (j *Job) readSum(s snapshot, files worker.Selector) (sum worker.Sum, err error) {
+	if s.isRemote() {
+		return sum, errNeedsFiles
+	}
 	if s.dir != "" {
 		if sum, err = files.Sum(s.dir, false); !errors.Is(err, fs.ErrPermission) { // an unchanged build needs no worker
 			return sum, err
 		}
-	} else if e, ok := j.builder.cache.Get(key); ok {
-		return worker.Sum{Digest: e.Digest, Path: e.Path}, nil
 	}
 	tree, err := j.treeOf(s)
 	if err != nil {
@@ -113,8 +159,6 @@ func (j *Job) sum(s snapshot, files worker.Selector) (sum worker.Sum, err error)
 	if err := j.work(worker.Request{Digest: &worker.Digest{Tree: tree, Selector: files}}, &answer); err != nil {
 		return sum, err
 	}
-	if err := json.Unmarshal(answer.Bytes(), &sum); err != nil || s.dir != "" {
-		return sum, err
-	}
-	return sum, j.remember(buildcache.Entry{Key: key, Created: time.Now().UTC(), Digest: sum.Digest, Path: sum.Path})
+	err = json.Unmarshal(answer.Bytes(), &sum)
+	return sum, err
 }

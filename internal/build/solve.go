@@ -32,7 +32,7 @@ func newGraph(def *pb.Definition) (*graph, error) {
 		if slices.ContainsFunc(op.Inputs, func(in *pb.Input) bool { return g.ops[digest.Digest(in.Digest)] == nil }) {
 			return nil, errors.New("an operation of the build comes before its inputs")
 		}
-		if err := checkOp(op); err != nil {
+		if err := cmp.Or(checkOp(op), checkCapabilities(def.Metadata[id.String()])); err != nil {
 			return nil, g.locate(err, id)
 		}
 		g.ops[id] = op
@@ -147,7 +147,19 @@ func (j *Job) execute(g *graph, id digest.Digest) (s snapshot, err error) {
 	}
 	name := cmp.Or(meta.GetDescription()["llb.customname"], op.GetSource().GetIdentifier(), "[internal] prepare files")
 	o.vertex = j.newVertex(id, name, meta.GetProgressGroup())
-	switch kind := op.Op.(type) {
+	if s, err = j.perform(o); errors.Is(err, errNeedsFiles) {
+		for i := range o.inputs {
+			if o.inputs[i], err = o.inputs[i].local(); err != nil {
+				return s, err
+			}
+		}
+		s, err = j.perform(o)
+	}
+	return s, g.locate(o.vertex.end(err), id)
+}
+
+func (j *Job) perform(o *operation) (s snapshot, err error) {
+	switch kind := o.Op.Op.(type) {
 	case *pb.Op_Source:
 		o.vertex.start()
 		s, err = j.source(o, kind.Source)
@@ -158,7 +170,7 @@ func (j *Job) execute(g *graph, id digest.Digest) (s snapshot, err error) {
 	case *pb.Op_Merge:
 		s, err = j.merge(o)
 	}
-	return s, g.locate(o.vertex.end(err), id)
+	return s, err
 }
 
 // merge stacks the layers of all inputs, for COPY --link.

@@ -22,7 +22,7 @@ const (
 	// Switched is an attribute of a container's root directory. It has the user to which a replacement of su or
 	// gosu has changed last.
 	Switched = "user.ovnd.switched"
-	// InodesFile is in the directory of a build step. It lists the owners of inodes that cannot have the attribute.
+	// InodesFile is in the directory of a build step, or of a container with [EmulateAll]. It lists the owners of inodes that cannot have the attribute.
 	InodesFile = "inode-owners"
 )
 

@@ -3,8 +3,11 @@ package containers
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -56,9 +59,26 @@ func (s *Store) overlay(id string) (o *containerfs.Overlay, img *image.Image, re
 	}
 	o = &containerfs.Overlay{Upper: upper, Layers: dirs, Own: ownFiles}
 	if kind == image.OneUser {
-		o.Owners = &owners.Table{User: s.userOf(id, append([]string{upper}, dirs...))}
+		if o.Owners, err = s.ownersOf(id, append([]string{upper}, dirs...)); err != nil {
+			release()
+			return nil, nil, nil, err
+		}
 	}
 	return o, img, release, nil
+}
+
+// ownersOf returns the owners of a container's new files, with one user ID. stack has its files.
+func (s *Store) ownersOf(id string, stack []string) (*owners.Table, error) {
+	file, err := os.Open(filepath.Join(s.cfg.Images.FilesDir(id), owners.InodesFile))
+	if errors.Is(err, fs.ErrNotExist) { // its creators were not recorded
+		return &owners.Table{User: s.userOf(id, stack)}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	inodes, err := owners.ReadInodes(file)
+	return &owners.Table{Exact: true, Inodes: inodes}, err
 }
 
 // userOf returns the user as whom a container runs. stack has its files.

@@ -32,6 +32,8 @@ type record struct {
 	// DirectRoute is set if its networks lead to the outside themselves. Containers of 0.7 and older have a further
 	// interface for that.
 	DirectRoute bool `json:",omitempty"`
+	// ChangesIDs is set if setuid has an effect with one user ID. In containers of 0.7 and older it has none.
+	ChangesIDs bool `json:",omitempty"`
 
 	RestartCount          int
 	StartedAt, FinishedAt time.Time

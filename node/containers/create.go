@@ -28,7 +28,7 @@ func (s *Store) CreateContainer(ctx context.Context, req api.CreateContainer) (i
 	}
 	rec := record{
 		ID: randomid.New(), Created: time.Now(), Image: req.Config.Image, ImageID: img.ID, Manifest: img.Manifest,
-		Config: req.Config, HostConfig: req.HostConfig, Networks: req.Networks, DirectRoute: true,
+		Config: req.Config, HostConfig: req.HostConfig, Networks: req.Networks, DirectRoute: true, ChangesIDs: true,
 	}
 	if workload.ApplyImageDefaults(rec.Config, img); len(rec.Config.Entrypoint)+len(rec.Config.Cmd) == 0 {
 		return "", nil, cerrdefs.ErrInvalidArgument.WithMessage("no command specified")

@@ -18,6 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/options"
 )
@@ -36,6 +37,9 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 	}
 	if keys := slices.Sorted(maps.Keys(policy.Labels(rec.Config.Labels))); len(keys) > 0 {
 		return nil, invalidOption("label %q protects nothing on a container, because only services have rules: remove it, or run the container as a service with this label", keys[0])
+	}
+	if _, err := owners.EmulationOf(rec.Config.Labels); err != nil {
+		return nil, invalidOption("%v", err)
 	}
 	if err := checkEgress(rec); err != nil {
 		return nil, err

@@ -104,7 +104,8 @@ func (rec *record) taskOptions() *workload.ContainerOptions {
 	hc := *rec.HostConfig
 	completePaths(&hc) // earlier versions did not store them
 	return &workload.ContainerOptions{
-		Domain: rec.Config.Domainname, NoNetwork: rec.isolated(), GatewayDevice: !rec.DirectRoute, StdinOnce: rec.Config.StdinOnce,
+		Domain: rec.Config.Domainname, NoNetwork: rec.isolated(), StdinOnce: rec.Config.StdinOnce,
+		GatewayDevice: !rec.DirectRoute, FixedIDs: !rec.ChangesIDs,
 		Rows: uint16(min(hc.ConsoleSize[0], math.MaxUint16)), Columns: uint16(min(hc.ConsoleSize[1], math.MaxUint16)),
 		MaskedPaths: hc.MaskedPaths, ReadonlyPaths: hc.ReadonlyPaths,
 		ShmSize: hc.ShmSize, HostIPC: hc.IpcMode.IsHost(), NoShm: hc.IpcMode.IsNone(), HostCgroups: hc.CgroupnsMode.IsHost(),

@@ -102,7 +102,9 @@ USER root
 // TestBuildFigures is the benchmark of builds: it prints the figures of docs/builds.md, beside Docker's BuildKit.
 func TestBuildFigures(t *testing.T) {
 	lab.SkipShort(t)
-	debian := debianDir(t)
+	if os.Getenv(dockerEnv) == "" {
+		t.Skip("needs an engine to compare with: set " + dockerEnv)
+	}
 	n := builderNode(t)
 	flags := dockerFlags(t, n, buildImage, debianImage)
 	n.must(append(flags, "image", "load", "-i", buildBase(t, buildImage))...)
@@ -120,7 +122,16 @@ func TestBuildFigures(t *testing.T) {
 	run := subtests(t, n)
 	run("ten short steps", func(t *testing.T) { beside(t, 5, steps, empty, "--no-cache") })
 	run("unchanged", func(t *testing.T) { beside(t, 9, steps, empty) })
+	run("large context", func(t *testing.T) {
+		dockerfile, dir := "FROM "+buildImage+"\nCOPY . /src\n", contextWithFiles(t, 50_000)
+		beside(t, 1, dockerfile, dir)
+		beside(t, 5, dockerfile, dir)
+		before := n.bytesWritten()
+		n.buildText(nil, dockerfile, dir)
+		t.Logf("an unchanged build writes %d kB", (n.bytesWritten()-before)/1000)
+	})
 	run("apt", func(t *testing.T) {
+		debian := debianDir(t)
 		for _, engine := range [][]string{nil, flags} {
 			n.must(append(engine, "image", "import", filepath.Join(debian, "debian.tar"), debianImage)...)
 		}
@@ -128,13 +139,28 @@ func TestBuildFigures(t *testing.T) {
 	})
 	run("files", func(t *testing.T) {
 		copyFiles := func(count int) func() {
-			dir, files := t.TempDir(), make(map[string]string)
-			for i := range count {
-				files[fmt.Sprintf("d%d/f%d", i/100, i)] = fmt.Sprint(i)
-			}
-			writeContext(t, dir, files)
+			dir := contextWithFiles(t, count)
 			return func() { n.buildText(nil, "FROM "+buildImage+"\nCOPY . /src\n", dir, "--no-cache") }
 		}
 		printMedians(t, "s", 3, inSeconds("20,000 files", copyFiles(20_000)), inSeconds("2,000 files", copyFiles(2_000)))
 	})
+}
+
+func contextWithFiles(t *testing.T, count int) string {
+	dir, files := t.TempDir(), make(map[string]string)
+	for i := range count {
+		files[fmt.Sprintf("d%d/f%d", i/100, i)] = fmt.Sprint(i)
+	}
+	writeContext(t, dir, files)
+	return dir
+}
+
+// bytesWritten returns what the node and its ended children have written to disks.
+func (n *node) bytesWritten() (written int) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.status().PID))
+	_, count, _ := strings.Cut(string(text), "write_bytes:")
+	if _, err := fmt.Sscan(count, &written); err != nil {
+		n.t.Fatal(err)
+	}
+	return written
 }

@@ -83,6 +83,12 @@ func TestBuild(t *testing.T) {
 	}
 	n.runSubtests(append(tests,
 		subtest{"cache", testBuildCache},
+		subtest{"unchanged context", testUnchangedContext},
+		subtest{"identical steps", testIdenticalSteps},
+		subtest{"platforms", testBuildPlatforms},
+		subtest{"caller's configuration", testCallerConfig},
+		subtest{"secrets", testBuildSecrets},
+		subtest{"plain logs", testPlainLogs},
 		subtest{"cache mounts", testCacheMounts},
 		subtest{"failures", testBuildFailures},
 		subtest{"downloads and allowed hosts", testBuildNetwork},
@@ -186,7 +192,8 @@ func testBuildFailures(t *testing.T, n *node) {
 		"FROM BASE\nCOPY --chown=carol Dockerfile /":          "Dockerfile:2: owner carol",
 		"FROM BASE\nUSER carol\nRUN true":                     "unable to find user carol",
 		"FROM BASE\nRUN --mount=type=secret,id=x,required ls": "secret x: not found",
-		"FROM BASE\nRUN --mount=type=ssh true":                "Dockerfile:2: ovnd has no RUN --mount=type=ssh",
+		"FROM BASE\nRUN --network=host true":                  "add --allow network.host",
+		"FROM BASE\nRUN --mount=type=ssh,required true":       "Dockerfile:2: ovnd has no RUN --mount=type=ssh",
 		"FROM BASE\nRUN --security=insecure true":             "ovnd has no RUN --security=insecure",
 		"FROM BASE\nADD https://git.example/a.git /":          "ovnd builds from no git source",
 		"FROM --platform=linux/s390x foreign\nRUN true":       "ovnd cannot RUN programs for linux/s390x",
@@ -203,6 +210,11 @@ func testBuildFailures(t *testing.T, n *node) {
 // serveFile serves one text on the node's machine, and returns its address.
 func serveFile(t *testing.T, n *node, text string) string {
 	t.Helper()
+	return serveOnMachine(t, n, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })
+}
+
+func serveOnMachine(t *testing.T, n *node, handler http.HandlerFunc) string {
+	t.Helper()
 	var ln net.Listener
 	if err := n.host.Do(func() (err error) {
 		ln, err = net.Listen("tcp", net.JoinHostPort(n.addr, "0"))
@@ -210,7 +222,7 @@ func serveFile(t *testing.T, n *node, text string) string {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) })}
+	server := &http.Server{Handler: handler}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
 	return ln.Addr().String()
@@ -238,6 +250,7 @@ func testBuildNetwork(t *testing.T, n *node) {
 	if r := n.run("build", "--egress", server, newContext(t, "FROM BASE\nRUN --network=host true", nil)); !strings.Contains(r.stderr, "leave out --network=host") {
 		t.Errorf("a step on the host's network: %+v", r)
 	}
+	n.must("build", "--network", "none", "--allow", "network.host", newContext(t, "FROM BASE\nRUN --network=host wget -Y off -qO /dev/null "+url, nil))
 	n.must("network", "create", "--attachable", "--internal", "closed")
 	if r := n.run("build", "--network", "closed", get); r.code != 1 || !strings.Contains(r.stderr, "wget") {
 		t.Errorf("on an internal network: %+v", r)

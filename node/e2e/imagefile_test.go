@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -68,7 +69,7 @@ func (l *layer) copy(path, from string) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	l.add(&tar.Header{Name: path, Size: info.Size(), Mode: 0o755}, f)
+	l.add(&tar.Header{Name: path, Size: info.Size(), Mode: 0o755 | int64(info.Sys().(*syscall.Stat_t).Mode&syscall.S_ISUID)}, f)
 }
 
 var libraryPath = regexp.MustCompile(`/\S+`)
@@ -86,9 +87,30 @@ func (l *layer) programs(names ...string) {
 			program = "/usr/bin/" + program
 		}
 		l.copy(strings.TrimPrefix(program, "/"), path)
-		out, _ := exec.Command("ldd", path).Output() // a static program has none
-		for _, f := range libraryPath.FindAllString(string(out), -1) {
-			l.copy(strings.TrimPrefix(f, "/"), f)
+		l.libraries(path)
+	}
+}
+
+func (l *layer) libraries(of string) {
+	l.t.Helper()
+	out, _ := exec.Command("ldd", of).Output() // a static program has none
+	for _, f := range libraryPath.FindAllString(string(out), -1) {
+		l.copy(strings.TrimPrefix(f, "/"), f)
+	}
+}
+
+// files adds the regular files of this machine that match patterns, and the libraries of plugins among them.
+func (l *layer) files(patterns ...string) {
+	l.t.Helper()
+	for _, pattern := range patterns {
+		paths, _ := filepath.Glob(pattern) // it is valid
+		for _, path := range paths {
+			if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+				continue
+			}
+			if l.copy(path[1:], path); strings.HasSuffix(path, ".so") {
+				l.libraries(path)
+			}
 		}
 	}
 }

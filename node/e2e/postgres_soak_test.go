@@ -60,7 +60,7 @@ func TestPostgreSQL(t *testing.T) {
 func savePostgres(t *testing.T, bin string) string {
 	l := newLayer(t)
 	lib := filepath.Join(bin, "../lib")
-	l.programs("/bin/sh", bin+"/postgres", bin+"/initdb")
+	l.programs("/bin/sh", bin+"/postgres", bin+"/initdb", bin+"/pgbench")
 	for _, name := range []string{"/plpgsql.so", "/dict_snowball.so"} {
 		l.copy(lib[1:]+name, lib+name)
 	}

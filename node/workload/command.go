@@ -110,7 +110,8 @@ func (r *Runner) useImage(ctx context.Context, cmd *sandbox.Task, req *Request, 
 	}
 	cmd.Container.User, cmd.Container.Groups, cmd.Container.Confinement = spec.User, spec.Groups, rights
 	cmd.Container.Root.OwnCgroup = true
-	return nil
+	cmd.Container.Root.Users, err = emulationFor(req, cmd.Container, img)
+	return err
 }
 
 // Confinement returns what the processes of a task from an image may do.

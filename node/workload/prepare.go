@@ -47,6 +47,8 @@ type ContainerOptions struct {
 	JoinNetwork *Task
 	// GatewayDevice gives the task a further interface for its default route, as containers of 0.7 and older have.
 	GatewayDevice bool
+	// FixedIDs lets setuid succeed without an effect, as it does in those containers.
+	FixedIDs bool
 
 	StdinOnce     bool
 	Rows, Columns uint16
@@ -86,6 +88,9 @@ func (r *Runner) Prepare(ctx context.Context, req Request) (*Task, error) {
 	}
 	spec := *req.Spec
 	spec.Files = nil
+	if req.Container != nil && req.Container.Step != nil {
+		spec.Env = nil // it may have secrets too
+	}
 	t, err := r.reserve(req.ID, box, req.owner(), &spec)
 	if err != nil {
 		return nil, r.undoCommand(&req, err)

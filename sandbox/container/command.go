@@ -62,7 +62,7 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 	// another user.
 	enterDir(l, attr.Dir)
 	for i, name := range Capabilities {
-		if !slices.Contains(c.Capabilities, name) && i <= lastCapability() {
+		if !c.keeps(name, id) && i <= lastCapability() {
 			l.Call("give up capability "+name, unix.SYS_PRCTL, unix.PR_CAPBSET_DROP, i)
 		}
 	}
@@ -78,6 +78,16 @@ func (c *Confinement) program(id Identity, limits []Limit, path string, attr *sy
 		l.Supervise(terminal)
 	}
 	return l.File()
+}
+
+// keeps reports whether a command keeps a capability. The replacements of su and gosu map root into a new user namespace,
+// for which Linux 5.12 and later want SETFCAP. It gives no privileges, because no_new_privs is set.
+func (c *Confinement) keeps(capability string, id Identity) bool {
+	hasReplacements := id.Namespace == 0 && id.Inodes == nil
+	if capability == "SETFCAP" && hasReplacements && slices.Contains(c.Capabilities, "SETUID") {
+		return true
+	}
+	return slices.Contains(c.Capabilities, capability)
 }
 
 // enterDir makes a launcher change to a directory that the image or a client chose. The
@@ -137,6 +147,7 @@ func (c *Confinement) StartFirst(id Identity, limits []Limit, path string, argv 
 }
 
 func (c *Confinement) start(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr, begin func(pid int) error) (pid int, err error) {
+	id.noNewPrivileges = c.Attributes.NoNewPrivileges
 	done, err := id.findNamespaces()
 	if err != nil {
 		return 0, err

@@ -54,7 +54,7 @@ func (r *Root) writeFile(path string, f File) (mount int, err error) {
 	if err == nil && r.RealIDs {
 		err = os.Chown(path, f.UID, f.GID)
 	}
-	if err == nil && !r.RealIDs && r.Step != nil {
+	if err == nil && !r.RealIDs && r.ShowsOwners() {
 		_ = owners.Set(path, owners.Owner{UID: uint32(f.UID), GID: uint32(f.GID)}) // a tmpfs has attributes since Linux 6.6
 	}
 	if err != nil {

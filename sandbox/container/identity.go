@@ -24,14 +24,19 @@ type Identity struct {
 	Namespace int
 	// Beside is the container's command if another one is executed beside it.
 	Beside *Command
-	// Inodes is not nil in a build step with one user ID, whose processes and files get emulated IDs. The
+	// Inodes is not nil if files show emulated owners, as in a build step with one user ID. The
 	// owners of symbolic links are written to it.
 	Inodes io.Writer
+	// FixedIDs lets setuid succeed without an effect, with one user ID.
+	FixedIDs bool
+	// HasVolumes is set if the mounts may have files whose owners were never recorded.
+	HasVolumes bool
 	// Warnings gets lines for the user if the emulation is incomplete. It may be nil.
 	Warnings io.Writer
 
 	// joined are the namespaces that the launcher enters, in order. They are its descriptors from joinFD on.
-	joined []namespace
+	joined          []namespace
+	noNewPrivileges bool
 }
 
 // LookupUser finds USER[:GROUP] in the container's own /etc/passwd and /etc/group. An

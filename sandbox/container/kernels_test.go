@@ -22,7 +22,7 @@ var arch32 = map[string]string{"amd64": "386", "arm64": "arm"}[runtime.GOARCH]
 // probeLayer returns a layer with testdata/probe. The machines of "make vm" have no compiler, but have that program.
 func probeLayer(t *testing.T, goarch string) string {
 	t.Helper()
-	layer := rootOf(t, "sh", "mkdir")
+	layer := rootOf(t, "sh", "mkdir", "rm")
 	program := filepath.Join(layer, "usr/bin/probe")
 	build := exec.Command("go", "build", "-o", program, "./testdata/probe")
 	if installed, err := exec.LookPath("ovnd-probe-" + goarch); err == nil {

@@ -14,13 +14,16 @@ import (
 // In a container with one user ID, the shim answers system calls about owners and IDs: see package users.
 
 var errNoListener = errors.New("this machine allows no further seccomp listener, as in WSL with mirrored networking and in some containers. " +
-	"A build step needs one, or subordinate IDs: see \"ovnd doctor\"")
+	"Build steps and ovnd.users=all need one, or subordinate IDs: see \"ovnd doctor\"")
 
 func (id *Identity) mode() users.Mode {
-	return users.Mode{Listener: true, Groups: len(id.Groups) > 0, Step: id.Inodes != nil}
+	return users.Mode{Listener: true, Groups: len(id.Groups) > 0, IDs: !id.FixedIDs, Owners: id.Inodes != nil}
 }
 
-// shown returns the identity that the kernel shows. In a build step that is root, whatever IDs the shim reports.
+// CanEmulate reports whether this machine lets a container with one user ID have more emulated users.
+func CanEmulate() bool { return users.ListenerFlags() != 0 }
+
+// shown returns the identity that the kernel shows. With emulated owners that is root, whatever IDs the shim reports.
 func (id *Identity) shown() Identity {
 	if id.Inodes != nil {
 		return Identity{}
@@ -51,7 +54,10 @@ func (id *Identity) takeListener(rights []byte) error {
 	if err != nil {
 		return err
 	}
-	cfg := users.Config{Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(), Inodes: id.Inodes, Warnings: id.Warnings}
+	cfg := users.Config{
+		Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(),
+		Inodes: id.Inodes, Warnings: id.Warnings, HasVolumes: id.HasVolumes, NoNewPrivileges: id.noNewPrivileges,
+	}
 	for _, m := range messages {
 		fds, err := unix.ParseUnixRights(&m)
 		if err != nil {

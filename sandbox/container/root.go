@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -43,6 +44,8 @@ type Root struct {
 	OwnCgroup bool
 	// Step is not nil for a step of a build, whose root gets none of ovnd's files, and is mounted only once.
 	Step *Step
+	// Users has an effect only with one user ID. It is for the node: its type is internal.
+	Users owners.Emulation
 }
 
 // A File is mounted in the container's root. It exists only in memory.
@@ -111,7 +114,7 @@ func (r *Root) Mount() error {
 		return err
 	}
 	var programs *replacements
-	if !r.RealIDs && r.Step == nil {
+	if !r.RealIDs && !r.ShowsOwners() {
 		if programs, err = openReplacements(r.Dir, r.ownDir()); err != nil {
 			return fmt.Errorf("replacements for su and gosu: %w", err)
 		}

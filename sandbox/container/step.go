@@ -1,6 +1,9 @@
 package container
 
-import "github.com/ovnd/ovnd/internal/layers"
+import (
+	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/owners"
+)
 
 // A Step has what only the root of a build step has.
 type Step struct {
@@ -20,3 +23,6 @@ func (s *Step) mountSources() error {
 	}
 	return nil
 }
+
+// ShowsOwners reports whether files show their emulated owners, if the container has one user ID.
+func (r *Root) ShowsOwners() bool { return r.Step != nil || r.Users == owners.EmulateAll }

@@ -1,6 +1,7 @@
 package container
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/moby/sys/user"
@@ -15,14 +17,16 @@ import (
 
 	"github.com/ovnd/ovnd/internal/owners"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
+	"github.com/ovnd/ovnd/sandbox/internal/users"
 )
 
 // A userSwitch is a command that is to run as another user. It gets a user namespace in which the container's one ID is that user.
 type userSwitch struct {
 	user    string // USER[:GROUP]
 	command []string
-	argv0   string // if it differs from the program's name
-	keepEnv bool   // HOME stays too
+	argv0   string   // if it differs from the program's name
+	groups  []string // further ones, in place of the user's; nil: those of /etc/group
+	keepEnv bool     // HOME stays too
 }
 
 // parsers parse the arguments of the programs that are replaced.
@@ -61,6 +65,7 @@ func parseGosu(args []string) (*userSwitch, error) {
 // others, such as those about capabilities, because they have no effect here.
 func parseSetpriv(args []string) (*userSwitch, error) {
 	uid, gid := "", ""
+	groups, initGroups := []string(nil), false
 	for len(args) > 0 {
 		option, value, has := strings.Cut(args[0], "=")
 		if !strings.HasPrefix(option, "-") {
@@ -85,15 +90,39 @@ func parseSetpriv(args []string) (*userSwitch, error) {
 			uid = value
 		case "--regid", "--rgid", "--egid":
 			gid = value
+		case "--groups":
+			groups = strings.Split(value, ",")
+		case "--init-groups":
+			initGroups = true
+		case "-d", "-dd", "--dump":
+			dumpPrivileges()
+			os.Exit(0)
 		}
 	}
 	if len(args) == 0 {
 		return nil, errors.New("no command given")
 	}
+	if id, err := LookupUser(uid); err == nil && initGroups {
+		for _, group := range id.Groups {
+			groups = append(groups, strconv.Itoa(group))
+		}
+	}
 	if gid != "" {
 		uid += ":" + gid
 	}
-	return &userSwitch{user: uid, command: args}, nil
+	return &userSwitch{user: uid, groups: groups, command: args}, nil
+}
+
+// dumpPrivileges prints the lines of `setpriv --dump` that entrypoints read.
+func dumpPrivileges() {
+	var bounding []string
+	for i, name := range Capabilities {
+		if has, _ := unix.PrctlRetInt(unix.PR_CAPBSET_READ, uintptr(i), 0, 0, 0); has == 1 {
+			bounding = append(bounding, strings.ToLower(name))
+		}
+	}
+	fmt.Printf("uid: %d\neuid: %d\ngid: %d\negid: %d\nCapability bounding set: %s\n",
+		os.Getuid(), os.Geteuid(), os.Getgid(), os.Getegid(), cmp.Or(strings.Join(bounding, ","), "[none]"))
 }
 
 // execute replaces this process by the command. It returns only errors.
@@ -113,12 +142,31 @@ func (s *userSwitch) execute() error {
 	if !s.keepEnv {
 		_ = os.Setenv("HOME", u.Home) // the name is valid
 	}
-	if u.Uid == os.Geteuid() && u.Gid == os.Getegid() {
+	if err := s.setGroups(u); err != nil {
+		return err
+	}
+	shown, _ := users.MappedOwner("self") // without /proc the launcher fails
+	to := owners.Owner{UID: uint32(u.Uid), GID: uint32(u.Gid)}
+	if to == shown && u.Uid == os.Getuid() && u.Gid == os.Getgid() {
 		return &fs.PathError{Op: "exec", Path: path, Err: unix.Exec(path, s.command, os.Environ())}
 	}
-	to := owners.Owner{UID: uint32(u.Uid), GID: uint32(u.Gid)}
 	_ = unix.Setxattr("/", owners.Switched, []byte(to.String()), 0) // for a commit; the root may be read-only
 	l := launch.New(path)
-	Identity{UID: u.Uid, GID: u.Gid}.enter(l, os.Geteuid(), os.Getegid())
+	Identity{UID: u.Uid, GID: u.Gid}.enter(l, int(shown.UID), int(shown.GID))
 	return l.Exec(s.command, os.Environ())
+}
+
+// setGroups gives this process the emulated groups of the new user. Another user than root keeps its own.
+func (s *userSwitch) setGroups(u *user.ExecUser) error {
+	id := Identity{Groups: u.Sgids}
+	if s.groups != nil {
+		id.Groups = nil
+	}
+	if err := id.AddGroups(s.groups); err != nil {
+		return err
+	}
+	if err := unix.Setgroups(append([]int{u.Gid}, id.Groups...)); !errors.Is(err, unix.EPERM) {
+		return os.NewSyscallError("setgroups", err)
+	}
+	return nil
 }

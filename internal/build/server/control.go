@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
@@ -53,7 +54,9 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 	if x.refusal = errors.Join(checkRequest(req), build.CheckOutputs(outputs)); x.refusal != nil {
 		return nil, x.refusal
 	}
-	job, err := c.server.builder.Begin(ctx, c.server.withSession(req.Session, func(s *control.StatusResponse) { x.report(ctx, s) }))
+	client := c.server.withSession(req.Session, func(s *control.StatusResponse) { x.report(ctx, s) })
+	client.HostNetwork = slices.Contains(req.Entitlements, build.HostEntitlement)
+	job, err := c.server.builder.Begin(ctx, client)
 	if err != nil {
 		x.refusal = err
 		return nil, err

@@ -36,11 +36,11 @@ func setupRoot(c *protocol.Container, cfg *config) error {
 			return err
 		}
 	}
-	if c.Root.Step != nil && c.IDs == nil {
+	if c.Root.ShowsOwners() && c.IDs == nil {
 		if err := os.MkdirAll(c.Root.Dir, 0o755); err != nil {
 			return err
 		}
-		inodes, err := os.Create(filepath.Join(c.Root.Dir, owners.InodesFile))
+		inodes, err := os.OpenFile(filepath.Join(c.Root.Dir, owners.InodesFile), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 		if err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func setupRoot(c *protocol.Container, cfg *config) error {
 	return root.Mount()
 }
 
-// keptCapabilities returns the bits of the capabilities that the shim needs after the setup. In a build step it reads and
+// keptCapabilities returns the bits of the capabilities that the shim needs after the setup. With emulated owners it reads and
 // creates files for the container's root, whatever their modes are.
 func (cfg *config) keptCapabilities() uint32 {
 	if cfg.inodes == nil {
@@ -115,6 +115,7 @@ func (cfg *config) forkExec(user, path string, args []string, attr *syscall.Proc
 		return 0, &protocol.ExitError{Code: protocol.ExitFailure, Err: err}
 	}
 	id.Inodes, id.Warnings = cfg.inodes, cfg.warnings
+	id.FixedIDs, id.HasVolumes = c.Root.Users == owners.EmulateNone, c.Root.Step == nil
 	if c.IDs != nil {
 		id.Namespace = cfg.users
 	}

@@ -154,6 +154,28 @@ func (c *call) open(l location, flags uint64) (int, error) {
 	}
 }
 
+// followLinks returns where the symbolic links at the end of a location lead. No file need be there.
+func (c *call) followLinks(l location) location {
+	const maxLinks = 40 // as the kernel's
+	for range maxLinks {
+		link, err := c.open(l, unix.AT_SYMLINK_NOFOLLOW)
+		if err != nil {
+			break
+		}
+		target := make([]byte, unix.PathMax)
+		n, err := unix.Readlinkat(link, "", target)
+		if err != nil {
+			break
+		}
+		if l, _ = l.split(); target[0] == '/' {
+			root, _ := c.keep(unix.Open(fmt.Sprintf("/proc/%d/root", c.PID), unix.O_PATH|unix.O_CLOEXEC, 0)) // -1 fails next
+			l = location{base: root, resolve: unix.RESOLVE_NO_MAGICLINKS | unix.RESOLVE_IN_ROOT}
+		}
+		l.path += string(target[:n])
+	}
+	return l
+}
+
 // split returns the directory of a location, and the last element of its path.
 func (l location) split() (dir location, name string) {
 	path := strings.TrimRight(l.path, "/")

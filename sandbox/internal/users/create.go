@@ -24,7 +24,7 @@ type newFile struct {
 // plan returns the file that a call would create, or nil if the kernel has to answer.
 func (c *call) plan(l location, name string) *newFile {
 	dir, err := c.findAt(l, 0)
-	if err != nil || name == "" {
+	if err != nil || name == "" || c.server.isOnVolume(dir) && !hasOwner(dir) {
 		return nil
 	}
 	if name != "." && unix.Fstatat(dir.fd, name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW) == nil {
@@ -35,6 +35,11 @@ func (c *call) plan(l location, name string) *newFile {
 		n.owner.GID = c.ownerOf(dir).GID
 	}
 	return n
+}
+
+func hasOwner(f *file) bool {
+	_, recorded := owners.Get(inode.Path(f.fd))
+	return recorded
 }
 
 func (c *call) planEntry(arg fileArg) *newFile {
@@ -76,8 +81,45 @@ func (c *call) createEntry(n *newFile, mode uint64, create func() error) result 
 // create is openat(2) with O_CREAT or O_TMPFILE.
 func (c *call) create(arg fileArg, flags, mode uint64) result {
 	l, err := c.locate(arg)
-	if err != nil || flags&unix.O_PATH != 0 {
+	if err != nil {
 		return byKernel
+	}
+	return c.createAt(l, flags, mode)
+}
+
+// openat2 is like create, with the caller's limits on the resolution of the path.
+func (c *call) openat2(a arguments) result {
+	var how unix.OpenHow
+	if a[3] < unix.SizeofOpenHow || c.read(a[2], bytesOf(&how)) != nil || how.Flags&creates == 0 {
+		return byKernel
+	}
+	l, err := c.locate(at(a[0], a[1], 0))
+	if err != nil {
+		return byKernel
+	}
+	if how.Resolve&(unix.RESOLVE_IN_ROOT|unix.RESOLVE_BENEATH) != 0 {
+		dir, err := c.locate(descriptor(a[0]))
+		if err != nil {
+			return byKernel
+		}
+		l.base, l.resolve = dir.base, dir.resolve
+	}
+	l.resolve |= how.Resolve &^ resolveCached
+	if how.Resolve != 0 {
+		how.Flags |= unix.O_NOFOLLOW // followLinks knows no such limits
+	}
+	return c.createAt(l, how.Flags, how.Mode)
+}
+
+// resolveCached is RESOLVE_CACHED of openat2(2).
+const resolveCached = 0x20
+
+func (c *call) createAt(l location, flags, mode uint64) result {
+	if flags&unix.O_PATH != 0 {
+		return byKernel
+	}
+	if flags&(unix.O_EXCL|unix.O_NOFOLLOW) == 0 {
+		l = c.followLinks(l) // a dangling one creates its target
 	}
 	var n *newFile
 	own := int(int32(flags)) | unix.O_CLOEXEC

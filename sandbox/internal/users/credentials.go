@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 
 	"golang.org/x/sys/unix"
 
@@ -16,7 +17,7 @@ const (
 	// A process has the index of its credentials in its soft limit RLIMIT_LOCKS, plus limitBase. Children inherit
 	// that limit, and Linux does not use it.
 	limitBase = 1 << 40
-	// maxCredentials limits the different sets of IDs in a step.
+	// maxCredentials limits the different sets of IDs in a container.
 	maxCredentials = 1 << 14
 	// maxGroups limits the groups of a process.
 	maxGroups = 1024
@@ -32,6 +33,9 @@ type credentials struct {
 	groups      string // as the kernel has them
 	keepCaps    bool   // PR_SET_KEEPCAPS
 	keptCaps    bool   // the process has left root with keepCaps
+	// Without Mode.Owners the kernel shows one user, in the process's user namespace.
+	namespace uint64
+	shown     owners.Owner
 }
 
 func (c credentials) privileged() bool { return c.user.effective == 0 || c.keptCaps }
@@ -76,6 +80,9 @@ func (i *ids) set(privileged bool, id, _, _ uint32) result {
 
 // setRealEffective is setreuid(2).
 func (i *ids) setRealEffective(privileged bool, realID, effective, _ uint32) result {
+	if !privileged && realID != unchanged && realID != i.real && realID != i.effective {
+		return outcome(unix.EPERM)
+	}
 	leavesReal := effective != unchanged && effective != i.real
 	r := i.setAll(privileged, realID, effective, unchanged)
 	if r == success && (realID != unchanged || leavesReal) {
@@ -133,32 +140,55 @@ func changeGroup(apply change) func(*call, arguments) result {
 func (c *call) credentials() credentials { return c.server.credentialsOf(c.PID) }
 
 func (s *Server) credentialsOf(pid uint32) credentials {
-	if !s.cfg.Step {
-		return s.mappedCredentials(pid)
-	}
 	var limit unix.Rlimit
 	_ = unix.Prlimit(int(pid), unix.RLIMIT_LOCKS, nil, &limit) // fails if the process has ended
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if index := limit.Cur - limitBase; index < uint64(len(s.known)) {
-		return s.known[index]
+	c, ok := s.at(limit.Cur - limitBase)
+	if !ok {
+		c = s.first
 	}
-	return s.known[0]
+	if s.cfg.Owners {
+		return c
+	}
+	return s.followNamespace(pid, c)
 }
 
-// mappedCredentials returns the IDs that a process's user namespace shows. A replacement for gosu has given it a new one,
-// without further groups.
-func (s *Server) mappedCredentials(pid uint32) credentials {
-	mapped := func(file string, fallback uint32) uint32 {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
-		_, _ = fmt.Sscan(string(text), &fallback) // it stays if the process has ended
-		return fallback
+func (s *tables) at(index uint64) (c credentials, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if index >= uint64(len(s.known)) {
+		return c, false
 	}
-	c := credentials{user: sameIDs(mapped("uid_map", s.cfg.User.UID)), group: sameIDs(mapped("gid_map", s.cfg.User.GID))}
-	if c.owner() == s.cfg.User {
-		c.groups = string(s.cfg.Groups)
+	return s.known[index], true
+}
+
+// followNamespace gives a process that has entered another user namespace the IDs that it has there. A replacement for gosu
+// does that, and so do sandboxes such as bubblewrap.
+func (s *Server) followNamespace(pid uint32, c credentials) credentials {
+	var namespace unix.Stat_t
+	process := strconv.Itoa(int(pid))
+	if unix.Stat("/proc/"+process+"/ns/user", &namespace) != nil || namespace.Ino == c.namespace {
+		return c
 	}
-	return c
+	shown, ok := MappedOwner(process)
+	if !ok {
+		return c
+	}
+	if !s.cfg.IDs && shown != s.cfg.User {
+		c.groups = ""
+	}
+	return credentials{user: sameIDs(shown.UID), group: sameIDs(shown.GID), groups: c.groups, namespace: namespace.Ino, shown: shown}
+}
+
+// MappedOwner returns the one user and group of a process's user namespace. process is a name in /proc. ok is false if
+// the process has ended, or has not written both maps yet.
+func MappedOwner(process string) (o owners.Owner, ok bool) {
+	read := func(file string, id *uint32) bool {
+		text, _ := os.ReadFile("/proc/" + process + "/" + file) // an empty one does not parse
+		_, err := fmt.Sscan(string(text), id)
+		return err == nil
+	}
+	ok = read("uid_map", &o.UID) && read("gid_map", &o.GID)
+	return o, ok
 }
 
 // become gives the caller's process other credentials, and then returns r.
@@ -182,7 +212,7 @@ func (c *call) become(next credentials, r result) result {
 	return r
 }
 
-func (s *Server) indexOf(c credentials) (index int, ok bool) {
+func (s *tables) indexOf(c credentials) (index int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if index, ok = s.indexes[c]; ok || len(s.known) >= maxCredentials {
@@ -216,7 +246,7 @@ func (c *call) getIDs(i ids, a arguments) result {
 
 func (c *call) getGroups(a arguments) result {
 	groups := c.credentials().groups
-	if groups == "" && !c.server.cfg.Step {
+	if groups == "" && !c.server.cfg.IDs {
 		return byKernel
 	}
 	count := uint32(len(groups) / groupSize)
@@ -260,8 +290,11 @@ func (c *call) execute(arg fileArg) result {
 	if err != nil || f.st.Mode&unix.S_IFMT != unix.S_IFREG || f.st.Mode&0o111 == 0 {
 		return byKernel
 	}
-	old := c.credentials()
-	next := credentials{user: old.user, group: old.group, groups: old.groups}
+	next := c.credentials()
+	next.keepCaps, next.keptCaps = false, false
+	if c.server.cfg.NoNewPrivileges {
+		f.st.Mode &^= setID
+	}
 	if f.st.Mode&unix.S_ISUID != 0 {
 		next.user.effective = c.ownerOf(f).UID
 	}
@@ -271,10 +304,8 @@ func (c *call) execute(arg fileArg) result {
 	for _, i := range []*ids{&next.user, &next.group} {
 		i.saved, i.files = i.effective, i.effective
 	}
-	if next == old {
-		return byKernel
-	}
-	return c.become(next, byKernel)
+	c.become(next, byKernel) // also if they stay: the other servers do not know the first ones
+	return byKernel
 }
 
 // peerCredentials is SO_PEERCRED, by which PostgreSQL and MariaDB recognize local users.
@@ -327,5 +358,8 @@ func (c *call) peer(socket int) (*unix.Ucred, error) {
 	}
 	inside, err := statusField(uint32(peer.Pid), "NSpid", 10)
 	of := c.server.credentialsOf(uint32(peer.Pid))
+	if !c.server.cfg.Owners && of.user.effective == of.shown.UID {
+		return nil, errors.ErrUnsupported // the kernel shows the caller's own user, as it does for files
+	}
 	return &unix.Ucred{Pid: int32(inside), Uid: of.user.effective, Gid: of.group.effective}, err
 }

@@ -2,12 +2,16 @@ package users
 
 import (
 	"errors"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/owners"
 )
+
+// maxInodes limits the files without an attribute whose owners a container keeps. Further ones have their directory's.
+const maxInodes = 1 << 20
 
 func (f *file) id() fileID { return fileID{f.st.Dev, f.st.Ino, f.st.Mode & unix.S_IFMT} }
 
@@ -21,6 +25,9 @@ func (c *call) ownerOf(f *file) owners.Owner {
 	c.server.mu.Lock()
 	o, ok := c.server.inodes[f.id()]
 	c.server.mu.Unlock()
+	if !ok && c.server.isOnVolume(f) {
+		return c.credentials().owner()
+	}
 	if ok || owners.HasAttribute(f.st.Mode) || f.at.path == "" {
 		return o
 	}
@@ -37,6 +44,16 @@ func (s *Server) isOwn(f *file) bool {
 	return unix.Fstatfs(f.fd, &system) == nil && system.Type == unix.OVERLAYFS_SUPER_MAGIC && system.Fsid == s.root.Fsid
 }
 
+// isOnVolume reports whether a file is in a volume or a bind mount of a container that shows owners. Other containers and
+// the machine's user create files there without recording an owner.
+func (s *Server) isOnVolume(f *file) bool {
+	var system unix.Statfs_t
+	if !s.cfg.Owners || !s.cfg.HasVolumes || unix.Fstatfs(f.fd, &system) != nil || system.Type == unix.TMPFS_MAGIC {
+		return false
+	}
+	return system.Type != s.root.Type || system.Fsid != s.root.Fsid
+}
+
 // setOwner records the owner of a file. If the file cannot have the attribute, the server remembers it.
 func (s *Server) setOwner(f *file, o owners.Owner) error {
 	if owners.HasAttribute(f.st.Mode) {
@@ -49,6 +66,9 @@ func (s *Server) setOwner(f *file, o owners.Owner) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if old, known := s.inodes[f.id()]; known && old == o || !known && len(s.inodes) == maxInodes {
+		return nil
+	}
 	s.inodes[f.id()] = o
 	if !s.isOwn(f) {
 		return nil
@@ -85,21 +105,21 @@ func (c *call) statx(arg fileArg, mask, addr uint64) result {
 	return outcome(c.write(addr, bytesOf(&st)))
 }
 
-// chown is fchownat(2). Outside of build steps it always succeeds, and records only what a commit needs.
+// chown is fchownat(2). Without Mode.Owners it always succeeds, and records only what a commit needs.
 func (c *call) chown(arg fileArg, uid, gid uint64) result {
-	step := c.server.cfg.Step
+	shows := c.server.cfg.Owners
 	f, err := c.find(arg)
 	switch {
-	case step && errors.Is(err, unix.ELOOP): // behind a magic link, such as /dev/stdout
+	case shows && err != nil && c.leadsToProc(arg):
 		return success
-	case step && err != nil:
+	case shows && err != nil:
 		return outcome(err)
-	case !step && (err != nil || !owners.HasAttribute(f.st.Mode) || !c.server.isOwn(f)):
+	case !shows && (err != nil || !owners.HasAttribute(f.st.Mode) || !c.server.isOwn(f)):
 		return success
 	}
 	old, caller := c.ownerOf(f), c.credentials()
 	next := owners.Owner{UID: or(uint32(uid), old.UID), GID: or(uint32(gid), old.GID)}
-	if !step {
+	if !shows {
 		if next != old && (caller.privileged() || next.UID == caller.user.files) {
 			_ = c.server.setOwner(f, next) // the root may be read-only
 		}
@@ -107,7 +127,8 @@ func (c *call) chown(arg fileArg, uid, gid uint64) result {
 	}
 	keepsUser := old.UID == caller.user.files && next.UID == old.UID
 	ownGroup := next.GID == old.GID || caller.inGroup(next.GID)
-	if permitted := keepsUser && ownGroup; !permitted && !caller.privileged() {
+	asksNothing := uint32(uid) == unchanged && uint32(gid) == unchanged && f.st.Mode&unix.S_ISUID == 0 // chown clears that bit
+	if permitted := keepsUser && ownGroup; !permitted && !asksNothing && !caller.privileged() {
 		return outcome(unix.EPERM)
 	}
 	// This clears set-user-ID bits and capabilities, and fails on a read-only mount. Devices are the machine's.
@@ -118,6 +139,42 @@ func (c *call) chown(arg fileArg, uid, gid uint64) result {
 		return success
 	}
 	return outcome(c.server.setOwner(f, next))
+}
+
+// leadsToProc reports whether a path leads to a descriptor of the caller, as a link to /dev/stderr does. The server
+// cannot follow it.
+func (c *call) leadsToProc(arg fileArg) bool {
+	l, err := c.locate(arg)
+	if err != nil {
+		return false
+	}
+	l = c.followLinks(l)
+	return strings.HasPrefix(l.path, "/proc/") || strings.HasPrefix(l.path, "/dev/fd/")
+}
+
+// access is faccessat2(2). It refuses what the file's mode refuses to the caller, and leaves the rest to the kernel.
+func (c *call) access(arg fileArg, wanted uint64) result {
+	caller := c.credentials()
+	if arg.flags&unix.AT_EACCESS == 0 {
+		caller.user.files, caller.group.files = caller.user.real, caller.group.real
+	}
+	if caller.user.files == 0 {
+		return byKernel
+	}
+	f, err := c.find(arg)
+	if err != nil || f.st.Mode&unix.S_IFMT == unix.S_IFSOCK || f.st.Mode&unix.S_IFMT == unix.S_IFCHR { // their creators are unknown
+		return byKernel
+	}
+	allowed := f.st.Mode
+	if owner := c.ownerOf(f); owner.UID == caller.user.files {
+		allowed >>= 6
+	} else if caller.inGroup(owner.GID) {
+		allowed >>= 3
+	}
+	if uint32(wanted)&7&^allowed != 0 {
+		return outcome(unix.EACCES)
+	}
+	return byKernel
 }
 
 // claim gives a file to the user who makes it set-user-ID or set-group-ID, unless it has an owner. A commit would

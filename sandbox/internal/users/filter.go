@@ -15,7 +15,8 @@ import (
 type Mode struct {
 	Listener bool // a Server answers
 	Groups   bool // the user has further groups
-	Step     bool // processes have IDs, and files show their owners
+	IDs      bool // processes have IDs
+	Owners   bool // files show their owners; it needs IDs
 }
 
 // anyBit limits a rule to calls whose argument has one of some bits.
@@ -50,11 +51,13 @@ func (m Mode) action(c class) uint32 {
 	case changesOwner:
 		notify = m.Listener
 	case makesSetID:
-		notify = m.Listener && !m.Step
+		notify = m.Listener && !m.Owners
 	case getsGroups:
-		notify = m.Listener && m.Groups || m.Step
-	case changesIDs, ofStep:
-		notify = m.Step
+		notify = m.Listener && m.Groups || m.IDs
+	case changesIDs, ofIDs:
+		notify = m.IDs
+	case ofOwners:
+		notify = m.Owners
 	}
 	switch {
 	case notify:

@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
-// maxWorkers limits the goroutines that answer the processes of a build step.
+// maxWorkers limits the goroutines that answer the processes of a filter.
 const maxWorkers = 4
 
 // Config describes the first process of a filter.
@@ -21,11 +21,17 @@ type Config struct {
 	Mode
 	User   owners.Owner
 	Groups []byte // as the kernel has them
-	// Inodes gets the lines of an [owners.InodesFile], in a build step.
+	// Inodes gets the lines of an [owners.InodesFile], with Owners.
 	Inodes io.Writer
+	// HasVolumes makes the files of other mounts than the root belong to each caller, until chown gives them an owner.
+	HasVolumes bool
+	// NoNewPrivileges takes the effect from set-user-ID programs.
+	NoNewPrivileges bool
 	// Warnings gets lines for the user; it may be nil.
 	Warnings io.Writer
 }
+
+func (c *Config) isStep() bool { return c.Owners && !c.HasVolumes }
 
 // A Server answers the calls of the processes that have one filter.
 type Server struct {
@@ -34,7 +40,16 @@ type Server struct {
 	root     unix.Statfs_t // of the container's root
 	warnOnce sync.Once
 	held     map[uint32]heldCall // by thread; only workInterruptible has any
+	first    credentials
+	*tables
+}
 
+// The servers of a container's command and of the commands beside it share their tables. A shim has one container.
+var sharedTables = sync.OnceValue(func() *tables {
+	return &tables{indexes: make(map[credentials]int), inodes: make(map[fileID]owners.Owner)}
+})
+
+type tables struct {
 	mu      sync.Mutex
 	known   []credentials // by index: see credentialsOf
 	indexes map[credentials]int
@@ -54,7 +69,7 @@ func Serve(listener int, cfg Config) {
 	first := credentials{user: sameIDs(cfg.User.UID), group: sameIDs(cfg.User.GID), groups: string(cfg.Groups)}
 	s := &Server{
 		cfg: cfg, listener: listener, held: make(map[uint32]heldCall),
-		known: []credentials{first}, indexes: map[credentials]int{first: 0}, inodes: make(map[fileID]owners.Owner),
+		first: first, tables: sharedTables(),
 	}
 	_ = unix.Statfs("/", &s.root) // else no file counts as the container's own
 	if isInterruptible() {
@@ -62,9 +77,9 @@ func Serve(listener int, cfg Config) {
 		return
 	}
 	var workers sync.WaitGroup
-	if cfg.Step {
-		// Since Linux 6.6 the caller and the server can take turns on one CPU, which is several times as fast.
-		_ = unix.IoctlSetInt(listener, unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
+	// Since Linux 6.6 the caller and the server can take turns on one CPU, which is several times as fast.
+	_ = unix.IoctlSetInt(listener, unix.SECCOMP_IOCTL_NOTIF_SET_FLAGS, unix.SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP)
+	if cfg.isStep() { // on old kernels further workers would outlive the commands of exec
 		for range min(runtime.NumCPU()/2, maxWorkers) - 1 {
 			workers.Go(s.work)
 		}
@@ -75,7 +90,7 @@ func Serve(listener int, cfg Config) {
 
 func (s *Server) work() {
 	// Old kernels do not end a receive with the last process. The shim of a step ends then anyway, so it saves the poll.
-	for received := false; s.cfg.Step && received || s.poll(nil) == unix.POLLIN; {
+	for received := false; s.cfg.isStep() && received || s.poll(nil) == unix.POLLIN; {
 		received = s.serveOne()
 	}
 }

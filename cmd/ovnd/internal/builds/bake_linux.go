@@ -43,7 +43,7 @@ type bakeTarget struct {
 	Context, Dockerfile, Target, Network, Call    string
 	Contexts, Args, Labels                        map[string]string
 	Tags, Secret, SSH, Platforms, Ulimits, Output []string
-	Attest                                        []string
+	Attest, Entitlements                          []string
 	Pull                                          bool
 
 	Inline        string            `json:"dockerfile-inline"`
@@ -176,6 +176,7 @@ func (t *bakeTarget) options(name, progress string) Options {
 		Name: name, Context: t.Context, File: t.Dockerfile, Inline: unescape(t.Inline), Tags: t.Tags, Labels: pairs(t.Labels), Contexts: pairs(t.Contexts),
 		Secrets: t.Secret, Ulimits: t.Ulimits, NoCacheStages: t.NoCacheFilter, CacheFrom: t.CacheFrom, Target: t.Target,
 		Platform: strings.Join(t.Platforms, ","), Network: t.Network, NoCache: t.NoCache, Pull: t.Pull, ShmSize: t.ShmSize, Progress: progress,
+		Allow: t.Entitlements,
 	}
 	if o.File == filepath.Join(o.Context, dockerui.DefaultDockerfileName) {
 		o.File = "" // the frontend also finds it in lower case

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 
 	buildkit "github.com/moby/buildkit/client"
@@ -23,6 +24,8 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/internal/build"
+	"github.com/ovnd/ovnd/internal/build/fingerprint"
+	"github.com/ovnd/ovnd/internal/printable"
 )
 
 // Build builds on the node of api, and shows the progress on c.Err. It returns the image's ID, if there is an image.
@@ -33,7 +36,12 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id
 	if err != nil {
 		return "", err
 	}
-	req.Session = append(req.Session, secrets)
+	caller := loadConfig(c.Err)
+	caller.addProxies(req.FrontendAttrs, api.DaemonHost())
+	req.Session = append(req.Session, secrets, caller, fingerprint.Provider(req.LocalMounts))
+	if slices.Contains(o.Allow, build.HostEntitlement) {
+		req.AllowedEntitlements = []string{build.HostEntitlement}
+	}
 	if req.Exports, err = o.exports(c.Out); err != nil {
 		return "", err
 	}
@@ -53,7 +61,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id
 	status, shown := make(chan *buildkit.SolveStatus), make(chan struct{})
 	go func() {
 		defer close(shown)
-		warnings, _ := display.UpdateFrom(context.WithoutCancel(ctx), withName(o.Name, status)) // it fails only with its context
+		warnings, _ := display.UpdateFrom(context.WithoutCancel(ctx), withName(o.Name, withPlainLogs(status))) // it fails only with its context
 		printWarnings(c, &o, warnings)
 	}()
 	res, err := node.Solve(ctx, nil, req.SolveOpt, status)
@@ -95,6 +103,25 @@ func newDisplay(c *cli.CLI, o *Options, held io.Writer) (progressui.Display, err
 		return display, fmt.Errorf("--progress %s: %w", mode, err)
 	}
 	return display, nil
+}
+
+// withPlainLogs returns the progress without the escape sequences and carriage returns of the steps' output.
+func withPlainLogs(in chan *buildkit.SolveStatus) chan *buildkit.SolveStatus {
+	out := make(chan *buildkit.SolveStatus)
+	go func() {
+		defer close(out)
+		streams := make(map[string]printable.Stream)
+		for s := range in {
+			for _, log := range s.Logs {
+				key := fmt.Sprint(log.Vertex, log.Stream)
+				stream := streams[key]
+				log.Data = stream.Next(log.Data)
+				streams[key] = stream
+			}
+			out <- s
+		}
+	}()
+	return out
 }
 
 // withName returns the progress with a name in each step's title and identity.

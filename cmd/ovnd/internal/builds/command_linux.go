@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 
 	"github.com/docker/cli/opts"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/build"
 )
 
 const buildHelp = `Build an image from a Dockerfile, without root.
@@ -38,6 +40,9 @@ func NewBuildCommand(c *cli.CLI) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := refuseFlags(cmd.Flags()); err != nil {
 				return err
+			}
+			if slices.ContainsFunc(o.Allow, func(e string) bool { return e != build.HostEntitlement }) {
+				return errors.New("ovnd build has no --allow but network.host: it runs no insecure steps, and gives them no devices")
 			}
 			o.Context = args[0]
 			if cmd.Flags().Changed("egress") {
@@ -80,6 +85,7 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.Labels, "label", nil, "Set a label of the image, as NAME=VALUE")
 	f.StringArrayVar(&o.Secrets, "secret", nil, "Offer a secret to the steps, as id=NAME[,src=FILE|,env=VARIABLE]")
 	f.StringVar(&o.Network, "network", "", `Run the steps on this network, or "none" or "host"`)
+	f.StringSliceVar(&o.Allow, "allow", nil, `"network.host" lets RUN --network=host reach this machine`)
 	f.StringSliceVar(&o.Hosts, "add-host", nil, "Add a name to /etc/hosts of the steps, as NAME:ADDRESS")
 	f.StringVar(&o.Platform, "platform", "", "Build for this platform; RUN needs the node's own")
 	f.BoolVar(&o.NoCache, "no-cache", false, "Run all steps again")
@@ -106,7 +112,6 @@ var refusedFlags = map[string]string{
 	"attest":     "ovnd makes no attestations",
 	"ssh":        "pass a key by --secret",
 	"cache-to":   "ovnd exports no caches",
-	"allow":      "ovnd runs no insecure steps, and --network host needs no permission",
 }
 
 // addHiddenFlags adds the flags of docker build that have no effect here, or are refused.
@@ -114,7 +119,7 @@ func addHiddenFlags(f *pflag.FlagSet) {
 	for _, name := range []string{"load", "rm", "force-rm", "compress", "disable-content-trust", "push", "squash"} {
 		f.Bool(name, false, "")
 	}
-	for _, name := range []string{"builder", "isolation", "memory-swap", "provenance", "sbom", "attest", "ssh", "cache-to", "allow"} {
+	for _, name := range []string{"builder", "isolation", "memory-swap", "provenance", "sbom", "attest", "ssh", "cache-to"} {
 		f.String(name, "", "")
 	}
 	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Usage == "" })
@@ -123,7 +128,7 @@ func addHiddenFlags(f *pflag.FlagSet) {
 func refuseFlags(f *pflag.FlagSet) (err error) {
 	f.Visit(func(flag *pflag.Flag) {
 		value := flag.Value.String()
-		if instead, ok := refusedFlags[flag.Name]; ok && value != "false" && value != "network.host" {
+		if instead, ok := refusedFlags[flag.Name]; ok && value != "false" {
 			err = errors.Join(err, fmt.Errorf("ovnd build has no --%s: %s", flag.Name, instead))
 		}
 	})

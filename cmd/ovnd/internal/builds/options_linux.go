@@ -24,7 +24,7 @@ type Options struct {
 	Name          string // tells its steps from those of other builds in the same progress; may be empty
 
 	Tags, Args, Labels, Contexts, Secrets, Hosts, Ulimits []string
-	Outputs, NoCacheStages, CacheFrom                     []string
+	Outputs, NoCacheStages, CacheFrom, Allow              []string
 
 	SecretValues map[string][]byte // in place of Secrets
 

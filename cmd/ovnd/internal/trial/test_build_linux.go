@@ -83,6 +83,7 @@ func (r *testRun) buildOptions(b *compose.Build) builds.Options {
 		Labels: []string{builtLabel + "=test"}, SecretValues: b.SecretValues, Hosts: b.ExtraHosts.AsList("="), Network: b.Network,
 		NoCache: b.NoCache, NoCacheStages: b.NoCacheFilter, Pull: b.Pull, ShmSize: int64(b.ShmSize), Quiet: true, Egress: r.flags.egress.Text(),
 	}
+	o.Allow = b.Entitlements
 	if o.Network == "host" {
 		o.Network = "" // a test keeps off the machine's network, and the default one leads outside too
 	}

@@ -14,7 +14,7 @@ import (
 
 func main() {
 	runtime.LockOSThread()
-	map[string]func(){"limits": limits, "ids": ids, "signals": signals, "traced": traced}[os.Args[1]]()
+	map[string]func(){"limits": limits, "ids": ids, "signals": signals, "traced": traced, "random": random}[os.Args[1]]()
 }
 
 func must(err error) {
