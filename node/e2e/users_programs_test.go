@@ -21,7 +21,7 @@ func saveServers(t *testing.T) string {
 	}
 	l.programs("/bin/sh", "/usr/bin/python3")
 	l.files("/etc/pam.d/*", "/etc/security/*.conf", "/lib/*/security/*.so", "/usr/libexec/sudo/*", "/usr/lib/openssh/sshd-*",
-		"/usr/share/squid/mime.conf", "/usr/share/squid/errors/templates/*", "/usr/lib/squid/unlinkd")
+		"/usr/share/squid/mime.conf", "/usr/share/squid/errors/templates/*", "/usr/share/squid/icons/*", "/usr/lib/squid/unlinkd")
 	for _, dir := range []string{"tmp", "var/run", "var/spool/cron/crontabs"} {
 		l.add(&tar.Header{Typeflag: tar.TypeDir, Name: dir, Mode: 0o1777}, nothing)
 	}
@@ -62,7 +62,7 @@ func TestProgramsThatChangeUser(t *testing.T) {
 }
 
 func testLogin(t *testing.T, n *node) {
-	n.script("host", `ssh-keygen -qt ed25519 -N '' -f /key; cd ~app; busybox install -Dm 600 /key.pub .ssh/authorized_keys; chown -R app .ssh`)
+	n.script("host", `ssh-keygen -qt ed25519 -N '' -f /key; cd ~app; busybox mkdir .ssh; busybox cp /key.pub .ssh/authorized_keys; chown -R app .ssh`)
 	n.daemon("host", "HostKey /key\nUsePAM yes", lab.Program(t, "sshd")+" -De -f /conf")
 	for _, terminal := range []string{"-T", "-tt"} {
 		n.waitScript("host", "ssh -i /key -o StrictHostKeyChecking=no "+terminal+" app@127.0.0.1 'id; sudo id -un'", isApp+`\s+root`)
