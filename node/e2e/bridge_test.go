@@ -169,7 +169,7 @@ func testPublishedAtOwnAddr(n, outside *node) {
 func (n *node) holdConnection(container string) *sandbox {
 	n.t.Helper()
 	s := n.attend(n.command(context.Background(), "exec", "-i", container, "bash", "-c",
-		`exec 3<>/dev/tcp/`+outside4+`/80; echo open; busybox cat <&3 & read; printf 'GET / HTTP/1.0\r\n\r\n' >&3; wait`))
+		`exec 3<>/dev/tcp/`+outside4+`/80; echo open; busybox dd <&3 & read; printf 'GET / HTTP/1.0\r\n\r\n' >&3; wait`))
 	s.waitOutput("open")
 	return s
 }
