@@ -21,9 +21,10 @@ type PortForward struct {
 	all  *HostPorts
 	woke chan struct{} // has an element if the port must be opened at another number
 
-	mu     sync.Mutex
-	open   *hostPort
-	closed []*hostPort // listeners that still have connections
+	mu      sync.Mutex
+	running bool
+	open    *hostPort
+	closed  []*hostPort // listeners that still have connections
 }
 
 // PortForwardConfig describes a [PortForward].
@@ -118,6 +119,9 @@ func (f *PortForward) Port() directory.Port { return f.cfg.port }
 func (f *PortForward) Number() uint16 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.running && f.open.displaced.Load() { // Run is about to do that
+		f.improveLocked()
+	}
 	return f.open.number
 }
 
@@ -131,6 +135,7 @@ func (f *PortForward) Addrs() []netip.Addr {
 // Run serves until ctx ends. Then it closes the port and resets its connections.
 func (f *PortForward) Run(ctx context.Context) error {
 	f.mu.Lock()
+	f.running = true
 	f.open.start()
 	f.mu.Unlock()
 	retryPorts(ctx, f.woke, f.improve)
@@ -143,6 +148,10 @@ func (f *PortForward) Run(ctx context.Context) error {
 func (f *PortForward) improve() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.improveLocked()
+}
+
+func (f *PortForward) improveLocked() {
 	current := f.open
 	if current.displaced.Load() {
 		current = nil
@@ -163,6 +172,7 @@ func (f *PortForward) improve() {
 
 func (f *PortForward) shutdown() {
 	f.mu.Lock()
+	f.running = false
 	open, all := f.open, append(f.closed, f.open)
 	f.mu.Unlock()
 	f.all.close(open)

@@ -54,6 +54,18 @@ func (t *HostPorts) listen(cfg hostPortConfig) (*hostPort, error) {
 	return h, err
 }
 
+// Reserve keeps fallback ports off the published numbers of ports, until release is called. It opens nothing.
+func (t *HostPorts) Reserve(ports []directory.Port) (release func()) {
+	for _, p := range ports {
+		t.want(keyOf(p))
+	}
+	return func() {
+		for _, p := range ports {
+			t.unwant(keyOf(p))
+		}
+	}
+}
+
 // want reserves a port against fallback ports, and closes a fallback port that uses it. Call
 // unwant once for each call.
 func (t *HostPorts) want(key portKey) {

@@ -46,11 +46,11 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 	if addrs, ok := c.names[q.name]; ok {
 		return c.addresses(q, addrs, 0), false
 	}
-	if isLocalhost(q.name) {
-		return c.addresses(q, loopback[:], 0), false
-	}
 	var room [8]*index
 	networks := c.networks(room[:0])
+	if isLocalhost(q.name) {
+		return c.belowLocalhost(q, networks), false
+	}
 	if r, ok := parseReverse(q.name); ok {
 		return c.reverse(q, networks, r), false
 	}
@@ -78,6 +78,15 @@ func (c *client) known(q *query) (reply *dns.Msg, learning bool) {
 		c.unanswered.note(q)
 	}
 	return reply, false
+}
+
+// belowLocalhost answers with loopback addresses, unless a task asks for an alias such as auth.localhost. Projects use
+// those so that a browser and containers have one URL for a service.
+func (c *client) belowLocalhost(q *query, networks []*index) *dns.Msg {
+	if r, on := find(networks, q.name); r != nil && q.name != localhost && !c.scope.All {
+		return c.addresses(q, r.addresses(), on.snap.Version)
+	}
+	return c.addresses(q, loopback[:], 0)
 }
 
 var loopback = [...]netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}

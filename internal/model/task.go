@@ -134,7 +134,9 @@ type TaskMount struct {
 	Mode           fs.FileMode // of a MountTmpfs; 0: that of the directory below, else 1777
 	Exec           bool        // of a MountTmpfs: programs in it may be executed
 	Tmpfs          string      // of a MountTmpfs: uid, gid, nr_inodes and nr_blocks, as in tmpfs(5)
-	New            *NewVolume  // of a MountVolume: how to create it; nil: without labels and options
+	// Shared lets containers see the same files in a MountVolume whose options make it a tmpfs.
+	Shared bool       `json:",omitempty"`
+	New    *NewVolume // of a MountVolume: how to create it; nil: without labels and options
 }
 
 // A NewVolume describes a volume that does not exist yet. LocalVolume reads the options.

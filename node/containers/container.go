@@ -40,6 +40,10 @@ type record struct {
 	Exit                  api.ExitStatus
 	Stopped               bool // by a user: do not restart it
 	Up                    bool // it was running or about to restart when the record was saved
+
+	// The next run of the node completes a start or a stop that was in progress.
+	Starting bool             `json:",omitempty"`
+	Stopping *api.StopOptions `json:",omitempty"`
 }
 
 // A mountRecord is a mount in the form for API clients and in the form for tasks.
@@ -52,10 +56,11 @@ type mountRecord struct {
 // A Container has a configuration, files and a log, from its creation until its removal. Each
 // start runs a new task with the container's ID.
 type Container struct {
-	store   *Store
-	id      string
-	console *console
-	removed chan struct{} // closed when it is removed
+	store        *Store
+	id           string
+	console      *console
+	removed      chan struct{} // closed when it is removed
+	releasePorts func()        // lets fallback ports have the numbers that it publishes
 
 	op sync.Mutex // one start, removal or change of networks at a time
 
@@ -68,6 +73,7 @@ type Container struct {
 	timer    *time.Timer    // in stateRestartPlanned; nil if the node is about to resume it
 	attempts int            // restarts by the policy since the last long run
 	restarts int            // by clients, in progress: --rm does not apply meanwhile
+	adopted  chan struct{}  // closed when the state of a restored task is known; nil without one
 	run      *run           // the current or next one
 }
 

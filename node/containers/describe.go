@@ -14,6 +14,7 @@ import (
 
 // Containers implements api.ContainerBackend.
 func (s *Store) Containers() []api.Container {
+	s.awaitResume()
 	list := s.tasks.Containers()
 	for _, c := range s.all() {
 		list = append(list, c.describe())
@@ -32,7 +33,7 @@ func (c *Container) describe() api.Container {
 		return out
 	}
 	state := t.State()
-	out.State.PID = state.PID
+	out.State.PID, out.Ports = state.PID, t.Ports() // a fallback port may have moved
 	if status == container.StateRunning && t.Paused() {
 		out.State.Status = container.StatePaused
 	}

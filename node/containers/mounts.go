@@ -122,17 +122,6 @@ func (s *Store) makeSources(list []mountRecord) error {
 	return nil
 }
 
-// warnTmpfs returns a warning for each volume in memory that another container uses too.
-func (s *Store) warnTmpfs(list []mountRecord) (warnings []string) {
-	users := s.VolumeUsers()
-	for _, m := range list {
-		if m.Task.Type == cluster.MountVolume && m.Source == "" && len(users[m.Name]) > 0 {
-			warnings = append(warnings, fmt.Sprintf("Volume %s is a tmpfs: each container has one of its own, so they do not share files.", m.Name))
-		}
-	}
-	return warnings
-}
-
 func volumeMount(name, target string, writable, noCopy bool) mountRecord {
 	m := mountRecord{Anonymous: name == ""}
 	m.Name = name

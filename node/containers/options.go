@@ -73,7 +73,18 @@ func (s *Store) checkOptions(rec *record) (warnings []string, err error) {
 		return nil, invalidOption("%v", err)
 	}
 	_, score := workload.OOMScore(hc.OomScoreAdj)
-	return slices.Concat(warnings, more, score, warnLogOptions(hc)), nil
+	return slices.Concat(warnings, more, score, warnLogOptions(hc), warnUlimits(hc)), nil
+}
+
+// warnUlimits returns a warning for each limit that the container gets only in part.
+func warnUlimits(hc *container.HostConfig) (warnings []string) {
+	for _, u := range hc.Ulimits {
+		var own unix.Rlimit
+		if wanted, err := u.GetRlimit(); err == nil && unix.Getrlimit(wanted.Type, &own) == nil && wanted.Hard > own.Max {
+			warnings = append(warnings, fmt.Sprintf("--ulimit %s: the container gets at most %d, because the node's own hard limit is lower: start it with a higher one", u, own.Max))
+		}
+	}
+	return warnings
 }
 
 // checkEgress refuses a list of allowed hosts that is invalid, or cannot hold.

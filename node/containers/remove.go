@@ -62,6 +62,7 @@ func (c *Container) delete(volumes bool) {
 	}
 	c.warn("remove its log", s.cfg.Runner.RemoveFiles(c.id, logLimits(rec.HostConfig.LogConfig)))
 	s.forget(c)
+	c.releasePorts()
 	if volumes {
 		s.removeAnonymous(rec.Mounts)
 	}

@@ -14,6 +14,13 @@ import (
 	"github.com/ovnd/ovnd/node/workload"
 )
 
+const (
+	// adoptTimeout is how long clients wait for the init of a restored task. Inits try to reconnect once a second.
+	adoptTimeout = 3 * time.Second
+	// resumeTimeout is how long they wait for all stops and starts that follow the node's start.
+	resumeTimeout = 30 * time.Second
+)
+
 // Adopt takes back the task of a container that survived an earlier run of the node. It does
 // not block.
 func (s *Store) Adopt(t *workload.Task) {
@@ -30,12 +37,37 @@ func (s *Store) Adopt(t *workload.Task) {
 	}
 	c.mu.Lock()
 	c.becomeRunningLocked(t)
-	rec := c.rec
+	rec, run, adopted := c.rec, c.run, make(chan struct{})
+	c.adopted = adopted
 	c.mu.Unlock()
 	if !syncs.Closed(t.Ended()) {
 		c.restoreTask(t, &rec)
 	}
 	go func() { c.supervise(t, c.reattach(t)) }()
+	go func() { defer close(adopted); c.settle(t, &rec, run) }()
+}
+
+// settle returns when a restored task is known to run, or the container's state shows its end. It completes the start
+// or stop that the end of the node has interrupted.
+func (c *Container) settle(t *workload.Task, rec *record, run *run) {
+	ctx, cancel := context.WithTimeout(context.Background(), adoptTimeout)
+	defer cancel()
+	switch err := t.WaitRunning(ctx); {
+	case rec.Starting && err != nil:
+		t.Abort()
+	case rec.Starting:
+		c.mu.Lock()
+		if c.task == t {
+			c.startedLocked(t)
+		}
+		c.mu.Unlock()
+	}
+	if rec.Stopping != nil {
+		c.warn("complete its stop", t.Stop(context.Background(), *rec.Stopping))
+	}
+	if syncs.Closed(t.Ended()) {
+		<-run.done
+	}
 }
 
 // restoreTask gives a restored task what only the container's record has.
@@ -43,11 +75,9 @@ func (c *Container) restoreTask(t *workload.Task, rec *record) {
 	t.DetectPause()
 	_, err := t.SetLimits(limitsOf(&rec.HostConfig.Resources)) // a client may have updated them
 	c.warn("enforce its limits again", err)
-	for _, p := range rec.Ports {
-		protocol, _ := portProtocol(p.Protocol) // it was open before
-		err := t.OpenPort(workload.Port{Protocol: protocol, Target: p.Target, First: p.Published, Last: p.Published, HostIP: p.HostIP})
-		if err != nil {
-			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.Published, "error", err)
+	for _, p := range rec.portsToRestore() {
+		if err := t.OpenPort(p); err != nil {
+			c.store.log.Error("cannot publish a port of a container again", "container", rec.Name, "port", p.First, "error", err)
 		}
 	}
 }
@@ -93,14 +123,22 @@ func connectAgain(t *workload.Task, nw workload.Network) error {
 // Resume starts the containers whose restart policies demand it, once the node is in a swarm.
 // It removes containers of --rm that ended during an earlier run.
 func (s *Store) Resume(ctx context.Context) {
-	if s.cfg.Runner.WaitJoined(ctx) != nil {
+	err := s.cfg.Runner.WaitJoined(ctx)
+	waiting, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	if s.resumed != nil {
+		context.AfterFunc(waiting, func() { close(s.resumed) })
+	}
+	if err != nil {
 		return
 	}
 	var start []*Container
 	for _, c := range s.all() {
+		c.awaitAdoption(waiting)
 		c.mu.Lock()
 		remove := c.state == stateStopped && c.rec.HostConfig.AutoRemove && !c.rec.StartedAt.IsZero() && c.beginRemovalLocked()
-		if c.becomeResumedLocked() {
+		wasPlanned := c.timer != nil && c.timer.Stop() // it has ended while no node ran
+		if wasPlanned || c.becomeResumedLocked() {
 			start = append(start, c)
 		}
 		c.mu.Unlock()
@@ -111,6 +149,32 @@ func (s *Store) Resume(ctx context.Context) {
 	slices.SortFunc(start, func(a, b *Container) int { return a.record().StartedAt.Compare(b.record().StartedAt) })
 	for _, c := range start {
 		c.restart()
+	}
+}
+
+// awaitAdoption waits for settle, and for a restart that has followed it.
+func (c *Container) awaitAdoption(ctx context.Context) {
+	c.mu.Lock()
+	adopted := c.adopted
+	c.mu.Unlock()
+	if adopted == nil {
+		return
+	}
+	select {
+	case <-adopted:
+		_, _, _ = c.current(ctx) // it fails only with ctx
+	case <-ctx.Done():
+	}
+}
+
+// awaitResume keeps a client from seeing the states that containers had when the node ended. A node without a swarm
+// resumes nothing.
+func (s *Store) awaitResume() {
+	if s.resumed == nil || syncs.Closed(s.resumed) {
+		return
+	}
+	if _, err := s.cfg.Runner.Membership(); err == nil {
+		<-s.resumed
 	}
 }
 

@@ -99,6 +99,8 @@ func (c *Container) beginStart() (*record, error) {
 	case !c.becomeStartingLocked():
 		return nil, nil
 	}
+	c.rec.Starting, c.rec.Stopping = true, nil
+	c.saveLocked()
 	return new(c.rec), nil
 }
 
@@ -108,6 +110,7 @@ func (c *Container) runTask(ctx context.Context, rec *record) (t *workload.Task,
 	if err != nil {
 		return nil, nil, err
 	}
+	c.store.shareTmpfs(rec, req.Spec.Mounts)
 	if t, err = c.store.cfg.Runner.Prepare(ctx, req); err != nil {
 		return nil, nil, err
 	}
@@ -133,6 +136,11 @@ func (c *Container) started(t *workload.Task) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.becomeRunningLocked(t)
+	c.startedLocked(t)
+}
+
+func (c *Container) startedLocked(t *workload.Task) {
+	c.rec.Starting = false
 	c.rec.StartedAt, c.rec.Ports, c.rec.Up, c.rec.Exit = t.Started(), t.Ports(), true, api.ExitStatus{}
 	c.saveLocked()
 	c.publishLocked(events.ActionStart, nil)
@@ -172,6 +180,7 @@ func (c *Container) supervise(t *workload.Task, output <-chan struct{}) {
 
 // exited records the end of a run. It reports whether the caller has to delete the container.
 func (c *Container) exited(exit api.ExitStatus) (remove bool) {
+	c.releaseTmpfs()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	defer c.saveLocked()

@@ -105,7 +105,7 @@ func (c *Container) becomeExitedLocked(exit api.ExitStatus) (remove bool) {
 		c.rec.FinishedAt, ran = exit.FinishedAt, exit.FinishedAt.Sub(c.rec.StartedAt)
 	}
 	c.enterLocked(stateStopped)
-	c.rec.Exit, c.rec.Ports = exit, nil
+	c.rec.Exit, c.rec.Ports, c.rec.Starting, c.rec.Stopping = exit, nil, false, nil
 	stopping := c.store.stopping.Load()
 	restart := byPolicy && !stopping && c.removal == removalNone && c.rec.wantsRestart()
 	interrupted := byPolicy && stopping

@@ -1,9 +1,11 @@
 package containers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"syscall"
+	"time"
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/events"
@@ -55,7 +57,7 @@ func (c *Container) finishRestart() {
 
 // stop stops a container without a restart.
 func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
-	t, run, err := c.preventStarts(ctx)
+	t, run, err := c.preventStarts(ctx, &opts)
 	if t == nil {
 		return err
 	}
@@ -70,11 +72,13 @@ func (c *Container) stop(ctx context.Context, opts api.StopOptions) error {
 }
 
 // preventStarts records that a client wants the container to end, and returns as current does.
-func (c *Container) preventStarts(ctx context.Context) (*workload.Task, *run, error) {
+// stop is nil if the container may ignore that.
+func (c *Container) preventStarts(ctx context.Context, stop *api.StopOptions) (*workload.Task, *run, error) {
 	c.mu.Lock()
 	if c.state == stateRestartPlanned && c.removal == removalNone {
 		c.publishLocked(events.ActionStop, nil) // no process ends, so there is no other event
 	}
+	c.rec.Stopping = cmp.Or(stop, c.rec.Stopping)
 	c.becomeUnwantedLocked()
 	c.mu.Unlock()
 	return c.current(ctx)
@@ -122,7 +126,11 @@ func (s *Store) ContainerKill(ctx context.Context, id string, sig syscall.Signal
 // kill sends a signal that is meant to end the container, which therefore ends restarts too.
 // After SIGKILL it waits for the end.
 func (c *Container) kill(ctx context.Context, sig syscall.Signal) error {
-	t, run, err := c.preventStarts(ctx)
+	var stop *api.StopOptions
+	if sig == unix.SIGKILL {
+		stop = &api.StopOptions{Signal: sig, Grace: new(time.Duration(0))}
+	}
+	t, run, err := c.preventStarts(ctx, stop)
 	if t == nil {
 		return err
 	}

@@ -43,14 +43,17 @@ type Config struct {
 // A Store holds the containers that clients of Docker's API create. It implements
 // api.StoredContainers, and api.ContainerBackend for all containers and tasks of the node.
 //
-// Lock order: Container.op, Store.mu, Container.mu, then the locks of package workload.
+// Lock order: Container.op, Store.emptying, Store.mu, Container.mu, then the locks of package workload.
 type Store struct {
 	cfg      Config
 	log      *slog.Logger
 	tasks    workload.Backend
-	stopping atomic.Bool // the node is stopping: no container may start
+	stopping atomic.Bool   // the node is stopping: no container may start
+	resumed  chan struct{} // closed when the containers of earlier runs are in their right states; nil without any
 
 	joining sync.Mutex // held while NewSwarm runs
+
+	emptying sync.Mutex // held while a shared tmpfs volume is emptied
 
 	mu     sync.Mutex
 	byID   map[string]*Container
@@ -94,6 +97,9 @@ func Open(cfg Config) (*Store, error) {
 			s.log.Warn("the image of a container is gone from the store", "container", rec.Name, "error", err)
 		}
 	}
+	if len(s.byID) > 0 {
+		s.resumed = make(chan struct{})
+	}
 	return s, nil
 }
 
@@ -107,6 +113,7 @@ func (s *Store) hasRecord(id string) bool {
 
 func (s *Store) addLocked(rec record) *Container {
 	c := &Container{store: s, id: rec.ID, console: newConsole(rec.Config), removed: make(chan struct{}), rec: rec, run: newRun()}
+	c.releasePorts = s.reservePorts(&rec)
 	s.byID[rec.ID], s.byName[rec.Name] = c, c
 	return c
 }

@@ -35,7 +35,7 @@ func Open(cfg *config.Config, f *config.Folders) (*Images, error) {
 	} else {
 		im.log.Debug("containers have one user ID", "error", err)
 	}
-	im.Volumes = Volumes{dir: filepath.Join(f.RunDir, "volumes"), removeTree: store.RemoveTree}
+	im.Volumes = Volumes{dir: filepath.Join(f.RunDir, "volumes"), sharedDir: filepath.Join(f.RuntimeDir, "tmpfs"), removeTree: store.RemoveTree}
 	if err := errors.Join(store.RemoveLeftovers(), im.Volumes.removeLeftovers()); err != nil {
 		im.log.Warn("cannot remove the leftovers of an interrupted operation: they only take disk space", "error", err)
 	}

@@ -16,6 +16,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/api/types/volume"
+	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
@@ -98,6 +99,7 @@ func (b volumeBackend) VolumeUsers() map[string][]string { return b.users() }
 // use them, and the node.
 type Volumes struct {
 	dir        string
+	sharedDir  string                 // has the shared tmpfs volumes
 	removeTree func(dir string) error // also files of other users of containers
 }
 
@@ -164,8 +166,22 @@ func (v Volumes) Mount(m cluster.TaskMount) (cluster.TaskMount, error) {
 	if err != nil {
 		return m, err
 	}
-	return mountContent(m, vol.Mountpoint, vol.Options)
+	content, err := mountContent(m, vol.Mountpoint, vol.Options)
+	if err != nil || !m.Shared || content.Type != cluster.MountTmpfs {
+		return content, err
+	}
+	content.Type, content.Source = cluster.MountVolume, v.SharedDir(m.Source)
+	if _, err := os.Stat(content.Source); err == nil {
+		return content, nil
+	}
+	if content.Mode == 0 || content.Tmpfs != "" { // it cannot have the owner that the options name
+		content.Mode = 0o1777
+	}
+	return content, cmp.Or(os.MkdirAll(content.Source, 0o700), unix.Chmod(content.Source, uint32(content.Mode)))
 }
+
+// SharedDir returns the directory that has the files of a tmpfs volume while containers share it.
+func (v Volumes) SharedDir(name string) string { return filepath.Join(v.sharedDir, name) }
 
 // mountContent returns a volume's mount as a bind or tmpfs. dir is the directory of a
 // volume without options.

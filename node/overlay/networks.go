@@ -56,7 +56,7 @@ type networks struct {
 	publish      []netip.Addr
 	publishAll   bool
 	noIngress    bool // ports in ingress mode do not listen on the machine: see model.TestRun
-	hostPorts    netstack.HostPorts
+	hostPorts    *netstack.HostPorts
 	file         string // keeps lbs for a start without managers
 	nodesChanged func() // is called when the nodes on a network changed
 
@@ -92,7 +92,7 @@ func newNetworks(o *Overlay, from source, sw *dataplane.Switch, vtep netip.Addr,
 	rules.Changed = o.sockets.review
 	return &networks{
 		log: o.log, store: o.Store, source: from, local: o.Local, sw: sw, vtep: vtep, hostname: o.cfg.Hostname, nodesChanged: nodesChanged,
-		drops: drops, flows: o.Flows, sockets: &o.sockets, file: filepath.Join(o.gossipDir(), "networks.json"),
+		drops: drops, flows: o.Flows, sockets: &o.sockets, hostPorts: &o.HostPorts, file: filepath.Join(o.gossipDir(), "networks.json"),
 		rules: rules, faults: fault.NewSet(sw.SetFaults), joined: make(map[string]*joinedNetwork), lbs: make(map[string]ownBalancer),
 	}
 }
@@ -321,7 +321,7 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 	if snap.Ingress && !n.noIngress {
 		b.publishPorts(netstack.IngressConfig{
 			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
-			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: &n.hostPorts, Flows: n.flows, Rules: n.rules,
+			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: n.hostPorts, Flows: n.flows, Rules: n.rules,
 		}, snap)
 	}
 	j.balancer = b

@@ -28,6 +28,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/nat/relay"
+	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 	"github.com/ovnd/ovnd/sandbox"
@@ -78,6 +79,8 @@ type Overlay struct {
 	Meters      *meter.Registry // set it with Flows
 	// ProxyDrops counts the datagrams that the node's proxies and forwards drop.
 	ProxyDrops drops.Counters
+	// HostPorts are the ports of the machine that services and containers have asked for.
+	HostPorts netstack.HostPorts
 
 	addrs       allocator
 	log         *slog.Logger

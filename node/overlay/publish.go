@@ -88,6 +88,7 @@ func (m *Membership) PublishAddr() netip.Addr {
 // A Forward is a port of the machine that leads to one task.
 type Forward struct {
 	*netstack.PortForward
+	OnlyAt  netip.Addr // the first of its addresses; zero if it has all of the machine
 	serving *subsystem.Subsystem
 }
 
@@ -117,7 +118,7 @@ func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p direc
 	}
 	cfg := netstack.PortForwardConfig{
 		Addrs: addrs, AllAddrs: all, Port: p, Node: m.hostname, Log: m.log, Drops: m.drops,
-		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: &m.hostPorts, DialFrom: dial,
+		ReleaseUDPPort: m.sw.ReleaseUDPPort, HostPorts: m.hostPorts, DialFrom: dial,
 		Flows: m.flows, Task: func() flowlog.Party { return task.Identity().Party },
 	}
 	if serviceID != "" {
@@ -127,7 +128,11 @@ func (m *Membership) ForwardToTask(task *naming.Owner, serviceID string, p direc
 	if err != nil {
 		return nil, err
 	}
-	return &Forward{f, subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Number()), f.Run)}, nil
+	var onlyAt netip.Addr
+	if !all && len(addrs) > 0 {
+		onlyAt = addrs[0]
+	}
+	return &Forward{f, onlyAt, subsystem.Start(context.Background(), fmt.Sprintf("port %d", f.Number()), f.Run)}, nil
 }
 
 // Close closes the port and its connections.

@@ -179,6 +179,9 @@ func (t *Task) Ports() []model.ContainerPort {
 
 func (t *Task) portsLocked() (list []model.ContainerPort) {
 	for _, p := range t.ports {
+		if p.forward != nil {
+			p.hostIP = cmp.Or(p.forward.OnlyAt, p.hostIP)
+		}
 		list = append(list, model.ContainerPort{
 			Protocol: p.Protocol.String(), Target: p.Target, Published: p.open().Published, HostIP: cmp.Or(p.hostIP, t.membership.PublishAddr()),
 		})

@@ -19,6 +19,7 @@ func (t *Task) Abort() {
 	if session := t.initSession(); session != nil {
 		_ = session.Stop(unix.SIGKILL, 0) // it may have gone
 	}
+	t.killSilentInit()
 	t.end()
 }
 

@@ -108,9 +108,24 @@ func (t *Task) expectReconnect() {
 		t.expectInitLocked(0)
 	case t.init != process{}:
 		t.expectInitLocked(aliveTimeout)
+		go t.watchInit(t.init)
 	default:
 		t.expectInitLocked(ReconnectTimeout)
 	}
+}
+
+// watchInit ends a restored task if its init ends instead of reconnecting.
+func (t *Task) watchInit(init process) {
+	for !init.ended() {
+		select {
+		case <-t.connected:
+			return
+		case <-t.ended:
+			return
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+	t.endIf(t.expectsInitLocked)
 }
 
 // UsesBridge reports whether a recorded task that may still run has an address on the gateway

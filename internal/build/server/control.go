@@ -64,6 +64,9 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 	defer job.Close()
 	x.job = job
 	close(x.begun)
+	if len(req.GetCache().GetExports()) > 0 {
+		job.Warn("--cache-to has no effect: ovnd exports no caches")
+	}
 	var res *gateway.Result
 	if req.Frontend == "" && len(req.Definition.GetDef()) == 0 {
 		res, err = x.awaitReturn(ctx)
@@ -78,11 +81,6 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 }
 
 func checkRequest(req *control.SolveRequest) error {
-	for _, export := range req.GetCache().GetExports() {
-		if export.Type != "inline" { // which only adds hints to the image, and which Compose's files often ask for
-			return cerrdefs.ErrNotImplemented.WithMessage("ovnd exports no caches: leave out --cache-to")
-		}
-	}
 	if len(req.GetSourcePolicy().GetRules()) > 0 || req.SourcePolicySession != "" {
 		return cerrdefs.ErrNotImplemented.WithMessage("ovnd has no source policies: limit a build's hosts by --build-arg OVND_EGRESS=LIST")
 	}

@@ -82,6 +82,9 @@ func (r *logReader) close() {
 
 // history reads the log up to its current end. The newest file stays open.
 func (r *logReader) history(ctx context.Context) error {
+	if err := r.seekTail(ctx); err != nil {
+		return err
+	}
 	var tail []Line
 	take := r.each
 	if r.o.Tail == 0 {

@@ -1,203 +1,183 @@
 package builds
 
 import (
+	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
 	"github.com/docker/cli/cli-plugins/metadata"
+	composeapi "github.com/docker/compose/v5/pkg/api"
 	"github.com/moby/buildkit/exporter/containerimage/exptypes"
-	"github.com/moby/buildkit/frontend/dockerui"
 	"github.com/moby/moby/client"
-	"github.com/moby/moby/client/pkg/jsonmessage"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
+	"github.com/ovnd/ovnd/internal/build"
 )
 
-// This file is the part of the plugin buildx that Compose uses (pkg/compose/build_bake.go there). Compose asks for the
-// plugin's version, and runs `bake --file - --progress rawjson --metadata-file FILE` with DOCKER_HOST. It shows
-// the lines of JSON on the standard error as progress, and the other lines only after a failure. FILE must
+// Users call bake as `docker buildx bake`, and Compose calls it as the plugin buildx (pkg/compose/build_bake.go there).
+// Compose asks for the plugin's version, and runs `bake --file - --progress rawjson --metadata-file FILE` with DOCKER_HOST.
+// It shows the lines of JSON on the standard error as progress, and the other lines only after a failure. FILE must
 // then have an entry for each target.
 
-// bakeVersion is the oldest version of buildx that Compose accepts.
-const bakeVersion = "v0.17.0"
-
-// A bakeFile is the standard input of bake.
-type bakeFile struct {
-	Group  struct{ Default struct{ Targets []string } }
-	Target map[string]bakeTarget
-}
-
-// A bakeTarget is the build of one service.
-type bakeTarget struct {
-	Context, Dockerfile, Target, Network, Call    string
-	Contexts, Args, Labels                        map[string]string
-	Tags, Secret, SSH, Platforms, Ulimits, Output []string
-	Attest, Entitlements                          []string
-	Pull                                          bool
-
-	Inline        string            `json:"dockerfile-inline"`
-	CacheFrom     []string          `json:"cache-from"`
-	CacheTo       []string          `json:"cache-to"`
-	NoCache       bool              `json:"no-cache"`
-	NoCacheFilter []string          `json:"no-cache-filter"`
-	ShmSize       int64             `json:"shm-size,string"`
-	ExtraHosts    map[string]string `json:"extra-hosts"`
-}
+// BuildxVersion is the version of buildx that ovnd claims: the oldest that Compose accepts.
+const BuildxVersion = "v0.17.0"
 
 // A bake is one call of the command bake.
 type bake struct {
-	c                      *cli.CLI
-	progress, metadataFile string
-	sbom, provenance       string
+	c                                *cli.CLI
+	byCompose                        bool
+	files, overrides, allow          []string
+	progress, metadataFile           string
+	sbom, provenance                 string
+	load, push, pull, noCache, print bool
 
 	mu    sync.Mutex
-	built map[string]map[string]string // the metadata, by target
+	built map[string]Metadata // by target
 }
 
 // NewBuildxCommand returns the root command of this program under the name of the plugin buildx.
 func NewBuildxCommand(c *cli.CLI) *cobra.Command {
 	c.Host = os.Getenv(client.EnvOverrideHost)
-	b := &bake{c: c, built: make(map[string]map[string]string)}
-	cmd := &cobra.Command{Use: "bake", Args: cli.NoArgs, RunE: func(cmd *cobra.Command, _ []string) error { return b.run(cmd.Context()) }}
-	f := cmd.Flags()
-	f.StringVar(&b.progress, "progress", "", "")
-	f.StringVar(&b.metadataFile, "metadata-file", "", "")
-	f.StringVar(&b.sbom, "sbom", "false", "")
-	f.StringVar(&b.provenance, "provenance", "false", "")
-	for _, name := range []string{"file", "allow", "builder"} {
-		f.StringArray(name, nil, "")
-	}
 	describe := &cobra.Command{Use: metadata.MetadataSubcommandName, RunE: func(*cobra.Command, []string) error {
-		return json.NewEncoder(c.Out).Encode(metadata.Metadata{SchemaVersion: "0.1.0", Vendor: "ovnd", Version: bakeVersion})
+		return json.NewEncoder(c.Out).Encode(metadata.Metadata{SchemaVersion: "0.1.0", Vendor: "ovnd", Version: BuildxVersion})
 	}}
-	root := cli.NewGroup("docker-buildx", `The builds of "ovnd compose"`, cmd, describe)
+	root := cli.NewGroup("docker-buildx", `The builds of "ovnd compose"`, newBake(c, true), describe)
 	cli.SetUsage(root)
 	return root
 }
 
-func (b *bake) run(ctx context.Context) error {
+// NewBakeCommand returns the command bake.
+func NewBakeCommand(c *cli.CLI) *cobra.Command { return newBake(c, false) }
+
+func newBake(c *cli.CLI, byCompose bool) *cobra.Command {
+	b := &bake{c: c, byCompose: byCompose, built: make(map[string]Metadata)}
+	cmd := &cobra.Command{
+		Use: "bake [OPTIONS] [TARGET...]", Short: "Build the images of Compose files and JSON files", Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, names []string) error { return b.run(cmd.Context(), names) },
+	}
+	f := cmd.Flags()
+	f.StringArrayVarP(&b.files, "file", "f", nil, "Read the targets from this file")
+	f.StringArrayVar(&b.overrides, "set", nil, "Change targets, as PATTERN.KEY=VALUE")
+	f.StringSliceVar(&b.allow, "allow", nil, `"network.host" lets steps reach this machine`)
+	f.StringVar(&b.progress, "progress", "plain", "Form of the progress: plain, quiet or rawjson")
+	f.StringVar(&b.metadataFile, "metadata-file", "", "Write the images' names and digests to a file, as JSON")
+	f.BoolVar(&b.load, "load", false, "Store the images on the node, also if they have other outputs")
+	f.BoolVar(&b.push, "push", false, "Push the images to the registries of their tags")
+	f.BoolVar(&b.pull, "pull", false, "Pull the base images, also if the node has them")
+	f.BoolVar(&b.noCache, "no-cache", false, "Run all steps again")
+	f.BoolVar(&b.print, "print", false, "Print the targets, and build nothing")
+	f.StringVar(&b.sbom, "sbom", "false", "")
+	f.StringVar(&b.provenance, "provenance", "false", "")
+	f.String("builder", "", "")
+	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Usage == "" })
+	return cmd
+}
+
+func (b *bake) run(ctx context.Context, names []string) error {
 	if b.sbom != "false" || b.provenance != "false" {
 		return errors.New("--sbom and --provenance: " + refusedFlags["attest"])
 	}
-	var file bakeFile
-	if err := json.NewDecoder(b.c.In).Decode(&file); err != nil {
-		return fmt.Errorf("read the builds of Compose: %w", err)
-	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	targets := make(Targets)
-	for name, t := range file.Target {
-		targets[name] = t.options(name, b.progress)
+	file, err := b.read(ctx)
+	if err != nil {
+		return err
 	}
-	err := targets.Each(ctx, file.Group.Default.Targets, func(ctx context.Context, name string, o Options) error {
-		if err := b.build(ctx, name, file.Target[name], o); err != nil {
+	if len(names) == 0 {
+		names = []string{"default"}
+	}
+	if names, err = file.targetsOf(names, make(map[string]bool)); err != nil {
+		return err
+	}
+	if b.print {
+		return file.print(b.c.Out, names)
+	}
+	return b.buildAll(ctx, file, names)
+}
+
+func (b *bake) buildAll(ctx context.Context, file *bakeFile, names []string) error {
+	api, err := lifecycle.Client(ctx, b.c)
+	if err != nil {
+		return err
+	}
+	targets, refusals := make(Targets), make(map[string]error) // those of targets that nobody needs do not count
+	for name := range file.Target {
+		targets[name], refusals[name] = b.optionsOf(file, name, slices.Contains(names, name))
+	}
+	err = targets.Each(ctx, names, func(ctx context.Context, name string, o Options) error {
+		err := refusals[name]
+		if err == nil {
+			err = b.build(ctx, api, name, o)
+		}
+		if err == nil {
+			return nil
+		} else if b.byCompose {
 			return fmt.Errorf("service %s: %s", name, b.c.Explain(err))
 		}
-		return nil
+		return fmt.Errorf("target %s: %s", name, b.c.Explain(err))
 	})
 	if err != nil {
 		return err
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	text, err := json.Marshal(b.built)
-	return errors.Join(err, os.WriteFile(b.metadataFile, text, 0o600))
+	return writeJSON(b.metadataFile, b.built)
 }
 
-func (b *bake) build(ctx context.Context, name string, t bakeTarget, o Options) error {
-	if err := t.check(); err != nil {
-		return err
+// optionsOf returns the build of a target. One that was not asked for can only be the context of another.
+func (b *bake) optionsOf(file *bakeFile, name string, isAsked bool) (Options, error) {
+	t, err := file.decode(name)
+	o := t.options(name, b.progress)
+	o.Pull, o.NoCache, o.CacheTo = o.Pull || b.pull, o.NoCache || b.noCache, t.CacheTo
+	o.Push = isAsked && b.push
+	if !isAsked {
+		o.Outputs = nil
 	}
-	if len(t.CacheTo) > 0 { // Compose's specification says to ignore it
-		fmt.Fprintf(b.c.Out, "WARNING: service %s: cache_to has no effect: %s\n", name, refusedFlags["cache-to"])
+	if b.load || file.isContext(name) {
+		o.Outputs = append(o.Outputs, loadOutput)
 	}
-	api, err := b.c.Docker()
+	if b.byCompose {
+		return o, cmp.Or(err, t.check())
+	}
+	o.Allow = b.allow // a file cannot give itself permissions
+	if o.Network == "host" && !slices.Contains(o.Allow, build.HostEntitlement) {
+		err = errors.New("its network is host, which needs your permission: add --allow network.host")
+	}
+	if out, _ := o.outputs(io.Discard); out == nil || len(out.toPush) > 0 { // Compose's name for an unnamed image would lead to Docker Hub
+		unnamed := t.Labels[composeapi.ProjectLabel] + composeapi.Separator + t.Labels[composeapi.ServiceLabel]
+		o.Tags = slices.DeleteFunc(o.Tags, func(tag string) bool { return tag == unnamed })
+	} else if len(o.Tags) == 0 && file.isContext(name) {
+		o.Tags = []string{fmt.Sprintf("localhost/bake-context:%.6x", sha256.Sum256(fmt.Append(nil, os.Getenv("PWD"), t)))}
+	}
+	return o, cmp.Or(err, t.check())
+}
+
+func (b *bake) build(ctx context.Context, api client.APIClient, name string, o Options) error {
+	if b.byCompose && len(o.CacheTo) > 0 { // it hides the standard error
+		fmt.Fprintf(b.c.Out, "WARNING: service %s: cache_to %s\n", name, noCacheExport)
+		o.CacheTo = nil
+	}
+	built, err := Build(ctx, api, b.c, o)
 	if err != nil {
 		return err
 	}
-	id, err := Build(ctx, api, b.c, o)
-	if err != nil {
-		return err
-	}
-	if slices.Contains(t.Output, "type=registry") {
-		for _, tag := range o.Tags {
-			if err := push(ctx, api, tag); err != nil {
-				return fmt.Errorf("push %s: %w", tag, err)
-			}
-		}
+	if b.byCompose { // it compares this with the images of containers
+		built[exptypes.ExporterImageDigestKey] = built.imageID()
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.built[name] = map[string]string{exptypes.ExporterImageDigestKey: id}
+	b.built[name] = built
 	return nil
-}
-
-// push pushes an image with the node's credentials.
-func push(ctx context.Context, api client.APIClient, image string) error {
-	progress, err := api.ImagePush(ctx, image, client.ImagePushOptions{})
-	if err != nil {
-		return err
-	}
-	defer progress.Close() //nolint:errcheck // it was only read
-	return jsonmessage.DisplayJSONMessagesStream(progress, io.Discard, 0, false, nil)
-}
-
-// check refuses what the node's builder lacks, in the words of Compose.
-func (t *bakeTarget) check() error {
-	isEnabled := func(attest string) bool { return !strings.HasSuffix(attest, ",disabled=true") }
-	switch {
-	case t.Call != "":
-		return errors.New("ovnd has no build --check: a build prints the same warnings")
-	case len(t.SSH) > 0:
-		return errors.New("ssh: ovnd's builds reach no SSH agent: pass a key by secrets")
-	case len(t.Platforms) > 1:
-		return errors.New("platforms: ovnd builds for one platform: name it with the key platform of the service")
-	case slices.ContainsFunc(t.Attest, isEnabled):
-		return errors.New("sbom and provenance: " + refusedFlags["attest"])
-	}
-	return nil
-}
-
-func (t *bakeTarget) options(name, progress string) Options {
-	// Compose escapes these two for the templates of bake files.
-	unescape := strings.NewReplacer("$${", "${").Replace
-	o := Options{
-		Name: name, Context: t.Context, File: t.Dockerfile, Inline: unescape(t.Inline), Tags: t.Tags, Labels: pairs(t.Labels), Contexts: pairs(t.Contexts),
-		Secrets: t.Secret, Ulimits: t.Ulimits, NoCacheStages: t.NoCacheFilter, CacheFrom: t.CacheFrom, Target: t.Target,
-		Platform: strings.Join(t.Platforms, ","), Network: t.Network, NoCache: t.NoCache, Pull: t.Pull, ShmSize: t.ShmSize, Progress: progress,
-		Allow: t.Entitlements,
-	}
-	if o.File == filepath.Join(o.Context, dockerui.DefaultDockerfileName) {
-		o.File = "" // the frontend also finds it in lower case
-	}
-	for _, arg := range pairs(t.Args) {
-		o.Args = append(o.Args, unescape(arg))
-	}
-	for host, addrs := range t.ExtraHosts {
-		for addr := range strings.SplitSeq(addrs, ",") {
-			o.Hosts = append(o.Hosts, host+"="+addr)
-		}
-	}
-	slices.Sort(o.Hosts)
-	return o
-}
-
-// pairs returns the entries of a map as NAME=VALUE.
-func pairs(m map[string]string) (list []string) {
-	for name, value := range m {
-		list = append(list, name+"="+value)
-	}
-	slices.Sort(list)
-	return list
 }

@@ -7,13 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"slices"
 	"strings"
 
 	buildkit "github.com/moby/buildkit/client"
-	"github.com/moby/buildkit/exporter/containerimage/exptypes"
 	"github.com/moby/buildkit/solver/errdefs"
 	"github.com/moby/buildkit/util/grpcerrors"
 	"github.com/moby/buildkit/util/progress/progressui"
@@ -28,13 +28,13 @@ import (
 	"github.com/ovnd/ovnd/internal/printable"
 )
 
-// Build builds on the node of api, and shows the progress on c.Err. It returns the image's ID, if there is an image.
-func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id string, err error) {
+// Build builds on the node of api, and shows the progress on c.Err.
+func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Metadata, error) {
 	req := &request{SolveOpt: buildkit.SolveOpt{Frontend: build.DockerfileFrontend, FrontendAttrs: o.frontendOptions(), LocalMounts: make(map[string]fsutil.FS)}}
 	defer req.close()
 	secrets, err := o.secrets()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	caller := loadConfig(c.Err)
 	caller.addProxies(req.FrontendAttrs, api.DaemonHost())
@@ -42,20 +42,25 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id
 	if slices.Contains(o.Allow, build.HostEntitlement) {
 		req.AllowedEntitlements = []string{build.HostEntitlement}
 	}
-	if req.Exports, err = o.exports(c.Out); err != nil {
-		return "", err
+	out, err := o.outputs(c.Out)
+	if err != nil {
+		return nil, err
+	}
+	req.Exports = out.exports
+	if len(o.CacheTo) > 0 {
+		c.Warn([]string{"--cache-to " + noCacheExport})
 	}
 	if err := req.addContexts(&o, c.In); err != nil {
-		return "", err
+		return nil, err
 	}
 	var held bytes.Buffer // the progress of a quiet build
 	display, err := newDisplay(c, &o, &held)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	node, err := connect(ctx, api)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer node.Close() //nolint:errcheck // the build has ended
 	status, shown := make(chan *buildkit.SolveStatus), make(chan struct{})
@@ -68,10 +73,17 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (id
 	<-shown
 	if err != nil {
 		_, _ = held.WriteTo(c.Err) // the error follows in any case
-		return "", explain(ctx, c.Err, err)
+		return nil, explain(ctx, c.Err, err)
 	}
-	return res.ExporterResponse[exptypes.ExporterImageConfigDigestKey], nil
+	built, progress := make(Metadata), c.Err
+	maps.Copy(built, res.ExporterResponse)
+	if o.Quiet || o.Name != "" || o.Progress == string(progressui.RawJSONMode) {
+		progress = io.Discard
+	}
+	return built, out.deliver(ctx, api, caller, built, progress)
 }
+
+const noCacheExport = "has no effect: ovnd exports no caches"
 
 func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error) {
 	if _, err := api.Ping(ctx, client.PingOptions{}); err != nil { // its error says why no node answers

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/internal/build"
 )
 
@@ -28,7 +29,7 @@ const buildExample = `  ovnd build -t my/app .
 // NewBuildCommand returns the command build.
 func NewBuildCommand(c *cli.CLI) *cobra.Command {
 	var o Options
-	var idFile, egress string
+	var idFile, metadataFile, egress string
 	cmd := &cobra.Command{
 		Use: "build [OPTIONS] PATH | URL | -", Short: "Build an image from a Dockerfile", Long: buildHelp, Example: buildExample,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -45,19 +46,26 @@ func NewBuildCommand(c *cli.CLI) *cobra.Command {
 				return errors.New("ovnd build has no --allow but network.host: it runs no insecure steps, and gives them no devices")
 			}
 			o.Context = args[0]
+			if load, _ := cmd.Flags().GetBool("load"); load {
+				o.Outputs = append(o.Outputs, loadOutput)
+			}
 			if cmd.Flags().Changed("egress") {
 				o.Egress = &egress
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			api, err := c.Docker()
+			api, err := lifecycle.Client(ctx, c)
 			if err != nil {
 				return err
 			}
-			id, err := Build(ctx, api, c, o)
+			built, err := Build(ctx, api, c, o)
 			if err != nil {
 				return err
 			}
+			if err := writeJSON(metadataFile, built); err != nil {
+				return err
+			}
+			id := built.imageID()
 			if o.Quiet && id != "" {
 				fmt.Fprintln(c.Out, id)
 			}
@@ -70,11 +78,15 @@ func NewBuildCommand(c *cli.CLI) *cobra.Command {
 	f := cmd.Flags()
 	o.addFlags(f)
 	f.StringVar(&idFile, "iidfile", "", "Write the image's ID to a file")
+	f.StringVar(&metadataFile, "metadata-file", "", "Write the image's names and digests to a file, as JSON")
 	f.StringVar(&egress, "egress", "", `Let the steps reach only these hosts, or "audit"`)
 	addHiddenFlags(f)
 	cli.CompleteValues(cmd, "progress", "auto", "plain", "tty", "quiet", "rawjson")
 	return cmd
 }
+
+// loadOutput is the output that --load stands for.
+const loadOutput = "type=docker"
 
 func (o *Options) addFlags(f *pflag.FlagSet) {
 	f.StringArrayVarP(&o.Tags, "tag", "t", nil, "Name the image, as NAME[:TAG]")
@@ -91,13 +103,15 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.NoCache, "no-cache", false, "Run all steps again")
 	f.StringSliceVar(&o.NoCacheStages, "no-cache-filter", nil, "Run the steps of these stages again")
 	f.BoolVar(&o.Pull, "pull", false, "Pull the base images, also if the node has them")
-	f.StringArrayVarP(&o.Outputs, "output", "o", nil, "Write the files instead of an image: DIRECTORY, or type=tar,dest=FILE")
+	f.BoolVar(&o.Push, "push", false, "Push the image to the registries of its tags")
+	f.StringArrayVarP(&o.Outputs, "output", "o", nil, "Write the files (DIRECTORY, type=tar,dest=FILE) or the image (type=docker,dest=FILE)")
 	f.StringVar(&o.Progress, "progress", "", "Form of the progress: auto, plain, tty, quiet or rawjson")
 	f.BoolVarP(&o.Quiet, "quiet", "q", false, "Print only the image's ID, and the progress of a failed build")
 	f.Var((*opts.MemBytes)(&o.ShmSize), "shm-size", "Size of /dev/shm")
 	f.VarP((*opts.MemBytes)(&o.Memory), "memory", "m", "Limit the memory of each step")
 	f.StringArrayVar(&o.Ulimits, "ulimit", nil, "Set a limit of the steps, as NAME=SOFT[:HARD]")
 	f.StringArrayVar(&o.CacheFrom, "cache-from", nil, "")
+	f.StringArrayVar(&o.CacheTo, "cache-to", nil, "")
 	f.Int64VarP(&o.CPUShares, "cpu-shares", "c", 0, "")
 	f.Int64Var(&o.CPUPeriod, "cpu-period", 0, "")
 	f.Int64Var(&o.CPUQuota, "cpu-quota", 0, "")
@@ -105,21 +119,19 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 
 // refusedFlags are those of docker build that ovnd lacks, with what works instead.
 var refusedFlags = map[string]string{
-	"push":       `use "ovnd image push" afterwards`,
 	"squash":     "copy the files into a stage FROM scratch",
-	"provenance": "ovnd makes no attestations",
-	"sbom":       "ovnd makes no attestations",
-	"attest":     "ovnd makes no attestations",
+	"provenance": "ovnd makes no attestations, so leave it out",
+	"sbom":       "ovnd makes no attestations, so leave it out",
+	"attest":     "ovnd makes no attestations, so leave it out",
 	"ssh":        "pass a key by --secret",
-	"cache-to":   "ovnd exports no caches",
 }
 
 // addHiddenFlags adds the flags of docker build that have no effect here, or are refused.
 func addHiddenFlags(f *pflag.FlagSet) {
-	for _, name := range []string{"load", "rm", "force-rm", "compress", "disable-content-trust", "push", "squash"} {
+	for _, name := range []string{"load", "rm", "force-rm", "compress", "disable-content-trust", "squash"} {
 		f.Bool(name, false, "")
 	}
-	for _, name := range []string{"builder", "isolation", "memory-swap", "provenance", "sbom", "attest", "ssh", "cache-to"} {
+	for _, name := range []string{"builder", "isolation", "memory-swap", "provenance", "sbom", "attest", "ssh"} {
 		f.String(name, "", "")
 	}
 	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Usage == "" })

@@ -2,14 +2,11 @@ package builds
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strconv"
 	"strings"
 
-	buildkit "github.com/moby/buildkit/client"
 	"github.com/moby/buildkit/session"
 	"github.com/moby/buildkit/session/secrets/secretsprovider"
 	"github.com/tonistiigi/go-csvvalue"
@@ -24,13 +21,13 @@ type Options struct {
 	Name          string // tells its steps from those of other builds in the same progress; may be empty
 
 	Tags, Args, Labels, Contexts, Secrets, Hosts, Ulimits []string
-	Outputs, NoCacheStages, CacheFrom, Allow              []string
+	Outputs, NoCacheStages, CacheFrom, CacheTo, Allow     []string
 
 	SecretValues map[string][]byte // in place of Secrets
 
 	Target, Platform, Network, Progress string
 	Egress                              *string // nil: all hosts
-	NoCache, Pull, Quiet                bool
+	NoCache, Pull, Push, Quiet          bool
 
 	ShmSize, Memory, CPUShares, CPUPeriod, CPUQuota int64
 }
@@ -112,45 +109,4 @@ func (o *Options) secrets() (session.Attachable, error) {
 		return nil, fmt.Errorf("--secret: %w", err)
 	}
 	return secretsprovider.NewSecretProvider(store), nil
-}
-
-// exports returns the outputs: an image, unless --output says otherwise.
-func (o *Options) exports(stdout io.Writer) (list []buildkit.ExportEntry, err error) {
-	toImage := buildkit.ExportEntry{Type: build.ImageExporter, Attrs: map[string]string{"name": strings.Join(o.Tags, ",")}}
-	if len(o.Outputs) == 0 {
-		return []buildkit.ExportEntry{toImage}, nil
-	}
-	for _, text := range o.Outputs {
-		f := map[string]string{"type": buildkit.ExporterLocal, "dest": text}
-		if text == "-" {
-			f["type"] = buildkit.ExporterTar
-		} else if strings.Contains(text, "=") {
-			if f, err = fields("output", text); err != nil {
-				return nil, err
-			}
-		}
-		switch kind, dest := f["type"], f["dest"]; {
-		case kind == "cacheonly":
-		case kind == buildkit.ExporterLocal && dest != "":
-			list = append(list, buildkit.ExportEntry{Type: kind, OutputDir: dest})
-		case kind == buildkit.ExporterTar:
-			list = append(list, buildkit.ExportEntry{Type: kind, Output: func(map[string]string) (io.WriteCloser, error) { return create(dest, stdout) }})
-		case (kind == buildkit.ExporterDocker || kind == buildkit.ExporterImage) && len(f) == 1:
-			list = append(list, toImage)
-		default:
-			return nil, errors.New("--output " + text + ": want DIRECTORY, type=local,dest=DIRECTORY, type=tar,dest=FILE, type=docker or type=cacheonly")
-		}
-	}
-	return list, nil
-}
-
-type nopCloser struct{ io.Writer }
-
-func (nopCloser) Close() error { return nil }
-
-func create(path string, stdout io.Writer) (io.WriteCloser, error) {
-	if path == "" || path == "-" {
-		return nopCloser{stdout}, nil
-	}
-	return os.Create(path)
 }

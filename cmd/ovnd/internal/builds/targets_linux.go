@@ -13,7 +13,7 @@ import (
 // TargetContext begins the source of a further context that is the image of another target.
 const TargetContext = "target:"
 
-// Targets are builds by name. Each has at least one tag.
+// Targets are builds by name. One that is a context of another has at least one tag.
 type Targets map[string]Options
 
 // Each calls build for the named targets and for those that they take as contexts, side by side. A target gets its turn
@@ -43,7 +43,7 @@ type plan struct {
 func (p *plan) add(name string, path []string) error {
 	o, exists := p.targets[name]
 	switch {
-	case !exists || len(o.Tags) == 0:
+	case !exists, len(path) > 0 && len(o.Tags) == 0:
 		return fmt.Errorf("there is no image to build for %s", name)
 	case slices.Contains(path, name):
 		return fmt.Errorf("the builds of %s need each other as contexts", strings.Join(path, " and "))

@@ -22,7 +22,7 @@ import (
 // text. `info` is ovnd's own, because Docker's runs every plugin of the docker CLI.
 var topCommands = []string{
 	"network", "node", "swarm", "service", "ps", "exec", "logs", "stop", "kill", "wait", "top", "port", "container",
-	"inspect", "events", "version", "image", "builder", "volume", "stack", "config", "secret",
+	"inspect", "events", "version", "image", "builder", "volume", "stack", "config", "secret", "login", "logout",
 }
 
 // subcommands lists the subcommands of Docker's groups that ovnd has. A group that is
@@ -30,7 +30,7 @@ var topCommands = []string{
 var subcommands = map[string][]string{
 	"image":   {"import", "inspect", "load", "ls", "prune", "pull", "push", "rm", "save", "tag"},
 	"builder": {"prune"},
-	"system":  {"df"},
+	"system":  {"df", "prune"},
 	"network": {"connect", "create", "disconnect", "inspect", "ls", "prune", "rm"},
 	"volume":  {"create", "inspect", "ls", "prune", "rm"},
 	"swarm":   {"init", "join", "join-token", "leave", "unlock", "unlock-key", "update"},
@@ -61,6 +61,8 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 	d.adoptSwarm(cmds["swarm"])
 	keepOutputOnError(cli.Find(cmds["image"], "save"))
 	keepOutputOnError(cli.Find(cmds["container"], "export"))
+	before(cmds["login"], d.loadConfig)
+	before(cmds["logout"], d.loadConfig)
 	adoptInspect(cmds["inspect"])
 	d.adoptTop(cmds["top"])
 	cmds["stack"].SetHelpFunc(nil) // Docker's needs Docker's root command
@@ -72,7 +74,7 @@ func AddCommands(root *cobra.Command, c *cli.CLI) {
 		root.AddCommand(cmds[name])
 	}
 	system := newSystemCommand(c)
-	system.AddCommand(cli.Find(cmds["system"], "df"))
+	system.AddCommand(cli.Find(cmds["system"], "df"), cli.Find(cmds["system"], "prune"))
 	root.AddCommand(NewInfoCommand(c), system)
 }
 

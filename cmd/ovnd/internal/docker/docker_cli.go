@@ -11,6 +11,7 @@ import (
 	"github.com/docker/cli/cli/command"
 	"github.com/docker/cli/cli/config"
 	"github.com/docker/cli/cli/config/configfile"
+	"github.com/docker/cli/cli/config/credentials"
 	"github.com/docker/cli/cli/streams"
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
@@ -20,7 +21,7 @@ import (
 
 // A dockerCLI provides streams and a client to Docker's commands. Docker's own
 // implementation also reads a configuration file and has contexts and credential
-// helpers. This one reads only the credentials for --with-registry-auth: settings for
+// helpers. This one reads only the credentials for login and --with-registry-auth: settings for
 // Docker must not change what ovnd prints or which engine it uses.
 type dockerCLI struct {
 	command.Cli // the rest of the interface, for commands that ovnd lacks
@@ -96,6 +97,19 @@ func showsOutput(cmd *cobra.Command) bool {
 		return cmd.Flags().Changed("attach") || cmd.Flags().Changed("interactive")
 	}
 	return false
+}
+
+// loadConfig reads all of Docker's configuration file, for a command that writes it back.
+func (d *dockerCLI) loadConfig(*cobra.Command, []string) error {
+	file, err := config.Load("")
+	if err != nil {
+		return err
+	}
+	if !file.ContainsAuth() {
+		file.CredentialsStore = credentials.DetectDefaultStore(file.CredentialsStore)
+	}
+	d.config = *file
+	return nil
 }
 
 // loadCredentials reads the user's registry credentials if a command is going to send

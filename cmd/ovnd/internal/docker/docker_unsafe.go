@@ -11,6 +11,7 @@ import (
 	_ "github.com/docker/cli/cli/command/image"     // registers image
 	_ "github.com/docker/cli/cli/command/network"   // registers network
 	_ "github.com/docker/cli/cli/command/node"      // registers node
+	_ "github.com/docker/cli/cli/command/registry"  // registers login, logout and search
 	_ "github.com/docker/cli/cli/command/secret"    // registers secret
 	_ "github.com/docker/cli/cli/command/service"   // registers service
 	_ "github.com/docker/cli/cli/command/stack"     // registers stack

@@ -11,7 +11,9 @@ import (
 	"strings"
 	"time"
 
+	dockerclient "github.com/moby/moby/client"
 	ovnd "github.com/ovnd/ovnd/api/client"
+
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
@@ -33,9 +35,19 @@ const (
 	otherStartInterval = 20 * time.Millisecond
 )
 
-// NeedNode returns when a node runs in the state directory. If none does, it starts a private one and says so. It refuses
+// Client returns a client of Docker's API. Unless the user has named a node, it first makes sure that one runs.
+func Client(ctx context.Context, c *cli.CLI) (*dockerclient.Client, error) {
+	if !c.HostGiven() {
+		if err := needNode(ctx, c); err != nil {
+			return nil, err
+		}
+	}
+	return c.Docker()
+}
+
+// needNode returns when a node runs in the state directory. If none does, it starts a private one and says so. It refuses
 // to start a guest, or a node that other machines have reached before.
-func NeedNode(ctx context.Context, c *cli.CLI) error {
+func needNode(ctx context.Context, c *cli.CLI) error {
 	paths, err := c.Paths()
 	if err != nil {
 		return err
@@ -98,7 +110,7 @@ func awaitOtherStart(ctx context.Context, paths statedir.Paths) types.Status {
 	}
 }
 
-// makePrivate limits a node to loopback. One that has a swarm keeps its address, which NeedNode has checked. A new one
+// makePrivate limits a node to loopback. One that has a swarm keeps its address, which needNode has checked. A new one
 // passes over the addresses of other users' nodes.
 func makePrivate(cfg *node.Config, paths statedir.Paths) error {
 	cfg.AdvertiseAddr, cfg.AdvertiseName, cfg.AdvertiseInterface = netip.AddrPort{}, "", false

@@ -58,7 +58,7 @@ func newStockCLI(c *cli.CLI) *stockCLI {
 			fmt.Fprintln(c.Err, c.Explain(err))
 			os.Exit(cli.ExitFailed)
 		}
-		return api
+		return newStockClient(c, api)
 	})
 	s.offerBuildx = sync.OnceValue(s.linkBuildx)
 	return s
@@ -71,10 +71,8 @@ func (s *stockCLI) begin(ctx context.Context) {
 }
 
 func (s *stockCLI) connect() (*client.Client, error) {
-	if s.start != nil && !s.c.HostGiven() {
-		if err := lifecycle.NeedNode(s.start, s.c); err != nil {
-			return nil, err
-		}
+	if s.start != nil {
+		return lifecycle.Client(s.start, s.c)
 	}
 	return s.c.Docker()
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/docker/cli/cli/command"
-	_ "github.com/docker/cli/cli/command/registry" // registers login, logout and search
 	"github.com/docker/cli/cli/config"
 	"github.com/docker/cli/cli/version"
 	"github.com/docker/compose/v5/cmd/compatibility"
@@ -44,12 +43,10 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 		group := cli.Find(root, name)
 		group.RemoveCommand(cli.Find(group, "build"))
 	}
-	docker.AddBuild(root, func() *cobra.Command {
-		build := builds.NewBuildCommand(c)
-		build.PreRun = func(*cobra.Command, []string) { s.Client() }
-		return build
-	})
-	addBuildx(cli.Find(root, "builder"))
+	docker.AddBuild(root, func() *cobra.Command { return builds.NewBuildCommand(c) })
+	root.AddCommand(builds.NewBakeCommand(c))
+	addBuildx(c, cli.Find(root, "builder"))
+	limitContexts(cli.Find(root, "context"))
 	cli.Find(root, "stack").SetHelpFunc(nil) // Docker's needs Docker's root command
 
 	var f dockerFlags
@@ -64,25 +61,11 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 		return nil
 	}
 	own, _, _ := buildinfo.Read()
-	version.Version, version.GitCommit, version.PlatformName = moduleVersion("github.com/docker/cli"), "ovnd-"+own, "ovnd"
+	version.Version, version.GitCommit, version.PlatformName = moduleVersion(cliModule), "ovnd-"+own, "ovnd"
 	root.Version = version.Version + ", build " + version.GitCommit
 	root.SetVersionTemplate("Docker version {{.Version}}\n")
 	cli.SetUsage(root)
 	return root
-}
-
-// addBuildx lets scripts call the group builder as buildx, and set a builder up first.
-func addBuildx(builder *cobra.Command) {
-	builder.Aliases = []string{"buildx"}
-	for _, name := range []string{"create", "inspect", "rm", "use", "version"} {
-		builder.AddCommand(&cobra.Command{
-			Use: name, Short: "Has no effect: a node has one builder", DisableFlagParsing: true,
-			Run: func(cmd *cobra.Command, _ []string) {
-				fmt.Fprintf(cmd.ErrOrStderr(), "WARNING: buildx %s has no effect: this docker is ovnd, which has one builder\n", name)
-				fmt.Fprintln(cmd.OutOrStdout(), "default")
-			},
-		})
-	}
 }
 
 func (f *dockerFlags) add(root *cobra.Command, c *cli.CLI) {
@@ -98,7 +81,7 @@ func (f *dockerFlags) add(root *cobra.Command, c *cli.CLI) {
 // apply refuses the settings with which Docker's CLI would choose another engine, or protect the connection.
 func (f *dockerFlags) apply(c *cli.CLI) error {
 	if f.context != "" && f.context != command.DefaultContextName {
-		return fmt.Errorf("context %q: this docker is ovnd, which has no contexts: set DOCKER_HOST instead of --context and DOCKER_CONTEXT", f.context)
+		return fmt.Errorf("context %q: this docker is ovnd, which has no other contexts: set DOCKER_HOST instead of --context and DOCKER_CONTEXT", f.context)
 	}
 	for _, name := range []string{"DOCKER_TLS", client.EnvTLSVerify} {
 		if os.Getenv(name) != "" && c.Host != "" {
