@@ -43,6 +43,7 @@ $(BIN)/apicheck $(BIN)/lockcheck: tools/go.mod $(wildcard tools/*/*.go)
 long: test-modules ## the tests that test leaves out
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./node/e2e ./packaging ./plugin
 	OVND_LONG=1 $(GO) test -vet=off -count=1 -timeout 30m ./cmd/ovnd
+	$(GO) test -vet=off -count=1 -cpu 16 ./dataplane # with eight workers
 
 long-bench: ## the same for the benchmark, whose tests need an idle machine
 	OVND_LONG=1 $(GO) test -vet=off -count=1 ./bench
@@ -109,7 +110,7 @@ bench: ## the data path beside kernel VXLAN and wireguard-go, five minutes
 
 performance: ## the table of docs/performance.md, from a run on this machine
 	@mkdir -p $(BIN)
-	$(GO) run ./cmd/ovnd bench path --link wire --baseline veth,kernel,wireguard,pass-through --rounds 6 --time 300ms --json >$(BIN)/performance.json
+	$(GO) run ./cmd/ovnd bench path --link wire --baseline kernel,wireguard,pass-through --socket-buffer 208k --test tcp,tcp-many,rr,rtt-idle --flows 8 --rounds 6 --time 2s --json >$(BIN)/performance.json
 	$(GO) run ./bench/report/readme $(BIN)/performance.json docs/performance.md
 
 goals: ## the further figures of docs/performance.md, to bin/goals: a quarter of an hour on an idle machine

@@ -34,7 +34,7 @@ var ChildArgs = []string{"bench", "child"}
 // childTimeout limits how long a child may take to start, to answer or to exit.
 const childTimeout = 10 * time.Second
 
-// A childSpec configures a child process. Exactly one field is set, except Library.
+// A childSpec configures a child process. Exactly one field is set, except Library and SocketBuffer.
 type childSpec struct {
 	Sink      *traffic.SinkSpec `json:"sink,omitempty"`
 	Source    *traffic.Spec     `json:"source,omitempty"`
@@ -48,7 +48,8 @@ type childSpec struct {
 	Forward     *guestSpec            `json:"forward,omitempty"`
 	Relay       *sealedSpec           `json:"relay,omitempty"`
 
-	Library *librarySpec `json:"library,omitempty"` // with Source or Transfer: its network stack; nil: the kernel
+	Library      *librarySpec `json:"library,omitempty"`       // with Source or Transfer: its network stack; nil: the kernel
+	SocketBuffer int          `json:"socket_buffer,omitempty"` // see PathConfig
 }
 
 // A role is the job of a child process. run works until ctx ends, and calls ready
@@ -76,7 +77,7 @@ func (s childSpec) role() (role, error) {
 	case s.WireGuard != nil:
 		return &wireguardRole{spec: *s.WireGuard}, nil
 	case s.Switch != nil:
-		return &switchRole{spec: *s.Switch}, nil
+		return &switchRole{spec: *s.Switch, buffer: s.SocketBuffer}, nil
 	case s.DNS != nil:
 		return &dnsRole{spec: *s.DNS}, nil
 	case s.PassThrough != nil:
@@ -169,7 +170,7 @@ func serveChild(text string, in io.Reader, out io.Writer) error {
 	defer stop()
 	ready, ended := make(chan struct{}), make(chan error, 1)
 	go func() {
-		err := r.run(ctx, func() { close(ready) })
+		err := r.run(ctx, func() { limitBuffers(spec.SocketBuffer); close(ready) })
 		if err != nil && ctx.Err() == nil {
 			fmt.Fprintln(os.Stderr, err) // the parent adds the child's name
 			os.Exit(1)                   // the main goroutine is blocked reading requests

@@ -277,7 +277,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 func (m *measurement) source(end int, spec traffic.Spec) (*child, error) {
 	p := m.plane
 	spec = p.reach(1-end, spec)
-	return startChild(p.ends[end].host, childSpec{Source: &spec, Library: p.library})
+	return p.startChild(p.ends[end].host, childSpec{Source: &spec, Library: p.library})
 }
 
 // bulk returns a test with TCP flows from a to b that send as fast as possible.

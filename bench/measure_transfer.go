@@ -78,7 +78,7 @@ func (m *measurement) transfer(ctx context.Context, download bool) (round report
 		return round, err
 	}
 	spec := traffic.TransferSpec{Spec: p.reach(1, traffic.Spec{}), Download: download, Window: m.window, Interval: m.interval}
-	client, err := startChild(p.ends[0].host, childSpec{Transfer: &spec, Library: p.library})
+	client, err := p.startChild(p.ends[0].host, childSpec{Transfer: &spec, Library: p.library})
 	if err != nil {
 		return round, err
 	}

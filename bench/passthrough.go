@@ -265,7 +265,7 @@ func (p *plane) buildPassThrough() error {
 		if err != nil {
 			return err
 		}
-		c, err := startChild(e.host, childSpec{PassThrough: &passThroughSpec{
+		c, err := p.startChild(e.host, childSpec{PassThrough: &passThroughSpec{
 			Local: netip.AddrPortFrom(under[i], encap.VXLANPort), Peer: netip.AddrPortFrom(under[1-i], encap.VXLANPort), MTU: p.mtu,
 		}}, queues[0]...)
 		queues[0][0].Close()

@@ -35,6 +35,9 @@ type PathConfig struct {
 	Seed       uint64 // selects the packets that are lost and reordered in each round
 	Parallel   int    // subjects that upload or download at the same time; 0: as many as leave CPU time to spare
 
+	// SocketBuffer limits the buffers of subjects in user space in bytes, as net.core.rmem_max and wmem_max would; 0: those alone.
+	SocketBuffer int64
+
 	IPv6       bool   // underlay address family
 	Congestion string // TCP congestion control of all flows
 	Verify     bool   // compare every received byte with the one sent
@@ -163,6 +166,9 @@ func (c *PathConfig) checkNumbers() error {
 			return fmt.Errorf("--workers %d: must be 1 to 64", n)
 		}
 	}
+	if size := cmp.Or(c.SocketBuffer, passBuffer); size < 64<<10 || size > 1<<30 {
+		return fmt.Errorf("--socket-buffer %d: must be 64k to 1g", size)
+	}
 	largest := min(slices.Max(c.MTUs)-maxOverhead, 8900)
 	for _, size := range c.Sizes {
 		if size < traffic.MinDatagram || size > largest {
@@ -193,6 +199,7 @@ func runPlanes(ctx context.Context, group string, cfg PathConfig) (*report.Repor
 	r := newReport(cfg.Command, cfg.Timing)
 	r.Settings.Congestion, r.Settings.Integrity = cfg.Congestion, cfg.Verify
 	r.Settings.Underlay, r.Settings.Link = "ipv4", cfg.Link
+	r.Settings.ReceiveBuffer, r.Settings.SendBuffer = largestBuffers(int(cfg.SocketBuffer))
 	r.Settings.Impairment = cfg.describeLines()
 	if cfg.IPv6 {
 		r.Settings.Underlay = "ipv6"
@@ -230,7 +237,7 @@ func (c *PathConfig) setups() (out []*setup) {
 			for _, workers := range c.Workers {
 				out = append(out, &setup{
 					mtu: mtu, link: c.Link, line: line, seed: c.Seed, parallel: c.Parallel, ipv6: c.IPv6, workers: workers,
-					congestion: c.Congestion, alignTCP: transfers || line.impaired(), verify: c.Verify,
+					congestion: c.Congestion, alignTCP: transfers || line.impaired(), verify: c.Verify, buffer: int(c.SocketBuffer),
 				})
 			}
 		}

@@ -44,6 +44,7 @@ type setup struct {
 	alignTCP   bool   // see plane.alignTCP
 	ipv6       bool   // underlay address family
 	workers    int    // of ovnd's data planes; 0: the default number
+	buffer     int    // see PathConfig.SocketBuffer
 	congestion string
 	verify     bool
 }

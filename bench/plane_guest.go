@@ -33,7 +33,7 @@ func (p *plane) buildForward() error {
 	if err != nil {
 		return err
 	}
-	c, err := startChild(p.ends[0].host, childSpec{Forward: &guestSpec{Token: token}})
+	c, err := p.startChild(p.ends[0].host, childSpec{Forward: &guestSpec{Token: token}})
 	if err != nil {
 		return err
 	}

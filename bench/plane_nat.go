@@ -63,7 +63,7 @@ func (p *plane) buildRelay() error {
 	if err := p.natNodes(under4); err != nil {
 		return err
 	}
-	relay, err := startChild(p.router, childSpec{Switch: p.natSpec(-1, p.sealed[2])})
+	relay, err := p.startChild(p.router, childSpec{Switch: p.natSpec(-1, p.sealed[2])})
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (p *plane) buildTCPRelay() error {
 	if err := p.prepareNAT(); err != nil {
 		return err
 	}
-	relay, err := startChild(p.router, childSpec{Relay: p.sealed[2]})
+	relay, err := p.startChild(p.router, childSpec{Relay: p.sealed[2]})
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,13 @@
 package bench
 
 import (
+	"cmp"
 	"net/netip"
 	"os"
 	"slices"
 	"strconv"
 
+	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
@@ -233,7 +235,8 @@ func (p *plane) startSwitch(e *end, spec switchSpec, taps []*lab.Host) error {
 			addrs = append(addrs, ep.Addr)
 		}
 	}
-	spec.Queues = max(spec.Workers, 1)
+	spec.Workers = cmp.Or(spec.Workers, dataplane.DefaultWorkers())
+	spec.Queues = spec.Workers
 	byHost, err := p.taps(spec.Queues, taps, addrs)
 	var files []*os.File
 	for _, queues := range byHost {
@@ -259,7 +262,7 @@ func (p *plane) startSwitch(e *end, spec switchSpec, taps []*lab.Host) error {
 		spec.Flows = "/proc/self/fd/" + strconv.Itoa(firstFile+len(files))
 		files = append(files, p.lab.MemDir())
 	}
-	c, err := startChild(e.host, childSpec{Switch: &spec}, files...)
+	c, err := p.startChild(e.host, childSpec{Switch: &spec}, files...)
 	if err != nil {
 		return err
 	}

@@ -72,7 +72,7 @@ func (p *plane) linkWireGuard() (specs [2]*wireguardSpec, err error) {
 
 func (p *plane) startWireGuard(side int, spec *wireguardSpec) error {
 	e := p.ends[side]
-	c, err := startChild(e.host, childSpec{WireGuard: spec})
+	c, err := p.startChild(e.host, childSpec{WireGuard: spec})
 	if err != nil {
 		return err
 	}

@@ -68,10 +68,12 @@ type switchRole struct {
 	sealer *sealer // nil: not encrypted
 	local  netstack.LocalSockets
 	flows  *flowlog.Log // nil: off
+	buffer int          // of its sockets, in bytes; 0: the default
 }
 
 func (r *switchRole) run(ctx context.Context, ready func()) error {
 	cfg := dataplane.Config{Underlay: r.spec.Underlay, NoUnderlay: r.spec.Guest != nil, Workers: r.spec.Workers}
+	cfg.RecvBuffer = min(r.buffer, passBuffer) // it adapts to what it gets at its start
 	snap := r.spec.snapshot()
 	if r.spec.Sealed != nil {
 		sealer, err := newSealer(r.spec.Sealed)

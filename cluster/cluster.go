@@ -219,7 +219,7 @@ func compose(l *localNode) *Cluster {
 		swarmAPI:    &swarmAPI{l},
 		nodeAPI:     &nodeAPI{l},
 		networkAPI:  a.networks,
-		serviceAPI:  &serviceAPI{l},
+		serviceAPI:  &serviceAPI{localNode: l},
 		objectAPI:   &objectAPI{l},
 		eventAPI:    &eventAPI{l},
 		attachments: a,

@@ -217,3 +217,12 @@ func checkStackAddrs(req model.StackCheck) error {
 	}
 	return nil
 }
+
+// lockFixedAddrs lets one request with fixed addresses at a time pass this manager, so that two cannot get the same.
+func (a *serviceAPI) lockFixedAddrs(s *swarm.ServiceSpec) (unlock func()) {
+	if !slices.ContainsFunc(s.TaskTemplate.Networks, func(n swarm.NetworkAttachmentConfig) bool { return n.DriverOpts[model.OptionFixedAddr] != "" }) {
+		return func() {}
+	}
+	a.fixing.Lock()
+	return a.fixing.Unlock
+}

@@ -290,6 +290,7 @@ func outlineOf(s *swarmapi.Service, self *swarmapi.Node) model.ServiceOutline {
 	o.HasRules = len(policy.Enforced(s.Spec.Annotations.Labels)) > 0
 	o.Sidecar = spec.IsSidecar(c.Image)
 	o.HasHealthCmd = c.Healthcheck != nil && len(c.Healthcheck.Test) > 1
+	o.Balance, _ = directory.BalanceOf(s.Spec.Annotations.Labels)                // checked at creation
 	o.Way, _ = directory.ParseWay(s.Spec.Annotations.Labels[directory.LabelWay]) // checked at creation
 	for _, n := range slices.Concat(s.Spec.Task.Networks, s.Spec.Networks) {
 		o.Networks[n.Target] = model.ServiceNetwork{Aliases: n.Aliases}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/swarm"
@@ -25,7 +26,10 @@ import (
 )
 
 // serviceAPI manages the swarm's services and their tasks.
-type serviceAPI struct{ *localNode }
+type serviceAPI struct {
+	*localNode
+	fixing sync.Mutex // held from the check of fixed addresses until their service is stored
+}
 
 // GetServices lists services. Filters: name and id (prefixes), label, mode, runtime.
 func (a *serviceAPI) GetServices(opts swarmbackend.ServiceListOptions) ([]swarm.Service, error) {
@@ -263,6 +267,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 // CreateService creates a service. Networks are given by name or ID. [Config.PinImage]
 // decides whether to pin the image; the last argument has no effect.
 func (a *serviceAPI) CreateService(wanted swarm.ServiceSpec, encodedAuth string, _ bool) (*swarm.ServiceCreateResponse, error) {
+	defer a.lockFixedAddrs(&wanted)()
 	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceCreateResponse, error) {
 		s, warnings, err := a.serviceSpec(ctx, ctl, spec.NewSwarm(ctx, ctl), spec.Request{Spec: wanted, EncodedRegistryAuth: encodedAuth})
 		if err != nil {
@@ -287,6 +292,7 @@ func (a *serviceAPI) UpdateService(input string, version uint64, wanted swarm.Se
 	default:
 		return nil, invalid("unrecognized rollback option %s", opts.Rollback)
 	}
+	defer a.lockFixedAddrs(&wanted)()
 	return onManager(context.Background(), a.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarm.ServiceUpdateResponse, error) {
 		current, err := serviceKind.find(ctx, ctl, input)
 		if err != nil {

@@ -185,7 +185,7 @@ func TestChainTooLong(t *testing.T) {
 }
 
 func TestWindow(t *testing.T) {
-	const n, window = 20000, 8128
+	const n, window = 1_200_000, 524_224
 	_, b := pair(t, AES256GCM)
 	order := make([]uint64, n)
 	for i := range order {
@@ -205,6 +205,22 @@ func TestWindow(t *testing.T) {
 	b.Accept(late, one)
 	if !one[0] || !one[1] || one[2] {
 		t.Errorf("at the end of the window: %v", one)
+	}
+}
+
+// With any jumps of the counter, the window agrees with a set.
+func TestWindowLikeSet(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 100 {
+		var w replayWindow
+		seen, sent, highest := make(map[uint64]bool), []uint64{0}, uint64(0)
+		for range 1000 {
+			counter := sent[len(sent)-1-random.IntN(min(len(sent), 10))] + uint64(random.IntN(2))<<random.IntN(22)
+			if want := !seen[counter] && counter/64+windowWords > highest/64; w.add(counter) != want {
+				t.Fatalf("counter %d after %d: want fresh=%t", counter, highest, want)
+			}
+			seen[counter], sent, highest = true, append(sent, counter), max(highest, counter)
+		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/cpu"
-	"golang.zx2c4.com/wireguard/replay"
 
 	"github.com/ovnd/ovnd/crypto/aead"
 )
@@ -44,8 +43,8 @@ type Session struct {
 	quietNext  uint64    // next at that time
 
 	mu       sync.Mutex
-	window   replay.Filter // RFC 6479
-	received uint64        // datagrams accepted
+	window   replayWindow
+	received uint64 // datagrams accepted
 }
 
 // transportKeys are the keys of the two directions, from this end.
@@ -191,7 +190,7 @@ func (s *Session) Accept(counters []uint64, fresh []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, counter := range counters {
-		fresh[i] = s.window.ValidateCounter(counter, s.limits.refuse)
+		fresh[i] = counter < s.limits.refuse && s.window.add(counter)
 		if fresh[i] {
 			s.received++
 		}

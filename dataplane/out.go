@@ -10,6 +10,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/lan"
 )
 
 /* Outbound path
@@ -211,6 +212,7 @@ func (p *packet) needsNAT() bool {
 func (f *forwarder) translate(p *packet) {
 	var b vip.Balancer
 	if p.to.vip && p.to.port != nil {
+		p.noteProtocol(lan.VIPProtocol)
 		b = p.to.port.stack.balancer
 	}
 	switch p.port.flows.Out(p.frame, p.ip, b, p.known && !p.to.vip) {
@@ -241,7 +243,7 @@ func (f *forwarder) route(p *packet) {
 func (f *forwarder) nextHop(p *packet) {
 	switch {
 	case p.net.star && p.port != p.net.hub:
-		p.noteProtocol()
+		p.noteProtocol(lan.GatewayProtocol)
 		f.sendToHub(p)
 	case p.to.port != nil && p.to.port.stack != nil && p.port.stack != nil:
 		f.sendToStack(p)

@@ -223,20 +223,26 @@ func (s *Switch) removeLocked(p *Port) {
 // Close stops forwarding and closes the switch's descriptors of the device.
 func (p *Port) Close() error {
 	p.closeOnce.Do(func() {
-		s := p.sw
-		s.delayed.flushFrom(p)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.closed {
-			return // Switch.Close has closed the port
-		}
-		s.removeLocked(p)
-		p.closeErr = p.closeQueues()
-		if p.stack != nil {
-			p.stack.queue.close()
+		p.sw.delayed.flushFrom(p)
+		if p.sw.remove(p) {
+			p.closeErr = p.closeQueues() // without the mutex: the kernel takes tens of milliseconds to remove a device
 		}
 	})
 	return p.closeErr
+}
+
+// remove returns false if Close has closed the port.
+func (s *Switch) remove(p *Port) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	s.removeLocked(p)
+	if p.stack != nil {
+		p.stack.queue.close()
+	}
+	return true
 }
 
 // closeFlows ends the port's flows. No worker uses the port any more.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -41,8 +40,7 @@ type Config struct {
 	// SeparateVTEP says that gossip knows this node by another address than VTEP. Its peers then
 	// answer none of its probes, so it waits for none.
 	SeparateVTEP bool
-	// Workers is the number of threads that forward. 0 means one per two cores, from
-	// one to sixteen.
+	// Workers is the number of threads that forward. 0 means [DefaultWorkers].
 	Workers int
 	// SourcePorts is the number of sockets to send from. Their ports are the
 	// entropy of the outer headers. 0 means 4 per worker.
@@ -75,14 +73,11 @@ type Config struct {
 const (
 	defaultBuffer      = 1 << 20
 	defaultSourcePorts = 4
-	maxWorkers         = 16
 )
 
 func (c Config) withDefaults() Config {
 	if c.Workers <= 0 {
-		// Below four cores a second worker takes more time from applications than
-		// it gains.
-		c.Workers = min(max(runtime.GOMAXPROCS(0)/2, 1), maxWorkers)
+		c.Workers = DefaultWorkers()
 	}
 	c.SourcePorts = cmp.Or(c.SourcePorts, defaultSourcePorts*c.Workers)
 	c.RecvBuffer = cmp.Or(c.RecvBuffer, defaultBuffer)
@@ -195,7 +190,7 @@ func openUnderlay(cfg Config) (*udp.Underlay, error) {
 	}
 	return udp.Listen(udp.Config{
 		Local: cfg.Underlay, Receivers: cfg.Workers, SourcePorts: cfg.SourcePorts,
-		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer,
+		RecvBuffer: cfg.RecvBuffer, SendBuffer: cfg.SendBuffer, SparesBelow: defaultBuffer / 2,
 	})
 }
 

@@ -56,12 +56,12 @@ func (f *forwarder) dropUnrouted(p *packet) {
 	f.dropUnsupported(p, DropNoRoute, lan.OverlayRouter, p.ip.Dst())
 }
 
-// noteProtocol records a packet for the gateway whose protocol that cannot pass on.
-func (p *packet) noteProtocol() {
+// noteProtocol records a packet for the gateway or a VIP whose protocol that cannot pass on.
+func (p *packet) noteProtocol(why lan.Reason) {
 	switch p.ip.Protocol {
 	case encap.ProtocolTCP, encap.ProtocolUDP, encap.ProtocolICMP, encap.ProtocolICMPv6:
 	default:
-		p.port.cfg.Host.Note(lan.GatewayProtocol, p.net.snap.Name, p.ip.Dst())
+		p.port.cfg.Host.Note(why, p.net.snap.Name, p.ip.Dst())
 	}
 }
 

@@ -3,12 +3,14 @@ package dataplane
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/syncs"
 )
 
@@ -126,7 +128,25 @@ func (v *vipRunner) awaitsSession(owner any, addr netip.Addr) bool {
 		return true
 	}
 	path := to.path.Load()
-	return path != nil && path.mode.Load() != modeNative && session.Silence() > pathDoubt
+	return path != nil && path.mode.Load() != modeNative && session.Silence() > pathDoubt && !n.hearsOtherBackend(addr)
+}
+
+// hearsOtherBackend reports whether the service of a silent backend has one whose node is not silent. The first one's node
+// has then probably died, and clients should not wait for it.
+func (n *network) hearsOtherBackend(addr netip.Addr) bool {
+	ep := n.snap.Endpoints.At(addr)
+	if ep == nil {
+		return false
+	}
+	service := n.snap.Services.At(ep.ServiceID)
+	return service != nil && slices.ContainsFunc(service.Backends, func(other *directory.Endpoint) bool {
+		r := n.fib.At(other.Addr)
+		if r.via.node == nil {
+			return !r.awaitsKey
+		}
+		session := r.via.node.crypto.Sending()
+		return session != nil && session.Silence() <= pathDoubt
+	})
 }
 
 // hasFault reports whether a fault applies to a TCP connection of a port.

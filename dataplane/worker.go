@@ -1,14 +1,18 @@
 package dataplane
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"runtime"
+	"runtime/debug"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/dataplane/sched"
 	"github.com/ovnd/ovnd/dataplane/tun"
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 	"github.com/ovnd/ovnd/internal/busypoll"
 )
 
@@ -30,7 +34,20 @@ const (
 	polledEvent = -3
 )
 
-// A worker forwards in both directions, in turns. It owns one socket of the underlay
+// DefaultWorkers returns the number of workers that suits this process's cores, CPU quota and memory limit.
+func DefaultWorkers() int {
+	cores := min(float64(runtime.GOMAXPROCS(0)), allowance.CPUQuota())
+	return workersFor(int(cores), min(allowance.Memory(), uint64(debug.SetMemoryLimit(-1))))
+}
+
+// workersFor gives a worker two cores, because below four cores a second one takes more time from applications than it
+// gains. The buffers of a worker take up to 12 MiB.
+func workersFor(cores int, memory uint64) int {
+	const most, memoryEach = 16, 192 << 20
+	return max(min(cores/2, int(memory/memoryEach), most), 1)
+}
+
+// A worker forwards in both directions, in turns. It owns some sockets of the underlay
 // and some TUN queues, and waits for all of them. One thread for both is best because a
 // packet is often answered before the write returns, by an ICMP echo reply or a TCP
 // acknowledgment. With a thread for each direction every answer would have to wake the
@@ -38,6 +55,7 @@ const (
 type worker struct {
 	forwarder          // outbound: out.go
 	in        *inbound // inbound: in.go
+	sockets   sockets
 	tunReader *tunReader
 	backlog   backlog
 	poller    busypoll.Poller
@@ -64,17 +82,22 @@ func newWorker(s *Switch, number int) (*worker, error) {
 	w.polled.Store(&map[int]readFunc{})
 	w.tunReader = newTUNReader(w.tunWriter.ring)
 	w.in = newInbound(&w.forwarder, nil)
-	watched := map[int32]int{wakeEvent: wake}
-	if !s.cfg.NoUnderlay {
-		w.in.recv = s.under.Receivers()[number]
-		watched[socketEvent] = w.in.recv.FD()
+	watched := map[int]unix.EpollEvent{wake: {Fd: wakeEvent}}
+	for i := number; i < len(s.under.Receivers()); i += s.cfg.Workers {
+		r := s.under.Receivers()[i]
+		watched[r.FD()] = unix.EpollEvent{Fd: socketEvent, Pad: int32(len(w.sockets.all))}
+		w.sockets.all, w.in.recv = append(w.sockets.all, r), cmp.Or(w.in.recv, r)
 	}
-	for mark, fd := range watched {
-		ev := unix.EpollEvent{Events: unix.EPOLLIN, Fd: mark}
+	for fd, ev := range watched {
+		ev.Events = unix.EPOLLIN
 		if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &ev); err != nil {
 			w.close()
 			return nil, fmt.Errorf("epoll: %w", err)
 		}
+	}
+	if err := w.poller.AllowParking(epoll); err != nil {
+		w.close()
+		return nil, err
 	}
 	return w, nil
 }
@@ -99,6 +122,7 @@ func (w *worker) stop() {
 }
 
 func (w *worker) close() {
+	w.poller.Close()
 	_ = unix.Close(w.epoll)
 	_ = unix.Close(w.wake)
 }
@@ -116,6 +140,9 @@ func (w *worker) run() error {
 		}
 		if hasWork := n > 0 || w.backlog.port != nil; hasWork && !w.takeTurn(events[:n]) {
 			return nil
+		}
+		if w.poller.HasParked() {
+			pace.Passed()
 		}
 		pace.Pass()
 	}
@@ -156,7 +183,8 @@ func (w *worker) handle(events []unix.EpollEvent) bool {
 		case wakeEvent:
 			return false
 		case socketEvent:
-			w.readSocket()
+			w.in.recv = w.sockets.all[ev.Pad]
+			w.steer(w.readSocket())
 		case polledEvent:
 			w.readPolled(int(ev.Pad))
 		default:
@@ -180,17 +208,4 @@ func (w *worker) flushStacks() {
 	}
 	clear(w.batches)
 	w.batches = w.batches[:0]
-}
-
-// readSocket receives from the underlay until no packets are waiting or the turn is
-// over.
-func (w *worker) readSocket() {
-	w.tx.flush() // packets from queues need not wait for packets from the underlay
-	w.exchange.interrupt()
-	w.readBytes = 0
-	for calls, bytes, more := 0, 0, w.in.recv != nil; more && calls < turnReceives && bytes < turnBytes; calls++ {
-		var n int
-		n, more = w.in.receive()
-		bytes += n
-	}
 }

@@ -64,7 +64,10 @@ func haltedNode(t *testing.T) (n *node, sb *sandbox, other *lab.Host) {
 	w := &world{t: t, Lab: l, snaps: make(map[string]*directory.Snapshot)}
 	under := netip.MustParseAddrPort("192.0.2.1:4789")
 	n = &node{w: w, host: host, addr: under.Addr()}
-	if err := host.Do(func() (err error) { n.sw, err = New(Config{Underlay: under, Workers: 1}); return err }); err != nil {
+	if err := host.Do(func() (err error) {
+		n.sw, err = New(Config{Underlay: under, Workers: 1, RecvBuffer: 208 << 10})
+		return err
+	}); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.sw.Close() })
@@ -102,6 +105,37 @@ func TestChangeDuringTurn(t *testing.T) {
 	worker.handle([]unix.EpollEvent{{Fd: polledEvent}, {Fd: int32(sb.port.slot)}, {Fd: socketEvent}})
 	if st := n.sw.Stats().Total; st.WireOut.Packets != 1 || st.PortOut.Packets != 1 {
 		t.Errorf("sent %d packets and delivered %d, want 1 and 1; drops: %v", st.WireOut.Packets, st.PortOut.Packets, st.Drops)
+	}
+}
+
+// With stock buffers, flows use the spare sockets from an overflow until bulk data has ended.
+func TestSpareSockets(t *testing.T) {
+	n, _, other := haltedNode(t)
+	worker, events := n.sw.workers[0], make([]unix.EpollEvent, 64)
+	receive := func() (sockets int) {
+		awaitReadable(t, worker.epoll)
+		for {
+			ready, _ := unix.EpollWait(worker.epoll, events, 0)
+			if sockets = max(sockets, ready); ready <= 0 {
+				return sockets
+			}
+			worker.takeTurn(events[:ready])
+		}
+	}
+	socketsOfFlows := func() int {
+		for range 20 {
+			fill(t, other, "192.0.2.1:4789", 100, 1)
+		}
+		return receive()
+	}
+	if got := socketsOfFlows(); got != 1 {
+		t.Errorf("at first flows arrive at %d sockets", got)
+	}
+	if !eventually(func() bool { fill(t, other, "192.0.2.1:4789", 1400, 500); receive(); return socketsOfFlows() > 1 }) {
+		t.Error("after an overflow all flows arrive at one socket")
+	}
+	if !eventually(func() bool { return socketsOfFlows() == 1 }) {
+		t.Error("small packets stay on several sockets")
 	}
 }
 

@@ -24,6 +24,9 @@ type signedClaim struct {
 	// each verification costs time.
 	key   [32]byte
 	valid bool
+	// provenKey has signed it, and a handshake has shown that key to be its owner's; zero: none has.
+	provenKey [32]byte
+	rekeyed   time.Time // when its owner had proven another key
 }
 
 // parseClaim parses and checks the fields that only peer records of encrypted networks

@@ -341,6 +341,9 @@ func (o *owners) judge(p *locationRecord) verdict {
 	case w.key != p.claim.key && !o.n.work.mayVerify(id, w.proven, o.n.self.trust.time()):
 		return unknown
 	case p.claim.signedBy(w.key):
+		if w.proven {
+			p.claim.provenKey = w.key
+		}
 		return right
 	}
 	return wrong

@@ -15,6 +15,9 @@ const (
 	// owner has completed a handshake. After that it loses to the claim of a node that
 	// has. It is longer than a handshake takes.
 	provingTimeout = 15 * time.Second
+	// resignTimeout is how long the claims of a restarted node hold without a signature by its new key. Its tasks
+	// reconnect within a second, and gossip takes another one.
+	resignTimeout = 5 * time.Second
 	// maxReleases limits the released endpoints of one network that are remembered. If
 	// a release was forgotten, the endpoint's owner still contradicts old claims of it.
 	maxReleases = 1 << 12
@@ -51,6 +54,7 @@ type ownership struct {
 	unsignedSince time.Time            // since when unsigned is not 0; zero: it is 0
 	disputes      int                  // endpoints whose address belongs to another one
 	waiting       int                  // claims of endpoint IDs that belong to another owner
+	unrenewed     int                  // claims in force that wait for a signature by a new key
 	orphans       int                  // claims in force without a record in gossip
 
 	ownIdentity []byte // this node's record; nil: has to be made
@@ -75,7 +79,7 @@ func (n *network) updateClaims() (o *owners, changed bool) {
 		return nil, false
 	}
 	o = n.owners()
-	n.unsigned, n.waiting, n.orphans, n.work.deferred = 0, 0, 0, 0
+	n.unsigned, n.waiting, n.orphans, n.unrenewed, n.work.deferred = 0, 0, 0, 0, 0
 	n.work.spend(len(n.remote), n.self.trust.time())
 	for id, r := range n.remote {
 		inForce := n.claimInForce(o, id, r)
@@ -147,10 +151,29 @@ func (n *network) examineBeforeReplace(id string, r *remote) {
 	}
 }
 
-// claimInForce returns the valid claim of an endpoint: the first one, until its owner
-// replaces or releases it, or is gone. A claim that was not verified yet changes
-// nothing.
+// claimInForce returns the valid claim of an endpoint. That of a node's last run holds until the new run has signed its own.
 func (n *network) claimInForce(o *owners, id string, r remote) *locationRecord {
+	old, next := r.inForce, n.signedClaimInForce(o, id, r)
+	if old == nil || old.claim.provenKey == [32]byte{} || next != nil && next.claim.Owner == old.claim.Owner {
+		return next
+	}
+	w, now := o.of(old.claim.Owner), n.self.trust.time()
+	if !w.proven || !w.alive || w.key == old.claim.provenKey || n.releases[id].key == w.key { // a removed node has no proven key
+		return next
+	}
+	if old.claim.rekeyed.IsZero() {
+		old.claim.rekeyed = now
+	}
+	if now.Sub(old.claim.rekeyed) >= resignTimeout {
+		return next
+	}
+	n.unrenewed++
+	return old
+}
+
+// signedClaimInForce returns the claim of an endpoint that has a valid signature: the first one, until its owner
+// replaces or releases it, or is gone. A claim that was not verified yet changes nothing.
+func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRecord {
 	inForce, p := r.inForce, r.location
 	if inForce != nil && o.judge(inForce) == wrong {
 		inForce = nil // its owner has changed keys
@@ -282,7 +305,7 @@ func (n *network) needsSnapshot() bool {
 	if n.isThrottled() {
 		return false
 	}
-	if n.waiting+n.disputes+n.work.deferred == 0 && !n.ownersChanged() {
+	if n.waiting+n.unrenewed+n.disputes+n.work.deferred == 0 && !n.ownersChanged() {
 		return false
 	}
 	o, changed := n.updateClaims()

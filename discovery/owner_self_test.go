@@ -127,3 +127,28 @@ func TestOwnEndpoints(t *testing.T) {
 		t.Error("another node's claim replaced the local endpoint")
 	}
 }
+
+// A restarted node has a new key before it has signed its claims again.
+func TestClaimsOfRestartedNode(t *testing.T) {
+	for _, end := range []string{"signed again", "timeout", "removed"} {
+		v, owner, _, _ := established(t)
+		restarted := newTestSwarm(t).member("owner", "eeeeeeeeeeee", "192.0.2.11")
+		v.join(restarted)
+		v.handshake(restarted)
+		v.wantOwner("with the new key", owner, "ep")
+		var want *member
+		switch end {
+		case "signed again":
+			v.announce("ep", restarted.claim("ep", ownedIP))
+			v.now, want = v.now.Add(resignTimeout), restarted
+		case "timeout":
+			if v.now = v.now.Add(resignTimeout); !v.needsSnapshot() {
+				t.Error("the timeout causes no snapshot")
+			}
+		case "removed":
+			delete(v.proven, owner.node)
+			delete(v.alive, owner.node)
+		}
+		v.wantOwner(end, want, "ep")
+	}
+}

@@ -156,6 +156,7 @@ func parseNameRecord(b []byte) (*nameRecord, error) {
 		Disabled:    r.ServiceDisabled,
 		Way:         wayOf(r.VipWay),
 		Replaces:    r.Replaces,
+		Balance:     directory.Balance(r.Balance),
 		Ports:       ports,
 	}}, nil
 }
@@ -220,6 +221,7 @@ func marshalNames(ep *directory.Endpoint) ([]byte, error) {
 		ServiceDisabled: ep.Disabled,
 		VipWay:          records.EndpointRecord_VIPWay(ep.Way),
 		Replaces:        ep.Replaces,
+		Balance:         uint32(ep.Balance),
 	}
 	if ep.VIP.IsValid() {
 		r.VirtualIp = ep.VIP.String()

@@ -6,18 +6,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"os"
-	"path"
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/cpu"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/budget/memlimit"
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 )
 
 const mega = 1 << 20
@@ -98,7 +95,7 @@ func (h *host) capable(capability int) bool {
 // CPUs checks how many CPUs this process may use, by its affinity and the
 // quota of its control group.
 func (h *host) processors() Finding {
-	quota := h.cpuQuota()
+	quota := allowance.ReadCPUQuota(h.read)
 	if quota >= float64(runtime.NumCPU()) {
 		return ok("processors", "%d", runtime.NumCPU())
 	}
@@ -109,25 +106,6 @@ func (h *host) processors() Finding {
 	return ok("processors", "%s", found)
 }
 
-// cpuQuota returns the quota in CPUs, +Inf without one.
-func (h *host) cpuQuota() float64 {
-	least := math.Inf(1)
-	for _, dir := range memlimit.ControlGroups(h.read, "cpu") {
-		quota, period := "", ""
-		if f := strings.Fields(h.read(path.Join(dir, "cpu.max"))); len(f) == 2 {
-			quota, period = f[0], f[1]
-		} else {
-			quota, period = h.read(path.Join(dir, "cpu.cfs_quota_us")), h.read(path.Join(dir, "cpu.cfs_period_us"))
-		}
-		q, err1 := strconv.ParseFloat(quota, 64)
-		p, err2 := strconv.ParseFloat(period, 64)
-		if err1 == nil && err2 == nil && q > 0 && p > 0 {
-			least = min(least, q/p)
-		}
-	}
-	return least
-}
-
 // Memory of an idle node, and of one with a few tasks, in bytes.
 const (
 	leastMemory = 64 * mega
@@ -135,7 +113,7 @@ const (
 )
 
 func (h *host) memory() Finding {
-	size, byGroup, err := memlimit.AvailableMemory(h.read)
+	size, byGroup, err := allowance.ReadMemory(h.read)
 	if err != nil {
 		return warn("memory", "", "its size cannot be read: %v", err)
 	}

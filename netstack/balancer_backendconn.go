@@ -72,6 +72,11 @@ func (b *Balancer) endFlowsOfGone() {
 // cannot be reached. The balancer resets the connection some seconds after its endpoint
 // was removed, a UDP flow at once.
 func (b *Balancer) DialService(ctx context.Context, serviceID string, port directory.Port) (net.Conn, error) {
+	return b.dialPublished(ctx, serviceID, port, outsider{})
+}
+
+// dialPublished is DialService for a known client.
+func (b *Balancer) dialPublished(ctx context.Context, serviceID string, port directory.Port, client outsider) (net.Conn, error) {
 	s := b.backends.byID(serviceID)
 	if s == nil {
 		return nil, errNoBackend
@@ -80,11 +85,15 @@ func (b *Balancer) DialService(ctx context.Context, serviceID string, port direc
 		b.counters.overCap.Add(1)
 		return nil, fmt.Errorf("network %s has reached its limit of %d connections", b.cfg.Name, b.cfg.MaxConnections)
 	}
+	a := s.selectPublished(port, client.addr.Addr())
+	if !s.prefersLocal() {
+		client.dialer = nil
+	}
 	switch port.Protocol {
 	case directory.TCP:
-		return b.dialStream(ctx, s.selectPublished(port))
+		return b.dialStream(ctx, a, client)
 	case directory.UDP:
-		return b.dialDatagrams(s.selectPublished(port))
+		return b.dialDatagrams(ctx, a, client)
 	default:
 		return nil, fmt.Errorf("protocol %s is not supported", port.Protocol)
 	}
@@ -124,13 +133,18 @@ func (b *Balancer) DialContext(ctx context.Context, network string, to netip.Add
 	return nil, net.UnknownNetworkError(network)
 }
 
-func (b *Balancer) dialStream(ctx context.Context, a *selection) (net.Conn, error) {
-	won, err := b.newRace(a).run(ctx)
+func (b *Balancer) dialStream(ctx context.Context, a *selection, client outsider) (net.Conn, error) {
+	r := b.newRace(a)
+	r.outsider = client
+	won, err := r.run(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			b.counters.noBackend.Add(1)
 		}
 		return nil, err
+	}
+	if won.own != nil {
+		return b.adopt(won.own.conn, won.backend)
 	}
 	if won.local != nil {
 		return b.localConn(won.local, won.backend)
@@ -155,12 +169,20 @@ func (b *Balancer) streamConn(s *side, bk *backend) (net.Conn, error) {
 	return b.track(newStreamConn(s.ep, &s.queue, nil), &backendConn{backend: bk}, &b.counters.connections)
 }
 
-func (b *Balancer) dialDatagrams(a *selection) (net.Conn, error) {
+func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsider) (net.Conn, error) {
 	for {
 		bk, addr, ok := a.next()
 		if !ok {
 			b.counters.flowsNoBackend.Add(1)
 			return nil, errNoBackend
+		}
+		if dial := client.dialerOf(bk); dial != nil {
+			c, err := dial(ctx, directory.UDP, addr.Port(), client.addr)
+			if err == nil {
+				return b.track(c.(*stackConn), &backendConn{backend: bk, datagrams: true}, &b.counters.flows)
+			}
+			bk.failed(false)
+			continue
 		}
 		queue := &waiter.Queue{}
 		ep, err := b.dialer.dialUDP(queue, b.own(), addr)

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 // minSilence is the time without an accepted connection after which a backend that
@@ -56,7 +56,7 @@ func (b *backend) failed(noAnswer bool) {
 }
 
 func (b *backend) markUnresponsive(now time.Time) {
-	b.unresponsive.Store(now.Add(roundrobin.SkipTime).UnixNano())
+	b.unresponsive.Store(now.Add(balance.SkipTime).UnixNano())
 }
 
 // answered records that the backend has accepted a connection, and the duration of the
@@ -103,7 +103,7 @@ func (t *backendTable) update(snap *directory.Snapshot) {
 	for id, info := range snap.Services.All() {
 		s := t.sets[id]
 		if s == nil {
-			s = &backendSet{id: id, known: make(map[string]*backend), ports: roundrobin.Table[portKind]{Limit: maxRoundRobins}}
+			s = &backendSet{id: id, known: make(map[string]*backend), ports: balance.Table[portKind]{Limit: maxRoundRobins}}
 			t.sets[id] = s
 		}
 		s.update(info)
@@ -137,6 +137,7 @@ func (s *backendSet) update(info *directory.Service) {
 	before := s.known
 	s.info, s.ready, s.known = info, nil, make(map[string]*backend)
 	if info != nil {
+		s.mode = balance.Mode(info.Backends)
 		for _, ep := range info.Backends {
 			s.ready = append(s.ready, s.keepLocked(before, ep))
 		}

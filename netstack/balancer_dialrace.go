@@ -40,6 +40,7 @@ type race struct {
 	b         *Balancer
 	selection *selection
 	client    netip.Addr    // zero for a published port
+	outsider  outsider      // of a published port
 	picked    *try          // selected by dialLocal, and not started
 	tries     []*try        // in the order of their start
 	due       time.Time     // when to dial the next backend
@@ -50,8 +51,9 @@ type race struct {
 
 // A try is the handshake with one backend.
 type try struct {
-	*side            // nil if local is set
+	*side            // nil if local or own is set
 	local *localConn // connection to a backend in a sandbox of this node
+	own   *ownDial
 
 	backend  *backend
 	to       netip.AddrPort
@@ -169,6 +171,10 @@ func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
 
 // start begins the handshake. r.wake reports the end, unless start returns the result.
 func (t *try) start(ctx context.Context, r *race) error {
+	if dial := r.outsider.dialerOf(t.backend); dial != nil {
+		t.own = r.outsider.start(dial, t.to.Port(), r.notify)
+		return nil
+	}
 	ok, err := t.startLocal(ctx, r)
 	if ok {
 		return err
@@ -265,6 +271,8 @@ func (t *try) unregister() {
 
 func (t *try) abort() {
 	switch {
+	case t.own != nil:
+		t.own.abort()
 	case t.local != nil:
 		t.local.reset()
 	case t.side != nil && t.ep != nil:
@@ -274,9 +282,12 @@ func (t *try) abort() {
 
 // result reports whether the handshake has ended, and its error.
 func (t *try) result(now time.Time) (ended bool, err error) {
-	if t.local != nil {
+	switch {
+	case t.own != nil:
+		ended, err = t.own.result()
+	case t.local != nil:
 		ended, err = t.local.result()
-	} else if t.ep.Readiness(connectEvents) != 0 {
+	case t.ep.Readiness(connectEvents) != 0:
 		ended, err = true, stacklink.ToError(t.ep.LastError())
 	}
 	if ended || now.Before(t.deadline) {

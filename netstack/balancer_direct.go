@@ -30,12 +30,12 @@ func (b *Balancer) Begin(protocol uint8, client, service netip.AddrPort) vip.Att
 	if !s.isDirect() {
 		return nil
 	}
-	a := &directAttempt{b: b, client: client.Addr(), isUDP: protocol == encap.ProtocolUDP}
+	a := &directAttempt{b: b, isUDP: protocol == encap.ProtocolUDP}
 	if a.isUDP {
 		if _, ok := b.udp.Get(flowKey{client, service}); ok {
 			return nil
 		}
-		a.selection = s.selectFor(directory.UDP, service.Port())
+		a.selection = s.selectFor(directory.UDP, service.Port(), client.Addr())
 		return a
 	}
 	if b.conns.isPending(stack.TransportEndpointID{
@@ -44,7 +44,7 @@ func (b *Balancer) Begin(protocol uint8, client, service netip.AddrPort) vip.Att
 	}) {
 		return nil
 	}
-	a.selection = s.selectFor(directory.TCP, service.Port())
+	a.selection = s.selectFor(directory.TCP, service.Port(), client.Addr())
 	return a
 }
 
@@ -53,9 +53,8 @@ var _ vip.Balancer = (*Balancer)(nil)
 // A directAttempt selects the backend of a flow that the data plane carries.
 type directAttempt struct {
 	*selection
-	b      *Balancer
-	client netip.Addr
-	isUDP  bool
+	b     *Balancer
+	isUDP bool
 }
 
 // Next implements [vip.Attempt].

@@ -69,14 +69,14 @@ func (b *Balancer) findBackend(key pinKey, opens bool) (bk *backend) {
 	if !opens {
 		b.conns.each(func(c *backendConn) bool { return c.client == key.client && c.vip == key.vip }, func(c *backendConn) { bk = c.backend })
 	} else if s := b.backends.byVIP(key.vip.Addr()); s != nil {
-		bk, _, _ = s.selectFor(key.protocol, key.vip.Port()).next()
+		bk, _, _ = s.selectFor(key.protocol, key.vip.Port(), key.client.Addr()).next()
 	}
 	return bk
 }
 
 // selectPinned is [backendSet.selectFor] for a proxied flow, which may have a pin.
 func (b *Balancer) selectPinned(s *backendSet, key pinKey) *selection {
-	a := s.selectFor(key.protocol, key.vip.Port())
+	a := s.selectFor(key.protocol, key.vip.Port(), key.client.Addr())
 	if p, ok := b.pins.Get(key); ok {
 		a.first = p.backend.Load()
 	}

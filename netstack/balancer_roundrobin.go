@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 // maxRoundRobins is the number of ports of one service that have their own round robin.
@@ -21,11 +21,12 @@ type backendSet struct {
 
 	mu   sync.Mutex
 	info *directory.Service // from the latest snapshot
+	mode directory.Balance
 	// ready are the backends that accept new connections, sorted by address. known also
 	// contains those that drain, by endpoint ID.
 	ready []*backend
 	known map[string]*backend
-	ports roundrobin.Table[portKind]
+	ports balance.Table[portKind]
 	// Sums of removed backends.
 	pastConnections, pastFailures uint64
 }
@@ -49,18 +50,19 @@ func (s *backendSet) isReady() bool {
 }
 
 // selectFor begins the selection of a backend for a connection to a port of the VIP.
-func (s *backendSet) selectFor(protocol directory.Protocol, port uint16) *selection {
-	return &selection{from: s, key: portKind{protocol: protocol, port: port}}
+func (s *backendSet) selectFor(protocol directory.Protocol, port uint16, client netip.Addr) *selection {
+	return &selection{from: s, client: client, key: portKind{protocol: protocol, port: port}}
 }
 
 // selectPublished is selectFor for a published port.
-func (s *backendSet) selectPublished(p directory.Port) *selection {
-	return &selection{from: s, key: portKind{protocol: p.Protocol, port: p.Published, published: true}, published: p}
+func (s *backendSet) selectPublished(p directory.Port, client netip.Addr) *selection {
+	return &selection{from: s, client: client, key: portKind{protocol: p.Protocol, port: p.Published, published: true}, published: p}
 }
 
 // A selection finds the backend of one connection. It is not safe for concurrent use.
 type selection struct {
 	from      *backendSet
+	client    netip.Addr
 	key       portKind
 	published directory.Port // if key.published
 	first     *backend       // has had its turn, see Balancer.BackendOf; may be nil
@@ -90,12 +92,13 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 	}
 	now := time.Now()
 	cursor := s.ports.Cursor(a.key)
-	b, ok := roundrobin.Next(cursor, s.ready, func(b *backend) netip.Addr { return b.addr },
-		func(b *backend) roundrobin.State { return a.state(b, now) })
-	switch {
-	case !ok:
+	i := balance.Request{Backends: s.info.Backends, Mode: s.mode, Client: a.client, Cursor: cursor}.Next(func(i int) balance.State {
+		return a.state(s.ready[i], now)
+	})
+	if i < 0 {
 		return nil, netip.AddrPort{}, false
-	case b.addr == client:
+	}
+	if b = s.ready[i]; b.addr == client {
 		return nil, netip.AddrPort{}, true
 	}
 	if b.unresponsive.Load() != 0 {
@@ -108,14 +111,14 @@ func (a *selection) nextFor(client netip.Addr) (b *backend, addr netip.AddrPort,
 }
 
 // state says whether b may get the connection.
-func (a *selection) state(b *backend, now time.Time) roundrobin.State {
+func (a *selection) state(b *backend, now time.Time) balance.State {
 	switch _, serves := a.port(b); {
 	case !serves || slices.Contains(a.tried, b):
-		return roundrobin.Excluded
+		return balance.Excluded
 	case b.unresponsive.Load() > now.UnixNano():
-		return roundrobin.Unresponsive
+		return balance.Unresponsive
 	}
-	return roundrobin.Ready
+	return balance.Ready
 }
 
 // port returns the port at which b serves the connection, and false if it does not.

@@ -32,7 +32,7 @@ func withDraining(version uint64, hosts, draining []byte) *directory.Snapshot {
 // nextHost returns the last byte of the next backend for port 80.
 func nextHost(t *testing.T, ts *backendTable) byte {
 	t.Helper()
-	b, addr, ok := ts.byID("id").selectFor(directory.TCP, 80).next()
+	b, addr, ok := ts.byID("id").selectFor(directory.TCP, 80, netip.Addr{}).next()
 	if !ok || addr.Addr() != b.addr || addr.Port() != 80 {
 		t.Fatalf("next returned %v, %v, %v", b, addr, ok)
 	}
@@ -48,7 +48,7 @@ func TestRoundRobinIsExactUnderConcurrency(t *testing.T) {
 		counts[i] = make(map[netip.Addr]int)
 		all.Go(func() {
 			for range 500 + i%2 {
-				b, _, ok := ts.byVIP(netip.MustParseAddr("10.0.1.1")).selectFor(directory.TCP, 80).next()
+				b, _, ok := ts.byVIP(netip.MustParseAddr("10.0.1.1")).selectFor(directory.TCP, 80, netip.Addr{}).next()
 				if !ok {
 					t.Error("next returned no backend")
 					return
@@ -112,7 +112,7 @@ func TestRoundRobinWhileBackendsChange(t *testing.T) {
 func TestAttemptTriesEachOnce(t *testing.T) {
 	ts := newBackendTable()
 	ts.update(serviceOf(1, 1, 2, 3))
-	a := ts.byID("id").selectFor(directory.TCP, 80)
+	a := ts.byID("id").selectFor(directory.TCP, 80, netip.Addr{})
 	seen := make(map[*backend]bool)
 	for b, _, ok := a.next(); ok; b, _, ok = a.next() {
 		if seen[b] {
@@ -124,7 +124,7 @@ func TestAttemptTriesEachOnce(t *testing.T) {
 		t.Errorf("%d of 3 backends were selected", len(seen))
 	}
 	ts.update(withDraining(2, nil, []byte{1, 2, 3}))
-	if _, _, ok := ts.byID("id").selectFor(directory.TCP, 80).next(); ok {
+	if _, _, ok := ts.byID("id").selectFor(directory.TCP, 80, netip.Addr{}).next(); ok {
 		t.Error("a draining backend was selected")
 	}
 	if ts.byID("id").isReady() {
@@ -141,17 +141,17 @@ func TestPortsHaveTurnsOfTheirOwn(t *testing.T) {
 		defer s.mu.Unlock()
 		return s.ports.Cursor(key).Last
 	}
-	b, _, _ := s.selectFor(directory.TCP, 80).next()
+	b, _, _ := s.selectFor(directory.TCP, 80, netip.Addr{}).next()
 	for range 3 {
-		s.selectFor(directory.TCP, 443).next()
-		s.selectFor(directory.UDP, 80).next()
+		s.selectFor(directory.TCP, 443, netip.Addr{}).next()
+		s.selectFor(directory.UDP, 80, netip.Addr{}).next()
 	}
 	if last(portKind{protocol: directory.TCP, port: 80}) != b.addr {
 		t.Error("a turn at one port affected another port")
 	}
 	for port := range uint16(1000) { // like a port scan
-		s.selectFor(directory.TCP, port).next()
-		s.selectFor(directory.TCP, 443).next()
+		s.selectFor(directory.TCP, port, netip.Addr{}).next()
+		s.selectFor(directory.TCP, 443, netip.Addr{}).next()
 	}
 	if last(portKind{protocol: directory.TCP, port: 1000 - maxRoundRobins}).IsValid() {
 		t.Error("round robin state for more ports than the limit")
@@ -178,7 +178,7 @@ func TestPublishedTargets(t *testing.T) {
 	ts.update(snap)
 	got := make(map[netip.AddrPort]int)
 	for range 4 {
-		_, addr, ok := ts.byID("id").selectPublished(directory.Port{Published: 8080}).next()
+		_, addr, ok := ts.byID("id").selectPublished(directory.Port{Published: 8080}, netip.Addr{}).next()
 		if !ok {
 			t.Fatal("next returned no backend")
 		}
@@ -192,7 +192,7 @@ func TestPublishedTargets(t *testing.T) {
 func TestBackendsKeepTheirCounters(t *testing.T) {
 	ts := newBackendTable()
 	ts.update(serviceOf(1, 1, 2))
-	b, _, _ := ts.byID("id").selectFor(directory.TCP, 80).next()
+	b, _, _ := ts.byID("id").selectFor(directory.TCP, 80, netip.Addr{}).next()
 	b.opened()
 	ts.update(withDraining(2, []byte{3}, []byte{1, 2}))
 	for _, st := range ts.stats()[0].Backends {
@@ -207,7 +207,7 @@ func TestBackendsKeepTheirCounters(t *testing.T) {
 	if b.serving.Load() {
 		t.Error("removed backend counts as serving")
 	}
-	c, _, _ := ts.byID("id").selectFor(directory.TCP, 80).next()
+	c, _, _ := ts.byID("id").selectFor(directory.TCP, 80, netip.Addr{}).next()
 	ts.update(serviceOf(4)) // without the service
 	if c.serving.Load() || ts.byID("id") != nil || ts.byVIP(netip.MustParseAddr("10.0.1.1")).isReady() {
 		t.Error("backend of a removed service counts as serving")
@@ -222,7 +222,7 @@ func TestUnresponsiveBackends(t *testing.T) {
 	s := ts.byID("id")
 	turn := func() *backend {
 		t.Helper()
-		b, _, ok := s.selectFor(directory.TCP, 80).next()
+		b, _, ok := s.selectFor(directory.TCP, 80, netip.Addr{}).next()
 		if !ok {
 			t.Fatal("next returned no backend")
 		}
@@ -259,7 +259,7 @@ func TestUnresponsiveBackends(t *testing.T) {
 	if a, b := turn(), turn(); a == b {
 		t.Error("backend that just answered is skipped")
 	}
-	a, refused := s.selectFor(directory.TCP, 80), turn()
+	a, refused := s.selectFor(directory.TCP, 80, netip.Addr{}), turn()
 	refused.failed(false)
 	if x, _, _ := a.next(); x == refused {
 		t.Error("the turn was lost")
@@ -275,14 +275,14 @@ func TestOwnBackend(t *testing.T) {
 	ts := newBackendTable()
 	ts.update(serviceOf(1, 1, 2, 3))
 	s := ts.byID("id")
-	b, _, _ := s.selectFor(directory.TCP, 80).next()
+	b, _, _ := s.selectFor(directory.TCP, 80, netip.Addr{}).next()
 	own := ts.byID("id").ready[(slices.Index(s.ready, b)+1)%3]
 	for range 3 {
-		if x, _, isOwn := s.selectFor(directory.TCP, 80).nextFor(own.addr); x != nil || !isOwn {
+		if x, _, isOwn := s.selectFor(directory.TCP, 80, netip.Addr{}).nextFor(own.addr); x != nil || !isOwn {
 			t.Fatalf("nextFor returned %v, %v, want no backend and isOwn", x, isOwn)
 		}
 	}
-	if x, _, _ := s.selectFor(directory.TCP, 80).next(); x != own {
+	if x, _, _ := s.selectFor(directory.TCP, 80, netip.Addr{}).next(); x != own {
 		t.Errorf("the turn of %s went to %s", own.addr, x.addr)
 	}
 }

@@ -50,6 +50,8 @@ type IngressConfig struct {
 	Flows *flowlog.Log
 	// Rules decide about clients. nil lets all in.
 	Rules firewall.PublishedRules
+	// TaskDialer returns nil unless an endpoint is a task of this node with a gateway. The field may be nil.
+	TaskDialer func(endpointID string) TaskDialer
 }
 
 // An Ingress serves the published ports of a swarm at one node. It connects each client
@@ -238,7 +240,7 @@ func (i *Ingress) portLocked(port directory.Port) *ingressPort {
 func (i *Ingress) openLocked(p *ingressPort) error {
 	open, err := i.cfg.HostPorts.open(hostPortConfig{
 		listenAddrs: listenAddrs{i.cfg.Addrs, i.cfg.AllAddrs}, port: p.port, log: i.cfg.Log, drops: i.cfg.Drops, releaseUDP: i.cfg.ReleaseUDPPort,
-		dial: func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p) },
+		dial: func(ctx context.Context, client netip.AddrPort) (net.Conn, error) { return i.dial(ctx, p, client) },
 		wake: i.wake, flows: i.cfg.Flows, server: func() (flowlog.Party, uint16) { return i.serverOf(p) },
 		rules: i.cfg.Rules, service: func() (string, uint16) { return i.serviceOf(p) },
 	}, p.open)
@@ -267,14 +269,14 @@ func (i *Ingress) openLocked(p *ingressPort) error {
 func (i *Ingress) wake() { syncs.Signal(i.woke) }
 
 // dial connects to the next backend of the service that publishes p.
-func (i *Ingress) dial(ctx context.Context, p *ingressPort) (net.Conn, error) {
+func (i *Ingress) dial(ctx context.Context, p *ingressPort, client netip.AddrPort) (net.Conn, error) {
 	i.mu.Lock()
 	port, service := p.port, p.service
 	i.mu.Unlock()
 	if service == nil {
 		return nil, errNoBackend
 	}
-	return i.cfg.Balancer.DialService(ctx, service.ID, port)
+	return i.cfg.Balancer.dialPublished(ctx, service.ID, port, outsider{client, i.cfg.TaskDialer})
 }
 
 // serverOf returns the service of a port for the flow log. Until there is one, the node is the server.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 	"github.com/ovnd/ovnd/internal/budget/memlimit"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
@@ -26,7 +27,7 @@ const (
 
 // watchMemory enforces the limit of memory for connections until ctx ends.
 func watchMemory(ctx context.Context) error {
-	memlimit.Watch(ctx, memlimit.Available)
+	memlimit.Watch(ctx, allowance.Memory)
 	return nil
 }
 

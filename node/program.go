@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/budget/memlimit"
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 	"github.com/ovnd/ovnd/internal/startmem"
 )
 
@@ -23,7 +23,7 @@ func (n *Node) tendProgram(ctx context.Context) error {
 			n.log.Debug("cannot release the memory that only the start needed", "error", err)
 			break
 		}
-		if memlimit.Available() < memoryForCache {
+		if allowance.Memory() < memoryForCache {
 			n.log.Debug("too little memory to cache the program in huge pages")
 			break
 		}

@@ -147,6 +147,7 @@ func differences(was, now *Report) []string {
 	check("underlay", was.Settings.Underlay, now.Settings.Underlay)
 	check("link", cmp.Or(was.Settings.Link, "veth"), cmp.Or(now.Settings.Link, "veth"))
 	check("impairment", was.Settings.Impairment, now.Settings.Impairment)
+	check("receive buffer", was.Settings.ReceiveBuffer, now.Settings.ReceiveBuffer)
 	check("congestion control", was.Settings.Congestion, now.Settings.Congestion)
 	check("offloads", was.Settings.Offloads, now.Settings.Offloads)
 	check("traffic", was.Settings.Generator, now.Settings.Generator)

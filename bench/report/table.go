@@ -104,6 +104,9 @@ func (s *Settings) facts() []string {
 	if s.MTU > 0 {
 		out = append(out, fmt.Sprintf("MTU %d", s.MTU))
 	}
+	if s.ReceiveBuffer > 0 {
+		out = append(out, fmt.Sprintf("socket buffers up to %d KiB in and %d KiB out", s.ReceiveBuffer>>10, s.SendBuffer>>10))
+	}
 	if s.Congestion != "" {
 		out = append(out, s.Congestion)
 	}

@@ -55,10 +55,12 @@ type Settings struct {
 	Rounds        int      `json:"rounds"`
 	WindowSeconds float64  `json:"window_seconds"` // measured time of each round
 	WarmupSeconds float64  `json:"warmup_seconds,omitempty"`
-	MTU           int      `json:"mtu,omitempty"`        // of the underlay
-	Underlay      string   `json:"underlay,omitempty"`   // "ipv4" or "ipv6"
-	Link          string   `json:"link,omitempty"`       // between the hosts: "veth"; "wire", which cuts and joins segments as network cards do; or "nat", with a router too
-	Impairment    string   `json:"impairment,omitempty"` // of the link, or of each line by its name: rate, queue, loss, delay and reordering
+	MTU           int      `json:"mtu,omitempty"`                  // of the underlay
+	Underlay      string   `json:"underlay,omitempty"`             // "ipv4" or "ipv6"
+	Link          string   `json:"link,omitempty"`                 // between the hosts: "veth"; "wire", which cuts and joins segments as network cards do; or "nat", with a router too
+	Impairment    string   `json:"impairment,omitempty"`           // of the link, or of each line by its name: rate, queue, loss, delay and reordering
+	ReceiveBuffer int      `json:"receive_buffer_bytes,omitempty"` // the largest that a subject's socket could get
+	SendBuffer    int      `json:"send_buffer_bytes,omitempty"`
 	Congestion    string   `json:"congestion_control,omitempty"`
 	Offloads      []string `json:"offloads,omitempty"` // of the underlay's devices, those that are on, as ethtool -K names them: "tso", "gro"
 	Generator     string   `json:"generator,omitempty"`

@@ -14,8 +14,9 @@ import (
 // PolicyOf returns a service as rules see it. networks are all of the swarm.
 func PolicyOf(s *swarmapi.Service, networks func() ([]*swarmapi.Network, error)) *policy.Service {
 	own := policyOf(&s.Spec)
-	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels) // an older manager may have accepted an invalid value
-	own.IPv6 = &ipv6
+	ipv6, _ := policy.AllowsIPv6(s.Spec.Annotations.Labels)      // an older manager may have accepted an invalid value
+	balance, _ := directory.BalanceOf(s.Spec.Annotations.Labels) // the same
+	own.IPv6, own.Balance = &ipv6, &balance
 	rules, _ := policy.ParseRules(own.Rules()) // an invalid rule lists nothing
 	if !slices.ContainsFunc(rules, func(r policy.Rule) bool { return len(r.Prefixes) > 0 }) {
 		return own

@@ -20,7 +20,7 @@ func policyOf(s *swarmapi.ServiceSpec) *policy.Service {
 // warnLabels returns the warnings about the labels that a request adds, changes or removes.
 func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (warnings []string) {
 	if req.Current == nil {
-		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
+		return slices.Concat(ineffectiveLabels(s), warnIPv6(sw, s, nil), warnBalance(sw, s, nil), warnPublished(sw, s, nil), m.warnRules(sw, s), warnEgress(sw, s))
 	}
 	current := &req.Current.Spec
 	if req.Rollback && req.Current.PreviousSpec != nil {
@@ -28,7 +28,7 @@ func (m *Manager) warnLabels(sw *Swarm, s *swarmapi.ServiceSpec, req Request) (w
 	}
 	known := ineffectiveLabels(current)
 	warnings = slices.DeleteFunc(ineffectiveLabels(s), func(text string) bool { return slices.Contains(known, text) })
-	warnings = append(warnings, warnIPv6(sw, s, current)...)
+	warnings = slices.Concat(warnings, warnIPv6(sw, s, current), warnBalance(sw, s, current))
 	before, after := policyOf(current), policyOf(s)
 	sameRules := reflect.DeepEqual(before, after)
 	if !sameRules || !slices.Equal(ruledPorts(sw, s), ruledPorts(sw, current)) {
@@ -66,8 +66,10 @@ func ineffectiveLabels(s *swarmapi.ServiceSpec) []string {
 	if audited, _ := policy.IsAudited(labels); audited && len(own) == 0 && !policy.EgressOf(labels).Limited {
 		texts = append(texts, fmt.Sprintf(`label %s has no effect without rules: "ovnd flows --suggest" prints some`, policy.LabelAudit))
 	}
-	if _, asked := labels[directory.LabelWay]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
-		texts = append(texts, fmt.Sprintf("label %s has no effect, because a service in endpoint mode dnsrr has no VIP", directory.LabelWay))
+	for _, key := range []string{directory.LabelWay, directory.LabelBalance} {
+		if _, asked := labels[key]; asked && s.Endpoint != nil && s.Endpoint.Mode == swarmapi.ResolutionModeDNSRoundRobin {
+			texts = append(texts, fmt.Sprintf("label %s has no effect, because a service in endpoint mode dnsrr has no VIP", key))
+		}
 	}
 	rules, _ := policy.ParseRules(own) // checkRules reports the error
 	for i, r := range rules {

@@ -48,6 +48,7 @@ func checkServiceSpec(s *swarmapi.ServiceSpec) error {
 	if c := s.Task.GetContainer(); c != nil {
 		p.add(checkUsers(c.Labels))
 	}
+	p.add(checkBalance(s))
 	p.add(checkWay(s.Annotations.Labels))
 	p.add(checkVolumePolicy(s))
 	if s.Task.Placement != nil {
@@ -156,7 +157,7 @@ func checkEndpointSpec(e *swarmapi.EndpointSpec) error {
 		p.add(checkName("-p name", port.Name, maxName))
 	}
 	if ingress > maxServicePorts {
-		p.addf("-p names %d ports: a service publishes %d at most on all nodes: publish fewer, the rest with mode=host or by a second service", ingress, maxServicePorts)
+		p.addf("-p names %d ports: a service publishes %d at most on all nodes: publish fewer, the rest with -p mode=host,published=FIRST-LAST,target=FIRST-LAST or by a second service", ingress, maxServicePorts)
 	}
 	return p.err()
 }

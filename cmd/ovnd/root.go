@@ -20,6 +20,8 @@ type systemCommands struct {
 	up, down, enable, disable, upgrade, doctor, demo, compose, test, bench, attach, plugin *cobra.Command
 	// newBuild returns the command build, which has several places.
 	newBuild func() *cobra.Command
+	// startNode runs before login, because a node knows which registries have no TLS. It may be nil.
+	startNode func(*cobra.Command, []string) error
 	// example is that of the root command.
 	example string
 }
@@ -61,6 +63,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 	root.TraverseChildren = true
 	docker.AddCommands(root, c)
 	docker.AddBuild(root, system.newBuild)
+	cli.Find(root, "login").PersistentPreRunE = system.startNode
 	lifecycle.AddConfigInit(root, c)
 	lifecycle.AdoptLeave(root, c)
 

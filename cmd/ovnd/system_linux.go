@@ -20,6 +20,10 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
 		compose: stock.NewComposeCommand(c), test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
+		startNode: func(cmd *cobra.Command, _ []string) error {
+			_, err := lifecycle.Client(cmd.Context(), c)
+			return err
+		},
 		example: `  ovnd demo                                              # try everything, leave nothing
   ovnd compose up -d                                     # Docker Compose, without Docker
   ovnd test -- make test                                 # a swarm for one test run

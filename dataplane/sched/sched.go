@@ -44,12 +44,15 @@ const (
 // Pass passes through the scheduler if it is time to do so. Call it after each wait.
 // Passing every time would each time wake an idle thread that looks for work.
 func (p *Pace) Pass() {
-	now := time.Now()
-	if now.Sub(p.last) < interval {
-		return
+	if time.Since(p.last) >= interval {
+		runtime.Gosched()
+		p.Passed()
 	}
-	p.last = now
-	runtime.Gosched()
+}
+
+// Passed records that the goroutine has just been through the scheduler.
+func (p *Pace) Passed() {
+	p.last = time.Now()
 	if thread := unix.Gettid(); thread != p.thread {
 		p.thread = thread
 		shortSlices()

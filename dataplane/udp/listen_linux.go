@@ -21,6 +21,8 @@ type Config struct {
 	SourcePorts int // sockets to send from
 	RecvBuffer  int // bytes per socket; net.core.rmem_max caps it
 	SendBuffer  int // bytes per socket; net.core.wmem_max caps it
+	// SparesBelow gives a lone receiver spare sockets if its buffer has fewer bytes; see [Underlay.Spread].
+	SparesBelow int
 }
 
 // has4 reports whether the sockets carry IPv4.
@@ -53,6 +55,9 @@ func Listen(cfg Config) (_ *Underlay, err error) {
 		return u, err
 	}
 	cfg = u.cfg
+	if err := u.openSpares(); err != nil {
+		return u, listenError(cfg.Local, err)
+	}
 	if u.guard, err = newGuard(cfg, u.receivers); err != nil {
 		return u, fmt.Errorf("underlay %s: reserve the port: %w", cfg.Local, err)
 	}
@@ -334,7 +339,7 @@ func portOf(fd int) int {
 // Local returns the address and port at which the underlay receives.
 func (u *Underlay) Local() netip.AddrPort { return u.cfg.Local }
 
-// Receivers returns the receiving sockets, each for one worker.
+// Receivers returns the receiving sockets, each for one worker. Spare ones follow, and share the memory of the first.
 func (u *Underlay) Receivers() []*Receiver { return u.receivers }
 
 // Dropped returns how often the kernel dropped packets because a receive buffer was
@@ -343,7 +348,7 @@ func (u *Underlay) Receivers() []*Receiver { return u.receivers }
 func (u *Underlay) Dropped() uint64 {
 	var n uint64
 	for _, r := range u.receivers {
-		n += r.dropped()
+		n += r.Dropped()
 	}
 	return n
 }

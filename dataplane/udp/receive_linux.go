@@ -90,8 +90,8 @@ func (r *Receiver) Queued(i int) int {
 	return max(int(meminfo(r.fd)[skMeminfoRmemAlloc]), read)
 }
 
-// dropped returns the socket's sk_drops.
-func (r *Receiver) dropped() uint64 { return uint64(meminfo(r.fd)[skMeminfoDrops]) }
+// Dropped is [Underlay.Dropped] for this socket.
+func (r *Receiver) Dropped() uint64 { return uint64(meminfo(r.fd)[skMeminfoDrops]) }
 
 // meminfo returns a socket's answer to SO_MEMINFO, zeros if the kernel does not
 // support it.

@@ -143,7 +143,10 @@ type EndpointRecord struct {
 	// How connections to virtual_ip are carried.
 	VipWay EndpointRecord_VIPWay `protobuf:"varint,21,opt,name=vip_way,json=vipWay,proto3,enum=ovnd.discovery.records.EndpointRecord_VIPWay" json:"vip_way,omitempty"`
 	// The endpoint has taken its service's place: the other endpoints get no new connections.
-	Replaces      bool `protobuf:"varint,22,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces bool `protobuf:"varint,22,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// Which endpoint of the service gets a connection. 1: one of the client's node.
+	// 2: one for each client. Others: the next in turn.
+	Balance       uint32 `protobuf:"varint,23,opt,name=balance,proto3" json:"balance,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -253,6 +256,13 @@ func (x *EndpointRecord) GetReplaces() bool {
 		return x.Replaces
 	}
 	return false
+}
+
+func (x *EndpointRecord) GetBalance() uint32 {
+	if x != nil {
+		return x.Balance
+	}
+	return 0
 }
 
 // PortConfig is one published port.
@@ -815,7 +825,7 @@ var File_discovery_records_records_proto protoreflect.FileDescriptor
 
 const file_discovery_records_records_proto_rawDesc = "" +
 	"\n" +
-	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\xe9\x03\n" +
+	"\x1fdiscovery/records/records.proto\x12\x16ovnd.discovery.records\"\x83\x04\n" +
 	"\x0eEndpointRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fservice_name\x18\x02 \x01(\tR\vserviceName\x12\x1d\n" +
@@ -830,7 +840,8 @@ const file_discovery_records_records_proto_rawDesc = "" +
 	"\ftask_aliases\x18\b \x03(\tR\vtaskAliases\x12)\n" +
 	"\x10service_disabled\x18\t \x01(\bR\x0fserviceDisabled\x12F\n" +
 	"\avip_way\x18\x15 \x01(\x0e2-.ovnd.discovery.records.EndpointRecord.VIPWayR\x06vipWay\x12\x1a\n" +
-	"\breplaces\x18\x16 \x01(\bR\breplaces\",\n" +
+	"\breplaces\x18\x16 \x01(\bR\breplaces\x12\x18\n" +
+	"\abalance\x18\x17 \x01(\rR\abalance\",\n" +
 	"\x06VIPWay\x12\v\n" +
 	"\aDEFAULT\x10\x00\x12\t\n" +
 	"\x05PROXY\x10\x01\x12\n" +

@@ -44,7 +44,7 @@ func (c *client) expandToListed(q *query) bool {
 // deny answers NXDOMAIN. With REFUSED musl would give up before it has tried its search domains.
 func (c *client) deny(q *query) *dns.Msg {
 	q.source = denied
-	if c.searchesListed(q.name) {
+	if host := hostOfQuestion(q); c.permits(host) || c.searchesListed(host) {
 		q.source = searching
 	}
 	if !slices.ContainsFunc(withDomains(q.name, c.searchDomains()), c.permits) {
@@ -53,13 +53,28 @@ func (c *client) deny(q *query) *dns.Msg {
 	return nameError(q, 0)
 }
 
-// searchesListed reports whether a name is a listed one with a search domain more or less. The C library asks such
+// hostOfQuestion returns HOST for the SRV name _SERVICE._PROTOCOL.HOST, which apt asks before each host, and otherwise the name.
+func hostOfQuestion(q *query) string {
+	labels := strings.SplitN(q.name, ".", 3)
+	if q.q.Qtype == dns.TypeSRV && len(labels) == 3 && strings.HasPrefix(labels[0], "_") && strings.HasPrefix(labels[1], "_") {
+		return labels[2]
+	}
+	return q.name
+}
+
+// searchesListed reports whether a name is a listed one with a search domain more or less, or another one. The C library asks such
 // names on its own: before the listed one, or after that has had no answer.
 func (c *client) searchesListed(name string) bool {
 	isPartial := !existsOutside(name, nil) // the wildcard of a search domain must not hide the denial of example.com
 	return slices.ContainsFunc(c.searchDomains(), func(domain string) bool {
 		short, hasDomain := strings.CutSuffix(name, "."+domain)
-		return hasDomain && c.permits(short) || isPartial && c.permits(name+"."+domain)
+		if hasDomain && c.permits(short) {
+			return true
+		}
+		if hasDomain && !existsOutside(short, nil) && slices.ContainsFunc(withDomains(short, c.searchDomains()), c.permits) {
+			return true
+		}
+		return isPartial && c.permits(name+"."+domain)
 	})
 }
 

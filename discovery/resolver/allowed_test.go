@@ -55,6 +55,11 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 	if got := exchange(t, "udp", server, question("a.test", dns.TypeHTTPS)); got.Rcode != dns.RcodeSuccess || len(got.Answer) > 0 {
 		t.Errorf("HTTPS of a listed name: %v", got)
 	}
+	for name, qtype := range map[string]uint16{"_http._tcp.a.test": dns.TypeSRV, "wiki2.other.example": dns.TypeA} {
+		if exchange(t, "udp", server, question(name, qtype)); guard.last() != fmt.Sprint(name, " ", lookup.NoName, " []") {
+			t.Errorf("a question on the way to a listed host: %s", guard.last())
+		}
+	}
 	if got := up.queries(); len(got) > 0 || addressOf(t, server, "laptop") != guestAddr {
 		t.Fatalf("%d questions have left, or the guest has no name", len(got))
 	}

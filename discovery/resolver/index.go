@@ -170,7 +170,11 @@ func (c *changes) endpoint(was, now *directory.Endpoint) {
 		if ep.IsGuest() {
 			own = c.guests
 		}
-		for _, name := range append([]string{ep.Name}, ep.TaskAliases...) {
+		names := append([]string{ep.Name}, ep.TaskAliases...)
+		if slot := ep.SlotName(); !ep.Disabled && !slices.Contains(names, slot) {
+			names = append(names, slot)
+		}
+		for _, name := range names {
 			if r := own.record(name); ep == now {
 				r.endpoints = append(r.endpoints, ep)
 			}

@@ -251,14 +251,19 @@ func (e *Enforcer) Egress(serviceID string) *policy.Egress {
 	return nil
 }
 
-// IPv6 returns whether a service's tasks may have IPv6. It returns nil unless a manager has said so, and still sends
-// changes: the labels of a new task may be more recent than a policy that has lost its manager.
-func (e *Enforcer) IPv6(serviceID string) *bool {
+// IPv6 returns whether a service's tasks may have IPv6, or nil if that is unknown.
+func (e *Enforcer) IPv6(serviceID string) *bool { return e.current(serviceID).IPv6 }
+
+// Balance returns the balance of a service, or nil if it is unknown.
+func (e *Enforcer) Balance(serviceID string) *directory.Balance { return e.current(serviceID).Balance }
+
+// current returns what a manager has said about a service, or the zero value if no manager is sending changes.
+func (e *Enforcer) current(serviceID string) policy.Service {
 	v := e.view.Load()
 	if s := v.policy.Service(serviceID); s != nil && v.heard && e.Health().Lost == nil {
-		return s.IPv6
+		return *s
 	}
-	return nil
+	return policy.Service{}
 }
 
 // Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or

@@ -8,6 +8,7 @@
 //
 //	busypoll.go  whether polling pays off
 //	load.go      whether a CPU is free
+//	park.go      waits in Go's poller while traffic is light
 package busypoll
 
 import (
@@ -36,6 +37,7 @@ type Poller struct {
 	last    unix.EpollEvent
 	repeats int // of last
 	load    load
+	parking parking
 }
 
 // Wait is epoll_wait(2), with a timeout in milliseconds.
@@ -52,8 +54,10 @@ func (p *Poller) WaitOr(try func() bool, epoll int, events []unix.EpollEvent, ti
 		n, short, err = p.poll(try, epoll, events, start)
 	}
 	if !short {
-		n, err = unix.EpollWait(epoll, events, timeout)
-		short = time.Since(start) <= window
+		n, err = p.parking.wait(epoll, events, timeout)
+		waited := time.Since(start)
+		p.parking.record(waited)
+		short = waited <= window
 	}
 	p.record(events[:max(n, 0)], short)
 	return n, err

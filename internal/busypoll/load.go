@@ -4,9 +4,13 @@ import (
 	"bytes"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
+
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 )
 
 const (
@@ -81,8 +85,11 @@ func (l *load) record(now time.Time, took time.Duration, found bool, isFree func
 }
 
 // hasFreeCPU reports whether the machine has no more runnable threads than this process has CPUs.
-// If it cannot tell, it returns false.
+// If it cannot tell, it returns false. So it does with a CPU quota, which polling would use up.
 func hasFreeCPU() bool {
+	if hasQuota() {
+		return false
+	}
 	fd, err := unix.Open("/proc/loadavg", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return false
@@ -95,6 +102,16 @@ func hasFreeCPU() bool {
 	}
 	threads := runnable(buf[:n])
 	return threads > 0 && threads <= runtime.NumCPU()
+}
+
+var (
+	quotaReading = rate.Sometimes{Interval: time.Minute}
+	isLimited    atomic.Bool
+)
+
+func hasQuota() bool {
+	quotaReading.Do(func() { isLimited.Store(allowance.CPUQuota() < float64(runtime.NumCPU())) })
+	return isLimited.Load()
 }
 
 // runnable returns the count of runnable threads in proc_loadavg(5), or 0 for malformed text.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 // maxRoundRobins limits the ports of VIPs that have a round robin.
@@ -17,15 +17,16 @@ const maxRoundRobins = 1024
 // A balancer chooses the backends for connections to VIPs, where no switch does.
 type balancer struct {
 	mu      sync.Mutex
-	cursors roundrobin.Table[vipPort]
-	skipped map[backendPort]time.Time // until when; at most those tried within roundrobin.SkipTime
+	cursors balance.Table[vipPort]
+	skipped map[backendPort]time.Time // until when; at most those tried within balance.SkipTime
 }
 
-// A vipPort is a port of a VIP.
+// A vipPort is a port of a VIP, for one client.
 type vipPort struct {
 	networkID string
 	protocol  directory.Protocol
 	vip       netip.AddrPort
+	client    netip.Addr
 }
 
 type backendPort struct {
@@ -34,7 +35,7 @@ type backendPort struct {
 }
 
 func newBalancer() *balancer {
-	return &balancer{cursors: roundrobin.Table[vipPort]{Limit: maxRoundRobins}, skipped: make(map[backendPort]time.Time)}
+	return &balancer{cursors: balance.Table[vipPort]{Limit: maxRoundRobins}, skipped: make(map[backendPort]time.Time)}
 }
 
 // order returns up to n addresses to try for one connection, and advances the round robin. backends
@@ -44,21 +45,21 @@ func (b *balancer) order(t vipPort, backends []*directory.Endpoint, n int, now t
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.skipped, func(_ backendPort, until time.Time) bool { return !now.Before(until) })
 	order := make([]netip.Addr, 0, min(n, len(backends)))
-	state := func(ep *directory.Endpoint) roundrobin.State {
+	state := func(i int) balance.State {
+		ep := backends[i]
 		if slices.Contains(order, ep.Addr) {
-			return roundrobin.Excluded
+			return balance.Excluded
 		}
 		if _, skip := b.skipped[backendPort{t, ep.Addr}]; skip {
-			return roundrobin.Unresponsive
+			return balance.Unresponsive
 		}
-		return roundrobin.Ready
+		return balance.Ready
 	}
-	cursor := b.cursors.Cursor(t)
+	req := balance.Request{Backends: backends, Mode: balance.Mode(backends), Client: t.client, Cursor: b.cursors.Cursor(t)}
 	for range cap(order) {
-		next, _ := roundrobin.Next(cursor, backends, func(ep *directory.Endpoint) netip.Addr { return ep.Addr }, state)
-		order = append(order, next.Addr)
+		order = append(order, backends[req.Next(state)].Addr)
 	}
-	cursor.Last = order[0]
+	req.Cursor.Last = order[0]
 	return order
 }
 
@@ -69,7 +70,7 @@ func (b *balancer) connected(t vipPort, order []netip.Addr, index int, now time.
 	defer b.mu.Unlock()
 	delete(b.skipped, backendPort{t, order[index]})
 	for _, failed := range order[:index] {
-		b.skipped[backendPort{t, failed}] = now.Add(roundrobin.SkipTime)
+		b.skipped[backendPort{t, failed}] = now.Add(balance.SkipTime)
 		b.cursors.Cursor(t).Last = order[index]
 	}
 }

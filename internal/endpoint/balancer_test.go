@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/model/balance"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/netutil/roundrobin"
 )
 
 func backendsAt(hosts ...byte) (list []*directory.Endpoint) {
@@ -43,7 +43,7 @@ func TestBalancer(t *testing.T) {
 		{"a change keeps the order", 0, []byte{1, 4, 5}, 0, []byte{4, 5, 1}, 0},
 		{"a broken backend is tried once", 0, []byte{1, 4, 5}, 4, []byte{5, 1, 5, 1}, 1},
 		{"it comes last", 0, []byte{4, 5}, 5, []byte{4}, 1},
-		{"all return", roundrobin.SkipTime, []byte{1, 4, 5}, 0, []byte{5, 1, 4}, 0},
+		{"all return", balance.SkipTime, []byte{1, 4, 5}, 0, []byte{5, 1, 4}, 0},
 	} {
 		now = now.Add(step.after)
 		got, failures := connect(backendsAt(step.backends...), len(step.want), step.broken)

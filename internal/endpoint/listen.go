@@ -59,7 +59,7 @@ func (l *listener) Close() error {
 func (n Selection) ListenPacket(addr string) (net.PacketConn, error) {
 	c := &packetConn{stacks: n.stacks, backends: make(map[netip.AddrPort]netip.AddrPort), vips: make(map[netip.AddrPort]netip.AddrPort)}
 	release, err := n.bind("udp", addr, func(h *host, port uint16) (err error) {
-		c.networkID = h.port.NetworkID()
+		c.networkID, c.addr = h.port.NetworkID(), h.Addr()
 		c.udp, err = h.stack.ListenPacket(port)
 		return err
 	})

@@ -26,7 +26,7 @@ const (
 // DialContext implements [Host]. The backends of a VIP get connections in turn. If one refuses or does
 // not answer, the next is tried. A TCP connection's RemoteAddr is the backend's.
 func (h *host) DialContext(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error) {
-	s, t := h.stacks, vipPort{h.port.NetworkID(), directory.TCP, to}
+	s, t := h.stacks, vipPort{h.port.NetworkID(), directory.TCP, to, h.Addr()}
 	if snap := s.link.Store().Load(t.networkID); snap == nil || !s.isVIP(snap, to.Addr()) {
 		return h.stack.DialContext(ctx, network, to)
 	}
@@ -144,7 +144,8 @@ func (c *vipConn) follow() error {
 // A packetConn is an unconnected UDP socket that translates VIPs (NAT): datagrams to a VIP go to one
 // backend, and its answers appear to come from the VIP.
 type packetConn struct {
-	net.PacketConn // is udp, without the methods that would bypass the translation
+	addr           netip.Addr // of its host
+	net.PacketConn            // is udp, without the methods that would bypass the translation
 	udp            *userstack.UDPConn
 	stacks         *Stacks
 	networkID      string
@@ -184,7 +185,7 @@ func (c *packetConn) translate(to netip.AddrPort) (netip.AddrPort, error) {
 		delete(c.vips, to) // the caller now expects answers from the backend itself
 		return to, nil
 	}
-	backend, err := c.stacks.datagramBackend(vipPort{c.networkID, directory.UDP, to}, c.backends[to])
+	backend, err := c.stacks.datagramBackend(vipPort{c.networkID, directory.UDP, to, c.addr}, c.backends[to])
 	if err != nil {
 		return to, fmt.Errorf("%w: %w", neterr.Errno(syscall.ECONNREFUSED), err)
 	}

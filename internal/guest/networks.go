@@ -238,7 +238,7 @@ func (n *network) set(e *wire.Endpoint) {
 		ID: wire.Printable(e.ID), Name: wire.Printable(e.Name), TaskAliases: printable(e.TaskAliases),
 		Addr: e.Addr, MAC: encap.EndpointMAC(e.Addr), VIP: e.VIP,
 		ServiceID: wire.Printable(e.ServiceID), ServiceName: wire.Printable(e.ServiceName), Aliases: printable(e.Aliases),
-		Disabled: e.Draining, Pending: e.Pending, Replaces: e.Replaces,
+		Disabled: e.Draining, Pending: e.Pending, Replaces: e.Replaces, Balance: directory.Balance(e.Balance),
 	}
 	if e.Proxied {
 		ep.Way = directory.Proxied

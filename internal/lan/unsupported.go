@@ -23,6 +23,7 @@ const (
 	Multicast6
 	NotIP
 	GatewayProtocol
+	VIPProtocol
 
 	numReasons
 )
@@ -64,6 +65,10 @@ var texts = [numReasons]struct{ cause, remedy string }{
 	NotIP: {
 		"its frames have VLAN tags or another protocol than IP and ARP",
 		"Use one network for each VLAN, or carry the frames in a VXLAN or GRETAP tunnel",
+	},
+	VIPProtocol: {
+		"it sends another protocol than TCP, UDP and ping to ADDR, which is the VIP of a service",
+		"Use the name tasks.SERVICE, or create the service with --endpoint-mode dnsrr",
 	},
 	GatewayProtocol: {
 		"it sends another protocol than TCP, UDP and ping to ADDR, which is outside",

@@ -51,6 +51,7 @@ type ServiceOutline struct {
 	Env                       []string // with templates filled in, as for a task in slot 1
 	Labels                    map[string]string
 	Way                       directory.Way
+	Balance                   directory.Balance `json:",omitempty"`
 	HasRules                  bool
 	Sidecar                   bool // it was created with --sidecar
 	HasHealthCmd              bool

@@ -101,6 +101,8 @@ type Config struct {
 	// keeps them; 0: 30 days.
 	NoFlowLog     bool
 	FlowRetention time.Duration
+	// Workers is the number of threads that forward packets; 0: as many as suit the machine.
+	Workers int
 	// NoPortMapping keeps a node behind NAT from asking its router for a port.
 	NoPortMapping bool
 

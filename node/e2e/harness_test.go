@@ -40,7 +40,7 @@ var longTests = []string{
 	// Networks that change or block.
 	"NodesBehindNAT", "NetworkChangesSurvive", "LaptopWithoutNetwork", "OnePort",
 	// Loss, rest and shortage.
-	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SteadyLoad", "RemovedNode", "SealedRejoin",
+	"Backup", "BackupOfWorker", "RestoredDir", "WorkerAfterRest", "ManagersAfterRest", "WrongClock", "Shortages", "SmallSidecar", "SteadyLoad", "RemovedNode", "SealedRejoin",
 	// Upgrades from a copy of the program. `make compat` runs them with a release.
 	"IntroductionsWithRelease", "UpgradeContainers", "UpgradeChangedNetworks", "UpgradeToIPv6", "UpgradeInterfaces", "AllowedHostsThroughUpgrade",
 }

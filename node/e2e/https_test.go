@@ -103,7 +103,8 @@ func guideFiles(t *testing.T) map[string]string {
 func saveCaddy(t *testing.T, acmeCert string) (path string) {
 	t.Helper()
 	l := newLayer(t)
-	l.programs("caddy")
+	l.programs("caddy", "busybox")
+	l.copy("usr/bin/wget", lab.Program(t, "busybox"))
 	l.text("acme.pem", acmeCert, 0o644)
 	path = filepath.Join(t.TempDir(), "caddy.tar")
 	l.save(path, runtime.GOARCH, map[string]v1.Config{"caddy:2": {

@@ -45,6 +45,7 @@ func testPush(t *testing.T, n *node) {
 	}{{"wrong", 1}, {"secret", 0}} {
 		n.wantResult(n.runWith(strings.NewReader(c.password), "login", "-u", "me", "--password-stdin", addr), c.code)
 	}
+	n.must("down")
 	n.wantResult(n.run("build", "--push", "-t", addr+"/app", "--metadata-file", "built.json", "--cache-to", "type=gha", "app"), 0, "Started a node", "--cache-to has no effect")
 	var built map[string]string
 	if err := jsonfile.Load(filepath.Join(n.home(), "built.json"), &built); err != nil {
@@ -128,7 +129,8 @@ volumes: {memory: {driver_opts: {type: tmpfs, device: tmpfs}}}
 func testDailyUse(t *testing.T, n *node) {
 	needsOrdinaryUser(t, "root may open port 80")
 	writeContext(t, n.home(), map[string]string{"compose.yml": dailyProject})
-	n.must("compose", "ps")
+	n.must("down")
+	n.byOwner(ovndPath, "compose", "ps")
 	n.must("image", "load", "-i", buildBase(t, buildImage))
 	answerWhereShown := func() {
 		t.Helper()
@@ -140,7 +142,7 @@ func testDailyUse(t *testing.T, n *node) {
 	n.wantResult(n.run("compose", "--progress", "tty", "up", "-d", "web"), 0, "dev-web-1: --ulimit nofile.*a higher one$", "dev-web-1: .*ip_unprivileged_port_start")
 	n.wantResult(n.run("compose", "up", "-d"), 0, "restart that container")
 	answerWhereShown()
-	n.must("upgrade")
+	n.upgrade()
 	answerWhereShown()
 
 	n.must("down")

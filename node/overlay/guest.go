@@ -33,7 +33,7 @@ type Guest struct {
 // lost is called for each address of a sandbox that the swarm has taken back.
 func (o *Overlay) StartGuest(ctx context.Context, client *guest.Client, lost func(attachmentID, reason string)) (*Guest, error) {
 	// PeerPort only tells the gateway bridge which port sandboxes must not send to.
-	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, PeerPort: config.DefaultDataPathPort, Log: o.log})
+	sw, err := dataplane.New(dataplane.Config{NoUnderlay: true, PeerPort: config.DefaultDataPathPort, Workers: o.cfg.Workers, Log: o.log})
 	if err != nil {
 		return nil, err
 	}

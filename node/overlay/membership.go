@@ -146,7 +146,7 @@ func (o *Overlay) openDataPath(at memberAddrs, sealing *sealing, disc func() *di
 	sw, err := dataplane.New(dataplane.Config{
 		Underlay: at.underlay, PeerPort: o.Swarm.DataPathPort(), VTEP: at.vtep, SeparateVTEP: at.vtep != at.gossip,
 		Sessions: sealing.engine, Seal: o.seal, Traversal: traverse, FlowFile: o.FlowFile, Log: o.log,
-		Groups: groupGossip(disc),
+		Groups: groupGossip(disc), Workers: o.cfg.Workers,
 	})
 	roams := encap.IsNodeAddr(at.vtep)
 	if err != nil && roams && at.underlay.Port() != 0 {

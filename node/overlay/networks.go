@@ -55,7 +55,8 @@ type networks struct {
 	// publishAll they are served at all other addresses too.
 	publish      []netip.Addr
 	publishAll   bool
-	noIngress    bool // ports in ingress mode do not listen on the machine: see model.TestRun
+	noIngress    bool     // ports in ingress mode do not listen on the machine: see model.TestRun
+	taskDialers  sync.Map // netstack.TaskDialer, by the ID of an endpoint on the ingress network
 	hostPorts    *netstack.HostPorts
 	file         string // keeps lbs for a start without managers
 	nodesChanged func() // is called when the nodes on a network changed
@@ -321,7 +322,7 @@ func (n *networks) startBalancerLocked(id string, j *joinedNetwork, addr netip.P
 	if snap.Ingress && !n.noIngress {
 		b.publishPorts(netstack.IngressConfig{
 			Addrs: n.publish, AllAddrs: n.publishAll, Balancer: b.Balancer, Node: n.hostname, Log: n.log, Drops: n.drops,
-			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: n.hostPorts, Flows: n.flows, Rules: n.rules,
+			ReleaseUDPPort: n.sw.ReleaseUDPPort, HostPorts: n.hostPorts, Flows: n.flows, Rules: n.rules, TaskDialer: n.taskDialer,
 		}, snap)
 	}
 	j.balancer = b

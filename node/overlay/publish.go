@@ -85,6 +85,21 @@ func (m *Membership) PublishAddr() netip.Addr {
 	return m.publish[0]
 }
 
+// SetTaskDialer lets published ports with ovnd.balance=local show their clients to the task with an endpoint. nil ends that.
+func (m *Membership) SetTaskDialer(endpointID string, dial netstack.TaskDialer) {
+	if dial == nil {
+		m.taskDialers.Delete(endpointID)
+	} else {
+		m.taskDialers.Store(endpointID, dial)
+	}
+}
+
+func (n *networks) taskDialer(endpointID string) netstack.TaskDialer {
+	value, _ := n.taskDialers.Load(endpointID)
+	dial, _ := value.(netstack.TaskDialer)
+	return dial
+}
+
 // A Forward is a port of the machine that leads to one task.
 type Forward struct {
 	*netstack.PortForward

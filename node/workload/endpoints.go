@@ -100,6 +100,9 @@ func (t *Task) announceLocked(in *networkInterface, port io.Closer) error {
 	if in.attachment == nil {
 		return nil // the gateway bridge: other nodes do not know it
 	}
+	if b := in.attachment.Service; b != nil && len(b.Ports) > 0 && !t.bare && t.interfaces.bridge() != nil {
+		t.membership.SetTaskDialer(in.EndpointID, t.dialerFor(t.membership, b.Ports))
+	}
 	if err := t.membership.AddEndpoint(in.NetworkID, t.endpointLocked(in)); err != nil {
 		return fmt.Errorf("interface %s: announce %s: %w", in.Name, in.addr(), err)
 	}
@@ -138,8 +141,24 @@ func (t *Task) endpointLocked(in *networkInterface) directory.Endpoint {
 	}
 	if b := in.attachment.Service; b != nil {
 		ep.ServiceID, ep.ServiceName, ep.VIP, ep.Way, ep.Aliases, ep.Ports = b.ID, b.Name, b.VIP, b.Way, b.Aliases, b.Ports
+		ep.Balance = b.Balance
 	}
 	return ep
+}
+
+// applyBalance announces a change of the label ovnd.balance. It does nothing for nil.
+func (t *Task) applyBalance(balance *directory.Balance) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	changed := false
+	for _, in := range t.interfaces.attached() {
+		if b := in.attachment.Service; b != nil && balance != nil && b.Balance != *balance {
+			b.Balance, changed = *balance, true
+		}
+	}
+	if changed && t.state.live() && t.state != statePreparing {
+		t.warn("announce its balance", t.reannounceLocked())
+	}
 }
 
 // Rename changes the task's name, and adds aliases on all its networks.
@@ -172,6 +191,7 @@ func (t *Task) disconnectDeviceLocked(in *networkInterface) {
 	}
 	// Withdraw the record first, so that no node sends packets that would be dropped.
 	if in.attachment != nil {
+		t.membership.SetTaskDialer(in.EndpointID, nil)
 		t.publishNetworkEvent(events.ActionDisconnect, in)
 		t.warn("withdraw its endpoint on "+in.NetworkName, t.membership.RemoveEndpoint(in.NetworkID, in.EndpointID))
 	}

@@ -30,6 +30,7 @@ type serviceBinding struct {
 	ID, Name string
 	VIP      netip.Addr
 	Way      directory.Way
+	Balance  directory.Balance `json:",omitempty"`
 	Aliases  []string
 	Ports    []directory.Port // on the ingress network
 }

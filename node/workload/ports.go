@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
 )
@@ -122,21 +123,42 @@ func (t *Task) forwardLocked(p *hostPort) (err error) {
 				return nil, ctx.Err()
 			}
 		}
-		to := t.hostAddr.Load()
-		if to == nil {
-			return nil, overlay.ErrNotConnected
-		}
-		addr := server.addrFor(client.Addr(), to, int(t.netPID.Load()))
-		conn, err := m.DialTask(ctx, network, client, to.networkID, netip.AddrPortFrom(addr, port.Target))
-		if err == nil && client.Addr().Unmap().Is6() {
-			t.noteStandIn(conn, port.Target)
-		}
-		return conn, err
+		return t.dialServer(ctx, m, server, client)
 	})
 	if err == nil {
 		p.Port = p.forward.Port()
 	}
 	return err
+}
+
+// dialServer connects a client of a published port to the task, which sees the client's address.
+func (t *Task) dialServer(ctx context.Context, m *overlay.Membership, server *ipv6Server, client netip.AddrPort) (net.Conn, error) {
+	port := server.port
+	to := t.hostAddr.Load()
+	if to == nil {
+		return nil, overlay.ErrNotConnected
+	}
+	addr := server.addrFor(client.Addr(), to, int(t.netPID.Load()))
+	conn, err := m.DialTask(ctx, port.Protocol.String(), client, to.networkID, netip.AddrPortFrom(addr, port.Target))
+	if err == nil && client.Addr().Unmap().Is6() {
+		t.noteStandIn(conn, port.Target)
+	}
+	return conn, err
+}
+
+// dialerFor returns dialServer for the ports of the routing mesh.
+func (t *Task) dialerFor(m *overlay.Membership, ports []directory.Port) netstack.TaskDialer {
+	servers := make(map[directory.Port]*ipv6Server)
+	for _, p := range ports {
+		servers[directory.Port{Protocol: p.Protocol, Target: p.Target}] = &ipv6Server{port: p}
+	}
+	return func(ctx context.Context, protocol directory.Protocol, target uint16, client netip.AddrPort) (net.Conn, error) {
+		server := servers[directory.Port{Protocol: protocol, Target: target}]
+		if server == nil {
+			return nil, overlay.ErrNotConnected
+		}
+		return t.dialServer(ctx, m, server, client)
+	}
 }
 
 // reopenPorts serves the recorded ports of a restored task again, with the same numbers.

@@ -38,12 +38,13 @@ func (r *Runner) awaitRules(ctx context.Context, spec *cluster.Task) error {
 	return m.Rules().Await(patience, spec.ServiceID, spec.ServiceLabels)
 }
 
-// followLabels keeps the allowed hosts and the IPv6 of a service's task current, until the task ends.
+// followLabels keeps the allowed hosts, the balance and the IPv6 of a service's task current, until the task ends.
 func (t *Task) followLabels() {
 	rules := t.currentMembership().Rules()
 	update := func() (changed, retry <-chan struct{}) {
 		changed = rules.NextChange()
 		t.applyEgress(rules.Egress(t.spec.ServiceID))
+		t.applyBalance(rules.Balance(t.spec.ServiceID))
 		return changed, t.applyIPv6Label(rules.IPv6(t.spec.ServiceID))
 	}
 	changed, retry := update()

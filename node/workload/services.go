@@ -12,6 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/randomid"
 )
@@ -69,6 +70,7 @@ func serviceRequest(spec *cluster.Task) Request {
 	}
 	for _, nw := range networks {
 		b := &serviceBinding{ID: spec.ServiceID, Name: spec.ServiceName, VIP: nw.VIP, Aliases: nw.Aliases, Way: spec.Way}
+		b.Balance, _ = directory.BalanceOf(spec.ServiceLabels) // an older manager may have accepted an invalid value
 		if nw.Network.Ingress {
 			b.Ports = ingressPorts(spec)
 		}

@@ -4,14 +4,14 @@
 services:
   caddy:
     image: caddy:2
-    ports: # in host mode Caddy sees the clients' addresses
-      - {target: 80, published: 80, mode: host}
-      - {target: 443, published: 443, mode: host}
+    ports: ["80:80", "443:443"]
+    healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1:2019/config/"], interval: 2s}
     configs: [{source: caddyfile, target: /etc/caddy/Caddyfile}]
     volumes: [certificates:/data]
     networks: [shop_net]
     deploy:
-      labels: [ovnd.volumes=pin]
+      labels: [ovnd.volumes=pin, ovnd.balance=local] # Caddy sees the clients' addresses
+      update_config: {order: start-first}
       placement: {constraints: [node.role == manager]}
 configs:
   caddyfile: {file: ./Caddyfile}

@@ -71,6 +71,7 @@ func (w *walk) steps() []step {
 		{"Names: the service is one address, its tasks are five", false, w.names},
 		{"The virtual address: each task in turn", false, w.throughVIP},
 		{"The published port, on every node", false, w.throughIngress},
+		{"A label keeps clients on their own node", false, w.balanceLocal},
 		{"Outside addresses, through the gateway bridge", false, w.outside},
 		{"A laptop is invited, and its access ends", false, w.inviteGuest},
 		{"A service without a virtual address", false, w.createDNSRR},

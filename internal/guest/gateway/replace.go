@@ -212,7 +212,7 @@ func (r *Replacement) openProxies(networks []model.Network, dial func(*Replaceme
 		addr, on := r.lease.Addrs[n.ID], r.service.Networks[n.ID]
 		p := &proxy{network: n, record: directory.Endpoint{
 			ID: randomid.New(), Name: r.service.Name + "." + hostLabel(r.by.By) + directory.GuestSuffix, Addr: addr.Addr(), MAC: encap.EndpointMAC(addr.Addr()),
-			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way,
+			ServiceID: r.service.ID, ServiceName: r.service.Name, VIP: on.VIP, Aliases: on.Aliases, Way: r.service.Way, Balance: r.service.Balance,
 			Replaces: !r.by.Instance, Pending: r.by.Instance,
 		}}
 		if n.Ingress {

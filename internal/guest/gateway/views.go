@@ -203,7 +203,7 @@ func visible(ep *directory.Endpoint) *wire.Endpoint {
 	return &wire.Endpoint{
 		Addr: ep.Addr, ID: ep.ID, Name: ep.Name, TaskAliases: ep.TaskAliases,
 		ServiceID: ep.ServiceID, ServiceName: ep.ServiceName, Aliases: ep.Aliases, VIP: ep.VIP,
-		Proxied: !ep.Way.IsDirect(), Draining: ep.Disabled, Pending: ep.Pending, Replaces: ep.Replaces,
+		Proxied: !ep.Way.IsDirect(), Draining: ep.Disabled, Pending: ep.Pending, Replaces: ep.Replaces, Balance: uint32(ep.Balance),
 	}
 }
 

@@ -235,6 +235,7 @@ type Endpoint struct {
 	Aliases     []string   `json:"aliases,omitempty"`
 	VIP         netip.Addr `json:"vip,omitzero"`
 	Proxied     bool       `json:"proxied,omitempty"`
+	Balance     uint32     `json:"balance,omitempty"` // a directory.Balance
 	Draining    bool       `json:"draining,omitempty"`
 	Pending     bool       `json:"pending,omitempty"`
 	Replaces    bool       `json:"replaces,omitempty"`

@@ -137,6 +137,7 @@ type Endpoint struct {
 	Aliases     []string   // names of the service
 	TaskAliases []string   // names of this endpoint only
 	Way         Way        // how connections to VIP are carried
+	Balance     Balance    // which task of the service gets a connection
 	Disabled    bool       // draining: gets no new connections of its service
 	Ports       []Port     // published by its service in ingress mode; on the ingress network only
 

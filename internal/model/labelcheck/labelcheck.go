@@ -38,6 +38,7 @@ var labels = []label{
 	{name: "egress", places: []Place{Service, Container}},
 	{name: "ipv6", places: []Place{Service}},
 	{name: "users", places: []Place{Service, Task, Container}},
+	{name: "balance", places: []Place{Service}},
 	{name: "vip", places: []Place{Service}},
 	{name: "volumes", places: []Place{Service, Task}},
 	{name: "host-ip", hasPort: true, places: []Place{Task}},

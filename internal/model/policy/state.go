@@ -3,6 +3,8 @@ package policy
 import (
 	"maps"
 	"net/netip"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // ProxySuffix ends the container ID under which a node asks for the addresses of its proxies.
@@ -32,6 +34,8 @@ type Service struct {
 	Egress *Egress `json:",omitempty"`
 	// IPv6 is the value of [LabelIPv6], or nil if it is unknown: a manager of version 0.6 does not send it.
 	IPv6 *bool `json:",omitempty"`
+	// Balance is nil if it is unknown: a manager of version 0.7 does not send it.
+	Balance *directory.Balance `json:",omitempty"`
 }
 
 // Rules returns the service's rules, whether they are enforced or audited.

@@ -78,6 +78,13 @@ func NewReader(fd, messages int) *Reader {
 	return r
 }
 
+// For returns a reader of another socket, which shares the memory of r.
+func (r *Reader) For(fd int) *Reader {
+	other := *r
+	other.fd = fd
+	return &other
+}
+
 // Read receives at most limit messages without waiting, and returns their number. The error is
 // [unix.EAGAIN] if none are waiting. Others are temporary, for example an ICMP error.
 func (r *Reader) Read(limit int) (int, error) {

@@ -90,6 +90,8 @@ func AddBuild(root *cobra.Command, newBuild func() *cobra.Command) {
 
 // adoptService adds ovnd's options and help to `service`.
 func (d *dockerCLI) adoptService(service *cobra.Command) {
+	d.extendPorts(cli.Find(service, "create"), "")
+	d.extendPorts(cli.Find(service, "update"), "-add")
 	for _, name := range []string{"create", "rollback", "scale", "update"} {
 		before(cli.Find(service, name), d.showProgress)
 	}

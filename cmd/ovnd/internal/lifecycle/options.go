@@ -289,7 +289,7 @@ func plainValue(f *pflag.Flag) string {
 // itself stores its name, labels and addresses; the name of a guest without a node is stored here.
 var rememberedOptions = []string{
 	"dns", "flow-retention", "host-loopback", "image-dir", "insecure-registry", "metrics", "no-flow-log", "no-ipv6", "no-port-mapping",
-	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal",
+	"no-relay", "no-remote-access", "proxy", "proxy-network", "publish-addr", "registry-mirror", "seal", "workers",
 }
 
 // recall returns the remembered options of the node's last start.

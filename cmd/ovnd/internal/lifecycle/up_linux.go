@@ -1,6 +1,7 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/docker/cli/opts"
@@ -40,6 +42,7 @@ type upFlags struct {
 	metrics                     string
 	noPortMapping, private      bool
 	noRemoteAccess              bool
+	workers                     string
 	noFlowLog, noIPv6           bool
 	flowRetention               string
 	seal                        string
@@ -73,7 +76,7 @@ Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from 
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
---no-port-mapping, --publish-addr, --image-dir, --registry-mirror and
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers and
 --insecure-registry; an empty value forgets. A running node takes --ipv6 and
 --no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
@@ -181,6 +184,7 @@ func (f *upFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.seal, "seal", "", `Seal (encrypt) the packets of plain networks to other nodes unless both addresses are private ("public", the default), always ("all"), or only through NAT ("none")`)
 	flags.BoolVar(&f.noRelay, "no-relay", false, "Do not forward packets between nodes behind NAT that do not reach each other")
 	flags.BoolVar(&f.noRemoteAccess, "no-remote-access", false, "Refuse exec, logs, top, capture, check, flows and backups from managers on other nodes")
+	flags.StringVar(&f.workers, "workers", "", "The `number` of threads that forward packets (default by CPUs and memory)")
 	flags.BoolVar(&f.noFlowLog, "no-flow-log", false, `Do not log who talks to whom (see "ovnd flows")`)
 	flags.StringVar(&f.flowRetention, "flow-retention", "", "How long the flow log is kept, such as 12h or 90d (default 30d)")
 	flags.StringSliceVar(&f.services, "service", nil, "Make an application that runs beside this node or guest an instance of service NAME, or NAME=PORT if it listens on another port (see \"service create --sidecar\")")
@@ -235,6 +239,9 @@ func (f *upFlags) config(u *upCall) (cfg node.Config, err error) {
 	}
 	if cfg.FlowRetention, err = parseRetention(f.flowRetention); err != nil {
 		return cfg, err
+	}
+	if cfg.Workers, err = strconv.Atoi(cmp.Or(f.workers, "0")); err != nil || cfg.Workers < 0 || cfg.Workers > 16 {
+		return cfg, fmt.Errorf("--workers %s: want 1 to 16, or 0 to let the node choose", f.workers)
 	}
 	if cfg.ProxyAddr, err = f.proxyAddr(); err != nil {
 		return cfg, err

@@ -70,6 +70,8 @@ func unready(s types.Status) error {
 		return errors.New(warning.String())
 	case s.State != string(swarm.LocalNodeStateActive):
 		return fmt.Errorf("its swarm is %s", s.State)
+	case s.Limits != nil && s.Limits.MaxMemory > 0 && s.Limits.Memory >= s.Limits.MaxMemory:
+		return errors.New("it has reached its memory limit, and refuses new connections: give it more memory, or fewer --workers")
 	case s.Role == "":
 		return errors.New("it does not know its role in the swarm yet")
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/demo"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/budget/memlimit"
+	"github.com/ovnd/ovnd/internal/budget/allowance"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
 )
@@ -89,7 +89,7 @@ func runDemo(ctx context.Context, c *cli.CLI, cfg demo.Config, asJSON bool) erro
 	if !asJSON {
 		cfg.Out, cfg.Width = c.Out, demoWidth(c.Out)
 	}
-	warnOfMemory(c.Err, memlimit.Available())
+	warnOfMemory(c.Err, allowance.Memory())
 	report, err := demo.Run(ctx, cfg)
 	if err != nil {
 		return err

@@ -1,0 +1,78 @@
+package netstack
+
+import (
+	"context"
+	"net"
+	"net/netip"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/syncs"
+)
+
+// With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in
+// host mode does. So they see the client's address.
+
+// A TaskDialer connects a client to a port of one task. It returns the result of [Egress.DialFrom].
+type TaskDialer func(ctx context.Context, protocol directory.Protocol, port uint16, client netip.AddrPort) (net.Conn, error)
+
+// An outsider is the client of a published port. The zero value is an unknown one.
+type outsider struct {
+	addr   netip.AddrPort
+	dialer func(endpointID string) TaskDialer // nil: all backends see the balancer's address
+}
+
+// dialerOf returns nil if a backend has to be dialed from the balancer's address.
+func (o outsider) dialerOf(bk *backend) TaskDialer {
+	if o.dialer == nil {
+		return nil
+	}
+	return o.dialer(bk.id)
+}
+
+func (s *backendSet) prefersLocal() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mode == directory.BalanceLocal
+}
+
+// An ownDial is a handshake from the client's own address.
+type ownDial struct {
+	cancel context.CancelFunc
+	done   chan struct{} // closed when conn and err are set
+	conn   net.Conn
+	err    error
+}
+
+func (o outsider) start(dial TaskDialer, port uint16, notify func()) *ownDial {
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &ownDial{cancel: cancel, done: make(chan struct{})}
+	go func() {
+		defer cancel()
+		d.conn, d.err = dial(ctx, directory.TCP, port, o.addr)
+		close(d.done)
+		notify()
+	}()
+	return d
+}
+
+func (d *ownDial) result() (ended bool, err error) {
+	if !syncs.Closed(d.done) {
+		return false, nil
+	}
+	return true, d.err
+}
+
+func (d *ownDial) abort() {
+	d.cancel()
+	if <-d.done; d.err == nil {
+		_ = d.conn.Close() // nothing was written
+	}
+}
+
+// adopt adds a TCP connection of a [TaskDialer] to the balancer's table.
+func (b *Balancer) adopt(c net.Conn, bk *backend) (net.Conn, error) {
+	if local, ok := c.(*localConn); ok {
+		return b.localConn(local, bk)
+	}
+	return b.track(c.(*stackConn), &backendConn{backend: bk}, &b.counters.connections)
+}
