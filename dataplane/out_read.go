@@ -33,45 +33,63 @@ func (w *worker) readPort(slot, i int) {
 	w.tunWriter.flush()
 }
 
+// A queueTurn is what a worker has done in one turn of a queue.
+type queueTurn struct {
+	frames int
+	copies int // of multicast frames
+	cost   int // in bytes for the underlay; see localShare
+}
+
+func (t *queueTurn) isOver() bool { return t.frames+t.copies >= turnPackets || t.cost >= turnBytes }
+
 // readQueue reads queue i of a port, at first batch frames at once, until it is empty or its turn ends. It returns the
 // number of frames. With expectsOne a small frame ends the turn.
-func (w *worker) readQueue(e *entry, i, batch int, expectsOne bool) (packets int) {
+func (w *worker) readQueue(e *entry, i, batch int, expectsOne bool) int {
 	q := e.port.queues[i]
 	w.tunReader.begin(batch)
-	for sent, copies := 0, w.copies; packets+w.copies-copies < turnPackets && sent < turnBytes && !w.tunReader.full(); {
+	var turn queueTurn
+	for !turn.isOver() && !w.tunReader.full() {
 		frames, err := w.tunReader.read(q)
 		e = cmp.Or(w.sw.entryOf(e.port), e) // after the read, so that it is not older than the packets
-		bytes, before := 0, w.tunWriter.accepted
-		for _, memory := range frames {
-			frame, macs := w.unframe(e, memory)
-			if frame == nil {
-				continue
-			}
-			if max(sent, bytes, len(frame)) > sparseFrame {
-				w.classify(e.port, frame)
-			}
-			w.forward(e, frame, macs)
-			bytes += len(frame)
-		}
-		wire := bytes - int(w.tunWriter.accepted-before)
-		if bulk(wire, len(frames)) {
-			w.tunWriter.flush() // small packets need not wait for more bulk data
-		}
-		w.tunReader.release(wire, !w.tunWriter.empty())
-		packets += len(frames)
-		sent += wire + (bytes-wire)/localShare
-		w.readBytes += bytes
-		switch {
-		case err != nil:
+		bytes, isBulk := w.forwardFrames(e, frames, &turn)
+		if err != nil {
 			w.stopReading(e, q, err)
-			return packets
-		case expectsOne && packets == 1 && bytes <= maxRequest:
-			return packets
-		case sent >= turnBytes && bulk(wire, len(frames)):
+			break
+		}
+		if expectsOne && turn.frames == 1 && bytes <= maxRequest {
+			break
+		}
+		if isBulk && turn.cost >= turnBytes {
 			w.startBacklog(e.port, i)
 		}
 	}
-	return packets
+	return turn.frames
+}
+
+// forwardFrames forwards the frames of one read. It returns their size, and whether large ones have left by the underlay.
+func (w *worker) forwardFrames(e *entry, frames [][]byte, turn *queueTurn) (bytes int, isBulk bool) {
+	accepted, copies := w.tunWriter.accepted, w.copies
+	for _, memory := range frames {
+		frame, macs := w.unframe(e, memory)
+		if frame == nil {
+			continue
+		}
+		if max(turn.cost, bytes, len(frame)) > sparseFrame {
+			w.classify(e.port, frame)
+		}
+		w.forward(e, frame, macs)
+		bytes += len(frame)
+	}
+	local := int(w.tunWriter.accepted - accepted)
+	if isBulk = bulk(bytes-local, len(frames)); isBulk {
+		w.tunWriter.flush() // small packets need not wait for more bulk data
+	}
+	w.tunReader.release(bytes-local, !w.tunWriter.empty())
+	w.readBytes += bytes
+	turn.frames += len(frames)
+	turn.copies += w.copies - copies
+	turn.cost += bytes - local + local/localShare
+	return bytes, isBulk
 }
 
 // stopReading removes a queue whose device no longer exists, for example because its

@@ -1,3 +1,5 @@
+//go:build !purego
+
 package encap
 
 import "golang.org/x/sys/cpu"

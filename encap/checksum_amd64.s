@@ -1,3 +1,5 @@
+//go:build !purego
+
 #include "textflag.h"
 
 // func sumBlocks(b *byte, n int) (sum uint64)

@@ -142,8 +142,7 @@ func (g *guestNode) serve(ctx context.Context, s *subsystems, ready func()) {
 	g.log.Info("guest is ready", "guest", g.client.Status().ID, "after", time.Since(g.started).Round(time.Millisecond), "api", g.paths.APISocket)
 	go g.containers.Resume(ctx)
 	network := subsystem.Start(ctx, "network monitor", g.watchNetwork)
-	defer network.Stop(apiTimeout)                                        //nolint:errcheck // it returns none
-	defer subsystem.Start(ctx, "program", g.tendProgram).Stop(apiTimeout) //nolint:errcheck // it returns none
+	defer network.Stop(apiTimeout) //nolint:errcheck // it returns none
 	select {
 	case <-ctx.Done():
 	case <-g.stopping:

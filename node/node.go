@@ -39,7 +39,6 @@ import (
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/netutil/handover"
-	"github.com/ovnd/ovnd/internal/startmem"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/containers"
@@ -130,7 +129,6 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	}
 	defer dirs.Close()
 	n.dirs, n.disk = dirs, reserve.NewWatch(dirs.StateDir, dirs.ImageDir)
-	startmem.ReleaseHeap()
 	defer subsystem.Start(ctx, "memory", watchMemory).Stop(apiTimeout) //nolint:errcheck // it returns none
 	if n.isGuest() {
 		return (&guestNode{Node: n}).run(ctx, ready)

@@ -82,7 +82,6 @@ func (n *Node) serve(ctx context.Context, s *subsystems, ready func()) {
 		return
 	}
 	ready()
-	defer subsystem.Start(ctx, "program", n.tendProgram).Stop(apiTimeout) //nolint:errcheck // it returns none
 	address := subsystem.Start(ctx, "address", n.watchAddress)
 	defer address.Stop(apiTimeout) //nolint:errcheck // it returns none
 	n.log.Info("node is ready", "node", n.cluster.NodeID(), "after", time.Since(n.started).Round(time.Millisecond), "api", n.paths.APISocket)

@@ -9,6 +9,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
+	"github.com/ovnd/ovnd/internal/build"
 )
 
 func newSystemCommands(c *cli.CLI) systemCommands {
@@ -35,3 +36,5 @@ func newSystemCommands(c *cli.CLI) systemCommands {
   ovnd invite create carol --network my_net              # how a laptop joins`,
 	}
 }
+
+func init() { build.RegisterCodec() }

@@ -1,3 +1,5 @@
+//go:build !purego
+
 package aead
 
 import "golang.org/x/sys/cpu"

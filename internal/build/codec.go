@@ -6,8 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// BuildKit's sessions take no codec as an option, and gRPC allows a registration only here.
-func init() {
+// RegisterCodec lets builds have file names that are not UTF-8. It changes gRPC for the whole process, because BuildKit's
+// sessions take no codec as an option. So only a main package calls it, from init.
+func RegisterCodec() {
 	encoding.RegisterCodecV2(codec{encoding.GetCodecV2(grpcproto.Name)})
 }
 

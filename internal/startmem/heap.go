@@ -1,7 +1,6 @@
 //go:build linux
 
-// Package startmem looks after the memory that the start of a large program needs. A long-running process gives it back,
-// and prepares the program's file for later starts.
+// Package startmem looks after the memory that the start of a large program needs. A long-running process gives it back.
 package startmem
 
 import (

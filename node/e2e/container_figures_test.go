@@ -29,7 +29,6 @@ func TestContainerFigures(t *testing.T) {
 	engines := startContenders(t)
 	t.Run("version", func(t *testing.T) {
 		unused := &contender{name: "no node", node: testUser(t)}
-		unused.node.exe = copyOfProgram(t, installerBlock)
 		compare(t, "ms", 41, append(slices.Clip(engines), unused), func(e *contender) float64 {
 			return milliseconds(timed(func() { e.must(t, "--version") }))
 		})
@@ -63,8 +62,7 @@ type contender struct {
 func startContenders(t *testing.T) []*contender {
 	t.Helper()
 	first := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
-	first.exe = copyOfProgram(t, installerBlock)
-	first.up("--log-level", "debug").waitLog("in huge pages")
+	first.up()
 	first.down()
 	engines := []*contender{{name: "ovnd", node: first.up("--log-level", "info")}, startTestSwarm(t)}
 	if os.Getenv(releasesEnv) != "" {
@@ -92,7 +90,6 @@ func startContenders(t *testing.T) []*contender {
 func startTestSwarm(t *testing.T) *contender {
 	t.Helper()
 	n := testUser(t)
-	n.exe = copyOfProgram(t, installerBlock)
 	command := n.attend(n.command(t.Context(), "test", "--", "sh", "-c", `echo "<$OVND_HOST>"; cat`))
 	command.waitOutput(">")
 	host := command.out.String()

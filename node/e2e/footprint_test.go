@@ -2,17 +2,13 @@ package e2e
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/lab"
 )
@@ -123,63 +119,6 @@ func TestFootprintOfShim(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// TestProgramIsCached: after a node has started, commands find a newly installed program in huge pages.
-func TestProgramIsCached(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
-	n.exe = copyOfProgram(t, installerBlock)
-	if hugeShare(t, n.exe) > 0 || hugeShare(t, ovndPath) == 0 { // lab.BuildOvnd has written large blocks
-		t.Skip("on this machine the way of writing a file does not decide about its pages")
-	}
-	n.up("--log-level", "debug")
-	n.waitLog("in huge pages") // hugeShare would keep the node from evicting pages
-	isCached := func() error {
-		if share := hugeShare(t, n.exe); share < 0.25 {
-			return fmt.Errorf("%.0f %% of it are", 100*share)
-		}
-		return nil
-	}
-	if isCached() != nil && hugeShare(t, copyOfProgram(t, "4M")) < 0.9 {
-		t.Skip("the machine's free huge pages have run out")
-	}
-	n.eventually("the program is in huge pages", isCached) // the node tries again
-}
-
-// installerBlock is a usual size of the blocks in which installers write a file.
-const installerBlock = "64k"
-
-// copyOfProgram returns a copy of the program that was written in blocks of a size.
-func copyOfProgram(t *testing.T, blockSize string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "ovnd")
-	if out, err := exec.Command("sh", "-c", `dd bs=$0 if="$1" of="$2" && chmod 755 "$2"`, blockSize, ovndPath, path).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	return path
-}
-
-// hugeShare returns the part of a file that the kernel maps as huge pages.
-func hugeShare(t *testing.T, path string) float64 {
-	t.Helper()
-	f, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	size, _ := f.Seek(0, io.SeekEnd) // mmap refuses 0
-	view, err := unix.Mmap(int(f.Fd()), 0, int(size), unix.PROT_READ, unix.MAP_SHARED|unix.MAP_POPULATE)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer unix.Munmap(view)
-	smaps, _ := os.ReadFile("/proc/self/smaps") // then it shows no pages
-	_, fields, _ := strings.Cut(string(smaps), " "+path+"\n")
-	_, number, _ := strings.Cut(fields, "FilePmdMapped:")
-	var kB float64
-	fmt.Sscan(number, &kB)
-	return kB * 1024 / float64(size)
 }
 
 // cpu returns the CPU time that the node has used.

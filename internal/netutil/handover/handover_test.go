@@ -64,11 +64,6 @@ func TestHandover(t *testing.T) {
 	_ = errors.Join(tcp.SetDeadline(time.Now().Add(time.Minute)), udp.SetDeadline(time.Now().Add(time.Minute)))
 	conn := must(tcp.AcceptTCP())
 	defer conn.Close()
-	_ = control(conn, func(fd int) {
-		if must(unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE)) != 0 {
-			t.Error("the inherited listener has lost its configuration")
-		}
-	})
 	if n := must(udp.Read(make([]byte, 10))); n != len("early") {
 		t.Errorf("a datagram of %d bytes", n)
 	}

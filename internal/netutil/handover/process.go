@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/ovnd/ovnd/internal/private"
 )
 
 const (
@@ -110,20 +108,13 @@ func Serve(dir string) (stop func(), err error) {
 }
 
 // ListenTCP returns the inherited listener for an address, or else opens one with lc. Either is handed to
-// the next process, unless it is closed by then.
+// the next process, unless it is closed by then. Connections of an inherited listener have Go's default keepalives.
 func ListenTCP(lc net.ListenConfig, network string, at netip.AddrPort) (*net.TCPListener, error) {
-	return listen[*net.TCPListener](address{at: at}, func(inherited *os.File) (l net.Listener, err error) {
+	return listen[*net.TCPListener](address{at: at}, func(inherited *os.File) (net.Listener, error) {
 		if inherited == nil {
 			return lc.Listen(context.Background(), network, at.String())
 		}
-		if l, err = net.FileListener(inherited); err != nil {
-			return nil, err
-		}
-		var config *net.ListenConfig // without it Go would set its own keepalives on each connection
-		if private.Locate(&config, l, "lc") == nil {
-			*config = lc
-		}
-		return l, nil
+		return net.FileListener(inherited)
 	})
 }
 

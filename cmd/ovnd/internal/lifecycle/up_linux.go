@@ -25,6 +25,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/startmem"
 	"github.com/ovnd/ovnd/node"
 )
 
@@ -341,7 +342,11 @@ func (u *upCall) runNode(ctx context.Context, cfg node.Config) error {
 		if n, err = node.New(cfg); err != nil {
 			return err
 		}
-		return n.Run(ctx, ready)
+		startmem.ReleaseHeap()
+		return n.Run(ctx, func() {
+			ready()
+			time.AfterFunc(time.Second, func() { _ = startmem.ReleaseProgram() }) // after the first requests; it works without
+		})
 	})
 }
 

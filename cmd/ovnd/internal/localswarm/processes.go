@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/proctree"
-	"github.com/ovnd/ovnd/internal/startmem"
 )
 
 const (
@@ -104,7 +103,6 @@ func IsGuard() bool { return os.Args[0] == guardName }
 
 // RunGuard waits until the swarm's owner has ended, cleans up, and returns the exit status.
 func RunGuard() int {
-	_ = startmem.ReleaseProgram() // or the nodes cannot cache it
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	for _, dir := range os.Args[1:] {
 		removeIfAbandoned(dir, 0)

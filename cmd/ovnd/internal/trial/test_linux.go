@@ -19,7 +19,6 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
-	"github.com/ovnd/ovnd/internal/startmem"
 )
 
 const (
@@ -207,7 +206,6 @@ func (r *testRun) setUpAndRun(ctx context.Context, args []string) (code int, err
 	if r.flags.keepAPI {
 		command.KeepSockets()
 	}
-	_ = startmem.ReleaseProgram() // or the nodes cannot cache it, and the command's calls of docker are slower
 	code, err = command.Run(ctx, r.commandEnv(), r.swarmNames(), args)
 	if err == nil {
 		r.report(ctx, code)
