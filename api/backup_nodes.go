@@ -103,7 +103,7 @@ func (s backupServer) files(ctx context.Context, w http.ResponseWriter, r *http.
 func volumeNames(r *http.Request) ([]string, error) {
 	names := strings.Fields(r.URL.Query().Get("names"))
 	if len(names) > MaxNodeVolumes {
-		return nil, invalid("a request takes %d volumes, not %d", MaxNodeVolumes, len(names))
+		return nil, invalid("a request can name at most %d volumes, not %d", MaxNodeVolumes, len(names))
 	}
 	return names, nil
 }

@@ -56,7 +56,7 @@ func (a *faultAPI) check(req types.FaultRequest) error {
 		return invalid("%v", err)
 	}
 	if !a.isManager() {
-		return cerrdefs.ErrUnavailable.WithMessage("only a manager can make a fault, because all nodes have to apply it: run the command there")
+		return cerrdefs.ErrUnavailable.WithMessage("only a manager can inject a fault, because all nodes have to apply it: run the command there")
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (a *faultAPI) open(ctx context.Context, req types.FaultRequest) (types.Faul
 func (a *faultAPI) end(_ context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 	s, ok := a.sessions.Load(vars["id"])
 	if !ok {
-		return cerrdefs.ErrNotFound.WithMessage("this node has made no such fault, or it has ended")
+		return cerrdefs.ErrNotFound.WithMessage("this node has no such fault: it may have ended")
 	}
 	report, err := s.(*faultSession).end()
 	switch {

@@ -281,7 +281,7 @@ func (l *faultLease) gapSince(before leaseState, isNew, isLast bool, hasTasks fu
 	const effect = "packets may have passed without it"
 	if l.failure == nil {
 		if isNew && (before.hasEnd || l.hasEnd || l.isOld && hasTasks()) {
-			return fmt.Errorf("%s was without the fault for a time, and may have run an end: %s", l.name, effect)
+			return fmt.Errorf("%s was without the fault for a time, and may have run a task of FROM or TO: %s", l.name, effect)
 		}
 		return nil
 	}

@@ -98,7 +98,7 @@ func taggedName(repository, tag string) string {
 func (s imageServer) importFiles(ctx context.Context, w http.ResponseWriter, r *http.Request, platform ocispec.Platform) error {
 	from, files := r.Form.Get("fromSrc"), r.Body
 	if from == "" {
-		return invalid("what to pull or import is missing: give fromImage or fromSrc")
+		return invalid("fromImage or fromSrc is required")
 	}
 	req := ImportImage{
 		Name: taggedName(r.Form.Get("repo"), r.Form.Get("tag")), Comment: r.Form.Get("message"), Changes: r.Form["changes"],

@@ -80,7 +80,7 @@ func newAttachments(l *localNode) *attachments {
 func (a *attachments) AttachNetwork(ctx context.Context, containerID, target string, addrs []string) (Attachment, error) {
 	att, err := a.attachNetwork(ctx, containerID, target, addrs)
 	if isNotFound(err) && a.isHostNetwork(target) {
-		err = errdefs.Forbidden(errors.New("it is this node's own, for containers alone, which \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates one for all programs"))
+		err = errdefs.Forbidden(errors.New("it is a local network, only for the containers that \"docker container run\" starts. \"docker network create -d overlay --attachable NAME\" creates one for all programs"))
 	}
 	if err != nil {
 		return Attachment{}, fmt.Errorf("Could not attach to network %s: %w", target, err) //nolint:staticcheck // Docker's words

@@ -64,7 +64,7 @@ func (d *stateDir) credentials() (keptCredentials, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(rootPEM) {
-		return keptCredentials{}, fmt.Errorf("the swarm's root certificate: %s holds none", paths.RootCA.Cert)
+		return keptCredentials{}, fmt.Errorf("the swarm's root certificate is missing from %s", paths.RootCA.Cert)
 	}
 	key, ok := pair.PrivateKey.(stdcrypto.Signer)
 	if !ok || len(pair.Leaf.Subject.Organization) == 0 {

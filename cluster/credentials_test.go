@@ -56,7 +56,7 @@ func TestReadCredentials(t *testing.T) {
 	if err := os.WriteFile(paths.RootCA.Cert, []byte("no certificate"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := d.credentials(); err == nil || !strings.Contains(err.Error(), "holds none") {
+	if _, err := d.credentials(); err == nil || !strings.Contains(err.Error(), "is missing from") {
 		t.Errorf("without a root: %v", err)
 	}
 }

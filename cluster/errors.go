@@ -82,7 +82,7 @@ func isDamage(err error) bool {
 
 // damaged adds a remedy to an error about a file of the node's membership.
 func damaged(err error) error {
-	return fmt.Errorf(`%w. The node's state is damaged: "ovnd swarm leave --force" gives its membership up, and keeps the volumes. `+
+	return fmt.Errorf(`%w. The node's state is damaged: "ovnd swarm leave --force" deletes its membership, and keeps the volumes. `+
 		`Then start it as a new node, or the last manager with --restore from a backup`, err)
 }
 

@@ -422,7 +422,7 @@ func (a *serviceAPI) checkService(ctx context.Context, sw *spec.Swarm, wanted mo
 func checkSuccessor(current *swarmapi.Service, s *swarmapi.ServiceSpec) error {
 	have, want := &current.Spec.Annotations, &s.Annotations
 	if have.Name != want.Name || have.Labels[policy.LabelStack] != want.Labels[policy.LabelStack] {
-		return fmt.Errorf("the service %s exists, and is not this stack's: remove it, or choose another name", have.Name)
+		return fmt.Errorf("the service %s exists, and does not belong to this stack: remove it, or choose another name", have.Name)
 	}
 	if from, to := serviceMode(current), serviceMode(&swarmapi.Service{Spec: *s}); from != to {
 		return fmt.Errorf(`its mode cannot change from %s to %s: remove it first, with "docker service rm %s"`, from, to, have.Name)

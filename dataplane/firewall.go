@@ -108,7 +108,7 @@ func (p *Port) dropHeld(g *guard) {
 // Why a guard does not let a packet pass.
 var (
 	errDenied        = errors.New("denied by the port's rules")
-	errUnknownSource = errors.New("the port's rules do not know the source")
+	errUnknownSource = errors.New("the source is unknown to the port's rules")
 	errFlowsFull     = errors.New("the port has too many flows")
 )
 

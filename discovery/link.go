@@ -218,7 +218,7 @@ func (t *transport) sort(s *stream) {
 func (t *transport) peek(conn net.Conn) (first byte, err error) {
 	socket, ok := conn.(syscall.Conn)
 	if !ok {
-		return 0, fmt.Errorf("connection of type %T is no socket", conn)
+		return 0, fmt.Errorf("connection of type %T is not a socket", conn)
 	}
 	raw, err := socket.SyscallConn()
 	if err != nil {

@@ -112,7 +112,7 @@ func parseManifest(raw []byte) (*v1.Manifest, error) {
 		return nil, err
 	}
 	if m.Config.Digest == (v1.Hash{}) || slices.ContainsFunc(m.Layers, func(l v1.Descriptor) bool { return l.Digest == (v1.Hash{}) }) {
-		return nil, errors.New("it is no manifest of an image: the digest of the configuration or of a layer is missing")
+		return nil, errors.New("not an image manifest: the digest of the configuration or of a layer is missing")
 	}
 	if m.Config.Size < 0 || m.Config.Size > maxManifest {
 		return nil, errTooLarge

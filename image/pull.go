@@ -123,7 +123,7 @@ func (s *Store) pullFrom(ctx context.Context, from source, n Name, o *PullOption
 		return nil, errTooLarge
 	}
 	if own.MediaType.IsSchema1() {
-		return nil, errors.New("the image has Docker's first format, which engines no longer support: build and push it again")
+		return nil, errors.New("the image has Docker's manifest schema 1, which engines no longer support: build and push it again")
 	}
 	remoteImage, err := own.Image()
 	if err != nil {

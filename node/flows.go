@@ -78,7 +78,7 @@ func (b flowBackend) SaveFlows(ctx context.Context) error {
 	case err := <-saved:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("the disk does not take the flow log: %w", ctx.Err())
+		return fmt.Errorf("cannot write the flow log: %w", ctx.Err())
 	}
 }
 

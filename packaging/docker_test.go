@@ -208,7 +208,7 @@ func zombies(t *testing.T, id string) (list []string) {
 		if err != nil {
 			continue // it has ended
 		}
-		// State and parent stand behind the name, which is in parentheses
+		// State and parent stand after the name, which is in parentheses
 		// (proc_pid_stat(5)).
 		_, rest, _ := strings.Cut(string(b), ") ")
 		if fields := strings.Fields(rest); len(fields) > 1 && fields[0] == "Z" && fields[1] == first {

@@ -73,7 +73,7 @@ func (c *Client) OpenFault(ctx context.Context, req types.FaultRequest) (*Fault,
 // checkReset refuses a reset with another effect. A manager of version 0.6 would apply only that one.
 func checkReset(req types.FaultRequest) error {
 	if req.Cut || req.Delay != 0 || req.Jitter != 0 || req.Loss != 0 || req.Rate != 0 {
-		return cerrdefs.ErrInvalidArgument.WithMessage("Reset excludes Cut, Delay, Jitter, Loss and Rate: ask for one or the other")
+		return cerrdefs.ErrInvalidArgument.WithMessage("Reset cannot be combined with Cut, Delay, Jitter, Loss or Rate")
 	}
 	return nil
 }

@@ -31,9 +31,9 @@ func checkEgress(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 	case forOthers(s):
 		p.add(invalid("Docker's nodes cannot enforce the label %s: remove it, or the constraint engine.labels.%s!=true", label, LabelOvnd))
 	case isOnHost(s, networks):
-		p.add(invalid("label %s cannot hold on the machine's network: remove it, or --network host", label))
+		p.add(invalid("label %s cannot be enforced on the machine's network: remove it, or --network host", label))
 	case IsSidecar(c.Image):
-		p.add(invalid("label %s cannot hold for a sidecar, whose application has its own way out: remove it", label))
+		p.add(invalid("label %s cannot be enforced for a sidecar, whose application has its own default route: remove it", label))
 	}
 	return p.err()
 }

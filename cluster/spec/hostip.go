@@ -36,7 +36,7 @@ func hostIPs(p *swarmapi.PortConfig, labels map[string]string) (addrs []netip.Ad
 	for text := range strings.SplitSeq(list, ",") {
 		addr, err := netip.ParseAddr(strings.Trim(text, " []"))
 		if err != nil {
-			return nil, invalid("label %s: %q is no IP address: write one such as 127.0.0.1", key, text)
+			return nil, invalid("label %s: %q is not an IP address such as 127.0.0.1", key, text)
 		}
 		if addr = addr.Unmap(); !slices.Contains(addrs, addr) {
 			addrs = append(addrs, addr)

@@ -26,8 +26,8 @@ func TestHostIPs(t *testing.T) {
 		want       string
 	}{
 		{"ovnd.host-ip.9090", "127.0.0.1, [::1],127.0.0.1", swarmapi.PublishModeHost, "[127.0.0.1 ::1]"},
-		{"ovnd.host-ip.9090", "localhost", swarmapi.PublishModeHost, "is no IP address"},
-		{"ovnd.host-ip.9090", "", swarmapi.PublishModeHost, "is no IP address"},
+		{"ovnd.host-ip.9090", "localhost", swarmapi.PublishModeHost, "is not an IP address"},
+		{"ovnd.host-ip.9090", "", swarmapi.PublishModeHost, "is not an IP address"},
 		{"ovnd.host-ip.9090", "127.0.0.1", swarmapi.PublishModeIngress, "no such port in host mode"},
 		{"ovnd.host-ip.9090/udp", "127.0.0.1", swarmapi.PublishModeHost, "no such port in host mode"},
 		{"ovnd.host-ip.80", "127.0.0.1", swarmapi.PublishModeHost, "no such port in host mode"},

@@ -120,7 +120,7 @@ func checkRules(s *swarmapi.ServiceSpec, networks []*swarmapi.Network) error {
 		p.add(invalid("Docker's nodes cannot enforce the labels %s*: remove them, or the constraint engine.labels.%s!=true", policy.LabelPrefix, LabelOvnd))
 	}
 	if isOnHost(s, networks) {
-		p.add(invalid("the labels %s* protect only overlay networks, and the service is on the machine's: remove them, or --network host", policy.LabelPrefix))
+		p.add(invalid("the labels %s* protect only overlay networks, and the service uses the host's network: remove the labels or --network host", policy.LabelPrefix))
 	}
 	return p.err()
 }

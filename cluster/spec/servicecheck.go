@@ -149,7 +149,7 @@ func checkEndpointSpec(e *swarmapi.EndpointSpec) error {
 		case port.PublishedPort > math.MaxUint16:
 			p.addf("invalid port: published %d of -p is not in the range 0-65535", port.PublishedPort)
 		case port.Protocol == swarmapi.ProtocolSCTP:
-			p.addf("-p %d:%d/sctp is not supported: ovnd publishes tcp and udp; tasks speak sctp on their networks", port.PublishedPort, port.TargetPort)
+			p.addf("-p %d:%d/sctp is not supported: ovnd publishes tcp and udp; SCTP works only between tasks", port.PublishedPort, port.TargetPort)
 		}
 		if port.PublishMode == swarmapi.PublishModeIngress {
 			ingress++
@@ -166,7 +166,7 @@ func checkEndpointSpec(e *swarmapi.EndpointSpec) error {
 func checkName(flag, name string, most int) error {
 	switch {
 	case len(name) > most:
-		return fmt.Errorf("%s %s: it has %d bytes, and %d are the limit: choose a shorter one", flag, name, len(name), most)
+		return fmt.Errorf("%s %s: it has %d bytes, and the limit is %d: choose a shorter one", flag, name, len(name), most)
 	case strings.ContainsFunc(name, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }):
 		return fmt.Errorf("%s %q: a name must not have spaces or control characters", flag, name)
 	}
@@ -240,7 +240,7 @@ func checkHosts(lines []string) error {
 			continue
 		}
 		if _, err := netip.ParseAddr(fields[0]); err != nil && fields[0] != HostGateway {
-			p.addf("--host %s:%s: want an IP address or %s behind the name", fields[1], fields[0], HostGateway)
+			p.addf("--host %s:%s: want an IP address or %s after the name", fields[1], fields[0], HostGateway)
 		}
 		for _, name := range fields[1:] {
 			p.add(checkName("--host", name, maxName))

@@ -187,7 +187,7 @@ func checkFiles(c *swarmapi.ContainerSpec) error {
 			return fmt.Errorf("%s %s without a file is not supported: give it a target", flag, name)
 		}
 		if !pinned && strings.HasPrefix(path.Clean(f.Name)+"/", "/tmp/") {
-			return fmt.Errorf("%s %s: target %s is in /tmp, which is the user's: choose another", flag, name, f.Name)
+			return fmt.Errorf("%s %s: target %s is in /tmp, which is shared with the host: choose another target", flag, name, f.Name)
 		}
 		if _, err := fileOwner(f.UID); err != nil {
 			return fmt.Errorf("%s %s: uid %w", flag, name, err)
@@ -221,5 +221,5 @@ func checkHealth(h *swarmapi.HealthConfig) error {
 	default:
 		return fmt.Errorf("health check %q: want NONE, CMD or CMD-SHELL first", form)
 	}
-	return fmt.Errorf("health check %s: want a command behind it", h.Test[0])
+	return fmt.Errorf("health check %s: expected a command after it", h.Test[0])
 }

@@ -64,7 +64,7 @@ func (p program) execute(ctx context.Context, c *cli.CLI, args []string) int {
 	}
 	text, code := c.Explain(err), cli.ExitFailed
 	if e, ok := errors.AsType[*cli.ExitError](err); ok {
-		text, code = e.Text, e.Code
+		text, code = cli.WithoutGRPC(e.Text), e.Code
 	} else if e, ok := errors.AsType[dockercli.StatusError](err); ok && e.StatusCode != 0 {
 		code = e.StatusCode // of the command that `exec` ran, for example
 		if e.Status == fmt.Sprintf("exit status %d", code) {

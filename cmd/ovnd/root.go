@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -24,6 +25,30 @@ type systemCommands struct {
 	startNode func(*cobra.Command, []string) error
 	// example is that of the root command.
 	example string
+}
+
+// helpGroups are the sections of the help text, with their commands in order.
+var helpGroups = []struct{ title, names string }{
+	{"Get started", "demo compose test up status down doctor"},
+	{"Run services", "network service stack secret config"},
+	{"Run containers", "container ps exec logs stop kill wait port inspect volume"},
+	{"Build and share images", "build image builder login logout"},
+	{"Connect your own programs", "run forward expose proxy env nc attach plugin"},
+	{"Test and observe the network", "fault check ping flows top ui capture bench"},
+	{"Manage machines", "swarm node invite guest upgrade enable disable"},
+	{"Other commands", "events info system version completion"},
+}
+
+func groupCommands(root *cobra.Command) {
+	for _, group := range helpGroups {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title})
+		for name := range strings.FieldsSeq(group.names) {
+			cmd := cli.Find(root, name)
+			cmd.GroupID = group.title
+			root.RemoveCommand(cmd)
+			root.AddCommand(cmd)
+		}
+	}
 }
 
 func newRootCommand(c *cli.CLI) *cobra.Command {
@@ -72,6 +97,7 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 	root.Version = version + ", build " + cmp.Or(commit, "unknown")
 	root.SetVersionTemplate("ovnd version {{.Version}}\n")
 	root.InitDefaultCompletionCmd()
+	groupCommands(root)
 	cli.SetUsage(root)
 	return root
 }

@@ -34,7 +34,7 @@ func TestMistakesOnTheCommandLine(t *testing.T) {
 		{"network create --ipv6=foo x", "invalid argument \"foo\" for \"--ipv6\" flag: strconv.ParseBool: parsing \"foo\": invalid syntax\n\nUsage:  ovnd network create [OPTIONS] NETWORK\n\nRun 'ovnd network create --help' for more information\n", 125},
 		{"swarm join-token foo", "unknown role foo\n", 1},
 		{"run --foo", "unknown flag: --foo\n\nUsage:  ovnd run [OPTIONS] [--] COMMAND [ARG...]\n\nRun 'ovnd run --help' for more information\n", 125},
-		{"run -- true", "ovnd: a command needs a network: give --network NAME (\"ovnd network ls\" lists them). For a container image: ovnd container run\n\nRun 'ovnd run --help' for more information\n", 125},
+		{"run -- true", "ovnd: run requires --network NAME (\"ovnd network ls\" lists them). For a container image: ovnd container run\n\nRun 'ovnd run --help' for more information\n", 125},
 		{"up --join " + exampleJoinToken, "a join token needs the address of a manager: ovnd up --join TOKEN HOST:2377\n", 1},
 		{"plugin install dcoker", "ovnd: 'ovnd plugin install' requires an engine: docker, podman, cni\n\nUsage:  ovnd plugin install ENGINE\n\nRun 'ovnd plugin install --help' for more information\n", 1},
 		{"up --log-level loud", "--log-level: \"loud\" is not \"debug\", \"info\", \"warn\" or \"error\"\n", 1},

@@ -281,7 +281,7 @@ func TestFeed(t *testing.T) {
 	n.expect("a change arrives", allow, deny)
 
 	first.report(nil)
-	for reason, f := range map[string]*Feed{"is no manager": feedOf(t, ca.Worker, store{11, true}), "has version 9": feedOf(t, ca.Manager, store{version: 9})} {
+	for reason, f := range map[string]*Feed{"is not a manager": feedOf(t, ca.Worker, store{11, true}), "has version 9": feedOf(t, ca.Manager, store{version: 9})} {
 		manager.Store(serve(t, f, stateWith(nil)))
 		s.Wake()
 		until(t, "the node refuses a feed that "+reason, func() bool { err := n.Health().Lost; return err != nil && strings.Contains(err.Error(), reason) })

@@ -29,7 +29,7 @@ const (
 	maxHandshakesOfAddr = 64
 )
 
-var errNoStore = errors.New("this node is no manager, or has no leader")
+var errNoStore = errors.New("this node is not a manager, or has no leader")
 
 // A Store is a manager's copy of the swarm's store: *cluster.Cluster, which documents the methods.
 type Store interface {

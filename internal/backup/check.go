@@ -68,7 +68,7 @@ func (c *streamCheck) accept(h *sparsetar.Header) error {
 		kind := c.types[hashOf(target)]
 		isFile := kind == tar.TypeReg || kind == tar.TypeSymlink || kind == tar.TypeFifo
 		if !inVolume || !isFile {
-			return fmt.Errorf("%.200q is a hard link to no file of its volume", h.Name)
+			return fmt.Errorf("%.200q is a hard link to a file outside its volume", h.Name)
 		}
 		h.Linkname = to + target
 	}
@@ -119,9 +119,9 @@ func (c *streamCheck) count(h *sparsetar.Header) error {
 	}
 	switch {
 	case c.bytes > maxNodeBytes:
-		return fmt.Errorf("a backup takes %d TiB of a node", maxNodeBytes>>40)
+		return fmt.Errorf("a backup is limited to %d TiB for each node", maxNodeBytes>>40)
 	case len(c.types) > maxEntries:
-		return fmt.Errorf("a backup takes %d files of a volume", maxEntries)
+		return fmt.Errorf("a backup is limited to %d files for each volume", maxEntries)
 	}
 	return nil
 }

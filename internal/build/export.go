@@ -33,9 +33,9 @@ func CheckOutputs(outputs []*control.Exporter) error {
 		switch {
 		case o.Type == "local" || o.Type == "tar":
 		case o.Type != ImageExporter && o.Type != "image":
-			return refuse(`ovnd has no output of type %s: build an image, and use "ovnd image save"`, o.Type)
+			return refuse(`outputs of type %s are not supported: build an image, and use "ovnd image save"`, o.Type)
 		case o.Attrs["push"] == "true":
-			return refuse(`ovnd does not push while it builds: use "ovnd image push" afterwards`)
+			return refuse(`the node does not push for this client: use "ovnd build --push", or "docker push" afterwards`)
 		}
 		for _, name := range namesOf(o) {
 			if n, err := image.ParseName(name); err != nil || n.Digest != "" {
@@ -110,7 +110,7 @@ func completeConfig(config []byte, s snapshot) (_ []byte, err error) {
 	var fields map[string]json.RawMessage
 	var old ocispec.Image
 	if err := errors.Join(json.Unmarshal(config, &fields), json.Unmarshal(config, &old)); err != nil || fields == nil {
-		return nil, errors.Join(errors.New("it is no JSON object"), err)
+		return nil, errors.Join(errors.New("not a JSON object"), err)
 	}
 	history, created := completeHistory(old.History, s.layers)
 	set := map[string]any{"history": history, "rootfs": v1.RootFS{Type: "layers", DiffIDs: s.diffs()}}

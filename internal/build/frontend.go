@@ -91,7 +91,7 @@ func (j *Job) solveRequest(ctx context.Context, req gateway.SolveRequest) (*gate
 	}
 	res, err := dockerfile.Build(ctx, &frontend{job: j, options: options, inputs: req.FrontendInputs})
 	if err == nil && len(res.Refs) > 0 {
-		return nil, refuse("ovnd builds no images for several platforms: leave out BUILDKIT_MULTI_PLATFORM")
+		return nil, refuse("multi-platform images are not supported: leave out BUILDKIT_MULTI_PLATFORM")
 	}
 	return res, err
 }
@@ -122,7 +122,7 @@ func (j *Job) takeOptions(options map[string]string) error {
 	for key, value := range options {
 		optional := strings.Contains(value, "disabled=true") || strings.Contains(value, "inline-only=true") // as buildx asks by default
 		if kind, ok := strings.CutPrefix(key, "attest:"); ok && !optional {
-			return refuse("ovnd makes no attestations: leave out --%s", kind)
+			return refuse("attestations are not supported: leave out --%s", kind)
 		} else if ok {
 			delete(options, key)
 		}
@@ -203,7 +203,7 @@ func (f *frontend) Inputs(context.Context) (map[string]llb.State, error) {
 
 func (f *frontend) ResolveImageConfig(ctx context.Context, ref string, opt sourceresolver.Opt) (string, digest.Digest, []byte, error) {
 	if opt.OCILayoutOpt != nil {
-		return "", "", nil, refuse("ovnd takes no OCI layout as a context: load the image, and use docker-image://NAME")
+		return "", "", nil, refuse("an OCI layout is not supported as a context: load the image, and use docker-image://NAME")
 	}
 	v := f.job.newVertex("", opt.LogName, nil).start()
 	img, err := f.job.resolveImage(ctx, ref, opt.ImageOpt, v)

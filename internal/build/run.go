@@ -30,13 +30,13 @@ func checkRun(op *pb.ExecOp, platform *pb.Platform, inputs int) error {
 		return refuse("ovnd cannot RUN programs for %s/%s on linux/%s: give that stage --platform=$BUILDPLATFORM, or build on such a machine",
 			platform.OS, platform.Architecture, runtime.GOARCH)
 	case op.Security == pb.SecurityMode_INSECURE:
-		return refuse("ovnd has no RUN --security=insecure")
+		return refuse("RUN --security=insecure is not supported")
 	case len(op.CdiDevices) > 0:
-		return refuse("ovnd has no RUN --device")
+		return refuse("RUN --device is not supported")
 	}
 	for _, m := range op.Mounts {
 		if m.MountType == pb.MountType_SSH && !m.SSHOpt.GetOptional() {
-			return refuse("ovnd has no RUN --mount=type=ssh: pass a key by --mount=type=secret")
+			return refuse("RUN --mount=type=ssh is not supported: pass a key by --mount=type=secret")
 		}
 		if m.Input >= int64(inputs) {
 			return errors.New("a mount of a step has no source")
@@ -60,7 +60,7 @@ func (j *Job) run(o *operation, op *pb.ExecOp) (snapshot, error) {
 		network.Name = name
 	}
 	if network.Name == "host" && network.Egress != nil {
-		return snapshot{}, refuse("a list of allowed hosts cannot hold on the host's network: leave out --network=host")
+		return snapshot{}, refuse("--egress cannot be combined with the host's network: leave out --network=host")
 	}
 	if network.Name == "host" && !j.allowsHostNetwork() {
 		return snapshot{}, refuse("RUN --network=host reaches the machine's own servers, so it needs your permission: add --allow network.host")
@@ -189,7 +189,7 @@ func (j *Job) runStep(step *Step, base snapshot, op *pb.ExecOp, layer io.Writer)
 	case status == 0:
 		return nil
 	case step.Network.Egress != nil:
-		return fmt.Errorf(`%w (the build has a list of allowed hosts: "ovnd flows --denied" shows what it has denied)`, exit)
+		return fmt.Errorf(`%w (the build has an allowlist: "ovnd flows --denied" shows what it has denied)`, exit)
 	}
 	return exit
 }

@@ -54,7 +54,7 @@ func checkOp(op *pb.Op) error {
 	case *pb.Op_Exec:
 		return checkRun(o.Exec, op.Platform, len(op.Inputs))
 	}
-	return refuse("ovnd does not have the build operation %s", strings.TrimPrefix(fmt.Sprintf("%T", op.Op), "*pb.Op_"))
+	return refuse("unsupported build operation %s", strings.TrimPrefix(fmt.Sprintf("%T", op.Op), "*pb.Op_"))
 }
 
 // locate adds the lines of an operation in its Dockerfile to an error.

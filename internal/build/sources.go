@@ -22,7 +22,7 @@ func checkSource(op *pb.SourceOp) error {
 	case "docker-image", "local", "http", "https":
 		return nil
 	case "git":
-		return refuse("ovnd builds from no git source: clone it, and give its directory as the context")
+		return refuse("Git sources are not supported: clone the repository, and use its directory as the context")
 	default:
 		return refuse("ovnd builds from no %s source", scheme)
 	}

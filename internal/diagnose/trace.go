@@ -27,7 +27,7 @@ type Trace struct {
 
 	Unlisted *Unlisted `json:",omitempty"` // set only if the source has a list of hosts that lacks the destination
 
-	Service  string    // behind the name, if there is one
+	Service  string    // after the name, if there is one
 	VIP      *Attempt  // at the service's virtual address; nil: the name does not lead there
 	Attempts []Attempt // at each endpoint or outside address
 	Untried  int       // endpoints beyond the limit

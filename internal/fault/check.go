@@ -94,7 +94,7 @@ func (s surveyed) checkAlone() error {
 		return fmt.Errorf("%s is on the network host, so its packets do not pass ovnd: put it on another network, or name its address as the second end", s.Pattern)
 	}
 	if !s.IsPattern() && s.has(func(p Party) bool { return p.SharesNetwork }) {
-		return fmt.Errorf("%s uses the network of another container, and a fault cannot tell their packets apart: name that one", s.Pattern)
+		return fmt.Errorf("%s uses the network of another container, and a fault cannot tell their packets apart: name the other container", s.Pattern)
 	}
 	for _, p := range s.parties {
 		if own, ok := p.Published[s.port]; ok && !s.mayListen(s.port) {
@@ -153,7 +153,7 @@ func whyNoLine(a, b surveyed) error {
 		}
 	case b.isOpen():
 	case areOneTask(slices.Concat(a.parties, b.parties)):
-		return fmt.Errorf("both ends are %s, and a fault does not affect a task's way to itself: name another end", a.Pattern)
+		return fmt.Errorf("both ends are %s, and a fault does not affect a task's connections to itself: name another end", a.Pattern)
 	case !a.has(func(p Party) bool { return b.has(p.mayMeet) }):
 		return fmt.Errorf("%s and %s have no network in common. If one uses a published port of the other, name the node's address and that port as the second end", a.Pattern, b.Pattern)
 	}

@@ -115,9 +115,9 @@ func checkEffects(f types.FaultRequest) error {
 	case f.Rate != 0 && f.Rate < MinRate:
 		return fmt.Errorf("invalid rate %dbit: want 1kbit or more", f.Rate)
 	case f.Cut && impairs:
-		return errors.New("a cut leaves no packets for delay, jitter, loss or rate: ask for one or the other")
+		return errors.New("a cut cannot be combined with delay, jitter, loss or rate")
 	case f.Reset && (f.Cut || impairs):
-		return errors.New("a reset leaves no packets for a cut, delay, jitter, loss or rate: ask for one or the other")
+		return errors.New("a reset cannot be combined with a cut, delay, jitter, loss or rate")
 	case f.Reset && f.OneWay:
 		return errors.New("a reset ends both directions of a connection: limit it by the server's port, such as db:5432, instead of one way")
 	case !f.Cut && !f.Reset && !impairs:

@@ -60,8 +60,8 @@ func TestBadConfig(t *testing.T) {
 // A join fails well before its timeout if the other end does not have the invitation's key.
 func TestWrongManager(t *testing.T) {
 	for text, forge := range map[string]func(*wire.Token){
-		"does not know the invitation":         func(token *wire.Token) { token.ID[0]++ },
-		"no manager of the invitation's swarm": func(token *wire.Token) { token.Pin[0]++ },
+		"does not know the invitation":            func(token *wire.Token) { token.ID[0]++ },
+		"not a manager of the invitation's swarm": func(token *wire.Token) { token.Pin[0]++ },
 	} {
 		t.Run(text, func(t *testing.T) {
 			m := guesttest.Start(t)

@@ -70,7 +70,7 @@ func (s *Store) complete(rec *record) (warnings []string, err error) {
 			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q: a container can set only %s: leave it out", name, model.OwnSysctls))
 		}
 		if model.IsIPCSysctl(name) && hc.IpcMode.IsHost() {
-			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q is the machine's with --ipc host: leave one of them out", name))
+			return nil, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf("sysctl %q cannot be combined with --ipc host, because it would change the machine", name))
 		}
 	}
 	return slices.Concat(warnings, ineffective(hc), warnLowPorts(hc, s.cfg.Runner.LowestPort())), nil

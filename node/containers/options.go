@@ -95,7 +95,7 @@ func checkEgress(rec *record) error {
 	mode := rec.HostConfig.NetworkMode
 	sharesNetwork := mode.IsHost() || mode.IsContainer()
 	if sharesNetwork && policy.EgressOf(rec.Config.Labels).Limited {
-		return invalidOption("label %s cannot hold with --network %s, because the container has no network of its own: remove one of them", policy.LabelEgress, mode)
+		return invalidOption("label %s cannot be combined with --network %s, because the container has no network of its own: remove one of them", policy.LabelEgress, mode)
 	}
 	return nil
 }

@@ -193,9 +193,9 @@ func testBuildFailures(t *testing.T, n *node) {
 		"FROM BASE\nUSER carol\nRUN true":                     "unable to find user carol",
 		"FROM BASE\nRUN --mount=type=secret,id=x,required ls": "secret x: not found",
 		"FROM BASE\nRUN --network=host true":                  "add --allow network.host",
-		"FROM BASE\nRUN --mount=type=ssh,required true":       "Dockerfile:2: ovnd has no RUN --mount=type=ssh",
-		"FROM BASE\nRUN --security=insecure true":             "ovnd has no RUN --security=insecure",
-		"FROM BASE\nADD https://git.example/a.git /":          "ovnd builds from no git source",
+		"FROM BASE\nRUN --mount=type=ssh,required true":       "Dockerfile:2: RUN --mount=type=ssh is not supported",
+		"FROM BASE\nRUN --security=insecure true":             "RUN --security=insecure is not supported",
+		"FROM BASE\nADD https://git.example/a.git /":          "Git sources are not supported",
 		"FROM --platform=linux/s390x foreign\nRUN true":       "ovnd cannot RUN programs for linux/s390x",
 		"# syntax=example/frontend\nFROM BASE":                `only the Dockerfile frontend, not "example/frontend"`,
 	} {

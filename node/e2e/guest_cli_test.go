@@ -67,7 +67,7 @@ func upgradeGuests(m *node, host *lab.Host) {
 		m.t.Errorf("guest %s in process %d is now %s in %d", before.NodeID, before.PID, after.NodeID, after.PID)
 	}
 	g.mustPrint("service: kept", "run", "--", "curl", "-fsS", "http://kept/")
-	job.mustRefuse("an ephemeral guest cannot come back", "upgrade")
+	job.mustRefuse("an ephemeral guest cannot be upgraded", "upgrade")
 	job.mustPrint("service: kept", "run", "--", "curl", "-fsS", "http://kept/")
 }
 

@@ -103,7 +103,7 @@ func testBake(t *testing.T, n *node) {
 	n.wantResult(n.run("image", "inspect", "-f", "{{.Config.Labels.who}}", "web", "child:1", "one", "two"), 0, `^compose(\na"b){3}$`)
 	n.wantResult(docker.run("buildx", "bake", "--print", "child"), 0, `"child:1"`)
 	for args, want := range map[string]string{
-		"-f a.hcl": "no HCL", "-f loop.json": "inherits from itself", "-f call.json": "no expressions", "many": `does not know \{"matrix"`,
+		"-f a.hcl": "HCL is not supported", "-f loop.json": "inherits from itself", "-f call.json": "expressions are not supported", "many": `does not know \{"matrix"`,
 		"typo": `no target or group "typo"`, "--set typo.tags=a": "no target matches", "--push unnamed": "needs a tag",
 		"child --set *.network=host": "--allow network.host",
 	} {

@@ -138,7 +138,7 @@ func (im *Images) Fetch(ctx context.Context, task *cluster.Task) (*image.Image, 
 	img, err = im.PullPinned(ctx, task.Image, im.peers(), image.PullOptions{Auth: auth, Summary: report})
 	if err != nil {
 		name, _, _ := strings.Cut(task.Image, "@")
-		return nil, fmt.Errorf("No such image: %s: %w. To bring it: \"ovnd image pull %s\" or \"ovnd image load\" on any node", name, err, name) //nolint:staticcheck // Docker's words
+		return nil, fmt.Errorf("No such image: %s: %w. To get it, run \"ovnd image pull %s\" or \"ovnd image load\" on any node", name, err, name) //nolint:staticcheck // Docker's words
 	}
 	return img, nil
 }

@@ -16,7 +16,7 @@ import (
 const announceTimeout = 5 * time.Second
 
 // errNoLease reports a sandbox whose address the guest does not hold.
-var errNoLease = errors.New("its address has ended: a guest's addresses end when it stops or loses access")
+var errNoLease = errors.New("its address was released: a guest releases its addresses when it stops or loses access")
 
 // follow copies the manager's directory to the node's until ctx ends.
 func (g *guestLeases) follow(ctx context.Context) error {

@@ -361,9 +361,9 @@ func (e *nodeEndpoints) onlyNetwork(ctx context.Context) (string, error) {
 	switch len(names) {
 	case 0:
 		if !swarm.IsManager() {
-			return "", cerrdefs.ErrInvalidArgument.WithMessage("which network? A worker knows only the networks that it has joined: name one with --network")
+			return "", cerrdefs.ErrInvalidArgument.WithMessage("--network is required, because a worker knows only the networks that it has joined")
 		}
-		return "", cerrdefs.ErrInvalidArgument.WithMessage("there is no attachable network: name another with --network, or create one with \"ovnd network create --attachable NAME\"")
+		return "", cerrdefs.ErrInvalidArgument.WithMessage("no attachable network exists: create one with \"ovnd network create --attachable NAME\", or choose a network with --network")
 	case 1:
 		return names[0], nil
 	}

@@ -55,7 +55,7 @@ func egressOfCommand(req *types.AttachRequest) (policy.Egress, error) {
 	}
 	egress, err := policy.ParseEgress(*req.Egress)
 	if err == nil && req.Elsewhere {
-		err = errors.New("a list of allowed hosts cannot hold for a container of another engine, which has its own way out")
+		err = errors.New("an allowlist cannot be enforced for a container of another engine, which has its own default route")
 	}
 	if err != nil {
 		return egress, cerrdefs.ErrInvalidArgument.WithMessage(err.Error())

@@ -65,7 +65,7 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 	x.job = job
 	close(x.begun)
 	if len(req.GetCache().GetExports()) > 0 {
-		job.Warn("--cache-to has no effect: ovnd exports no caches")
+		job.Warn("--cache-to has no effect: cache export is not supported")
 	}
 	var res *gateway.Result
 	if req.Frontend == "" && len(req.Definition.GetDef()) == 0 {
@@ -82,7 +82,7 @@ func (c controlService) Solve(ctx context.Context, req *control.SolveRequest) (*
 
 func checkRequest(req *control.SolveRequest) error {
 	if len(req.GetSourcePolicy().GetRules()) > 0 || req.SourcePolicySession != "" {
-		return cerrdefs.ErrNotImplemented.WithMessage("ovnd has no source policies: limit a build's hosts by --build-arg OVND_EGRESS=LIST")
+		return cerrdefs.ErrNotImplemented.WithMessage("source policies are not supported: limit a build's hosts by --build-arg OVND_EGRESS=LIST")
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func (c *child) files(f *Files, output io.Writer) error {
 				err = e.copy(a.Copy, roots[from], source.Dir != "")
 			}
 		default:
-			err = fmt.Errorf("ovnd does not have the file action %T", a)
+			err = fmt.Errorf("unsupported file action %T", a)
 		}
 		if err != nil {
 			return err

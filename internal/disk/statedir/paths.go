@@ -31,7 +31,7 @@ func Resolve(stateDir string) (Paths, error) {
 		runtimeDir = defaultRuntimeDir(stateDir)
 	}
 	if stateDir == "" {
-		return Paths{}, errors.New("neither HOME nor LocalAppData says where this user's files are: choose a directory with --state-dir")
+		return Paths{}, errors.New("neither HOME nor LocalAppData is set: choose a directory with --state-dir")
 	}
 	stateDir, err := filepath.Abs(stateDir)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 )
 
 func listenPath(listen string) (net.Listener, error) {
-	return nil, invalid("%s: ovnd opens no unix sockets on Windows: choose a port", listen)
+	return nil, invalid("%s: unix sockets are not supported on Windows: choose a port", listen)
 }
 
 // wouldHide reports whether a socket on at would take the clients of a socket on all addresses. It reads

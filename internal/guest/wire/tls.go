@@ -27,7 +27,7 @@ const (
 // Errors of a handshake.
 var (
 	// ErrWrongManager means that the other end does not have the invitation's key.
-	ErrWrongManager = errors.New("it is no manager of the invitation's swarm, runs a version of ovnd without guests, or a proxy inspects TLS")
+	ErrWrongManager = errors.New("it is not a manager of the invitation's swarm, runs a version of ovnd without guests, or a proxy inspects TLS")
 	// ErrUnknownInvitation means that the server name has no invitation of this swarm.
 	ErrUnknownInvitation = errors.New("no such invitation")
 )

@@ -53,7 +53,7 @@ func ParseHosts(text string) (*Hosts, error) {
 	case len(entries) > maxHosts:
 		return h, fmt.Errorf("%d entries: a list can have %d; use *.NAME and ranges of addresses", len(entries), maxHosts)
 	case len(entries) == 1 && strings.EqualFold(entries[0], Audit):
-		return h, fmt.Errorf("%q is no host: to try a service's list, add the label %s=true", entries[0], LabelAudit)
+		return h, fmt.Errorf("%q is not a host: to audit a service's allowlist, add the label %s=true", entries[0], LabelAudit)
 	}
 	var errs []error
 	for _, entry := range entries {

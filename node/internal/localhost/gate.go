@@ -86,7 +86,7 @@ func (ps *Ports) HoldHandshakes(hold bool) (err error) {
 		return nil
 	}
 	if ps.gate, err = openGate(ps.namespace); err != nil {
-		return fmt.Errorf("connections to the ports at localhost would miss it: %w", err)
+		return fmt.Errorf("it cannot be applied to the ports at localhost: %w", err)
 	}
 	go ps.readSYNs(ps.gate)
 	for p := range ps.open {

@@ -15,7 +15,7 @@ import (
 const resolvPath = "/etc/resolv.conf"
 
 // ErrOthersNames is returned by OwnNames if other programs of the machine use the file.
-var ErrOthersNames = errors.New(resolvPath + " is no mount of its own, as containers have it: it is the machine's, and stays as it is")
+var ErrOthersNames = errors.New(resolvPath + " is shared with the host, so ovnd does not change it")
 
 // OwnNames opens a resolver's sockets in this process's network namespace, and replaces
 // /etc/resolv.conf by conf, the file for a sandbox, with the address of these sockets. See

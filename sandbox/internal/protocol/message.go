@@ -85,9 +85,11 @@ func ParseAttach(b []byte, n int) (AttachMessage, error) {
 	if err := validateInterfaces(m.Interfaces); err != nil {
 		return AttachMessage{}, err
 	}
-	lacksResolver := len(m.Inside) > 0 && !m.Resolver
-	if len(m.Inside) > MaxServers || lacksResolver || !allValid(m.Inside) {
-		return AttachMessage{}, fmt.Errorf("name servers %v are not up to %d addresses, or come without a resolver", m.Inside, MaxServers)
+	if len(m.Inside) > 0 && !m.Resolver {
+		return AttachMessage{}, errors.New("the message has name servers, but the resolver is missing")
+	}
+	if len(m.Inside) > MaxServers || !allValid(m.Inside) {
+		return AttachMessage{}, fmt.Errorf("name servers %v: expected at most %d valid addresses", m.Inside, MaxServers)
 	}
 	if want := m.descriptors(); want != n {
 		return AttachMessage{}, fmt.Errorf("%d descriptors announced, %d descriptors sent", want, n)
@@ -149,7 +151,7 @@ func ParseShimMessage(b []byte, n int) (m ShimMessage, err error) {
 		return ShimMessage{}, fmt.Errorf("message of an init has unknown kind %q", m.Kind)
 	}
 	if exec != (m.Exec != 0) || exit != (m.Exit != nil) || n != files {
-		return ShimMessage{}, fmt.Errorf("message %q of an init lacks a part, or has one too many", m.Kind)
+		return ShimMessage{}, fmt.Errorf("malformed message %q of an init: Exec is %d, Exit is %v, and it has %d of %d descriptors", m.Kind, m.Exec, m.Exit, n, files)
 	}
 	return m, nil
 }
@@ -228,7 +230,8 @@ func parseNodeMessage(b []byte, n int) (m NodeMessage, err error) {
 		return NodeMessage{}, fmt.Errorf("message of the node has unknown kind %q", m.Kind)
 	}
 	if !valid || n != files {
-		return NodeMessage{}, fmt.Errorf("message %q of the node lacks a part, or has one too many", m.Kind)
+		return NodeMessage{}, fmt.Errorf("malformed message %q of the node: Signal is %d, Grace is %v, Exec is %d, and it has %d of %d descriptors",
+			m.Kind, m.Signal, m.Grace, m.Exec, n, files)
 	}
 	return m, nil
 }

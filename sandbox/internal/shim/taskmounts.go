@@ -112,7 +112,7 @@ func emptyFile(path string) error {
 // putFile creates the file at its target, through the temporary file tmp.
 func putFile(f *protocol.File, ts *targets, tmp string) error {
 	if below(f.Target, staging) {
-		return fmt.Errorf("its target is in %s, which is the user's: choose another", staging)
+		return fmt.Errorf("its target is in %s, which is shared with the host: choose another target", staging)
 	}
 	if err := os.WriteFile(tmp, f.Data, f.Mode.Perm()); err != nil {
 		return err

@@ -140,7 +140,7 @@ func (f *attachFlags) namespace(command []string) (into *sandbox.Namespace, err 
 	case f.pid == 0 && f.netns == "":
 		return nil, nil
 	case len(command) > 0:
-		return nil, errors.New("a command runs beside the container's own only without --pid and --netns: use the engine's exec")
+		return nil, errors.New("COMMAND cannot be combined with --pid or --netns: use the engine's exec")
 	case f.pid != 0:
 		if into, err = sandbox.ProcessNamespace(f.pid); err != nil {
 			return nil, fmt.Errorf("--pid: %w", err)

@@ -113,7 +113,7 @@ func parseExposedPort(text, local string) (name string, p types.ExposedPort, err
 	name, port, err := net.SplitHostPort(rest)
 	name = strings.TrimSuffix(name, ".") // "name." and "name" are the same
 	if err != nil || name == "" {
-		return "", p, fmt.Errorf("%q: want NAME:PORT, with /udp behind it for UDP", text)
+		return "", p, fmt.Errorf("%q: want NAME:PORT, followed by /udp for UDP", text)
 	}
 	if protocol != "" && protocol != "tcp" && protocol != "udp" {
 		return "", p, fmt.Errorf("%q: protocol %q cannot be exposed: tcp and udp can", text, protocol)
@@ -127,7 +127,7 @@ func parseExposedPort(text, local string) (name string, p types.ExposedPort, err
 		addr, p.Localhost = "127.0.0.1:"+port, true
 	}
 	if p.Target, err = netip.ParseAddrPort(addr); err != nil || p.Target.Port() == 0 {
-		return "", p, fmt.Errorf("%q: want where the program listens, as PORT or ADDR:PORT", local)
+		return "", p, fmt.Errorf("%q: expected the local program's PORT or ADDR:PORT", local)
 	}
 	return name, p, nil
 }

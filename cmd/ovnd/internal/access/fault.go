@@ -32,16 +32,16 @@ func NewFaultCommand(c *cli.CLI) *cobra.Command {
 	f := faultFlags{period: math.MaxInt64}
 	cmd := &cobra.Command{
 		Use:   "fault [OPTIONS] FROM[:PORT] TO[:PORT] [-- COMMAND [ARG...]]",
-		Short: "Cut, reset, delay or thin out the network between two services",
-		Long: `Break the line between FROM and TO: services, tasks (db.1), commands or containers.
+		Short: "Inject partitions, resets, latency or packet loss between services",
+		Long: `Inject a fault between FROM and TO: services, tasks (db.1), commands or containers.
 TO may also be a host outside, by its name, address or subnet. Commas make a group,
 and "*" stands for any text. A port limits the fault to the flows of that port. Each
 direction gets the fault, so --delay 50ms makes a round trip 100 ms longer.
 
 One line is printed when the fault is in force on all nodes. It lasts until the
-command ends, --for has passed, or you interrupt it. Then the standard error
-gets the number of packets that it has met. The exit status is the command's, or
-125 if the fault is refused or does not hold all the time. Run it on a manager.`,
+command ends, --for has passed, or you interrupt it. Then the number of affected
+packets goes to the standard error. The exit status is the command's, or
+125 if the fault is refused or interrupted. Run it on a manager.`,
 		Example: `  ovnd fault api db:5432 --delay 100ms --loss 2% -- go test ./...
   ovnd fault n1,n2 n3,n4,n5 --cut --for 30s
   ovnd fault api db:5432 --reset --for 1s
@@ -87,7 +87,7 @@ func faultArgs(cmd *cobra.Command, args []string) error {
 	if len(ends) == 2 {
 		return nil
 	}
-	return cli.Exit(cli.ExitOwnFailure, fmt.Sprintf(`ovnd fault: want two ends, not %q. Quote a name with *, write a group without spaces, and put "--" before a command`, ends))
+	return cli.Exit(cli.ExitOwnFailure, fmt.Sprintf(`ovnd fault: expected FROM and TO, not %q. Quote a name with *, write a group without spaces, and put "--" before a command`, ends))
 }
 
 // run returns the exit status. An error has not been printed yet.
@@ -137,7 +137,7 @@ func (f *faultFlags) open(ctx context.Context, api *ovnd.Client) (*ovnd.Fault, e
 	}
 	made, err := api.OpenFault(ctx, f.FaultRequest)
 	if errors.Is(err, ovnd.ErrUnknownCall) {
-		return nil, errors.New(`only a manager with this version of ovnd can make a fault: run the command there, or "ovnd upgrade"`)
+		return nil, errors.New(`only a manager with this version of ovnd can inject a fault: run the command there, or "ovnd upgrade"`)
 	}
 	return made, err
 }
@@ -152,7 +152,7 @@ func keepFault(ctx context.Context, c *cli.CLI, f *ovnd.Fault) error {
 	}
 	report, err := f.End()
 	if err != nil {
-		return fmt.Errorf("the fault has not held until its end: %s", cli.WithoutDaemon(err))
+		return fmt.Errorf("fault injection was interrupted: %s", cli.WithoutDaemon(err))
 	}
 	for _, line := range describeReport(f.FaultRequest, report) {
 		say(line)

@@ -162,7 +162,7 @@ func declaredPorts(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.
 	i := slices.IndexFunc(services, func(s types.ReachableService) bool { return hasName(s, name) })
 	switch {
 	case i < 0:
-		return nil, fmt.Errorf("%s is no service of the networks: for another name, give %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
+		return nil, fmt.Errorf("%s is not a service on the networks: for another name, give %[1]s:PORT%s", name, cli.Suggest(name, "", cli.ServiceNames(services)))
 	case len(services[i].Ports) == 0:
 		return nil, fmt.Errorf("service %s declares no ports: give %[1]s:PORT", name)
 	}

@@ -54,7 +54,7 @@ its proxies may be out of reach: -e HTTP_PROXY passes one on.
 
 A guest uses all its networks unless --network is given. On macOS, on Windows
 and on a guest without TUN devices the command is an ordinary process that gets
-the variables of a proxy, as from "ovnd env". That one reaches the internet via
+the variables of a proxy, as from "ovnd env". That proxy reaches the internet via
 the shell's own proxy, if there is one.
 
 With --replace the service's name, VIP and published ports lead to the command
@@ -188,14 +188,14 @@ func parseReplace(text string) (req types.ReplaceRequest, err error) {
 		protocol = cmp.Or(protocol, "tcp")
 		knownProtocol := protocol == "tcp" || protocol == "udp"
 		if _, err := cli.ParsePort(number); err != nil || !knownProtocol {
-			return req, fmt.Errorf("--replace %s: want SERVICE, or SERVICE:PORT with /udp behind it for UDP", text)
+			return req, fmt.Errorf("--replace %s: want SERVICE, or SERVICE:PORT followed by /udp for UDP", text)
 		}
 		req.Ports = strings.TrimPrefix(req.Ports+","+number+"/"+protocol, ",")
 	}
 	return req, nil
 }
 
-var errNoNetwork = errors.New("a command needs a network: give --network NAME (\"ovnd network ls\" lists them)")
+var errNoNetwork = errors.New("run requires --network NAME (\"ovnd network ls\" lists them)")
 
 func (f *runFlags) request() (types.AttachRequest, error) {
 	req := types.AttachRequest{Name: f.name, Hostname: f.hostname, Egress: f.egress.text}

@@ -54,7 +54,7 @@ func Upgrade(ctx context.Context, paths statedir.Paths, prepare func(types.Statu
 	}
 	startedByUp := statedir.SameFile(paths.LogFile, n.file("fd/2"))
 	if !startedByUp && n.variable("NOTIFY_SOCKET") == "" {
-		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, and have what started the node kill it (SIGKILL) and start it again within 10 seconds", n.pid, programOf(n.pid))
+		return before, fmt.Errorf("process %d is a node in the foreground: replace the program %s, kill the node with SIGKILL, and start it again within 10 seconds", n.pid, programOf(n.pid))
 	}
 	if before.IPv6 != nil && n.setsIPv6() { // it may have been switched since
 		n.args = append(n.args, IPv6Flag(*before.IPv6))

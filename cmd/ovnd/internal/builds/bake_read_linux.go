@@ -96,7 +96,7 @@ func (in *bakeInput) add(path string, stdin io.Reader) error {
 	}
 	switch err := json.Unmarshal(text, &file); {
 	case filepath.Ext(path) == ".hcl":
-		return errors.New("ovnd reads no HCL: " + convertBakeFile)
+		return errors.New("HCL is not supported: " + convertBakeFile)
 	case err != nil && filepath.Ext(path) == ".json":
 		return err
 	case err == nil && file.Services == nil:
@@ -126,7 +126,7 @@ func (in *bakeInput) expand(text []byte) (expanded []byte, err error) {
 			value = textOf(variable.Default)
 		}
 		if !isDeclared || strings.Contains(value, "${") {
-			err = fmt.Errorf("%s is no declared variable with a plain value, and ovnd evaluates no expressions: %s", reference, convertBakeFile)
+			err = fmt.Errorf("%s is not a declared variable with a plain value, and expressions are not supported: %s", reference, convertBakeFile)
 		}
 		quoted, _ := json.Marshal(value) // it is a string
 		return quoted[1 : len(quoted)-1]

@@ -33,9 +33,9 @@ func (t *bakeTarget) check() error {
 	isEnabled := func(attest string) bool { return !strings.Contains(attest, "disabled=true") }
 	switch {
 	case t.Call != "" && t.Call != "build":
-		return errors.New("ovnd has no build --check: a build prints the same warnings")
+		return errors.New("build --check is not supported: a build prints the same warnings")
 	case len(t.SSH) > 0:
-		return errors.New("ssh: ovnd's builds reach no SSH agent: pass a key by secrets")
+		return errors.New("ssh: SSH agent forwarding is not supported: pass a key by secrets")
 	case len(t.Platforms) > 1:
 		return errors.New("platforms: ovnd builds for one platform: name it with the key platform of the service, or with bake's --set *.platform=PLATFORM")
 	case slices.ContainsFunc(t.Attest, isEnabled):

@@ -83,7 +83,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Me
 	return built, out.deliver(ctx, api, caller, built, progress)
 }
 
-const noCacheExport = "has no effect: ovnd exports no caches"
+const noCacheExport = "has no effect: cache export is not supported"
 
 func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error) {
 	if _, err := api.Ping(ctx, client.PingOptions{}); err != nil { // its error says why no node answers
@@ -91,7 +91,7 @@ func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error
 	}
 	probe, err := api.DialHijack(ctx, "/grpc", "h2c", nil)
 	if err != nil {
-		return nil, fmt.Errorf(`this node builds no images (%w): if it is older than 0.7, run "ovnd upgrade"`, err)
+		return nil, fmt.Errorf(`this node cannot build images (%w): if it is older than 0.7, run "ovnd upgrade"`, err)
 	}
 	probe.Close()
 	logrus.SetOutput(io.Discard) // BuildKit's client logs what it also returns
@@ -187,8 +187,5 @@ func explain(ctx context.Context, w io.Writer, err error) error {
 	}
 	text := strings.TrimPrefix(err.Error(), "failed to solve: ")
 	text = strings.TrimPrefix(text, grpcerrors.Code(err).String()+": ")
-	if _, description, ok := strings.Cut(text, " desc = "); ok && strings.HasPrefix(text, "rpc error") {
-		text = description
-	}
 	return cli.Exit(cli.ExitFailed, "failed to build: "+text)
 }

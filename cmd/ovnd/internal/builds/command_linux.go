@@ -43,7 +43,7 @@ func NewBuildCommand(c *cli.CLI) *cobra.Command {
 				return err
 			}
 			if slices.ContainsFunc(o.Allow, func(e string) bool { return e != build.HostEntitlement }) {
-				return errors.New("ovnd build has no --allow but network.host: it runs no insecure steps, and gives them no devices")
+				return errors.New("--allow supports only network.host: insecure steps and devices are not supported")
 			}
 			o.Context = args[0]
 			if load, _ := cmd.Flags().GetBool("load"); load {
@@ -120,9 +120,9 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 // refusedFlags are those of docker build that ovnd lacks, with what works instead.
 var refusedFlags = map[string]string{
 	"squash":     "copy the files into a stage FROM scratch",
-	"provenance": "ovnd makes no attestations, so leave it out",
-	"sbom":       "ovnd makes no attestations, so leave it out",
-	"attest":     "ovnd makes no attestations, so leave it out",
+	"provenance": "attestations are not supported, so leave it out",
+	"sbom":       "attestations are not supported, so leave it out",
+	"attest":     "attestations are not supported, so leave it out",
 	"ssh":        "pass a key by --secret",
 }
 
@@ -141,7 +141,7 @@ func refuseFlags(f *pflag.FlagSet) (err error) {
 	f.Visit(func(flag *pflag.Flag) {
 		value := flag.Value.String()
 		if instead, ok := refusedFlags[flag.Name]; ok && value != "false" {
-			err = errors.Join(err, fmt.Errorf("ovnd build has no --%s: %s", flag.Name, instead))
+			err = errors.Join(err, fmt.Errorf("ovnd build does not support --%s: %s", flag.Name, instead))
 		}
 	})
 	return err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -97,8 +98,11 @@ func isArchive(in *bufio.Reader) bool {
 
 func (r *request) addDir(name, dir string) error {
 	files, err := fsutil.NewFS(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("build context %s does not exist", dir)
+	}
 	if err != nil {
-		return fmt.Errorf("build context %s: it is not a directory", dir)
+		return fmt.Errorf("build context %s is not a readable directory", dir)
 	}
 	r.LocalMounts[name] = files
 	return nil

@@ -91,7 +91,7 @@ func (out *outputs) addImage(f map[string]string, tags []string) error {
 	for _, key := range slices.Sorted(maps.Keys(f)) {
 		isDefault := f[key] == "true" && slices.Contains([]string{"tar", "oci-mediatypes"}, key)
 		if !isDefault && !slices.Contains([]string{"type", "dest", "name", "push"}, key) {
-			return fmt.Errorf("ovnd has only dest, name and push for an image: leave %s out", key)
+			return fmt.Errorf("an image output supports only dest, name and push: leave %s out", key)
 		}
 	}
 	out.toImage = true

@@ -38,11 +38,14 @@ func (e *ExitError) Error() string { return e.Text }
 
 // WithoutDaemon returns the text of a node's error without Docker's introduction.
 func WithoutDaemon(err error) string {
-	return strings.TrimPrefix(err.Error(), "Error response from daemon: ")
+	return strings.TrimPrefix(WithoutGRPC(err.Error()), "Error response from daemon: ")
 }
 
 // grpcPrefix is what gRPC puts in front of SwarmKit's error messages.
 var grpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// WithoutGRPC removes gRPC's codes from a message.
+func WithoutGRPC(text string) string { return grpcPrefix.ReplaceAllString(text, "") }
 
 // Explain returns the text that the user sees for err.
 func (c *CLI) Explain(err error) string {
@@ -52,7 +55,7 @@ func (c *CLI) Explain(err error) string {
 	// `service scale` passes on only the text of an error.
 	const noNode = "failed to connect to the docker API at "
 	if !client.IsErrConnectionFailed(err) && !errors.Is(err, ovnd.ErrNoNode) && !strings.Contains(err.Error(), noNode) {
-		text := grpcPrefix.ReplaceAllString(err.Error(), "")
+		text := WithoutGRPC(err.Error())
 		if !c.AsDocker {
 			text = InOwnName(text)
 		}

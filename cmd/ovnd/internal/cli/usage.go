@@ -27,12 +27,12 @@ Aliases:
 Examples:
 {{.Example}}
 {{- end}}
-{{- if .HasAvailableSubCommands}}
+{{- range sections .}}
 
-Commands:
-{{- range .Commands}}{{if .IsAvailableCommand}}
+{{.Title}}:
+{{- range .Commands}}
   {{rpad .Name .NamePadding}} {{.Short}}
-{{- end}}{{end}}
+{{- end}}
 {{- end}}
 {{- with flagUsages .}}
 
@@ -51,7 +51,25 @@ const (
 	UsualHelp     = 80 // without a terminal
 )
 
+// A section is a titled list of subcommands in a help text.
+type section struct {
+	Title    string
+	Commands []*cobra.Command
+}
+
+// sections returns the visible subcommands by their groups, followed by those without a group.
+func sections(cmd *cobra.Command) (list []section) {
+	for _, group := range append(slices.Clip(cmd.Groups()), &cobra.Group{Title: "Commands"}) {
+		members := slices.DeleteFunc(slices.Clone(cmd.Commands()), func(sub *cobra.Command) bool { return sub.GroupID != group.ID || !sub.IsAvailableCommand() })
+		if len(members) > 0 {
+			list = append(list, section{group.Title, members})
+		}
+	}
+	return list
+}
+
 func init() {
+	cobra.AddTemplateFunc("sections", sections)
 	cobra.AddTemplateFunc("flagUsages", func(cmd *cobra.Command) string {
 		return strings.TrimRight(cmd.LocalFlags().FlagUsagesWrapped(TerminalWidth()-1), "\n")
 	})

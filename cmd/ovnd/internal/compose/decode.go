@@ -43,7 +43,7 @@ type decoder struct {
 func (p *Project) decode(s source, in scope) (*document, error) {
 	d := decoder{&document{scope: in, file: s.file, replaced: make(map[tree.Path]bool)}, p}
 	if s.root.Kind != yaml.MappingNode {
-		return nil, d.at(s.root, errors.New(`the top level is no mapping: want "services:"`))
+		return nil, d.at(s.root, errors.New(`the top level is not a mapping: want "services:"`))
 	}
 	var err error
 	if d.content, err = d.mapping(s.root, "", 0); err != nil {

@@ -19,7 +19,7 @@ func flattenRules(m mapping) error {
 		delete(m, group)
 		for _, port := range sortedKeys(rules) {
 			if _, exists := m[policy.LabelPrefix+port]; exists {
-				return fmt.Errorf("label %s stands twice: give it once", policy.LabelPrefix+port)
+				return fmt.Errorf("label %s appears twice: remove one", policy.LabelPrefix+port)
 			}
 			m[policy.LabelPrefix+port] = rules[port]
 		}

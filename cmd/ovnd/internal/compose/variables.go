@@ -83,7 +83,7 @@ func (p *Project) substitute(place, text string, variables types.Mapping) (strin
 		result, err = p.compareWithDocker(place, text, counted, result, err)
 	}
 	if _, isInvalid := errors.AsType[*template.InvalidTemplateError](err); isInvalid {
-		err = errors.New(`a "${" begins no valid variable: write ${NAME} or ${NAME:-DEFAULT}, or "$$" for a dollar sign`)
+		err = errors.New(`a "${" does not begin a valid variable: write ${NAME} or ${NAME:-DEFAULT}, or "$$" for a dollar sign`)
 	}
 	for _, name := range sortedKeys(counted.unset) {
 		if _, isUnread := p.unreadVariables[name]; isUnread {

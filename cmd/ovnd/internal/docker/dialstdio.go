@@ -15,7 +15,7 @@ import (
 
 // newSystemCommand returns the group with the remote end of ssh:// hosts, ovnd's and Docker's.
 func newSystemCommand(c *cli.CLI) *cobra.Command {
-	return cli.NewGroup("system", "Show disk usage, and serve the API to ssh:// clients", &cobra.Command{
+	return cli.NewGroup("system", "Show disk usage, and remove unused data", &cobra.Command{
 		Use:   "dial-stdio",
 		Short: "Connect standard input and output to the node's API",
 		Long: `Connect standard input and output to the node's API. "ovnd -H ssh://user@server" runs

@@ -27,7 +27,7 @@ func (d *dockerCLI) adoptTop(cmd *cobra.Command) {
 	f := &topFlags{}
 	cmd.Use = "top [OPTIONS] [CONTAINER [ps OPTIONS]]"
 	cmd.Short = "Show live traffic, or the processes of a task"
-	cmd.Long = `Show what passes the node, live: nodes, networks, services, tasks, and drops by
+	cmd.Long = `Show the node's live traffic: nodes, networks, services, tasks, and drops by
 reason. OPEN are open connections, RTT is the round trip. Without a terminal it
 prints lines. A manager shows the whole swarm, and marks the nodes that do not answer.
 With a CONTAINER, show the processes in it.`

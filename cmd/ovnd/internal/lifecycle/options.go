@@ -73,7 +73,7 @@ func (u *upCall) readOptions() (optionSources, error) {
 				if want := plainValue(f); want != "" {
 					return fmt.Errorf("%s: %q: %s", source, v, want)
 				}
-				return fmt.Errorf("%s: %q is no value for it: %w", source, v, errors.Unwrap(err))
+				return fmt.Errorf("%s: %q is not a valid value: %w", source, v, errors.Unwrap(err))
 			}
 		}
 		f.Changed, sources[f.Name] = true, source // also for an empty list

@@ -71,14 +71,14 @@ swarm, or joins the one of the manager at HOST:PORT with a join token.
 
 With an invitation (see "ovnd invite create") the machine becomes a guest: it uses
 the invitation's networks and runs no tasks. HOST:PORT overrides the addresses in
-the invitation. Later "ovnd up" alone returns, and a new invitation replaces the old.
+the invitation. Later a plain "ovnd up" reconnects, and a new invitation replaces the old.
 
 Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from a
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
 --no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers and
---insecure-registry; an empty value forgets. A running node takes --ipv6 and
+--insecure-registry; an empty value clears one. A running node applies --ipv6 and
 --no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
@@ -496,6 +496,6 @@ func checkSameSwarm(c *cli.CLI, paths node.Paths, cfg *node.Config, f *cli.Token
 	case s.NodeID != "":
 		leave = "    " + program + " swarm leave\n"
 	}
-	return fmt.Errorf("ovnd has not joined the swarm of %s. To make it:\n\n%s    %s swarm join%s %s",
+	return fmt.Errorf("ovnd has not joined the swarm of %s. To join it:\n\n%s    %s swarm join%s %s",
 		cfg.JoinAddr, leave, program, token, cfg.JoinAddr)
 }

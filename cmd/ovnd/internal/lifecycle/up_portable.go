@@ -26,7 +26,7 @@ func NewGuestUpCommand(c *cli.CLI) *cobra.Command {
 		SuggestFor: []string{"start", "init", "join"},
 		Long: `Start a guest in the background and return when it is ready. The first start needs an
 invitation, which "ovnd invite create" prints on a manager. HOST:PORT overrides the
-addresses in it. Later "ovnd up" alone returns, and a new invitation replaces the old.
+addresses in it. Later a plain "ovnd up" reconnects, and a new invitation replaces the old.
 
 Each option can also come from the environment, as OVND_PROXY, or from a file: see
 "ovnd config init". The guest remembers --hostname, --dns and --proxy; an empty value

@@ -26,7 +26,7 @@ func NewUpgradeCommand(c *cli.CLI) *cobra.Command {
 of "ovnd run" go on. Their connections to each other and to services pause for
 about a second. Connections to the outside, and those through proxies and published
 ports, end. New clients of published ports wait. If this version does not start,
-the previous one does again.
+the previous version is started again.
 
 Upgrade one node after the other, managers last. A leader first hands the leadership
 over to another manager. On a guest, commands and connections end, and containers
@@ -56,7 +56,7 @@ you give --ipv6, here or to "ovnd up".`,
 // upgrade replaces the node. switchesIPv6 is set if the user has chosen a setting for IPv6.
 func upgrade(ctx context.Context, c *cli.CLI, paths statedir.Paths, switchesIPv6 bool) error {
 	if s, err := background.Status(ctx, paths); err == nil && s.Guest != nil && !hasGuest(paths) {
-		return fmt.Errorf("an ephemeral guest cannot come back as itself: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
+		return fmt.Errorf("an ephemeral guest cannot be upgraded, because it keeps no identity: run \"%[1]s down\", and \"%[1]s up --join TOKEN\" with this version", c.Program())
 	}
 	before, err := background.Upgrade(ctx, paths, func(s types.Status) {
 		if s.Role == "manager" && len(s.Managers) > 1 {

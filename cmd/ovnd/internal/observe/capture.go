@@ -33,7 +33,7 @@ FILTER is in tcpdump's syntax: ip, ip6, tcp, udp, sctp, icmp, icmp6, proto, host
 net, port, portrange with src or dst, less, greater, tcp[tcpflags] & tcp-syn != 0,
 and, or, not, parentheses.
 
-Encrypted networks are captured in clear text, before packets are sealed. Packets
+Encrypted networks are captured in clear text, before encryption. Packets
 appear as their sender's kernel hands them over: up to 64 KiB, with checksums left
 to the network.`,
 		Example: `  ovnd capture my-test.1 | wireshark -k -i -

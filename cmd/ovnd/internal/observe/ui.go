@@ -26,7 +26,7 @@ func NewUICommand(c *cli.CLI) *cobra.Command {
 		Use:   "ui [OPTIONS]",
 		Short: "Show nodes, services and traffic in the browser",
 		Long: `Serve a page on a loopback address, until you interrupt it. It draws who talks to
-whom, with rates, denied connections and whether the way is sealed, and lists the flows
+whom, with rates, denied connections and whether the path is encrypted, and lists the flows
 of a chosen edge. It also shows nodes, tasks, events, and dropped packets with their
 remedies. On a manager the figures are those of the whole swarm.
 

@@ -31,7 +31,7 @@ and try everything on them: a swarm, a network, services, names, virtual
 addresses, a published port. Each step shows what is expected and what was seen.
 It takes less than a minute and leaves nothing behind.
 
-With --encrypted, the network is sealed and the demo captures the packets
+With --encrypted, the network is encrypted and the demo captures the packets
 between the nodes. It then runs in a network namespace of its own, so the
 published port cannot be reached from outside. The same happens where another
 program, such as a Docker node, has the swarm's ports on all addresses.

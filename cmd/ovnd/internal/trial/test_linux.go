@@ -45,9 +45,9 @@ func NewTestCommand(c *cli.CLI) *cobra.Command {
 	var f testFlags
 	cmd := &cobra.Command{
 		Use:   "test [OPTIONS] [--] COMMAND [ARG...]",
-		Short: "Run a command with a swarm of its own, and remove that afterwards",
-		Long: `Start a swarm of its own, deploy the Compose files, run the command, and remove
-everything. It needs no node and touches none.
+		Short: "Run a command with a temporary swarm",
+		Long: `Start a temporary swarm, deploy the Compose files, run the command, and remove
+everything. It neither needs nor changes your own node.
 
 The command runs as with "ovnd run", under the name "test". OVND_HOST and
 DOCKER_HOST lead to the swarm, for ovnd's commands, Compose and Testcontainers. If
