@@ -14,7 +14,7 @@
 //	tasks          sandbox, image, containerfs, plugin, internal/build
 //	packets        dataplane, netstack and internal/stacklink (gVisor), nat, crypto
 //	model          api/types, internal/model, internal/model/directory (the snapshots), encap
-//	helpers        internal/disk, internal/netutil, internal/backoff, …
+//	helpers        internal/disk, internal/netutil, internal/util/backoff, …
 //
 // # Where to start reading
 //

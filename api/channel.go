@@ -10,8 +10,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/internal/apicore"
-	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/control/channel"
 )
 
 // channelRoutes are all that a manager may call on another node. docs/security.md lists them.

@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 // The backends that guests on macOS and Windows have too.

@@ -18,11 +18,11 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 // This file finds out what the ends of a fault mean, before any node applies it.

@@ -13,8 +13,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/fault"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 func TestStackOfEnd(t *testing.T) {

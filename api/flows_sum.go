@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 // Limits of what another node says.

@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 // request sends one request and returns status, headers and body.

@@ -15,7 +15,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 func closedSoon(t *testing.T, what string, c <-chan struct{}) {

@@ -18,8 +18,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 
-	"github.com/ovnd/ovnd/internal/apicore"
-	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 

@@ -16,8 +16,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/channel"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/control/channel"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 const (

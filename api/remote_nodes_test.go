@@ -17,7 +17,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
-	"github.com/ovnd/ovnd/internal/channel"
+	"github.com/ovnd/ovnd/internal/control/channel"
 )
 
 // answeringNodes are other nodes. Each answers any request with its document, by node ID; one with

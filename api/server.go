@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/v2/daemon/server/router"
 
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 

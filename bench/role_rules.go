@@ -11,7 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/lab"

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 	"google.golang.org/grpc/resolver"
 
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // active is the Cluster of this process, for the global hooks.

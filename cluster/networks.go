@@ -17,9 +17,9 @@ import (
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // createTimeout limits the allocation of a network. It takes milliseconds, and SwarmKit

@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // A swarm's only manager leads it at once when it restarts. The exception is a long raft log

@@ -10,7 +10,7 @@ import (
 	"github.com/moby/swarmkit/v2/manager/controlapi"
 
 	"github.com/ovnd/ovnd/cluster/spec"
-	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	swarmnode "github.com/moby/swarmkit/v2/node"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

@@ -22,7 +22,7 @@ import (
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 // serviceAPI manages the swarm's services and their tasks.

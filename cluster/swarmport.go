@@ -10,11 +10,11 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/alpn"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (

@@ -10,10 +10,10 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
 
-	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Actions on the swarm's objects.

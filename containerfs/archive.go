@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
-	"github.com/ovnd/ovnd/internal/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
 )
 
 // Archive writes the file or directory at a path as a tar stream, in which names begin

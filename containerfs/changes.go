@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // A Kind is the kind of a change. The numbers are those of Docker's API.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/sparsetar"
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/sparsetar"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // ErrNotFolder is returned by [Root.Extract] if the path is not a directory.

@@ -17,11 +17,11 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/fault"
-	"github.com/ovnd/ovnd/internal/igmp"
-	"github.com/ovnd/ovnd/internal/lan"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 	"github.com/ovnd/ovnd/lab"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 /* Faults

@@ -8,9 +8,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
-	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

@@ -17,8 +17,8 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/fault"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 	"github.com/ovnd/ovnd/lab"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/igmp"
+	"github.com/ovnd/ovnd/internal/packet/igmp"
 )
 
 /* Inbound path, second part: what is checked of the first datagram of a run, in this

@@ -11,8 +11,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/internal/ether"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flowtrack"
-	"github.com/ovnd/ovnd/internal/igmp"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/packet/igmp"
 )
 
 /* Multicast and broadcast

@@ -19,9 +19,9 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
-	"github.com/ovnd/ovnd/internal/igmp"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/packet/igmp"
 	"github.com/ovnd/ovnd/lab"
 )
 

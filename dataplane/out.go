@@ -9,8 +9,8 @@ import (
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/dataplane/vip"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/fault"
-	"github.com/ovnd/ovnd/internal/lan"
+	"github.com/ovnd/ovnd/internal/packet/lan"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 /* Outbound path

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/igmp"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/packet/igmp"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // minQuerierRest is the least time between two passes of the querier.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // maxPendingICMP limits the ICMP errors that wait for the retrier.

@@ -19,9 +19,9 @@ import (
 	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/dataplane/uring"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/fault"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 // Config tunes a Switch. It needs Underlay or NoUnderlay.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // deleteDelay is how long the records of a node are kept after it has left gossip

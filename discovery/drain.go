@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/ovnd/ovnd/discovery/records"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // serviceTable is the NetworkDB table of records.ServiceRecord, on swarmNetwork.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // A tick reads the nodes on each network from NetworkDB, which has no events with them, and does

@@ -8,7 +8,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
-	"github.com/ovnd/ovnd/internal/buildcache"
+	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
 )
 
 // A Build adds layers and images to a store. Until its End, the store removes no files.

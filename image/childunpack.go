@@ -14,8 +14,8 @@ import (
 	"github.com/moby/go-archive"
 	"github.com/moby/go-archive/compression"
 
-	"github.com/ovnd/ovnd/internal/owners"
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // An unpacked is what a child process reports about a layer.

@@ -14,7 +14,7 @@
 //	layers-copy/HEX/     the same for machines without overlay mounts: see [Kind]
 //	recipes/KIND/HEX     what a layer's tar archive has besides the contents of its files
 //	ingest/              incomplete downloads, which the next pull continues
-//	build-cache/         the results of build steps: see package internal/buildcache
+//	build-cache/         the results of build steps: see package internal/imagefs/buildcache
 //	references.json      names, each with the digest of a manifest
 //	reserve              disk space for writing references.json on a full disk
 //

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/go-archive"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // regularLayers are layers that must get a recipe.

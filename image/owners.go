@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/owners"
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // ownersMark is an attribute of a layer's directory. It says that the files have their recorded owners, which

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/owners"
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // TestOwners: with one user ID, files have their recorded owners. So do those that 0.6 has unpacked, with or without a recipe.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // busyInterval is the time between the checks of a path that waits for something.

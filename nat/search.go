@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

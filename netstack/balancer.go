@@ -17,12 +17,12 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/aligned"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // BalancerConfig describes a [Balancer]. Addr, MTU and Send are required.

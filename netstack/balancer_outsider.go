@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in

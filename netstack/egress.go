@@ -21,14 +21,14 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/aligned"
-	"github.com/ovnd/ovnd/internal/allowlist"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/traffic/allowlist"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // EgressConfig describes an [Egress]. Gateway, MTU and Send are required. One sandbox

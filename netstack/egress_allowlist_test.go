@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/allowlist"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/traffic/allowlist"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
 
 // newLimitedOutlet returns an outlet whose sandbox has no list until limit is called.

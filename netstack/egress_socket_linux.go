@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // A datagramSocket is a connected socket of the host, for UDP or ping.

@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/budget"
-	"github.com/ovnd/ovnd/internal/firewall"
-	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

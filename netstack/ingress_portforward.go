@@ -9,10 +9,10 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/firewall"
-	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // A PortForward serves one port of one task at its node, as published in host mode.

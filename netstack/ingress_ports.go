@@ -9,8 +9,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
 // HostPorts manages the ports of the machine that a node's services need. If the node

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // rulesTimeout is how long a client waits for the rules of a service that is new to this node. It is below

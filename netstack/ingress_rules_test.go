@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // oneClient are rules that allow one address.

@@ -8,11 +8,11 @@ import (
 	"os"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/budget"
-	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/internal/netutil/udpflow"
 	"github.com/ovnd/ovnd/internal/netutil/udprelay"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (

@@ -5,9 +5,9 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/netutil/clienthello"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/traffic/allowlist"
 )
 
 var errUnlistedName = errors.New("the TLS name is not among the task's allowed hosts")

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/aligned"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/node/images"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/backup"
+	"github.com/ovnd/ovnd/internal/control/backup"
 )
 
 var _ api.VolumeSource = (*Node)(nil)

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/flowlog"
-	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 )
 
 // flowSaveTimeout is how long a node that ends waits for the disk to take its flow log.

@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/budget"
-	"github.com/ovnd/ovnd/internal/budget/allowance"
-	"github.com/ovnd/ovnd/internal/budget/memlimit"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
+	"github.com/ovnd/ovnd/internal/util/budget"
+	"github.com/ovnd/ovnd/internal/util/budget/allowance"
+	"github.com/ovnd/ovnd/internal/util/budget/memlimit"
 )
 
 // The limit of open files that a warning advises: at least amplyOpenFiles, and at most the kernel's

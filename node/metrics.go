@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/metrics"
 	"github.com/ovnd/ovnd/node/config"
 )

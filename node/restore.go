@@ -16,7 +16,7 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/backup"
+	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/node/images"

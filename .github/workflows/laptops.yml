@@ -35,7 +35,7 @@ jobs:
       - name: Test the portable packages
         run: >-
           go test -short ./encap ./internal/disk/atomicfile ./internal/disk/statedir ./internal/model/directory ./internal/netutil/localsock ./internal/netutil/splice
-          ./internal/netutil/sendq ./internal/netutil/socktable ./internal/tokentext ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/netutil/udpflow ./internal/netutil/udprelay ./cmd/ovnd/internal/background
+          ./internal/netutil/sendq ./internal/netutil/socktable ./internal/util/tokentext ./internal/endpoint/... ./internal/guest/daemon ./netstack/proxy ./internal/netutil/udpflow ./internal/netutil/udprelay ./cmd/ovnd/internal/background
       - name: Try the program
         run: .ci/laptop
         env:

@@ -20,7 +20,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 // maxAnswer bounds an answer's body, in bytes: a network of 65,536 endpoints

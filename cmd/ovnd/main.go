@@ -16,8 +16,8 @@ import (
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/printable"
-	"github.com/ovnd/ovnd/internal/tokentext"
+	"github.com/ovnd/ovnd/internal/util/printable"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 func main() { os.Exit(dispatch()) }

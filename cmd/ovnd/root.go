@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/guests"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
-	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 // systemCommands are those that differ between Linux and the systems where ovnd is only a guest.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // A process has one port whose flows are in a file. Nothing closes it, as after SIGKILL.

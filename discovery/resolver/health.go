@@ -9,7 +9,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (

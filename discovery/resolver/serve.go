@@ -15,9 +15,9 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/buildcache"
-	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/nschild"
+	"github.com/ovnd/ovnd/internal/util/nschild"
 )
 
 // Config has the parts of a node that builds need.

@@ -15,9 +15,9 @@ import (
 	"github.com/moby/buildkit/solver/pb"
 
 	"github.com/ovnd/ovnd/internal/build/worker"
-	"github.com/ovnd/ovnd/internal/buildcache"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/model"
 )
 

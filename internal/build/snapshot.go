@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/build/worker"
-	"github.com/ovnd/ovnd/internal/buildcache"
+	"github.com/ovnd/ovnd/internal/imagefs/buildcache"
 )
 
 // keyVersion changes when the same inputs come to give another layer.

@@ -10,10 +10,10 @@ import (
 	"strconv"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // Dial connects to a port of a name or an IP address. network is "tcp" or "udp". If one of several

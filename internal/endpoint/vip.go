@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
-	"github.com/ovnd/ovnd/internal/tokentext"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 const (

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // The pause before a guest asks the other managers for a leader grows from minLeaderPause, which outlasts

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Limits of heldPackets: frames, and the bytes of one.

@@ -12,10 +12,10 @@ import (
 	"os"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // AddrPort returns the address of a TCP or UDP socket, with IPv4 unmapped, and the zero AddrPort for

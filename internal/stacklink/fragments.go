@@ -8,7 +8,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // maxPartial limits the datagrams whose fragments are followed. Beyond it gVisor's 4 MiB for

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // ErrPassword reports that a proxy wants a password, or another one.

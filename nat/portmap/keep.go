@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // A keeper keeps one port mapped.

@@ -16,7 +16,7 @@ import (
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/netutil/gate"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Kind is what a packet between two nodes belongs to.

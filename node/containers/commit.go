@@ -21,8 +21,8 @@ import (
 	"github.com/ovnd/ovnd/containerfs"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/node/images"
 )
 

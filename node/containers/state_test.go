@@ -7,7 +7,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 
 	"github.com/ovnd/ovnd/api"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // idleContainer returns a container in a state, with a restart policy. It cannot start.

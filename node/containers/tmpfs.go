@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/cluster"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Only root could mount one tmpfs in several containers. So a tmpfs volume that several containers use is a directory, which

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/lab"
 )
 

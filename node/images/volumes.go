@@ -21,7 +21,7 @@ import (
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/node/internal/jsonfile"
 )
 

@@ -6,10 +6,10 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
-	"github.com/ovnd/ovnd/internal/flowlog"
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 	"github.com/ovnd/ovnd/netstack"
 )
 

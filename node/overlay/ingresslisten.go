@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // The first and the longest time between two checks for the ingress network.

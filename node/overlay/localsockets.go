@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/netstack"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/sockets"

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 

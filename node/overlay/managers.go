@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/nat/relay"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/endpoint"
-	"github.com/ovnd/ovnd/internal/flowlog"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 

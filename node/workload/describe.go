@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
 	"github.com/ovnd/ovnd/sandbox/health"
 )

@@ -3,9 +3,9 @@ package workload
 import (
 	"slices"
 
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
-	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
 
 // identity returns the task's name in the flow log. It does not need the mutex.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/lan"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
+	"github.com/ovnd/ovnd/internal/packet/lan"
 	"github.com/ovnd/ovnd/node/overlay"
 )
 

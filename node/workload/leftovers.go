@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/node/config"
 	"github.com/ovnd/ovnd/sandbox"
 )

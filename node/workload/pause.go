@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/freezer"
+	"github.com/ovnd/ovnd/internal/util/freezer"
 )
 
 // A taskPause is the state of a task's pause.

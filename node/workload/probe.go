@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/allowlist"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/diagnose/prober"
 	"github.com/ovnd/ovnd/internal/endpoint"
@@ -18,6 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model/lookup"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/traffic/allowlist"
 	"github.com/ovnd/ovnd/node/overlay"
 	"github.com/ovnd/ovnd/sandbox"
 )

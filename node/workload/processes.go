@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"github.com/ovnd/ovnd/cluster"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/access"
-	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // States of sockets, as in the kernel's include/net/tcp_states.h. A connected UDP socket is established.

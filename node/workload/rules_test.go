@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // A task that gets its first rule keeps its own flows, also those of UDP in which the other end speaks next.

@@ -14,7 +14,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 // claimTimeout is how long after a restart the swarm may take to assign a restored task

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // checkRoom returns a [model.ShortageError] if the node lacks the descriptors or the disk space for another task.

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/events"
 
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

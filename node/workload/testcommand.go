@@ -12,9 +12,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/node/internal/localhost"
 	"github.com/ovnd/ovnd/node/overlay"
 )

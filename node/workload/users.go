@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/ovnd/ovnd/image"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/sandbox"
 	rootfs "github.com/ovnd/ovnd/sandbox/container"
 )

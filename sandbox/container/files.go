@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // writeFiles returns a mount for each of r.Files, which are in memory. So files of the

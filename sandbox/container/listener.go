@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/sandbox/container/launch"
 	"github.com/ovnd/ovnd/sandbox/internal/users"
 )

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 

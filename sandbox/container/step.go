@@ -1,8 +1,8 @@
 package container
 
 import (
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // A Step has what only the root of a build step has.

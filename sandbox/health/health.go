@@ -16,7 +16,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // Docker's defaults.

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 	"golang.org/x/time/rate"
 
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Config configures a DB.

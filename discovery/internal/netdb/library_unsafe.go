@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"github.com/moby/moby/v2/daemon/libnetwork/networkdb"
 
-	"github.com/ovnd/ovnd/internal/private"
+	"github.com/ovnd/ovnd/internal/util/private"
 )
 
 /* Unexported names of memberlist and NetworkDB

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/ovnd/ovnd/internal/aligned"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

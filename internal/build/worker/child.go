@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
 )
 
 // replySize is the size of a piece of output.

@@ -22,9 +22,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
-	"github.com/ovnd/ovnd/internal/untar"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/untar"
 )
 
 // Files asks for the layer of a COPY, ADD or WORKDIR.

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/containerfs"
-	"github.com/ovnd/ovnd/internal/layers"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/layers"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // A Layer asks for the changes of a RUN step, as a layer.

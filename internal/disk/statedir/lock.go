@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 // LockFile in the state directory is locked while a daemon runs there.

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/discovery/resolver"
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/endpoint"
 	"github.com/ovnd/ovnd/internal/netutil/drops"
 	"github.com/ovnd/ovnd/netstack/proxy"

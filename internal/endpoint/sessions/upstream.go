@@ -13,10 +13,10 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
+	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/nat/connect"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )

@@ -25,9 +25,9 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/backoff"
-	"github.com/ovnd/ovnd/internal/firewall"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 
 	"github.com/ovnd/ovnd/api/types"
-	"github.com/ovnd/ovnd/internal/apicore"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 )
 
 // NoManagement is a guest's answer to the calls that only members of the swarm serve.

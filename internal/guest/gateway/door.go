@@ -17,7 +17,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // certainAfter is how long a manager must have followed raft before it tells a guest that the swarm has no

@@ -17,14 +17,14 @@ import (
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flowlog"
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/conntrack"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 const (

@@ -30,14 +30,14 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/access"
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/sendq"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/guest/wire"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // leaderInterval is how often a manager with guests checks that it has a leader.

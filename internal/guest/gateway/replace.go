@@ -20,13 +20,13 @@ import (
 
 	"github.com/ovnd/ovnd/dataplane"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/endpoint/userstack"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
 	"github.com/ovnd/ovnd/internal/guest/wire"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 )
 
 // A Dial connects to the program that has taken a service's place. network is "tcp" or "udp". If the

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/aligned"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/aligned"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 const (

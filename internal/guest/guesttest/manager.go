@@ -15,7 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/gateway"
 	"github.com/ovnd/ovnd/internal/model"

@@ -12,11 +12,11 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 
 	"github.com/ovnd/ovnd/dataplane"
-	"github.com/ovnd/ovnd/internal/access"
-	"github.com/ovnd/ovnd/internal/flowlog/meter"
-	"github.com/ovnd/ovnd/internal/flowlog/naming"
+	"github.com/ovnd/ovnd/internal/control/access"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/naming"
 )
 
 // MTU is that of all networks.

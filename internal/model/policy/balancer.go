@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // departedTime is how long the connections of a load balancer may outlive their client. The balancer delivers

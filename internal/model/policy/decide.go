@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 // Decide says whether the remote end of q may reach a service on the network of snap. It ignores the

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/firewall"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
 )
 
 const allow, deny, unknown = firewall.Allow, firewall.Deny, firewall.Unknown

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // descriptorShare keeps the strangers in one gate from using up the descriptors that the nodes of the

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/proctree"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
 // Arguments of proc_info(2), the system call behind libproc, from sys/proc_info.h.

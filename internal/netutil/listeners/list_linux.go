@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/procfs"
 
-	"github.com/ovnd/ovnd/internal/proctree"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
 // tcpListen is TCP_LISTEN of include/net/tcp_states.h.

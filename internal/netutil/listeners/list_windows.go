@@ -2,7 +2,7 @@ package listeners
 
 import (
 	"github.com/ovnd/ovnd/internal/netutil/socktable"
-	"github.com/ovnd/ovnd/internal/proctree"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
 func list(_ []proctree.Process, own map[int]bool) (sockets []Socket, err error) {

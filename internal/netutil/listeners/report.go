@@ -9,8 +9,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/budget"
 	"github.com/ovnd/ovnd/internal/netutil"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // A command's parent reports its sockets to the daemon. The daemon may be in another user or PID namespace,

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/budget"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 const (

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/aligned"
+	"github.com/ovnd/ovnd/internal/util/aligned"
 )
 
 // Config describes a [Table]. Limit is required.

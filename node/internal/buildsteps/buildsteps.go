@@ -17,7 +17,7 @@ import (
 	"github.com/ovnd/ovnd/internal/build"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
-	"github.com/ovnd/ovnd/internal/randomid"
+	"github.com/ovnd/ovnd/internal/util/randomid"
 	"github.com/ovnd/ovnd/node/images"
 	"github.com/ovnd/ovnd/node/workload"
 	"github.com/ovnd/ovnd/sandbox"

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/flowtrack"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 /* Handshakes under a fault

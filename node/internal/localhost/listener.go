@@ -13,10 +13,10 @@ import (
 	"golang.org/x/net/bpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/ovnd/ovnd/internal/firewall"
-	"github.com/ovnd/ovnd/internal/flowtrack"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/syncs"
+	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // A Subsystem is a part of the node that runs until it is stopped or fails. Each

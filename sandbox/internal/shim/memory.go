@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/startmem"
+	"github.com/ovnd/ovnd/internal/util/startmem"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/ovnd/ovnd/internal/disk/inode"
-	"github.com/ovnd/ovnd/internal/owners"
+	"github.com/ovnd/ovnd/internal/imagefs/owners"
 )
 
 // The attributes that hold POSIX ACLs, and the tags of their entries (include/uapi/linux/posix_acl.h).

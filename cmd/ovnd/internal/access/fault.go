@@ -18,7 +18,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/fault"
+	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 // faultFlags are the flags and the ends of `fault`.

@@ -12,9 +12,9 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/buildinfo"
-	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 	"github.com/ovnd/ovnd/sandbox"
 )
 

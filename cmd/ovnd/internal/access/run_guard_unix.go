@@ -12,7 +12,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/ovnd/ovnd/internal/proctree"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
 // guardName is the only argument of a guard.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/ovnd/ovnd/internal/proctree"
+	"github.com/ovnd/ovnd/internal/util/proctree"
 )
 
 const (

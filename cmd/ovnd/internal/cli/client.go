@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	ovnd "github.com/ovnd/ovnd/api/client"
-	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 // HostGiven reports whether the user named the address of the API.

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/tokentext"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 // TokenFileHelp is the help text of a flag for a file with a join token.

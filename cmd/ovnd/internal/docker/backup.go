@@ -18,7 +18,7 @@ import (
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/backup"
+	"github.com/ovnd/ovnd/internal/control/backup"
 	"github.com/ovnd/ovnd/internal/disk/atomicfile"
 )
 

@@ -8,9 +8,9 @@ import (
 	"github.com/moby/moby/client"
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/model"
-	"github.com/ovnd/ovnd/internal/printable"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
+	"github.com/ovnd/ovnd/internal/util/printable"
 )
 
 // A printableClient removes control characters from the texts that workers, tasks and images choose, which

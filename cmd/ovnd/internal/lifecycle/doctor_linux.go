@@ -18,7 +18,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/doctor"
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/buildinfo"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 // doctorFlags are the flags of `doctor`.

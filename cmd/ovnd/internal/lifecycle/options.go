@@ -19,7 +19,7 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/tokentext"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 // The options of `up` come from the command line, the environment, the configuration

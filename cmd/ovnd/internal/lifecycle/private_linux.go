@@ -19,9 +19,9 @@ import (
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/tokenarg"
-	"github.com/ovnd/ovnd/internal/backoff"
 	"github.com/ovnd/ovnd/internal/disk/statedir"
 	"github.com/ovnd/ovnd/internal/disk/swarmdir"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 	"github.com/ovnd/ovnd/node"
 	"github.com/ovnd/ovnd/sandbox"
 )

@@ -25,7 +25,7 @@ import (
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
-	"github.com/ovnd/ovnd/internal/startmem"
+	"github.com/ovnd/ovnd/internal/util/startmem"
 	"github.com/ovnd/ovnd/node"
 )
 

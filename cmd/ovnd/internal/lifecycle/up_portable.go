@@ -12,9 +12,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/background"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/internal/buildinfo"
 	"github.com/ovnd/ovnd/internal/guest"
 	"github.com/ovnd/ovnd/internal/guest/daemon"
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 // NewGuestUpCommand returns `up` for macOS and Windows.

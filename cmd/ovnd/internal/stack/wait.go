@@ -13,7 +13,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
-	"github.com/ovnd/ovnd/internal/backoff"
+	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
 const (

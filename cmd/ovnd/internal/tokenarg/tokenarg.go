@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/internal/tokentext"
+	"github.com/ovnd/ovnd/internal/util/tokentext"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
-	"github.com/ovnd/ovnd/internal/flowlog/flowrows"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
 )
 
 // commandInFlows is the command's name in the flow log.

@@ -1,0 +1,308 @@
+package access
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/disk/atomicfile"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/model/policy"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+	"github.com/ovnd/ovnd/internal/util/backoff"
+	"github.com/ovnd/ovnd/internal/util/syncs"
+)
+
+// deliveryTime is how long a change of the store takes at most to reach a node that follows a manager.
+const deliveryTime = 2 * time.Second
+
+// A Switch is the data plane: *dataplane.Switch, which documents the methods.
+type Switch interface {
+	SetRules(networkID string, addr netip.Addr, rules firewall.Rules)
+	ReviewFlows()
+}
+
+// An Enforcer gives the ports of a node's switch their rules. All methods are safe for concurrent use.
+type Enforcer struct {
+	// Changed is called after each change that may forbid open connections, for those that bypass the
+	// switch. Replace it before the first use of the enforcer.
+	Changed func()
+
+	sw       Switch
+	networks *directory.Store
+	file     string // empty: the policy is not saved
+	log      *slog.Logger
+	started  time.Time
+	view     atomic.Pointer[view]
+	outdated chan struct{} // has an element if view lacks changes of state
+
+	mu      sync.Mutex
+	state   policy.Change // all changes so far
+	heard   time.Time     // when a manager last confirmed state
+	applied time.Time     // the same for view
+	news    chan struct{} // closed and replaced when applied changes
+	lost    error         // why no manager sends changes; nil: one does
+	saved   bool          // the file exists
+	saveErr error
+	ports   map[portAddr]*port
+}
+
+// A view is what decisions read. It never changes.
+type view struct {
+	policy   *policy.Policy
+	hasRules bool
+	heard    bool // the policy is from a manager, and not from the file
+	// damaged means that the node had rules and lost them. No task accepts connections until a manager answers.
+	damaged bool
+	// removed has the last policy of each removed service whose tasks still run.
+	removed map[string]*policy.Policy
+	ports   map[portAddr]*portRules // those with rules
+	// replaced is closed when a view has another policy.
+	replaced chan struct{}
+}
+
+// policyOf returns the policy that knows a service, or nil.
+func (v *view) policyOf(serviceID string) *policy.Policy {
+	if v.policy.Service(serviceID) != nil {
+		return v.policy
+	}
+	return v.removed[serviceID]
+}
+
+// NewEnforcer returns an enforcer with the policy that an earlier one has saved in file, which may be empty.
+func NewEnforcer(sw Switch, networks *directory.Store, file string, log *slog.Logger) *Enforcer {
+	state, err := load(file)
+	if err != nil {
+		log.Error("cannot load the rules of services: their tasks accept no connections until a manager answers", "error", err)
+	}
+	e := &Enforcer{
+		Changed: func() {},
+		sw:      sw, networks: networks, file: file, log: log, outdated: make(chan struct{}, 1), news: make(chan struct{}),
+		started: time.Now(), state: state, saved: err != nil || state.Reset, ports: make(map[portAddr]*port),
+	}
+	e.view.Store(&view{policy: policy.New(state.State), hasRules: err != nil || state.HasRules(), damaged: err != nil, replaced: make(chan struct{})})
+	return e
+}
+
+func load(file string) (policy.Change, error) {
+	var saved, state policy.Change
+	data, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return state, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &saved)
+	}
+	if err != nil {
+		return state, fmt.Errorf("%s: %w", file, err)
+	}
+	state.Reset, state.Version = true, saved.Version
+	state.Apply(saved.State)
+	return state, nil
+}
+
+// Policy returns the current policy.
+func (e *Enforcer) Policy() *policy.Policy { return e.view.Load().policy }
+
+// checkVersion refuses the state of a manager that lags behind what the node knows. The leader is always
+// right: a restored backup has earlier versions.
+func (e *Enforcer) checkVersion(c *policy.Change) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c.Reset && !c.Leader && c.Version < e.state.Version {
+		return fmt.Errorf("the manager has version %d of the rules, and this node has %d", c.Version, e.state.Version)
+	}
+	return nil
+}
+
+// receive takes a manager's message.
+func (e *Enforcer) receive(c *policy.Change) error {
+	if err := e.checkVersion(c); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if c.Reset {
+		e.state = policy.Change{Reset: true}
+	}
+	e.state.Apply(c.State)
+	current := e.applied.Equal(e.heard) && !c.Reset && c.Empty() && e.saveErr == nil
+	e.state.Version, e.heard, e.lost = c.Version, time.Now(), nil
+	if current {
+		e.confirmLocked(e.heard)
+	} else {
+		syncs.Signal(e.outdated)
+	}
+	return nil
+}
+
+func (e *Enforcer) lose(why error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.lost = why
+}
+
+func (e *Enforcer) confirmLocked(heard time.Time) {
+	e.applied = heard
+	close(e.news)
+	e.news = make(chan struct{})
+}
+
+// Run applies changes until ctx ends. Constant changes take at most a fifth of a CPU.
+func (e *Enforcer) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.outdated:
+		}
+		began := time.Now()
+		state := e.apply()
+		e.Changed()
+		e.save(state)
+		backoff.Sleep(ctx, min(4*time.Since(began), deliveryTime/4))
+	}
+}
+
+// AllowsTCP reports whether the rules now allow a TCP connection to a sandbox of this node.
+func (e *Enforcer) AllowsTCP(networkID string, from netip.Addr, to netip.AddrPort) bool {
+	r := e.view.Load().ports[portAddr{networkID, to.Addr()}]
+	flow := firewall.Flow{Protocol: encap.ProtocolTCP, Local: to, Remote: netip.AddrPortFrom(from, 0), Inbound: true}
+	return r == nil || r.Decide(firewall.Query{Flow: flow}) == firewall.Allow
+}
+
+// apply makes the ports obey the current state, and returns a copy of it.
+func (e *Enforcer) apply() policy.Change {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	old := e.view.Load()
+	next := &view{policy: policy.New(e.state.State), hasRules: e.state.HasRules(), heard: true, ports: old.ports, replaced: make(chan struct{})}
+	next.policy.Succeed(old.policy, time.Now())
+	next.removed = e.removedLocked(old, next.policy)
+	next.hasRules = next.hasRules || slices.ContainsFunc(slices.Collect(maps.Keys(next.removed)), func(id string) bool { return next.removed[id].HasRules(id) })
+	e.publishLocked(next, slices.Collect(maps.Keys(e.ports))...)
+	close(old.replaced)
+	if len(e.view.Load().ports) > 0 {
+		e.sw.ReviewFlows()
+	}
+	e.confirmLocked(e.heard)
+	return policy.Change{State: e.state.Clone(), Version: e.state.Version}
+}
+
+// removedLocked returns the last policy of each service that next lacks while ports or gossip still have it.
+func (e *Enforcer) removedLocked(old *view, next *policy.Policy) map[string]*policy.Policy {
+	removed := make(map[string]*policy.Policy)
+	keep := func(id string) {
+		if last := old.policyOf(id); last != nil && next.Service(id) == nil {
+			removed[id] = last
+		}
+	}
+	for _, p := range e.ports {
+		for _, s := range p.services {
+			keep(s.ID)
+		}
+	}
+	for _, snap := range e.networks.Networks() {
+		for id := range snap.Services.All() {
+			keep(id)
+		}
+	}
+	return removed
+}
+
+// save writes the state to the file. A swarm that never had rules needs none.
+func (e *Enforcer) save(state policy.Change) {
+	e.mu.Lock()
+	e.saved = e.saved || state.HasRules()
+	needed := e.saved && e.file != ""
+	e.mu.Unlock()
+	if !needed {
+		return
+	}
+	data, err := json.Marshal(state)
+	if err == nil {
+		err = atomicfile.Write(e.file, data)
+	}
+	if err != nil {
+		_ = os.Truncate(e.file, 0) // the next run must not take older rules for the current ones
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.saveErr = err
+}
+
+// Egress returns which hosts outside a service may reach, or nil unless a manager has said so to this process.
+func (e *Enforcer) Egress(serviceID string) *policy.Egress {
+	v := e.view.Load()
+	if s := v.policy.Service(serviceID); s != nil && v.heard {
+		return s.Egress
+	}
+	return nil
+}
+
+// IPv6 returns whether a service's tasks may have IPv6, or nil if that is unknown.
+func (e *Enforcer) IPv6(serviceID string) *bool { return e.current(serviceID).IPv6 }
+
+// Balance returns the balance of a service, or nil if it is unknown.
+func (e *Enforcer) Balance(serviceID string) *directory.Balance { return e.current(serviceID).Balance }
+
+// current returns what a manager has said about a service, or the zero value if no manager is sending changes.
+func (e *Enforcer) current(serviceID string) policy.Service {
+	v := e.view.Load()
+	if s := v.policy.Service(serviceID); s != nil && v.heard && e.Health().Lost == nil {
+		return *s
+	}
+	return policy.Service{}
+}
+
+// Await returns when the node has a service's rules and allowed hosts as they were when a task got these labels, or
+// later ones. It returns at once if the labels have neither.
+func (e *Enforcer) Await(ctx context.Context, serviceID string, labels map[string]string) error {
+	rules, egress, since := policy.Enforced(labels), policy.EgressOf(labels), time.Now().Add(deliveryTime)
+	for len(rules) > 0 || egress.Enforced() {
+		e.mu.Lock()
+		s, applied, news := e.Policy().Service(serviceID), e.applied, e.news
+		e.mu.Unlock()
+		if s != nil {
+			sameEgress := s.Egress == nil || *s.Egress == egress
+			same := sameEgress && maps.Equal(s.Labels, rules)
+			if same || applied.After(since) {
+				break
+			}
+		}
+		select {
+		case <-news:
+		case <-ctx.Done():
+			return errors.Join(errors.New("the service has rules, and no manager has sent them: check that one runs this version of ovnd"), e.Health().Lost)
+		}
+	}
+	return nil
+}
+
+// Health says what keeps a node from having the current rules.
+type Health struct {
+	HasRules bool          // the swarm has some, as far as the node knows
+	Damaged  bool          // the saved ones are lost
+	Lost     error         // why no manager sends changes; nil: one does
+	Silence  time.Duration // since one last did
+	NotSaved error
+}
+
+// Health returns the enforcer's health.
+func (e *Enforcer) Health() Health {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	v := e.view.Load()
+	return Health{HasRules: v.hasRules, Damaged: v.damaged, Lost: e.lost, Silence: time.Since(e.heard), NotSaved: e.saveErr}
+}

@@ -1,0 +1,127 @@
+package access
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/packet/firewall"
+)
+
+// portRules are the [firewall.Rules] of one port.
+type portRules struct {
+	port
+	at       portAddr
+	enforcer *Enforcer
+}
+
+// Decide implements [firewall.Rules].
+func (r *portRules) Decide(q firewall.Query) firewall.Verdict {
+	v, snap := r.enforcer.view.Load(), r.enforcer.networks.Load(r.at.networkID)
+	switch {
+	case snap == nil:
+		return firewall.Unknown
+	case r.balancer != nil:
+		return v.decideVIP(snap, q)
+	case !q.Inbound && slices.ContainsFunc(r.limits, func(l *Limit) bool { return !(*l)(q) }):
+		return firewall.Deny
+	case !q.Inbound, len(r.services) == 0, v.isOwnBalancer(snap.ID, q.Remote.Addr()):
+		return firewall.Allow
+	}
+	return v.decideServices(snap, r.services, q)
+}
+
+// decideServices decides about a flow to a port that counts as some services. All those that the flow's local end
+// belongs to have to allow it. If it belongs to none, it may be any's.
+func (v *view) decideServices(snap *directory.Snapshot, services []*Service, q firewall.Query) firewall.Verdict {
+	if slices.ContainsFunc(services, func(s *Service) bool { return s.Proxy == q.Remote.Addr() && s.serves(q.Flow) }) {
+		return firewall.Allow
+	}
+	claimed := slices.ContainsFunc(services, func(s *Service) bool { return s.serves(q.Flow) })
+	verdict := firewall.Allow
+	for _, s := range services {
+		if claimed && !s.serves(q.Flow) {
+			continue
+		}
+		switch v.decideService(snap, s, q) {
+		case firewall.Deny:
+			return firewall.Deny
+		case firewall.Unknown:
+			verdict = firewall.Unknown
+		case firewall.Allow, firewall.Ignore:
+		}
+	}
+	return verdict
+}
+
+// isOwnBalancer reports whether addr is this node's load balancer. It has checked its clients, or serves a
+// published port.
+func (v *view) isOwnBalancer(networkID string, addr netip.Addr) bool {
+	r := v.ports[portAddr{networkID, addr}]
+	return r != nil && r.balancer != nil
+}
+
+func (v *view) decideService(snap *directory.Snapshot, s *Service, q firewall.Query) firewall.Verdict {
+	switch p := v.policyOf(s.ID); {
+	case !v.protects(s):
+		return firewall.Ignore
+	case snap.Ingress:
+		return decideIngress(snap, s, q)
+	case p == nil:
+		return firewall.Unknown
+	default:
+		return p.Decide(snap, s.ID, q)
+	}
+}
+
+// decideIngress accepts only what may have arrived at a published port. Tasks of other services are on the
+// ingress network too.
+func decideIngress(snap *directory.Snapshot, s *Service, q firewall.Query) firewall.Verdict {
+	if ep := snap.Endpoints.At(q.Remote.Addr()); ep != nil && ep.ServiceID != "" && ep.ServiceID != s.ID {
+		return firewall.Deny
+	}
+	for _, p := range s.Published {
+		published := q.Protocol == p.Protocol.Number() && q.Local.Port() == p.Target
+		if q.AnyPort || published {
+			return firewall.Allow
+		}
+	}
+	return firewall.Deny
+}
+
+// decideVIP decides about a flow at a load balancer. A VIP opens no flows, so the direction does not matter.
+func (v *view) decideVIP(snap *directory.Snapshot, q firewall.Query) firewall.Verdict {
+	s := snap.VIPs.At(q.Local.Addr())
+	if s == nil || q.OwnReset { // the backend's node may have ended the connection before this filter knew it
+		return firewall.Ignore
+	}
+	switch p := v.policyOf(s.ID); {
+	case p == nil:
+		return firewall.Unknown
+	case snap.Ingress && p.HasRules(s.ID):
+		return firewall.Deny // published ports do not use the VIP
+	default:
+		return p.Decide(snap, s.ID, q)
+	}
+}
+
+// Connections implements [firewall.Rules].
+func (r *portRules) Connections() (flows []firewall.Flow) {
+	snap := r.enforcer.networks.Load(r.at.networkID)
+	if snap == nil {
+		return nil
+	}
+	if r.balancer != nil {
+		return slices.DeleteFunc(r.balancer.connections(), func(f firewall.Flow) bool { return f.Local.Addr() == r.at.addr })
+	}
+	for _, s := range r.services {
+		if s.Connections != nil {
+			flows = append(flows, s.Connections()...)
+		}
+	}
+	flows = slices.DeleteFunc(flows, func(f firewall.Flow) bool { return !snap.Contains(f.Remote.Addr()) || f.Remote.Addr() == r.at.addr })
+	for i, f := range flows { // on the ingress network a socket may have the task's alias
+		flows[i].Local = netip.AddrPortFrom(r.at.addr, f.Local.Port())
+	}
+	return flows
+}

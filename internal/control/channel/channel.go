@@ -1,0 +1,131 @@
+// Package channel connects a manager to another node of its swarm, for calls of that node's API.
+//
+// A connection is TLS with the swarm's certificates at both ends. After the handshake the node sends one
+// line: an empty one if it accepts the manager, or else the reason for its refusal. Then the connection
+// carries HTTP. Package api decides which routes it serves there.
+package channel
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/util/printable"
+)
+
+const (
+	// Port is the TCP port of the channel at a node's lb- address on the ingress network.
+	Port = 5001
+	// protocol is the ALPN name.
+	protocol = "ovnd-api/1"
+	// maxRefusal limits the node's first line, in bytes.
+	maxRefusal = 512
+)
+
+// ErrUnsupported means that a node has no channel: it is Docker's, or runs an earlier version.
+var ErrUnsupported = errors.New("it is Docker's node, or runs an earlier version of ovnd")
+
+// ErrNoAnswer means that a node has not answered in time.
+var ErrNoAnswer = errors.New("it does not answer")
+
+// A Conn is an authenticated connection between a manager and a node. Unlike TCP it tells a half-close
+// (TLS's close_notify) from a disconnect (the end of the TCP stream).
+type Conn struct {
+	*tls.Conn
+	raw   *rawConn
+	drain sync.Once
+}
+
+// Peer returns the node ID of the other end.
+func (c *Conn) Peer() string { return c.ConnectionState().PeerCertificates[0].Subject.CommonName }
+
+// Read implements [net.Conn].
+func (c *Conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if errors.Is(err, io.EOF) {
+		c.drain.Do(func() { go c.raw.awaitEnd() })
+	}
+	return n, err
+}
+
+// Gone reports whether the other end has disconnected, and not only closed its side for writing. It is
+// false while there is unread data.
+func (c *Conn) Gone() bool { return c.raw.ended.Load() }
+
+// Close disconnects without a half-close.
+func (c *Conn) Close() error { return c.raw.Close() }
+
+// A rawConn is the TCP connection below a Conn.
+type rawConn struct {
+	net.Conn
+	ended   atomic.Bool
+	onClose func() // optional
+}
+
+func (c *rawConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	failed, ok := errors.AsType[net.Error](err)
+	timedOut := ok && failed.Timeout()
+	if err != nil && !timedOut {
+		c.ended.Store(true)
+	}
+	return n, err
+}
+
+func (c *rawConn) awaitEnd() { _, _ = io.Copy(io.Discard, struct{ io.Reader }{c}) } // Read records the end
+
+// SetWriteDeadline does nothing. crypto/tls would give a half-close up if the reader pauses for five seconds.
+func (*rawConn) SetWriteDeadline(time.Time) error { return nil }
+
+func (c *rawConn) Close() error {
+	c.ended.Store(true)
+	if c.onClose != nil {
+		c.onClose()
+	}
+	return c.Conn.Close()
+}
+
+// Open opens the channel on a manager's TCP connection to a node. config verifies the swarm's certificates.
+// ctx limits only the handshake. After an error conn is closed.
+func Open(ctx context.Context, conn net.Conn, config *tls.Config, nodeID string) (*Conn, error) {
+	config = config.Clone()
+	config.NextProtos = []string{protocol}
+	raw := &rawConn{Conn: conn}
+	c := &Conn{Conn: tls.Client(raw, config), raw: raw}
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	err := c.awaitAdmission(ctx, nodeID)
+	if !stop() {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		_ = c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+func (c *Conn) awaitAdmission(ctx context.Context, nodeID string) error {
+	if err := c.HandshakeContext(ctx); err != nil {
+		return err
+	}
+	if c.Peer() != nodeID {
+		return fmt.Errorf("node %s answers at its address", c.Peer())
+	}
+	// The node sends nothing after this line until it has a request.
+	line, err := bufio.NewReader(io.LimitReader(c, maxRefusal)).ReadString('\n')
+	if err != nil {
+		return fmt.Errorf("it has closed the connection: %w", err)
+	}
+	if line != "\n" {
+		return errors.New(printable.Text(strings.TrimSuffix(line, "\n")))
+	}
+	return nil
+}
