@@ -10,11 +10,13 @@
 //	node           node, which starts and connects its parts: node/overlay, node/workload, …
 //	guests         ovnet, internal/guest: the client, its daemon, the manager's gateway, their wire
 //	endpoint       internal/endpoint: dial, listen, resolve, ping and expose without an interface
-//	control plane  cluster (SwarmKit), discovery (NetworkDB, DNS), api (Docker's API)
-//	tasks          sandbox, image, containerfs, plugin, internal/build
+//	control plane  cluster (SwarmKit), discovery (NetworkDB, DNS), api (Docker's API), internal/control
+//	tasks          sandbox, image, containerfs, plugin, internal/build, internal/imagefs (layers and archives)
 //	packets        dataplane, netstack and internal/stacklink (gVisor), nat, crypto
-//	model          api/types, internal/model, internal/model/directory (the snapshots), encap
-//	helpers        internal/disk, internal/netutil, internal/util/backoff, …
+//	policy         internal/traffic: allowlists, faults and the flow log
+//	model          api/types, internal/model, internal/model/directory (the snapshots)
+//	protocols      encap, internal/packet: connection tracking, the packet filter, IGMP
+//	helpers        internal/disk, internal/netutil, internal/util
 //
 // # Where to start reading
 //

@@ -22,7 +22,7 @@ var mayImportOutside = map[string]string{
 	"github.com/moby/moby/client":                "api/client cmd/ovnd plugin",
 	"github.com/hashicorp/memberlist":            "discovery discovery/internal/netdb",
 	"github.com/huin/goupnp":                     "nat/portmap",
-	"golang.zx2c4.com/wireguard/":                "bench crypto dataplane/tun internal/guest/wire",
+	"golang.zx2c4.com/wireguard/":                "bench dataplane/tun internal/guest/wire",
 	"github.com/flynn/noise":                     "crypto",
 	"golang.org/x/image/":                        "bench/report/canvas",
 	"gvisor.dev/gvisor/":                         "discovery/link internal/stacklink internal/endpoint/userstack netstack netstack/internal/inline",

@@ -7,9 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/check"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/docker"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/faults"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/guests"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/observe"
@@ -64,23 +66,23 @@ func newRootCommand(c *cli.CLI) *cobra.Command {
 		system.demo,
 		system.compose,
 		system.test,
-		access.NewFaultCommand(c),
+		faults.NewFaultCommand(c),
 		system.bench,
-		access.NewRunCommand(c),
+		connect.NewRunCommand(c),
 		guests.NewInviteCommand(c),
 		guests.NewGuestCommand(c),
 		system.attach,
 		system.plugin,
-		access.NewProxyCommand(c),
-		access.NewForwardCommand(c),
-		access.NewExposeCommand(c),
-		access.NewNcCommand(c),
-		access.NewPingCommand(c),
-		access.NewCheckCommand(c),
+		connect.NewProxyCommand(c),
+		connect.NewForwardCommand(c),
+		connect.NewExposeCommand(c),
+		connect.NewNcCommand(c),
+		check.NewPingCommand(c),
+		check.NewCheckCommand(c),
 		observe.NewFlowsCommand(c),
 		observe.NewCaptureCommand(c),
 		observe.NewUICommand(c),
-		access.NewEnvCommand(c),
+		connect.NewEnvCommand(c),
 	)
 	root.Example = system.example
 	cobra.EnableCommandSorting = false

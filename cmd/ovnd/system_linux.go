@@ -3,12 +3,14 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/access"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/benchmark"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/builds"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/democmd"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/lifecycle"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/stock"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/trial"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/test"
 	"github.com/ovnd/ovnd/internal/build"
 )
 
@@ -18,8 +20,8 @@ func newSystemCommands(c *cli.CLI) systemCommands {
 	}
 	return systemCommands{
 		up: lifecycle.NewUpCommand(c), down: lifecycle.NewDownCommand(c), enable: lifecycle.NewEnableCommand(c), disable: lifecycle.NewDisableCommand(c),
-		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: trial.NewDemoCommand(c), bench: trial.NewBenchCommand(c),
-		compose: stock.NewComposeCommand(c), test: trial.NewTestCommand(c), attach: access.NewAttachCommand(c), plugin: access.NewPluginCommand(c),
+		upgrade: lifecycle.NewUpgradeCommand(c), doctor: lifecycle.NewDoctorCommand(c), demo: democmd.NewDemoCommand(c), bench: benchmark.NewBenchCommand(c),
+		compose: compose.NewComposeCommand(c), test: test.NewTestCommand(c), attach: connect.NewAttachCommand(c), plugin: connect.NewPluginCommand(c),
 		newBuild: func() *cobra.Command { return builds.NewBuildCommand(c) },
 		startNode: func(cmd *cobra.Command, _ []string) error {
 			_, err := lifecycle.Client(cmd.Context(), c)

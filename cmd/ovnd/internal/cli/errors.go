@@ -121,3 +121,11 @@ func (c *CLI) SuggestName(ctx context.Context, message string) string {
 	}
 	return Suggest(missing.Name, "", names)
 }
+
+// ExitWith ends the command with the exit status of another.
+func ExitWith(code int) error {
+	if code == 0 {
+		return nil
+	}
+	return Exit(code, "")
+}

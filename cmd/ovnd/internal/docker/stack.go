@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/stack"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 const (
@@ -39,12 +39,12 @@ func (d *dockerCLI) adoptStack(group *cobra.Command) {
 }
 
 // loadProject reads the files of a command. Its flags exist, so reading them cannot fail.
-func (d *dockerCLI) loadProject(cmd *cobra.Command) (*compose.Project, error) {
-	o := compose.Options{Stdin: d.in, Dialect: compose.Swarm, Warn: d.c.Warn}
+func (d *dockerCLI) loadProject(cmd *cobra.Command) (*stackfile.Project, error) {
+	o := stackfile.Options{Stdin: d.in, Dialect: stackfile.Swarm, Warn: d.c.Warn}
 	o.Files, _ = cmd.Flags().GetStringSlice("compose-file")
 	o.Profiles, _ = cmd.Flags().GetStringSlice("profile")
 	o.SkipInterpolation, _ = cmd.Flags().GetBool("skip-interpolation") // only `stack config` has it
-	return compose.Load(o)
+	return stackfile.Load(o)
 }
 
 func (d *dockerCLI) printStackFile(cmd *cobra.Command, _ []string) error {

@@ -15,7 +15,7 @@ import (
 	"github.com/moby/moby/client"
 
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 // The values of Options.ResolveImage.
@@ -62,7 +62,7 @@ type Options struct {
 // A deployment is one call of Deploy.
 type deployment struct {
 	Options
-	stack *compose.Stack
+	stack *stackfile.Stack
 
 	newNetworks      []network.CreateRequest
 	newAddrs         map[string][]netip.Addr // fixed ones, by network
@@ -73,7 +73,7 @@ type deployment struct {
 }
 
 // Deploy creates or updates a stack. If the manager refuses any part of it, nothing is changed.
-func Deploy(ctx context.Context, s *compose.Stack, o Options) error {
+func Deploy(ctx context.Context, s *stackfile.Stack, o Options) error {
 	if o.StateOf == nil {
 		o.StateOf = func(ctx context.Context, t *swarm.Task) *container.State { return StateOn(ctx, o.Docker, t) }
 	}

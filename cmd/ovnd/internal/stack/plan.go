@@ -20,7 +20,7 @@ import (
 	ovnd "github.com/ovnd/ovnd/api/client"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 // plan compares the stack with the swarm, and checks it. After an error nothing has changed.
@@ -113,7 +113,7 @@ func (d *deployment) createBindDirs(ctx context.Context) (created []string, err 
 	if err != nil {
 		return nil, err
 	}
-	isOneMachine := len(nodes.Items) == 1 || d.stack.Dialect == compose.Compose
+	isOneMachine := len(nodes.Items) == 1 || d.stack.Dialect == stackfile.Compose
 	for _, dir := range dirs {
 		isHere := isOneMachine || strings.HasPrefix(dir, d.stack.Dir+string(filepath.Separator))
 		if isHere && filepath.Ext(dir) != ".sock" { // the node has its own socket for Docker's
@@ -162,7 +162,7 @@ func (d *deployment) checkOnManager(ctx context.Context) error {
 	switch err := api.CheckStack(ctx, request); {
 	case errors.Is(err, ovnd.ErrUnknownCall), cerrdefs.IsNotImplemented(err):
 		d.CLI.Warn([]string{"the manager is too old to check the whole stack first: if it refuses a service, those before it stay deployed"})
-	case err != nil && d.stack.Dialect == compose.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
+	case err != nil && d.stack.Dialect == stackfile.Compose && strings.Contains(err.Error(), "No such image"): // Docker's words
 		return fmt.Errorf("%s\nA test has a cache of its own: load an image into it by docker save IMAGE | ovnd test --load - …", cli.WithoutDaemon(err))
 	case err != nil:
 		return fmt.Errorf("%s\nNothing was deployed", cli.WithoutDaemon(err))

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 // warnRereadings returns a warning for each value that changes in a service because Docker's loader has deployed it.
 // None has the value, which may be a password.
-func (r *rollout) warnRereadings(all []compose.Rereading) (warnings []string) {
+func (r *rollout) warnRereadings(all []stackfile.Rereading) (warnings []string) {
 	if r.before == nil || len(all) == 0 {
 		return nil
 	}

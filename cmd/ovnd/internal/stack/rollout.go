@@ -12,7 +12,7 @@ import (
 	"github.com/docker/cli/cli/compose/convert"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 const (
@@ -49,7 +49,7 @@ type status struct {
 
 // A rollout follows one service through a deployment.
 type rollout struct {
-	*compose.Service
+	*stackfile.Service
 	before     *swarm.Service // nil for a new service
 	hasGivenUp bool           // before the deployment its last task had failed, and was not restarted
 	auth       string
@@ -66,7 +66,7 @@ type rollout struct {
 	printedAt     time.Time
 }
 
-func newRollout(s *compose.Service, seen *view) *rollout {
+func newRollout(s *stackfile.Service, seen *view) *rollout {
 	r := &rollout{
 		Service: s, before: seen.service(s.Spec.Name),
 		ended: make(map[string]bool), runningSince: make(map[string]time.Time), isChecked: make(map[string]bool),

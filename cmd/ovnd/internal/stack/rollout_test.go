@@ -8,7 +8,7 @@ import (
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/swarm"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 )
 
 func task(slot int, state, desired swarm.TaskState, err string) swarm.Task {
@@ -55,7 +55,7 @@ func TestJudging(t *testing.T) {
 		if c.hasCheck {
 			spec.TaskTemplate.ContainerSpec.Healthcheck = &container.HealthConfig{}
 		}
-		r := newRollout(&compose.Service{Spec: spec}, &view{})
+		r := newRollout(&stackfile.Service{Spec: spec}, &view{})
 		r.submitted = time.Now()
 		seen := &view{at: r.submitted, services: []swarm.Service{{}}, tasks: map[string][]swarm.Task{"": c.tasks}, upToDate: make(map[string]bool)}
 		for i := range c.tasks {

@@ -3,7 +3,7 @@ package stack
 import (
 	"slices"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
 
@@ -13,7 +13,7 @@ type ruleWarnings struct {
 	services map[string]*policy.Service // the stack's, by name
 }
 
-func newRuleWarnings(s *compose.Stack) ruleWarnings {
+func newRuleWarnings(s *stackfile.Stack) ruleWarnings {
 	w := ruleWarnings{services: make(map[string]*policy.Service)}
 	for _, service := range s.Services {
 		w.services[service.Spec.Name] = policy.NewService(service.Spec.Name, service.Spec.Labels)

@@ -12,7 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/client"
 
-	"github.com/ovnd/ovnd/cmd/ovnd/internal/compose"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
 	"github.com/ovnd/ovnd/internal/util/backoff"
 )
 
@@ -110,8 +110,8 @@ func (d *deployment) blockers(r *rollout) (list []*rollout) {
 	for _, dependency := range r.DependsOn {
 		other := d.rollout(dependency.Service)
 		status := other.status
-		reached := map[compose.Condition]bool{compose.Started: status.started, compose.Healthy: status.healthy, compose.Completed: status.completed}
-		isExcused := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == compose.Healthy)
+		reached := map[stackfile.Condition]bool{stackfile.Started: status.started, stackfile.Healthy: status.healthy, stackfile.Completed: status.completed}
+		isExcused := dependency.Optional && (status.phase == phaseFailed || status.hasEnded && dependency.Condition == stackfile.Healthy)
 		if !reached[dependency.Condition] && !isExcused {
 			list = append(list, other)
 		}
@@ -142,7 +142,7 @@ func (d *deployment) observe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if d.stack.Dialect == compose.Compose { // their names answer already, so dependents need not wait
+	if d.stack.Dialect == stackfile.Compose { // their names answer already, so dependents need not wait
 		d.findChecked(ctx, seen)
 	}
 	submitted := slices.DeleteFunc(slices.Clone(d.rollouts), func(r *rollout) bool { return r.submitted.IsZero() })
@@ -152,7 +152,7 @@ func (d *deployment) observe(ctx context.Context) error {
 		r.observe(seen, d.Monitor, othersStart)
 		if dependent := d.needsHealthy(r); dependent != nil && r.status.hasEnded {
 			r.status.phase = phaseFailed
-			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it runs once, write %s", dependent.name(), compose.Completed)
+			r.status.text = fmt.Sprintf("it has ended with 0, but %s waits until it is healthy: if it runs once, write %s", dependent.name(), stackfile.Completed)
 		}
 		status := r.status
 		isDue := status.phase == phaseReady || seen.at.Sub(cmp.Or(r.printedAt, r.submitted)) >= progressInterval
@@ -179,7 +179,7 @@ func (d *deployment) findChecked(ctx context.Context, seen *view) {
 // needsHealthy returns a service that cannot be submitted until r is healthy, or nil.
 func (d *deployment) needsHealthy(r *rollout) *rollout {
 	for _, other := range d.rollouts {
-		if other.submitted.IsZero() && slices.Contains(other.DependsOn, compose.Dependency{Service: r.name(), Condition: compose.Healthy}) {
+		if other.submitted.IsZero() && slices.Contains(other.DependsOn, stackfile.Dependency{Service: r.name(), Condition: stackfile.Healthy}) {
 			return other
 		}
 	}

@@ -1,0 +1,2 @@
+// Package benchmark has the command bench, which needs Linux.
+package benchmark

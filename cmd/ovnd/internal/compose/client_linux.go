@@ -1,0 +1,83 @@
+package compose
+
+import (
+	"context"
+	"sync"
+
+	"github.com/docker/compose/v5/cmd/display"
+	"github.com/moby/moby/client"
+	"github.com/spf13/cobra"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+const cliModule = "github.com/docker/cli"
+
+// A stockClient adapts some answers of a node to Docker's programs.
+type stockClient struct {
+	client.APIClient
+	c *cli.CLI
+
+	mu       sync.Mutex
+	warnings []string // that were not printed yet
+}
+
+func newStockClient(c *cli.CLI, api client.APIClient) *stockClient {
+	s := &stockClient{APIClient: api, c: c}
+	cobra.OnFinalize(s.printWarnings)
+	return s
+}
+
+// ServerVersion gives a node the release of Docker whose API it speaks, because scripts compare that number.
+func (s *stockClient) ServerVersion(ctx context.Context, o client.ServerVersionOptions) (client.ServerVersionResult, error) {
+	v, err := s.APIClient.ServerVersion(ctx, o)
+	if err != nil || v.Platform.Name != "ovnd" {
+		return v, err
+	}
+	v.Version = moduleVersion(cliModule) + "+ovnd"
+	for i := range v.Components {
+		if v.Components[i].Name == "Engine" {
+			v.Components[i].Version = v.Version
+		}
+	}
+	return v, nil
+}
+
+// Info has the same version as ServerVersion.
+func (s *stockClient) Info(ctx context.Context, o client.InfoOptions) (client.SystemInfoResult, error) {
+	info, err := s.APIClient.Info(ctx, o)
+	if err != nil {
+		return info, err
+	}
+	v, err := s.ServerVersion(ctx, client.ServerVersionOptions{})
+	info.Info.ServerVersion = v.Version
+	return info, err
+}
+
+// ContainerCreate holds warnings back while Compose draws its progress on a terminal, where it has one line for each service.
+func (s *stockClient) ContainerCreate(ctx context.Context, o client.ContainerCreateOptions) (client.ContainerCreateResult, error) {
+	created, err := s.APIClient.ContainerCreate(ctx, o)
+	if display.Mode != display.ModeTTY {
+		return created, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, warning := range created.Warnings {
+		s.warnings = append(s.warnings, o.Name+": "+warning)
+	}
+	created.Warnings = nil
+	return created, err
+}
+
+// ContainerAttach follows the progress, and the output of containers follows it.
+func (s *stockClient) ContainerAttach(ctx context.Context, id string, o client.ContainerAttachOptions) (client.ContainerAttachResult, error) {
+	s.printWarnings()
+	return s.APIClient.ContainerAttach(ctx, id, o)
+}
+
+func (s *stockClient) printWarnings() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.c.Warn(s.warnings)
+	s.warnings = nil
+}

@@ -1,0 +1,254 @@
+package connect
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/docker/cli/opts"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+)
+
+// runFlags are the flags of `run`.
+type runFlags struct {
+	networks       opts.NetworkOpt
+	name, hostname string
+	aliases        []string
+	ip             string
+	env            opts.ListOpts
+	envFiles       []string
+	workdir        string
+	replace        string
+	egress         EgressFlag
+}
+
+// addDockerSwitches accepts the switches that scripts pass to `docker run`. ovnd always
+// behaves that way: the command uses the caller's terminal, and nothing remains of it.
+func addDockerSwitches(flags *pflag.FlagSet) {
+	flags.BoolP("interactive", "i", true, "Keep standard input open (always so)")
+	flags.BoolP("tty", "t", true, "Use the terminal (always so if there is one)")
+	flags.Bool("rm", true, "Remove everything when the command ends (always so)")
+	for _, name := range []string{"interactive", "tty", "rm"} {
+		flags.Lookup(name).Hidden = true
+	}
+}
+
+// NewRunCommand returns `run`.
+func NewRunCommand(c *cli.CLI) *cobra.Command {
+	f := runFlags{env: opts.NewListOpts(opts.ValidateEnv)}
+	cmd := &cobra.Command{
+		Use:   "run [OPTIONS] [--] COMMAND [ARG...]",
+		Short: "Run a command on one or more networks",
+		Long: `Run a command of this machine, as this user, with overlay networks as its
+network. It sees the user's files and terminal, gets the signals, and its
+exit status is that of "ovnd run". Proxy settings of the shell are left out, as
+its proxies may be out of reach: -e HTTP_PROXY passes one on.
+
+A guest uses all its networks unless --network is given. On macOS, on Windows
+and on a guest without TUN devices the command is an ordinary process that gets
+the variables of a proxy, as from "ovnd env". That proxy reaches the internet via
+the shell's own proxy, if there is one.
+
+With --replace the service's name, VIP and published ports lead to the command
+until it ends, at the ports on which it listens. The tasks keep the other ports.
+If the command listens on localhost only, the service has to declare the port, or
+--replace has to name it. The command gets the service's environment variables,
+except those that could run code on this machine, and not its secrets.
+
+With --egress the command reaches only the listed hosts outside, and needs no
+--network. It sees neither the node nor the sockets below /run, but a list with
+port 22 keeps the SSH agent, and "audit" hides nothing. Each denied host is
+printed once.`,
+		Example: `  ovnd run --network my_net --name a -- sh
+  ovnd run --network my_net --ip 10.10.0.7 -- iperf3 -s
+  ovnd run --network name=front,alias=web --network back -- ./server
+  ovnd run --replace web -- npm run dev
+  ovnd run --replace api:8000 -- python manage.py runserver
+  ovnd run --egress audit -- npm ci
+  ovnd run --egress registry.npmjs.org,github.com:22 -- npm ci`,
+		Args: cli.SomeArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			code, err := f.run(cmd.Context(), c, args)
+			switch {
+			case err != nil && code == cli.ExitOwnFailure:
+				text := c.Explain(err)
+				return cli.Exit(code, "ovnd: "+text+c.SuggestName(cmd.Context(), text)+"\n\nRun 'ovnd run --help' for more information")
+			case err != nil:
+				hint := ""
+				if code == cli.ExitNotFound && cli.IsImageReference(args[0]) {
+					hint = fmt.Sprintf("\nFor the container image %s: ovnd container run", args[0])
+				}
+				return cli.Exit(code, "ovnd: "+err.Error()+hint)
+			case code != 0:
+				return cli.Exit(code, "")
+			}
+			return nil
+		},
+	}
+	flags := cmd.Flags()
+	flags.SetInterspersed(false) // what follows the command is the command's
+	f.addNetworkFlags(c, cmd, "Assign a name")
+	flags.VarP(&f.env, "env", "e", "Set environment variables")
+	flags.StringSliceVar(&f.envFiles, "env-file", nil, "Read in a file of environment variables")
+	flags.StringVarP(&f.hostname, "hostname", "h", "", "Host name")
+	flags.StringVarP(&f.workdir, "workdir", "w", "", "Working directory")
+	flags.StringVar(&f.replace, "replace", "", "Take the place of a service, on its networks: SERVICE[:PORT[/udp],...]")
+	_ = cmd.RegisterFlagCompletionFunc("replace", c.CompleteServices)
+	f.egress.Register(flags)
+	addDockerSwitches(flags)
+	return cmd
+}
+
+// addNetworkFlags defines the flags that connect a process to networks.
+func (f *runFlags) addNetworkFlags(c *cli.CLI, cmd *cobra.Command, nameUsage string) {
+	flags := cmd.Flags()
+	flags.Var(&f.networks, "network", "Connect to a network: its name, or name=NETWORK,alias=NAME,ip=ADDRESS; repeat for more")
+	flags.StringVar(&f.name, "name", "", nameUsage)
+	flags.StringSliceVar(&f.aliases, "network-alias", nil, "Add a name on the first network")
+	flags.StringVar(&f.ip, "ip", "", "Address on the first network (e.g., 172.30.100.104)")
+	// Completion offers names, not the long form.
+	_ = cmd.RegisterFlagCompletionFunc("network", c.CompleteNetworks)
+}
+
+// A runJob is a command with its networks and environment.
+type runJob struct {
+	args       []string
+	attach     types.AttachRequest  // without networks if the user has named none
+	replace    types.ReplaceRequest // without a service if none is replaced
+	serviceEnv []string             // of the replaced service
+	env        []string             // of the flags
+	unlisted   []string             // the entries that its --egress has lacked, once it has run
+}
+
+// run runs args on the networks. It returns the command's exit code or, with an error, Docker's
+// code for the kind of failure.
+func (f *runFlags) run(ctx context.Context, c *cli.CLI, args []string) (code int, err error) {
+	if err := c.NeedLocal("run"); err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	job := &runJob{args: args}
+	job.attach, err = f.request()
+	if err != nil && !errors.Is(err, errNoNetwork) {
+		return cli.ExitOwnFailure, err
+	}
+	if job.env, err = f.environment(); err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	api, err := c.API()
+	if err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	defer api.Close()
+	if f.replace != "" {
+		if err := f.lookUpService(ctx, c, api, job); err != nil {
+			return cli.ExitOwnFailure, err
+		}
+	}
+	return f.start(ctx, c, api, job)
+}
+
+// lookUpService adds the service of --replace to a job, with its networks and variables.
+func (f *runFlags) lookUpService(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (err error) {
+	if job.replace, err = parseReplace(f.replace); err != nil {
+		return err
+	}
+	service, err := api.Replaceable(ctx, job.replace.Service)
+	if err != nil {
+		return err
+	}
+	job.replace.Service, job.attach.Replace = service.Service, service.Service
+	var left []string
+	job.serviceEnv, left = harmlessEnv(service.Env)
+	if len(left) > 0 {
+		fmt.Fprintf(c.Err, "ovnd: leaving out the service's %q: such variables choose the code, files or proxies of this machine's programs. -e NAME=VALUE sets one.\n", left)
+	}
+	if len(job.attach.Networks) > 0 {
+		return nil
+	}
+	return f.connect(&job.attach, service.Networks)
+}
+
+// parseReplace reads SERVICE[:PORT[/PROTOCOL],...].
+func parseReplace(text string) (req types.ReplaceRequest, err error) {
+	service, ports, hasPorts := strings.Cut(text, ":")
+	req.Service = service
+	if !hasPorts {
+		return req, nil
+	}
+	for port := range strings.SplitSeq(ports, ",") {
+		number, protocol := splitProtocol(port)
+		protocol = cmp.Or(protocol, "tcp")
+		knownProtocol := protocol == "tcp" || protocol == "udp"
+		if _, err := cli.ParsePort(number); err != nil || !knownProtocol {
+			return req, fmt.Errorf("--replace %s: want SERVICE, or SERVICE:PORT followed by /udp for UDP", text)
+		}
+		req.Ports = strings.TrimPrefix(req.Ports+","+number+"/"+protocol, ",")
+	}
+	return req, nil
+}
+
+var errNoNetwork = errors.New("run requires --network NAME (\"ovnd network ls\" lists them)")
+
+func (f *runFlags) request() (types.AttachRequest, error) {
+	req := types.AttachRequest{Name: f.name, Hostname: f.hostname, Egress: f.egress.text}
+	for _, n := range f.networks.Value() {
+		if n.MacAddress != "" || n.IPv6Address.IsValid() || len(n.LinkLocalIPs) > 0 || len(n.DriverOpts) > 0 || n.GwPriority != 0 {
+			return req, fmt.Errorf("--network %s: the fields are name, alias and ip", n.Target)
+		}
+		req.Networks = append(req.Networks, types.AttachNetwork{Target: n.Target, IP: n.IPv4Address, Aliases: n.Aliases})
+	}
+	err := f.connect(&req, nil)
+	return req, err
+}
+
+// connect adds networks to a request, and applies the flags for its first network.
+func (f *runFlags) connect(req *types.AttachRequest, networks []string) error {
+	for _, name := range networks {
+		req.Networks = append(req.Networks, types.AttachNetwork{Target: name})
+	}
+	if len(req.Networks) == 0 {
+		return errNoNetwork
+	}
+	first := &req.Networks[0]
+	if f.ip != "" {
+		if first.IP.IsValid() {
+			return errors.New("conflicting options: cannot specify both --ip and per-network IPv4 address")
+		}
+		addr, err := netip.ParseAddr(f.ip)
+		if err != nil {
+			return fmt.Errorf("--ip: %q is not an IP address", f.ip)
+		}
+		first.IP = addr
+	}
+	if len(f.aliases) > 0 {
+		if len(first.Aliases) > 0 {
+			return errors.New("conflicting options: cannot specify both --network-alias and per-network alias")
+		}
+		first.Aliases = f.aliases
+	}
+	return nil
+}
+
+// environment returns the variables of the files, then those of the flags, which take
+// precedence. A name without a value takes the caller's value, if there is one.
+func (f *runFlags) environment() ([]string, error) {
+	all, err := opts.ReadKVEnvStrings(f.envFiles, f.env.GetSlice())
+	if err != nil {
+		return nil, fmt.Errorf("--env-file: %w", err)
+	}
+	var env []string
+	for _, kv := range all {
+		if strings.Contains(kv, "=") {
+			env = append(env, kv)
+		}
+	}
+	return env, nil
+}

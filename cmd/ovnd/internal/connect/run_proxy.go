@@ -1,0 +1,102 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"time"
+
+	ovnd "github.com/ovnd/ovnd/api/client"
+	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/internal/netutil/listeners"
+)
+
+// runWithProxy runs a command as an ordinary process, with the variables of a proxy that lasts as long
+// as the command. It is `run` on a guest without sandboxes.
+func (f *runFlags) runWithProxy(ctx context.Context, c *cli.CLI, api *ovnd.Client, job *runJob) (code int, err error) {
+	if job.attach.Egress != nil {
+		return cli.ExitOwnFailure, errEgressWithoutSandbox
+	}
+	req := types.ProxyRequest{Listen: "127.0.0.1:0", Upstream: callersProxies()}
+	named := job.attach.Name != "" || job.attach.Hostname != ""
+	for _, n := range job.attach.Networks {
+		req.Networks = append(req.Networks, n.Target)
+		named = named || n.IP.IsValid() || len(n.Aliases) > 0
+	}
+	if named {
+		return cli.ExitOwnFailure, errors.New(`a name or address for the command needs Linux with TUN devices: here "ovnd expose NAME:PORT LOCAL" gives its port a name`)
+	}
+	proxy, err := api.OpenProxy(ctx, req)
+	if err != nil {
+		return cli.ExitOwnFailure, err
+	}
+	defer watchSession(ctx, c, proxy, "the command has lost its networks")()
+	if f.replace != "" {
+		reporter, stopReports, err := listeners.Report(func() ([]listeners.Socket, error) { return listeners.Below(os.Getpid()) })
+		if err != nil {
+			return cli.ExitOwnFailure, fmt.Errorf("--replace: %w", err)
+		}
+		defer stopReports()
+		job.replace.Reporter = reporter
+		stop, err := replaceService(ctx, c, api, job.replace)
+		if err != nil {
+			return cli.ExitOwnFailure, err
+		}
+		defer stop()
+	}
+	cmd := exec.Command(job.args[0], job.args[1:]...)
+	cmd.Env = slices.Concat(os.Environ(), job.serviceEnv, withCallersNoProxy(proxy.Env), job.env)
+	cmd.Dir = f.workdir
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.In, cli.Underlying(c.Out), cli.Underlying(c.Err)
+	return RunProcess(cmd, cli.TerminalFile(c.In) != nil)
+}
+
+// replaceService takes a service's place until stop is called.
+func replaceService(ctx context.Context, c *cli.CLI, api *ovnd.Client, req types.ReplaceRequest) (stop func(), err error) {
+	s, err := api.OpenReplace(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(c.Err, "ovnd: connections to service %s reach this command until it ends. Ports on which it does not listen stay with the tasks.\n", req.Service)
+	return watchSession(ctx, c, s, "the command no longer replaces service "+req.Service), nil
+}
+
+// exitGrace delays the warning about a lost session. The node ends a sandbox's session when the
+// command ends, and may notice that before this process does.
+const exitGrace = 500 * time.Millisecond
+
+// lastNoticesTimeout limits the wait for the notices that are under way when the command ends.
+const lastNoticesTimeout = 2 * time.Second
+
+// watchSession prints a session's notices, and a warning that begins with lost if the node ends it.
+// stop closes the session.
+func watchSession(ctx context.Context, c *cli.CLI, s *ovnd.Session, lost string) (stop func()) {
+	stopped, done := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(done)
+		err := s.Wait(ctx, func(text string) { fmt.Fprintln(c.Err, "ovnd:", text) })
+		if err == nil {
+			return
+		}
+		select {
+		case <-time.After(exitGrace):
+			fmt.Fprintf(c.Err, "ovnd: WARNING: %s: %v\n", lost, err)
+		case <-stopped:
+		case <-ctx.Done():
+		}
+	}()
+	return func() {
+		close(stopped)
+		_ = s.Finish() // it fails if the session has ended
+		select {
+		case <-done:
+		case <-time.After(lastNoticesTimeout):
+		}
+		_ = s.Close() // nothing was written to it
+		<-done
+	}
+}

@@ -1,0 +1,94 @@
+//go:build unix
+
+package connect
+
+import (
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/util/proctree"
+)
+
+const (
+	// endGrace is the time between SIGTERM and SIGKILL for the processes that a command leaves behind.
+	endGrace = 10 * time.Second
+	// endInterval is how often endDoomed looks whether they have ended.
+	endInterval = 20 * time.Millisecond
+)
+
+// A processTree is a command with its descendants. They stay in the caller's process group, so that job
+// control works as without ovnd.
+type processTree struct {
+	doomed []proctree.Process // they end with the command
+	guard  *guard
+}
+
+func newProcessTree() (*processTree, error) {
+	g, err := startGuard()
+	if err != nil {
+		return nil, err
+	}
+	return &processTree{guard: g}, nil
+}
+
+// started makes the command end if this process is killed.
+func (t *processTree) started(command *os.Process) {
+	t.guard.watch([]proctree.Process{{PID: command.Pid}}) // at once: a list of all processes takes time
+}
+
+// signal passes a signal on as a sandbox does: SIGTERM to the command, which may want to stop its children
+// in order, and the signals of a terminal to all.
+func (t *processTree) signal(command *os.Process, s os.Signal) {
+	all, _ := proctree.List() // without it the command still gets the signal
+	below := proctree.Descendants(all, command.Pid)
+	if s != os.Interrupt {
+		t.doomed = withDescendants(all, slices.Concat(t.doomed, below))
+		t.guard.watch(t.doomed)
+	}
+	_ = command.Signal(s) // it may have ended
+	if s != syscall.SIGTERM {
+		signalAll(below, s.(syscall.Signal))
+	}
+}
+
+// finish ends the processes that the command has left behind after it was told to end.
+func (t *processTree) finish() {
+	t.endDoomed()
+	t.guard.dismiss()
+}
+
+func (t *processTree) endDoomed() {
+	deadline := time.Now().Add(endGrace)
+	for first := true; len(t.doomed) > 0; first = false {
+		all, _ := proctree.List() // without it nothing more can be done
+		t.doomed = withDescendants(all, t.doomed)
+		switch {
+		case first:
+			signalAll(t.doomed, syscall.SIGTERM)
+		case time.Now().After(deadline):
+			signalAll(t.doomed, syscall.SIGKILL)
+			return
+		}
+		time.Sleep(endInterval)
+	}
+}
+
+// withDescendants returns those of some processes that still run, and their descendants.
+func withDescendants(all, some []proctree.Process) (tree []proctree.Process) {
+	for _, p := range all {
+		isSame := func(old proctree.Process) bool { return old.PID == p.PID && old.Started == p.Started }
+		if slices.ContainsFunc(some, isSame) {
+			tree = append(append(tree, p), proctree.Descendants(all, p.PID)...)
+		}
+	}
+	slices.SortFunc(tree, func(a, b proctree.Process) int { return a.PID - b.PID })
+	return slices.Compact(tree)
+}
+
+func signalAll(processes []proctree.Process, s syscall.Signal) {
+	for _, p := range processes {
+		_ = syscall.Kill(p.PID, s) // it may have ended
+	}
+}

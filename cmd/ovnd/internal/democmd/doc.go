@@ -1,0 +1,2 @@
+// Package democmd has the command demo, which needs Linux. Package demo has its steps.
+package democmd

@@ -1,0 +1,2 @@
+// Package faults has the command fault.
+package faults

@@ -1,0 +1,105 @@
+package stackfile
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// applied has the keys that reach a spec, by the path of their mapping. "*" stands for each entry of a mapping or
+// list. All keys of a mapping that is not listed count as applied.
+var applied = map[string]string{
+	"": "name version services networks volumes secrets configs",
+	"services.*": "build cap_add cap_drop command configs cpus credential_spec depends_on deploy dns dns_opt dns_search entrypoint env_file " +
+		"environment extra_hosts group_add healthcheck hostname image init isolation label_file labels logging mem_limit mem_reservation name " +
+		"networks oom_score_adj pids_limit ports profiles read_only restart scale secrets stdin_open stop_grace_period stop_signal sysctls " +
+		"tmpfs tty ulimits user volumes working_dir " +
+		"container_name links network_mode security_opt shm_size", // the conversion warns of these, where it drops them
+	"services.*.depends_on.*":                  "condition required",
+	"services.*.deploy.resources.reservations": "cpus memory generic_resources",
+	"services.*.networks.*":                    "aliases driver_opts ipv4_address",
+	"services.*.ports.*":                       "host_ip mode name protocol published target",
+	"services.*.volumes.*":                     "bind consistency read_only source target tmpfs type volume",
+	"services.*.volumes.*.bind":                "create_host_path propagation",
+	"services.*.volumes.*.volume":              "nocopy subpath",
+	"networks.*":                               "attachable driver driver_opts external internal ipam labels name",
+	"networks.*.ipam":                          "config driver",
+	"networks.*.ipam.config.*":                 "gateway ip_range subnet",
+}
+
+// reasons says why some keys have no effect, by their last name.
+var reasons = map[string]string{
+	"build":          `a stack takes the image of the key image: build it by "ovnd build"`,
+	"container_name": "tasks are named after their service; a network's aliases give it more names",
+	"devices":        "tasks get no devices of the machine, but /dev/net/tun comes with cap_add NET_ADMIN",
+	"enable_ipv6":    "overlay networks have IPv4 only",
+	"expose":         "all ports of a service are open on its networks",
+	"ipv6_address":   "overlay networks have IPv4 only",
+	"links":          "services on one network find each other by name",
+	"network_mode":   "the service is on the networks of the key networks, or on the stack's default one",
+	"platform":       "each node runs the image for its own CPU",
+	"privileged":     "cap_add gives single capabilities",
+	"pull_policy":    "an image is pulled if no manager has it",
+	"restart":        "a service is updated only if its own part of the file changes",
+	"selinux":        "tasks have no SELinux label of their own",
+	"shm_size":       "mount a tmpfs of that size at /dev/shm",
+}
+
+// An ignoredKey is a key that has no effect, such as "networks.ipv6_address" of some "services".
+type ignoredKey struct{ section, key, reason string }
+
+// ignore records that a key of a service has no effect. An empty reason stands for the usual one.
+func (c *converter) ignore(service, key, reason string) {
+	c.ignoreIn(ignoredKey{"services", key, reason}, service)
+}
+
+func (c *converter) ignoreIn(k ignoredKey, owner string) {
+	k.reason = cmp.Or(k.reason, reasons[k.key[strings.LastIndex(k.key, ".")+1:]], "a swarm has no such setting")
+	if !slices.Contains(c.ignored[k], owner) {
+		c.ignored[k] = append(c.ignored[k], owner)
+	}
+}
+
+// findIgnored records the keys below a node of the model that are not applied. owner is the service or network.
+func (c *converter) findIgnored(path, owner string, node any) {
+	if list, isList := node.([]any); isList {
+		for _, entry := range list {
+			c.findIgnored(path+".*", owner, entry)
+		}
+	}
+	keys, _ := node.(mapping)
+	_, hasNamesAsKeys := applied[path+".*"]
+	known, isChecked := applied[path]
+	for _, key := range sortedKeys(keys) {
+		_, isInactive := c.typed.DisabledServices[key]
+		keyPath := strings.TrimPrefix(path+"."+key, ".")
+		switch {
+		case path == "services" && isInactive:
+		case hasNamesAsKeys:
+			c.findIgnored(path+".*", cmp.Or(owner, key), keys[key])
+		case isExtension(key):
+		case !isChecked, slices.Contains(strings.Fields(known), key):
+			c.findIgnored(keyPath, owner, keys[key])
+		case path == "":
+			c.warn("%s has no effect: a swarm has only services, networks, volumes, secrets and configs", key)
+		default:
+			section, inner, _ := strings.Cut(strings.ReplaceAll(keyPath, ".*", ""), ".")
+			c.ignoreIn(ignoredKey{section: section, key: inner}, owner)
+		}
+	}
+}
+
+// warnIgnored prints a warning for each key that has no effect.
+func (c *converter) warnIgnored() {
+	c.findIgnored("", "", c.model)
+	warnings := make([]string, 0, len(c.ignored))
+	for k, owners := range c.ignored {
+		section := k.section
+		if len(owners) == 1 {
+			section = strings.TrimSuffix(section, "s")
+		}
+		warnings = append(warnings, section+" "+strings.Join(owners, ", ")+": "+k.key+" has no effect: "+k.reason)
+	}
+	slices.Sort(warnings)
+	c.options.Warn(warnings)
+}

@@ -1,0 +1,186 @@
+package stackfile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"github.com/distribution/reference"
+	"github.com/docker/cli/cli/compose/convert"
+	"github.com/docker/cli/opts"
+	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/swarm"
+
+	"github.com/ovnd/ovnd/internal/model"
+)
+
+// onlyForImages is the reason why programs of the machine ignore a key.
+const onlyForImages = "it is for container images, and the service runs a program of the machine"
+
+// isProgram reports whether an image is sure to name a program of the nodes.
+func isProgram(image string) bool {
+	repository, _, _ := strings.Cut(image, ":")
+	return repository == "host" || strings.HasPrefix(repository, "host/") || strings.HasPrefix(repository, "ovnd/")
+}
+
+func (c *converter) service(s types.ServiceConfig) (service Service, err error) {
+	if service.Build, err = c.chooseImage(&s); err != nil {
+		return service, err
+	}
+	if c.isCompose && s.Name == model.TestCommand {
+		c.warn(`service %s has the name of the command, so that name leads to both: rename the service, or give it a profile`, s.Name)
+	}
+	deploy := valueOf(s.Deploy)
+	service.Spec = swarm.ServiceSpec{
+		Annotations:    swarm.Annotations{Name: c.serviceName(s.Name), Labels: c.labels(deploy.Labels)},
+		TaskTemplate:   swarm.TaskSpec{ContainerSpec: c.containerSpec(&s), Placement: placement(&deploy.Placement)},
+		EndpointSpec:   &swarm.EndpointSpec{Mode: swarm.ResolutionMode(strings.ToLower(deploy.EndpointMode))},
+		UpdateConfig:   updateConfig(deploy.UpdateConfig),
+		RollbackConfig: updateConfig(deploy.RollbackConfig),
+	}
+	spec, task := &service.Spec, &service.Spec.TaskTemplate
+	spec.Labels[convert.LabelImage] = s.Image
+	if c.isCompose && spec.UpdateConfig != nil {
+		spec.UpdateConfig.Monitor = 0 // Compose does not wait for that time
+	}
+	if s.Logging != nil {
+		task.LogDriver = &swarm.Driver{Name: s.Logging.Driver, Options: s.Logging.Options}
+	}
+	var dependsErr, networksErr error
+	service.DependsOn, dependsErr = c.dependencies(&s)
+	task.Networks, networksErr = c.attachments(&s)
+	return service, errors.Join(
+		dependsErr, networksErr, setMode(spec, &s), setResources(task, &s), c.setRestart(spec, &s),
+		c.addPorts(spec, &s), c.addMounts(&service, &s), c.addFileReferences(task.ContainerSpec, &s),
+	)
+}
+
+// chooseImage checks a service's image. For one that the file builds it says how.
+func (c *converter) chooseImage(s *types.ServiceConfig) (build *Build, err error) {
+	switch {
+	case s.Build == nil && s.Image == "":
+		return nil, errors.New(`it has no image: add "image:"`)
+	case s.Build == nil:
+	case s.Image != "" && !c.isCompose:
+		c.ignore(s.Name, "build", "")
+	default:
+		s.Image = cmp.Or(s.Image, strings.ToLower(c.name+"-"+s.Name)) // as Compose names it
+		build = c.build(s)
+	}
+	if _, err := reference.ParseAnyReference(s.Image); err != nil {
+		return nil, fmt.Errorf("image %q: %w", s.Image, err)
+	}
+	return build, nil
+}
+
+func (c *converter) containerSpec(s *types.ServiceConfig) *swarm.ContainerSpec {
+	spec := &swarm.ContainerSpec{
+		Image: s.Image, Command: s.Entrypoint, Args: s.Command, Env: environment(s.Environment), Dir: s.WorkingDir,
+		User: s.User, Groups: s.GroupAdd, Hostname: s.Hostname, Labels: c.labels(s.Labels),
+		Hosts: hosts(s.ExtraHosts), DNSConfig: c.dnsConfig(s), Healthcheck: healthcheck(s.HealthCheck),
+		StopSignal: s.StopSignal, StopGracePeriod: (*time.Duration)(s.StopGracePeriod),
+		TTY: s.Tty, OpenStdin: s.StdinOpen, ReadOnly: s.ReadOnly, Init: s.Init, Isolation: container.Isolation(s.Isolation),
+		Privileges: c.privileges(s), Sysctls: s.Sysctls, Ulimits: ulimits(s.Ulimits),
+	}
+	if h := spec.Healthcheck; h != nil && len(h.Test) > 2 && h.Test[0] == "CMD-SHELL" {
+		c.warn(`service %s: the health check runs only %q, as in Docker: write the whole command in one string behind CMD-SHELL`, s.Name, h.Test[1])
+	}
+	spec.CapabilityAdd, spec.CapabilityDrop = opts.EffectiveCapAddCapDrop(s.CapAdd, s.CapDrop)
+	// An empty entrypoint removes the image's. A spec says so by one empty word.
+	if c.isCompose && s.Entrypoint != nil && len(s.Entrypoint) == 0 && !isProgram(s.Image) {
+		spec.Command = []string{""}
+	}
+	switch {
+	case s.OomScoreAdj < 0:
+		c.ignore(s.Name, "oom_score_adj", "only root may set it below 0")
+	case s.OomScoreAdj > 0 && isProgram(s.Image):
+		c.ignore(s.Name, "oom_score_adj", onlyForImages)
+	default:
+		spec.OomScoreAdj = s.OomScoreAdj
+	}
+	return spec
+}
+
+func environment(variables types.MappingWithEquals) (list []string) {
+	for name, value := range variables {
+		if value != nil {
+			name += "=" + *value
+		}
+		list = append(list, name)
+	}
+	slices.Sort(list)
+	return list
+}
+
+// hosts returns lines of /etc/hosts.
+func hosts(addrs types.HostsList) (lines []string) {
+	for _, name := range sortedKeys(addrs) {
+		for _, addr := range addrs[name] {
+			lines = append(lines, addr+" "+name)
+		}
+	}
+	return lines
+}
+
+func (c *converter) dnsConfig(s *types.ServiceConfig) *swarm.DNSConfig {
+	if len(s.DNS)+len(s.DNSSearch)+len(s.DNSOpts) == 0 {
+		return nil
+	}
+	config := &swarm.DNSConfig{Search: s.DNSSearch, Options: s.DNSOpts}
+	for _, text := range s.DNS {
+		if addr, err := netip.ParseAddr(text); err == nil {
+			config.Nameservers = append(config.Nameservers, addr)
+		} else {
+			c.ignore(s.Name, "dns "+text, "it is no IP address")
+		}
+	}
+	return config
+}
+
+func healthcheck(h *types.HealthCheckConfig) *container.HealthConfig {
+	switch {
+	case h == nil:
+		return nil
+	case h.Disable:
+		return &container.HealthConfig{Test: []string{"NONE"}}
+	}
+	return &container.HealthConfig{
+		Test: h.Test, Retries: int(valueOf(h.Retries)),
+		Timeout: time.Duration(valueOf(h.Timeout)), Interval: time.Duration(valueOf(h.Interval)),
+		StartPeriod: time.Duration(valueOf(h.StartPeriod)), StartInterval: time.Duration(valueOf(h.StartInterval)),
+	}
+}
+
+func (c *converter) privileges(s *types.ServiceConfig) *swarm.Privileges {
+	p := &swarm.Privileges{}
+	if spec := s.CredentialSpec; spec != nil {
+		p.CredentialSpec = &swarm.CredentialSpec{Config: spec.Config, File: spec.File, Registry: spec.Registry}
+	}
+	for _, option := range s.SecurityOpt {
+		normal := strings.Replace(option, ":", "=", 1)
+		switch {
+		case !c.isCompose:
+			c.ignore(s.Name, "security_opt", "Docker's stacks do not have it")
+		case normal == "no-new-privileges", normal == "no-new-privileges=true":
+			p.NoNewPrivileges = true
+		case normal == "seccomp=unconfined" && !isProgram(s.Image):
+			p.Seccomp = &swarm.SeccompOpts{Mode: swarm.SeccompModeUnconfined}
+		default:
+			c.ignore(s.Name, "security_opt "+option, "only no-new-privileges and seccomp=unconfined are supported")
+		}
+	}
+	return p
+}
+
+func ulimits(limits map[string]*types.UlimitsConfig) (list []*container.Ulimit) {
+	for _, name := range sortedKeys(limits) {
+		u := limits[name]
+		list = append(list, &container.Ulimit{Name: name, Soft: int64(cmp.Or(u.Single, u.Soft)), Hard: int64(cmp.Or(u.Single, u.Hard))})
+	}
+	return list
+}

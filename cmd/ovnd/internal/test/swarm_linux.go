@@ -1,0 +1,223 @@
+package test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+
+	"github.com/moby/moby/client"
+	"github.com/moby/moby/client/pkg/jsonmessage"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/cli"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/connect"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/localswarm"
+	"github.com/ovnd/ovnd/cmd/ovnd/internal/stackfile"
+	"github.com/ovnd/ovnd/internal/disk/statedir"
+	"github.com/ovnd/ovnd/internal/netutil/localsock"
+)
+
+// A testRun is one call of `ovnd test`.
+type testRun struct {
+	flags *testFlags
+	c     *cli.CLI
+	stack *stackfile.Stack // without services if there are no files
+
+	swarm   *localswarm.Swarm // nil before setUp
+	cache   string
+	ports   localswarm.Ports
+	nodes   []*localswarm.Node // the manager first
+	manager *cli.CLI           // for commands to the manager
+	docker  *client.Client     // nil until the manager runs
+}
+
+// setUp starts the swarm and its services, and returns the command.
+func (r *testRun) setUp(ctx context.Context) (*connect.TestCommand, error) {
+	if err := r.createSwarm(); err != nil {
+		return nil, err
+	}
+	if err := r.startManager(ctx); err != nil {
+		return nil, err
+	}
+	// The scheduler spreads tasks only over the nodes that have joined, so the command waits for all.
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.Go(func() error { return r.loadArchives(groupCtx) })
+	for _, worker := range r.nodes[1:] {
+		group.Go(func() error { return r.join(groupCtx, worker) })
+	}
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	if err := r.buildImages(ctx); err != nil {
+		return nil, err
+	}
+	return r.deploy(ctx)
+}
+
+// createSwarm creates the directories, and chooses addresses and ports. Both are random: parallel runs need no
+// agreement then, and a node of the machine may have the default ports on all addresses.
+func (r *testRun) createSwarm() error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	if r.cache, err = openCache(r.c.Err); err != nil {
+		return err
+	}
+	// The files of containers lie beside the layers, because the node tries overlay mounts on that file system.
+	if r.swarm, err = localswarm.New(localswarm.Config{Self: self, Prefix: "ovnd-test-", ImageParent: r.cache}); err != nil {
+		return err
+	}
+	addrs, err := r.chooseAddrs()
+	for i, addr := range addrs {
+		r.nodes = append(r.nodes, r.swarm.Node("node"+strconv.Itoa(i+1), netip.AddrPortFrom(addr, r.ports.Swarm)))
+	}
+	return err
+}
+
+func (r *testRun) chooseAddrs() (addrs []netip.Addr, err error) {
+	const attempts, firstPort, portCount = 5, 10000, 9000 // below the ports of clients and of tasks without TUN
+	for range attempts {
+		port := firstPort + rand.N[uint16](portCount)
+		r.ports = localswarm.Ports{Swarm: port, Gossip: port + 1, DataPath: port + 2}
+		first := netip.AddrFrom4([4]byte{127, 1 + rand.N[byte](250), rand.N[byte](250), 1 + rand.N[byte](200)})
+		if addrs, err = r.ports.Addrs(first, r.flags.nodes); err == nil {
+			break
+		}
+	}
+	return addrs, err
+}
+
+// openCache returns the directory of the image cache: in the user's cache directory or, without a usable one,
+// among the temporary files. It warns if it passes over a directory that exists.
+func openCache(warnings io.Writer) (string, error) {
+	if parent, err := os.UserCacheDir(); err == nil && filepath.IsAbs(parent) {
+		dir := filepath.Join(parent, "ovnd", "test")
+		makePrivate(warnings, dir)
+		if localsock.PrivateDir(dir) == nil {
+			return dir, nil
+		}
+		if _, err := os.Lstat(dir); err == nil {
+			fmt.Fprintf(warnings, "WARNING: the image cache %s is not used, because it is no directory that only you can write to: remove it, or make it yours with mode 700\n", dir)
+		}
+	}
+	dir, err := filepath.Abs(filepath.Join(os.TempDir(), "ovnd-cache-"+strconv.Itoa(os.Geteuid())))
+	if err == nil {
+		err = localsock.PrivateDir(dir)
+	}
+	if err != nil {
+		return "", fmt.Errorf("cannot create the private directory %s for the image cache: set XDG_CACHE_HOME or TMPDIR to a directory of yours", dir)
+	}
+	return dir, nil
+}
+
+// makePrivate closes the user's own directory to others who can only read it. CI systems restore caches that way.
+func makePrivate(warnings io.Writer, dir string) {
+	info, err := os.Lstat(dir)
+	if err != nil || !info.IsDir() {
+		return
+	}
+	mode, isOwn := info.Mode().Perm(), int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+	if isOwn && mode&0o055 != 0 && mode&0o022 == 0 && os.Chmod(dir, 0o700) == nil {
+		fmt.Fprintf(warnings, "ovnd test: changed the mode of the image cache %s from %o to 700, so that other users cannot read it\n", dir, mode)
+	}
+}
+
+// nodeArgs returns the arguments of `up` for all nodes, and more.
+func (r *testRun) nodeArgs(more ...string) []string {
+	args := []string{
+		"--test-cache", filepath.Join(r.cache, "images"), "--test-gossip-port", strconv.Itoa(int(r.ports.Gossip)),
+		"--image-dir", r.swarm.ImageDir, "--no-port-mapping",
+	}
+	if list := r.flags.egress.Text(); list != nil {
+		args = append(args, "--test-egress="+*list)
+	}
+	if r.c.LogLevel != "info" {
+		args = append(args, "--log-level", r.c.LogLevel)
+	}
+	return append(args, more...)
+}
+
+// cliFor returns the CLI for commands to a node.
+func (r *testRun) cliFor(n *localswarm.Node) (*cli.CLI, error) {
+	paths, err := statedir.Resolve(n.StateDir)
+	if err != nil {
+		return nil, err
+	}
+	return &cli.CLI{In: r.c.In, Out: r.c.Out, Err: r.c.Err, Host: paths.APIHost()}, nil
+}
+
+func (r *testRun) startManager(ctx context.Context) (err error) {
+	manager := r.nodes[0]
+	if r.manager, err = r.cliFor(manager); err != nil {
+		return err
+	}
+	args := r.nodeArgs("--data-path-port", strconv.Itoa(int(r.ports.DataPath)), "--publish-addr", "127.0.0.1")
+	if err := manager.Start(ctx, "", args...); err != nil {
+		return err
+	}
+	r.docker, err = r.manager.Docker()
+	return err
+}
+
+func (r *testRun) join(ctx context.Context, worker *localswarm.Node) error {
+	res, err := r.docker.SwarmInspect(ctx, client.SwarmInspectOptions{})
+	if err != nil {
+		return err
+	}
+	return worker.Start(ctx, res.Swarm.JoinTokens.Worker, r.nodeArgs(r.nodes[0].Addr.String())...)
+}
+
+func (r *testRun) loadArchives(ctx context.Context) error {
+	for _, name := range r.flags.archives {
+		loaded := make(chan error, 1)
+		go func() { loaded <- r.loadArchive(ctx, name) }() // a read from a pipe outlasts ctx
+		select {
+		case err := <-loaded:
+			if err != nil {
+				return fmt.Errorf("--load %s: %s", name, cli.WithoutDaemon(err))
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+func (r *testRun) loadArchive(ctx context.Context, name string) error {
+	archive := r.c.In
+	if name != "-" {
+		file, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		archive = file
+	} else if cli.TerminalFile(archive) != nil {
+		return errors.New(`the standard input is a terminal: pipe "docker save IMAGE" into it`)
+	}
+	messages, err := r.docker.ImageLoad(ctx, struct{ io.Reader }{archive}, client.ImageLoadWithQuiet(true))
+	if err != nil {
+		return err
+	}
+	defer messages.Close() //nolint:errcheck // it was only read
+	return jsonmessage.DisplayJSONMessagesStream(messages, r.c.Err, 0, false, nil)
+}
+
+// close removes the swarm. Its nodes are killed: nothing that they would save is needed.
+func (r *testRun) close() error {
+	if r.swarm == nil {
+		return nil
+	}
+	if r.docker != nil {
+		_ = r.docker.Close() // it only closes idle connections
+	}
+	return r.swarm.Close()
+}
