@@ -28,8 +28,7 @@ func TestContainerFigures(t *testing.T) {
 	}
 	engines := startContenders(t)
 	t.Run("version", func(t *testing.T) {
-		unused := &contender{name: "no node", node: testUser(t)}
-		compare(t, "ms", 41, append(slices.Clip(engines), unused), func(e *contender) float64 {
+		compare(t, "ms", 41, engines, func(e *contender) float64 {
 			return milliseconds(timed(func() { e.must(t, "--version") }))
 		})
 	})
@@ -62,9 +61,7 @@ type contender struct {
 func startContenders(t *testing.T) []*contender {
 	t.Helper()
 	first := newNode(t, lab.New(t).Host("machine"), "n1", "127.0.0.2")
-	first.up()
-	first.down()
-	engines := []*contender{{name: "ovnd", node: first.up("--log-level", "info")}, startTestSwarm(t)}
+	engines := []*contender{{name: "ovnd", node: first.up()}, startTestSwarm(t)}
 	if os.Getenv(releasesEnv) != "" {
 		n, releases := newNode(t, lab.New(t).Host("machine"), "release", "127.0.0.2"), releasesSince(t, fourthRelease)
 		n.exe = earlierProgram(t, releases[len(releases)-1])

@@ -34,7 +34,7 @@ var ovndPath string
 var longTests = []string{
 	// Images, other engines and real applications.
 	"PublicStacks", "DockerNode", "Images", "ImagesWithoutTUN", "ContainersOfClients", "HTTPS", "Testcontainers", "EtcdPartition", "MulticastPrograms",
-	"BridgePrograms", "BridgesWithoutTUN", "ProgramsThatChangeUser", "ComposeAfterKill",
+	"BridgePrograms", "BridgesWithoutTUN", "ProgramsThatChangeUser", "ComposeAfterKill", "Examples",
 	// Whole matrices of ways, modes and commands.
 	"NeverClear", "SealModes", "Proxies", "Datagrams", "WithoutTUN", "MixedTUN", "OverlayOverIPv6", "GuestCommands", "GuestsOfThreeManagers", "RemediesOfUp",
 	// Networks that change or block.
