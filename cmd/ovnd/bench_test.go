@@ -318,7 +318,7 @@ func TestBenchPeerKilled(t *testing.T) {
 func readBench(t *testing.T, path string) *report.Report {
 	t.Helper()
 	f, err := os.Open(path)
-	check(t, err)
+	noError(t, err)
 	defer f.Close()
 	r, err := report.Read(f)
 	if err != nil {

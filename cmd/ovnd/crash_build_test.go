@@ -16,17 +16,17 @@ func TestBuildOnFullDisk(t *testing.T) {
 	test := func(t *testing.T, n *realNode) {
 		n.load(newTestImages(t).base)
 		dir := filepath.Join(n.disk, "context")
-		check(t, os.Mkdir(dir, 0o755))
-		check(t, os.WriteFile(filepath.Join(dir, "big"), nil, 0o644))
-		check(t, os.Truncate(filepath.Join(dir, "big"), 100<<20)) // a hole, which takes no space here
+		noError(t, os.Mkdir(dir, 0o755))
+		noError(t, os.WriteFile(filepath.Join(dir, "big"), nil, 0o644))
+		noError(t, os.Truncate(filepath.Join(dir, "big"), 100<<20)) // a hole, which takes no space here
 		build := func(step string) result {
 			text := "FROM base:1\nRUN cat /proc/sys/kernel/random/uuid >/made\n" + step
-			check(t, os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644))
+			noError(t, os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644))
 			return n.run(nil, "build", "-q", "--network", "none", dir)
 		}
 		free := func() uint64 {
 			var disk unix.Statfs_t
-			check(t, unix.Statfs(n.disk, &disk))
+			noError(t, unix.Statfs(n.disk, &disk))
 			return disk.Bavail * uint64(disk.Bsize)
 		}
 		first := build("")

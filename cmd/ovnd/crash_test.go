@@ -53,9 +53,9 @@ func newTestImages(t *testing.T) *testImages {
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	t.Cleanup(server.Close)
 	busybox, err := os.ReadFile(lab.Program(t, "busybox"))
-	check(t, err)
+	noError(t, err)
 	base, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: runtime.GOARCH, Config: v1.Config{StopSignal: "SIGKILL"}})
-	check(t, err)
+	noError(t, err)
 	base = withLayer(t, base, func(add func(tar.Header, []byte)) {
 		add(tar.Header{Name: "bin/busybox", Mode: 0o755}, busybox)
 		for _, applet := range []string{"sh", "cat", "wc", "cp", "sleep"} {
@@ -74,7 +74,7 @@ func newTestImages(t *testing.T) *testImages {
 	appTag, appErr := name.NewTag(ref)
 	baseTag, baseErr := name.NewTag("base:1")
 	var baseArchive, appArchive bytes.Buffer
-	check(t, errors.Join(appErr, baseErr, remote.Write(appTag, app), tarball.Write(baseTag, base, &baseArchive), tarball.Write(appTag, app, &appArchive)))
+	noError(t, errors.Join(appErr, baseErr, remote.Write(appTag, app), tarball.Write(baseTag, base, &baseArchive), tarball.Write(appTag, app, &appArchive)))
 	return &testImages{base: baseArchive.Bytes(), app: appArchive.Bytes(), ref: ref}
 }
 
@@ -85,18 +85,18 @@ func withLayer(t *testing.T, img v1.Image, files func(add func(tar.Header, []byt
 	w := tar.NewWriter(&b)
 	files(func(h tar.Header, data []byte) {
 		h.Size = int64(len(data))
-		check(t, w.WriteHeader(&h))
+		noError(t, w.WriteHeader(&h))
 		_, _ = w.Write(data) // Close reports the error
 	})
-	check(t, w.Close())
+	noError(t, w.Close())
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil })
-	check(t, err)
+	noError(t, err)
 	img, err = mutate.AppendLayers(img, layer)
-	check(t, err)
+	noError(t, err)
 	return img
 }
 
-func check(t *testing.T, err error) {
+func noError(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -226,7 +226,7 @@ func (c crashTest) stallLoad(op *operation) {
 			return len(found) > 0
 		})
 		c.end(syscall.SIGKILL)
-		check(c.t, never.Close())
+		noError(c.t, never.Close())
 		start() // fails at once
 	})
 }
@@ -327,10 +327,10 @@ func TestDamagedLayer(t *testing.T) {
 		n.load(images.app)
 		n.must("image", "save", "-o", backup, images.ref)
 		good, err := os.ReadFile(backup)
-		check(t, err)
+		noError(t, err)
 		n.must("container", "run", "-d", "--name", "old", images.ref, "sleep", "1000")
 		files, _ := filepath.Glob(filepath.Join(n.state, "images/layers*/*/app/7")) // the pattern is valid
-		check(t, os.Remove(files[0]))
+		noError(t, os.Remove(files[0]))
 		n.end(syscall.SIGKILL)
 		n.start()
 		for _, args := range [][]string{{"image", "save", "-o", backup, images.ref}, {"container", "run", "--rm", images.ref, "sh"}} {
@@ -356,7 +356,7 @@ func TestHideFromContainer(t *testing.T) {
 	test := func(t *testing.T, n *realNode) {
 		n.load(newTestImages(t).base)
 		shared := filepath.Join(n.disk, "shared")
-		check(t, os.Mkdir(shared, 0o755))
+		noError(t, os.Mkdir(shared, 0o755))
 		n.must("container", "run", "-d", "--name", "curious", "-v", shared+":/shared", "base:1", "sleep", "1000")
 		later := &realNode{t: t, state: filepath.Join(shared, "n2"), addr: "127.0.0.3", log: n.log}
 		later.start()

@@ -72,15 +72,15 @@ func TestGuestInBackground(t *testing.T) {
 	t.Setenv(childEnv, "command")
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	manager, err := net.Listen("tcp", "127.0.0.1:0") // it never answers
-	check(t, err)
+	noError(t, err)
 	defer manager.Close()
 	identity, err := json.Marshal(map[string]any{
 		"Version": 1, "InvitationID": "test", "Pin": make([]byte, 20), "Key": make([]byte, 32),
 		"Entries": []string{manager.Addr().String()}, "Welcome": map[string]string{"guest": "test"},
 	})
-	check(t, err)
-	check(t, os.MkdirAll("state/guest", 0o700))
-	check(t, os.WriteFile("state/guest/guest.json", identity, 0o600))
+	noError(t, err)
+	noError(t, os.MkdirAll("state/guest", 0o700))
+	noError(t, os.WriteFile("state/guest/guest.json", identity, 0o600))
 	if r := ovndCommand(t, "--state-dir", "state", "up", "--hostname", "laptop"); r.code != 0 {
 		t.Fatalf("%+v", r)
 	}

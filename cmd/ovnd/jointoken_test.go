@@ -30,7 +30,7 @@ func unstartable(t *testing.T) string {
 	t.Helper()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	file := shortDir(t) + "/file"
-	check(t, os.WriteFile(file, nil, 0o600))
+	noError(t, os.WriteFile(file, nil, 0o600))
 	return file
 }
 
@@ -86,7 +86,7 @@ func TestTokenInTheWrongPlace(t *testing.T) {
 
 func TestPastedJoinCommand(t *testing.T) {
 	dir := shortDir(t)
-	check(t, os.Mkdir(dir+"/run", 0o700))
+	noError(t, os.Mkdir(dir+"/run", 0o700))
 	n := newFakeNodeAt(t, dir+"/run/ovnd.sock")
 	n.on("GET /ovnd/status", 0, `{"Hostname":"h"}`)
 	pasted := "\ufeff    ovnd up --join " + exampleJoinToken[:40] + "\r\n" + exampleJoinToken[40:] + " 192.0.2.1:2377\r\n"

@@ -32,7 +32,7 @@ func TestStackConfig(t *testing.T) {
 	dir := t.TempDir()
 	base := filepath.Join(dir, "compose.yaml")
 	t.Setenv("BIND", "127.0.0.1")
-	check(t, os.WriteFile(base, []byte(`name: shop
+	noError(t, os.WriteFile(base, []byte(`name: shop
 services:
   api:
     image: x

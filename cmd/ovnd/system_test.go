@@ -190,7 +190,7 @@ func TestDoctor(t *testing.T) {
 // A capture is binary data, which would garble a terminal.
 func TestCaptureRefusesTerminal(t *testing.T) {
 	control, terminal, err := pty.Open()
-	check(t, err)
+	noError(t, err)
 	defer control.Close()
 	defer terminal.Close()
 	var errs strings.Builder

@@ -16,8 +16,8 @@ import (
 func inDirectoryWith(t *testing.T, files ...string) {
 	t.Chdir(t.TempDir())
 	for i := 0; i < len(files); i += 2 {
-		check(t, os.MkdirAll(filepath.Dir(files[i]), 0o700))
-		check(t, os.WriteFile(files[i], []byte(files[i+1]), 0o600))
+		noError(t, os.MkdirAll(filepath.Dir(files[i]), 0o700))
+		noError(t, os.WriteFile(files[i], []byte(files[i+1]), 0o600))
 	}
 }
 
@@ -87,10 +87,10 @@ func TestStackFileMessages(t *testing.T) {
 // TestStackFileIsReadOnce: the checks leave the contents of standard input and of a pipe.
 func TestStackFileIsReadOnce(t *testing.T) {
 	pipe, w, err := os.Pipe()
-	check(t, err)
+	noError(t, err)
 	defer pipe.Close()
 	fmt.Fprint(w, webStack)
-	check(t, w.Close())
+	noError(t, w.Close())
 	for _, path := range []string{"-", fmt.Sprint("/dev/fd/", pipe.Fd())} {
 		if r := ovndWithInput(t, webStack, "--host", newFakeManager(t).host, "stack", "config", "-c", path); !strings.Contains(r.out, "image: web") {
 			t.Errorf("%s: %+v", path, r)

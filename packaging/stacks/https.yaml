@@ -5,7 +5,7 @@ services:
   caddy:
     image: caddy:2
     ports: ["80:80", "443:443"]
-    healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1:2019/config/"], interval: 2s}
+    healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1:2019/config/"], start_period: 1m, start_interval: 100ms}
     configs: [{source: caddyfile, target: /etc/caddy/Caddyfile}]
     volumes: [certificates:/data]
     networks: [shop_net]
