@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -54,7 +55,16 @@ func TestHTTPS(t *testing.T) {
 		m.must("stack", "deploy", "-c", file, stack)
 	}
 	deploy("shop.yaml", "shop")
+	// This CA validates within milliseconds, before the task is healthy. Real ones take seconds.
+	ca.signal(t, syscall.SIGSTOP)
 	deploy("https.yaml", "edge")
+	m.eventually("port 80 answers", func() error {
+		if r := client.program(nil, "curl", "-sS", "--max-time", "1", "--noproxy", "*", "http://"+m.addr+"/"); r.code != 0 {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
+	ca.signal(t, syscall.SIGCONT)
 
 	roots := readableFile(t, "roots.pem", ca.root(client))
 	visit := func(site, want string) (serial string) {
@@ -131,6 +141,13 @@ func startACME(t *testing.T, host *lab.Host, addr, site string) *acmeServer {
 	cmd := exec.Command(lab.Program(t, "pebble"), "-config", readableFile(t, "pebble.json", config), "-dnsserver", "127.0.0.1:5353")
 	cmd.Env = []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0"}
 	return &acmeServer{addr: addr, cert: cert, process: host.Start(cmd)}
+}
+
+func (s *acmeServer) signal(t *testing.T, sig syscall.Signal) {
+	t.Helper()
+	if err := s.process.Signal(sig); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // root waits for the server, and returns the certificate by which it signs.
