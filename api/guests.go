@@ -10,7 +10,7 @@ import (
 	"github.com/ovnd/ovnd/api/types"
 )
 
-// A GuestBackend has the invitations and guests of a swarm. Its calls fail on a node that is no manager. A
+// A GuestBackend has the invitations and guests of a swarm. Its calls fail on a node that is not a manager. A
 // term is a name, an ID or the start of one.
 type GuestBackend interface {
 	CreateInvitation(ctx context.Context, req types.InviteRequest) (types.Invitation, error)

@@ -308,7 +308,7 @@ func (a *networkAPI) prune(ctx context.Context, w http.ResponseWriter, r *http.R
 	return httputils.WriteJSON(w, http.StatusOK, report)
 }
 
-// isKept reports whether a network's removal has failed because it is in use, or this node is no manager.
+// isKept reports whether a network's removal has failed because it is in use, or this node is not a manager.
 func isKept(err error) bool {
 	return cerrdefs.IsPermissionDenied(err) || cerrdefs.IsFailedPrecondition(err) || cerrdefs.IsUnavailable(err)
 }

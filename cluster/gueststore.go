@@ -38,7 +38,7 @@ type guestStore struct {
 	attachments *attachments
 }
 
-// CheckManager returns Docker's error message if this node is no manager.
+// CheckManager returns Docker's error message if this node is not a manager.
 func (g *guestStore) CheckManager() error {
 	_, err := g.controlClient()
 	return err

@@ -24,7 +24,7 @@ const (
 )
 
 // whileManager calls follow with the connection to the local manager, and again after
-// follow has returned, until ctx ends. While this node is no manager it calls otherwise
+// follow has returned, until ctx ends. While this node is not a manager it calls otherwise
 // instead, which may be nil. subject names what follow watches, for the log.
 func (l *localNode) whileManager(ctx context.Context, subject string, follow func(context.Context, *grpc.ClientConn) error, otherwise func()) {
 	for {

@@ -110,15 +110,17 @@ func TestChangeDuringTurn(t *testing.T) {
 
 // With stock buffers, flows use the spare sockets from an overflow until bulk data has ended.
 func TestSpareSockets(t *testing.T) {
-	n, _, other := haltedNode(t)
+	n, sb, other := haltedNode(t)
 	worker, events := n.sw.workers[0], make([]unix.EpollEvent, 64)
+	isDevice := func(e unix.EpollEvent) bool { return e.Fd == int32(sb.port.slot) } // it sends MLD reports
 	receive := func() (sockets int) {
 		awaitReadable(t, worker.epoll)
 		for {
 			ready, _ := unix.EpollWait(worker.epoll, events, 0)
-			if sockets = max(sockets, ready); ready <= 0 {
+			if ready <= 0 {
 				return sockets
 			}
+			sockets = max(sockets, len(slices.DeleteFunc(slices.Clone(events[:ready]), isDevice)))
 			worker.takeTurn(events[:ready])
 		}
 	}

@@ -260,12 +260,15 @@ func TestReplay(t *testing.T) {
 	v.wantOwner("a new one after the release", owner, "ep")
 
 	// The owner's next run has other keys. Records signed with the old ones are
-	// invalid.
-	last := owner.claim("ep", ownedIP)
+	// invalid. Only the claim that was in force holds for a moment.
+	last, moved := owner.claim("ep", ownedIP), owner.claim("ep", "10.10.0.10")
 	reborn := newTestSwarm(t).member(owner.node, "eeeeeeeeeeee", owner.vtep.String())
 	v.leave(owner)
 	v.join(reborn)
 	v.handshake(reborn)
+	v.announce("ep", moved)
+	v.wantOwner("a record of the last run with another address", owner, "ep")
+	v.now = v.now.Add(resignTimeout)
 	v.announce("ep", last)
 	v.wantOwner("a record of the last run", nil, "")
 	v.announce("ep", reborn.claim("ep", ownedIP)) // its sequence number is smaller

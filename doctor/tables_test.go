@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/ovnd/ovnd/internal/util/budget/allowance"
 )
 
 func TestKernel(t *testing.T) {
@@ -148,7 +150,7 @@ func TestQuota(t *testing.T) {
 		}, math.Inf(1)},
 		{"nonsense", map[string]string{"proc/self/cgroup": "0::/\nx\n", "sys/fs/cgroup/cpu.max": "0 0"}, math.Inf(1)},
 	} {
-		if got := tree(t, Config{}, tc.files).cpuQuota(); got != tc.want {
+		if got := allowance.ReadCPUQuota(tree(t, Config{}, tc.files).read); got != tc.want {
 			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
 		}
 	}

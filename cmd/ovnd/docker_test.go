@@ -101,6 +101,7 @@ func TestNoCommandNamesDocker(t *testing.T) {
 		help := strings.ReplaceAll(cmd.UsageString(), "docs.docker.com", "")
 		help = strings.ReplaceAll(help, "com.docker.network", "")
 		help = strings.ReplaceAll(help, "docker-image://", "") // BuildKit's scheme
+		help = strings.ReplaceAll(help, "type=docker", "")     // an output format
 		help = strings.ReplaceAll(help, "no docker or docker-compose", "")
 		for line := range strings.Lines(help) {
 			if strings.Contains(line, "docker") {

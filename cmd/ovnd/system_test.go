@@ -148,7 +148,7 @@ func TestUpWhenUp(t *testing.T) {
 		"Ignored: --dns --host-loopback. A node reads its options when it starts: run \"ovnd --state-dir "+dir+" down\", then this command again.\n", 0)
 	ovndCommand(t, "--state-dir", dir, "up", "--join", "SWMTKN-1-w", "127.0.0.2:2377").want(t,
 		"ovnd is already up: node ah2lt4rfnp5tua63rsdks07g2 (h), a worker.\n",
-		"ovnd has not joined the swarm of 127.0.0.2:2377. To make it:\n\n"+
+		"ovnd has not joined the swarm of 127.0.0.2:2377. To join it:\n\n"+
 			"    ovnd --state-dir "+dir+" swarm leave\n"+
 			"    ovnd --state-dir "+dir+" swarm join --token TOKEN 127.0.0.2:2377\n", 1)
 	n.on("GET /ovnd/status", 0, `{"NodeID":"ah2lt4rfnp5tua63rsdks07g2","Hostname":"h","State":"pending"}`)

@@ -62,7 +62,7 @@ func testContainerPort80(t *testing.T, n *node) {
 		t.Errorf("create says nothing of port 80: %q", r.stderr)
 	}
 	n.mustDocker("start", "low")
-	if got := n.mustDocker("port", "low", "80"); !strings.HasPrefix(got, "0.0.0.0:18080") {
+	if got := n.mustDocker("port", "low", "80"); got != n.addr+":18080" {
 		t.Errorf("port 80 of a container is at %s", got)
 	}
 }

@@ -107,7 +107,7 @@ func testLocalNetworkMisuse(t *testing.T, n *node) {
 	id := n.must("network", "create", "-d", "bridge", "own")
 	for _, args := range []string{"run --network own -- true", "proxy --network own", "ping --network own 172.18.0.2", "ping --network " + strings.TrimSpace(id) + " 172.18.0.2"} {
 		r := n.run(strings.Fields(args)...)
-		expectError(t, r, r.code, "network own: it is this node's own", "ovnd network create -d overlay --attachable")
+		expectError(t, r, r.code, "network own: it is a local network", "ovnd network create -d overlay --attachable")
 		if r.code == 0 || strings.Contains(r.stderr, "Did you mean") {
 			t.Errorf("%s: exit %d, %s", args, r.code, r.stderr)
 		}
@@ -180,7 +180,7 @@ func TestUpErrors(t *testing.T) {
 		w.up("--join", token, "127.0.0.2:2377") // the failures left nothing in the way
 		expectError(t, w.run("network", "create", "-d", "overlay", "net"), 1, "This node is not a swarm manager.")
 		expectError(t, w.run("run", "--network", "nosuch", "--", "true"), 125, "nosuch")
-		expectError(t, w.run("nc", "web", "80"), 1, "A worker", "--network")
+		expectError(t, w.run("nc", "web", "80"), 1, "a worker", "--network")
 		expectError(t, m.run("nc", "web", "80"), 1, "no attachable network", "--attachable")
 	})
 	t.Run("already running", func(t *testing.T) {

@@ -226,3 +226,26 @@ func TestLaptopLeavesHome(t *testing.T) {
 	}
 	t.Logf("the connections go on after %v", time.Since(began).Round(time.Millisecond))
 }
+
+// Two of a service's five nodes die at once. A client behind NAT must not take their silence for a changing path, and wait.
+func TestBackendsDieBehindNAT(t *testing.T) {
+	soak(t)
+	net := newInternet(t, "198.51.100", site{name: "server"}, home, site{name: "b"}, site{name: "c"}, site{name: "d"})
+	server := net.first(t, "server")
+	nodes := append([]*node{server}, net.join(t, server, "home", "b", "c", "d")...)
+	client := connect(nodes)[1]
+	nodes[3].kill()
+	nodes[4].kill()
+	var slowest time.Duration
+	for range 50 {
+		var got fetched
+		slowest = max(slowest, timed(func() { client.mustAsk(&got, "fetch", "http://web/", "1", "1") }))
+		if got.Failed > 0 {
+			t.Errorf("a request fails: %+v", got)
+		}
+	}
+	// One request can meet both dead backends, for about a second each.
+	if t.Logf("slowest request: %v", slowest); slowest > 2500*time.Millisecond {
+		t.Error("that is too slow")
+	}
+}

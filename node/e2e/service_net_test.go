@@ -89,8 +89,14 @@ func TestWayOut(t *testing.T) {
 	}
 	gateway, _, _ := strings.Cut(links[len(links)-1].Addrs[0], "/")
 	gateway = gateway[:strings.LastIndex(gateway, ".")] + ".1"
-	if err := open.ask(nil, "dial", gateway+":7001", silence); err == nil {
-		t.Error("the host's loopback answers at the gateway")
+	open.mustAsk(nil, "dial", gateway+":7001") // this server listens on all addresses
+	var private net.Listener
+	if err := m.host.Do(func() (err error) { private, err = net.Listen("tcp", "127.0.0.1:7998"); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer private.Close()
+	if err := open.ask(nil, "dial", gateway+":7998", silence); err == nil || !strings.Contains(err.Error(), "refused") {
+		t.Errorf("a server on the host's loopback, at the gateway: %v, want refused", err)
 	}
 	if err := closed.ask(nil, "dial", addrs[1]+":7001", silence); err == nil {
 		t.Error("an internal network reaches the world")

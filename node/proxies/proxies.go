@@ -40,7 +40,7 @@ type Proxies struct {
 	// Set it before the first connection.
 	TaskHosts func(user string) HostsFunc
 	// Replace makes connections to a service arrive at dial, until the session is closed. On a node that
-	// is no manager it is nil, or returns [ErrNotManager]. Set it before the first call.
+	// is not a manager it is nil, or returns [ErrNotManager]. Set it before the first call.
 	Replace func(ctx context.Context, service string, dial func(ctx context.Context, network string, port uint16) (net.Conn, error)) (api.ProxySession, error)
 
 	mu    sync.Mutex

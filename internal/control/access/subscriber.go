@@ -149,7 +149,7 @@ func (s *Subscriber) handshake(ctx context.Context, conn net.Conn) (*subscriptio
 	case err != nil:
 		return nil, err
 	case !crypto.IsManager(state.PeerCertificates[0]):
-		return nil, fmt.Errorf("%s is no manager", conn.RemoteAddr())
+		return nil, fmt.Errorf("%s is not a manager", conn.RemoteAddr())
 	}
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	c.limit.R = c.Conn

@@ -171,7 +171,7 @@ func (g *Gateway) storeChanged(change model.StoreChange) {
 		g.cfg.Events.Publish(m)
 	}
 	if change.Reset && !change.Manager {
-		g.endAll(refusal(wire.CodeUnavailable, "node %s is no manager now", g.cfg.Hostname))
+		g.endAll(refusal(wire.CodeUnavailable, "node %s is no longer a manager", g.cfg.Hostname))
 	}
 	if news.all || change.Outline {
 		g.views.invalidate()

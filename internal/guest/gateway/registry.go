@@ -25,7 +25,7 @@ import (
 type registry struct {
 	mu          sync.Mutex
 	changed     chan struct{} // closed and replaced with each change
-	since       time.Time     // of the mirror; zero: this node is no manager
+	since       time.Time     // of the mirror; zero: this node is not a manager
 	invitations map[string]*invitation
 	guests      map[string]*guest
 	used        map[string]int // the highest number of each invitation's guests

@@ -130,7 +130,7 @@ func (p *parking) sweep() {
 	registry := p.g.registry
 	for id, ep := range p.all() {
 		switch rec := registry.guest(ep.guestID); {
-		case rec == nil: // this node is no manager now
+		case rec == nil: // this node is no longer a manager
 			p.remove(id)
 		case registry.endOf(rec, time.Now()) == "" && registry.leaseByID(id) != nil:
 		case p.take(id) != nil:

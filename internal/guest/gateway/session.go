@@ -102,7 +102,7 @@ func (s *session) endReason() string {
 // goroutine may call it.
 func (s *session) checkAccess() {
 	if _, ok := s.g.registry.age(); !ok {
-		s.end(refusal(wire.CodeUnavailable, "node %s is no manager now", s.g.cfg.Hostname))
+		s.end(refusal(wire.CodeUnavailable, "node %s is no longer a manager", s.g.cfg.Hostname))
 		return
 	}
 	if why := s.endReason(); why != "" {

@@ -40,9 +40,9 @@ and "*" stands for any text. A port limits the fault to the flows of that port. 
 direction gets the fault, so --delay 50ms makes a round trip 100 ms longer.
 
 One line is printed when the fault is in force on all nodes. It lasts until the
-command ends, --for has passed, or you interrupt it. Then the number of affected
-packets goes to the standard error. The exit status is the command's, or
-125 if the fault is refused or interrupted. Run it on a manager.`,
+command ends, --for has passed, or you interrupt it. Then the number of
+affected packets goes to the standard error. The exit status is the command's,
+or 125 if the fault is refused or interrupted. Run it on a manager.`,
 		Example: `  ovnd fault api db:5432 --delay 100ms --loss 2% -- go test ./...
   ovnd fault n1,n2 n3,n4,n5 --cut --for 30s
   ovnd fault api db:5432 --reset --for 1s

@@ -77,9 +77,9 @@ Each option can also come from the environment, as OVND_ADVERTISE_ADDR, or from 
 file: see "ovnd config init". For its next start the node remembers --hostname,
 --label, --dns, --proxy, --proxy-network, --metrics, --host-loopback, --seal,
 --no-ipv6, --no-relay, --no-remote-access, --no-flow-log, --flow-retention,
---no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers and
---insecure-registry; an empty value clears one. A running node applies --ipv6 and
---no-ipv6 at once, and its tasks go on.`,
+--no-port-mapping, --publish-addr, --image-dir, --registry-mirror, --workers
+and --insecure-registry; an empty value clears one. A running node applies
+--ipv6 and --no-ipv6 at once, and its tasks go on.`,
 		Example: `  ovnd up
   ovnd up --join SWMTKN-1-... 192.0.2.11:2377
   ovnd up --join OVNDINV-1-...
