@@ -416,5 +416,5 @@ func (e *Egress) isOutside(a netip.Addr) bool {
 		}
 	}
 	return a.IsValid() && a.Zone() == "" && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !ip6.MayBeMetadata(a) &&
-		!e.inSubnet(a) && !ip6.IsOnBridge(a) && !e.cfg.Refuse(a)
+		!e.inSubnet(a) && !e.cfg.Refuse(ip6.BridgeAddr(a))
 }

@@ -25,7 +25,7 @@ func TestPermitsIPv6(t *testing.T) {
 	}
 	refused := []string{
 		"::", "::1", "fe80::1", "ff02::1", "fd00:ec2::254", "fd00:ec2::23", "fd20:ce::254", "fd00:c1::a9fe:a9fe",
-		"fd6f:766e:6400::172.18.0.1", "fd6f:766e:6400::172.18.0.3",
+		"fd6f:766e:6400::172.18.0.1", "fd6f:766e:6400::172.18.0.3", "fd6f:766e:6400::10.0.1.7",
 		// 169.254.169.254 after 48, 56 and 64 bits, with a suffix, and as 6to4
 		"64:ff9b:1:a9fe:a9:fe00::", "64:ff9b:1:a9:fe:a9fe::", "64:ff9b:1:0:a9:fea9:fe00:0", "64:ff9b:1:a9fe:a9:fe00:808:808", "2002:a9fe:a9fe::1",
 		"64:ff9b:1:7f00:0:100::", // 127.0.0.1 after 48 bits

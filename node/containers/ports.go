@@ -17,6 +17,9 @@ func (s *Store) reservePorts(rec *record) (release func()) {
 			ports = append(ports, directory.Port{Protocol: p.Protocol, Published: p.First})
 		}
 	}
+	if len(ports) == 0 {
+		return func() {}
+	}
 	return s.cfg.Overlay.HostPorts.Reserve(ports)
 }
 

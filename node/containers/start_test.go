@@ -89,7 +89,7 @@ func TestPortOfRange(t *testing.T) {
 		c.Config.StopSignal = "KILL"
 		c.HostConfig.PortBindings = network.PortMap{network.MustParsePort("80"): {{HostPort: "28084-28086"}}}
 	})
-	want := []api.ContainerPort{{Protocol: "tcp", Target: 80, Published: 28085, HostIP: netip.IPv4Unspecified()}}
+	want := []api.ContainerPort{{Protocol: "tcp", Target: 80, Published: 28085, HostIP: at}}
 	if got := s.inspect(id).Ports; !slices.Equal(got, want) {
 		t.Errorf("ports %+v, want %+v", got, want)
 	}

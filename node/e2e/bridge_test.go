@@ -102,7 +102,7 @@ func TestBridgesWithoutTUN(t *testing.T) {
 
 func testBridges(t *testing.T, args ...string) {
 	n, outside := nodeWithOutside(t)
-	n.up(args...).loadTools("ip", "ss", "nft", "bash")
+	n.up(args...).loadTools("socat", "ip", "ss", "nft", "bash")
 	serveClientAddr(t, n.host)
 	serveClientAddr(t, outside.node.host)
 	n.createBridge("--subnet 172.18.0.0/16 --gateway 172.18.0.254 -o com.docker.network.driver.mtu=1300 net") // as the gateway bridge
@@ -243,6 +243,11 @@ func testOverlayLeadsOut(_ *testing.T, n *node) {
 	if n.status().TUN.Sandboxes {
 		n.wantResult(n.run("run", "--network", "direct", "--", "sh", "-c", "ip route; "+fetchPage+"--noproxy '*' app "+outside4), 0, "default via 10.20.0.1 ", "served", "client ")
 	}
+
+	// A VIP balances only TCP and UDP. socat sends IP protocol 132, which is SCTP.
+	n.runOn("sctp", "direct")
+	n.waitScript("sctp", "for i in 1 2 3; do echo 0123456789ab | socat -u - IP4-SENDTO:app:132; done; echo sent", "^sent")
+	n.waitMentions("which is the VIP of a service", "status")
 
 	// The gateway bridge has a device only while no other network leads out.
 	const devices = "ip -o -4 addr show scope global | busybox wc -l; ip route show default; " + fetchOutside

@@ -37,7 +37,7 @@ func TestLocalNetworks(t *testing.T) {
 		"ip-range 10.0.0.0/8 is not in subnet": {Subnet: netip.MustParsePrefix("10.2.0.0/24"), IPRange: netip.MustParsePrefix("10.0.0.0/8")},
 		"gateway 10.3.0.1 is not in subnet":    {Subnet: netip.MustParsePrefix("10.2.0.0/24"), Gateway: netip.MustParseAddr("10.3.0.1")},
 		"Pool overlaps":                        {Subnet: netip.MustParsePrefix("10.1.0.0/16")},
-		"no room for a container":              {Subnet: netip.MustParsePrefix("10.2.0.0/31")},
+		"no room for a container":              {Subnet: netip.MustParsePrefix("10.2.0.0/32")},
 	} {
 		if _, err := create("wrong", c); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%+v: error %v, want %q", c, err, name)

@@ -63,15 +63,15 @@ var texts = [numReasons]struct{ cause, remedy string }{
 		"Use a bridge network with --ipv6",
 	},
 	NotIP: {
-		"its frames have VLAN tags or another protocol than IP and ARP",
+		"its frames have VLAN tags or a protocol other than IP and ARP",
 		"Use one network for each VLAN, or carry the frames in a VXLAN or GRETAP tunnel",
 	},
 	VIPProtocol: {
-		"it sends another protocol than TCP, UDP and ping to ADDR, which is the VIP of a service",
+		"it sends a protocol other than TCP, UDP and ping to ADDR, which is the VIP of a service",
 		"Use the name tasks.SERVICE, or create the service with --endpoint-mode dnsrr",
 	},
 	GatewayProtocol: {
-		"it sends another protocol than TCP, UDP and ping to ADDR, which is outside",
+		"it sends a protocol other than TCP, UDP and ping to ADDR, which is outside",
 		"Encapsulate the protocol in UDP, as IPsec's NAT traversal does",
 	},
 }
