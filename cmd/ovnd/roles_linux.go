@@ -40,7 +40,7 @@ func roles() []role {
 		{"traffic and data planes of benchmarks", firstArgs(bench.ChildArgs...), func() int { bench.RunChild(); return notThis }},
 		{"first process of a container", func() bool { return os.Getpid() == 1 }, runAsInit},
 		{"Docker's CLI", named(compose.DockerName), func() int { return program(compose.NewDockerCommand).run(os.Args[1:]) }},
-		{"Compose", named(compose.ComposeName), func() int { return program(compose.NewDockerCommand).run(compose.ComposeArgs(os.Args[1:])) }},
+		{"Compose", named(compose.ComposeName), func() int { return program(compose.NewDockerCommand).run(compose.ConvertArgs(os.Args[1:])) }},
 		{"the builds of Compose", named(compose.BuildxName), func() int { return program(builds.NewBuildxCommand).run(os.Args[1:]) }},
 		{"node and command line", always, commandLine},
 	}

@@ -267,7 +267,7 @@ func (s *datagramSwarm) checkRefusals(a *sandbox) {
 		"oversize":             sendOnce(s.outside.host, "[2001:db8::1]:8100", maxDatagram+1),
 		"proxy_foreign_sender": func() error { return m.whileStopped(sendOnce(m.host, "127.0.0.1:6101", 1)) }, // it has closed its socket
 		"host_send_error":      func() error { return a.ask(nil, "flood", "203.0.113.1:7", "1") },             // the machine has no route
-		"port_closed":          func() error { return a.ask(nil, "flood", "172.18.0.1:7", "1") },              // of the gateway
+		"port_closed":          func() error { return a.ask(nil, "flood", "172.18.0.1:4789", "1") },           // other ports of the gateway lead to the machine
 		"egress_refused":       func() error { return a.ask(nil, "flood", s.outside.public+":4789", "1") },
 	} {
 		m.expectDrops(reason, action)

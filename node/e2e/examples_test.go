@@ -23,7 +23,7 @@ func TestExamples(t *testing.T) {
 		t.Fatalf("the page has the examples %q", rows)
 	}
 	l, tools := newLayer(t), filepath.Join(t.TempDir(), "tools.tar")
-	for _, name := range strings.Fields("sh sleep ip nft socat redis-server redis-cli") {
+	for name := range strings.FieldsSeq("sh sleep ip nft socat redis-server redis-cli") {
 		l.programs(lab.Program(t, name))
 	}
 	l.save(tools, runtime.GOARCH, map[string]v1.Config{"redis:7": {}, "nicolaka/netshoot:latest": {}})

@@ -143,9 +143,9 @@ func startACME(t *testing.T, host *lab.Host, addr, site string) *acmeServer {
 	return &acmeServer{addr: addr, cert: cert, process: host.Start(cmd)}
 }
 
-func (s *acmeServer) signal(t *testing.T, sig syscall.Signal) {
+func (a *acmeServer) signal(t *testing.T, sig syscall.Signal) {
 	t.Helper()
-	if err := s.process.Signal(sig); err != nil {
+	if err := a.process.Signal(sig); err != nil {
 		t.Fatal(err)
 	}
 }

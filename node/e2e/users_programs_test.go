@@ -16,7 +16,7 @@ import (
 // saveServers returns an archive with the image "servers": Debian's programs that change their user, with this machine's PAM.
 func saveServers(t *testing.T) string {
 	l, nothing := newLayer(t), strings.NewReader("")
-	for _, name := range strings.Fields("sh busybox id stat chown curl ssh ssh-keygen sshd sudo pgbouncer squid cron supervisord setpriv setfacl") {
+	for name := range strings.FieldsSeq("sh busybox id stat chown curl ssh ssh-keygen sshd sudo pgbouncer squid cron supervisord setpriv setfacl") {
 		l.programs(lab.Program(t, name))
 	}
 	l.programs("/bin/sh", "/usr/bin/python3")

@@ -50,7 +50,7 @@ type Provider map[string]fsutil.FS
 func (p Provider) Register(server *grpc.Server) {
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: service, Methods: []grpc.MethodDesc{{
 		MethodName: method,
-		Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) { //nolint:revive // gRPC's order
+		Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 			var text wrapperspb.BytesValue
 			if err := decode(&text); err != nil {
 				return nil, err

@@ -19,8 +19,8 @@ import (
 	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
-// ComposeArgs converts the arguments of docker-compose to those of docker.
-func ComposeArgs(args []string) []string { return compatibility.Convert(args) }
+// ConvertArgs converts the arguments of docker-compose to those of docker.
+func ConvertArgs(args []string) []string { return compatibility.Convert(args) }
 
 // dockerFlags are the global flags of docker, except --host.
 type dockerFlags struct {
