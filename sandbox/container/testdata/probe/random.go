@@ -18,10 +18,10 @@ func random() {
 	seed, err := strconv.ParseUint(os.Args[2], 10, 64)
 	must(err)
 	syscall.Umask(0)
-	must(os.MkdirAll("/work/shared", 0o777))
+	must(os.MkdirAll("/work/common", 0o777))
 	must(os.Chdir("/work"))
-	must(syscall.Chown("shared", 5, 6))
-	must(syscall.Chmod("shared", 0o2777))
+	must(syscall.Chown("common", 5, 6))
+	must(syscall.Chmod("common", 0o2777))
 	defer interrupt(syscall.Gettid())()
 	s := sequence{state: seed}
 	for range 1500 {
@@ -52,7 +52,7 @@ func (s *sequence) below(n int) int {
 }
 
 func (s *sequence) path() string {
-	return []string{"/work/", "shared/"}[s.below(2)] + strconv.Itoa(s.below(5))
+	return []string{"/work/", "common/"}[s.below(2)] + strconv.Itoa(s.below(5))
 }
 
 func (s *sequence) id() int { return []int{-1, 0, 5, 6, 7}[s.below(5)] }
