@@ -229,6 +229,13 @@ func TestRestartAfterShortLife(t *testing.T) {
 	c.kill()
 	c.Dir = t.TempDir() // without saved state it knows only the manager
 	reborn()
+	// The others can see the node before it has saved their addresses. The wait ends before a periodic save.
+	for end := time.Now().Add(minSaveInterval / 2); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+		var s savedPeers
+		if load(filepath.Join(c.Dir, peersFile), &s) == nil && len(s.Nodes) == 2 {
+			break
+		}
+	}
 	c.kill()
 	manager.stop()
 	c.Keys, c.Managers = nil, nil
