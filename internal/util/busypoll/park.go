@@ -69,7 +69,15 @@ func (k *parking) armOnce(outer uintptr) (done bool) {
 	if k.isArmed = !k.isArmed; k.isArmed {
 		ev.Events |= unix.EPOLLIN
 	}
-	return unix.EpollCtl(int(outer), unix.EPOLL_CTL_MOD, k.epoll, &ev) != nil || !k.isArmed
+	return unix.EpollCtl(int(outer), unix.EPOLL_CTL_MOD, k.epoll, &ev) != nil || !k.isArmed || hasEvent(int(outer))
+}
+
+// hasEvent takes an event that was there before the arming. The kernel wakes nobody for it if the inner instance is still on
+// the ready list from the last wait.
+func hasEvent(outer int) bool {
+	var events [1]unix.EpollEvent
+	n, _ := unix.EpollWait(outer, events[:], 0) // after an error the caller waits without parking
+	return n != 0
 }
 
 func (k *parking) record(waited time.Duration) {

@@ -30,3 +30,27 @@ func TestParking(t *testing.T) {
 		waitUntil("it stops", time.Microsecond, func() bool { return !p.HasParked() && p.parking.remaining == 0 })
 	}
 }
+
+// An event that arrives between the last look and the arming ends the wait, also after earlier waits.
+func TestEventBeforeArming(t *testing.T) {
+	epoll, _ := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	defer unix.Close(epoll)
+	ready, _ := unix.Eventfd(1, unix.EFD_CLOEXEC)
+	defer unix.Close(ready)
+	if err := unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, ready, &unix.EpollEvent{Events: unix.EPOLLIN}); err != nil {
+		t.Fatal(err)
+	}
+	var p Poller
+	if err := p.AllowParking(epoll); err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	k := &p.parking
+	_ = k.file.SetReadDeadline(time.Now().Add(5 * time.Second))
+	for i := range 10 {
+		k.isArmed = false
+		if err := k.conn.Read(k.arm); err != nil {
+			t.Fatalf("wait %d: %v", i, err)
+		}
+	}
+}
