@@ -69,7 +69,7 @@ func (n *network) checkedMAC(p *Port, mac encap.MAC) encap.MAC {
 	return mac
 }
 
-// routeByMAC returns the route to the port with a MAC. ok is false if there is none but from.
+// routeByMAC returns the route to the port with a MAC. ok is false if no other port than from has it.
 func (n *network) routeByMAC(mac encap.MAC, from *Port) (r route, ok bool) {
 	if p := n.byMAC[mac]; p != nil {
 		r = route{port: p, mac: *p.deviceMAC.Load(), byMAC: true}

@@ -246,7 +246,7 @@ func TestBridgeLikeLinux(t *testing.T) {
 }
 
 // Whatever a container with NET_ADMIN and a list of allowed hosts writes, it takes no neighbour's address, reaches the
-// outside only as itself, passes no cut, and poses as nobody on a neighbour's overlay.
+// outside only as itself, passes no cut, and cannot use another source address on a neighbour's overlay.
 func TestRandomFramesOnBridge(t *testing.T) {
 	w := twoNodes(t, 1500, false)
 	ip, sw := netip.MustParseAddr, w.nodes[0].sw

@@ -72,7 +72,7 @@ func (k *parking) armOnce(outer uintptr) (done bool) {
 	return unix.EpollCtl(int(outer), unix.EPOLL_CTL_MOD, k.epoll, &ev) != nil || !k.isArmed || hasEvent(int(outer))
 }
 
-// hasEvent takes an event that was there before the arming. The kernel wakes nobody for it if the inner instance is still on
+// hasEvent takes an event that was there before the arming. The kernel does not wake Go's poller if the inner instance is still on
 // the ready list from the last wait.
 func hasEvent(outer int) bool {
 	var events [1]unix.EpollEvent

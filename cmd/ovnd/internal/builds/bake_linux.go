@@ -112,7 +112,7 @@ func (b *bake) buildAll(ctx context.Context, file *bakeFile, names []string) err
 	if err != nil {
 		return err
 	}
-	targets, refusals := make(Targets), make(map[string]error) // those of targets that nobody needs do not count
+	targets, refusals := make(Targets), make(map[string]error) // a refusal counts only if its target is built
 	for name := range file.Target {
 		targets[name], refusals[name] = b.optionsOf(file, name, slices.Contains(names, name))
 	}
