@@ -224,19 +224,24 @@ type receiver struct {
 	left  budget
 	last  string // fsutil asks twice for each file
 	modes savedModes
+	// nonEmpty are the files for which the client has announced content.
+	nonEmpty []string
 }
 
 func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	mode := fs.FileMode(st.Mode)
 	if name != r.last {
 		if err := r.left.take(st.Size); err != nil {
 			r.cancel(err)
 		}
+		if mode.IsRegular() && st.Size > 0 {
+			r.nonEmpty = append(r.nonEmpty, name)
+		}
 	}
 	r.last = name
 	st.Uid, st.Gid, st.Xattrs = uint32(os.Geteuid()), uint32(os.Getegid()), nil
-	mode := fs.FileMode(st.Mode)
 	if mode.IsDir() && mode&0o700 != 0o700 {
 		r.modes = append(r.modes, &fstypes.Stat{Path: name, Mode: st.Mode})
 		st.Mode |= 0o700
@@ -249,5 +254,11 @@ func (r *receiver) adapt(name string, st *fstypes.Stat) (keep bool) {
 func (r *receiver) finish() (size int64, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	for _, name := range r.nonEmpty { // a client sends no content, and no error, for a file that it cannot open
+		if info, err := os.Lstat(filepath.Join(r.dir, name)); err == nil && info.Size() == 0 {
+			return 0, cerrdefs.ErrInvalidArgument.WithMessage(fmt.Sprintf(
+				"cannot read %q in the build context: make it readable, or add it to .dockerignore", name))
+		}
+	}
 	return r.left.bytes, r.modes.restore(r.dir)
 }

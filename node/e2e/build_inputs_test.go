@@ -99,3 +99,15 @@ func testPlainLogs(t *testing.T, n *node) {
 		t.Errorf("the log is %q", r.stderr)
 	}
 }
+
+// BuildKit's clients send a file that they cannot open as an empty one.
+func testUnreadableFile(t *testing.T, n *node) {
+	needsOrdinaryUser(t, "root reads every file")
+	dir := newContext(t, "FROM BASE\nCOPY data /data", map[string]string{"data/key": "text", "data/empty": ""})
+	if err := os.Chmod(filepath.Join(dir, "data/key"), 0); err != nil {
+		t.Fatal(err)
+	}
+	n.wantResult(n.run("build", dir), 1, `cannot read "data/key".*\.dockerignore`)
+	writeContext(t, dir, map[string]string{".dockerignore": "data/key"})
+	n.must("build", dir)
+}

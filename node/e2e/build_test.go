@@ -84,6 +84,7 @@ func TestBuild(t *testing.T) {
 	n.runSubtests(append(tests,
 		subtest{"cache", testBuildCache},
 		subtest{"unchanged context", testUnchangedContext},
+		subtest{"unreadable file", testUnreadableFile},
 		subtest{"identical steps", testIdenticalSteps},
 		subtest{"platforms", testBuildPlatforms},
 		subtest{"caller's configuration", testCallerConfig},
