@@ -147,8 +147,11 @@ func (r *Report) writeKernelFaster(out *bytes.Buffer) {
 	switch {
 	case !compared:
 		out.WriteString("This run has no baseline in the kernel.\n")
+	case r.Settings.Rounds < fewestRounds:
+		out.WriteString("This run has too few rounds for a comparison with the kernel.\n")
+		return
 	case len(faster) == 0:
-		out.WriteString("The kernel is not faster in any of these tests.\n")
+		out.WriteString("The kernel is not significantly faster in any of these tests.\n")
 	default:
 		out.WriteString("Where the kernel is faster:\n\n")
 		for _, s := range faster {

@@ -46,6 +46,18 @@ func TestMarkdown(t *testing.T) {
 	golden(t, "section.md", out.Bytes())
 }
 
+func TestNoVerdictAfterFewRounds(t *testing.T) {
+	r := example()
+	r.Settings.Rounds = fewestRounds - 1
+	var out bytes.Buffer
+	if err := r.WriteMarkdown(&out); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); !strings.Contains(text, "too few rounds") || strings.Contains(text, "faster") {
+		t.Errorf("the report has a verdict:\n%s", text)
+	}
+}
+
 func TestBenchstat(t *testing.T) {
 	var out bytes.Buffer
 	if err := example().WriteBenchstat(&out); err != nil {
