@@ -17,9 +17,6 @@ func (s *Store) reservePorts(rec *record) (release func()) {
 			ports = append(ports, directory.Port{Protocol: p.Protocol, Published: p.First})
 		}
 	}
-	if len(ports) == 0 {
-		return func() {}
-	}
 	return s.cfg.Overlay.HostPorts.Reserve(ports)
 }
 

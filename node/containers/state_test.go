@@ -8,11 +8,12 @@ import (
 
 	"github.com/ovnd/ovnd/api"
 	"github.com/ovnd/ovnd/internal/util/syncs"
+	"github.com/ovnd/ovnd/node/overlay"
 )
 
 // idleContainer returns a container in a state, with a restart policy. It cannot start.
 func idleContainer(t *testing.T, in state, policy container.RestartPolicyMode) *Container {
-	s := &Store{cfg: Config{Dir: t.TempDir()}, byID: map[string]*Container{}, byName: map[string]*Container{}}
+	s := &Store{cfg: Config{Dir: t.TempDir(), Overlay: new(overlay.Overlay)}, byID: map[string]*Container{}, byName: map[string]*Container{}}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.addLocked(record{ID: "c", Config: &container.Config{}, HostConfig: &container.HostConfig{RestartPolicy: container.RestartPolicy{Name: policy}}})
