@@ -135,9 +135,9 @@ func (d *dockerCLI) fixAddresses(cmd *cobra.Command, _ []string) error {
 const createHelp = `Create a new service.
 
 IMAGE is a container image: of the swarm's nodes (see "ovnd image") or of a registry.
-If there is none, it names a program of the nodes, and COMMAND and ARG are its
-arguments. "host/NAME", "host COMMAND" and paths are always programs. "ovnd/whoami"
-is built in: a small server that says which task answered.`
+If no image has that name, the nodes run their own program of that name, with COMMAND
+and ARG as its arguments. "host/NAME", "host COMMAND" and paths are always programs.
+"ovnd/whoami" is built in: a small server that says which task answered.`
 
 const createExample = `  ovnd service create --replicas 5 --network my_net --name web -p 8080:80 nginx
   ovnd service create --network my_net --name who ovnd/whoami
