@@ -117,7 +117,7 @@ func checkFrontend(name string, options map[string]string) error {
 // takeOptions refuses the options that ovnd lacks, and removes its own.
 func (j *Job) takeOptions(options map[string]string) error {
 	if strings.Contains(options["platform"], ",") {
-		return refuse("ovnd builds for one platform at a time, not for %s", options["platform"])
+		return refuse("ovnd builds for one platform at a time, not for %s: run one build for each platform", options["platform"])
 	}
 	for key, value := range options {
 		optional := strings.Contains(value, "disabled=true") || strings.Contains(value, "inline-only=true") // as buildx asks by default

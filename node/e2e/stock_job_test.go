@@ -2,8 +2,10 @@ package e2e
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -22,6 +24,7 @@ func TestJobCommands(t *testing.T) {
 	t.Cleanup(func() { n.run("down") })
 	n.runSubtests(
 		subtest{"push", testPush}, subtest{"questions", testQuestions}, subtest{"archives", testImageOutputs},
+		subtest{"spellings", testBuildSpellings}, subtest{"refusals", testJobRefusals},
 		subtest{"bake", testBake}, subtest{"daily use", testDailyUse},
 	)
 }
@@ -87,6 +90,37 @@ func testImageOutputs(_ *testing.T, n *node) {
 	n.wantResult(n.run("build", "-o", "type=oci,dest=dir,tar=false", "app"), 1, "leave tar out")
 }
 
+// Actions and Makefiles write buildx's options in these forms too.
+func testBuildSpellings(_ *testing.T, n *node) {
+	for _, args := range []string{
+		"--attest type=provenance,disabled=true --attest type=sbom,disabled=1", "--provenance=0 --sbom=False",
+		"--platform local --platform linux/" + runtime.GOARCH, "--progress none --debug --call build",
+		"-o type=docker,dest=new/image.tar -o type=tar,dest=newer/files.tar", "--cache-to type=local,dest=cache-new,mode=max",
+	} {
+		n.as("docker").must(strings.Fields("buildx b app " + args)...)
+	}
+	for _, name := range []string{"new/image.tar", "newer/files.tar", "cache-new"} {
+		if _, err := os.Stat(filepath.Join(n.home(), name)); err != nil {
+			n.t.Error(err)
+		}
+	}
+}
+
+func testJobRefusals(_ *testing.T, n *node) {
+	for args, remedy := range map[string]string{
+		"build app --platform linux/amd64 --platform linux/arm64":             "one build for each platform",
+		"build app --attest type=sbom --attest type=provenance,disabled=true": "--attest: .*leave it out",
+		"build app --annotation a=b":                                          "use --label",
+		"build app --check":                                                   "a build prints the same warnings",
+		"buildx imagetools create -t a b":                                     "imagetools.*Docker's own CLI",
+		"manifest inspect -v a":                                               "manifest.*Docker's own CLI",
+		"plugin ls":                                                           "plugins.*driver local",
+		"buildx du":                                                           "system df",
+	} {
+		n.wantResult(n.as("docker").run(strings.Fields(args)...), 1, remedy)
+	}
+}
+
 func testBake(t *testing.T, n *node) {
 	writeContext(t, n.home(), map[string]string{
 		"compose.yml": "{name: dev, services: {web: {image: web, build: {context: app, args: {WHO: compose}}}, unnamed: {build: app}}}",
@@ -101,11 +135,15 @@ func testBake(t *testing.T, n *node) {
 	docker.env = append(docker.env, `WHO=a"b`)
 	n.wantResult(docker.run("buildx", "bake", "all", "--set", "u?er.tags=one", "--set", "user.tags=two"), 0, "cache-to has no effect")
 	n.wantResult(n.run("image", "inspect", "-f", "{{.Config.Labels.who}}", "web", "child:1", "one", "two"), 0, `^compose(\na"b){3}$`)
-	n.wantResult(docker.run("buildx", "bake", "--print", "child"), 0, `"child:1"`)
+	if r := docker.run("buildx", "bake", "--print", "ch*"); !strings.Contains(r.stdout, `"child:1"`) || r.stderr != "" {
+		t.Errorf("bake --print: %+v", r)
+	}
+	docker.must("bake", "child", "--provenance=False", "--set", "*.output=type=registry", "--set", "*.push=false", "--set", "*.load=true", "--set", "*.tags=127.0.0.1:1/kept")
+	n.must("image", "inspect", "127.0.0.1:1/kept")
 	for args, want := range map[string]string{
 		"-f a.hcl": "HCL is not supported", "-f loop.json": "inherits from itself", "-f call.json": "expressions are not supported", "many": `does not know \{"matrix"`,
 		"typo": `no target or group "typo"`, "--set typo.tags=a": "no target matches", "--push unnamed": "needs a tag",
-		"child --set *.network=host": "--allow network.host",
+		"child --set *.network=host": "--allow network.host", "unnamed --set *.push=true": "needs a tag",
 	} {
 		n.wantResult(docker.run(strings.Fields("buildx bake "+args)...), 1, want)
 	}

@@ -56,7 +56,7 @@ func (f *bakeFile) complete(overrides []string) error {
 	var changes []override
 	for _, text := range overrides {
 		o, err := parseOverride(text)
-		if err == nil && !slices.ContainsFunc(slices.Collect(maps.Keys(f.Target)), o.matches) {
+		if err == nil && len(f.matching(o.pattern)) == 0 {
 			err = fmt.Errorf("no target matches %q", o.pattern)
 		}
 		if err != nil {
@@ -97,7 +97,7 @@ func (f *bakeFile) inherit(name string, changes []override, done map[string]bool
 	}
 	changed := make(map[string]bool)
 	for _, o := range changes {
-		if o.matches(name) {
+		if isMatch(o.pattern, name) {
 			target, changed[o.key] = o.apply(target, changed[o.key]), true
 		}
 	}
@@ -123,8 +123,13 @@ func parseOverride(text string) (o override, err error) {
 	return o, nil
 }
 
-func (o override) matches(target string) bool {
-	ok, _ := path.Match(o.pattern, target) // an invalid one matches nothing
+// matching returns the names of the targets that match a pattern, in order.
+func (f *bakeFile) matching(pattern string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(f.Target)), func(name string) bool { return !isMatch(pattern, name) })
+}
+
+func isMatch(pattern, target string) bool {
+	ok, _ := path.Match(pattern, target) // an invalid one matches nothing
 	return ok
 }
 
@@ -143,13 +148,13 @@ func (o override) apply(target attributes, isRepeated bool) attributes {
 			list = nil
 		}
 		value = append(slices.Clip(list), o.value)
-	case err == nil && slices.Contains([]string{"pull", "no-cache"}, o.key):
+	case err == nil && slices.Contains([]string{"pull", "no-cache", "load", "push"}, o.key):
 		value = on
 	}
 	return target.with(attributes{o.key: value})
 }
 
-// targetsOf returns the targets that names of groups and targets stand for.
+// targetsOf returns the targets that groups, targets and patterns stand for.
 func (f *bakeFile) targetsOf(names []string, seen map[string]bool) (targets []string, err error) {
 	for _, name := range names {
 		switch group, isGroup := f.Group[name]; {
@@ -163,7 +168,11 @@ func (f *bakeFile) targetsOf(names []string, seen map[string]bool) (targets []st
 		case f.Target[name] != nil:
 			targets = append(targets, name)
 		case !isGroup:
-			return nil, fmt.Errorf("there is no target or group %q: the targets are %q", name, slices.Sorted(maps.Keys(f.Target)))
+			matches := f.matching(name)
+			if len(matches) == 0 {
+				return nil, fmt.Errorf("there is no target or group %q: the targets are %q", name, slices.Sorted(maps.Keys(f.Target)))
+			}
+			targets = append(targets, matches...)
 		}
 	}
 	return targets, nil

@@ -86,8 +86,8 @@ func newBake(c *cli.CLI, byCompose bool) *cobra.Command {
 }
 
 func (b *bake) run(ctx context.Context, names []string) error {
-	if b.sbom != "false" || b.provenance != "false" {
-		return errors.New("--sbom and --provenance: " + refusedFlags["attest"])
+	if isEnabled(b.sbom) || isEnabled(b.provenance) {
+		return errors.New("--sbom and --provenance: " + noAttestations)
 	}
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -141,11 +141,14 @@ func (b *bake) optionsOf(file *bakeFile, name string, isAsked bool) (Options, er
 	t, err := file.decode(name)
 	o := t.options(name, b.progress)
 	o.Pull, o.NoCache, o.CacheTo = o.Pull || b.pull, o.NoCache || b.noCache, t.CacheTo
-	o.Push = isAsked && b.push
+	o.Push = isAsked && *cmp.Or(t.Push, &b.push)
+	if t.Push != nil && !*t.Push {
+		o.Outputs = withoutPush(o.Outputs)
+	}
 	if !isAsked {
 		o.Outputs = nil
 	}
-	if b.load || file.isContext(name) {
+	if b.load || t.Load || file.isContext(name) {
 		o.Outputs = append(o.Outputs, loadOutput)
 	}
 	if b.byCompose {
@@ -159,7 +162,7 @@ func (b *bake) optionsOf(file *bakeFile, name string, isAsked bool) (Options, er
 		unnamed := t.Labels[composeapi.ProjectLabel] + composeapi.Separator + t.Labels[composeapi.ServiceLabel]
 		o.Tags = slices.DeleteFunc(o.Tags, func(tag string) bool { return tag == unnamed })
 	} else if len(o.Tags) == 0 && file.isContext(name) {
-		o.Tags = []string{fmt.Sprintf("localhost/bake-context:%.6x", sha256.Sum256(fmt.Append(nil, os.Getenv("PWD"), t)))}
+		o.Tags = []string{fmt.Sprintf("localhost/bake-context:%.6x", sha256.Sum256(fmt.Append(nil, os.Getenv("PWD"), file.Target[name])))}
 	}
 	return o, cmp.Or(err, t.check())
 }
@@ -167,6 +170,7 @@ func (b *bake) optionsOf(file *bakeFile, name string, isAsked bool) (Options, er
 func (b *bake) build(ctx context.Context, api client.APIClient, name string, o Options) error {
 	if b.byCompose && len(o.CacheTo) > 0 { // it hides the standard error
 		fmt.Fprintf(b.c.Out, "WARNING: service %s: cache_to %s\n", name, noCacheExport)
+		makeCacheDirs(o.CacheTo)
 		o.CacheTo = nil
 	}
 	built, err := Build(ctx, api, b.c, o)

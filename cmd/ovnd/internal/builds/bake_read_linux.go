@@ -140,10 +140,16 @@ func (b *bake) readCompose(ctx context.Context, in *bakeInput, to *bakeFile) err
 		return err
 	}
 	host, _ := b.c.APIHost() // the client was made from it
+	var warnings strings.Builder
 	cmd := exec.CommandContext(ctx, tokenarg.OwnProgram(), slices.Concat([]string{"compose", "--profile", "*"}, in.composeArgs, []string{"build", "--print"})...)
-	cmd.Args[0], cmd.Stdin, cmd.Stderr = "docker", bytes.NewReader(in.stdin), b.c.Err
+	cmd.Args[0], cmd.Stdin, cmd.Stderr = "docker", bytes.NewReader(in.stdin), &warnings
 	cmd.Env = append(os.Environ(), client.EnvOverrideHost+"="+host, "DOCKER_BUILDKIT=1")
 	text, err := cmd.Output()
+	for line := range strings.Lines(warnings.String()) {
+		if !strings.Contains(line, "No services to build") { // Compose says so after each --print
+			fmt.Fprint(b.c.Err, line)
+		}
+	}
 	if err == nil && len(text) > 0 { // otherwise no service has a build
 		err = json.Unmarshal(text, to)
 	}

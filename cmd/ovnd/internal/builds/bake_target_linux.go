@@ -17,7 +17,8 @@ type bakeTarget struct {
 	Contexts, Args, Labels                                  map[string]string
 	Tags, Secret, SSH, Platforms, Ulimits, Output           []string
 	Attest, Entitlements                                    []string
-	Pull                                                    bool
+	Pull, Load                                              bool
+	Push                                                    *bool // like Load it comes from --set; false also overrides Output
 
 	Inline        string            `json:"dockerfile-inline"`
 	CacheFrom     []string          `json:"cache-from"`
@@ -30,16 +31,15 @@ type bakeTarget struct {
 
 // check refuses what the node's builder lacks, in the words of Compose.
 func (t *bakeTarget) check() error {
-	isEnabled := func(attest string) bool { return !strings.Contains(attest, "disabled=true") }
 	switch {
 	case t.Call != "" && t.Call != "build":
-		return errors.New("build --check is not supported: a build prints the same warnings")
+		return errors.New("build --check is not supported: " + noChecks)
 	case len(t.SSH) > 0:
 		return errors.New("ssh: SSH agent forwarding is not supported: pass a key by secrets")
 	case len(t.Platforms) > 1:
 		return errors.New("platforms: ovnd builds for one platform: name it with the key platform of the service, or with bake's --set *.platform=PLATFORM")
 	case slices.ContainsFunc(t.Attest, isEnabled):
-		return errors.New("sbom and provenance: " + refusedFlags["attest"])
+		return errors.New("sbom and provenance: " + noAttestations)
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (t *bakeTarget) options(name, progress string) Options {
 	o := Options{
 		Name: name, Context: cmp.Or(t.Context, "."), File: t.Dockerfile, Inline: unescape(t.Inline), Tags: t.Tags, Labels: pairs(t.Labels), Contexts: pairs(t.Contexts),
 		Secrets: t.Secret, Ulimits: t.Ulimits, NoCacheStages: t.NoCacheFilter, CacheFrom: t.CacheFrom, Target: t.Target,
-		Platform: strings.Join(t.Platforms, ","), Network: t.Network, NoCache: t.NoCache, Pull: t.Pull, ShmSize: int64(t.ShmSize), Progress: progress,
+		Platforms: t.Platforms, Network: t.Network, NoCache: t.NoCache, Pull: t.Pull, ShmSize: int64(t.ShmSize), Progress: progress,
 		Allow: t.Entitlements, Outputs: t.Output,
 	}
 	if o.File != "" && !filepath.IsAbs(o.File) && !strings.Contains(o.Context, "://") {

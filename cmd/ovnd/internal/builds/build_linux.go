@@ -49,6 +49,7 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Me
 	req.Exports = out.exports
 	if len(o.CacheTo) > 0 {
 		c.Warn([]string{"--cache-to " + noCacheExport})
+		makeCacheDirs(o.CacheTo)
 	}
 	if err := req.addContexts(&o, c.In); err != nil {
 		return nil, err
@@ -85,6 +86,15 @@ func Build(ctx context.Context, api client.APIClient, c *cli.CLI, o Options) (Me
 
 const noCacheExport = "has no effect: cache export is not supported"
 
+// makeCacheDirs creates the directories of --cache-to, empty, because CI jobs rename them after the build.
+func makeCacheDirs(caches []string) {
+	for _, text := range caches {
+		if f, _ := fields("cache-to", text); f["type"] == "local" {
+			_ = os.MkdirAll(f["dest"], 0o755) // the build does not need it
+		}
+	}
+}
+
 func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error) {
 	if _, err := api.Ping(ctx, client.PingOptions{}); err != nil { // its error says why no node answers
 		return nil, err
@@ -105,7 +115,7 @@ func connect(ctx context.Context, api client.APIClient) (*buildkit.Client, error
 
 func newDisplay(c *cli.CLI, o *Options, held io.Writer) (progressui.Display, error) {
 	mode, to := progressui.DisplayMode(cmp.Or(o.Progress, os.Getenv("BUILDKIT_PROGRESS"), "auto")), c.Err
-	if o.Quiet || mode == progressui.QuietMode {
+	if o.Quiet || mode == progressui.QuietMode || mode == "none" {
 		mode, to = progressui.PlainMode, held
 	} else if terminal := cli.TerminalFile(cli.Underlying(c.Err)); terminal != nil && mode != progressui.PlainMode {
 		to = terminal

@@ -1,11 +1,14 @@
 package builds
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/signal"
 	"slices"
+	"strconv"
 	"syscall"
 
 	"github.com/docker/cli/opts"
@@ -99,7 +102,7 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.Network, "network", "", `Run the steps on this network, or "none" or "host"`)
 	f.StringSliceVar(&o.Allow, "allow", nil, `"network.host" lets RUN --network=host reach this machine`)
 	f.StringSliceVar(&o.Hosts, "add-host", nil, "Add a name to /etc/hosts of the steps, as NAME:ADDRESS")
-	f.StringVar(&o.Platform, "platform", "", "Build for this platform; RUN needs the node's own")
+	f.StringSliceVar(&o.Platforms, "platform", nil, "Build for this platform; RUN needs the node's own")
 	f.BoolVar(&o.NoCache, "no-cache", false, "Run all steps again")
 	f.StringSliceVar(&o.NoCacheStages, "no-cache-filter", nil, "Run the steps of these stages again")
 	f.BoolVar(&o.Pull, "pull", false, "Pull the base images, also if the node has them")
@@ -117,32 +120,55 @@ func (o *Options) addFlags(f *pflag.FlagSet) {
 	f.Int64Var(&o.CPUQuota, "cpu-quota", 0, "")
 }
 
+const (
+	noAttestations = "attestations are not supported, so leave it out"
+	noChecks       = "a build prints the same warnings"
+)
+
 // refusedFlags are those of docker build that ovnd lacks, with what works instead.
 var refusedFlags = map[string]string{
+	"annotation": "use --label",
+	"attest":     noAttestations,
+	"call":       noChecks,
+	"check":      noChecks,
+	"provenance": noAttestations,
+	"sbom":       noAttestations,
 	"squash":     "copy the files into a stage FROM scratch",
-	"provenance": "attestations are not supported, so leave it out",
-	"sbom":       "attestations are not supported, so leave it out",
-	"attest":     "attestations are not supported, so leave it out",
 	"ssh":        "pass a key by --secret",
 }
 
 // addHiddenFlags adds the flags of docker build that have no effect here, or are refused.
 func addHiddenFlags(f *pflag.FlagSet) {
-	for _, name := range []string{"load", "rm", "force-rm", "compress", "disable-content-trust", "squash"} {
+	for _, name := range []string{"load", "rm", "force-rm", "compress", "disable-content-trust"} {
 		f.Bool(name, false, "")
 	}
-	for _, name := range []string{"builder", "isolation", "memory-swap", "provenance", "sbom", "attest", "ssh"} {
+	for _, name := range []string{"builder", "isolation", "memory-swap"} {
 		f.String(name, "", "")
 	}
+	for name := range refusedFlags {
+		f.StringArray(name, nil, "")
+	}
+	f.Lookup("check").NoOptDefVal, f.Lookup("squash").NoOptDefVal = "true", "true"
 	f.VisitAll(func(flag *pflag.Flag) { flag.Hidden = flag.Usage == "" })
 }
 
 func refuseFlags(f *pflag.FlagSet) (err error) {
-	f.Visit(func(flag *pflag.Flag) {
-		value := flag.Value.String()
-		if instead, ok := refusedFlags[flag.Name]; ok && value != "false" {
-			err = errors.Join(err, fmt.Errorf("ovnd build does not support --%s: %s", flag.Name, instead))
+	for _, name := range slices.Sorted(maps.Keys(refusedFlags)) {
+		values, _ := f.GetStringArray(name) // addHiddenFlags has added it
+		isDefault := name == "call" && slices.Equal(values, []string{"build"})
+		if slices.ContainsFunc(values, isEnabled) && !isDefault {
+			err = errors.Join(err, fmt.Errorf("ovnd build does not support --%s: %s", name, refusedFlags[name]))
 		}
-	})
+	}
 	return err
+}
+
+// isEnabled reports whether a flag's value asks for its feature, unlike "false" and "type=sbom,disabled=true".
+func isEnabled(value string) bool {
+	if on, err := strconv.ParseBool(cmp.Or(value, "false")); err == nil {
+		return on
+	}
+	f, _ := fields("", value) // a value of another form disables nothing
+	disabled, _ := strconv.ParseBool(f["disabled"])
+	return !disabled
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -22,12 +24,13 @@ type Options struct {
 
 	Tags, Args, Labels, Contexts, Secrets, Hosts, Ulimits []string
 	Outputs, NoCacheStages, CacheFrom, CacheTo, Allow     []string
+	Platforms                                             []string
 
 	SecretValues map[string][]byte // in place of Secrets
 
-	Target, Platform, Network, Progress string
-	Egress                              *string // nil: all hosts
-	NoCache, Pull, Push, Quiet          bool
+	Target, Network, Progress  string
+	Egress                     *string // nil: all hosts
+	NoCache, Pull, Push, Quiet bool
 
 	ShmSize, Memory, CPUShares, CPUPeriod, CPUQuota int64
 }
@@ -35,7 +38,7 @@ type Options struct {
 // frontendOptions returns the options for BuildKit's frontend, except those of contexts.
 func (o *Options) frontendOptions() map[string]string {
 	attrs := map[string]string{
-		"target": o.Target, "platform": o.Platform, "ulimit": strings.Join(o.Ulimits, ","), "cache-from": strings.Join(o.CacheFrom, ","),
+		"target": o.Target, "platform": o.platform(), "ulimit": strings.Join(o.Ulimits, ","), "cache-from": strings.Join(o.CacheFrom, ","),
 	}
 	for _, arg := range o.Args {
 		name, value, given := strings.Cut(arg, "=")
@@ -69,6 +72,20 @@ func (o *Options) frontendOptions() map[string]string {
 	}
 	build.SetNetwork(attrs, o.Network, o.Hosts)
 	return attrs
+}
+
+// platform returns all platforms that were asked for, so that the node refuses several.
+func (o *Options) platform() string {
+	var list []string
+	for _, name := range o.Platforms {
+		if strings.EqualFold(name, "local") {
+			name = "linux/" + runtime.GOARCH
+		}
+		if !slices.Contains(list, name) {
+			list = append(list, name)
+		}
+	}
+	return strings.Join(list, ",")
 }
 
 // fields parses a flag's value of the form KEY=VALUE,KEY=VALUE.

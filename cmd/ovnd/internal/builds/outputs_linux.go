@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -118,6 +119,17 @@ func (out *outputs) addImage(f map[string]string, tags []string) error {
 	return nil
 }
 
+// withoutPush changes values of --output so that they push nothing.
+func withoutPush(values []string) (changed []string) {
+	for _, text := range values {
+		if strings.Contains(text, "=") { // otherwise it is a directory
+			text += ",push=false"
+		}
+		changed = append(changed, text)
+	}
+	return changed
+}
+
 // deliver saves and pushes the image of a build. The digest in built becomes the registry's.
 func (out *outputs) deliver(ctx context.Context, api client.APIClient, caller *callerConfig, built Metadata, progress io.Writer) error {
 	names := strings.Split(cmp.Or(built[exptypes.ExporterImageNameKey], built.imageID()), ",")
@@ -185,6 +197,9 @@ func (nopCloser) Close() error { return nil }
 func create(path string, stdout io.Writer) (io.WriteCloser, error) {
 	if path == "" || path == "-" {
 		return nopCloser{stdout}, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, err
 	}
 	return os.Create(path)
 }

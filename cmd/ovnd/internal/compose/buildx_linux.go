@@ -45,11 +45,14 @@ Platforms:        {{join .Platforms ", "}}{{end}}`
 func addBuildx(c *cli.CLI, group *cobra.Command) {
 	group.Aliases = []string{"buildx"}
 	group.PersistentFlags().String("builder", "", "Has no effect: a node has one builder")
+	group.PersistentFlags().BoolP("debug", "D", false, "Has no effect")
+	cli.Find(group, "build").Aliases = []string{"b"}
 	group.AddCommand(
+		refusedCommand("imagetools", useDockerCLI), refusedCommand("du", `"docker system df" shows the size of the build cache`),
 		builds.NewBakeCommand(c), describeBuilder("ls", "List the builders", listFormat),
 		describeBuilder("inspect", "Describe the builder", inspectFormat), describeBuilder("version", "Show the version of buildx that ovnd stands in for", versionFormat),
 	)
-	for _, name := range []string{"create", "rm", "stop", "use"} {
+	for _, name := range []string{"create", "install", "rm", "stop", "use"} {
 		group.AddCommand(&cobra.Command{
 			Use: name, Short: "Has no effect: a node has one builder", DisableFlagParsing: true,
 			Run: func(cmd *cobra.Command, _ []string) {

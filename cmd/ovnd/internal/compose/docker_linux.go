@@ -45,6 +45,10 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	}
 	docker.AddBuild(root, func() *cobra.Command { return builds.NewBuildCommand(c) })
 	root.AddCommand(builds.NewBakeCommand(c))
+	root.AddCommand(
+		refusedCommand("manifest", useDockerCLI),
+		refusedCommand("plugin", "a node runs no plugins, so use the volume driver local, and the network drivers bridge and overlay"),
+	)
 	addBuildx(c, cli.Find(root, "builder"))
 	limitContexts(cli.Find(root, "context"))
 	cli.Find(root, "stack").SetHelpFunc(nil) // Docker's needs Docker's root command
@@ -66,6 +70,15 @@ func NewDockerCommand(c *cli.CLI) *cobra.Command {
 	root.SetVersionTemplate("Docker version {{.Version}}\n")
 	cli.SetUsage(root)
 	return root
+}
+
+const useDockerCLI = "use Docker's own CLI, which needs no engine for it"
+
+// refusedCommand returns a command of Docker that ovnd lacks. It says what to do instead.
+func refusedCommand(name, instead string) *cobra.Command {
+	return &cobra.Command{Use: name, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
+		return fmt.Errorf("this docker is ovnd, which lacks the command %s: %s", name, instead)
+	}}
 }
 
 func (f *dockerFlags) add(root *cobra.Command, c *cli.CLI) {

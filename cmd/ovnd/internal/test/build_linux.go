@@ -79,7 +79,7 @@ const builtLabel = "ovnd.built-by"
 
 func (r *testRun) buildOptions(b *stackfile.Build) builds.Options {
 	o := builds.Options{
-		Context: b.Context, Inline: b.DockerfileInline, Tags: append([]string{b.Image}, b.Tags...), Target: b.Target, Platform: b.Platform,
+		Context: b.Context, Inline: b.DockerfileInline, Tags: append([]string{b.Image}, b.Tags...), Target: b.Target, Platforms: []string{b.Platform},
 		Labels: []string{builtLabel + "=test"}, SecretValues: b.SecretValues, Hosts: b.ExtraHosts.AsList("="), Network: b.Network,
 		NoCache: b.NoCache, NoCacheStages: b.NoCacheFilter, Pull: b.Pull, ShmSize: int64(b.ShmSize), Quiet: true, Egress: r.flags.egress.Text(),
 	}
