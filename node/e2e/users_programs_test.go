@@ -16,7 +16,7 @@ import (
 // saveServers returns an archive with the image "servers": Debian's programs that change their user, with this machine's PAM.
 func saveServers(t *testing.T) string {
 	l, nothing := newLayer(t), strings.NewReader("")
-	for name := range strings.FieldsSeq("sh busybox id stat chown curl ssh ssh-keygen sshd sudo pgbouncer squid cron supervisord setpriv setfacl") {
+	for name := range strings.FieldsSeq("sh busybox id stat chown curl ssh ssh-keygen sshd sudo pgbouncer squid cron supervisord setpriv setfacl git chroot") {
 		l.programs(lab.Program(t, name))
 	}
 	l.programs("/bin/sh", "/usr/bin/python3")
@@ -96,6 +96,7 @@ func testUserTools(_ *testing.T, n *node) {
 	n.waitScript("host", "sudo -u app id", isApp)
 	n.waitScript("host", "setpriv --reuid app --regid app --init-groups id", isApp)
 	n.waitScript("host", "setpriv -d", "Capability bounding set: [^\n]*setuid")
+	n.waitScript("host", `HOME=/home/app chroot --userspec app / sh -ec 'cd; git init -q; git status; git -c alias.id=!id id'`, "No commits yet.*"+isApp)
 	n.script("host", "busybox ln -s /dev/stderr /error.log; chown app /error.log")
 	n.waitScript("host", ": >/shared; setfacl -m u:app:rw /shared && stat -c %a /shared", "^664")
 	n.wantFailure("host", "/usr/bin/python3 -c 'import os; os.setuid(1000); os.setuid(0)'")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -207,4 +208,10 @@ func (c *call) findAt(l location, flags uint64) (*file, error) {
 	}
 	f := &file{fd: fd, at: l}
 	return f, unix.Fstat(fd, &f.st)
+}
+
+// program returns the name of the caller's executable, without its directory.
+func (c *call) program() string {
+	file, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.PID)) // the process may have ended
+	return filepath.Base(file)
 }

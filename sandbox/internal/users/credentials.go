@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -232,6 +233,18 @@ func (c *call) keepLimit(a arguments) result {
 		return success
 	}
 	return outcome(c.write(a[3], bytesOf(&unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})))
+}
+
+// effectiveUser is geteuid(2). Git asks only to compare the answer with the owner of its repository. So unless files
+// show their owners, it gets the user who appears to own them all.
+func (c *call) effectiveUser(arguments) result {
+	own := c.credentials()
+	if !c.server.cfg.Owners && own.user.effective != own.shown.UID {
+		if name, _, _ := strings.Cut(c.program(), "-"); name == "git" { // also git-upload-pack and the like
+			return value(own.shown.UID)
+		}
+	}
+	return value(own.user.effective)
 }
 
 // getIDs is getresuid(2).

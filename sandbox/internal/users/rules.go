@@ -80,7 +80,7 @@ var rules = sync.OnceValue(func() []rule {
 		{"rt_sigaction", ofIDs, equals(0, uint64(unix.SIGCHLD)), (*call).restartAfterSignal},
 
 		{"getuid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().user.real) }},
-		{"geteuid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().user.effective) }},
+		{"geteuid", ofIDs, nil, (*call).effectiveUser},
 		{"getgid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().group.real) }},
 		{"getegid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().group.effective) }},
 		{"getresuid", ofIDs, nil, func(c *call, a arguments) result { return c.getIDs(c.credentials().user, a) }},

@@ -3,7 +3,6 @@ package users
 import (
 	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -31,7 +30,7 @@ func (c *call) restartAfterSignal(a arguments) result {
 	if c.read(a[1], bytesOf(&handler)) != nil || c.read(flagsAddr, bytesOf(&flags)) != nil || handler <= sigIgnore || flags&saRestart != 0 {
 		return byKernel
 	}
-	if program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.PID)); !c.server.cfg.Owners && !slices.Contains(shells, path.Base(program)) {
+	if !c.server.cfg.Owners && !slices.Contains(shells, c.program()) {
 		return byKernel
 	}
 	if !isInterruptible() || c.isWritable(flagsAddr) {
