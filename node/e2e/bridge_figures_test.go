@@ -18,7 +18,7 @@ func TestBridgeFigures(t *testing.T) {
 	if os.Getenv(figuresEnv) == "" {
 		t.Skip("it measures, on an idle machine: set " + figuresEnv)
 	}
-	const rounds = 15
+	const rounds = 41
 	n := bridgeWithServers(t, ovndPath)
 	engines := []*contender{{name: "ovnd", node: n}}
 	if releases := releasesSince(t, fourthRelease); os.Getenv(releasesEnv) != "" {
@@ -28,7 +28,7 @@ func TestBridgeFigures(t *testing.T) {
 	compare(t, "Gbit/s to the outside", rounds, engines, func(e *contender) float64 { return e.node.iperf("client", outside4) })
 	compare(t, "Gbit/s from the outside", rounds, engines, func(e *contender) float64 { return e.node.iperf("client", outside4, "-R") })
 	compare(t, "Gbit/s by a published port", rounds, engines, func(e *contender) float64 { return e.node.iperf("", machine4) })
-	compare(t, "ms for container run", 41, engines, func(e *contender) float64 {
+	compare(t, "ms for container run", rounds, engines, func(e *contender) float64 {
 		return milliseconds(timed(func() { e.runContainer(t, "--rm", "tools", "busybox", "true") }))
 	})
 

@@ -27,8 +27,11 @@ func printMedians(t *testing.T, unit string, rounds int, subjects ...subject) {
 	t.Helper()
 	values, ratios := make([][]float64, len(subjects)), make([][]float64, len(subjects))
 	for round := range rounds {
-		for i, s := range subjects {
-			values[i] = append(values[i], s.measure())
+		for turn := range subjects {
+			i := (round + turn) % len(subjects) // each round begins with another one
+			values[i] = append(values[i], subjects[i].measure())
+		}
+		for i := range subjects {
 			ratios[i] = append(ratios[i], values[0][round]/values[i][round])
 		}
 	}

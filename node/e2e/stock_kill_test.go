@@ -14,7 +14,7 @@ services:
   one: &server
     image: ` + buildImage + `
     command: [sh, -c, "trap 'sleep $${SLOW:-0}; exit' TERM; httpd -f -h /srv & wait"]
-    healthcheck: {test: nc 127.0.0.1 80 -e true, interval: 100ms, start_period: 5m}
+    healthcheck: {test: nc 127.0.0.1 80 -e true, interval: 100ms, start_interval: 100ms, start_period: 5m}
     volumes: ["data:/srv", /anonymous]
     ports: ["127.0.0.1:18001:80"]
   two: {<<: *server, ports: ["127.0.0.1:18002:80"], restart: always}
