@@ -57,7 +57,7 @@ func TestBridgeFigures(t *testing.T) {
 
 func bridgeWithServers(t *testing.T, program string) *node {
 	n, outside := nodeWithOutside(t)
-	n.exe = program
+	n.exe = freshCopy(t, program)
 	n.up().loadTools("ip", "iperf3", "bash")
 	outside.node.host.Start(exec.Command(lab.Program(t, "iperf3"), "-s"))
 	n.createBridge("--subnet 172.28.1.0/24 net")

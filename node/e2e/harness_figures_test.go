@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 )
@@ -38,4 +40,19 @@ func printMedians(t *testing.T, unit string, rounds int, subjects ...subject) {
 	for i, s := range subjects {
 		t.Logf("%-9s %9.2f %s; %s has %.2f times that", s.name, median(values[i]), unit, subjects[0].name, median(ratios[i]))
 	}
+}
+
+// freshCopy returns a copy of a program that was written in one piece. How a file was written decides whether the page
+// cache has it in huge pages, which changes the time of each start by up to a quarter.
+func freshCopy(t *testing.T, program string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "ovnd")
+	content, err := os.ReadFile(program)
+	if err == nil {
+		err = os.WriteFile(path, content, 0o755)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
