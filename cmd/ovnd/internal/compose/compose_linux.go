@@ -66,22 +66,20 @@ func (s *stockCLI) newCompose() *cobra.Command {
 		return dockercli.StatusError{StatusCode: cli.ExitFailed, Status: cmd.Root().FlagErrorFunc()(cmd, err).Error()}
 	})
 	cli.Find(root, "version").RunE = printVersion
-	cli.EachCommand(root, refuse)
+	cli.EachCommand(root, func(cmd *cobra.Command) {
+		if reason, refused := refusedCommands[cmd.Name()]; refused {
+			refuse(cmd, fmt.Errorf(`ovnd has no "compose %s": %s`, cmd.Name(), reason))
+		}
+	})
 	return root
 }
 
-// refuse replaces a command if it is one of refusedCommands.
-func refuse(cmd *cobra.Command) {
-	reason, refused := refusedCommands[cmd.Name()]
-	if !refused {
-		return
-	}
+// refuse hides a command, and makes it fail with err whatever its arguments are.
+func refuse(cmd *cobra.Command, err error) {
 	cmd.ResetCommands()
 	cmd.ResetFlags()
 	cmd.Hidden, cmd.DisableFlagParsing, cmd.Args = true, true, nil
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return fmt.Errorf(`ovnd has no "compose %s": %s`, cmd.Name(), reason)
-	}
+	cmd.RunE = func(*cobra.Command, []string) error { return err }
 }
 
 // printVersion replaces Compose's command, whose version only a flag of the linker can set. Scripts compare it.

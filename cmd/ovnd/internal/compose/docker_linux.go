@@ -76,9 +76,9 @@ const useDockerCLI = "use Docker's own CLI, which needs no engine for it"
 
 // refusedCommand returns a command of Docker that ovnd lacks. It says what to do instead.
 func refusedCommand(name, instead string) *cobra.Command {
-	return &cobra.Command{Use: name, Hidden: true, DisableFlagParsing: true, RunE: func(*cobra.Command, []string) error {
-		return fmt.Errorf("this docker is ovnd, which lacks the command %s: %s", name, instead)
-	}}
+	cmd := &cobra.Command{Use: name}
+	refuse(cmd, fmt.Errorf("this docker is ovnd, which lacks the command %s: %s", name, instead))
+	return cmd
 }
 
 func (f *dockerFlags) add(root *cobra.Command, c *cli.CLI) {
