@@ -135,7 +135,7 @@ func testBake(t *testing.T, n *node) {
 	docker.env = append(docker.env, `WHO=a"b`)
 	n.wantResult(docker.run("buildx", "bake", "all", "--set", "u?er.tags=one", "--set", "user.tags=two"), 0, "cache-to has no effect")
 	n.wantResult(n.run("image", "inspect", "-f", "{{.Config.Labels.who}}", "web", "child:1", "one", "two"), 0, `^compose(\na"b){3}$`)
-	if r := docker.run("buildx", "bake", "--print", "ch*"); !strings.Contains(r.stdout, `"child:1"`) || r.stderr != "" {
+	if r := docker.run("buildx", "bake", "--print", "ch*"); r.code != 0 || !strings.Contains(r.stdout, `"child:1"`) || r.stderr != "" {
 		t.Errorf("bake --print: %+v", r)
 	}
 	docker.must("bake", "child", "--provenance=False", "--set", "*.output=type=registry", "--set", "*.push=false", "--set", "*.load=true", "--set", "*.tags=127.0.0.1:1/kept")
