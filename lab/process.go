@@ -37,21 +37,35 @@ func (h *Host) Launch(cmd *exec.Cmd) (*Process, error) {
 	// The process gets its own group. Signals from the terminal then reach only
 	// this program, which ends its processes in order.
 	cmd.SysProcAttr.Setpgid = true
+	var p *Process
 	started := make(chan error, 1)
+	start := func() {
+		var err error
+		p, err = Launch(cmd)
+		started <- err
+	}
 	select {
-	case h.spawn <- func() { started <- cmd.Start() }:
+	case h.spawn <- start:
 	case <-h.ended:
 		return nil, fmt.Errorf("lab: %s: start %s: the lab is closed", h.name, cmd.Path)
 	}
 	if err := <-started; err != nil {
 		return nil, fmt.Errorf("lab: %s: start %s: %w", h.name, cmd.Path, err)
 	}
+	h.tb.Cleanup(p.Kill)
+	return p, nil
+}
+
+// Launch starts cmd on no host of a lab. The caller ends the process.
+func Launch(cmd *exec.Cmd) (*Process, error) {
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	go func() {
 		p.err = cmd.Wait()
 		close(p.done)
 	}()
-	h.tb.Cleanup(p.Kill)
 	return p, nil
 }
 

@@ -8,8 +8,11 @@ type CaptureRequest struct {
 	// Empty: everything on this node.
 	Target string `json:"Target,omitempty"`
 	// Underlay captures the datagrams between nodes instead, as they are before they
-	// are sealed. Target is empty or a network.
+	// are sealed.
 	Underlay bool `json:"Underlay,omitempty"`
+	// Wire captures the datagrams between nodes as they are on the wire, sealed or not. It takes no Target,
+	// Filter or DropsOnly.
+	Wire bool `json:"Wire,omitempty"`
 	// DropsOnly captures only packets that were dropped.
 	DropsOnly bool `json:"DropsOnly,omitempty"`
 	// Filter selects packets in tcpdump's syntax. Empty: all.

@@ -130,6 +130,8 @@ type PeerState struct {
 	// Hostname is empty on a worker if the peer is Docker's or runs an older version.
 	Hostname string     `json:"Hostname,omitempty"`
 	IP       netip.Addr `json:"IP"`
+	// Device is true for an external VXLAN device.
+	Device bool `json:"Device,omitempty"`
 	// Path is how packets reach the node, if NAT lies between: "direct", "by HOST", or
 	// "looking for a path".
 	Path string `json:"Path,omitempty"`

@@ -142,6 +142,7 @@ type Peer struct {
 type StaticVTEP struct {
 	Name       string     `json:"Name"`
 	IP         netip.Addr `json:"IP"`
+	Port       uint16     `json:"Port,omitempty"` // 0: the swarm's data port
 	Learn      bool       `json:"Learn"`
 	Address    netip.Addr `json:"Address,omitzero"`
 	MacAddress string     `json:"MacAddress,omitempty"`

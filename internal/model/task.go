@@ -136,6 +136,7 @@ type TaskMount struct {
 	Tmpfs          string      // of a MountTmpfs: uid, gid, nr_inodes and nr_blocks, as in tmpfs(5)
 	// Shared lets containers see the same files in a MountVolume whose options make it a tmpfs.
 	Shared bool       `json:",omitempty"`
+	Lender Lender     `json:"-"` // has the tmpfs of such a volume already
 	New    *NewVolume // of a MountVolume: how to create it; nil: without labels and options
 }
 
@@ -178,6 +179,13 @@ type ResourceLimits struct {
 type LogLimits struct {
 	MaxSize  int64 // of one file, in bytes
 	MaxFiles int
+}
+
+// A Lender is a running container whose tmpfs another container mounts too.
+type Lender struct {
+	PID  int    // of its shim; 0: there is no lender
+	Path string // of the tmpfs in the lender
+	FD   int    // a detached copy of that mount; only the other container's shim has it
 }
 
 // SetTmpfs reads the options of a tmpfs, such as "size=64m,mode=1777".

@@ -48,3 +48,22 @@ func IsOwn(dir string) bool {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	return ok && int(st.Uid) == os.Geteuid()
 }
+
+// Tighten gives mode 0700 back to directories in which this user's daemon has run, and reports whether it has changed
+// one. Kubernetes opens them to the fsGroup of each new pod.
+func (p Paths) Tighten() (changed bool) {
+	if _, err := os.Lstat(filepath.Join(p.StateDir, LockFile)); err != nil {
+		return false
+	}
+	for _, dir := range []string{p.StateDir, p.RuntimeDir} {
+		info, err := os.Stat(dir)
+		if err != nil || !IsOwn(dir) {
+			continue
+		}
+		// A directory that everybody could write may have anybody's files. Prepare refuses it, also after an error here.
+		if mode := info.Mode().Perm(); mode&0o077 != 0 && mode&0o002 == 0 && os.Chmod(dir, 0o700) == nil {
+			changed = true
+		}
+	}
+	return changed
+}

@@ -24,3 +24,6 @@ func Default() string {
 }
 
 func defaultRuntimeDir(string) string { return "" }
+
+// Tighten changes nothing: only the volumes of Kubernetes need it.
+func (Paths) Tighten() (changed bool) { return false }

@@ -74,8 +74,9 @@ func (p Paths) SwarmDir() string { return filepath.Join(p.StateDir, "swarm") }
 func (p Paths) APIHost() string { return "unix://" + p.APISocket }
 
 // Prepare creates the directories with mode 0700. It returns an error if one exists and
-// other users own or may enter it, because it will hold keys.
+// other users own or may enter it, because it will hold keys. But see [Paths.Tighten].
 func (p Paths) Prepare() error {
+	p.Tighten()
 	if err := localsock.PrivateDir(p.StateDir); err != nil {
 		return err
 	}

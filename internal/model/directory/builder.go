@@ -195,7 +195,7 @@ func (b *Builder) rebuild(id string, was *Service, addrs map[netip.Addr]struct{}
 	if len(s.Backends)+len(s.Draining) == 0 {
 		return nil
 	}
-	s.setAsideReplaced()
+	s.drainReplaced()
 	s.fillIn(b.endpoints)
 	return s
 }

@@ -31,8 +31,11 @@ const FeatureFlowLog Features = 1 << 5
 // FeatureMulticast is set by nodes that take multicast and broadcast packets on the networks that have them.
 const FeatureMulticast Features = 1 << 6
 
+// FeatureVXLANProbes is set by nodes that answer the probes that travel inside VXLAN.
+const FeatureVXLANProbes Features = 1 << 7
+
 // OwnFeatures are the features of this version, apart from those that depend on its settings.
-const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast
+const OwnFeatures = FeaturePathProbes | FeatureReplace | FeatureMulticast | FeatureVXLANProbes
 
 // Has reports whether f includes all of want.
 func (f Features) Has(want Features) bool { return f&want == want }

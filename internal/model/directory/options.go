@@ -22,7 +22,7 @@ const (
 	OptionDefaultRoute = "ovnd.default-route"  // true or false
 	// OptionVTEPPrefix is the start of the key for a VTEP outside the cluster. The rest
 	// of the key is the VTEP's name, and the value is ADDR,learn or
-	// ADDR,ip=ADDR,mac=MAC.
+	// ADDR,ip=ADDR,mac=MAC. The first ADDR may have a port.
 	OptionVTEPPrefix = "ovnd.vtep."
 )
 
@@ -151,14 +151,14 @@ func parseVTEP(name, value string) (StaticVTEP, error) {
 	if name == "" || len(name) > maxVTEPName {
 		return v, fmt.Errorf("the VTEP needs a name of 1 to %d bytes: %s<name>", maxVTEPName, OptionVTEPPrefix)
 	}
-	form := errors.New("want ADDR,learn or ADDR,ip=ADDR,mac=MAC")
+	form := errors.New("want ADDR,learn or ADDR,ip=ADDR,mac=MAC; the first ADDR may have a port, as in 192.0.2.20:8472")
 
 	addr, rest, ok := strings.Cut(value, ",")
 	if !ok {
 		return v, form
 	}
 	var err error
-	if v.VTEP, err = parseUnicast(addr); err != nil {
+	if v.VTEP, v.Port, err = parseVTEPAddr(addr); err != nil {
 		return v, fmt.Errorf("address of the VTEP: %w", err)
 	}
 	if rest == "learn" {
@@ -234,7 +234,12 @@ func (o *Options) checkEncrypted(driverOpts map[string]string) error {
 func (o *Options) checkVTEPs() error {
 	behind := make(map[netip.Addr]string)
 	learns := make(map[netip.Addr]string)
+	byVTEP := make(map[netip.Addr]StaticVTEP)
 	for _, v := range o.StaticVTEPs {
+		if other, ok := byVTEP[v.VTEP]; ok && other.Port != v.Port {
+			return fmt.Errorf("options %s%s and %s%s give %s different ports: write the same in both", OptionVTEPPrefix, other.Name, OptionVTEPPrefix, v.Name, v.VTEP)
+		}
+		byVTEP[v.VTEP] = v
 		owner, key := behind, v.Addr
 		if v.Learn {
 			owner, key = learns, v.VTEP

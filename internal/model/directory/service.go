@@ -128,14 +128,14 @@ func (s *Service) fillIn(endpoints *Editor[netip.Addr, *Endpoint]) {
 	}
 }
 
-// setAsideReplaced makes the tasks drain if an endpoint has taken their place.
-func (s *Service) setAsideReplaced() {
+// drainReplaced makes the tasks drain if an endpoint has taken their place.
+func (s *Service) drainReplaced() {
 	if slices.ContainsFunc(s.Backends, func(ep *Endpoint) bool { return ep.Replaces }) {
 		move(&s.Backends, &s.Draining, func(ep *Endpoint) bool { return !ep.Replaces })
 	}
 }
 
-// takeBackReplaced undoes setAsideReplaced.
+// takeBackReplaced undoes drainReplaced.
 func (s *Service) takeBackReplaced() {
 	move(&s.Draining, &s.Backends, func(ep *Endpoint) bool { return !ep.Disabled })
 }

@@ -76,7 +76,7 @@ func hosts(eps []*Endpoint) (last []byte) {
 
 // While an update replaces a service's tasks, their records disagree about the
 // service.
-func TestServicesSettle(t *testing.T) {
+func TestServicesConverge(t *testing.T) {
 	port := func(published, target uint16) Port { return Port{Published: published, Target: target} }
 	with := func(aliases []string, ports ...Port) func(*Endpoint) {
 		return func(ep *Endpoint) { ep.Aliases, ep.Ports = aliases, ports }

@@ -176,6 +176,7 @@ type Identity struct {
 type StaticVTEP struct {
 	Name string // of the option, ovnd.vtep.<name>
 	VTEP netip.Addr
+	Port uint16 // UDP, at both ends; 0: the swarm's data port
 
 	// Learn is set if the addresses behind this VTEP are learned from its frames and
 	// ARP. Otherwise Addr and MAC are the one inner address behind it.

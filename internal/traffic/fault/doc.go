@@ -16,5 +16,5 @@
 // A host outside is an end on the gateway bridge, where the node of the task applies the fault in both directions.
 //
 // Faults are stored nowhere. The manager that has the client's request lends the fault to each node, and renews that
-// lease while the request lasts (api/faults.go).
+// lease while the request lasts (api/internal/faults).
 package fault

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/faultspec"
 	"github.com/ovnd/ovnd/internal/netutil/shaper"
 )
 
@@ -29,9 +29,9 @@ const (
 	maxLines = 1 << 16
 )
 
-// A Fault is a valid [types.Fault], with the state of its lines. It is safe for concurrent use.
+// A Fault is a valid [faultspec.Fault], with the state of its lines. It is safe for concurrent use.
 type Fault struct {
-	types.Fault
+	faultspec.Fault
 	Ends   [2]End // From and To
 	shaper shaper.Config
 
@@ -45,7 +45,7 @@ type Fault struct {
 type pair struct{ from, to string }
 
 // New checks a fault. The error names the field and what it may be.
-func New(spec types.Fault) (*Fault, error) {
+func New(spec faultspec.Fault) (*Fault, error) {
 	from, fromErr := ParseEnd(spec.From)
 	to, toErr := ParseEnd(spec.To)
 	if err := errors.Join(fromErr, toErr, checkEffects(spec.FaultRequest)); err != nil {
@@ -65,7 +65,7 @@ func New(spec types.Fault) (*Fault, error) {
 	return &Fault{Fault: spec, Ends: [2]End{from, to}, shaper: cfg, lines: make(map[pair]*shaper.Line)}, nil
 }
 
-// setStacks reads [types.Fault.FromStack].
+// setStacks reads [faultspec.Fault.FromStack].
 func (e End) setStacks(list string) {
 	for i, stack := range strings.SplitN(list, ",", len(e)) {
 		e[i].Stack = stack
@@ -73,7 +73,7 @@ func (e End) setStacks(list string) {
 }
 
 // setHosts marks the names that are hosts outside. outside may be nil.
-func (e End) setHosts(outside *types.FaultOutside) {
+func (e End) setHosts(outside *faultspec.FaultOutside) {
 	if outside == nil {
 		return
 	}
@@ -92,8 +92,8 @@ func (f *Fault) IsBasic() bool {
 }
 
 // Counts returns what the fault has done on this node.
-func (f *Fault) Counts() types.FaultCounts {
-	return types.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}
+func (f *Fault) Counts() faultspec.FaultCounts {
+	return faultspec.FaultCounts{Packets: f.packets.Load(), Dropped: f.dropped.Load(), Overflowed: f.overflowed.Load()}
 }
 
 // Overflow counts packets that the fault should have delayed, but had no room for.
@@ -102,7 +102,7 @@ func (f *Fault) Overflow(packets int) {
 	f.overflowed.Add(uint64(packets))
 }
 
-func checkEffects(f types.FaultRequest) error {
+func checkEffects(f faultspec.FaultRequest) error {
 	impairs := f.Delay != 0 || f.Jitter != 0 || f.Loss != 0 || f.Rate != 0
 	validLoss := f.Loss >= 0 && f.Loss <= 1 // false for NaN
 	switch {
