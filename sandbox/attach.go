@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"github.com/ovnd/ovnd/sandbox/internal/attach"
+	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // Attached configures Attach.
@@ -53,10 +55,21 @@ func ContainerNamespace(f *os.File) (*Namespace, error) {
 }
 
 // AddInterface creates an interface in the network of a running sandbox, whose shim is
-// pid, and returns its queues. The shim does not know the interface, which is removed
+// pid, and returns its queues. Without [Session.HoldDevice] the interface is removed
 // when the queues are closed.
 func AddInterface(pid int, in Interface) ([]*os.File, error) {
 	return attach.AddInterface(pid, in)
+}
+
+// HoldDevice makes the shim keep the device of an added interface open, and pass it to the next node with its own.
+// Without queues the shim closes the interface's device. Shims of 0.8 and older do neither. The caller still owns the queues.
+func (s *Session) HoldDevice(in Interface, queues []*os.File) error {
+	fds, err := sys.Descriptors(queues)
+	if err != nil || !s.holdsMore {
+		return err
+	}
+	in.Queues = len(fds)
+	return s.send(protocol.NodeMessage{Kind: protocol.NodeHold, Interface: in}, fds...)
 }
 
 // UpdateAddrs makes a running sandbox gain or lose IPv6. all are its interfaces, with the IPv6

@@ -111,7 +111,7 @@ func (s *Server) attach(ctx context.Context, p *peer) (protocol.AttachMessage, e
 		sys.CloseFDs(fds)
 		return m, err
 	}
-	p.session.anySocket, p.holdsDir = m.AnySocket, m.HoldsDir
+	p.session.anySocket, p.session.holdsMore, p.holdsDir = m.AnySocket, m.HoldsMore, m.HoldsDir
 	if m.Sockets {
 		p.session.sockets = sockets.NewPool(func() error { return p.session.send(protocol.NodeMessage{Kind: protocol.NodeSockets}) }, nil)
 	}

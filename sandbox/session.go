@@ -44,6 +44,7 @@ type Session struct {
 	done      chan struct{}
 	sockets   *sockets.Pool
 	anySocket bool // the shim answers protocol.NodeSocket
+	holdsMore bool // and takes protocol.NodeHold
 	shimPID   int
 
 	mu        sync.Mutex

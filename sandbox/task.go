@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/logs"
 	"github.com/ovnd/ovnd/sandbox/internal/protocol"
+	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
 // DefaultOrphan is how long a task lives without a node.
@@ -82,6 +83,11 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 		return nil, err
 	}
 	defer func() { _ = null.Close() }()
+	lent, err := borrowMounts(&t)
+	defer sys.CloseFDs(lent)
+	if err != nil {
+		return nil, err
+	}
 	cfg := protocol.Config{
 		Spec: spec, Args: t.Args, Env: protocol.LastWins(slices.Concat([]string{"HOSTNAME=" + model.Hostname(&spec)}, t.Env)), Dir: t.Dir, PIDNS: pidns, Task: &t,
 		Console: with != nil,
@@ -98,6 +104,9 @@ func startTask(ctx context.Context, spec Spec, t Task, with *Console, pidns bool
 	proc, control, err := startShim(cfg, files, log)
 	if err != nil {
 		return nil, err
+	}
+	if len(lent) > 0 && control.Send(protocol.ControlMessage{Kind: protocol.ControlMounts}, lent...) != nil {
+		_ = proc.Process.Kill() // awaitShim reports that
 	}
 	c := &Child{pid: proc.Process.Pid, done: make(chan struct{})}
 	go func() {

@@ -23,7 +23,7 @@ type Confinement struct {
 	Filters []Filter
 	// Groups is not used.
 	//
-	// Deprecated: the shim makes the filter for its listener itself.
+	// Deprecated: Leave it empty. The shim makes the filter for its listener itself.
 	Groups Filter
 	// Init puts a small init in front of the container's command, as with --init.
 	Init bool
@@ -147,7 +147,7 @@ func (c *Confinement) StartFirst(id Identity, limits []Limit, path string, argv 
 }
 
 func (c *Confinement) start(id Identity, limits []Limit, path string, argv []string, attr *syscall.ProcAttr, begin func(pid int) error) (pid int, err error) {
-	id.noNewPrivileges = c.Attributes.NoNewPrivileges
+	id.confinement = c
 	done, err := id.findNamespaces()
 	if err != nil {
 		return 0, err

@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/lab"
 	"github.com/ovnd/ovnd/sandbox"
 	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/container/confine"
@@ -208,10 +209,7 @@ func rootOf(t *testing.T, programs ...string) string {
 	dir := t.TempDir()
 	library := regexp.MustCompile(`/\S+`)
 	for _, p := range programs {
-		path, err := exec.LookPath(p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		path := lab.Program(t, p)
 		files := map[string]string{"/usr/bin/" + p: path} // wherever this machine's PATH has it
 		out, _ := exec.Command("ldd", path).Output()      // a static program has none
 		for _, f := range library.FindAllString(string(out), -1) {

@@ -29,14 +29,16 @@ type Identity struct {
 	Inodes io.Writer
 	// FixedIDs lets setuid succeed without an effect, with one user ID.
 	FixedIDs bool
+	// KeepsCapabilities leaves a process in its user namespace after setuid, so that sudo can still manage the network.
+	KeepsCapabilities bool
 	// HasVolumes is set if the mounts may have files whose owners were never recorded.
 	HasVolumes bool
 	// Warnings gets lines for the user if the emulation is incomplete. It may be nil.
 	Warnings io.Writer
 
 	// joined are the namespaces that the launcher enters, in order. They are its descriptors from joinFD on.
-	joined          []namespace
-	noNewPrivileges bool
+	joined      []namespace
+	confinement *Confinement
 }
 
 // LookupUser finds USER[:GROUP] in the container's own /etc/passwd and /etc/group. An

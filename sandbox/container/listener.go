@@ -1,8 +1,14 @@
 package container
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 
@@ -56,7 +62,11 @@ func (id *Identity) takeListener(rights []byte) error {
 	}
 	cfg := users.Config{
 		Mode: id.mode(), User: owners.Owner{UID: uint32(id.UID), GID: uint32(id.GID)}, Groups: id.allGroups(),
-		Inodes: id.Inodes, Warnings: id.Warnings, HasVolumes: id.HasVolumes, NoNewPrivileges: id.noNewPrivileges,
+		Inodes: id.Inodes, Warnings: id.Warnings, HasVolumes: id.HasVolumes, NoNewPrivileges: id.confinement.Attributes.NoNewPrivileges,
+		Filters: len(id.confinement.Filters), RawSockets: !id.isNested() && slices.Contains(id.confinement.Capabilities, "NET_RAW"),
+	}
+	if !id.KeepsCapabilities {
+		cfg.NewNamespace = newUserNamespace
 	}
 	for _, m := range messages {
 		fds, err := unix.ParseUnixRights(&m)
@@ -68,4 +78,36 @@ func (id *Identity) takeListener(rights []byte) error {
 		}
 	}
 	return nil
+}
+
+// newUserNamespace is [users.Config.NewNamespace]. A launcher creates it, because only a process of parent can.
+func newUserNamespace(parent int, inside, outside owners.Owner) (int, error) {
+	const parentFD, programFD = 3, 4
+	l := launch.New("/")
+	l.Call("enter the process's user namespace", unix.SYS_SETNS, parentFD, unix.CLONE_NEWUSER)
+	Identity{UID: int(inside.UID), GID: int(inside.GID)}.enter(l, int(outside.UID), int(outside.GID))
+	l.Call("report to the init", unix.SYS_WRITE, reportFD, make([]byte, 1), 1)
+	l.Call("wait for the init", unix.SYS_READ, reportFD, make([]byte, 1), 1)
+	l.Call("end", unix.SYS_EXIT, 0)
+	program, err := l.File()
+	if err != nil {
+		return -1, err
+	}
+	defer program.Close()
+	fds, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return -1, os.NewSyscallError("socketpair", err)
+	}
+	report, far := os.NewFile(uintptr(fds[0]), "launcher"), uintptr(fds[1])
+	defer report.Close() // ends the launcher, which the shim reaps
+	pid, err := syscall.ForkExec(fmt.Sprintf("/proc/self/fd/%d", programFD), []string{"ovnd-init"},
+		&syscall.ProcAttr{Files: []uintptr{far, far, far, uintptr(parent), program.Fd()}})
+	if err := errors.Join(err, unix.Close(fds[1])); err != nil {
+		return -1, err
+	}
+	text := make([]byte, 256)
+	if n, err := report.Read(text); n != 1 {
+		return -1, cmp.Or(err, errors.New(strings.TrimSpace(string(text[:n]))))
+	}
+	return unix.Open(fmt.Sprintf("/proc/%d/ns/user", pid), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 }

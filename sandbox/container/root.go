@@ -13,6 +13,7 @@ import (
 	"github.com/ovnd/ovnd/internal/disk/inode"
 	"github.com/ovnd/ovnd/internal/imagefs/layers"
 	"github.com/ovnd/ovnd/internal/imagefs/owners"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
 )
 
@@ -73,6 +74,8 @@ type Mount struct {
 	// link stays valid when the entry is replaced, for example a socket by a restart of
 	// its server.
 	Entry string
+	// Lender has the files of a tmpfs already. It is for the node: its type is internal.
+	Lender model.Lender
 
 	owners bool // CopyUp keeps them
 }
@@ -356,10 +359,18 @@ func (m *Mount) attachTmpfs() error {
 	if m.Exec {
 		flags &^= unix.MS_NOEXEC
 	}
-	if m.ReadOnly {
+	if m.Lender.PID != 0 {
+		err = errors.Join(mountOn(target, m.Lender.FD), unix.Close(m.Lender.FD))
+	} else {
+		err = mountTmpfs(target, flags, strings.TrimSuffix(fmt.Sprintf("mode=%o,%s", mode, m.Options), ","))
+	}
+	if err != nil || !m.ReadOnly && m.Lender.PID == 0 {
+		return err
+	}
+	if m.ReadOnly { // only this mount, because another container may write
 		flags |= unix.MS_RDONLY
 	}
-	return mountTmpfs(target, flags, strings.TrimSuffix(fmt.Sprintf("mode=%o,%s", mode, m.Options), ","))
+	return os.NewSyscallError("remount", unix.Mount("", m.Target, "", unix.MS_REMOUNT|unix.MS_BIND|flags, ""))
 }
 
 // makeReadOnly makes the mount that is attached at path read-only, and with AT_RECURSIVE also those below it.

@@ -18,6 +18,10 @@ const (
 	EmulateAll  Emulation = "all"  // files show their owners too, as in a build step
 )
 
+// EmulateIDsInPlace is EmulateIDs for a container in which other users may regain capabilities that were added. No process
+// joins the user namespace of its new user, which would take those away for good. No label chooses it.
+const EmulateIDsInPlace Emulation = "ids-in-place"
+
 // EmulationOf returns the value of [LabelUsers] in the first set of labels that has it, or "".
 func EmulationOf(sets ...map[string]string) (Emulation, error) {
 	for _, labels := range sets {

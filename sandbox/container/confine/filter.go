@@ -52,10 +52,11 @@ func specWith(capabilities []string) *specs.Spec {
 // namespaceFlags are the flags of clone(2) that Docker's profile refuses.
 const namespaceFlags = 0x7E020000
 
-// These rules let a process create a user namespace. The replacement for gosu needs that, and it gives no rights
-// outside of the container.
+// These rules let a process create a user namespace, and join one inside its own. Changes of user need that, and it gives
+// no rights outside of the container.
 var (
 	unshareUser = specs.LinuxSyscall{Names: []string{"unshare"}, Action: specs.ActAllow, Args: []specs.LinuxSeccompArg{{Op: specs.OpEqualTo, Value: unix.CLONE_NEWUSER}}}
+	joinUser    = specs.LinuxSyscall{Names: []string{"setns"}, Action: specs.ActAllow, Args: []specs.LinuxSeccompArg{{Index: 1, Op: specs.OpEqualTo, Value: unix.CLONE_NEWUSER}}}
 	cloneUser   = specs.LinuxSyscall{Names: []string{"clone"}, Action: specs.ActAllow, Args: []specs.LinuxSeccompArg{{Op: specs.OpMaskedEqual, Value: namespaceFlags &^ unix.CLONE_NEWUSER}}}
 )
 
@@ -66,7 +67,7 @@ func dockerFilter(p *specs.LinuxSeccomp, abis []seccomp.ABI) (container.Filter, 
 			return nil, fmt.Errorf("unknown system call %q", rule.Names[i])
 		}
 	}
-	policies, err := compile(p, abis, unshareUser, cloneUser)
+	policies, err := compile(p, abis, unshareUser, cloneUser, joinUser)
 	if err != nil {
 		return nil, err
 	}

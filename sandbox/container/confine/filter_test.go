@@ -100,7 +100,7 @@ func matches(entry specs.LinuxSyscall, abi seccomp.ABI, args []uint64) bool {
 func dockerVerdict(entries []specs.LinuxSyscall, abi seccomp.ABI, name string, arg uint64) int {
 	i := slices.IndexFunc(entries, func(e specs.LinuxSyscall) bool { return matches(e, abi, []uint64{arg}) })
 	switch {
-	case (name == "unshare" || name == "clone") && arg == unix.CLONE_NEWUSER: // the one difference
+	case (name == "unshare" || name == "clone") && arg == unix.CLONE_NEWUSER: // besides setns, the one difference
 		return allow
 	case name == "open_tree_attr": // newer than the profile
 		return refuse(unix.ENOSYS)

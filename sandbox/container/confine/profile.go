@@ -15,7 +15,7 @@ import (
 )
 
 // WithProfile returns c with another seccomp profile than Docker's. text has Docker's JSON
-// format. As in Docker's own profile, a process may create a user namespace unless a rule
+// format. As in Docker's own profile, a process may create or join a user namespace unless a rule
 // names that system call.
 func WithProfile(c container.Confinement, text string) (container.Confinement, error) {
 	p, err := profile.LoadProfile(text, specWith(c.Capabilities))
@@ -35,7 +35,15 @@ func WithProfile(c container.Confinement, text string) (container.Confinement, e
 
 // userFilter compiles a user's profile. Like runc it ignores unknown names, since profiles list the calls of all CPUs.
 func userFilter(p *specs.LinuxSeccomp, abis []seccomp.ABI) (container.Filter, error) {
-	var more []specs.LinuxSyscall
+	more := []specs.LinuxSyscall{joinUser}
+	forbidsJoining := func(r specs.LinuxSyscall) bool {
+		return slices.Contains(r.Names, "setns") && r.Action != specs.ActAllow && r.Action != specs.ActLog
+	}
+	if slices.ContainsFunc(p.Syscalls, forbidsJoining) { // the shim injects that call, and no process may be killed for it
+		refuse := joinUser
+		refuse.Action = specs.ActErrno
+		p.Syscalls = slices.Insert(p.Syscalls, 0, refuse)
+	}
 	if !slices.ContainsFunc(p.Syscalls, func(r specs.LinuxSyscall) bool { return slices.Contains(r.Names, "unshare") }) {
 		more = append(more, unshareUser)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/sandbox/container"
 	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
@@ -71,6 +72,27 @@ func TestProfileOfUserFor32Bits(t *testing.T) {
 		k := newKernel(t, filter, seccomp.I386)
 		if got := [3]int{k.call("connect"), k.call("socketcall", connect), k.call("socketcall", listen)}; got != want {
 			t.Errorf("with %s: %#x, want %#x", listed, got, want)
+		}
+	}
+}
+
+// A process may join a user namespace, and no other kind. A profile that forbids that too does not kill for it.
+func TestJoiningUserNamespaces(t *testing.T) {
+	docker, err := Docker(nil, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	strict, err := WithProfile(docker, `{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["setns"], "action": "SCMP_ACT_KILL_PROCESS"}]}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for filter, want := range map[*container.Filter][3]int{
+		&docker.Filters[1]: {allow, refuse(unix.EPERM), refuse(unix.EPERM)},
+		&strict.Filters[1]: {refuse(unix.EPERM), unix.SECCOMP_RET_KILL_PROCESS, unix.SECCOMP_RET_KILL_PROCESS},
+	} {
+		k := newKernel(t, *filter, seccomp.ABIs()[0])
+		if got := [3]int{k.call("setns", 3, unix.CLONE_NEWUSER), k.call("setns", 3, unix.CLONE_NEWNET), k.call("setns", 3, 0)}; got != want {
+			t.Errorf("got %#x, want %#x", got, want)
 		}
 	}
 }

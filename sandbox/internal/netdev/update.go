@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/netutil/ip6"
 	"github.com/ovnd/ovnd/sandbox/internal/sys"
@@ -44,7 +45,17 @@ func MoveDefaultRoute(s *model.Spec) error {
 	})
 	return errors.Join(err, eachDevice(s, func(in *model.Interface, link netlink.Link, _ *netlink.Addr) error {
 		return addDefaultRoute(in, link, 0)
-	}), UpdateAddrs(s))
+	}), UpdateAddrs(s), eachDevice(s, pinGateway6))
+}
+
+// pinGateway6 gives a device with a ULA a static neighbour entry for its gateway. Without a link-local address, the
+// kernel solicits no neighbour for the open connections from the addresses of other devices.
+func pinGateway6(in *model.Interface, link netlink.Link, _ *netlink.Addr) error {
+	if _, ula := splitULA(in); !ula.IsValid() || !in.Ethernet {
+		return nil
+	}
+	mac := encap.EndpointMAC(in.Gateway)
+	return netlink.NeighSet(&netlink.Neigh{LinkIndex: link.Attrs().Index, IP: gateway6(in).AsSlice(), HardwareAddr: mac[:], State: netlink.NUD_PERMANENT})
 }
 
 // eachDevice calls f for the interfaces whose devices have their IPv4 addresses.

@@ -27,17 +27,20 @@ const (
 // socket. Its goroutine connects and receives; the shim's main goroutine sends.
 type Link struct {
 	spec      *model.Spec
-	Queues    []int // descriptors, in the order of spec.Interfaces
 	Resolver  []int // UDP, TCP and, if Inside is not empty, the socket for its servers; or none
 	Inside    []netip.Addr
 	Sockets   bool // the shim provides sockets
 	AnySocket bool // and answers NodeSocket
+	HoldsMore bool // it takes NodeHold
 	// Dir is the descriptor through which spec.NodeSocket leads; 0: that is an ordinary path.
 	Dir int
 
 	mu    sync.Mutex
 	state CommandState
 	pidfd int // of the command; -1 before it has started
+	// queues are descriptors, in the order of interfaces. With HoldsMore they belong to the link: see hold.
+	queues     []int
+	interfaces []model.Interface
 }
 
 // A LinkEvent is a message of the node, or a change of the connection.
@@ -53,7 +56,7 @@ type LinkEvent struct {
 
 // NewLink returns the link for the devices of a spec. Run connects it.
 func NewLink(spec *model.Spec, queues []int) *Link {
-	return &Link{spec: spec, Queues: queues, pidfd: -1}
+	return &Link{spec: spec, queues: queues, pidfd: -1, interfaces: spec.Interfaces}
 }
 
 // Set stores the state of the command. The shim sends it to each node to which it
@@ -138,14 +141,14 @@ func (l *Link) offer(conn *Conn) (state CommandState, m NodeMessage, err error) 
 func (l *Link) introduce(conn *Conn) (CommandState, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock() // pidfd must not change until it is sent
-	fds := append(append([]int(nil), l.Queues...), l.Resolver...)
+	fds := append(append([]int(nil), l.queues...), l.Resolver...)
 	state := l.state
 	state.PIDFD = l.pidfd >= 0
 	if state.PIDFD {
 		fds = append(fds, l.pidfd)
 	}
 	return state, conn.Send(AttachMessage{
-		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.spec.Interfaces,
+		Version: Version, ID: l.spec.ID, Token: l.spec.Token, Interfaces: l.interfaces, HoldsMore: l.HoldsMore,
 		Resolver: len(l.Resolver) > 0, Inside: l.Inside, Sockets: l.Sockets, AnySocket: l.AnySocket, HoldsDir: l.Dir != 0, State: state,
 	}, fds...)
 }
@@ -158,7 +161,7 @@ func (l *Link) listen(ctx context.Context, conn *Conn, report func(LinkEvent)) {
 	for {
 		b, fds, err := conn.Receive()
 		if errors.Is(err, ErrDescriptorsLost) {
-			if m, wrong := parseNodeMessage(b, execFiles); wrong == nil { // only Exec expects an answer here
+			if m, wrong := parseNodeMessage(b, execFiles); wrong == nil && m.Kind == NodeExec { // only Exec expects an answer here
 				_ = conn.SendInTime(ExecFailed(m.Exec, err)) // the next Receive fails too
 			}
 			continue
@@ -170,6 +173,10 @@ func (l *Link) listen(ctx context.Context, conn *Conn, report func(LinkEvent)) {
 		if err != nil {
 			sys.CloseFDs(fds)
 			break
+		}
+		if m.Kind == NodeHold && l.HoldsMore {
+			l.hold(m.Interface, fds)
+			continue
 		}
 		if m.Kind == NodeDir && l.Dir != 0 {
 			_ = unix.Dup3(fds[0], l.Dir, unix.O_CLOEXEC) // both are open

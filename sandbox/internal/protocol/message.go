@@ -31,6 +31,7 @@ type AttachMessage struct {
 	Sockets    bool              `json:"sockets,omitempty"`    // the shim answers NodeSockets
 	AnySocket  bool              `json:"any_socket,omitempty"` // the shim answers NodeSocket
 	HoldsDir   bool              `json:"holds_dir,omitempty"`  // the shim takes NodeDir
+	HoldsMore  bool              `json:"holds_more,omitempty"` // the shim takes NodeHold
 	State      CommandState      `json:"state"`
 }
 
@@ -174,6 +175,7 @@ const (
 	NodeSockets  NodeKind = "sockets"  // provide TCP sockets; only for a shim with that option
 	NodeSocket   NodeKind = "socket"   // open a socket of Family and Type, and send it on the descriptor; only with AnySocket
 	NodeDir      NodeKind = "dir"      // the descriptor is the new directory of the node's socket; only with HoldsDir
+	NodeHold     NodeKind = "hold"     // keep the descriptors as the queues of Interface, or close its queues if it has none; only with HoldsMore
 )
 
 // A NodeMessage is a message from a node to a shim.
@@ -189,6 +191,8 @@ type NodeMessage struct {
 
 	Family int `json:"family,omitempty"`
 	Type   int `json:"type,omitempty"`
+
+	Interface model.Interface `json:"interface,omitzero"`
 }
 
 // An ExecCommand is a command to execute. It may be longer than a message.
@@ -219,6 +223,8 @@ func parseNodeMessage(b []byte, n int) (m NodeMessage, err error) {
 	case NodeAttached, NodeRefused, NodeGone, NodeGoodbye, NodeAck, NodeResize, NodeSockets:
 	case NodeSocket, NodeDir:
 		files = 1
+	case NodeHold:
+		files = m.Interface.Queues
 	case NodeConsole:
 		files = StdFiles
 	case NodeSignal, NodeStop:
@@ -255,6 +261,7 @@ const (
 	ControlSignal ControlKind = "signal" // send Signal to the command
 	ControlResume ControlKind = "resume" // continue the command, with the Terminal if set
 	ControlEnd    ControlKind = "end"    // end the command
+	ControlMounts ControlKind = "mounts" // the descriptors are the mounts that other containers lend, in order
 )
 
 // A ControlMessage is sent between Run and the shim that it started. Both are the same

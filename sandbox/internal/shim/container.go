@@ -47,10 +47,32 @@ func setupRoot(c *protocol.Container, cfg *config) error {
 		cfg.inodes = inodes
 	}
 	root := containerRoot(c, cfg)
+	if err := receiveLent(root.Mounts); err != nil {
+		return fmt.Errorf("receive the tmpfs of another container: %w", err)
+	}
 	if protocol.HasOwnNetwork(&cfg.Spec) {
 		return container.EnterNewNetwork(c.IDs, root.Mount)
 	}
 	return root.Mount()
+}
+
+// receiveLent sets the descriptors of the mounts that other containers lend.
+func receiveLent(mounts []container.Mount) error {
+	if !slices.ContainsFunc(mounts, func(m container.Mount) bool { return m.Lender.PID != 0 }) {
+		return nil
+	}
+	control, err := protocol.InheritedConn(protocol.DupCloexec(protocol.ControlFD), "control socket")
+	if err != nil {
+		return err
+	}
+	defer func() { _ = control.Close() }()
+	_, fds, err := control.Receive()
+	for i := range mounts {
+		if m := &mounts[i]; m.Lender.PID != 0 && len(fds) > 0 { // without one the mount fails
+			m.Lender.FD, fds = fds[0], fds[1:]
+		}
+	}
+	return err
 }
 
 // keptCapabilities returns the bits of the capabilities that the shim needs after the setup. With emulated owners it reads and
@@ -116,6 +138,7 @@ func (cfg *config) forkExec(user, path string, args []string, attr *syscall.Proc
 	}
 	id.Inodes, id.Warnings = cfg.inodes, cfg.warnings
 	id.FixedIDs, id.HasVolumes = c.Root.Users == owners.EmulateNone, c.Root.Step == nil
+	id.KeepsCapabilities = c.Root.Users == owners.EmulateIDsInPlace
 	if c.IDs != nil {
 		id.Namespace = cfg.users
 	}

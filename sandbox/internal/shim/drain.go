@@ -59,7 +59,7 @@ func (r *shim) backlog() (b backlog) {
 			b.bytes += s.TxQueue
 		}
 	}
-	b.packets = sys.Readable(r.link.Queues)
+	b.packets = r.link.HasPackets()
 	return b
 }
 

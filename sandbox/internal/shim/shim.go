@@ -70,13 +70,14 @@ func run(control *protocol.Conn, cfg config, fds []int) error {
 		}
 	}
 	r := &shim{cfg: cfg, control: control, pidfd: -1, execs: make(map[int]uint64), sessions: make(map[int]bool)}
-	r.link = protocol.NewLink(&r.cfg.Spec, fds)
-	r.link.Sockets = providesSockets(&r.cfg.Spec)
-	r.link.AnySocket, r.link.Dir = true, nodeDir
+	split := len(fds)
 	if cfg.Spec.Resolver {
-		split := len(fds) - protocol.ResolverSockets
-		r.link.Queues, r.link.Resolver = fds[:split:split], fds[split:]
+		split -= protocol.ResolverSockets
 	}
+	r.link = protocol.NewLink(&r.cfg.Spec, fds[:split:split])
+	r.link.Resolver = fds[split:]
+	r.link.Sockets = providesSockets(&r.cfg.Spec)
+	r.link.AnySocket, r.link.HoldsMore, r.link.Dir = true, true, nodeDir
 	if cfg.Task != nil {
 		return r.runTask()
 	}

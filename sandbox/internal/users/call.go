@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -18,10 +17,11 @@ import (
 // A call is a system call that a thread of the container is waiting in.
 type call struct {
 	notification
-	abi    seccomp.ABI
-	server *Server
-	held   bool  // see hold
-	files  []int // closed after the answer
+	abi      seccomp.ABI
+	server   *Server
+	held     bool  // the server is the thread's tracer: see hold
+	answered bool  // see interrupt
+	files    []int // closed after the answer
 }
 
 func (c *call) closeFiles() {
@@ -36,6 +36,15 @@ func (c *call) keep(fd int, err error) (int, error) {
 		c.files = append(c.files, fd)
 	}
 	return fd, err
+}
+
+// give installs a copy of a descriptor in the caller's process, and returns its number there. Of flags only O_CLOEXEC counts.
+func (c *call) give(fd int, flags uint64) (int, error) {
+	added, err := ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_ADDFD, &addedFD{ID: c.ID, Source: uint32(fd), NewFDFlags: uint32(flags & unix.O_CLOEXEC)})
+	if err != nil {
+		return -1, cmp.Or(c.checkWaiting(), err)
+	}
+	return added, nil
 }
 
 // transfer copies between b and the caller's memory, by process_vm_readv(2) or process_vm_writev(2).
@@ -88,6 +97,33 @@ func statusField(pid uint32, name string, base int) (uint32, error) {
 	line, _, _ := strings.Cut(rest, "\n")
 	n, err := strconv.ParseUint(line[strings.LastIndexByte(line, '\t')+1:], base, 32)
 	return uint32(n), err
+}
+
+// A mapping is a line of /proc/PID/maps.
+type mapping struct {
+	start, end  uint64
+	permissions string
+	source      mappedFile
+}
+
+// A mappedFile is a part of a file. Its inode is 0 for anonymous memory.
+type mappedFile struct {
+	device              string
+	inode, offset, size uint64
+}
+
+func (m mapping) has(addr uint64) bool { return m.start <= addr && addr < m.end }
+
+func mappingsOf(pid uint32) (all []mapping) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid)) // the process may have ended
+	for line := range strings.Lines(string(text)) {
+		var m mapping
+		if _, err := fmt.Sscanf(line, "%x-%x %s %x %s %d", &m.start, &m.end, &m.permissions, &m.source.offset, &m.source.device, &m.source.inode); err == nil {
+			m.source.size = m.end - m.start
+			all = append(all, m)
+		}
+	}
+	return all
 }
 
 // A fileArg names a file as the calls that end in "at" do.
@@ -208,10 +244,4 @@ func (c *call) findAt(l location, flags uint64) (*file, error) {
 	}
 	f := &file{fd: fd, at: l}
 	return f, unix.Fstat(fd, &f.st)
-}
-
-// program returns the name of the caller's executable, without its directory.
-func (c *call) program() string {
-	file, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", c.PID)) // the process may have ended
-	return filepath.Base(file)
 }

@@ -1,7 +1,6 @@
 package users
 
 import (
-	"cmp"
 	"errors"
 	"strings"
 
@@ -156,14 +155,14 @@ func (c *call) handOver(n *newFile, f *file, flags, mode uint64) result {
 	if err := c.finish(f, n.owner, mode); err != nil {
 		return outcome(err)
 	}
-	added, err := ioctl(c.server.listener, unix.SECCOMP_IOCTL_NOTIF_ADDFD, &addedFD{ID: c.ID, Source: uint32(f.fd), NewFDFlags: uint32(flags & unix.O_CLOEXEC)})
+	added, err := c.give(f.fd, flags)
 	if err == nil {
 		return value(uint32(added))
 	}
 	if flags&unix.O_EXCL != 0 {
 		_ = unix.Unlinkat(n.dir.fd, n.name, 0) // so that the next attempt can succeed; a file of O_TMPFILE has no name
 	}
-	return outcome(cmp.Or(c.checkWaiting(), err))
+	return outcome(err)
 }
 
 func (c *call) mkdir(arg fileArg, mode uint64) result {

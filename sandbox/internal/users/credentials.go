@@ -3,11 +3,7 @@ package users
 import (
 	"encoding/binary"
 	"errors"
-	"fmt"
-	"os"
 	"slices"
-	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -37,6 +33,9 @@ type credentials struct {
 	// Without Mode.Owners the kernel shows one user, in the process's user namespace.
 	namespace uint64
 	shown     owners.Owner
+	joined    bool // the server has moved the process there
+	patched   bool // its C library answers getuid: see stubs.go
+	hidden    bool // it sees the kernel's IDs in place of these
 }
 
 func (c credentials) privileged() bool { return c.user.effective == 0 || c.keptCaps }
@@ -126,7 +125,7 @@ func changeUser(apply change) func(*call, arguments) result {
 		privileged := next.privileged()
 		r := apply(&next.user, privileged, uint32(a[0]), uint32(a[1]), uint32(a[2]))
 		next.keptCaps = privileged && next.keepCaps
-		return c.become(next, r)
+		return c.change(next, r)
 	}
 }
 
@@ -134,8 +133,16 @@ func changeGroup(apply change) func(*call, arguments) result {
 	return func(c *call, a arguments) result {
 		next := c.credentials()
 		r := apply(&next.group, next.privileged(), uint32(a[0]), uint32(a[1]), uint32(a[2]))
-		return c.become(next, r)
+		return c.change(next, r)
 	}
+}
+
+// change ends a call that may have changed the IDs.
+func (c *call) change(next credentials, r result) result {
+	if r.errno != 0 || next == c.credentials() { // C libraries repeat the call in each thread
+		return r
+	}
+	return c.show(next, r)
 }
 
 func (c *call) credentials() credentials { return c.server.credentialsOf(c.PID) }
@@ -162,55 +169,29 @@ func (s *tables) at(index uint64) (c credentials, ok bool) {
 	return s.known[index], true
 }
 
-// followNamespace gives a process that has entered another user namespace the IDs that it has there. A replacement for gosu
-// does that, and so do sandboxes such as bubblewrap.
-func (s *Server) followNamespace(pid uint32, c credentials) credentials {
-	var namespace unix.Stat_t
-	process := strconv.Itoa(int(pid))
-	if unix.Stat("/proc/"+process+"/ns/user", &namespace) != nil || namespace.Ino == c.namespace {
-		return c
-	}
-	shown, ok := MappedOwner(process)
-	if !ok {
-		return c
-	}
-	if !s.cfg.IDs && shown != s.cfg.User {
-		c.groups = ""
-	}
-	return credentials{user: sameIDs(shown.UID), group: sameIDs(shown.GID), groups: c.groups, namespace: namespace.Ino, shown: shown}
-}
-
-// MappedOwner returns the one user and group of a process's user namespace. process is a name in /proc. ok is false if
-// the process has ended, or has not written both maps yet.
-func MappedOwner(process string) (o owners.Owner, ok bool) {
-	read := func(file string, id *uint32) bool {
-		text, _ := os.ReadFile("/proc/" + process + "/" + file) // an empty one does not parse
-		_, err := fmt.Sscan(string(text), id)
-		return err == nil
-	}
-	ok = read("uid_map", &o.UID) && read("gid_map", &o.GID)
-	return o, ok
-}
-
 // become gives the caller's process other credentials, and then returns r.
 func (c *call) become(next credentials, r result) result {
-	index, ok := c.server.indexOf(next)
-	if !ok {
-		return outcome(unix.EAGAIN)
-	}
 	if r != byKernel && errors.Is(c.hold(), errInterrupted) { // a traced process has to change its IDs too
 		return outcome(errInterrupted)
 	}
-	var limit unix.Rlimit
-	err := unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, nil, &limit)
-	if err == nil {
-		limit.Cur = limitBase + uint64(index)
-		err = unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, &limit, nil)
-	}
-	if err != nil {
+	if err := c.record(next); err != nil {
 		return outcome(err)
 	}
 	return r
+}
+
+// record stores the credentials of the caller's process.
+func (c *call) record(next credentials) error {
+	index, ok := c.server.indexOf(next)
+	if !ok {
+		return unix.EAGAIN
+	}
+	var limit unix.Rlimit
+	if err := unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, nil, &limit); err != nil {
+		return err
+	}
+	limit.Cur = limitBase + uint64(index)
+	return unix.Prlimit(int(c.PID), unix.RLIMIT_LOCKS, &limit, nil)
 }
 
 func (s *tables) indexOf(c credentials) (index int, ok bool) {
@@ -235,20 +216,11 @@ func (c *call) keepLimit(a arguments) result {
 	return outcome(c.write(a[3], bytesOf(&unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY})))
 }
 
-// effectiveUser is geteuid(2). Git asks only to compare the answer with the owner of its repository. So unless files
-// show their owners, it gets the user who appears to own them all.
-func (c *call) effectiveUser(arguments) result {
-	own := c.credentials()
-	if !c.server.cfg.Owners && own.user.effective != own.shown.UID {
-		if name, _, _ := strings.Cut(c.program(), "-"); name == "git" { // also git-upload-pack and the like
-			return value(own.shown.UID)
-		}
-	}
-	return value(own.user.effective)
-}
-
 // getIDs is getresuid(2).
 func (c *call) getIDs(i ids, a arguments) result {
+	if c.credentials().hidden {
+		return byKernel
+	}
 	for n, id := range []uint32{i.real, i.effective, i.saved} {
 		if err := c.write(a[n], bytesOf(&id)); err != nil {
 			return outcome(err)
@@ -297,12 +269,18 @@ func (c *call) keepCapabilities(a arguments) result {
 	return c.become(next, byKernel)
 }
 
-// execute changes the caller's IDs as execve(2) does.
+// execute changes the caller's IDs before the kernel executes execve(2). Without Mode.Owners, startProgram does that.
 func (c *call) execute(arg fileArg) result {
 	f, err := c.find(arg)
 	if err != nil || f.st.Mode&unix.S_IFMT != unix.S_IFREG || f.st.Mode&0o111 == 0 {
 		return byKernel
 	}
+	c.become(c.afterExec(f), byKernel) // also if they stay: the other servers do not know the first ones
+	return byKernel
+}
+
+// afterExec returns the credentials with which the caller runs a program.
+func (c *call) afterExec(f *file) credentials {
 	next := c.credentials()
 	next.keepCaps, next.keptCaps = false, false
 	if c.server.cfg.NoNewPrivileges {
@@ -317,8 +295,7 @@ func (c *call) execute(arg fileArg) result {
 	for _, i := range []*ids{&next.user, &next.group} {
 		i.saved, i.files = i.effective, i.effective
 	}
-	c.become(next, byKernel) // also if they stay: the other servers do not know the first ones
-	return byKernel
+	return next
 }
 
 // peerCredentials is SO_PEERCRED, by which PostgreSQL and MariaDB recognize local users.
@@ -371,8 +348,9 @@ func (c *call) peer(socket int) (*unix.Ucred, error) {
 	}
 	inside, err := statusField(uint32(peer.Pid), "NSpid", 10)
 	of := c.server.credentialsOf(uint32(peer.Pid))
-	if !c.server.cfg.Owners && of.user.effective == of.shown.UID {
+	claimed := of.answers() // the peer may say who it is, as a client of D-Bus does
+	if !c.server.cfg.Owners && !of.joined && !c.credentials().joined && claimed[1] == of.shown.UID {
 		return nil, errors.ErrUnsupported // the kernel shows the caller's own user, as it does for files
 	}
-	return &unix.Ucred{Pid: int32(inside), Uid: of.user.effective, Gid: of.group.effective}, err
+	return &unix.Ucred{Pid: int32(inside), Uid: claimed[1], Gid: claimed[3]}, err
 }

@@ -105,14 +105,14 @@ func (c *call) statx(arg fileArg, mask, addr uint64) result {
 	return outcome(c.write(addr, bytesOf(&st)))
 }
 
-// chown is fchownat(2). Without Mode.Owners it always succeeds, and records only what a commit needs.
+// chown is fchownat(2). Without Mode.Owners it succeeds for each file that exists, and records only what a commit needs.
 func (c *call) chown(arg fileArg, uid, gid uint64) result {
 	shows := c.server.cfg.Owners
 	f, err := c.find(arg)
 	switch {
-	case shows && err != nil && c.leadsToProc(arg):
+	case err != nil && c.leadsToProc(arg):
 		return success
-	case shows && err != nil:
+	case err != nil && (shows || !errors.Is(err, unix.EACCES)): // that one is the server's own
 		return outcome(err)
 	case !shows && (err != nil || !owners.HasAttribute(f.st.Mode) || !c.server.isOwn(f)):
 		return success

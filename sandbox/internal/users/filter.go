@@ -29,6 +29,12 @@ func equals(arg uint32, value uint64) []seccomp.Condition {
 	return []seccomp.Condition{{Arg: arg, Op: seccomp.Equal, Mask: math.MaxUint32, Value: value}}
 }
 
+// isRaw limits a rule for socket(2) to raw sockets of an address family.
+func isRaw(family uint64) []seccomp.Condition {
+	const typeMask = 0xf
+	return append(equals(0, family), seccomp.Condition{Arg: 1, Op: seccomp.Equal, Mask: typeMask, Value: unix.SOCK_RAW})
+}
+
 // Filter returns the seccomp program for a mode.
 func (m Mode) Filter() []unix.SockFilter {
 	policies := make([]seccomp.Policy, 0, seccomp.NumABIs)
@@ -56,6 +62,8 @@ func (m Mode) action(c class) uint32 {
 		notify = m.Listener && m.Groups || m.IDs
 	case changesIDs, ofIDs:
 		notify = m.IDs
+	case ofNamespaces:
+		notify = m.IDs && !m.Owners
 	case ofOwners:
 		notify = m.Owners
 	}

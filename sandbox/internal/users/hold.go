@@ -1,13 +1,9 @@
 package users
 
 import (
-	"debug/elf"
-	"encoding/binary"
 	"errors"
-	"fmt"
 	"maps"
 	"runtime"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -22,10 +18,6 @@ import (
 //	PTRACE_INTERRUPT   the thread stops
 //	PTRACE_SETREGSET   the call gets its result
 //	PTRACE_DETACH      the thread continues, and gets the signal if there was one
-
-// stopInterval is the time between two checks whether a held thread has stopped. The shim's reaper takes the
-// notifications of wait(2).
-const stopInterval = 10 * time.Microsecond
 
 var (
 	errInterrupted = errors.New("a signal has interrupted the call")
@@ -85,9 +77,7 @@ func (c *call) hold() error {
 		if c.checkWaiting() != nil {
 			return errInterrupted
 		}
-		if s := c.server; s.cfg.Warnings != nil {
-			s.warnOnce.Do(func() { fmt.Fprintf(s.cfg.Warnings, untraceableWarning, err) })
-		}
+		c.server.warn(untraceableWarning, err)
 		return errUntraceable
 	}
 	c.held = true
@@ -99,43 +89,14 @@ func release(thread uint32, c heldCall) bool {
 	if unix.PtraceInterrupt(int(thread)) != nil {
 		return true // it was killed
 	}
-	var info unix.Siginfo
-	if ptrace(unix.PTRACE_GETSIGINFO, thread, 0, &info) != nil {
+	stop, err := stopOf(thread)
+	if err != nil {
 		return false
 	}
-	if !c.result.interrupted {
-		_ = c.complete(thread) // fails if the thread was killed
+	if r, err := registersOf(thread); err == nil && !c.result.interrupted {
+		r.complete(c.next, c.result)
+		_ = r.store(thread) // fails if the thread was killed
 	}
-	if info.Code>>8 == unix.PTRACE_EVENT_STOP { // no signal is being delivered
-		info.Signo = 0
-	}
-	_, _, _ = unix.Syscall6(unix.SYS_PTRACE, unix.PTRACE_DETACH, uintptr(thread), 0, uintptr(info.Signo), 0, 0) // the same
+	_ = stop.resume(unix.PTRACE_DETACH, thread) // the same
 	return true
-}
-
-// complete changes a thread's registers from those of an interrupted call to those of a finished one.
-func (c heldCall) complete(thread uint32) error {
-	registers := make([]byte, 512)
-	used := unix.Iovec{Base: &registers[0], Len: uint64(len(registers))}
-	if err := ptrace(unix.PTRACE_GETREGSET, thread, uintptr(elf.NT_PRSTATUS), &used); err != nil {
-		return err
-	}
-	// The size of a register, and the indexes of the result and of the program counter.
-	var size, returned, counter int
-	switch used.Len {
-	case 27 * 8: // amd64
-		size, returned, counter = 8, 10, 16
-	case 17 * 4: // i386
-		size, returned, counter = 4, 6, 12
-	case 34 * 8: // arm64
-		size, returned, counter = 8, 0, 32
-	default: // ARM
-		size, returned, counter = 4, 0, 15
-	}
-	set := func(index int, v uint64) {
-		copy(registers[index*size:], binary.LittleEndian.AppendUint64(nil, v)[:size])
-	}
-	set(returned, uint64(c.result.value-int64(c.result.errno)))
-	set(counter, c.next)
-	return ptrace(unix.PTRACE_SETREGSET, thread, uintptr(elf.NT_PRSTATUS), &used)
 }

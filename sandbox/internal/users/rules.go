@@ -17,6 +17,7 @@ const (
 	getsGroups
 	changesIDs
 	makesDevice
+	ofNamespaces
 	ofIDs
 	ofOwners
 )
@@ -47,6 +48,8 @@ const (
 	deviceBit = unix.S_IFCHR
 	// socketcallGetsockopt is SYS_GETSOCKOPT of socketcall(2).
 	socketcallGetsockopt = 15
+	// goAffinitySize is the size of the buffer in which Go's runtime counts the CPUs. It does not call set_tid_address(2).
+	goAffinitySize = 8192
 )
 
 // rules returns all rules. The filter takes the first one that matches a call.
@@ -77,12 +80,12 @@ var rules = sync.OnceValue(func() []rule {
 		{"fremovexattr", ofOwners, nil, func(c *call, a arguments) result { return c.protectOwner(a[1]) }},
 		{"setxattrat", ofOwners, nil, func(c *call, a arguments) result { return c.protectOwner(a[3]) }},
 		{"removexattrat", ofOwners, nil, func(c *call, a arguments) result { return c.protectOwner(a[3]) }},
-		{"rt_sigaction", ofIDs, equals(0, uint64(unix.SIGCHLD)), (*call).restartAfterSignal},
+		{"rt_sigaction", ofOwners, equals(0, uint64(unix.SIGCHLD)), (*call).restartAfterSignal},
 
-		{"getuid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().user.real) }},
-		{"geteuid", ofIDs, nil, (*call).effectiveUser},
-		{"getgid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().group.real) }},
-		{"getegid", ofIDs, nil, func(c *call, _ arguments) result { return value(c.credentials().group.effective) }},
+		{"getuid", ofOwners, nil, func(c *call, _ arguments) result { return value(c.credentials().user.real) }},
+		{"geteuid", ofOwners, nil, func(c *call, _ arguments) result { return value(c.credentials().user.effective) }},
+		{"getgid", ofOwners, nil, func(c *call, _ arguments) result { return value(c.credentials().group.real) }},
+		{"getegid", ofOwners, nil, func(c *call, _ arguments) result { return value(c.credentials().group.effective) }},
 		{"getresuid", ofIDs, nil, func(c *call, a arguments) result { return c.getIDs(c.credentials().user, a) }},
 		{"getresgid", ofIDs, nil, func(c *call, a arguments) result { return c.getIDs(c.credentials().group, a) }},
 		{"getgroups", getsGroups, nil, (*call).getGroups},
@@ -96,8 +99,13 @@ var rules = sync.OnceValue(func() []rule {
 		{"setfsuid", changesIDs, nil, changeUser((*ids).setFiles)},
 		{"setfsgid", changesIDs, nil, changeGroup((*ids).setFiles)},
 		{"prctl", ofIDs, equals(0, unix.PR_SET_KEEPCAPS), (*call).keepCapabilities},
-		{"execve", ofIDs, nil, func(c *call, a arguments) result { return c.execute(at(cwd, a[0], 0)) }},
-		{"execveat", ofIDs, nil, func(c *call, a arguments) result { return c.execute(at(a[0], a[1], a[4])) }},
+		{"execve", ofOwners, nil, func(c *call, a arguments) result { return c.execute(at(cwd, a[0], 0)) }},
+		{"execveat", ofOwners, nil, func(c *call, a arguments) result { return c.execute(at(a[0], a[1], a[4])) }},
+		{"set_tid_address", ofNamespaces, nil, (*call).startProgram},
+		{"sched_getaffinity", ofNamespaces, equals(1, goAffinitySize), (*call).startProgram},
+		{"socket", ofNamespaces, equals(0, unix.AF_PACKET), (*call).openRawSocket},
+		{"socket", ofNamespaces, isRaw(unix.AF_INET), (*call).openRawSocket},
+		{"socket", ofNamespaces, isRaw(unix.AF_INET6), (*call).openRawSocket},
 		{"getsockopt", ofIDs, equals(2, unix.SO_PEERCRED), (*call).peerCredentials},
 		{"setrlimit", ofIDs, equals(0, unix.RLIMIT_LOCKS), func(*call, arguments) result { return success }},
 		{"prlimit64", ofIDs, equals(1, unix.RLIMIT_LOCKS), (*call).keepLimit},

@@ -2,6 +2,7 @@ package users
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"runtime"
@@ -29,6 +30,13 @@ type Config struct {
 	NoNewPrivileges bool
 	// Warnings gets lines for the user; it may be nil.
 	Warnings io.Writer
+	// Filters is the number of seccomp filters that the process has beyond the server's.
+	Filters int
+	// RawSockets is set if the process has NET_RAW.
+	RawSockets bool
+	// NewNamespace returns a new user namespace inside parent, in which the user outside is the user inside. If it is nil,
+	// processes stay in their namespace, and so keep their capabilities.
+	NewNamespace func(parent int, inside, outside owners.Owner) (fd int, err error)
 }
 
 func (c *Config) isStep() bool { return c.Owners && !c.HasVolumes }
@@ -41,12 +49,17 @@ type Server struct {
 	warnOnce sync.Once
 	held     map[uint32]heldCall // by thread; only workInterruptible has any
 	first    credentials
+	// repeating are the threads that repeat a call, for the kernel to execute. It is empty with several workers.
+	repeating map[uint32]bool
 	*tables
 }
 
 // The servers of a container's command and of the commands beside it share their tables. A shim has one container.
 var sharedTables = sync.OnceValue(func() *tables {
-	return &tables{indexes: make(map[credentials]int), inodes: make(map[fileID]owners.Owner)}
+	return &tables{
+		indexes: make(map[credentials]int), inodes: make(map[fileID]owners.Owner),
+		stubs: make(map[mappedFile][]stub), namespaces: make(map[namespaceKey]int),
+	}
 })
 
 type tables struct {
@@ -54,6 +67,10 @@ type tables struct {
 	known   []credentials // by index: see credentialsOf
 	indexes map[credentials]int
 	inodes  map[fileID]owners.Owner // of files that cannot have the attribute
+	stubs   map[mappedFile][]stub
+
+	namespacesMu sync.Mutex
+	namespaces   map[namespaceKey]int // descriptors
 }
 
 // A fileID has the file's type too, because inodes are used again.
@@ -69,7 +86,7 @@ func Serve(listener int, cfg Config) {
 	first := credentials{user: sameIDs(cfg.User.UID), group: sameIDs(cfg.User.GID), groups: string(cfg.Groups)}
 	s := &Server{
 		cfg: cfg, listener: listener, held: make(map[uint32]heldCall),
-		first: first, tables: sharedTables(),
+		first: first, repeating: make(map[uint32]bool), tables: sharedTables(),
 	}
 	_ = unix.Statfs("/", &s.root) // else no file counts as the container's own
 	if isInterruptible() {
@@ -120,6 +137,13 @@ func (s *Server) serveOne() bool {
 	return true
 }
 
+// warn prints the server's first warning, with its cause.
+func (s *Server) warn(format string, cause error) {
+	if s.cfg.Warnings != nil {
+		s.warnOnce.Do(func() { fmt.Fprintf(s.cfg.Warnings, format, cause) })
+	}
+}
+
 // A result is the answer to a call.
 type result struct {
 	value int64
@@ -156,10 +180,16 @@ func outcome(err error) result {
 func (c *call) answer() {
 	defer c.closeFiles()
 	r := c.handle()
-	if c.held {
+	switch {
+	case c.answered:
+	case c.held:
 		c.server.held[c.PID] = heldCall{c.At, r}
-		return
+	default:
+		c.send(r)
 	}
+}
+
+func (c *call) send(r result) {
 	out := response{ID: c.ID, Value: r.value, Error: -int32(r.errno)}
 	if r.byKernel {
 		out.Flags = unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE

@@ -1,23 +1,18 @@
 package users
 
 import (
-	"fmt"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/ovnd/ovnd/sandbox/internal/seccomp"
 )
 
-// A signal interrupts a call that waits for the server, although stat and getuid never fail with EINTR otherwise. The
+// With Mode.Owners, a signal interrupts a call that waits for the server, although stat and getuid never fail with EINTR otherwise. The
 // kernel repeats the call only if the handler has SA_RESTART. Shells leave that flag out for SIGCHLD, which they get
 // whenever a background job ends. Their waits (sigsuspend, poll and select) end in spite of it.
 
 // saRestart is SA_RESTART on all ABIs here.
 const saRestart = 0x10000000
-
-// shells are the programs that get the flag also where few calls are emulated. Others may rely on EINTR.
-var shells = []string{"ash", "bash", "busybox", "dash", "mksh", "sh", "zsh"}
 
 // restartAfterSignal adds SA_RESTART to the new action of rt_sigaction(2), which the kernel then installs.
 func (c *call) restartAfterSignal(a arguments) result {
@@ -28,9 +23,6 @@ func (c *call) restartAfterSignal(a arguments) result {
 	}
 	var handler, flags uint32 // their low halves
 	if c.read(a[1], bytesOf(&handler)) != nil || c.read(flagsAddr, bytesOf(&flags)) != nil || handler <= sigIgnore || flags&saRestart != 0 {
-		return byKernel
-	}
-	if !c.server.cfg.Owners && !slices.Contains(shells, c.program()) {
 		return byKernel
 	}
 	if !isInterruptible() || c.isWritable(flagsAddr) {
@@ -44,12 +36,5 @@ func (c *call) restartAfterSignal(a arguments) result {
 
 // isWritable reports whether the caller may write to an address.
 func (c *call) isWritable(addr uint64) bool {
-	maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", c.PID)) // the process may have ended
-	for line := range strings.Lines(string(maps)) {
-		var start, end uint64
-		if _, err := fmt.Sscanf(line, "%x-%x rw", &start, &end); err == nil && start <= addr && addr < end {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(mappingsOf(c.PID), func(m mapping) bool { return m.has(addr) && strings.HasPrefix(m.permissions, "rw") })
 }

@@ -14,7 +14,7 @@ import (
 
 func main() {
 	runtime.LockOSThread()
-	map[string]func(){"limits": limits, "ids": ids, "signals": signals, "traced": traced, "random": random}[os.Args[1]]()
+	map[string]func(){"limits": limits, "ids": ids, "signals": signals, "traced": traced, "random": random, "user": user, "drop": drop, "spawn": spawn}[os.Args[1]]()
 }
 
 func must(err error) {
@@ -148,4 +148,31 @@ func traced() {
 		}
 		must(syscall.PtraceCont(pid, 0))
 	}
+}
+
+// user prints the process's user, and the owner of a new file.
+func user() {
+	f, err := os.CreateTemp("/", "")
+	must(err)
+	var st syscall.Stat_t
+	must(syscall.Fstat(int(f.Fd()), &st))
+	print("user " + strconv.Itoa(syscall.Geteuid()) + ", file " + strconv.Itoa(int(st.Uid)) + "\n")
+}
+
+// drop changes the user of all threads and executes a program, as gosu does.
+func drop() {
+	must(syscall.Setgid(8))
+	must(syscall.Setuid(7))
+	user()
+	must(syscall.Exec(os.Args[2], os.Args[2:], nil))
+}
+
+// spawn runs a program as another user, in a child that shares this process's memory until then.
+func spawn() {
+	as := &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 7, Gid: 8}}
+	pid, err := syscall.ForkExec(os.Args[2], os.Args[2:], &syscall.ProcAttr{Files: []uintptr{0, 1, 2}, Sys: as})
+	must(err)
+	_, err = syscall.Wait4(pid, nil, 0, nil)
+	must(err)
+	user()
 }
