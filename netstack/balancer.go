@@ -38,26 +38,44 @@ type BalancerConfig struct {
 	// Local connects to backends on this node without packets. It may be nil.
 	Local LocalSockets
 
-	// Zero values of the following fields select the defaults, which suit every
-	// network.
+	// The following fields still work, but their defaults suit every network.
 
-	// Deprecated: 32,768 TCP connections at the same time.
+	// MaxConnections limits the open TCP connections.
+	//
+	// Deprecated: Use the default of 32,768, by leaving the field zero.
 	MaxConnections int
-	// Deprecated: 8,192 TCP connections that are not established yet.
+	// MaxHandshakes limits the TCP connections that are not established yet.
+	//
+	// Deprecated: Use the default of 8,192, by leaving the field zero.
 	MaxHandshakes int
-	// Deprecated: 16,384 UDP flows at the same time.
+	// MaxFlows limits the UDP flows.
+	//
+	// Deprecated: Use the default of 16,384, by leaving the field zero.
 	MaxFlows int
-	// Deprecated: 1.5 s for a backend to answer. Others are dialed meanwhile. The last ones get eight times as long.
+	// DialTimeout is the time for a backend to answer. Other backends are dialed meanwhile. When none is
+	// left, the silent ones get eight times as long.
+	//
+	// Deprecated: Use the default of 1.5 s, by leaving the field zero.
 	DialTimeout time.Duration
-	// Deprecated: 10 s for a client to complete its handshake.
+	// HandshakeTimeout is the time for a client to complete its handshake.
+	//
+	// Deprecated: Use the default of 10 s, by leaving the field zero.
 	HandshakeTimeout time.Duration
-	// Deprecated: 1 min of silence, after which both ends are probed.
+	// KeepAlive is the idle time after which both ends of a connection are probed.
+	//
+	// Deprecated: Use the default of 1 min, by leaving the field zero.
 	KeepAlive time.Duration
-	// Deprecated: 5 s, after which connections to a removed endpoint are reset.
+	// GoneGrace is the time after which connections to a removed endpoint are reset.
+	//
+	// Deprecated: Use the default of 5 s, by leaving the field zero.
 	GoneGrace time.Duration
-	// Deprecated: 30 s of silence end a UDP flow without an answer.
+	// FlowTimeout is the idle time that ends a UDP flow without an answer.
+	//
+	// Deprecated: Use the default of 30 s, by leaving the field zero.
 	FlowTimeout time.Duration
-	// Deprecated: 3 min of silence end any other UDP flow.
+	// FlowIdleTimeout is the idle time that ends any other UDP flow.
+	//
+	// Deprecated: Use the default of 3 min, by leaving the field zero.
 	FlowIdleTimeout time.Duration
 }
 
@@ -86,13 +104,13 @@ type Balancer struct {
 	backends *backendTable
 	snap     atomic.Pointer[directory.Snapshot]
 
-	loop    *eventLoop
-	conns   *connTable[*backendConn]
-	udp     udpNAT
-	vips    vipTable
-	late    lateTries
-	clients clientTable
-	pins    *udpflow.Table[pinKey, *pin]
+	loop       *eventLoop
+	conns      *connTable[*backendConn]
+	udp        udpNAT
+	vips       vipTable
+	background backgroundDials
+	clients    clientTable
+	pins       *udpflow.Table[pinKey, *pin]
 
 	updating sync.Mutex // one Update at a time
 
@@ -228,7 +246,7 @@ func (b *Balancer) Run(ctx context.Context) error {
 		b.resetGone(now)
 		b.udp.Expire(now)
 		b.pins.Expire(now)
-		b.late.settle(now)
+		b.background.reap(now)
 		b.removeVIPs()
 		b.local.count()
 		b.loop.waits.tick()

@@ -177,12 +177,9 @@ func (b *Balancer) dialDatagrams(ctx context.Context, a *selection, client outsi
 			return nil, errNoBackend
 		}
 		if dial := client.dialerOf(bk); dial != nil {
-			c, err := dial(ctx, directory.UDP, addr.Port(), client.addr)
-			if err == nil {
+			if c, err := dial(ctx, directory.UDP, addr.Port(), client.addr); err == nil {
 				return b.track(c.(*stackConn), &backendConn{backend: bk, datagrams: true}, &b.counters.flows)
 			}
-			bk.failed(false)
-			continue
 		}
 		queue := &waiter.Queue{}
 		ep, err := b.dialer.dialUDP(queue, b.own(), addr)

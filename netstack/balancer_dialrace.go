@@ -41,7 +41,7 @@ type race struct {
 	selection *selection
 	client    netip.Addr    // zero for a published port
 	outsider  outsider      // of a published port
-	picked    *try          // selected by dialLocal, and not started
+	picked    *try          // the next to start: selected by dialLocal, or to be dialed again
 	tries     []*try        // in the order of their start
 	due       time.Time     // when to dial the next backend
 	done      bool          // no backend is left
@@ -54,6 +54,8 @@ type try struct {
 	*side            // nil if local or own is set
 	local *localConn // connection to a backend in a sandbox of this node
 	own   *ownDial
+
+	ownRefused bool // the backend has refused a handshake from the client's address
 
 	backend  *backend
 	to       netip.AddrPort
@@ -93,23 +95,23 @@ func (r *race) dialLocal() *try {
 		return nil
 	}
 	r.started(t, err)
-	return r.settle(now)
+	return r.reap(now)
 }
 
 // run dials backends in turn until one answers. The caller owns the connection in the
 // result.
 func (r *race) run(ctx context.Context) (*try, error) {
 	b := r.b
-	defer func() { b.late.add(r.tries) }()
+	defer func() { b.background.add(r.tries) }()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		r.ask(ctx, time.Now())
-		if won := r.settle(time.Now()); won != nil {
+		if won := r.reap(time.Now()); won != nil {
 			return won, nil // a local backend answers at once
 		}
 		if len(r.tries) == 0 {
-			if !r.done {
+			if r.hasMore() {
 				continue
 			}
 			return nil, errors.Join(errNoBackend, r.last)
@@ -123,7 +125,7 @@ func (r *race) run(ctx context.Context) (*try, error) {
 		case <-b.done:
 			return nil, net.ErrClosed
 		}
-		if won := r.settle(time.Now()); won != nil {
+		if won := r.reap(time.Now()); won != nil {
 			return won, nil
 		}
 	}
@@ -131,12 +133,15 @@ func (r *race) run(ctx context.Context) (*try, error) {
 
 // ask dials the next backend if its time has come.
 func (r *race) ask(ctx context.Context, now time.Time) {
-	for !r.done && len(r.tries) < maxTries && !now.Before(r.due) {
+	for r.hasMore() && len(r.tries) < maxTries && !now.Before(r.due) {
 		if t := r.pick(now); t != nil {
 			r.started(t, t.start(ctx, r))
 		}
 	}
 }
+
+// hasMore reports whether a backend may be left to dial.
+func (r *race) hasMore() bool { return !r.done || r.picked != nil }
 
 // pick returns a try of the next backend, or nil if none is left.
 func (r *race) pick(now time.Time) *try {
@@ -171,7 +176,7 @@ func (t *try) startLocal(ctx context.Context, r *race) (ok bool, err error) {
 
 // start begins the handshake. r.wake reports the end, unless start returns the result.
 func (t *try) start(ctx context.Context, r *race) error {
-	if dial := r.outsider.dialerOf(t.backend); dial != nil {
+	if dial := r.outsider.dialerOf(t.backend); dial != nil && !t.ownRefused {
 		t.own = r.outsider.start(dial, t.to.Port(), r.notify)
 		return nil
 	}
@@ -191,14 +196,14 @@ func (r *race) notify() { syncs.Signal(r.wake) }
 // next returns the time of the next action, if no handshake ends before.
 func (r *race) next() time.Time {
 	next := slices.MinFunc(r.tries, func(a, b *try) int { return a.deadline.Compare(b.deadline) }).deadline
-	if !r.done && len(r.tries) < maxTries && r.due.Before(next) {
+	if r.hasMore() && len(r.tries) < maxTries && r.due.Before(next) {
 		next = r.due
 	}
 	return next
 }
 
-// settle removes the tries that have ended, and returns the one that succeeded, if any.
-func (r *race) settle(now time.Time) (won *try) {
+// reap removes the tries that have ended, and returns the one that succeeded, if any.
+func (r *race) reap(now time.Time) (won *try) {
 	r.tries = slices.DeleteFunc(r.tries, func(t *try) bool {
 		if won != nil {
 			return false
@@ -210,6 +215,13 @@ func (r *race) settle(now time.Time) (won *try) {
 		case errors.Is(err, errSilent) && r.waitsFor(t, now):
 			t.extend(now.Add(r.b.cfg.DialTimeout))
 			return false
+		case t.own != nil && errors.Is(err, syscall.ECONNREFUSED):
+			if r.picked != nil {
+				r.notify() // its turn comes next
+				return false
+			}
+			t.own, t.ownRefused = nil, true
+			r.picked, r.due = t, now
 		case err != nil:
 			r.failed(t, err)
 			r.due = now // the next at once
@@ -296,14 +308,14 @@ func (t *try) result(now time.Time) (ended bool, err error) {
 	return true, errSilent
 }
 
-// lateTries are handshakes that lost their race. They continue in order to detect
+// backgroundDials are handshakes that lost their race. They continue in order to detect
 // unresponsive backends, which then get no connections for a while.
-type lateTries struct {
+type backgroundDials struct {
 	mu  sync.Mutex
 	all []*try
 }
 
-func (l *lateTries) add(tries []*try) {
+func (l *backgroundDials) add(tries []*try) {
 	if len(tries) == 0 {
 		return
 	}
@@ -312,8 +324,8 @@ func (l *lateTries) add(tries []*try) {
 	l.all = append(l.all, tries...)
 }
 
-// settle removes the tries that have ended.
-func (l *lateTries) settle(now time.Time) {
+// reap removes the tries that have ended.
+func (l *backgroundDials) reap(now time.Time) {
 	l.mu.Lock()
 	tries := l.all
 	l.all = nil

@@ -10,7 +10,8 @@ import (
 )
 
 // With ovnd.balance=local a published port reaches the tasks of its own node through their gateway, as a port in
-// host mode does. So they see the client's address.
+// host mode does. So they see the client's address. A server that listens on its address of an overlay refuses
+// that, and is dialed from the balancer's address, as under round robin.
 
 // A TaskDialer connects a client to a port of one task. It returns the result of [Egress.DialFrom].
 type TaskDialer func(ctx context.Context, protocol directory.Protocol, port uint16, client netip.AddrPort) (net.Conn, error)

@@ -75,7 +75,7 @@ func (c *vipConn) dialed(won *try) {
 	if won == nil {
 		c.b.counters.noBackend.Add(1)
 		c.client.refuse()
-		c.b.conns.settle(c.client.id)
+		c.b.conns.removePending(c.client.id)
 		c.b.work.Done()
 		return
 	}
@@ -89,7 +89,7 @@ func (c *vipConn) dialed(won *try) {
 func (c *vipConn) established(ok bool) {
 	b := c.b
 	defer b.work.Done()
-	defer b.conns.settle(c.client.id)
+	defer b.conns.removePending(c.client.id)
 	if !ok {
 		b.counters.abandoned.Add(1)
 		c.back.abort()

@@ -43,6 +43,9 @@ type EgressConfig struct {
 	// Machine returns the host's address to which a port of the gateway leads without HostLoopback. If it is nil or
 	// returns the zero Addr, the gateway refuses the connection. It is called like Refuse.
 	Machine func(protocol uint8, port uint16) netip.Addr
+	// IsMachine reports whether an address outside the subnet leads to the host, as the gateway's does. It may be nil,
+	// and is called like Refuse.
+	IsMachine func(netip.Addr) bool
 	// Refuse reports whether sandboxes must not reach an address. Nil refuses none, but
 	// some addresses are always refused, see [Egress.Permits]. It is called from the
 	// switch's workers for each new connection and flow.
@@ -51,8 +54,10 @@ type EgressConfig struct {
 	// send to it: their datagrams leave from this node's address, so other nodes would
 	// accept them as packets of its switch.
 	VXLANPort uint16
-	Log       *slog.Logger // nil discards
-	Drops     *Drops       // counts dropped packets; may be nil
+	// IsVTEP reports whether another UDP port receives VXLAN from this node. It may be nil, and is called like Refuse.
+	IsVTEP func(netip.AddrPort) bool
+	Log    *slog.Logger // nil discards
+	Drops  *Drops       // counts dropped packets; may be nil
 	// Local connects to sandboxes without packets. It may be nil.
 	Local LocalSockets
 	// Guards limit sandboxes to their allowed hosts. It may be nil, and is for the node: its type is internal.
@@ -171,7 +176,7 @@ func NewEgress(cfg EgressConfig) (*Egress, error) {
 	}
 	e.target, e.isRouter = e.Permits, true
 	e.refused = func(to netip.AddrPort) {
-		if e.isGateway(to.Addr()) && !cfg.HostLoopback { // the server may listen on 127.0.0.1 alone
+		if e.isMachine(to.Addr()) && !cfg.HostLoopback { // the server may listen on 127.0.0.1 alone
 			e.logRefusal(to)
 		}
 	}
@@ -371,7 +376,7 @@ func (e *Egress) logRefusal(to netip.AddrPort) {
 	e.refusal.Do(func() {
 		reason := "tasks reach neither networks that they have not joined, nor loopback, multicast and reserved addresses"
 		switch {
-		case e.isGateway(to.Addr()):
+		case e.isMachine(to.Addr()):
 			reason = "\"ovnd up --host-loopback\" opens the machine's 127.0.0.1 to tasks"
 		case ip6.MayBeMetadata(to.Addr()):
 			reason = "tasks reach no link-local addresses, because a cloud's metadata server has one: give the server another address"
@@ -386,14 +391,15 @@ func (e *Egress) logRefusal(to netip.AddrPort) {
 // configuration refuses, also in their mapped and NAT64 forms. protocol is an IP protocol number.
 func (e *Egress) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, bool) {
 	a := to.Addr().Unmap()
-	if protocol == encap.ProtocolUDP && to.Port() == e.cfg.VXLANPort {
+	if protocol == encap.ProtocolUDP && e.takesVXLAN(netip.AddrPortFrom(a, to.Port())) {
 		return to, false
 	}
-	if e.isGateway(a) && !e.cfg.HostLoopback && e.cfg.Machine != nil {
+	isMachine := e.isMachine(a)
+	if isMachine && !e.cfg.HostLoopback && e.cfg.Machine != nil {
 		machine := e.cfg.Machine(protocol, to.Port())
 		return netip.AddrPortFrom(machine, to.Port()), machine.IsValid()
 	}
-	if e.isGateway(a) {
+	if isMachine {
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		if a.Is6() {
 			loopback = netip.IPv6Loopback()
@@ -405,6 +411,21 @@ func (e *Egress) Permits(protocol uint8, to netip.AddrPort) (netip.AddrPort, boo
 		ok = e.isOutside(ip6.Embedded(a))
 	}
 	return netip.AddrPortFrom(a, to.Port()), ok
+}
+
+func (e *Egress) takesVXLAN(to netip.AddrPort) bool {
+	if e.cfg.IsVTEP != nil && e.cfg.IsVTEP(to) {
+		return true
+	}
+	return to.Port() == e.cfg.VXLANPort
+}
+
+// sourceFor returns the source address of the host's socket to a target. nil leaves the choice to the system.
+func (e *Egress) sourceFor(target netip.AddrPort) *clientaddr.Source {
+	if e.isRouter && !e.cfg.HostLoopback && target.Addr().IsLoopback() {
+		return clientaddr.Gateway
+	}
+	return e.source
 }
 
 // isOutside reports whether a is an ordinary unicast address that belongs to no sandbox and is not refused.

@@ -51,7 +51,7 @@ func (e *Egress) handleUDP(id stack.TransportEndpointID, p *stack.PacketBuffer) 
 	}
 	key := egressFlowKey{encap.ProtocolUDP, from, to}
 	f, err := e.send(key, p, payload)
-	if errors.Is(err, errEgressRefused) && e.isGateway(to.Addr()) {
+	if errors.Is(err, errEgressRefused) && e.isMachine(to.Addr()) {
 		e.cfg.Drops.Add(drops.PortClosed, 1)
 		return false
 	}
@@ -165,7 +165,7 @@ func (e *Egress) openFlow(key egressFlowKey) (*egressFlow, error) {
 	if terr != nil {
 		return nil, stacklink.ToError(terr)
 	}
-	socket, err := e.open(key.protocol, e.source, target)
+	socket, err := e.open(key.protocol, e.sourceFor(target), target)
 	if err != nil {
 		route.Release()
 		return nil, err

@@ -18,6 +18,14 @@ func (e *Egress) isGateway(a netip.Addr) bool {
 	return a == e.gateway || ip6.BridgeAddr(a) == e.gateway
 }
 
+// isMachine reports whether a leads to the host.
+func (e *Egress) isMachine(a netip.Addr) bool {
+	if e.inSubnet(a) {
+		return e.isGateway(a)
+	}
+	return e.cfg.IsMachine != nil && e.cfg.IsMachine(a)
+}
+
 // inSubnet reports whether a belongs to the sandboxes' subnet in either family.
 func (e *Egress) inSubnet(a netip.Addr) bool {
 	return e.cfg.Gateway.Contains(a) || e.cfg.Gateway.Contains(ip6.BridgeAddr(a))
@@ -43,7 +51,7 @@ func (e *Egress) inwardConnections(client, to netip.AddrPort) []connection {
 		return connection{netip.AddrPortFrom(e.gatewayOf(to.Addr()), 0), to}
 	}
 	_, routed := e.Permits(encap.ProtocolTCP, client)
-	routed = routed && !e.isGateway(client.Addr())
+	routed = routed && !e.isMachine(client.Addr())
 	// A server may trust the gateway's private address, so no IPv6 client of another machine gets it.
 	needsStandIn := client.Addr().Is6() && !client.Addr().IsLoopback() && to4.Addr().Is4()
 	switch {

@@ -82,7 +82,7 @@ func (c *egressConn) dial() {
 		c.refuse(err)
 		return
 	}
-	if c.socket, err = dialHost(c.e.source, c.target); errors.Is(err, errConnecting) {
+	if c.socket, err = dialHost(c.e.sourceFor(c.target), c.target); errors.Is(err, errConnecting) {
 		if err = c.client.watch(c.socket.raw.fd, socketConnected); err == nil {
 			c.timeout = time.AfterFunc(c.e.cfg.DialTimeout, func() { c.timedOut.Store(true); c.client.wake() })
 			c.client.next = c.awaitServer
@@ -147,7 +147,7 @@ func (c *egressConn) established(ok bool) {
 	default:
 		e.counters.connections.Add(1)
 	}
-	e.conns.settle(c.client.id)
+	e.conns.removePending(c.client.id)
 	c.carry(e.pool, func() {
 		e.conns.remove(c)
 		e.work.Done()
@@ -157,7 +157,7 @@ func (c *egressConn) established(ok bool) {
 // fail removes a connection that was not established, and returns the sequence number of its SYN.
 func (c *egressConn) fail() (seq uint32) {
 	defer c.e.work.Done()
-	return c.e.conns.settle(c.client.id)
+	return c.e.conns.removePending(c.client.id)
 }
 
 // refuse tells the client why the connection to the outside failed.

@@ -82,6 +82,8 @@ type listenAddrs struct {
 	// all selects every address of the machine, including future ones. If another
 	// program uses the port at one of them, addrs apply.
 	all bool
+	// machineOnly means that tasks must not reach the port through their gateway.
+	machineOnly bool
 }
 
 // first returns the address to open first.

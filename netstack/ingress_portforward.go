@@ -33,6 +33,8 @@ type PortForwardConfig struct {
 	AllAddrs bool         // as in [IngressConfig]
 	Port     directory.Port
 	Node     string // host name, for errors
+	// MachineOnly marks a port that is for the programs of the machine, and not for tasks.
+	MachineOnly bool
 	// Dial connects to the task. network is "tcp" or "udp".
 	Dial func(ctx context.Context, network string) (net.Conn, error)
 	// DialFrom replaces Dial if it is set. With [Egress.DialFrom] the task sees the
@@ -55,7 +57,7 @@ type PortForwardConfig struct {
 // NewPortForward opens the port, or a free one if Published is 0. Run serves it. Errors are
 // of type [*PortError].
 func NewPortForward(cfg PortForwardConfig) (*PortForward, error) {
-	at := listenAddrs{cfg.Addrs, cfg.AllAddrs}
+	at := listenAddrs{addrs: cfg.Addrs, all: cfg.AllAddrs, machineOnly: cfg.MachineOnly}
 	if cfg.Port.Published == 0 {
 		var err error
 		if cfg.Port.Published, err = anyFreePort(at, cfg.Port.Protocol); err != nil {

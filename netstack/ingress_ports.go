@@ -39,6 +39,7 @@ func (h *hostPort) listenKey() listenKey {
 }
 
 // Serves reports whether a port is open that was published on exactly these addresses. There must be at least one.
+// It leaves out the ports with [PortForwardConfig.MachineOnly].
 func (t *HostPorts) Serves(protocol directory.Protocol, number uint16, addrs []netip.Addr) bool {
 	value, _ := t.listening.Load(listenKey{portKey{number, protocol}, addrs[0]})
 	h, ok := value.(*hostPort)
@@ -48,7 +49,7 @@ func (t *HostPorts) Serves(protocol directory.Protocol, number uint16, addrs []n
 // listen opens a port at cfg.number.
 func (t *HostPorts) listen(cfg hostPortConfig) (*hostPort, error) {
 	h, err := newHostPort(cfg)
-	if err == nil {
+	if err == nil && !cfg.machineOnly {
 		t.listening.Store(h.listenKey(), h)
 	}
 	return h, err

@@ -216,6 +216,7 @@ func TestLocalBackendResets(t *testing.T) {
 	c, ep := dialEndpoint(t, client, 80)
 	sayHello(t, c)
 	ep.Abort()
+	eventually(t, "the server's connection ends", func() bool { return len(ended) > 0 })
 	if err := <-ended; !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("the client reset the connection, and the backend got %v", err)
 	}
@@ -230,6 +231,7 @@ func TestLocalBackendResets(t *testing.T) {
 	sayHello(t, c)
 	l.remove(h)
 	l.publish()
+	eventually(t, "the server's connection ends", func() bool { return len(ended) > 0 })
 	if err := <-ended; !errors.Is(err, unix.ECONNRESET) {
 		t.Errorf("the backend was removed, and its server got %v", err)
 	}

@@ -54,6 +54,7 @@ func (c *proxyConn) step() {
 	switch {
 	case c.Closed():
 		c.client.leaveWhenClosed()
+		c.release()
 		c.done()
 	case bulk:
 		c.client.leave()
@@ -118,6 +119,7 @@ func (c *proxyConn) run() {
 		c.Finish(c.A, c.copyDown())
 	}
 	upload.Wait()
+	c.release()
 	c.done()
 }
 

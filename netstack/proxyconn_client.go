@@ -6,6 +6,8 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/stack"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/stacklink"
 )
 
 // A clientConn is a connection that a client opens to a stack, from its SYN until it leaves the
@@ -23,7 +25,7 @@ type clientConn struct {
 
 	next     func()              // runs after each event, and may run without one; nil: nothing
 	syn      *stack.PacketBuffer // nil once it is answered
-	accepted *tcp.Endpoint       // side.ep, from accept until leave
+	accepted *tcp.Endpoint       // inside side.ep, from accept until leave
 	events   waiter.Entry
 	watched  bool // the poller has the socket
 	socket   int  // descriptor of the server's socket, if watched
@@ -90,7 +92,7 @@ func (c *clientConn) accept(established func(ok bool)) {
 		established(false)
 		return
 	}
-	c.ep = c.accepted
+	c.ep = stacklink.Budgeted(c.accepted)
 	c.releaseSYN()
 	c.next = func() {
 		switch state := c.accepted.EndpointState(); {

@@ -1,6 +1,7 @@
 package netstack
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -39,6 +40,9 @@ type hostPair struct {
 	raw   syscall.RawConn // of far
 	hello *helloCheck     // nil: none is needed, or it has passed
 
+	sent     splice.SendBuffer // of far
+	received splice.ReceiveBuffer
+
 	// Here they need no allocation for each call:
 	writer fdWriter
 	reader fdReader
@@ -49,6 +53,14 @@ func (p *hostPair) join(ep tcpip.Endpoint, queue *waiter.Queue, far hostEnd) {
 	p.ep, p.queue = ep, queue
 	p.far, p.B = far, far
 	p.raw, _ = far.SyscallConn() // fails only for a nil connection
+	p.sent.Init(p.raw)
+	p.received.Init(p.raw)
+}
+
+// release returns the socket's buffers to the budget. Both ends are closed.
+func (p *hostPair) release() {
+	p.sent.Close()
+	p.received.Close()
 }
 
 // A mover copies some data of one direction of a [hostPair] without blocking. fd is the socket.
@@ -64,7 +76,9 @@ func (p *hostPair) upload(fd int) (int, error) {
 	*w = fdWriter{fd: fd}
 	n, err := readEndpoint(p.ep, w)
 	p.Copied(n)
-	switch {
+	switch refused := p.sent.Moved(n); {
+	case refused != nil:
+		return n, refused
 	case w.err != nil:
 		return n, splice.WriteError{Err: w.err}
 	case w.full:
@@ -87,10 +101,7 @@ func (p *hostPair) download(fd int) (int, error) {
 	p.reader = fdReader{fd: fd, left: pending}
 	n, err := writeEndpoint(p.ep, &p.reader)
 	p.Copied(n)
-	if p.reader.err != nil {
-		return n, p.reader.err
-	}
-	return n, err
+	return n, cmp.Or(p.reader.err, p.received.Moved(n), err)
 }
 
 // copyUp runs upload to the end of its direction.

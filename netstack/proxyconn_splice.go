@@ -30,8 +30,15 @@ func Splice(a, b net.Conn) {
 	}
 	p := &hostPair{Pair: splice.Pair{A: near, Count: count}}
 	p.join(near.ep, near.queue, far)
+	defer p.release()
 	p.Run(p.copyDown, p.copyUp)
 }
+
+// Splice lets package proxy call [Splice] without importing this package. The receiver is a or b.
+func (*stackConn) Splice(a, b net.Conn) { Splice(a, b) }
+
+// Splice is as for a stackConn.
+func (*countedConn) Splice(a, b net.Conn) { Splice(a, b) }
 
 // Counted returns a connection whose bytes count for the flow log until it is closed. [Splice] copies it
 // as fast as c. It is for the node: the type of flow is internal.

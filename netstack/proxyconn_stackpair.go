@@ -2,23 +2,17 @@ package netstack
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
-	"sync"
 	"sync/atomic"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/waiter"
 
+	"github.com/ovnd/ovnd/internal/netutil/lazyread"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/stacklink"
 )
-
-// copyBufferSize is the size of a copy buffer, in bytes.
-const copyBufferSize = 128 << 10
-
-// copyBuffers lends buffers while there is data to copy, so that idle connections need
-// none.
-var copyBuffers = sync.Pool{New: func() any { return new([copyBufferSize]byte) }}
 
 // A side is one TCP connection of a stack.
 type side struct {
@@ -96,13 +90,15 @@ type copier struct {
 	state    atomic.Uint32
 
 	// Only the goroutine that runs the copier uses these:
-	buf  *[copyBufferSize]byte // from copyBuffers; nil if rest is empty
-	rest []byte                // read but not yet written
+	budget splice.CopyBuffer
+	buf    *[]byte // borrowed, so that idle connections need none; nil if rest is empty
+	rest   []byte  // read but not yet written
 }
 
 func (p *copier) init(c *stackPair, from, to *side) {
 	p.conn, p.from, p.to = c, from, to
 	from.in, to.out = p, p
+	p.budget.Init()
 }
 
 // wake makes the copier check for data.
@@ -167,13 +163,13 @@ func (p *copier) copy() error {
 
 // read fills the buffer, and keeps it only if there is data.
 func (p *copier) read() error {
-	if p.buf == nil {
-		p.buf = copyBuffers.Get().(*[copyBufferSize]byte)
-	}
-	w := tcpip.SliceWriter(p.buf[:])
+	p.release()
+	p.buf = lazyread.Borrow(p.budget.Large())
+	p.budget.Hold(len(*p.buf))
+	w := tcpip.SliceWriter(*p.buf)
 	n, err := readEndpoint(p.from.ep, &w)
-	p.rest = p.buf[:n]
-	if err != nil {
+	p.rest = (*p.buf)[:n]
+	if err = cmp.Or(err, p.budget.Moved(n)); err != nil {
 		p.release()
 	}
 	return err
@@ -182,6 +178,7 @@ func (p *copier) read() error {
 // finish ends the direction, and after the second one the connection.
 func (p *copier) finish(why error) {
 	p.release()
+	p.budget.Close()
 	if p.conn.Finish(p.to, why) {
 		p.from.queue.EventUnregister(&p.from.entry)
 		p.to.queue.EventUnregister(&p.to.entry)
@@ -191,7 +188,8 @@ func (p *copier) finish(why error) {
 
 func (p *copier) release() {
 	if p.buf != nil {
-		copyBuffers.Put(p.buf)
+		lazyread.Return(p.buf)
+		p.budget.Hold(0)
 		p.buf, p.rest = nil, nil
 	}
 }

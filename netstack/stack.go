@@ -1,9 +1,6 @@
 package netstack
 
 import (
-	"sync"
-
-	"gvisor.dev/gvisor/pkg/log"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv6"
@@ -13,6 +10,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/stacklink/stacklog"
 )
 
 const (
@@ -25,12 +23,7 @@ const (
 
 // SilenceLog turns off gVisor's logger, which is global and would log single packets to standard
 // error. They are counted instead. Each stack of this package calls it.
-func SilenceLog() { silenceLog() }
-
-var silenceLog = sync.OnceFunc(func() {
-	log.SetTarget(&log.MultiEmitter{})
-	log.SetLevel(log.Warning)
-})
+func SilenceLog() { stacklog.Silence() }
 
 // A Link connects a gVisor stack to a port of the switch.
 type Link = stacklink.Link

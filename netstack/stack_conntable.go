@@ -121,9 +121,9 @@ func (t *connTable[C]) answer(id stack.TransportEndpointID) {
 	}
 }
 
-// settle removes the pending connection id, which has been opened or has failed. It
+// removePending removes the pending connection id, which has been opened or has failed. It
 // returns the sequence number of its SYN.
-func (t *connTable[C]) settle(id stack.TransportEndpointID) (seq uint32) {
+func (t *connTable[C]) removePending(id stack.TransportEndpointID) (seq uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.pending[id]

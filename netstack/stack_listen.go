@@ -74,10 +74,11 @@ type keepAliveListener struct {
 // Accept implements [tcpip.Endpoint].
 func (l keepAliveListener) Accept(peer *tcpip.FullAddress) (tcpip.Endpoint, *waiter.Queue, tcpip.Error) {
 	ep, queue, err := l.Endpoint.Accept(peer)
-	if err == nil {
-		stacklink.SetKeepAlive(ep, l.idle)
+	if err != nil {
+		return nil, nil, err
 	}
-	return ep, queue, err
+	stacklink.SetKeepAlive(ep, l.idle)
+	return stacklink.Budgeted(ep), queue, nil
 }
 
 // A stackListener closes only once, whether its user or the balancer closes it.

@@ -10,7 +10,6 @@ import (
 	"github.com/ovnd/ovnd/dataplane/pkt"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/stacklink"
-	"github.com/ovnd/ovnd/internal/util/budget"
 	"github.com/ovnd/ovnd/netstack/internal/inline"
 )
 
@@ -86,17 +85,14 @@ func startLoop(mtu int, send func(frames [][]byte)) (*eventLoop, error) {
 		l.sockets.close()
 		return nil, err
 	}
-	if l.listener, err = inline.NewListener(l.stack, stacklink.TCPBufferDefault); err != nil {
+	if l.listener, err = inline.NewListener(l.stack, stacklink.FirstReceiveBuffer); err != nil {
 		l.stack.Destroy()
 		l.sockets.close()
 		return nil, err
 	}
 	l.waits.stack = l.stack
 	l.running.Go(l.run)
-	l.running.Go(func() {
-		defer budget.OnShortage(func(short bool) { fitBuffers(l.stack, short) })()
-		l.out.run(l.done)
-	})
+	l.running.Go(func() { l.out.run(l.done) })
 	l.running.Go(l.sockets.run)
 	return l, nil
 }

@@ -115,6 +115,15 @@ func (e *Endpoint) dialOutside(ctx context.Context, network string, addrs []neti
 	if err != nil {
 		return nil, err
 	}
+	for _, addr := range addrs {
+		if snap, err := s.networkOf(addr.Unmap()); err == nil {
+			overlap := fmt.Sprintf("the outside address %s is in the subnet of network %s: create that network with another --subnet", addr.Unmap(), snap.Name)
+			if e.Warn != nil {
+				e.Warn(overlap) // a client of SOCKS learns no reason
+			}
+			return nil, fmt.Errorf("%w: %s", neterr.ErrForbidden, overlap)
+		}
+	}
 	return nil, fmt.Errorf("%w: it is neither an address of %s nor one outside that the proxy may reach", neterr.ErrForbidden, s)
 }
 

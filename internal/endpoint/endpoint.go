@@ -61,7 +61,8 @@ type Endpoint struct {
 	Egress Egress
 	// NoOutsideNames keeps names on the networks: only IP addresses use the Egress.
 	NoOutsideNames bool
-	// Warn is told of each lookup of a name that several networks have. It may be nil, and must not block.
+	// Warn is told of each lookup of a name that several networks have, or whose outside address is in a network.
+	// It may be nil, and must not block.
 	Warn func(text string)
 	// DialTimeout limits a dial from the time when the addresses are known. 0 leaves that to the host.
 	DialTimeout time.Duration

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/netutil/neterr"
 )
 
@@ -37,5 +38,27 @@ func TestDialNamesTheRule(t *testing.T) {
 		if _, err := dialInside(t.Context(), ruledHost{}, network, addrs, 2); errors.Is(err, neterr.ErrForbidden) {
 			t.Errorf("%s to another port: %v", network, err)
 		}
+	}
+}
+
+type fixedNetworks struct {
+	Networks
+	snap *directory.Snapshot
+}
+
+func (n fixedNetworks) Snapshots(context.Context) ([]*directory.Snapshot, error) {
+	return []*directory.Snapshot{n.snap}, nil
+}
+
+func TestDialNamesTheOverlap(t *testing.T) {
+	var warning string
+	e := &Endpoint{
+		Networks: fixedNetworks{snap: &directory.Snapshot{Name: "app", Subnets: []directory.Subnet{{Prefix: netip.MustParsePrefix("10.0.1.0/24")}}}},
+		Egress:   func(string, netip.AddrPort) (netip.AddrPort, bool) { return netip.AddrPort{}, false },
+		Warn:     func(text string) { warning = text },
+	}
+	_, err := e.dialOutside(t.Context(), "tcp", []netip.Addr{netip.MustParseAddr("10.0.1.7")}, 80)
+	if !errors.Is(err, neterr.ErrForbidden) || !strings.Contains(warning, "10.0.1.7 is in the subnet of network app") {
+		t.Errorf("error %v, warning %q", err, warning)
 	}
 }

@@ -64,7 +64,7 @@ func newHost(t *testing.T, addr string) *host {
 		NetworkProtocols:   []stack.NetworkProtocolFactory{ipv4.NewProtocol, ipv6.NewProtocol},
 		TransportProtocols: []stack.TransportProtocolFactory{tcp.NewProtocolCUBIC},
 	})
-	if err := Configure(h.stack, h.link); err != nil {
+	if err := ConfigureWith(h.stack, h.link, TCPBuffers{Default: TCPBufferDefault, Max: TCPBufferMax}); err != nil {
 		t.Fatal(err)
 	}
 	h.link.ControlCongestion()

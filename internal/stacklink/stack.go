@@ -21,8 +21,8 @@ const (
 	// NIC is the only interface of a stack.
 	NIC = tcpip.NICID(1)
 
-	// TCPBufferDefault is the first size in bytes of a TCP endpoint's buffers. They are
-	// allocated when data arrives, and grow with the throughput.
+	// TCPBufferDefault is the size in bytes that the buffers of a [Budgeted] endpoint ask for once they carry data.
+	// They are allocated when data arrives, and grow with the throughput.
 	TCPBufferDefault = 1 << 20
 	// TCPBufferMax is their largest size.
 	TCPBufferMax = 4 << 20
@@ -42,12 +42,13 @@ const (
 // TCPBuffers are the first and the largest size in bytes of a TCP endpoint's buffers.
 type TCPBuffers struct {
 	Default, Max int
-	MaxReceive   int // replaces Max for receiving, if it is larger
+	Budgeted     bool // the buffers start small, and each endpoint has to be [Budgeted]
+	MaxReceive   int  // replaces Max for receiving, if it is larger
 }
 
 // Configure sets the options of s, and makes link its only interface and default route.
 func Configure(s *stack.Stack, link stack.LinkEndpoint) error {
-	return ConfigureWith(s, link, TCPBuffers{Default: TCPBufferDefault, Max: TCPBufferMax})
+	return ConfigureWith(s, link, TCPBuffers{Default: TCPBufferDefault, Max: TCPBufferMax, Budgeted: true})
 }
 
 // ConfigureWith is [Configure] with other sizes of TCP's buffers.
@@ -55,10 +56,14 @@ func ConfigureWith(s *stack.Stack, link stack.LinkEndpoint, buffers TCPBuffers) 
 	sack, moderate := tcpip.TCPSACKEnabled(true), tcpip.TCPModerateReceiveBufferOption(true)
 	recovery := tcpip.TCPRecovery(0) // gVisor's RACK is slow on long lines; see [sender]
 	wait, retries := tcpip.TCPTimeWaitTimeoutOption(TimeWait), tcpip.TCPSynRetriesOption(synRetries)
+	send, receive := buffers.Default, buffers.Default
+	if buffers.Budgeted {
+		send, receive = FirstSendBuffer, FirstReceiveBuffer
+	}
 	for _, o := range []tcpip.SettableTransportProtocolOption{
 		&sack, &moderate, &recovery, &wait, &retries,
-		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: max(buffers.Max, buffers.MaxReceive)},
-		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: buffers.Default, Max: buffers.Max},
+		&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcpBufferMin, Default: receive, Max: max(buffers.Max, buffers.MaxReceive)},
+		&tcpip.TCPSendBufferSizeRangeOption{Min: tcpBufferMin, Default: send, Max: buffers.Max},
 	} {
 		if err := s.SetTransportProtocolOption(tcp.ProtocolNumber, o); err != nil {
 			return fmt.Errorf("TCP option %T: %s", o, err)

@@ -8,12 +8,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/socktable"
-	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
-
-// Splice copies between two connections until both directions have ended, and closes both. It passes on
-// half-closes and resets.
-func Splice(a, b net.Conn) { splice.Conns(a, b) }
 
 // dialFor dials on behalf of a client. These systems cannot cheaply tell a client that has gone from one
 // that has only finished sending, so only the dialer's timeout ends the attempt.

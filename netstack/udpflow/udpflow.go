@@ -1,6 +1,7 @@
 // Package udpflow keeps the released names of the table of UDP flows.
 //
-// Deprecated: The table is internal to ovnd.
+// Deprecated: Inside this module, use internal/netutil/udpflow. Other programs have no replacement; these
+// names keep working for them.
 //
 //nolint:revive // internal/netutil/udpflow describes each name
 package udpflow

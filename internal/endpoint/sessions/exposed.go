@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"syscall"
 
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/clientaddr"
 	"github.com/ovnd/ovnd/internal/netutil/eyeballs"
 	"github.com/ovnd/ovnd/internal/netutil/listeners"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
@@ -117,7 +119,13 @@ func dialMachine(ctx context.Context, protocol string, to netip.AddrPort) (net.C
 }
 
 func (t localAddr) dialAddr(ctx context.Context, protocol string, to netip.AddrPort) (net.Conn, error) {
-	conn, err := t.clients.Dialer(budget.Proxy.Dialer(), to.Addr()).DialContext(ctx, protocol, to.String())
+	dialer := budget.Proxy.Dialer()
+	admit := dialer.Control
+	dialer.Control = func(network, address string, raw syscall.RawConn) error {
+		splice.LimitSegments(network, raw)
+		return admit(network, address, raw)
+	}
+	conn, err := t.clients.Dialer(dialer, to.Addr()).DialContext(ctx, protocol, to.String())
 	if socket, ok := conn.(*net.UDPConn); ok {
 		netutil.AllowLargeDatagrams(socket)
 	}

@@ -57,7 +57,8 @@ type Config struct {
 
 // A Hub holds sessions. All methods are safe for concurrent use.
 type Hub struct {
-	cfg Config
+	cfg      Config
+	allUsers bool // see SetAllUsers
 
 	mu       sync.Mutex
 	sessions map[*Session]bool

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/internal/netutil"
 	"github.com/ovnd/ovnd/internal/netutil/localsock"
+	"github.com/ovnd/ovnd/internal/netutil/splice"
 	"github.com/ovnd/ovnd/netstack/proxy"
 )
 
@@ -25,7 +26,8 @@ const (
 
 // listenConfig refuses an address whose port another program has on all addresses. macOS and Windows
 // would bind it, and divert that program's local clients.
-var listenConfig = net.ListenConfig{Control: func(network, address string, _ syscall.RawConn) error {
+var listenConfig = net.ListenConfig{Control: func(network, address string, raw syscall.RawConn) error {
+	splice.LimitSegments(network, raw)
 	at, err := netip.ParseAddrPort(address)
 	if err == nil && at.Port() != 0 && !at.Addr().IsUnspecified() && wouldHide(strings.HasPrefix(network, "udp"), at) {
 		return errors.New("another program has this port on all addresses")

@@ -37,6 +37,9 @@ func (h *Hub) ProxyEnv() (types.ProxyEnv, error) {
 	return types.ProxyEnv{Listen: h.own.state.Listen, Networks: h.own.networks(), Env: h.own.env, PAC: h.own.state.PAC}, nil
 }
 
+// SetAllUsers opens the proxy of `up --proxy` to all users, without a password. Call it before OpenOwn.
+func (h *Hub) SetAllUsers(all bool) { h.allUsers = all }
+
 // OpenOwn opens the proxy of `up --proxy`, unless addr is empty. The returned function
 // serves it until ctx ends.
 //
@@ -48,7 +51,7 @@ func (h *Hub) OpenOwn(addr string, terms []string) (serve func(ctx context.Conte
 		return func(context.Context) {}, nil
 	}
 	networks := h.cfg.Networks(terms)
-	s, err := h.serveProxy(networks, addr, false, nil)
+	s, err := h.serveProxy(networks, addr, h.allUsers, nil)
 	if err != nil {
 		return nil, fmt.Errorf("--proxy: %w", err)
 	}

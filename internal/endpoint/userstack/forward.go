@@ -49,7 +49,7 @@ func (s *Stack) Forward(dial func(ctx context.Context, network string, port uint
 	f := &forwarder{stack: s, dial: dial}
 	f.flows = udprelay.New[flowKey, *flow](s.ctx, udpflow.Config[flowKey]{Limit: maxFlows}, nil)
 	f.udp = udp.NewForwarder(s.stack, f.handleUDP)
-	f.tcp = tcp.NewForwarder(s.stack, 0, maxHandshakes, func(r *tcp.ForwarderRequest) {
+	f.tcp = tcp.NewForwarder(s.stack, stacklink.FirstReceiveBuffer, maxHandshakes, func(r *tcp.ForwarderRequest) {
 		if !s.start(func() { f.serveTCP(r) }) {
 			r.Complete(false)
 		}

@@ -21,8 +21,9 @@ import (
 type socket struct {
 	stack         *Stack
 	ep            tcpip.Endpoint
-	network       string   // "tcp" or "udp"
-	local, remote net.Addr // remote is nil without a peer
+	key           tcpip.Endpoint // in Stack.sockets: ep as gVisor knows it
+	network       string         // "tcp" or "udp"
+	local, remote net.Addr       // remote is nil without a peer
 	reading       direction
 	writing       direction
 
@@ -57,10 +58,12 @@ func (s *Stack) newSocket(network string, protocol tcpip.TransportProtocolNumber
 
 // adopt returns the socket for ep, whose events go to queue. If the stack is closed, it aborts ep.
 func (s *Stack) adopt(network string, ep tcpip.Endpoint, queue *waiter.Queue) (*socket, error) {
+	k := &socket{stack: s, ep: ep, key: ep, network: network, closed: make(chan struct{})}
 	if network == "udp" {
 		stacklink.AllowFragments(ep)
+	} else {
+		k.ep = stacklink.Budgeted(ep)
 	}
-	k := &socket{stack: s, ep: ep, network: network, closed: make(chan struct{})}
 	k.reading.register(queue, waiter.ReadableEvents)
 	k.writing.register(queue, waiter.WritableEvents)
 	s.mu.Lock()
@@ -184,7 +187,7 @@ func (k *socket) end(cause error, how func()) (ended bool) {
 		how()
 		k.stack.mu.Lock()
 		defer k.stack.mu.Unlock()
-		delete(k.stack.sockets, k.ep)
+		delete(k.stack.sockets, k.key)
 	})
 	return ended
 }

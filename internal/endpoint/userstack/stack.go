@@ -44,7 +44,9 @@ const (
 
 // tcpBuffers suit downloads on long lines. gVisor offers half of the receive buffer as its window, and
 // after a loss the sender needs room for a second round trip behind the gap.
-var tcpBuffers = stacklink.TCPBuffers{Default: stacklink.TCPBufferDefault, Max: stacklink.TCPBufferMax, MaxReceive: 2 * stacklink.TCPBufferMax}
+var tcpBuffers = stacklink.TCPBuffers{
+	Default: stacklink.TCPBufferDefault, Max: stacklink.TCPBufferMax, MaxReceive: 2 * stacklink.TCPBufferMax, Budgeted: true,
+}
 
 // Config describes a [Stack]. All fields are required.
 type Config struct {

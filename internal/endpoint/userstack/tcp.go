@@ -14,6 +14,7 @@ import (
 	"gvisor.dev/gvisor/pkg/waiter"
 
 	"github.com/ovnd/ovnd/internal/stacklink"
+	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
 // backlog is the number of connections that wait for Accept, as Linux's somaxconn.
@@ -52,6 +53,7 @@ func (s *Stack) dialTCP(ctx context.Context, to netip.AddrPort) (*TCPConn, error
 		k.abort()
 		return nil, err
 	}
+	stacklink.ExpectLateReads(k.ep)
 	return newTCPConn(k, to), nil
 }
 
@@ -217,7 +219,7 @@ type listener struct{ *socket }
 // Addr implements [net.Listener].
 func (l *listener) Addr() net.Addr { return l.local }
 
-// Accept implements [net.Listener]. It observes the read deadline.
+// Accept implements [net.Listener]. It observes the read deadline, and resets clients while memory is short.
 func (l *listener) Accept() (net.Conn, error) {
 	l.reading.turn.Lock()
 	defer l.reading.turn.Unlock()
@@ -227,8 +229,13 @@ func (l *listener) Accept() (net.Conn, error) {
 		peer  tcpip.FullAddress
 	)
 	terr, err := l.retry(&l.reading, func() (terr tcpip.Error) {
-		ep, queue, terr = l.ep.Accept(&peer)
-		return terr
+		for {
+			ep, queue, terr = l.ep.Accept(&peer)
+			if terr != nil || budget.Proxy.AdmitMemory() == nil {
+				return terr
+			}
+			ep.Abort()
+		}
 	})
 	if err == nil && terr != nil {
 		err = syscallError("accept", terr)
@@ -240,5 +247,6 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, l.opError("accept", err)
 	}
+	stacklink.ExpectLateReads(k.ep)
 	return newTCPConn(k, addrPortOf(peer)), nil
 }

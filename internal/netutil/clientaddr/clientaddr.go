@@ -19,6 +19,12 @@ var (
 	otherLoopback = netip.MustParseAddr("127.0.0.6")
 )
 
+// GatewayAddr is the source of the connections that the gateway opens for tasks to ports on loopback.
+var GatewayAddr = netip.MustParseAddr("127.0.0.7")
+
+// Gateway is the Source with GatewayAddr.
+var Gateway = &Source{v4: GatewayAddr}
+
 // A Source has the addresses from which clients appear. The nil Source leaves the choice to the system.
 type Source struct {
 	v4, v6 netip.Addr // invalid if the machine has none

@@ -10,11 +10,13 @@ import (
 // Sizes of buffers, in bytes.
 const (
 	StreamBuffer   = 128 << 10 // two super-packets
+	SmallBuffer    = 31 << 9   // with headers, a packet of 16 KiB
 	datagramBuffer = 64 << 10
 )
 
 var (
 	streamBuffers   = sync.Pool{New: func() any { return new(make([]byte, StreamBuffer)) }}
+	smallBuffers    = sync.Pool{New: func() any { return new(make([]byte, SmallBuffer)) }}
 	datagramBuffers = sync.Pool{New: func() any { return new(make([]byte, datagramBuffer)) }}
 )
 
@@ -45,6 +47,26 @@ func Stream(c io.Reader) *Reader {
 	}
 	return r
 }
+
+// SetLarge chooses the buffers of a stream's later reads: of StreamBuffer bytes, the default, or of SmallBuffer.
+// It releases the present one.
+func (r *Reader) SetLarge(large bool) {
+	r.Release()
+	r.buffers = streamPool(large)
+}
+
+func streamPool(large bool) *sync.Pool {
+	if large {
+		return &streamBuffers
+	}
+	return &smallBuffers
+}
+
+// Borrow returns a buffer as [Reader.SetLarge] chooses it, for a caller that reads by itself.
+func Borrow(large bool) *[]byte { return streamPool(large).Get().(*[]byte) }
+
+// Return takes back a buffer of [Borrow].
+func Return(buf *[]byte) { streamPool(len(*buf) == StreamBuffer).Put(buf) }
 
 // A TCPSocket is a TCP connection of the kernel, such as [net.TCPConn].
 type TCPSocket interface {
@@ -83,7 +105,7 @@ func (r *Reader) readSocket() ([]byte, error) {
 	switch {
 	case r.err != nil:
 		return nil, r.err
-	case r.n == 0 && r.buffers == &streamBuffers: // a datagram may be empty
+	case r.n == 0 && r.buffers != &datagramBuffers: // a datagram may be empty
 		return nil, io.EOF
 	}
 	return (*r.buf)[:r.n], nil

@@ -20,16 +20,17 @@ const (
 // A bulkCopy moves data from one socket to another through a pipe, without copying it (splice(2)).
 // It holds the pipe only while there is data.
 type bulkCopy struct {
-	pair *Pair
-	pipe *pipe
-	left int   // bytes in pipe
-	bulk bool  // the pipe is still worth its cost
-	err  error // for [Pair.Finish]
+	pair    *Pair
+	buffers *streamBuffers
+	pipe    *pipe
+	left    int   // bytes in pipe
+	bulk    bool  // the pipe is still worth its cost
+	err     error // for [Pair.Finish]
 }
 
 // copyBulk is the fast case of copyStream for two TCP sockets. It returns nil when the caller has to
 // go on with a buffer.
-func (p *Pair) copyBulk(dst, src net.Conn) error {
+func (p *Pair) copyBulk(dst, src net.Conn, buffers *streamBuffers) error {
 	from, isSocket := src.(lazyread.TCPSocket)
 	to, toSocket := dst.(lazyread.TCPSocket)
 	if !isSocket || !toSocket {
@@ -37,7 +38,7 @@ func (p *Pair) copyBulk(dst, src net.Conn) error {
 	}
 	in, _ := from.SyscallConn() // fails only for a nil connection
 	out, _ := to.SyscallConn()
-	c := &bulkCopy{pair: p, bulk: true}
+	c := &bulkCopy{pair: p, buffers: buffers, bulk: true}
 	defer c.release()
 	fill, drain := c.fill, c.drain // once, because each method value allocates
 	for c.bulk && c.err == nil {
@@ -62,7 +63,7 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 		c.bulk = false
 		return true
 	}
-	n, err := unix.Splice(int(fd), nil, c.pipe.write, nil, pipeSize, spliceFlags)
+	n, err := unix.Splice(int(fd), nil, c.pipe.write, nil, int(c.buffers.own.allowed.Load()), spliceFlags)
 	switch {
 	case errors.Is(err, unix.EINTR):
 	case errors.Is(err, unix.EAGAIN):
@@ -76,6 +77,8 @@ func (c *bulkCopy) fill(fd uintptr) bool {
 		c.err = io.EOF
 	default:
 		c.left, c.bulk = int(n), n >= minBulk
+		c.buffers.own.Hold(c.left)
+		c.err = c.buffers.moved(c.left)
 	}
 	return true
 }
@@ -101,5 +104,6 @@ func (c *bulkCopy) release() {
 	if c.pipe != nil {
 		pipes.put(c.pipe, c.left)
 		c.pipe, c.left = nil, 0
+		c.buffers.own.Hold(0)
 	}
 }

@@ -8,13 +8,9 @@ import (
 	"github.com/ovnd/ovnd/internal/util/budget"
 )
 
-const (
-	// pipeSize is the capacity of a pipe in bytes.
-	pipeSize = 1 << 20
-	// maxPipes is the maximum number of pipes: half of those that a user may fill
-	// (pipe-user-pages-soft). Other connections copy through buffers.
-	maxPipes = 32
-)
+// maxPipes is the maximum number of pipes: half of those that a user may fill
+// (pipe-user-pages-soft). Other connections copy through buffers.
+const maxPipes = 32
 
 // pipes carry data from one socket to another without copying it (splice(2)).
 var pipes pipePool

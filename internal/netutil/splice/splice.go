@@ -30,25 +30,40 @@ func CountConns(a, b net.Conn, count func(n int)) {
 
 // copyStream copies one direction, and returns an error for [Pair.Finish].
 func (p *Pair) copyStream(dst, src net.Conn) error {
-	in := lazyread.Stream(src)
+	in, buffers := lazyread.Stream(src), newStreamBuffers(dst, src)
 	defer in.Release()
+	defer buffers.close()
 	for {
+		in.SetLarge(buffers.own.Large())
 		data, err := in.Next()
 		if len(data) > 0 {
-			n, writeErr := dst.Write(data)
-			p.Copied(n)
-			if writeErr != nil {
-				return WriteError{writeErr}
+			if err := p.write(dst, data, buffers); err != nil {
+				return err
 			}
 		}
 		if err == nil && len(data) == lazyread.StreamBuffer {
 			in.Release()
-			err = p.copyBulk(dst, src)
+			err = p.copyBulk(dst, src, buffers)
 		}
 		if err != nil {
 			return err
 		}
 	}
+}
+
+// write passes on the data of one read, and returns an error for [Pair.Finish].
+func (p *Pair) write(dst net.Conn, data []byte, buffers *streamBuffers) error {
+	if err := buffers.moved(len(data)); err != nil {
+		return err
+	}
+	buffers.own.Hold(cap(data))
+	n, err := dst.Write(data)
+	buffers.own.Hold(0)
+	p.Copied(n)
+	if err != nil {
+		return WriteError{err}
+	}
+	return nil
 }
 
 // CloseWrite closes c for writing (half-close), or completely if it has no method CloseWrite.

@@ -34,6 +34,20 @@ func (l *list) decide(find nameFinder, protocol uint8, to netip.AddrPort, tlsNam
 	}
 }
 
+// decide decides about a flow at the gateway, where the list may also name its destination by an alias.
+func (g *Guard) decide(l *list, protocol uint8, to netip.AddrPort, tlsName string) flowlog.Decision {
+	d, on := l.decide(g.findName, protocol, to, tlsName), g.port.Load()
+	if !d.LacksHost || on == nil || on.table.Aliases == nil {
+		return d
+	}
+	for _, alias := range on.table.Aliases(on.addr, protocol, to) {
+		if other := l.decide(g.findName, protocol, netip.AddrPortFrom(alias, to.Port()), tlsName); !other.LacksHost {
+			return other
+		}
+	}
+	return d
+}
+
 // needOfAddress returns the need by which the list opens an address: a name that has led there, or the address
 // itself. If it opens none, the result is the best one to add: the likely name, the newest name, or the address.
 func (l *list) needOfAddress(find nameFinder, protocol uint8, to netip.AddrPort, likely string) policy.Need {

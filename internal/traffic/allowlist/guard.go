@@ -151,7 +151,7 @@ func (g *Guard) describe(protocol uint8, to netip.AddrPort) (name string, d flow
 	if name = g.findName(to.Addr(), func(string) bool { return true }); name == "" {
 		name = to.Addr().String()
 	}
-	return name, g.list.Load().decide(g.findName, protocol, to, "")
+	return name, g.decide(g.list.Load(), protocol, to, "")
 }
 
 // findName is the [nameFinder] for the task's lookups, and those of the checks that are running.

@@ -25,7 +25,7 @@ type Pass struct {
 func (p *Pass) admit() bool {
 	g, protocol, to := p.guard, p.flow.Protocol, p.flow.Remote
 	p.list = g.list.Load()
-	d := p.list.decide(g.findName, protocol, to, "")
+	d := g.decide(p.list, protocol, to, "")
 	p.opener = policy.Need{Host: d.Host, Protocol: protocol, Port: to.Port(), Private: d.Private}
 	g.Journal.note(d, protocol, to.Port())
 	denied := p.list.denies(d)
@@ -55,7 +55,7 @@ func (p *Pass) decide(l *list) flowlog.Decision {
 	if name := p.tlsName.Load(); name != nil {
 		tlsName = *name
 	}
-	d := l.decide(p.guard.findName, p.flow.Protocol, p.flow.Remote, tlsName)
+	d := p.guard.decide(l, p.flow.Protocol, p.flow.Remote, tlsName)
 	if d.LacksHost && l.allows(p.opener) {
 		d.Host, d.Private = p.opener.Host, p.opener.Private
 		d.LacksHost = false

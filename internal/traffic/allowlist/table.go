@@ -15,6 +15,10 @@ import (
 // A Table has the guards of the tasks on one gateway. The zero value is empty, and so is nil. All methods are safe
 // for concurrent use.
 type Table struct {
+	// Aliases returns further addresses by which the list of a task may name a destination. It may be nil. Set it
+	// before the first task is added.
+	Aliases func(task netip.Addr, protocol uint8, to netip.AddrPort) []netip.Addr
+
 	guards  sync.Map               // *Guard, by the IPv4 address of its task
 	changed atomic.Pointer[func()] // nil: nothing has passes
 }
@@ -22,6 +26,7 @@ type Table struct {
 // A port is a task's interface on a gateway.
 type port struct {
 	table *Table
+	addr  netip.Addr
 	meter *meter.Meter // may be nil
 }
 
@@ -42,7 +47,7 @@ func (t *Table) review() {
 // m gets the TLS names of the task's connections, and may be nil.
 func (t *Table) Add(addr netip.Addr, g *Guard, m *meter.Meter) (remove func()) {
 	key := ip6.BridgeAddr(addr)
-	g.port.Store(&port{t, m})
+	g.port.Store(&port{t, key, m})
 	t.guards.Store(key, g)
 	if g.Egress().Enforced() {
 		t.review() // the last task at this address may have left UDP flows
@@ -81,7 +86,7 @@ func (t *Table) Denies(f flowtrack.Flow) bool {
 		return false
 	}
 	l := g.list.Load()
-	return l.denies(l.decide(g.findName, f.Protocol, f.Remote, ""))
+	return l.denies(g.decide(l, f.Protocol, f.Remote, ""))
 }
 
 // IsInherited reports whether a pass is of an earlier task at its address, and the present one has a list.

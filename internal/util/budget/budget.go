@@ -5,6 +5,8 @@
 // ones are in use. The highest numbers are the reserve: a connection that gets one is refused. So nothing
 // has to be given back, and a changed limit counts at once.
 //
+// The buffers of all connections, in the kernel, in gVisor and in proxies, share one budget for memory: see [Buffer].
+//
 // The state belongs to the process, as its limits do. All functions are safe for concurrent use.
 package budget
 
@@ -116,7 +118,7 @@ func (u Use) AdmitNext() error {
 
 // AdmitMemory is [Use.AdmitFD] for a connection without a descriptor.
 func (u Use) AdmitMemory() error {
-	if uses[u].buffered && memoryShort.Load() {
+	if uses[u].buffered && MemoryShort() {
 		return u.refuse(ErrMemory, &lastForMemory)
 	}
 	return nil

@@ -273,6 +273,37 @@ func TestVerdicts(t *testing.T) {
 	})
 }
 
+// A client repeats its SYN if the reset is late, and Windows does so after each reset.
+func TestRefusedConnectionCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBench(t)
+		for _, isn := range []uint32{7, 7, 7, 900} {
+			b.up(syn, isn, 0, 0)
+			b.down(rst, 0, isn+1, 0)
+			time.Sleep(time.Second)
+		}
+		b.expect("out 80 refused 2 0")
+		b.up(syn, 900, 0, 0) // the server has started
+		b.down(syn|ack, 0, 901, 0)
+		b.up(rst, 901, 1, 0)
+		b.expect("out 80 ok 1 0; out 80 refused 2 0")
+
+		for port := range uint16(60_000) {
+			from := netip.AddrPortFrom(client.Addr(), port)
+			b.Out(segment(from, server, syn, 7, 0, 0))
+			b.In(segment(server, from, rst, 0, 8, 0))
+		}
+		if b.open() > maxFlows/16 {
+			t.Errorf("%d refused connections take the room of open ones", b.open())
+		}
+		time.Sleep((patience + 1) * time.Second)
+		b.expect("out 80 ok 1 0; out 80 refused 60002 0")
+		if b.open() != 0 {
+			t.Error("a refused connection stays in the table")
+		}
+	})
+}
+
 func TestUDP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)

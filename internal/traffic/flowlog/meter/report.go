@@ -41,7 +41,7 @@ func (t *table) reportLocked(k key, f *flow, when occasion) {
 		} else {
 			f.bytes = 0
 		}
-	case logged, ignored:
+	case refused, logged, ignored:
 	}
 	present := when != eachSecond && k.IsTCP()
 	hasNews := f.bytes > 0 || present

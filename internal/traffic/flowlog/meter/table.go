@@ -14,6 +14,8 @@ const (
 	maxFlows = 1 << 17
 	// evictionSample is the number of flows that a full table compares. It evicts the one that is idle longest.
 	evictionSample = 8
+	// roomForRefused is the number of flows up to which a table keeps refused connections, so that a scan evicts nothing.
+	roomForRefused = 256
 )
 
 // A state says what the log has of a flow.
@@ -24,6 +26,7 @@ const (
 	unnamed                // like opening, but its edge was made before gossip announced the remote end
 	midstream              // nothing yet: it began before the meter, and waits for its opener and names
 	failed                 // a failed connection; a late answer makes it logged
+	refused                // a connection that got a reset, kept so that a repeated SYN does not count again
 	logged                 // the connection, to which the meter adds bytes
 	ignored                // nothing, because another meter counts it
 )
@@ -42,6 +45,14 @@ type flow struct {
 }
 
 func (f *flow) answered() bool { return f.progress.Has(flowtrack.Answered) }
+
+// timeout returns the seconds without a packet after which the table forgets the flow.
+func (f *flow) timeout(k key) int64 {
+	if f.state == refused {
+		return patience
+	}
+	return int64(f.progress.Timeout(k.IsTCP()))
+}
 
 // with returns the flow, whose key is k, with both addresses.
 func (f *flow) with(k key) flowtrack.Flow {
@@ -147,7 +158,7 @@ func (t *table) Collect(now time.Time, silentToo bool) {
 	defer t.mu.Unlock()
 	t.clock = now.Unix()
 	for k, f := range t.flows {
-		if t.clock-f.last > int64(f.progress.Timeout(k.IsTCP())) {
+		if t.clock-f.last > f.timeout(k) {
 			t.endLocked(k, f)
 		} else {
 			t.reportLocked(k, f, when)

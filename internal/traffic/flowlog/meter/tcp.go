@@ -80,6 +80,10 @@ func (t *table) resetLocked(f *flow, p *packet) {
 		return // the client resets an earlier connection with these ports, and will repeat its SYN
 	case f.streams[p.dir].phase == awaitingSYN:
 		t.countLocked(p.key, f, flowlog.Refused)
+		if isLogged := f.state == failed || f.state == refused; isLogged && len(t.flows) <= roomForRefused {
+			f.state = refused
+			return
+		}
 	}
 	t.endLocked(p.key, f)
 }
@@ -92,6 +96,9 @@ func (f *flow) track(dir flowtrack.Direction, tcp encap.TCP, size int) (closed b
 	hasData := size > 0 || fin // a keep-alive has an old sequence number
 	if syn {
 		seq++
+	}
+	if syn && f.state == refused { // the server accepts a repeated SYN
+		f.state = opening
 	}
 	switch {
 	case own.phase == awaitingSYN && !syn:

@@ -21,20 +21,20 @@ const leastAvailable = 80 << 20
 
 // Watch enforces the limit of memory until ctx ends. available returns the bytes that the process
 // can have at most. The limit is half of that, and the garbage collector keeps the process below three
-// quarters. If the collector has a limit already (GOMEMLIMIT), ours is two thirds of that one.
+// quarters, or less if the kernel's buffers need the room. If the collector has a limit already (GOMEMLIMIT),
+// ours is two thirds of that one.
 func Watch(ctx context.Context, available func() uint64) {
 	given := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(given)
 	defer budget.SetMemoryShort(false)
 	defer budget.SetMemoryLimit(0)
-	budget.SetMemoryLimit(uint64(given / 3 * 2))
+	defer budget.SetAvailable(0)
+	var size uint64
 	for asked := (time.Time{}); ctx.Err() == nil; {
-		if given == math.MaxInt64 && time.Since(asked) >= recheckInterval {
-			size := max(available(), leastAvailable)
-			asked = time.Now()
-			debug.SetMemoryLimit(int64(size / 4 * 3))
-			budget.SetMemoryLimit(size / 2)
+		if time.Since(asked) >= recheckInterval {
+			size, asked = max(available(), leastAvailable), time.Now()
 		}
+		setLimits(size, given)
 		collected := nextCollection()
 		used, limit := budget.Memory()
 		budget.SetMemoryShort(used >= limit)
@@ -49,6 +49,19 @@ func Watch(ctx context.Context, available func() uint64) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// setLimits divides size bytes. given is the collector's limit at the start.
+func setLimits(size uint64, given int64) {
+	if given != math.MaxInt64 {
+		budget.SetMemoryLimit(uint64(given / 3 * 2))
+		budget.SetAvailable(min(size, uint64(given)/3*4))
+		return
+	}
+	budget.SetMemoryLimit(size / 2)
+	budget.SetAvailable(size)
+	besideKernel := max(int64(size/8*7)-budget.KernelBuffers(), int64(size/4))
+	debug.SetMemoryLimit(min(int64(size/4*3), besideKernel))
 }
 
 // nextCollection returns a channel that is closed after the next garbage collection. Only a collection

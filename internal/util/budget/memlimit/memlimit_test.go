@@ -6,7 +6,6 @@ import (
 	"math"
 	"runtime"
 	"runtime/debug"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,8 +15,6 @@ import (
 // TestMemoryRunsShortAndRecovers: the end of a shortage is noticed although the process is idle.
 func TestMemoryRunsShortAndRecovers(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
-	var told atomic.Bool
-	defer budget.OnShortage(told.Store)()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -27,7 +24,7 @@ func TestMemoryRunsShortAndRecovers(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	await := func(short bool) {
 		t.Helper()
-		for end := time.Now().Add(time.Minute); told.Load() != short; time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(time.Minute); budget.MemoryShort() != short; time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatalf("short is still %v", !short)
 			}

@@ -1,0 +1,181 @@
+package stacklink
+
+import (
+	"reflect"
+	"sync/atomic"
+
+	"gvisor.dev/gvisor/pkg/tcpip"
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+	"gvisor.dev/gvisor/pkg/waiter"
+
+	"github.com/ovnd/ovnd/internal/util/budget"
+)
+
+// The sizes in bytes of a [Budgeted] endpoint's buffers. Half of a receive buffer is its window. They stay below
+// powers of two, to which gVisor rounds up the memory of each packet.
+const (
+	FirstSendBuffer = 31 << 10
+	// FirstReceiveBuffer has room for the second round trip of a slow start.
+	FirstReceiveBuffer = 56 << 10
+	leastReceiveBuffer = 31 << 10
+)
+
+// Budgeted returns a TCP endpoint whose buffers grow within the process's budget for memory. gVisor and the
+// [sender] still decide which sizes would be best. The caller must call Close or Abort, and ModerateRecvBuf
+// after each read. If the budget is overdrawn, the endpoint resets its connection.
+func Budgeted(ep tcpip.Endpoint) tcpip.Endpoint {
+	e := &budgeted{Endpoint: ep}
+	e.send.init(ep, &e.send, FirstSendBuffer)
+	e.receive.init(ep, &e.receive, leastReceiveBuffer)
+	e.receive.allowed.Store(FirstReceiveBuffer)
+	return e
+}
+
+// ExpectLateReads gives a connected [Budgeted] endpoint its usual receive buffer now, if the budget has room. Otherwise the
+// buffer grows only by reads, and a peer that writes before the program reads would have to wait.
+func ExpectLateReads(ep tcpip.Endpoint) {
+	if e, ok := ep.(*budgeted); ok && e.receive.buffer.Update() == nil {
+		e.SocketOptions().SetReceiveBufferSize(max(e.receive.allowed.Load(), FirstReceiveBuffer), false)
+	}
+}
+
+type budgeted struct {
+	tcpip.Endpoint
+	send    sendQueue
+	receive receiveQueue
+}
+
+// Write implements [tcpip.Endpoint].
+func (e *budgeted) Write(p tcpip.Payloader, opts tcpip.WriteOptions) (int64, tcpip.Error) {
+	options := e.SocketOptions()
+	now := options.GetSendBufferSize()
+	e.send.follow(now)
+	if size := e.send.allowed.Load(); size != now {
+		options.SetSendBufferSize(size, false) // true would end gVisor's tuning
+	}
+	n, err := e.Endpoint.Write(p, opts)
+	if e.send.buffer.Moved(int(n)) != nil {
+		e.Abort()
+	}
+	return n, err
+}
+
+// ModerateRecvBuf implements [tcpip.Endpoint].
+func (e *budgeted) ModerateRecvBuf(copied int) {
+	// gVisor would announce a window that the budget has refused, and then drop the data.
+	if e.receive.allowed.Load() >= e.receive.wanted.Load() {
+		e.Endpoint.ModerateRecvBuf(copied)
+	}
+	options := e.SocketOptions()
+	e.receive.follow(options.GetReceiveBufferSize()) // before Moved, which would apply the old size
+	if e.receive.buffer.Moved(copied) != nil {
+		e.Abort()
+		return
+	}
+	now, size := options.GetReceiveBufferSize(), e.receive.allowed.Load()
+	if size == now {
+		return
+	}
+	// Growing a buffer with data could make gVisor miss the moment for a window update.
+	if size < now || e.Readiness(waiter.ReadableEvents) == 0 {
+		options.SetReceiveBufferSize(size, false)
+	}
+}
+
+// Close implements [tcpip.Endpoint].
+func (e *budgeted) Close() {
+	e.Endpoint.Close()
+	e.release()
+}
+
+// Abort implements [tcpip.Endpoint].
+func (e *budgeted) Abort() {
+	e.Endpoint.Abort()
+	e.release()
+}
+
+func (e *budgeted) release() {
+	e.send.buffer.Close()
+	e.receive.buffer.Close()
+}
+
+// An endpointQueue has what both directions of an endpoint need to be a [budget.Queue].
+type endpointQueue struct {
+	ep      tcpip.Endpoint
+	buffer  budget.Buffer
+	least   int
+	wanted  atomic.Int64
+	allowed atomic.Int64
+}
+
+func (q *endpointQueue) init(ep tcpip.Endpoint, whole budget.Queue, least int) {
+	q.ep, q.least = ep, least
+	q.buffer.Init(whole, false)
+	q.wanted.Store(TCPBufferDefault)
+	q.allowed.Store(int64(least))
+}
+
+// follow asks the budget for the endpoint's size, if gVisor has enlarged it.
+func (q *endpointQueue) follow(size int64) {
+	if size > q.wanted.Load() {
+		q.wanted.Store(size)
+		_ = q.buffer.Update() // Moved gets the same error
+	}
+}
+
+// Sizes implements [budget.Queue].
+func (q *endpointQueue) Sizes() (least, wanted int) { return q.least, int(q.wanted.Load()) }
+
+type sendQueue struct{ endpointQueue }
+
+// Limit implements [budget.Queue]. The next Write applies the size.
+func (q *sendQueue) Limit(size int, _ bool) { q.allowed.Store(int64(size)) }
+
+// sendBufferUsed is the index of the number of unacknowledged bytes in a [tcp.Endpoint], which has no option for
+// it. It is nil if gVisor has no such field: programs that import ovnet choose the version.
+var sendBufferUsed = func() []int {
+	info, ok := reflect.TypeFor[tcp.Endpoint]().FieldByName("sndQueueInfo")
+	if !ok || info.Type.Kind() != reflect.Struct {
+		return nil
+	}
+	used, ok := info.Type.FieldByName("SndBufUsed")
+	if !ok || used.Type.Kind() != reflect.Int {
+		return nil
+	}
+	return append(info.Index, used.Index...)
+}()
+
+// Queued implements [budget.Queue].
+func (q *sendQueue) Queued() int {
+	ep := q.ep.(*tcp.Endpoint)
+	switch ep.EndpointState() {
+	case tcp.StateEstablished, tcp.StateCloseWait, tcp.StateFinWait1, tcp.StateClosing, tcp.StateLastAck:
+	default:
+		return 0
+	}
+	if sendBufferUsed == nil {
+		return int(q.allowed.Load())
+	}
+	ep.LockUser()
+	defer ep.UnlockUser()
+	return int(reflect.ValueOf(ep).Elem().FieldByIndex(sendBufferUsed).Int())
+}
+
+type receiveQueue struct{ endpointQueue }
+
+// Limit implements [budget.Queue]. A smaller size applies at once, because data arrives without a call.
+func (q *receiveQueue) Limit(size int, _ bool) {
+	q.allowed.Store(int64(size))
+	if options := q.ep.SocketOptions(); int64(size) < options.GetReceiveBufferSize() {
+		options.SetReceiveBufferSize(int64(size), false)
+	}
+}
+
+// Queued implements [budget.Queue]. Packets take up to twice the memory of their data.
+func (q *receiveQueue) Queued() int {
+	if state := tcp.EndpointState(q.ep.State()); state == tcp.StateError || state == tcp.StateClose {
+		return 0
+	}
+	n, _ := q.ep.GetSockOptInt(tcpip.ReceiveQueueSizeOption) // it fails only for listeners
+	return 2 * n
+}

@@ -1,0 +1,177 @@
+package budget
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// firstUpdate is the number of bytes after which a buffer joins the budget. Short connections never do.
+	firstUpdate = 8 << 10
+	// bufferOverhead is a buffer's part of the goroutines and structures of its connection, in bytes.
+	bufferOverhead = 8 << 10
+	// provenRatio is how many times its size a buffer must have carried to grow beyond the first quarter of the pool.
+	// Connections that stall early therefore leave the rest to the others.
+	provenRatio = 16
+	// lingerInterval is the time between two looks at a closed buffer that still has data.
+	lingerInterval = 250 * time.Millisecond
+)
+
+// A Queue holds the data of one direction of a connection: a socket's buffer in the kernel or in gVisor, or a
+// proxy's own. A [Buffer] makes one call at a time, from any goroutine.
+type Queue interface {
+	// Sizes returns the least size with which the queue works, and the size that it would have without a budget.
+	Sizes() (least, wanted int)
+	// Limit sets the size. Data beyond it stays. full means that this is the wanted size.
+	Limit(size int, full bool)
+	// Queued returns the bytes that the queue holds now; 0 after the end of its connection.
+	Queued() int
+}
+
+// A Buffer sizes a [Queue] within the process's budget. The queue starts small, and grows only by
+// memory that is reserved for it, so the budget holds even if all connections stall at once.
+//
+// One goroutine at a time calls Moved and Update. Any goroutine may call Close.
+type Buffer struct {
+	queue    Queue
+	inKernel bool
+	moved    atomic.Int64 // bytes
+	next     atomic.Int64 // value of moved at which to update
+
+	mu        sync.Mutex
+	joined    bool
+	closed    bool
+	least     int
+	size      int // as last given to Limit
+	charge    int // at least the bytes that the queue holds or has reserved; 0 unless joined
+	lastMoved int64
+	lastMove  time.Time // the last sweep that found moved changed
+}
+
+// Init prepares b. inKernel says that the queue's memory is outside of Go's heap.
+func (b *Buffer) Init(q Queue, inKernel bool) {
+	b.queue, b.inKernel = q, inKernel
+	b.next.Store(firstUpdate)
+}
+
+// Moved counts n bytes that have passed the queue, and now and then calls [Buffer.Update].
+func (b *Buffer) Moved(n int) error {
+	if b.moved.Add(int64(n)) < b.next.Load() {
+		return nil
+	}
+	return b.Update()
+}
+
+// Update gives the queue as much of its wanted size as the budget allows. It returns [ErrMemory] if even the
+// least size is too much for a connection that has carried little so far. The caller must then reset that.
+func (b *Buffer) Update() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.closed {
+		return nil
+	}
+	least, wanted := b.queue.Sizes()
+	if !b.joined {
+		if buffers.overdrawn() {
+			return Proxy.refuse(ErrMemory, &lastForMemory)
+		}
+		b.joined, b.least, b.size = true, least, least
+		buffers.add(b)
+	}
+	b.size = b.affordableLocked(wanted)
+	b.chargeLocked(max(b.charge, b.size))
+	b.queue.Limit(b.size, b.size >= wanted)
+	b.next.Store(b.moved.Load() + int64(max(b.size/8, firstUpdate)))
+	buffers.watch()
+	return nil
+}
+
+// affordableLocked returns the size that b may have now.
+func (b *Buffer) affordableLocked(wanted int) int {
+	switch {
+	case MemoryShort():
+		return b.least
+	case wanted <= b.size:
+		return b.size
+	}
+	pool, others := poolSize(), buffers.grown.Load()-b.growthLocked()
+	unproven := (pool/4 - others) / 4
+	proven := min((pool-others)/4, b.moved.Load()/provenRatio-int64(b.least))
+	size := int(min(int64(b.least)+max(unproven, proven, 0), int64(wanted)))
+	if size < wanted && size < b.size+b.size/2 {
+		return b.size // small steps cost system calls, and gain nothing
+	}
+	return size
+}
+
+// growthLocked returns the part of the charge that comes from the pool.
+func (b *Buffer) growthLocked() int64 { return int64(max(b.charge-b.least, 0)) }
+
+func (b *Buffer) chargeLocked(charge int) {
+	if charge == b.charge {
+		return
+	}
+	change, grown := int64(charge-b.charge), b.growthLocked()
+	b.charge = charge
+	buffers.total.Add(change)
+	buffers.grown.Add(b.growthLocked() - grown)
+	if b.inKernel {
+		buffers.kernel.Add(change)
+	}
+}
+
+// Close returns b's memory to the budget, as soon as the queue is empty. Further calls do nothing.
+func (b *Buffer) Close() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.closed {
+		b.closed = true
+		b.releaseLocked()
+	}
+}
+
+func (b *Buffer) releaseLocked() {
+	if !b.joined {
+		return
+	}
+	b.size = b.least
+	b.chargeLocked(b.queue.Queued())
+	if b.charge == 0 {
+		b.joined = false
+		buffers.remove(b)
+		return
+	}
+	time.AfterFunc(lingerInterval, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.releaseLocked()
+	})
+}
+
+// sweep shrinks b if it is idle or has grown by more than share, and charges what it holds. It reports whether
+// b is in use.
+func (b *Buffer) sweep(now time.Time, share int64) (active bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.joined {
+		return false
+	}
+	if moved := b.moved.Load(); moved != b.lastMoved {
+		b.lastMoved, b.lastMove = moved, now
+	}
+	if active = now.Sub(b.lastMove) < idleTime; !active {
+		share = 0
+	}
+	if int64(b.size-b.least) > share {
+		b.size = b.least + int(share)
+		b.queue.Limit(b.size, false)
+		b.next.Store(b.lastMoved + firstUpdate)
+	}
+	reserved := 0
+	if b.size > b.least {
+		reserved = b.size
+	}
+	b.chargeLocked(max(b.queue.Queued(), reserved))
+	return active
+}

@@ -1,0 +1,132 @@
+package budget
+
+import (
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const (
+	testMemory = 256 << 20
+	testLeast  = 32 << 10
+	testWanted = 4 << 20
+)
+
+// A testQueue is always full if it is stalled, and otherwise empty.
+type testQueue struct {
+	Buffer
+	size    atomic.Int64
+	held    atomic.Int64
+	stalled bool
+}
+
+func (q *testQueue) Sizes() (int, int) { return testLeast, testWanted }
+func (q *testQueue) Queued() int       { return int(q.held.Load()) }
+
+func (q *testQueue) Limit(size int, _ bool) {
+	q.size.Store(int64(size))
+	if q.stalled {
+		q.held.Store(max(q.held.Load(), int64(size)))
+	}
+}
+
+// inBudget runs test in virtual time, and checks that all memory is returned afterwards.
+func inBudget(t *testing.T, test func(open func(stalled bool) *testQueue)) {
+	SetAvailable(testMemory)
+	defer SetAvailable(0)
+	defer lastForMemory.Store(nil)
+	defer refused[Proxy].Store(refused[Proxy].Load())
+	synctest.Test(t, func(t *testing.T) {
+		var all []*testQueue
+		test(func(stalled bool) *testQueue {
+			q := &testQueue{stalled: stalled}
+			q.Init(q, true)
+			all = append(all, q)
+			return q
+		})
+		for _, q := range all {
+			q.Close()
+			q.held.Store(0)
+		}
+		time.Sleep(2 * idleTime)
+		if total, grown := buffers.total.Load(), buffers.grown.Load(); total != 0 || grown != 0 || KernelBuffers() != 0 || buffers.sweeping.Load() {
+			t.Errorf("after the last connection %d bytes are charged, %d of them to the pool", total, grown)
+		}
+	})
+}
+
+func TestStalledBuffersLeaveRoom(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		var held int64
+		for range 3000 {
+			q := open(true)
+			if err := errors.Join(Proxy.AdmitMemory(), q.Moved(300<<10)); err != nil {
+				t.Error(err)
+				return
+			}
+			held += q.held.Load()
+		}
+		if want := 3000*testLeast + poolSize()/4; held > want {
+			t.Errorf("stalled buffers hold %d bytes, want at most %d", held, want)
+		}
+		next := open(false)
+		for range 1000 {
+			next.Moved(128 << 10)
+		}
+		if size := next.size.Load(); size != testWanted {
+			t.Errorf("the next connection's buffer has %d bytes", size)
+		}
+	})
+}
+
+func TestFullBudgetRefuses(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		first := open(true)
+		first.Moved(firstUpdate)
+		admitted := 0
+		for ; admitted < 1e4 && Proxy.AdmitMemory() == nil; admitted++ {
+			open(true).Moved(firstUpdate)
+		}
+		late := 0 // admitted while they were idle
+		for late < 1e4 && open(true).Moved(firstUpdate) == nil {
+			late++
+		}
+		if (admitted+late)*(testLeast+bufferOverhead) > testMemory/4*3 {
+			t.Errorf("%d connections were admitted, and %d more could fill their buffers", admitted, late)
+		}
+		if err := first.Moved(1 << 20); err != nil {
+			t.Errorf("an old connection: %v", err)
+		}
+	})
+}
+
+func TestIdleBuffersReturnTheirMemory(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		first := open(false)
+		first.Moved(1 << 30)
+		for range 20 {
+			open(false).Moved(1 << 30)
+		}
+		time.Sleep(2 * idleTime)
+		if grown := buffers.grown.Load(); grown != 0 || first.size.Load() != testLeast {
+			t.Errorf("idle buffers have reserved %d bytes", grown)
+		}
+		if first.Moved(firstUpdate); first.size.Load() != testWanted {
+			t.Errorf("after its pause a buffer has %d bytes", first.size.Load())
+		}
+	})
+}
+
+func TestClosedBufferCountsUntilItIsEmpty(t *testing.T) {
+	inBudget(t, func(open func(bool) *testQueue) {
+		q := open(true)
+		q.Moved(1 << 30)
+		q.Close()
+		time.Sleep(time.Minute)
+		if got := KernelBuffers(); got != testWanted {
+			t.Errorf("%d bytes are charged", got)
+		}
+	})
+}

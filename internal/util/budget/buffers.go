@@ -1,0 +1,121 @@
+package budget
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ovnd/ovnd/internal/util/budget/allowance"
+)
+
+const (
+	// ownMemory is what a process needs without connections, in bytes.
+	ownMemory = 32 << 20
+	// sweepInterval is the least time between two sweeps.
+	sweepInterval = 100 * time.Millisecond
+	// idleTime is how long a buffer keeps its size without traffic while memory is scarce.
+	idleTime = time.Second
+)
+
+var (
+	buffers   bufferSet
+	available atomic.Int64 // see SetAvailable; 0: not known yet
+)
+
+// A bufferSet has the buffers that have joined the budget, and the sums of their charges in bytes.
+type bufferSet struct {
+	total    atomic.Int64 // with bufferOverhead
+	grown    atomic.Int64 // beyond the least sizes
+	kernel   atomic.Int64
+	sweeping atomic.Bool
+
+	mu  sync.Mutex
+	all map[*Buffer]struct{}
+}
+
+// SetAvailable sets the bytes of memory from which the budget for buffers follows. With 0, the default, they are
+// those of the machine or the cgroup.
+func SetAvailable(bytes uint64) { available.Store(int64(min(bytes, 1<<50))) }
+
+func availableMemory() int64 {
+	if available.Load() == 0 {
+		SetAvailable(allowance.Memory())
+	}
+	return available.Load()
+}
+
+// poolSize returns the bytes by which all buffers together may grow beyond their least sizes.
+func poolSize() int64 { return availableMemory() / 8 }
+
+// bufferLimit returns the bytes in buffers at which new connections are refused.
+func bufferLimit() int64 {
+	size := availableMemory()
+	return max(size-ownMemory, size/4) / 4 * 3
+}
+
+// KernelBuffers returns the bytes that the kernel holds or may take for connections. A cgroup counts them too.
+func KernelBuffers() int64 { return buffers.kernel.Load() }
+
+func (s *bufferSet) full() bool {
+	total := s.total.Load()
+	return total > 0 && total >= bufferLimit()
+}
+
+// overdrawn reports whether connections that were admitted while they were idle have filled much more than the limit.
+func (s *bufferSet) overdrawn() bool { return s.total.Load() >= bufferLimit()/16*17 }
+
+func (s *bufferSet) scarce() bool {
+	return s.grown.Load() >= poolSize()/5 || s.total.Load() >= bufferLimit()/4
+}
+
+func (s *bufferSet) add(b *Buffer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = make(map[*Buffer]struct{})
+	}
+	s.all[b] = struct{}{}
+	s.total.Add(bufferOverhead)
+}
+
+func (s *bufferSet) remove(b *Buffer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.all, b)
+	s.total.Add(-bufferOverhead)
+}
+
+func (s *bufferSet) list() []*Buffer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.all))
+}
+
+// watch starts the sweeps if memory is scarce. Otherwise the budget has no goroutine and no timer.
+func (s *bufferSet) watch() {
+	if s.scarce() && !s.sweeping.Swap(true) {
+		go s.sweepWhileScarce()
+	}
+}
+
+// sweepWhileScarce takes reservations back from idle buffers, and divides the pool among the others if that is
+// nearly used up. The more buffers there are, the longer it pauses.
+func (s *bufferSet) sweepWhileScarce() {
+	for active := 0; s.scarce(); {
+		now, share := time.Now(), poolSize()
+		if s.grown.Load() > share/4*3 {
+			share /= int64(max(active, 1))
+		}
+		active = 0
+		for _, b := range s.list() {
+			if b.sweep(now, share) {
+				active++
+			}
+		}
+		time.Sleep(min(max(sweepInterval, 50*time.Since(now)), idleTime))
+	}
+	s.sweeping.Store(false)
+	s.watch() // a buffer may have grown since the last look
+}
