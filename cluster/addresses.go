@@ -12,6 +12,8 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
+	"github.com/ovnd/ovnd/cluster/internal/netcheck"
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 )
 
@@ -53,8 +55,8 @@ func (a *allocator) Deallocate(n *swarmapi.Network) error {
 
 // AllocateTask implements networkallocator.NetworkAllocator.
 func (a *allocator) AllocateTask(t *swarmapi.Task) error {
-	if t.Status.State == swarmapi.TaskStateNew && isHeld(t) {
-		return errHeld
+	if t.Status.State == swarmapi.TaskStateNew && volumes.IsHeld(t) {
+		return volumes.ErrHeld
 	}
 	if t.Status.State < swarmapi.TaskStatePending { // later states have their addresses
 		for _, na := range t.Networks {
@@ -83,7 +85,7 @@ func (a *allocator) AllocateTask(t *swarmapi.Task) error {
 // IsTaskAllocated implements networkallocator.NetworkAllocator. SwarmKit calls AllocateTask
 // only if it returns false.
 func (a *allocator) IsTaskAllocated(t *swarmapi.Task) bool {
-	if t.Status.State == swarmapi.TaskStateNew && isHeld(t) {
+	if t.Status.State == swarmapi.TaskStateNew && volumes.IsHeld(t) {
 		return false
 	}
 	// moby's allocator denies it for a task without networks, or with one that was removed before the
@@ -278,7 +280,7 @@ func addressPool(ic *swarmapi.IPAMConfig) (pool netip.Prefix, size int) {
 	}
 	size = 1 << (32 - pool.Bits())
 	gateway, _ := netip.ParseAddr(ic.Gateway)
-	for _, reserved := range []netip.Addr{subnet.Masked().Addr(), lastAddr(subnet), gateway} {
+	for _, reserved := range []netip.Addr{subnet.Masked().Addr(), netcheck.Broadcast(subnet), gateway} {
 		if pool.Contains(reserved) {
 			size--
 		}

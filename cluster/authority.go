@@ -47,7 +47,7 @@ func (d *stateDir) createCA() error {
 		return err
 	}
 	cl := &swarmapi.Cluster{ID: identity.NewID(), RootCA: swarmapi.RootCA{CAKey: signer.Key}}
-	if cl.RootCA.CACert, err = timeless(signer.Cert, signer.Key); err != nil {
+	if cl.RootCA.CACert, err = alwaysValidRoot(signer.Cert, signer.Key); err != nil {
 		return err
 	}
 	path := d.certPaths().RootCA.Key
@@ -60,8 +60,8 @@ func (d *stateDir) createCA() error {
 	return d.issueManagerCert(d.nodeKeys(), cl, identity.NewID())
 }
 
-// timeless returns a root certificate with the same name and key that is valid at any time.
-func timeless(certPEM, keyPEM []byte) ([]byte, error) {
+// alwaysValidRoot returns a root certificate with the same name and key that is valid at any time.
+func alwaysValidRoot(certPEM, keyPEM []byte) ([]byte, error) {
 	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func signingCA(cl *swarmapi.Cluster, expiry time.Duration) (ca.RootCA, error) {
 }
 
 // issueManagerCert writes the swarm's root certificate, and a new certificate and key for a manager. If the root
-// is not valid now, the node gets a timeless copy. The swarm keeps the original, which its join tokens name.
+// is not valid now, the node gets a copy that never expires. The swarm keeps the original, which its join tokens name.
 func (d *stateDir) issueManagerCert(keys *ca.KeyReadWriter, cl *swarmapi.Cluster, nodeID string) error {
 	expiry, err := gogotypes.DurationFromProto(cl.Spec.CAConfig.NodeCertExpiry)
 	if err != nil { // not set
@@ -95,7 +95,7 @@ func (d *stateDir) issueManagerCert(keys *ca.KeyReadWriter, cl *swarmapi.Cluster
 	if v := validityOf(cl.RootCA.CACert); v.excludes(time.Now()) && len(cl.RootCA.CAKey) > 0 {
 		cl = cl.Copy()
 		cl.RootCA.RootRotation = nil
-		if cl.RootCA.CACert, err = timeless(cl.RootCA.CACert, cl.RootCA.CAKey); err != nil {
+		if cl.RootCA.CACert, err = alwaysValidRoot(cl.RootCA.CACert, cl.RootCA.CAKey); err != nil {
 			return err
 		}
 		if wait := time.Until(v.from); wait > 0 { // so that the original returns when the clock is set

@@ -1,10 +1,16 @@
 package cluster
 
 import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/swarmkit/v2/manager/encryption"
 )
 
 // TestAutolock restarts a manager whose key the swarm's unlock key encrypts.
@@ -20,11 +26,11 @@ func TestAutolock(t *testing.T) {
 		n.must(request{Op: "unlockkey"}, &key)
 		return key != ""
 	})
-	eventually(t, "the node's key is encrypted, and can be read", func() bool {
-		locked := &stateDir{path: n.cfg.StateDir}
-		_, err := locked.credentials()
-		return err != nil && n.call(request{Op: "credentials"}, nil) == ""
-	})
+	isLocked := func() bool {
+		_, err := (&stateDir{path: n.cfg.StateDir}).credentials()
+		return errors.Is(err, errKeyLocked) && n.call(request{Op: "credentials"}, nil) == ""
+	}
+	eventually(t, "the node's key is encrypted, and can be read", isLocked)
 	n.stop()
 
 	n = n.restarted().ready()
@@ -43,6 +49,7 @@ func TestAutolock(t *testing.T) {
 	n.must(request{Op: "unlock", Target: key}, nil)
 	eventually(t, "the manager works", func() bool { return n.call(request{Op: "swarm"}, nil) == "" })
 	n.must(request{Op: "credentials"}, nil)
+	checkKeyIsNotStored(t, n.cfg.StateDir, key)
 
 	n.must(request{Op: "autolock", Data: "off"}, nil)
 	eventually(t, "the node's key is no longer encrypted", func() bool {
@@ -50,4 +57,23 @@ func TestAutolock(t *testing.T) {
 		return err == nil
 	})
 	n.must(request{Op: "init", Init: swarm.InitRequest{ForceNewCluster: true}}, nil)
+
+	n.must(request{Op: "leave", Force: true}, nil)
+	n.must(request{Op: "init", Init: swarm.InitRequest{ListenAddr: dockerListenAddr, AutoLockManagers: true}}, nil)
+	eventually(t, "the key of a new swarm with autolock is encrypted", isLocked)
+}
+
+// checkKeyIsNotStored fails if a file below dir has the unlock key, as text or as bytes.
+func checkKeyIsNotStored(t *testing.T, dir, key string) {
+	t.Helper()
+	raw, err := encryption.ParseHumanReadableKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error { // the node may remove files meanwhile
+		if data, _ := os.ReadFile(path); bytes.Contains(data, raw) || bytes.Contains(data, []byte(key)) {
+			t.Errorf("%s has the unlock key", path)
+		}
+		return nil
+	})
 }

@@ -31,7 +31,8 @@
 // A manager checks a service (package spec), makes tasks of it, allocates their
 // addresses (addresses.go) and assigns each to a node. There the executor translates
 // it to a [Task], and a controller (controller.go) runs it through the TaskRunner. Its
-// output returns through a manager's log broker (logs.go).
+// output returns through a manager's log broker (logs.go). Package internal/volumes
+// keeps a task on the node that has its volumes.
 //
 // SwarmKit and libnetwork keep process-wide state (the VXLAN port, logrus,
 // grpclog, the Prometheus registry), so a process runs one Cluster. Importing the
@@ -42,7 +43,7 @@
 // # Where it departs from SwarmKit
 //
 // These files give their reasons: heartbeat.go, authority.go, raftlog.go, addresses.go,
-// fixedaddrs.go, leases.go, globals.go and manager_unsafe.go. The heartbeat of several nodes is 6 s, not 5 s,
+// fixedaddrs.go, keys.go, leases.go, globals.go and manager_unsafe.go. The heartbeat of several nodes is 6 s, not 5 s,
 // so a node that is back within ten seconds keeps its tasks. As in Docker, a node that has left
 // its swarm stays outside after an upgrade or a reboot.
 //

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"google.golang.org/grpc"
+
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 )
 
 // eventAPI reports the swarm's events.
@@ -32,7 +34,7 @@ func (a *eventAPI) WatchEvents(ctx context.Context) <-chan events.Message {
 func forwardEvents(ctx context.Context, conn *grpc.ClientConn, out chan<- events.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	req := &swarmapi.WatchRequest{IncludeOldObject: true, Entries: []*swarmapi.WatchRequest_WatchEntry{movedTasks()}}
+	req := &swarmapi.WatchRequest{IncludeOldObject: true, Entries: []*swarmapi.WatchRequest_WatchEntry{volumes.WatchMoved()}}
 	for _, kind := range []string{"node", "service", "network", "secret", "config"} {
 		req.Entries = append(req.Entries, &swarmapi.WatchRequest_WatchEntry{Kind: kind, Action: onCreate | onUpdate | onRemove})
 	}
@@ -79,7 +81,7 @@ func eventMessage(ev *swarmapi.WatchMessage_Event, now time.Time) (events.Messag
 	case *swarmapi.Object_Config:
 		m.Type, m.Actor, meta = events.ConfigEventType, namedActor(obj.Config.ID, obj.Config.Spec.Annotations.Name), obj.Config.Meta
 	case *swarmapi.Object_Task:
-		return taskMovedEvent(obj.Task, ev.OldObject.GetTask(), now)
+		return volumes.MovedEvent(obj.Task, ev.OldObject.GetTask(), now)
 	default:
 		return m, false
 	}

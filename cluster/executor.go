@@ -47,6 +47,7 @@ func (e *executor) Describe(context.Context) (*swarmapi.NodeDescription, error) 
 	labels[policy.EngineLabelIPv6] = "true"
 	labels[model.EngineLabelHostIP] = "true"
 	labels[model.EngineLabelFixedAddr] = "true"
+	labels[model.EngineLabelKeyRotation] = "true"
 	labels[spec.LabelChannel] = "true"
 	labels[LabelAddr] = e.advertise.String()
 	labels[LabelPortStart] = strconv.Itoa(int(LowestPort()))

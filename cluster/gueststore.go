@@ -169,22 +169,27 @@ func payload(kind string, data []byte) *gogotypes.Any {
 // CreateRecord stores a record, and returns its version. Of several managers that create one name, all
 // but one get an error of class "already exists".
 func (g *guestStore) CreateRecord(ctx context.Context, name string, data []byte) (version uint64, err error) {
-	req := &swarmapi.CreateResourceRequest{Annotations: &swarmapi.Annotations{Name: name}, Kind: recordKind, Payload: payload(recordKind, data)}
 	resp, err := onManager(ctx, g.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (*swarmapi.CreateResourceResponse, error) {
-		resp, err := ctl.CreateResource(ctx, req)
-		if status.Code(err) != codes.InvalidArgument {
-			return resp, err
-		}
-		_, err = ctl.CreateExtension(ctx, &swarmapi.CreateExtensionRequest{Annotations: &swarmapi.Annotations{Name: recordKind}})
-		if err != nil && status.Code(err) != codes.AlreadyExists {
-			return nil, err
-		}
-		return ctl.CreateResource(ctx, req)
+		return createResource(ctx, ctl, recordKind, name, data)
 	})
 	if err != nil {
 		return 0, storeError(err)
 	}
 	return resp.Resource.Meta.Version.Index, nil
+}
+
+// createResource creates a resource, and the extension of its kind if that is missing.
+func createResource(ctx context.Context, ctl swarmapi.ControlClient, kind, name string, data []byte) (*swarmapi.CreateResourceResponse, error) {
+	req := &swarmapi.CreateResourceRequest{Annotations: &swarmapi.Annotations{Name: name}, Kind: kind, Payload: payload(kind, data)}
+	resp, err := ctl.CreateResource(ctx, req)
+	if status.Code(err) != codes.InvalidArgument {
+		return resp, err
+	}
+	_, err = ctl.CreateExtension(ctx, &swarmapi.CreateExtensionRequest{Annotations: &swarmapi.Annotations{Name: kind}})
+	if err != nil && status.Code(err) != codes.AlreadyExists {
+		return nil, err
+	}
+	return ctl.CreateResource(ctx, req)
 }
 
 // UpdateRecord replaces the data of a record, and returns its new version. The error is of class

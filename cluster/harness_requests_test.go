@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"os"
+	"runtime/pprof"
+	"strings"
 	"time"
 
 	"github.com/moby/moby/api/types/network"
@@ -110,6 +112,10 @@ func (req *request) do(ctx context.Context, c *Cluster) (any, error) {
 		}
 		sw.Spec.EncryptionConfig.AutoLockManagers = req.Data != "off"
 		return nil, c.Update(sw.Version.Index, sw.Spec, swarmbackend.UpdateFlags{})
+	case "goroutines":
+		var stacks strings.Builder
+		err := pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+		return stacks.String(), err
 	case "handover":
 		return c.HandOver(ctx)
 	case "backup":

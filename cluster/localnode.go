@@ -213,7 +213,7 @@ func onManager[T any](ctx context.Context, l *localNode, f func(context.Context,
 		err = errManagerNotReady // the manager is starting, or the node was demoted
 	}
 	if err != nil && ctx.Err() == nil {
-		err = l.blameRaft(err)
+		err = l.explainRaftError(err)
 	}
 	return out, err
 }

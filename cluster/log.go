@@ -11,6 +11,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/internal/disk/reserve"
 )
 
@@ -111,7 +112,7 @@ func benign(e *logrus.Entry) bool {
 		return errors.Is(err, context.Canceled)
 	}
 	return ok && (strings.HasPrefix(err.Error(), "could not find network allocator state for network ") ||
-		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, errHeld) || errors.Is(err, errAddrTaken) ||
+		strings.HasSuffix(err.Error(), "dispatcher is stopped") || errors.As(err, new(lostError)) || errors.Is(err, volumes.ErrHeld) || errors.Is(err, errAddrTaken) ||
 		e.Message == "failed to retrieve remote root CA certificate" && managerAway(err))
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/moby/swarmkit/v2/manager"
 	swarmalloc "github.com/moby/swarmkit/v2/manager/allocator"
+	"github.com/moby/swarmkit/v2/manager/keymanager"
 	"github.com/moby/swarmkit/v2/manager/state/raft"
 	"google.golang.org/grpc"
 
@@ -22,9 +23,10 @@ type managerFields struct {
 	// has registered its services.
 	server         *grpc.Server
 	remoteListener chan net.Listener
-	// allocator points to the leader's allocator, which allocatorGuard guards.
-	allocator      **swarmalloc.Allocator
-	allocatorGuard *sync.Mutex
+	// allocator and keyManager point to those of the leader, which guard guards.
+	allocator  **swarmalloc.Allocator
+	keyManager **keymanager.KeyManager
+	guard      *sync.Mutex
 }
 
 // fieldsOf reads the fields of a *manager.Manager. The error names those that SwarmKit has changed.
@@ -35,7 +37,8 @@ func fieldsOf(m any) (f managerFields, err error) {
 		private.Read(&f.server, m, "server"),
 		private.Read(&f.remoteListener, m, "remoteListener"),
 		private.Locate(&f.allocator, m, "allocator"),
-		private.Locate(&f.allocatorGuard, m, "mu"),
+		private.Locate(&f.keyManager, m, "keyManager"),
+		private.Locate(&f.guard, m, "mu"),
 	)
 	return f, err
 }
@@ -56,10 +59,10 @@ func ballotOf(a *swarmalloc.Allocator) (b *ballot, err error) {
 // voter, so each vote has decided at once.
 func forgetVotes(m *manager.Manager) {
 	f, _ := fieldsOf(m)
-	if !f.allocatorGuard.TryLock() { // the manager is starting or stopping
+	if !f.guard.TryLock() { // the manager is starting or stopping
 		return
 	}
-	defer f.allocatorGuard.Unlock()
+	defer f.guard.Unlock()
 	if *f.allocator == nil {
 		return
 	}
@@ -67,6 +70,18 @@ func forgetVotes(m *manager.Manager) {
 		b.Lock()
 		defer b.Unlock()
 		clear(b.votes)
+	}
+}
+
+// stopKeyManager ends the rotations of SwarmKit's key manager, if it has made the swarm's first keys: see keys.go.
+func stopKeyManager(m *manager.Manager) {
+	f, _ := fieldsOf(m)
+	if !f.guard.TryLock() {
+		return
+	}
+	defer f.guard.Unlock()
+	if *f.keyManager != nil {
+		_ = (*f.keyManager).Stop() // it has not started yet
 	}
 }
 

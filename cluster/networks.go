@@ -16,6 +16,7 @@ import (
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/allocator/networkallocator"
 
+	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/labelcheck"
@@ -39,7 +40,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 	if _, err := a.controlClient(); err != nil {
 		return "", "", err
 	}
-	warnings, err := checkCreate(&req)
+	warnings, err := netcheck.Request(&req)
 	if err != nil {
 		return "", "", err
 	}
@@ -50,7 +51,7 @@ func (a *networkAPI) CreateNetwork(ctx context.Context, req network.CreateReques
 		if err != nil {
 			return "", err
 		}
-		if err := cmp.Or(checkAgainst(&req, nets), checkEncryptable(&req, sw)); err != nil {
+		if err := cmp.Or(netcheck.Conflicts(&req, nets), netcheck.Encryptable(&req, sw)); err != nil {
 			return "", err
 		}
 		wanted := convert.BasicNetworkCreateToGRPC(req)
@@ -318,13 +319,4 @@ func (a *networkAPI) checkStaticAddr(ctx context.Context, n *swarmapi.Network, a
 		return nil // a worker cannot list the tasks
 	}
 	return checkTaken(ctx, ctl, spec.NewSwarm(ctx, ctl), n, addr, func(*swarmapi.Service, *swarmapi.Task) bool { return false })
-}
-
-// lastAddr returns the broadcast address of an IPv4 prefix.
-func lastAddr(p netip.Prefix) netip.Addr {
-	b := p.Masked().Addr().As4()
-	for i := p.Bits(); i < 32; i++ {
-		b[i/8] |= 0x80 >> (i % 8)
-	}
-	return netip.AddrFrom4(b)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/moby/moby/api/types/swarm"
@@ -12,6 +13,8 @@ import (
 	"github.com/moby/moby/v2/errdefs"
 	swarmapi "github.com/moby/swarmkit/v2/api"
 
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
+	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -100,20 +103,54 @@ func (a *nodeAPI) UpdateNode(input string, version uint64, spec swarm.NodeSpec) 
 	})
 }
 
-// RemoveNode removes a node and releases its addresses. A node that is not down needs
-// force, and so does one for whose volumes a task waits. Of two nodes with one name, it
-// removes the one that is down.
+// RemoveNode removes a node, releases its addresses and has the swarm's keys replaced. A node
+// that is not down needs force, and so does one for whose volumes a task waits. Of two nodes
+// with one name, it removes the one that is down.
 func (a *nodeAPI) RemoveNode(input string, force bool) error {
 	downFirst := nodeKind
 	downFirst.prefer = isDown
 	return downFirst.change(a.localNode, input, func(ctx context.Context, ctl swarmapi.ControlClient, found *swarmapi.Node) (any, error) {
 		if !force {
-			if err := checkNoPinnedVolumes(ctx, ctl, found); err != nil {
+			if err := volumes.CheckNonePinned(ctx, ctl, found); err != nil {
 				return nil, err
 			}
 		}
-		return ctl.RemoveNode(ctx, &swarmapi.RemoveNodeRequest{NodeID: found.ID, Force: force})
+		err := removeAndReplaceKeys(ctx, ctl, &swarmapi.RemoveNodeRequest{NodeID: found.ID, Force: force})
+		if err == nil {
+			a.reportDockerNode(ctx, ctl, found)
+		}
+		return nil, err
 	})
+}
+
+// dockerHooks are [TrustHooks] that want the address of a Docker node that a user of this manager has removed.
+// Gossip does not know the IDs of such nodes.
+type dockerHooks interface{ DockerNodeRemoved(netip.Addr) }
+
+func (a *nodeAPI) reportDockerNode(ctx context.Context, ctl swarmapi.ControlClient, removed *swarmapi.Node) {
+	hooks, ok := a.cfg.Trust.(dockerHooks)
+	if !ok {
+		return
+	}
+	resp, err := ctl.ListNodes(ctx, &swarmapi.ListNodesRequest{})
+	if err != nil {
+		return // the new keys exclude it a little later
+	}
+	if addr := dockerAddr(removed, resp.Nodes); addr.IsValid() {
+		a.whileMember(func() { hooks.DockerNodeRemoved(addr) })
+	}
+}
+
+// dockerAddr returns the address of a removed node if it is Docker's, and has not joined again under another ID.
+func dockerAddr(removed *swarmapi.Node, members []*swarmapi.Node) netip.Addr {
+	addr, _ := netip.ParseAddr(removed.Status.Addr) // else it is invalid
+	isSuccessor := func(n *swarmapi.Node) bool {
+		return n.ID != removed.ID && (n.Status.Addr == removed.Status.Addr || spec.Hostname(n) == spec.Hostname(removed))
+	}
+	if nodeFromAPI(removed).Description.Engine.Labels[LabelOvnd] == "true" || slices.ContainsFunc(members, isSuccessor) {
+		return netip.Addr{}
+	}
+	return addr
 }
 
 // managerCounts counts the swarm's managers and reports whether this node is a reachable

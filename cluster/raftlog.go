@@ -143,9 +143,9 @@ func (l *localNode) restartWithRoom(f *raftFailure) {
 	}
 }
 
-// blameRaft returns [localNode.RaftError] in place of the error of a request that raft has cancelled or refused
+// explainRaftError returns [localNode.RaftError] in place of the error of a request that raft has cancelled or refused
 // because it has stopped, and otherwise err.
-func (l *localNode) blameRaft(err error) error {
+func (l *localNode) explainRaftError(err error) error {
 	timeout := time.After(raftStopTime)
 	for {
 		_, changed := l.current()

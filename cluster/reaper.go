@@ -8,6 +8,7 @@ import (
 
 	swarmapi "github.com/moby/swarmkit/v2/api"
 	"github.com/moby/swarmkit/v2/manager/controlapi"
+	"github.com/moby/swarmkit/v2/manager/state/store"
 
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/util/aligned"
@@ -36,17 +37,22 @@ type reaper struct{ *localNode }
 
 // run removes ephemeral workers that have left or stay down, while this node is the
 // leader, until ctx ends. Otherwise their addresses would never be released. It does not
-// remove managers, which takes a majority of the others. The last manager compacts its log.
+// remove managers, which takes a majority of the others. The last manager compacts its log, and
+// the leader rotates the swarm's keys.
 func (r *reaper) run(ctx context.Context) {
-	down, log := make(downNodes), compactor{}
+	down, log, keys := make(downNodes), compactor{}, keyRotator{}
 	for range aligned.Ticks(ctx.Done(), reapInterval) {
 		if !r.IsManager() {
 			clear(down)
-			log = compactor{}
+			log, keys = compactor{}, keyRotator{}
 			continue
 		}
 		if m := r.manager(); m != nil {
 			forgetVotes(m)
+			stopKeyManager(m)
+		}
+		if node := r.raftNode(); node == nil || !node.IsLeader() {
+			keys = keyRotator{}
 		}
 		_, err := onManager(ctx, r.localNode, func(ctx context.Context, ctl swarmapi.ControlClient) (struct{}, error) {
 			resp, err := r.listNodes(ctx, ctl)
@@ -55,6 +61,7 @@ func (r *reaper) run(ctx context.Context) {
 			}
 			down.remove(ctx, r.log, ctl, down.due(resp.Nodes, r.NodeID(), time.Now()))
 			if node := r.raftNode(); node != nil && node.IsLeader() {
+				r.rotateKeys(&keys, node.MemoryStore(), resp.Nodes)
 				err = releaseLostAddrs(node.MemoryStore(), resp.Nodes)
 			}
 			return struct{}{}, errors.Join(err, log.look(ctx, ctl, resp.Nodes))
@@ -62,6 +69,14 @@ func (r *reaper) run(ctx context.Context) {
 		if err != nil && ctx.Err() == nil {
 			r.log.Debug("cannot check for nodes that are down", "error", err)
 		}
+	}
+}
+
+func (r *reaper) rotateKeys(keys *keyRotator, s *store.MemoryStore, nodes []*swarmapi.Node) {
+	if rotated, err := keys.look(s, nodes, time.Now()); err != nil {
+		r.log.Warn("the swarm keeps its keys for now", "error", err)
+	} else if rotated {
+		r.log.Info("rotated the swarm's keys")
 	}
 }
 

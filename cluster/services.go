@@ -19,6 +19,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/status"
 
+	"github.com/ovnd/ovnd/cluster/internal/netcheck"
+	"github.com/ovnd/ovnd/cluster/internal/volumes"
 	"github.com/ovnd/ovnd/cluster/spec"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -210,7 +212,7 @@ func (a *serviceAPI) GetTasks(opts swarmbackend.TaskListOptions) ([]swarm.Task, 
 		if err := explainWaiting(ctx, ctl, resp.Tasks); err != nil {
 			return nil, err
 		}
-		explainMoved(resp.Tasks)
+		volumes.ExplainMoved(resp.Tasks)
 		tasks := make([]swarm.Task, 0, len(resp.Tasks))
 		for _, t := range resp.Tasks {
 			task, err := taskFromAPI(t)
@@ -259,7 +261,7 @@ func (a *serviceAPI) GetTask(input string) (swarm.Task, error) {
 		if err != nil {
 			return swarm.Task{}, err
 		}
-		explainMoved([]*swarmapi.Task{t})
+		volumes.ExplainMoved([]*swarmapi.Task{t})
 		return taskFromAPI(t)
 	})
 }
@@ -381,9 +383,9 @@ func assumeNetworks(sw *spec.Swarm, requests []network.CreateRequest) error {
 		return err
 	}
 	for _, req := range requests {
-		_, err := checkCreate(&req)
+		_, err := netcheck.Request(&req)
 		if err == nil {
-			err = cmp.Or(checkAgainst(&req, nets), checkEncryptable(&req, sw))
+			err = cmp.Or(netcheck.Conflicts(&req, nets), netcheck.Encryptable(&req, sw))
 		}
 		if err != nil {
 			return fmt.Errorf("network %s: %w", req.Name, err)

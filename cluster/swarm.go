@@ -10,6 +10,7 @@ import (
 
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/cluster/internal/netcheck"
 	"github.com/ovnd/ovnd/internal/netutil/netmon"
 )
 
@@ -315,9 +316,6 @@ const (
 	defaultDataPathPort = 4789 // RFC 7348 §8
 	defaultAddrPool     = "10.0.0.0/8"
 	defaultSubnetSize   = 24
-	// maxSubnetSize is the longest prefix: it leaves eight addresses. In a smaller
-	// subnet gateway, VIPs and nodes would leave none for tasks.
-	maxSubnetSize = 29
 )
 
 // networkPool returns the address pool for the swarm's subnets. With a nil pool
@@ -347,7 +345,7 @@ func checkAddrPool(pool []netip.Prefix, size uint32) error {
 	if size == 0 {
 		size = defaultSubnetSize
 	}
-	if size > maxSubnetSize {
+	if size > netcheck.MaxSubnetSize {
 		return invalid("subnet size is out of range: %d", size)
 	}
 	for _, p := range pool {

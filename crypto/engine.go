@@ -12,23 +12,24 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ovnd/ovnd/internal/netutil/keylife"
 	"github.com/ovnd/ovnd/internal/util/syncs"
 )
 
 // Times and limits of the state machine. Those of sessions are WireGuard's.
 const (
-	rekeyAfter        = 120 * time.Second // the initiator requests new keys
-	rekeyLate         = 165 * time.Second // the responder does, if the initiator did not
-	rejectAfter       = 180 * time.Second // a session is closed
-	pendingTimeout    = 20 * time.Second  // a responder keeps an unconfirmed session
-	confirmTimeout    = 2 * time.Second   // an initiator usually confirms a session; until then the responder does not initiate
-	crossingWindow    = 5 * time.Second   // of two crossing attempts, that of the lower static key wins
-	keepaliveInterval = 5 * time.Second   // on an established session that sends nothing else
-	confirmInterval   = time.Second       // until the initiator has heard from the responder
-	unheardTimeout    = 3 * time.Second   // silence on an initiator's new session: the peer may have dropped it
-	silenceTimeout    = 15 * time.Second  // silence after which the peer may have lost its keys
-	wantedTTL         = 5 * time.Second   // how long Want is remembered
-	minRetryDelay     = time.Second       // doubled each time
+	rekeyAfter        = keylife.RekeyAfter  // the initiator requests new keys
+	rekeyLate         = 165 * time.Second   // the responder does, if the initiator did not
+	rejectAfter       = keylife.RejectAfter // a session is closed
+	pendingTimeout    = 20 * time.Second    // a responder keeps an unconfirmed session
+	confirmTimeout    = 2 * time.Second     // an initiator usually confirms a session; until then the responder does not initiate
+	crossingWindow    = 5 * time.Second     // of two crossing attempts, that of the lower static key wins
+	keepaliveInterval = 5 * time.Second     // on an established session that sends nothing else
+	confirmInterval   = time.Second         // until the initiator has heard from the responder
+	unheardTimeout    = 3 * time.Second     // silence on an initiator's new session: the peer may have dropped it
+	silenceTimeout    = 15 * time.Second    // silence after which the peer may have lost its keys
+	wantedTTL         = 5 * time.Second     // how long Want is remembered
+	minRetryDelay     = time.Second         // doubled each time
 	maxRetryDelay     = 5 * time.Second
 	renewAfter        = 5 * time.Second // a gossip update does not replace a younger session
 	retryJitter       = 333 * time.Millisecond

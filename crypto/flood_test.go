@@ -216,7 +216,7 @@ func TestAnswersOfOne(t *testing.T) {
 		a.engine.SetPeers(infos)
 		renew := func(n *simNode) (old *Session) {
 			old = a.sending(n)
-			old.next.Store(old.limits.rekey)
+			old.next.Store(old.limits.Rekey)
 			a.engine.kick()
 			s.run(100 * time.Microsecond) // an answer is still in flight
 			return old

@@ -323,7 +323,7 @@ func TestInventedNodes(t *testing.T) {
 	if sent > (seconds+1)*callsPerSecond {
 		t.Errorf("%d initiations sent to the victim in %d s", sent, seconds)
 	}
-	before.next.Store(before.limits.rekey) // the invented nodes do not delay the real one
+	before.next.Store(before.limits.Rekey) // the invented nodes do not delay the real one
 	a.engine.kick()
 	s.until(100*time.Millisecond, "new keys", func() bool { return a.sending(b) != before })
 }

@@ -25,7 +25,7 @@ func TestRekeyByCount(t *testing.T) {
 				a, b = b, a
 			}
 			old := a.engine.Peer(b.id, policy).Sending()
-			old.next.Store(old.limits.rekey - 5)
+			old.next.Store(old.limits.Rekey - 5)
 			for i := range 10 {
 				if !a.send(b, policy, fmt.Sprint(i)) {
 					t.Fatal("no session")
@@ -34,7 +34,7 @@ func TestRekeyByCount(t *testing.T) {
 			s.run(50 * time.Millisecond)
 			now := a.engine.Peer(b.id, policy).Sending()
 			if now == old || now.next.Load() > 10 || !now.initiator {
-				t.Errorf("%v: no new key after %d datagrams", policy, old.limits.rekey)
+				t.Errorf("%v: no new key after %d datagrams", policy, old.limits.Rekey)
 			}
 			if len(b.got) != 10 {
 				t.Errorf("%v: %d of 10 texts arrived", policy, len(b.got))
@@ -50,7 +50,7 @@ func TestSessionsAreBounded(t *testing.T) {
 	s.connected(Auto)
 	for range 3 * maxSessions {
 		old := s.nodes[0].sending(s.nodes[1])
-		old.next.Store(old.limits.rekey)
+		old.next.Store(old.limits.Rekey)
 		s.nodes[0].engine.kick()
 		s.until(time.Second, "new keys", func() bool { return s.nodes[0].sending(s.nodes[1]) != old })
 		for _, n := range s.nodes {
@@ -70,7 +70,7 @@ func TestRefuseByCount(t *testing.T) {
 	a, b := s.nodes[0], s.nodes[1]
 	s.tap = func(_, _ netip.Addr, d []byte) bool { return MessageType(d[0]) == Transport }
 	session := a.engine.Peer("b", OnlyAES256GCM).Sending()
-	session.next.Store(session.limits.refuse - 3)
+	session.next.Store(session.limits.Refuse - 3)
 	sent := 0
 	for i := range 10 {
 		if a.send(b, OnlyAES256GCM, fmt.Sprint(i)) {
@@ -97,7 +97,7 @@ func TestForgeriesRetireASession(t *testing.T) {
 	s.run(time.Second)
 	a, b := s.nodes[0], s.nodes[1]
 	old := b.sending(a)
-	old.failed.Store(old.limits.forgery - 1)
+	old.failed.Store(old.limits.Forgery - 1)
 	forged := make([]byte, 100)
 	forged[0] = byte(Transport)
 	putIndex(forged[1:], old.local)

@@ -29,7 +29,7 @@ func Pair(suite Suite) (a, b *Session, err error) {
 func end(peer string, suite Suite, keys transportKeys) (*Session, error) {
 	p := &Peer{node: peer}
 	s, err := newSession(p, agreed{
-		suite: suite, keys: keys, local: 1, remote: 1,
+		suite: suite, theirs: bySize, keys: keys, local: 1, remote: 1,
 		addr: netip.AddrFrom4([4]byte{127, 0, 0, 1}),
 	}, time.Now, Suite.aead)
 	if err != nil {

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/netip"
 	"time"
+
+	"github.com/ovnd/ovnd/internal/netutil/keylife"
 )
 
 // HandleHandshake queues a datagram of type [Initiation], [Response] or [CookieReply] for
@@ -148,7 +150,7 @@ func (e *Engine) respond(local *local, from netip.Addr, m initiation, h *handsha
 	if !ok {
 		return RefusedSuite
 	}
-	answer := payloadOf(local.id, p.policy, offered)
+	answer := payloadOf(local.id, p.policy, offered|bySize)
 	answer.suite = suite
 	size := answer.fit(second)
 	if size > len(m) {
@@ -160,7 +162,7 @@ func (e *Engine) respond(local *local, from netip.Addr, m initiation, h *handsha
 	}
 	newMACWriter(who.Static).mark(datagram, e.clock())
 	s, err := newSession(peer, agreed{
-		suite: suite, keys: keys, local: index, remote: m.sender(), epoch: h.epoch, addr: from,
+		suite: suite, theirs: p.suites, keys: keys, local: index, remote: m.sender(), epoch: h.epoch, addr: from,
 	}, e.clock, e.cfg.ciphers)
 	if err != nil {
 		return RefusedSuite
@@ -240,7 +242,8 @@ func (e *Engine) takeResponse(from netip.Addr, m response) Refusal {
 		try = *peer.try
 	}
 	e.mu.Unlock()
-	if peer == nil {
+	// After a snapshot was restored, the same response would yield the same keys again.
+	if peer == nil || keylife.ClockJumped(try.sent, e.clock()) {
 		return RefusedUnexpected
 	}
 	p, keys, err := try.handshake.readResponse(m)
@@ -254,7 +257,7 @@ func (e *Engine) takeResponse(from netip.Addr, m response) Refusal {
 	who, r := e.checkResponse(local, peer, try, p)
 	if r == refusedNot {
 		r = e.complete(peer, try, who, agreed{
-			suite: p.suite, keys: keys, local: try.index, remote: m.sender(),
+			suite: p.suite, theirs: p.suites, keys: keys, local: try.index, remote: m.sender(),
 			epoch: try.handshake.epoch, initiator: true, addr: from,
 		})
 	}

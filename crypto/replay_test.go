@@ -95,7 +95,7 @@ func TestLargeCounters(t *testing.T) {
 		b.Accept([]uint64{got}, one)
 		return one[0]
 	}
-	for _, at := range []uint64{0, 1<<31 - 1, 1 << 31, 1<<32 - 1, 1 << 32, 1<<32 + 8192, 1 << 40, 1<<63 - 1, 1 << 63, a.limits.refuse - 1} {
+	for _, at := range []uint64{0, 1<<31 - 1, 1 << 31, 1<<32 - 1, 1 << 32, 1<<32 + 8192, 1 << 40, 1<<63 - 1, 1 << 63, a.limits.Refuse - 1} {
 		late := at - min(at, behind)
 		if !open(at) || open(at) || at > behind && !open(late) || open(late) {
 			t.Errorf("near %#x: a counter was refused, or accepted twice", at)
@@ -107,7 +107,7 @@ func TestLargeCounters(t *testing.T) {
 		}
 	}
 	d := make([]byte, Overhead)
-	a.Seal(d, len(d), a.limits.refuse)
+	a.Seal(d, len(d), a.limits.Refuse)
 	if _, _, ok := openOne(b, d); ok {
 		t.Error("datagram with a counter beyond the limit was opened")
 	}

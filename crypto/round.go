@@ -103,7 +103,7 @@ func (e *Engine) expireLocked(r *round, p *Peer) {
 		if s.pending.Load() {
 			end = s.created.Add(pendingTimeout)
 		}
-		if r.now.Before(end) && !s.closed.Load() {
+		if r.now.Before(end) && !s.closed.Load() && !s.outlived(r.now) {
 			r.by(end)
 			continue
 		}
@@ -128,7 +128,7 @@ func (p *Peer) needs(r *round) bool {
 		}
 	}
 	s := p.sending.Load()
-	if s == nil || s.next.Load() >= s.limits.rekey {
+	if s == nil || s.used() >= s.limits.Rekey {
 		return true
 	}
 	t := p.silenceEnd(s)
@@ -299,7 +299,7 @@ func (e *Engine) writeInitiation(id *Identity, epoch Epoch, policy Policy, try a
 	if err != nil {
 		return nil, nil, RefusedHandshake
 	}
-	p := payloadOf(id, policy, try.offered)
+	p := payloadOf(id, policy, try.offered|bySize)
 	p.time = e.stamps.next(e.clock())
 	size := p.fit(first)
 	if n := try.tries - 1; (n+n/3)%3 == 2 {

@@ -156,8 +156,8 @@ func TestConcurrently(t *testing.T) {
 				flying.RUnlock()
 				if i%500 == 250 {
 					flying.Lock() // the replay window advances by millions
-					if s := way[0].session(way[1]); s.next.Load() < s.limits.rekey {
-						s.next.Store(s.limits.rekey - 3)
+					if s := way[0].session(way[1]); s.next.Load() < s.limits.Rekey {
+						s.next.Store(s.limits.Rekey - 3)
 						jumps.Add(1)
 					}
 					flying.Unlock()
@@ -194,7 +194,7 @@ func TestConcurrently(t *testing.T) {
 		t.Errorf("a received %d of %d texts", got, 2*each)
 	}
 	for deadline := time.After(time.Minute); ; {
-		if s := a.session(b); s.next.Load() < s.limits.rekey {
+		if s := a.session(b); s.next.Load() < s.limits.Rekey {
 			break
 		}
 		select {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/ovnd/ovnd/crypto/aead"
+	"github.com/ovnd/ovnd/internal/netutil/keylife"
 )
 
 // A Session is a pair of transport keys shared with one peer. It is safe for concurrent use.
@@ -17,7 +18,7 @@ type Session struct {
 	// Constant once the session is published.
 	peer      *Peer
 	suite     Suite
-	limits    limits
+	limits    keylife.Limits
 	sealer    aead.AEAD
 	opener    aead.AEAD
 	prefix    [4]byte // of each header: type, and the peer's index
@@ -28,9 +29,10 @@ type Session struct {
 	clock     func() time.Time
 	who       Statement // proven in the handshake
 
-	_      cpu.CacheLinePad // senders and receivers use different cache lines
-	next   atomic.Uint64    // counter of the next datagram to send
-	closed atomic.Bool
+	_       cpu.CacheLinePad // senders and receivers use different cache lines
+	next    atomic.Uint64    // counter of the next datagram to send
+	surplus atomic.Uint64    // how much more than once the large datagrams count
+	closed  atomic.Bool
 
 	_       cpu.CacheLinePad
 	pending atomic.Bool  // a responder's session before the first datagram has opened
@@ -53,6 +55,7 @@ type transportKeys struct{ send, receive [keyLen]byte }
 // agreed is the result of a handshake, from one end's point of view.
 type agreed struct {
 	suite         Suite
+	theirs        suiteSet // the peer's offer
 	keys          transportKeys
 	local, remote uint32 // indexes
 	epoch         uint64
@@ -62,7 +65,7 @@ type agreed struct {
 
 func newSession(p *Peer, a agreed, clock func() time.Time, ciphers newAEAD) (*Session, error) {
 	s := &Session{
-		peer: p, suite: a.suite, limits: a.suite.limits(),
+		peer: p, suite: a.suite, limits: a.suite.limits(a.theirs),
 		local: a.local, epoch: a.epoch, initiator: a.initiator,
 		created: clock(), clock: clock,
 	}
@@ -109,18 +112,46 @@ func (s *Session) Reserve(n int) (first uint64, ok bool) {
 func (s *Session) reserve(n int) (first uint64, ok bool) {
 	// Checking the limit before the addition too keeps the counter from wrapping around, however
 	// often Reserve is called.
-	if s.closed.Load() || s.next.Load() >= s.limits.refuse {
+	if !s.usable() || s.used() >= s.limits.Refuse {
 		return 0, false
 	}
 	end := s.next.Add(uint64(n))
-	first = end - uint64(n)
-	if end > s.limits.refuse {
+	used := end + s.surplus.Load()
+	if used > s.limits.Refuse {
 		return 0, false
 	}
-	if first < s.limits.rekey && end >= s.limits.rekey {
+	s.requestKey(used, uint64(n))
+	return end - uint64(n), true
+}
+
+// used returns the number of sealed datagrams, in which a large one counts several times.
+func (s *Session) used() uint64 { return s.next.Load() + s.surplus.Load() }
+
+// requestKey wakes the engine if the last n of the used datagrams have made a new key due.
+func (s *Session) requestKey(used, n uint64) {
+	if used-n < s.limits.Rekey && used >= s.limits.Rekey {
 		s.peer.kick()
 	}
-	return first, true
+}
+
+// usable reports whether the session is open. It closes the session if the clocks show that the machine has not
+// run since, because the engine's timers would notice that too late or never.
+func (s *Session) usable() bool {
+	if s.closed.Load() {
+		return false
+	}
+	if s.outlived(s.clock()) {
+		s.close()
+		s.peer.use() // so that it does not rest, and gets a new session at once
+		s.peer.kick()
+		return false
+	}
+	return true
+}
+
+// outlived reports whether the session is too old, or may be. The ends of a [Pair] have no limit.
+func (s *Session) outlived(now time.Time) bool {
+	return s.peer.engine != nil && (now.Sub(s.created) >= rejectAfter || keylife.ClockJumped(s.created, now))
 }
 
 // Seal seals datagrams in place. They lie one after the other, each size bytes long; the last may
@@ -137,6 +168,10 @@ func (s *Session) Seal(datagrams []byte, size int, counter uint64) {
 		counter++
 	}
 	s.sealer.Seal(datagrams, size)
+	if size > s.limits.Size {
+		more := uint64((len(datagrams) + size - 1) / size * ((size - 1) / s.limits.Size))
+		s.requestKey(s.surplus.Add(more)+s.next.Load(), more)
+	}
 }
 
 // MaxOpened is the largest number of datagrams for one call of [Session.Open].
@@ -154,7 +189,7 @@ type Opened struct {
 // how many opened, and puts their contents into o. It does not check for replays: use a plaintext
 // only if [Session.Accept] reports it as fresh. A datagram that does not open is zeroed.
 func (s *Session) Open(datagrams []byte, size int, o *Opened) (n int) {
-	if s.closed.Load() {
+	if !s.usable() {
 		return 0
 	}
 	count := (len(datagrams) + size - 1) / size
@@ -166,7 +201,7 @@ func (s *Session) Open(datagrams []byte, size int, o *Opened) (n int) {
 			continue
 		}
 		o.Plaintexts[n], o.Counters[n] = d[HeaderLen:len(d)-TagLen], binary.BigEndian.Uint64(d[4:])
-		if o.Counters[n] < s.limits.refuse {
+		if o.Counters[n] < s.limits.Refuse {
 			n++
 		}
 	}
@@ -178,7 +213,7 @@ func (s *Session) Open(datagrams []byte, size int, o *Opened) (n int) {
 
 // forged counts a datagram that did not open. Too many of them end the session.
 func (s *Session) forged() {
-	if s.failed.Add(1) >= s.limits.forgery {
+	if s.failed.Add(1) >= s.limits.Forgery {
 		s.close()
 		s.peer.kick()
 	}
@@ -190,7 +225,7 @@ func (s *Session) Accept(counters []uint64, fresh []bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, counter := range counters {
-		fresh[i] = counter < s.limits.refuse && s.window.add(counter)
+		fresh[i] = counter < s.limits.Refuse && s.window.add(counter)
 		if fresh[i] {
 			s.received++
 		}

@@ -94,7 +94,7 @@ func TestTamperedDatagrams(t *testing.T) {
 func TestSealLimit(t *testing.T) {
 	for _, suite := range bothSuites {
 		a, b := pair(t, suite)
-		limit := suite.limits().refuse
+		limit := suite.limits(bySize).Refuse
 		a.next.Store(limit - 3)
 		if first, ok := a.Reserve(3); !ok || first != limit-3 {
 			t.Fatalf("%v: Reserve of the last three counters returned %d, %v", suite, first, ok)
@@ -121,7 +121,7 @@ func TestSealLimit(t *testing.T) {
 
 func TestForgeryLimit(t *testing.T) {
 	a, b := pair(t, ChaCha20Poly1305)
-	b.failed.Store(b.limits.forgery - 1)
+	b.failed.Store(b.limits.Forgery - 1)
 	bad, good := sealed(t, a, nil), sealed(t, a, nil)
 	bad[len(bad)-1] ^= 1
 	if _, _, ok := openOne(b, bad); ok {
@@ -171,7 +171,7 @@ func TestRun(t *testing.T) {
 		for i := range n {
 			datagrams[i*size+HeaderLen] = byte(i)
 		}
-		first := a.limits.refuse - (n - 1) // the last one has a counter beyond the limit
+		first := a.limits.Refuse - (n - 1) // the last one has a counter beyond the limit
 		a.Seal(datagrams, size, first)
 		datagrams[forged*size+HeaderLen] ^= 1
 		var o Opened

@@ -253,7 +253,7 @@ func (s *sim) run(d time.Duration) {
 		if idle > 10000 {
 			s.tb.Fatal("the engines keep working although no time passes")
 		}
-		s.settle()
+		s.runUntilIdle()
 		next := end
 		if len(s.events) > 0 && s.events[0].at.Before(next) {
 			next = s.events[0].at
@@ -277,7 +277,7 @@ func (s *sim) run(d time.Duration) {
 			}
 		}
 		if !due && !s.now.Before(end) {
-			s.settle()
+			s.runUntilIdle()
 			return
 		}
 	}
@@ -287,12 +287,12 @@ func (s *sim) run(d time.Duration) {
 func (n *simNode) round() {
 	n.wake = n.engine.round(context.Background())
 	if !n.wake.IsZero() {
-		n.wake = n.wake.Add(-n.skew)
+		n.wake = n.sim.now.Add(n.wake.Sub(n.sim.now) - n.skew) // without a jump of the node's wall clock
 	}
 }
 
-// settle runs the engines until they have nothing to do at the current time.
-func (s *sim) settle() {
+// runUntilIdle runs the engines until they have nothing to do at the current time.
+func (s *sim) runUntilIdle() {
 	for busy := true; busy; {
 		busy = false
 		for _, n := range s.nodes {

@@ -19,20 +19,22 @@ func stampOf(t time.Time) (s stamp) {
 
 func (s stamp) after(t stamp) bool { return bytes.Compare(s[:], t[:]) > 0 }
 
-// A stamper returns strictly increasing stamps. They follow the monotonic clock, so they keep
-// increasing if the wall clock is set back during a run.
-type stamper struct{ start, last time.Time }
+// A stamper returns strictly increasing stamps. They advance with the monotonic clock if the wall clock is set
+// back. They follow the wall clock's jumps ahead, so that a machine that was reverted to a snapshot gets past the
+// stamps that it has sent since.
+type stamper struct {
+	read time.Time // the clock at the last stamp
+	last time.Time
+}
 
 func (s *stamper) next(now time.Time) stamp {
-	if s.start.IsZero() {
-		s.start = now
+	if s.read.IsZero() {
+		s.last = now.Round(0)
+	} else {
+		s.last = s.last.Add(max(now.Sub(s.read), now.Round(0).Sub(s.read.Round(0)), 1))
 	}
-	t := s.start.Add(now.Sub(s.start)).Round(0)
-	if !t.After(s.last) {
-		t = s.last.Add(1)
-	}
-	s.last = t
-	return stampOf(t)
+	s.read = now
+	return stampOf(s.last)
 }
 
 // maxStaticKeys is how many static keys of one node are remembered. A node makes a new one at each

@@ -127,6 +127,6 @@ func (s *Session) stats(now time.Time) SessionStats {
 	return SessionStats{
 		Suite: s.suite, Epoch: s.epoch, Addr: s.Addr(), Age: now.Sub(s.created), Heard: now.Sub(s.lastHeard()),
 		Established: !s.pending.Load(), Initiator: s.initiator,
-		Sent: min(s.next.Load(), s.limits.refuse), Received: received, Failed: s.failed.Load(),
+		Sent: min(s.next.Load(), s.limits.Refuse), Received: received, Failed: s.failed.Load(),
 	}
 }

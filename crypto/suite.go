@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/cpu"
 
 	"github.com/ovnd/ovnd/crypto/aead"
+	"github.com/ovnd/ovnd/internal/netutil/keylife"
 )
 
 // A Suite is the AEAD that seals the datagrams of a session. Both have keys of
@@ -43,22 +44,16 @@ func (s Suite) aead(key [keyLen]byte) (aead.AEAD, error) {
 	return nil, fmt.Errorf("crypto: unknown %v", s)
 }
 
-// limits are the usage limits of one key.
-type limits struct {
-	rekey   uint64 // datagrams sealed before new keys are requested
-	refuse  uint64 // datagrams that may be sealed at most
-	forgery uint64 // datagrams that did not open before the key is retired
-}
-
-// limits returns the limits of s. AES-GCM loses its margin with the number of
-// blocks sealed (RFC 9001 appendix B.1: 2^23 records of full size), ChaCha20-Poly1305 with
-// the number of forgeries tried (RFC 9001 section 6.6: 2^36; AES-GCM 2^52); its
-// counters end below 2^64 with room for every goroutine that asks once more.
-func (s Suite) limits() limits {
-	if s == AES256GCM {
-		return limits{rekey: 1 << 22, refuse: 1 << 23, forgery: 1 << 52}
+// limits returns the usage limits of a key of s. Unless the peer's offer has bySize, it refuses the counters
+// that would be too many for the largest datagrams.
+func (s Suite) limits(theirs suiteSet) keylife.Limits {
+	switch {
+	case s != AES256GCM:
+		return keylife.ChaCha20Poly1305()
+	case theirs&bySize != 0:
+		return keylife.AESGCM(keylife.SmallDatagram)
 	}
-	return limits{rekey: 1 << 60, refuse: 1<<64 - 1<<13, forgery: 1 << 36}
+	return keylife.AESGCM(keylife.AnyDatagram)
 }
 
 // A Policy is the set of suites that a network permits.
@@ -92,7 +87,10 @@ func (p Policy) String() string {
 // A suiteSet has bit s-1 set for each suite s in it, as on the wire.
 type suiteSet uint8
 
-func (set suiteSet) has(s Suite) bool { return s != 0 && s <= 8 && set&(1<<(s-1)) != 0 }
+// bySize in an offer is no suite. It says that the sender counts the datagrams of AES-GCM by their size.
+const bySize suiteSet = 1 << 7
+
+func (set suiteSet) has(s Suite) bool { return s != 0 && s < 8 && set&(1<<(s-1)) != 0 }
 
 func suites(list ...Suite) (set suiteSet) {
 	for _, s := range list {

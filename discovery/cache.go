@@ -99,6 +99,11 @@ func (n *network) savedIdentities() map[string][]byte {
 	for _, i := range n.chosen {
 		m[i.Name] = i.raw
 	}
+	for name, run := range n.removedRuns {
+		if run.raw != nil {
+			m[name] = run.raw
+		}
+	}
 	return m
 }
 

@@ -27,6 +27,9 @@ func (n *network) locationInForce(r remote) *locationRecord {
 	if n.opts.Encrypted {
 		return r.inForce
 	}
+	if r.location != nil && n.isExcluded(r.location) {
+		return nil
+	}
 	return r.location
 }
 

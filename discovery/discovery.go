@@ -166,6 +166,7 @@ func New(cfg Config) (*Discovery, error) {
 		conflictLog:    rate.Sometimes{Interval: logInterval},
 		trust:          trust{now: time.Now},
 	}
+	d.trust.removed = d.revoked.has
 	d.trust.sequence = d.firstSequence()
 	d.restoreLocked()
 	return d, nil
@@ -280,7 +281,7 @@ func (d *Discovery) JoinNetwork(cfg NetworkConfig) error {
 	if old, ok := d.networks[cfg.ID]; ok {
 		n.local, n.entries, n.remote, n.members, n.acks = old.local, old.entries, old.remote, old.members, old.acks
 		n.ownership, n.departedNodes, n.caughtUp, n.learningUntil = old.ownership, old.departedNodes, old.caughtUp, old.learningUntil
-		n.groups = old.groups
+		n.groups, n.removedNodes = old.groups, old.removedNodes
 	} else {
 		n.learningUntil = time.Now().Add(learningTimeout)
 		n.rememberIdentities(d.saved.Identities[cfg.ID])

@@ -27,7 +27,8 @@
 //	ovnd_service_table        names of all services, published by managers
 //
 // The last two are on ovnd_swarm, a network that exists in gossip alone and has all
-// ovnd nodes. Revocations are verified, saved to disk and never forgotten.
+// ovnd nodes. Revocations are verified, saved to disk and never forgotten. A removed
+// node and its endpoints are in no snapshot, although it may still be in gossip (removed.go).
 //
 // # Encrypted networks
 //

@@ -33,10 +33,10 @@ const (
 	// be announced. A refusal arrives at once, and longer waits for a dead machine
 	// would only delay the start.
 	formerTimeout = 5 * time.Second
-	// farewellDelay is the time between leaving the networks and leaving gossip: more
+	// leaveDelay is the time between leaving the networks and leaving gossip: more
 	// than one round of gossip. If a node leaves gossip without having left its
 	// networks, the others expect it to return; see deleteDelay.
-	farewellDelay = 300 * time.Millisecond
+	leaveDelay = 300 * time.Millisecond
 	// openAttempts and openInterval are the number of attempts to open a port in use, and
 	// the time between them.
 	openAttempts = 5
@@ -75,7 +75,7 @@ type membership struct {
 	fresh    bool             // they were known at the time of joining, and have no older entries of this node
 	queued   int              // bytes of records that were changed; see [loop.noteQueued]
 
-	untold untold
+	missingRecords missingRecords
 
 	leaveAt   time.Time           // when to leave, after the release of its endpoints; zero: the node stays
 	contested map[string]struct{} // entries that another node has changed, by endpoint ID
@@ -338,7 +338,7 @@ func (g *gossip) close() bool {
 			}
 		}
 		if len(g.networks) > 0 && g.clustered() {
-			time.Sleep(farewellDelay)
+			time.Sleep(leaveDelay)
 		}
 		g.db.Close()
 	}()

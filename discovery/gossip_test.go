@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -49,14 +48,14 @@ func TestKeyRotation(t *testing.T) {
 	}
 
 	// A node that has only the first keys can no longer join.
-	stranger := startNode(t, freshAddr(), t.TempDir())
-	if err := stranger.SetKeys(testKeys(1)); err != nil {
+	addr := freshAddr()
+	ring, _ := gossipKeys(testKeys(1, 2, 3))
+	stranger, err := startGossip(&Config{BindAddr: addr, AdvertiseAddr: addr, Port: DefaultPort, Log: slog.New(slog.DiscardHandler)}, directory.NewName(), ring)
+	if err != nil {
 		t.Fatal(err)
 	}
-	stranger.Join([]string{nodes[0].addr().String()})
-	stranger.join(0)
-	time.Sleep(time.Second) // the others rotate three times in this time
-	if stranger.find(0, 1) != nil || slices.ContainsFunc(nodes[0].Status().Nodes, func(n Node) bool { return n.Addr == stranger.addr() }) {
+	defer stranger.close()
+	if stranger.join([]string{nodes[0].addr().String()}, DefaultPort) == nil {
 		t.Error("a node with a removed key can still join")
 	}
 }

@@ -35,6 +35,7 @@ type trust struct {
 	// while there are no handshakes.
 	alive    func(nodeID string) bool
 	verified func(nodeID string) (static, record [32]byte, ok bool)
+	removed  func(nodeID string) bool // nil: no node was removed
 
 	now func() time.Time
 }
@@ -131,7 +132,7 @@ func (n *network) learnIdentity(name string, value []byte) (changed bool, err er
 		changed, old.cached = old.cached, false
 		return changed, nil
 	}
-	if known && n.self.trust.shookHands(old) {
+	if known && n.self.trust.isAuthenticated(old) {
 		n.proven[old.NodeID] = old // the handshake may be newer than the last tick
 	}
 	delete(n.identities, name)
@@ -164,7 +165,7 @@ func (n *network) forgetStrangers() bool {
 		on[name] = true
 	}
 	maps.DeleteFunc(n.identities, func(name string, i *identity) bool {
-		return !on[name] && !n.self.trust.shookHands(i)
+		return !on[name] && !n.self.trust.isAuthenticated(i)
 	})
 	return len(n.identities) < maxNodes
 }
@@ -226,7 +227,7 @@ func (n *network) owners() *owners {
 		was := o.chosen[id]
 		switch {
 		case !n.self.trust.inSession(id):
-		case was == nil && n.holdsAddress(id), was != nil && !n.self.trust.shookHands(was):
+		case was == nil && n.holdsAddress(id), was != nil && !n.self.trust.isAuthenticated(was):
 			o.consider(i)
 		}
 	}
@@ -259,7 +260,7 @@ func (o *owners) consider(i *identity) {
 	}
 	was := o.chosen[i.NodeID]
 	if was == nil || cmp.Or(
-		compareTrue(o.n.self.trust.shookHands(i), o.n.self.trust.shookHands(was)),
+		compareTrue(o.n.self.trust.isAuthenticated(i), o.n.self.trust.isAuthenticated(was)),
 		compareTrue(o.members[i.Name], o.members[was.Name]),
 		cmp.Compare(i.order, was.order),
 	) < 0 {
@@ -287,7 +288,7 @@ func (o *owners) compareDeparted(a, b *identity) int {
 
 // inSession reports whether the node of identity i has a session under this identity.
 func (o *owners) inSession(i *identity) bool {
-	return o.n.self.trust.inSession(i.NodeID) && o.n.self.trust.shookHands(i)
+	return o.n.self.trust.inSession(i.NodeID) && o.n.self.trust.isAuthenticated(i)
 }
 
 // lotOf returns a random number for an identity that changes every lotInterval. Other nodes
@@ -361,8 +362,8 @@ func (t *trust) inSession(nodeID string) bool {
 	return t != nil && t.alive != nil && t.alive(nodeID)
 }
 
-// shookHands reports whether a handshake has proven the identity i.
-func (t *trust) shookHands(i *identity) bool {
+// isAuthenticated reports whether a handshake has proven the identity i.
+func (t *trust) isAuthenticated(i *identity) bool {
 	if t == nil || t.verified == nil {
 		return false
 	}

@@ -48,7 +48,7 @@ type network struct {
 	entries      map[string]entry              // by endpoint ID, the announced records of local
 	remote       map[string]remote             // by endpoint ID, as gossiped or remembered
 	legacy       map[string]bool               // see directory.Snapshot
-	members      map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address
+	members      map[netip.Addr]string         // gossip names of the nodes on the network, by gossip address, without removed ones
 	acks         acks
 	groups       groups
 	serviceNames map[string]struct{} // of all services on the network, in lower case
@@ -56,6 +56,7 @@ type network struct {
 	caughtUp      bool      // the entries that gossip had when the network was joined have been read
 	learningUntil time.Time // when the endpoints of other nodes should be known
 	departedNodes
+	removedNodes
 	snapshotState
 	ownership
 }
@@ -94,7 +95,14 @@ func (c *NetworkConfig) check() (directory.Options, error) {
 	if len(c.Subnets) == 0 {
 		return fail(errors.New("no subnet: the managers have not allocated it yet"))
 	}
-	opts, err := directory.ParseOptions(c.Options)
+	options := make(map[string]string, len(c.Options))
+	maps.Copy(options, c.Options)
+	for label, value := range c.Labels { // an earlier version has saved the network
+		if option, _ := directory.OptionOf(label); strings.HasPrefix(option, directory.OptionVTEPPrefix) {
+			options[option] = value
+		}
+	}
+	opts, err := directory.ParseOptions(options)
 	if err != nil {
 		return fail(err)
 	}
@@ -146,12 +154,8 @@ func (n *network) rename(name string) {
 // setMembers sets the nodes that NetworkDB knows on the network. It reports whether
 // they have changed.
 func (n *network) setMembers(members map[netip.Addr]string) (changed bool) {
-	if maps.Equal(members, n.members) {
-		return false
-	}
-	n.members, n.work.changed = members, true
-	n.noteAll()
-	return true
+	n.gossiped = members
+	return n.excludeRemoved()
 }
 
 // setLegacy records which members are among the legacy nodes. It reports whether they have changed.

@@ -87,16 +87,16 @@ func (g *gossip) repeatForNewcomers() {
 	}
 }
 
-// untold tracks the nodes on a network whose records have not arrived.
-type untold struct {
+// missingRecords tracks the nodes on a network whose records have not arrived.
+type missingRecords struct {
 	node  string // gossip name of the one to ask next; "": none
 	askAt time.Time
 	asked map[string]bool // each node is asked once
 }
 
-// askUntold syncs a network with a node on it whose records are overdue.
-func (g *gossip) askUntold(m *membership, n *network, now time.Time) {
-	u := &m.untold
+// syncMissingRecords syncs a network with a node on it whose records are overdue.
+func (g *gossip) syncMissingRecords(m *membership, n *network, now time.Time) {
+	u := &m.missingRecords
 	var missing []string
 	for vtep, name := range n.members {
 		if m.synced && name != g.self && !u.asked[name] && !n.hasTold(vtep, name) {

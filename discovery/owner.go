@@ -108,7 +108,7 @@ func (n *network) setOwners(o *owners) (changed bool) {
 	}
 	clear(n.proven)
 	for id, i := range n.chosen {
-		if n.self.trust.shookHands(i) {
+		if n.self.trust.isAuthenticated(i) {
 			n.proven[id] = i
 		}
 	}
@@ -175,6 +175,9 @@ func (n *network) claimInForce(o *owners, id string, r remote) *locationRecord {
 // replaces or releases it, or is gone. A claim that was not verified yet changes nothing.
 func (n *network) signedClaimInForce(o *owners, id string, r remote) *locationRecord {
 	inForce, p := r.inForce, r.location
+	if p != nil && n.isExcluded(p) {
+		p = nil
+	}
 	if inForce != nil && o.judge(inForce) == wrong {
 		inForce = nil // its owner has changed keys
 	}

@@ -23,9 +23,9 @@ const (
 	releaseDelay    = time.Second
 	releaseRate     = 25
 	maxReleaseDelay = 5 * time.Second
-	// farewellReleaseDelay is the same time for a node that leaves gossip: two rounds of
+	// leaveReleaseDelay is the same time for a node that leaves gossip: two rounds of
 	// gossip.
-	farewellReleaseDelay = 500 * time.Millisecond
+	leaveReleaseDelay = 500 * time.Millisecond
 	// deletedInterval is the time between two searches of the deleted entries. They may
 	// contain releases of endpoints whose claims are in force without an entry.
 	deletedInterval = 5 * time.Second
@@ -111,7 +111,7 @@ func (g *gossip) releaseAll() {
 		released += g.release(id, m)
 	}
 	if released > 0 && g.clustered() {
-		time.Sleep(farewellReleaseDelay)
+		time.Sleep(leaveReleaseDelay)
 	}
 }
 

@@ -101,7 +101,7 @@ func (d *Discovery) PublishRevocations(list []crypto.Revocation) error {
 	d.revoked.mine = mine
 	var news []string
 	for id, b := range mine {
-		if _, known := d.revoked.known[id]; !known {
+		if !d.revoked.has(id) {
 			d.revoked.know(id, b)
 			news = append(news, id)
 		}
@@ -144,14 +144,14 @@ func (d *Discovery) takeRevocationLocked(key string, b []byte) (nodeID string, e
 		return "", err
 	}
 	v := &d.revoked
-	if _, known := v.known[r.NodeID]; known {
+	if v.has(r.NodeID) {
 		return "", nil
 	}
 	err = errNoVerifier
 	if v.verify != nil {
 		var signer string
 		if signer, err = v.verify(r); err == nil {
-			if _, removed := v.known[signer]; removed {
+			if v.has(signer) {
 				return "", fmt.Errorf("revocation of node %s by node %s, which was removed itself", r.NodeID, signer)
 			}
 			v.know(r.NodeID, b)
@@ -163,6 +163,11 @@ func (d *Discovery) takeRevocationLocked(key string, b []byte) (nodeID string, e
 		v.pending[key] = b
 	}
 	return "", err
+}
+
+func (v *revocations) has(nodeID string) bool {
+	_, known := v.known[nodeID]
+	return known
 }
 
 // know stores a verified revocation. If there are too many it replaces the oldest: the
@@ -237,7 +242,7 @@ func (l *loop) tellRevoked(ids ...string) {
 	l.saveRevocationsLocked()
 	revoked := l.revoked.revoked
 	l.mu.Unlock()
-	l.cfg.Log.Info("nodes removed from the swarm: their sessions end", "nodes", ids)
+	l.cfg.Log.Info("nodes removed from the swarm: their sessions and endpoints end", "nodes", ids)
 	if revoked != nil {
 		revoked(ids)
 	}

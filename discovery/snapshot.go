@@ -68,6 +68,7 @@ func (n *network) snapshot(version uint64) (snap *directory.Snapshot, conflicts 
 
 		ServiceNames: n.serviceNames,
 	}
+	n.excludeRemoved()
 	o, _ := n.updateClaims()
 	chosen, conflicts := n.updateEndpoints(o)
 	n.builder.Fill(snap)
@@ -163,8 +164,8 @@ func (n *network) indexClaims() {
 // indexClaim records the address that an endpoint claims. It returns the previous and
 // the new address; the zero Addr means none.
 func (n *network) indexClaim(id string) (before, now netip.Addr) {
-	if r := n.remote[id]; r.location != nil {
-		now = r.location.addr
+	if p := n.locationInForce(n.remote[id]); p != nil {
+		now = p.addr
 	}
 	if ep, ours := n.local[id]; ours {
 		now = ep.Addr

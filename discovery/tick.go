@@ -73,7 +73,7 @@ func (l *loop) tickNow() {
 func (l *loop) pendingWork(now time.Time) (pending, learning bool) {
 	if l.gossip != nil {
 		for _, m := range l.gossip.networks {
-			pending = pending || len(m.repeatAt)+len(m.contested) > 0 || m.untold.node != ""
+			pending = pending || len(m.repeatAt)+len(m.contested) > 0 || m.missingRecords.node != ""
 		}
 	}
 	l.mu.Lock()
@@ -102,9 +102,9 @@ func (l *loop) tick() {
 			l.saveNews() // before closing, which takes seconds
 			l.restart(usurpers)
 		} else {
+			l.rereadRevocations()
 			l.watchNetworks()
 			l.reannounce()
-			l.rereadRevocations()
 		}
 		if l.incomplete {
 			syncs.Signal(l.wake)
@@ -172,7 +172,9 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 	}
 	members := l.gossip.members(id)
 	n.noteMembers(members, l.gossip.active, now)
-	changed = n.setMembers(members)
+	if changed = n.setMembers(members); changed && len(n.removedRuns) > 0 {
+		l.dirtyPeers = true
+	}
 	changed = n.setLegacy(l.status.Nodes) || changed
 	if n.expire(now, l.gossip.inGossip(id)) {
 		l.dirtyPeers, changed = true, true
@@ -183,7 +185,7 @@ func (l *loop) watchNetworkLocked(m *membership, n *network, searching bool) (ch
 		l.dirtyPeers, changed = true, true
 	}
 	changed = n.updateLearning(searching || !synced, m.joined, now) || changed
-	l.gossip.askUntold(m, n, now)
+	l.gossip.syncMissingRecords(m, n, now)
 	return changed
 }
 

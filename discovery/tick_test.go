@@ -106,9 +106,9 @@ func TestUntoldNodeIsAsked(t *testing.T) {
 		{2 * untoldDelay, true, true},
 		{3 * untoldDelay, false, true},
 	} {
-		g.askUntold(m, net, now.Add(c.after))
-		if waiting := m.untold.node != ""; waiting != c.waiting || m.untold.asked[silent] != c.asked {
-			t.Errorf("after %v: %+v, want waiting %t and asked %t", c.after, m.untold, c.waiting, c.asked)
+		g.syncMissingRecords(m, net, now.Add(c.after))
+		if waiting := m.missingRecords.node != ""; waiting != c.waiting || m.missingRecords.asked[silent] != c.asked {
+			t.Errorf("after %v: %+v, want waiting %t and asked %t", c.after, m.missingRecords, c.waiting, c.asked)
 		}
 	}
 }

@@ -12,8 +12,8 @@ import (
 
 // HideOptions turns those options of a new network into labels that older nodes would refuse.
 func HideOptions(s *swarmapi.NetworkSpec) {
-	for option, label := range directory.OptionLabels {
-		if value, ok := s.DriverConfig.Options[option]; ok {
+	for option, value := range s.DriverConfig.Options {
+		if label, ok := directory.LabelOf(option, value); ok {
 			s.DriverConfig.Options = without(s.DriverConfig.Options, option)
 			s.Annotations.Labels = with(s.Annotations.Labels, label, value)
 		}
@@ -22,8 +22,8 @@ func HideOptions(s *swarmapi.NetworkSpec) {
 
 // ShowOptions reverses [HideOptions] for an allocated network. It does not change n.
 func ShowOptions(n *swarmapi.Network) *swarmapi.Network {
-	for option, label := range directory.OptionLabels {
-		if value, ok := n.Spec.Annotations.Labels[label]; ok && n.DriverState != nil {
+	for label, value := range n.Spec.Annotations.Labels {
+		if option, ok := directory.OptionOf(label); ok && n.DriverState != nil {
 			n = n.Copy()
 			delete(n.Spec.Annotations.Labels, label)
 			n.DriverState.Options = with(n.DriverState.Options, option, value)
@@ -40,6 +40,11 @@ func (sw *Swarm) WarnOptions(options map[string]string) (warnings []string) {
 	}
 	if opts.DefaultRoute {
 		warnings = append(warnings, sw.warnOlderThan(8, "do not get their default route on this network")...)
+	}
+	for _, v := range opts.StaticVTEPs {
+		if v.Port != 0 {
+			warnings = append(warnings, sw.warnOlderThan(9, "do not reach the VXLAN device "+v.Name+" at its own port")...)
+		}
 	}
 	return warnings
 }

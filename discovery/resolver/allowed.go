@@ -68,10 +68,7 @@ func (c *client) searchesListed(name string) bool {
 	isPartial := !existsOutside(name, nil) // the wildcard of a search domain must not hide the denial of example.com
 	return slices.ContainsFunc(c.searchDomains(), func(domain string) bool {
 		short, hasDomain := strings.CutSuffix(name, "."+domain)
-		if hasDomain && c.permits(short) {
-			return true
-		}
-		if hasDomain && !existsOutside(short, nil) && slices.ContainsFunc(withDomains(short, c.searchDomains()), c.permits) {
+		if hasDomain && slices.ContainsFunc(withDomains(short, c.searchDomains()), c.permits) {
 			return true
 		}
 		return isPartial && c.permits(name+"."+domain)

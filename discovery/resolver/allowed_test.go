@@ -84,16 +84,17 @@ func TestOnlyListedQuestionsLeave(t *testing.T) {
 // The C library's own questions in search domains are no denials, and a listed name is found in any of them.
 func TestSearchForListedNames(t *testing.T) {
 	store, scope := guestWorld("laptop")
-	guard := &listGuard{names: []string{"a.test", "wiki.eng.corp.example", "example.com.corp.example", "wiki2.other.example", "wiki2.corp.example"}}
+	guard := &listGuard{names: []string{"a.test", "wiki.eng.corp.example", "db.prod.corp.example", "example.com.corp.example", "wiki2.other.example", "wiki2.corp.example"}}
 	scope.Guard = guard
 	up := zone(t, "wiki2.corp.example.")
 	server := serve(t, New(Config{Store: store, Upstreams: up.list, Search: func() []string { return []string{"other.example", "corp.example"} }}), scope)
 	for name, want := range map[string]string{
-		"a.test.corp.example": fmt.Sprint("a.test.corp.example ", lookup.NoName, " []"),
-		"wiki.eng":            fmt.Sprint("wiki.eng ", lookup.NoName, " []"),
-		"example.com":         fmt.Sprint("example.com ", lookup.Denied, " []"),
-		"b.test.corp.example": fmt.Sprint("b.test.corp.example ", lookup.Denied, " []"),
-		"wiki2":               fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
+		"a.test.corp.example":   fmt.Sprint("a.test.corp.example ", lookup.NoName, " []"),
+		"wiki.eng":              fmt.Sprint("wiki.eng ", lookup.NoName, " []"),
+		"db.prod.other.example": fmt.Sprint("db.prod.other.example ", lookup.NoName, " []"), // first with ndots:5; prod is a top-level domain
+		"example.com":           fmt.Sprint("example.com ", lookup.Denied, " []"),
+		"b.test.corp.example":   fmt.Sprint("b.test.corp.example ", lookup.Denied, " []"),
+		"wiki2":                 fmt.Sprint("wiki2.corp.example ", lookup.Found, " ["+outside+"]"),
 	} {
 		if addressOf(t, server, name); guard.last() != want {
 			t.Errorf("%s: got %q, want %q", name, guard.last(), want)

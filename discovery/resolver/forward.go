@@ -153,7 +153,11 @@ func (c *client) upstreams() []netip.AddrPort {
 	out := make([]netip.AddrPort, 0, maxUpstreams)
 	for _, a := range list {
 		insideSandbox := c.scope.Upstreams != nil && (a.Addr().IsLoopback() || a.Addr().IsUnspecified())
-		if len(out) < maxUpstreams && !insideSandbox && !c.isOwn(a) {
+		reached := true
+		if c.scope.Redirect != nil {
+			a, reached = c.scope.Redirect(a)
+		}
+		if len(out) < maxUpstreams && reached && !insideSandbox && !c.isOwn(a) {
 			out = append(out, a)
 		}
 	}

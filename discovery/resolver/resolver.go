@@ -61,6 +61,8 @@ type Scope struct {
 	// still sent from the host. Loopback addresses are ignored, since they would mean
 	// the sandbox itself.
 	Upstreams []netip.AddrPort
+	// Redirect, if not nil, returns the address at which the host reaches one of Upstreams, or false if it does not.
+	Redirect func(netip.AddrPort) (netip.AddrPort, bool)
 	// Inside, if not nil, replaces the host's name servers, Hosts and Upstreams, even
 	// if Internal is set.
 	Inside *Inside

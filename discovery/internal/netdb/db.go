@@ -51,7 +51,7 @@ type DB struct {
 	generation atomic.Uint64           // grows whenever the state may have changed
 	digests    atomic.Pointer[digests] // the last that were computed; see [DB.currentDigests]
 
-	unsettledUntil atomic.Pointer[time.Time] // no digests are computed before
+	noDigestsUntil atomic.Pointer[time.Time] // no digests are computed before
 
 	introduction atomic.Pointer[introduction] // nil: none runs
 	firstAlive   aliveMessage                 // announces this node as idle
@@ -100,7 +100,7 @@ func Open(cfg Config) (*DB, error) {
 	db.ctx, db.cancel = context.WithCancel(context.Background())
 	db.announceMeta()
 	db.firstAlive = slices.Concat(db.lib.broadcasts.GetBroadcasts(0, math.MaxInt32)...) // the only message
-	db.unsettledUntil.Store(new(time.Time))
+	db.noDigestsUntil.Store(new(time.Time))
 	db.loops.Go(db.runRounds)
 	db.loops.Go(db.runDigests)
 	db.loops.Go(db.runRepairs)

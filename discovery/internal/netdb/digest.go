@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// settleTime is how long gossip has to be silent before digests are computed. While news
+	// quietPeriod is how long gossip has to be silent before digests are computed. While news
 	// spreads, differences mean nothing.
-	settleTime = 600 * time.Millisecond
+	quietPeriod = 600 * time.Millisecond
 	// digestDutyCycle limits the CPU time for digests to one part in so many.
 	digestDutyCycle = 50
 
@@ -89,7 +89,7 @@ func (db *DB) currentDigests() *digests {
 // runDigests computes the digests after each change, until the DB is closed. Then it compares them
 // with another node's, because a change is the likeliest time to have missed a message.
 func (db *DB) runDigests() {
-	quiet := settleTime
+	quiet := quietPeriod
 	var check <-chan time.Time
 	var changed string
 	for {
@@ -105,8 +105,8 @@ func (db *DB) runDigests() {
 			}
 			begin := time.Now()
 			changed = db.updateDigests()
-			quiet = max(settleTime, time.Since(begin)*digestDutyCycle)
-			check = time.After(2 * settleTime) // the other node has settled by then
+			quiet = max(quietPeriod, time.Since(begin)*digestDutyCycle)
+			check = time.After(2 * quietPeriod) // the other node is quiet by then
 		}
 	}
 }
@@ -115,7 +115,7 @@ func (db *DB) runDigests() {
 func (db *DB) awaitSilence(d time.Duration) bool {
 	for {
 		before := db.generation.Load()
-		if !backoff.Sleep(db.ctx, max(d, time.Until(*db.unsettledUntil.Load()))) {
+		if !backoff.Sleep(db.ctx, max(d, time.Until(*db.noDigestsUntil.Load()))) {
 			return false
 		}
 		if db.generation.Load() == before {

@@ -41,7 +41,7 @@ func (db *DB) hasFailed(node string) bool {
 // noteIntroduction delays the digests until all other nodes have had a part of an introduction too.
 func (db *DB) noteIntroduction(nodes int) {
 	until := time.Now().Add(passInterval(nodes) + passTime)
-	db.unsettledUntil.Store(&until)
+	db.noDigestsUntil.Store(&until)
 }
 
 func isIntroduction(b []byte) bool { return bytes.HasPrefix(b, []byte(introductionMark)) }

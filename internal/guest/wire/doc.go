@@ -9,6 +9,7 @@
 //	batch.go     datagrams are sealed and sent together
 //	receive.go   wire packets arrive and are joined
 //	path.go      whether UDP passes
+//	keys.go      the keys of datagrams, and their replacement
 //	flush.go     packets arrive before the message that follows them
 //	socket.go    the UDP socket, with GSO and GRO on Linux
 //

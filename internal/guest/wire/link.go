@@ -23,6 +23,9 @@ const (
 	framePing    = 3 // from the guest, empty
 	framePong    = 4
 	frameBarrier = 5 // from the guest: | counter 8 |
+	frameOffer   = 6 // these three replace the keys: see keys.go
+	frameAnswer  = 7
+	frameConfirm = 8
 
 	// Limits of a message in bytes.
 	maxFromGuest   = 8 << 10
@@ -44,6 +47,8 @@ const (
 
 // ErrProtocol is wrapped by errors about what the other end has sent.
 var ErrProtocol = errors.New("protocol error")
+
+var errClockJumped = errors.New("the clock has jumped: this machine was suspended, or reverted to a snapshot")
 
 // Config describes one end of a link.
 type Config struct {
@@ -70,6 +75,9 @@ type Link struct {
 	queue sendQueue
 	held  heldBatch
 	path  atomic.Pointer[path] // nil: no UDP
+
+	rekeys       atomic.Bool // both ends can replace the keys of datagrams
+	clockChecked atomic.Pointer[time.Time]
 
 	heard     atomic.Uint64 // frames
 	lastHeard atomic.Int64  // on the TLS connection; like all times of a link, since born
@@ -124,15 +132,27 @@ func (l *Link) readFrame(r io.Reader, header [frameHeaderLen]byte) (*Message, er
 	case kind == framePackets:
 		return nil, l.readPackets(r, length)
 	case kind == framePing && length == 0 && l.cfg.Manager:
+		l.maintainKeys()
 		return nil, l.write(appendHeader(nil, framePong, 0))
 	case kind == framePong && length == 0 && !l.cfg.Manager:
 		l.roundTrip.Store(l.now() - l.lastPing.Load())
 		l.queue.observeRTT(l.RoundTrip())
+		l.maintainKeys()
 		return nil, nil
 	case kind == frameBarrier && length == barrierLen && l.cfg.Manager:
 		return nil, l.readBarrier(r)
+	case kind == frameOffer && length == offerLen && !l.cfg.Manager,
+		kind == frameAnswer && length == publicKeyLen && l.cfg.Manager,
+		kind == frameConfirm && length == 0 && !l.cfg.Manager:
+		return nil, l.readRekey(r, kind, length)
 	}
 	return nil, fmt.Errorf("%w: frame of type %d with %d bytes", ErrProtocol, kind, length)
+}
+
+func (l *Link) maintainKeys() {
+	if p := l.path.Load(); p != nil {
+		p.maintainKeys()
+	}
 }
 
 func (l *Link) readMessage(r io.Reader, length int) (*Message, error) {
@@ -177,7 +197,10 @@ func appendHeader(b []byte, kind byte, length int) []byte {
 
 // write sends whole frames. crypto/tls keeps the bytes of one call together.
 func (l *Link) write(frames []byte) error {
-	err := l.cfg.Conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	err := errClockJumped // TLS would repeat nonces too
+	if !l.clockJumped() {
+		err = l.cfg.Conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+	}
 	if err == nil {
 		_, err = l.cfg.Conn.Write(frames)
 	}
@@ -194,7 +217,7 @@ func (l *Link) Abort() { _ = l.cfg.Conn.NetConn().Close() }
 func (l *Link) Close() {
 	l.Abort()
 	if p := l.path.Swap(nil); p != nil {
-		p.socket.remove(p.index)
+		p.dropKeys()
 	}
 	l.Release()
 	l.queue.close()

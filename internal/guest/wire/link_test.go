@@ -374,7 +374,7 @@ func FuzzDatagrams(f *testing.F) {
 		l := checkedLink(t)
 		guest, _ := newPath(new(Link), count(0, 64), 7, true)
 		manager, _ := newPath(l, count(0, 64), 7, true)
-		s := &Socket{counters: l.cfg.Counters, paths: map[uint32]*path{7: manager}}
+		s := &Socket{counters: l.cfg.Counters, keys: map[uint32]*keys{7: manager.keys.Load()}}
 		s.handle(r, slices.Clone(b), int(size), netip.AddrPort{})
 		r.flush()
 		if l.cfg.Counters.Stats().RxPackets > 0 {
@@ -403,14 +403,15 @@ func FuzzDatagrams(f *testing.F) {
 func TestBatchKeepsLinksApart(t *testing.T) {
 	run, size := wirePackets(4)
 	for _, indexes := range [][]uint32{{7, 7}, {7, 8}} {
-		s, r := &Socket{counters: new(Counters), paths: make(map[uint32]*path)}, newReceiver()
+		s, r := &Socket{counters: new(Counters), keys: make(map[uint32]*keys)}, newReceiver()
 		ends, guests := make(map[uint32]*end), make(map[uint32]*path)
 		for i, index := range indexes {
 			if ends[index] == nil {
 				e := new(end)
 				e.Link = New(Config{Manager: true, Deliver: e.deliver, Counters: &e.counters})
 				ends[index] = e
-				s.paths[index], _ = newPath(e.Link, count(0, 64), index, true)
+				p, _ := newPath(e.Link, count(0, 64), index, true)
+				s.add(p.keys.Load())
 				guests[index], _ = newPath(new(Link), count(0, 64), index, true)
 			}
 			sealed := slices.Concat(make([]byte, 12), run[i*size:][:size], make([]byte, 16))

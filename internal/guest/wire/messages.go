@@ -66,7 +66,8 @@ type Hello struct {
 	OS        string `json:"os,omitempty"`
 	Version   string `json:"version,omitempty"`
 	Ephemeral bool   `json:"ephemeral,omitempty"`
-	AES       bool   `json:"aes,omitempty"` // its CPU has it
+	AES       bool   `json:"aes,omitempty"`   // its CPU has it
+	Rekey     bool   `json:"rekey,omitempty"` // it can replace the keys of datagrams
 	// Endpoints are the keys of the endpoints that it still has. Its other addresses are released.
 	Endpoints []string `json:"endpoints,omitempty"`
 }
@@ -82,7 +83,8 @@ type Welcome struct {
 	Allow []string `json:"allow,omitempty"`
 	// Index is in the header of the link's datagrams. 0: the manager has no UDP socket.
 	Index uint32 `json:"index,omitempty"`
-	AES   bool   `json:"aes,omitempty"` // or else ChaCha20-Poly1305
+	AES   bool   `json:"aes,omitempty"`   // or else ChaCha20-Poly1305
+	Rekey bool   `json:"rekey,omitempty"` // the manager will replace the keys of datagrams
 }
 
 // Attach makes an endpoint a port of the manager's switch, or changes its names.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto/aead"
 	"github.com/ovnd/ovnd/internal/netutil/gso"
+	"github.com/ovnd/ovnd/internal/netutil/keylife"
 )
 
 // Datagrams: | type 1 | index 3 | counter 8 | sealed payload | tag 16 |
@@ -29,10 +30,8 @@ const (
 
 	// MaxIndex is the largest index of a link.
 	MaxIndex = 1<<24 - 1
-	// maxDatagrams limits the use of a key. The next connection has new ones.
-	maxDatagrams = 1 << 31
-
-	exporterLabel = "EXPORTER-ovnd-guest-v1"
+	// maxWithoutRekey is the counter from which an end that cannot replace its keys refuses datagrams.
+	maxWithoutRekey = 1 << 31
 
 	// While packets flow, the guest probes once in probeInterval. UDP is used for pathLifetime after
 	// a probe has passed. An idle link sends no datagram, and its next packet takes the TLS connection.
@@ -52,17 +51,20 @@ const (
 // before they get packets. A guest that forges its source can aim only a few acks at a third party, none
 // larger than its probe.
 type path struct {
-	link           *Link
-	socket         *Socket
-	index          uint32
-	cipher         string
-	sealer, opener aead.AEAD
-	counter        atomic.Uint64
-	noGSO          gso.Fallback
-	window         replay.Filter // of the socket's goroutine
-	cookieKey      [16]byte      // of the manager
-	barrier        barrier       // of the manager
-	unverified     *rate.Limiter // of the manager
+	link       *Link
+	socket     *Socket
+	cipher     string
+	newAEAD    func([aead.KeyLen]byte) (aead.AEAD, error)
+	limits     keylife.Limits
+	keys       atomic.Pointer[keys] // for sending
+	rekey      rekeyState
+	counter    atomic.Uint64 // of the next datagram
+	received   atomic.Uint64 // the highest counter that has opened
+	noGSO      gso.Fallback
+	window     replay.Filter // of the socket's goroutine
+	cookieKey  [16]byte      // of the manager
+	barrier    barrier       // of the manager
+	unverified *rate.Limiter // of the manager
 
 	to        atomic.Pointer[netip.AddrPort] // zero at the guest, whose socket is connected
 	cookie    atomic.Uint64                  // of the last ack
@@ -73,17 +75,16 @@ type path struct {
 // UseUDP lets packets travel in datagrams whenever those pass. The index must not be in use on the
 // socket. aes selects AES-256-GCM instead of ChaCha20-Poly1305.
 func (l *Link) UseUDP(socket *Socket, index uint32, aes bool) error {
-	state := l.cfg.Conn.ConnectionState()
-	keys, err := state.ExportKeyingMaterial(exporterLabel, nil, 2*aead.KeyLen)
+	material, err := l.exportKeys()
 	if err != nil {
 		return fmt.Errorf("keys for UDP: %w", err)
 	}
-	p, err := newPath(l, keys, index, aes)
+	p, err := newPath(l, material, index, aes)
 	if err != nil {
 		return fmt.Errorf("keys for UDP: %w", err)
 	}
 	p.socket = socket
-	if !socket.add(p) {
+	if !socket.add(p.keys.Load()) {
 		return fmt.Errorf("index %d is in use", index)
 	}
 	l.path.Store(p)
@@ -91,22 +92,20 @@ func (l *Link) UseUDP(socket *Socket, index uint32, aes bool) error {
 	return nil
 }
 
-// newPath takes the guest's key for sending, followed by the manager's.
-func newPath(l *Link, keys []byte, index uint32, aes bool) (p *path, err error) {
-	newAEAD, cipher := aead.NewChaCha20Poly1305, "chacha20-poly1305"
+// newPath returns a path with its first keys.
+func newPath(l *Link, material []byte, index uint32, aes bool) (*path, error) {
+	p := &path{link: l, cipher: "chacha20-poly1305", newAEAD: aead.NewChaCha20Poly1305, limits: keylife.ChaCha20Poly1305()}
 	if aes {
-		newAEAD, cipher = aead.NewAES256GCM, "aes-256-gcm"
+		p.cipher, p.newAEAD, p.limits = "aes-256-gcm", aead.NewAES256GCM, keylife.AESGCM(keylife.SmallDatagram)
 	}
-	p = &path{link: l, index: index, cipher: cipher}
-	if p.sealer, err = newAEAD([aead.KeyLen]byte(keys)); err != nil {
+	if !l.rekeys.Load() {
+		p.limits.Refuse = min(p.limits.Refuse, maxWithoutRekey)
+	}
+	k, err := p.newKeys(material, index)
+	if err != nil {
 		return nil, err
 	}
-	if p.opener, err = newAEAD([aead.KeyLen]byte(keys[aead.KeyLen:])); err != nil {
-		return nil, err
-	}
-	if l.cfg.Manager {
-		p.sealer, p.opener = p.opener, p.sealer
-	}
+	p.keys.Store(k)
 	rand.Read(p.cookieKey[:])
 	p.barrier.progress = make(chan struct{}, 1)
 	p.unverified = rate.NewLimiter(rate.Every(unverifiedInterval), unverifiedBurst)
@@ -184,6 +183,7 @@ func (p *path) handleProbe(d []byte, from netip.AddrPort) {
 		}
 		return
 	}
+	p.maintainKeys()
 	p.barrier.probeArrived(binary.BigEndian.Uint64(d[4:]))
 	right := p.cookieFor(from)
 	if cookie == right {
@@ -205,16 +205,16 @@ func (p *path) cookieFor(addr netip.AddrPort) uint64 {
 
 // seal writes the headers and seals. It reports false if the key is used up.
 func (p *path) seal(kind byte, run []byte, size int) bool {
-	count := uint64((len(run) + size - 1) / size)
+	k, count := p.keys.Load(), uint64((len(run)+size-1)/size)
 	counter := p.counter.Add(count) - count
-	if counter+count > maxDatagrams {
+	if !k.maySeal(counter + count) {
 		return false
 	}
 	for at := 0; at < len(run); at += size {
-		binary.BigEndian.PutUint32(run[at:], uint32(kind)<<24|p.index)
+		binary.BigEndian.PutUint32(run[at:], uint32(kind)<<24|k.index)
 		binary.BigEndian.PutUint64(run[at+4:], counter)
 		counter++
 	}
-	p.sealer.Seal(run, size)
+	k.sealer.Seal(run, size)
 	return true
 }

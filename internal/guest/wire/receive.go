@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"sync"
 
@@ -61,21 +62,33 @@ func (l *Link) readPackets(conn io.Reader, length int) error {
 	return nil
 }
 
-// open opens and adds at most maxRunPackets datagrams of a path. All but the last have size bytes,
+// open opens and adds at most maxRunPackets datagrams with one index. All but the last have size bytes,
 // and none is shorter than overhead.
-func (r *receiver) open(p *path, run []byte, size int, from netip.AddrPort) {
+func (r *receiver) open(k *keys, run []byte, size int, from netip.AddrPort) {
+	p, count := k.path, (len(run)+size-1)/size
+	if p.link.clockJumped() { // the replay window may have gone back
+		p.link.cfg.Counters.Drop(DropDisconnected, count)
+		p.link.Abort()
+		return
+	}
 	if r.link != p.link {
 		r.flush()
 		r.link = p.link
 	}
-	p.opener.Open(run, size, r.authentic[:(len(run)+size-1)/size])
+	k.opener.Open(run, size, r.authentic[:count])
+	highest, forged := uint64(0), 0
 	for i := 0; len(run) > 0; i++ {
 		d := run[:min(size, len(run))]
 		run = run[len(d):]
-		switch {
-		case !r.authentic[i]:
+		if !r.authentic[i] {
 			p.link.cfg.Counters.Drop(DropBadSealed, 1)
-		case !p.window.ValidateCounter(binary.BigEndian.Uint64(d[4:]), maxDatagrams):
+			forged++
+			continue
+		}
+		counter := binary.BigEndian.Uint64(d[4:])
+		highest = max(highest, counter)
+		switch {
+		case !p.window.ValidateCounter(counter, math.MaxInt64):
 			p.link.cfg.Counters.Drop(DropReplayed, 1)
 		case d[0] == datagramPacket:
 			r.add(d[aead.HeaderLen-pkt.MetaLen : len(d)-aead.TagLen])
@@ -84,6 +97,7 @@ func (r *receiver) open(p *path, run []byte, size int, from netip.AddrPort) {
 			p.handleProbe(d, from)
 		}
 	}
+	k.noteOpened(highest, forged)
 }
 
 // add takes a wire packet after room for metadata.

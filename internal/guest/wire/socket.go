@@ -2,6 +2,7 @@ package wire
 
 import (
 	"encoding/binary"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -24,8 +25,8 @@ type Socket struct {
 	counters *Counters
 	unwatch  func() // ends the counting of the kernel's drops
 
-	mu    sync.RWMutex
-	paths map[uint32]*path // by index
+	mu   sync.RWMutex
+	keys map[uint32]*keys // by index; nil: it is reserved
 }
 
 // A Poller calls read while a socket has datagrams: *dataplane.Switch, which documents the method.
@@ -36,7 +37,7 @@ type Poller interface {
 // NewSocket starts to receive on conn. It owns conn, also if it fails. A guest's conn is connected to
 // the manager. counters gets the datagrams of no link.
 func NewSocket(conn *net.UDPConn, counters *Counters) (*Socket, error) {
-	s := &Socket{counters: counters, paths: make(map[uint32]*path)}
+	s := &Socket{counters: counters, keys: make(map[uint32]*keys)}
 	_ = conn.SetReadBuffer(socketBuffer) // the default works too
 	_ = conn.SetWriteBuffer(socketBuffer)
 	if err := s.udp.open(conn, s); err != nil {
@@ -56,26 +57,57 @@ func (s *Socket) Close() {
 	s.udp.close()
 }
 
-func (s *Socket) add(p *path) bool {
+// add makes the socket receive with k, unless the index is in use.
+func (s *Socket) add(k *keys) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.paths[p.index] != nil {
+	if _, used := s.keys[k.index]; used {
 		return false
 	}
-	s.paths[p.index] = p
+	s.keys[k.index] = k
 	return true
+}
+
+// reserve returns a free index, for set or remove.
+func (s *Socket) reserve() uint32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for {
+		index := 1 + rand.Uint32N(MaxIndex)
+		if _, used := s.keys[index]; !used {
+			s.keys[index] = nil
+			return index
+		}
+	}
+}
+
+func (s *Socket) set(k *keys) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.keys[k.index] = k
 }
 
 func (s *Socket) remove(index uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.paths, index)
+	delete(s.keys, index)
 }
 
-func (s *Socket) pathOf(datagram []byte) *path {
+func (s *Socket) keysOf(datagram []byte) *keys {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.paths[binary.BigEndian.Uint32(datagram)&MaxIndex]
+	return s.keys[indexOf(datagram)]
+}
+
+func indexOf(datagram []byte) uint32 { return binary.BigEndian.Uint32(datagram) & MaxIndex }
+
+// firstRun returns the first datagrams of b that have one index. The kernel joins those of old and new keys.
+func firstRun(b []byte, size int) []byte {
+	end := size
+	for end < min(len(b), maxRunPackets*size) && indexOf(b[end:]) == indexOf(b) {
+		end += size
+	}
+	return b[:min(end, len(b))]
 }
 
 // handle takes datagrams of one sender. All but the last have size bytes. b must not change until
@@ -90,10 +122,10 @@ func (s *Socket) handle(r *receiver, b []byte, size int, from netip.AddrPort) {
 		b = b[:len(b)-last]
 	}
 	for len(b) > 0 {
-		run := b[:min(len(b), maxRunPackets*size)]
+		run := firstRun(b, size)
 		b = b[len(run):]
-		if p := s.pathOf(run); p != nil {
-			r.open(p, run, size, from)
+		if k := s.keysOf(run); k != nil {
+			r.open(k, run, size, from)
 		} else {
 			s.counters.Drop(DropBadSealed, (len(run)+size-1)/size)
 		}

@@ -1,4 +1,4 @@
-package cluster
+package volumes
 
 import (
 	"slices"
@@ -34,12 +34,13 @@ func restoreWith(t *testing.T, as string, constraints ...string) *restoredSwarm 
 		Nodes:    []*swarmapi.Node{namedNode("m", "m", swarmapi.NodeStatus_READY), namedNode("w", "w", swarmapi.NodeStatus_DOWN)},
 		Services: []*swarmapi.Service{service},
 	}}
+	s.Nodes[0].Role = swarmapi.NodeRoleManager
 	ran := s.addTask()
 	ran.NodeID, ran.DesiredState, ran.Status.State = "w", swarmapi.TaskStateShutdown, swarmapi.TaskStateRunning
 	for _, n := range s.Nodes { // the manager had the volume once, or has one of that name
 		setLabel(&n.Spec.Annotations, spec.LabelVolumePrefix+"data", automatic)
 	}
-	s.placement = placeVolumes(s.StoreSnapshot, "m", nil, []VolumeCopy{{NodeID: "w", Volume: "data", As: as, Created: time.Unix(0, 0)}})
+	s.placement = Restore(s.StoreSnapshot, "m", nil, []Copy{{NodeID: "w", Volume: "data", As: as, Created: time.Unix(0, 0)}})
 	return s
 }
 
@@ -64,10 +65,8 @@ func (s *restoredSwarm) expect(node, wait string) *swarmapi.Task {
 	return task
 }
 
-func (s *restoredSwarm) spares() []VolumeCopy {
-	b := Backup{NodeID: "m"}
-	b.describeVolumes(s.StoreSnapshot)
-	return b.Spares
+func (s *restoredSwarm) spares() []Copy {
+	return Spares(s.Nodes[0], s.Tasks)
 }
 
 func TestCopyWaitsForTheRemovalOfItsNode(t *testing.T) {
@@ -134,8 +133,7 @@ func TestBackupKnowsTheVolumesOfNodes(t *testing.T) {
 	s := restoreWith(t, "data")
 	s.Nodes[1].Description.Hostname = "w\x1b[2J"
 	s.Tasks[0].Spec.GetContainer().Mounts[0].Source = "logs-{{.Node.ID}}"
-	b := Backup{NodeID: "m"}
-	if b.describeVolumes(s.StoreSnapshot); len(b.Nodes) != 1 || b.Nodes[0].Name != "w" || !slices.Equal(b.Nodes[0].Volumes, []string{"data", "logs-w"}) {
-		t.Errorf("nodes: %+v", b.Nodes)
+	if name, known := UniqueName(s.Nodes, s.Nodes[1]), OnNode(s.Nodes[1], s.Tasks); name != "w" || !slices.Equal(known, []string{"data", "logs-w"}) {
+		t.Errorf("node %q has %q", name, known)
 	}
 }

@@ -1,4 +1,4 @@
-package cluster
+package volumes
 
 import (
 	"cmp"
@@ -32,8 +32,8 @@ const (
 // volumes are on.
 const actionTaskMoved events.Action = "task-moved"
 
-// errHeld keeps a task in state NEW, where the scheduler does not see it.
-var errHeld = errors.New("the task waits for the node that has its volumes")
+// ErrHeld keeps a task in state NEW, where the scheduler does not see it.
+var ErrHeld = errors.New("the task waits for the node that has its volumes")
 
 func marks(t *swarmapi.Task, key string) (values []string) {
 	for _, e := range t.Annotations.Indices {
@@ -51,8 +51,8 @@ func setMarks(t *swarmapi.Task, key string, values ...string) {
 	}
 }
 
-// isHeld reports whether a task must not be scheduled before the volumePlacer has placed it.
-func isHeld(t *swarmapi.Task) bool {
+// IsHeld reports whether a task must not be scheduled before the Placer has placed it.
+func IsHeld(t *swarmapi.Task) bool {
 	return t.NodeID == "" && t.Status.State <= swarmapi.TaskStatePending &&
 		spec.VolumePolicy(&t.ServiceAnnotations, &t.Spec) == spec.VolumesPin &&
 		len(marks(t, markPlaced)) == 0 && len(spec.TaskVolumes(t)) > 0
@@ -94,8 +94,8 @@ func movedFrom(t *swarmapi.Task) (nodeID, notice string) {
 	return nodeID, notice
 }
 
-// explainMoved shows in `service ps` that a task has left its volumes behind.
-func explainMoved(tasks []*swarmapi.Task) {
+// ExplainMoved shows in `service ps` that a task has left its volumes behind.
+func ExplainMoved(tasks []*swarmapi.Task) {
 	for _, t := range tasks {
 		switch _, notice := movedFrom(t); {
 		case notice == "":
@@ -107,14 +107,14 @@ func explainMoved(tasks []*swarmapi.Task) {
 	}
 }
 
-// movedTasks selects the changes of tasks that taskMovedEvent needs.
-func movedTasks() *swarmapi.WatchRequest_WatchEntry {
+// WatchMoved selects the changes of tasks that MovedEvent needs.
+func WatchMoved() *swarmapi.WatchRequest_WatchEntry {
 	marked := &swarmapi.SelectBy_CustomPrefix{CustomPrefix: &swarmapi.SelectByCustom{Index: markRanOn}}
-	return &swarmapi.WatchRequest_WatchEntry{Kind: "task", Action: onUpdate, Filters: []*swarmapi.SelectBy{{By: marked}}}
+	return &swarmapi.WatchRequest_WatchEntry{Kind: "task", Action: swarmapi.WatchActionKindUpdate, Filters: []*swarmapi.SelectBy{{By: marked}}}
 }
 
-// taskMovedEvent returns the event for a change of a task, if that is its start on another node.
-func taskMovedEvent(t, old *swarmapi.Task, now time.Time) (events.Message, bool) {
+// MovedEvent returns the event for a change of a task, if that is its start on another node.
+func MovedEvent(t, old *swarmapi.Task, now time.Time) (events.Message, bool) {
 	from, notice := movedFrom(t)
 	if told, _ := movedFrom(old); from == "" || told != "" {
 		return events.Message{}, false
@@ -128,16 +128,16 @@ func taskMovedEvent(t, old *swarmapi.Task, now time.Time) (events.Message, bool)
 	}, true
 }
 
-// checkNoPinnedVolumes returns an error if tasks are pinned to volumes of a node. Without the
+// CheckNonePinned returns an error if tasks are pinned to volumes of a node. Without the
 // node and its labels they would start on empty ones.
-func checkNoPinnedVolumes(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) error {
+func CheckNonePinned(ctx context.Context, ctl swarmapi.ControlClient, n *swarmapi.Node) error {
 	live := &swarmapi.ListTasksRequest_Filters{DesiredStates: []swarmapi.TaskState{swarmapi.TaskStateReady, swarmapi.TaskStateRunning}}
 	resp, err := ctl.ListTasks(ctx, &swarmapi.ListTasksRequest{Filters: live})
 	if err != nil {
 		return err
 	}
 	for _, t := range resp.Tasks {
-		if !isHeld(t) {
+		if !IsHeld(t) {
 			continue // it runs on another node, or SwarmKit refuses because this one is not down
 		}
 		for _, volume := range spec.TaskVolumes(t) {

@@ -1,8 +1,9 @@
-package cluster
+package volumes
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -16,51 +17,40 @@ import (
 )
 
 const (
-	// leaderInterval is how often the volumePlacer checks whether this node leads the swarm.
-	leaderInterval = time.Second
+	// LeaderInterval is how often to check whether this node leads the swarm.
+	LeaderInterval = time.Second
+	// retryDelay is the time after a pass that has failed.
+	retryDelay = 100 * time.Millisecond
 	// placerDelay lets one pass handle a burst of changes. It is shorter than the 250 ms after
 	// which SwarmKit prunes the history of tasks.
 	placerDelay = 20 * time.Millisecond
 )
 
-// A volumePlacer keeps tasks with their volumes. SwarmKit's scheduler knows nothing of local
-// volumes, so the allocator holds back the tasks of services with spec.VolumesPin until the
-// placer has given them a node. The scheduler then only confirms that node, as for a global
-// service. A volumePlan has the decisions.
-type volumePlacer struct{ *localNode }
-
-// run places tasks while this node is the leader, until ctx ends.
-func (p *volumePlacer) run(ctx context.Context) {
-	for {
-		if node := p.raftNode(); node != nil && node.IsLeader() {
-			p.lead(ctx, node)
-		}
-		_, changed := p.current()
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-aligned.After(leaderInterval):
-		}
-	}
+// A Placer gives held tasks their nodes.
+type Placer struct {
+	Log *slog.Logger
+	// RaftNode returns this node's raft node, or nil.
+	RaftNode func() *raft.Node
+	// IsDeleted reports whether a node is known to lack a volume; may be nil.
+	IsDeleted func(nodeID, volume string) bool
 }
 
-// lead makes a pass after each change that may matter, while node is the leader.
-func (p *volumePlacer) lead(ctx context.Context, node *raft.Node) {
+// Lead makes a pass after each change that may matter, while node is the leader.
+func (p *Placer) Lead(ctx context.Context, node *raft.Node) {
 	s := node.MemoryStore()
 	changes, cancel := state.Watch(s.WatchQueue(),
 		swarmapi.EventCreateTask{}, swarmapi.EventUpdateTask{}, swarmapi.EventDeleteTask{}, swarmapi.EventUpdateService{},
 		swarmapi.EventUpdateNode{}, swarmapi.EventDeleteNode{})
 	defer cancel()
 	due := time.After(0)
-	tick := aligned.NewTicker(leaderInterval)
+	tick := aligned.NewTicker(LeaderInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			if p.raftNode() != node || !node.IsLeader() {
+			if p.RaftNode() != node || !node.IsLeader() {
 				return
 			}
 		case ev := <-changes:
@@ -70,8 +60,8 @@ func (p *volumePlacer) lead(ctx context.Context, node *raft.Node) {
 		case <-due:
 			due = nil
 			if err := p.placeTasks(s); err != nil {
-				p.log.Debug("cannot place tasks at their volumes yet", "error", err)
-				due = time.After(retryInterval)
+				p.Log.Debug("cannot place tasks at their volumes yet", "error", err)
+				due = time.After(retryDelay)
 			}
 		}
 	}
@@ -97,14 +87,14 @@ func concernsVolumes(ev any) bool {
 
 // placeTasks makes a plan and carries it out. Nodes come first, and the first error ends it: the
 // places of tasks rely on the labels.
-func (p *volumePlacer) placeTasks(s *store.MemoryStore) error {
+func (p *Placer) placeTasks(s *store.MemoryStore) error {
 	var plan *volumePlan
 	var err error
 	s.View(func(tx store.ReadTx) { plan, err = readVolumePlan(tx) })
 	if err != nil {
 		return err
 	}
-	plan.isDeleted = p.isDeleted
+	plan.isDeleted = p.IsDeleted
 	plan.decide()
 	var changes []func(store.Tx) error
 	for _, n := range plan.changedNodes {
@@ -129,11 +119,6 @@ func (p *volumePlacer) placeTasks(s *store.MemoryStore) error {
 	})
 }
 
-// isDeleted reports whether a node lacks a volume. The leader knows only its own.
-func (p *volumePlacer) isDeleted(nodeID, volume string) bool {
-	return p.cfg.HasVolume != nil && nodeID == p.NodeID() && !p.cfg.HasVolume(volume)
-}
-
 // readVolumePlan returns a plan for the services that have local volumes, or tasks that are held.
 func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 	services, err := store.FindServices(tx, store.All)
@@ -141,7 +126,7 @@ func readVolumePlan(tx store.ReadTx) (*volumePlan, error) {
 	if err := errors.Join(err, freshErr); err != nil {
 		return nil, err
 	}
-	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !isHeld(t) })
+	fresh = slices.DeleteFunc(fresh, func(t *swarmapi.Task) bool { return !IsHeld(t) })
 	plan := &volumePlan{policies: make(map[string]string)}
 	for _, s := range services {
 		holds := slices.ContainsFunc(fresh, func(t *swarmapi.Task) bool { return t.ServiceID == s.ID })

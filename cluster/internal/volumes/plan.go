@@ -1,4 +1,4 @@
-package cluster
+package volumes
 
 import (
 	"cmp"
@@ -24,7 +24,7 @@ const automatic = "auto"
 // maxNodeLabels is the number of labels from which a node gets none for services that are not pinned.
 const maxNodeLabels = 1000
 
-// A volumePlan has the decisions of one pass of the volumePlacer. It changes its copies of the
+// A volumePlan has the decisions of one pass of the Placer. It changes its copies of the
 // nodes and tasks, and lists those that it has changed.
 type volumePlan struct {
 	nodes    []*swarmapi.Node
@@ -64,10 +64,10 @@ func (p *volumePlan) decide() {
 	for _, t := range p.tasks {
 		changed := p.markRanOn(t, previous[slotOf(t)])
 		switch {
-		case isHeld(t) && t.Status.State == swarmapi.TaskStatePending:
+		case IsHeld(t) && t.Status.State == swarmapi.TaskStatePending:
 			// The scheduler has it in its queue: see fence. The orchestrator creates another.
 			p.deletedTasks = append(p.deletedTasks, t)
-		case isHeld(t) && p.place(t), changed:
+		case IsHeld(t) && p.place(t), changed:
 			p.changedTasks = append(p.changedTasks, t)
 		}
 		if hasRun(t) || len(marks(t, markRanOn)) > 0 {
@@ -300,7 +300,7 @@ func obstacle(n *swarmapi.Node, placement *swarmapi.Placement) string {
 	case n.Status.State != swarmapi.NodeStatus_READY:
 		return "it is down"
 	case n.Spec.Availability != swarmapi.NodeAvailabilityActive:
-		return "its availability is " + lower(n.Spec.Availability)
+		return "its availability is " + strings.ToLower(n.Spec.Availability.String())
 	case len(spec.Candidates([]*swarmapi.Node{n}, placement)) == 0:
 		return "it does not meet the service's constraints"
 	}

@@ -1,4 +1,5 @@
-package cluster
+// Package netcheck checks requests to create a network: on their own, and against the swarm.
+package netcheck
 
 import (
 	"errors"
@@ -16,13 +17,17 @@ import (
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
+// MaxSubnetSize is the longest prefix: it leaves eight addresses. In a smaller
+// subnet gateway, VIPs and nodes would leave none for tasks.
+const MaxSubnetSize = 29
+
 // predefined are the names of the networks that each Docker host has.
 var predefined = []string{"bridge", "host", "none", "default"}
 
-// checkCreate checks and completes a request: it sets the driver and masks the host
+// Request checks and completes a request: it sets the driver and masks the host
 // bits of subnets. Where Docker has an error message, it uses that. It also refuses
 // networks that dockerd accepts but that never work.
-func checkCreate(req *network.CreateRequest) (warnings []string, err error) {
+func Request(req *network.CreateRequest) (warnings []string, err error) {
 	if err := checkKind(req); err != nil {
 		return nil, err
 	}
@@ -36,8 +41,8 @@ func checkCreate(req *network.CreateRequest) (warnings []string, err error) {
 	if opts.DefaultRoute && (req.Ingress || req.Internal) {
 		return nil, invalid("an internal or ingress network has no default route: leave out option %s", directory.OptionDefaultRoute)
 	}
-	for option, label := range directory.OptionLabels {
-		if _, ok := req.Labels[label]; ok {
+	for label := range req.Labels {
+		if option, ok := directory.OptionOf(label); ok {
 			return nil, invalid("label %s is reserved: use option %s", label, option)
 		}
 	}
@@ -120,8 +125,8 @@ func checkIPAM(cfg *network.IPAMConfig) (warnings []string, err error) {
 	if !subnet.Addr().Is4() {
 		return nil, fmt.Errorf("invalid subnet %s: the swarm's allocator hands out IPv4 addresses only", subnet)
 	}
-	if subnet.Bits() > maxSubnetSize {
-		return nil, fmt.Errorf("invalid subnet %s: too small, because gateway and nodes need addresses too; /%d is the smallest", subnet, maxSubnetSize)
+	if subnet.Bits() > MaxSubnetSize {
+		return nil, fmt.Errorf("invalid subnet %s: too small, because gateway and nodes need addresses too; /%d is the smallest", subnet, MaxSubnetSize)
 	}
 	if a := subnet.Addr(); a.IsUnspecified() || a.IsLoopback() || a.IsMulticast() || a.IsLinkLocalUnicast() || a.As4()[0] >= 240 || a.As4()[0] == 0 {
 		return nil, fmt.Errorf("invalid subnet %s: these are not addresses for hosts", subnet)
@@ -154,7 +159,7 @@ func checkGateway(gw netip.Addr, subnet netip.Prefix) error {
 		return fmt.Errorf("invalid gateway %s: parent subnet is an IPv4 block", gw)
 	case !subnet.Contains(gw):
 		return fmt.Errorf("invalid gateway %s: parent subnet %s doesn't contain this address", gw, subnet)
-	case gw == subnet.Addr() || gw == lastAddr(subnet):
+	case gw == subnet.Addr() || gw == Broadcast(subnet):
 		return fmt.Errorf("invalid gateway %s: it is the network or broadcast address of %s", gw, subnet)
 	}
 	return nil
@@ -175,8 +180,8 @@ func warnVTEPs(opts directory.Options, subnet, ipRange netip.Prefix) (warnings [
 	return warnings
 }
 
-// checkAgainst checks a request against the networks that exist.
-func checkAgainst(req *network.CreateRequest, nets []*swarmapi.Network) error {
+// Conflicts checks a request against the networks that exist.
+func Conflicts(req *network.CreateRequest, nets []*swarmapi.Network) error {
 	opts, err := directory.ParseOptions(req.Options)
 	if err != nil {
 		return errdefs.InvalidParameter(err)
@@ -200,8 +205,8 @@ func checkAgainst(req *network.CreateRequest, nets []*swarmapi.Network) error {
 	return nil
 }
 
-// checkEncryptable refuses an encrypted network in a swarm with Docker's nodes.
-func checkEncryptable(req *network.CreateRequest, sw *spec.Swarm) error {
+// Encryptable refuses an encrypted network in a swarm with Docker's nodes.
+func Encryptable(req *network.CreateRequest, sw *spec.Swarm) error {
 	if _, ok := req.Options[directory.OptionEncrypted]; !ok {
 		return nil
 	}
@@ -240,4 +245,17 @@ func vnisOf(n *swarmapi.Network) []encap.VNI {
 		return nil
 	}
 	return opts.VNIs
+}
+
+// Broadcast returns the broadcast address of an IPv4 prefix.
+func Broadcast(p netip.Prefix) netip.Addr {
+	b := p.Masked().Addr().As4()
+	for i := p.Bits(); i < 32; i++ {
+		b[i/8] |= 0x80 >> (i % 8)
+	}
+	return netip.AddrFrom4(b)
+}
+
+func invalid(format string, a ...any) error {
+	return errdefs.InvalidParameter(fmt.Errorf(format, a...))
 }

@@ -1,4 +1,4 @@
-package cluster
+package netcheck
 
 import (
 	"net/netip"
@@ -32,7 +32,7 @@ func TestCheckedNetworkOptions(t *testing.T) {
 	for _, name := range options.SwarmNetwork.Checked() {
 		s := samples[name]
 		s.req.Name = "n"
-		if _, err := checkCreate(&s.req); s.want == "" || err == nil || !strings.Contains(err.Error(), s.want) {
+		if _, err := Request(&s.req); s.want == "" || err == nil || !strings.Contains(err.Error(), s.want) {
 			t.Errorf("%s: %v, want %q", name, err, s.want)
 		}
 	}

@@ -1,4 +1,4 @@
-package cluster
+package volumes
 
 import (
 	"cmp"
@@ -15,14 +15,22 @@ import (
 // A restored manager has copies of other nodes' volumes. Nobody but the user can tell whether such a node
 // is lost or returns with newer data. So a copy is a spare until the user removes its node from the swarm.
 
-// labelCopyPrefix and VolumeCopy.As are the label of a node that has a spare. The value is "VOLUME NODE-ID TIME".
+// A Copy is a restored manager's copy of another node's volume.
+type Copy struct {
+	NodeID  string
+	Volume  string // the name on that node
+	As      string // the name on the manager; it differs if several nodes have a volume of that name
+	Created time.Time
+}
+
+// labelCopyPrefix and Copy.As are the label of a node that has a spare. The value is "VOLUME NODE-ID TIME".
 const labelCopyPrefix = "ovnd.restored."
 
 // inherited is the value of a node's label for a volume that it has taken over from a removed node.
 const inherited = "restored"
 
 // addCopy gives a restored manager the labels for a copy.
-func addCopy(n *swarmapi.Node, c VolumeCopy) {
+func addCopy(n *swarmapi.Node, c Copy) {
 	setLabel(&n.Spec.Annotations, labelCopyPrefix+c.As, c.Volume+" "+c.NodeID+" "+c.Created.UTC().Format(time.RFC3339))
 	if c.As == c.Volume {
 		delete(n.Spec.Annotations.Labels, spec.LabelVolumePrefix+c.As) // of a volume that it had once
@@ -38,8 +46,8 @@ func setLabel(a *swarmapi.Annotations, key, value string) {
 	a.Labels[key] = value
 }
 
-// copiesOn returns a node's spares, sorted by name.
-func copiesOn(n *swarmapi.Node) (copies []VolumeCopy) {
+// copiesOn returns the copies that a node's labels list, sorted by name.
+func copiesOn(n *swarmapi.Node) (copies []Copy) {
 	for key, value := range n.Spec.Annotations.Labels {
 		as, ok := strings.CutPrefix(key, labelCopyPrefix)
 		if !ok {
@@ -47,11 +55,16 @@ func copiesOn(n *swarmapi.Node) (copies []VolumeCopy) {
 		}
 		if fields := strings.Fields(value); len(fields) == 3 {
 			created, _ := time.Parse(time.RFC3339, fields[2]) // only messages show it
-			copies = append(copies, VolumeCopy{Volume: fields[0], NodeID: fields[1], As: as, Created: created})
+			copies = append(copies, Copy{Volume: fields[0], NodeID: fields[1], As: as, Created: created})
 		}
 	}
-	slices.SortFunc(copies, func(a, b VolumeCopy) int { return cmp.Compare(a.As, b.As) })
+	slices.SortFunc(copies, func(a, b Copy) int { return cmp.Compare(a.As, b.As) })
 	return copies
+}
+
+// Spares returns the copies on a node that no task uses, sorted by name.
+func Spares(n *swarmapi.Node, tasks []*swarmapi.Task) []Copy {
+	return slices.DeleteFunc(copiesOn(n), func(c Copy) bool { return isInUse(tasks, n, c.As) })
 }
 
 // isInUse reports whether a task runs with a volume of a node.
@@ -136,7 +149,7 @@ func (p *volumePlan) remedies(home *swarmapi.Node, volumes []string) (text strin
 		}
 	}
 	if effect := afterRemoval(p.nodes, home.ID, volumes[0]); effect != "" {
-		text += fmt.Sprintf(`. If it is lost, "ovnd node rm --force %s" %s`, uniqueName(p.nodes, home), effect)
+		text += fmt.Sprintf(`. If it is lost, "ovnd node rm --force %s" %s`, UniqueName(p.nodes, home), effect)
 	}
 	return text
 }

@@ -1,0 +1,11 @@
+// Package volumes keeps tasks on the nodes that have their local volumes.
+//
+// SwarmKit's scheduler knows nothing of local volumes. So the allocator holds back the tasks of services with
+// spec.VolumesPin ([IsHeld]) until the leader's [Placer] has given them a node. The scheduler then only
+// confirms that node, as for a global service.
+//
+//	plan.go     the decisions of one pass
+//	marks.go    what the leader records in tasks, and tells users about moved ones
+//	copies.go   a restored manager's copies of other nodes' volumes
+//	restore.go  the changes to a backup's store
+package volumes
