@@ -49,9 +49,8 @@ func TestFormerlyPlain(t *testing.T) {
 	if err := ping(t, a, "10.0.0.2", lab.Ping{}, testTimeout); err != nil {
 		t.Error(err)
 	}
-	time.Sleep(2 * time.Second) // let the retry loop run
-	w.nothingClear([]byte("no canary"))
 	w.until("nothing waits", func() bool { return n1.sw.Stats().Total.Held == 0 })
+	w.nothingClear([]byte("no canary"))
 	checkLedger(t, n1.sw)
 }
 

@@ -51,6 +51,7 @@ func (s *Switch) compileLocked(snap *directory.Snapshot, old *network) *network 
 		n.addSealingsLocked(s)
 		n.addMembersLocked(s)
 		n.addSealedPeersLocked(s)
+		n.addWatchesLocked(s, old)
 	}
 	c := compilation{Switch: s, network: n}
 	if old != nil && n.resembles(old) {
@@ -101,13 +102,22 @@ func (n *network) addMembersLocked(s *Switch) {
 			continue
 		}
 		e := n.vteps[v.VTEP]
-		e.peer, e.static, e.learn = s.plainPeerLocked(v.VTEP), true, e.learn || v.Learn
+		e.peer, e.static, e.learn = s.deviceLocked(n.snap, v), true, e.learn || v.Learn
 		n.vteps[v.VTEP] = e
 		if v.Learn {
 			n.learn = append(n.learn, e.peer)
 		}
 	}
-	n.answersVIPs = s.isLowest(n.snap)
+	n.lowest = s.lowestNodes(n.snap)
+	n.answersVIPs = n.lowest[0] == s.vtep
+}
+
+// deviceLocked returns the peer of an external VTEP. One at the address of a node has that node's port.
+func (s *Switch) deviceLocked(snap *directory.Snapshot, v directory.StaticVTEP) *plainPeer {
+	if _, isNode := snap.Peers[v.VTEP]; isNode {
+		return s.plainPeerLocked(v.VTEP)
+	}
+	return s.plainPeerAtLocked(v.AddrPort(s.cfg.PeerPort))
 }
 
 // resembles reports whether the routes of the network can differ from those of an
@@ -255,22 +265,10 @@ func (c *compilation) staticRouteLocked(addr netip.Addr) (r route, ok bool) {
 	}
 	for _, v := range c.snap.StaticVTEPs {
 		if !v.Learn && v.Addr == addr && c.foreign(v.VTEP) {
-			r, ok = route{via: nextHop{vtep: c.plainPeerLocked(v.VTEP)}, mac: v.MAC}, true
+			r, ok = route{via: nextHop{vtep: c.deviceLocked(c.snap, v)}, mac: v.MAC}, true
 		}
 	}
 	return r, ok
-}
-
-// isLowest reports whether this node has the lowest underlay address of ovnd's
-// nodes on a network. That node alone answers ARP for the VIPs, which all of them
-// have. Docker's nodes do not answer.
-func (s *Switch) isLowest(snap *directory.Snapshot) bool {
-	for addr, name := range snap.Peers {
-		if s.foreign(addr) && !s.crosses(addr) && !directory.IsDocker(name) && addr.Less(s.vtep) {
-			return false
-		}
-	}
-	return true
 }
 
 // foreign reports whether addr can be another VTEP's: it is not this node's, and of

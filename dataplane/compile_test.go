@@ -33,7 +33,7 @@ func tables(t testing.TB) *Switch {
 		strays:      make([]ledger, 2),
 		nets:        make(map[string]*directory.Snapshot),
 		accounts:    make(map[string]*account),
-		plainPeers:  make(map[netip.Addr]*plainPeer),
+		plainPeers:  make(map[netip.AddrPort]*plainPeer),
 		sealedPeers: make(map[*crypto.Peer]*sealedPeer),
 		sessions:    engine,
 	}

@@ -1,6 +1,7 @@
 package dataplane
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"sync"
@@ -153,6 +154,8 @@ type Via struct {
 	To netip.AddrPort
 	// Native sends from a source port, as packets to VTEPs go, instead of the data port.
 	Native bool
+	// VXLAN puts the message inside VXLAN. It is for the native way to a node with [PathInfo.VXLANProbes].
+	VXLAN bool
 	// Relayed means that To is a relay over UDP.
 	Relayed bool
 	// DontFragment is for probes of the path MTU.
@@ -189,6 +192,10 @@ func (s *Switch) SendVia(vtep netip.Addr, via Via, message []byte) bool {
 	if via.Relayed {
 		datagram[0] = relayedTransport
 	}
+	if via.VXLAN {
+		// The node may know of a shared network before this one does.
+		datagram = wrapProbe(cmp.Or(p.node.Load().probeVNI, encap.MaxVNI), datagram)
+	}
 	return s.control.send(vtep, way{to: optionalAddr(via.To), native: via.Native, probe: via.DontFragment}, datagram)
 }
 
@@ -219,6 +226,9 @@ func (c *control) send(vtep netip.Addr, w way, b []byte) (ok bool) {
 		return false
 	}
 	l.wireOut.add(1, len(b))
+	if w.to != nil {
+		c.sw.tapSent(w.to, b, len(b))
+	}
 	return true
 }
 

@@ -33,6 +33,8 @@ type guardRunner struct {
 	changed  chan struct{} // rules may decide otherwise
 	holding  chan struct{} // a packet was held
 	repeated []repeatedReset
+
+	deviceProbes chan probe // of ProbeConnections
 }
 
 type repeatedReset struct {
@@ -44,7 +46,7 @@ type repeatedReset struct {
 func newGuardRunner(s *Switch, shard int) *guardRunner {
 	return &guardRunner{
 		forwarder: newForwarder(s, shard, nil), refusals: make(chan refusal, maxRefusals), probes: make(chan probe),
-		changed: make(chan struct{}, 1), holding: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), holding: make(chan struct{}, 1), deviceProbes: make(chan probe),
 	}
 }
 
@@ -63,6 +65,9 @@ func (r *guardRunner) run(ctx context.Context) error {
 			continue
 		case p := <-r.probes:
 			r.toPort(p.port, p.packet)
+			continue
+		case p := <-r.deviceProbes:
+			r.withNetwork(p.port, func(*network) { r.toDevice(p.port, p.packet) })
 			continue
 		case <-r.changed:
 			if review == nil {

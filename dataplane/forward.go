@@ -189,6 +189,7 @@ func (w *inbound) relayedDatagrams(t *table, b []byte, size int) {
 	}
 	sent, err := w.tx.sender.Send(to, w.tx.sender.DataPort(), b, size, encap.ECNOuter(w.run.ecn))
 	l.wireOut.add(sent, min(len(b), sent*size))
+	w.sw.tapSent(to, b[:min(len(b), sent*size)], size)
 	if sent < count {
 		l.drop(sendDrop(err), count-sent)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ovnd/ovnd/dataplane/tun"
 	"github.com/ovnd/ovnd/encap"
 	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/internal/traffic/flowlog/meter"
 	"github.com/ovnd/ovnd/lab"
 )
 
@@ -54,6 +55,7 @@ type sandbox struct {
 	port *Port
 	// alias is the port's second address, if any.
 	alias netip.Addr
+	meter *meter.Meter // of the next port; may be nil
 	// files keep the device open when the port is closed.
 	files []*os.File
 }
@@ -175,7 +177,7 @@ func (sb *sandbox) open(network string) {
 	cfg := PortConfig{
 		NetworkID: network, EndpointID: sb.host.Name(), Name: sb.host.Name(),
 		Addrs: []netip.Addr{sb.addr}, MAC: encap.EndpointMAC(sb.addr), MTU: sb.node.w.snaps[network].MTU,
-		Alias: sb.alias,
+		Alias: sb.alias, Meter: sb.meter,
 	}
 	for _, f := range sb.files {
 		cfg.Queues = append(cfg.Queues, dupFile(t, f))

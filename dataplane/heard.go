@@ -96,6 +96,29 @@ func (w *inbound) sender(t *table) (netip.Addr, *path) {
 	return w.run.from, t.paths[w.run.from]
 }
 
+// openProbe passes on a message about paths that has come inside VXLAN. Its VNI does not matter: gossip may not have
+// brought the sender's network yet.
+func (w *inbound) openProbe(t *table, b []byte) verdict {
+	session, r := w.sw.sessions.Receiving(crypto.Index(b)), &w.opened
+	if session == nil {
+		return verdict{why: DropUnknownSession}
+	}
+	if session.Open(b, len(b), r) == 0 {
+		return verdict{why: DropBadSealed}
+	}
+	defer clear(r.Plaintexts[:1])
+	if session.Accept(r.Counters[:1], r.Fresh[:1]); !r.Fresh[0] {
+		return verdict{why: DropReplayed}
+	}
+	vni, message, _, ok := parseSealed(r.Plaintexts[0])
+	if !ok || vni != 0 {
+		return verdict{why: DropBadSealed}
+	}
+	w.heard(t, session)
+	w.pathMessage(t, session, message)
+	return verdict{consumed: true}
+}
+
 // pathMessage passes on a message about paths. A node that gossip has not named yet repeats it.
 func (w *inbound) pathMessage(t *table, session *crypto.Session, b []byte) {
 	p := t.pathsByNode[session.Peer().NodeID()]

@@ -100,9 +100,9 @@ const (
 	absentTTL   = 10 * time.Second
 )
 
-// absentees is a hash table of destinations without an endpoint. Two of them in one
+// absentTable is a hash table of destinations without an endpoint. Two of them in one
 // slot evict each other. Their senders then wait for their own timeout.
-type absentees [maxAbsent]struct {
+type absentTable [maxAbsent]struct {
 	addr  netip.Addr
 	net   string
 	since time.Time
@@ -110,7 +110,7 @@ type absentees [maxAbsent]struct {
 
 // note records that addr has no endpoint, and reports whether it has been absent for
 // absentDelay.
-func (a *absentees) note(n *network, addr netip.Addr, now time.Time) bool {
+func (a *absentTable) note(n *network, addr netip.Addr, now time.Time) bool {
 	b := addr.As16()
 	e := &a[(int(b[14])<<8|int(b[15]))%maxAbsent]
 	if e.addr != addr || e.net != n.snap.ID || now.Sub(e.since) > absentTTL {

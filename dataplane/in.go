@@ -181,6 +181,9 @@ func (w *inbound) mark(t *table, b []byte) {
 // handle handles one datagram, or several of one session. All but the last have size
 // bytes.
 func (w *inbound) handle(t *table, b []byte, size int) {
+	if w.taps != nil {
+		addWire(w.taps, TappedPacket{Peer: w.run.from}, b, size)
+	}
 	kind, ok := crypto.ParseType(b)
 	switch {
 	case isRelayed(b) && w.sw.traversal != nil:

@@ -19,6 +19,9 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	if err != nil && !errors.Is(err, encap.ErrReserved) {
 		return verdict{why: DropBadVXLAN}, ip
 	}
+	if sealed, ok := unwrapProbe(frame); ok && w.sw.watcher != nil {
+		return w.openProbe(t, sealed), ip
+	}
 	v.net = t.byVNI[vni]
 	if v.net == nil {
 		v.net = t.sealed[vni]
@@ -26,6 +29,7 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 			v.why = DropClearText
 			return v, ip
 		}
+		w.sw.strangers.note(w.run.from, vni)
 		return verdict{why: DropUnknownVNI}, ip
 	}
 	from, ok := v.net.vteps[w.run.from]
@@ -35,12 +39,16 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	}
 	if !ok {
 		v.why = DropUnknownVTEP
+		w.sw.strangers.note(w.run.from, vni)
 		if err == nil {
 			v.held = w.holdStranger(v.net, nil, frame)
 		}
 		return v, ip
 	}
 	v.traffic = from.peer.traffic
+	if from.static {
+		from.watch.hear()
+	}
 	if err != nil && v.net.snap.Reserved == encap.ReservedDrop {
 		v.why = DropReserved
 		return v, ip
@@ -52,7 +60,7 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 	case err != nil || src.IsMulticast():
 		v.why = DropBadFrame
 	case etherType == encap.EtherTypeARP:
-		v.why, v.consumed = w.tx.handleARP(v.net, from, payload)
+		v.why, v.consumed = w.tx.handleARP(v.net, from, dst, payload)
 	case etherType == encap.EtherTypeIPv4 || etherType == encap.EtherTypeIPv6:
 		if ip, err = encap.ParseIP(payload); err != nil || ip.EtherType() != etherType {
 			v.why = DropMalformed
@@ -67,7 +75,7 @@ func (w *inbound) checkPlain(t *table, b []byte) (v verdict, ip encap.IP) {
 
 func (w *inbound) checkPlainIP(v *verdict, from networkVTEP, dstMAC, srcMAC encap.MAC, ip encap.IP) {
 	if isNeighbourDiscovery(ip) {
-		v.why, v.consumed = w.tx.handleND(v.net, from, ip)
+		v.why, v.consumed = w.tx.handleND(v.net, from, dstMAC, ip)
 		return
 	}
 	if v.net.refusesGroup(dstMAC, ip) {

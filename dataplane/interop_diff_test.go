@@ -87,7 +87,7 @@ func newComparison(t *testing.T, vni encap.VNI, v6 bool) *comparison {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { d.sender.Close() })
-	d.settle()
+	d.warmUp()
 	return d
 }
 
@@ -158,9 +158,9 @@ func (g *target) receive(conn *net.UDPConn) {
 	}
 }
 
-// settle sends valid frames until both targets accept them: neighbour discovery
+// warmUp sends valid frames until both targets accept them: neighbour discovery
 // takes a moment, and IPv6 addresses are not usable at once.
-func (d *comparison) settle() {
+func (d *comparison) warmUp() {
 	d.t.Helper()
 	ctx := limited(d.t)
 	for _, g := range d.targets {

@@ -21,7 +21,8 @@ there, a NAT port, so that lists of allowed hosts, faults, flows and counters tr
 	device, 172.20.0.2 → 203.0.113.7 ─── NAT port, 172.18.0.5 → 203.0.113.7 ─── hub
 	device, 172.20.0.2 → 172.20.0.1  ─── NAT port, 172.18.0.5 → 172.18.0.1  ─── hub
 
-The flows of the interface with the default route need no state. Only those from other addresses are tracked. */
+The flows of the interface with the default route need no state. Only those from other addresses are tracked, and
+get another source port where two would collide (lan.Conntrack). */
 
 // A masquerade is the part of a Port that only NAT ports have. It takes the place of queues.
 type masquerade struct {
@@ -59,7 +60,7 @@ func (p *Port) SetDefault() {
 	if old := nat.masquerade.defaultPort.Load(); old != nil && old != p && nat.cfg.Sandbox != nil {
 		for _, f := range nat.cfg.Sandbox.Connections() {
 			if outside, ok := nat.outsideFlow(f); ok && f.Local.Addr() == old.cfg.Exit.HopFor(f.Local.Addr()).Addr {
-				nat.masquerade.flows.Pin(outside, inside{Hop: old.cfg.Exit.HopFor(f.Local.Addr()), port: p})
+				nat.masquerade.flows.Pin(f, outside.Remote.Addr(), inside{Hop: old.cfg.Exit.HopFor(f.Local.Addr()), port: p})
 			}
 		}
 	}
@@ -78,6 +79,22 @@ func (p *Port) Inside(from, to netip.AddrPort) (_, _ netip.AddrPort) {
 	return from, netip.AddrPortFrom(in.Addr, to.Port())
 }
 
+// Gateways returns the gateway addresses that lead to a NAT port, which has an address on a network.
+func (s *Switch) Gateways(networkID string, addr netip.Addr) (list []netip.Addr) {
+	t := s.table.Load()
+	n := t.networks[networkID]
+	if n == nil {
+		return nil
+	}
+	nat := n.fib.At(addr).port
+	for _, e := range t.ports {
+		if nat != nil && e.port != nil && e.port.cfg.Exit.NAT == nat {
+			list = append(list, e.port.cfg.Exit.IPv4.Gateway, e.port.cfg.Exit.IPv6.Gateway)
+		}
+	}
+	return list
+}
+
 // outsideFlow returns a flow of the sandbox's sockets with the addresses that it has on the port's network. ok is false
 // if it does not pass the port.
 func (p *Port) outsideFlow(f flowtrack.Flow) (_ flowtrack.Flow, ok bool) {
@@ -86,7 +103,7 @@ func (p *Port) outsideFlow(f flowtrack.Flow) (_ flowtrack.Flow, ok bool) {
 		return f, p.has(local)
 	}
 	host, outside := p.cfg.Host.Profile(), p.cfg.Exit.HopFor(local)
-	f.Local = netip.AddrPortFrom(outside.Addr, f.Local.Port())
+	f.Local = netip.AddrPortFrom(outside.Addr, p.masquerade.flows.OutsidePort(f))
 	if remote == p.masquerade.defaultFor(local).Gateway {
 		f.Remote = netip.AddrPortFrom(outside.Gateway, f.Remote.Port())
 		return f, true
@@ -137,14 +154,22 @@ func (f *forwarder) masquerade(p *packet) bool {
 	if p.macs.Src != in.port.cfg.MAC {
 		in.mac = p.macs.Src
 	}
-	vip.ReplaceSrc(p.frame, src, outside.Addr)
+	remote, from := dst, lan.OtherAddr
 	if dst == in.Gateway {
-		vip.ReplaceDst(p.frame, dst, outside.Gateway)
+		remote = outside.Gateway
 	}
-	if ip := (flowtrack.Parsed{IP: p.ip}); in == usual {
-		m.flows.Delete(&ip)
-	} else {
-		m.flows.Set(&ip, in)
+	if in == usual {
+		from = p.port.cfg.Host.Profile().DefaultSource()
+	}
+	port, ok := m.flows.Out(&flowtrack.Parsed{IP: p.ip}, from, remote, in)
+	if !ok {
+		f.drop(p.port, DropFlowsFull, p.plan.Count())
+		return false
+	}
+	vip.ReplaceSrc(p.frame, src, outside.Addr)
+	vip.ReplaceDst(p.frame, dst, remote)
+	if port != 0 {
+		vip.ReplaceSrcPort(p.frame, port)
 	}
 	return true
 }
@@ -165,7 +190,7 @@ func (e *entry) mayLeaveFrom(src netip.Addr) (why lan.Reason, ok bool) {
 func (w *portWriter) unmasquerade(frame []byte) device {
 	var ip flowtrack.Parsed
 	ip.Parse(frame[pkt.MetaLen:]) // it was parsed before
-	in, tracked := w.masquerade.flows.Get(&ip)
+	in, port, tracked := w.masquerade.flows.In(&ip)
 	if !tracked || w.sw.entryOf(in.port) == nil {
 		in = w.masquerade.defaultFor(ip.Dst())
 	}
@@ -177,6 +202,9 @@ func (w *portWriter) unmasquerade(frame []byte) device {
 		return device{}
 	}
 	vip.ReplaceDst(frame, outside.Addr, in.Addr)
+	if port != 0 {
+		vip.ReplaceDstPort(frame, port)
+	}
 	if ip.Src() == outside.Gateway {
 		vip.ReplaceSrc(frame, outside.Gateway, in.Gateway)
 	}

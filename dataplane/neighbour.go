@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -16,6 +17,9 @@ const (
 	// neighbourTTL is how long an address stays known after its last packet: the
 	// default ageing time of a Linux VXLAN device.
 	neighbourTTL = 300 * time.Second
+	// reachableTime is how long an address may be silent before a packet to it causes a new ARP request, as in RFC 4861
+	// §7.3. Linux waits 20 to 50 s.
+	reachableTime = 10 * time.Second
 	// announcedTTL is the same for an address behind a node of the cluster. It is short
 	// because gossip usually announces such an address in less than a second.
 	announcedTTL = 10 * time.Second
@@ -75,15 +79,35 @@ func (t *neighbours) peekLocked(a netip.Addr) (e neighbour, ok bool) {
 	return t.known.Peek(a)
 }
 
-// lookup returns where an address was seen, unless that is too long ago.
-func (t *neighbours) lookup(a netip.Addr) (encap.MAC, *plainPeer, bool) {
+// lookup returns where an address was seen, unless that is too long ago. stale is true if the entry needs a
+// confirmation, and none was asked for yet.
+func (t *neighbours) lookup(a netip.Addr) (e neighbour, stale, ok bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	e, ok := t.peekLocked(a)
-	if !ok || time.Now().Unix()-e.seen > int64(e.ttl/time.Second) {
-		return encap.MAC{}, nil, false
+	e, ok = t.peekLocked(a)
+	if !ok {
+		return e, false, false
 	}
-	return e.mac, e.peer, true
+	age := time.Duration(time.Now().Unix()-e.seen) * time.Second
+	if age > e.ttl {
+		return neighbour{}, false, false
+	}
+	return e, age > reachableTime && t.pending[a] == nil, true
+}
+
+// newestBehind returns up to limit addresses behind a VTEP, the one that was seen last first.
+func (t *neighbours) newestBehind(p *plainPeer, limit int) (list []netip.Addr) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if t.known == nil {
+		return nil
+	}
+	for _, a := range slices.Backward(t.known.Keys()) {
+		if e, _ := t.known.Peek(a); e.peer == p && len(list) < limit {
+			list = append(list, a)
+		}
+	}
+	return list
 }
 
 // learn records that an address was seen with the MAC mac behind p. If the table is
@@ -119,25 +143,37 @@ func (t *neighbours) learn(a netip.Addr, mac encap.MAC, p *plainPeer, ttl time.D
 func (t *neighbours) enqueue(a, src netip.Addr, mac encap.MAC, frame []byte, packets int) (queued, ask bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	q := t.pending[a]
-	if q == nil {
-		if len(t.pending) >= maxPendingARP || t.pendingOfLocked(src) >= maxPendingOfSource || t.heldBytes+len(frame) > maxPendingBytes {
-			return false, false
-		}
-		if t.pending == nil {
-			t.pending = make(map[netip.Addr]*pendingARP)
-		}
-		q = &pendingARP{src: src, mac: mac, asked: time.Now(), times: 1}
-		t.pending[a] = q
-		ask = true
+	if t.heldBytes+len(frame) > maxPendingBytes {
+		return false, false
 	}
-	if len(q.frames) >= maxFramesPerARP || t.heldBytes+len(frame) > maxPendingBytes {
+	ask = t.askLocked(a, src, mac)
+	q := t.pending[a]
+	if q == nil || len(q.frames) >= maxFramesPerARP {
 		return false, ask
 	}
 	q.frames = append(q.frames, arpFrame{mac: mac, frame: append([]byte(nil), frame...), packets: packets})
 	t.held += packets
 	t.heldBytes += len(frame)
 	return true, ask
+}
+
+// recheck begins to confirm a stale entry, which stays in use meanwhile. ask is as for enqueue.
+func (t *neighbours) recheck(a, src netip.Addr, mac encap.MAC) (ask bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.askLocked(a, src, mac)
+}
+
+// askLocked adds an address to those that were asked for. It returns false if it is there already, or there is no room.
+func (t *neighbours) askLocked(a, src netip.Addr, mac encap.MAC) bool {
+	if t.pending[a] != nil || len(t.pending) >= maxPendingARP || t.pendingOfLocked(src) >= maxPendingOfSource {
+		return false
+	}
+	if t.pending == nil {
+		t.pending = make(map[netip.Addr]*pendingARP)
+	}
+	t.pending[a] = &pendingARP{src: src, mac: mac, asked: time.Now(), times: 1}
+	return true
 }
 
 // pendingOfLocked returns how many addresses were first asked for because of src. t.mu is
@@ -151,16 +187,20 @@ func (t *neighbours) pendingOfLocked(src netip.Addr) (n int) {
 	return n
 }
 
-// due returns the addresses to ask for again. It removes those that were asked for
-// often enough, and returns how many wire packets waited for them.
-func (t *neighbours) due(now time.Time) (ask map[netip.Addr]*pendingARP, dropped int, pending bool) {
+// due returns the addresses to ask for again. It forgets those that were asked for
+// often enough, and returns the packets that waited for them.
+func (t *neighbours) due(now time.Time) (ask map[netip.Addr]*pendingARP, failed []arpFrame, pending bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for a, q := range t.pending {
 		switch {
 		case now.Sub(q.asked) < arpInterval:
 		case q.times >= maxARPRequests:
-			dropped += t.removeLocked(a, q)
+			t.removeLocked(a, q)
+			failed = append(failed, q.frames...)
+			if t.known != nil {
+				t.known.Remove(a)
+			}
 		default:
 			q.asked, q.times = now, q.times+1
 			if ask == nil {
@@ -169,7 +209,7 @@ func (t *neighbours) due(now time.Time) (ask map[netip.Addr]*pendingARP, dropped
 			ask[a] = q
 		}
 	}
-	return ask, dropped, len(t.pending) > 0
+	return ask, failed, len(t.pending) > 0
 }
 
 // removeLocked removes an address that was asked for, and returns how many wire packets

@@ -223,8 +223,8 @@ func TestNeighbourTable(t *testing.T) {
 		t.Error("the oldest entry still exists")
 	}
 	for _, i := range []int{0, 5, maxNeighbours - 1} {
-		if mac, _, ok := table.lookup(addr(i)); !ok || mac != (encap.MAC{byte(i)}) {
-			t.Errorf("lookup of %s: %s, %t, want its MAC address", addr(i), mac, ok)
+		if e, _, ok := table.lookup(addr(i)); !ok || e.mac != (encap.MAC{byte(i)}) {
+			t.Errorf("lookup of %s: %s, %t, want its MAC address", addr(i), e.mac, ok)
 		}
 	}
 	ago(5, neighbourTTL)

@@ -322,7 +322,7 @@ func (f *forwarder) sendToStack(p *packet) {
 }
 
 // sendToVTEP sends a packet of a plain network to another VTEP: as VXLAN, or sealed if the path to
-// its node needs a detour or may be public.
+// its node needs a detour, drops VXLAN or may be public.
 func (f *forwarder) sendToVTEP(p *packet) {
 	path := p.to.via.vtep.path.Load()
 	if path == nil {
@@ -376,12 +376,16 @@ func (f *forwarder) sendSealed(p *packet) {
 }
 
 // sendToNeighbour sends to an address that is not in the directory. The address may be
-// behind a VTEP outside the cluster. If it was not learned yet, an ARP request is sent.
+// behind a VTEP outside the cluster. If it was not learned yet, or has been silent, an ARP request is sent.
 func (f *forwarder) sendToNeighbour(p *packet) {
 	dst := p.ip.Dst()
 	if !p.net.snap.Encrypted { // encrypted networks learn no addresses
-		if mac, vtep, ok := p.net.neighbours.lookup(dst); ok {
-			p.to = route{via: nextHop{vtep: vtep}, mac: mac}
+		if e, stale, ok := p.net.neighbours.lookup(dst); ok {
+			if stale && p.net.neighbours.recheck(dst, p.ip.Src(), p.src) {
+				f.tx.solicit(p.net, p.ip.Src(), p.src, dst)
+				f.sw.retrier.schedule()
+			}
+			p.to = route{via: nextHop{vtep: e.peer}, mac: e.mac}
 			f.tx.addPlain(p)
 			return
 		}

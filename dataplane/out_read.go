@@ -74,6 +74,9 @@ func (w *worker) forwardFrames(e *entry, frames [][]byte, turn *queueTurn) (byte
 		if frame == nil {
 			continue
 		}
+		if e.port.cfg.Host.IsAborting() {
+			frame = w.abort(e.port, frame)
+		}
 		if max(turn.cost, bytes, len(frame)) > sparseFrame {
 			w.classify(e.port, frame)
 		}

@@ -22,6 +22,11 @@ const (
 	// flushAt is how many bytes are collected before they are sent: the super-packets
 	// of one read, the last of which may be smaller.
 	flushAt = bulkBatch*udp.MaxSend - udp.MaxSend/2
+	// maxPadding is how many bytes a small VXLAN datagram may grow to join a batch of larger ones. A batch
+	// of its own would cost more than these bytes do.
+	maxPadding = 64
+	// maxPaddedPacket is the size of the largest inner packet that gets padding.
+	maxPaddedPacket = 256
 )
 
 // A batch is one UDP_SEGMENT send that grows: datagrams of one network, for one
@@ -55,6 +60,21 @@ func (b *batch) room() int {
 	return min(udp.MaxSegments-b.count, (udp.MaxSend-b.n)/b.size)
 }
 
+// mostPadding returns how many bytes of Ethernet padding may follow p. The sealed format has no padding, and
+// TCP's small segments mostly have one size.
+func (b *batch) mostPadding(p *packet) int {
+	if b.session != nil || p.ip.Protocol != encap.ProtocolUDP || p.plan.Count() > 1 || p.plan.Len() > maxPaddedPacket {
+		return 0
+	}
+	return maxPadding
+}
+
+// pad appends n zeros to the last datagram.
+func (b *batch) pad(n int) {
+	clear(b.buf[b.n : b.n+n])
+	b.n += n
+}
+
 // A transmitter collects wire packets into batches and sends them. Packets of a
 // flow stay in order: batches are sent in the order in which they were opened, and
 // a packet is never added to a batch older than the one that has the flow's
@@ -74,7 +94,7 @@ type transmitter struct {
 	frame [plainPrefix + encap.NDLen]byte // the ARP or ND packet that is being written
 
 	icmp   [pkt.MetaLen + encap.MaxPacketTooBigLen]byte // the ICMP error that is being written
-	absent absentees
+	absent absentTable
 	// deferICMP leaves ICMP errors for a stack to the retrier. The stack's own
 	// goroutine is sending, and holds locks that delivery needs.
 	deferICMP bool
@@ -100,10 +120,11 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 	}
 	key.prefix, key.size = len(prefix), key.extra+p.plan.Len()
 	for first, count := 0, p.plan.Count(); first < count; {
-		b := t.batchFor(key, count, hash+uint32(p.lane))
+		b := t.batchFor(key, count, key.mostPadding(p), hash+uint32(p.lane))
 		end := min(first+b.room(), count)
 		at := b.n
 		b.n += p.plan.Put(b.buf[at:], prefix, key.extra-key.prefix, first, end)
+		b.pad(b.size - key.size)
 		b.count += end - first
 		b.short = b.n-at < (end-first)*b.size
 		t.bytes += b.n - at
@@ -118,13 +139,13 @@ func (t *transmitter) enqueue(key *batch, prefix []byte, p *packet) {
 }
 
 // batchFor returns an open batch that equals key and has room for count more packets,
-// or a new one.
-func (t *transmitter) batchFor(key *batch, count int, hash uint32) *batch {
+// or a new one. Its datagrams may be up to padding bytes larger.
+func (t *transmitter) batchFor(key *batch, count, padding int, hash uint32) *batch {
 	flow := &t.flows[hash%uint32(len(t.flows))]
 	for i := max(int(*flow)-1, 0); i < t.open; i++ {
 		b := &t.batches[i]
 		if b.net == key.net && b.to == key.to && b.path == key.path && b.session == key.session && b.port == key.port &&
-			b.ecn == key.ecn && b.size == key.size && b.room() >= count {
+			b.ecn == key.ecn && b.size >= key.size && b.size <= key.size+padding && b.room() >= count {
 			*flow = uint8(i + 1)
 			return b
 		}

@@ -49,7 +49,8 @@ type path struct {
 	sw      *Switch
 
 	resting  atomic.Bool
-	unproven atomic.Bool   // the native route may be public, so plain networks are sealed on it; see needsProbe
+	unproven atomic.Bool   // plain networks are sealed on the native route: it may be public (needsProbe), or noVXLAN is set
+	noVXLAN  atomic.Bool   // the native route drops VXLAN
 	mode     atomic.Uint32 // a pathMode
 	mtu      atomic.Int32  // bytes of the largest datagram; 0: no limit is known
 
@@ -70,6 +71,7 @@ type pathNode struct {
 	peers       []*sealedPeer // by cipher policy
 	plain       *plainPeer    // nil: the node is no VTEP of a plain network
 	probes      bool          // it has directory.FeaturePathProbes
+	probeVNI    encap.VNI     // of a network that sends it VXLAN, if it answers probes inside VXLAN; else 0
 	maxDatagram int           // bytes that its networks need on the native way
 	maxSealed   int           // the same if all packets are sealed
 }
@@ -81,6 +83,8 @@ type PathInfo struct {
 	Serial uint64
 	// Probes is true if the node has directory.FeaturePathProbes.
 	Probes bool
+	// VXLANProbes is true if the node gets VXLAN, and has directory.FeatureVXLANProbes.
+	VXLANProbes bool
 	// MaxNative and MaxSealed are the sizes of the largest UDP payloads that the networks with the
 	// node need: without a detour, and through NAT or on a detour.
 	MaxNative, MaxSealed int
@@ -92,7 +96,9 @@ func (s *Switch) Paths() []PathInfo {
 	list := make([]PathInfo, 0, len(t.paths))
 	for _, p := range t.paths {
 		n := p.node.Load()
-		list = append(list, PathInfo{VTEP: p.vtep, Serial: p.serial, Probes: n.probes, MaxNative: n.maxDatagram, MaxSealed: n.maxSealed})
+		list = append(list, PathInfo{
+			VTEP: p.vtep, Serial: p.serial, Probes: n.probes, VXLANProbes: n.probeVNI != 0, MaxNative: n.maxDatagram, MaxSealed: n.maxSealed,
+		})
 	}
 	return list
 }
@@ -117,9 +123,10 @@ func (s *Switch) linkPathsLocked(t, old *table) (changed bool) {
 		if p == nil {
 			p = s.newPathLocked(vtep)
 		}
-		node.plain = s.plainPeers[vtep]
+		node.plain = s.plainPeers[netip.AddrPortFrom(vtep, s.cfg.PeerPort)]
 		was := p.node.Swap(node)
-		changed = changed || was == nil || was.probes != node.probes || was.maxDatagram != node.maxDatagram || was.maxSealed != node.maxSealed
+		changed = changed || was == nil || was.probes != node.probes || was.probeVNI != node.probeVNI ||
+			was.maxDatagram != node.maxDatagram || was.maxSealed != node.maxSealed
 		t.paths[vtep] = p
 		for _, peer := range node.peers {
 			linked[peer], t.pathsByNode[peer.crypto.NodeID()] = p, p
@@ -132,8 +139,10 @@ func (s *Switch) linkPathsLocked(t, old *table) (changed bool) {
 			peer.path.Store(p)
 		}
 	}
-	for vtep, peer := range s.plainPeers {
-		peer.path.Store(t.paths[vtep])
+	for at, peer := range s.plainPeers {
+		if at.Port() == s.cfg.PeerPort {
+			peer.path.Store(t.paths[at.Addr()])
+		}
 	}
 	for vtep, p := range old.paths {
 		if t.paths[vtep] == nil {
@@ -162,6 +171,9 @@ func pathNodes(t *table) map[netip.Addr]*pathNode {
 				node.peers = append(node.peers, peer)
 			}
 			node.probes = node.probes || peer.probes
+			if _, getsVXLAN := n.vteps[vtep]; getsVXLAN && peer.vxlan {
+				node.probeVNI = max(node.probeVNI, n.snap.VNI)
+			}
 			node.maxDatagram = max(node.maxDatagram, n.mtu+overhead)
 			node.maxSealed = max(node.maxSealed, min(n.mtu, natMTU)+encap.SealedOverhead)
 		}
@@ -243,7 +255,7 @@ func (s *Switch) Exchanged(vtep netip.Addr) (packets uint64, session bool) {
 // the way is private.
 func (s *Switch) Rest(vtep netip.Addr) {
 	if p := s.path(vtep); p != nil && s.watcher != nil {
-		p.unproven.Store(s.needsProbe(vtep))
+		p.unproven.Store(p.noVXLAN.Load() || s.needsProbe(vtep))
 		p.resting.Store(true)
 	}
 }
@@ -283,10 +295,18 @@ func (s *Switch) SetDetour(vtep netip.Addr, on bool) {
 		p.mode.Store(modeDetour)
 	default:
 		p.mode.Store(modeNative)
-		p.unproven.Store(false)
+		p.unproven.Store(p.noVXLAN.Load())
 	}
 	if p != nil {
 		p.readRouteMTU()
+	}
+}
+
+// SetVXLANBlocked makes the packets of plain networks for a VTEP be sealed on the native route, or ends that.
+func (s *Switch) SetVXLANBlocked(vtep netip.Addr, blocked bool) {
+	if p := s.path(vtep); p != nil && !p.crosses {
+		p.noVXLAN.Store(blocked)
+		p.unproven.Store(blocked || s.needsProbe(vtep)) // the next native ping proves the route
 	}
 }
 

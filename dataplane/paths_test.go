@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -221,9 +222,10 @@ func TestManyPorts(t *testing.T) {
 		sb.ping(boxes[(i+1)%len(boxes)], lab.Ping{})
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
+	var wg, transfers sync.WaitGroup
+	var rounds atomic.Int64
 	wg.Go(func() {
-		for ctx.Err() == nil {
+		for ; ctx.Err() == nil; rounds.Add(1) {
 			for _, sb := range boxes[10:] {
 				if err := sb.port.Close(); err != nil {
 					t.Errorf("close: %v", err)
@@ -233,12 +235,15 @@ func TestManyPorts(t *testing.T) {
 		}
 	})
 	for i := 2; i < 6; i += 2 {
-		wg.Go(func() { transfer(t, boxes[i], boxes[i+1], 10<<20) })
+		transfers.Go(func() { transfer(t, boxes[i], boxes[i+1], 10<<20) })
 	}
 	for i := range 4 {
 		wg.Go(func() { flood(ctx, t, boxes[i], boxes[10+i%2], 200) })
 	}
-	time.Sleep(time.Second)
+	transfers.Wait()
+	if !eventually(func() bool { return rounds.Load() >= 20 }) {
+		t.Errorf("ports were closed only %d times", rounds.Load())
+	}
 	cancel()
 	wg.Wait()
 	boxes[0].ping(boxes[10], lab.Ping{})

@@ -1,6 +1,9 @@
 package dataplane
 
 import (
+	"encoding/binary"
+
+	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/encap"
 )
 
@@ -36,7 +39,33 @@ func (t *transmitter) originate(net *network, to *plainPeer, n int) {
 		return
 	}
 	l.wireOut.add(1, n-plainPrefix)
+	t.sw.tapSent(to.addr, t.frame[:n], n)
 	to.traffic[t.shard].out.add(1, n-plainPrefix)
+}
+
+// etherTypeProbe marks a VXLAN frame that carries a sealed message about paths. It is IEEE's first local experimental type.
+const etherTypeProbe = 0x88b5
+
+// probeMAC is the source and the destination of such a frame.
+var probeMAC = encap.MAC{0x02, 'o', 'v', 'n', 'd', 0}
+
+// wrapProbe returns a sealed message inside VXLAN, so that a path treats it like the packets of a plain network.
+func wrapProbe(vni encap.VNI, sealed []byte) []byte {
+	b := make([]byte, plainPrefix, plainPrefix+len(sealed))
+	encap.PutVXLAN(b, vni)
+	encap.PutEthernet(b[encap.VXLANHeaderLen:], probeMAC, probeMAC, etherTypeProbe)
+	return append(b, sealed...)
+}
+
+// unwrapProbe returns the sealed message in a frame of wrapProbe.
+func unwrapProbe(frame []byte) (sealed []byte, ok bool) {
+	const etherTypeAt = encap.EthernetHeaderLen - 2
+	if len(frame) < encap.EthernetHeaderLen || binary.BigEndian.Uint16(frame[etherTypeAt:]) != etherTypeProbe {
+		return nil, false
+	}
+	sealed = frame[encap.EthernetHeaderLen:]
+	kind, ok := crypto.ParseType(sealed)
+	return sealed, ok && kind == crypto.Transport && encap.MAC(frame) == probeMAC
 }
 
 // parsePlain reads the VXLAN header of a datagram. err is [encap.ErrReserved] if

@@ -23,12 +23,13 @@ type pendingICMP struct {
 // ARP answer (neighbour.go). It repeats ARP requests, sends or delivers packets that no
 // longer have to wait, and drops those that waited too long. It also delivers the ICMP
 // errors that a stack's own goroutine must not deliver (transmitter.deferICMP). It
-// sleeps while no packets wait.
+// sleeps while no packets wait and no VTEP is watched (vtepwatch.go).
 type retrier struct {
 	forwarder
 	wake     chan struct{} // packets are waiting
 	changed  chan struct{} // some of them may no longer have to wait
 	deferred chan pendingICMP
+	ports    devicePorts
 }
 
 func newRetrier(s *Switch, shard int) *retrier {
@@ -48,13 +49,22 @@ func (r *retrier) retrySoon() { syncs.Signal(r.changed) }
 
 func (r *retrier) run(ctx context.Context) error {
 	var due <-chan time.Time // nil while no packets wait
+	var watch watchTicker
+	defer watch.follow(nil)
+	defer r.ports.close()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case f := <-r.deferred:
 			r.deliverICMP(f)
+		case now := <-watch.ticks():
+			r.ports.update(r.sw)
+			r.checkVTEPs(now)
 		case <-r.changed:
+			if watch.follow(r.sw.table.Load()) {
+				r.ports.update(r.sw)
+			}
 			if r.retryPending() && due == nil {
 				due = time.After(arpInterval)
 			}
@@ -92,14 +102,28 @@ func (r *retrier) retryARP() (pending bool) {
 	r.epoch.enter()
 	defer r.epoch.leave()
 	for _, n := range r.sw.table.Load().byVNI {
-		ask, dropped, more := n.neighbours.due(time.Now())
+		ask, failed, more := n.neighbours.due(time.Now())
 		for target, q := range ask {
 			r.tx.solicit(n, q.src, q.mac, target)
 		}
-		n.ledgers[r.shard].drop(DropNoNeighbour, dropped)
+		if len(failed) > 0 {
+			r.dropUnresolved(n, failed)
+		}
 		pending = pending || more
 	}
 	return pending
+}
+
+// dropUnresolved drops packets whose destination has not answered ARP, and tells their senders, as a kernel does.
+func (r *retrier) dropUnresolved(n *network, frames []arpFrame) {
+	n.noteUnresolved(time.Now())
+	for _, f := range frames {
+		n.ledgers[r.shard].drop(DropNoNeighbour, f.packets)
+		if p, ok := n.reread(&sessionFrame{frame: f.frame}); ok {
+			from := n.gateway(p.ip.Src(), p.ip.Dst())
+			r.tx.sendICMP(n, p.port, encap.PutUnreachable(r.tx.icmp[pkt.MetaLen:], p.ip, encap.HostUnreachable, from))
+		}
+	}
 }
 
 // retryPending sends packets for which there is now a session, and delivers those whose

@@ -17,6 +17,7 @@ type sealedPeer struct {
 	crypto  *crypto.Peer
 	vtep    netip.Addr           // from gossip, for Stats; guarded by Switch.mu
 	probes  bool                 // it has directory.FeaturePathProbes; guarded by Switch.mu
+	vxlan   bool                 // it has directory.FeatureVXLANProbes; guarded by Switch.mu
 	traffic []traffic            // by shard
 	path    atomic.Pointer[path] // nil: an older node that NAT does not separate from this one
 	addr    atomic.Pointer[udp.Addr]
@@ -81,6 +82,7 @@ func (n *network) addSealedPeersLocked(s *Switch) {
 		}
 		p := s.sealedPeerLocked(id, policy)
 		p.vtep, p.probes = identity.VTEP, probes
+		p.vxlan = probes && identity.Features.Has(directory.FeatureVXLANProbes)
 		n.sealedPeers[p.crypto] = p
 		if n.snap.Encrypted || crosses {
 			n.from.owners[id] = p

@@ -65,8 +65,10 @@ func (s *Switch) Seals(networkID string, vtep netip.Addr) bool {
 		return false
 	}
 	_, sealed := n.from.sealedTo[vtep]
-	p := t.paths[vtep]
-	return sealed || n.snap.Encrypted || s.crosses(vtep) || p != nil && p.mode.Load() == modeDetour
+	if p := t.paths[vtep]; p != nil {
+		sealed = sealed || p.mode.Load() == modeDetour || p.noVXLAN.Load()
+	}
+	return sealed || n.snap.Encrypted || s.crosses(vtep)
 }
 
 // sealedMTU returns the size of the largest inner packet for a node. The MTU of a plain network leaves room for

@@ -153,7 +153,7 @@ func (s *Switch) peerStatsLocked() (list []PeerStats) {
 		p.Out.add(out)
 	}
 	for addr, p := range s.plainPeers {
-		add(addr, p.traffic)
+		add(addr.Addr(), p.traffic)
 	}
 	for _, p := range s.sealedPeers {
 		add(p.vtep, p.traffic)

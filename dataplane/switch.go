@@ -115,9 +115,10 @@ type Switch struct {
 	rings     []*uring.Ring
 	noRing    bool // this machine has no io_uring
 
-	table  atomic.Pointer[table]
-	strays []ledger               // by shard: packets of no network
-	taps   atomic.Pointer[[]*Tap] // nil while there are none
+	table     atomic.Pointer[table]
+	strays    []ledger // by shard: packets of no network
+	strangers strangers
+	taps      atomic.Pointer[[]*Tap] // nil while there are none
 
 	mu          sync.Mutex // one writer at a time; guards the following fields
 	nets        map[string]*directory.Snapshot
@@ -126,7 +127,7 @@ type Switch struct {
 	faults      []*fault.Fault
 	lastRemoved time.Time // when the last port was removed that could have been at an end of a fault
 	accounts    map[string]*account
-	plainPeers  map[netip.Addr]*plainPeer
+	plainPeers  map[netip.AddrPort]*plainPeer
 	sealedPeers map[*crypto.Peer]*sealedPeer
 	pathSerial  uint64 // of the newest path
 	closed      bool
@@ -151,7 +152,7 @@ func New(cfg Config) (*Switch, error) {
 		nets:        make(map[string]*directory.Snapshot),
 		rules:       make(map[portAddr]firewall.Rules),
 		accounts:    make(map[string]*account),
-		plainPeers:  make(map[netip.Addr]*plainPeer),
+		plainPeers:  make(map[netip.AddrPort]*plainPeer),
 		sessions:    cfg.Sessions,
 		traversal:   cfg.Traversal,
 		sealedPeers: make(map[*crypto.Peer]*sealedPeer),
@@ -321,6 +322,7 @@ func (s *Switch) publishLocked(id string) {
 		byVNI:    make(map[encap.VNI]*network, len(s.nets)),
 		sealed:   make(map[encap.VNI]*network),
 		ports:    make([]entry, len(s.ports)),
+		devices:  make(map[netip.AddrPort]bool),
 	}
 	for other, n := range old.networks {
 		if other != id && s.nets[other] == n.snap {
@@ -407,12 +409,16 @@ func (s *Switch) closeAccountLocked(id string) {
 	delete(s.accounts, id)
 }
 
-// plainPeerLocked returns the peer at a VTEP address. s.mu is held.
+// plainPeerLocked returns the peer at a VTEP address and the swarm's data port. s.mu is held.
 func (s *Switch) plainPeerLocked(addr netip.Addr) *plainPeer {
+	return s.plainPeerAtLocked(netip.AddrPortFrom(addr, s.cfg.PeerPort))
+}
+
+func (s *Switch) plainPeerAtLocked(addr netip.AddrPort) *plainPeer {
 	p := s.plainPeers[addr]
 	if p == nil {
 		p = &plainPeer{
-			addr:    udp.NewAddr(netip.AddrPortFrom(addr, s.cfg.PeerPort)),
+			addr:    udp.NewAddr(addr),
 			traffic: make([]traffic, len(s.epochs)),
 		}
 		s.plainPeers[addr] = p

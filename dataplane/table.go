@@ -18,7 +18,9 @@ type table struct {
 	byVNI    map[encap.VNI]*network // plain networks
 	sealed   map[encap.VNI]*network // encrypted networks
 	bridges  []*network
-	ports    []entry // by slot; a free slot has no port
+	ports    []entry                 // by slot; a free slot has no port
+	watches  bool                    // a network has a VTEP to watch
+	devices  map[netip.AddrPort]bool // the external VTEPs for which a port was named
 
 	paths       map[netip.Addr]*path // by VTEP
 	pathsByNode map[string]*path     // by node ID
@@ -38,8 +40,9 @@ type network struct {
 	mtu  int // bytes, inner IP packet
 	// Of plain networks only. An encrypted network has no VTEPs, so there is no
 	// address to which it could be sent in clear text.
-	vteps map[netip.Addr]networkVTEP // allowed senders, by underlay address
-	learn []*plainPeer               // VTEPs behind which addresses are learned
+	vteps   map[netip.Addr]networkVTEP // allowed senders, by underlay address
+	watched []netip.Addr               // those of vteps that have a watch
+	learn   []*plainPeer               // VTEPs behind which addresses are learned
 	// On plain networks only nodes that have a path or seal.
 	sealedPeers map[*crypto.Peer]*sealedPeer // allowed senders
 
@@ -55,8 +58,9 @@ type network struct {
 	// hub, and the hub sends to them. On other networks hub is the uplink. It is nil if there is none.
 	star bool
 	hub  *Port
-	// answersVIPs is set on the one node that answers ARP for the VIPs.
-	answersVIPs bool
+	// lowest are the two lowest VTEPs of ovnd's nodes on the network. The first answers ARP for the VIPs at once.
+	lowest      [2]netip.Addr
+	answersVIPs bool // this node is the first
 
 	from sources // of fib; used to compile the next version
 }
@@ -64,9 +68,10 @@ type network struct {
 // A networkVTEP is a VTEP as one plain network knows it.
 type networkVTEP struct {
 	peer   *plainPeer
-	learn  bool // addresses behind it are learned
-	static bool // it is outside the cluster
-	docker bool // it is a Docker node
+	learn  bool       // addresses behind it are learned
+	static bool       // it is outside the cluster
+	docker bool       // it is a Docker node
+	watch  *vtepWatch // nil: its path is probed inside VXLAN
 }
 
 // A route is the location of an inner address: a local port or a next hop. If it has
@@ -106,6 +111,8 @@ type account struct {
 	early       pendingSession // packets for an address that a young network may still learn
 	held        atomic.Int64   // wire packets that wait for a session, for gossip or for a fault
 	copyLimits  copyLimits
+	vipRequests vipRequests
+	announcer   vipAnnouncer
 	learnedMACs lan.MACs[*Port] // of a bridge
 }
 
@@ -124,6 +131,12 @@ func (t *table) add(n *network) {
 		t.sealed[n.snap.VNI] = n
 	default:
 		t.byVNI[n.snap.VNI] = n
+	}
+	t.watches = t.watches || len(n.watched) > 0
+	for _, v := range n.snap.StaticVTEPs {
+		if _, usable := n.vteps[v.VTEP]; usable && v.Port != 0 {
+			t.devices[netip.AddrPortFrom(v.VTEP, v.Port)] = true
+		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ovnd/ovnd/crypto"
 	"github.com/ovnd/ovnd/dataplane/pkt"
+	"github.com/ovnd/ovnd/dataplane/udp"
 	"github.com/ovnd/ovnd/encap"
 )
 
@@ -30,13 +31,15 @@ var ErrTaps = errors.New("data plane: eight captures run on this node already: e
 type TapConfig struct {
 	// NetworkID limits the tap to one network, and EndpointIDs to some of its ports.
 	// Addrs are the addresses of these endpoints: they select packets that reached no
-	// port.
+	// port, and those of the underlay.
 	NetworkID   string
 	EndpointIDs []string
 	Addrs       []netip.Addr
 	// Underlay copies the datagrams between nodes instead of the packets at ports.
 	// They are copied before they are sealed, and after they were opened.
 	Underlay bool
+	// Wire, with Underlay, copies the datagrams as they are on the wire instead. It ignores NetworkID.
+	Wire bool
 	// DropsOnly copies only packets that were dropped.
 	DropsOnly bool
 	// Snaplen is the maximum number of bytes to copy from each packet.
@@ -61,7 +64,7 @@ type TappedPacket struct {
 	Length int
 	// Of the underlay: the other node's address, the network's VNI, and whether the
 	// datagram is sealed on the wire. Raw means that Data is the UDP payload: of a
-	// handshake, or of a datagram without a VXLAN header.
+	// handshake, of a datagram without a VXLAN header, or of any datagram with TapConfig.Wire.
 	Peer   netip.Addr
 	VNI    encap.VNI
 	Sealed bool
@@ -143,6 +146,11 @@ func (t *Tap) wantsLost(networkID string, ip []byte) bool {
 	if t.cfg.Underlay || t.cfg.NetworkID != "" && t.cfg.NetworkID != networkID {
 		return false
 	}
+	return t.wantsAddrs(ip)
+}
+
+// wantsAddrs reports whether an IP packet is from or to an endpoint that the tap has selected.
+func (t *Tap) wantsAddrs(ip []byte) bool {
 	if len(t.cfg.EndpointIDs) == 0 {
 		return true
 	}
@@ -245,6 +253,7 @@ func (t *transmitter) sendTapped(taps []*Tap, b *batch) {
 	} else {
 		p.Peer = was.path.vtep // via a relay over TCP
 	}
+	addWire(taps, TappedPacket{Peer: p.Peer, Sent: true}, b.buf[:min(was.n, sent*was.size)], was.size)
 	for i, d := range slices.Collect(slices.Chunk(was.buf, was.size)) {
 		if i >= sent {
 			p.Drop = why.String()
@@ -273,10 +282,39 @@ func addUnderlay(taps []*Tap, p TappedPacket, d []byte) {
 	if !ok {
 		ipAt, frame, p.Raw = -1, d, true
 	}
+	var ip []byte
+	if ok && len(frame) > ipAt {
+		ip = frame[ipAt:]
+	}
 	for _, t := range taps {
-		if t.cfg.Underlay && (t.cfg.NetworkID == "" || t.cfg.NetworkID == p.NetworkID) {
+		if t.wantsContent(p.NetworkID) && t.wantsAddrs(ip) {
 			t.add(p, ipAt, frame)
 		}
+	}
+}
+
+// wantsContent reports whether the tap copies the decrypted datagrams of a network, or of none.
+func (t *Tap) wantsContent(networkID string) bool {
+	return t.cfg.Underlay && !t.cfg.Wire && slices.Contains([]string{"", networkID}, t.cfg.NetworkID)
+}
+
+// addWire copies datagrams, unchanged, to the taps of the wire. All but the last have size bytes.
+func addWire(taps []*Tap, p TappedPacket, datagrams []byte, size int) {
+	p.Raw = true
+	for _, t := range taps {
+		if !t.cfg.Wire {
+			continue
+		}
+		for d := range slices.Chunk(datagrams, max(size, 1)) {
+			t.add(p, -1, d)
+		}
+	}
+}
+
+// tapSent copies datagrams that were sent outside a batch to the taps of the wire.
+func (s *Switch) tapSent(to *udp.Addr, datagrams []byte, size int) {
+	if taps := s.allTaps(); taps != nil {
+		addWire(taps, TappedPacket{Peer: to.AddrPort().Addr(), Sent: true}, datagrams, size)
 	}
 }
 
@@ -315,7 +353,7 @@ func (w *inbound) tapHandshake(b []byte, ok bool) {
 		p.Drop = DropHandshake.String()
 	}
 	for _, t := range w.taps {
-		if t.cfg.Underlay && t.cfg.NetworkID == "" {
+		if t.wantsContent("") && t.wantsAddrs(nil) {
 			t.add(p, -1, b)
 		}
 	}

@@ -105,7 +105,7 @@ func (t *tunWriter) flush() {
 // writeOne writes one super-packet.
 func (t *tunWriter) writeOne(w *tunWrite) {
 	if w.translate() {
-		w.settle(writeSuper(w.device.queue, t.forDevice(w, 0)))
+		w.finish(writeSuper(w.device.queue, t.forDevice(w, 0)))
 	}
 }
 
@@ -139,17 +139,17 @@ func (t *tunWriter) writeBatch(some []tunWrite) {
 		if err != nil { // the ring may have failed, for lack of memory for example
 			err = writeSuper(w.device.queue, t.forDevice(w, 0))
 		}
-		w.settle(err)
+		w.finish(err)
 	}
 }
 
 // writeSuper is replaced by tests.
 var writeSuper = (*tun.Queue).Writev
 
-// settle accounts for a write that returned err. Some kernels refuse super-packets with
-// EINVAL if the last wire packet is small (see [tun.RefusesSuperPackets]). Then settle
+// finish accounts for a write that returned err. Some kernels refuse super-packets with
+// EINVAL if the last wire packet is small (see [tun.RefusesSuperPackets]). Then finish
 // writes the wire packets one by one.
-func (w *tunWrite) settle(err error) {
+func (w *tunWrite) finish(err error) {
 	packets, size := w.packets, w.size
 	if errors.Is(err, unix.EINVAL) {
 		var sent, bytes int

@@ -140,7 +140,7 @@ func (t *Traversal) apply(p *peer, now time.Time) {
 }
 
 // rest lets a path rest. It reports false if a packet has come meanwhile. A path that should have
-// UDP and has none is checked again later, so that warnings about it end.
+// UDP or VXLAN and has none is checked again later, so that warnings about it end.
 func (t *Traversal) rest(p *peer, now time.Time) bool {
 	t.sw.Rest(p.vtep)
 	if packets, _ := t.sw.Exchanged(p.vtep); packets != p.packets || t.restless {
@@ -162,7 +162,7 @@ func (t *Traversal) rest(p *peer, now time.Time) bool {
 	t.stopRelaying(p)
 	t.apply(p, now)
 	indirectAnchor := p.anchor && status.State != Direct
-	if indirectAnchor || status.UDPBlocked {
+	if indirectAnchor || status.UDPBlocked || status.VXLANBlocked {
 		p.due = now.Add(backoff.Delay(recheckDelay, maxRecheckDelay, p.rechecks))
 		p.rechecks++
 	} else {
@@ -188,7 +188,10 @@ func (t *Traversal) ping(p *peer, r *route, size int, now time.Time) {
 		}
 	}
 	kind, via := byte(kindPing), r.via
-	if via.Native {
+	switch {
+	case via.VXLAN:
+		kind = kindVXLANPing
+	case via.Native:
 		kind = kindNativePing
 	}
 	via.DontFragment = size != 0
@@ -209,6 +212,8 @@ func (t *Traversal) handle(p *peer, e event, now time.Time) {
 		t.heard(p, e.from, now)
 	case kind == kindNativePing && len(body) >= idLen && p.native != nil && e.from.IsValid():
 		t.sw.SendVia(p.vtep, p.native.via, putPong(body, e.from))
+	case kind == kindVXLANPing && len(body) >= idLen && p.native != nil && e.from.IsValid():
+		t.sw.SendVia(p.vtep, p.native.vxlan.via, putPong(body, e.from))
 	case kind == kindPong && len(body) == idLen+addrPortLen:
 		t.handlePong(p, binary.BigEndian.Uint64(body), parseAddrPort(body[idLen:]), now)
 	case kind == kindCall, kind == kindCandidates:
@@ -239,6 +244,8 @@ func (t *Traversal) handlePong(p *peer, id uint64, reflexive netip.AddrPort, now
 	worked, size := r.works(now), r.mtu.size
 	r.answered(q, now)
 	switch {
+	case r.via.VXLAN:
+		t.setVXLANBlocked(p, false)
 	case r.via.Native:
 		t.nativeAnswered(p)
 	case !r.via.To.IsValid():

@@ -33,6 +33,9 @@
 // take the same route. If they fail while the peer answers in another way, the pair takes a detour:
 // it is treated as if NAT lay between, until the native route answers again.
 //
+// Those pings are sealed. Further ones travel inside VXLAN, and if only these fail, the pair seals its plain networks
+// on the native route (vxlan.go).
+//
 // # Path MTU
 //
 // Padded pings find the MTU of each route over UDP and keep confirming it (RFC 8899; pmtu.go).

@@ -15,8 +15,9 @@ const (
 	// relay's answer that it does.
 	kindRelayRequest  = 5
 	kindRelayResponse = 6
-	kindNativePing    = 7 // as kindPing: answer from a source port to the sender's VTEP
-	kindCandidates    = 8 // as kindCall, but needs no answer
+	kindNativePing    = 7  // as kindPing: answer from a source port to the sender's VTEP
+	kindCandidates    = 8  // as kindCall, but needs no answer
+	kindVXLANPing     = 12 // as kindNativePing, but ping and pong travel inside VXLAN
 
 	// These are not sealed, and travel as relay.Path.
 	kindSite        = 9  // public addresses, 16 each: a node that has one of them too is on the sender's LAN

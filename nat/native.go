@@ -15,11 +15,12 @@ const (
 )
 
 // A nativeRoute leads from a source port to the data port of a node with a real address. Its pongs
-// return in the same way, so it works only if plain VXLAN passes in both directions.
+// return in the same way, so it works only if UDP passes in both directions.
 type nativeRoute struct {
 	route
 	detour     bool // packets do not take it
 	translated bool // the peer sees another source address than this node's VTEP
+	vxlan      vxlanProbe
 
 	// While the route is silent, pings via the relay show whether the peer is there at all.
 	viaRelay     route
@@ -53,6 +54,7 @@ func (n *nativeRoute) blocked(now time.Time) bool {
 
 func (n *nativeRoute) rest() {
 	n.route.rest()
+	n.vxlan.rest()
 	n.viaRelay, n.relayAnswers = route{}, 0
 	n.otherSince = time.Time{}
 }
@@ -71,9 +73,11 @@ func (t *Traversal) maintainNative(p *peer, now time.Time) {
 		t.cfg.Log.Info("VXLAN does not pass to a node: its packets are sealed and take a detour", "peer", p.vtep, "port", t.cfg.PeerPort)
 	}
 	if n.detour {
+		n.vxlan.rest()
 		t.keep(p, &n.route, detourInterval, now)
 		return
 	}
+	defer t.probeVXLAN(p, now)
 	interval := nativeInterval
 	if silence := n.silence(now); silence > 2*n.rtt && (silence < 2*pingLifetime || p.current != nil) {
 		interval = nativeRetry
@@ -95,6 +99,7 @@ func (t *Traversal) nativeAnswered(p *peer) {
 		t.cfg.Log.Info("VXLAN passes to a node again", "peer", p.vtep, "port", t.cfg.PeerPort)
 	}
 	n.detour, n.translated, n.relayAnswers = false, false, 0
+	n.vxlan.sealedAnswers++
 	p.current, p.routes = nil, nil
 	t.remember(p, nil)
 	p.search.restart(time.Time{})

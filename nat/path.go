@@ -47,8 +47,10 @@ type Path struct {
 	MTU int
 	// Narrow is true if MTU is less than the networks need.
 	Narrow bool
-	// Detour is true if both nodes have real addresses, but plain VXLAN does not pass.
+	// Detour is true if both nodes have real addresses, but the native route does not work.
 	Detour bool
+	// VXLANBlocked is true if the native route passes sealed datagrams, but no VXLAN.
+	VXLANBlocked bool
 	// UDPBlocked is true if the node has a real address and answers via TCP, but not via UDP.
 	UDPBlocked bool
 
@@ -102,6 +104,7 @@ func (t *Traversal) withRelay(vtep netip.Addr, path Path) Path {
 func (t *Traversal) publish(p *peer, now time.Time) {
 	was := p.status.Load()
 	path := Path{State: TCPRelay, Detour: p.native != nil && p.native.detour}
+	path.VXLANBlocked = !p.sealsAll() && p.native.vxlan.blocked
 	if r := p.inUse(); r != nil {
 		path.describe(p, r, now)
 	}

@@ -115,6 +115,7 @@ func (t *Traversal) newPeer(vtep netip.Addr) *peer {
 	if !p.crosses {
 		p.native = new(nativeRoute)
 		p.native.via = dataplane.Via{To: netip.AddrPortFrom(vtep, t.cfg.PeerPort), Native: true}
+		p.native.vxlan.via = dataplane.Via{To: p.native.via.To, Native: true, VXLAN: true}
 	}
 	p.status.Store(&Path{Resting: true})
 	return p
@@ -142,7 +143,8 @@ func (t *Traversal) networkChanged(now time.Time) {
 			p.search.forced = true
 			p.checkBy(now)
 		} else {
-			p.status.Store(&Path{Resting: true, Detour: p.status.Load().Detour})
+			was := p.status.Load()
+			p.status.Store(&Path{Resting: true, Detour: was.Detour, VXLANBlocked: was.VXLANBlocked})
 		}
 	}
 }

@@ -30,6 +30,7 @@ type pathSwitch interface {
 	SendVia(vtep netip.Addr, via dataplane.Via, message []byte) bool
 	SetFallback(vtep netip.Addr, to netip.AddrPort)
 	SetDetour(vtep netip.Addr, on bool)
+	SetVXLANBlocked(vtep netip.Addr, blocked bool)
 	SetPathMTU(vtep netip.Addr, datagram int)
 	MaxDatagram(to netip.AddrPort) int
 	UnderlayAddr() netip.AddrPort
@@ -80,5 +81,6 @@ func (*basicSwitch) Rest(netip.Addr)                        {}
 func (*basicSwitch) WantSession(netip.Addr)                 {}
 func (*basicSwitch) SetFallback(netip.Addr, netip.AddrPort) {}
 func (*basicSwitch) SetDetour(netip.Addr, bool)             {}
+func (*basicSwitch) SetVXLANBlocked(netip.Addr, bool)       {}
 func (*basicSwitch) SetPathMTU(netip.Addr, int)             {}
 func (*basicSwitch) MaxDatagram(netip.AddrPort) int         { return 0 }

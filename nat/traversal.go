@@ -204,7 +204,7 @@ func (t *Traversal) Message(vtep netip.Addr, from netip.AddrPort, b []byte) {
 	if len(b) == 0 {
 		return
 	}
-	if b[0] == kindPing || b[0] == kindNativePing {
+	if b[0] == kindPing || b[0] == kindNativePing || b[0] == kindVXLANPing {
 		b = b[:min(len(b), 1+idLen)] // without the padding
 	}
 	t.queue(event{vtep: vtep, from: from, b: slices.Clone(b)})

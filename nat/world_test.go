@@ -40,8 +40,10 @@ type simNode struct {
 
 	public    netip.Addr
 	symmetric bool                         // its router takes a new port for each destination
+	older     bool                         // it knows no probes inside VXLAN
 	offline   bool                         // only its LAN works
 	noUDP     bool                         // none comes in
+	noVXLAN   bool                         // none comes in
 	mtu       int                          // of its line, as UDP payload
 	flows     map[netip.AddrPort]time.Time // of its router, by destination
 	gossip    int                          // packets received
@@ -54,6 +56,7 @@ type simPath struct {
 	direct, relay netip.AddrPort
 	mtu           int
 	detour, awake bool
+	noVXLAN       bool
 	packets       uint64
 	detours       int // begun
 }
@@ -200,6 +203,7 @@ func (s simSwitch) SendVia(vtep netip.Addr, via dataplane.Via, b []byte) bool {
 	default:
 		from, ok = s.carry(peer, via.To, size)
 	}
+	ok = ok && (!via.VXLAN || !peer.noVXLAN)
 	if via.Native {
 		from = netip.AddrPortFrom(from.Addr(), sourcePort)
 	}
@@ -216,7 +220,7 @@ func (s simSwitch) SendMessage(vtep netip.Addr, to netip.AddrPort, b []byte) boo
 func (s simSwitch) Paths() (list []dataplane.PathInfo) {
 	s.w.do(func() {
 		for vtep := range s.paths {
-			list = append(list, dataplane.PathInfo{VTEP: vtep, Probes: true, MaxNative: 1472, MaxSealed: 1470})
+			list = append(list, dataplane.PathInfo{VTEP: vtep, Probes: true, VXLANProbes: !s.Crosses(vtep) && !s.w.node(vtep).older, MaxNative: 1472, MaxSealed: 1470})
 		}
 	})
 	return list
@@ -246,6 +250,10 @@ func (s simSwitch) SetDetour(vtep netip.Addr, on bool) {
 			s.paths[vtep].detours++
 		}
 	})
+}
+
+func (s simSwitch) SetVXLANBlocked(vtep netip.Addr, blocked bool) {
+	s.w.do(func() { s.paths[vtep].noVXLAN = blocked })
 }
 
 func (s simSwitch) SetRelay(vtep netip.Addr, to netip.AddrPort, _ []uint32) {

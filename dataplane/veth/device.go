@@ -34,7 +34,7 @@ type Config struct {
 
 // A Device is the switch's end of a device from Create. It answers no ARP.
 //
-// Deprecated: pass the socket to the switch, as the only queue of a port.
+// Deprecated: Pass the socket to the switch, as the only queue of a port.
 type Device struct {
 	socket  *os.File
 	conn    syscall.RawConn
@@ -79,7 +79,7 @@ func Check(f syscall.Conn) error {
 
 // Adopt takes over a socket, even if it fails.
 //
-// Deprecated: see [Device].
+// Deprecated: Pass the socket to the switch, as the only queue of a port.
 func Adopt(socket *os.File, cfg Config) (*Device, error) {
 	d := &Device{socket: socket, writer: -1, mac: cfg.MAC, dropped: cfg.Dropped}
 	err := Check(socket)

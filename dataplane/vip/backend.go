@@ -41,7 +41,7 @@ func (t *Table) selectBackend(frame []byte, p *packet, k *key, a Attempt) *flow 
 func (t *Table) flowTo(like *flow, k key, backend Backend, newPort bool) *flow {
 	f := &flow{
 		table: t, outKey: k, backend: backend, attempt: like.attempt, isn: like.isn, syn: like.syn,
-		asked: time.Now(), syns: 1, remaps: like.remaps, silent: like.silent,
+		asked: time.Now(), remaps: like.remaps, silent: like.silent,
 	}
 	client, service := k.Local(), k.Remote()
 	to := netip.AddrPortFrom(backend.Addr(), service.Port())
@@ -120,7 +120,7 @@ func (t *Table) repeatedSYN(f *flow, frame []byte, p *packet) (v Verdict, done b
 		return Consumed, true // another backend got the SYN a moment ago
 	}
 	f.keepSYN(frame)
-	if t.excused(f) {
+	if t.retriesUnderFault(f) {
 		return Pass, false
 	}
 	if !f.failed && time.Since(f.asked) < t.answerTimeout(f) {
@@ -134,9 +134,8 @@ func (t *Table) repeatedSYN(f *flow, frame []byte, p *packet) (v Verdict, done b
 		return Translated, true
 	case selected == ownBackend:
 		return Pass, true // unchanged, to the proxy
-	case selected == noBackend && !f.failed && f.syns < maxSYNs:
-		f.syns++
-		f.asked = time.Now()
+	case selected == noBackend && !f.failed && f.backend.Serving() && time.Since(f.asked) < lastWait:
+		f.waitForLast()
 	case selected == noBackend && t.giveUp(f):
 		return Consumed, true
 	}
@@ -148,9 +147,9 @@ func (t *Table) hasFault(f *flow) bool {
 	return t.tables.hasFault != nil && f.outKey.IsTCP() && t.tables.hasFault(t.owner, f.inKey.Local(), f.inKey.Remote())
 }
 
-// excused reports whether a repeated SYN stays with f's backend, because it or the previous one
+// retriesUnderFault reports whether a repeated SYN stays with f's backend, because it or the previous one
 // has met a fault. t.mu is held.
-func (t *Table) excused(f *flow) bool {
+func (t *Table) retriesUnderFault(f *flow) bool {
 	was := f.faulted
 	f.faulted = t.hasFault(f)
 	if !was && !f.faulted {
@@ -178,6 +177,20 @@ func (f *flow) retryLater() {
 	time.AfterFunc(f.table.answerTimeout(f), func() {
 		if f.state.Load()&(open|ended) == 0 {
 			f.report(unanswered)
+		}
+	})
+}
+
+// waitForLast queues a job that resets the client when f's backend has been silent for lastWait. The client's own
+// SYNs come at times that depend on its kernel. t.mu is held.
+func (f *flow) waitForLast() {
+	if f.isLast {
+		return
+	}
+	f.isLast = true
+	time.AfterFunc(lastWait-time.Since(f.asked), func() {
+		if f.state.Load()&(open|ended) == 0 {
+			f.report(overdue)
 		}
 	})
 }

@@ -10,7 +10,8 @@
 // backend sees the client's address, and answers the TCP handshake itself.
 //
 // Until the SYN-ACK, a reset, an ICMP unreachable or a repeated SYN leads to the next
-// backend. When all have been tried, the client gets a reset. ICMP errors are translated
+// backend. When all have refused, or the last one was silent for 12 s, the client gets a reset.
+// ICMP errors are translated
 // with the packet that they quote. Fragments follow the first one; up to 128 of UDP that
 // overtake it wait 2 s for it.
 //

@@ -29,15 +29,15 @@ const (
 	answerWait = 500 * time.Millisecond
 	// sessionWait is the same for a backend whose SYN the switch still queues, because
 	// there is no session with its node yet. Linux repeats its SYN for the second time
-	// after 3 s.
+	// after 2 s, or before 6.5 after 3 s.
 	sessionWait = 2 * time.Second
 	// retryWait is how long the next backend has after one did not answer; then the
 	// table repeats the SYN itself. Each further backend has half of that time, but at
 	// least minRetryWait.
 	retryWait    = 250 * time.Millisecond
 	minRetryWait = 100 * time.Millisecond
-	// maxSYNs is the number of SYNs that a backend gets if no other is left.
-	maxSYNs = 2
+	// lastWait is how long a backend has if no other is left. The proxy waits as long.
+	lastWait = 12 * time.Second
 	// maxSYN is the size of the largest SYN that is copied, with metadata: headers with
 	// all options.
 	maxSYN = 138
@@ -77,7 +77,7 @@ type flow struct {
 
 	// Guarded by Table.mu.
 	asked     time.Time // when the backend got its SYN
-	syns      int       // number of SYNs that it got
+	isLast    bool      // no other backend is left, and the timer of waitForLast runs
 	silent    int       // backends that did not answer before this one
 	remaps    int       // ports that were tried with this backend
 	faulted   bool      // its last SYN has met a fault

@@ -14,6 +14,7 @@ const (
 	refused    reason = iota // the backend refused the SYN, or cannot be reached
 	collided                 // the client has another connection with the same addresses and ports
 	unanswered               // neither this backend nor the one before answered in time
+	overdue                  // the last backend has not answered within lastWait
 	exhausted                // no backend is left
 )
 
@@ -51,6 +52,13 @@ func (j Job) Run() (frame []byte, toClient bool) {
 	}
 	if j.why == collided && f.remaps < maxRemaps {
 		return t.changePort(f), false
+	}
+	if j.why == overdue {
+		f.isLast = false
+		if !f.faulted && time.Since(f.asked) >= lastWait { // a fault starts the wait again
+			t.giveUp(f)
+		}
+		return nil, false
 	}
 	silent := j.why == unanswered
 	if silent && f.faulted {

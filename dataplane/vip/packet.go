@@ -50,7 +50,7 @@ func checksumField(protocol uint8) int {
 	switch protocol {
 	case encap.ProtocolTCP:
 		return encap.TCPChecksumOffset
-	case encap.ProtocolICMPv6:
+	case encap.ProtocolICMP, encap.ProtocolICMPv6:
 		return icmpChecksumOffset
 	}
 	return encap.UDPChecksumOffset

@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"encoding/binary"
 	"net/netip"
 
 	"github.com/ovnd/ovnd/encap"
@@ -39,4 +40,40 @@ func (p *packet) replaceAddr(which int, was, is netip.Addr) {
 	default:
 		c.address(p, which)
 	}
+}
+
+// ReplaceSrcPort gives a super-packet behind its metadata another source port, or a ping another identifier. An ICMP
+// error gets it as the destination port of the packet that it quotes.
+func ReplaceSrcPort(frame []byte, port uint16) { replacePort(frame, 0, port) }
+
+// ReplaceDstPort is like [ReplaceSrcPort] for the destination.
+func ReplaceDstPort(frame []byte, port uint16) { replacePort(frame, 1, port) }
+
+func replacePort(frame []byte, which int, port uint16) {
+	var p packet
+	if !p.locate(frame) {
+		return
+	}
+	if quoted, ok := p.QuotedIP(); ok && !p.IsFragment() {
+		q := packet{Parsed: quoted}
+		q.setPort(1-which, port)
+		p.updateICMPChecksum()
+		return
+	}
+	p.setPort(which, port)
+}
+
+// setPort replaces the source port (which is 0) or the destination port (1), if p has it.
+func (p *packet) setPort(which int, port uint16) {
+	const identifierAt = 4
+	at := p.Transport + 2*which
+	if p.IsICMP() {
+		at = p.Transport + identifierAt
+	}
+	if p.FragmentOffset != 0 || len(p.Packet) < at+2 {
+		return
+	}
+	was := binary.BigEndian.Uint16(p.Packet[at:])
+	binary.BigEndian.PutUint16(p.Packet[at:], port)
+	new(rewrite).updateChecksum(p, encap.Sum(^was).Add(encap.Sum(port)))
 }

@@ -107,7 +107,7 @@ func TestUnreachable(t *testing.T) {
 }
 
 // A repeated SYN goes to the next backend, unless the previous one got its SYN a
-// moment ago. The last backend gets two.
+// moment ago. The last backend gets all, for lastWait.
 func TestRepeatedSYN(t *testing.T) {
 	b := newRoundRobin("10.10.0.11", "10.10.0.12")
 	p := newPort(t, b)
@@ -124,8 +124,13 @@ func TestRepeatedSYN(t *testing.T) {
 			t.Errorf("SYN %d goes to %s: %v", i, m.to, v)
 		}
 	}
+	for second := 2; second < 12; second++ { // as Linux repeats them since 6.5
+		if _, v := ask(true); v != Translated {
+			t.Fatalf("SYN after %d s: verdict %v, want Translated", second, v)
+		}
+	}
 	if _, v := ask(true); v != Consumed {
-		t.Fatalf("SYN after the last backend: verdict %v, want Consumed", v)
+		t.Fatalf("SYN after 12 s: verdict %v, want Consumed", v)
 	}
 	frame, toClient := p.job()
 	if m := parse(t, frame); !toClient || m.flags != rst|ack || m.ack != 8 {

@@ -24,11 +24,11 @@ func (t *clients) add(c *conn, now int64) bool {
 		return false
 	}
 	list := append(t.nodes[c.node], c)
-	if len(list) > maxNodeConnections {
-		list[0].close() // its goroutine removes it
+	for _, old := range list[:max(len(list)-maxNodeConnections, 0)] {
+		old.close() // its goroutine removes it, perhaps after the next add
 	}
 	for _, older := range list {
-		if older.rivals(c) {
+		if older.isCloneOf(c) {
 			older.check() // see findClones
 		}
 	}

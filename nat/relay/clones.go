@@ -12,8 +12,8 @@ number. When a node connects with another number, it has either restarted or bee
 sends a ping on the older connection, and an answer proves the clone. The older process then keeps
 the node's addresses, and both are told. */
 
-// rivals reports whether two connections of a node belong to different processes.
-func (c *conn) rivals(other *conn) bool {
+// isCloneOf reports whether two connections of a node belong to different processes.
+func (c *conn) isCloneOf(other *conn) bool {
 	return c.instance != 0 && other.instance != 0 && c.instance != other.instance
 }
 
@@ -29,7 +29,7 @@ func (t *clients) findClonesLocked(node string) {
 	var original *conn
 	for i, c := range list {
 		older := slices.IndexFunc(list[:i], func(o *conn) bool {
-			return o.rivals(c) && !o.clone.Load() && o.proven.Load() >= c.opened
+			return o.isCloneOf(c) && !o.clone.Load() && o.proven.Load() >= c.opened
 		})
 		c.clone.Store(older >= 0)
 		if older >= 0 {

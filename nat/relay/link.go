@@ -87,14 +87,14 @@ func (r *Relay) connectFirstLocked(list []netip.AddrPort, count int, wanted, now
 			continue
 		}
 		l := r.linkLocked(a, wanted)
-		if l != nil && l.promising(now) {
+		if l != nil && l.isUsable(now) {
 			count--
 		}
 	}
 }
 
-// promising reports whether the link works or is still on its first attempt.
-func (l *link) promising(now int64) bool {
+// isUsable reports whether the link works or is still on its first attempt.
+func (l *link) isUsable(now int64) bool {
 	if l.failed {
 		return false
 	}

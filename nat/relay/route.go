@@ -97,7 +97,7 @@ func (r *Relay) wantLocked(to netip.Addr, kind Kind, now int64) {
 	}
 	if !encap.IsNodeAddr(to) {
 		l := r.linkLocked(r.gossipPortLocked(to), now)
-		if l != nil && l.promising(now) {
+		if l != nil && l.isUsable(now) {
 			return
 		}
 	}

@@ -38,8 +38,8 @@ func accepts(from ...netip.AddrPort) Rules {
 	})
 }
 
-// settled returns a filter without flows from before it.
-func settled(r Rules) *Filter {
+// newWarmFilter returns a filter without flows from before it.
+func newWarmFilter(r Rules) *Filter {
 	f := New(r)
 	f.Adopt(nil)
 	return f
@@ -113,7 +113,7 @@ func TestFilter(t *testing.T) {
 		"a connection from before":      {{segment(web, server, ack), Drop}, {segment(server, web, ack), Pass}, {segment(web, server, ack), Pass}},
 		"an own connection from before": {{segment(own, web, ack), Pass}, {segment(web, own, ack), Pass}},
 	} {
-		t.Run(name, func(t *testing.T) { play(t, settled(accepts(api)), steps...) })
+		t.Run(name, func(t *testing.T) { play(t, newWarmFilter(accepts(api)), steps...) })
 	}
 }
 
@@ -134,7 +134,7 @@ func TestAdoptCorrectsAnswers(t *testing.T) {
 // No rule cuts a connection with an unknown opener, whatever its ports.
 func TestUnknownOpenerIsNotCut(t *testing.T) {
 	for _, local := range []netip.AddrPort{server, own} {
-		f := settled(accepts(api))
+		f := newWarmFilter(accepts(api))
 		f.Adopt([]Flow{{Protocol: encap.ProtocolTCP, Local: local, Remote: web, OpenerUnknown: true}})
 		play(t, f, step{segment(api, local, ack), Pass})
 		f.SetRules(accepts())
@@ -145,7 +145,7 @@ func TestUnknownOpenerIsNotCut(t *testing.T) {
 
 // A flow keeps its opener while the rules do not know its source.
 func TestSourceUnknownForAWhile(t *testing.T) {
-	f := settled(accepts(api, web))
+	f := newWarmFilter(accepts(api, web))
 	play(t, f, step{segment(api, server, syn), Pass}, step{segment(web, server, syn), Pass})
 	f.SetRules(rulesFunc(func(Query) Verdict { return Unknown }))
 	f.Review()
@@ -169,7 +169,7 @@ func TestLimitedPort(t *testing.T) {
 }
 
 func TestReview(t *testing.T) {
-	f := settled(accepts(api, web))
+	f := newWarmFilter(accepts(api, web))
 	play(t, f, step{segment(api, server, syn), Pass}, step{segment(web, server, syn), Pass}, step{datagram(web, server), Pass}, step{segment(own, web, syn), Pass})
 	f.SetRules(accepts(api))
 	if probes := len(f.Review()) + len(f.Review()) + ticks(f, 10); probes != maxProbes {
@@ -184,7 +184,7 @@ func TestReview(t *testing.T) {
 
 // No window has the sequence numbers of two probes: it is at most 2^30 bytes (RFC 7323 §2.3).
 func TestProbesLeaveAnyWindow(t *testing.T) {
-	f := settled(accepts(web))
+	f := newWarmFilter(accepts(web))
 	play(t, f, step{segment(web, server, syn), Pass})
 	f.SetRules(accepts())
 	seq := func(probes [][]byte) uint32 { return encap.TCP(encap.IPv4(probes[0]).Payload()).Seq() }
@@ -195,7 +195,7 @@ func TestProbesLeaveAnyWindow(t *testing.T) {
 
 // Sockets can mislead: a server may have closed its listener, and a client may use the port of one.
 func TestAdoptKeepsKnownDirections(t *testing.T) {
-	f := settled(accepts(web))
+	f := newWarmFilter(accepts(web))
 	play(t, f, step{segment(web, server, syn), Pass}, step{datagram(web, server), Pass}, step{segment(server, api, syn), Pass})
 	f.SetRules(accepts())
 	f.Adopt([]Flow{
@@ -210,7 +210,7 @@ func TestAdoptKeepsKnownDirections(t *testing.T) {
 // A flow that the old rules allowed must not enter the table after the review.
 func TestReviewDuringDecision(t *testing.T) {
 	var f *Filter
-	f = settled(rulesFunc(func(Query) Verdict {
+	f = newWarmFilter(rulesFunc(func(Query) Verdict {
 		f.SetRules(accepts())
 		f.Review()
 		return Allow
@@ -219,7 +219,7 @@ func TestReviewDuringDecision(t *testing.T) {
 }
 
 func TestTimeouts(t *testing.T) {
-	f := settled(accepts(api))
+	f := newWarmFilter(accepts(api))
 	play(t, f, step{segment(own, web, syn), Pass}, step{segment(web, own, syn|ack), Pass}, step{datagram(own, web), Pass}, step{datagram(web, own), Pass})
 	ticks(f, flowtrack.AnsweredTimeout+1)
 	play(t, f, step{datagram(web, own), Reject}, step{segment(web, own, fin|ack), Pass}, step{segment(own, web, fin|ack), Pass})
@@ -231,7 +231,7 @@ func TestTimeouts(t *testing.T) {
 
 func TestFullTable(t *testing.T) {
 	const limit = 100
-	f := settled(accepts(api, web))
+	f := newWarmFilter(accepts(api, web))
 	f.table.limit = limit
 	passed := func(from netip.Addr, n int) (count int) {
 		for port := range n {
@@ -248,7 +248,7 @@ func TestFullTable(t *testing.T) {
 }
 
 func TestNoAllocation(t *testing.T) {
-	f := settled(accepts(api))
+	f := newWarmFilter(accepts(api))
 	first, in, out, denied := segment(api, server, syn), segment(api, server, ack), segment(server, api, ack), segment(web, server, syn)
 	if n := testing.AllocsPerRun(100, func() { f.In(first); f.In(in); f.Out(out); f.In(denied) }); n != 0 {
 		t.Errorf("%v allocations", n)
@@ -261,7 +261,7 @@ func FuzzFilter(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		switch settled(accepts()).In(b) {
+		switch newWarmFilter(accepts()).In(b) {
 		case Pass:
 			if ip := encap.IPv4(b); ip.Protocol() != encap.ProtocolICMP || ip.Payload()[0] == flowtrack.ICMPEcho {
 				t.Errorf("% x passes", b)
@@ -273,7 +273,7 @@ func FuzzFilter(f *testing.F) {
 }
 
 func BenchmarkKnownFlow(b *testing.B) {
-	f, p := settled(accepts(api)), segment(api, server, ack)
+	f, p := newWarmFilter(accepts(api)), segment(api, server, ack)
 	for b.Loop() {
 		f.In(p)
 	}
@@ -282,7 +282,7 @@ func BenchmarkKnownFlow(b *testing.B) {
 // Rules get the client that a SYN names, also when they are asked again.
 func TestClientOfBalancer(t *testing.T) {
 	var asked []Query
-	f := settled(rulesFunc(func(q Query) Verdict { asked = append(asked, q); return Allow }))
+	f := newWarmFilter(rulesFunc(func(q Query) Verdict { asked = append(asked, q); return Allow }))
 	f.In(WithClient(segment(api, netip.MustParseAddrPort("10.0.0.1:80"), syn), web.Addr()))
 	f.Review()
 	if len(asked) != 2 || asked[0].Client != web.Addr() || asked[1].Client != web.Addr() || asked[0].Open || !asked[1].Open {

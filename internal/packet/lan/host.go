@@ -14,7 +14,27 @@ type Host struct {
 	Warn func(*Drops)
 
 	profile atomic.Pointer[Profile]
+	aborts  atomic.Pointer[func(local, remote netip.Addr) bool]
 	drops   [numReasons]Drops
+}
+
+// Abort makes the switch reset the host's TCP connections whose addresses match, each at its next segment. That ends
+// with done, or with the next call.
+func (h *Host) Abort(match func(local, remote netip.Addr) bool) (done func()) {
+	h.aborts.Store(&match)
+	return func() { h.aborts.CompareAndSwap(&match, nil) }
+}
+
+// IsAborting reports whether [Host.Aborts] may be true for a connection.
+func (h *Host) IsAborting() bool { return h != nil && h.aborts.Load() != nil }
+
+// Aborts reports whether a connection matches the present call of [Host.Abort].
+func (h *Host) Aborts(local, remote netip.Addr) bool {
+	if h == nil {
+		return false
+	}
+	match := h.aborts.Load()
+	return match != nil && (*match)(local, remote)
 }
 
 // A Profile describes a host. It never changes once it is set.

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/ovnd/ovnd/encap"
-	"github.com/ovnd/ovnd/internal/packet/flowtrack"
 )
 
 // A port that sends from ever new MACs evicts only its own.
@@ -29,23 +28,14 @@ func TestMACLimit(t *testing.T) {
 
 // A flow that is in use outlives any number of others, and the table stays within its limit.
 func TestConntrackLimit(t *testing.T) {
-	segment := func(from, to netip.AddrPort) (p *flowtrack.Parsed) {
-		p = new(flowtrack.Parsed)
-		p.Parse(encap.NewTCPSegment(from, to, encap.TCPFlagACK, 0, 0, 0))
-		return p
-	}
-	local, remote := netip.MustParseAddrPort("10.0.0.2:1"), netip.MustParseAddrPort("192.0.2.1:80")
+	local := netip.AddrPortFrom(floating, 1)
 	var c Conntrack[string]
-	c.Set(segment(local, remote), "busy")
+	c.Out(datagram(local, server), OtherAddr, server.Addr(), "busy")
 	for port := range uint16(3 * MaxFlows) {
-		c.Set(segment(netip.AddrPortFrom(local.Addr(), port+2), remote), "idle")
-		if got, _ := c.Get(segment(remote, local)); got != "busy" || len(c.current)+len(c.older) > 2*MaxFlows {
-			t.Fatalf("after %d flows the table has %d, and the busy one is %q", port, len(c.current)+len(c.older), got)
+		c.Out(datagram(netip.AddrPortFrom(floating, port+2), server), OtherAddr, server.Addr(), "idle")
+		if got, _, _ := c.In(datagram(server, local)); got != "busy" || len(c.byInside) > MaxFlows {
+			t.Fatalf("after %d flows the table has %d, and the busy one is %q", port, len(c.byInside), got)
 		}
-	}
-	c.Delete(segment(local, remote))
-	if got, ok := c.Get(segment(remote, local)); ok {
-		t.Errorf("a deleted flow is %q", got)
 	}
 }
 

@@ -1,0 +1,80 @@
+package dataplane
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ovnd/ovnd/encap"
+	"github.com/ovnd/ovnd/internal/model/directory"
+	"github.com/ovnd/ovnd/lab"
+)
+
+// A Docker node that gets datagrams and sends none is reported only while VXLAN does not reach it.
+func TestSilentDockerNode(t *testing.T) {
+	t.Parallel()
+	w := &world{t: t, Lab: lab.New(t), snaps: make(map[string]*directory.Snapshot)}
+	ours, docker := w.Host("ours"), silentHost(w.Lab, "docker")
+	w.Veth(1500,
+		lab.End{Host: ours, Name: "eth0", Addrs: []string{"192.0.2.1/24"}},
+		lab.End{Host: docker, Name: "eth0", Addrs: []string{"192.0.2.2/24"}})
+	n := w.node(ours, "192.0.2.1", Config{})
+	vtep, container := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("10.10.0.9")
+	w.network("net", 4097, 1450, "10.10.0.0/24")
+	w.publish("net", func(s *directory.Snapshot) {
+		s.Peers[vtep] = "0123456789ab"
+		s.Endpoints = s.Endpoints.With(container, &directory.Endpoint{Addr: container, MAC: encap.EndpointMAC(container), VTEP: vtep})
+	})
+	sb := n.sandbox("task", "net", "10.10.0.3/24")
+	var conn *net.UDPConn
+	if err := sb.host.Do(func() (err error) { conn, err = net.ListenUDP("udp4", nil); return err }); err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	waitProblems := func(want int) {
+		t.Helper()
+		if !eventually(func() bool {
+			_, _ = conn.WriteToUDPAddrPort([]byte("metric"), netip.AddrPortFrom(container, 8125))
+			time.Sleep(50 * time.Millisecond)
+			return len(n.sw.VTEPProblems()) == want
+		}) {
+			t.Fatalf("the problems are %+v, want %d", n.sw.VTEPProblems(), want)
+		}
+	}
+	waitProblems(1)
+
+	// As on Docker's nodes the entries are static, and no ARP passes.
+	if err := docker.Do(func() error {
+		sink, err := net.ListenPacket("udp4", ":8125")
+		t.Cleanup(func() { _ = sink.Close() })
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	own, task := encap.EndpointMAC(container), encap.EndpointMAC(sb.addr)
+	docker.Sysctl("net/ipv4/conf/all/arp_ignore", "8")
+	docker.VXLAN(lab.VXLAN{Name: "vx0", VNI: 4097, Local: vtep, MAC: own[:], Addrs: []string{"10.10.0.9/24"}})
+	docker.FDB("vx0", task[:], n.addr)
+	docker.Neigh("vx0", sb.addr, task[:])
+	waitProblems(0)
+	w.checkLedgers()
+}
+
+// The table of unknown senders has a limit, and keeps the newest.
+func TestStrangersAreLimited(t *testing.T) {
+	s := &Switch{retrier: new(retrier)}
+	s.table.Store(new(table))
+	last := netip.MustParseAddr("192.0.2.0")
+	for range 4 * maxStrangerAddrs {
+		last = last.Next()
+		for range minStrangerPackets {
+			s.strangers.note(last, 42)
+		}
+	}
+	list := s.VTEPProblems()
+	if want := (directory.VTEPProblem{VTEP: last, VNI: 42, Unknown: true}); len(list) > maxStrangerAddrs || !slices.Contains(list, want) {
+		t.Errorf("the problems are %+v, want at most %d with %+v", list, maxStrangerAddrs, want)
+	}
+}
