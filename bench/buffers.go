@@ -13,7 +13,7 @@ import (
 
 // startChild starts a child with the run's limit for socket buffers, unless the child only makes traffic.
 func (p *plane) startChild(h *lab.Host, spec childSpec, files ...*os.File) (*child, error) {
-	if isTraffic := spec.Source != nil || spec.Transfer != nil; !isTraffic || spec.Library != nil {
+	if isTraffic := spec.Source != nil || spec.Transfer != nil || spec.Trials != nil; !isTraffic || spec.Library != nil {
 		spec.SocketBuffer = p.setup.buffer
 	}
 	return startChild(h, spec, files...)

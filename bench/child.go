@@ -47,6 +47,7 @@ type childSpec struct {
 	Transfer    *traffic.TransferSpec `json:"transfer,omitempty"`
 	Forward     *guestSpec            `json:"forward,omitempty"`
 	Relay       *sealedSpec           `json:"relay,omitempty"`
+	Agent       *agentSpec            `json:"agent,omitempty"`
 
 	Library      *librarySpec `json:"library,omitempty"`       // with Source or Transfer: its network stack; nil: the kernel
 	SocketBuffer int          `json:"socket_buffer,omitempty"` // see PathConfig
@@ -88,6 +89,8 @@ func (s childSpec) role() (role, error) {
 		return &forwardRole{spec: *s.Forward}, nil
 	case s.Relay != nil:
 		return &relayRole{spec: *s.Relay}, nil
+	case s.Agent != nil:
+		return newAgentRole(*s.Agent), nil
 	}
 	return nil, errors.New("bench: empty child specification")
 }
@@ -111,6 +114,8 @@ func (s childSpec) name() string {
 		return "guest's daemon"
 	case s.Relay != nil:
 		return "relay"
+	case s.Agent != nil:
+		return "agent"
 	}
 	return "child"
 }
@@ -121,6 +126,9 @@ func (s childSpec) name() string {
 // first in main, or when it is started with [ChildArgs].
 func RunChild() {
 	text := os.Getenv(childEnv)
+	if slices.Equal(os.Args[1:], slices.Concat(ChildArgs, []string{agentArg})) {
+		text = `{"agent": {}}`
+	}
 	if text == "" {
 		return
 	}
@@ -142,6 +150,11 @@ type reply struct {
 	Moved  uint64 `json:"moved"`          // bytes transferred by these operations
 	Text   string `json:"text,omitempty"` // result of a command
 	Error  string `json:"error,omitempty"`
+
+	// An agent adds these: its own age, and the CPU time of the child and of the machine.
+	Clock time.Duration `json:"clock,omitempty"`
+	CPU   time.Duration `json:"cpu,omitempty"`
+	Busy  time.Duration `json:"busy,omitempty"`
 }
 
 func replyOf(c traffic.Counters) reply {
@@ -204,8 +217,11 @@ func serveChild(text string, in io.Reader, out io.Writer) error {
 	return errors.Join(<-ended, replies.Encode(replyOf(r.counters())))
 }
 
-// A child is a child process with a role, on a host of the lab.
+// A child is a child process with a role: on a host of the lab, or at a site.
 type child struct {
+	site *site // if it is not nil, the site's agent has the process, and knows it by id
+	id   int
+
 	*lab.Process
 	name   string // for error messages
 	in     io.WriteCloser
@@ -216,14 +232,20 @@ type child struct {
 	ending atomic.Bool // it was told to exit
 }
 
+// A host launches processes.
+type host interface {
+	Name() string
+	Launch(*exec.Cmd) (*lab.Process, error)
+}
+
 // startChild starts a child and waits until it is ready. The child inherits files
 // as descriptors 3 and up.
-func startChild(h *lab.Host, spec childSpec, files ...*os.File) (*child, error) {
+func startChild(h host, spec childSpec, files ...*os.File) (*child, error) {
 	return startWrapped(h, nil, spec, files...)
 }
 
 // startWrapped is startChild with a program that executes its arguments.
-func startWrapped(h *lab.Host, program []string, spec childSpec, files ...*os.File) (*child, error) {
+func startWrapped(h host, program []string, spec childSpec, files ...*os.File) (*child, error) {
 	text, err := json.Marshal(spec)
 	if err != nil {
 		return nil, err
@@ -243,6 +265,11 @@ func startWrapped(h *lab.Host, program []string, spec childSpec, files ...*os.Fi
 		cmd.Stderr = io.MultiWriter(os.Stderr, stderr)
 	}
 	cmd.ExtraFiles = files
+	return startCommand(h, cmd, strings.TrimSuffix(spec.name()+" on "+h.Name(), " on "), stderr, childTimeout)
+}
+
+// startCommand starts a command that runs a child, and waits until that is ready.
+func startCommand(h host, cmd *exec.Cmd, name string, stderr *tail, timeout time.Duration) (*child, error) {
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err
@@ -260,11 +287,13 @@ func startWrapped(h *lab.Host, program []string, spec childSpec, files ...*os.Fi
 		out.Close()
 		return nil, err
 	}
-	c := &child{Process: p, name: spec.name() + " on " + h.Name(), in: in, out: out, lines: bufio.NewReader(out), stderr: stderr}
-	if _, err := c.line(childTimeout); err != nil {
-		err = c.explain(err)
-		c.end()
-		return nil, err
+	c := &child{Process: p, name: name, in: in, out: out, lines: bufio.NewReader(out), stderr: stderr}
+	for line := ""; line != "ready\n"; { // a login script may print other lines first
+		if line, err = c.line(timeout); err != nil {
+			err = c.explain(err)
+			c.end()
+			return nil, err
+		}
 	}
 	return c, nil
 }
@@ -272,14 +301,21 @@ func startWrapped(h *lab.Host, program []string, spec childSpec, files ...*os.Fi
 // line reads one line from the child. It kills the child if none arrives within
 // timeout.
 func (c *child) line(timeout time.Duration) (string, error) {
-	alarm := time.AfterFunc(timeout, c.Kill)
-	defer alarm.Stop()
-	return c.lines.ReadString('\n')
+	_ = c.out.SetReadDeadline(time.Now().Add(timeout)) // a closed pipe fails next
+	line, err := c.lines.ReadString('\n')
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		fmt.Fprintf(c.stderr, "no answer within %v", timeout)
+		c.Kill()
+	}
+	return line, err
 }
 
 // ask sends a request and returns the child's reply. It kills the child if none
 // arrives within timeout.
 func (c *child) ask(line string, timeout time.Duration) (r reply, err error) {
+	if c.site != nil {
+		return c.site.send(agentRequest{Ask: line, Child: c.id, Timeout: timeout})
+	}
 	if _, err = fmt.Fprintln(c.in, line); err == nil {
 		var text string
 		if text, err = c.line(timeout); err == nil {
@@ -313,7 +349,7 @@ func (c *child) stop() (reply, error) {
 	defer c.end()
 	c.ending.Store(true)
 	r, err := c.ask("stop", childTimeout)
-	if err != nil {
+	if err != nil || c.site != nil {
 		return r, err
 	}
 	return r, c.Wait()
@@ -322,6 +358,10 @@ func (c *child) stop() (reply, error) {
 // end kills the child if it still runs, and closes its pipe.
 func (c *child) end() {
 	c.ending.Store(true)
+	if c.site != nil {
+		_, _ = c.site.send(agentRequest{Kill: true, Child: c.id}) // without its agent the child ends too
+		return
+	}
 	c.Kill()
 	c.out.Close()
 }

@@ -3,6 +3,7 @@ package bench
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ovnd/ovnd/bench/traffic"
 	"github.com/ovnd/ovnd/lab"
@@ -40,6 +41,29 @@ func TestWindowBeginsWithTraffic(t *testing.T) {
 	for range 5 {
 		if _, err := (&measurement{plane: p}).echo(t.Context(), false); err != nil {
 			t.Error(err)
+		}
+	}
+}
+
+// On a busy machine all processes of a subject can be without a CPU for a whole
+// window. Here the window is shorter than the pauses of the traffic.
+func TestWindowLastsUntilTrafficArrives(t *testing.T) {
+	lab.SkipShort(t)
+	p, err := open(t.Context(), &setup{mtu: 1500, congestion: "cubic"}, Veth)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.close()
+	const pause = 200 * time.Millisecond
+	for _, test := range []test{
+		rate(oneSize(64), int(time.Second/pause)),
+		rrTest("rr", "", rrMetrics, traffic.Spec{RR: 1, RRInterval: pause}),
+		bulk(1), connects(false),
+	} {
+		m := &measurement{plane: p, window: time.Microsecond, interval: time.Microsecond}
+		round, err := test.measure(t.Context(), m)
+		if first := test.metrics[0].Name; err != nil || round.Values[first] <= 0 {
+			t.Errorf("%s: %s is %v, error %v", test.name, first, round.Values[first], err)
 		}
 	}
 }

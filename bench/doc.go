@@ -1,8 +1,9 @@
-// Package bench compares ovnd with other programs, in one run on one machine:
+// Package bench compares ovnd with other programs, in one run:
 //
 //   - [RunPath] measures the path between two nodes, beside raw veth, the
 //     kernel's VXLAN, wireguard-go and other installed programs. With a [Line] it
-//     measures uploads and downloads on a slow, long or lossy link.
+//     measures uploads and downloads on a slow, long or lossy link, and with a [Peer] the
+//     real link to a second machine (role_agent.go).
 //   - [RunVIP] measures connections to services, [RunDNS] the name server.
 //   - [RunEncap] measures the steps of a packet's path in memory.
 //   - [RunScale] measures large networks.

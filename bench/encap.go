@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/ovnd/ovnd/bench/report"
 )
 
@@ -196,23 +198,32 @@ func measureSteps(ctx context.Context, cfg EncapConfig, r *report.Report, steps 
 }
 
 // measure runs batches until the window is over. The clock is read once for each
-// batch, which takes much longer than reading it.
+// batch, which takes much longer than reading it. The thread's CPU clock is too slow for that, so it only
+// says for which share of the window the thread was running.
 func (s *step) measure(window time.Duration) report.Round {
 	batches := 0
 	var took time.Duration
-	for start := time.Now(); time.Since(start) < window || batches == 0; batches++ {
+	start, used := time.Now(), threadCPU()
+	for ; time.Since(start) < window || batches == 0; batches++ {
 		s.setUp()
 		from := time.Now()
 		s.run()
 		took += time.Since(from)
 	}
-	each := float64(took.Nanoseconds()) / float64(batches)
+	running := min(float64(threadCPU()-used)/float64(time.Since(start)), 1)
+	each := running * float64(took.Nanoseconds()) / float64(batches)
 	made, size := s.allocations()
 	return report.Round{Values: map[string]float64{
 		"time":     each / float64(s.packets),
 		throughput: float64(s.bytes) * 8 / each,
 		allocs:     made, "memory": size,
 	}}
+}
+
+func threadCPU() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // every kernel has that clock
+	return time.Duration(t.Nano())
 }
 
 // allocations returns the heap objects and bytes that a packet costs. It takes the

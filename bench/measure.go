@@ -23,6 +23,8 @@ type test struct {
 	skip func(p *plane) string
 	// dials is set if the test needs nothing but TCP connections from a to b.
 	dials bool
+	// atSourceLimit reports whether a round's result is the traffic source's and not the plane's; it may be nil.
+	atSourceLimit func(values map[string]float64) bool
 	// together returns how many planes can run the test at the same time; nil: one.
 	together func(s *setup) int
 }
@@ -82,6 +84,11 @@ var (
 		{Name: cpu, Title: "cpu µs/p", Unit: "µs/p", Better: report.LowerIsBetter},
 		{Name: cpuHost, Title: "host µs/p", Unit: "µs/p", Better: report.LowerIsBetter},
 	}
+	// With a peer, tests with CPU time have these too.
+	coreMetrics = []report.Metric{
+		{Name: "cores_sender", Title: "busy cores here", Unit: "cores", Better: report.Informative},
+		{Name: "cores_receiver", Title: "at the peer", Unit: "cores", Better: report.Informative},
+	}
 	openMetrics = []report.Metric{
 		{Name: opened, Unit: "1/s", Better: report.HigherIsBetter},
 		{Name: cpu, Title: "cpu µs/c", Unit: "µs/c", Better: report.LowerIsBetter},
@@ -98,15 +105,16 @@ type measurement struct {
 	interval time.Duration // the window is divided into these for progress and report.Intervals
 	progress func(from, to time.Duration, bytes, packets uint64)
 	members  []*child // the sinks of a multicast group; they count as b's
+	observed *window  // the last one
 }
 
 // An instant holds the values of all counters at one moment.
 type instant struct {
-	at     time.Time
-	sinks  [2]reply
-	tools  [2]usage // of the plane's processes, by end
-	allocs uint64   // heap objects of the planes' Go programs that are children
-	host   time.Duration
+	at       time.Time
+	sinks    [2]reply
+	tools    [2]usage         // of the plane's processes, by end
+	allocs   uint64           // heap objects of the planes' Go programs that are children
+	machines [2]time.Duration // CPU time of this one, and of the peer
 }
 
 func (i *instant) bytes() uint64   { return i.sinks[0].Bytes + i.sinks[1].Bytes }
@@ -118,23 +126,25 @@ func (m *measurement) instant() (i instant, err error) {
 	}
 	for k, e := range m.plane.ends {
 		for _, t := range e.tools {
-			u, err := usageOf(t.Process)
-			if err != nil {
-				return i, err
+			var u usage
+			var r reply
+			if t.Process != nil {
+				u, err = usageOf(t.Process)
 			}
-			i.tools[k].add(u)
-			if t.child == nil {
-				continue
+			if t.child != nil && err == nil {
+				r, err = t.child.counters()
 			}
-			r, err := t.child.counters()
 			if err != nil {
 				return i, err
 			}
 			i.allocs += r.Allocs
-			i.tools[k].add(usage{calls: r.Calls, moved: r.Moved})
+			i.tools[k].add(u)
+			i.tools[k].add(usage{cpu: r.CPU, calls: r.Calls, moved: r.Moved})
 		}
 	}
-	i.host, err = hostBusy()
+	if i.machines[0], err = hostBusy(); m.plane.setup.real != nil {
+		i.machines[1] = i.sinks[1].Busy
+	}
 	return i, err
 }
 
@@ -151,21 +161,27 @@ func (w *window) bytes(end int) float64 {
 }
 
 // per divides the used CPU seconds by units: those of each end's processes,
-// their sum, and those of the whole host.
+// their sum, and those of the whole machine or both machines.
 func (w *window) per(units float64) (ends [2]float64, both, host float64) {
 	for k := range ends {
 		ends[k] = (w.to.tools[k].cpu - w.from.tools[k].cpu).Seconds() / units
 		both += ends[k]
+		host += (w.to.machines[k] - w.from.machines[k]).Seconds() / units
 	}
-	return ends, both, (w.to.host - w.from.host).Seconds() / units
+	return ends, both, host
 }
 
-// started waits until count returns more than 0, which shows that the traffic of a
-// new source flows: on a busy machine that can take longer than a short window.
+// cores returns how many CPUs of a machine were busy.
+func (w *window) cores(machine int) float64 {
+	return (w.to.machines[machine] - w.from.machines[machine]).Seconds() / w.seconds()
+}
+
+// awaitMore waits until count returns more than before, which shows that traffic
+// flows: on a busy machine that can take longer than a short window.
 // After childTimeout it returns nil, and the caller reports that nothing arrived.
-func (m *measurement) started(ctx context.Context, count func() (uint64, error)) error {
+func (m *measurement) awaitMore(ctx context.Context, count func() (uint64, error), before uint64) error {
 	for end := time.Now().Add(childTimeout); time.Now().Before(end); {
-		if n, err := count(); err != nil || n > 0 {
+		if n, err := count(); err != nil || n > before {
 			return err
 		}
 		if err := m.wait(ctx, 2*time.Millisecond); err != nil {
@@ -183,18 +199,33 @@ func packetsOf(counter *child) func() (uint64, error) {
 	}
 }
 
-// arrivedSince returns a function that counts the TCP bytes that have arrived at an
-// end.
-func (m *measurement) arrivedSince(before instant, end int) func() (uint64, error) {
+// answersOf returns a function that counts the answers that a source has received.
+func answersOf(source *child) func() (uint64, error) {
 	return func() (uint64, error) {
-		now, err := m.sinks()
-		return now.sinks[end].Bytes - before.sinks[end].Bytes, err
+		c, err := source.counters()
+		return c.Answered, err
 	}
 }
 
+// A gauge selects a counter of the sinks.
+type gauge func(*instant) uint64
+
+// bytesAt selects the TCP bytes that have arrived at an end.
+func bytesAt(end int) gauge {
+	return func(i *instant) uint64 { return i.sinks[end].Bytes }
+}
+
+// awaitArrival waits until a counter of the sinks is higher than it was before.
+func (m *measurement) awaitArrival(ctx context.Context, count gauge, before instant) error {
+	return m.awaitMore(ctx, func() (uint64, error) {
+		now, err := m.sinks()
+		return count(&now), err
+	}, count(&before))
+}
+
 // observe waits for the warm-up and the window, and returns the counters of the
-// window.
-func (m *measurement) observe(ctx context.Context) (w window, err error) {
+// window. If count has not grown in the window, the window lasts until it does.
+func (m *measurement) observe(ctx context.Context, count gauge) (w window, err error) {
 	if err = m.wait(ctx, m.warmup); err != nil {
 		return w, err
 	}
@@ -226,7 +257,14 @@ func (m *measurement) observe(ctx context.Context) (w window, err error) {
 		last = now
 		done += step
 	}
-	return w, nil
+	if count(&w.to) == count(&w.from) {
+		if err = m.awaitArrival(ctx, count, w.from); err != nil {
+			return w, err
+		}
+		w.to, err = m.instant()
+	}
+	m.observed = &w
+	return w, err
 }
 
 // sinks returns an instant with the counters of the sinks only.
@@ -246,7 +284,9 @@ func (m *measurement) sinks() (i instant, err error) {
 		i.sinks[1].Packets += c.Packets
 		i.sinks[1].Corrupt += c.Corrupt
 	}
-	i.at = time.Now()
+	if i.at = time.Now(); m.plane.setup.real != nil { // the peer's answer may have waited in the link's queue
+		i.at = siteEpoch.Add(i.sinks[1].Clock)
+	}
 	return i, nil
 }
 
@@ -277,7 +317,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 func (m *measurement) source(end int, spec traffic.Spec) (*child, error) {
 	p := m.plane
 	spec = p.reach(1-end, spec)
-	return p.startChild(p.ends[end].host, childSpec{Source: &spec, Library: p.library})
+	return p.startAt(p.ends[end], childSpec{Source: &spec, Library: p.library})
 }
 
 // bulk returns a test with TCP flows from a to b that send as fast as possible.
@@ -326,7 +366,7 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 			return round, err
 		}
 		sources = append(sources, s)
-		if err := m.started(ctx, m.arrivedSince(before, 1-end)); err != nil {
+		if err := m.awaitArrival(ctx, bytesAt(1-end), before); err != nil {
 			return round, err
 		}
 	}
@@ -334,7 +374,7 @@ func (m *measurement) bulk(ctx context.Context, there, back int) (round report.R
 		a.tools = []*process{{Process: sources[0].Process, child: sources[0]}}
 		defer func() { a.tools = nil }()
 	}
-	w, err := m.observe(ctx)
+	w, err := m.observe(ctx, (*instant).bytes)
 	if err != nil {
 		return round, err
 	}

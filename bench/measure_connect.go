@@ -31,7 +31,7 @@ func (m *measurement) connects(ctx context.Context, request bool) (round report.
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, packetsOf(source)); err != nil {
+	if err := m.awaitMore(ctx, packetsOf(source), 0); err != nil {
 		return round, err
 	}
 	if err := m.wait(ctx, m.warmup); err != nil {
@@ -46,6 +46,9 @@ func (m *measurement) connects(ctx context.Context, request bool) (round report.
 		return round, err
 	}
 	if err := m.wait(ctx, m.window); err != nil {
+		return round, err
+	}
+	if err := m.awaitMore(ctx, packetsOf(source), before.Packets); err != nil {
 		return round, err
 	}
 	after, err := source.counters()

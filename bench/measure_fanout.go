@@ -16,7 +16,7 @@ const fanOutSize = 1200
 // copy that one member misses is a loss.
 func fanOut() test {
 	return test{
-		name: testFanOut, metrics: searchMetrics,
+		name: testFanOut, metrics: searchMetrics, atSourceLimit: searchAtLimit,
 		title:   fmt.Sprintf("Multicast of %d bytes to %d members, highest rate without loss (NDR) and with at most %g %% (PDR)", fanOutSize, groupMembers, pdrLoss),
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.fanOut(ctx) },
 		skip: func(p *plane) string {
@@ -40,7 +40,7 @@ func (m *measurement) fanOut(ctx context.Context) (round report.Round, err error
 	if err := m.waitJoined(ctx); err != nil {
 		return round, err
 	}
-	return m.search(ctx, group, fanOutSize)
+	return m.search(ctx, group, oneSize(fanOutSize), 0)
 }
 
 // waitJoined waits until each member has received a datagram: the kernel delays its IGMP reports.
@@ -53,7 +53,7 @@ func (m *measurement) waitJoined(ctx context.Context) error {
 	}
 	defer source.end()
 	for i, member := range m.members {
-		if err := m.started(ctx, packetsOf(member)); err != nil {
+		if err := m.awaitMore(ctx, packetsOf(member), 0); err != nil {
 			return err
 		}
 		if c, err := member.counters(); err != nil || c.Packets == 0 {
@@ -63,6 +63,6 @@ func (m *measurement) waitJoined(ctx context.Context) error {
 	if _, err := source.stop(); err != nil {
 		return err
 	}
-	_, err = m.settle(ctx)
+	_, err = m.waitDrained(ctx)
 	return err
 }

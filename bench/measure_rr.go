@@ -23,7 +23,7 @@ var (
 		{Name: cpuHost, Title: "host µs/r", Unit: "µs/r", Better: report.LowerIsBetter},
 	}
 	// At a fixed rate, and beside a flow, the result is the latency.
-	rrPacedMetrics = []report.Metric{rrMetrics[2], rrMetrics[1], rrMetrics[3]}
+	rrPacedMetrics = []report.Metric{rrMetrics[2], rrMetrics[1], rrMetrics[3], rrMetrics[4]}
 	rrFullMetrics  = slices.Concat(rrMetrics[2:4], rttMetrics[3:])
 )
 
@@ -66,23 +66,15 @@ func rrTest(name, title string, metrics []report.Metric, spec traffic.Spec) test
 
 // rr measures requests. The latencies include those of the warm-up.
 func (m *measurement) rr(ctx context.Context, spec traffic.Spec) (round report.Round, err error) {
-	before, err := m.sinks()
-	if err != nil {
-		return round, err
-	}
 	source, err := m.source(0, spec)
 	if err != nil {
 		return round, err
 	}
 	defer source.end()
-	err = m.started(ctx, func() (uint64, error) {
-		now, err := m.sinks()
-		return now.packets() - before.packets(), err
-	})
-	if err != nil {
+	if err := m.awaitMore(ctx, answersOf(source), 0); err != nil {
 		return round, err
 	}
-	w, err := m.observe(ctx)
+	w, err := m.observe(ctx, (*instant).packets)
 	if err != nil {
 		return round, err
 	}

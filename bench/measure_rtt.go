@@ -75,7 +75,7 @@ func (m *measurement) besideFlow(ctx context.Context, spec traffic.Spec, measure
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, m.arrivedSince(before, 1)); err != nil {
+	if err := m.awaitArrival(ctx, bytesAt(1), before); err != nil {
 		return round, err
 	}
 	if err := m.wait(ctx, m.warmup); err != nil {
@@ -116,7 +116,7 @@ func (m *measurement) echo(ctx context.Context, udp bool) (round report.Round, e
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, packetsOf(source)); err != nil {
+	if err := m.awaitMore(ctx, answersOf(source), 0); err != nil {
 		return round, err
 	}
 	if err := m.wait(ctx, m.window); err != nil {

@@ -1,16 +1,15 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"net/netip"
-	"strconv"
 	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
-	"github.com/ovnd/ovnd/bench/traffic"
 )
 
 // Names of the metrics of a loss search.
@@ -44,24 +43,34 @@ const (
 
 // search returns a test that finds the highest UDP rates with no loss and with less
 // than half a percent, after RFC 2544 §26.1: trials of a fixed length at rates
-// chosen by bisection. Trials are much shorter than the 60 s of §24. A trial with a
+// chosen by bisection. A length of 0 is a quarter of the window, much less than the 60 s of §24. A trial with a
 // small loss is repeated once, because on a shared machine single datagrams are
 // also lost for other reasons.
-func search(size int) test {
-	return test{
+func search(load datagrams, length time.Duration) test {
+	t := test{
 		name: "loss-search", title: fmt.Sprintf("UDP, highest rate without loss (NDR) and with at most %g %% (PDR)", pdrLoss),
-		params: map[string]string{"size": strconv.Itoa(size)}, varies: "size", metrics: searchMetrics,
+		params: load.params(), varies: "size", metrics: searchMetrics, atSourceLimit: searchAtLimit,
 		measure: func(ctx context.Context, m *measurement) (report.Round, error) {
-			return m.search(ctx, m.plane.ends[1].addr, size)
+			return m.search(ctx, m.plane.ends[1].addr, load, length)
 		},
 	}
+	if t.params["size"] = load.name; length > 0 {
+		t.params["trial"] = length.String()
+	}
+	return t
 }
 
-func (m *measurement) search(ctx context.Context, to netip.AddrPort, size int) (round report.Round, err error) {
-	p := m.plane
-	source, err := startChild(p.ends[0].host, childSpec{Trials: &traffic.Spec{
-		To: to, UDPSize: size, Verify: p.setup.verify,
-	}})
+func searchAtLimit(v map[string]float64) bool { return v[pdr] >= nearLimit*v[ceiling] }
+
+// trialLength returns the length of a search's trials.
+func trialLength(asked, window time.Duration) time.Duration {
+	return cmp.Or(asked, max(window/4, 100*time.Millisecond))
+}
+
+func (m *measurement) search(ctx context.Context, to netip.AddrPort, load datagrams, length time.Duration) (round report.Round, err error) {
+	p, spec := m.plane, load.spec()
+	spec.To, spec.Verify = to, p.setup.verify
+	source, err := p.startAt(p.ends[0], childSpec{Trials: &spec})
 	if err != nil {
 		return round, err
 	}
@@ -70,7 +79,7 @@ func (m *measurement) search(ctx context.Context, to netip.AddrPort, size int) (
 	if err != nil {
 		return round, err
 	}
-	found, err := searchRates(func(rate float64) (trial, error) { return m.trial(ctx, source, rate) })
+	found, err := searchRates(func(rate float64) (trial, error) { return m.trial(ctx, source, rate, trialLength(length, m.window)) })
 	if err != nil {
 		return round, err
 	}
@@ -88,19 +97,19 @@ func (m *measurement) search(ctx context.Context, to netip.AddrPort, size int) (
 	return round, after.corruption(before)
 }
 
-// trial sends at one rate for a part of the window, and waits until no more
+// trial sends at one rate for some time, and waits until no more
 // datagrams arrive.
-func (m *measurement) trial(ctx context.Context, source *child, rate float64) (t trial, err error) {
+func (m *measurement) trial(ctx context.Context, source *child, rate float64, length time.Duration) (t trial, err error) {
 	before, err := m.sinks()
 	if err != nil {
 		return t, err
 	}
-	length := max(m.window/4, 100*time.Millisecond)
+	defer context.AfterFunc(ctx, source.end)() // a trial may take a minute
 	sent, err := source.ask(fmt.Sprintf("do send %g %d", rate, length.Nanoseconds()), length*10+childTimeout)
 	if err != nil {
 		return t, err
 	}
-	after, err := m.settle(ctx)
+	after, err := m.waitDrained(ctx)
 	if err != nil {
 		return t, err
 	}

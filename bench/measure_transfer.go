@@ -78,12 +78,12 @@ func (m *measurement) transfer(ctx context.Context, download bool) (round report
 		return round, err
 	}
 	spec := traffic.TransferSpec{Spec: p.reach(1, traffic.Spec{}), Download: download, Window: m.window, Interval: m.interval}
-	client, err := p.startChild(p.ends[0].host, childSpec{Transfer: &spec, Library: p.library})
+	client, err := p.startAt(p.ends[0], childSpec{Transfer: &spec, Library: p.library})
 	if err != nil {
 		return round, err
 	}
 	defer client.end()
-	defer context.AfterFunc(ctx, client.Kill)()
+	defer context.AfterFunc(ctx, client.end)()
 	p.startLine(m.round)
 	before := p.lineStats(download)
 	answer, err := client.ask("do transfer", m.window+transferSlack)

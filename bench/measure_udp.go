@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
-	"github.com/ovnd/ovnd/bench/traffic"
 )
 
 const (
@@ -19,34 +18,37 @@ const (
 	// orderFlows is the number of flows when data and its order are verified:
 	// enough to use several queues and sockets.
 	orderFlows = 16
+	// nearLimit is the share of a rate from which another rate counts as the same.
+	nearLimit = 0.9
 )
 
 // rate returns a test with UDP at a fixed rate in datagrams per second.
-func rate(size, pps int) test {
+func rate(load datagrams, pps int) test {
 	return test{
-		name: fmt.Sprintf("udp%d", size), title: fmt.Sprintf("UDP, %d bytes of payload, %g kpps offered", size, float64(pps)/1e3),
-		metrics: rateMetrics,
-		measure: func(ctx context.Context, m *measurement) (report.Round, error) { return m.rate(ctx, size, pps) },
+		name: "udp" + load.name, title: fmt.Sprintf("UDP, %v, %g kpps offered", load, float64(pps)/1e3),
+		metrics: rateMetrics, params: load.params(),
+		measure:       func(ctx context.Context, m *measurement) (report.Round, error) { return m.rate(ctx, load, pps) },
+		atSourceLimit: func(v map[string]float64) bool { return v[offered]*1e3 < nearLimit*float64(pps) },
 	}
 }
 
 // rate measures UDP. Loss is counted over the whole run, not over the window, so
 // that datagrams in flight at either end of the window do not count as lost.
-func (m *measurement) rate(ctx context.Context, size, pps int) (round report.Round, err error) {
+func (m *measurement) rate(ctx context.Context, load datagrams, pps int) (round report.Round, err error) {
 	before, err := m.sinks()
 	if err != nil {
 		return round, err
 	}
-	spec := traffic.Spec{UDPRate: float64(pps), UDPSize: size}
-	if m.plane.setup.verify {
-		spec.UDPFlows = orderFlows
+	spec := load.spec()
+	if spec.UDPRate = float64(pps); m.plane.setup.verify {
+		spec.UDPFlows = max(spec.UDPFlows, orderFlows)
 	}
 	source, err := m.source(0, spec)
 	if err != nil {
 		return round, err
 	}
 	defer source.end()
-	if err := m.started(ctx, packetsOf(source)); err != nil {
+	if err := m.awaitMore(ctx, packetsOf(source), 0); err != nil {
 		return round, err
 	}
 	first, err := source.counters()
@@ -54,7 +56,7 @@ func (m *measurement) rate(ctx context.Context, size, pps int) (round report.Rou
 		return round, err
 	}
 	start := time.Now()
-	w, err := m.observe(ctx)
+	w, err := m.observe(ctx, (*instant).packets)
 	if err != nil {
 		return round, err
 	}
@@ -67,7 +69,7 @@ func (m *measurement) rate(ctx context.Context, size, pps int) (round report.Rou
 	if err != nil {
 		return round, err
 	}
-	after, err := m.settle(ctx)
+	after, err := m.waitDrained(ctx)
 	if err != nil {
 		return round, err
 	}
@@ -94,9 +96,9 @@ func lost(sent, got uint64) float64 {
 	return 100 * (1 - float64(got)/float64(sent))
 }
 
-// settle waits until the sinks receive nothing for a while, and returns their
+// waitDrained waits until the sinks receive nothing for a while, and returns their
 // counters.
-func (m *measurement) settle(ctx context.Context) (instant, error) {
+func (m *measurement) waitDrained(ctx context.Context) (instant, error) {
 	last, err := m.sinks()
 	for end := time.Now().Add(longestDrain); err == nil && time.Now().Before(end); {
 		if err = m.wait(ctx, drain); err != nil {

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ovnd/ovnd/bench/report"
 	"github.com/ovnd/ovnd/bench/traffic"
@@ -22,11 +23,16 @@ type PathConfig struct {
 	Baselines []string // to compare them with; each must be one of Baselines
 	Tests     []string // each must be one of PathTests; empty: DefaultPathTests, or DefaultLineTests with Lines
 
-	MTUs    []int // of the underlay in bytes; each is a series of its own
-	Workers []int // of ovnd's data planes; each is a series of its own; empty: the default number
-	Flows   int   // of the test with several TCP flows
-	UDPRate int   // datagrams per second of the tests at a fixed rate
-	Sizes   []int // UDP payloads in bytes, for those tests and for loss searches
+	MTUs     []int         // of the underlay in bytes; each is a series of its own
+	Workers  []int         // of ovnd's data planes; each is a series of its own; empty: the default number
+	Flows    int           // of the test with several TCP flows
+	UDPRate  int           // datagrams per second of the tests at a fixed rate
+	Sizes    []int         // UDP payloads in bytes, for those tests and for loss searches
+	Mixes    []string      // like Sizes, with several payloads in one test: "imix", or a range such as "48-80"
+	UDPFlows int           // of those tests; 0: one
+	Trial    time.Duration // of a loss search; 0: a quarter of the window
+
+	Peer *Peer // nil: both ends are on this machine
 
 	Link string // between the hosts, one of Links; empty: LinkVeth, or LinkWire with Lines
 	// Impairment is the rate, loss, delay and reordering of the link, in a run without Lines.
@@ -119,6 +125,10 @@ func (c *PathConfig) Check() error {
 		return err
 	}
 	c.Tests, c.MTUs, c.Workers, c.Sizes = unique(c.Tests), unique(c.MTUs), unique(c.Workers), unique(c.Sizes)
+	c.Mixes = unique(c.Mixes)
+	if err := c.checkPeer(); err != nil {
+		return err
+	}
 	if err := c.checkLines(); err != nil {
 		return err
 	}
@@ -136,7 +146,7 @@ func (c *PathConfig) fillDefaults() {
 	if len(c.Workers) == 0 {
 		c.Workers = []int{0}
 	}
-	if len(c.Sizes) == 0 {
+	if len(c.Sizes)+len(c.Mixes) == 0 {
 		c.Sizes = []int{64}
 	}
 	c.Link = cmp.Or(c.Link, link)
@@ -169,7 +179,18 @@ func (c *PathConfig) checkNumbers() error {
 	if size := cmp.Or(c.SocketBuffer, passBuffer); size < 64<<10 || size > 1<<30 {
 		return fmt.Errorf("--socket-buffer %d: must be 64k to 1g", size)
 	}
-	largest := min(slices.Max(c.MTUs)-maxOverhead, 8900)
+	largest := largestPayload(slices.Max(c.MTUs))
+	for _, name := range c.Mixes {
+		if _, err := parseMix(name, largest); err != nil {
+			return err
+		}
+	}
+	if c.UDPFlows < 0 || c.UDPFlows > 1024 {
+		return fmt.Errorf("--udp-flows %d: must be 1 to 1024", c.UDPFlows)
+	}
+	if c.Trial != 0 && (c.Trial < leastWindow || c.Trial > 10*time.Minute) {
+		return fmt.Errorf("--trial %v: must be %v to 10m", c.Trial, leastWindow)
+	}
 	for _, size := range c.Sizes {
 		if size < traffic.MinDatagram || size > largest {
 			return fmt.Errorf("--sizes %d: must be %d to %d with --mtu %d", size, traffic.MinDatagram, largest, slices.Max(c.MTUs))
@@ -185,7 +206,7 @@ func (c *PathConfig) checkNumbers() error {
 }
 
 // RunPath builds the subjects' planes and measures them. The calling program must
-// have called lab.Enter, and its children must call [RunChild]. With an error (the
+// have called lab.Enter unless the run has a [Peer], and its children must call [RunChild]. With an error (the
 // run was stopped, a subject of ovnd failed, or received data was wrong) it also
 // returns a report of what was measured.
 func RunPath(ctx context.Context, cfg PathConfig) (*report.Report, error) {
@@ -215,8 +236,21 @@ func runPlanes(ctx context.Context, group string, cfg PathConfig) (*report.Repor
 		r.Settings.Generator = "ovnd, checked by iperf3 " + programVersion("iperf3")
 	}
 	var failures []error
+	var link *realLink
+	if cfg.Peer != nil {
+		var lost context.CancelCauseFunc
+		ctx, lost = context.WithCancelCause(ctx)
+		defer lost(nil)
+		var err error
+		if link, err = connect(ctx, cfg.Peer, cfg.MTUs[0], lost); err != nil {
+			return nil, err
+		}
+		link.describe(r, cfg.MTUs[0])
+		cfg.MTUs = []int{link.mtu}
+	}
 	setups := cfg.setups()
 	for done, set := range setups {
+		set.real = link
 		s := &series{timing: cfg.Timing, progress: cfg.Progress, group: group, report: r, varies: cfg.varies(), params: set.params()}
 		err := s.measure(ctx, &cfg, set, done, len(setups))
 		failures = append(failures, s.failures...)
@@ -288,11 +322,17 @@ func (s *series) measure(ctx context.Context, cfg *PathConfig, set *setup, done,
 	s.noteSizes(cfg, set.mtu)
 	each := len(s.tests) * len(s.planes) * s.timing.Rounds
 	s.done, s.of = done*each, all*each
+	flows := 1
+	if slices.Contains(cfg.Tests, TestTCPMany) {
+		flows = cfg.Flows
+	}
+	s.warmUp(ctx, flows)
 	return s.run(ctx)
 }
 
 // tests returns the tests of a series over an underlay with this MTU.
 func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
+	loads, _ := c.loads(mtu)
 	for _, name := range c.Tests {
 		switch name {
 		case TestTCP:
@@ -302,12 +342,12 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 		case TestTCPBoth:
 			out = append(out, both())
 		case TestUDP:
-			for _, size := range c.sizes(mtu) {
-				out = append(out, rate(size, c.UDPRate))
+			for _, load := range loads {
+				out = append(out, rate(load, c.UDPRate))
 			}
 		case TestSearch:
-			for _, size := range c.sizes(mtu) {
-				out = append(out, search(size))
+			for _, load := range loads {
+				out = append(out, search(load, c.Trial))
 			}
 		case testFanOut:
 			out = append(out, fanOut())
@@ -337,15 +377,6 @@ func (c *PathConfig) tests(noICMP bool, mtu int) (out []test) {
 	return out
 }
 
-// maxOverhead is the largest overhead in bytes of a measured overlay, including UDP
-// and IP headers.
-const maxOverhead = 160
-
-// sizes returns the payloads that fit an underlay's MTU without fragmentation.
-func (c *PathConfig) sizes(mtu int) []int {
-	return slices.DeleteFunc(slices.Clone(c.Sizes), func(n int) bool { return n > mtu-maxOverhead })
-}
-
 // noteCongestion corrects the report if a host could not be given the run's congestion control.
 func (s *series) noteCongestion() {
 	for _, p := range s.planes {
@@ -356,15 +387,16 @@ func (s *series) noteCongestion() {
 	}
 }
 
-// noteSizes adds a note about the payloads that do not fit.
+// noteSizes adds notes about payloads that do not fit, and about short trials.
 func (s *series) noteSizes(cfg *PathConfig, mtu int) {
 	if !slices.Contains(cfg.Tests, TestUDP) && !slices.Contains(cfg.Tests, TestSearch) {
 		return
 	}
-	fit := cfg.sizes(mtu)
-	for _, size := range cfg.Sizes {
-		if !slices.Contains(fit, size) {
-			s.note("%d bytes of UDP payload do not fit MTU %d: not measured there", size, mtu)
-		}
+	_, tooLarge := cfg.loads(mtu)
+	for _, name := range tooLarge {
+		s.note("%s bytes of UDP payload do not fit MTU %d: not measured there", name, mtu)
+	}
+	if length := trialLength(cfg.Trial, cfg.Window); slices.Contains(cfg.Tests, TestSearch) && length < time.Second {
+		s.note("buffers hide losses in trials of %v: give --trial 2s, or the 60s of RFC 2544", length)
 	}
 }

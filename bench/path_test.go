@@ -321,6 +321,8 @@ func TestCheck(t *testing.T) {
 		"nothing":        func(c *bench.PathConfig) { c.Subjects, c.Baselines = nil, nil },
 		"--mtu 68":       func(c *bench.PathConfig) { c.MTUs = []int{68} },
 		"--workers -1":   func(c *bench.PathConfig) { c.Workers = []int{-1} },
+		"--sizes 80-48:": func(c *bench.PathConfig) { c.Mixes = []string{"imix", "80-48"} },
+		"--trial 1ms:":   func(c *bench.PathConfig) { c.Trial = time.Millisecond },
 		"--sizes 8:":     func(c *bench.PathConfig) { c.Sizes = []int{8} },
 		"--sizes 1400:":  func(c *bench.PathConfig) { c.Sizes = []int{1400} }, // does not fit
 		"--flows 1:":     func(c *bench.PathConfig) { c.Flows = 1 },           // that is another test

@@ -47,6 +47,7 @@ type setup struct {
 	buffer     int    // see PathConfig.SocketBuffer
 	congestion string
 	verify     bool
+	real       *realLink // nil: one machine
 }
 
 // under returns the underlay addresses of a and b.
@@ -60,6 +61,7 @@ func (s *setup) under() [2]netip.Addr {
 // An end is one side of a plane: the host of a source or a sink.
 type end struct {
 	host   *lab.Host
+	site   *site          // in place of host, on a real link
 	addr   netip.AddrPort // of its sink, through the plane; zero if it cannot be reached
 	bind   netip.AddrPort // where its sink listens; addr if it is zero
 	wrap   []string       // program and arguments that execute the sink; may be nil
@@ -92,17 +94,18 @@ type plane struct {
 
 	capacity float64 // bits per second of the last TCP test; 0: unknown
 
-	lab   *lab.Lab
-	setup *setup
-	lost  context.Context // canceled, with the cause, when a process of the plane exits
-	lose  context.CancelCauseFunc
-	close func() // set by open
+	remote []*child // at sites, in place of a lab
+	lab    *lab.Lab
+	setup  *setup
+	lost   context.Context // canceled, with the cause, when a process of the plane exits
+	lose   context.CancelCauseFunc
+	close  func() // set by open
 }
 
 // A process is a program whose CPU time counts as the plane's.
 type process struct {
-	*lab.Process
-	child *child // nil for other programs
+	*lab.Process        // nil at a site
+	child        *child // nil for other programs
 }
 
 // open builds the subject's plane in a lab of its own, so that a subject that
@@ -111,6 +114,9 @@ func open(ctx context.Context, s *setup, subject string) (*plane, error) {
 	sub, ok := findSubject(subject)
 	if !ok {
 		return nil, fmt.Errorf("unknown subject %q", subject)
+	}
+	if s.real != nil {
+		return openReal(ctx, s, subject)
 	}
 	p := &plane{subject: subject, setup: s}
 	p.lost, p.lose = context.WithCancelCause(context.Background())
@@ -137,7 +143,7 @@ func open(ctx context.Context, s *setup, subject string) (*plane, error) {
 		<-ended
 		p.lose(errors.New("closed"))
 	}
-	if err := p.settle(ctx); err != nil {
+	if err := p.warmUp(ctx); err != nil {
 		p.close()
 		return nil, err
 	}
@@ -187,9 +193,9 @@ func (p *plane) expectEnd() {
 	}
 }
 
-// settle waits until the plane carries packets, so that handshakes and neighbour
+// warmUp waits until the plane carries packets, so that handshakes and neighbour
 // discovery are not measured.
-func (p *plane) settle(ctx context.Context) error {
+func (p *plane) warmUp(ctx context.Context) error {
 	if p.library != nil {
 		return nil // each source connects anew, and its window begins when data arrives
 	}
@@ -206,7 +212,7 @@ func (p *plane) settle(ctx context.Context) error {
 
 // reaches reports whether the far end returns a datagram.
 func (p *plane) reaches(ctx context.Context) bool {
-	source, err := startChild(p.ends[0].host, childSpec{Source: &traffic.Spec{
+	source, err := p.startAt(p.ends[0], childSpec{Source: &traffic.Spec{
 		To: p.ends[1].addr, EchoInterval: 20 * time.Millisecond, EchoUDP: true,
 	}})
 	if err != nil {

@@ -50,17 +50,40 @@ func (p *plane) buildNAT() error {
 	if err := p.natNodes(seen); err != nil {
 		return err
 	}
+	return p.crossNAT(withPort(seen, detourPort), withPort(seen, encap.VXLANPort))
+}
+
+// meetByDetour lets the nodes begin their sessions.
+func (p *plane) meetByDetour(detours [2]netip.AddrPort) error {
+	if err := p.tellEach("detour", detours); err != nil {
+		return err
+	}
+	return p.introduce()
+}
+
+// crossNAT gives the nodes their sessions, and then a direct path.
+func (p *plane) crossNAT(detours, direct [2]netip.AddrPort) error {
+	if err := p.meetByDetour(detours); err != nil {
+		return err
+	}
 	for i, e := range p.ends {
 		if _, err := p.sessions(e, natNodeIDs[1-i]); err != nil {
 			return err
 		}
 	}
-	return p.tellEach("direct", seen)
+	return p.tellEach("direct", direct)
+}
+
+func withPort(addrs [2]netip.Addr, port uint16) [2]netip.AddrPort {
+	return [2]netip.AddrPort{netip.AddrPortFrom(addrs[0], port), netip.AddrPortFrom(addrs[1], port)}
 }
 
 // buildRelay is like buildNAT, but a third node forwards the packets.
 func (p *plane) buildRelay() error {
 	if err := p.natNodes(under4); err != nil {
+		return err
+	}
+	if err := p.meetByDetour(withPort(under4, detourPort)); err != nil {
 		return err
 	}
 	relay, err := p.startChild(p.router, childSpec{Switch: p.natSpec(-1, p.sealed[2])})
@@ -128,7 +151,7 @@ var natNodeIDs = [2]string{"node-a", "node-b"}
 
 func dataPort(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, encap.VXLANPort) }
 
-// natNodes starts the nodes of both ends, and exchanges their identities. seen are the addresses at
+// natNodes starts the nodes of both ends. seen are the addresses at
 // which they reach each other.
 func (p *plane) natNodes(seen [2]netip.Addr) error {
 	if err := p.prepareNAT(); err != nil {
@@ -137,13 +160,7 @@ func (p *plane) natNodes(seen [2]netip.Addr) error {
 	if seen != under4 {
 		p.router.NAT(lab.NAT{WAN: p.ends[1].host.Name()})
 	}
-	if err := p.startNATNodes(false); err != nil {
-		return err
-	}
-	if err := p.tellEach("detour", seen); err != nil {
-		return err
-	}
-	return p.introduce()
+	return p.startNATNodes(false)
 }
 
 // prepareNAT adds the router, whatever the link of other subjects, and issues the certificates of
@@ -179,6 +196,7 @@ func (p *plane) natSpec(i int, sealed *sealedSpec) *switchSpec {
 	}
 	spec := &switchSpec{
 		Underlay: dataPort(at), MTU: encap.EncryptedInnerMTU(p.setup.mtu, false), Workers: p.setup.workers, Subnet: innerSubnet, Sealed: sealed, NAT: true,
+		DetourPort: detourPort,
 	}
 	for j, id := range natNodeIDs {
 		spec.Endpoints = append(spec.Endpoints, switchEndpoint{Addr: inner[j], VTEP: encap.NodeAddr(id), Local: i == j, Owner: id})
@@ -187,9 +205,9 @@ func (p *plane) natSpec(i int, sealed *sealedSpec) *switchSpec {
 }
 
 // tellEach tells each node where the other one is.
-func (p *plane) tellEach(command string, at [2]netip.Addr) error {
+func (p *plane) tellEach(command string, at [2]netip.AddrPort) error {
 	for i, e := range p.ends {
-		if _, err := e.tools[0].child.ask(fmt.Sprintf("do %s %s %s", command, natNodeIDs[1-i], dataPort(at[1-i])), childTimeout); err != nil {
+		if _, err := e.tools[0].child.ask(fmt.Sprintf("do %s %s %s", command, natNodeIDs[1-i], at[1-i]), childTimeout); err != nil {
 			return err
 		}
 	}

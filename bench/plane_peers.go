@@ -53,6 +53,11 @@ func (p *plane) buildWireGuardStack() error {
 // linkWireGuard links the hosts, and returns the two ends of a tunnel between them.
 func (p *plane) linkWireGuard() (specs [2]*wireguardSpec, err error) {
 	p.link()
+	return p.wireGuardEnds(withPort(p.setup.under(), wireguardPort))
+}
+
+// wireGuardEnds returns the two ends of a tunnel, which reach each other at these addresses.
+func (p *plane) wireGuardEnds(at [2]netip.AddrPort) (specs [2]*wireguardSpec, err error) {
 	p.mtu = p.setup.mtu - wireguardOverhead
 	var keys [2]*ecdh.PrivateKey
 	for i := range keys {
@@ -64,7 +69,7 @@ func (p *plane) linkWireGuard() (specs [2]*wireguardSpec, err error) {
 		specs[i] = &wireguardSpec{
 			Name: "ov0", MTU: p.mtu, Port: wireguardPort,
 			PrivateKey: keys[i].Bytes(), PeerKey: keys[1-i].PublicKey().Bytes(),
-			Peer: netip.AddrPortFrom(p.setup.under()[1-i], wireguardPort),
+			Peer: at[1-i],
 		}
 	}
 	return specs, nil

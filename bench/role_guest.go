@@ -154,11 +154,12 @@ func (m *manager) serve(ctx context.Context, conn *tls.Conn, index uint32) error
 		answers := []*wire.Message{{ID: request.ID}}
 		switch {
 		case request.Hello != nil:
+			link.EnableRekey()
 			if err := link.UseUDP(m.socket, index, request.Hello.AES); err != nil {
 				return err
 			}
 			m.link.Store(link)
-			answers[0].Welcome = &wire.Welcome{GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES}
+			answers[0].Welcome = &wire.Welcome{GuestID: "bench", Networks: []string{m.snap.Name}, Index: index, AES: request.Hello.AES, Rekey: true}
 			answers = append(answers, m.directory()...)
 		case request.Attach != nil:
 			answers[0].Attached = &wire.Attached{Addr: netip.PrefixFrom(m.spec.Guest, m.snap.Subnets[0].Prefix.Bits())}

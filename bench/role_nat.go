@@ -13,7 +13,7 @@ import (
 	"github.com/ovnd/ovnd/nat/relay"
 )
 
-// detourPort is the UDP port of a detour.
+// detourPort is the UDP port of a detour in the lab.
 const detourPort = encap.VXLANPort + 1
 
 // forwardRenewal is the time between requests to a relay, which forgets them after 30 s.
@@ -22,6 +22,8 @@ const forwardRenewal = 5 * time.Second
 // A detour carries datagrams, each after the sender's VTEP address, as a relay over TLS does in a
 // swarm.
 type detour struct {
+	port uint16 // its own
+
 	mu   sync.Mutex
 	conn *net.UDPConn
 	to   map[netip.Addr]netip.AddrPort // by VTEP
@@ -61,7 +63,11 @@ func (s *sealer) receiveDetour(conn *net.UDPConn) {
 }
 
 // Heard implements [dataplane.Traversal].
-func (*sealer) Heard(netip.Addr, netip.AddrPort) {}
+func (s *sealer) Heard(vtep netip.Addr, from netip.AddrPort) {
+	if s.roaming {
+		s.sw.SetDirect(vtep, from)
+	}
+}
 
 // Message implements [dataplane.Traversal].
 func (*sealer) Message(netip.Addr, netip.AddrPort, []byte) {}
@@ -117,12 +123,12 @@ func (s *sealer) setDetour(vtep netip.Addr, to netip.AddrPort) (err error) {
 	defer s.detour.mu.Unlock()
 	if s.detour.conn == nil {
 		s.detour.to = make(map[netip.Addr]netip.AddrPort)
-		at := netip.AddrPortFrom(s.sw.UnderlayAddr().Addr(), detourPort)
+		at := netip.AddrPortFrom(s.sw.UnderlayAddr().Addr(), s.detour.port)
 		if s.detour.conn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at)); err != nil {
 			return err
 		}
 		go s.receiveDetour(s.detour.conn)
 	}
-	s.detour.to[vtep] = netip.AddrPortFrom(to.Addr(), detourPort)
+	s.detour.to[vtep] = to
 	return nil
 }

@@ -111,6 +111,7 @@ type sealer struct {
 	snap     *directory.Snapshot
 	peers    []crypto.PeerInfo
 	crosses  bool // NAT lies between this node and the others
+	roaming  bool // see switchSpec
 	detour   detour
 	relay    *relay.Relay // replaces the detour; may be nil
 }

@@ -45,6 +45,10 @@ type switchSpec struct {
 	Sealed *sealedSpec `json:"sealed,omitempty"`
 	// NAT lies between this node and the others; they have addresses made from their IDs.
 	NAT bool `json:"nat,omitempty"`
+	// Roaming, with NAT, sends to the address from which a node was last heard.
+	Roaming bool `json:"roaming,omitempty"`
+	// DetourPort, with NAT, is the UDP port of its detour.
+	DetourPort uint16 `json:"detour_port,omitempty"`
 	// OnlyTCP, with NAT, sends all packets via the relay over TCP.
 	OnlyTCP bool `json:"only_tcp,omitempty"`
 	// At most one of these makes the data plane a guest's, or its manager's.
@@ -85,7 +89,8 @@ func (r *switchRole) run(ctx context.Context, ready func()) error {
 		}
 		r.sealer, cfg.Sessions = sealer, sealer.engine
 		if r.spec.NAT {
-			cfg.Traversal, sealer.crosses = sealer, true
+			cfg.Traversal, sealer.crosses, sealer.roaming = sealer, true, r.spec.Roaming
+			sealer.detour.port = r.spec.DetourPort
 		}
 		if r.spec.OnlyTCP {
 			sealer.useRelay()

@@ -84,7 +84,7 @@ func (*trialRole) counters() traffic.Counters { return traffic.Counters{} }
 // A wireguardSpec configures one end of a wireguard-go tunnel. Keys are raw X25519
 // keys.
 type wireguardSpec struct {
-	Name       string         `json:"name"` // of the TUN device
+	Name       string         `json:"name"` // of the TUN device; empty: the device is firstFile
 	MTU        int            `json:"mtu"`
 	Port       uint16         `json:"port"` // UDP, on all addresses
 	PrivateKey []byte         `json:"private_key"`
@@ -108,11 +108,27 @@ func (s *wireguardSpec) start(link tun.Device) (*device.Device, error) {
 	return dev, nil
 }
 
+func (s *wireguardSpec) device() (tun.Device, error) {
+	if s.Name != "" {
+		return tun.CreateTUN(s.Name, s.MTU)
+	}
+	link, _, err := tun.CreateUnmonitoredTUNFromFD(firstFile)
+	return foreignDevice{link, s.MTU}, err
+}
+
+// A foreignDevice is in another network namespace, where wireguard-go cannot look its MTU up.
+type foreignDevice struct {
+	tun.Device
+	mtu int
+}
+
+func (d foreignDevice) MTU() (int, error) { return d.mtu, nil }
+
 // A wireguardRole runs wireguard-go as its own main function does.
 type wireguardRole struct{ spec wireguardSpec }
 
 func (r *wireguardRole) run(ctx context.Context, ready func()) error {
-	link, err := tun.CreateTUN(r.spec.Name, r.spec.MTU)
+	link, err := r.spec.device()
 	if err != nil {
 		return fmt.Errorf("wireguard-go: %w", err)
 	}

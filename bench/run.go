@@ -112,6 +112,20 @@ func (s *series) run(ctx context.Context) error {
 	return nil
 }
 
+// maxWarmUp limits the warm-up of a plane.
+const maxWarmUp = time.Second
+
+// warmUp sends TCP flows through each plane, and discards the results. A program's first flows are slow while its heap grows:
+// those of wireguard-go have a third of their speed. A failure shows again in the rounds.
+func (s *series) warmUp(ctx context.Context, flows int) {
+	window := min(5*s.timing.Window, maxWarmUp)
+	for _, p := range s.planes {
+		if p.line == nil && p.library == nil { // a line needs its empty queue, and a library starts anew each time
+			_, _ = (&measurement{plane: p, window: window, interval: window}).bulk(ctx, flows, 0)
+		}
+	}
+}
+
 // turns returns the planes that run a test, in the order of a round. It counts the others as done.
 func (s *series) turns(t test, round int) (planes []*plane) {
 	for turn := range s.planes {
@@ -144,6 +158,9 @@ func (s *series) benchmark(t test) *report.Benchmark {
 	if b.Varies == "" {
 		b.Varies = s.varies
 	}
+	if s.planes[0].setup.real != nil && slices.ContainsFunc(t.metrics, func(m report.Metric) bool { return m.Name == cpuHost }) {
+		b.Metrics = slices.Concat(b.Metrics, coreMetrics)
+	}
 	for _, p := range s.planes {
 		if t.skipReason(p) != "" {
 			continue
@@ -173,6 +190,9 @@ func (s *series) measureAll(ctx context.Context, b *report.Benchmark, t test, pl
 			s.begin(t, p, n)
 		}
 		s.record(b, p, n, rounds[i], errs[i])
+		if errs[i] == nil && t.atSourceLimit != nil && t.atSourceLimit(rounds[i].Values) {
+			s.note("%s, %s: the traffic source was the limit, so the subject may carry more", p.subject, t.name)
+		}
 	}
 	return nil
 }
@@ -188,9 +208,14 @@ func (s *series) measureOne(ctx context.Context, t test, p *plane, n int) (repor
 		return report.Round{}, err
 	}
 	p.startLine(n)
-	return t.measure(ctx, &measurement{
-		plane: p, round: n, warmup: s.timing.Warmup, window: s.timing.Window, interval: interval(s.timing.Window), progress: s.progress.Interval,
-	})
+	m := &measurement{plane: p, round: n, warmup: s.timing.Warmup, window: s.timing.Window, interval: interval(s.timing.Window), progress: s.progress.Interval}
+	round, err := t.measure(ctx, m)
+	if _, hasCPU := round.Values[cpuHost]; hasCPU && p.setup.real != nil {
+		for machine, metric := range coreMetrics {
+			round.Values[metric.Name] = m.observed.cores(machine)
+		}
+	}
+	return round, err
 }
 
 // record adds the result or the error of round n to the benchmark.
@@ -227,6 +252,10 @@ func interval(window time.Duration) time.Duration {
 func (s *series) openAll(ctx context.Context, set *setup, names []string) error {
 	for _, name := range names {
 		sub, _ := findSubject(name)
+		if set.real != nil && set.real.unfit(sub) != "" {
+			s.note("%s: not measured: %s", name, set.real.unfit(sub))
+			continue
+		}
 		if program := sub.missing(); program != "" {
 			s.note("%s is not installed here: not measured", program)
 			continue
@@ -244,7 +273,7 @@ func (s *series) openAll(ctx context.Context, set *setup, names []string) error 
 		s.planes = append(s.planes, p)
 	}
 	if len(s.planes) == 0 {
-		return errors.New("none of the subjects can be measured on this machine")
+		return fmt.Errorf("none of the subjects can be measured here: %s", strings.Join(s.report.Notes, "; "))
 	}
 	return nil
 }
@@ -297,6 +326,8 @@ func (s *series) describe(baselines []string) {
 		}
 		if sub.name == Veth && p.setup.line.Name != "" {
 			sub.title = "bare TCP"
+		} else if sub.name == Veth && p.setup.real != nil {
+			sub.title = "the bare link"
 		}
 		s.report.Subjects = append(s.report.Subjects, report.Subject{
 			Name: sub.name, Title: sub.title, Kind: sub.kind, Version: sub.version(), MTU: p.mtu,

@@ -27,7 +27,7 @@ func TestWrongBytesFail(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer rogue.end()
-	for _, c := range []test{bulk(1), rate(200, 1000)} {
+	for _, c := range []test{bulk(1), rate(oneSize(200), 1000)} {
 		r := &report.Report{}
 		s := &series{
 			timing: Timing{Rounds: 1, Window: 500 * time.Millisecond}, group: "path", report: r,

@@ -15,7 +15,7 @@ type bar struct {
 }
 
 // A barChart has a horizontal bar from 0 to each median, the first at the top. A
-// whisker shows the range, a dot each round.
+// whisker shows the confidence interval, a dot each round.
 type barChart struct {
 	caption string
 	bars    []bar
@@ -29,7 +29,8 @@ func barsHeight(n int) float64 { return 76 + rowHeight*float64(n) }
 func (b barChart) draw(to *canvas.Canvas, in frame) {
 	lo, hi, wide := 0.0, 0.0, 0.0
 	for _, b := range b.bars {
-		lo, hi = min(lo, slices.Min(b.values)), max(hi, slices.Max(b.values))
+		low, high := whisker(Summarise(b.values))
+		lo, hi = min(lo, low, slices.Min(b.values)), max(hi, high, slices.Max(b.values))
 		wide = max(wide, canvas.TextWidth(b.label, textSize))
 	}
 	if hi-lo < 1/drawable {
@@ -44,19 +45,25 @@ func (b barChart) draw(to *canvas.Canvas, in frame) {
 	}
 }
 
+// whisker returns the part of a confidence interval that is drawn. That of a few noisy rounds would dwarf the bars.
+func whisker(s Spread) (low, high float64) {
+	return max(s.Low, min(2*s.Min, 0)), min(s.High, max(2*s.Max, 0))
+}
+
 func (p *area) drawBar(b bar, y float64) {
 	s := Summarise(b.values)
 	zero, median := p.at(0, y), p.at(s.Median, y)
 	const half = 9
 	p.to.Fill(seriesInk(b.index), canvas.Point{X: zero.X, Y: zero.Y - half}, canvas.Point{X: median.X, Y: zero.Y - half},
 		canvas.Point{X: median.X, Y: zero.Y + half}, canvas.Point{X: zero.X, Y: zero.Y + half})
-	p.to.Line(inkText, 1.5, p.at(s.Min, y), p.at(s.Max, y))
+	low, high := whisker(s)
+	p.to.Line(inkText, 1.5, p.at(low, y), p.at(high, y))
 	for _, v := range b.values {
 		p.to.Fill(inkText, canvas.Circle(p.at(v, y), 2)...)
 	}
 	const down = 4.3 // from a line's middle to its baseline
 	p.to.Text(canvas.Text{Text: b.label, Size: textSize, Ink: inkText, At: canvas.Point{X: p.in.left - tickGap, Y: zero.Y + down}, Part: 1})
-	p.to.Text(canvas.Text{Text: number(s.Median), Size: textSize, Ink: inkText, At: canvas.Point{X: p.at(max(s.Max, 0), y).X + 8, Y: zero.Y + down}})
+	p.to.Text(canvas.Text{Text: number(s.Median), Size: textSize, Ink: inkText, At: canvas.Point{X: p.at(max(s.Max, high, 0), y).X + 8, Y: zero.Y + down}})
 }
 
 // A line is a subject in a line chart. Its parts are not connected with each other.

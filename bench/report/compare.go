@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 )
@@ -143,6 +144,7 @@ func differences(was, now *Report) []string {
 	check("governor", was.Machine.Governor, now.Machine.Governor)
 	check("virtualisation", was.Machine.Virtualization, now.Machine.Virtualization)
 	check("Go", was.Machine.Go, now.Machine.Go)
+	check("peer", was.Peer.summary(), now.Peer.summary())
 	check("MTU", was.Settings.MTU, now.Settings.MTU)
 	check("underlay", was.Settings.Underlay, now.Settings.Underlay)
 	check("link", cmp.Or(was.Settings.Link, "veth"), cmp.Or(now.Settings.Link, "veth"))
@@ -154,6 +156,34 @@ func differences(was, now *Report) []string {
 	check("every byte checked", was.Settings.Integrity, now.Settings.Integrity)
 	check("window", was.Settings.WindowSeconds, now.Settings.WindowSeconds)
 	return out
+}
+
+// summary names a machine, which may be nil.
+func (m *Machine) summary() string {
+	if m == nil {
+		return "none"
+	}
+	return m.CPU + ", " + plural(m.Cores, "core")
+}
+
+// Losses describes each main result of ovnd's that is significantly worse by more than a share of its old value. Where
+// both runs have a baseline, only the ratios count, since they do not depend on the machine's speed.
+func (c *Comparison) Losses(share float64) (losses []string) {
+	for i := range c.Changes {
+		change := &c.Changes[i]
+		hasRatio := change.Baseline == "" && slices.ContainsFunc(c.Changes, func(o Change) bool {
+			return o.Baseline != "" && o.Metric == change.Metric && o.Benchmark == change.Benchmark && o.Subject == change.Subject
+		})
+		subject := c.New.subject(change.Subject)
+		if hasRatio || subject.Kind != KindOvnd || !slices.Contains(change.Benchmark.compared(), change.Metric) {
+			continue
+		}
+		if delta, ok := change.Delta(); change.Verdict() == "worse" && (!ok || math.Abs(delta) > share) {
+			row := c.row(change)
+			losses = append(losses, fmt.Sprintf("%s: %s: %s %s", c.New.title(change.Benchmark, ""), subject.label(), row[1], row[4]))
+		}
+	}
+	return losses
 }
 
 // WriteTable writes the comparison as text for a terminal.

@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -76,5 +77,33 @@ func TestNothingChanged(t *testing.T) {
 	c := Compare(example(), example())
 	if len(c.Differences)+len(c.Missing) != 0 || !strings.Contains(c.summary(), "no significant changes") {
 		t.Errorf("comparing a run with itself finds differences %v, missing results %v: %s", c.Differences, c.Missing, c.summary())
+	}
+}
+
+func TestLosses(t *testing.T) {
+	slowed := func(factor float64, subjects ...string) *Report {
+		r := example()
+		for _, res := range r.Benchmarks[0].Results {
+			for _, round := range res.Rounds {
+				if round.Values != nil && (subjects == nil || slices.Contains(subjects, res.Subject)) {
+					round.Values["throughput"] *= factor
+				}
+			}
+		}
+		return r
+	}
+	for name, c := range map[string]struct {
+		now   *Report
+		share float64
+		fails bool
+	}{
+		"ovnd is slower":        {slowed(0.8, "ovnd"), 0.1, true},
+		"within the threshold":  {slowed(0.8, "ovnd"), 0.3, false},
+		"ovnd is faster":        {slowed(1.5, "ovnd"), 0, false},
+		"the machine is slower": {slowed(0.5), 0.1, false},
+	} {
+		if losses := Compare(example(), c.now).Losses(c.share); (len(losses) > 0) != c.fails {
+			t.Errorf("%s: %q", name, losses)
+		}
 	}
 }

@@ -16,9 +16,10 @@ import (
 type figure struct {
 	name     string // of its files, without extension, and of its element in a page
 	title    string
-	untitled bool    // do not draw the title
-	desc     string  // description for readers who do not see the figure
-	height   float64 // without the title
+	untitled bool     // do not draw the title
+	desc     string   // description for readers who do not see the figure
+	height   float64  // without title and footer
+	footer   []string // paragraphs below the plot
 	plot     plot
 }
 
@@ -34,6 +35,7 @@ const (
 	textSize    = 12
 	titleSize   = 15
 	titleLine   = 20 // height of a line of the title
+	footerLine  = 17
 )
 
 var (
@@ -62,14 +64,10 @@ func rgb(v uint32) color.RGBA {
 // seriesInk returns the colour of the i-th subject.
 func seriesInk(i int) canvas.Ink { return inkSeries[i%len(inkSeries)] }
 
-// titleLines splits the title into lines that fit the figure.
-func (f *figure) titleLines() []string {
-	if f.untitled {
-		return nil
-	}
-	var lines []string
-	for i, word := range strings.Fields(f.title) {
-		if last := len(lines) - 1; i > 0 && canvas.TextWidth(lines[last]+" "+word, titleSize) < figureWidth-2*margin {
+// wrap splits a text into lines that fit the figure.
+func wrap(text string, size float64) (lines []string) {
+	for i, word := range strings.Fields(text) {
+		if last := len(lines) - 1; i > 0 && canvas.TextWidth(lines[last]+" "+word, size) < figureWidth-2*margin {
 			lines[last] += " " + word
 		} else {
 			lines = append(lines, word)
@@ -81,11 +79,22 @@ func (f *figure) titleLines() []string {
 // A frame is the part of a figure that a plot may use.
 type frame struct{ left, top, right, bottom float64 }
 
-// draw draws the title, and the plot in the remaining space.
+// draw draws the title and the footer, and the plot in the remaining space.
 func (f *figure) draw() *canvas.Canvas {
-	lines := f.titleLines()
-	c := &canvas.Canvas{Width: figureWidth, Height: f.height + titleLine*float64(len(lines))}
+	var lines []string
+	footer := make([]string, 0, len(f.footer))
+	if !f.untitled {
+		lines = wrap(f.title, titleSize)
+	}
+	for _, text := range f.footer {
+		footer = append(footer, wrap(text, textSize)...)
+	}
+	c := &canvas.Canvas{Width: figureWidth, Height: f.height + titleLine*float64(len(lines)) + footerLine*float64(len(footer))}
 	free := frame{margin, margin, c.Width - margin, c.Height - margin}
+	for _, line := range slices.Backward(footer) {
+		c.Text(canvas.Text{Text: line, Size: textSize, Ink: inkFaint, At: canvas.Point{X: free.left, Y: free.bottom + textSize/3}})
+		free.bottom -= footerLine
+	}
 	for _, line := range lines {
 		c.Text(canvas.Text{Text: line, Size: titleSize, Ink: inkText, At: canvas.Point{X: free.left, Y: free.top + titleSize}})
 		free.top += titleLine

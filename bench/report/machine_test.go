@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
 func TestThisMachine(t *testing.T) {
@@ -24,7 +26,7 @@ func TestVersion(t *testing.T) {
 	out, err := exec.Command("git", "rev-parse", "HEAD").Output()
 	want := strings.TrimSpace(string(out))
 	if err != nil {
-		want = Development
+		want, _, _ = buildinfo.Read()
 	}
 	if got := strings.TrimSuffix(Version(), "-dirty"); got != want {
 		t.Errorf("version %q, want %q", got, want)

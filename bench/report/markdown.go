@@ -30,18 +30,23 @@ func ReplaceSection(doc, section []byte) ([]byte, error) {
 	return slices.Concat(doc[:begin], section, doc[end:]), nil
 }
 
-// rowMetrics is the number of a benchmark's metrics in the section: the result and
-// its cost.
-const rowMetrics = 2
+// rowMetrics returns a benchmark's metrics in the section: the result and its cost. That is the whole machine's
+// CPU time, if it was measured, because the kernel has no other.
+func rowMetrics(b *Benchmark) []Metric {
+	rows := slices.Clone(b.Metrics[:min(2, len(b.Metrics))])
+	if i := slices.IndexFunc(b.Metrics, func(m Metric) bool { return m.Name == hostCPU }); i > 1 && rows[1].Name == "cpu" {
+		rows[1] = b.Metrics[i]
+	}
+	return rows
+}
 
 // WriteMarkdown writes the report as a section of a README: machine and settings,
 // the command that repeats the run, a table for each group, the cases where the
 // kernel is faster, and warnings.
 func (r *Report) WriteMarkdown(w io.Writer) error {
 	var out bytes.Buffer
-	fmt.Fprintf(&out, "Measured on %s by user %d, with\n\n    %s\n\n",
-		r.Run.Started.UTC().Format("2006-01-02"), r.Machine.UID, r.Run.Command)
-	writeWrapped(&out, "", escape(strings.Join(slices.Concat(r.Machine.facts(), r.Settings.facts()), ", "))+".")
+	fmt.Fprintf(&out, "Measured on %s with\n\n    %s\n\n", r.Run.Started.UTC().Format("2006-01-02"), r.Run.Command)
+	writeWrapped(&out, "", escape(strings.Join(slices.Concat(r.machines(), r.Settings.facts()), ", "))+".")
 	fmt.Fprintf(&out, "\n%s\n", escape(r.markdownLegend()))
 	for _, group := range r.groups() {
 		out.WriteByte('\n')
@@ -50,7 +55,7 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 	out.WriteByte('\n')
 	r.writeKernelFaster(&out)
 	if doubts := slices.Concat(r.Notes, r.Warnings()); len(doubts) > 0 {
-		out.WriteString("\nNotes on this run:\n\n")
+		out.WriteString("\nLimits of these figures:\n\n")
 		for _, s := range doubts {
 			writeWrapped(&out, "- ", escape(s))
 		}
@@ -60,7 +65,7 @@ func (r *Report) WriteMarkdown(w io.Writer) error {
 }
 
 func (r *Report) markdownLegend() string {
-	return fmt.Sprintf("Medians of %s, ± half the range. Each round measures all subjects in turn.",
+	return fmt.Sprintf("Medians of %s, ± the 95 %% confidence interval. Each round measures all subjects in turn.",
 		plural(r.Settings.Rounds, "round"))
 }
 
@@ -98,9 +103,9 @@ func (r *Report) writeMarkdownTable(out *bytes.Buffer, group []*Benchmark) {
 	out.WriteString(head + "\n" + rule + "\n")
 	var simulated []string
 	for _, b := range group {
-		for i := range min(rowMetrics, len(b.Metrics)) {
-			if m := &b.Metrics[i]; m.Better != Informative {
-				r.writeMarkdownRow(out, b, m, subjects)
+		for _, m := range rowMetrics(b) {
+			if m.Better != Informative {
+				r.writeMarkdownRow(out, b, &m, subjects)
 			}
 		}
 		if b.Simulated != "" && !slices.Contains(simulated, b.Simulated) {
@@ -116,7 +121,7 @@ func (r *Report) writeMarkdownTable(out *bytes.Buffer, group []*Benchmark) {
 func (r *Report) writeMarkdownRow(out *bytes.Buffer, b *Benchmark, m *Metric, subjects []*Subject) {
 	out.WriteString("| " + escape(r.title(b, "")+": "+m.label()) + " |")
 	for _, s := range subjects {
-		d := datum{text: none, spread: b.result(s.Name).spread(m.Name), exact: m.Exact}
+		d := datumOf(s, b.result(s.Name), m)
 		out.WriteString(" " + escape(d.short()) + " |")
 	}
 	out.WriteByte('\n')
@@ -210,7 +215,7 @@ func (r *Report) besideKernel(b *Benchmark, ours *Result) (k kernelVerdict) {
 		case !ratio.Significant():
 			k.same = append(k.same, s.label())
 		case m.beats(1, ratio.Median):
-			k.slower = append(k.slower, number(ratio.Median)+" × "+s.label())
+			k.slower = append(k.slower, ratio.withInterval()+" × "+s.label())
 		}
 	}
 	return k

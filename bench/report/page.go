@@ -143,9 +143,9 @@ func (r *Report) pageLegend() string {
 	if r.Settings.WindowSeconds > 0 {
 		text += fmt.Sprintf(" of %g s", r.Settings.WindowSeconds)
 	}
-	text += ", and below them the range. In plots a dot is a round."
+	text += ", and below them the 95 % confidence interval. In plots a dot is a round."
 	if r.hasBaselines() {
-		text += fmt.Sprintf(" ×: median of the rounds' ratios, with the p of a Mann–Whitney test: from %g on the difference may be chance.", Alpha)
+		text += fmt.Sprintf(" ×: median of the rounds' ratios, with the p of a paired t-test: from %g on the difference may be chance.", Alpha)
 	}
 	return text
 }
@@ -155,10 +155,10 @@ func (r *Report) took() time.Duration {
 	return time.Duration(r.Run.Seconds * float64(time.Second)).Round(time.Second)
 }
 
-// pageTable returns the terminal's table with more details: ranges and p-values.
+// pageTable returns the terminal's table with more details: confidence intervals and p-values.
 func (r *Report) pageTable(family []*Benchmark) pageTable {
 	head, grid := r.grid(family)
-	t := pageTable{Caption: r.title(family[0], family[0].Varies) + ": medians, with the range below", Head: head}
+	t := pageTable{Caption: r.title(family[0], family[0].Varies) + ": medians, with the confidence interval below", Head: head}
 	for _, data := range grid {
 		row := make([]pageCell, len(data))
 		for i, d := range data {
@@ -181,8 +181,8 @@ func (d *datum) pageCell() pageCell {
 	return pageCell{Text: number(d.spread.Median), Range: d.spread.between()}
 }
 
-// between returns the range as text.
-func (s Spread) between() string { return number(s.Min) + "–" + number(s.Max) }
+// between returns the confidence interval as text.
+func (s Spread) between() string { return number(s.Low) + "–" + number(s.High) }
 
 func (r *Report) pageSubjects() pageTable {
 	t := pageTable{

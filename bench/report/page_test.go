@@ -172,7 +172,7 @@ func TestPageBeginsWithAnOverview(t *testing.T) {
 			continue
 		}
 		got := strings.Join(strings.Fields(text(n)), " ")
-		for _, want := range []string{"raw vethkernel VXLANwireguard-go", "TCP, one flowGbit/s ↑36.2±3%25.2±21%2.67±2%10.4±2%8.03±3%", "p50 µs ↓33.3±2%51.2±2%237±2%165±1%–"} {
+		for _, want := range []string{"raw vethkernel VXLANwireguard-go", "TCP, one flowGbit/s ↑36.2±3%25.2±27%2.67±2%10.4±2%8.03±5%", "p50 µs ↓33.3±2%51.2±2%237±2%165±1%–"} {
 			if !strings.Contains(got, want) {
 				t.Errorf("first table lacks %q:\n%s", want, got)
 			}

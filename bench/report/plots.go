@@ -15,14 +15,15 @@ import (
 	"github.com/ovnd/ovnd/bench/report/canvas"
 )
 
-// WritePlots draws all figures into dir, each as an SVG and as a PNG file. It
-// creates dir, and returns the names of the files.
+// WritePlots draws all figures into dir, each as an SVG and as a PNG file. The one
+// named "summary" has the main result. It creates dir, and returns the names of the files.
 func (r *Report) WritePlots(dir string) ([]string, error) {
 	if err := os.MkdirAll(dir, 0o777); err != nil {
 		return nil, err
 	}
 	var files []string
-	for _, f := range slices.Concat(r.figures()...) {
+	for _, f := range append(slices.Concat(r.figures()...), r.summary()...) {
+		f.footer = append(f.footer, r.origin())
 		var img bytes.Buffer
 		if err := f.writePNG(&img); err != nil {
 			return files, fmt.Errorf("%s.png: %w", f.name, err)
@@ -36,6 +37,25 @@ func (r *Report) WritePlots(dir string) ([]string, error) {
 	}
 	slices.Sort(files)
 	return files, nil
+}
+
+// summary returns the figure of the main result with the answer, if it can be drawn.
+func (r *Report) summary() []figure {
+	b := r.headline()
+	if b == nil {
+		return nil
+	}
+	f := r.bars(b, &b.Metrics[0])
+	if f == nil {
+		return nil
+	}
+	f.name, f.footer = "summary", append(r.answer(), "A bar is the median, a dot a round, and a line the 95 % confidence interval.")
+	return []figure{*f}
+}
+
+// origin says when and where the run took place, for a picture that is shared by itself.
+func (r *Report) origin() string {
+	return fmt.Sprintf("%s, %s. %s.", r.Run.Started.UTC().Format("2006-01-02"), plural(r.Settings.Rounds, "round"), strings.Join(r.machines(), "; "))
 }
 
 // figures returns the figures of each family, in order. Their names are unique.
@@ -101,7 +121,7 @@ func (r *Report) bars(b *Benchmark, m *Metric) *figure {
 	}
 	return &figure{
 		name: name, title: title,
-		desc:   "Medians in " + m.caption() + ", with the range from least to most: " + strings.Join(says, ", ") + ".",
+		desc:   "Medians in " + m.caption() + ", with the 95 % confidence interval: " + strings.Join(says, ", ") + ".",
 		height: barsHeight(len(bars)), plot: barChart{m.caption(), bars},
 	}
 }

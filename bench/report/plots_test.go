@@ -19,7 +19,7 @@ func TestWritePlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"plot-path-tcp1-mtu-1500", "plot-path-tcp1-mtu-1500-intervals", "plot-path-udp64-mtu-1500",
+		"summary", "plot-path-tcp1-mtu-1500", "plot-path-tcp1-mtu-1500-intervals", "plot-path-udp64-mtu-1500",
 		"plot-path-ping-mtu-1500", "plot-path-ping-mtu-1500-latency", "plot-scale-lookup-time", // allocations are all 0, so they have no plot
 	} {
 		for _, ext := range []string{".svg", ".png"} {
@@ -28,7 +28,7 @@ func TestWritePlots(t *testing.T) {
 			}
 		}
 	}
-	if len(files) != 12 {
+	if len(files) != 14 {
 		t.Errorf("unexpected number of files: %d: %v", len(files), files)
 	}
 	for _, name := range files {
@@ -36,6 +36,9 @@ func TestWritePlots(t *testing.T) {
 			checkPNG(t, filepath.Join(dir, name))
 		} else {
 			checkSVG(t, filepath.Join(dir, name))
+			if svg, _ := os.ReadFile(filepath.Join(dir, name)); !strings.Contains(string(svg), "2026-11-23, 5 rounds. AMD EPYC, 2 cores") {
+				t.Errorf("%s does not say when and where it was measured", name)
+			}
 		}
 	}
 }

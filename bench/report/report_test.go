@@ -85,8 +85,8 @@ func TestTableOfOneSubject(t *testing.T) {
 Between two nodes: ovnd
                         proc
             Gbit/s      s/GB
-  first   10.4 ±2%  1.04 ±1%
-  second  10.4 ±2%  1.04 ±1%
+  first   10.4 ±2%  1.04 ±2%
+  second  10.4 ±2%  1.04 ±2%
 
 `
 	if !strings.Contains(out.String(), want) {
@@ -103,5 +103,32 @@ func TestPlotOfOneSize(t *testing.T) {
 	r.Benchmarks = []Benchmark{b}
 	if figures := allFigures(r); len(figures) != 2 || !strings.Contains(figures[0].desc, "raw veth 36.2") {
 		t.Errorf("unexpected number of figures: %d: %+v", len(figures), figures)
+	}
+}
+
+// A run ends with the cost of a packet, the faster cipher and the distance to the kernel.
+func TestAnswer(t *testing.T) {
+	r := example()
+	r.Subjects = append(r.Subjects, Subject{Name: chachaSubject, Kind: KindOvnd})
+	b := &r.Benchmarks[0]
+	b.Metrics = []Metric{b.Metrics[0], {Name: "cpu", Unit: "s/GB", Better: LowerIsBetter}, {Name: hostCPU, Title: "host", Unit: "s/GB", Better: LowerIsBetter}}
+	b.Results = nil
+	for subject, speed := range map[string]float64{"kernel": 16, aesSubject: 4, chachaSubject: 8} {
+		res := Result{Subject: subject}
+		for i := range 4 {
+			res.Rounds = append(res.Rounds, Round{Round: i, Values: map[string]float64{"throughput": speed, "cpu": 0, hostCPU: 8 / speed}})
+		}
+		b.Results = append(b.Results, res)
+	}
+	var markdown strings.Builder
+	r.WriteMarkdown(&markdown)
+	got := strings.Join(r.answer(), "\n") + markdown.String()
+	for _, want := range []string{
+		"699 ns for kernel VXLAN", "ChaCha20-Poly1305 is the faster cipher here: 2.00 (2.00 to 2.00) × as fast as AES-256-GCM",
+		"0.50 (0.50 to 0.50) × the Gbit/s of kernel VXLAN, and takes 2.00", "TCP, one flow: host | – | 0.50 |",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is missing in\n%s", want, got)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/aclements/go-moremath/stats"
 	"golang.org/x/perf/benchmath"
 )
 
@@ -12,9 +13,8 @@ import (
 // alone is lower.
 const Alpha = 0.05
 
-// noisyAbove is the spread, as a share of the median, above which a value is called
-// noisy.
-const noisyAbove = 0.25
+// noisyAbove is the margin above which a value is called noisy.
+const noisyAbove = 0.2
 
 // A Spread describes the values of several rounds.
 type Spread struct {
@@ -24,6 +24,10 @@ type Spread struct {
 	Max    float64 `json:"max"`
 	Q1     float64 `json:"q1"` // quartiles: half of the values are between them
 	Q3     float64 `json:"q3"`
+	// Low and High are the 95 % confidence interval of the mean, by Student's t distribution; for a ratio, of the
+	// geometric mean. With one round both are its value.
+	Low  float64 `json:"low"`
+	High float64 `json:"high"`
 }
 
 // Summarise returns the spread of values, which it does not change. Without values
@@ -33,9 +37,23 @@ func Summarise(values []float64) Spread {
 		return Spread{}
 	}
 	v := slices.Sorted(slices.Values(values))
-	return Spread{
+	s := Spread{
 		N: len(v), Median: quantile(v, 0.5), Min: v[0], Max: v[len(v)-1],
 		Q1: quantile(v, 0.25), Q3: quantile(v, 0.75),
+	}
+	s.setInterval(confidence(v))
+	return s
+}
+
+func confidence(values []float64) (low, high float64) {
+	_, low, high = stats.MeanCI(values, 1-Alpha)
+	return low, high
+}
+
+// setInterval takes the range in place of an interval that is not finite.
+func (s *Spread) setInterval(low, high float64) {
+	if s.Low, s.High = low, high; s.Min == s.Max || math.IsNaN(high-low) || math.IsInf(high-low, 0) {
+		s.Low, s.High = s.Min, s.Max
 	}
 }
 
@@ -57,15 +75,22 @@ func (s Spread) Relative() float64 {
 	return (s.Max - s.Min) / math.Abs(s.Median)
 }
 
-// Noisy reports whether the values vary so much between rounds that the median says
-// little.
-func (s Spread) Noisy() bool { return s.Relative() > noisyAbove }
+// margin returns the share of the median by which the confidence interval reaches beyond it; 0 if the median is 0.
+func (s Spread) margin() float64 {
+	if s.Median == 0 {
+		return 0
+	}
+	return max(s.High-s.Median, s.Median-s.Low) / math.Abs(s.Median)
+}
+
+// Noisy reports whether the confidence interval is so wide that the median says little.
+func (s Spread) Noisy() bool { return s.margin() > noisyAbove }
 
 // A Ratio compares a subject with a baseline: the spread of the rounds' ratios.
 type Ratio struct {
 	Spread
-	// P is how likely values that differ at least this much are if both have the
-	// same distribution: Mann–Whitney U test, two-sided.
+	// P is how likely ratios that differ at least this much from 1 are if the subjects are equal:
+	// paired t-test of the logarithms, two-sided. It is 1 with fewer than four rounds.
 	P float64 `json:"p"`
 }
 
@@ -111,18 +136,43 @@ func (res *Result) ratios(base *Result, metric string) []float64 {
 
 // ratio compares a metric with that of base; ok is false if no round has both.
 func (res *Result) ratio(base *Result, m *Metric) (ratio Ratio, ok bool) {
-	ratio.Spread = Summarise(res.ratios(base, m.Name))
-	if ratio.N == 0 {
+	ratios := res.ratios(base, m.Name)
+	if len(ratios) == 0 {
 		return ratio, false
 	}
-	a, _ := res.values(m.Name)
-	b, _ := base.values(m.Name)
-	ratio.P = significance(a, b, m.Exact)
+	ratio = pair(ratios)
+	if m.Exact {
+		a, _ := res.values(m.Name)
+		b, _ := base.values(m.Name)
+		ratio.P = significance(a, b, true)
+	}
 	return ratio, true
 }
 
-// significance returns the probability of two samples that differ this much by
-// chance alone. For exact values it is 0 or 1.
+// pair tests whether the ratios of paired rounds differ from 1. What slows both subjects in a round cancels out.
+func pair(ratios []float64) Ratio {
+	r := Ratio{Spread: Summarise(ratios), P: 1}
+	sample, equal := stats.Sample{Xs: slices.Clone(ratios)}, 1.0
+	if r.Min > 0 { // so that half as fast counts as much as twice as fast
+		for i, q := range ratios {
+			sample.Xs[i] = math.Log(q)
+		}
+		low, high := confidence(sample.Xs)
+		r.setInterval(math.Exp(low), math.Exp(high))
+		equal = 0
+	}
+	switch test, err := stats.OneSampleTTest(sample, equal, stats.LocationDiffers); {
+	case r.N < fewestRounds:
+	case r.Min == r.Max && r.Min != 1:
+		r.P = 0
+	case err == nil && !math.IsNaN(test.P):
+		r.P = test.P
+	}
+	return r
+}
+
+// significance returns the probability of two samples that are not paired and differ this much by
+// chance alone: Mann–Whitney U test. For exact values it is 0 or 1.
 func significance(a, b []float64, exact bool) float64 {
 	if exact {
 		if slices.Equal(slices.Compact(slices.Sorted(slices.Values(a))), slices.Compact(slices.Sorted(slices.Values(b)))) {
@@ -137,8 +187,7 @@ func significance(a, b []float64, exact bool) float64 {
 	return min(p, 1)
 }
 
-// fewestRounds is the number of rounds that the test needs before two samples
-// without overlap differ significantly.
+// fewestRounds is the number of rounds below which no difference is called significant.
 const fewestRounds = 4
 
 // summarise calculates all summaries and ratios.
@@ -221,21 +270,21 @@ func (r *Report) noise() string {
 		for j := range b.Results {
 			res := &b.Results[j]
 			s := res.spread(m.Name)
-			if m.Exact || s.N < 2 {
+			if m.Exact || s.N < fewestRounds {
 				continue
 			}
 			all++
 			if s.Noisy() {
 				noisy++
 			}
-			if s.Relative() > worst {
-				worst, where = s.Relative(), fmt.Sprintf("%s in %q", r.subject(res.Subject).label(), r.title(b, ""))
+			if s.margin() > worst {
+				worst, where = s.margin(), fmt.Sprintf("%s in %q", r.subject(res.Subject).label(), r.title(b, ""))
 			}
 		}
 	}
 	if noisy == 0 {
 		return ""
 	}
-	return fmt.Sprintf("noisy: the rounds of %d of %s differ by more than %.0f %%, most of all %s: %.0f %%",
+	return fmt.Sprintf("noisy: %d of %s are uncertain by more than %.0f %%, most of all %s: %.0f %%",
 		noisy, plural(all, "median"), 100*noisyAbove, where, 100*worst)
 }

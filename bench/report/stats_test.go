@@ -2,6 +2,7 @@ package report
 
 import (
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +23,8 @@ func TestSummarise(t *testing.T) {
 		{[]float64{5, 3, 1, 2, 4}, Spread{N: 5, Median: 3, Min: 1, Max: 5, Q1: 2, Q3: 4}},
 	} {
 		in := slices.Clone(c.in)
-		if got := Summarise(in); got != c.want {
+		got := Summarise(in)
+		if got.Low, got.High = 0, 0; got != c.want { // see TestPairedVerdicts
 			t.Errorf("Summarise(%v) = %+v, want %+v", c.in, got, c.want)
 		}
 		if !slices.Equal(in, c.in) {
@@ -38,10 +40,11 @@ func TestNoisy(t *testing.T) {
 		noisy  bool
 	}{
 		{[]float64{100, 100, 100}, 0, false},
-		{[]float64{90, 100, 110}, 0.2, false},
+		{[]float64{95, 100, 105}, 0.1, false},
 		{[]float64{83, 100, 117}, 0.34, true},
 		{[]float64{-83, -100, -117}, 0.34, true},
-		{[]float64{0, 0, 5}, 0, false}, // a share of 0 is undefined
+		{slices.Repeat([]float64{83, 100, 117}, 10), 0.34, false}, // more rounds make it certain
+		{[]float64{0, 0, 5}, 0, false},                            // a share of 0 is undefined
 	} {
 		s := Summarise(c.values)
 		if got := s.Relative(); !near(got, c.share) || s.Noisy() != c.noisy {
@@ -107,7 +110,7 @@ func TestWarnings(t *testing.T) {
 	got := strings.Join(r.Warnings(), "\n")
 	for _, want := range []string{
 		"interrupted", "load 1.7 on 2 cores", "3 rounds", "TCP, one flow: ovnd aes-256-gcm failed in round 4: no TCP data arrived",
-		`1 of 16 medians differ by more than 25 %, most of all kernel VXLAN in "TCP, one flow": 43 %`,
+		`1 of 16 medians are uncertain by more than 20 %, most of all kernel VXLAN in "TCP, one flow": 27 %`,
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("output lacks %q:\n%s", want, got)
@@ -116,5 +119,45 @@ func TestWarnings(t *testing.T) {
 	r.Benchmarks = r.Benchmarks[1:]
 	if got := strings.Join(r.Warnings(), "\n"); strings.Contains(got, "noisy") {
 		t.Errorf("warnings call a steady run noisy:\n%s", got)
+	}
+}
+
+// The machine's speed varies by 10 % between rounds, and each measurement by 3 % more. One in twenty measurements
+// loses a further tenth.
+func TestPairedVerdicts(t *testing.T) {
+	const runs = 2000
+	random := rand.New(rand.NewPCG(86, 1))
+	simulate := func(n int, factor float64) (different, covered float64) {
+		for range runs {
+			var values [2][]float64
+			for range n {
+				speed := 10 * math.Exp(0.1*random.NormFloat64())
+				for i, f := range []float64{factor, 1} {
+					if random.IntN(20) == 0 {
+						f *= 0.9
+					}
+					values[i] = append(values[i], speed*f*math.Exp(0.03*random.NormFloat64()))
+				}
+			}
+			r, _ := (&Result{Rounds: rounds("x", values[0]...)}).ratio(&Result{Rounds: rounds("x", values[1]...)}, &Metric{Name: "x"})
+			if r.Significant() {
+				different += 1.0 / runs
+			}
+			if r.Low <= factor && factor <= r.High {
+				covered += 1.0 / runs
+			}
+		}
+		return different, covered
+	}
+	for _, n := range []int{4, 12, 40} {
+		if different, covered := simulate(n, 1); different < 0.03 || different > 0.065 || covered < 0.935 {
+			t.Errorf("%d rounds: equal subjects differ in %.1f %% of the runs, and %.1f %% of the intervals have 1", n, 100*different, 100*covered)
+		}
+	}
+	if different, _ := simulate(12, 0.95); different < 0.8 {
+		t.Errorf("12 rounds find a loss of 5 %% in %.1f %% of the runs", 100*different)
+	}
+	if r := pair([]float64{0.93, 0.93, 0.93, 0.93}); !r.Significant() || r.Low != 0.93 {
+		t.Errorf("the same loss in each round gives %+v", r)
 	}
 }

@@ -16,8 +16,8 @@ import (
 // cells.
 const tableWidth = 100
 
-// WriteTable writes the report as text for a terminal: medians with half their
-// range, and the medians of the rounds' ratios to each baseline.
+// WriteTable writes the report as text for a terminal: medians with their confidence
+// intervals, the medians of the rounds' ratios to each baseline, and some sentences that sum them up.
 func (r *Report) WriteTable(w io.Writer) error {
 	var out bytes.Buffer
 	r.writeHead(&out)
@@ -41,6 +41,12 @@ func (r *Report) WriteTable(w io.Writer) error {
 	for _, s := range slices.Concat(r.Notes, r.Warnings()) {
 		writeWrapped(&out, "! ", s)
 	}
+	for i, s := range r.answer() {
+		if i == 0 {
+			out.WriteByte('\n')
+		}
+		writeWrapped(&out, "", s)
+	}
 	_, err := w.Write(out.Bytes())
 	return err
 }
@@ -51,9 +57,9 @@ func (r *Report) legend() string {
 	if r.Settings.WindowSeconds > 0 {
 		text += fmt.Sprintf(" of %g s", r.Settings.WindowSeconds)
 	}
-	text += "; ±: half the range."
+	text += "; ±: the 95 % confidence interval."
 	if r.hasBaselines() {
-		text += fmt.Sprintf(" ×: median of the rounds' ratios; ~: not significant (Mann–Whitney, p ≥ %g).", Alpha)
+		text += fmt.Sprintf(" ×: median of the rounds' ratios; ~: not significant (paired t-test, p ≥ %g).", Alpha)
 	}
 	return text
 }
@@ -65,13 +71,24 @@ func (r *Report) hasBaselines() bool {
 func (r *Report) writeHead(out *bytes.Buffer) {
 	fmt.Fprintf(out, "%s, %s, %s\n", r.Run.program(), r.Run.Started.UTC().Format("2006-01-02 15:04 UTC"),
 		r.took())
-	writeWrapped(out, "", strings.Join(r.Machine.facts(), ", "))
+	for _, s := range r.machines() {
+		writeWrapped(out, "", s)
+	}
 	if facts := r.Settings.facts(); len(facts) > 0 {
 		writeWrapped(out, "", strings.Join(facts, ", "))
 	}
 }
 
 func (run *Run) program() string { return "ovnd " + run.Version }
+
+// machines returns a line for each machine of the run.
+func (r *Report) machines() []string {
+	lines := []string{strings.Join(r.Machine.facts(), ", ")}
+	if r.Peer != nil {
+		lines = append(lines, "peer: "+strings.Join(r.Peer.facts(), ", "))
+	}
+	return lines
+}
 
 // facts describes the machine, for one line.
 func (m *Machine) facts() []string {
@@ -235,6 +252,15 @@ type datum struct {
 	ratio  *Ratio
 }
 
+// datumOf returns a subject's values of a metric. The kernel has no processes, so their CPU time is left empty.
+func datumOf(s *Subject, res *Result, m *Metric) datum {
+	d := datum{text: none, spread: res.spread(m.Name), exact: m.Exact}
+	if s.Kind == KindKernel && strings.HasPrefix(m.Name, "cpu") && d.spread.Max == 0 {
+		d.spread = Spread{}
+	}
+	return d
+}
+
 // grid returns the content of a family's table. Ratios follow the metric that they
 // are calculated from.
 func (r *Report) grid(family []*Benchmark) (head []string, rows [][]datum) {
@@ -269,7 +295,7 @@ func (b *Benchmark) gridRow(s *Subject, res *Result, columns []*Metric, bases []
 		row = append(row, datum{text: b.Params[b.Varies]})
 	}
 	for i, m := range columns {
-		row = append(row, datum{text: none, spread: res.spread(m.Name), exact: m.Exact})
+		row = append(row, datumOf(s, res, m))
 		if i > 0 && !m.Compared {
 			continue
 		}
@@ -305,9 +331,9 @@ func (r *Report) rows(family []*Benchmark) [][]string {
 func (d *datum) short() string {
 	switch {
 	case d.ratio != nil && d.ratio.Significant():
-		return number(d.ratio.Median)
+		return cell(d.ratio.Spread, false)
 	case d.ratio != nil:
-		return number(d.ratio.Median) + " ~"
+		return cell(d.ratio.Spread, false) + " ~"
 	case d.spread.N > 0:
 		return cell(d.spread, d.exact)
 	}
@@ -315,7 +341,7 @@ func (d *datum) short() string {
 }
 
 func cell(s Spread, exact bool) string {
-	half := 50 * s.Relative()
+	half := 100 * s.margin()
 	if exact || s.N == 1 || half < 0.5 {
 		return number(s.Median)
 	}

@@ -7,9 +7,11 @@ const SchemaV1 = "ovnd-bench/v1"
 
 // A Report has the results of one run.
 type Report struct {
-	Schema   string   `json:"schema"` // SchemaV1
-	Run      Run      `json:"run"`
-	Machine  Machine  `json:"machine"`
+	Schema  string  `json:"schema"` // SchemaV1
+	Run     Run     `json:"run"`
+	Machine Machine `json:"machine"`
+	// Peer is the second machine of a run between two. Traffic starts on the first.
+	Peer     *Machine `json:"peer,omitempty"`
 	Settings Settings `json:"settings"`
 	// Subjects are in the order in which tables show them.
 	Subjects []Subject `json:"subjects"`
@@ -23,7 +25,7 @@ type Report struct {
 
 // A Run describes a run.
 type Run struct {
-	Version string    `json:"version"` // of ovnd: a release, a revision, with "-dirty" when it had changes, or "development"
+	Version string    `json:"version"` // of ovnd: a release, a revision, with "-dirty" when it had changes; or the number that the program says
 	Command string    `json:"command"` // the command line that repeats the run, quoted for a shell
 	Started time.Time `json:"started"`
 	Seconds float64   `json:"seconds"` // duration
@@ -57,7 +59,7 @@ type Settings struct {
 	WarmupSeconds float64  `json:"warmup_seconds,omitempty"`
 	MTU           int      `json:"mtu,omitempty"`                  // of the underlay
 	Underlay      string   `json:"underlay,omitempty"`             // "ipv4" or "ipv6"
-	Link          string   `json:"link,omitempty"`                 // between the hosts: "veth"; "wire", which cuts and joins segments as network cards do; or "nat", with a router too
+	Link          string   `json:"link,omitempty"`                 // between the hosts: "veth"; "wire", which cuts and joins segments as network cards do; "nat", with a router too; or "real", between two machines
 	Impairment    string   `json:"impairment,omitempty"`           // of the link, or of each line by its name: rate, queue, loss, delay and reordering
 	ReceiveBuffer int      `json:"receive_buffer_bytes,omitempty"` // the largest that a subject's socket could get
 	SendBuffer    int      `json:"send_buffer_bytes,omitempty"`

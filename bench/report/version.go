@@ -7,13 +7,15 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+
+	"github.com/ovnd/ovnd/internal/util/buildinfo"
 )
 
-// Development is the version of a program whose revision is unknown.
+// Development is the version in older reports of a program whose revision was unknown.
 const Development = "development"
 
 // Version returns the program's release or revision, with "-dirty" if there were
-// uncommitted changes, or [Development].
+// uncommitted changes. If the build has recorded neither, it returns the number that the program says.
 func Version() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -35,7 +37,8 @@ func Version() string {
 	if revision := runRevision(); revision != "" {
 		return revision
 	}
-	return Development
+	number, _, _ := buildinfo.Read()
+	return number
 }
 
 // runRevision returns the revision of the work tree for a program built by `go run`

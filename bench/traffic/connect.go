@@ -31,7 +31,7 @@ func requestAddr(addr netip.AddrPort) netip.AddrPort {
 // greeter accepts connections, writes one byte to each and closes it. With request it
 // reads one byte first. The server closes first, so that TIME-WAIT does not occupy the
 // client's ports.
-func greeter(ctx context.Context, l *net.TCPListener, request bool) error {
+func (s *Sink) greeter(ctx context.Context, l *net.TCPListener, request bool) error {
 	file, err := blocking(l)
 	if err != nil {
 		return fmt.Errorf("traffic sink: %w", err)
@@ -48,7 +48,7 @@ func greeter(ctx context.Context, l *net.TCPListener, request bool) error {
 	var scheduler sched.Pace
 	for {
 		scheduler.Pass()
-		conn, _, err := unix.Accept4(fd, unix.SOCK_CLOEXEC)
+		conn, err := s.only.acceptRaw(fd, unix.SOCK_CLOEXEC)
 		switch {
 		case err == nil:
 			if !request || hasRequest(conn) {

@@ -50,6 +50,10 @@ func (u *udpSender) send(n int) error {
 	u.turn = (u.turn + 1) % len(u.files)
 	for i := range n {
 		b := u.batch.bufs[i]
+		if mix := u.source.spec.UDPMix; mix != nil {
+			b = b[:(*mix)[u.seq[flow]%uint64(len(*mix))]]
+			u.batch.vecs[i].SetLen(len(b))
+		}
 		putDatagramHeader(b, uint32(os.Getpid()), uint32(flow), u.seq[flow])
 		if u.source.spec.Verify {
 			rest := b[datagramHeaderLen:]
@@ -61,7 +65,11 @@ func (u *udpSender) send(n int) error {
 	if err != nil && !errors.Is(err, unix.ENOBUFS) && !errors.Is(err, unix.ECONNREFUSED) && !errors.Is(err, unix.EINTR) {
 		return err
 	}
-	u.source.bytes.Add(uint64(sent * len(u.batch.bufs[0])))
+	var bytes uint64
+	for _, m := range u.batch.msgs[:sent] {
+		bytes += uint64(m.length)
+	}
+	u.source.bytes.Add(bytes)
 	u.source.packets.Add(uint64(n))
 	return nil
 }

@@ -105,7 +105,7 @@ func (s *Sink) serveRR(ctx context.Context, l *net.TCPListener) error {
 	var buf [rrSize]byte
 	return set.run(ctx, -1, func(fd int) error {
 		if fd == listener {
-			return acceptInto(set, listener)
+			return s.acceptInto(set, listener)
 		}
 		n, err := unix.Read(fd, buf[:])
 		if n > 0 {
@@ -119,8 +119,8 @@ func (s *Sink) serveRR(ctx context.Context, l *net.TCPListener) error {
 	})
 }
 
-func acceptInto(set *pollSet, listener int) error {
-	conn, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK)
+func (s *Sink) acceptInto(set *pollSet, listener int) error {
+	conn, err := s.only.acceptRaw(listener, unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK)
 	switch {
 	case err == nil:
 		return set.add(conn)

@@ -36,6 +36,8 @@ const (
 type SinkSpec struct {
 	Listen netip.AddrPort `json:"listen"`
 	Verify bool           `json:"verify,omitempty"` // compare every byte; the sources must have Verify too
+	// OnlyFrom, if valid, is the only address that the sink serves.
+	OnlyFrom netip.Addr `json:"only_from,omitzero"`
 }
 
 // A Sink accepts TCP connections and UDP datagrams at one address and discards the
@@ -45,6 +47,7 @@ type SinkSpec struct {
 // At a multicast address it joins the group, and only discards datagrams.
 type Sink struct {
 	verify             bool
+	only               client
 	tcp, greet, answer *net.TCPListener
 	transfers, rr      *net.TCPListener
 	udp, echo          *net.UDPConn
@@ -56,7 +59,7 @@ type Sink struct {
 // NewSink opens the TCP and UDP sockets in the calling thread's network namespace.
 func NewSink(spec SinkSpec) (_ *Sink, err error) {
 	addr := spec.Listen
-	s := &Sink{verify: spec.Verify}
+	s := &Sink{verify: spec.Verify, only: client(spec.OnlyFrom)}
 	if s.verify {
 		PreparePattern()
 	}
@@ -90,8 +93,10 @@ func (s *Sink) listen(addr netip.AddrPort) (err error) {
 	if s.echo, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(GreetAddr(addr))); err != nil {
 		return err
 	}
-	s.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
-	return err
+	if s.udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr)); err != nil {
+		return err
+	}
+	return errors.Join(s.only.filter(s.echo), s.only.filter(s.udp))
 }
 
 // close closes all open sockets.
@@ -130,16 +135,16 @@ func (s *Sink) Run(ctx context.Context) error {
 	}
 	g.Go(func() error {
 		for {
-			conn, err := s.tcp.AcceptTCP()
+			conn, err := s.only.accept(s.tcp)
 			if err != nil {
 				return stopped(ctx, err)
 			}
 			g.Go(func() error { return s.drain(ctx, conn) })
 		}
 	})
-	g.Go(func() error { return greeter(ctx, s.greet, false) })
-	g.Go(func() error { return greeter(ctx, s.answer, true) })
-	transfers := transferServer{verify: s.verify, uploads: make(chan upload, 1)}
+	g.Go(func() error { return s.greeter(ctx, s.greet, false) })
+	g.Go(func() error { return s.greeter(ctx, s.answer, true) })
+	transfers := transferServer{verify: s.verify, only: s.only, uploads: make(chan upload, 1)}
 	g.Go(func() error { return transfers.serve(ctx, s.transfers) })
 	g.Go(func() error { return stopped(ctx, s.serveRR(ctx, s.rr)) })
 	g.Go(func() error { return stopped(ctx, s.reflect()) })

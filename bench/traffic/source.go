@@ -36,6 +36,7 @@ type Spec struct {
 
 	UDPRate  float64 `json:"udp_rate,omitempty"`  // datagrams per second, of all flows together
 	UDPSize  int     `json:"udp_size,omitempty"`  // UDP payload in bytes, at least MinDatagram
+	UDPMix   *Mix    `json:"udp_mix,omitempty"`   // nil: all payloads have UDPSize
 	UDPFlows int     `json:"udp_flows,omitempty"` // 0: one
 
 	EchoInterval time.Duration `json:"echo_interval_ns,omitempty"` // time between echo requests
@@ -46,6 +47,9 @@ type Spec struct {
 	SOCKS   netip.AddrPort `json:"socks,omitzero"`
 	SOCKSTo netip.Addr     `json:"socks_to,omitzero"`
 }
+
+// A Mix has the sizes of UDP payloads that a source sends in turn. Each is MinDatagram to [Spec.UDPSize].
+type Mix []int
 
 // A Source sends the traffic that its Spec describes.
 type Source struct {

@@ -2,6 +2,7 @@ package traffic_test
 
 import (
 	"context"
+	"net"
 	"net/netip"
 	"testing"
 	"time"
@@ -170,5 +171,32 @@ func TestConnections(t *testing.T) {
 				t.Errorf("%d connections were answered, want at least %d", sent.Packets, enough)
 			}
 		})
+	}
+}
+
+// A source sends the sizes of a mix in turn.
+func TestMix(t *testing.T) {
+	var conn *net.UDPConn
+	var trial *traffic.Trial
+	mix := traffic.Mix{18, 548, 18, 1340}
+	err := lab.New(t).Host("a").Do(func() (err error) {
+		if conn, err = net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}); err == nil {
+			trial, err = traffic.NewTrial(traffic.Spec{To: conn.LocalAddr().(*net.UDPAddr).AddrPort(), UDPSize: 1340, UDPMix: &mix})
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	defer trial.Close()
+	if sent, _, err := trial.Run(t.Context(), 1000, 8*time.Millisecond); sent != 8 || err != nil {
+		t.Fatalf("sent %d: %v", sent, err)
+	}
+	conn.SetReadDeadline(time.Now().Add(time.Minute))
+	for i := range 8 {
+		if n, err := conn.Read(make([]byte, 2000)); n != mix[i%len(mix)] {
+			t.Fatalf("datagram %d has %d bytes: %v", i, n, err)
+		}
 	}
 }

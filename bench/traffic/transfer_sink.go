@@ -17,6 +17,7 @@ type upload struct {
 // A transferServer is the sink's end of transfers. It measures one upload at a time.
 type transferServer struct {
 	verify  bool
+	only    client
 	uploads chan upload // holds the latest result until the client asks for it
 }
 
@@ -27,7 +28,7 @@ func (s *transferServer) serve(ctx context.Context, l *net.TCPListener) error {
 	serving, cancel := context.WithCancel(ctx) // it ends later than ctx, maybe after the listener
 	defer cancel()
 	for {
-		conn, err := l.Accept()
+		conn, err := s.only.accept(l)
 		if err != nil {
 			return stopped(ctx, err)
 		}

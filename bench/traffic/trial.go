@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"runtime"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -44,6 +45,9 @@ func (t *Trial) Run(ctx context.Context, rate float64, d time.Duration) (sent ui
 func (s *Source) openUDP() (_ *udpSender, err error) {
 	if s.spec.UDPSize < MinDatagram || s.spec.UDPSize > maxDatagram {
 		return nil, fmt.Errorf("UDP payload of %d bytes: must be %d to %d", s.spec.UDPSize, MinDatagram, maxDatagram)
+	}
+	if mix := s.spec.UDPMix; mix != nil && (len(*mix) == 0 || slices.Min(*mix) < MinDatagram || slices.Max(*mix) > s.spec.UDPSize) {
+		return nil, fmt.Errorf("UDP payloads must have %d to %d bytes", MinDatagram, s.spec.UDPSize)
 	}
 	flows := max(s.spec.UDPFlows, 1)
 	u := &udpSender{source: s, batch: newBatch(udpBatch, s.spec.UDPSize), seq: make([]uint64, flows)}

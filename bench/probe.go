@@ -1,0 +1,150 @@
+package bench
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// A probe is a datagram with the run's token, one of these kinds, and padding. An answer has the same size, and the address
+// from which its probe came.
+const (
+	probeQuestion = '?'
+	probeAnswer   = '!'
+	// leastProbe is the size of a probe that only asks for that address.
+	leastProbe = 128
+	probeTries = 4
+)
+
+// A listenSpec names the ports of a prober.
+type listenSpec struct {
+	Token string   `json:"token"`
+	IPv6  bool     `json:"ipv6,omitempty"`
+	UDP   []uint16 `json:"udp,omitempty"`
+	TCP   []uint16 `json:"tcp,omitempty"` // they only complete handshakes
+}
+
+// A probeSpec describes a probe. Routers must not fragment it.
+type probeSpec struct {
+	From uint16         `json:"from"`
+	To   netip.AddrPort `json:"to"`
+	Size int            `json:"size"` // of the UDP payload
+	Wait time.Duration  `json:"wait"` // for each of probeTries
+}
+
+// A prober sends probes, and answers those of the other machine.
+type prober struct {
+	token   string
+	conns   map[uint16]*net.UDPConn
+	closers []io.Closer
+	answers chan probeSpec // To is the address that the other end has seen
+}
+
+func listenForProbes(spec listenSpec) (*prober, error) {
+	p := &prober{token: spec.Token, conns: make(map[uint16]*net.UDPConn), answers: make(chan probeSpec, 64)}
+	family, level, option := "4", unix.SOL_IP, unix.IP_MTU_DISCOVER
+	if spec.IPv6 {
+		family, level, option = "6", unix.SOL_IPV6, unix.IPV6_MTU_DISCOVER
+	}
+	fail := func(err error) (*prober, error) {
+		p.close()
+		return nil, fmt.Errorf("%w: choose other ports with --peer-port", err)
+	}
+	for _, port := range spec.TCP {
+		l, err := net.ListenTCP("tcp"+family, &net.TCPAddr{Port: int(port)})
+		if err != nil {
+			return fail(err)
+		}
+		p.closers = append(p.closers, l)
+	}
+	for _, port := range spec.UDP {
+		conn, err := net.ListenUDP("udp"+family, &net.UDPAddr{Port: int(port)})
+		if err != nil {
+			return fail(err)
+		}
+		p.conns[port], p.closers = conn, append(p.closers, conn)
+		raw, _ := conn.SyscallConn() // it is open
+		if cerr := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE) }); err != nil || cerr != nil {
+			return fail(errors.Join(err, cerr))
+		}
+		go p.serve(port, conn)
+	}
+	return p, nil
+}
+
+// close does nothing if p is nil.
+func (p *prober) close() {
+	if p == nil {
+		return
+	}
+	for _, c := range p.closers {
+		_ = c.Close() // a socket
+	}
+}
+
+func (p *prober) datagram(kind byte, text string, size int) []byte {
+	b := make([]byte, size)
+	copy(b, p.token+string(kind)+text)
+	return b
+}
+
+// serve runs until conn is closed. It ignores datagrams without the token.
+func (p *prober) serve(port uint16, conn *net.UDPConn) {
+	b := make([]byte, 1<<16)
+	for {
+		n, from, err := conn.ReadFromUDPAddrPort(b)
+		if err != nil {
+			return
+		}
+		rest, ours := bytes.CutPrefix(b[:n], []byte(p.token))
+		if !ours || n < leastProbe {
+			continue
+		}
+		if rest[0] == probeQuestion {
+			_, _ = conn.WriteToUDPAddrPort(p.datagram(probeAnswer, from.String(), n), from) // a loss is a result too
+			continue
+		}
+		seen, _ := netip.ParseAddrPort(strings.TrimRight(string(rest[1:]), "\x00")) // an invalid one is no answer
+		select {
+		case p.answers <- probeSpec{From: port, To: seen, Size: n}:
+		default:
+		}
+	}
+}
+
+// probe returns the address from which the other end has got a probe. It is invalid if no answer comes.
+func (p *prober) probe(spec probeSpec) netip.AddrPort {
+	for range probeTries {
+		if _, err := p.conns[spec.From].WriteToUDPAddrPort(p.datagram(probeQuestion, "", spec.Size), spec.To); errors.Is(err, unix.EMSGSIZE) {
+			break
+		}
+		for timeout, waiting := time.After(spec.Wait), true; waiting; {
+			select {
+			case a := <-p.answers:
+				if a.From == spec.From && a.Size == spec.Size {
+					return a.To
+				}
+			case <-timeout:
+				waiting = false
+			}
+		}
+	}
+	return netip.AddrPort{}
+}
+
+// sourceFor returns the address from which this machine sends to another.
+func sourceFor(to netip.Addr) (netip.Addr, error) {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, sinkPort))) // it sends nothing
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
+}

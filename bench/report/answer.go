@@ -1,0 +1,118 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Names that package bench gives to subjects and metrics, and on which the answer depends.
+const (
+	aesSubject    = "ovnd-aes-256-gcm"
+	chachaSubject = "ovnd-chacha20-poly1305"
+	hostCPU       = "cpu_host"
+)
+
+// headline returns the benchmark that sums a run up, or nil.
+func (r *Report) headline() *Benchmark {
+	if len(r.Benchmarks) == 0 {
+		return nil
+	}
+	return cmp.Or(r.named("tcp1"), r.named("outbound"), &r.Benchmarks[0])
+}
+
+// named returns the first benchmark with a name, or nil.
+func (r *Report) named(name string) *Benchmark {
+	if i := slices.IndexFunc(r.Benchmarks, func(b Benchmark) bool { return b.Name == name }); i >= 0 {
+		return &r.Benchmarks[i]
+	}
+	return nil
+}
+
+// answer returns the sentences with which a run of packets or paths ends: the cost of a packet, the faster cipher, and the
+// distance to the kernel.
+func (r *Report) answer() []string {
+	b := r.headline()
+	if b == nil || b.Group != "path" && b.Group != "encap" {
+		return nil
+	}
+	return slices.DeleteFunc([]string{r.packetCost(b), r.fasterCipher(b), r.distanceToKernel(b)}, func(s string) bool { return s == "" })
+}
+
+func (r *Report) packetCost(b *Benchmark) string {
+	const tcpHeaders = 52 // IPv4, and TCP with timestamps
+	text := "A full-size packet of a TCP flow takes this CPU time at both ends, with the kernel's and the traffic's: "
+	cost := func(s *Subject) float64 { // s/GB is ns/B
+		return b.result(s.Name).spread(hostCPU).Median * float64(max(s.MTU-tcpHeaders, 0))
+	}
+	switch in := r.named("inbound"); {
+	case b.Name == "outbound" && in != nil:
+		text = "To send and to receive a full-size packet takes this CPU time, without system calls: "
+		cost = func(s *Subject) float64 {
+			return b.result(s.Name).spread(b.Metrics[0].Name).Median + in.result(s.Name).spread(in.Metrics[0].Name).Median
+		}
+	case b.Name != "tcp1":
+		return ""
+	}
+	var parts []string
+	for i := range r.Subjects {
+		if ns := cost(&r.Subjects[i]); ns > 0 {
+			parts = append(parts, fmt.Sprintf("%s ns for %s", number(ns), r.Subjects[i].label()))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return text + strings.Join(parts, "; ") + "."
+}
+
+func (r *Report) fasterCipher(b *Benchmark) string {
+	m := &b.Metrics[0]
+	names, results := [2]string{"AES-256-GCM", "ChaCha20-Poly1305"}, [2]*Result{b.result(aesSubject), b.result(chachaSubject)}
+	ratio, ok := results[0].ratio(results[1], m)
+	switch {
+	case !ok || m.Better == Informative:
+		return ""
+	case !ratio.Significant():
+		return fmt.Sprintf("This run cannot tell whether %s or %s is faster: give it more --rounds.", names[0], names[1])
+	case !m.beats(ratio.Median, 1):
+		slices.Reverse(names[:])
+	}
+	if ratio.Median < 1 {
+		ratio, _ = results[1].ratio(results[0], m)
+	}
+	text := fmt.Sprintf("%s is the faster cipher here: %s × as fast as %s", names[0], ratio.withInterval(), names[1])
+	if b.Name == "outbound" { // the costs before this sentence include receiving
+		text += " at sending"
+	}
+	return text + "."
+}
+
+func (r *Report) distanceToKernel(b *Benchmark) string {
+	m, ours := &b.Metrics[0], r.best(b)
+	if ours == nil || b.Group != "path" {
+		return ""
+	}
+	for _, s := range slices.Backward(r.Subjects) { // VXLAN comes after the bare link
+		theirs := b.result(s.Name)
+		ratio, ok := ours.ratio(theirs, m)
+		if s.Kind != KindKernel || !ok {
+			continue
+		}
+		text := fmt.Sprintf("In %q, %s has %s × the %s of %s", r.title(b, ""), r.subject(ours.Subject).label(), ratio.withInterval(), m.label(), s.label())
+		if cpu, ok := ours.ratio(theirs, &Metric{Name: hostCPU}); ok {
+			text += fmt.Sprintf(", and takes %s × its CPU time", cpu.withInterval())
+		}
+		return text + "."
+	}
+	return ""
+}
+
+// withInterval returns the ratio for a sentence.
+func (r Ratio) withInterval() string {
+	if r.N < fewestRounds {
+		return "about " + number(r.Median)
+	}
+	return fmt.Sprintf("%s (%s to %s)", number(r.Median), number(min(r.Low, r.Median)), number(max(r.High, r.Median)))
+}
