@@ -8,6 +8,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/router"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
+
+	"github.com/ovnd/ovnd/api/internal/faults"
 )
 
 // GuestConfig takes the place of a [SwarmBackend] on a guest.
@@ -48,7 +50,7 @@ func (g guestState) Status() string {
 // managerPaths begin the calls that a guest refuses.
 var managerPaths = []string{
 	"/swarm", "/nodes", "/services", "/tasks", "/secrets", "/configs",
-	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances", "/ovnd/backup", "/ovnd/handover", faultsPath, "/ovnd/stack",
+	"/ovnd/invitations", "/ovnd/guests", "/ovnd/replacements", "/ovnd/instances", "/ovnd/backup", "/ovnd/handover", faults.Path, "/ovnd/stack",
 }
 
 // swarmRoutes serves the calls that manage the swarm. Of these a guest has only /swarm/leave.

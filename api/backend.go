@@ -10,6 +10,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	swarmrouter "github.com/moby/moby/v2/daemon/server/router/swarm"
 
+	"github.com/ovnd/ovnd/api/internal/check"
+	"github.com/ovnd/ovnd/api/internal/faults"
+	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/image"
 	"github.com/ovnd/ovnd/internal/model/directory"
@@ -21,6 +24,19 @@ import (
 // 503, not implemented 501. Any other error is status 500, and is logged. The docker
 // CLI prints the error's text behind "Error response from daemon: ". All methods may be
 // called from several goroutines.
+
+// Backends for the node that runs the server: their methods have internal types.
+type (
+	// A CheckBackend tries connections from this node's containers.
+	CheckBackend = check.Backend
+	// A GuestChecker is the [CheckBackend] of a guest.
+	GuestChecker = check.GuestChecker
+	// A FaultBackend applies faults to this node's packets.
+	FaultBackend = faults.Backend
+)
+
+// A FlowBackend has a node's flow log.
+type FlowBackend = flows.Backend
 
 // NetworkBackend manages the networks. This package resolves names, ID prefixes and
 // filters: methods get whole IDs, and return lists unfiltered.

@@ -29,7 +29,7 @@ type SwarmBackupBackend interface {
 }
 
 func planBackup(ctx context.Context, backend BackupBackend, req types.BackupRequest, rm *forwarder) (types.BackupResult, func(context.Context, io.Writer) error, error) {
-	if b, ok := backend.(SwarmBackupBackend); ok && rm.nodes != nil {
+	if b, ok := backend.(SwarmBackupBackend); ok && rm.Nodes != nil {
 		return b.BackupSwarm(ctx, req, nodeVolumes{rm})
 	}
 	return backend.Backup(req)

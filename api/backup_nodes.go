@@ -12,6 +12,8 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/internal/remote"
 )
 
 // The routes by which a manager gets the volumes of another node. Both take a list of names.
@@ -114,9 +116,9 @@ type nodeVolumes struct{ rm *forwarder }
 func (v nodeVolumes) List(ctx context.Context, nodes []swarm.Node, expected []string) []VolumeList {
 	query := url.Values{"names": {strings.Join(expected[:min(len(expected), MaxNodeVolumes)], " ")}}
 	lists := make([]VolumeList, len(nodes))
-	for i, a := range askNodes[VolumeList](ctx, v.rm, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout, maxNodeAnswer) {
-		if lists[i].Err = a.err; a.err == nil {
-			lists[i] = *a.value
+	for i, a := range remote.Ask[VolumeList](ctx, v.rm.Client, nodes, url.URL{Path: volumeListPath, RawQuery: query.Encode()}, volumeListTimeout, remote.MaxAnswer) {
+		if lists[i].Err = a.Err; a.Err == nil {
+			lists[i] = *a.Value
 		}
 	}
 	return lists
@@ -131,7 +133,7 @@ func (v nodeVolumes) Fetch(ctx context.Context, node *swarm.Node, names []string
 	defer cancel(nil)
 	untilHeader := cancelIfStalled(cancel)
 	defer untilHeader.Stop()
-	return v.rm.get(ctx, node, url.URL{Path: volumeFilesPath, RawQuery: query.Encode()}, func(body io.Reader) error {
+	return v.rm.Get(ctx, node, url.URL{Path: volumeFilesPath, RawQuery: query.Encode()}, func(body io.Reader) error {
 		untilHeader.Stop()
 		return read(watchedReader{body, cancel})
 	})

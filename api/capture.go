@@ -10,6 +10,7 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 )
 
@@ -44,7 +45,7 @@ func captureRoutes(streams context.Context, backend CaptureBackend, rm *forwarde
 		}
 		req.Target = task
 		out := passOn(ctx, r, capturePath)
-		setJSON(out, req)
+		remote.SetJSON(out, req)
 		return rm.forward(ctx, w, conn, out)
 	})}
 }

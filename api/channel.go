@@ -10,6 +10,10 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/faults"
+	"github.com/ovnd/ovnd/api/internal/flows"
+	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
 )
@@ -36,10 +40,10 @@ func channelRoutes(streams context.Context, cfg Config, e *execs) []router.Route
 	}
 	list = append(list, checkRoutesForManagers(a, cfg.Check)...)
 	list = append(list, backupRoutesForManagers(streams, cfg, a.forManager)...)
-	list = append(list, flowRoutesForManagers(cfg, a.forManager)...)
-	list = append(list, faultRoutesForManagers(cfg, a.forManager)...)
+	list = append(list, flows.RoutesForManagers(cfg.Flows, cfg.Nodes, a.forManager.record)...)
+	list = append(list, faults.RoutesForManagers(cfg.Faults, cfg.Containers, a.forManager.record)...)
 	if cfg.Counters != nil { // not logged: top asks every second
-		list = append(list, router.NewGetRoute(countersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
+		list = append(list, router.NewGetRoute(remote.CountersPath, func(_ context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
 			return httputils.WriteJSON(w, http.StatusOK, cfg.Counters.Counters())
 		}))
 	}
@@ -80,7 +84,7 @@ func (a *audit) logged(action string, next httputils.APIFunc) httputils.APIFunc 
 type tasksOnly struct{ ContainerBackend }
 
 func (b tasksOnly) Containers() []Container {
-	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !isTask(c) || c.Stored != nil })
+	return slices.DeleteFunc(slices.Clone(b.ContainerBackend.Containers()), func(c Container) bool { return !locate.IsTask(c) || c.Stored != nil })
 }
 
 // captureTask serves captures whose target is one task.

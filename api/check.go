@@ -1,265 +1,77 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"net/url"
-	"slices"
+	"net"
+	"net/http"
 	"strconv"
-	"strings"
-	"sync"
-	"syscall"
-	"time"
 
 	cerrdefs "github.com/containerd/errdefs"
-	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/check"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
-	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/diagnose"
-	"github.com/ovnd/ovnd/internal/model"
 )
 
-const (
-	// maxCheckSources limits the nodes from which a service's connection is tried.
-	maxCheckSources = 16
-	// traceTimeout limits the wait for another node's trace: the channel's 10 s, and the probe's 15 s.
-	traceTimeout = 25 * time.Second
-)
-
-// A CheckBackend tries connections from this node's containers. It is for the node that runs the server: its
-// types are internal.
-type CheckBackend interface {
-	// Trace tries a connection from a running container. It fails if the container cannot try.
-	Trace(ctx context.Context, id string, req types.CheckRequest) (*diagnose.Trace, error)
-	// OpenPorts returns those of a running container.
-	OpenPorts(id string) (diagnose.Ports, error)
+func checkerConfig(cfg Config) check.Config {
+	hostname := func() string { return cfg.System.System().Hostname }
+	return check.Config{Backend: cfg.Check, Containers: cfg.Containers, Networks: cfg.Networks, Hostname: hostname, Policy: cfg.Policy}
 }
 
-// A GuestChecker is the [CheckBackend] of a guest.
-type GuestChecker interface {
-	// Check tries a connection from the guest itself, and refuses other sources.
-	Check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error)
-	// View returns what the guest knows about the swarm.
-	View() diagnose.View
-}
-
-// A checker serves "ovnd check".
-type checker struct {
-	*forwarder
-	backend  CheckBackend
-	networks NetworkBackend
-	system   SystemBackend
-	policy   policySource // may be nil
-}
-
-func checkRoutes(cfg Config, rm *forwarder) []router.Route {
-	if cfg.Check == nil || cfg.Containers == nil {
+// checkRoutesForManagers are the routes that a manager calls on other nodes for a check.
+func checkRoutesForManagers(a *containerAPI, backend CheckBackend) []router.Route {
+	if backend == nil {
 		return nil
 	}
-	c := &checker{forwarder: rm, backend: cfg.Check, networks: cfg.Networks, system: cfg.System, policy: cfg.Policy}
-	return []router.Route{apicore.CheckRoute(c.check)}
+	return []router.Route{router.NewGetRoute(check.TracePath, a.traceTask(backend)), router.NewGetRoute(check.PortsPath, a.portsOfTask(backend))}
 }
 
-func (c *checker) check(ctx context.Context, req types.CheckRequest) (types.CheckResponse, error) {
-	origins, service, err := c.origins(ctx, req.From)
-	if cerrdefs.IsNotFound(err) && c.policy != nil {
-		origins, service, err = c.originsInStack(ctx, req.From, err)
-	}
-	guest, isGuest := c.backend.(GuestChecker)
-	switch {
-	case isGuest && len(origins) == 0:
-		return guest.Check(ctx, req)
-	case err != nil:
-		return types.CheckResponse{}, err
-	case len(origins) == 0:
-		return diagnose.NoSource(c.view(ctx), service), nil
-	}
-	sources := make([]diagnose.Source, len(origins))
-	var tracing sync.WaitGroup
-	for i, o := range origins {
-		tracing.Go(func() { sources[i] = c.trace(ctx, o, req) })
-	}
-	tracing.Wait()
-	return diagnose.Explain(ctx, c.view(ctx), req, sources), nil
-}
-
-// An origin is a container of this node, or a task of any node.
-type origin struct {
-	name, service string
-	containerID   string // of a container
-	nodeID        string // of a task, or an instance's manager
-	instanceID    string // of a guest that serves a sidecar service
-}
-
-func localOrigin(c Container) origin {
-	return origin{name: c.Name, service: serviceOf(c), containerID: c.ID}
-}
-
-func serviceOf(c Container) string { return c.Labels["com.docker.swarm.service.name"] }
-
-// origins returns where to try from. For a service they are one task on each of its nodes, and may be none.
-func (c *checker) origins(ctx context.Context, from string) (list []origin, service string, err error) {
-	if from == "" {
-		return nil, "", invalid(`name the service, task or container to check from, as in "ovnd check web db:5432": only a guest checks from itself`)
-	}
-	local := c.containers.Containers()
-	if i := slices.IndexFunc(local, func(c Container) bool { return c.Name == from && c.Running() }); i >= 0 {
-		return []origin{localOrigin(local[i])}, "", nil
-	}
-	if c.isManager() {
-		s, err := c.swarm.GetService(from, false)
-		switch {
-		case err == nil && (s.Spec.Name == from || len(from) >= shortID):
-			list, err = c.serviceOrigins(&s)
-			list = append(list, c.instanceOrigins(ctx, s.ID)...)
-			return list[:min(len(list), maxCheckSources)], s.Spec.Name, err
-		case cerrdefs.IsUnavailable(err):
-			return nil, "", err
+func (a *containerAPI) traceTask(backend CheckBackend) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		q := r.URL.Query()
+		port, err := strconv.ParseUint(q.Get("port"), 10, 16)
+		if err != nil {
+			return invalid("invalid port: want 1 to 65535")
 		}
-		if t, name := locateTask(c.swarm, from); t != nil && canTry(t) {
-			service, _, _ = strings.Cut(name, ".")
-			return []origin{{name: name, service: service, nodeID: t.NodeID}}, "", nil
+		req := types.CheckRequest{From: q.Get("task"), Host: q.Get("host"), Port: uint16(port), Protocol: q.Get("protocol")}
+		if err := apicore.ValidCheck(req); err != nil {
+			return err
 		}
+		a.forManager.record(ctx, "check", req.From, "to", net.JoinHostPort(req.Host, q.Get("port"))+"/"+req.Protocol)
+		trace, err := a.traceHere(ctx, backend, q.Get("instance"), req)
+		if err != nil {
+			return cerrdefs.ErrUnavailable.WithMessage(err.Error())
+		}
+		return httputils.WriteJSON(w, http.StatusOK, trace)
 	}
-	one, err := c.localContainer(local, from)
+}
+
+// traceHere tries for an instance of this manager, or without one from the task that req names.
+func (a *containerAPI) traceHere(ctx context.Context, backend CheckBackend, instanceID string, req types.CheckRequest) (*diagnose.Trace, error) {
+	if tracer, ok := backend.(diagnose.InstanceTracer); ok && instanceID != "" {
+		return tracer.TraceInstance(ctx, instanceID, req)
+	}
+	c, err := a.findRunning(req.From)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	return []origin{localOrigin(one)}, "", nil
+	return backend.Trace(ctx, c.ID, req)
 }
 
-// originsInStack is origins for the short name of a stack's service or task. It returns notFound if there is none.
-func (c *checker) originsInStack(ctx context.Context, from string, notFound error) (list []origin, service string, err error) {
-	short, _, _ := strings.Cut(from, ".")
-	switch names := c.policy.Current().FullNames(short); len(names) {
-	case 0:
-		return nil, "", notFound
-	case 1:
-		return c.origins(ctx, names[0]+from[len(short):])
-	default:
-		return nil, "", invalid("several stacks have a service %s: name one of %s", short, strings.Join(names, ", "))
-	}
-}
-
-// localContainer returns this node's running task of a service, or else its container by any of its names.
-func (c *checker) localContainer(local []Container, from string) (Container, error) {
-	if i := slices.IndexFunc(local, func(c Container) bool { return serviceOf(c) == from && c.Running() }); i >= 0 {
-		return local[i], nil
-	}
-	one, err := c.composeContainer(local, from)
-	if err == nil && one.ID == "" {
-		one, err = findContainer(local, from)
-	}
-	switch {
-	case err == nil && !one.Running():
-		return one, notRunning(from)
-	case !cerrdefs.IsNotFound(err):
-		return one, err
-	case strings.HasPrefix(from, "guest:"):
-		return one, invalid("%s is a guest: run the command there", from)
-	case c.isManager():
-		return one, model.NotFoundError{Kind: model.KindService, Name: from, Detail: ", and no running task or container has that name"}
-	}
-	return one, cerrdefs.ErrNotFound.WithMessage(fmt.Sprintf("no task or container of %s runs on this node, and only a manager can check from other nodes: run the command there", from))
-}
-
-// composeContainer returns a container of a service of Compose, a running one if there is any, or the zero value. The
-// service of a stack goes first.
-func (c *checker) composeContainer(local []Container, from string) (Container, error) {
-	if c.policy != nil && len(c.policy.Current().FullNames(from)) > 0 {
-		return Container{}, nil
-	}
-	list, err := model.ComposeContainers(local, from)
-	if len(list) == 0 {
-		return Container{}, err
-	}
-	return slices.MinFunc(list, func(a, b Container) int {
-		return cmp.Or(cmp.Compare(liveliness(b), liveliness(a)), cmp.Compare(a.Name, b.Name))
-	}), nil
-}
-
-// canTry reports whether a task may have a sandbox. One that cannot reach its database often stays in state starting.
-func canTry(t *swarm.Task) bool { return taskRuns(t) || t.Status.State == swarm.TaskStateStarting }
-
-// serviceOrigins returns one task on each of a service's nodes, a running one if there is any.
-func (c *checker) serviceOrigins(s *swarm.Service) (list []origin, err error) {
-	tasks, err := c.tasksOf(s.ID)
-	seen := make(map[string]bool) // nodes
-	for _, wanted := range []func(*swarm.Task) bool{taskRuns, canTry} {
-		for i := range tasks {
-			if t := &tasks[i]; wanted(t) && !seen[t.NodeID] && len(list) < maxCheckSources {
-				seen[t.NodeID] = true
-				list = append(list, origin{name: taskName(s.Spec.Name, t), service: s.Spec.Name, nodeID: t.NodeID})
-			}
+func (a *containerAPI) portsOfTask(backend CheckBackend) httputils.APIFunc {
+	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
+		c, err := a.findRunning(r.URL.Query().Get("task"))
+		if err != nil {
+			return err
 		}
-	}
-	return list, err
-}
-
-// instanceOrigins returns one instance of a sidecar service at each manager.
-func (c *checker) instanceOrigins(ctx context.Context, serviceID string) (list []origin) {
-	tracer, ok := c.backend.(diagnose.InstanceTracer)
-	if !ok {
-		return nil
-	}
-	instances, _ := tracer.Instances(ctx) // after an error the tasks remain
-	for _, in := range instances {
-		sameManager := func(o origin) bool { return o.nodeID == in.ManagerID }
-		if in.ServiceID == serviceID && !slices.ContainsFunc(list, sameManager) {
-			list = append(list, origin{name: in.Service + "." + in.Guest + ".guest", service: in.Service, nodeID: in.ManagerID, instanceID: in.ID})
+		a.forManager.record(ctx, "ports", c.Name)
+		ports, err := backend.OpenPorts(c.ID)
+		if err != nil {
+			return cerrdefs.ErrUnavailable.WithMessage(err.Error())
 		}
-	}
-	return list
-}
-
-func (c *checker) trace(ctx context.Context, o origin, req types.CheckRequest) diagnose.Source {
-	s := diagnose.Source{Name: o.name, Service: o.service}
-	if o.nodeID != "" && o.nodeID != c.nodes.NodeID() {
-		c.traceRemotely(ctx, o, req, &s)
-		return s
-	}
-	if c.swarm != nil {
-		s.Node = c.system.System().Hostname
-	}
-	if tracer, ok := c.backend.(diagnose.InstanceTracer); ok && o.instanceID != "" {
-		s.Trace, s.Err = tracer.TraceInstance(ctx, o.instanceID, req)
-		return s
-	}
-	one, err := findContainer(c.containers.Containers(), cmp.Or(o.containerID, o.name))
-	if err != nil || !one.Running() {
-		s.Err = errors.New("it is not running")
-		return s
-	}
-	s.Trace, s.Err = c.backend.Trace(ctx, one.ID, req)
-	return s
-}
-
-// traceRemotely asks the node of a task for its trace, and completes s.
-func (c *checker) traceRemotely(ctx context.Context, o origin, req types.CheckRequest, s *diagnose.Source) {
-	node, err := c.swarm.GetNode(o.nodeID)
-	if err != nil {
-		s.Err = errors.New("its node has left the swarm")
-		return
-	}
-	query := url.Values{"task": {s.Name}, "instance": {o.instanceID}, "host": {req.Host}, "port": {strconv.Itoa(int(req.Port))}, "protocol": {req.Protocol}}
-	a := askNodes[diagnose.Trace](ctx, c.forwarder, []swarm.Node{node}, url.URL{Path: tracePath, RawQuery: query.Encode()}, traceTimeout, maxNodeAnswer)[0]
-	s.Node, s.Trace = a.hostname, a.value
-	if a.err == nil {
-		return
-	}
-	s.Err = nodeError(a.err)
-	switch {
-	case errors.Is(a.err, channel.ErrUnsupported), node.Status.State == swarm.NodeStateDown:
-		s.Remedy = "Check from a task on a running node with this version of ovnd"
-	case errors.Is(a.err, syscall.ETIMEDOUT), errors.Is(a.err, channel.ErrNoAnswer):
-		s.Remedy = fmt.Sprintf(`The path between this manager and the node may be broken: see "ovnd doctor --peer %s", or run the command there`, node.Status.Addr)
+		return httputils.WriteJSON(w, http.StatusOK, ports)
 	}
 }
-
-// nodeError says that err, which may call the node "it", is about the node of a task.
-func nodeError(err error) error { return fmt.Errorf("the request to its node failed: %w", err) }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -18,6 +17,8 @@ import (
 	"github.com/moby/moby/v2/daemon/server/router"
 	"github.com/moby/moby/v2/errdefs"
 	"github.com/moby/sys/signal"
+
+	"github.com/ovnd/ovnd/api/internal/locate"
 )
 
 // maxGrace bounds the grace period of a stop, so that it fits a time.Duration.
@@ -68,87 +69,37 @@ func (a *containerAPI) routes() []router.Route {
 // name as in `service ps`, or unique ID prefix, in this order.
 func (a *containerAPI) find(term string) (Container, error) {
 	list := a.backend.Containers()
-	c, err := findContainer(list, term)
+	c, err := locate.Container(list, term)
 	switch {
 	case !cerrdefs.IsNotFound(err):
 		return c, err
 	case strings.Contains(term, "."):
 		if host := a.hostOf(term); host != "" {
-			err = noSuchContainer(term + " on this node: it runs on " + host)
+			err = locate.NoSuchContainer(term + " on this node: it runs on " + host)
 		}
-	case slices.ContainsFunc(list, func(c Container) bool { return serviceOf(c) == term }):
-		err = noSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
+	case slices.ContainsFunc(list, func(c Container) bool { return locate.Service(c) == term }):
+		err = locate.NoSuchContainer(term + ` is a service: name one of its tasks ("docker ps" lists those on this node)`)
 	}
 	return c, err
 }
 
 // hostOf returns the node that runs the task SERVICE.SLOT. Only managers know it.
 func (a *containerAPI) hostOf(task string) string {
-	t, _ := locateTask(a.swarm, task)
-	if t == nil || !taskRuns(t) {
+	t, _ := locate.Task(a.swarm, task)
+	if t == nil || !locate.TaskRuns(t) {
 		return ""
 	}
 	n, _ := a.swarm.GetNode(t.NodeID)
 	return n.Description.Hostname
 }
 
-func findContainer(list []Container, term string) (Container, error) {
-	if term == "" {
-		return Container{}, invalid("No container name or ID supplied")
-	}
-	name := strings.TrimPrefix(term, "/")
-	var named, tasks, prefixed []Container
-	for _, c := range list {
-		switch {
-		case c.ID == term:
-			return c, nil
-		case c.Name == name:
-			named = append(named, c)
-		case isTask(c) && c.Name == name+"."+taskIDOf(c):
-			tasks = append(tasks, c)
-		case strings.HasPrefix(c.ID, term):
-			prefixed = append(prefixed, c)
-		}
-	}
-	// Ended containers keep their names: prefer the running one.
-	latest := func(a, b Container) int {
-		return cmp.Or(cmp.Compare(liveliness(b), liveliness(a)), b.Created.Compare(a.Created))
-	}
-	switch {
-	case len(named) > 0:
-		return slices.MinFunc(named, latest), nil
-	case len(tasks) > 0:
-		return slices.MinFunc(tasks, latest), nil
-	case len(prefixed) == 1:
-		return prefixed[0], nil
-	case len(prefixed) > 1:
-		return Container{}, invalid("multiple IDs found with provided prefix: %s", term)
-	}
-	return Container{}, noSuchContainer(term)
-}
-
-func liveliness(c Container) int {
-	if c.Running() {
-		return 1
-	}
-	return 0
-}
-
 // findRunning is find, but fails for a container that is not running.
 func (a *containerAPI) findRunning(term string) (Container, error) {
 	c, err := a.find(term)
 	if err == nil && !c.Running() {
-		err = notRunning(c.ID)
+		err = locate.NotRunning(c.ID)
 	}
 	return c, err
-}
-
-func noSuchContainer(term string) error {
-	return cerrdefs.ErrNotFound.WithMessage("No such container: " + term)
-}
-
-func notRunning(id string) error {
-	return cerrdefs.ErrConflict.WithMessage(fmt.Sprintf("container %s is not running", id))
 }
 
 func (a *containerAPI) list(_ context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
@@ -279,7 +230,7 @@ func (a *containerAPI) kill(ctx context.Context, w http.ResponseWriter, r *http.
 	}
 	c, err := a.find(vars["name"])
 	if err == nil && !isActive(c) {
-		err = notRunning(c.ID)
+		err = locate.NotRunning(c.ID)
 	}
 	if err == nil {
 		err = a.backend.ContainerKill(ctx, c.ID, sig)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/moby/moby/api/types/container"
 	"github.com/moby/moby/api/types/network"
+
+	"github.com/ovnd/ovnd/api/internal/locate"
 )
 
 // listQuery is the parsed query of GET /containers/json.
@@ -95,30 +97,20 @@ func (q *listQuery) parsePorts(key, s string) error {
 	return nil
 }
 
-// isTrue parses a boolean of a query as Docker does: everything except an explicit
-// false is true.
-func isTrue(s string) bool {
-	switch strings.ToLower(strings.TrimSpace(s)) {
-	case "", "0", "no", "false", "none":
-		return false
-	}
-	return true
-}
-
 // choose returns the matching containers, newest first.
 func (q listQuery) choose(list []Container) ([]Container, error) {
 	list = slices.Clone(list)
 	slices.SortStableFunc(list, func(a, b Container) int { return b.Created.Compare(a.Created) })
 	before, after := -1, len(list)
 	for _, term := range q.filters["before"] {
-		c, err := findContainer(list, term)
+		c, err := locate.Container(list, term)
 		if err != nil {
 			return nil, err
 		}
 		before = max(before, indexOf(list, c.ID))
 	}
 	for _, term := range q.filters["since"] {
-		c, err := findContainer(list, term)
+		c, err := locate.Container(list, term)
 		if err != nil {
 			return nil, err
 		}
@@ -149,7 +141,7 @@ func (q listQuery) matcher() func(Container) bool {
 			(q.images[c.ImageID] || f.some("ancestor", func(term string) bool { return c.ImageID == "" && matchesProgram(c.Image, term) })) &&
 			f.some("network", func(term string) bool { return onNetwork(c, term) }) &&
 			f.some("volume", func(term string) bool { return hasMount(c, term) }) &&
-			(q.task == nil || *q.task == isTask(c)) &&
+			(q.task == nil || *q.task == locate.IsTask(c)) &&
 			(len(q.exited) == 0 || c.State.Status == container.StateExited && slices.Contains(q.exited, c.State.Code)) &&
 			(len(q.ports) == 0 || slices.ContainsFunc(c.Ports, func(p ContainerPort) bool {
 				return q.ports["expose"][portName(p.Target, p.Protocol)] || q.ports["publish"][portName(p.Published, p.Protocol)]

@@ -14,14 +14,12 @@ import (
 	"github.com/moby/moby/api/types/mount"
 	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/api/types/storage"
+
+	"github.com/ovnd/ovnd/api/internal/locate"
 )
 
 // isActive reports whether the command runs or waits for its restart.
 func isActive(c Container) bool { return c.Running() || c.State.Status == container.StateRestarting }
-
-func isTask(c Container) bool { return taskIDOf(c) != "" }
-
-func taskIDOf(c Container) string { return c.Labels["com.docker.swarm.task.id"] }
 
 // portName returns a port as Docker writes it: "80/tcp".
 func portName(port uint16, protocol string) string { return fmt.Sprintf("%d/%s", port, protocol) }
@@ -233,7 +231,7 @@ func networkMode(c Container) string {
 		return string(c.Stored.HostConfig.NetworkMode)
 	}
 	onHost := len(c.Networks) == 1 && c.Networks[0].Name == network.NetworkHost
-	overlayTask := isTask(c) && !onHost
+	overlayTask := locate.IsTask(c) && !onHost
 	if overlayTask || len(c.Networks) == 0 {
 		return "default"
 	}

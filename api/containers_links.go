@@ -5,6 +5,7 @@ import (
 
 	"github.com/moby/moby/api/types/network"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/internal/model"
 )
 
@@ -22,7 +23,7 @@ func defaultLinks(c Container, all []Container) (links []containerLink) {
 	}
 	for _, l := range c.Stored.HostConfig.Links {
 		name, alias := model.SplitLink(l)
-		if target, err := findContainer(all, name); err == nil { // name may be an ID
+		if target, err := locate.Container(all, name); err == nil { // name may be an ID
 			name = target.Name
 		}
 		links = append(links, containerLink{target: "/" + name, name: "/" + c.Name + "/" + alias})

@@ -10,6 +10,8 @@ import (
 	"github.com/moby/moby/api/types/events"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
+
+	"github.com/ovnd/ovnd/api/internal/locate"
 )
 
 // storedRoutes returns the calls that need stored containers.
@@ -167,7 +169,7 @@ func (a *containerAPI) resize(_ context.Context, w http.ResponseWriter, r *http.
 	}
 	c, err := a.findStored(vars["name"], "resized")
 	if err == nil && !c.Running() {
-		err = notRunning(c.ID)
+		err = locate.NotRunning(c.ID)
 	}
 	if err != nil {
 		return err

@@ -28,6 +28,8 @@ func invalid(format string, args ...any) error { return apicore.Invalid(format, 
 
 func olderThan(a, b string) bool { return apicore.OlderThan(a, b) }
 
+func isTrue(s string) bool { return apicore.IsTrue(s) }
+
 func writeError(w http.ResponseWriter, status int, message string) {
 	apicore.WriteError(w, status, message)
 }

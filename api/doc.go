@@ -12,7 +12,9 @@
 // api/client document them.
 //
 // Moby's HTTP server and swarm router do the work where they can be imported; this
-// package adds the rest, over the interfaces of backend.go. A process that can connect
-// to the socket has full control of the node. So the socket has mode 0600 in a directory
-// of mode 0700, and accepts only the node's own uid and root.
+// package adds the rest, over the interfaces of backend.go. The calls that involve several
+// nodes are below internal/: check, faults and flows, which reach other nodes through remote.
+//
+// A process that can connect to the socket has full control of the node. So the socket has
+// mode 0600 in a directory of mode 0700, and accepts only the node's own uid and root.
 package api

@@ -189,7 +189,7 @@ func verboseNetwork(snap *directory.Snapshot, self string) types.NetworkVerbose 
 		})
 	}
 	for _, v := range snap.StaticVTEPs {
-		s := types.StaticVTEP{Name: v.Name, IP: v.VTEP, Learn: v.Learn}
+		s := types.StaticVTEP{Name: v.Name, IP: v.VTEP, Port: v.Port, Learn: v.Learn}
 		if !v.Learn {
 			s.Address, s.MacAddress = v.Addr, v.MAC.String()
 		}

@@ -1,10 +1,7 @@
 package api
 
 import (
-	"bufio"
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,59 +12,49 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
-	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/netutil/splice"
 )
 
-// maxAnswerHeader limits the status line and headers of another node's response, in bytes.
-const maxAnswerHeader = 64 << 10
-
-// A NodeDialer connects a manager to the other nodes of its swarm.
-type NodeDialer interface {
-	// NodeID returns the ID of this node.
-	NodeID() string
-	// DialNode returns a connection to a node's [Server.RunChannel]. ctx limits only the
-	// attempt. The error's text calls the node "it".
-	DialNode(ctx context.Context, node *swarm.Node) (net.Conn, error)
-}
+// A NodeDialer connects a manager to [Server.RunChannel] on the other nodes of its swarm.
+type NodeDialer = remote.Dialer
 
 // A forwarder passes a manager's requests for a task on to the task's node.
 type forwarder struct {
-	streams    context.Context // ends when the server must end its streams
-	swarm      SwarmBackend
-	nodes      NodeDialer // nil: all requests stay on this node
+	*remote.Client
 	containers ContainerBackend
 }
 
 func newForwarder(streams context.Context, cfg Config) *forwarder {
-	return &forwarder{streams: streams, swarm: cfg.Swarm, nodes: cfg.Nodes, containers: cfg.Containers}
+	return &forwarder{Client: &remote.Client{Streams: streams, Swarm: cfg.Swarm, Nodes: cfg.Nodes}, containers: cfg.Containers}
 }
 
 // dialTask connects to the node of the task that term names. conn is nil if this node has to answer: the
 // task is here, there is none, or its node has no channel.
 func (rm *forwarder) dialTask(ctx context.Context, term string) (conn net.Conn, task string, err error) {
-	if rm.nodes == nil || rm.containers == nil || isHere(rm.containers.Containers(), term) {
+	if rm.Nodes == nil || rm.containers == nil || isHere(rm.containers.Containers(), term) {
 		return nil, "", nil
 	}
-	t, task := locateTask(rm.swarm, term)
-	if t == nil || t.NodeID == rm.nodes.NodeID() {
+	t, task := locate.Task(rm.Swarm, term)
+	if t == nil || t.NodeID == rm.Nodes.NodeID() {
 		return nil, "", nil
 	}
-	node, err := rm.swarm.GetNode(t.NodeID)
+	node, err := rm.Swarm.GetNode(t.NodeID)
 	if err != nil {
 		return nil, "", nil //nolint:nilerr // the node was removed, and its containers with it
 	}
-	conn, err = rm.nodes.DialNode(ctx, &node)
+	conn, err = rm.Nodes.DialNode(ctx, &node)
 	switch {
 	case errors.Is(err, channel.ErrUnsupported):
 		return nil, "", nil
 	case err != nil:
 		// Not found, so that `docker inspect` goes on to the swarm's record of the task.
-		return nil, "", noSuchContainer(fmt.Sprintf("%s on this node: it runs on %s, but %v", term, node.Description.Hostname, err))
+		return nil, "", locate.NoSuchContainer(fmt.Sprintf("%s on this node: it runs on %s, but %v", term, node.Description.Hostname, err))
 	}
 	return conn, task, nil
 }
@@ -75,11 +62,11 @@ func (rm *forwarder) dialTask(ctx context.Context, term string) (conn net.Conn, 
 // isHere reports whether term means one of these containers. SERVICE.SLOT of a task that has ended may mean
 // its successor on another node.
 func isHere(list []Container, term string) bool {
-	c, err := findContainer(list, term)
+	c, err := locate.Container(list, term)
 	if err != nil {
 		return !cerrdefs.IsNotFound(err)
 	}
-	return c.Running() || c.Name != strings.TrimPrefix(term, "/")+"."+taskIDOf(c)
+	return c.Running() || c.Name != strings.TrimPrefix(term, "/")+"."+locate.TaskID(c)
 }
 
 // forTask serves /containers/{name}/action on the node of the task, or else with local.
@@ -101,14 +88,14 @@ func (rm *forwarder) forTask(action string, local httputils.APIFunc) httputils.A
 func (rm *forwarder) forExec(action string, local httputils.APIFunc) httputils.APIFunc {
 	return func(ctx context.Context, w http.ResponseWriter, r *http.Request, vars map[string]string) error {
 		_, nodeID, _ := strings.Cut(vars["id"], ".")
-		if rm.nodes == nil || nodeID == "" || nodeID == rm.nodes.NodeID() {
+		if rm.Nodes == nil || nodeID == "" || nodeID == rm.Nodes.NodeID() {
 			return local(ctx, w, r, vars)
 		}
-		node, err := rm.swarm.GetNode(nodeID)
+		node, err := rm.Swarm.GetNode(nodeID)
 		if err != nil {
 			return err
 		}
-		conn, err := rm.nodes.DialNode(ctx, &node)
+		conn, err := rm.Nodes.DialNode(ctx, &node)
 		if err != nil {
 			return cerrdefs.ErrUnavailable.WithMessage(fmt.Sprintf("the command is on node %s, but %v", node.Description.Hostname, err))
 		}
@@ -130,42 +117,10 @@ func passOn(ctx context.Context, r *http.Request, path string) *http.Request {
 	}
 }
 
-// setJSON replaces the body of a request.
-func setJSON(req *http.Request, v any) {
-	body, _ := json.Marshal(v) // the types of requests always encode
-	req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-}
-
-// roundTrip sends a request to another node. rest has the data after the response's header.
-func roundTrip(conn net.Conn, req *http.Request) (resp *http.Response, rest io.Reader, err error) {
-	limited := &io.LimitedReader{R: conn, N: maxAnswerHeader}
-	in := bufio.NewReader(limited)
-	if err = req.Write(conn); err == nil {
-		resp, err = http.ReadResponse(in, req)
-	}
-	if err != nil {
-		return nil, nil, cerrdefs.ErrUnavailable.WithMessage("the connection to the other node has failed: " + err.Error())
-	}
-	limited.N = 1<<63 - 1
-	return resp, in, nil
-}
-
-// closeWith closes conn when ctx ends or the server ends its streams. The caller must call release, which
-// closes it too.
-func (rm *forwarder) closeWith(ctx context.Context, conn net.Conn) (release func()) {
-	disconnect := func() { _ = conn.Close() }
-	stopClient, stopServer := context.AfterFunc(ctx, disconnect), context.AfterFunc(rm.streams, disconnect)
-	return func() {
-		stopClient()
-		stopServer()
-		disconnect()
-	}
-}
-
 // forward sends req on conn and the response to w. It closes conn.
 func (rm *forwarder) forward(ctx context.Context, w http.ResponseWriter, conn net.Conn, req *http.Request) error {
-	defer rm.closeWith(ctx, conn)()
-	resp, _, err := roundTrip(conn, req) //nolint:bodyclose // conn is closed
+	defer rm.CloseWith(ctx, conn)()
+	resp, _, err := remote.RoundTrip(conn, req) //nolint:bodyclose // conn is closed
 	if err != nil {
 		return err
 	}
@@ -180,7 +135,7 @@ func (rm *forwarder) copyResponse(w http.ResponseWriter, resp *http.Response) er
 	if err == nil {
 		_, err = io.Copy(out, resp.Body)
 	}
-	if err != nil && rm.streams.Err() == nil {
+	if err != nil && rm.Streams.Err() == nil {
 		return apicore.IncompleteError{Err: err}
 	}
 	return nil
@@ -188,15 +143,15 @@ func (rm *forwarder) copyResponse(w http.ResponseWriter, resp *http.Response) er
 
 // startExec starts a command on another node, and connects the client to its streams. It closes conn.
 func (rm *forwarder) startExec(ctx context.Context, w http.ResponseWriter, r *http.Request, conn net.Conn, req *http.Request) error {
-	defer rm.closeWith(context.WithoutCancel(ctx), conn)() // a client's half-close ends ctx
+	defer rm.CloseWith(context.WithoutCancel(ctx), conn)() // a client's half-close ends ctx
 	var start container.ExecStartRequest
 	if err := httputils.ReadJSON(r, &start); err != nil {
 		return err
 	}
-	setJSON(req, start)
+	remote.SetJSON(req, start)
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", "tcp")
-	resp, output, err := roundTrip(conn, req) //nolint:bodyclose // conn is closed
+	resp, output, err := remote.RoundTrip(conn, req) //nolint:bodyclose // conn is closed
 	if err != nil {
 		return err
 	}
@@ -214,8 +169,8 @@ func (rm *forwarder) startExec(ctx context.Context, w http.ResponseWriter, r *ht
 // joinStreams copies between a client and a command's node until the output ends. It passes the end of the
 // client's input on as a half-close, and a disconnect as one: only the first ends a terminal's input.
 func (rm *forwarder) joinStreams(client *hijacked, node net.Conn, output io.Reader) {
-	ctx, cancel := context.WithCancel(rm.streams)
-	defer context.AfterFunc(rm.streams, func() { _ = client.Close() })()
+	ctx, cancel := context.WithCancel(rm.Streams)
+	defer context.AfterFunc(rm.Streams, func() { _ = client.Close() })()
 	reading := make(chan struct{})
 	go func() {
 		defer close(reading)

@@ -13,6 +13,9 @@ import (
 	"github.com/moby/moby/api/types/build"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/check"
+	"github.com/ovnd/ovnd/api/internal/faults"
+	"github.com/ovnd/ovnd/api/internal/flows"
 	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -87,7 +90,7 @@ func buildRoutes(streams context.Context, b buildServer) []router.Route {
 }
 
 // A policySource returns the current rules of services.
-type policySource interface{ Current() *policy.Policy }
+type policySource interface{ policy.Source }
 
 // New returns a server for the backends in cfg.
 func New(cfg Config) (*Server, error) {
@@ -119,10 +122,10 @@ func New(cfg Config) (*Server, error) {
 		routes(imageRoutes(cfg)),
 		routes(volumeRoutes(cfg.Volumes, cfg.Events)),
 		routes(captureRoutes(streams, cfg.Capture, rm)),
-		routes(checkRoutes(cfg, rm)),
+		routes(check.Routes(checkerConfig(cfg), rm.Client)),
 		routes(backupRoutes(streams, cfg.Backup, rm)),
-		routes(flowRoutes(cfg, rm)),
-		routes(faultRoutes(cfg, rm)),
+		routes(flows.Routes(cfg.Flows, cfg.Policy, rm.Client)),
+		routes(faults.Routes(cfg.Faults, cfg.Containers, cfg.Networks, rm.Client)),
 		routes(handOverRoutes(cfg.Leader)),
 		routes(stackRoutes(cfg.CheckStack)),
 		routes(missingRoutes()), // last: its patterns match everything

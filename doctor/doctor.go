@@ -53,6 +53,8 @@ type Peer struct {
 	Control uint16
 	// Node is set if the peer is a node already.
 	Node bool
+	// Device is set for an external VXLAN device, which has none of the ports of a node.
+	Device bool
 	// Connected is set if the running node has a way to the peer. Closed ports only slow that down.
 	Connected bool
 }

@@ -88,17 +88,16 @@ func examineIn(t *testing.T, h *lab.Host, cfg Config, env ...string) Report {
 	if err := json.Unmarshal([]byte(out.String()), &r); err != nil {
 		t.Fatalf("%v: %q", err, out.String())
 	}
-	r.check(t)
+	checkReport(t, r)
 	return r
 }
 
 // check checks the properties that every report has.
-func (r Report) check(t *testing.T) {
+func checkReport(t *testing.T, r Report) {
 	t.Helper()
-	var sum Report
+	sum := NewReport(r.Findings)
 	var names []string
 	for _, f := range r.Findings {
-		sum.add(f)
 		if f.Check == "" || f.Found == "" || strings.Contains(f.Found+f.Remedy, "\n") || strings.Contains(f.Found+f.Remedy, "%!") {
 			t.Errorf("finding %+v", f)
 		}
@@ -119,7 +118,7 @@ func (r Report) check(t *testing.T) {
 }
 
 // finding returns the finding with this name.
-func (r Report) finding(t *testing.T, check string) Finding {
+func findingOf(t *testing.T, r Report, check string) Finding {
 	t.Helper()
 	for _, f := range r.Findings {
 		if f.Check == check {
@@ -130,7 +129,7 @@ func (r Report) finding(t *testing.T, check string) Finding {
 	return Finding{}
 }
 
-func (f Finding) want(t *testing.T, level Level, found, remedy string) {
+func wantFinding(t *testing.T, f Finding, level Level, found, remedy string) {
 	t.Helper()
 	if f.Level != level || !strings.Contains(f.Found, found) || !strings.Contains(f.Remedy, remedy) || remedy == "" && f.Remedy != "" {
 		t.Errorf("%+v\nwant %s with %q and remedy %q", f, level, found, remedy)

@@ -17,11 +17,11 @@ func TestNAT(t *testing.T) {
 	h, router := l.Host("h"), l.Host("router")
 	l.Veth(1500, lab.End{Host: h, Name: "eth0", Addrs: []string{"192.168.1.2/24"}}, lab.End{Host: router, Name: "lan", Addrs: []string{"192.168.1.1/24"}})
 	examineNAT := func() Finding {
-		return examineIn(t, h, Config{Mode: Never, Addr: netip.MustParseAddr("192.168.1.2")}).finding(t, "nat")
+		return findingOf(t, examineIn(t, h, Config{Mode: Never, Addr: netip.MustParseAddr("192.168.1.2")}), "nat")
 	}
-	examineNAT().want(t, OK, "192.168.1.2 is a private address: no default gateway", "")
+	wantFinding(t, examineNAT(), OK, "192.168.1.2 is a private address: no default gateway", "")
 	h.Route("0.0.0.0/0", "eth0", netip.MustParseAddr("192.168.1.1"))
-	examineNAT().want(t, OK, "the gateway 192.168.1.1 maps no ports", "")
+	wantFinding(t, examineNAT(), OK, "the gateway 192.168.1.1 maps no ports", "")
 
 	var conn *net.UDPConn
 	if err := router.Do(func() (err error) {

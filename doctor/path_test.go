@@ -212,7 +212,7 @@ func TestJudgePath(t *testing.T) {
 		{pathMTU{least: 1420, most: 1459, by: "x"}, false, Warn, "MTU 1420 to 1459", "mtu=1370 NAME (1344 with --opt encrypted)"},
 		{pathMTU{least: 1280, most: 1280, by: "x"}, true, Warn, "MTU 1280", "mtu=1210 NAME (1184 with --opt encrypted)"},
 	} {
-		judgePath("path", tc.m, tc.v6).want(t, tc.level, tc.found, tc.remedy)
+		wantFinding(t, judgePath("path", tc.m, tc.v6), tc.level, tc.found, tc.remedy)
 	}
 }
 

@@ -24,6 +24,9 @@ func (h *host) peer(ctx context.Context, p Peer) []Finding {
 	if p.Name != "" {
 		name = p.Name + " " + name
 	}
+	if p.Device { // the running node's own findings say whether it answers
+		return []Finding{h.pathMTU(ctx, "path to "+name, p.Addr)}
+	}
 	findings := make([]Finding, 3)
 	done := make(chan struct{})
 	go func() {

@@ -9,54 +9,27 @@
 // On other systems than Linux the package has only the types of a report.
 package doctor
 
-// A Level is the severity of a finding.
-type Level string
+import (
+	"github.com/ovnd/ovnd/internal/diagnose/checkup"
+)
+
+type (
+	// A Level is the severity of a finding.
+	Level = checkup.Level
+	// A Finding is the result of one check: its name in Check, a Level, the result in Found, and a Remedy.
+	Finding = checkup.Finding
+	// A Report has the Findings of Examine in a fixed order, and counts Warnings and Failures. OK says that nothing failed.
+	Report = checkup.Report
+)
 
 const (
 	// OK says that there is no problem.
-	OK Level = "ok"
+	OK = checkup.OK
 	// Warn says that a node works, but slower or without a feature.
-	Warn Level = "warn"
+	Warn = checkup.Warn
 	// Fail says that a node does not work as asked.
-	Fail Level = "fail"
+	Fail = checkup.Fail
 )
 
-// A Finding is the result of one check.
-type Finding struct {
-	// Check names it, the same at each run: "tun", "port 4789/udp".
-	Check string `json:"Check"`
-	Level Level  `json:"Level"`
-	// Found is the result in one line.
-	Found string `json:"Found"`
-	// Remedy is the solution, a command if possible.
-	Remedy string `json:"Remedy,omitempty"`
-}
-
-// A Report has the findings of Examine, in a fixed order.
-type Report struct {
-	// OK says that nothing failed.
-	OK       bool      `json:"OK"`
-	Warnings int       `json:"Warnings"`
-	Failures int       `json:"Failures"`
-	Findings []Finding `json:"Findings"`
-}
-
 // NewReport returns the report of these findings.
-func NewReport(findings []Finding) Report {
-	var r Report
-	r.add(findings...)
-	r.OK = r.Failures == 0
-	return r
-}
-
-func (r *Report) add(findings ...Finding) {
-	for _, f := range findings {
-		switch f.Level {
-		case Warn:
-			r.Warnings++
-		case Fail:
-			r.Failures++
-		}
-		r.Findings = append(r.Findings, f)
-	}
-}
+func NewReport(findings []Finding) Report { return checkup.NewReport(findings) }

@@ -32,7 +32,7 @@ func TestKernel(t *testing.T) {
 		{"", Warn, "cannot read the version", ""},
 		{"next", Warn, "cannot read the version", ""},
 	} {
-		kernel(tc.release).want(t, tc.level, tc.found, tc.remedy)
+		wantFinding(t, kernel(tc.release), tc.level, tc.found, tc.remedy)
 	}
 }
 
@@ -59,7 +59,7 @@ func TestWhyNoNamespaces(t *testing.T) {
 		h := tree(t, Config{}, tc.files)
 		h.container = h.findContainer()
 		found, remedy := h.whyNoNamespaces(tc.err)
-		warn(tc.name, remedy, "%s", found).want(t, Warn, "", tc.remedy)
+		wantFinding(t, warn(tc.name, remedy, "%s", found), Warn, "", tc.remedy)
 	}
 }
 
@@ -90,20 +90,20 @@ func TestRemediesOfContainers(t *testing.T) {
 		"Kubernetes": `sysctls: [{name: net.ipv4.ip_unprivileged_port_start, value: "80"}]`,
 	} {
 		h.container = container
-		h.lowPorts().want(t, Warn, "from 1024 on", remedy)
+		wantFinding(t, h.lowPorts(), Warn, "from 1024 on", remedy)
 	}
 }
 
 func TestMissingDevice(t *testing.T) {
 	h := tree(t, Config{Mode: Require}, nil)
-	h.tunDevice().want(t, Fail, "no such file", "modprobe tun")
+	wantFinding(t, h.tunDevice(), Fail, "no such file", "modprobe tun")
 	h.container = "Docker"
-	h.tunDevice().want(t, Fail, "not in this container", "--device /dev/net/tun")
+	wantFinding(t, h.tunDevice(), Fail, "not in this container", "--device /dev/net/tun")
 	h.container = ovndContainer
-	h.tunDevice().want(t, Fail, "not in this container", "")
+	wantFinding(t, h.tunDevice(), Fail, "not in this container", "")
 	h.cfg.Mode = Auto
 	h.container = "Kubernetes"
-	h.tunDevice().want(t, Warn, "not in this container", "hostPath")
+	wantFinding(t, h.tunDevice(), Warn, "not in this container", "hostPath")
 }
 
 func TestDeviceWithout(t *testing.T) {
@@ -128,8 +128,8 @@ func TestDeviceWithout(t *testing.T) {
 		}
 	}
 	got := h.inside(trial{Proc: unix.EPERM, Sys: unix.EROFS, TUN: tunTrial{VnetHeader: true, TSO: true, USO: true}}, true)
-	got[0].want(t, Warn, "process ids", "systempaths=unconfined")
-	got[1].want(t, Warn, "below 1024", "systempaths=unconfined")
+	wantFinding(t, got[0], Warn, "process ids", "systempaths=unconfined")
+	wantFinding(t, got[1], Warn, "below 1024", "systempaths=unconfined")
 }
 
 func TestQuota(t *testing.T) {
@@ -155,8 +155,8 @@ func TestQuota(t *testing.T) {
 		}
 	}
 	h := tree(t, Config{}, map[string]string{"proc/self/cgroup": "0::/\n", "sys/fs/cgroup/cpu.max": "10000 100000", "sys/fs/cgroup/memory.max": "33554432"})
-	h.processors().want(t, Warn, "allows 0.1", "docker run --cpus")
-	h.memory().want(t, Fail, "32 MiB", "--memory")
+	wantFinding(t, h.processors(), Warn, "allows 0.1", "docker run --cpus")
+	wantFinding(t, h.memory(), Fail, "32 MiB", "--memory")
 }
 
 func TestSpace(t *testing.T) {
@@ -220,22 +220,22 @@ func TestAddressPool(t *testing.T) {
 		for s := range strings.FieldsSeq(tc.used) {
 			used = append(used, netip.MustParsePrefix(s))
 		}
-		judgePool(used).want(t, tc.level, tc.found, tc.remedy)
+		wantFinding(t, judgePool(used), tc.level, tc.found, tc.remedy)
 	}
 }
 
 func TestClock(t *testing.T) {
 	now := time.Date(2026, 11, 1, 12, 0, 0, 0, time.UTC)
 	h := tree(t, Config{Built: now.Add(-time.Hour)}, nil)
-	h.judgeClock(now, true, nil).want(t, OK, "2026-11-01T12:00:00Z, synchronised", "")
-	h.judgeClock(now, false, nil).want(t, Warn, "not synchronised", h.synchronise())
-	h.judgeClock(now, false, unix.EPERM).want(t, OK, "the kernel does not say", "")
-	h.judgeClock(now.Add(-2*time.Hour), true, nil).want(t, Fail, "before this program was built", h.synchronise())
+	wantFinding(t, h.judgeClock(now, true, nil), OK, "2026-11-01T12:00:00Z, synchronised", "")
+	wantFinding(t, h.judgeClock(now, false, nil), Warn, "not synchronised", h.synchronise())
+	wantFinding(t, h.judgeClock(now, false, unix.EPERM), OK, "the kernel does not say", "")
+	wantFinding(t, h.judgeClock(now.Add(-2*time.Hour), true, nil), Fail, "before this program was built", h.synchronise())
 
 	cert := &x509.Certificate{NotBefore: now.Add(-time.Hour), NotAfter: now.Add(90 * 24 * time.Hour)}
-	judgeCertificate("clock", "set it", cert, now).want(t, OK, "90 more days", "")
-	judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)).want(t, Fail, "at least 2h0m0s ahead", "set it")
-	judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)).want(t, Fail, "expired 240h0m0s ago", "set it")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now), OK, "90 more days", "")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(-3*time.Hour)), Fail, "at least 2h0m0s ahead", "set it")
+	wantFinding(t, judgeCertificate("clock", "set it", cert, now.Add(100*24*time.Hour)), Fail, "expired 240h0m0s ago", "set it")
 }
 
 func TestAppArmorRemedy(t *testing.T) {

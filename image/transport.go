@@ -41,14 +41,14 @@ type registryTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t *registryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	resp, err := t.sendPatiently(r)
+	resp, err := t.sendWithRetry(r)
 	if err != nil {
 		return nil, err
 	}
 	preferBearer(resp.Header)
 	if to := storageServer(r, resp); to != nil {
 		_ = resp.Body.Close() // of a redirection
-		if resp, err = t.sendPatiently(to); err != nil {
+		if resp, err = t.sendWithRetry(to); err != nil {
 			return nil, err
 		}
 	}
@@ -110,8 +110,8 @@ func preferBearer(h http.Header) {
 	}
 }
 
-// sendPatiently sends a request, and sends it again later if the registry asks for that.
-func (t *registryTransport) sendPatiently(r *http.Request) (*http.Response, error) {
+// sendWithRetry sends a request, and sends it again later if the registry asks for that.
+func (t *registryTransport) sendWithRetry(r *http.Request) (*http.Response, error) {
 	for try := 1; ; try++ {
 		resp, err := t.send(r)
 		if err != nil || !t.patient || r.Body != nil || try == patientTries {

@@ -2,15 +2,14 @@
 package metrics
 
 import (
-	"net"
 	"net/http"
-	"net/netip"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/netutil"
 )
 
 // maxObjects limits the networks, services, tasks, peers and guests, each, that have metrics.
@@ -39,19 +38,7 @@ func NewHandler(read func() types.Counters, build Build) http.Handler {
 
 // CheckHost passes on requests whose Host header is an address or localhost. This
 // blocks web pages that resolve their own domain name to 127.0.0.1 (DNS rebinding).
-func CheckHost(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		host, _, err := net.SplitHostPort(r.Host)
-		if err != nil {
-			host = r.Host
-		}
-		if _, err := netip.ParseAddr(host); err != nil && host != "localhost" {
-			http.Error(w, "use localhost or an address of this machine in the URL", http.StatusForbidden)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
-}
+func CheckHost(next http.Handler) http.Handler { return netutil.CheckHost(next) }
 
 // A collector turns counters into metrics.
 type collector struct{ read func() types.Counters }

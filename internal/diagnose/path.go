@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
 // noAnswer is the error of a ping that timed out.
@@ -79,6 +80,9 @@ func (e *explainer) whyUnreachable(a Attempt) (cause, remedy string) {
 	}
 	noSession, sealingFails := strings.CutPrefix(ping.Session, "none: ")
 	switch {
+	case len(a.Devices) > 0:
+		return cause + ": no task on network " + e.Network + " has this address, and no host answers behind the VXLAN device " + list(a.Devices),
+			"Check that the host runs. " + directory.DeviceRemedy
 	case a.Name == "":
 		return cause + ": no task or container on network " + e.Network + " has this address", "Addresses change when tasks restart: use a name"
 	case e.view.NodeDown != nil && e.view.NodeDown(a.Name):

@@ -50,6 +50,8 @@ type Attempt struct {
 	Detail  string               // the rule of Denied, or the error of Failed
 	Ping    *types.PingEndpoint  // from the source's node; nil: not measured
 	Faults  []types.FaultRequest `json:",omitempty"` // that the connection meets
+	// Devices describes the external VXLAN devices behind which the address may be.
+	Devices []string `json:",omitempty"`
 }
 
 // An Outcome is the result of an [Attempt].

@@ -126,3 +126,13 @@ func OlderThan(a, b string) bool {
 	}
 	return slices.Compare(parse(a), parse(b)) < 0
 }
+
+// IsTrue parses a boolean of a query as Docker does: everything except an explicit
+// false is true.
+func IsTrue(s string) bool {
+	switch strings.ToLower(strings.TrimSpace(s)) {
+	case "", "0", "no", "false", "none":
+		return false
+	}
+	return true
+}

@@ -39,6 +39,7 @@ type Source struct {
 	// VTEP is the address of the source's node, and Hostnames has the names of nodes by theirs. A guest has neither.
 	VTEP      netip.Addr
 	Hostnames map[netip.Addr]string
+	DataPort  uint16 // of the swarm; 0 on a guest
 	// Faults returns those that a flow of the source meets. It may be nil.
 	Faults func(networkID string, protocol uint8, to netip.AddrPort) []types.FaultRequest
 }
@@ -84,7 +85,7 @@ func (s *Source) Trace(ctx context.Context, req types.CheckRequest) (*diagnose.T
 		t.Unlisted = s.Sandbox.Unlisted(req, t.Addrs)
 	}
 	for _, ep := range endpoints {
-		t.Attempts = append(t.Attempts, s.attemptAt(ep))
+		t.Attempts = append(t.Attempts, s.attemptAt(target.Network, ep))
 	}
 	s.noteFaults(req, t)
 	if err := s.tryAll(ctx, req, t); err != nil {
@@ -190,8 +191,11 @@ func endpointsBehind(snap *directory.Snapshot, t *diagnose.Trace) (list []*direc
 	return list
 }
 
-func (s *Source) attemptAt(ep *directory.Endpoint) diagnose.Attempt {
+func (s *Source) attemptAt(snap *directory.Snapshot, ep *directory.Endpoint) diagnose.Attempt {
 	a := diagnose.Attempt{Addr: ep.Addr, Name: ep.Name, Local: ep.SandboxID != ""}
+	if snap != nil && ep.Name == "" {
+		a.Devices = s.devicesFor(snap, ep.Addr)
+	}
 	if s.VTEP.IsValid() && ep.VTEP.IsValid() {
 		a.Node, a.Local = s.Hostnames[ep.VTEP], ep.VTEP == s.VTEP
 		if a.Node == "" {
@@ -199,4 +203,17 @@ func (s *Source) attemptAt(ep *directory.Endpoint) diagnose.Attempt {
 		}
 	}
 	return a
+}
+
+// devicesFor describes the external VXLAN device that was given an address, or else those that learn addresses.
+func (s *Source) devicesFor(snap *directory.Snapshot, addr netip.Addr) (devices []string) {
+	for _, v := range snap.StaticVTEPs {
+		if v.Addr == addr {
+			return []string{v.Describe(s.DataPort, snap.VNI)}
+		}
+		if v.Learn {
+			devices = append(devices, v.Describe(s.DataPort, snap.VNI))
+		}
+	}
+	return devices
 }

@@ -1,4 +1,4 @@
-package api
+package flows
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/model/policy"
 	"github.com/ovnd/ovnd/internal/traffic/flowlog/flowrows"
@@ -60,30 +61,30 @@ func (s *flowSum) warn(text string) {
 }
 
 // addNode adds a node's answer to a query with a cursor, which may be empty. This node's has no host name.
-func (s *flowSum) addNode(a nodeAnswer[types.FlowReport], cursor string) {
+func (s *flowSum) addNode(a remote.Answer[types.FlowReport], cursor string) {
 	node := "this node"
-	if a.hostname != "" {
-		node = "node " + a.hostname
+	if a.Hostname != "" {
+		node = "node " + a.Hostname
 	}
-	if a.err != nil {
+	if a.Err != nil {
 		s.partial = true
-		s.cursor = append(s.cursor, cursorEntry(a.id, fromNow)) // the other nodes have answered for it
-		s.warn(fmt.Sprintf("%s did not answer, so only its connections to other nodes are shown: %v", node, a.err))
+		s.cursor = append(s.cursor, cursorEntry(a.ID, fromNow)) // the other nodes have answered for it
+		s.warn(fmt.Sprintf("%s did not answer, so only its connections to other nodes are shown: %v", node, a.Err))
 		return
 	}
 	if s.answered == nil {
 		s.answered, s.counted = make(map[string]bool), make(map[counted]bool)
 	}
-	s.answered[a.id] = positionIn(cursor, a.id) != fromNow
-	s.cursor = append(s.cursor, cursorEntry(a.id, positionIn(a.value.Cursor, a.id)))
-	s.rows = append(s.rows, a.value.Flows...)
-	for _, f := range a.value.Flows {
+	s.answered[a.ID] = positionIn(cursor, a.ID) != fromNow
+	s.cursor = append(s.cursor, cursorEntry(a.ID, positionIn(a.Value.Cursor, a.ID)))
+	s.rows = append(s.rows, a.Value.Flows...)
+	for _, f := range a.Value.Flows {
 		if f.Origin == "" && !f.OpenerUnknown {
-			s.counted[counted{a.id, clientOf(&f), f.To, f.Proto, f.Port}] = true
-			s.counted[counted{a.id, "", f.To, f.Proto, f.Port}] = true
+			s.counted[counted{a.ID, clientOf(&f), f.To, f.Proto, f.Port}] = true
+			s.counted[counted{a.ID, "", f.To, f.Proto, f.Port}] = true
 		}
 	}
-	for _, text := range a.value.Warnings[:min(len(a.value.Warnings), maxNodeWarnings)] {
+	for _, text := range a.Value.Warnings[:min(len(a.Value.Warnings), maxNodeWarnings)] {
 		s.warn(node + ": " + text)
 	}
 }

@@ -1,4 +1,5 @@
-package api
+// Package flows serves the flow log. A manager adds up the logs of all nodes, and counts each connection once.
+package flows
 
 import (
 	"context"
@@ -16,7 +17,9 @@ import (
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/diagnose"
 	"github.com/ovnd/ovnd/internal/model/policy"
 )
@@ -30,8 +33,8 @@ const (
 	fromNow = math.MaxInt64
 )
 
-// A FlowBackend has a node's flow log.
-type FlowBackend interface {
+// A Backend has a node's flow log.
+type Backend interface {
 	// Flows returns the rows of this node that a query selects, with their Origin. If the query has a cursor,
 	// after is this node's position in it, or 0 if it has none. next is the position for the following query.
 	Flows(ctx context.Context, q types.FlowQuery, after int64) (r types.FlowReport, next int64, err error)
@@ -41,21 +44,22 @@ type FlowBackend interface {
 
 // flowAPI serves the flow log.
 type flowAPI struct {
-	backend FlowBackend
-	nodes   NodeDialer
-	rm      *forwarder
-	policy  policySource // may be nil
+	backend Backend
+	nodes   remote.Dialer
+	rm      *remote.Client
+	policy  policy.Source // may be nil
 }
 
-func flowRoutes(cfg Config, rm *forwarder) []router.Route {
-	if cfg.Flows == nil || cfg.Nodes == nil {
+// Routes returns the routes for users, or none without a backend. rules may be nil.
+func Routes(backend Backend, rules policy.Source, rm *remote.Client) []router.Route {
+	if backend == nil || rm.Nodes == nil {
 		return nil
 	}
-	a := &flowAPI{cfg.Flows, cfg.Nodes, rm, cfg.Policy}
+	a := &flowAPI{backend, rm.Nodes, rm, rules}
 	return []router.Route{
 		router.NewGetRoute(flowsPath, serveFlows(a.audited)),
 		router.NewPostRoute(flowsPath+"/save", func(ctx context.Context, w http.ResponseWriter, _ *http.Request, _ map[string]string) error {
-			if err := cfg.Flows.SaveFlows(ctx); err != nil {
+			if err := backend.SaveFlows(ctx); err != nil {
 				return err
 			}
 			return httputils.WriteJSON(w, http.StatusOK, struct{}{})
@@ -63,15 +67,15 @@ func flowRoutes(cfg Config, rm *forwarder) []router.Route {
 	}
 }
 
-// flowRoutesForManagers serves this node's rows to a manager.
-func flowRoutesForManagers(cfg Config, audit *audit) []router.Route {
-	if cfg.Flows == nil {
+// RoutesForManagers serves this node's rows to a manager.
+func RoutesForManagers(backend Backend, nodes remote.Dialer, audit remote.AuditFunc) []router.Route {
+	if backend == nil {
 		return nil
 	}
-	a := &flowAPI{backend: cfg.Flows, nodes: cfg.Nodes}
+	a := &flowAPI{backend: backend, nodes: nodes}
 	return []router.Route{router.NewGetRoute(flowsPath, serveFlows(func(ctx context.Context, q types.FlowQuery) (types.FlowReport, error) {
 		if q.Cursor == "" || q.Cursor == types.FlowsFromNow { // followers ask every second
-			audit.record(ctx, "flows", "")
+			audit(ctx, "flows", "")
 		}
 		return a.own(ctx, q)
 	}))}
@@ -92,16 +96,16 @@ func serveFlows(answer func(context.Context, types.FlowQuery) (types.FlowReport,
 }
 
 func readFlowQuery(v url.Values) (q types.FlowQuery, err error) {
-	q = types.FlowQuery{From: v.Get("from"), To: v.Get("to"), Denied: isTrue(v.Get("denied")), Local: isTrue(v.Get("local")), Cursor: v.Get("cursor")}
+	q = types.FlowQuery{From: v.Get("from"), To: v.Get("to"), Denied: apicore.IsTrue(v.Get("denied")), Local: apicore.IsTrue(v.Get("local")), Cursor: v.Get("cursor")}
 	for key, t := range map[string]*time.Time{"since": &q.Since, "until": &q.Until} {
 		if text := v.Get(key); text != "" {
 			if *t, err = time.Parse(time.RFC3339, text); err != nil {
-				return q, invalid("%s=%q: want a time such as 2026-01-02T15:04:05Z", key, text)
+				return q, apicore.Invalid("%s=%q: want a time such as 2026-01-02T15:04:05Z", key, text)
 			}
 		}
 	}
 	if max(len(q.From), len(q.To)) > maxFlowName {
-		return q, invalid("from and to have at most %d bytes", maxFlowName)
+		return q, apicore.Invalid("from and to have at most %d bytes", maxFlowName)
 	}
 	return q, nil
 }
@@ -162,20 +166,20 @@ func wouldDeny(rules *policy.Policy, f *types.Flow) bool {
 // query returns the flows of the swarm on a manager, and else those of this node.
 func (a *flowAPI) query(ctx context.Context, q types.FlowQuery, rules *policy.Policy) (types.FlowReport, error) {
 	sum := flowSum{query: q, rules: rules}
-	others := make(chan []nodeAnswer[types.FlowReport], 1)
+	others := make(chan []remote.Answer[types.FlowReport], 1)
 	nodes := a.nodesToAsk(q, &sum)
 	timeout := flowsTimeout
 	if q.Cursor != "" {
 		timeout = newFlowsTimeout
 	}
 	go func() {
-		others <- askNodes[types.FlowReport](ctx, a.rm, nodes, url.URL{Path: flowsPath, RawQuery: q.Values().Encode()}, timeout, maxNodeAnswer)
+		others <- remote.Ask[types.FlowReport](ctx, a.rm, nodes, url.URL{Path: flowsPath, RawQuery: q.Values().Encode()}, timeout, remote.MaxAnswer)
 	}()
 	own, err := a.own(ctx, q)
 	if err != nil && len(nodes) == 0 {
 		return own, err
 	}
-	self := nodeAnswer[types.FlowReport]{id: a.nodes.NodeID(), value: &own, err: err}
+	self := remote.Answer[types.FlowReport]{ID: a.nodes.NodeID(), Value: &own, Err: err}
 	for _, answer := range append(<-others, self) {
 		sum.addNode(answer, q.Cursor)
 	}
@@ -184,10 +188,10 @@ func (a *flowAPI) query(ctx context.Context, q types.FlowQuery, rules *policy.Po
 
 // nodesToAsk returns the other nodes, if this one answers for the swarm.
 func (a *flowAPI) nodesToAsk(q types.FlowQuery, sum *flowSum) []swarm.Node {
-	if q.Local || !a.rm.isManager() {
+	if q.Local || !a.rm.IsManager() {
 		return nil
 	}
-	nodes, err := a.rm.otherNodes()
+	nodes, err := a.rm.OtherNodes()
 	if err != nil {
 		sum.warn("only this node has answered, because it cannot list the others: " + err.Error())
 	}

@@ -1,4 +1,4 @@
-package api
+package faults
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
@@ -36,7 +37,7 @@ func TestStackOfEnd(t *testing.T) {
 
 // Version 0.6 would let the packets of a service of Compose pass, because it knows only its containers.
 func TestComposeServiceNeedsNewNodes(t *testing.T) {
-	view := &faultView{oldNodes: []string{"node n2"}, containers: []Container{{Name: "shop-db-1", Labels: map[string]string{
+	view := &faultView{oldNodes: []string{"node n2"}, containers: []model.Container{{Name: "shop-db-1", Labels: map[string]string{
 		"com.docker.compose.project": "shop", "com.docker.compose.service": "db", "com.docker.compose.oneoff": "False",
 	}}}}
 	for to, wantRefusal := range map[string]bool{"shop_db": true, "shop-db-1": false, "*": false} {

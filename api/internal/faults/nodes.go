@@ -1,4 +1,4 @@
-package api
+package faults
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/swarm"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/control/channel"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 	"github.com/ovnd/ovnd/internal/util/backoff"
@@ -35,7 +36,7 @@ type faultNode interface {
 
 // leases returns one for this node, and for each other that is not down. None has the fault yet.
 func (a *faultAPI) leases() ([]*faultLease, error) {
-	others, err := a.otherNodes()
+	others, err := a.OtherNodes()
 	list := []*faultLease{{node: a.local, name: "this node", began: time.Now()}}
 	for i := range others {
 		if n := &others[i]; n.Status.State != swarm.NodeStateDown {
@@ -46,12 +47,12 @@ func (a *faultAPI) leases() ([]*faultLease, error) {
 }
 
 func (a *faultAPI) leaseTo(n *swarm.Node) *faultLease {
-	return &faultLease{node: &remoteFaults{forwarder: a.forwarder, nodeID: n.ID}, nodeID: n.ID, name: "node " + n.Description.Hostname, began: time.Now()}
+	return &faultLease{node: &remoteFaults{Client: a.Client, nodeID: n.ID}, nodeID: n.ID, name: "node " + n.Description.Hostname, began: time.Now()}
 }
 
 // remoteFaults is another node, with one connection for all calls.
 type remoteFaults struct {
-	*forwarder
+	*remote.Client
 	nodeID string
 	conn   net.Conn  // nil: none
 	until  time.Time // the node may have the fault until then
@@ -61,8 +62,8 @@ func (r *remoteFaults) survey(ctx context.Context, f *fault.Fault) (survey fault
 	if err := r.connect(ctx); err != nil {
 		return survey, err
 	}
-	req := faultRequest(http.MethodPost, faultSurveyPath)
-	setJSON(req, f.Fault)
+	req := faultRequest(http.MethodPost, surveyPath)
+	remote.SetJSON(req, f.Fault)
 	err = r.call(req, time.Now().Add(fault.Lease), &survey)
 	return survey, err
 }
@@ -71,8 +72,8 @@ func (r *remoteFaults) put(ctx context.Context, f *fault.Fault) (applied fault.A
 	if err := r.connect(ctx); err != nil {
 		return applied, err
 	}
-	req := faultRequest(http.MethodPut, faultsPath+"/"+f.ID)
-	setJSON(req, f.Fault)
+	req := faultRequest(http.MethodPut, Path+"/"+f.ID)
+	remote.SetJSON(req, f.Fault)
 	r.until = time.Now().Add(fault.Lease)
 	if err = r.call(req, r.until, &applied); err == nil {
 		r.until = time.Now().Add(fault.Lease) // the lease began between the request and its answer
@@ -86,7 +87,7 @@ func (r *remoteFaults) remove(id string) {
 	ctx, cancel := context.WithDeadline(context.Background(), r.until)
 	defer cancel()
 	for ctx.Err() == nil {
-		if r.connect(ctx) == nil && r.call(faultRequest(http.MethodDelete, faultsPath+"/"+id), r.until, new(struct{})) == nil {
+		if r.connect(ctx) == nil && r.call(faultRequest(http.MethodDelete, Path+"/"+id), r.until, new(struct{})) == nil {
 			return
 		}
 		backoff.Sleep(ctx, faultRenewal)
@@ -101,12 +102,12 @@ func (r *remoteFaults) connect(ctx context.Context) error {
 	if r.conn != nil {
 		return nil
 	}
-	node, err := r.swarm.GetNode(r.nodeID)
+	node, err := r.Swarm.GetNode(r.nodeID)
 	if cerrdefs.IsNotFound(err) {
 		return errors.New("it has left the swarm")
 	}
 	if err == nil {
-		r.conn, err = r.nodes.DialNode(ctx, &node)
+		r.conn, err = r.Nodes.DialNode(ctx, &node)
 	}
 	return err
 }
@@ -130,7 +131,7 @@ func (r *remoteFaults) call(req *http.Request, deadline time.Time, answer any) (
 			r.disconnect()
 		}
 	}()
-	resp, _, err := roundTrip(conn, req) //nolint:bodyclose // it is read to its end, or conn is closed
+	resp, _, err := remote.RoundTrip(conn, req) //nolint:bodyclose // it is read to its end, or conn is closed
 	if err != nil {
 		return err
 	}

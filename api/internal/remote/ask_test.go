@@ -1,4 +1,4 @@
-package api
+package remote
 
 import (
 	"bufio"
@@ -23,7 +23,7 @@ import (
 // answeringNodes are other nodes. Each answers any request with its document, by node ID; one with
 // an empty document never answers.
 type answeringNodes struct {
-	SwarmBackend
+	Swarm
 	documents map[string]string
 }
 
@@ -48,8 +48,18 @@ func (a answeringNodes) DialNode(_ context.Context, node *swarm.Node) (net.Conn,
 	return near, nil
 }
 
-func (a answeringNodes) forwarder(ctx context.Context) *forwarder {
-	return &forwarder{streams: ctx, swarm: a, nodes: a}
+func (a answeringNodes) client(ctx context.Context) *Client {
+	return &Client{Streams: ctx, Swarm: a, Nodes: a}
+}
+
+func TestSilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rm := answeringNodes{}.client(t.Context())
+		err := Ask[struct{}](t.Context(), rm, []swarm.Node{{ID: "silent"}}, url.URL{Path: "/"}, time.Second, 1)[0].Err
+		if !errors.Is(err, channel.ErrNoAnswer) || err.Error() != "it does not answer within 1s" {
+			t.Errorf("error %v, want ErrNoAnswer with the time", err)
+		}
+	})
 }
 
 // A manager reads 16 MiB of a node's counters and no more. Virtual time keeps a busy machine from
@@ -58,7 +68,7 @@ func TestCountersLimit(t *testing.T) {
 	document := func(size int) string { return `{"Pad":"` + strings.Repeat("x", size-len(`{"Pad":""}`)) + `"}` }
 	nodes := answeringNodes{documents: map[string]string{"fits": document(16 << 20), "too-long": document(16<<20 + 1)}}
 	synctest.Test(t, func(t *testing.T) {
-		list := nodes.forwarder(t.Context()).otherCounters(t.Context())
+		list := nodes.client(t.Context()).OtherCounters(t.Context())
 		if len(list) != 2 {
 			t.Fatalf("%d answers, want 2", len(list))
 		}
@@ -67,16 +77,6 @@ func TestCountersLimit(t *testing.T) {
 		}
 		if long := list[1]; long.Counters != nil || !strings.Contains(long.Error, "incomplete") {
 			t.Errorf("one byte more gave the error %q, want one about an incomplete answer", long.Error)
-		}
-	})
-}
-
-func TestSilentNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		rm := answeringNodes{}.forwarder(t.Context())
-		err := askNodes[struct{}](t.Context(), rm, []swarm.Node{{ID: "silent"}}, url.URL{Path: "/"}, time.Second, 1)[0].err
-		if !errors.Is(err, channel.ErrNoAnswer) || err.Error() != "it does not answer within 1s" {
-			t.Errorf("error %v, want ErrNoAnswer with the time", err)
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package api
+package check
 
 import (
 	"context"
@@ -12,7 +12,10 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/internal/diagnose"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 )
 
@@ -21,16 +24,16 @@ const portsTimeout = 5 * time.Second
 
 // view returns what this node knows for a check.
 func (c *checker) view(ctx context.Context) diagnose.View {
-	if guest, ok := c.backend.(GuestChecker); ok {
+	if guest, ok := c.Backend.(GuestChecker); ok {
 		v := guest.View()
 		v.OpenPorts = c.openPorts
 		return v
 	}
 	v := diagnose.View{Names: func() []diagnose.Name { return c.names(ctx) }, OpenPorts: c.openPorts, Stopped: c.stopped}
-	if c.policy != nil {
-		v.Policy = c.policy.Current()
+	if c.Policy != nil {
+		v.Policy = c.Policy.Current()
 	}
-	if c.isManager() {
+	if c.IsManager() {
 		v.WhyNotReady, v.NodeDown = c.whyNotReady, c.nodeDown
 	} else {
 		v.Limit = "This node sees only the networks of its own tasks: a manager can tell whether another network has it."
@@ -40,20 +43,20 @@ func (c *checker) view(ctx context.Context) diagnose.View {
 
 // names returns those of the swarm's services and tasks, if the node is a manager, and those on its own networks.
 func (c *checker) names(ctx context.Context) (names []diagnose.Name) {
-	networks, _ := c.networks.GetNetworks(ctx) // the check goes on with fewer names
+	networks, _ := c.Networks.GetNetworks(ctx) // the check goes on with fewer names
 	networkNames := make(map[string]string)    // by ID
 	var snaps []*directory.Snapshot
 	for _, n := range networks {
-		if snap, _ := c.networks.Snapshot(n.ID); snap != nil {
+		if snap, _ := c.Networks.Snapshot(n.ID); snap != nil {
 			snaps = append(snaps, snap)
 		}
 		if !n.Ingress {
 			networkNames[n.ID] = n.Name
 		}
 	}
-	if c.isManager() {
-		services, _ := c.swarm.GetServices(swarmbackend.ServiceListOptions{})
-		tasks, _ := c.swarm.GetTasks(swarmbackend.TaskListOptions{})
+	if c.IsManager() {
+		services, _ := c.Swarm.GetServices(swarmbackend.ServiceListOptions{})
+		tasks, _ := c.Swarm.GetTasks(swarmbackend.TaskListOptions{})
 		names = swarmNames(services, tasks, networkNames)
 	}
 	return append(names, diagnose.NamesOn(snaps)...)
@@ -62,7 +65,7 @@ func (c *checker) names(ctx context.Context) (names []diagnose.Name) {
 // stopped implements [diagnose.View.Stopped] for the containers of this node.
 func (c *checker) stopped(name string, networks []string) string {
 	isName := func(s string) bool { return strings.EqualFold(s, name) }
-	for _, one := range c.containers.Containers() {
+	for _, one := range c.Containers.Containers() {
 		if one.Stored == nil || one.Running() {
 			continue
 		}
@@ -85,10 +88,10 @@ func swarmNames(services []swarm.Service, tasks []swarm.Task, networks map[strin
 	for i := range tasks {
 		t, service := &tasks[i], serviceNames[tasks[i].ServiceID]
 		for _, on := range t.NetworksAttachments {
-			if !taskRuns(t) || networks[on.Network.ID] == "" || len(on.Addresses) == 0 {
+			if !locate.TaskRuns(t) || networks[on.Network.ID] == "" || len(on.Addresses) == 0 {
 				continue
 			}
-			for _, name := range []string{service + "." + slotOf(t), taskName(service, t)} {
+			for _, name := range []string{service + "." + locate.Slot(t), locate.TaskName(service, t)} {
 				names = append(names, diagnose.Name{Name: name, Network: networks[on.Network.ID], Service: service, Addr: on.Addresses[0].Addr()})
 			}
 		}
@@ -116,7 +119,7 @@ func namesOfService(s *swarm.Service, networks map[string]string) (names []diagn
 
 // tasksOf returns a service's tasks by slot, the latest of each first.
 func (c *checker) tasksOf(serviceID string) ([]swarm.Task, error) {
-	tasks, err := c.swarm.GetTasks(swarmbackend.TaskListOptions{})
+	tasks, err := c.Swarm.GetTasks(swarmbackend.TaskListOptions{})
 	tasks = slices.DeleteFunc(tasks, func(t swarm.Task) bool { return t.ServiceID != serviceID })
 	slices.SortFunc(tasks, func(a, b swarm.Task) int {
 		if a.Slot != b.Slot {
@@ -128,7 +131,7 @@ func (c *checker) tasksOf(serviceID string) ([]swarm.Task, error) {
 }
 
 func (c *checker) whyNotReady(service string) (cause, remedy string) {
-	s, err := c.swarm.GetService(service, false)
+	s, err := c.Swarm.GetService(service, false)
 	if err != nil {
 		return "", ""
 	}
@@ -146,16 +149,16 @@ func (c *checker) whyNotReady(service string) (cause, remedy string) {
 // describeNotReady describes the first of a service's tasks, or the one before it if that has failed.
 func describeNotReady(service string, tasks []swarm.Task) string {
 	t := &tasks[0]
-	if t.Status.Err == "" && !taskRuns(t) && len(tasks) > 1 && tasks[1].Slot == t.Slot && tasks[1].Status.Err != "" {
+	if t.Status.Err == "" && !locate.TaskRuns(t) && len(tasks) > 1 && tasks[1].Slot == t.Slot && tasks[1].Status.Err != "" {
 		t = &tasks[1]
 	}
-	text := fmt.Sprintf("%s.%s is in state %s", service, slotOf(t), t.Status.State)
+	text := fmt.Sprintf("%s.%s is in state %s", service, locate.Slot(t), t.Status.State)
 	switch {
 	case t.Status.Err != "":
 		return text + " (" + t.Status.Err + ")"
 	case t.Status.State == swarm.TaskStateStarting:
 		return text + ", until it listens or passes its health check"
-	case taskRuns(t):
+	case locate.TaskRuns(t):
 		return text + ", but gossip does not announce it: its node may be down, or TCP and UDP 7946 blocked"
 	}
 	return text
@@ -163,11 +166,11 @@ func describeNotReady(service string, tasks []swarm.Task) string {
 
 // nodeOf returns the node of a task by the task's name. It returns false if there is no such task.
 func (c *checker) nodeOf(name string) (swarm.Node, bool) {
-	t, _ := locateTask(c.swarm, name)
+	t, _ := locate.Task(c.Swarm, name)
 	if t == nil {
 		return swarm.Node{}, false
 	}
-	node, err := c.swarm.GetNode(t.NodeID)
+	node, err := c.Swarm.GetNode(t.NodeID)
 	return node, err == nil
 }
 
@@ -178,26 +181,26 @@ func (c *checker) nodeDown(task string) bool {
 
 // openPorts returns those of the endpoint of an attempt, on whichever node it is.
 func (c *checker) openPorts(ctx context.Context, networkID string, a diagnose.Attempt) (diagnose.Ports, error) {
-	for _, one := range c.containers.Containers() {
-		has := func(n ContainerNetwork) bool {
+	for _, one := range c.Containers.Containers() {
+		has := func(n model.ContainerNetwork) bool {
 			sameAddr := n.Addr.Addr() == a.Addr || n.Addr6.Addr() == a.Addr
 			return n.NetworkID == networkID && sameAddr
 		}
 		if one.Running() && slices.ContainsFunc(one.Networks, has) {
-			return c.backend.OpenPorts(one.ID)
+			return c.Backend.OpenPorts(one.ID)
 		}
 	}
-	if !c.isManager() {
+	if !c.IsManager() {
 		return diagnose.Ports{}, errors.New("only a manager can ask for them")
 	}
 	node, found := c.nodeOf(a.Name)
 	if !found {
 		return diagnose.Ports{}, errors.New("it is not the task of a service")
 	}
-	target := url.URL{Path: portsPath, RawQuery: url.Values{"task": {a.Name}}.Encode()}
-	answer := askNodes[diagnose.Ports](ctx, c.forwarder, []swarm.Node{node}, target, portsTimeout, maxNodeAnswer)[0]
-	if answer.err != nil {
-		return diagnose.Ports{}, nodeError(answer.err)
+	target := url.URL{Path: PortsPath, RawQuery: url.Values{"task": {a.Name}}.Encode()}
+	answer := remote.Ask[diagnose.Ports](ctx, c.Client, []swarm.Node{node}, target, portsTimeout, remote.MaxAnswer)[0]
+	if answer.Err != nil {
+		return diagnose.Ports{}, nodeError(answer.Err)
 	}
-	return *answer.value, nil
+	return *answer.Value, nil
 }

@@ -1,4 +1,4 @@
-package api
+package remote
 
 import (
 	"errors"
@@ -17,15 +17,15 @@ func TestAnswersOfNodesAreLimitedAndPrintable(t *testing.T) {
 		"2 nulls":   rows("null", maxAnswerRows+1),
 		"3 text":    `{"Warnings":["\u001b[2J\n\"` + strings.Repeat("[,", maxAnswerRows) + `"]}`,
 	}}
-	rm := &forwarder{streams: t.Context(), swarm: others, nodes: others}
-	nodes, _ := rm.otherNodes()
-	answers := askNodes[types.FlowReport](t.Context(), rm, nodes, url.URL{Path: flowsPath}, time.Minute, maxNodeAnswer)
+	rm := others.client(t.Context())
+	nodes, _ := rm.OtherNodes()
+	answers := Ask[types.FlowReport](t.Context(), rm, nodes, url.URL{Path: "/"}, time.Minute, MaxAnswer)
 	for _, a := range answers[:2] {
-		if !errors.Is(a.err, errTooManyRows) {
-			t.Errorf("%s: %v", a.id, a.err)
+		if !errors.Is(a.Err, errTooManyRows) {
+			t.Errorf("%s: %v", a.ID, a.Err)
 		}
 	}
-	if a := answers[2]; a.err != nil || !strings.HasPrefix(a.value.Warnings[0], `?[2J "[,`) {
-		t.Errorf("%s: %v, or a control character", a.id, a.err)
+	if a := answers[2]; a.Err != nil || !strings.HasPrefix(a.Value.Warnings[0], `?[2J "[,`) {
+		t.Errorf("%s: %v, or a control character", a.ID, a.Err)
 	}
 }

@@ -1,4 +1,6 @@
-package api
+// Package faults serves "ovnd fault": a manager resolves the two ends of a fault, and lends the fault to all
+// nodes while the request lasts.
+package faults
 
 import (
 	"context"
@@ -9,53 +11,66 @@ import (
 
 	cerrdefs "github.com/containerd/errdefs"
 	"github.com/moby/moby/api/types/container"
+	"github.com/moby/moby/api/types/network"
 	"github.com/moby/moby/v2/daemon/server/httputils"
 	"github.com/moby/moby/v2/daemon/server/router"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/control/apicore"
+	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 )
 
 const (
-	faultsPath      = "/ovnd/faults"
-	faultSurveyPath = "/ovnd/fault-survey"
+	// Path is the path of the routes.
+	Path       = "/ovnd/faults"
+	surveyPath = "/ovnd/fault-survey"
 )
 
-// A FaultBackend applies faults to this node's packets. It is for the node that runs the server: its types are
-// internal.
-type FaultBackend interface {
+// A Backend applies faults to this node's packets.
+type Backend interface {
 	// PutFault applies a fault for the time of a lease, or renews that. The error's text calls the node "it".
 	PutFault(f *fault.Fault) (fault.Applied, error)
 	// RemoveFault returns when the fault has ended on this node.
 	RemoveFault(id string)
 }
 
+// Containers lists the containers of this node.
+type Containers interface{ Containers() []model.Container }
+
+// Networks lists the networks.
+type Networks interface {
+	GetNetworks(ctx context.Context) ([]network.Network, error)
+}
+
 // faultAPI serves "ovnd fault" on a manager.
 type faultAPI struct {
-	*forwarder
+	*remote.Client
 	local    localFaults
-	networks NetworkBackend
+	networks Networks
 	sessions sync.Map // *faultSession, by the fault's ID
 }
 
-func faultRoutes(cfg Config, rm *forwarder) []router.Route {
-	if cfg.Faults == nil || cfg.Containers == nil {
+// Routes returns the routes for users, or none without a backend or containers.
+func Routes(backend Backend, containers Containers, networks Networks, rm *remote.Client) []router.Route {
+	if backend == nil || containers == nil {
 		return nil
 	}
-	a := &faultAPI{forwarder: rm, local: localFaults{cfg.Faults, cfg.Containers}, networks: cfg.Networks}
+	a := &faultAPI{Client: rm, local: localFaults{backend, containers}, networks: networks}
 	return []router.Route{
-		router.NewPostRoute(faultsPath, apicore.Session(rm.streams, a.check, a.open)),
-		router.NewDeleteRoute(faultsPath+"/{id}", a.end),
+		router.NewPostRoute(Path, apicore.Session(rm.Streams, a.check, a.open)),
+		router.NewDeleteRoute(Path+"/{id}", a.end),
 	}
 }
 
 func (a *faultAPI) check(req types.FaultRequest) error {
 	if _, err := fault.New(types.Fault{FaultRequest: req}); err != nil {
-		return invalid("%v", err)
+		return apicore.Invalid("%v", err)
 	}
-	if !a.isManager() {
+	if !a.IsManager() {
 		return cerrdefs.ErrUnavailable.WithMessage("only a manager can inject a fault, because all nodes have to apply it: run the command there")
 	}
 	return nil
@@ -105,8 +120,8 @@ func (a *faultAPI) end(_ context.Context, w http.ResponseWriter, r *http.Request
 
 // localFaults are the faults of this node.
 type localFaults struct {
-	backend    FaultBackend
-	containers ContainerBackend
+	backend    Backend
+	containers Containers
 }
 
 // survey returns what this node knows of the ends of a fault.
@@ -123,7 +138,7 @@ func (l localFaults) survey(_ context.Context, f *fault.Fault) (survey fault.Sur
 func (l localFaults) stopped(f *fault.Fault) (list []fault.Party) {
 	for _, c := range l.containers.Containers() {
 		p := partyOf(c)
-		if !isTask(c) && c.State.Status != container.StateRunning && f.Matches(p.Names()) {
+		if !locate.IsTask(c) && c.State.Status != container.StateRunning && f.Matches(p.Names()) {
 			list = append(list, p)
 		}
 	}
@@ -131,11 +146,11 @@ func (l localFaults) stopped(f *fault.Fault) (list []fault.Party) {
 }
 
 // partyOf returns a container that may join any network.
-func partyOf(c Container) fault.Party {
+func partyOf(c model.Container) fault.Party {
 	return fault.Party{Name: c.Name, Service: directory.ComposeServiceOf(c.Labels).Name(), AnyNetwork: true}
 }
 
-// put is [FaultBackend.PutFault]. It also knows the containers that are on no network.
+// put is [Backend.PutFault]. It also knows the containers that are on no network.
 func (l localFaults) put(_ context.Context, f *fault.Fault) (fault.Applied, error) {
 	applied, err := l.backend.PutFault(f)
 	if err != nil || !applied.New {
@@ -143,7 +158,7 @@ func (l localFaults) put(_ context.Context, f *fault.Fault) (fault.Applied, erro
 	}
 	for _, c := range l.containers.Containers() {
 		for i, end := range f.Ends {
-			matches := !isTask(c) && end.Matches(partyOf(c).Names())
+			matches := !locate.IsTask(c) && end.Matches(partyOf(c).Names())
 			applied.Known[i] = applied.Known[i] || matches
 		}
 	}
@@ -157,7 +172,7 @@ func (l localFaults) byContainerID(end string) string {
 	members, containers := strings.Split(end, ","), l.containers.Containers()
 	for i, member := range members {
 		id, _, _ := strings.Cut(strings.TrimSpace(member), ":")
-		if c, err := findContainer(containers, id); err == nil && len(id) >= shortID && strings.HasPrefix(c.ID, id) {
+		if c, err := locate.Container(containers, id); err == nil && len(id) >= locate.ShortID && strings.HasPrefix(c.ID, id) {
 			members[i] = strings.Replace(member, id, c.Name, 1)
 		}
 	}
@@ -170,28 +185,28 @@ func readFault(r *http.Request, id string) (*fault.Fault, error) {
 	body := json.NewDecoder(r.Body)
 	body.DisallowUnknownFields() // an effect of a later version must not be left out silently
 	if err := body.Decode(&spec); err != nil {
-		return nil, invalid("it does not understand the fault: %v", err)
+		return nil, apicore.Invalid("it does not understand the fault: %v", err)
 	}
 	spec.ID = id
 	f, err := fault.New(spec)
 	if err != nil {
-		return nil, invalid("it does not understand the fault: %v", err)
+		return nil, apicore.Invalid("it does not understand the fault: %v", err)
 	}
 	return f, nil
 }
 
-// faultRoutesForManagers are the routes by which a manager lends a fault to another node.
-func faultRoutesForManagers(cfg Config, log *audit) []router.Route {
-	if cfg.Faults == nil {
+// RoutesForManagers returns the routes by which a manager lends a fault to another node.
+func RoutesForManagers(backend Backend, containers Containers, audit remote.AuditFunc) []router.Route {
+	if backend == nil {
 		return nil
 	}
-	local := localFaults{cfg.Faults, cfg.Containers}
+	local := localFaults{backend, containers}
 	survey := func(ctx context.Context, w http.ResponseWriter, r *http.Request, _ map[string]string) error {
 		f, err := readFault(r, "")
 		if err != nil {
 			return err
 		}
-		log.record(ctx, "survey", f.From, "fault", f.String())
+		audit(ctx, "survey", f.From, "fault", f.String())
 		answer, _ := local.survey(ctx, f) // only another node fails
 		return httputils.WriteJSON(w, http.StatusOK, answer)
 	}
@@ -205,7 +220,7 @@ func faultRoutesForManagers(cfg Config, log *audit) []router.Route {
 			return cerrdefs.ErrConflict.WithMessage(err.Error())
 		}
 		if applied.New {
-			log.record(ctx, "fault", f.From, "fault", f.String())
+			audit(ctx, "fault", f.From, "fault", f.String())
 		}
 		return httputils.WriteJSON(w, http.StatusOK, applied)
 	}
@@ -214,8 +229,8 @@ func faultRoutesForManagers(cfg Config, log *audit) []router.Route {
 		return httputils.WriteJSON(w, http.StatusOK, struct{}{})
 	}
 	return []router.Route{
-		router.NewPostRoute(faultSurveyPath, survey),
-		router.NewPutRoute(faultsPath+"/{id}", put),
-		router.NewDeleteRoute(faultsPath+"/{id}", remove),
+		router.NewPostRoute(surveyPath, survey),
+		router.NewPutRoute(Path+"/{id}", put),
+		router.NewDeleteRoute(Path+"/{id}", remove),
 	}
 }

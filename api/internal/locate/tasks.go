@@ -1,4 +1,4 @@
-package api
+package locate
 
 import (
 	"strconv"
@@ -8,13 +8,19 @@ import (
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 )
 
-// shortID is the length of a container's ID in lists.
-const shortID = 12
+// ShortID is the length of a container's ID in lists.
+const ShortID = 12
 
-// locateTask returns the task that term names, and the name of its container. term is that name, with or
+// A Swarm has the services and tasks.
+type Swarm interface {
+	GetService(idOrName string, insertDefaults bool) (swarm.Service, error)
+	GetTasks(swarmbackend.TaskListOptions) ([]swarm.Task, error)
+}
+
+// Task returns the task that term names, and the name of its container. term is that name, with or
 // without the task's ID, or at least 12 digits of the container's ID. Of the tasks of one slot it prefers
 // the running one, then the latest. Only managers know tasks: t is nil on other nodes.
-func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
+func Task(s Swarm, term string) (t *swarm.Task, name string) {
 	term = strings.TrimPrefix(term, "/")
 	matches := taskMatcher(s, term)
 	if matches == nil {
@@ -23,7 +29,7 @@ func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
 	tasks, _ := s.GetTasks(swarmbackend.TaskListOptions{}) // none without a leader
 	for i := range tasks {
 		next := &tasks[i]
-		started := taskRuns(next) || containerOf(next) != ""
+		started := TaskRuns(next) || containerOf(next) != ""
 		if !started || !matches(next) {
 			continue
 		}
@@ -38,14 +44,14 @@ func locateTask(s SwarmBackend, term string) (t *swarm.Task, name string) {
 	if err != nil {
 		return nil, ""
 	}
-	return t, taskName(service.Spec.Name, t)
+	return t, TaskName(service.Spec.Name, t)
 }
 
-// taskName returns the name of a task's container.
-func taskName(service string, t *swarm.Task) string { return service + "." + slotOf(t) + "." + t.ID }
+// TaskName returns the name of a task's container.
+func TaskName(service string, t *swarm.Task) string { return service + "." + Slot(t) + "." + t.ID }
 
 // taskMatcher returns a test for the tasks that term names, or nil if it cannot name any.
-func taskMatcher(s SwarmBackend, term string) func(*swarm.Task) bool {
+func taskMatcher(s Swarm, term string) func(*swarm.Task) bool {
 	name, rest, dotted := strings.Cut(term, ".")
 	switch {
 	case s == nil: // a guest
@@ -56,17 +62,17 @@ func taskMatcher(s SwarmBackend, term string) func(*swarm.Task) bool {
 			return nil
 		}
 		return func(t *swarm.Task) bool {
-			sameSlot := rest == slotOf(t) || rest == slotOf(t)+"."+t.ID
+			sameSlot := rest == Slot(t) || rest == Slot(t)+"."+t.ID
 			return t.ServiceID == service.ID && sameSlot
 		}
-	case len(term) >= shortID && strings.Trim(term, "0123456789abcdef") == "":
+	case len(term) >= ShortID && strings.Trim(term, "0123456789abcdef") == "":
 		return func(t *swarm.Task) bool { return strings.HasPrefix(containerOf(t), term) }
 	}
 	return nil
 }
 
-// slotOf returns a task's slot, or its node's ID if the service is global.
-func slotOf(t *swarm.Task) string {
+// Slot returns a task's slot, or its node's ID if the service is global.
+func Slot(t *swarm.Task) string {
 	if t.Slot == 0 {
 		return t.NodeID
 	}
@@ -80,11 +86,12 @@ func containerOf(t *swarm.Task) string {
 	return t.Status.ContainerStatus.ContainerID
 }
 
-func taskRuns(t *swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }
+// TaskRuns reports whether a task is in state running.
+func TaskRuns(t *swarm.Task) bool { return t.Status.State == swarm.TaskStateRunning }
 
 func supersedes(a, b *swarm.Task) bool {
-	if taskRuns(a) != taskRuns(b) {
-		return taskRuns(a)
+	if TaskRuns(a) != TaskRuns(b) {
+		return TaskRuns(a)
 	}
 	return a.CreatedAt.After(b.CreatedAt)
 }

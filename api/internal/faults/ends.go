@@ -1,4 +1,4 @@
-package api
+package faults
 
 import (
 	"cmp"
@@ -17,7 +17,9 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/types"
+	"github.com/ovnd/ovnd/internal/control/apicore"
 	"github.com/ovnd/ovnd/internal/model"
 	"github.com/ovnd/ovnd/internal/model/directory"
 	"github.com/ovnd/ovnd/internal/model/policy"
@@ -41,7 +43,7 @@ type faultView struct {
 	tasks    []swarm.Task
 	networks []network.Network
 	// containers are those of this node. Only they can be named without their project.
-	containers []Container
+	containers []model.Container
 	fault.Survey
 	// oldNodes are those that answer no survey, such as "node n2". They may know more parties.
 	oldNodes []string
@@ -62,24 +64,24 @@ func (a *faultAPI) resolve(ctx context.Context, req types.FaultRequest, nodes []
 	spec.ToStack, errs[1] = stacksOf(spec.To, names)
 	f, err := fault.New(spec)
 	if err := errors.Join(errs[0], errs[1], err); err != nil {
-		return nil, nil, invalid("%v", err)
+		return nil, nil, apicore.Invalid("%v", err)
 	}
 	if err := view.survey(ctx, f, nodes); err != nil {
 		return nil, nil, err
 	}
 	spec.Outside = view.findHosts(ctx, f.Ends[1])
 	if f, err = fault.New(spec); err != nil {
-		return nil, nil, invalid("%v", err)
+		return nil, nil, apicore.Invalid("%v", err)
 	}
 	return f, view, view.check(f)
 }
 
 func (a *faultAPI) readView(ctx context.Context) (s *faultView, err error) {
 	s = &faultView{containers: a.local.containers.Containers()}
-	if s.services, err = a.swarm.GetServices(swarmbackend.ServiceListOptions{}); err != nil {
+	if s.services, err = a.Swarm.GetServices(swarmbackend.ServiceListOptions{}); err != nil {
 		return nil, err
 	}
-	if s.tasks, err = a.swarm.GetTasks(swarmbackend.TaskListOptions{}); err != nil {
+	if s.tasks, err = a.Swarm.GetTasks(swarmbackend.TaskListOptions{}); err != nil {
 		return nil, err
 	}
 	if s.networks, err = a.networks.GetNetworks(ctx); err != nil {
@@ -105,7 +107,7 @@ func partiesOf(s *swarm.Service, tasks []swarm.Task) []fault.Party {
 	list := []fault.Party{p}
 	for i := range tasks {
 		if t := &tasks[i]; t.ServiceID == s.ID && t.DesiredState != swarm.TaskStateRemove {
-			p.Name = taskName(s.Spec.Name, t)
+			p.Name = locate.TaskName(s.Spec.Name, t)
 			list = append(list, p)
 		}
 	}
@@ -258,7 +260,7 @@ func (s *faultView) check(f *fault.Fault) error {
 		}
 	}
 	if err := f.Check(s.Parties); err != nil {
-		return invalid("%v", err)
+		return apicore.Invalid("%v", err)
 	}
 	return nil
 }
@@ -291,7 +293,9 @@ func (s *faultView) checkKnown(f *fault.Fault, onNodes [2]bool) error {
 			case t.MayBeHost():
 				text += ". DNS has no address for it either"
 			case strings.ContainsAny(t.Pattern, ".*"):
-			case slices.ContainsFunc(s.containers, func(c Container) bool { return partyOf(c).Service != "" }):
+			case t.Pattern == "test":
+				text += `. "test" is the command of "ovnd test": run "ovnd test -c compose.yaml -- ovnd fault …". A service of that name needs a container first`
+			case slices.ContainsFunc(s.containers, func(c model.Container) bool { return partyOf(c).Service != "" }):
 				text += fmt.Sprintf(`. A service of Compose needs a container first: "ovnd compose create %s"`, t.Pattern)
 			}
 			return cerrdefs.ErrNotFound.WithMessage(text)
@@ -306,7 +310,7 @@ func (s *faultView) checkIsOutside(t fault.Target) error {
 		for _, pool := range n.IPAM.Config {
 			isInside := func(p netip.Prefix) bool { return pool.Subnet.Contains(p.Addr()) && pool.Subnet.Bits() <= p.Bits() }
 			if !t.MayBeHost() && slices.ContainsFunc(t.Prefixes, isInside) {
-				return invalid("%s belongs to network %s, and is not outside: name its service, task or container", t.Pattern, n.Name)
+				return apicore.Invalid("%s belongs to network %s, and is not outside: name its service, task or container", t.Pattern, n.Name)
 			}
 		}
 	}
@@ -329,7 +333,7 @@ func (s *faultView) checkAttachable(t fault.Target, other fault.End) error {
 			continue
 		}
 		if slices.ContainsFunc(partiesOf(service, s.tasks), func(p fault.Party) bool { return other.Matches(p.Names()) }) {
-			return invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add it to one", service.Spec.Name)
+			return apicore.Invalid("service %s has no attachable network, so the fault would miss its ports at localhost: add it to one", service.Spec.Name)
 		}
 	}
 	return nil

@@ -1,4 +1,4 @@
-package api
+package faults
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/moby/moby/api/types/swarm"
 	"github.com/moby/moby/v2/daemon/server/swarmbackend"
 
+	"github.com/ovnd/ovnd/api/internal/locate"
 	"github.com/ovnd/ovnd/api/types"
 	"github.com/ovnd/ovnd/internal/traffic/fault"
 	"github.com/ovnd/ovnd/internal/util/printable"
@@ -94,7 +95,7 @@ func (s *faultSession) pause() (again, isLast bool) {
 // followNodes lends the fault to the nodes that join the swarm or come up.
 func (s *faultSession) followNodes(served map[string]bool) {
 	for again, isLast := s.pause(); again; again, isLast = s.pause() {
-		others, _ := s.api.otherNodes() // none without a leader
+		others, _ := s.api.OtherNodes() // none without a leader
 		for i := range others {
 			if n := &others[i]; n.Status.State == swarm.NodeStateReady && !served[n.ID] {
 				served[n.ID] = true
@@ -149,8 +150,8 @@ func (s *faultSession) renew(l *faultLease, isLast bool) {
 
 // hasTasksOn reports whether a task at an end may have run on a node since a time, or since the fault began.
 func (s *faultSession) hasTasksOn(nodeID string, since time.Time) bool {
-	services, servicesErr := s.api.swarm.GetServices(swarmbackend.ServiceListOptions{})
-	tasks, tasksErr := s.api.swarm.GetTasks(swarmbackend.TaskListOptions{})
+	services, servicesErr := s.api.Swarm.GetServices(swarmbackend.ServiceListOptions{})
+	tasks, tasksErr := s.api.Swarm.GetTasks(swarmbackend.TaskListOptions{})
 	if servicesErr != nil || tasksErr != nil {
 		return true
 	}
@@ -161,7 +162,7 @@ func (s *faultSession) hasTasksOn(nodeID string, since time.Time) bool {
 	for i := range services {
 		for j := range tasks {
 			name := services[i].Spec.Name
-			if tasks[j].ServiceID == services[i].ID && s.fault.Matches(fault.NamesOf(taskName(name, &tasks[j]), name)) {
+			if tasks[j].ServiceID == services[i].ID && s.fault.Matches(fault.NamesOf(locate.TaskName(name, &tasks[j]), name)) {
 				return true
 			}
 		}

@@ -1,4 +1,4 @@
-package api
+package flows
 
 import (
 	"errors"
@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ovnd/ovnd/api/internal/remote"
 	"github.com/ovnd/ovnd/api/types"
 )
 
@@ -13,14 +14,14 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 	flow := func(from, origin string, n uint64) types.Flow {
 		return types.Flow{From: from, To: "db", Port: 5432, Proto: "tcp", Verdict: "ok", Connections: n, Origin: origin}
 	}
-	server := nodeAnswer[types.FlowReport]{id: "s", value: &types.FlowReport{Cursor: "s:5", Flows: []types.Flow{
+	server := remote.Answer[types.FlowReport]{ID: "s", Value: &types.FlowReport{Cursor: "s:5", Flows: []types.Flow{
 		flow("api", "", 1), flow("api", "c", 10), flow("api", "removed", 100), flow("10.0.1.9", unknownOrigin, 2),
 	}}}
-	client := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", value: &types.FlowReport{Cursor: "c:7", Flows: []types.Flow{flow("api", "", 12)}}}
-	down := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", err: errors.New("it is down")}
-	back := nodeAnswer[types.FlowReport]{id: "c", hostname: "n2", value: &types.FlowReport{Cursor: "c:9"}}
+	client := remote.Answer[types.FlowReport]{ID: "c", Hostname: "n2", Value: &types.FlowReport{Cursor: "c:7", Flows: []types.Flow{flow("api", "", 12)}}}
+	down := remote.Answer[types.FlowReport]{ID: "c", Hostname: "n2", Err: errors.New("it is down")}
+	back := remote.Answer[types.FlowReport]{ID: "c", Hostname: "n2", Value: &types.FlowReport{Cursor: "c:9"}}
 	for _, tc := range []struct {
-		other        nodeAnswer[types.FlowReport]
+		other        remote.Answer[types.FlowReport]
 		cursor, want string
 	}{
 		{client, "", "api 113; s:5,c:7"},
@@ -50,7 +51,7 @@ func TestCopyUnderAnotherNameIsNoNewClient(t *testing.T) {
 			{From: "api", FromKind: types.FlowService, To: "db", Origin: "c"},
 		},
 	} {
-		sum.addNode(nodeAnswer[types.FlowReport]{id: id, value: &types.FlowReport{Flows: flows}}, "")
+		sum.addNode(remote.Answer[types.FlowReport]{ID: id, Value: &types.FlowReport{Flows: flows}}, "")
 	}
 	if got := sum.report().Flows; len(got) != 2 || got[0].From != "api" || got[1].From != "node:c" {
 		t.Errorf("%+v", got)
@@ -60,7 +61,7 @@ func TestCopyUnderAnotherNameIsNoNewClient(t *testing.T) {
 func TestFlowsStayText(t *testing.T) {
 	const evil = "a\x1b[2J\u202e\n b"
 	var sum flowSum
-	sum.addNode(nodeAnswer[types.FlowReport]{hostname: evil, value: &types.FlowReport{
+	sum.addNode(remote.Answer[types.FlowReport]{Hostname: evil, Value: &types.FlowReport{
 		Warnings: []string{evil}, Flows: []types.Flow{{From: evil, To: evil, Proto: evil, Verdict: evil, Sources: []string{evil}}},
 	}}, "")
 	if text := fmt.Sprint(sum.report()); strings.ContainsAny(text, "\x1b\u202e\n") {

@@ -1,0 +1,82 @@
+// Package remote sends a manager's requests to the other nodes of its swarm, and limits their answers.
+package remote
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+
+	cerrdefs "github.com/containerd/errdefs"
+	"github.com/moby/moby/api/types/swarm"
+	"github.com/moby/moby/v2/daemon/server/swarmbackend"
+
+	"github.com/ovnd/ovnd/api/internal/locate"
+)
+
+// maxAnswerHeader limits the status line and headers of another node's response, in bytes.
+const maxAnswerHeader = 64 << 10
+
+// A Dialer connects a manager to the other nodes of its swarm.
+type Dialer interface {
+	// NodeID returns the ID of this node.
+	NodeID() string
+	// DialNode returns a connection to a node's channel for managers. ctx limits only the
+	// attempt. The error's text calls the node "it".
+	DialNode(ctx context.Context, node *swarm.Node) (net.Conn, error)
+}
+
+// A Swarm is what a manager knows of the swarm.
+type Swarm interface {
+	locate.Swarm
+	GetServices(swarmbackend.ServiceListOptions) ([]swarm.Service, error)
+	GetNodes(swarmbackend.NodeListOptions) ([]swarm.Node, error)
+	GetNode(idOrName string) (swarm.Node, error)
+	// Status returns the node's state and role, such as "active/manager".
+	Status() string
+}
+
+// A Client sends a manager's requests to other nodes.
+type Client struct {
+	Streams context.Context // ends when the server must end its streams
+	Swarm   Swarm           // nil on a guest
+	Nodes   Dialer          // nil: all requests stay on this node
+}
+
+// An AuditFunc logs a request that this node has got from a manager.
+type AuditFunc func(ctx context.Context, action, task string, more ...any)
+
+// SetJSON replaces the body of a request.
+func SetJSON(req *http.Request, v any) {
+	body, _ := json.Marshal(v) // the types of requests always encode
+	req.Body, req.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+}
+
+// RoundTrip sends a request to another node. rest has the data after the response's header.
+func RoundTrip(conn net.Conn, req *http.Request) (resp *http.Response, rest io.Reader, err error) {
+	limited := &io.LimitedReader{R: conn, N: maxAnswerHeader}
+	in := bufio.NewReader(limited)
+	if err = req.Write(conn); err == nil {
+		resp, err = http.ReadResponse(in, req)
+	}
+	if err != nil {
+		return nil, nil, cerrdefs.ErrUnavailable.WithMessage("the connection to the other node has failed: " + err.Error())
+	}
+	limited.N = 1<<63 - 1
+	return resp, in, nil
+}
+
+// CloseWith closes conn when ctx ends or the server ends its streams. The caller must call release, which
+// closes it too.
+func (rm *Client) CloseWith(ctx context.Context, conn net.Conn) (release func()) {
+	disconnect := func() { _ = conn.Close() }
+	stopClient, stopServer := context.AfterFunc(ctx, disconnect), context.AfterFunc(rm.Streams, disconnect)
+	return func() {
+		stopClient()
+		stopServer()
+		disconnect()
+	}
+}
